@@ -16,6 +16,10 @@ export class Deadlines<T> {
     return this.#bucketByEntry.size;
   }
 
+  has(entry: T): boolean {
+    return this.#bucketByEntry.has(entry);
+  }
+
   /** Sets or moves a deadline, in monotonic ms. One in the past expires with the next bucket. */
   set(entry: T, deadline: number): void {
     assert(Number.isFinite(deadline), "deadline must be finite");

@@ -4,7 +4,7 @@
 /** Topic and broker config names with the reason that they are ignored. The first match wins. */
 const ignoredConfigs: readonly (readonly [names: RegExp, reason: string])[] = [
   [/^(log\.)?(remote|local)\.|\.tiered\./, "tiered storage is not supported"],
-  [/^(group\.)?(consumer|share|streams)\.|deadletterqueue/, "only classic groups are supported"],
+  [/^(group\.)?(share|streams)\.|deadletterqueue/, "share and streams groups are not supported"],
   [
     /\.threads|\.fetchers$|cached\.buffer|buffer\.load\.factor/,
     "Pyralog sizes its own threads and buffers",

@@ -60,6 +60,8 @@ function showGroups(
   ]);
 }
 
+/** The epoch of a static member that has left and is expected back (KIP-848). */
+const staticLeaveEpoch = -2;
 const noMember = { memberId: "", clientId: "", host: "" };
 
 export async function describe(target: Target, format: Format, name: string): Promise<void> {
@@ -83,7 +85,18 @@ export async function describe(target: Target, format: Format, name: string): Pr
     const total = totalLag(lag);
     if (format === "table" || format === "wide") {
       const lagText = total === null ? "unknown" : count(total);
-      printMessage(`${name} · ${group.state} · ${members.length} members · lag ${lagText}`);
+      const epochText =
+        group.epoch === undefined ? "" : ` · ${group.assignor} · epoch ${group.epoch}`;
+      printMessage(
+        `${name} · ${group.state} · ${members.length} members · lag ${lagText}${epochText}`,
+      );
+      for (const { memberId, epoch } of group.members)
+        if (epoch !== group.epoch)
+          printMessage(
+            epoch === staticLeaveEpoch
+              ? `${memberId} has stopped; its partitions are reserved`
+              : `${memberId} is still in epoch ${epoch}`,
+          );
     }
     const none = { topic: null, partition: null, offset: null, end: null, lag: null };
     const idle = members.filter(({ assigned }) => assigned.length === 0);

@@ -4,11 +4,12 @@
 import { ErrorCode } from "../base/error_code.ts";
 import { noTopicId, none, offset as offsetId, partitionIndex } from "../base/ids.ts";
 import { apis } from "../wire/apis.ts";
-import { assignmentOf } from "../wire/assignment.ts";
+import { assignmentOf, describedPartitions } from "../wire/assignment.ts";
 import { check, firstEntry } from "./responses.ts";
 import { KafkaError } from "./errors.ts";
 import type { Network } from "./network.ts";
 import { keyOf, listOffsets, type PartitionId, Time } from "./offsets.ts";
+import type { Connection } from "./connection.ts";
 
 export interface GroupSummary {
   readonly group: string;
@@ -25,11 +26,17 @@ export interface GroupMember {
   readonly clientId: string;
   readonly host: string;
   readonly assigned: readonly PartitionId[];
+  /** Only in a KIP-848 group: the partitions that the member is moving to, its epoch and protocol. */
+  readonly target?: readonly PartitionId[];
+  readonly epoch?: number;
+  readonly type?: "classic" | "consumer";
 }
 
 export interface GroupDescription extends GroupSummary {
-  /** The assignor in use; empty unless the group is stable. */
+  /** The assignor in use; empty for a classic group that is not stable. */
   readonly assignor: string;
+  /** The epoch of a KIP-848 group. */
+  readonly epoch?: number;
   readonly members: readonly GroupMember[];
 }
 
@@ -112,10 +119,8 @@ export class Groups {
         includeAuthorizedOperations: false,
       });
       const found = firstEntry(response.groups, `group ${group}`);
+      if (found.groupState === "Dead") return describeConsumerGroup(connection, group);
       check(found.errorCode, `group ${group}`, found.errorMessage);
-      if (found.groupState === "Dead") {
-        throw new KafkaError(ErrorCode.GROUP_ID_NOT_FOUND, `group ${group}`);
-      }
       return {
         group,
         state: found.groupState,
@@ -249,6 +254,39 @@ export class Groups {
       check(result.errorCode, `group ${group}`, result.errorMessage);
     });
   }
+}
+
+/** DescribeGroups reports a KIP-848 group as missing. */
+async function describeConsumerGroup(
+  connection: Connection,
+  group: string,
+): Promise<GroupDescription> {
+  const api = apis.ConsumerGroupDescribe;
+  if (!connection.supports(api))
+    throw new KafkaError(ErrorCode.GROUP_ID_NOT_FOUND, `group ${group}`);
+  const response = await connection.request(api, connection.versionOf(api), {
+    groupIds: [group],
+    includeAuthorizedOperations: false,
+  });
+  const found = firstEntry(response.groups, `group ${group}`);
+  check(found.errorCode, `group ${group}`, found.errorMessage);
+  return {
+    group,
+    state: found.groupState,
+    type: "consumer",
+    protocol: "consumer",
+    assignor: found.assignorName,
+    epoch: found.groupEpoch,
+    members: found.members.map((member) => ({
+      memberId: member.memberId,
+      clientId: member.clientId,
+      host: member.clientHost.replace(/^\//, ""),
+      assigned: describedPartitions(member.assignment),
+      target: describedPartitions(member.targetAssignment),
+      epoch: member.memberEpoch,
+      type: member.memberType === 0 ? "classic" : "consumer",
+    })),
+  };
 }
 
 function lagOf(offset: number | null, end: number): number | null {

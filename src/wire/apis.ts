@@ -42,6 +42,8 @@ import { DescribeProducers } from "../../proto/kafka/61_describe_producers.ts";
 import { UnregisterBroker } from "../../proto/kafka/64_unregister_broker.ts";
 import { DescribeTransactions } from "../../proto/kafka/65_describe_transactions.ts";
 import { ListTransactions } from "../../proto/kafka/66_list_transactions.ts";
+import { ConsumerGroupHeartbeat } from "../../proto/kafka/68_consumer_group_heartbeat.ts";
+import { ConsumerGroupDescribe } from "../../proto/kafka/69_consumer_group_describe.ts";
 import { ListConfigResources } from "../../proto/kafka/74_list_config_resources.ts";
 import { DescribeTopicPartitions } from "../../proto/kafka/75_describe_topic_partitions.ts";
 import { DescribeCopysets } from "../../proto/kafka/1000_describe_copysets.ts";
@@ -90,6 +92,8 @@ export const apis = {
   UnregisterBroker,
   DescribeTransactions,
   ListTransactions,
+  ConsumerGroupHeartbeat,
+  ConsumerGroupDescribe,
   ListConfigResources,
   DescribeTopicPartitions,
   DescribeCopysets,

@@ -31,3 +31,12 @@ export function assignmentOf(bytes: Uint8Array): readonly AssignedPartition[] {
     throw error;
   }
 }
+
+/** Flattens an assignment of a ConsumerGroupDescribe response. */
+export function describedPartitions(assignment: {
+  readonly topicPartitions: readonly { topicName: string; partitions: readonly number[] }[];
+}): AssignedPartition[] {
+  return assignment.topicPartitions.flatMap(({ topicName, partitions }) =>
+    partitions.map((partition) => ({ topic: topicName, partition })),
+  );
+}

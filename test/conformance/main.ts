@@ -25,7 +25,7 @@ import {
 
 const { values } = parseArgs({
   options: {
-    class: { type: "string", default: "A,B,C" },
+    class: { type: "string", default: "A,B,C,E" },
     quick: { type: "boolean", default: false },
     entry: { type: "string", multiple: true, default: [] },
     add: { type: "boolean", default: false },

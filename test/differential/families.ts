@@ -1,6 +1,7 @@
 // The command families of the differential test.
 
 import { brokerConfigFamily, configFamily } from "./families/configs.ts";
+import { consumerGroupFamily } from "./families/consumer_groups.ts";
 import { groupFamily } from "./families/groups.ts";
 import { recordFamily } from "./families/records.ts";
 import { topicFamily } from "./families/topics.ts";
@@ -11,6 +12,7 @@ export const families: readonly Family[] = [
   recordFamily,
   groupFamily,
   transactionFamily,
+  consumerGroupFamily,
   topicFamily,
   configFamily,
   brokerConfigFamily,

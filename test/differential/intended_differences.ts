@@ -41,6 +41,16 @@ export const intendedDifferences: readonly IntendedDifference[] = [
       d.history.includes('"min.insync.replicas":"2"'),
   },
   {
+    title: "A static KIP-848 member rejoins with its own member ID",
+    behavior:
+      "The member keeps its instance ID and its partitions. Kafka returns UNRELEASED_INSTANCE_ID.",
+    reason:
+      "A client rejoins this way after it was fenced or missed the response to its join, and the error is fatal.",
+    endsSequence: true,
+    matches: (d) =>
+      hasErrors(d, "UNRELEASED_INSTANCE_ID", "NONE") && d.command.includes('"isRestart":false'),
+  },
+  {
     title: "Batches that contradict themselves",
     behavior:
       "A produced batch with the LogAppendTime flag fails with INVALID_TIMESTAMP, and one whose offset deltas are not consecutive fails with INVALID_RECORD. Kafka usually accepts both.",

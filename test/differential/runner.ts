@@ -17,6 +17,11 @@ const dayMs = 86_400_000;
 const serverOptions: ServerOptions = {
   kafka: {
     "group.initial.rebalance.delay.ms": 0,
+    "group.consumer.assignment.interval.ms": 0,
+    "group.consumer.session.timeout.ms": dayMs,
+    "group.consumer.max.session.timeout.ms": dayMs,
+    // Which partitions Kafka's uniform assignor moves depends on hash order.
+    "group.consumer.assignors": "range,uniform",
     "log.retention.check.interval.ms": dayMs,
     "log.retention.ms": -1,
     // Kafka rolls segments by record timestamps, and one Fetch reads from one segment only.
@@ -32,6 +37,7 @@ const serverOptions: ServerOptions = {
     "broker.session.timeout.ms": dayMs,
     "controller.quorum.append.linger.ms": 0,
     "log.cleaner.enable": false,
+    "group.consumer.assignor.offload.enable": false,
   },
 };
 

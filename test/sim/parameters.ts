@@ -90,6 +90,8 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
     ["offsets.topic.replication.factor", `${replicationFactor}`],
     ["group.initial.rebalance.delay.ms", "20"],
     ["group.min.session.timeout.ms", "100"],
+    ["group.consumer.session.timeout.ms", "500"],
+    ["group.consumer.assignment.interval.ms", "50"],
     ["log.cleaner.backoff.ms", "50"],
     ["log.cleaner.dedupe.buffer.size", `${parameters.keyMapBytes}`],
     ["log.cleaner.io.buffer.size", "1000"],

@@ -26,6 +26,7 @@ test("cluster: 60 seeds pass, and cover every strategy, durability mode, fault a
       "recordsFetched",
       "produceRetries",
       "rebalances",
+      "ownershipChanges",
       "compactions",
       "tableScans",
       "offsetCommits",

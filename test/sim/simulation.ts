@@ -21,6 +21,7 @@ import { Scenario, type Task } from "./scenario.ts";
 import type { Overrides, Trace } from "./simulators.ts";
 import { admin } from "./workloads/admin.ts";
 import { compaction } from "./workloads/compaction.ts";
+import { consumerGroups } from "./workloads/consumer_groups.ts";
 import { consumers, deleteRecords } from "./workloads/consumers.ts";
 import { fetchSessions } from "./workloads/fetch_sessions.ts";
 import { groups } from "./workloads/groups.ts";
@@ -42,6 +43,7 @@ const workloads: Readonly<Record<string, Workload>> = {
   deleteRecords,
   fetchSessions,
   groups,
+  consumerGroups,
   offsets,
   admin,
   topicChurn,

@@ -25,6 +25,7 @@ import {
   ConsumerProtocolSubscription,
 } from "../../proto/records/consumer_protocol.ts";
 import { Everything, EverythingOld } from "./everything.ts";
+import { consumerRecordTypes } from "../../proto/records/consumer_groups.ts";
 
 /** All Kafka message schemas, plus two synthetic ones that cover the remaining schema features. */
 export const allMessages: readonly AnyMessage[] = [
@@ -37,6 +38,7 @@ export const allMessages: readonly AnyMessage[] = [
   TransactionLogValue,
   ConsumerProtocolSubscription,
   ConsumerProtocolAssignment,
+  ...Object.values(consumerRecordTypes).flatMap(({ key, value }) => [key, value]),
   Everything,
   EverythingOld,
 ];

@@ -41,6 +41,8 @@ import { describeProducers } from "./api/61_describe_producers.ts";
 import { unregisterBroker } from "./api/64_unregister_broker.ts";
 import { describeTransactions } from "./api/65_describe_transactions.ts";
 import { listTransactions } from "./api/66_list_transactions.ts";
+import { consumerGroupHeartbeat } from "./api/68_consumer_group_heartbeat.ts";
+import { consumerGroupDescribe } from "./api/69_consumer_group_describe.ts";
 import { listConfigResources } from "./api/74_list_config_resources.ts";
 import { describeTopicPartitions } from "./api/75_describe_topic_partitions.ts";
 import { describeCopysets } from "./api/1000_describe_copysets.ts";
@@ -90,6 +92,8 @@ export const handlers: readonly ApiHandler[] = [
   unregisterBroker,
   describeTransactions,
   listTransactions,
+  consumerGroupHeartbeat,
+  consumerGroupDescribe,
   listConfigResources,
   describeTopicPartitions,
   describeCopysets,

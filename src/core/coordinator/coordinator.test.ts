@@ -111,7 +111,7 @@ test("coordinator: a group tombstone keeps the group's offsets", () => {
   fixture.log.push(commitRecord("g", 3), { kind: "group-tombstone", group: "g" });
   fixture.reload();
   expect(fixture.shard.list(new Set())).toEqual([
-    { groupId: "g", protocolType: "", state: "Empty" },
+    { groupId: "g", protocolType: "", state: "Empty", type: "classic" },
   ]);
   expect(fixture.committed()).toBe(3);
 });
@@ -173,4 +173,29 @@ test("coordinator: at the memory limit, only requests that add state are rejecte
   fixture.leave({ memberId });
   fixture.run((operation) => fixture.shard.delete(operation, "g"));
   expect(fixture.shard.bytes).toBe(0);
+});
+
+test("coordinator: a load repairs a consumer group operation that was only partly stored", () => {
+  const epoch: GroupRecord = {
+    kind: "consumer",
+    group: "g",
+    type: "epoch",
+    value: { epoch: 5, metadataHash: 0 },
+  };
+  const leaving = new ShardFixture();
+  leaving.log.push(epoch, {
+    kind: "consumer",
+    group: "g",
+    type: "member",
+    subject: "a",
+    value: null,
+  });
+  expect(leaving.reload().describeConsumerGroup("g")?.groupEpoch).toBe(6);
+  expect(leaving.reload().describeConsumerGroup("g")?.groupEpoch).toBe(6);
+
+  const upgrading = new ShardFixture();
+  const { ids } = upgrading.stable(2);
+  upgrading.log.push(epoch);
+  expect(upgrading.reload().describeConsumerGroup("g")).toBeNull();
+  expect(upgrading.members()).toEqual(ids);
 });

@@ -1,4 +1,4 @@
-// The coordinator for classic consumer groups: membership, assignments and committed offsets. A
+// The coordinator for consumer groups: membership, assignments and committed offsets. A
 // `Shard` is the state machine for the groups of one `__consumer_offsets` partition. It is pure:
 // time comes with each operation, and randomness from a seed.
 //
@@ -7,6 +7,8 @@
 // committed offsets and each group's last metadata record. The runtime appends the records, applies
 // them immediately, and releases the responses once they are committed. If an append fails, it
 // discards the shard and reloads it from the log.
+//
+// group/ implements the classic protocol and offsets, and consumer/ the protocol of KIP-848.
 //
 // To load a shard, `apply` every record in the log and then call `finishLoading`. The loaded
 // members start a new session timeout.
@@ -36,7 +38,7 @@ import {
   planDelete,
   removeGroup,
 } from "./group/admin.ts";
-import { type JoinRequest, planJoin } from "./group/join.ts";
+import { type JoinRequest, planJoin, validateJoin } from "./group/join.ts";
 import {
   type HeartbeatRequest,
   type LeaveResult,
@@ -57,6 +59,7 @@ import {
   planOffsetDelete,
 } from "./group/offsets.ts";
 import {
+  joinError,
   onTimer,
   startRebalance,
   subscribedTopicsOf,
@@ -74,7 +77,25 @@ import {
   type SubscribedTopics,
 } from "./group/state.ts";
 import type { Operation, Waiter } from "./group/operation.ts";
+import { ErrorCode } from "../../base/error_code.ts";
+import {
+  heartbeatAsClassic,
+  joinAsClassic,
+  leaveAsClassic,
+  syncAsClassic,
+} from "./consumer/classic_members.ts";
+import { describeConsumerGroup } from "./consumer/describe.ts";
+import { applyChange, GroupWriter } from "./consumer/group_writer.ts";
+import { type ConsumerHeartbeat, planConsumerHeartbeat } from "./consumer/heartbeat.ts";
+import { onMemberTimeout, resumeGroup } from "./consumer/membership.ts";
+import { validateConsumerFetch } from "./consumer/offset_fencing.ts";
+import { RegexResolver } from "./consumer/regex_resolver.ts";
+import { resolveRegexes } from "./consumer/target.ts";
+import type { ConsumerRecord } from "./consumer/records.ts";
 
+export { assignorNames } from "./consumer/cluster_view.ts";
+export { Epoch } from "./consumer/consumer_group.ts";
+export { heartbeatError } from "./consumer/heartbeat.ts";
 export type { JoinResult, Protocol, SyncResult } from "./group/group.ts";
 export type { DescribedGroup, ListedGroup } from "./group/admin.ts";
 export type { JoinRequest } from "./group/join.ts";
@@ -103,6 +124,8 @@ export { shardOf } from "./runtime/runtime.ts";
 export class Shard {
   readonly #state: ShardState;
   #isLoaded = false;
+  /** The last consumer group record that the load has applied. */
+  #lastLoaded: ConsumerRecord | null = null;
   /** When the next scan for expired offsets starts, in monotonic ms. */
   #nextSweep = Number.POSITIVE_INFINITY;
   /** The groups that the current scan has not visited yet. */
@@ -114,6 +137,8 @@ export class Shard {
       random,
       subscribedTopics,
       timers: new Deadlines<GroupTimer>(),
+      memberTimers: new Deadlines(),
+      regexResolver: new RegexResolver(settings.cluster),
       groups: new Map(),
       pendingOffsets: new PendingOffsets(),
       bytes: 0,
@@ -142,6 +167,14 @@ export class Shard {
         group.stored = record.value;
         group.storing = false;
         return;
+      }
+      case "consumer": {
+        // After the load, GroupWriter applies each record as it emits it.
+        if (this.#isLoaded) return;
+        this.#lastLoaded = record;
+        const group = this.#getOrCreateGroup(record.group);
+        applyChange(this.#state, group, record);
+        return removeIfUnused(this.#state, group);
       }
       case "group-tombstone": {
         const group = this.#state.groups.get(record.group);
@@ -177,26 +210,63 @@ export class Shard {
     this.#isLoaded = true;
     this.#nextSweep = operation.now + this.#state.settings.retentionCheckMs;
     for (const group of this.#state.groups.values()) {
+      if (group.consumer !== null)
+        resumeGroup(new GroupWriter(this.#state, operation, group), this.#lastLoaded);
       if (group.stored !== null) this.#restore(operation, group, group.stored);
     }
   }
 
   join(operation: Operation, waiter: Waiter<JoinResult>, request: JoinRequest): void {
     assert(this.#isLoaded, "shard must be loaded");
+    const code = validateJoin(this.#state, request);
+    if (code !== ErrorCode.NONE) return operation.reply(waiter, joinError(code, request.memberId));
+    const writer = GroupWriter.open(this.#state, operation, request.groupId);
+    if (writer !== null) {
+      if (writer.group.members.size > 0)
+        return operation.reply(waiter, joinAsClassic(writer, request));
+      if (request.memberId !== "")
+        return operation.reply(waiter, joinError(ErrorCode.UNKNOWN_MEMBER_ID, request.memberId));
+      // An empty group takes the protocol of its next member.
+      writer.deleteGroup();
+      removeIfUnused(this.#state, writer.entry);
+    }
     planJoin(this.#state, operation, waiter, request);
   }
 
   sync(operation: Operation, waiter: Waiter<SyncResult>, request: SyncRequest): void {
     assert(this.#isLoaded, "shard must be loaded");
+    const writer = GroupWriter.open(this.#state, operation, request.groupId);
+    if (writer !== null) return operation.reply(waiter, syncAsClassic(writer, request));
     planSync(this.#state, operation, waiter, request);
   }
 
   heartbeat(operation: Operation, request: HeartbeatRequest): number {
+    const writer = GroupWriter.open(this.#state, operation, request.groupId);
+    if (writer !== null) return heartbeatAsClassic(writer, request);
     return planHeartbeat(this.#state, operation, request);
   }
 
   leave(operation: Operation, request: LeaveRequest): LeaveResult {
+    const writer = GroupWriter.open(this.#state, operation, request.groupId);
+    if (writer !== null) return leaveAsClassic(writer, request);
     return planLeave(this.#state, operation, request);
+  }
+
+  consumerHeartbeat(operation: Operation, request: ConsumerHeartbeat) {
+    assert(this.#isLoaded, "shard must be loaded");
+    return planConsumerHeartbeat(this.#state, operation, request);
+  }
+
+  /** Returns null if the group does not exist or is classic. */
+  describeConsumerGroup(groupId: string) {
+    const group = this.#state.groups.get(groupId)?.consumer;
+    return group ? describeConsumerGroup(this.#state.settings.cluster, group) : null;
+  }
+
+  /** Checks the member of an OffsetFetch, which classic groups ignore. Returns an error code. */
+  validateFetch(groupId: string, memberId: string | null, memberEpoch: number): number {
+    const group = this.#state.groups.get(groupId)?.consumer;
+    return group ? validateConsumerFetch(group, memberId, memberEpoch) : ErrorCode.NONE;
   }
 
   /** Returns error codes by topic and partition, in request order. */
@@ -246,6 +316,10 @@ export class Shard {
   tick(operation: Operation): void {
     assert(this.#isLoaded, "shard must be loaded");
     this.#state.timers.advance(operation.now, (timer) => onTimer(this.#state, operation, timer));
+    this.#state.memberTimers.advance(operation.now, (timer) =>
+      onMemberTimeout(this.#state, operation, timer),
+    );
+    resolveRegexes(this.#state, operation);
   }
 
   /** Whether `sweep` has work to do. */
@@ -343,6 +417,8 @@ export class Shard {
     if (group.members.size > this.#state.settings.groupMembersMax) {
       // group.max.size was lowered. Rebalancing lets members commit before some are removed.
       startRebalance(this.#state, operation, group, "the group exceeds group.max.size");
+    } else if (group.members.size > 0 && stored.leader === null) {
+      startRebalance(this.#state, operation, group, "the group was downgraded");
     }
   }
 
@@ -358,7 +434,7 @@ export class Shard {
       for (const partitions of group.offsets.values()) visited += partitions.size;
       visited += 1;
       const hasNoOffsets = expireOffsets(this.#state, operation, group);
-      if (hasNoOffsets && group.state === "Empty" && group.pending.size === 0)
+      if (hasNoOffsets && group.isEmpty() && group.pending.size === 0)
         removeGroup(this.#state, operation, group);
     }
   }

@@ -210,7 +210,7 @@ test("coordinator: a decoded record does not alias the read buffer", () => {
 
 test("coordinator: records of unknown types are skipped", () => {
   expect(decodeGroupRecord(stored(null, vectors.offset))).toBeNull();
-  expect(decodeGroupRecord(stored("0003000167", "0000"))).toBeNull();
+  expect(decodeGroupRecord(stored("000b000167", "0000"))).toBeNull();
 });
 
 test("coordinator: malformed records and future versions are rejected", () => {

@@ -13,6 +13,7 @@ import type { NewRecord, StoredRecord } from "../../wire/records.ts";
 import { type DecodeRejection, isRejected, rejection } from "../../wire/rejection.ts";
 import { assertNever } from "../../base/assert.ts";
 import type { CommittedOffset, GroupMetadata, GroupRecord } from "./coordinator.ts";
+import { decodeConsumerRecord, encodeConsumerRecord } from "./consumer/records.ts";
 
 const offsetKeyVersion = 1;
 const groupKeyVersion = 2;
@@ -33,6 +34,8 @@ export function encodeGroupRecord(record: GroupRecord, wall: number): NewRecord 
       return { key: groupKey(record.group), value: groupValue(record.value), timestamp: wall };
     case "group-tombstone":
       return { key: groupKey(record.group), value: null, timestamp: wall };
+    case "consumer":
+      return { ...encodeConsumerRecord(record), timestamp: wall };
     default:
       return assertNever(record);
   }
@@ -77,7 +80,7 @@ function groupValue(value: GroupMetadata): Uint8Array {
 }
 
 /**
- * Returns null for an unknown record type, such as those of newer group protocols. Returns an error
+ * Returns null for an unknown record type, such as those of share groups. Returns an error
  * for a malformed record or a future version, because skipping it would lose state. The result does
  * not alias the input.
  */
@@ -90,7 +93,7 @@ export function decodeGroupRecord({
   if (version === -1) return rejection("truncated");
   if (version === 0 || version === offsetKeyVersion) return decodeOffset(key, value);
   if (version === groupKeyVersion) return decodeGroup(key, value);
-  return null;
+  return decodeConsumerRecord(key, value);
 }
 
 function decodeOffset(key: Uint8Array, bytes: Uint8Array | null): GroupRecord | DecodeRejection {

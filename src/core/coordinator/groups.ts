@@ -49,6 +49,7 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
       offsetsRetentionMs: configs.brokerNumber("offsets.retention.minutes") * 60_000,
       retentionCheckMs: configs.brokerNumber("offsets.retention.check.interval.ms"),
       recordBytesMax: groupMetadataBytesMax,
+      cluster: this.#host.image,
       freeBytes: () => groupMemoryBytesMax - this.bytes,
     };
   }

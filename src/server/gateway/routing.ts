@@ -116,6 +116,10 @@ export const routes: { readonly [N in RequestName]?: Route<N> } = {
     split: (topology, body) => toCoordinator(topology, only(body.groups), body),
     entries: ({ groups }) => groups,
   },
+  ConsumerGroupDescribe: {
+    split: (topology, body) => toCoordinator(topology, only(body.groupIds), body),
+    entries: ({ groups }) => groups,
+  },
   OffsetFetch: {
     split: (topology, body) => toCoordinator(topology, only(body.groups).groupId, body),
     entries: ({ groups }) => groups,

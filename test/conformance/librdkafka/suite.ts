@@ -17,9 +17,9 @@ import { cached, needJava, needTool, run } from "../../harness/tools/tools.ts";
 import { confluentPackage } from "../../harness/tools/confluent.ts";
 import { Server } from "../../harness/servers/server.ts";
 
-export type EntryClass = "A" | "B" | "C";
+export type EntryClass = "A" | "B" | "C" | "E";
 /** How the runner and the server are set up for an entry; one runner per mode. */
-export type Mode = "plain" | "sockem" | "noautocreate";
+export type Mode = "plain" | "sockem" | "noautocreate" | "kip848";
 
 export interface Entry {
   readonly name: string;
@@ -40,7 +40,7 @@ export interface Outcome {
   readonly attempts: number;
 }
 
-const modes: readonly Mode[] = ["plain", "sockem", "noautocreate"];
+const modes: readonly Mode[] = ["plain", "sockem", "noautocreate", "kip848"];
 
 /** The timeout, as a multiple of the duration in entries.tsv. */
 const timeoutFactor = 4;
@@ -51,7 +51,7 @@ export function loadEntries(): Entry[] {
   const rows = text.split("\n").filter((line) => line !== "" && !line.startsWith("#"));
   return rows.slice(1).map((line): Entry => {
     const [name = "", entryClass, mode, quick, seconds] = line.split("\t");
-    if (entryClass !== "A" && entryClass !== "B" && entryClass !== "C") {
+    if (entryClass !== "A" && entryClass !== "B" && entryClass !== "C" && entryClass !== "E") {
       throw new Error(`entries.tsv: class of ${line}`);
     }
     const known = modes.find((each) => each === mode);
@@ -212,6 +212,7 @@ async function runRunner(
         TESTS: [...new Set(entries.map(numberOf))].join(" "),
         KAFKA_PATH: kafkaInstallation(tests),
         BROKERS: address,
+        ...(mode === "kip848" && { TEST_CONSUMER_GROUP_PROTOCOL: "consumer" }),
       },
     });
     await child.exited;
@@ -232,6 +233,6 @@ export function readReport(text: string, entries: readonly Entry[]): Outcome[] {
   return entries.map((entry) => ({
     entry,
     attempts: 1,
-    ...(found.get(entry.name) ?? { state: "MISSING", seconds: 0 }),
+    ...(found.get(entry.name.replace(/_kip848$/, "")) ?? { state: "MISSING", seconds: 0 }),
   }));
 }

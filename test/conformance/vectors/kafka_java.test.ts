@@ -242,7 +242,9 @@ function compareFields(
       kind: (structured ? "struct" : type) as typeof scalar.kind, // proof: compared, not used
       nullable: isIn(range(field.nullableVersions), theirVersion),
       tag: isIn(range(field.taggedVersions), theirVersion) ? (field.tag ?? null) : null,
-      byDefault: declared === undefined ? defaultOf(member) : declared,
+      // Kafka declares null for these, but its generated class defaults to an empty list.
+      byDefault:
+        declared === undefined || field.name === "AssignmentEpochs" ? defaultOf(member) : declared,
     });
     if (!structured) continue;
     const common = definition.commonStructs?.find((each) => each.name === type);

@@ -8,16 +8,27 @@ const renamedFields: Readonly<Record<string, string>> = {
   "ProduceResponse.topics": "responses",
   "ProduceResponse.topics.partitions": "partitionResponses",
   "ProduceResponse.topics.partitions.recordErrors.message": "batchIndexErrorMessage",
+  "ConsumerGroupMemberMetadataValue.classic": "classicMemberMetadata",
+  "ConsumerGroupMemberMetadataValue.classic.protocols": "supportedProtocols",
+  "ConsumerGroupTargetAssignmentMetadataValue.epoch": "assignmentEpoch",
+  "ConsumerGroupTargetAssignmentMetadataValue.timestamp": "assignmentTimestamp",
+  "ConsumerGroupRegularExpressionKey.subject": "regularExpression",
+  "ConsumerGroupCurrentMemberAssignmentValue.epoch": "memberEpoch",
+  "ConsumerGroupCurrentMemberAssignmentValue.previousEpoch": "previousMemberEpoch",
+  "ConsumerGroupCurrentMemberAssignmentValue.assigned": "assignedPartitions",
+  "ConsumerGroupCurrentMemberAssignmentValue.revoking": "partitionsPendingRevocation",
 };
 
 /** `path` is the dotted path of the field, starting with the message name. */
 export function kafkaName(path: string): string {
+  if (/^ConsumerGroup\w+Key\.group$/.test(path)) return "groupId";
+  if (/Member\w*Key\.subject$/.test(path)) return "memberId";
   return renamedFields[path] ?? path.slice(path.lastIndexOf(".") + 1);
 }
 
 /** Returns the name of Kafka's Java class for a message. */
 export function kafkaClass(message: string): string {
-  if (/^(OffsetCommit|GroupMetadata)(Key|Value)$/.test(message)) {
+  if (/^(OffsetCommit|GroupMetadata|ConsumerGroup\w+)(Key|Value)$/.test(message)) {
     return `org.apache.kafka.coordinator.group.generated.${message}`;
   }
   if (message.startsWith("TransactionLog"))

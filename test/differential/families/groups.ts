@@ -55,7 +55,7 @@ function identify(session: Session, { member: name, variant }: Caller) {
 }
 
 /** Encodes a version 0 consumer subscription, which the coordinator parses for OffsetDelete. */
-function subscription(topic: string, userDataBytes: number): Buffer {
+export function subscription(topic: string, userDataBytes: number): Buffer {
   const bytes = Buffer.alloc(12 + topic.length + userDataBytes);
   bytes.writeInt32BE(1, 2);
   bytes.writeInt16BE(topic.length, 6);
@@ -303,7 +303,7 @@ const describe = command(
     }),
 );
 
-const list = command(
+export const list = command(
   "ListGroups",
   {
     version: versionOf("ListGroups"),
@@ -318,7 +318,7 @@ const list = command(
   },
 );
 
-const remove = command(
+export const remove = command(
   "DeleteGroups",
   { version: versionOf("DeleteGroups"), others: mostly([], [""], ["missing"]) },
   async (session, { version, others }) => {

@@ -5,6 +5,7 @@ import { join } from "node:path";
 import type { SimulatorName } from "../simulators.ts";
 import { clusterBugs } from "./cluster.ts";
 import { compactionBugs } from "./compaction.ts";
+import { consumerGroupBugs } from "./consumer_groups.ts";
 import type { PlantedBug } from "./plant.ts";
 import { raftBugs } from "./raft.ts";
 import { replicationBugs } from "./replication.ts";
@@ -30,6 +31,7 @@ function entries(
 export const plantedBugs: readonly CatalogEntry[] = [
   ...entries("cluster", 1000, clusterBugs),
   ...entries("cluster", 1000, compactionBugs),
+  ...entries("cluster", 1000, consumerGroupBugs),
   ...entries("raft", 10_000, raftBugs),
   ...entries("replication", 10_000, replicationBugs),
 ];

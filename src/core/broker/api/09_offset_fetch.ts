@@ -3,7 +3,8 @@
 // Repeated groups and partitions are returned once, because their metadata may be large. The
 // response waits until the commits that it shows are durable.
 //
-// Errors: coordinator errors per group. Per partition: UNKNOWN_TOPIC_ID, and with require_stable
+// Errors per group: coordinator errors, UNKNOWN_MEMBER_ID and STALE_MEMBER_EPOCH (KIP-848 groups).
+// Per partition: UNKNOWN_TOPIC_ID, and with require_stable
 // (v7+) UNSTABLE_OFFSET_COMMIT while a transaction has a pending offset. A partition without a
 // committed offset returns -1 and no error.
 
@@ -41,6 +42,8 @@ interface TopicQuery {
 
 interface GroupQuery {
   readonly groupId: string;
+  readonly memberId: string | null;
+  readonly memberEpoch: number;
   /** Null: all topics. */
   readonly topics: readonly TopicQuery[] | null;
   readonly requireStable: boolean;
@@ -57,7 +60,7 @@ function handle(broker: Broker, call: FetchCall): void {
       ) ?? null;
     return fetchGroup(
       broker,
-      { groupId: request.groupId, topics, requireStable },
+      { groupId: request.groupId, memberId: null, memberEpoch: none, topics, requireStable },
       false,
       (response) => broker.reply(call, singleGroupResponse(response, version)),
     );
@@ -66,17 +69,22 @@ function handle(broker: Broker, call: FetchCall): void {
   const byGroup = new Map(request.groups.map((group) => [group.groupId, group]));
   const groups = new Array<GroupResponse>(byGroup.size);
   const finishOne = countdown(groups.length, () => broker.reply(call, batchedResponse(groups)));
-  for (const [at, { groupId, topics }] of [...byGroup.values()].entries()) {
+  for (const [at, { groupId, memberId, memberEpoch, topics }] of [...byGroup.values()].entries()) {
     const seen = new PartitionSet();
     const query = topics?.map((topic) =>
       byId
         ? queryById(broker, topic.topicId, distinct(seen, topic.topicId, topic.partitionIndexes))
         : queryByName(broker, topic.name, distinct(seen, topic.name, topic.partitionIndexes)),
     );
-    fetchGroup(broker, { groupId, topics: query ?? null, requireStable }, byId, (response) => {
-      groups[at] = response;
-      finishOne();
-    });
+    fetchGroup(
+      broker,
+      { groupId, memberId, memberEpoch, topics: query ?? null, requireStable },
+      byId,
+      (response) => {
+        groups[at] = response;
+        finishOne();
+      },
+    );
   }
 }
 
@@ -119,12 +127,17 @@ function fetchGroup(
   const { groupId, topics } = query;
   broker.groups.execute(
     groupId,
-    (shard) =>
-      topics === null
-        ? allOffsets(broker, shard, query, byId)
-        : topics.map((topic) => offsetsOf(shard, query, topic, byId)),
-    (code, responses) =>
-      done({ groupId, topics: responses ?? errorTopics(topics, byId, code), errorCode: code }),
+    (shard) => {
+      const errorCode = shard.validateFetch(groupId, query.memberId, query.memberEpoch);
+      if (errorCode !== ErrorCode.NONE) return { groupId, topics: [], errorCode };
+      const offsets =
+        topics === null
+          ? allOffsets(broker, shard, query, byId)
+          : topics.map((topic) => offsetsOf(shard, query, topic, byId));
+      return { groupId, topics: offsets, errorCode };
+    },
+    (code, response) =>
+      done(response ?? { groupId, topics: errorTopics(topics, byId, code), errorCode: code }),
   );
 }
 

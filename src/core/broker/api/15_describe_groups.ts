@@ -16,8 +16,8 @@ import { countdown, truncateGroupId } from "../../coordinator/groups.ts";
 
 const notFoundSince = 6;
 /** Without access control everything is allowed: read 3, delete 6, describe 8, describe and alter configs 10, 11. */
-const allOperations = (1 << 3) | (1 << 6) | (1 << 8) | (1 << 10) | (1 << 11);
-const operationsOmitted = -2147483648;
+export const allOperations = (1 << 3) | (1 << 6) | (1 << 8) | (1 << 10) | (1 << 11);
+export const operationsOmitted = -2147483648;
 
 type DescribeCall = Call<DescribeGroupsRequest, DescribeGroupsResponse>;
 type GroupResponse = DescribeGroupsResponse["groups"][number];

@@ -8,27 +8,20 @@ import type {
   ListGroupsRequest,
   ListGroupsResponse,
 } from "../../../../proto/kafka/16_list_groups.ts";
-import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
-/** The only supported group type. */
-const groupType = "classic";
-
 function handle(broker: Broker, call: Call<ListGroupsRequest, ListGroupsResponse>): void {
   const states = new Set(call.request.statesFilter.map((state) => state.toLowerCase()));
-  const types = call.request.typesFilter.map((type) => type.toLowerCase());
-  if (types.length > 0 && !types.includes(groupType)) {
-    return broker.reply(call, { throttleTimeMs: 0, errorCode: ErrorCode.NONE, groups: [] });
-  }
+  const types = new Set(call.request.typesFilter.map((type) => type.toLowerCase()));
   broker.groups.executeOnAll(
-    (shard) => shard.list(states),
+    (shard) => shard.list(states).filter(({ type }) => types.size === 0 || types.has(type)),
     (errorCode, results) => {
-      const groups = results.flat().map(({ groupId, protocolType, state }) => ({
+      const groups = results.flat().map(({ groupId, protocolType, state, type }) => ({
         groupId,
         protocolType,
         groupState: state,
-        groupType,
+        groupType: type,
       }));
       broker.reply(call, { throttleTimeMs: 0, errorCode, groups });
     },

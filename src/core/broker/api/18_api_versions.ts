@@ -20,7 +20,10 @@ const latestVersion = 5;
 const featureLevelZeroSince = 4;
 
 /** Clients choose protocols by these levels (KIP-584). They cannot be changed. */
-const features = [{ name: "transaction.version", level: 2 }];
+const features = [
+  { name: "group.version", level: 1 },
+  { name: "transaction.version", level: 2 },
+];
 
 function handle(broker: Broker, call: Call<ApiVersionsRequest, ApiVersionsResponse>): void {
   const { ranges } = broker;

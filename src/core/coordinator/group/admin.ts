@@ -1,15 +1,24 @@
 // The admin operations on groups: ListGroups, DescribeGroups and DeleteGroups.
 
 import { ErrorCode } from "../../../base/error_code.ts";
-import { type Group, type GroupState, type Member, noBytes } from "./group.ts";
+import {
+  consumerProtocolType,
+  type Group,
+  type GroupState,
+  type Member,
+  noBytes,
+} from "./group.ts";
 import { removeOffsets } from "./offsets.ts";
 import { removeIfUnused, type ShardState } from "./state.ts";
 import type { Operation } from "./operation.ts";
+import type { ConsumerGroupState } from "../consumer/consumer_group.ts";
+import { GroupWriter } from "../consumer/group_writer.ts";
 
 export interface ListedGroup {
   readonly groupId: string;
   readonly protocolType: string;
-  readonly state: GroupState;
+  readonly state: GroupState | ConsumerGroupState;
+  readonly type: "classic" | "consumer";
 }
 
 export interface DescribedGroup {
@@ -35,16 +44,20 @@ export interface DescribedMember {
 export function listGroups(state: ShardState, states: ReadonlySet<string>): readonly ListedGroup[] {
   const groups: ListedGroup[] = [];
   for (const group of state.groups.values()) {
-    if (states.size > 0 && !states.has(group.state.toLowerCase())) continue;
-    groups.push({ groupId: group.id, protocolType: group.protocolType ?? "", state: group.state });
+    const { id: groupId, consumer } = group;
+    const listed: ListedGroup =
+      consumer === null
+        ? { groupId, type: "classic", protocolType: group.protocolType ?? "", state: group.state }
+        : { groupId, type: "consumer", protocolType: consumerProtocolType, state: consumer.state };
+    if (states.size === 0 || states.has(listed.state.toLowerCase())) groups.push(listed);
   }
   return groups;
 }
 
-/** Returns null if the group does not exist. */
+/** Returns null if the group does not exist or is not classic. */
 export function describeGroup(state: ShardState, groupId: string): DescribedGroup | null {
   const group = state.groups.get(groupId);
-  if (group === undefined) return null;
+  if (group === undefined || group.consumer !== null) return null;
   const isStable = group.state === "Stable";
   return {
     groupId,
@@ -70,7 +83,7 @@ function describeMember(group: Group, member: Member, isStable: boolean): Descri
 export function planDelete(state: ShardState, operation: Operation, groupId: string): number {
   const group = state.groups.get(groupId);
   if (group === undefined) return ErrorCode.GROUP_ID_NOT_FOUND;
-  if (group.state !== "Empty") return ErrorCode.NON_EMPTY_GROUP;
+  if (!group.isEmpty()) return ErrorCode.NON_EMPTY_GROUP;
   removeOffsets(state, group, operation.records);
   removeGroup(state, operation, group);
   return ErrorCode.NONE;
@@ -83,6 +96,7 @@ export function planDelete(state: ShardState, operation: Operation, groupId: str
 export function removeGroup(state: ShardState, operation: Operation, group: Group): void {
   group.cancelTimers(state.timers);
   group.pending.clear();
+  GroupWriter.open(state, operation, group.id)?.deleteGroup();
   if (group.stored !== null) operation.records.push({ kind: "group-tombstone", group: group.id });
   removeIfUnused(state, group);
 }

@@ -27,6 +27,14 @@ export const testSettings: GroupSettings = {
   retentionCheckMs: 600_000,
   recordBytesMax: 4 * 1024 * 1024,
   freeBytes: () => Number.POSITIVE_INFINITY,
+  // Classic groups do not read the cluster's metadata.
+  cluster: {
+    index: 0,
+    configs: { brokerValue: () => null, brokerNumber: () => 0, groupNumber: () => 0 },
+    topicByName: () => undefined,
+    topicById: () => undefined,
+    topicNames: () => [],
+  },
 };
 
 const encoder = new TextEncoder();

@@ -19,6 +19,7 @@ import type { Deadlines } from "../../../base/deadlines.ts";
 import type { CommittedOffset, GroupMetadata } from "./records.ts";
 import { groupBytes, memberBytes, metadataBytes, offsetBytes } from "./memory.ts";
 import type { Waiter } from "./operation.ts";
+import type { ConsumerGroup } from "../consumer/consumer_group.ts";
 
 export type GroupState = "Empty" | "PreparingRebalance" | "CompletingRebalance" | "Stable";
 
@@ -196,6 +197,9 @@ export class Group {
   /** Durable, changed by `apply` only: topic -> partition -> offset. No topic is empty. */
   readonly offsets = new Map<string, Map<PartitionIndex, CommittedOffset>>();
 
+  /** Durable. While the group uses the protocol of KIP-848, the classic state above stays empty. */
+  consumer: ConsumerGroup | null = null;
+
   readonly #shard: { bytes: number };
 
   /** The group adds the memory of its members to `shard.bytes`. */
@@ -206,7 +210,7 @@ export class Group {
 
   /** Recomputes the group's share of `ShardState.bytes`. */
   countBytes(): number {
-    let bytes = groupBytes(this.id) + metadataBytes(this.stored);
+    let bytes = groupBytes(this.id) + metadataBytes(this.stored) + (this.consumer?.bytes ?? 0);
     for (const member of this.members.values()) bytes += memberBytes(member);
     for (const [topic, partitions] of this.offsets)
       for (const value of partitions.values()) bytes += offsetBytes(topic, value);
@@ -214,12 +218,28 @@ export class Group {
   }
 
   isDurable(): boolean {
-    return this.stored !== null || this.offsets.size > 0;
+    return this.stored !== null || this.consumer !== null || this.offsets.size > 0;
   }
 
   /** Whether the group has no stored or about-to-be-stored state, members or pending members. */
   isUnused(): boolean {
     return !this.isDurable() && !this.storing && this.members.size === 0 && this.pending.size === 0;
+  }
+
+  /** Whether the group has no members of either protocol. */
+  isEmpty(): boolean {
+    return this.state === "Empty" && (this.consumer?.members.size ?? 0) === 0;
+  }
+
+  /** Drops the classic state. The caller must first cancel timers and complete waiting requests. */
+  resetMembership(): void {
+    for (const member of this.members.values()) this.remove(member);
+    this.pending.clear();
+    this.transitionTo("Empty", -1);
+    this.generation = 0;
+    this.protocolType = null;
+    this.protocol = null;
+    this.subscribed = null;
   }
 
   usesConsumerProtocol(): boolean {
@@ -228,6 +248,7 @@ export class Group {
 
   /** A consumer group with unknown subscriptions is assumed to subscribe to every topic. */
   isSubscribedTo(topic: string): boolean {
+    if (this.consumer !== null) return this.consumer.isSubscribedTo(topic);
     return this.subscribed === null ? this.usesConsumerProtocol() : this.subscribed.has(topic);
   }
 

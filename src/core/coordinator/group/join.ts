@@ -62,6 +62,18 @@ export interface JoinRequest {
 
 type JoinWaiter = Waiter<JoinResult>;
 
+/** The checks that do not depend on the group. Returns an error code. */
+export function validateJoin(
+  { settings }: ShardState,
+  { groupId, sessionTimeoutMs }: JoinRequest,
+): number {
+  if (groupId === "") return ErrorCode.INVALID_GROUP_ID;
+  const isInRange =
+    sessionTimeoutMs >= settings.sessionTimeoutMsMin &&
+    sessionTimeoutMs <= settings.sessionTimeoutMsMax;
+  return isInRange ? ErrorCode.NONE : ErrorCode.INVALID_SESSION_TIMEOUT;
+}
+
 export function planJoin(
   state: ShardState,
   operation: Operation,
@@ -69,14 +81,6 @@ export function planJoin(
   request: JoinRequest,
 ): void {
   const reject = (code: number): void => operation.reply(waiter, joinError(code, request.memberId));
-  if (request.groupId === "") return reject(ErrorCode.INVALID_GROUP_ID);
-  const { sessionTimeoutMsMin, sessionTimeoutMsMax } = state.settings;
-  if (
-    request.sessionTimeoutMs < sessionTimeoutMsMin ||
-    request.sessionTimeoutMs > sessionTimeoutMsMax
-  ) {
-    return reject(ErrorCode.INVALID_SESSION_TIMEOUT);
-  }
   // Metadata that can never be stored must not take memory or disturb the current members.
   const bytes = request.protocols.reduce((sum, { metadata }) => sum + metadata.byteLength, 0);
   if (bytes > state.settings.recordBytesMax) {
@@ -344,7 +348,7 @@ function generateMemberId(random: Random, group: Group, name: string): string {
 }
 
 /** RFC 9562 version 4. */
-function uuid(random: Random): string {
+export function uuid(random: Random): string {
   const hex = (value: number): string => value.toString(16).padStart(8, "0");
   const a = hex(random.uint32());
   const b = hex(((random.uint32() & 0xffff0fff) | 0x4000) >>> 0);

@@ -18,6 +18,7 @@ import { resetSessionTimer } from "./rebalance.ts";
 import { offsetBytes } from "./memory.ts";
 import { canGrow, type ShardState } from "./state.ts";
 import type { Operation } from "./operation.ts";
+import { validateConsumerCommit } from "../consumer/offset_fencing.ts";
 
 export interface CommitRequest {
   readonly groupId: string;
@@ -27,7 +28,7 @@ export interface CommitRequest {
   readonly instanceId: string | null;
   /** -1 uses the broker's retention. */
   readonly retentionMs: number;
-  /** The request version supports GROUP_ID_NOT_FOUND. */
+  /** The request version supports GROUP_ID_NOT_FOUND and member epochs. */
   readonly supportsGroupIdNotFound: boolean;
   readonly topics: readonly CommitTopic[];
   /** Set by TxnOffsetCommit: the offsets stay pending until this producer's transaction ends. */
@@ -116,11 +117,13 @@ function validateCommit(state: ShardState, operation: Operation, request: Commit
       ? ErrorCode.GROUP_ID_NOT_FOUND
       : ErrorCode.ILLEGAL_GENERATION;
   }
-  if (generation < 0 && group.state === "Empty") return ErrorCode.NONE;
+  if (generation < 0 && group.isEmpty()) return ErrorCode.NONE;
   // Producers older than KIP-447 do not know the consumer's membership.
   const isTransactional = request.producer !== undefined;
   if (generation < 0 && memberId === "" && instanceId === null)
     return isTransactional ? ErrorCode.NONE : ErrorCode.UNKNOWN_MEMBER_ID;
+  if (group.consumer !== null)
+    return validateConsumerCommit(group.consumer, request, request.supportsGroupIdNotFound);
   const code = memberError(group, memberId, instanceId);
   if (code !== ErrorCode.NONE) return code;
   if (generation !== group.generation) return ErrorCode.ILLEGAL_GENERATION;

@@ -11,6 +11,7 @@ export interface GroupEvent {
     | "group-rebalance"
     | "group-generation"
     | "group-empty"
+    | "group-migrated"
     | "group-metadata-too-large"
     | "group-memory-exhausted"
     | "member-expired"

@@ -2,6 +2,7 @@
 // Kafka's format, where a tombstone deletes its key.
 
 import type { LeaderEpoch, None, Offset, PartitionIndex, TopicId } from "../../../base/ids.ts";
+import { type ConsumerRecord, sizeOf } from "../consumer/records.ts";
 
 /** One committed offset of one group and partition. */
 export interface CommittedOffset {
@@ -37,7 +38,7 @@ export interface GroupMetadata {
   readonly generation: number;
   /** Null: the group is empty. */
   readonly protocol: string | null;
-  /** Null: the group is empty. */
+  /** Null: the group is empty, or was downgraded and must rebalance. */
   readonly leader: string | null;
   /** Unix ms of the last state change; -1 = unknown. */
   readonly stateTimestamp: number;
@@ -45,6 +46,7 @@ export interface GroupMetadata {
 }
 
 export type GroupRecord =
+  | ConsumerRecord
   | {
       readonly kind: "offset-commit";
       readonly group: string;
@@ -70,6 +72,8 @@ export function recordBytes(record: GroupRecord): number {
       return fieldsBytes(record.group, record.topic, record.value.metadata);
     case "offset-tombstone":
       return fieldsBytes(record.group, record.topic);
+    case "consumer":
+      return sizeOf(record);
     case "group-tombstone":
       return fieldsBytes(record.group);
     case "group-metadata": {

@@ -8,6 +8,9 @@ import { groupBytes } from "./memory.ts";
 import { type GroupMetadata, recordBytes } from "./records.ts";
 import type { PendingOffsets } from "./pending_offsets.ts";
 import type { Operation } from "./operation.ts";
+import type { ClusterView } from "../consumer/cluster_view.ts";
+import type { MemberTimer } from "../consumer/consumer_group.ts";
+import type { RegexResolver } from "../consumer/regex_resolver.ts";
 
 export interface GroupSettings {
   /** Kafka: group.min.session.timeout.ms, group.max.session.timeout.ms. */
@@ -27,6 +30,7 @@ export interface GroupSettings {
   readonly recordBytesMax: number;
   /** What is left of the group memory limit, which all shards of the node share. */
   readonly freeBytes: () => number;
+  readonly cluster: ClusterView;
 }
 
 /**
@@ -40,6 +44,8 @@ export interface ShardState {
   readonly random: Random;
   readonly subscribedTopics: SubscribedTopics;
   readonly timers: Deadlines<GroupTimer>;
+  readonly memberTimers: Deadlines<MemberTimer>;
+  readonly regexResolver: RegexResolver;
   readonly groups: Map<string, Group>;
   readonly pendingOffsets: PendingOffsets;
   /** Estimated memory of `groups`, without their timers. */
@@ -77,8 +83,8 @@ export function logEvent(
   operation.events.push({
     event,
     group: group.id,
-    generation: group.generation,
-    members: group.members.size,
+    generation: group.consumer?.epoch ?? group.generation,
+    members: (group.consumer ?? group).members.size,
     reason,
   });
 }

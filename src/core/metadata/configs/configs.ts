@@ -323,6 +323,38 @@ export class Configs {
     return null;
   }
 
+  /** Returns a group's value of a `consumer.*` config, or else the broker's default for it. */
+  groupNumber(groupId: string, name: string): number {
+    return this.#groupNumber(this.of(ConfigResource.group, groupId), name);
+  }
+
+  /** Returns an error message if these group overrides are invalid, otherwise null. */
+  validateGroupConfigs(overrides: ReadonlyMap<string, string>): string | null {
+    const error = validateAll(groupConfigByName, overrides, "group");
+    if (error !== null) return error;
+    for (const [name, text] of overrides) {
+      if (name.startsWith("consumer.") && this.#groupNumber(overrides, name) !== numberOf(text))
+        return `Invalid value ${text} for ${name}: it must be between ${this.#groupBounds(name).join(" and ")}`;
+    }
+    const [interval, timeout] = ["consumer.heartbeat.interval.ms", "consumer.session.timeout.ms"];
+    const isOrdered =
+      this.#groupNumber(overrides, interval) < this.#groupNumber(overrides, timeout);
+    return isOrdered ? null : `${interval} must be less than ${timeout}`;
+  }
+
+  /** An override is clamped, because the broker's bounds may have changed since it was set. */
+  #groupNumber(overrides: ReadonlyMap<string, string>, name: string): number {
+    const text = overrides.get(name);
+    if (text === undefined) return this.brokerNumber(`group.${name}`);
+    const [min, max] = this.#groupBounds(name);
+    return Math.min(Math.max(numberOf(text), min), max);
+  }
+
+  #groupBounds(name: string): [min: number, max: number] {
+    const bound = (side: string) => this.brokerNumber(`group.${name.replace(".", `.${side}.`)}`);
+    return [bound("min"), bound("max")];
+  }
+
   /** Returns the maximum number of connections from one IP address. */
   connectionLimitOf(address: string): number {
     for (const override of listOf(this.brokerValue("max.connections.per.ip.overrides") ?? "")) {
@@ -398,10 +430,6 @@ function validateAll(
     if (error !== null) return error;
   }
   return null;
-}
-
-export function validateGroupConfigs(values: ReadonlyMap<string, string>): string | null {
-  return validateAll(groupConfigByName, values, "group");
 }
 
 export function validateClientMetricsConfigs(values: ReadonlyMap<string, string>): string | null {

@@ -1,5 +1,5 @@
-// Group configs and client metrics subscription configs, as Kafka 4.4 defines them. Timeouts must
-// stay within the bounds that Kafka brokers enforce by default.
+// Group configs and client metrics subscription configs, as Kafka 4.4 defines them. Broker configs
+// bound the `consumer.*` values. The others must stay within the default bounds of Kafka.
 
 import {
   any,
@@ -49,21 +49,21 @@ export const groupConfigs: readonly ConfigSpec[] = [
     "consumer.assignment.interval.ms",
     "int",
     "1000",
-    between(0, 15_000),
+    atLeast(0),
     "Minimum interval between assignments in a consumer group.",
   ),
   define(
     "consumer.heartbeat.interval.ms",
     "int",
     "5000",
-    between(5_000, 15_000),
+    atLeast(1),
     "Heartbeat interval of the members of a consumer group.",
   ),
   define(
     "consumer.session.timeout.ms",
     "int",
     "45000",
-    between(45_000, 60_000),
+    atLeast(1),
     "Session timeout of the members of a consumer group.",
   ),
   define(

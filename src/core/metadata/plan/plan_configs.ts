@@ -11,7 +11,6 @@ import {
   validateDynamicBrokerConfig,
   validateClientMetricsConfigs,
   ConfigResource,
-  validateGroupConfigs,
   specOf,
 } from "../configs/configs.ts";
 import type { ClusterImage } from "../image/image.ts";
@@ -170,7 +169,7 @@ function validateValues(
     }
     case "group":
       if (change.name === "") return invalid(ErrorCode.INVALID_REQUEST, "The group ID is empty");
-      return invalid(ErrorCode.INVALID_CONFIG, validateGroupConfigs(after));
+      return invalid(ErrorCode.INVALID_CONFIG, image.configs.validateGroupConfigs(after));
     case "client-metrics":
       if (change.name === "")
         return invalid(ErrorCode.INVALID_REQUEST, "The subscription name is empty");

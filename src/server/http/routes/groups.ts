@@ -3,7 +3,7 @@
 import { type Static, Type } from "@sinclair/typebox";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, offset } from "../../../base/ids.ts";
-import { assignmentOf } from "../../../wire/assignment.ts";
+import { assignmentOf, describedPartitions } from "../../../wire/assignment.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { latest, offsetsAt } from "../../gateway/positions.ts";
 import { Problem, problemOf } from "../../gateway/problems.ts";
@@ -38,6 +38,8 @@ const groupDescription = Type.Object({
   state: Type.String(),
   protocol: Type.String(),
   assignor: Type.String(),
+  type: Type.String({ description: "`classic`, or `consumer` for a KIP-848 group." }),
+  epoch: Type.Optional(Type.Integer({ description: "The epoch of a KIP-848 group." })),
   members: Type.Array(
     Type.Object({
       memberId: Type.String(),
@@ -45,6 +47,17 @@ const groupDescription = Type.Object({
       clientId: Type.String(),
       host: Type.String(),
       assigned: Type.Array(topicPartition),
+      target: Type.Optional(
+        Type.Array(topicPartition, {
+          description: "In a KIP-848 group, the partitions that the member is moving to.",
+        }),
+      ),
+      epoch: Type.Optional(Type.Integer()),
+      type: Type.Optional(
+        Type.String({
+          description: "In a KIP-848 group, the member's protocol: `consumer` or `classic`.",
+        }),
+      ),
     }),
   ),
 });
@@ -115,14 +128,47 @@ async function awaitCoordinator(session: Session, group: string) {
   }
 }
 
+async function describeConsumerGroup(
+  session: Session,
+  group: string,
+): Promise<Static<typeof groupDescription>> {
+  const { groups } = await session.request("ConsumerGroupDescribe", {
+    groupIds: [group],
+    includeAuthorizedOperations: false,
+  });
+  const found = checkResult(groups[0], group);
+  return {
+    group,
+    state: found.groupState,
+    type: "consumer",
+    protocol: "consumer",
+    assignor: found.assignorName,
+    epoch: found.groupEpoch,
+    members: found.members.map((member) => ({
+      memberId: member.memberId,
+      instanceId: member.instanceId,
+      clientId: member.clientId,
+      host: member.clientHost.replace(/^\//, ""),
+      assigned: describedPartitions(member.assignment),
+      target: describedPartitions(member.targetAssignment),
+      epoch: member.memberEpoch,
+      type: member.memberType === 0 ? "classic" : "consumer",
+    })),
+  };
+}
+
 async function describeGroup(
   session: Session,
   group: string,
 ): Promise<Static<typeof groupDescription>> {
-  const result = checkResult(await awaitCoordinator(session, group), group);
+  const classic = await awaitCoordinator(session, group);
+  if (classic?.errorCode === ErrorCode.GROUP_ID_NOT_FOUND)
+    return describeConsumerGroup(session, group);
+  const result = checkResult(classic, group);
   return {
     group,
     state: result.groupState,
+    type: "classic",
     protocol: result.protocolType,
     assignor: result.protocolData,
     members: result.members.map((member) => ({

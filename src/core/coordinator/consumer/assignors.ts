@@ -1,0 +1,147 @@
+// The server-side assignors. Each gives every partition to exactly one subscriber of its topic.
+
+import { elementAt } from "../../../base/arrays.ts";
+import { assert } from "../../../base/assert.ts";
+import type { TopicId } from "../../../base/ids.ts";
+import { Assignment } from "./assignment.ts";
+
+export interface Subscriber {
+  readonly id: string;
+  readonly instanceId: string | null;
+  readonly topics: ReadonlySet<TopicId>;
+  /** The previous target. After an upgrade it can overlap with that of other members. */
+  readonly previous: Assignment;
+}
+
+/** Returns assignments by member id. Every topic in `partitionCounts` must have a subscriber. */
+type Assignor = (
+  members: readonly Subscriber[],
+  partitionCounts: ReadonlyMap<TopicId, number>,
+) => Map<string, Assignment>;
+
+/**
+ * Splits each topic into consecutive ranges, so that topics with the same subscribers and partition
+ * count are co-partitioned. Static members sort by instance id to keep their range over restarts.
+ */
+export const assignRanges: Assignor = (members, partitionCounts) => {
+  const keyOf = ({ id, instanceId }: Subscriber) =>
+    instanceId === null ? `1${id}` : `0${instanceId}`;
+  const sorted = members
+    .toSorted((a, b) => (keyOf(a) < keyOf(b) ? -1 : 1))
+    .map((member) => ({ ...member, assignment: new Assignment() }));
+  for (const [topicId, count] of partitionCounts) {
+    const subscribers = sorted.filter(({ topics }) => topics.has(topicId));
+    let next = 0;
+    for (const [rank, { assignment }] of subscribers.entries()) {
+      const end = next + Math.ceil((count - next) / (subscribers.length - rank));
+      for (; next < end; next += 1) assignment.add(topicId, next);
+    }
+  }
+  return new Map(sorted.map(({ id, assignment }) => [id, assignment]));
+};
+
+/** A member's partitions while the uniform assignor runs. */
+interface Share {
+  readonly member: Subscriber;
+  /** No topic is empty. */
+  readonly partitions: Map<TopicId, number[]>;
+  size: number;
+  /** Index in `Shares.ranked`. */
+  rank: number;
+}
+
+class Shares {
+  /** In ascending order of size. */
+  readonly ranked: Share[];
+
+  constructor(members: readonly Subscriber[]) {
+    this.ranked = members.map((member, rank) => ({ member, partitions: new Map(), size: 0, rank }));
+  }
+
+  add(share: Share, topicId: TopicId, partition: number): void {
+    const partitions = share.partitions.get(topicId);
+    if (partitions === undefined) share.partitions.set(topicId, [partition]);
+    else partitions.push(partition);
+    this.#swap(share, this.#countBelow(share.size + 1) - 1);
+    share.size += 1;
+  }
+
+  /** Moves one partition to the smallest share that can take it, if that improves the balance. */
+  shed(donor: Share): boolean {
+    for (const receiver of this.ranked) {
+      if (receiver.size + 1 >= donor.size) break;
+      for (const [topicId, partitions] of donor.partitions) {
+        if (!receiver.member.topics.has(topicId)) continue;
+        const partition = partitions.pop();
+        assert(partition !== undefined, "no topic of a share is empty");
+        // Rotating the topics makes the receiver get some of each.
+        donor.partitions.delete(topicId);
+        if (partitions.length > 0) donor.partitions.set(topicId, partitions);
+        this.#swap(donor, this.#countBelow(donor.size));
+        donor.size -= 1;
+        this.add(receiver, topicId, partition);
+        return true;
+      }
+    }
+    return false;
+  }
+
+  #countBelow(size: number): number {
+    let low = 0;
+    for (let high = this.ranked.length; low < high; ) {
+      const middle = (low + high) >>> 1;
+      if (elementAt(this.ranked, middle).size < size) low = middle + 1;
+      else high = middle;
+    }
+    return low;
+  }
+
+  #swap(share: Share, rank: number): void {
+    const other = elementAt(this.ranked, rank);
+    other.rank = share.rank;
+    share.rank = rank;
+    this.ranked[other.rank] = other;
+    this.ranked[rank] = share;
+  }
+}
+
+/** One round balances equal subscriptions. With different ones, a move can enable further moves. */
+const balancingRoundsMax = 10;
+
+/**
+ * Balances the number of partitions per member and keeps partitions where they are if it can. With
+ * equal subscriptions, the counts differ by at most one and the number of moves is minimal.
+ */
+export const assignUniformly: Assignor = (members, partitionCounts) => {
+  const shares = new Shares(members);
+  const kept = new Assignment();
+  for (const share of shares.ranked.slice()) {
+    share.member.previous.forEach((topicId, partition) => {
+      const exists = partition >= 0 && partition < (partitionCounts.get(topicId) ?? 0);
+      if (!exists || !share.member.topics.has(topicId) || kept.has(topicId, partition)) return;
+      kept.add(topicId, partition);
+      shares.add(share, topicId, partition);
+    });
+  }
+  for (const [topicId, count] of partitionCounts) {
+    for (let partition = 0; partition < count; partition += 1) {
+      if (kept.has(topicId, partition)) continue;
+      const smallest = shares.ranked.find(({ member }) => member.topics.has(topicId));
+      assert(smallest !== undefined, "every topic has a subscriber");
+      shares.add(smallest, topicId, partition);
+    }
+  }
+  for (let round = 0, hasMoved = true; hasMoved && round < balancingRoundsMax; round += 1) {
+    hasMoved = false;
+    for (let rank = members.length - 1; rank > 0; rank -= 1)
+      while (shares.shed(elementAt(shares.ranked, rank))) hasMoved = true;
+  }
+  return new Map(
+    shares.ranked.map((share) => [
+      share.member.id,
+      new Assignment(
+        [...share.partitions].map(([topicId, partitions]) => ({ topicId, partitions })),
+      ),
+    ]),
+  );
+};

@@ -1,0 +1,29 @@
+// The part of the metadata image that consumer groups read.
+
+import type { TopicId } from "../../../base/ids.ts";
+import type { Configs, Topic } from "../../metadata/metadata.ts";
+import type { Assignment } from "./assignment.ts";
+
+export interface ClusterView {
+  readonly index: number;
+  readonly configs: Pick<Configs, "brokerValue" | "brokerNumber" | "groupNumber">;
+  topicByName(name: string): Topic | undefined;
+  topicById(id: TopicId): Topic | undefined;
+  /** Returns the same array until a topic is created or deleted. */
+  topicNames(): readonly string[];
+}
+
+/** The enabled assignors. The first is the default. */
+export function assignorNames({ configs }: ClusterView): string[] {
+  return (configs.brokerValue("group.consumer.assignors") ?? "")
+    .split(",")
+    .map((name) => name.trim());
+}
+
+/** Lists an assignment with topic names, leaving out deleted topics. */
+export function withTopicNames(cluster: ClusterView, assignment: Assignment) {
+  return assignment.list().flatMap(({ topicId, partitions }) => {
+    const topicName = cluster.topicById(topicId)?.name;
+    return topicName === undefined ? [] : [{ topicId, topicName, partitions }];
+  });
+}

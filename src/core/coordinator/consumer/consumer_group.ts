@@ -1,0 +1,237 @@
+// The state of a consumer group (KIP-848). Three epochs drive a rebalance:
+//
+// 1. The group epoch increases when members, subscriptions or subscribed topics change.
+// 2. The assignor computes a target assignment for that epoch (target.ts).
+// 3. Each member moves to the target on its own heartbeats, and then takes its epoch (reconcile.ts).
+//
+// Invariant: a partition is assigned to a member only when no other member has it assigned or is
+// still revoking it.
+//
+// Each record sets one key, and `apply` does not depend on the order of different keys, because
+// compaction may remove any record that was later overwritten.
+
+import { assertNever } from "../../../base/assert.ts";
+import type { TopicId } from "../../../base/ids.ts";
+import { Assignment } from "./assignment.ts";
+import { type Change, sizeOf, type ValueOf } from "./records.ts";
+
+export type ConsumerGroupState = "Empty" | "Assigning" | "Reconciling" | "Stable";
+
+/** Kafka's codes for a member's progress toward its target. */
+export const MemberState = {
+  stable: 0,
+  /** Must confirm that it has revoked partitions before its epoch advances. */
+  unrevoked: 1,
+  /** Has the target's epoch, but other members still own some of its partitions. */
+  unreleased: 2,
+} as const;
+
+/** Member epochs with a special meaning in a heartbeat. */
+export const Epoch = { join: 0, leave: -1, staticLeave: -2 } as const;
+
+export type MemberMetadata = ValueOf<"member">;
+
+export const blankMetadata: MemberMetadata = {
+  instanceId: null,
+  rackId: null,
+  clientId: "",
+  clientHost: "",
+  subscribedTopicNames: [],
+  subscribedTopicRegex: "",
+  rebalanceTimeoutMs: -1,
+  serverAssignor: null,
+  classic: null,
+};
+
+export interface CurrentAssignment {
+  readonly epoch: number;
+  /** Still accepted in a heartbeat, because the response with `epoch` may have been lost. */
+  readonly previousEpoch: number;
+  readonly state: number;
+  readonly assigned: Assignment;
+  /** Taken from the member, which has not confirmed that yet. */
+  readonly revoking: Assignment;
+}
+
+export const noPartitions = new Assignment();
+
+const unassigned: CurrentAssignment = {
+  epoch: Epoch.join,
+  previousEpoch: -1,
+  state: MemberState.stable,
+  assigned: noPartitions,
+  revoking: noPartitions,
+};
+
+/** Either timeout removes the member. */
+export interface MemberTimer {
+  readonly kind: "session" | "rebalance";
+  readonly groupId: string;
+  readonly member: ConsumerMember;
+}
+
+/** Estimated heap sizes. An owned partition also has an entry in the group's index. */
+const memberOverheadBytes = 2048;
+export const partitionBytes = 64;
+
+export class ConsumerMember {
+  readonly id: string;
+  metadata = blankMetadata;
+  target = noPartitions;
+  current = unassigned;
+  readonly sessionTimer: MemberTimer;
+  /** Runs while the member has to revoke partitions or, in the classic protocol, join or sync. */
+  readonly rebalanceTimer: MemberTimer;
+
+  constructor(groupId: string, id: string) {
+    this.id = id;
+    this.sessionTimer = { kind: "session", groupId, member: this };
+    this.rebalanceTimer = { kind: "rebalance", groupId, member: this };
+  }
+
+  get bytes(): number {
+    const partitions = this.target.size + this.current.assigned.size + this.current.revoking.size;
+    return memberOverheadBytes + sizeOf([this.id, this.metadata]) + partitions * partitionBytes;
+  }
+}
+
+/** A multiset. */
+class Counts<K> extends Map<K, number> {
+  add(key: K, delta: number): void {
+    const count = (this.get(key) ?? 0) + delta;
+    if (count === 0) this.delete(key);
+    else this.set(key, count);
+  }
+}
+
+export class ConsumerGroup {
+  readonly id: string;
+  /** Epoch 1 stands for the empty assignment, so the first member gets epoch 2, as in Kafka. */
+  epoch = 1;
+  metadataHash = 0;
+  targetEpoch = 1;
+  /** Unix ms at which the target was computed. */
+  targetTimestamp = 0;
+  readonly members = new Map<string, ConsumerMember>();
+  /** The topic names that each regex matches. A new regex is absent until it is resolved. */
+  readonly resolved = new Map<string, ReadonlySet<string>>();
+
+  // Indexes over the members, kept by `apply`.
+  readonly topicNames = new Counts<string>();
+  readonly regexes = new Counts<string>();
+  readonly assignorVotes = new Counts<string>();
+  readonly staticMembers = new Map<string, ConsumerMember>();
+  readonly #owners = new Map<TopicId, Counts<number>>();
+  /** Estimated memory. */
+  bytes = 0;
+
+  /** Soft state: the metadata index at which `metadataHash` was last checked. */
+  checkedIndex = -1;
+  /** Soft state: the version of the topic list against which the regexes were last queued. */
+  regexVersion = -1;
+
+  constructor(id: string) {
+    this.id = id;
+  }
+
+  get state(): ConsumerGroupState {
+    if (this.members.size === 0) return "Empty";
+    if (this.epoch > this.targetEpoch) return "Assigning";
+    return this.members.values().every((member) => this.isReconciled(member))
+      ? "Stable"
+      : "Reconciling";
+  }
+
+  isReconciled({ current }: ConsumerMember): boolean {
+    return current.state === MemberState.stable && current.epoch === this.targetEpoch;
+  }
+
+  /** The members that have the partition assigned or are revoking it. A classic assignor can leave several. */
+  ownerCount(topicId: TopicId, partition: number): number {
+    return this.#owners.get(topicId)?.get(partition) ?? 0;
+  }
+
+  isSubscribedTo(topic: string): boolean {
+    return this.topicNames.has(topic) || this.resolved.values().some((topics) => topics.has(topic));
+  }
+
+  apply({ type, subject = "", value }: Change): void {
+    switch (type) {
+      case "epoch":
+        this.epoch = value?.epoch ?? 1;
+        this.metadataHash = value?.metadataHash ?? 0;
+        return;
+      case "targetEpoch":
+        this.targetEpoch = value?.epoch ?? 1;
+        this.targetTimestamp = value?.timestamp ?? 0;
+        return;
+      case "regex":
+        this.bytes += sizeOf(value?.topics ?? []) - sizeOf([...(this.resolved.get(subject) ?? [])]);
+        if (value === null) this.resolved.delete(subject);
+        else this.resolved.set(subject, new Set(value.topics));
+        return;
+      case "member":
+        return this.#update(subject, (member) => {
+          this.#indexMetadata(member, -1);
+          member.metadata = value ?? blankMetadata;
+          this.#indexMetadata(member, 1);
+        });
+      case "target":
+        return this.#update(subject, (member) => {
+          member.target = value === null ? noPartitions : new Assignment(value.topicPartitions);
+        });
+      case "current":
+        return this.#update(subject, (member) => {
+          this.#indexOwnership(member.current, -1);
+          member.current =
+            value === null
+              ? unassigned
+              : {
+                  ...value,
+                  assigned: new Assignment(value.assigned, value.epoch),
+                  revoking: new Assignment(value.revoking, value.epoch),
+                };
+          this.#indexOwnership(member.current, 1);
+        });
+      default:
+        assertNever(type);
+    }
+  }
+
+  /** A member exists while any of its three keys does. */
+  #update(id: string, change: (member: ConsumerMember) => void): void {
+    const existing = this.members.get(id);
+    if (existing !== undefined) this.bytes -= existing.bytes;
+    const member = existing ?? new ConsumerMember(this.id, id);
+    change(member);
+    const { metadata, target, current } = member;
+    if (metadata === blankMetadata && target === noPartitions && current === unassigned) {
+      this.members.delete(id);
+    } else {
+      this.members.set(id, member);
+      this.bytes += member.bytes;
+    }
+  }
+
+  #indexMetadata(member: ConsumerMember, delta: 1 | -1): void {
+    const { subscribedTopicNames, subscribedTopicRegex, serverAssignor, instanceId } =
+      member.metadata;
+    for (const name of subscribedTopicNames) this.topicNames.add(name, delta);
+    if (subscribedTopicRegex) this.regexes.add(subscribedTopicRegex, delta);
+    if (serverAssignor !== null) this.assignorVotes.add(serverAssignor, delta);
+    if (instanceId === null) return;
+    if (delta === 1) this.staticMembers.set(instanceId, member);
+    else if (this.staticMembers.get(instanceId) === member) this.staticMembers.delete(instanceId);
+  }
+
+  #indexOwnership({ assigned, revoking }: CurrentAssignment, delta: 1 | -1): void {
+    for (const partitions of [assigned, revoking]) {
+      partitions.forEach((topicId, partition) => {
+        const owners = this.#owners.get(topicId) ?? new Counts<number>();
+        owners.add(partition, delta);
+        if (owners.size === 0) this.#owners.delete(topicId);
+        else this.#owners.set(topicId, owners);
+      });
+    }
+  }
+}

@@ -1,0 +1,90 @@
+// Translates the subscriptions and assignments that classic consumers embed in JoinGroup and
+// SyncGroup.
+
+import {
+  ConsumerProtocolAssignment,
+  ConsumerProtocolSubscription,
+} from "../../../../proto/records/consumer_protocol.ts";
+import { partitionIndex } from "../../../base/ids.ts";
+import { decodeVersioned, encodeVersioned, versionOf } from "../../../wire/codec.ts";
+import { isRejected } from "../../../wire/rejection.ts";
+import { type MemberFields, noBytes } from "../group/group.ts";
+import { Assignment } from "./assignment.ts";
+import { type ClusterView, withTopicNames } from "./cluster_view.ts";
+import {
+  blankMetadata,
+  type ConsumerMember,
+  type MemberMetadata,
+  noPartitions,
+} from "./consumer_group.ts";
+
+/** Leaves out partitions that do not exist. */
+function resolve(
+  cluster: ClusterView,
+  topics: ConsumerProtocolAssignment["assignedPartitions"],
+): Assignment {
+  const assignment = new Assignment();
+  for (const { topic: name, partitions } of topics) {
+    const topic = cluster.topicByName(name);
+    for (const partition of partitions)
+      if (topic?.slotOf(partition) !== undefined) assignment.add(topic.id, partition);
+  }
+  return assignment;
+}
+
+/** Returns null if the subscription is malformed. */
+export function parseClassicMember(
+  cluster: ClusterView,
+  member: Omit<MemberFields, "id" | "assignment">,
+): { metadata: MemberMetadata; owned: Assignment } | null {
+  const { instanceId, clientId, clientHost, rebalanceTimeoutMs, sessionTimeoutMs, protocols } =
+    member;
+  const subscription = decodeVersioned(
+    ConsumerProtocolSubscription,
+    protocols[0]?.metadata ?? noBytes,
+  );
+  if (isRejected(subscription)) return null;
+  const metadata = {
+    ...blankMetadata,
+    instanceId,
+    clientId,
+    clientHost,
+    rebalanceTimeoutMs,
+    rackId: subscription.rackId || null,
+    subscribedTopicNames: [...new Set(subscription.topics)].sort(),
+    classic: { sessionTimeoutMs, protocols },
+  };
+  return { metadata, owned: resolve(cluster, subscription.ownedPartitions) };
+}
+
+/** Returns the partitions, or the reason why a server-side assignor cannot take them over. */
+export function parseClassicAssignment(
+  cluster: ClusterView,
+  bytes: Uint8Array,
+): Assignment | string {
+  if (bytes.length === 0) return noPartitions;
+  const assignment = decodeVersioned(ConsumerProtocolAssignment, bytes);
+  if (isRejected(assignment)) return "a member's assignment is malformed";
+  if (assignment.userData?.length)
+    return "its assignor uses custom data; switch to a built-in assignor first";
+  return resolve(cluster, assignment.assignedPartitions);
+}
+
+/** Encodes a classic member's partitions in the version of its subscription. */
+export function encodeClassicAssignment(
+  cluster: ClusterView,
+  { metadata, current }: ConsumerMember,
+): Uint8Array {
+  const subscription = metadata.classic?.protocols[0]?.metadata ?? noBytes;
+  const version = Math.min(versionOf(subscription), ConsumerProtocolAssignment.versions[1]);
+  const assignedPartitions = withTopicNames(cluster, current.assigned).map(
+    ({ topicName, partitions }) => ({
+      topic: topicName,
+      partitions: partitions.map((partition) => partitionIndex(partition)),
+    }),
+  );
+  return encodeVersioned(ConsumerProtocolAssignment, version, {
+    assignedPartitions,
+    userData: null,
+  });
+}

@@ -1,0 +1,221 @@
+// ConsumerGroupHeartbeat: checks a member's identity and epoch, then lets it join, stay or leave.
+
+import type {
+  ConsumerGroupHeartbeatRequest,
+  ConsumerGroupHeartbeatResponse as Response,
+} from "../../../../proto/kafka/68_consumer_group_heartbeat.ts";
+import { ErrorCode, truncateMessage } from "../../../base/error_code.ts";
+import { groupsPerShardMax } from "../../../base/limits.ts";
+import { compileRegex } from "../../../base/regex.ts";
+import { uuid } from "../group/join.ts";
+import type { Operation } from "../group/operation.ts";
+import { canGrow, createGroup, type ShardState } from "../group/state.ts";
+import { Assignment } from "./assignment.ts";
+import {
+  blankMetadata,
+  type ConsumerMember,
+  Epoch,
+  type MemberMetadata,
+  noPartitions,
+} from "./consumer_group.ts";
+import { GroupWriter } from "./group_writer.ts";
+import { findMember, removeMembers, replaceStaticMember, updateMember } from "./membership.ts";
+import { upgrade } from "./migration.ts";
+import { isSame, sizeOf } from "./records.ts";
+
+export interface ConsumerHeartbeat extends ConsumerGroupHeartbeatRequest {
+  readonly clientId: string;
+  readonly clientHost: string;
+}
+
+const blankResponse: Response = {
+  throttleTimeMs: 0,
+  errorCode: ErrorCode.NONE,
+  errorMessage: null,
+  memberId: null,
+  memberEpoch: 0,
+  heartbeatIntervalMs: 0,
+  assignment: null,
+};
+
+export function heartbeatError(errorCode: number, message: string | null): Response {
+  return { ...blankResponse, errorCode, errorMessage: truncateMessage(message) };
+}
+
+export function planConsumerHeartbeat(
+  state: ShardState,
+  operation: Operation,
+  request: ConsumerHeartbeat,
+): Response {
+  const { groupId, memberId, memberEpoch, instanceId } = request;
+  if (memberEpoch === Epoch.join) return join(state, operation, request);
+  const writer = GroupWriter.open(state, operation, groupId);
+  if (writer === null)
+    return heartbeatError(ErrorCode.GROUP_ID_NOT_FOUND, `Consumer group ${groupId} not found.`);
+  const member = findMember(writer.group, memberId, instanceId);
+  if (member === ErrorCode.FENCED_INSTANCE_ID)
+    return heartbeatError(member, `Another member has taken over instance id ${instanceId}.`);
+  if (typeof member === "number")
+    return heartbeatError(member, `Member ${memberId} is not in group ${groupId}; rejoin.`);
+  if (memberEpoch < 0) return leave(writer, member, memberEpoch);
+  if (!isEpochValid(member, request)) {
+    const message = `The member's epoch is ${member.current.epoch}, not ${memberEpoch}; give up all partitions and rejoin.`;
+    return heartbeatError(ErrorCode.FENCED_MEMBER_EPOCH, message);
+  }
+  const metadata = mergeMetadata(member.metadata, request);
+  return (
+    validateMetadata(state, operation, groupId, member, metadata) ??
+    accept(writer, memberId, metadata, request)
+  );
+}
+
+function isEpochValid(
+  { current }: ConsumerMember,
+  { memberEpoch, topicPartitions }: ConsumerHeartbeat,
+): boolean {
+  if (memberEpoch >= current.epoch) return memberEpoch === current.epoch;
+  if (memberEpoch !== current.previousEpoch || topicPartitions === null) return false;
+  return new Assignment(topicPartitions).difference(current.assigned).size === 0;
+}
+
+function join(state: ShardState, operation: Operation, request: ConsumerHeartbeat): Response {
+  const { groupId, instanceId } = request;
+  const memberId = request.memberId || uuid(state.random);
+  const entry = state.groups.get(groupId);
+  if (entry === undefined && state.groups.size >= groupsPerShardMax)
+    return heartbeatError(
+      ErrorCode.COORDINATOR_NOT_AVAILABLE,
+      "The coordinator has too many groups; delete unused ones.",
+    );
+  const roster = entry?.consumer ?? entry;
+  const isKnown =
+    roster?.members.has(memberId) || (instanceId !== null && roster?.staticMembers.has(instanceId));
+  const sizeMax = state.settings.cluster.configs.brokerNumber("group.consumer.max.size");
+  if (!isKnown && (roster?.members.size ?? 0) >= sizeMax)
+    return heartbeatError(
+      ErrorCode.GROUP_MAX_SIZE_REACHED,
+      `Group ${groupId} has reached group.consumer.max.size (${sizeMax}).`,
+    );
+
+  const holder = instanceId === null ? undefined : entry?.consumer?.staticMembers.get(instanceId);
+  // Classic members do not announce a restart, so they can always be replaced.
+  if (
+    holder?.metadata.classic === null &&
+    holder.id !== memberId &&
+    holder.current.epoch !== Epoch.staticLeave
+  ) {
+    const message = `Member ${holder.id} still uses instance id ${instanceId}; stop it or wait for its session to expire.`;
+    return heartbeatError(ErrorCode.UNRELEASED_INSTANCE_ID, message);
+  }
+  const namesake = entry?.consumer?.members.get(memberId)?.metadata ?? entry?.members.get(memberId);
+  if (namesake !== undefined && instanceId !== null && namesake.instanceId !== instanceId)
+    return heartbeatError(
+      ErrorCode.INVALID_REQUEST,
+      `Member ${memberId} cannot change its instance id; use a new member id.`,
+    );
+  const existing = holder ?? entry?.consumer?.members.get(memberId);
+  const metadata = mergeMetadata(existing?.metadata ?? blankMetadata, request);
+  const error = validateMetadata(state, operation, groupId, existing, metadata);
+  if (error !== null) return error;
+
+  const writer =
+    GroupWriter.open(state, operation, groupId) ??
+    upgrade(state, operation, entry ?? createGroup(state, groupId));
+  if (typeof writer === "string")
+    return heartbeatError(
+      ErrorCode.GROUP_ID_NOT_FOUND,
+      `Cannot upgrade classic group ${groupId}: ${writer}.`,
+    );
+  const replaced = instanceId === null ? undefined : writer.group.staticMembers.get(instanceId);
+  if (replaced !== undefined) replaceStaticMember(writer, replaced, memberId);
+  return accept(writer, memberId, metadata, request);
+}
+
+function mergeMetadata(previous: MemberMetadata, request: ConsumerHeartbeat): MemberMetadata {
+  const { subscribedTopicNames: names, rebalanceTimeoutMs } = request;
+  return {
+    instanceId: request.instanceId ?? previous.instanceId,
+    rackId: request.rackId ?? previous.rackId,
+    clientId: request.clientId,
+    clientHost: request.clientHost,
+    subscribedTopicNames:
+      names === null ? previous.subscribedTopicNames : [...new Set(names)].sort(),
+    subscribedTopicRegex: request.subscribedTopicRegex ?? previous.subscribedTopicRegex,
+    rebalanceTimeoutMs:
+      rebalanceTimeoutMs === -1 ? previous.rebalanceTimeoutMs : rebalanceTimeoutMs,
+    serverAssignor: request.serverAssignor ?? previous.serverAssignor,
+    classic: null,
+  };
+}
+
+/** Returns an error response if the metadata cannot be stored for a new or existing member. */
+export function validateMetadata(
+  state: ShardState,
+  operation: Operation,
+  groupId: string,
+  member: ConsumerMember | undefined,
+  metadata: MemberMetadata,
+): Response | null {
+  if (isSame(metadata, member?.metadata)) return null;
+  const regex = metadata.subscribedTopicRegex;
+  if (regex && !state.groups.get(groupId)?.consumer?.regexes.has(regex)) {
+    const reason = compileRegex(regex);
+    if (typeof reason === "string")
+      return heartbeatError(
+        ErrorCode.INVALID_REGULAR_EXPRESSION,
+        `The subscribed regex is not valid: ${reason}.`,
+      );
+  }
+  const bytes = sizeOf(metadata);
+  if (bytes > state.settings.recordBytesMax)
+    return heartbeatError(
+      ErrorCode.UNKNOWN_SERVER_ERROR,
+      "The subscription is too large; subscribe to fewer topics.",
+    );
+  if (canGrow(state, operation, groupId, bytes - sizeOf(member?.metadata))) return null;
+  return heartbeatError(
+    ErrorCode.COORDINATOR_NOT_AVAILABLE,
+    "The coordinator has reached its group memory limit.",
+  );
+}
+
+function accept(
+  writer: GroupWriter,
+  memberId: string,
+  metadata: MemberMetadata,
+  request: ConsumerHeartbeat,
+): Response {
+  const { group, cluster } = writer;
+  const before = group.members.get(memberId)?.current.assigned ?? noPartitions;
+  const { epoch, assigned } = updateMember(
+    writer,
+    memberId,
+    metadata,
+    request.topicPartitions,
+  ).current;
+  // A client sends every field when it joins and after any error, which may have hidden a response.
+  const isFullRequest =
+    request.rebalanceTimeoutMs !== -1 &&
+    request.topicPartitions !== null &&
+    (request.subscribedTopicNames !== null || request.subscribedTopicRegex !== null);
+  const hasChanged = before !== assigned && !isSame(before.list(), assigned.list());
+  return {
+    ...blankResponse,
+    memberId,
+    memberEpoch: epoch,
+    heartbeatIntervalMs: cluster.configs.groupNumber(group.id, "consumer.heartbeat.interval.ms"),
+    assignment: isFullRequest || hasChanged ? { topicPartitions: assigned.list() } : null,
+  };
+}
+
+function leave(writer: GroupWriter, member: ConsumerMember, memberEpoch: number): Response {
+  if (memberEpoch === Epoch.staticLeave) {
+    // The partitions stay reserved for the instance until its session expires.
+    writer.setCurrent(member, { epoch: memberEpoch, revoking: noPartitions });
+    writer.stopRebalanceTimer(member);
+  } else {
+    writer.log("member-left", member.id);
+    removeMembers(writer, [member]);
+  }
+  return { ...blankResponse, memberId: member.id, memberEpoch };
+}

@@ -1,0 +1,132 @@
+// Advances a consumer group's epoch when its inputs change, and computes its target assignment.
+
+import { elementAt } from "../../../base/arrays.ts";
+import type { TopicId } from "../../../base/ids.ts";
+import type { Topic } from "../../metadata/metadata.ts";
+import type { Operation } from "../group/operation.ts";
+import { canGrow, type ShardState } from "../group/state.ts";
+import { assignRanges, assignUniformly } from "./assignors.ts";
+import { assignorNames, type ClusterView } from "./cluster_view.ts";
+import {
+  type ConsumerGroup,
+  type ConsumerMember,
+  noPartitions,
+  partitionBytes,
+} from "./consumer_group.ts";
+import { GroupWriter } from "./group_writer.ts";
+import { isSame, sizeOf } from "./records.ts";
+
+/** The enabled assignor that most members ask for. The configured order breaks ties. */
+export function preferredAssignor(cluster: ClusterView, group: ConsumerGroup): string {
+  const votes = (name: string) => group.assignorVotes.get(name) ?? 0;
+  return elementAt(
+    assignorNames(cluster).sort((a, b) => votes(b) - votes(a)),
+    0,
+  );
+}
+
+/** The existing topics that the member subscribes to. An unresolved regex matches none. */
+export function subscriptionOf(
+  { cluster, group }: GroupWriter,
+  { metadata }: ConsumerMember,
+): Set<TopicId> {
+  const matched = group.resolved.get(metadata.subscribedTopicRegex ?? "") ?? [];
+  return new Set(
+    [...metadata.subscribedTopicNames, ...matched].flatMap(
+      (name) => cluster.topicByName(name)?.id ?? [],
+    ),
+  );
+}
+
+function subscribedTopics({ cluster, group }: GroupWriter): Topic[] {
+  const names = new Set(group.topicNames.keys());
+  for (const regex of group.regexes.keys())
+    for (const name of group.resolved.get(regex) ?? []) names.add(name);
+  return [...names].flatMap((name) => cluster.topicByName(name) ?? []);
+}
+
+/** Sums an FNV-1a hash of each topic's id and partition count, so their order does not matter. */
+export function metadataHashOf(writer: GroupWriter): number {
+  let sum = 0;
+  for (const { id, slots } of subscribedTopics(writer)) {
+    const text = `${slots.length}/${id}`;
+    let hash = 0x811c9dc5;
+    for (let at = 0; at < text.length; at += 1)
+      hash = Math.imul(hash ^ text.charCodeAt(at), 0x01000193);
+    sum += hash >>> 0;
+  }
+  return sum;
+}
+
+export function bumpEpoch(writer: GroupWriter, reason: string): void {
+  const metadataHash = metadataHashOf(writer);
+  writer.write({ type: "epoch", value: { epoch: writer.group.epoch + 1, metadataHash } });
+  writer.log("group-rebalance", reason);
+}
+
+/** Bumps the group epoch if a subscribed topic was created, deleted or given more partitions. */
+export function refreshTopics(writer: GroupWriter): void {
+  const { group, cluster, state } = writer;
+  state.regexResolver.refresh(group);
+  if (group.checkedIndex === cluster.index) return;
+  group.checkedIndex = cluster.index;
+  if (metadataHashOf(writer) !== group.metadataHash) bumpEpoch(writer, "subscribed topics changed");
+}
+
+/** Stores the next regex that the resolver completes, in the groups where its topics changed. */
+export function resolveRegexes(state: ShardState, operation: Operation): void {
+  const resolution = state.regexResolver.advance();
+  if (resolution === null) return;
+  const { regex, topics, groups } = resolution;
+  const bytes = sizeOf(topics);
+  for (const group of groups) {
+    const writer = GroupWriter.open(state, operation, group.id);
+    if (writer?.group !== group || !group.regexes.has(regex)) continue;
+    const previous = group.resolved.get(regex);
+    if (previous !== undefined && isSame([...previous], topics)) continue;
+    if (!canStore(writer, bytes, bytes)) {
+      group.regexVersion = -1;
+      continue;
+    }
+    const value = { topics, version: writer.cluster.index, timestamp: operation.wall };
+    writer.write({ type: "regex", subject: regex, value });
+    bumpEpoch(writer, "the topics that match a regex changed");
+  }
+}
+
+/** Logs the reason if not. The group then keeps its previous assignment. */
+function canStore(writer: GroupWriter, recordBytes: number, memoryBytes: number): boolean {
+  const { state, operation, group } = writer;
+  if (recordBytes <= state.settings.recordBytesMax)
+    return canGrow(state, operation, group.id, memoryBytes);
+  writer.log(
+    "group-metadata-too-large",
+    "the group subscribes to too many topics or partitions; split the group",
+  );
+  return false;
+}
+
+/** Runs the assignor if the target is out of date, at most once per assignment interval (KIP-1263). */
+export function updateTarget(writer: GroupWriter): void {
+  const { group, cluster, operation } = writer;
+  if (group.targetEpoch >= group.epoch) return;
+  const intervalMs = cluster.configs.groupNumber(group.id, "consumer.assignment.interval.ms");
+  // The timestamp may come from a previous coordinator whose clock was ahead.
+  if (Math.abs(operation.wall - group.targetTimestamp) < intervalMs) return;
+  const counts = new Map(subscribedTopics(writer).map(({ id, slots }) => [id, slots.length]));
+  const members = [...group.members.values()];
+  const total = counts.values().reduce((sum, count) => sum + count, 0);
+  const added = members.reduce((left, { target }) => left - target.size, total);
+  // In the worst case one member's record lists every topic twice, and every partition and epoch.
+  if (!canStore(writer, 64 * counts.size + 8 * total, 2 * partitionBytes * added)) return;
+  const subscribers = members.map((member) => ({
+    id: member.id,
+    instanceId: member.metadata.instanceId,
+    topics: subscriptionOf(writer, member),
+    previous: member.target,
+  }));
+  const assign = preferredAssignor(cluster, group) === "range" ? assignRanges : assignUniformly;
+  const targets = assign(subscribers, counts);
+  for (const member of members) writer.setTarget(member, targets.get(member.id) ?? noPartitions);
+  writer.write({ type: "targetEpoch", value: { epoch: group.epoch, timestamp: operation.wall } });
+}

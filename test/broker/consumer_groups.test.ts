@@ -1,0 +1,272 @@
+// KIP-848 behavior that depends on clocks, restarts or configuration. The differential test compares
+// the rest with Kafka.
+
+import { expect, setDefaultTimeout, test } from "bun:test";
+import type {
+  ConsumerGroupHeartbeatRequest,
+  ConsumerGroupHeartbeatResponse,
+} from "../../proto/kafka/68_consumer_group_heartbeat.ts";
+import type { ConsumerGroupDescribeResponse } from "../../proto/kafka/69_consumer_group_describe.ts";
+import { ConsumerProtocolSubscription } from "../../proto/records/consumer_protocol.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { partitionIndex } from "../../src/base/ids.ts";
+import { encodeVersioned } from "../../src/wire/codec.ts";
+import type { ScriptedNode } from "../sim/scripted.ts";
+import { create } from "./admin_requests.ts";
+import {
+  commitRequest,
+  idOf,
+  joinRequest,
+  longMs,
+  noRebalanceDelay,
+  send,
+  roundTrip,
+  startCoordinator,
+  sync,
+} from "./group_requests.ts";
+import { SimRandom } from "../sim/random.ts";
+
+setDefaultTimeout(longMs);
+
+function start(kafka: Record<string, string> = {}): ScriptedNode {
+  const node = startCoordinator(
+    {
+      ...noRebalanceDelay,
+      "offsets.topic.num.partitions": "1",
+      "group.consumer.assignment.interval.ms": "0",
+      ...kafka,
+    },
+    [],
+  );
+  create(node, [{ name: "t", numPartitions: 2 }]);
+  return node;
+}
+
+function describe(node: ScriptedNode) {
+  const request = { groupIds: ["g"], includeAuthorizedOperations: false };
+  return roundTrip<ConsumerGroupDescribeResponse>(node, "ConsumerGroupDescribe", 1, request)
+    .groups[0];
+}
+
+const memberIds = (node: ScriptedNode) => describe(node)?.members.map(({ memberId }) => memberId);
+
+/** Joins, or heartbeats with the member's current epoch and without confirming a revocation. */
+function heartbeat(
+  node: ScriptedNode,
+  memberId: string,
+  fields: Partial<ConsumerGroupHeartbeatRequest> = {},
+) {
+  const memberEpoch =
+    describe(node)?.members.find((member) => member.memberId === memberId)?.memberEpoch ?? 0;
+  return roundTrip<ConsumerGroupHeartbeatResponse>(node, "ConsumerGroupHeartbeat", 1, {
+    groupId: "g",
+    memberId,
+    memberEpoch,
+    instanceId: null,
+    rackId: null,
+    rebalanceTimeoutMs: 10_000,
+    subscribedTopicNames: memberEpoch === 0 ? ["t"] : null,
+    subscribedTopicRegex: null,
+    serverAssignor: null,
+    topicPartitions: memberEpoch === 0 ? [] : null,
+    ...fields,
+  });
+}
+
+function joinClassic(node: ScriptedNode, fields: object = {}) {
+  const { memberId, generationId } = roundTrip<{ memberId: string; generationId: number }>(
+    node,
+    "JoinGroup",
+    3,
+    joinRequest(fields),
+  );
+  sync(node, memberId, generationId, []);
+  return { groupId: "g", memberId, generationId, groupInstanceId: null };
+}
+
+function configure(node: ScriptedNode, name: string, value: number): number | undefined {
+  const resources = [
+    {
+      resourceType: 32,
+      resourceName: "g",
+      configs: [{ name, configOperation: 0, value: `${value}` }],
+    },
+  ];
+  return roundTrip<{ responses: { errorCode: number }[] }>(node, "IncrementalAlterConfigs", 1, {
+    resources,
+    validateOnly: false,
+  }).responses[0]?.errorCode;
+}
+
+test("consumer groups: a restart keeps a rebalance in progress, and its revocation timeout", () => {
+  let node = start();
+  heartbeat(node, "a", { instanceId: "i", rackId: "r", subscribedTopicRegex: "t.*" });
+  node.tick(10);
+  heartbeat(node, "b");
+  heartbeat(node, "a");
+  const before = describe(node);
+  node = node.powerCut();
+  expect(describe(node)).toEqual(before);
+  node.tick(9000);
+  expect([heartbeat(node, "a").assignment, heartbeat(node, "b").assignment]).toEqual([null, null]);
+  node.tick(1100);
+  expect(memberIds(node)).toEqual(["b"]);
+  expect(heartbeat(node, "b").assignment?.topicPartitions[0]?.partitions).toEqual([0, 1]);
+});
+
+test("consumer groups: group configs take effect within the broker's bounds", () => {
+  const node = start({ "group.consumer.min.session.timeout.ms": "1000" });
+  for (const ms of [4000, 60_001])
+    expect(configure(node, "consumer.session.timeout.ms", ms)).toBe(ErrorCode.INVALID_CONFIG);
+  configure(node, "consumer.session.timeout.ms", 8000);
+  configure(node, "consumer.heartbeat.interval.ms", 6000);
+  configure(node, "consumer.assignment.interval.ms", 2000);
+  expect(heartbeat(node, "a").heartbeatIntervalMs).toBe(6000);
+  heartbeat(node, "b");
+  expect(describe(node)?.groupState).toBe("Assigning");
+  node.tick(2000);
+  heartbeat(node, "b");
+  expect(describe(node)?.groupState).toBe("Reconciling");
+  node.tick(6100);
+  expect(memberIds(node)).toEqual(["b"]);
+});
+
+test("consumer groups: a regex follows created and deleted topics, over several ticks", () => {
+  const node = start();
+  create(
+    node,
+    Array.from({ length: 30 }, (_, i) => ({ name: `${"a".repeat(240)}${i}` })),
+  );
+  const settle = () => {
+    heartbeat(node, "a");
+    for (let tick = 0; tick < 20; tick += 1) node.tick(10);
+    return heartbeat(node, "a")
+      .assignment?.topicPartitions.map(({ topicId }) => topicId)
+      .sort();
+  };
+  heartbeat(node, "a", { subscribedTopicNames: [], subscribedTopicRegex: "t\\d{0,20}" });
+  node.tick(10);
+  expect(heartbeat(node, "a").assignment).toBeNull();
+  expect(settle()).toEqual([idOf(node, "t")]);
+  create(node, [{ name: "t2" }, { name: "t2x" }]);
+  expect(settle()).toEqual([idOf(node, "t"), idOf(node, "t2")].sort());
+  roundTrip(node, "DeleteTopics", 5, { topics: [], topicNames: ["t"], timeoutMs: 1000 });
+  expect(heartbeat(node, "a").assignment?.topicPartitions).toEqual([
+    { topicId: idOf(node, "t2"), partitions: [0] },
+  ]);
+});
+
+test("consumer groups: offsets stay while subscribed, then expire with the group", () => {
+  const node = start({
+    "offsets.retention.minutes": "1",
+    "offsets.retention.check.interval.ms": "1000",
+  });
+  roundTrip(node, "OffsetCommit", 9, commitRequest(node, 9, 7));
+  for (let i = 0; i < 3; i += 1) {
+    heartbeat(node, "a");
+    node.tick(30_000);
+  }
+  expect(
+    roundTrip(node, "OffsetFetch", 7, {
+      groupId: "g",
+      topics: null,
+      groups: [],
+      requireStable: false,
+    }),
+  ).toMatchObject({ topics: [{ partitions: [{ committedOffset: 7 }] }] });
+  node.tick(30_000);
+  expect(describe(node)?.errorCode).toBe(ErrorCode.GROUP_ID_NOT_FOUND);
+  expect(describe(node.powerCut())?.errorCode).toBe(ErrorCode.GROUP_ID_NOT_FOUND);
+});
+
+test("consumer groups: a full group and an oversized subscription are rejected", () => {
+  const node = start({ "group.consumer.max.size": "1" });
+  const subscribedTopicNames = Array.from({ length: 200 }, (_, i) => "x".repeat(30_000) + i);
+  expect(heartbeat(node, "a", { subscribedTopicNames }).errorMessage).toContain("too large");
+  expect(heartbeat(node, "a").errorCode).toBe(ErrorCode.NONE);
+  expect(heartbeat(node, "b").errorCode).toBe(ErrorCode.GROUP_MAX_SIZE_REACHED);
+});
+
+test.each([
+  ["bidirectional", true, undefined],
+  ["upgrade", true, 0],
+  ["downgrade", false, undefined],
+  ["disabled", false, undefined],
+])(
+  "consumer groups: the migration policy decides conversions (%s)",
+  (policy, upgrades, remainingType) => {
+    const node = start({ "group.consumer.migration.policy": policy });
+    joinClassic(node);
+    expect(heartbeat(node, "a").errorCode).toBe(
+      upgrades ? ErrorCode.NONE : ErrorCode.GROUP_ID_NOT_FOUND,
+    );
+    heartbeat(node, "a", { memberEpoch: -1 });
+    expect(describe(node)?.members[0]?.memberType).toBe(remainingType);
+  },
+);
+
+test("consumer groups: an upgrade waits for partitions that a cooperative member is revoking", () => {
+  const node = start();
+  const ownedPartitions = [{ topic: "t", partitions: [partitionIndex(0), partitionIndex(1)] }];
+  const metadata = encodeVersioned(ConsumerProtocolSubscription, 1, {
+    topics: ["t"],
+    userData: null,
+    ownedPartitions,
+    generationId: -1,
+    rackId: null,
+  });
+  const { memberId } = joinClassic(node, { protocols: [{ name: "range", metadata }] });
+  expect(heartbeat(node, "a").assignment?.topicPartitions).toEqual([]);
+  joinClassic(node, { memberId });
+  expect(heartbeat(node, "a").assignment?.topicPartitions[0]?.partitions).toHaveLength(1);
+});
+
+test("consumer groups: the rebalance after a downgrade survives a restart", () => {
+  const node = start();
+  heartbeat(node, "a");
+  const classic = joinClassic(node);
+  heartbeat(node, "a", { memberEpoch: -1 });
+  expect(roundTrip(node.powerCut(), "Heartbeat", 4, classic)).toMatchObject({
+    errorCode: ErrorCode.REBALANCE_IN_PROGRESS,
+  });
+});
+
+test("consumer groups: any mix of both protocols and identities keeps one owner and replays to the same state", () => {
+  const random = new SimRandom(1);
+  let node = start();
+  let mixedSteps = 0;
+  for (let step = 0; step < 1500; step += 1) {
+    const group = describe(node);
+    const members = group?.members ?? [];
+    const owned = members.flatMap(({ assignment }) =>
+      assignment.topicPartitions.flatMap(({ partitions }) => partitions),
+    );
+    expect(new Set(owned).size).toBe(owned.length);
+    if (new Set(members.map(({ memberType }) => memberType)).size === 2) mixedSteps += 1;
+    if (step % 100 === 99) {
+      node = node.powerCut();
+      expect(describe(node)?.members).toEqual(members);
+    }
+    const memberId = random.pick(["", "a", ...members.map((member) => member.memberId)]);
+    const instanceId = random.pick([null, null, "x", "y"]);
+    const subscribed = {
+      subscribedTopicNames: random.pick([["t"], []]),
+      subscribedTopicRegex: random.pick([null, "", "t|u"]),
+    };
+    random.pick<() => unknown>([
+      () =>
+        heartbeat(node, memberId, {
+          ...subscribed,
+          instanceId,
+          memberEpoch: 0,
+          topicPartitions: [],
+        }),
+      () => heartbeat(node, memberId, { ...subscribed, topicPartitions: random.pick([null, []]) }),
+      () => heartbeat(node, memberId, { instanceId, memberEpoch: random.pick([-1, -1, -2]) }),
+      () => send(node, "JoinGroup", 5, joinRequest({ memberId, groupInstanceId: instanceId })),
+      () => send(node, "DeleteGroups", 2, { groupsNames: ["g"] }),
+      () => node.tick(random.below(8000)),
+    ])();
+  }
+  expect(mixedSteps).toBeGreaterThan(100);
+});
