@@ -6,6 +6,7 @@ import {
   type ConsumedBatch,
   type ConsumedRecord,
   type Consumer,
+  type Isolation,
   Time,
 } from "../client/client.ts";
 import { assignmentsOf, parseStartPosition } from "./start_position.ts";
@@ -30,6 +31,7 @@ export interface ConsumeOptions {
   readonly follow?: boolean;
   readonly format?: string;
   readonly raw?: boolean;
+  readonly isolation?: Isolation;
 }
 
 function displayText(bytes: Uint8Array | null): string {
@@ -132,6 +134,7 @@ export async function consume(
     const consumer = client.consumer(assignments, {
       untilEnd: options.follow !== true,
       onOutOfRange: "earliest",
+      isolation: options.isolation ?? "read_uncommitted",
       ...(options.follow === true ? { retryMs: followRetryMs } : {}),
     });
     const stop = (): void => consumer.close();

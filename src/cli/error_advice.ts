@@ -26,6 +26,7 @@ const advice: Readonly<Record<string, string>> = {
   INVALID_REPLICA_ASSIGNMENT: "list only existing nodes, each once: pyralog cluster",
   NON_EMPTY_GROUP: "stop its members first: pyralog group describe GROUP",
   UNKNOWN_MEMBER_ID: "stop its members first: pyralog group describe GROUP",
+  TRANSACTIONAL_ID_NOT_FOUND: "list the transactional ids: pyralog txn list",
   OFFSET_OUT_OF_RANGE: "show the valid offsets: pyralog topic describe NAME",
   COORDINATOR_NOT_AVAILABLE: "check which nodes are reachable: pyralog doctor",
   REQUEST_TIMED_OUT: "check that a majority of the nodes is running: pyralog cluster",
@@ -44,7 +45,12 @@ const tlsAdvice: Readonly<Record<TlsMismatchError["problem"], string>> = {
   "not-trusted": "add --tls-ca FILE with the node's certificate or its CA's",
 };
 
-const notFound = new Set(["UNKNOWN_TOPIC_OR_PARTITION", "UNKNOWN_TOPIC_ID", "GROUP_ID_NOT_FOUND"]);
+const notFound = new Set([
+  "UNKNOWN_TOPIC_OR_PARTITION",
+  "UNKNOWN_TOPIC_ID",
+  "TRANSACTIONAL_ID_NOT_FOUND",
+  "GROUP_ID_NOT_FOUND",
+]);
 
 function adviceFor({ codeName, subject }: KafkaError): string | null {
   // Kafka uses the same code for an invalid name and for an internal topic.

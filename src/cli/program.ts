@@ -85,6 +85,7 @@ export function createProgram(dependencies: CliDependencies): Command {
   program.commandsGroup("Administration:");
   topic(program);
   group(program);
+  txn(program);
   cluster(program);
   health(program);
   bench(program);
@@ -273,6 +274,12 @@ function consume(program: Command): void {
         "--format <text>",
         "%t topic, %p partition, %o offset, %k key, %s value, %T time, %h headers",
       )
+      .addOption(
+        new Option(
+          "--isolation <level>",
+          "read_committed hides open and aborted transactions",
+        ).choices(["read_uncommitted", "read_committed"]),
+      )
       .option("--raw", "print only the raw values, one per line");
     each.action(async (topics: readonly string[]) => {
       const { consume: read } = await import("./consume.ts");
@@ -291,7 +298,7 @@ function consume(program: Command): void {
 function transfer(program: Command): void {
   const exportCommand = program
     .command("export")
-    .description("export a topic's records as NDJSON")
+    .description("export a topic's committed records as NDJSON")
     .argument("<topic>")
     .option("--from <position>", positionHelp, "earliest")
     .option("-p, --partition <number>", "export only this partition")
@@ -452,6 +459,41 @@ function group(program: Command): void {
   remove.action(async (names: readonly string[]) =>
     (await import("./group.ts")).remove(globals(remove), names, remove.opts()),
   );
+}
+
+function txn(program: Command): void {
+  const parent = program.command("txn").description("inspect and abort transactions");
+  examples(
+    parent,
+    "pyralog txn list",
+    "pyralog txn describe billing-1",
+    "pyralog txn list --hanging",
+  );
+  const list = parent
+    .command("list")
+    .alias("ls")
+    .description("list transactional ids and their states")
+    .option("--hanging [topic]", "list open transactions that no coordinator will end");
+  list.action(async () =>
+    (await import("./txn.ts")).list(globals(list), format(list), list.opts()),
+  );
+  const describe = parent
+    .command("describe")
+    .description("show a transaction's producer, start time and partitions")
+    .argument("<id>", "transactional id");
+  describe.action(async (id: string) =>
+    (await import("./txn.ts")).describe(globals(describe), format(describe), id),
+  );
+  const abort = parent
+    .command("abort")
+    .description("abort an ongoing transaction and fence its producer")
+    .argument("[id]", "transactional id")
+    .option("--hanging <topic>", "abort the hanging transactions of TOPIC or TOPIC/PARTITION")
+    .option(...yes);
+  abort.action(async (id: string | undefined) =>
+    (await import("./txn.ts")).abort(globals(abort), id, abort.opts()),
+  );
+  examples(abort, "pyralog txn abort billing-1", "pyralog txn abort --hanging orders/0");
 }
 
 function cluster(program: Command): void {

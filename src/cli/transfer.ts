@@ -34,7 +34,11 @@ export async function exportTopic(
     const { partitions } = await client.admin.topic(topic);
     if (partition !== null) requirePartition(topic, partitions.length, partition);
     const selection = { topic, ...(partition === null ? {} : { partition }) };
-    const consumer = client.consumer(assignmentsOf(selection, from), { untilEnd: true });
+    // Importing the file would turn aborted records into ordinary ones.
+    const consumer = client.consumer(assignmentsOf(selection, from), {
+      untilEnd: true,
+      isolation: "read_committed",
+    });
     await consumer.start();
     notice.pause();
     const total = consumer.positions.reduce((sum, { lag }) => sum + Math.max(0, lag), 0);

@@ -19,6 +19,7 @@ import {
   type PartitionId,
   type TimeQuery,
 } from "./offsets.ts";
+import { Transactions } from "./transactions.ts";
 
 export interface NewTopic {
   readonly name: string;
@@ -77,11 +78,14 @@ const unset = 1;
 export class Admin {
   /** Consumer groups and their offsets. */
   readonly groups: Groups;
+  /** The transactions of Kafka producers. */
+  readonly transactions: Transactions;
   readonly #network: Network;
 
   constructor(network: Network) {
     this.#network = network;
     this.groups = new Groups(network);
+    this.transactions = new Transactions(network);
   }
 
   /** Returns the nodes and the named topics (null: all). Slower while a leader is unresponsive. */

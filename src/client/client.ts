@@ -50,6 +50,13 @@ export type {
 export { type FoundOffset, type PartitionId, Time, type TimeQuery } from "./offsets.ts";
 export { murmur2, partitionOfKey } from "../wire/murmur2.ts";
 export type { Delivered, OnDelivery, Producer, ProducerOptions } from "./producer.ts";
+export type {
+  OpenTransaction,
+  TransactionDescription,
+  Transactions,
+  TransactionSummary,
+} from "./transactions.ts";
+export type { Isolation } from "../wire/markers.ts";
 export type { Bytes, ConsumedRecord, OutgoingRecord } from "./records.ts";
 
 export interface ClientOptions {

@@ -31,6 +31,7 @@ import { Copysets, type Source } from "./copysets.ts";
 import { backoffMs, type Network, type Purpose } from "./network.ts";
 import { type FoundOffset, keyOf, leaderOf, listOffsets, Time } from "./offsets.ts";
 import type { ConsumedRecord } from "./records.ts";
+import { BatchFilter, type Isolation, IsolationLevel } from "../wire/markers.ts";
 
 /** The start position: log start, log end, an offset, a timestamp, or the last n records. */
 export type StartAt =
@@ -66,6 +67,11 @@ export interface ConsumerOptions {
   readonly partitionBytes?: number;
   /** Kafka's client.rack: prefer replicas in this rack. Default: none. */
   readonly rack?: string | null;
+  /**
+   * Kafka's isolation.level. "read_committed" skips aborted records, and uses the last stable offset
+   * wherever the high watermark is mentioned. Default "read_uncommitted".
+   */
+  readonly isolation?: Isolation;
 }
 
 /** The records of one batch, in offset order. Never empty. */
@@ -148,6 +154,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
       fetchBytes: options.fetchBytes ?? 16 * 1024 * 1024,
       partitionBytes: options.partitionBytes ?? 1024 * 1024,
       rack: options.rack ?? null,
+      isolation: options.isolation ?? "read_uncommitted",
     };
     this.#copysets = new Copysets(network, this.#options.rack);
   }
@@ -232,6 +239,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
       listOffsets(
         this.#network,
         states.map(({ topic, partition }) => ({ topic, partition, timestamp })),
+        this.#options.isolation,
       );
     const [starts, ends] = await Promise.all([at(Time.earliest), at(Time.latest)]);
     const timed = states.flatMap(({ topic, partition, from }) =>
@@ -239,7 +247,8 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
         ? [{ topic, partition, timestamp: from.timestamp }]
         : [],
     );
-    const found = timed.length > 0 ? await listOffsets(this.#network, timed) : [];
+    const found =
+      timed.length > 0 ? await listOffsets(this.#network, timed, this.#options.isolation) : [];
     const byTime = new Map(timed.map((query, index) => [keyOf(query), found[index]?.offset ?? -1]));
     states.forEach(({ topic, partition, from }, index) => {
       const start = starts[index]?.offset ?? 0;
@@ -357,7 +366,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
         maxWaitMs,
         minBytes: 1,
         maxBytes: fetchBytes,
-        isolationLevel: 0,
+        isolationLevel: IsolationLevel[this.#options.isolation],
         sessionId: 0,
         sessionEpoch: -1,
         topics: [...byTopic].map(([topic, each]) => ({
@@ -397,9 +406,18 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
     if (code === ErrorCode.NONE) {
       state.failures = 0;
       state.failingSince = 0;
-      state.highWatermark = response.highWatermark;
+      const end =
+        this.#options.isolation === "read_committed"
+          ? response.lastStableOffset
+          : response.highWatermark;
+      // A follower may not know the last stable offset yet.
+      if (end >= 0) state.highWatermark = end;
       if (response.records === null) return;
-      const epoch = this.#read(state, response.records);
+      const epoch = this.#read(
+        state,
+        response.records,
+        new BatchFilter(response.abortedTransactions),
+      );
       if (await this.#copysets.isStale(state, epoch)) this.#copysets.invalidate(state.topic);
       return;
     }
@@ -411,7 +429,11 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
       const isBeyond = state.position > state.highWatermark;
       const timestamp = isBeyond ? Time.latest : Time[this.#options.onOutOfRange];
       const { topic, partition } = state;
-      const [found] = await listOffsets(this.#network, [{ topic, partition, timestamp }]);
+      const [found] = await listOffsets(
+        this.#network,
+        [{ topic, partition, timestamp }],
+        this.#options.isolation,
+      );
       state.position = found?.offset ?? state.position;
     } else if (isRetriable(code) && !isUnrecoverable) {
       if (!this.#canRetry(new KafkaError(code, key), state))
@@ -429,7 +451,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
    * Buffers complete batches; a truncated last batch is fetched again. Returns the leader epoch of
    * the last complete batch, or -1 if there is none.
    */
-  #read(state: PartitionState, bytes: Uint8Array): number {
+  #read(state: PartitionState, bytes: Uint8Array, filter: BatchFilter): number {
     let epoch: number = none;
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
     let at = 0;
@@ -437,8 +459,8 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
       const size = batchBytes(view, at);
       if (size < batchHeaderBytes || at + size > bytes.length) break;
       const next = batchBaseOffset(view, at) + batchLastOffsetDelta(view, at) + 1;
-      const isControl = (batchAttributes(view, at) & Attribute.control) !== 0;
-      if (!isControl && next > state.position) this.#bufferBatch(state, view, bytes, at, size);
+      if (filter.accept(view, at) && next > state.position)
+        this.#bufferBatch(state, view, bytes, at, size);
       state.position = Math.max(state.position, next);
       epoch = batchLeaderEpoch(view, at);
       at += size;

@@ -56,6 +56,8 @@ export interface ClusterMetadata {
 /** A long poll blocks later requests on its connection, so each purpose has its own connection. */
 export type Purpose = "admin" | "produce" | `fetch${string}`;
 
+type CoordinatorKind = "group" | "transaction";
+
 const metadataAgeMsMax = 300_000;
 const backoffMsMin = 25;
 /** Wait for metadata from another node after one reported no controller. */
@@ -230,13 +232,17 @@ export class Network {
     return [...this.#nodes.values()];
   }
 
-  /** Runs `use` against the group's coordinator, and retries if the coordinator moves. */
-  async atCoordinator<T>(group: string, use: (connection: Connection) => Promise<T>): Promise<T> {
+  /** Runs `use` against the coordinator of a group or transactional id, and retries if it moves. */
+  async atCoordinator<T>(
+    id: string,
+    use: (connection: Connection) => Promise<T>,
+    kind: CoordinatorKind = "group",
+  ): Promise<T> {
     return this.withRetries(async () => {
       try {
-        return await use(await this.#coordinator(group));
+        return await use(await this.#coordinator(kind, id));
       } catch (error) {
-        if (invalidatesCache(error)) this.#coordinators.delete(group);
+        if (invalidatesCache(error)) this.#coordinators.delete(`${kind} ${id}`);
         throw error;
       }
     });
@@ -254,25 +260,26 @@ export class Network {
     });
   }
 
-  async #coordinator(group: string): Promise<Connection> {
-    const cached = this.#coordinators.get(group);
+  async #coordinator(kind: CoordinatorKind, id: string): Promise<Connection> {
+    const subject = `${kind} ${id}`;
+    const cached = this.#coordinators.get(subject);
     if (cached !== undefined) return this.node(cached);
     const connection = await this.any();
     const version = connection.versionOf(apis.FindCoordinator);
     const single = version < 4;
     const response = await connection.request(apis.FindCoordinator, version, {
-      key: single ? group : "",
-      keyType: 0,
-      coordinatorKeys: single ? [] : [group],
+      key: single ? id : "",
+      keyType: kind === "group" ? 0 : 1,
+      coordinatorKeys: single ? [] : [id],
     });
     const found = single ? response : response.coordinators[0];
     if (found === undefined) {
-      throw new KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE, `group ${group}`);
+      throw new KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE, subject);
     }
     if (found.errorCode !== ErrorCode.NONE) {
-      throw new KafkaError(found.errorCode, `group ${group}`, found.errorMessage);
+      throw new KafkaError(found.errorCode, subject, found.errorMessage);
     }
-    this.#coordinators.set(group, found.nodeId);
+    this.#coordinators.set(subject, found.nodeId);
     return this.node(found.nodeId);
   }
 

@@ -5,6 +5,7 @@ import { none, partitionIndex } from "../base/ids.ts";
 import { apis } from "../wire/apis.ts";
 import { isStale, KafkaError, UsageError } from "./errors.ts";
 import type { Network } from "./network.ts";
+import { type Isolation, IsolationLevel } from "../wire/markers.ts";
 
 export interface PartitionId {
   readonly topic: string;
@@ -39,6 +40,7 @@ export function keyOf({ topic, partition }: PartitionId): string {
 export async function listOffsets(
   network: Network,
   queries: readonly TimeQuery[],
+  isolation: Isolation = "read_uncommitted",
 ): Promise<readonly FoundOffset[]> {
   const found = new Array<FoundOffset | null>(queries.length).fill(null);
   await network.withRetries(async () => {
@@ -57,6 +59,7 @@ export async function listOffsets(
         network,
         leader,
         each.map(({ query }) => query),
+        isolation,
       );
       let failed: KafkaError | null = null;
       for (const { query, index } of each) {
@@ -98,13 +101,14 @@ async function listOffsetsAt(
   network: Network,
   leader: number,
   queries: readonly TimeQuery[],
+  isolation: Isolation,
 ): Promise<ReadonlyMap<string, FoundOffset | KafkaError>> {
   const connection = await network.node(leader);
   const version = connection.versionOf(apis.ListOffsets);
   const byTopic = Map.groupBy(queries, ({ topic }) => topic);
   const response = await connection.request(apis.ListOffsets, version, {
     replicaId: none,
-    isolationLevel: 0,
+    isolationLevel: IsolationLevel[isolation],
     topics: [...byTopic].map(([name, each]) => ({
       name,
       partitions: each.map(({ partition, timestamp }) => ({

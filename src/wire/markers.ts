@@ -5,12 +5,13 @@
 
 import { viewOf } from "../base/arrays.ts";
 import { Attribute } from "../base/batch_summary.ts";
-import { batchAttributes, batchProducerEpoch, batchProducerId } from "./batch.ts";
+import { batchAttributes, batchEndOffset, batchProducerEpoch, batchProducerId } from "./batch.ts";
 import { buildBatch, readBatch } from "./records.ts";
 import { isRejected } from "./rejection.ts";
 
-/** The `isolation_level` of Fetch and ListOffsets that hides open and aborted transactions. */
-export const readCommitted = 1;
+/** The `isolation_level` of Fetch and ListOffsets, by the name in Kafka's consumer config. */
+export const IsolationLevel = { read_uncommitted: 0, read_committed: 1 } as const;
+export type Isolation = keyof typeof IsolationLevel;
 
 export interface Marker {
   readonly producerId: number;
@@ -48,4 +49,34 @@ export function readMarker(bytes: Uint8Array, at: number): Marker | null {
     coordinatorEpoch: viewOf(value).getInt32(2),
     isCommit: type === 1,
   };
+}
+
+/** Selects the batches of one partition's Fetch response that a consumer delivers (KIP-98). */
+export class BatchFilter {
+  /** The aborted transactions that have not started yet, latest first. */
+  readonly #upcoming: AbortedTransaction[];
+  readonly #abortedProducers = new Set<number>();
+
+  constructor(aborted: readonly AbortedTransaction[] | null) {
+    this.#upcoming = aborted?.toSorted((a, b) => b.firstOffset - a.firstOffset) ?? [];
+  }
+
+  /** Call for every batch, in order. Returns false for a control batch and for aborted records. */
+  accept(view: DataView, at: number): boolean {
+    const attributes = batchAttributes(view, at);
+    const isControl = (attributes & Attribute.control) !== 0;
+    if ((attributes & Attribute.transactional) === 0) return !isControl;
+    const end = batchEndOffset(view, at);
+    const started = this.#upcoming.findLastIndex(({ firstOffset }) => firstOffset >= end) + 1;
+    for (const { producerId } of this.#upcoming.splice(started))
+      this.#abortedProducers.add(producerId);
+    const marker = readMarker(new Uint8Array(view.buffer, view.byteOffset, view.byteLength), at);
+    if (marker?.isCommit === false) this.#abortedProducers.delete(marker.producerId);
+    return !isControl && !this.#abortedProducers.has(batchProducerId(view, at));
+  }
+}
+
+interface AbortedTransaction {
+  readonly producerId: number;
+  readonly firstOffset: number;
 }

@@ -127,7 +127,11 @@ export class FollowerFetch {
     // This node receives only its share of a striped partition.
     const estimate = Math.ceil(followed.bytes / storedFraction(image.placementOf(slot).table));
     followed.bytes = 0;
-    this.#listener.fetches.wake(slot, Math.max(1, estimate));
+    // A marker makes more bytes readable than its own.
+    this.#listener.fetches.wake(
+      slot,
+      image.isTransactional(slot) ? Number.MAX_SAFE_INTEGER : Math.max(1, estimate),
+    );
   }
 
   /** Waiting consumers may need another node, unless this one is about to open the partition. */

@@ -39,13 +39,18 @@ export class Gateway {
 
   /** `peers` is null if the node has no peer listener. */
   constructor(host: Host, dispatcher: Dispatcher, peers: PeerRequests | null, log: Log) {
-    const { image, settings, groups } = host.node.broker;
+    const { image, settings, groups, transactions } = host.node.broker;
     this.log = log;
     this.version = settings.version;
     this.#host = host;
     this.#dispatcher = dispatcher;
     const self = settings.nodeId;
-    const topology = { self, image, groupSlot: (groupId: string) => groups.slotOf(groupId) };
+    const topology = {
+      self,
+      image,
+      groupSlot: (groupId: string) => groups.slotOf(groupId),
+      transactionSlot: (id: string) => transactions.slotOf(id),
+    };
     this.#router = new Router(topology, (node, request) => {
       if (this.#isStopped) return Promise.resolve({ kind: "canceled" });
       const isLocal = node === self || peers === null;

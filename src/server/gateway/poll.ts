@@ -1,14 +1,12 @@
 // A consumer for HTTP and RPC requests: tracks a position per partition, sends one Fetch at a time
 // and decodes the batches within a budget.
 
-import { Attribute } from "../../base/batch_summary.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { none, noTopicId, offset, type PartitionIndex, partitionIndex } from "../../base/ids.ts";
 import { decodedBytesMax, decodedHeadersMax } from "../../base/limits.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import type { FetchRequest } from "../../../proto/kafka/01_fetch.ts";
 import {
-  batchAttributes,
   batchBaseOffset,
   batchBytes,
   batchHeaderBytes,
@@ -20,6 +18,7 @@ import { runOnWorker, tryInline } from "../validation/task_scheduler.ts";
 import type { Session } from "./session.ts";
 import { Problem, problemOf } from "./problems.ts";
 import { partitionsIn } from "./routing.ts";
+import { BatchFilter, type Isolation, IsolationLevel } from "../../wire/markers.ts";
 
 /** Next offset by partition. */
 export type Positions = Map<PartitionIndex, number>;
@@ -29,6 +28,7 @@ interface FetchedPartition {
   readonly start: number;
   readonly end: number;
   readonly records: Uint8Array;
+  readonly filter: BatchFilter;
 }
 
 const sessionless = -1;
@@ -38,6 +38,7 @@ function requestOf(
   positions: readonly (readonly [PartitionIndex, number])[],
   waitMs: number,
   bytesMax: number,
+  isolation: Isolation,
 ): FetchRequest {
   const partitions = positions.map(([partition, fetchOffset]) => ({
     partition,
@@ -56,7 +57,7 @@ function requestOf(
     maxWaitMs: waitMs,
     minBytes: 1,
     maxBytes: bytesMax,
-    isolationLevel: 0,
+    isolationLevel: IsolationLevel[isolation],
     sessionId: 0,
     sessionEpoch: sessionless,
     topics: [{ topic: "", topicId: topic.id, partitions }],
@@ -74,6 +75,7 @@ export class Poll {
   readonly #bytesMax: number;
   /** Resets an out-of-range position to the nearest valid offset instead of failing. */
   readonly #clamp: boolean;
+  readonly #isolation: Isolation;
   #stopped = false;
   /** The partition to read first. It rotates, so that a backlog cannot starve other partitions. */
   #first = 0;
@@ -84,7 +86,9 @@ export class Poll {
     positions: Positions,
     bytesMax: number,
     clamp: boolean,
+    isolation: Isolation = "read_uncommitted",
   ) {
+    this.#isolation = isolation;
     this.#topic = topic;
     this.positions = positions;
     this.#bytesMax = bytesMax;
@@ -124,8 +128,7 @@ export class Poll {
     const fetched = await this.#fetch(waitMs);
     const bytes = Math.max(this.#bytesMax, decodedBytesMax);
     const budget = { records: limit, bytes, headers: decodedHeadersMax };
-    for (const { partition, records } of fetched)
-      await this.#decode(partition, records, budget, onRecord);
+    for (const each of fetched) await this.#decode(each, budget, onRecord);
     this.#first = (fetched.find(({ records }) => records.length > 0)?.partition ?? -1) + 1;
     return limit - budget.records;
   }
@@ -140,7 +143,7 @@ export class Poll {
     const compare = (a: number, b: number): number =>
       Number(a < this.#first) - Number(b < this.#first) || a - b;
     const positions = [...this.positions].sort(([a], [b]) => compare(a, b));
-    const request = requestOf(this.#topic, positions, waitMs, this.#bytesMax);
+    const request = requestOf(this.#topic, positions, waitMs, this.#bytesMax, this.#isolation);
     const { responses } = await this.#session.fetch(request, this.#abort.signal);
     const partitions = partitionsIn(responses).sort((a, b) =>
       compare(a.partitionIndex, b.partitionIndex),
@@ -152,11 +155,16 @@ export class Poll {
       logStartOffset,
       highWatermark,
       records,
+      abortedTransactions,
     } of partitions) {
       const at = this.positions.get(partitionIndex) ?? 0;
       const ends = { partition: partitionIndex, start: logStartOffset, end: highWatermark };
       if (errorCode === ErrorCode.NONE) {
-        fetched.push({ ...ends, records: records ?? new Uint8Array(0) });
+        fetched.push({
+          ...ends,
+          records: records ?? new Uint8Array(0),
+          filter: new BatchFilter(abortedTransactions),
+        });
       } else if (errorCode === ErrorCode.OFFSET_OUT_OF_RANGE && this.#clamp) {
         this.positions.set(partitionIndex, at < ends.start ? ends.start : ends.end);
       } else {
@@ -166,7 +174,7 @@ export class Poll {
     return fetched;
   }
 
-  #problem(code: number, ends: Omit<FetchedPartition, "records">, at: number): Problem {
+  #problem(code: number, ends: Omit<FetchedPartition, "records" | "filter">, at: number): Problem {
     const { partition, start, end } = ends;
     const where = `partition ${partition} of "${this.#topic.name}"`;
     if (code === ErrorCode.CORRUPT_MESSAGE) {
@@ -185,8 +193,7 @@ export class Poll {
 
   /** Decodes whole batches from the partition's position on, until a part of `budget` runs out. */
   async #decode(
-    partition: PartitionIndex,
-    bytes: Uint8Array,
+    { partition, records: bytes, filter }: FetchedPartition,
     budget: { records: number; bytes: number; headers: number },
     onRecord: (partition: PartitionIndex, record: StoredRecord) => void,
   ): Promise<void> {
@@ -195,7 +202,7 @@ export class Poll {
       end = at + batchBytes(view, at);
       if (end > bytes.length || Math.min(budget.records, budget.bytes, budget.headers) <= 0) return;
       const next = batchBaseOffset(view, at) + batchLastOffsetDelta(view, at) + 1;
-      if ((batchAttributes(view, at) & Attribute.control) === 0) {
+      if (filter.accept(view, at)) {
         const from = this.positions.get(partition) ?? 0;
         const batch = bytes.subarray(at, end);
         const task = {

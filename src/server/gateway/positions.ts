@@ -8,6 +8,7 @@ import { type Session, partitionOf } from "./session.ts";
 import { type Positions, parsePositions } from "./poll.ts";
 import { Problem, problemOf } from "./problems.ts";
 import { partitionsIn } from "./routing.ts";
+import { type Isolation, IsolationLevel } from "../../wire/markers.ts";
 
 /** Special timestamps of ListOffsets. */
 export const latest = -1;
@@ -36,9 +37,10 @@ export async function positionsFrom(
   topic: Topic,
   selected: number | undefined,
   from: string,
+  isolation?: Isolation,
 ): Promise<Positions> {
   const partitions = partitionsOf(topic, selected);
-  const at = await startOf(session, topic, partitions, from);
+  const at = await startOf(session, topic, partitions, from, isolation);
   const positions: Positions = new Map();
   for (const partition of partitions) positions.set(partition, at(partition));
   return positions;
@@ -49,13 +51,19 @@ async function startOf(
   topic: Topic,
   partitions: readonly number[],
   from: string,
+  isolation?: Isolation,
 ): Promise<(partition: number) => number> {
   if (from === "earliest" || from === "latest") {
-    const found = await offsetsAt(session, topic, from === "earliest" ? earliest : latest);
+    const found = await offsetsAt(
+      session,
+      topic,
+      from === "earliest" ? earliest : latest,
+      isolation,
+    );
     return (partition) => found[partition] ?? 0;
   }
   if (/^-\d{1,9}$/.test(from)) {
-    const ends = await offsetRanges(session, topic);
+    const ends = await offsetRanges(session, topic, isolation);
     return (partition) => {
       const { start = 0, end = 0 } = ends[partition] ?? {};
       return Math.max(start, end + Number(from));
@@ -64,8 +72,8 @@ async function startOf(
   if (from.startsWith("time:")) {
     const ms = timeOf(from.slice("time:".length), "from");
     const [found, ends] = await Promise.all([
-      offsetsAt(session, topic, ms),
-      offsetsAt(session, topic, latest),
+      offsetsAt(session, topic, ms, isolation),
+      offsetsAt(session, topic, latest, isolation),
     ]);
     return (partition) => {
       const first = found[partition] ?? -1;
@@ -95,14 +103,15 @@ async function startOf(
   return (partition) => explicit.get(partition) ?? 0;
 }
 
-/** Returns the log start offset and the high watermark of every partition. */
+/** Returns the log start offset and the high watermark, or last stable offset, of every partition. */
 export async function offsetRanges(
   session: Session,
   topic: Topic,
+  isolation?: Isolation,
 ): Promise<readonly { readonly start: number; readonly end: number }[]> {
   const [starts, ends] = await Promise.all([
     offsetsAt(session, topic, earliest),
-    offsetsAt(session, topic, latest),
+    offsetsAt(session, topic, latest, isolation),
   ]);
   return starts.map((start, i) => ({ start, end: ends[i] ?? start }));
 }
@@ -112,6 +121,7 @@ export async function offsetsAt(
   session: Session,
   topic: Topic,
   timestamp: number,
+  isolation: Isolation = "read_uncommitted",
 ): Promise<readonly number[]> {
   const partitions = Array.from(topic.slots, (_, i) => ({
     partitionIndex: partitionIndex(i),
@@ -120,7 +130,7 @@ export async function offsetsAt(
   }));
   const { topics } = await session.request("ListOffsets", {
     replicaId: none,
-    isolationLevel: 0,
+    isolationLevel: IsolationLevel[isolation],
     timeoutMs: listOffsetsTimeoutMs,
     topics: [{ name: topic.name, partitions }],
   });

@@ -28,6 +28,7 @@ const retriableCodes: ReadonlySet<number> = new Set([
   ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
   ErrorCode.COORDINATOR_NOT_AVAILABLE,
   ErrorCode.NOT_COORDINATOR,
+  ErrorCode.CONCURRENT_TRANSACTIONS,
   ErrorCode.OFFSET_NOT_AVAILABLE,
 ]);
 /** From a peer, these mean that it or this node has not applied the newest metadata yet. */

@@ -12,6 +12,8 @@ export interface Topology {
   readonly image: ClusterImage;
   /** The `__consumer_offsets` partition of a group; undefined until the topic exists. */
   groupSlot(groupId: string): Slot | undefined;
+  /** The same for a transactional id and `__transaction_state`. */
+  transactionSlot(transactionalId: string): Slot | undefined;
 }
 
 type Parts<Q> = (readonly [node: NodeId, body: Q])[];
@@ -57,6 +59,17 @@ function toCoordinator<Q>(topology: Topology, groupId: string, body: Q): Parts<Q
   return [[leaderOf(topology, topology.groupSlot(groupId)), body]];
 }
 
+function toAllCoordinators<Q>(topology: Topology, name: string, body: Q): Parts<Q> {
+  const topic = topology.image.topicByName(name);
+  if (topic === undefined) return [[topology.self, body]];
+  const coordinators = Array.from(topic.slots, (_, i) => leaderOf(topology, topic.slotOf(i)));
+  return [...new Set(coordinators)].map((node) => [node, body]);
+}
+
+function toTransaction<Q>(topology: Topology, id: string | null, body: Q): Parts<Q> {
+  return [[leaderOf(topology, id === null ? undefined : topology.transactionSlot(id)), body]];
+}
+
 /** The partitions of all topic entries of a response. A merged response has an entry per node. */
 export function partitionsIn<P>(topics: readonly { readonly partitions: readonly P[] }[]): P[] {
   return topics.flatMap(({ partitions }) => partitions);
@@ -99,13 +112,36 @@ export const routes: { readonly [N in RequestName]?: Route<N> } = {
   },
   ListOffsets: byTopicName(),
   DeleteRecords: byTopicName(),
-  ListGroups: {
+  DescribeProducers: {
     split(topology, body) {
-      const topic = topology.image.topicByName("__consumer_offsets");
-      if (topic === undefined) return [[topology.self, body]];
-      const coordinators = Array.from(topic.slots, (_, i) => leaderOf(topology, topic.slotOf(i)));
-      return [...new Set(coordinators)].map((node) => [node, body]);
+      const { name, partitionIndexes } = only(body.topics);
+      return [
+        [
+          leaderOf(topology, topology.image.topicByName(name)?.slotOf(only(partitionIndexes))),
+          body,
+        ],
+      ];
     },
+    entries: ({ topics }) => partitionsIn(topics),
+  },
+  ListTransactions: {
+    split: (topology, body) => toAllCoordinators(topology, "__transaction_state", body),
+    entries: (response) => [response],
+    merge: (a, b) => ({
+      ...(a.errorCode === ErrorCode.NONE ? b : a),
+      transactionStates: [...a.transactionStates, ...b.transactionStates],
+    }),
+  },
+  DescribeTransactions: {
+    split: (topology, body) => toTransaction(topology, only(body.transactionalIds), body),
+    entries: ({ transactionStates }) => transactionStates,
+  },
+  InitProducerId: {
+    split: (topology, body) => toTransaction(topology, body.transactionalId, body),
+    entries: (response) => [response],
+  },
+  ListGroups: {
+    split: (topology, body) => toAllCoordinators(topology, "__consumer_offsets", body),
     entries: (response) => [response],
     merge: (a, b) => ({
       ...(a.errorCode === ErrorCode.NONE ? b : a),

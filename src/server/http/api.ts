@@ -15,6 +15,7 @@ import { produceRoutes } from "./routes/produce.ts";
 import { restProxyRoutes } from "./routes/rest_proxy.ts";
 import { rpcRoutes } from "./routes/rpc.ts";
 import { topicRoutes } from "./routes/topics.ts";
+import { transactionRoutes } from "./routes/transactions.ts";
 import { webSocketRoutes } from "./routes/websocket.ts";
 
 export type { NodeDescription } from "./routes/cluster.ts";
@@ -43,6 +44,7 @@ export function createApi(
     .use(webSocketRoutes(gateway))
     .use(topicRoutes(gateway))
     .use(groupRoutes(gateway))
+    .use(transactionRoutes(gateway))
     .use(clusterRoutes(gateway))
     .use(rpcRoutes(gateway))
     .use(monitoringRoutes(monitoring))

@@ -23,6 +23,13 @@ export const timeSchema = Type.String({
   examples: ["2026-01-02T03:04:05.678Z"],
 });
 export const topicNameSchema = Type.String({ minLength: 1, maxLength: 249, examples: ["orders"] });
+export const isolationSchema = Type.Union(
+  [Type.Literal("read_uncommitted"), Type.Literal("read_committed")],
+  {
+    description:
+      "Use read_committed to hide open and aborted transactions, or read_uncommitted (default).",
+  },
+);
 export const recordParams = Type.Object({
   topic: Type.String(),
   partition: partitionSchema,

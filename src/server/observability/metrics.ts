@@ -64,6 +64,7 @@ export function createRegistry(sources: MetricSources): Registry {
     clusterMetrics,
     storageMetrics,
     cleanerMetrics,
+    stableOffsetMetrics,
     processMetrics,
   ])
     for (const metric of group(sources)) registry.registerMetric(metric);
@@ -150,6 +151,32 @@ function clusterMetrics({ broker }: MetricSources): Metric[] {
     gauge("nodes", "Registered nodes.", nodes, "state"),
     gauge("has_controller", "1 if the controller is reachable.", () =>
       Number(broker.hasController),
+    ),
+  ];
+}
+
+function stableOffsetMetrics({ broker }: MetricSources): Metric[] {
+  const { transactions } = broker.partitions;
+  return [
+    gauge(
+      "open_transactions",
+      "Transactions without a marker, summed over the partitions that this node leads.",
+      () => transactions.stats().open,
+    ),
+    gauge(
+      "open_transaction_age_seconds_max",
+      "Age of the oldest of those. Above transaction.max.timeout.ms, it is hanging.",
+      () => transactions.stats().oldestOpenMs / 1000,
+    ),
+    gauge(
+      "last_stable_offset_lag",
+      "Committed offsets that read_committed consumers cannot read yet.",
+      () => transactions.stats().lastStableLag,
+    ),
+    counter(
+      "abort_scan_bytes_total",
+      "Bytes read to find aborted transactions that are no longer indexed.",
+      () => transactions.scans.readBytes,
     ),
   ];
 }

@@ -131,10 +131,17 @@ async function* consume(
   if (request.limit < 0n)
     throw new Problem("validation", "limit is negative. Omit it for no limit.");
   const { from, partition } = request;
-  const positions = await positionsFrom(session, topic, partition, from === "" ? "earliest" : from);
+  const isolation = request.readCommitted ? "read_committed" : "read_uncommitted";
+  const positions = await positionsFrom(
+    session,
+    topic,
+    partition,
+    from === "" ? "earliest" : from,
+    isolation,
+  );
   if (context.signal.aborted) return;
   if (session.gateway.streams.size >= httpStreamsMax) throw busy();
-  const poll = new Poll(session, topic, positions, responseBytesMax, false);
+  const poll = new Poll(session, topic, positions, responseBytesMax, false, isolation);
   // Empty responses act as keep-alives and detect a dead client.
   const stream = { end: () => poll.stop(), lastActive: null, expire: () => poll.stop() };
   session.gateway.streams.add(stream);

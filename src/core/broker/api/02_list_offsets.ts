@@ -34,7 +34,7 @@ import { isRejected } from "../../../wire/rejection.ts";
 import { findRecord, type OffsetAndTimestamp } from "../../../wire/records.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { PartitionSet } from "./partition_set.ts";
-import { readCommitted } from "../../../wire/markers.ts";
+import { IsolationLevel } from "../../../wire/markers.ts";
 
 const Time = {
   latest: -1,
@@ -119,7 +119,7 @@ function listPartition(
   if (slot === undefined) return reject(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
   const knownSlot = slot as Slot; // proof: the image stores only valid slots
   const { partitions } = broker;
-  const isCommitted = call.request.isolationLevel === readCommitted;
+  const isCommitted = call.request.isolationLevel === IsolationLevel.read_committed;
   const list = (code: number): void => {
     if (code !== ErrorCode.NONE) return reject(code);
     const epoch = broker.partitions.epochOf(knownSlot);

@@ -28,7 +28,7 @@ import type { Environment, Partitions, StableRange } from "../../partition/parti
 import type { TopicCounts } from "../topic_counts.ts";
 import { endpointsOf, hintOf, noHint } from "../api/leader_hints.ts";
 import { type FetchPartition, type FetchSession, FetchSessions } from "./fetch_sessions.ts";
-import { readCommitted } from "../../../wire/markers.ts";
+import { IsolationLevel } from "../../../wire/markers.ts";
 
 interface FetchHost extends Environment {
   readonly partitions: Partitions;
@@ -261,7 +261,7 @@ export class Fetches {
     const { transactions, followerFetch } = partitions;
     const from = part.fetchOffset;
     const range =
-      job.call.request.isolationLevel === readCommitted
+      job.call.request.isolationLevel === IsolationLevel.read_committed
         ? transactions.stableRange(slot, from)
         : {
             from,
@@ -537,7 +537,10 @@ const noSnapshot = { endOffset: none, epoch: none } as const;
 const noAborts: PartitionResponse["abortedTransactions"] = [];
 
 function abortedOf(job: FetchJob, part: FetchPartition): PartitionResponse["abortedTransactions"] {
-  if (job.call.request.isolationLevel !== readCommitted || part.code !== ErrorCode.NONE)
+  if (
+    job.call.request.isolationLevel !== IsolationLevel.read_committed ||
+    part.code !== ErrorCode.NONE
+  )
     return null;
   const aborted = part.records === null ? undefined : job.ranges?.get(part)?.aborted;
   return (

@@ -10,10 +10,11 @@ import { Problem } from "../../gateway/problems.ts";
 import { partitionOf, type Session } from "../../gateway/session.ts";
 import { MediaType, negotiate } from "../media_types.ts";
 import { encodeMsgpackPage } from "../msgpack.ts";
-import { formatQuery, type Formats, recordViewSchema, renderRecord } from "../record_view.ts";
+import { formatQuery, recordViewSchema, renderRecord } from "../record_view.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   emptyResponse,
+  isolationSchema,
   parseIntegers,
   partitionSchema,
   problems,
@@ -58,10 +59,16 @@ const consumeQuery = strictObject({
       description: "Move an out-of-range offset into range instead of failing with 416.",
     }),
   ),
+  isolation: Type.Optional(isolationSchema),
   delimiter: Type.Optional(
     Type.String({ description: "Follows each value in application/octet-stream." }),
   ),
   ...formatQuery.properties,
+});
+
+const recordQuery = strictObject({
+  ...formatQuery.properties,
+  isolation: Type.Optional(isolationSchema),
 });
 
 const recordPageSchema = Type.Object({
@@ -119,11 +126,10 @@ export function recordNotFound({ topic, partition, offset }: Static<typeof recor
 export async function fetchRecord(
   session: Session,
   request: Request,
-  params: Static<typeof recordParams>,
-): Promise<StoredRecord> {
+  params: Static<typeof recordParams>, isolation?: Static<typeof isolationSchema>): Promise<StoredRecord> {
   const topic = session.topic(params.topic);
   const partition = partitionOf(topic, params.partition);
-  const poll = new Poll(session, topic, new Map([[partition, params.offset]]), 1, true);
+  const poll = new Poll(session, topic, new Map([[partition, params.offset]]), 1, true, isolation);
   const record = (await fetchPage(poll, request, 1, 0))[0]?.[1];
   if (record?.offset !== params.offset) throw recordNotFound(params);
   return record;
@@ -133,12 +139,12 @@ async function getRecord(
   session: Session,
   request: Request,
   params: Static<typeof recordParams>,
-  formats: Formats,
+  { isolation, ...formats }: Static<typeof recordQuery>,
 ): Promise<Response> {
   const topic = session.topic(params.topic);
   const partition = partitionOf(topic, params.partition);
   const mediaType = negotiate(request, recordMediaTypes);
-  const record = await fetchRecord(session, request, params);
+  const record = await fetchRecord(session, request, params, isolation);
   const { keyFormat = "auto", valueFormat = "auto" } = formats;
   const etag = `"${topic.id}-${partition}-${record.offset}-${mediaType === binary ? "bytes" : keyFormat + valueFormat}"`;
   // Caches must revalidate, because the topic can be deleted and re-created under the same name.
@@ -170,8 +176,14 @@ export function consumeRoutes(gateway: Gateway) {
         const from = isStream
           ? headers["last-event-id"] || (query.from ?? "latest")
           : (query.from ?? "earliest");
-        const positions = await positionsFrom(session, topic, query.partition, from);
-        const poll = new Poll(session, topic, positions, maxBytes, clamp);
+        const positions = await positionsFrom(
+          session,
+          topic,
+          query.partition,
+          from,
+          query.isolation,
+        );
+        const poll = new Poll(session, topic, positions, maxBytes, clamp, query.isolation);
         const waitMs = Number.parseInt(wait, 10) * (wait.endsWith("ms") ? 1 : 1000);
         if (isStream || waitMs > 0) disableTimeout();
         if (isStream) return streamEvents(gateway, poll, query, query.partition === undefined);
@@ -223,7 +235,7 @@ export function consumeRoutes(gateway: Gateway) {
       {
         detail: { summary: "Get one record" },
         params: recordParams,
-        query: formatQuery,
+        query: recordQuery,
         response: {
           200: responseSchema(recordViewSchema, "The record.", recordMediaTypes),
           304: emptyResponse("The record matches If-None-Match."),

@@ -34,6 +34,7 @@ import { renderRecord } from "../record_view.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   emptyResponse,
+  isolationSchema,
   noQuery,
   partitionSchema,
   problems,
@@ -48,6 +49,7 @@ const envelope = {
 const consumeSchema = strictObject({
   ...envelope,
   topic: topicNameSchema,
+  isolation: Type.Optional(isolationSchema),
   from: Type.Optional(Type.String()),
   partition: Type.Optional(partitionSchema),
 });
@@ -193,9 +195,22 @@ class Connection implements Stream {
     const isActive = () => this.#subscriptions.get(id) === subscription;
     try {
       const topic = this.#session.topic(request.topic);
-      const positions = await positionsFrom(this.#session, topic, request.partition, from);
+      const positions = await positionsFrom(
+        this.#session,
+        topic,
+        request.partition,
+        from,
+        request.isolation,
+      );
       while (isActive()) {
-        subscription.poll ??= new Poll(this.#session, topic, positions, jsonBytesMax, false);
+        subscription.poll ??= new Poll(
+          this.#session,
+          topic,
+          positions,
+          jsonBytesMax,
+          false,
+          request.isolation,
+        );
         await subscription.poll.next(httpRecordsMax, httpWaitMsMax, (partition, record) => {
           if (isActive())
             this.#send(

@@ -1,0 +1,268 @@
+// The partition side of transactions: admission, the last stable offset and aborted transactions.
+
+import { expect, test } from "bun:test";
+import { elementAt, viewOf } from "../../src/base/arrays.ts";
+import { Attribute } from "../../src/base/batch_summary.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { abortedPerPartitionMax } from "../../src/base/limits.ts";
+import { ProducerTable } from "../../src/core/partition/producers.ts";
+import { batchBaseOffset, batchEndOffset, batchesOf } from "../../src/wire/batch.ts";
+import { BatchFilter, buildMarker, readMarker } from "../../src/wire/markers.ts";
+import type { ScriptedCluster, ScriptedNode } from "../sim/scripted.ts";
+import {
+  baseOffsets,
+  batchOf,
+  fetchPartition,
+  fetchRequest,
+  produceBatch,
+  produceRequest,
+} from "./data_requests.ts";
+import { begin, leaderOf, slotOf, startCluster, TestProducer } from "./transaction_requests.ts";
+
+function beginFetch(
+  node: ScriptedNode,
+  from: number,
+  overrides: Parameters<typeof fetchRequest>[1] = {},
+) {
+  const response = begin(
+    node,
+    "Fetch",
+    12,
+    fetchRequest(from, { isolationLevel: 1, maxWaitMs: 300, rackId: "remote", ...overrides }),
+  );
+  return () => elementAt(elementAt(response().responses, 0).partitions, 0);
+}
+
+/** The offsets that a consumer delivers if it fetches one batch at a time. */
+function readCommitted(node: ScriptedNode, from = 0): number[] {
+  const delivered: number[] = [];
+  for (let next = from; ; ) {
+    const { errorCode, records, abortedTransactions } = beginFetch(node, next, { maxBytes: 1 })();
+    expect(errorCode).toBe(ErrorCode.NONE);
+    if (!records?.byteLength) return delivered;
+    const filter = new BatchFilter(abortedTransactions);
+    for (const view of batchesOf(records).map(viewOf)) {
+      if (filter.accept(view, 0)) delivered.push(batchBaseOffset(view, 0));
+      next = batchEndOffset(view, 0);
+    }
+  }
+}
+
+function listOffset(node: ScriptedNode, timestamp = -1): number | undefined {
+  const topics = [{ name: "t", partitions: [{ timestamp }] }];
+  return begin(node, "ListOffsets", 9, { replicaId: -1, isolationLevel: 1, topics })().topics[0]
+    ?.partitions[0]?.offset;
+}
+
+function deleteRecords(cluster: ScriptedCluster, offset: number): void {
+  begin(leaderOf(cluster, "t"), "DeleteRecords", 1, {
+    topics: [{ name: "t", partitions: [{ offset }] }],
+  })();
+}
+
+function write(producer: TestProducer, outcome: "commit" | "abort"): void {
+  expect([producer.produce(), producer.end(outcome)]).toEqual([0, 0]);
+}
+
+test("markers: a marker round-trips and has the size that header scans return", () => {
+  const marker = {
+    producerId: 2 ** 40,
+    producerEpoch: 32767,
+    coordinatorEpoch: -1,
+    isCommit: true,
+  };
+  const batch = buildMarker(marker, 1_700_000_000_000);
+  expect([readMarker(batch, 0), batch.byteLength]).toEqual([marker, 78]);
+  expect(readMarker(batchOf(["a"], { attributes: Attribute.control }), 0)).toBeNull();
+});
+
+test("read_committed: a partition without transactions loads no state", () => {
+  const cluster = startCluster();
+  produceBatch(
+    cluster.node(1),
+    batchOf(["a"], { producerId: 7, producerEpoch: 0, baseSequence: 0 }),
+  );
+  const node = cluster.restart(1);
+  expect([readCommitted(node), listOffset(node), node.store.headersRead]).toEqual([[0], 1, []]);
+  expect(cluster.image.isTransactional(slotOf(cluster, "t"))).toBe(false);
+});
+
+test("read_committed: an open transaction hides later records, and its marker wakes long polls", () => {
+  const cluster = startCluster(3);
+  const leader = leaderOf(cluster, "t");
+  const producer = new TestProducer(cluster, 2);
+  producer.produce();
+  produceBatch(leader, batchOf(["x".repeat(500)]));
+  expect(fetchPartition(leader, 0)).toMatchObject({
+    highWatermark: 2,
+    lastStableOffset: 0,
+    abortedTransactions: null,
+  });
+  expect([-1, -2, -3, 0].map((timestamp) => listOffset(leader, timestamp))).toEqual([0, 0, -1, -1]);
+  const polls = [...cluster.nodes.values()].map((node) =>
+    beginFetch(node, 0, { minBytes: 400, maxWaitMs: 60_000 }),
+  );
+  cluster.tick(500, 50);
+  expect(leader.node.broker.partitions.transactions.stats()).toMatchObject({
+    open: 1,
+    lastStableLag: 2,
+  });
+  producer.end("commit");
+  for (const poll of polls) expect(baseOffsets(poll().records)).toEqual([0, 1, 2]);
+});
+
+test("read_committed: evicted aborts are read from the log, by any node and after a restart", () => {
+  const cluster = startCluster(3);
+  const { transactions, producers } = leaderOf(cluster, "t").node.broker.partitions;
+  transactions.scans.limits = { aborted: 2, scans: 1, readBytes: 1 };
+  producers.snapshotInterval = { bytes: 1, times: 0 };
+  const [long, short] = [
+    new TestProducer(cluster, 2, "long"),
+    new TestProducer(cluster, 1, "short"),
+  ];
+  long.produce();
+  for (let i = 0; i < 9; i += 1) write(short, i % 3 === 0 ? "commit" : "abort");
+  write(long, "abort");
+  write(long, "commit");
+  cluster.tick(100);
+  expect(producers.tableOf(slotOf(cluster, "t")).transactions.aborted).toHaveLength(2);
+  for (const node of cluster.nodes.values()) expect(readCommitted(node)).toEqual([1, 7, 13, 21]);
+  cluster.restart(leaderOf(cluster, "t").machine.id);
+  const leader = leaderOf(cluster, "t");
+  expect(readCommitted(leader, 3)).toEqual([7, 13, 21]);
+  expect(leader.node.broker.partitions.transactions.scans.readBytes).toBeGreaterThan(0);
+});
+
+test("read_committed: a snapshot does not reopen a transaction whose marker was deleted", () => {
+  const cluster = startCluster();
+  const { producers } = cluster.node(1).node.broker.partitions;
+  const [ended, open] = [
+    new TestProducer(cluster, 1, "ended"),
+    new TestProducer(cluster, 1, "open"),
+  ];
+  producers.snapshotInterval = { bytes: 1, times: 0 };
+  ended.produce();
+  open.produce();
+  producers.snapshotInterval = { bytes: Infinity, times: 0 };
+  ended.end("commit");
+  produceBatch(cluster.node(1), batchOf(["plain"]));
+  open.produce();
+  deleteRecords(cluster, 3);
+  expect(listOffset(cluster.node(1))).toBe(3);
+  expect(listOffset(cluster.restart(1))).toBe(4);
+  open.end("abort");
+  expect([listOffset(cluster.node(1)), readCommitted(cluster.node(1), 3)]).toEqual([6, [3]]);
+});
+
+test("read_committed: nothing is served while a marker may be unreadable, until it is deleted", () => {
+  const cluster = startCluster();
+  write(new TestProducer(cluster, 2), "abort");
+  cluster.node(1).store.headersStatus = "corrupt";
+  const node = cluster.restart(1);
+  expect(beginFetch(node, 0)().errorCode).toBe(ErrorCode.OFFSET_NOT_AVAILABLE);
+  expect(node.logs).toContainEqual({ level: "error", event: "producers-incomplete" });
+  expect(baseOffsets(fetchPartition(node, 0)?.records)).toEqual([0, 1]);
+  deleteRecords(cluster, 2);
+  cluster.tick(1000, 500);
+  expect(listOffset(node)).toBe(2);
+});
+
+test("read_committed: a follower that cannot reach the leader sends the consumer away", () => {
+  const cluster = startCluster(3);
+  write(new TestProducer(cluster, 2), "abort");
+  cluster.tick(100);
+  const leader = leaderOf(cluster, "t").machine.id;
+  const follower = (leader % 3) + 1;
+  cluster.partition(leader, follower);
+  const { errorCode, records } = beginFetch(cluster.node(follower), 0, { maxWaitMs: 5000 })();
+  expect([errorCode, records?.byteLength]).toEqual([ErrorCode.OFFSET_NOT_AVAILABLE, 0]);
+});
+
+test("produce: batches wait in order for their verification, and other producers do not", () => {
+  const cluster = startCluster(3);
+  const { identity, coordinator } = new TestProducer(cluster, 2);
+  const index = [0, 1, 2].findIndex((each) => leaderOf(cluster, "t", each) !== coordinator);
+  const leader = leaderOf(cluster, "t", index);
+  cluster.partition(leader.machine.id, coordinator.machine.id);
+  const responses = [0, 1, 2].map((baseSequence) => {
+    const batch = batchOf(["v"], {
+      ...identity,
+      baseSequence,
+      attributes: Attribute.transactional,
+    });
+    return begin(leader, "Produce", 12, {
+      ...produceRequest(batch, { ...identity, index }),
+      timeoutMs: 9000,
+    });
+  });
+  expect<unknown>(produceBatch(leader, batchOf(["plain"]), { index })?.baseOffset).toBe(0);
+  cluster.heal();
+  expect<unknown>(responses.map((each) => each().topics[0]?.partitions[0]?.baseOffset)).toEqual([
+    1, 2, 3,
+  ]);
+});
+
+test("produce: a batch that does not fit the transaction is rejected and not stored", () => {
+  const cluster = startCluster();
+  const producer = new TestProducer(cluster, 2);
+  const identity = { ...producer.identity };
+  const send = (
+    version: number,
+    baseSequence: number,
+    attributes: number = Attribute.transactional,
+  ) =>
+    produceBatch(cluster.node(1), batchOf(["v"], { ...identity, baseSequence, attributes }), {
+      ...identity,
+      version,
+    })?.errorCode;
+  expect(send(10, 0)).toBe(ErrorCode.INVALID_TXN_STATE);
+  expect(send(11, 0)).toBe(ErrorCode.TRANSACTION_ABORTABLE);
+  expect(send(12, 1)).toBe(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER);
+  expect([send(12, 0), send(12, 0)]).toEqual([ErrorCode.NONE, ErrorCode.NONE]);
+  expect(send(12, 1, 0)).toBe(ErrorCode.INVALID_TXN_STATE);
+  producer.end("abort");
+  expect(send(12, 1)).toBe(ErrorCode.INVALID_PRODUCER_EPOCH);
+  // The next transaction reuses the sequence, and is not taken for a retry.
+  write(producer, "commit");
+  expect(readCommitted(cluster.node(1))).toEqual([2]);
+});
+
+test("producers: a snapshot keeps open transactions past expiry, and only recent aborts", () => {
+  const table = new ProducerTable();
+  table.transactions.recordBatch(1, 0, 5);
+  table.recordBatch(1, 3, 0, 1, 0, 77, 5);
+  const marker = { producerId: 2, producerEpoch: 4, coordinatorEpoch: 9, isCommit: false };
+  for (let i = 0; i <= abortedPerPartitionMax; i += 1) {
+    table.transactions.recordBatch(2, 2 * i + 1, 5);
+    table.recordMarker(marker, 2 * i + 2, 88, 5);
+  }
+  table.pruneAborted(0);
+  const state = table.snapshot();
+  expect(ProducerTable.fromSnapshot(state.subarray(0, -8), 1e6)).toBeNull();
+  const restored = ProducerTable.fromSnapshot(state, 1e6);
+  const open = {
+    producerId: 1,
+    producerEpoch: 3,
+    lastSequence: 0,
+    lastTimestamp: 77,
+    coordinatorEpoch: -1,
+    currentTxnStartOffset: 0,
+  };
+  expect(restored?.describe()).toEqual([
+    open,
+    {
+      producerId: 2,
+      producerEpoch: 4,
+      lastSequence: -1,
+      lastTimestamp: 88,
+      coordinatorEpoch: 9,
+      currentTxnStartOffset: -1,
+    },
+  ]);
+  restored?.expire(100);
+  expect(restored?.describe()).toEqual([open]);
+  expect([restored?.transactions.aborted.length, restored?.transactions.abortedFrom]).toEqual([
+    abortedPerPartitionMax,
+    3,
+  ]);
+});
