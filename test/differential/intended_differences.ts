@@ -170,7 +170,7 @@ export const intendedDifferences: readonly IntendedDifference[] = [
   {
     title: "Incidental response fields",
     behavior:
-      "A Fetch that fails with OFFSET_OUT_OF_RANGE includes the valid range. An empty list of aborted transactions is null. A failed Produce has no log start offset. A deduplicated Produce has an append time only on a LogAppendTime topic.",
+      "A Fetch that fails with OFFSET_OUT_OF_RANGE includes the valid range. A failed Produce has no log start offset. A deduplicated Produce has an append time only on a LogAppendTime topic.",
     reason:
       "The range saves a ListOffsets request. The other values carry no information in Kafka.",
     matches: (d) =>

@@ -88,6 +88,8 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
     ["auto.create.topics.enable", "false"],
     ["offsets.topic.num.partitions", "2"],
     ["offsets.topic.replication.factor", `${replicationFactor}`],
+    ["transaction.state.log.num.partitions", "2"],
+    ["transaction.state.log.replication.factor", `${replicationFactor}`],
     ["group.initial.rebalance.delay.ms", "20"],
     ["group.min.session.timeout.ms", "100"],
     ["group.consumer.session.timeout.ms", "500"],
@@ -127,6 +129,11 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
       cleaner.limits = { chunkBytes: parameters.chunkBytes, replicaTimeoutMs: 300 };
       chunks.pageBytes = 1000;
       reads.prefix.lease.leaseMsMin = 300;
+      thread.node.broker.partitions.transactions.scans.limits = {
+        aborted: 2,
+        scans: 4,
+        readBytes: 500,
+      };
       return thread;
     },
   };

@@ -28,6 +28,7 @@ import { groups } from "./workloads/groups.ts";
 import { offsets } from "./workloads/offsets.ts";
 import { producers } from "./workloads/producers.ts";
 import { createTopic, topicChurn } from "./workloads/topics.ts";
+import { transactions } from "./workloads/transactions.ts";
 
 /** Spawns client tasks, which loop while `scenario.isActive`. */
 type Workload = (scenario: Scenario) => void;
@@ -48,6 +49,7 @@ const workloads: Readonly<Record<string, Workload>> = {
   admin,
   topicChurn,
   compaction,
+  transactions,
 };
 
 const checkers: readonly ((scenario: Scenario) => Checker)[] = [

@@ -83,14 +83,19 @@ export function* listOffset(
   return result.offset;
 }
 
-export function deleteRecords(scenario: Scenario, topic = scenario.topic): void {
+/** Each request deletes up to `fractionMax` of the retained log. */
+export function deleteRecords(
+  scenario: Scenario,
+  topic = scenario.topic,
+  fractionMax = 0.25,
+): void {
   const { random } = scenario;
   const client = new Client(scenario);
   function* run(): Task {
     while (scenario.isActive) {
       const partition = random.pick(topic.partitions);
       const { logStart, highWatermark, index } = partition;
-      const offset = logStart + random.below((highWatermark - logStart) / 4 + 1);
+      const offset = logStart + random.below((highWatermark - logStart) * fractionMax + 1);
       partition.requestedLogStart = Math.max(partition.requestedLogStart, offset);
       const topics = [{ name: topic.name, partitions: [{ partitionIndex: index, offset }] }];
       const response = yield* client.request(

@@ -126,7 +126,9 @@ export function recordNotFound({ topic, partition, offset }: Static<typeof recor
 export async function fetchRecord(
   session: Session,
   request: Request,
-  params: Static<typeof recordParams>, isolation?: Static<typeof isolationSchema>): Promise<StoredRecord> {
+  params: Static<typeof recordParams>,
+  isolation?: Static<typeof isolationSchema>,
+): Promise<StoredRecord> {
   const topic = session.topic(params.topic);
   const partition = partitionOf(topic, params.partition);
   const poll = new Poll(session, topic, new Map([[partition, params.offset]]), 1, true, isolation);

@@ -1,0 +1,127 @@
+// Transactions across a plain and a compacted topic, and read_committed consumers on all nodes.
+
+import { ErrorCode } from "../../../src/base/error_code.ts";
+import { IsolationLevel } from "../../../src/wire/markers.ts";
+import { awaitConvergence } from "../checkers/convergence.ts";
+import { TopicModel } from "../checkers/topic_model.ts";
+import { TransactionalLog } from "../checkers/transactions.ts";
+import { Client, isOk } from "../client.ts";
+import type { Scenario, Task } from "../scenario.ts";
+import { deleteRecords, remoteRack } from "./consumers.ts";
+import { createTopic } from "./topics.ts";
+import { TransactionalProducer } from "./transactional_producer.ts";
+
+export function transactions(scenario: Scenario): void {
+  scenario.spawn("transactions", run(scenario));
+}
+
+function* run(scenario: Scenario): Task {
+  const { random, cluster } = scenario;
+  const ledger = new TopicModel(scenario, "ledger", 1 + random.below(2));
+  const balances = new TopicModel(scenario, "balances", 1, { isCompacted: true });
+  yield* createTopic(scenario, ledger);
+  yield* createTopic(scenario, balances, {
+    "cleanup.policy": "compact",
+    "delete.retention.ms": "0",
+    "min.cleanable.dirty.ratio": "0",
+    "segment.ms": random.pick(["1", "500"]),
+  });
+  const logs = [...ledger.partitions, ...balances.partitions].map(
+    (each) => new TransactionalLog(cluster, each),
+  );
+  if (random.chance(400)) deleteRecords(scenario, ledger, 1);
+
+  const producers: TransactionalProducer[] = [];
+  let running = 3;
+  function* write(): Task {
+    do {
+      const producer = new TransactionalProducer(scenario, logs);
+      producers.push(producer);
+      yield* producer.run();
+    } while (scenario.isActive);
+    running -= 1;
+  }
+  for (let i = 0; i < running; i += 1) scenario.spawn("transactional producer", write());
+  for (let i = 0; i < 2; i += 1) scenario.spawn("committed reader", sample(scenario, logs));
+  yield* scenario.waitFor(() => {
+    for (const log of logs) log.checkLeader();
+    return running === 0 ? null : "transactional producers";
+  });
+
+  yield* awaitConvergence(scenario);
+  for (const log of logs) yield* readAll(scenario, log);
+  for (const producer of producers) yield* producer.checkOffset();
+  for (const { process } of cluster.nodes) {
+    const bytes = process?.data.node.broker.partitions.transactions.scans.readBytes ?? 0;
+    if (bytes > 0) scenario.count("abortScanBytes", bytes);
+  }
+}
+
+/** Mostly continues where it stopped, so that it follows the LSO closely. */
+function* sample(scenario: Scenario, logs: readonly TransactionalLog[]): Task {
+  const { random, cluster } = scenario;
+  const client = new Client(scenario);
+  const positions = new Map<TransactionalLog, number>();
+  while (scenario.isActive) {
+    const log = random.pick(logs);
+    const position = random.chance(400)
+      ? random.below(log.partition.highWatermark + 1)
+      : (positions.get(log) ?? 0);
+    const from = Math.max(position, cluster.image.logStartOf(log.slot));
+    positions.set(log, yield* fetch(scenario, client, log, from));
+    yield* scenario.think(0.5);
+  }
+}
+
+function* readAll(scenario: Scenario, log: TransactionalLog): Task {
+  const { image } = scenario.cluster;
+  const client = new Client(scenario);
+  const delivered = new Set<string>();
+  yield* scenario.waitFor(() => {
+    log.checkLeader();
+    return log.isSettled ? null : `T5: ${log.partition.name} has an open transaction`;
+  });
+  for (let next = 0; next < log.partition.highWatermark; )
+    next = yield* fetch(
+      scenario,
+      client,
+      log,
+      Math.max(next, image.logStartOf(log.slot)),
+      delivered,
+    );
+  log.verify(delivered);
+}
+
+/** Fetches from the leader or another node, and returns the next offset. */
+function* fetch(
+  scenario: Scenario,
+  client: Client,
+  log: TransactionalLog,
+  fetchOffset: number,
+  delivered?: Set<string>,
+): Task<number> {
+  const { random } = scenario;
+  const { topic, index } = log.partition;
+  const node = random.chance(500) ? client.anyNode() : client.guessLeader(topic.name, index);
+  const response = yield* client.request(node, "Fetch", 12, {
+    isolationLevel: IsolationLevel.read_committed,
+    rackId: remoteRack,
+    maxWaitMs: 60,
+    minBytes: random.pick([1, 1, 200]),
+    maxBytes: random.pick([200, 1 << 20]),
+    topics: [
+      {
+        topic: topic.name,
+        partitions: [{ partition: index, fetchOffset, partitionMaxBytes: 1 << 20 }],
+      },
+    ],
+  });
+  const result = response?.responses[0]?.partitions[0];
+  if (!result || !isOk(result, ErrorCode.OFFSET_OUT_OF_RANGE)) {
+    yield* scenario.sleep(5);
+    return fetchOffset;
+  }
+  const isFollower = node.id !== scenario.cluster.image.leaderOf(log.slot);
+  if (isFollower && result.abortedTransactions?.length) scenario.count("followerAborts");
+  return log.onFetch(fetchOffset, result, delivered);
+}
