@@ -355,6 +355,8 @@ export const missedHeartbeatsMax = 5;
 export const leaderlessTimeoutsMax = 6;
 /** A data thread that makes no progress for this long is hung, and its partitions fail over. */
 export const dataThreadHangMs = 2000;
+/** Work stops counting as progress after this long without a tick: it may be an endless loop. */
+export const dataThreadBusyMsMax = 30_000;
 /** How long a fenced node must send heartbeats before it is unfenced. */
 export const rejoinHoldMs = 1000;
 /** Delay before an unfenced node regains leadership. It doubles each time the node flaps. */

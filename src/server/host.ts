@@ -4,6 +4,7 @@
 // Effects run during a step and never re-enter it. An immediate result is queued as the next input.
 // Responses are encoded immediately and written at the end of the event.
 
+import { Activity, countActivity, newActivityCounters } from "./lifecycle/stall_detector.ts";
 import { nativeCrc32c } from "../storage/storage.ts";
 import type { ChunkTask } from "../base/chunk_tasks.ts";
 import type { Command, Outcome } from "../base/commands.ts";
@@ -116,6 +117,8 @@ export class Host implements Effects {
   readonly node: DataNode;
   readonly validator: ProduceValidator;
   readonly counters = new Counters();
+  /** The server replaces these with the counters that its control thread watches. */
+  activity = newActivityCounters();
   /** Called before an external event is processed, so that an idle node ticks first. */
   wake: () => void = () => {};
   /** Runs a callback on the next event loop iteration, or after `delayMs`. Tests replace it. */
@@ -191,7 +194,8 @@ export class Host implements Effects {
     try {
       do {
         for (let next = this.#queue.shift(); next !== undefined; next = this.#queue.shift()) {
-          this.counters.steps += 1;
+          countActivity(this.activity, Activity.work);
+this.counters.steps += 1;
           this.node.step(next, this);
         }
       } while (this.#readNext());
@@ -322,11 +326,13 @@ export class Host implements Effects {
   }
 
   truncate(slot: Slot, epoch: LeaderEpoch, from: Offset): void {
-    this.#disk.replicas.truncate(slot, epoch, from);
+    countActivity(this.activity, Activity.work);
+this.#disk.replicas.truncate(slot, epoch, from);
   }
 
   transmit(to: NodeId, head: Uint8Array, payload: Uint8Array): void {
-    this.peers?.send(to, head, payload);
+    countActivity(this.activity, Activity.work);
+this.peers?.send(to, head, payload);
   }
 
   appendProducerSnapshot(slot: Slot, at: Offset, state: Uint8Array): void {
@@ -334,7 +340,8 @@ export class Host implements Effects {
   }
 
   open(slot: Slot, topic: TopicId, partition: PartitionIndex): void {
-    this.#disk.open(slot, topic, partition);
+    countActivity(this.activity, Activity.work);
+this.#disk.open(slot, topic, partition);
   }
 
   readProducerSnapshot(slot: Slot): void {

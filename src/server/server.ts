@@ -41,6 +41,7 @@ import type { MetricsListener } from "./http/metrics_listener.ts";
 import type { Monitoring } from "./http/routes/monitoring.ts";
 import type { Registry } from "prom-client";
 import type { Startup } from "./startup.ts";
+import { Activity, countActivity } from "./lifecycle/stall_detector.ts";
 import { Ticker } from "./lifecycle/ticker.ts";
 import { bindFailure, grpcSetting, httpSetting, metricsSetting } from "./lifecycle/ports.ts";
 import { EventLoopMonitor } from "./observability/event_loop_monitor.ts";
@@ -104,7 +105,6 @@ class Node {
   #stop: (code: number) => void = () => {};
   #stopping = false;
   #sweptAt = 0;
-  readonly #ticks: Float64Array;
 
   static async start(startup: Startup, stopSignal: Promise<void>): Promise<Node> {
     const { config, directory, settings, control, loopStats } = startup;
@@ -278,9 +278,9 @@ class Node {
     this.#log = log;
     this.#directory = startup.directory;
     this.#host = host;
+    this.#host.activity = startup.activity;
     this.#chunks = chunks;
     this.#control = startup.control;
-    this.#ticks = startup.ticks;
     this.stopped = new Promise((resolve) => {
       this.#stop = resolve;
     });
@@ -400,7 +400,7 @@ class Node {
   #tick(now: number, intervalMs: number): void {
     this.#loopMonitor.recordTick(now, intervalMs);
     this.#periodicGc.tick();
-    this.#ticks[0] = (this.#ticks[0] ?? 0) + 1;
+    countActivity(this.#host.activity, Activity.ticks);
     this.#host.input({ kind: "tick", now: Math.floor(now), wall: Date.now(), intervalMs });
     this.#host.flush();
     if (now < this.#sweptAt + sweepMs) return;

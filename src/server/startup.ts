@@ -3,6 +3,7 @@
 
 import { mkdirSync, readFileSync } from "node:fs";
 import { resolve } from "node:path";
+import { newActivityCounters } from "./lifecycle/stall_detector.ts";
 import { parseAddress } from "../base/address.ts";
 import { nodeId } from "../base/ids.ts";
 import type { Settings } from "../base/settings.ts";
@@ -30,8 +31,8 @@ export interface Startup {
   readonly control: ControlThread;
   /** Event loop statistics of both threads; null if the node has only a Kafka listener. */
   readonly loopStats: Record<"data" | "control", Float64Array> | null;
-  /** The data thread's tick count, shared so that the control thread can detect a stall. */
-  readonly ticks: Float64Array;
+  /** The data thread's activity counters, shared so that the control thread can detect a stall. */
+  readonly activity: Float64Array;
 }
 
 export function open({ configFile, set, version }: StartOptions, control: ControlThread): Startup {
@@ -54,7 +55,7 @@ export function open({ configFile, set, version }: StartOptions, control: Contro
   const loopStats = hasOptionalListener
     ? { data: createLoopStats(), control: createLoopStats() }
     : null;
-  const ticks = new Float64Array(new SharedArrayBuffer(8));
+  const activity = newActivityCounters();
   control.start({
     kind: "start",
     libraryPath,
@@ -62,13 +63,13 @@ export function open({ configFile, set, version }: StartOptions, control: Contro
     diskId: directory.opened.diskId,
     settings,
     loopStats: loopStats?.control ?? null,
-    dataTicks: ticks,
+    dataActivity: activity,
     peers: peersOf(config),
     electionTimeoutMs: config.raft.election_timeout_ms,
     heartbeatMs: config.raft.heartbeat_interval_ms,
     rebuildDelayMs: config.replication.rebuild_delay_ms,
   });
-  return { config, read, directory, settings, control, loopStats, ticks };
+  return { config, read, directory, settings, control, loopStats, activity };
 }
 
 function readOrExit(read: () => Config): Config {

@@ -38,11 +38,14 @@ interface Health {
 
 export class FailureDetector {
   readonly #timeoutMs: number;
+  /** The data thread may pause for at least as long as the whole process. */
+  readonly #hangMs: number;
   readonly #lostAfterMs: number;
   readonly #health = new Map<NodeId, Health>();
 
   constructor(timeoutMs: number, lostAfterMs: number) {
     this.#timeoutMs = timeoutMs;
+    this.#hangMs = Math.max(timeoutMs, dataThreadHangMs);
     this.#lostAfterMs = lostAfterMs;
   }
 
@@ -65,7 +68,7 @@ export class FailureDetector {
 
   onHeartbeat(node: NodeId, dataAgeMs: number, now: number): void {
     const health = this.#healthOf(node, now);
-    if (!this.isAlive(node, now) || dataAgeMs > dataThreadHangMs) health.stableSince = now;
+    if (!this.isAlive(node, now) || dataAgeMs > this.#hangMs) health.stableSince = now;
     health.lastHeartbeatAt = now;
     health.isDead = false;
     health.dataAgeMs = dataAgeMs;
@@ -105,14 +108,14 @@ export class FailureDetector {
     return (
       !health.isDead &&
       now - health.lastHeartbeatAt < this.#timeoutMs &&
-      health.dataAgeMs <= dataThreadHangMs
+      health.dataAgeMs <= this.#hangMs
     );
   }
 
   failureReason(node: NodeId): string {
     const health = this.#health.get(node);
     if (health?.isDead === true) return "connection refused";
-    return (health?.dataAgeMs ?? 0) > dataThreadHangMs
+    return (health?.dataAgeMs ?? 0) > this.#hangMs
       ? "data thread stalled"
       : "heartbeat timeout";
   }

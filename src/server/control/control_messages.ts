@@ -26,8 +26,8 @@ export interface ControlStart {
   readonly settings: Settings;
   /** Shared memory for the thread's event loop statistics; null if metrics are not served. */
   readonly loopStats: Float64Array | null;
-  /** The data thread's tick count, which lets the control thread detect a stall. */
-  readonly dataTicks: Float64Array;
+  /** The data thread's activity counters, which let the control thread detect a stall. */
+  readonly dataActivity: Float64Array;
   /** Null if the node has no peer listener. */
   readonly peers: PeerConfig | null;
   readonly electionTimeoutMs: number;

@@ -39,6 +39,7 @@ import type {
 import { corruptionFields } from "../disk/corruption.ts";
 import { PeriodicGc } from "../lifecycle/periodic_gc.ts";
 import type { Log } from "../observability/log.ts";
+import { StallDetector } from "../lifecycle/stall_detector.ts";
 import { Ticker } from "../lifecycle/ticker.ts";
 import {
   type DisconnectReason,
@@ -97,8 +98,6 @@ class ControlServer implements ControlEffects, PeerSink {
   /** Metadata index of each snapshot being written, by request ID. */
   readonly #snapshots = new Map<number, number>();
   readonly #ticker: Ticker;
-  #dataTicks = -1;
-  #dataTickedAt = 0;
   #tail: LogPosition = toLogPosition(0);
   #durable: LogPosition = toLogPosition(0);
 
@@ -109,11 +108,12 @@ class ControlServer implements ControlEffects, PeerSink {
     this.#peers = peers === null ? null : this.#listen(peers);
     const own =
       this.#peers === null ? null : new AdvertisedPeerAddress(this.#peers, peers?.host ?? "");
+    const stalls = new StallDetector(start.dataActivity);
     this.#node = new ControlNode(settings, {
       member: memberId(start.diskId),
       hasPeers: (peers?.servers.length ?? 0) > 0,
       address: () => own?.now() ?? { host: "", port: 0 },
-      dataAgeMs: () => this.#dataAgeMs(),
+      dataAgeMs: () => stalls.stalledMs(performance.now()),
       electionTimeoutMs,
       heartbeatMs,
       rebuildDelayMs,
@@ -124,17 +124,6 @@ class ControlServer implements ControlEffects, PeerSink {
       (now, intervalMs) => this.#tick(now, intervalMs),
       () => this.#node.hasPeers || !this.#node.isIdle,
     );
-  }
-
-  /** Time since the data thread's tick count last changed, by this thread's clock. */
-  #dataAgeMs(): number {
-    const [ticks = 0] = this.#start.dataTicks;
-    const now = performance.now();
-    if (ticks !== this.#dataTicks) {
-      this.#dataTicks = ticks;
-      this.#dataTickedAt = now;
-    }
-    return now - this.#dataTickedAt;
   }
 
   #listen({ host, port, secret }: PeerConfig): PeerTransport {
