@@ -114,7 +114,7 @@ test("cli: topics are listed, described, configured, grown, trimmed and deleted"
 
   await runOk(["topic", "add-partitions", "demo", "4"]);
   const trimmed = await runOk(["topic", "trim", "demo", "-p", "1", "--before", "2", "--yes"]);
-  expect(trimmed.out).toBe("TOPIC  PARTITION  START\nlife           1      2\n");
+  expect(trimmed.out).toBe("TOPIC  PARTITION  START\ndemo           1      2\n");
   const rest = await runOk(["consume", "demo", "--raw", "-p", "1", "--from", "1"]);
   expect([rest.out, rest.err]).toEqual([
     "three\n",

@@ -1,7 +1,7 @@
 // `pyralog dev` on a real terminal, controlled by subcommands from another process.
 
-import { afterAll, expect, test } from "bun:test";
-import { existsSync, mkdirSync } from "node:fs";
+import { afterAll, expect, onTestFinished, test } from "bun:test";
+import { existsSync, mkdirSync, rmdirSync } from "node:fs";
 import { join } from "node:path";
 import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { cleanEnvironment, cli } from "../harness/process/cli.ts";
@@ -109,6 +109,7 @@ test("[system] cli: a dev node keeps its records across kill, start and pause", 
 test("cli: dev reports an unusable directory and suggests a fix", async () => {
   const locked = join(folder, "locked");
   mkdirSync(locked, { mode: 0o000 });
+  onTestFinished(() => rmdirSync(locked));
   // Drop the capabilities that let root bypass permissions.
   const rights = "-dac_override,-dac_read_search";
   const asUser =

@@ -109,6 +109,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     description: "a node that lost its disk also loses its fence",
     edits: [
       ["src/core/replication/replicator.ts", "this.member.assertInvariants(slot);", ""],
+      ["src/core/replication/replicator.ts", "this.member.assertInvariants(message.slot);", "{}"],
       [
         "src/core/replication/member.ts",
         "this.limboEpochs[slot] = Math.max(this.limboEpochOf(slot), current); this.raiseFence(slot, current + 1);",
