@@ -10,11 +10,7 @@ import { linesType, send } from "../http/http.ts";
 
 let cluster: Cluster;
 beforeEach(async () => {
-  const node = {
-    "server.http_addr": "127.0.0.1:0",
-    "raft.heartbeat_interval_ms": 200,
-    "raft.election_timeout_ms": 1000,
-  };
+  const node = { "server.http_addr": "127.0.0.1:0" };
   cluster = await Cluster.start(3, { node });
 });
 afterEach(() => cluster.dispose());

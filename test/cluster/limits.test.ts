@@ -152,7 +152,8 @@ test("limits: HTTP values beyond Kafka's types are client errors on every node",
 test("limits: a 99 MiB batch is replicated and survives a failover", async () => {
   const servers = [...cluster.servers.values()];
   const admin = await Connection.open(cluster.server(1).address);
-  await createTopic(admin, "large", { replicationFactor: 3, configs: unlimited });
+  const created = await createTopic(admin, "large", { replicationFactor: 3, configs: unlimited });
+  expect(created.error).toBe(ErrorCode.NONE);
   admin.close();
   const batch = batchOf(99 * mebibyte);
   const leader = await onLeader(

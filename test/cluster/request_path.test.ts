@@ -11,12 +11,7 @@ let cluster: Cluster;
 
 beforeAll(async () => {
   // Peers connect from 127.0.0.1, so ::1 can only be the HTTP client.
-  // Slow heartbeats keep a busy machine from fencing nodes and moving the leaders.
-  const node = {
-    "raft.heartbeat_interval_ms": 500,
-    "raft.election_timeout_ms": 3000,
-    "server.http_addr": "[::1]:0",
-  };
+  const node = { "server.http_addr": "[::1]:0" };
   cluster = await Cluster.start(ids.length, { node });
   await Promise.all(ids.map(enableRequestLog));
   await http("/v1/topics", { name: "t", partitions: ids.length });

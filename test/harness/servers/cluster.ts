@@ -104,6 +104,10 @@ export class Cluster {
       "server.replication_addr": `${this.#peerHost}:0`,
       "cluster.bootstrap_servers": this.#peers,
       "storage.segment_max_size": 16 * 1024 * 1024,
+      // Nodes share cores and a disk with other tests. A pause must not cause an election or fence
+      // a node. Crashes are still detected immediately, by refused connections.
+      "raft.heartbeat_interval_ms": 500,
+      "raft.election_timeout_ms": 2000,
       ...(this.#options.hasRacks === true && { "kafka.broker_rack": `r${id}` }),
       ...this.#options.node,
     };
