@@ -20,6 +20,7 @@ import {
   type Slot,
   type LogPosition,
 } from "../../base/ids.ts";
+import { transferBytesPerMs } from "../../base/limits.ts";
 import type { ReplicationEffects } from "./effects.ts";
 import {
   type MessageOf,
@@ -116,6 +117,11 @@ export class Member {
   private earlyBytes = 0;
   private readonly pending = new Map<number, PendingRead>();
   private lastRequestId = 0;
+  /**
+   * Milliseconds left for each batch that is being read or sent, by `transferKey`. A requester does
+   * not know the batch's size and retries early, so its retries are ignored until then.
+   */
+  private readonly transfers = new Map<string, number>();
 
   constructor(node: NodeId, incarnation: number, limits: ReplicationLimits) {
     this.node = node;
@@ -233,6 +239,15 @@ export class Member {
       this.seals.delete(slot);
       this.readTailDigest(from, message, effects);
     }
+  }
+
+  tick(elapsedMs: number): void {
+    for (const [key, leftMs] of this.transfers) this.setTransfer(key, leftMs - elapsedMs);
+  }
+
+  private setTransfer(key: string, leftMs: number): void {
+    if (leftMs >= 1) this.transfers.set(key, leftMs);
+    else this.transfers.delete(key);
   }
 
   receive(from: NodeId, message: PeerMessage, effects: ReplicationEffects): void {
@@ -400,6 +415,9 @@ export class Member {
     const { slot, epoch, base, by } = message;
     this.grow(slot);
     if (by > 0 && this.rejectIfFenced(from, slot, by, effects)) return;
+    const key = transferKey(from, message);
+    if (this.transfers.has(key)) return;
+    this.setTransfer(key, Infinity);
     const request = this.startRead({ kind: "batch-request", from, message });
     effects.readBatch(request, slot, epoch, base);
   }
@@ -470,6 +488,8 @@ export class Member {
     const replica = outcome.kind === "ok" ? outcome.replica : null;
     if (pending.kind === "batch-request") {
       const { slot, epoch, base, by } = pending.message;
+      const bytes = replica === null ? 0 : replica.batch.byteLength;
+      this.setTransfer(transferKey(pending.from, pending.message), bytes / transferBytesPerMs);
       effects.send(pending.from, { kind: "batch-response", slot, epoch, base, by, replica });
       return;
     }
@@ -637,6 +657,10 @@ export class Member {
     this.highWatermarks = ensureCapacity(this.highWatermarks, slot + 1);
     this.limboEpochs = ensureCapacity(this.limboEpochs, slot + 1);
   }
+}
+
+function transferKey(to: NodeId, { slot, epoch, base, by }: MessageOf<"batch-request">): string {
+  return `${to}/${slot}/${epoch}/${base}/${by}`;
 }
 
 /** Copies the payload, which is valid only during the step. */

@@ -23,6 +23,7 @@ import {
 } from "../../base/copyset.ts";
 import { type Durability, type EpochRecord, type PartitionEpochs } from "../../base/epochs.ts";
 import { leaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
+import { transferBytesPerMs } from "../../base/limits.ts";
 import type { ReplicationEffects } from "./effects.ts";
 import { digestStride, type MessageOf } from "./messages.ts";
 import type { ReplicationLimits } from "./settings.ts";
@@ -67,6 +68,8 @@ export class Recovery {
   private isResigning = false;
   private state: "sealing" | "repairing" | "committing" = "sealing";
   private sentAt = -Infinity;
+  /** The largest batch sent since `sentAt`. The next retry waits for its transfer. */
+  private sentBytes = 0;
 
   constructor(
     slot: Slot,
@@ -99,8 +102,10 @@ export class Recovery {
 
   /** Returns true if it sent or repeated its requests. */
   tick(now: number, effects: ReplicationEffects): boolean {
-    if (now - this.sentAt < this.limits.retryIntervalMs) return false;
+    const transferMs = Math.floor(this.sentBytes / transferBytesPerMs);
+    if (now - this.sentAt < this.limits.retryIntervalMs + transferMs) return false;
     this.sentAt = now;
+    this.sentBytes = 0;
     if (this.isResigning) {
       effects.propose({ kind: "resign", slot: this.slot, epoch: leaderEpoch(this.by) });
       return true;
@@ -270,6 +275,7 @@ export class Recovery {
     replica: ReplicaBatch,
     effects: ReplicationEffects,
   ): void {
+    this.sentBytes = Math.max(this.sentBytes, replica.batch.byteLength);
     const { table } = this.target.placement;
     const copyset = copysetIndex(this.target.placement, base);
     for (let position = 0; position < table.width; position += 1) {
@@ -294,15 +300,13 @@ export class Recovery {
     replica: ReplicaBatch | null,
     effects: ReplicationEffects,
   ): void {
-    const batch =
-      this.state === "repairing" ? this.tail.find((each) => each.base === base) : undefined;
+    const batch = this.tail.find((each) => each.base === base);
     if (batch === undefined || batch.replica !== null) return;
-    if (replica !== null) {
-      // The message's bytes are valid only during this step.
-      batch.replica = { ...replica, batch: new Uint8Array(replica.batch) };
-      this.replicate(batch, batch.replica, effects);
-      return;
-    }
+    // Keep a late batch: one that takes longer than `attemptsMax` retries to transfer always arrives
+    // while sealing. The message's bytes are valid only during this step.
+    if (replica !== null) batch.replica = { ...replica, batch: new Uint8Array(replica.batch) };
+    if (this.state !== "repairing") return;
+    if (batch.replica !== null) return this.replicate(batch, batch.replica, effects);
     // The member has lost a batch that it listed, so its digest is no longer valid.
     batch.storedOn.delete(from);
     this.responses.delete(from);

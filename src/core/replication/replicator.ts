@@ -285,7 +285,9 @@ export class Replicator {
    * `intervalMs` is the scheduled time since the last tick. Anything beyond it counts as a pause.
    */
   tick(time: number, effects: ReplicationEffects, intervalMs = Infinity): void {
-    this.now += Math.min(time - this.tickedAt, intervalMs + tickLateMsMax);
+    const elapsedMs = Math.min(time - this.tickedAt, intervalMs + tickLateMsMax);
+    this.now += elapsedMs;
+    this.member.tick(elapsedMs);
     this.tickedAt = time;
     const { now } = this;
     let gaps = 0;
