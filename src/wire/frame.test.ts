@@ -28,7 +28,8 @@ test("wire: a frame's length is validated before its body arrives", () => {
   expect(size([0x80, 0, 0, 0], 2 ** 31 - 1)).toBe(-1);
   expect(size([0xff, 0xff, 0xff, 0xff], 2 ** 31 - 1)).toBe(-1);
   expect(size([0x7f, 0xff, 0xff, 0xff], 2 ** 31 - 1)).toBe(2 ** 31 + 3);
-  expect(size([0x01, 0, 0, 1], requestBytesMax)).toBe(-1);
+  expect(size([0x06, 0x40, 0, 0], requestBytesMax)).toBe(100 * 1024 * 1024 + 4);
+  expect(size([0x06, 0x40, 0, 1], requestBytesMax)).toBe(-1);
   expect(frameSize(Uint8Array.from([9, 0, 0, 0, 7]), 1, 5, 100)).toBe(11);
 });
 

@@ -25,7 +25,7 @@ test(
   "cluster: a partition is reassigned to other nodes, and its old records follow",
   async () => {
     await fixture.create("reassigned", "per_partition", replicationFactor);
-    const writing = fixture.load("reassigned");
+    const writing = await fixture.load("reassigned");
     await until(
       "there are records",
       () => fixture.nodesStoring(valueOf("reassigned", 400)).length >= 2,
@@ -64,7 +64,7 @@ test(
     const topics = copysetStrategies.map((strategy) => `lost-${strategy}`);
     for (const [i, topic] of topics.entries())
       await fixture.create(topic, copysetStrategies[i] ?? "", replicationFactor);
-    const writing = topics.map((topic) => fixture.load(topic));
+    const writing = await Promise.all(topics.map((topic) => fixture.load(topic)));
     for (const topic of topics)
       await until("there are records", () => fixture.nodesStoring(valueOf(topic, 400)).length >= 2);
     const counts = await Promise.all(writing.map((each) => each.end()));
@@ -106,7 +106,7 @@ test(
         copysetStrategies[i] ?? "per_partition",
         i < 3 ? replicationFactor : 1,
       );
-    const writing = topics.map((topic) => fixture.load(topic));
+    const writing = await Promise.all(topics.map((topic) => fixture.load(topic)));
     for (const topic of topics)
       await until("there are records", () => fixture.nodesStoring(valueOf(topic, 400)).length >= 1);
     const [drained = 0] = await fixture.reportedReplicas("drained-single", 0);

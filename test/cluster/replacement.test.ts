@@ -31,7 +31,7 @@ test.each([...copysetStrategies])(
     const topic = `replaced-${strategy}`;
     const { cluster } = fixture;
     await fixture.create(topic, strategy, replicationFactor);
-    const writing = fixture.load(topic);
+    const writing = await fixture.load(topic);
     const isFullyReplicated = (): boolean =>
       samples.every((at) => fixture.nodesStoring(valueOf(topic, at)).length >= replicationFactor);
     await until("there are records", () => fixture.nodesStoring(valueOf(topic, 401)).length >= 2);

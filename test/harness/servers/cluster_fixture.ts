@@ -4,6 +4,7 @@
 import { expect } from "bun:test";
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
+import { until } from "../until.ts";
 import { Client } from "../../../src/client/client.ts";
 import { cli } from "../process/cli.ts";
 import { Cluster } from "./cluster.ts";
@@ -24,6 +25,7 @@ export class ClusterFixture {
   readonly client: Client;
   /** The partition count of every topic. */
   readonly partitions: number;
+  #isDisposed = false;
 
   private constructor(cluster: Cluster, partitions: number) {
     this.cluster = cluster;
@@ -39,6 +41,7 @@ export class ClusterFixture {
   }
 
   async dispose(): Promise<void> {
+    this.#isDisposed = true;
     await this.client.close();
     await this.cluster.dispose();
   }
@@ -86,19 +89,24 @@ export class ClusterFixture {
     });
   }
 
-  /** Produces until `end` is called, which returns the number of records sent. */
-  load(topic: string): { end(): Promise<number> } {
+  /**
+   * Produces until `end` is called, which returns the number of records sent. Resolves after the first
+   * acknowledgments, because polling `nodesStoring` blocks the event loop that the producer runs on.
+   */
+  async load(topic: string): Promise<{ end(): Promise<number> }> {
     const producer = this.client.producer({ lingerMs: 0 });
     let isStopped = false;
     let sent = 0;
+    let completed = 0;
     let failures = 0;
     const work = async (): Promise<void> => {
-      while (!isStopped) {
+      while (!isStopped && !this.#isDisposed) {
         for (let i = 0; i < 20; i += 1, sent += 1)
           producer.enqueue(
             { topic, partition: sent % this.partitions, value: valueOf(topic, sent) },
             (error) => {
-              if (error !== null) failures += 1;
+completed += 1;
+if (error !== null) failures += 1;
             },
           );
         await producer.waitForCapacity();
@@ -106,6 +114,7 @@ export class ClusterFixture {
       }
     };
     const working = work();
+    await until("the first records are acknowledged", () => completed >= 500);
     return {
       async end() {
         isStopped = true;
