@@ -3,6 +3,9 @@
 
 import type { PlantedBug } from "./plant.ts";
 
+/** Lets the simulator's checker find a bug that the member's own assertions would catch first. */
+const skipMemberAssertions = ["src/core/replication/member.ts", "assertInvariants(slot: Slot): void {", "assertInvariants(slot: Slot): void { if (slot >= 0) return;"] as const;
+
 export const replicationBugs: readonly PlantedBug[] = [
   {
     name: "truncate-at-high-watermark",
@@ -60,7 +63,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     name: "seal-without-fence",
     description: "a replica responds to a seal but keeps accepting batches of the old epoch",
     edits: [
-      ["src/core/replication/replicator.ts", "this.member.assertInvariants(slot);", ""],
+      skipMemberAssertions,
       ["src/core/replication/member.ts", "this.raiseFence(slot, by);", ""],
     ],
     violation: /I8|I3|I2/,
@@ -69,7 +72,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     name: "fence-on-half",
     description: "half of the replicas respond to a seal without fencing",
     edits: [
-      ["src/core/replication/replicator.ts", "this.member.assertInvariants(slot);", ""],
+      skipMemberAssertions,
       [
         "src/core/replication/member.ts",
         "this.raiseFence(slot, by);",
@@ -108,8 +111,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     name: "fence-forgotten",
     description: "a node that lost its disk also loses its fence",
     edits: [
-      ["src/core/replication/replicator.ts", "this.member.assertInvariants(slot);", ""],
-      ["src/core/replication/replicator.ts", "this.member.assertInvariants(message.slot);", "{}"],
+      skipMemberAssertions,
       [
         "src/core/replication/member.ts",
         "this.limboEpochs[slot] = Math.max(this.limboEpochOf(slot), current); this.raiseFence(slot, current + 1);",
@@ -501,7 +503,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     name: "recover-below-log-start",
     description: "recovery starts below the log start offset",
     edits: [
-      ["src/core/replication/replicator.ts", "this.member.assertInvariants(slot);", ""],
+      skipMemberAssertions,
       [
         "src/core/replication/recovery.ts",
         "let from = Math.max(this.target.start, this.logStart);",
