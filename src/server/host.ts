@@ -195,7 +195,7 @@ export class Host implements Effects {
       do {
         for (let next = this.#queue.shift(); next !== undefined; next = this.#queue.shift()) {
           countActivity(this.activity, Activity.work);
-this.counters.steps += 1;
+          this.counters.steps += 1;
           this.node.step(next, this);
         }
       } while (this.#readNext());
@@ -327,12 +327,12 @@ this.counters.steps += 1;
 
   truncate(slot: Slot, epoch: LeaderEpoch, from: Offset): void {
     countActivity(this.activity, Activity.work);
-this.#disk.replicas.truncate(slot, epoch, from);
+    this.#disk.replicas.truncate(slot, epoch, from);
   }
 
   transmit(to: NodeId, head: Uint8Array, payload: Uint8Array): void {
     countActivity(this.activity, Activity.work);
-this.peers?.send(to, head, payload);
+    this.peers?.send(to, head, payload);
   }
 
   appendProducerSnapshot(slot: Slot, at: Offset, state: Uint8Array): void {
@@ -341,7 +341,7 @@ this.peers?.send(to, head, payload);
 
   open(slot: Slot, topic: TopicId, partition: PartitionIndex): void {
     countActivity(this.activity, Activity.work);
-this.#disk.open(slot, topic, partition);
+    this.#disk.open(slot, topic, partition);
   }
 
   readProducerSnapshot(slot: Slot): void {

@@ -45,6 +45,8 @@ const completionsPerPoll = 256;
 /** Stream ids that one `listStreams` call examines. */
 const streamsPerPage = 256;
 const noBytes = new Uint8Array(0);
+/** The library writes a whole struct to an output buffer without knowing its length. */
+const layoutBytesMax = Math.max(...Object.values(layouts).map(({ size }) => size));
 
 export interface DirectoryOptions {
   readonly segmentBytes: number;
@@ -276,7 +278,7 @@ export class Store {
   readonly #library: Library;
   /** Above every real log position. Appends to a failed store get the positions after it. */
   #neverDurable = 2 ** 52;
-  readonly #out = new Uint8Array(new ArrayBuffer(256));
+  readonly #out = new Uint8Array(new ArrayBuffer(layoutBytesMax));
   readonly #view = new DataView(this.#out.buffer);
   readonly #completions = new Uint8Array(
     new ArrayBuffer(completionsPerPoll * layouts.Completion.size),

@@ -115,9 +115,7 @@ export class FailureDetector {
   failureReason(node: NodeId): string {
     const health = this.#health.get(node);
     if (health?.isDead === true) return "connection refused";
-    return (health?.dataAgeMs ?? 0) > this.#hangMs
-      ? "data thread stalled"
-      : "heartbeat timeout";
+    return (health?.dataAgeMs ?? 0) > this.#hangMs ? "data thread stalled" : "heartbeat timeout";
   }
 
   heartbeatAgeMs(node: NodeId, now: number): number {

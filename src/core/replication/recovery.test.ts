@@ -15,15 +15,48 @@ const [oldLeader, follower, newLeader] = [nodeId(0), nodeId(1), nodeId(2)];
 const members = Int32Array.of(oldLeader, follower, newLeader);
 const table = { id: 1, strategy: "per_partition", width: 3, members } as const;
 const placement = { table, salt: 0, shift: 0, writeQuorum: 2 };
-const target: EpochRecord = { epoch, leader: oldLeader, leaderIncarnation: 1, state: "open", start: base, end: -1, placement, lossPossible: false };
-const epochs: PartitionEpochs = { current: by, logStart: base, durability: "fsync", placement, reassignment: null, epochs: [target] };
+const target: EpochRecord = {
+  epoch,
+  leader: oldLeader,
+  leaderIncarnation: 1,
+  state: "open",
+  start: base,
+  end: -1,
+  placement,
+  lossPossible: false,
+};
+const epochs: PartitionEpochs = {
+  current: by,
+  logStart: base,
+  durability: "fsync",
+  placement,
+  reassignment: null,
+  epochs: [target],
+};
 const { retryIntervalMs } = replicationLimits;
 const transferMs = 8 * retryIntervalMs;
-const replica = { base, count: 1, checksum: 7, batch: new Uint8Array(transferMs * transferBytesPerMs) };
+const replica = {
+  base,
+  count: 1,
+  checksum: 7,
+  batch: new Uint8Array(transferMs * transferBytesPerMs),
+};
 
 function effectsWith(overrides: Partial<ReplicationEffects>): ReplicationEffects {
   const noop = (): void => {};
-  return { send: noop, readDigest: noop, readBatch: noop, readBatches: noop, truncate: noop, trim: noop, propose: noop, pullMetadata: noop, append: () => null, fence: () => null, ...overrides };
+  return {
+    send: noop,
+    readDigest: noop,
+    readBatch: noop,
+    readBatches: noop,
+    truncate: noop,
+    trim: noop,
+    propose: noop,
+    pullMetadata: noop,
+    append: () => null,
+    fence: () => null,
+    ...overrides,
+  };
 }
 
 test("recovery: a batch that arrives late is kept and replicated once", () => {
@@ -38,7 +71,16 @@ test("recovery: a batch that arrives late is kept and replicated once", () => {
   const advance = (ms: number): void => {
     for (const end = now + ms; now < end; now += retryIntervalMs) recovery.tick(now, effects);
   };
-  const sealed = { kind: "sealed", slot, by, target: epoch, highWatermark: base, limbo: false, incarnation: 1, digest: Float64Array.of(base, replica.count, replica.checksum) } as const;
+  const sealed = {
+    kind: "sealed",
+    slot,
+    by,
+    target: epoch,
+    highWatermark: base,
+    limbo: false,
+    incarnation: 1,
+    digest: Float64Array.of(base, replica.count, replica.checksum),
+  } as const;
   recovery.receive(newLeader, { ...sealed, digest: noDigest }, effects);
   recovery.receive(follower, sealed, effects);
 

@@ -88,7 +88,8 @@ test("server: lookups beyond the queue limit fail immediately, and the rest comp
   expect(failedCount).toBeLessThan(1000);
   await new Promise<void>((resolve) => {
     onProgress = () => {
-      if (inputs.length >= lookupCount && countOutcomes("ok") + failedCount === lookupCount) resolve();
+      if (inputs.length >= lookupCount && countOutcomes("ok") + failedCount === lookupCount)
+        resolve();
     };
     onProgress();
   });

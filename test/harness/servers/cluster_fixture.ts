@@ -105,8 +105,8 @@ export class ClusterFixture {
           producer.enqueue(
             { topic, partition: sent % this.partitions, value: valueOf(topic, sent) },
             (error) => {
-completed += 1;
-if (error !== null) failures += 1;
+              completed += 1;
+              if (error !== null) failures += 1;
             },
           );
         await producer.waitForCapacity();

@@ -4,7 +4,11 @@
 import type { PlantedBug } from "./plant.ts";
 
 /** Lets the simulator's checker find a bug that the member's own assertions would catch first. */
-const skipMemberAssertions = ["src/core/replication/member.ts", "assertInvariants(slot: Slot): void {", "assertInvariants(slot: Slot): void { if (slot >= 0) return;"] as const;
+const skipMemberAssertions = [
+  "src/core/replication/member.ts",
+  "assertInvariants(slot: Slot): void {",
+  "assertInvariants(slot: Slot): void { if (slot >= 0) return;",
+] as const;
 
 export const replicationBugs: readonly PlantedBug[] = [
   {
