@@ -38,9 +38,6 @@ const codecs = ["none", "zstd", "gzip"] as const;
 /** Throws if a check fails, and otherwise returns a summary. */
 export async function runCompactionScenario(options: Options): Promise<string> {
   const node = {
-    // Five busy nodes share the machine. A killed node is still detected by its refused connections.
-    "raft.heartbeat_interval_ms": 400,
-    "raft.election_timeout_ms": 2000,
     "kafka.log_retention_check_interval_ms": 1000,
     "kafka.log_cleaner_backoff_ms": 200,
     // The map holds about half of a partition's keys, so passes also end early.
