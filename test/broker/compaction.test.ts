@@ -258,6 +258,17 @@ describe("compaction: retention", () => {
     expect(table.read()).toBe("4:e 5:f 6:g 7:h 8:i");
   });
 
+  test("retention does not interrupt a long pass", () => {
+    const kafka = { "log.cleaner.io.max.bytes.per.second": "1000000" };
+    const table = new Table({ "cleanup.policy": "compact,delete" }, 1, { kafka });
+    for (const key of "abccc") table.write(`${key}=${largeValue}`);
+    table.wait(1000);
+    table.leader.post({ kind: "trim-due", slot, offset: offset(1) });
+    table.wait(2500);
+    expect(table.leader.node.broker.partitions.cleaner.stats.failedPasses).toBe(0);
+    expect(table.read()).toBe("1:b 4:c");
+  });
+
   test("deleting the topic deletes its chunks, also on a node that was offline", () => {
     const table = new Table({}, 3);
     const { cluster } = table;

@@ -96,6 +96,14 @@ export const faults: Readonly<Record<string, Fault>> = {
     };
   },
 
+  /** Reports of what is on disk reach the controller late, when they may no longer be true. */
+  lateReports(node, { random }) {
+    node.reportDelayMs = random.pick([300, 1500]);
+    return () => {
+      node.reportDelayMs = 0;
+    };
+  },
+
   slowChunkWorker(node, { random }) {
     node.chunkWorkerDelayMs = random.pick([100, 700]);
     return () => {
@@ -138,7 +146,7 @@ export const faults: Readonly<Record<string, Fault>> = {
     if (random.chance(500)) node.wallSkewMs = random.below(120_000) - 60_000;
     else {
       node.monotonicSkewMs += random.below(5000);
-      scenario.count("monotonicJumps");
+      scenario.monotonicJumpAt = scenario.cluster.clock.now;
     }
     return noRepair;
   },

@@ -71,6 +71,7 @@ export function drawParameters(
     snapshotAfterBytes: number("snapshotAfterBytes", 1500, 6000, 1 << 20),
     blockShift: number("blockShift", 1, 3, 5),
     chunkBytes: number("chunkBytes", 600, 1 << 20),
+    chunkPageBytes: number("chunkPageBytes", 500, 1 << 20),
     keyMapBytes: number("keyMapBytes", 400, 1 << 20),
   };
   if (unused.size > 0)
@@ -127,7 +128,7 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
       thread.node.broker.partitions.producers.snapshotInterval = { bytes: 500, times: 1 };
       const { cleaner, chunks, reads } = thread.node.broker.partitions;
       cleaner.limits = { chunkBytes: parameters.chunkBytes, replicaTimeoutMs: 300 };
-      chunks.pageBytes = 1000;
+      chunks.pageBytes = parameters.chunkPageBytes;
       reads.prefix.lease.leaseMsMin = 300;
       thread.node.broker.partitions.transactions.scans.limits = {
         aborted: 2,

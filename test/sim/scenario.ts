@@ -32,6 +32,8 @@ export class Scenario {
   lossyFaults = 0;
   /** Set when the faults exceed the durability guarantee, so acknowledged data may be gone. */
   mayHaveLostData = false;
+  /** When a node's monotonic clock last jumped, in virtual time. */
+  monotonicJumpAt = -Infinity;
   /** The running tasks, each with what it is waiting for. */
   readonly #tasks = new Set<{ readonly name: string; status: string }>();
   #current = { name: "", status: "" };

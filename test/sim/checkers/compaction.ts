@@ -2,7 +2,7 @@
 
 import { copysetAt } from "../../../src/base/copyset.ts";
 import { ownerOf } from "../../../src/base/epochs.ts";
-import type { Slot } from "../../../src/base/ids.ts";
+import type { NodeId, Slot } from "../../../src/base/ids.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Scenario } from "../scenario.ts";
 import type { Checker } from "../simulation.ts";
@@ -58,8 +58,15 @@ export function verifyScan(partition: PartitionModel, scan: Scan): number {
 
 /** Committed chunks always have enough replicas. In the end they have all, and nothing else is left. */
 export function checkChunks(scenario: Scenario): Checker {
-  const { cluster, counters } = scenario;
+  const { cluster } = scenario;
   let checkedIndex = 0;
+  const committed = new Set<string>();
+  /** A replaced disk is excused until its node has reported that it is repaired. */
+  const isTrusted = (id: NodeId): boolean => {
+    const node = cluster.image.nodeOf(id);
+    if (!("diskLoss" in scenario.counters)) return true;
+    return node?.memberId === cluster.node(id).drive.id && !node.isLimbo;
+  };
   return {
     onLog(_node, _level, event) {
       if (event === "compacted") scenario.count("compactions");
@@ -67,17 +74,17 @@ export function checkChunks(scenario: Scenario): Checker {
     onCommitted() {
       const { image } = cluster;
       if (image.index === checkedIndex) return;
-      checkedIndex = image.index;
-      for (const { label, copyset, missing } of chunksOf(cluster)) {
-        // A replaced disk counts as a replica until its node has reported that it is repaired.
-        const unexcused = missing.filter((id) => {
-          const node = image.nodeOf(id);
-          const isReplaced = node?.memberId !== cluster.node(id).drive.id || node.isLimbo;
-          return !(isReplaced && "diskLoss" in counters);
-        });
-        if (2 * unexcused.length >= copyset.length)
+      for (const { name, label, copyset, missing, targets, since } of chunksOf(cluster)) {
+        if (2 * missing.filter(isTrusted).length >= copyset.length)
           fail(`${label} is under-replicated: nodes ${missing.join()} do not store it`);
+        // A target's report that it caught up may have been in flight during the commit.
+        if (!committed.has(label) && since <= checkedIndex)
+          for (const id of targets.filter(isTrusted))
+            if (!cluster.node(id).drive.chunks.has(name))
+              fail(`${label} is under-replicated: reassignment target ${id} does not store it`);
+        committed.add(label);
       }
+      checkedIndex = image.index;
     },
     verify() {
       scenario.spawn(
@@ -98,7 +105,9 @@ function* chunksOf(cluster: Cluster) {
         const owner = ownerOf(image.epochsOf(slot), end - 1) ?? fail(`${label} has no epoch`);
         const copyset = copysetAt(owner.placement, end - 1);
         const missing = copyset.filter((id) => !cluster.node(id).drive.chunks.has(name));
-        yield { label, copyset, missing };
+        const targets = copysetAt(image.placementOf(slot), end - 1);
+        const since = image.reassignmentOf(slot)?.since ?? Infinity;
+        yield { name, label, copyset, missing, targets, since };
       }
 }
 

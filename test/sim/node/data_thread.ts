@@ -271,6 +271,13 @@ export class DataThread implements Effects {
   }
 
   propose(request: number, command: Command): void {
+    const { reportDelayMs } = this.machine;
+    if (reportDelayMs > 0 && (command.kind === "commit-prefix" || command.kind === "caught-up"))
+      this.loop.schedule(reportDelayMs, () => this.#propose(request, command));
+    else this.#propose(request, command);
+  }
+
+  #propose(request: number, command: Command): void {
     this.machine.process?.control.propose(command, (outcome) =>
       this.step({ kind: "proposed", request, outcome }),
     );

@@ -44,6 +44,7 @@ export class SimNode {
   monotonicSkewMs = 0;
   wallSkewMs = 0;
   diskDelayMs = 0;
+  reportDelayMs = 0;
   chunkWorkerDelayMs = 0;
   failsSnapshots = false;
   bitFlipsPerMille = 0;

@@ -95,8 +95,9 @@ function* scan(scenario: Scenario, table: Table, pickNode: () => SimNode): Task<
     else end = next;
   }
   scenario.count("tableScans");
-  // A monotonic clock that jumps ages tombstones by that much.
-  const horizon = "monotonicJumps" in scenario.counters ? Infinity : clock.now - deleteRetentionMs;
+  // A monotonic clock that jumps shortens the retention and the read lease in progress.
+  const hasJumped = clock.now - scenario.monotonicJumpAt < 3 * deleteRetentionMs;
+  const horizon = hasJumped ? Infinity : clock.now - deleteRetentionMs;
   const unexpiredFrom = prefixEnds.findLast(({ at }) => at <= horizon)?.end ?? 0;
   const isTimely = startedAt >= horizon;
   return { start, end, offsets, compactedTo: image.prefixOf(slot).end, unexpiredFrom, isTimely };

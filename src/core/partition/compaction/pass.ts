@@ -31,7 +31,7 @@ import {
 import { batchBaseOffset, batchesOf, hasProducer } from "../../../wire/batch.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import type { MessageOf } from "../../replication/replication.ts";
-import { type Environment, isOnline, logPartition } from "../environment.ts";
+import { type Environment, isOnline, isSynced, logPartition } from "../environment.ts";
 import type { PeerChannel } from "../peer_channel.ts";
 import { replayHeader } from "../producer_loader.ts";
 import { ProducerTable } from "../producers.ts";
@@ -197,8 +197,10 @@ export class Pass {
     let tailBytes = 0;
     let finishedBytes = 0;
     for (let next = 0; next < this.end; ) {
-      // Retention may delete old chunks during the pass.
-      if (next < this.#tailStart) next = Math.max(next, env.image.logStartOf(slot));
+      // Retention may overtake the pass. A skipped marker must not leave its transaction open.
+      if (env.image.tailStartOf(slot) > Math.max(next, this.#tailStart))
+        this.#producers = new ProducerTable();
+      next = Math.max(next, env.image.logStartOf(slot));
       const isTail = next >= this.#tailStart;
       const read = yield* this.#read(next, isTail ? this.end : this.#tailStart);
       if (typeof read === "string") return read;
@@ -220,6 +222,7 @@ export class Pass {
       const error = yield* this.#finishChunk(next);
       if (error !== null) return error;
     }
+    if (isSynced(env, slot)) return null;
     // A power loss at durability "os" may have taken a record that replaced another.
     return tailBytes === this.#mappedBytes ? null : "the log changed during the pass";
   }
@@ -269,8 +272,7 @@ export class Pass {
     while (this.#isThrottled()) yield* this.#changed.wait();
     // The log may start inside the first batch.
     const start = Math.max(from, env.image.logStartOf(slot));
-    if (start >= limit || env.image.tailStartOf(slot) > this.#tailStart)
-      return "the log changed during the pass";
+    if (start >= limit) return "the log changed during the pass";
     const bytesMax = Math.min(readBytesMax, configs.brokerNumber("log.cleaner.io.buffer.size"));
     const part = { slot, offset: offset(start), limit: offset(limit), bytesMax };
     const read = yield* waitFor<ReadOutcome>((done) =>
