@@ -8,6 +8,7 @@
 //
 //   bun bench/endurance/disk_use.ts [--seconds 900] [--retention-seconds 60] [--mb-per-s 2]
 
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { segmentBytesMin } from "../../src/base/limits.ts";
@@ -15,7 +16,6 @@ import { createTopic, fetchPartition, produce } from "../../test/harness/kafka/a
 import { encodeBatch, readBatches, singleRecordBatch } from "../../test/harness/kafka/batch.ts";
 import { Connection } from "../../test/harness/kafka/connection.ts";
 import { exitOnSignals } from "../../test/harness/process/child.ts";
-import { treeIo } from "../../test/harness/process/proc.ts";
 import { Server } from "../../test/harness/servers/server.ts";
 import { metricsPort, readMetrics } from "../harness/metrics.ts";
 import { rounded } from "../harness/stats.ts";
@@ -95,9 +95,11 @@ async function drive(server: Server, connection: Connection, load: Load, isMixed
   });
   const value = Buffer.alloc(largeBytes, "x");
   const stepsPerSecond = Math.ceil(load.bytesPerSecond / largeBytes);
-  const steps = load.seconds * stepsPerSecond;
+  const startMs = Date.now();
+  let step = 0;
   let peak = 0;
-  for (let step = 1; step <= steps; step += 1) {
+  while (Date.now() < startMs + load.seconds * 1000) {
+    step += 1;
     const pause = Bun.sleep(1000 / stepsPerSecond);
     const timestamp = Date.now();
     await expiring.append(singleRecordBatch(value, timestamp));
@@ -119,17 +121,23 @@ async function drive(server: Server, connection: Connection, load: Load, isMixed
     peak = Math.max(peak, used / (2 * retained + preallocatedBytes));
     if (step % (stepsPerSecond * Math.ceil(load.seconds / 30)) !== 0) continue;
     const sizes = `${Math.round(used / 1e6)} MB on disk, ${Math.round(retained / 1e6)} MB retained`;
-    console.error(`${isMixed ? "mixed  " : "uniform"} ${step / stepsPerSecond} s: ${sizes}`);
+    const seconds = Math.round((Date.now() - startMs) / 1000);
+    console.error(`${isMixed ? "mixed  " : "uniform"} ${seconds} s: ${sizes}`);
   }
   await permanent.verify();
   await compacted.verify(keys);
-  return { producedBytes: steps * largeBytes, peak };
+  return { producedBytes: step * largeBytes, peak };
 }
 
 /** Everything except the metadata log and the reserve file. */
 function recordBytesOnDisk(dataDir: string): number {
   const reserveBytes = Bun.file(join(dataDir, "reserve")).size;
   return diskUse(dataDir).bytes - diskUse(join(dataDir, "meta")).bytes - reserveBytes;
+}
+
+/** Bytes passed to write calls. `write_bytes` would count a whole large folio for a small write. */
+function writtenBytes(pid: number): number {
+  return Number(/^wchar: (\d+)$/m.exec(readFileSync(`/proc/${pid}/io`, "utf8"))?.[1]);
 }
 
 async function run(load: Load, isMixed: boolean) {
@@ -145,12 +153,12 @@ async function run(load: Load, isMixed: boolean) {
   });
   try {
     const connection = await Connection.open(server.address);
-    const before = treeIo(server.pid).diskWrittenBytes;
+    const before = writtenBytes(server.pid);
     const { producedBytes, peak } = await drive(server, connection, load, isMixed);
     connection.close();
     const zeros = "pyralog_prezeroed_bytes_total";
     const prezeroed = (await readMetrics(port, [zeros]))(zeros);
-    const written = treeIo(server.pid).diskWrittenBytes - before - prezeroed;
+    const written = writtenBytes(server.pid) - before - prezeroed;
     return { peak, written: written / producedBytes, prezeroed: prezeroed / producedBytes };
   } finally {
     await server.dispose();
