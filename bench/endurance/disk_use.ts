@@ -153,13 +153,19 @@ async function run(load: Load, isMixed: boolean) {
   });
   try {
     const connection = await Connection.open(server.address);
-    const before = writtenBytes(server.pid);
     const { producedBytes, peak } = await drive(server, connection, load, isMixed);
     connection.close();
     const zeros = "pyralog_prezeroed_bytes_total";
     const prezeroed = (await readMetrics(port, [zeros]))(zeros);
-    const written = writtenBytes(server.pid) - before - prezeroed;
-    return { peak, written: written / producedBytes, prezeroed: prezeroed / producedBytes };
+    const written = writtenBytes(server.pid) - prezeroed;
+    // The metadata log prezeroes up to one segment, which the metric does not count.
+    const isWrittenOnce = written <= producedBytes * writeAmplificationMax + segmentBytesMin;
+    return {
+      peak,
+      isWrittenOnce,
+      written: written / producedBytes,
+      prezeroed: prezeroed / producedBytes,
+    };
   } finally {
     await server.dispose();
   }
@@ -180,7 +186,7 @@ const load = {
 };
 if (!Object.values(load).every((value) => value > 0)) throw new Error("options must be positive");
 const [mixed, uniform] = await Promise.all([run(load, true), run(load, false)]);
-const passed = mixed.peak <= 1 && uniform.peak <= 1 && uniform.written <= writeAmplificationMax;
+const passed = mixed.peak <= 1 && uniform.peak <= 1 && uniform.isWrittenOnce;
 console.log(
   JSON.stringify({
     mixed_peak_over_bound: rounded(mixed.peak),

@@ -121,7 +121,12 @@ export const suites: readonly Suite[] = [
     ...machine,
     needs: ["archive"],
   }),
-  system.command("disk-use", "30 seconds of mixed retention", "bun bench/endurance/disk_use.ts --seconds 30 --retention-seconds 8 --mb-per-s 10", machine),
+  system.command(
+    "disk-use",
+    "30 seconds of mixed retention",
+    "bun bench/endurance/disk_use.ts --seconds 30 --retention-seconds 8 --mb-per-s 10",
+    machine,
+  ),
   system.command("counts", "instruction and system call counts", "bun run bench counts", {
     needs: ["build", "zig-build"],
   }),
