@@ -142,7 +142,7 @@ assert(
 /** Estimated memory for the transactional ids that one node coordinates. Only new ids are rejected. */
 export const transactionMemoryBytesMax = 512 * 1024 * 1024;
 /** Estimated memory of one transaction, which also bounds its record: about 250,000 partitions. */
-export const transactionBytesMax = groupMetadataBytesMax;
+export const transactionBytesMax = 4 * 1024 * 1024;
 /** Entries in the `record_errors` of one partition. */
 export const recordErrorsMax = 10_000;
 /** Partitions that load producer state concurrently. Batches for further partitions wait. */

@@ -17,7 +17,7 @@ import {
 } from "../coordinator.ts";
 import type { Reply } from "../runtime/state_machine.ts";
 
-export const testSettings: GroupSettings = {
+const testSettings: GroupSettings = {
   sessionTimeoutMsMin: 6_000,
   sessionTimeoutMsMax: 1_800_000,
   initialRebalanceDelayMs: 3_000,
