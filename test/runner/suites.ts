@@ -147,6 +147,12 @@ export const suites: readonly Suite[] = [
   long.command("long-differential", "2,000 request sequences", "bun run differential", {
     needs: ["build", "kafka-jars"],
   }),
+  long.command(
+    "long-exactly-once",
+    "transactional applications under kills",
+    "bun run exactly-once",
+    { ...machine, needs: ["build", "kafka-jars", "confluent"] },
+  ),
   long.command("long-flips", "2,000 bit flips", "bun test/chaos/flips.ts", library),
   long.command(
     "long-powercut-reclaim",

@@ -6,9 +6,8 @@ import { cached, needJava, needTool, run } from "../../harness/tools/tools.ts";
 import { lineSession } from "./line_driver.ts";
 import type { Session } from "./scenario.ts";
 
-/** Compiles the driver and returns its directory. Cached by source hash. */
-async function driverClasses(libs: string): Promise<string> {
-  const source = join(import.meta.dir, "ClientDriver.java");
+/** Compiles a Java file and returns the directory of its classes. Cached by source hash. */
+export async function compileJava(source: string, libs: string): Promise<string> {
   const key = Bun.hash(await Bun.file(source).bytes()).toString(36);
   return cached(`java-driver-${key}`, (scratch) => {
     const compiler = needTool("javac", "openjdk-17-jdk-headless");
@@ -21,7 +20,8 @@ async function driverClasses(libs: string): Promise<string> {
 export async function javaSession(address: string, rack = ""): Promise<Session> {
   const libs = kafkaLibs();
   const quiet = "-Dorg.slf4j.simpleLogger.defaultLogLevel=error";
-  const classPath = `${await driverClasses(libs)}:${libs}/*`;
+  const classes = await compileJava(join(import.meta.dir, "ClientDriver.java"), libs);
+  const classPath = `${classes}:${libs}/*`;
   const driver = [needJava(17), "-Xmx256M", quiet, "-cp", classPath, "ClientDriver"];
   return lineSession([...driver, address, rack]);
 }

@@ -1,7 +1,7 @@
 // External programs for tests and benchmarks. A missing program is installed with apt-get when the
 // process runs as root; otherwise the error gives the install command.
 
-import { existsSync, mkdirSync, renameSync, rmSync } from "node:fs";
+import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { needSystemTier, plainPrograms } from "../tier.ts";
 
@@ -72,4 +72,14 @@ export function cached(name: string, make: (scratch: string) => string): string 
   } finally {
     rmSync(scratch, { recursive: true, force: true });
   }
+}
+
+/** Transpiles one file for Node versions without TypeScript support, and returns the new path. */
+export function transpileForNode(path: string): string {
+  const source = readFileSync(path, "utf8");
+  return cached(`node-script-${Bun.hash(source).toString(36)}.mjs`, (scratch) => {
+    const script = join(scratch, "script.mjs");
+    writeFileSync(script, new Bun.Transpiler({ loader: "ts" }).transformSync(source));
+    return script;
+  });
 }
