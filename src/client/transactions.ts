@@ -33,6 +33,7 @@ export interface OpenTransaction extends PartitionId {
   /** Of the producer's previous marker, or -1. */
   readonly coordinatorEpoch: number;
   readonly startOffset: number;
+  readonly lastSequence: number;
   /** Of the producer's last batch, in Unix ms. */
   readonly lastTimestamp: number;
 }
@@ -126,9 +127,8 @@ export class Transactions {
       const response = await connection.request(apis.DescribeProducers, 0, { topics });
       const found = firstEntry(firstEntry(response.topics, subject).partitions, subject);
       check(found.errorCode, subject, found.errorMessage);
-      return found.activeProducers.flatMap(
-        ({ currentTxnStartOffset: startOffset, lastSequence: _, ...producer }) =>
-          startOffset < 0 ? [] : [{ topic, partition, startOffset, ...producer }],
+      return found.activeProducers.flatMap(({ currentTxnStartOffset: startOffset, ...producer }) =>
+        startOffset < 0 ? [] : [{ topic, partition, startOffset, ...producer }],
       );
     });
   }

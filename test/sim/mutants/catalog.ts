@@ -10,6 +10,7 @@ import type { PlantedBug } from "./plant.ts";
 import { raftBugs } from "./raft.ts";
 import { replicationBugs } from "./replication.ts";
 import recordedSeeds from "./seeds.json" with { type: "json" };
+import { transactionBugs } from "./transactions.ts";
 
 export interface CatalogEntry extends PlantedBug {
   readonly simulator: SimulatorName;
@@ -32,6 +33,7 @@ export const plantedBugs: readonly CatalogEntry[] = [
   ...entries("cluster", 1000, clusterBugs),
   ...entries("cluster", 1000, compactionBugs),
   ...entries("cluster", 1000, consumerGroupBugs),
+  ...entries("cluster", 1000, transactionBugs),
   ...entries("raft", 10_000, raftBugs),
   ...entries("replication", 10_000, replicationBugs),
 ];
