@@ -197,8 +197,8 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   #execute(shard: S, plan: Plan<S, R, E>): void {
     const operation = new ShardOperation<R, E>(this.#host.now, this.#host.wall);
     plan(shard, operation);
-    for (const { event, ...fields } of operation.events)
-      this.#host.effects.log("info", event, { ...Object(fields) });
+    const events: readonly ShardEvent[] = operation.events;
+    for (const { event, ...fields } of events) this.#host.effects.log("info", event, fields);
     if (
       !this.#host.partitions.disk.isWritable &&
       operation.records.length > 0 &&
