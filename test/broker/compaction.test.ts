@@ -258,6 +258,26 @@ describe("compaction: retention", () => {
     expect(table.read()).toBe("4:e 5:f 6:g 7:h 8:i");
   });
 
+  for (const event of ["a restart", "a partial pass"])
+    test(`retention.bytes does not act on an overestimate of the tail after ${event}`, () => {
+      const table = new Table({ "cleanup.policy": "compact,delete" });
+      table.write("a=1");
+      table.wait();
+      if (event === "a restart") table.configure("segment.ms", never);
+      else table.configure("min.compaction.lag.ms", "60000");
+      table.write(`b=${largeValue}`, 1);
+      table.write(Array(100).fill("c=1").join(" "));
+      if (event === "a restart") table.leader.powerCut();
+      table.wait();
+      table.configure("retention.bytes", event === "a restart" ? "400000" : "200000");
+      table.wait();
+      expect(table.logStart).toBe(0);
+      const { end } = table.prefix;
+      table.write(`d=${largeValue}`);
+      table.wait();
+      expect(table.logStart).toBe(end);
+    });
+
   test("retention does not interrupt a long pass", () => {
     const kafka = { "log.cleaner.io.max.bytes.per.second": "1000000" };
     const table = new Table({ "cleanup.policy": "compact,delete" }, 1, { kafka });

@@ -61,6 +61,8 @@ const visitsPerTick = 256;
 const busyBackoffMs = 2_000;
 /** How much of an inherited tail is read to estimate its size. */
 const sampleBytes = 64 * 1024;
+/** The size of each read when a whole tail is measured. */
+const measureBytes = 512 * 1024;
 /** Tombstone ages are committed this often, which bounds what a restart loses. */
 const ageCommitIntervalMs = 3_600_000;
 /** A failing partition backs off for up to 2^this visits. */
@@ -221,6 +223,7 @@ export class Cleaner implements PassHost {
       if (error !== null) return error;
     }
     if (topic.deletes) {
+      yield* this.#measureForRetention(led);
       const logStart = yield* retainedFrom(this.env, this.reads.prefix, led);
       if (topic.deletes) this.#logs.trim(slot, logStart);
     }
@@ -284,6 +287,37 @@ export class Cleaner implements PassHost {
     const since = Math.max(batchMaxTimestamp(first, 0), image.prefixOf(slot).cleanedAt);
     tail.inherit(bytes, this.env.now - Math.max(0, this.env.wall - since));
     return null;
+  }
+
+  /** Replaces an extrapolated tail size with the real one if it would make retention.bytes delete a chunk. */
+  *#measureForRetention({ slot, topic, tail }: Led): Steps {
+    if (!tail.isExtrapolated || topic.retentionBytes < 0) return;
+    const { start, rolledTo, cleanableBytes, activeBytes } = tail;
+    const { chunks } = this.env.image.prefixOf(slot);
+    const rest = totalBytes(chunks.slice(1)) + cleanableBytes + activeBytes;
+    if (chunks.length === 0 || rest < topic.retentionBytes) return;
+    const active = yield* this.#measure(slot, rolledTo, this.#logs.highWatermarkOf(slot));
+    const cleanable = yield* this.#measure(slot, start, rolledTo);
+    if (active === null || cleanable === null || tail.start !== start) return;
+    tail.cleanableBytes = cleanable;
+    // Batches that were committed during the reads stay counted.
+    tail.activeBytes += active - activeBytes;
+    tail.isExtrapolated = false;
+  }
+
+  /** Returns the size of the batches in [from, limit), or null if one cannot be read. */
+  *#measure(slot: Slot, from: number, limit: number): Steps<number | null> {
+    let bytes = 0;
+    for (let next = offset(from); next < limit; ) {
+      const part = { slot, offset: next, limit: offset(limit), bytesMax: measureBytes };
+      const { records, nextOffset } = yield* waitFor<ReadOutcome>((done) =>
+        this.reads.read([part], measureBytes, (outcomes) => done(elementAt(outcomes, 0))),
+      );
+      if (records.byteLength === 0) return null;
+      bytes += records.byteLength;
+      next = nextOffset;
+    }
+    return bytes;
   }
 
   /** Returns null if no pass is due. Source: Kafka's LogCleanerManager. */

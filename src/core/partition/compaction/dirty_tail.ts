@@ -13,6 +13,8 @@ export class DirtyTail {
   rolledTo: number;
   cleanableBytes = 0;
   activeBytes = 0;
+  /** The sizes are extrapolated from offsets, so they can be wrong by any factor. */
+  isExtrapolated = false;
   /** The end of the records that earlier leaders appended, until `inherit` accounts for them. */
   inheritedTo: number;
   /** When the oldest cleanable and the oldest active record were appended, in monotonic ms. */
@@ -33,11 +35,13 @@ export class DirtyTail {
   inherit(bytes: number, since: number): void {
     this.append(bytes, since);
     this.inheritedTo = 0;
+    this.isExtrapolated = true;
   }
 
   /** Accounts for a pass or a trim, assuming that all offsets have the same size. */
   advanceTo(start: number, highWatermark: number): void {
     if (start <= this.start) return;
+    this.isExtrapolated ||= start !== this.rolledTo;
     if (start > this.rolledTo) {
       this.activeBytes *= (highWatermark - start) / (highWatermark - this.rolledTo);
       this.rolledTo = start;

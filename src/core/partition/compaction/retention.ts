@@ -23,7 +23,8 @@ export function* retainedFrom(
   let start = image.logStartOf(slot);
   if (topic.retentionBytes >= 0) {
     // Like a segment in Kafka, a chunk is deleted only if the rest still reaches the limit.
-    let rest = totalBytes(chunks) + tail.cleanableBytes + tail.activeBytes;
+    let rest = totalBytes(chunks);
+    if (!tail.isExtrapolated) rest += tail.cleanableBytes + tail.activeBytes;
     for (const chunk of chunks) {
       rest -= chunk.bytes;
       if (rest >= topic.retentionBytes) start = offset(chunk.end);
