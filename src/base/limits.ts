@@ -139,8 +139,10 @@ assert(
   groupMetadataBytesMax + coordinatorBatchBytes < segmentBytesMin / 2,
   "a group's metadata fits in a batch",
 );
-/** Estimated memory for the transactional ids that one node coordinates. Only new ids are rejected. */
+/** Estimated memory for the transactional ids that one node coordinates. Further ids are rejected. */
 export const transactionMemoryBytesMax = 512 * 1024 * 1024;
+/** How far the partitions of ongoing transactions may exceed that, so that existing ids keep working. */
+export const transactionMemoryReserveBytes = transactionMemoryBytesMax / 4;
 /** Estimated memory of one transaction, which also bounds its record: about 250,000 partitions. */
 export const transactionBytesMax = 4 * 1024 * 1024;
 /** Entries in the `record_errors` of one partition. */

@@ -25,6 +25,7 @@ import {
   sync,
 } from "./group_requests.ts";
 import { SimRandom } from "../sim/random.ts";
+import { begin, groupOffset, startCluster, TestProducer } from "./transaction_requests.ts";
 
 setDefaultTimeout(longMs);
 
@@ -270,3 +271,42 @@ test("consumer groups: any mix of both protocols and identities keeps one owner 
   }
   expect(mixedSteps).toBeGreaterThan(100);
 });
+
+test.each([1, 2] as const)(
+  "consumer groups: member epochs fence transactional offset commits (transaction version %d)",
+  (version) => {
+    const cluster = startCluster(1, { "group.consumer.assignment.interval.ms": "0" });
+    const node = cluster.node(1);
+    const producer = new TestProducer(cluster, version);
+    const as = (memberId: string, generationIdOrMemberEpoch: number) => ({
+      memberId,
+      generationIdOrMemberEpoch,
+    });
+    const first = heartbeat(node, "a", { serverAssignor: "range" }).memberEpoch;
+    expect(producer.commitOffset(1, as("a", first))).toBe(ErrorCode.NONE);
+
+    // Partition 0 stays with "a", so its previous epoch remains valid for that partition.
+    const second = heartbeat(node, "b").memberEpoch;
+    const topicPartitions = heartbeat(node, "a").assignment?.topicPartitions ?? [];
+    expect(heartbeat(node, "a", { topicPartitions }).memberEpoch).toBe(second);
+    expect(producer.commitOffset(2, as("a", first))).toBe(ErrorCode.NONE);
+    for (const stale of [as("a", first - 1), as("a", second + 1), as("b", first)])
+      expect(producer.commitOffset(99, stale)).toBe(ErrorCode.ILLEGAL_GENERATION);
+    const revoked = begin(node, "TxnOffsetCommit", 6, {
+      ...producer.identity,
+      ...as("a", first),
+      groupId: "g",
+      topics: [{ topicId: idOf(node, "t"), partitions: [{ partitionIndex: 2 }] }],
+    })();
+    expect(revoked.topics[0]?.partitions[0]?.errorCode).toBe(ErrorCode.STALE_MEMBER_EPOCH);
+
+    // The pending offset outlives its member and the coordinator, and the next owner waits for it.
+    heartbeat(node, "a", { memberEpoch: -1 });
+    expect(producer.commitOffset(99, as("a", second))).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
+    const third = heartbeat(node.powerCut(), "b").memberEpoch;
+    expect(groupOffset(cluster)).toBe(`error ${ErrorCode.UNSTABLE_OFFSET_COMMIT}`);
+    expect([producer.end("commit"), groupOffset(cluster)]).toEqual([ErrorCode.NONE, 2]);
+    expect(producer.commitOffset(3, as("b", third))).toBe(ErrorCode.NONE);
+    expect([producer.end("abort"), groupOffset(cluster)]).toEqual([ErrorCode.NONE, 2]);
+  },
+);

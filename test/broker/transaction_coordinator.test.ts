@@ -5,7 +5,7 @@ import { describe, expect, test } from "bun:test";
 import { assert } from "../../src/base/assert.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { noTopicId, partitionIndex, producerId, slot } from "../../src/base/ids.ts";
-import { transactionBytesMax } from "../../src/base/limits.ts";
+import { transactionBytesMax, transactionMemoryReserveBytes } from "../../src/base/limits.ts";
 import { ShardOperation } from "../../src/core/coordinator/runtime/state_machine.ts";
 import { TransactionShard } from "../../src/core/coordinator/transaction/shard.ts";
 import { decodeMessage } from "../../src/core/replication/replication.ts";
@@ -252,6 +252,40 @@ describe("transactions", () => {
     expect(late.init()).toBe(0);
     cluster.restart(1);
     expect([idle.state, busy.state]).toEqual(["", "Ongoing"]);
+  });
+
+  test("transactions stop growing when the memory reserve is used up, and can still end", () => {
+    const cluster = startCluster();
+    const producer = new TestProducer(cluster, 1);
+    const { transactions } = cluster.node(1).node.broker;
+    transactions.memoryBytesMax = transactions.bytes - transactionMemoryReserveBytes + 1;
+    expect([producer.add(0), producer.add(1)]).toEqual([0, ErrorCode.COORDINATOR_NOT_AVAILABLE]);
+    expect([producer.produce(0), producer.end("commit"), producer.add(1)]).toEqual([0, 0, 0]);
+  });
+
+  test("AddPartitionsToTxn rejects a repeated transactional id", () => {
+    const producer = new TestProducer(startCluster(), 1);
+    const entry = { ...producer.identity, topics: [{ name: "t", partitions: [0] }] };
+    const request = { transactions: [entry, entry] };
+    const { errorCode } = begin(producer.coordinator, "AddPartitionsToTxn", 5, request)();
+    expect([errorCode, producer.state]).toEqual([ErrorCode.INVALID_REQUEST, "Empty"]);
+  });
+
+  test("at the producer limit, WriteTxnMarkers accepts only known producers", () => {
+    const cluster = startCluster();
+    const producer = new TestProducer(cluster, 1);
+    producer.produce();
+    cluster.node(1).node.broker.partitions.producers.limits.partition = 1;
+    const markers = [123_456, producer.identity.producerId].map((id) => ({
+      producerId: id,
+      producerEpoch: 0,
+      coordinatorEpoch: 0,
+      topics: [{ name: "t", partitionIndexes: [0] }],
+    }));
+    const response = begin(cluster.node(1), "WriteTxnMarkers", 1, { markers })();
+    const codes = response.markers.map(({ topics }) => topics[0]?.partitions[0]?.errorCode);
+    expect(codes).toEqual([ErrorCode.POLICY_VIOLATION, 0]);
+    expect(logOf(cluster)).toBe("data abort");
   });
 
   test("prepared transactions wait out a full disk and complete once", () => {

@@ -139,8 +139,12 @@ export class TestProducer {
     return this.beginProduce(partition)();
   }
 
-  commitOffset(committedOffset: number): number | undefined {
+  commitOffset(
+    committedOffset: number,
+    member: Request<"TxnOffsetCommit"> = {},
+  ): number | undefined {
     const request = {
+      ...member,
       ...this.identity,
       groupId: "g",
       topics: [{ name: "t", partitions: [{ committedOffset }] }],

@@ -4,6 +4,7 @@
 // Errors per partition: coordinator errors, UNKNOWN_TOPIC_OR_PARTITION (the other partitions get
 // OPERATION_NOT_ATTEMPTED), INVALID_PRODUCER_ID_MAPPING, PRODUCER_FENCED, CONCURRENT_TRANSACTIONS,
 // TRANSACTION_ABORTABLE (verification failed), POLICY_VIOLATION (too many partitions).
+// Top-level error: INVALID_REQUEST (a transactional id is repeated).
 
 import type {
   AddPartitionsToTxnRequest,
@@ -45,6 +46,10 @@ function handle(
       broker.reply(call, { ...empty, resultsByTopicV3AndBelow: topicResults }),
     );
   }
+  // Each entry rewrites its whole transaction, so repeating an id would take quadratic time.
+  const ids = new Set(request.transactions.map(({ transactionalId }) => transactionalId));
+  if (ids.size < request.transactions.length)
+    return broker.reply(call, { ...empty, errorCode: ErrorCode.INVALID_REQUEST });
   const results: Result[] = [];
   const finishOne = countdown(request.transactions.length, () =>
     broker.reply(call, { ...empty, resultsByTransaction: results }),

@@ -3,7 +3,7 @@
 //
 // Errors per partition: UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, INVALID_PRODUCER_EPOCH,
 // TRANSACTION_COORDINATOR_FENCED, NOT_ENOUGH_REPLICAS, KAFKA_STORAGE_ERROR, REQUEST_TIMED_OUT,
-// INVALID_REQUEST (no producer can have this id or epoch).
+// INVALID_REQUEST (no producer can have this id or epoch), POLICY_VIOLATION (too many producers).
 
 import type {
   WriteTxnMarkersRequest,

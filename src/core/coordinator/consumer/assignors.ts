@@ -8,7 +8,7 @@ import { Assignment } from "./assignment.ts";
 export interface Subscriber {
   readonly id: string;
   readonly instanceId: string | null;
-  readonly topics: ReadonlySet<TopicId>;
+  readonly topics: Pick<ReadonlySet<TopicId>, "has">;
   /** The previous target. After an upgrade it can overlap with that of other members. */
   readonly previous: Assignment;
 }

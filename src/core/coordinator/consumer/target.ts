@@ -1,11 +1,10 @@
 // Advances a consumer group's epoch when its inputs change, and computes its target assignment.
 
 import { elementAt } from "../../../base/arrays.ts";
-import type { TopicId } from "../../../base/ids.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import type { Operation } from "../group/operation.ts";
 import { canGrow, type ShardState } from "../group/state.ts";
-import { assignRanges, assignUniformly } from "./assignors.ts";
+import { assignRanges, assignUniformly, type Subscriber } from "./assignors.ts";
 import { assignorNames, type ClusterView } from "./cluster_view.ts";
 import {
   type ConsumerGroup,
@@ -25,17 +24,20 @@ export function preferredAssignor(cluster: ClusterView, group: ConsumerGroup): s
   );
 }
 
-/** The existing topics that the member subscribes to. An unresolved regex matches none. */
+/**
+ * The existing topics that the member subscribes to. An unresolved regex matches none. A short regex
+ * can match every topic, so its matches are not copied for each member.
+ */
 export function subscriptionOf(
   { cluster, group }: GroupWriter,
   { metadata }: ConsumerMember,
-): Set<TopicId> {
-  const matched = group.resolved.get(metadata.subscribedTopicRegex ?? "") ?? [];
-  return new Set(
-    [...metadata.subscribedTopicNames, ...matched].flatMap(
-      (name) => cluster.topicByName(name)?.id ?? [],
-    ),
+): Subscriber["topics"] {
+  const matched = group.resolved.get(metadata.subscribedTopicRegex ?? "");
+  const named = new Set(
+    metadata.subscribedTopicNames.flatMap((name) => cluster.topicByName(name)?.id ?? []),
   );
+  if (matched === undefined) return named;
+  return { has: (id) => named.has(id) || matched.has(cluster.topicById(id)?.name ?? "") };
 }
 
 function subscribedTopics({ cluster, group }: GroupWriter): Topic[] {

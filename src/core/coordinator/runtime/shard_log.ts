@@ -44,6 +44,7 @@ export interface CoordinatorHost extends Environment {
     | "append"
     | "isOpen"
     | "epochOf"
+    | "producers"
     | "transactions"
     | "sendTransactionMessage"
     | "reads"

@@ -39,6 +39,9 @@ export class MarkerWriter {
   write(slot: Slot, marker: VersionedMarker, done: OnDone): void {
     this.#host.partitions.transactions.whenReady(slot, (code) => {
       if (code !== ErrorCode.NONE) return done(code);
+      // A marker creates state for an unknown producer, and the client can name any id.
+      if (this.#host.partitions.producers.admit(slot, marker.producerId) !== null)
+        return done(ErrorCode.POLICY_VIOLATION);
       this.#append(slot, marker, buildMarker(marker, this.#host.wall), done);
     });
   }

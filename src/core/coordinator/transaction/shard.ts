@@ -15,7 +15,7 @@ import { assert } from "../../../base/assert.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, type PartitionIndex, type ProducerId } from "../../../base/ids.ts";
-import { transactionBytesMax } from "../../../base/limits.ts";
+import { transactionBytesMax, transactionMemoryReserveBytes } from "../../../base/limits.ts";
 import type { Producer, ShardOperation } from "../runtime/state_machine.ts";
 import { type Transaction, transactionBytes, type TransactionRecord } from "./records.ts";
 
@@ -208,6 +208,11 @@ export class TransactionShard {
       const remedy = "the transaction has too many partitions; split it";
       operation.events.push({ event: "transaction-rejected", transactionalId: id, remedy });
       return ErrorCode.POLICY_VIOLATION;
+    }
+    if (this.#host.freeBytes() + transactionMemoryReserveBytes <= 0) {
+      const remedy = 'ongoing transactions have used up their memory; check "pyralog txn list"';
+      operation.events.push({ event: "transaction-rejected", transactionalId: id, remedy });
+      return ErrorCode.COORDINATOR_NOT_AVAILABLE;
     }
     if (!isOngoing) this.#timeouts.set(id, operation.now + current.timeoutMs);
     return this.#store(operation, id, next);
