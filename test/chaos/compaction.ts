@@ -8,7 +8,7 @@ import { existsSync, readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { elementAt } from "../../src/base/arrays.ts";
-import { Client, Time } from "../../src/client/client.ts";
+import { Client, KafkaError, Time } from "../../src/client/client.ts";
 import { code, fetchPartition } from "../harness/kafka/apis.ts";
 import { readBatches, readRecords } from "../harness/kafka/batch.ts";
 import { Connection } from "../harness/kafka/connection.ts";
@@ -126,7 +126,13 @@ class Scenario {
       "segment.ms": "200",
       "segment.bytes": "1048576",
     };
-    await this.#client.admin.createTopic({ name: strategy, partitions, replicas, configs });
+    try {
+      await this.#client.admin.createTopic({ name: strategy, partitions, replicas, configs });
+    } catch (error) {
+      // The client retries after a controller change, and its first attempt may have succeeded.
+      if (!(error instanceof KafkaError && error.code === code.topicAlreadyExists)) throw error;
+      await this.#client.admin.waitForTopic(strategy);
+    }
   }
 
   /** Produces one round's records. Halfway through, kills the node and starts it again. */
