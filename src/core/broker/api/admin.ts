@@ -39,7 +39,7 @@ export const changeResources: ReadonlyMap<number, "topic" | "broker" | "client-m
     [ResourceType.group, "group"],
   ]);
 
-/** Warns about configs that are stored but have no effect, such as compaction. */
+/** Warns about configs that are stored but have no effect. */
 export function warnAboutConfig(
   broker: Environment,
   topic: string,
