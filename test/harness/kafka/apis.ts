@@ -292,7 +292,7 @@ export interface FetchOptions {
   readonly maxWaitMs?: number;
   readonly minBytes?: number;
   readonly partitionMaxBytes?: number;
-  /** Uses v11, which followers serve too (KIP-392). */
+  /** Uses v11 with a rack that no node is in, so that every replica serves the fetch (KIP-392). */
   readonly allowFollower?: boolean;
 }
 
@@ -329,7 +329,7 @@ export async function fetchPartitions(
     if (allowFollower) body.int32(-1); // leader epoch
     body.int64(offset).int64(-1).int32(partitionMaxBytes);
   }
-  if (allowFollower) body.int32(0).string(""); // forgotten topics, rack
+  if (allowFollower) body.int32(0).string("elsewhere"); // forgotten topics, rack
   const response = await connection.request(1, allowFollower ? 11 : 5, body);
   response.int32(); // throttle time
   if (allowFollower) response.take(6); // session error and ID
