@@ -21,7 +21,9 @@ interface Input {
 const backgroundMs = 45_000;
 
 async function fill({ system }: Server, { topic, partitions, size, count }: Input): Promise<void> {
-  await replaceTopic(system, topic, partitions, undefined);
+  console.error(`filling ${system.name} with ${count} records ...`);
+  // Without the durability configs, which would make Kafka sync once per batch.
+  await replaceTopic({ ...system, topicConfigs: {} }, topic, partitions, undefined);
   const connection = await Connection.open(system.address);
   const indexes = Array.from({ length: partitions }, (_, index) => index);
   const batch = singleRecordBatch(Buffer.alloc(size, "x"), Date.now());
