@@ -49,7 +49,6 @@ const bugs: readonly PlantedBug[] = [
     file: "zig/store/background/maintenance.zig",
     original: "if (flushing) return false;",
     replacement: "if (flushing and !BUG) return false;",
-    firstSeed: 360,
   },
   {
     name: "recycles a segment that a reader has pinned",
@@ -133,7 +132,7 @@ beforeAll(async () => {
       source.replace(original, replacement.replace("BUG", isEnabled)),
     );
   }
-  const flags = ["-fllvm", "-lc", "-mcpu", "baseline", "--test-no-exec"];
+  const flags = ["-fllvm", "-fstrip", "-lc", "-mcpu", "baseline", "--test-no-exec"];
   const paths = ["--cache-dir", join(copy, "cache"), `-femit-bin=${binary}`];
   const filter = [
     "model: the store",

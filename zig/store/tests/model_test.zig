@@ -93,3 +93,44 @@ test "model: the same seed produces the same history" {
         try testing.expectEqual(history, try run(seed, 3, 150));
     }
 }
+
+/// Appends and writes one large batch, and lets the maintenance thread catch up.
+fn write_batch(model: *Model) !void {
+    const stream = (try model.open_stream(0)).?;
+    try model.append(stream, .{
+        .log_position = 0,
+        .stream = stream.id,
+        .kind = .append,
+        .epoch = stream.epoch,
+        .base = stream.end,
+        .count = 1,
+        .body = 9000,
+    });
+    for (0..4) |_| {
+        model.run_thread(.writer);
+        model.run_thread(.maintenance);
+    }
+}
+
+// Few seeds produce this schedule.
+test "model: the store keeps a segment open that fills up while the flusher syncs it" {
+    var model: Model = undefined;
+    try model.init(0);
+    defer model.deinit();
+
+    model.sync_always = false;
+    try model.start_and_check();
+    const store = model.log();
+    while (store.durable.load(.seq_cst) == store.written.load(.seq_cst)) try write_batch(&model);
+    const Hook = struct {
+        fn fill_segment(context: *anyopaque) void {
+            const self: *Model = @ptrCast(@alignCast(context));
+            self.disk.before_io = null;
+            for (0..8) |_| write_batch(self) catch @panic("append failed");
+        }
+    };
+    model.disk.before_io = .{ .context = &model, .call = Hook.fill_segment };
+    model_zig.Store.Flusher.request(store, store.written.load(.seq_cst));
+    model.run_thread(.flusher);
+    try testing.expect(store.segments.live_count > 1 and !store.has_failed());
+}
