@@ -22,8 +22,9 @@ const backgroundMs = 45_000;
 
 async function fill({ system }: Server, { topic, partitions, size, count }: Input): Promise<void> {
   console.error(`filling ${system.name} with ${count} records ...`);
-  // Without the durability configs, which would make Kafka sync once per batch.
-  await replaceTopic({ ...system, topicConfigs: {} }, topic, partitions, undefined);
+  // A sync per batch would make filling Kafka take many minutes.
+  const topicConfigs = system.name === "kafka" ? { "flush.messages": "1000000000" } : {};
+  await replaceTopic({ ...system, topicConfigs }, topic, partitions, undefined);
   const connection = await Connection.open(system.address);
   const indexes = Array.from({ length: partitions }, (_, index) => index);
   const batch = singleRecordBatch(Buffer.alloc(size, "x"), Date.now());
