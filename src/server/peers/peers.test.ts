@@ -108,6 +108,13 @@ test("server: a closed peer is reported immediately and reconnected when it retu
   expect(local.events).toEqual(["up 2", "closed 2", "refused 2", "up 2"]);
 });
 
+test("server: a node without a peer address does not prevent other connections", async () => {
+  const [local, remote] = [new TestNode({ node: one }), new TestNode({ node: two })];
+  local.peers.setPeers([{ node: three, host: "", port: 0 }, remote.address]);
+  await until("up", () => local.events.length === 1);
+  expect(local.events).toEqual(["up 2"]);
+});
+
 test("server: a peer that moved is reported as refused only when all its addresses refuse", async () => {
   const old = new TestNode({ node: two });
   old.peers.close();

@@ -101,6 +101,8 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
     for (const channel of this.#channels) channel.setPeers(addresses);
     const targets = new Map<string, PeerAddress>();
     for (const each of addresses) {
+      // A node that last registered as a single node has no peer address.
+      if (each.host === "") continue;
       const key = `${each.host}:${each.port}`;
       if (each.node !== this.self.node && !(targets.get(key)?.node ?? null)) targets.set(key, each);
     }
