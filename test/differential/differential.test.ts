@@ -7,12 +7,23 @@ import { intendedDifferences } from "./intended_differences.ts";
 import { runDifferential } from "./runner.ts";
 
 test("differential: Pyralog differs from Apache Kafka in exactly the listed ways", async () => {
-  const report = await runDifferential({ families, sequences: 400, seed: 1, shrinkSeconds: 10 });
+  const extraJobs = families.flatMap((family) =>
+    intendedDifferences.flatMap(({ example }) =>
+      example?.family === family.name ? [{ family, seed: example.seed }] : [],
+    ),
+  );
+  const report = await runDifferential({
+    families,
+    sequences: 400,
+    seed: 1,
+    extraJobs,
+    shrinkSeconds: 10,
+  });
   expect(report.failures.join("\n\n")).toBe("");
   // This catches both a stale entry and a comparison that has stopped seeing differences.
   const unseen = intendedDifferences.filter((each) => !report.intended.has(each));
   expect(unseen.map(({ title }) => title)).toEqual([]);
-}, 480_000);
+}, 900_000);
 
 test("differential: the compatibility page is up to date (run `bun run docs`)", async () => {
   expect(await Bun.file(join(root, compatibilityPath)).text()).toBe(compatibilityDocument());

@@ -12,6 +12,8 @@ export interface IntendedDifference {
   readonly reason: string;
   /** The servers are in different states afterward, so the rest of the sequence is not run. */
   readonly endsSequence?: true;
+  /** A sequence that shows a rare difference. Changing the commands of its family invalidates it. */
+  readonly example?: { readonly family: string; readonly seed: number };
   readonly matches: (difference: Difference) => boolean;
 }
 
@@ -34,6 +36,7 @@ export const intendedDifferences: readonly IntendedDifference[] = [
       "If a topic overrides `min.insync.replicas` with more than its replication factor, `acks=all` fails with NOT_ENOUGH_REPLICAS. Kafka lowers the minimum to the replication factor. Both lower a broker-level default.",
     reason: "A write is never acknowledged with fewer replicas than its topic explicitly requires.",
     endsSequence: true,
+    example: { family: "records", seed: 1165 },
     matches: (d) =>
       d.api === "Produce" &&
       d.pyralog === ErrorCode.NOT_ENOUGH_REPLICAS &&
@@ -47,8 +50,35 @@ export const intendedDifferences: readonly IntendedDifference[] = [
     reason:
       "A client rejoins this way after it was fenced or missed the response to its join, and the error is fatal.",
     endsSequence: true,
+    example: { family: "consumer-groups", seed: 104 },
     matches: (d) =>
       hasErrors(d, "UNRELEASED_INSTANCE_ID", "NONE") && d.command.includes('"isRestart":false'),
+  },
+  {
+    title: "An upgrade to KIP-848 finishes a pending rebalance",
+    behavior:
+      "Upgrading a classic group during a rebalance always raises the group epoch and computes a new assignment. Kafka keeps the epoch if the joining member subscribes to nothing.",
+    reason: "The old assignment can lack the partitions of a member that has left.",
+    endsSequence: true,
+    example: { family: "consumer-groups", seed: 23 },
+    matches: (d) =>
+      /^Join .*"topics":\[\]/.test(d.command) &&
+      d.history.includes("JoinGroup") &&
+      d.path === "/memberEpoch" &&
+      d.pyralog === Number(d.kafka) + 1,
+  },
+  {
+    title: "A classic heartbeat detects new partitions",
+    behavior:
+      "In a KIP-848 group, the Heartbeat of a classic member raises the group epoch if a subscribed topic has changed. Kafka waits for the next ConsumerGroupHeartbeat or JoinGroup.",
+    reason:
+      "Such a group has no leader that watches the topics, and only classic members may be running.",
+    endsSequence: true,
+    example: { family: "consumer-groups", seed: 216 },
+    matches: (d) =>
+      /^Join .*^CreatePartitions.*^Heartbeat \{"name":"classic","epochDelta":0/ms.test(d.history) &&
+      ((d.api === "Heartbeat" && hasErrors(d, "NONE", "REBALANCE_IN_PROGRESS")) ||
+        (/\/(member|group)Epoch$/.test(d.path) && d.pyralog === Number(d.kafka) + 1)),
   },
   {
     title: "Batches that contradict themselves",
@@ -73,6 +103,7 @@ export const intendedDifferences: readonly IntendedDifference[] = [
     behavior:
       "After DeleteRecords, ListOffsets returns the highest timestamp among the remaining records. Kafka can return a deleted record until its segment is removed.",
     reason: "The offset of a deleted record cannot be fetched.",
+    example: { family: "records", seed: 1008 },
     matches: (d) =>
       d.command.includes('"special":-3') &&
       d.history.includes("DeleteRecords") &&
@@ -111,6 +142,7 @@ export const intendedDifferences: readonly IntendedDifference[] = [
     reason:
       "Kafka's rules protect its thread pools and eligible leader replicas (KIP-966), which Pyralog does not have. With no connections allowed, the change could not be reverted.",
     endsSequence: true,
+    example: { family: "broker-configs", seed: 1009 },
     matches: (d) =>
       isAlterBroker(d) &&
       hasErrors(d, "INVALID_CONFIG", "NONE") &&
@@ -122,6 +154,7 @@ export const intendedDifferences: readonly IntendedDifference[] = [
       "A group that never had a member and has no offsets does not exist, for example after its first JoinGroup was rejected or its last offset was deleted. Kafka shows it as Empty until the next offset retention check.",
     reason: "Such a group holds no state, and rejected requests should not consume memory.",
     endsSequence: true,
+    example: { family: "groups", seed: 39 },
     matches: (d) =>
       d.path === "/unusedGroup" &&
       d.kafka === ErrorCode.NONE &&
@@ -133,6 +166,7 @@ export const intendedDifferences: readonly IntendedDifference[] = [
       "InitProducerId with a wrong epoch fails with PRODUCER_FENCED and changes nothing. Kafka first aborts the ongoing transaction of the current producer.",
     reason: "A producer that has been replaced should not be able to fence its successor.",
     endsSequence: true,
+    example: { family: "transactions", seed: 19 },
     matches: (d) =>
       /^InitProducerId.*"(old|next)-epoch"/.test(d.command) &&
       (d.api === "DescribeTransactions" ||

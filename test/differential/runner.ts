@@ -13,6 +13,9 @@ import { poll, Session, type Target } from "./session.ts";
 
 const dayMs = 86_400_000;
 
+/** An internal Kafka config. Kafka describes it only because this test sets it. */
+const assignorOffload = "consumer.assignor.offload.enable";
+
 /** Turns off what happens by the clock, which the servers cannot do at the same moment. */
 const serverOptions: ServerOptions = {
   kafka: {
@@ -37,7 +40,7 @@ const serverOptions: ServerOptions = {
     "broker.session.timeout.ms": dayMs,
     "controller.quorum.append.linger.ms": 0,
     "log.cleaner.enable": false,
-    "group.consumer.assignor.offload.enable": false,
+    [`group.${assignorOffload}`]: false,
   },
 };
 
@@ -46,6 +49,8 @@ export interface Options {
   readonly sequences: number;
   /** Sequence `i` is generated from `seed + i`. */
   readonly seed: number;
+  /** Sequences to run in addition. */
+  readonly extraJobs?: readonly Job[];
   /** Time allowed for shrinking each distinct failure. */
   readonly shrinkSeconds: number;
   /** The address of a running Kafka with `serverOptions`. By default, one is started. */
@@ -110,7 +115,7 @@ function compareExchanges(
     const fields = diff(
       normalize(kafka, expected[i]?.response),
       normalize(pyralog, actual[i]?.response),
-    );
+    ).filter(({ path }) => !path.endsWith(assignorOffload));
     const unlisted: Difference[] = [];
     let hasDiverged = false;
     for (const field of fields) {
@@ -224,6 +229,7 @@ async function compareServers(targets: Targets, options: Options): Promise<Repor
     const family = rotation[i % rotation.length];
     return family === undefined ? [] : [{ family, seed: options.seed + i }];
   });
+  jobs.push(...(options.extraJobs ?? []));
   const report = emptyReport();
   const shortest = new Map<string, Job & { readonly failure: Failure }>();
   await runJobs(jobs, (job) =>
