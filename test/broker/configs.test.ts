@@ -186,13 +186,15 @@ describe("configs", () => {
     });
   }
 
-  test("logs a warning when compaction is enabled", () => {
+  test("logs a warning only for a config without effect", () => {
     const node = withTopics();
     const warnings = () => node.logs.filter(({ event }) => event === "config-warning").length;
     expect(warnings()).toBe(0);
     alter(node, [{ configs: [op(0, "retention.ms", "5")] }], 1);
     expect(warnings()).toBe(0);
     alter(node, [{ configs: [op(0, "cleanup.policy", "compact")] }], 1);
+    expect(warnings()).toBe(0);
+    alter(node, [{ configs: [op(0, "flush.ms", "5")] }], 1);
     expect(warnings()).toBe(1);
   });
 

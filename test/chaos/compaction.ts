@@ -79,13 +79,17 @@ class Scenario {
     const nodes = [...this.#cluster.servers.keys()];
     const offline = elementAt(nodes, this.#draw("offline", nodeCount));
     const others = nodes.filter((id) => id !== offline);
+    const offlineRound = Math.floor(kills / 3);
     let staleKeys: string[] = [];
     for (let round = 0; round < kills; round += 1) {
-      if (round === Math.floor(kills / 3)) {
+      if (round === offlineRound) {
         await this.#cluster.server(offline).kill9();
         staleKeys = [...this.#liveRecords().keys()];
       }
-      await this.#produceAndKill(round, elementAt(others, round % others.length));
+      // A copyset with two fenced members gets spares (ADR 27). Killing the same node from here on
+      // leaves the offline node assigned to some partitions, with its stale data.
+      const victim = elementAt(others, Math.min(round, offlineRound - 1) % others.length);
+      await this.#produceAndKill(round, victim);
       if (import.meta.main) console.error(`${this.#sent} records, ${round + 1} kills`);
     }
     const live = this.#liveRecords();
