@@ -539,7 +539,8 @@ const noAborts: PartitionResponse["abortedTransactions"] = [];
 function abortedOf(job: FetchJob, part: FetchPartition): PartitionResponse["abortedTransactions"] {
   if (
     job.call.request.isolationLevel !== IsolationLevel.read_committed ||
-    part.code !== ErrorCode.NONE
+    part.code !== ErrorCode.NONE ||
+    part.divergingEpoch >= 0
   )
     return null;
   const aborted = part.records === null ? undefined : job.ranges?.get(part)?.aborted;
