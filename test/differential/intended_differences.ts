@@ -174,6 +174,17 @@ export const intendedDifferences: readonly IntendedDifference[] = [
         hasErrors(d, "NONE", "INVALID_PRODUCER_EPOCH")),
   },
   {
+    title: "A rejected transactional write leaves no state",
+    behavior:
+      "If a transactional batch is rejected and its sequence number is then used outside a transaction, the next transactional batch is accepted. Kafka returns OUT_OF_ORDER_SEQUENCE_NUMBER.",
+    reason: "The sequence numbers in the log are consecutive.",
+    endsSequence: true,
+    example: { family: "transactions", seed: 355 },
+    matches: (d) =>
+      hasErrors(d, "OUT_OF_ORDER_SEQUENCE_NUMBER", "NONE") &&
+      /"isTransactional":true.*"isTransactional":false.*"isTransactional":true\}$/s.test(d.history),
+  },
+  {
     title: "Specific errors",
     behavior:
       "Where Kafka fails with UNKNOWN_SERVER_ERROR on an invalid request, such as a batch that cannot be decompressed, Pyralog returns a specific error code for the invalid part. It also reports the index of a malformed record. A write to a partition that is not in the transaction gets INVALID_TXN_STATE or TRANSACTION_ABORTABLE according to its request version; under concurrent load, Kafka returns either.",
