@@ -11,6 +11,9 @@ import { deleteRecords, remoteRack } from "./consumers.ts";
 import { createTopic } from "./topics.ts";
 import { TransactionalProducer } from "./transactional_producer.ts";
 
+/** Longer than any producer's transaction timeout. */
+const probeIntervalMs = 3000;
+
 export function transactions(scenario: Scenario): void {
   scenario.spawn("transactions", run(scenario));
 }
@@ -73,14 +76,36 @@ function* sample(scenario: Scenario, logs: readonly TransactionalLog[]): Task {
   }
 }
 
+/**
+ * Waits until the partition has no open transaction (T5). A leader whose preload was skipped or has
+ * failed loads its transaction state only for a request, so a long wait requests the LSO.
+ */
+export function* awaitSettled(scenario: Scenario, client: Client, log: TransactionalLog): Task {
+  const { cluster } = scenario;
+  const { name, topic, index } = log.partition;
+  const request = {
+    replicaId: -1,
+    isolationLevel: IsolationLevel.read_committed,
+    topics: [{ name: topic.name, partitions: [{ partitionIndex: index, timestamp: -1 }] }],
+  };
+  let probeAt = cluster.clock.now + probeIntervalMs;
+  yield* scenario.waitFor(() => {
+    log.checkLeader();
+    if (log.isSettled) return null;
+    if (cluster.clock.now >= probeAt) {
+      probeAt += probeIntervalMs;
+      const leader = cluster.node(cluster.image.leaderOf(log.slot));
+      scenario.spawn("LSO probe", client.request(leader, "ListOffsets", 9, request));
+    }
+    return `T5: ${name} has an open transaction, or its leader cannot load its state`;
+  });
+}
+
 function* readAll(scenario: Scenario, log: TransactionalLog): Task {
   const { image } = scenario.cluster;
   const client = new Client(scenario);
   const delivered = new Set<string>();
-  yield* scenario.waitFor(() => {
-    log.checkLeader();
-    return log.isSettled ? null : `T5: ${log.partition.name} has an open transaction`;
-  });
+  yield* awaitSettled(scenario, client, log);
   for (let next = 0; next < log.partition.highWatermark; )
     next = yield* fetch(
       scenario,
