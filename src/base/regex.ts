@@ -36,7 +36,7 @@ export function compileRegex(pattern: string): Regex | string {
   if (isCostlyToCompile(pattern))
     return "it is too complex; use fewer counted repetitions and Unicode classes";
   // Loaded on first use, because most nodes never need it.
-  const { RE2JS, RE2JSException }: typeof Re2 = require("re2js");
+  const { RE2JS, RE2JSException } = require("re2js") as typeof Re2; // proof: its own types
   try {
     const compiled = RE2JS.compile(pattern);
     const instructions = compiled.programSize();
