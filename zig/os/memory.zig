@@ -5,15 +5,16 @@ const std = @import("std");
 const builtin = @import("builtin");
 const assert = std.debug.assert;
 
-/// Reserves `count` zeroed items. Uses `rawAlloc` because `std.mem.Allocator.alloc` fills the
-/// memory with a debug pattern, which would make every page resident.
+/// Maps zeroed pages without touching them. `std.heap.page_allocator` is avoided because its
+/// descending address hint wraps around under Valgrind, which maps at low addresses.
 pub fn reserve(comptime T: type, count: usize) error{OutOfMemory}![]T {
     assert(count > 0);
     comptime assert(@alignOf(T) <= std.heap.page_size_min);
     const bytes = std.math.mul(usize, count, @sizeOf(T)) catch return error.OutOfMemory;
-    const raw = std.heap.page_allocator.rawAlloc(bytes, page_alignment, 0) orelse
+    const flags: std.posix.MAP = .{ .TYPE = .PRIVATE, .ANONYMOUS = true };
+    const raw = std.posix.mmap(null, bytes, .{ .READ = true, .WRITE = true }, flags, -1, 0) catch
         return error.OutOfMemory;
-    const items: [*]T = @ptrCast(@alignCast(raw));
+    const items: [*]T = @ptrCast(raw.ptr);
     return items[0..count];
 }
 
@@ -31,10 +32,8 @@ pub fn advise_huge_pages(bytes: []u8) void {
 pub fn release(comptime T: type, items: []T) void {
     if (items.len == 0) return;
     const bytes: []u8 = std.mem.sliceAsBytes(items);
-    std.heap.page_allocator.rawFree(bytes, page_alignment, 0);
+    std.posix.munmap(@alignCast(bytes));
 }
-
-const page_alignment = std.mem.Alignment.fromByteUnits(std.heap.page_size_min);
 
 test "memory: reserved memory is zeroed and writable" {
     const words = try reserve(u64, 1 << 20);
