@@ -152,7 +152,7 @@ const initialFileBytes = creditRequiredMax + 2 * 1024 * 1024;
 const metaRingBytes = 16 * 1024 * 1024;
 const streamsMax = 1 << 20;
 const readers = 2;
-const readSlots = 64;
+export const readSlots = 64;
 const readSlotBytes = 1024 * 1024;
 const prezeroMibPerSecond = 256;
 const flagMmap = 1;
@@ -679,6 +679,11 @@ export class Store {
   slotBytes({ fileOffset, bytes }: Completion): Uint8Array {
     this.#slotMemory ??= this.#mapSlots();
     return this.#slotMemory.subarray(fileOffset, fileOffset + bytes);
+  }
+
+  /** Whether the data is in the only buffer for oversized batches, which other reads may be waiting for. */
+  isOversized({ fileOffset }: Completion): boolean {
+    return fileOffset >= readSlots * readSlotBytes;
   }
 
   #mapSlots(): Uint8Array {

@@ -23,6 +23,11 @@ export interface Hole {
 /** Below this size, copying is cheaper than sending the records separately. */
 export const holeBytesMin = 32 * 1024;
 
+/** Returns a whole buffer of `sizeMin` to `sizeMax` bytes, with any contents. */
+type Allocate = (sizeMin: number, sizeMax: number) => Uint8Array;
+
+const allocateNew: Allocate = (size) => new Uint8Array(size);
+
 export class Writer {
   bytes: Uint8Array;
   view: DataView;
@@ -35,8 +40,10 @@ export class Writer {
    * sends them from their source.
    */
   holes: Hole[] | null = null;
+  readonly #allocate: Allocate;
 
-  constructor(size = 1024) {
+  constructor(size = 1024, allocate = allocateNew) {
+    this.#allocate = allocate;
     this.bytes = new Uint8Array(size);
     this.view = new DataView(this.bytes.buffer);
   }
@@ -56,10 +63,19 @@ export class Writer {
     const needed = position + count;
     if (needed <= this.bytes.length) return;
     if (needed > this.limit) throw new WriterFull();
-    const larger = new Uint8Array(Math.min(this.limit, Math.max(needed, this.bytes.length * 2)));
+    const larger = this.#allocate(
+      Math.min(this.limit, Math.max(needed, this.bytes.length * 2)),
+      this.limit,
+    );
     larger.set(this.bytes.subarray(0, position));
     this.bytes = larger;
     this.view = new DataView(larger.buffer);
+  }
+
+  /** Moves the output to a new buffer of exactly its size. */
+  shrink(): void {
+    this.bytes = this.bytes.slice(0, this.position);
+    this.view = new DataView(this.bytes.buffer);
   }
 
   /** Unsigned varint of at most 32 bits. */

@@ -24,6 +24,7 @@ const folder = mkdtempSync(join(tmpdir(), "pyralog-disk-"));
 let directory: Directory;
 let disk: Disk;
 let inputs: Input[] = [];
+let isStepping = true;
 let onProgress: () => void = () => {};
 
 beforeAll(() => {
@@ -46,9 +47,9 @@ beforeAll(() => {
   directory = opened;
   disk = new Disk(directory.log);
   disk.attach({
-    input: (input) => inputs.push(input),
+    input: (input) => inputs.push(isStepping ? input : consume(input)),
     onWritableChange: () => {},
-    isStepping: () => true,
+    isStepping: () => isStepping,
     onProgress: () => onProgress(),
     onFailure: (number) => {
       throw new Error(`the disk failed: ${number}`);
@@ -63,6 +64,15 @@ afterAll(() => {
   directory.close(true);
   rmSync(folder, { recursive: true, force: true });
 });
+
+/** Outside a step, the records of a read are valid only during the call. */
+function consume(input: Input): Input {
+  if (input.kind !== "read-done") return input;
+  return {
+    ...input,
+    parts: input.parts.map((part) => ({ ...part, records: part.records.slice() })),
+  };
+}
 
 function openPartition(slot: number): Slot {
   const opened = slot as Slot; // proof: the test assigns the slots
@@ -138,3 +148,32 @@ test("server: a read fails for a just-deleted partition and succeeds for the oth
   if (done?.kind !== "read-done") throw new Error("the read did not complete");
   expect(done.parts.map((each) => each.status)).toEqual(["failed", "ok"]);
 });
+
+test("server: cold reads with more parts than read slots complete, with oversized batches too", async () => {
+  const slot = openPartition(4);
+  // The batches after the first 100 push those out of the staging ring.
+  const batches = Array.from({ length: 140 }, (_, at) => {
+    const value = new Uint8Array(at === 0 || at >= 100 ? 1_200_000 : 100).fill(at);
+    return buildBatch([{ key: null, value, timestamp: at }]);
+  });
+  for (const [at, batch] of batches.entries())
+    while (
+      disk.replicas.append(slot, leaderEpoch(0), offset(at), 1, offset(0), false, batch) === null
+    )
+      await Bun.sleep(1);
+  const parts = batches
+    .slice(0, 100)
+    .map((_, at) => ({ slot, offset: offset(at), limit: offset(at + 1), bytesMax: 1000 }));
+  const expected = batches.slice(0, 100).map((batch) => Bun.hash(batch.subarray(batchHeaderBytes)));
+  const reads = () => inputs.filter((input) => input.kind === "read-done");
+  for (isStepping of [false, true]) {
+    inputs = [];
+    for (const request of [1, 2, 3]) disk.read(request, parts, 10_000_000);
+    expect(reads()).toEqual([]);
+    while (reads().length < 3) await Bun.sleep(1);
+    for (const read of reads())
+      expect(read.parts.map(({ records }) => Bun.hash(records.subarray(batchHeaderBytes)))).toEqual(
+        expected,
+      );
+  }
+}, 60_000);

@@ -22,6 +22,7 @@ import {
   type Completion,
   CompletionKind,
   type ReadResult,
+  readSlots,
   Status,
   type Store,
 } from "../../storage/storage.ts";
@@ -34,11 +35,15 @@ const noBytes = new Uint8Array(0);
 const firstStream = 1;
 /** Initial size of the buffer that ring reads are copied into. */
 const readBufferBytes = 2 * 1024 * 1024;
+/** The other slots are released at once, so that a read with many parts always makes progress. */
+const heldSlotsMax = readSlots - 12;
 
 /** Collects the parts of one `read` effect. */
 class ReadJob {
   readonly request: number;
   readonly outcomes: (ReadOutcome | null)[];
+  /** The read slots that `outcomes` point into. */
+  readonly heldSlots: number[] = [];
   pendingParts = 0;
   constructor(request: number, count: number) {
     this.request = request;
@@ -88,6 +93,7 @@ export class Disk {
   /** Lookups have their own queue, so that they cannot delay reads. */
   #queuedLookups: QueuedRequest[] = [];
   #lookupsInFlight = 0;
+  #heldSlotCount = 0;
   /** Trims that the store had no space to log. They are retried here, because they free space. */
   readonly #pendingTrims = new Map<Slot, Offset>();
   /** The next stream to sweep, or 0 if no sweep is running. */
@@ -206,7 +212,7 @@ export class Disk {
       filled += result.bytes;
       left -= result.bytes;
     }
-    if (job.pendingParts > 1) this.#copyRingParts(job);
+    if (job.pendingParts > 1) this.#copyParts(job);
     this.#completePart(job);
   }
 
@@ -330,8 +336,8 @@ export class Disk {
     );
   }
 
-  /** The next read reuses the buffer, so a job that waits for reader threads needs its own copy. */
-  #copyRingParts(job: ReadJob): void {
+  /** Lets the outcomes outlive the ring buffer or the read slots that they point into. */
+  #copyParts(job: ReadJob): void {
     for (const [at, outcome] of job.outcomes.entries()) {
       if (outcome === null || outcome.records.byteLength === 0) continue;
       job.outcomes[at] = { ...outcome, records: outcome.records.slice() };
@@ -341,11 +347,15 @@ export class Disk {
   #completePart(job: ReadJob): void {
     job.pendingParts -= 1;
     if (job.pendingParts > 0) return;
+    // During a step, the input is queued and consumed after the slots are released.
+    if (job.heldSlots.length > 0 && this.#isStepping) this.#copyParts(job);
     const parts = job.outcomes.map((outcome) => {
       assert(outcome !== null, "every part of a read has an outcome");
       return outcome;
     });
     this.#input({ kind: "read-done", request: job.request, parts });
+    for (const slot of job.heldSlots) this.#store.takeSlot(slot, 0);
+    this.#heldSlotCount -= job.heldSlots.length;
   }
 
   #submit(pending: PendingRequest, submit: (request: number) => number): void {
@@ -429,12 +439,12 @@ export class Disk {
     assert(pending !== undefined, "every completion has a pending request");
     this.#pending.delete(completion.request);
     const status = readStatus(completion.status);
-    // The last part of a read is consumed before this returns, so it needs no copy.
-    const isLast = pending.kind === "read" && pending.job.pendingParts === 1;
-    if (isLast && status === "ok" && !this.#isStepping) {
-      this.#finish(pending, status, this.#store.slotBytes(completion), completion);
-      this.#store.takeSlot(completion.slot, 0);
-      return;
+    // Records stay in their slot until the whole read is consumed, which saves a copy.
+    const canHold = this.#heldSlotCount < heldSlotsMax && !this.#store.isOversized(completion);
+    if (pending.kind === "read" && status === "ok" && (canHold || pending.job.pendingParts === 1)) {
+      pending.job.heldSlots.push(completion.slot);
+      this.#heldSlotCount += 1;
+      return this.#finish(pending, status, this.#store.slotBytes(completion), completion);
     }
     const data = this.#store.takeSlot(completion.slot, completion.bytes);
     const bytes = status === "ok" ? data : noBytes;

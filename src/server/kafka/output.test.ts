@@ -78,3 +78,26 @@ test("output: large and small records arrive intact at a slow reader", async () 
       expect(await isDeliveredIntact(sizes, plain)).toBe(true);
   }
 });
+
+test("server: a large buffer is reused, but a slow client holds only what its response needs", () => {
+  const memory = { bytes: 0 };
+  const outputOf = (accepted: number): Output => {
+    const socket = { write: () => accepted } as unknown as Socket<unknown>; // proof: flush only writes
+    return new Output(socket, memory, false);
+  };
+  const [fast, slow] = [outputOf(30e6), outputOf(0)];
+  fast.append(new Uint8Array(30e6));
+  const { bytes } = fast.writer();
+  fast.flush();
+  slow.append(new Uint8Array(3e6).fill(7));
+  expect(slow.writer().bytes === bytes).toBe(true);
+  slow.flush();
+  bytes.fill(0);
+  expect(memory.bytes).toBe(3e6);
+  expect(
+    slow
+      .writer()
+      .written()
+      .every((byte) => byte === 7),
+  ).toBe(true);
+});

@@ -14,6 +14,21 @@ const poolMax = 64;
 const pool: Writer[] = [];
 const noBytes = new Uint8Array(0);
 
+/**
+ * The last buffer that was too large for the pool. A replaying consumer needs one per fetch, and the
+ * page faults of a new one cost more than all other work on the response. The reference is weak, so
+ * that an idle node gives the memory back.
+ */
+let spare: WeakRef<Uint8Array> | null = null;
+
+function allocate(sizeMin: number, sizeMax: number): Uint8Array {
+  const bytes = sizeMin > pooledBytesMax ? spare?.deref() : undefined;
+  if (bytes === undefined || bytes.length < sizeMin || bytes.length > sizeMax)
+    return new Uint8Array(sizeMin);
+  spare = null;
+  return bytes;
+}
+
 /** Memory held by the unsent responses of all connections. */
 export interface OutputMemory {
   bytes: number;
@@ -47,7 +62,7 @@ export class Output {
   /** Returns the writer for the next response. */
   writer(): Writer {
     if (this.#writer === null) {
-      this.#writer = pool.pop() ?? new Writer(writerBytesMin);
+      this.#writer = pool.pop() ?? new Writer(writerBytesMin, allocate);
       this.#writer.reset();
       this.#sent = 0;
     }
@@ -100,12 +115,22 @@ export class Output {
         this.sentBytes += count;
       }
     }
-    if (this.#sent < writer.position) return this.#setHeldBytes(writer.bytes.byteLength);
+    if (this.#sent < writer.position) return this.#hold(writer);
     if (this.#sent * 2 > this.sendBudget)
       this.sendBudget = Math.min(this.#sent * 2, connectionOutputBytesMax);
     this.#setHeldBytes(0);
     this.#writer = null;
-    if (writer.bytes.byteLength <= pooledBytesMax && pool.length < poolMax) pool.push(writer);
+    if (writer.bytes.byteLength > pooledBytesMax) spare = new WeakRef(writer.bytes);
+    else if (pool.length < poolMax) pool.push(writer);
+  }
+
+  /** Keeps unsent output. A slow client must not pin a spare buffer that is much larger than its response. */
+  #hold(writer: Writer): void {
+    if (writer.bytes.length > Math.max(pooledBytesMax, 4 * writer.position)) {
+      spare = new WeakRef(writer.bytes);
+      writer.shrink();
+    }
+    this.#setHeldBytes(writer.bytes.byteLength);
   }
 
   /** Discards unsent output after the connection has closed. */
