@@ -225,3 +225,37 @@ export async function powercutReclaim(
     volume.dispose();
   }
 }
+
+/**
+ * Fills a disk, deletes the filler, and waits until half of the disk is free and writable again.
+ * Returns the number of permanent records that were lost.
+ */
+export async function reclaimFullDisk(seed: number): Promise<number> {
+  const random = new Random(seed);
+  const permanent = new TopicModel("permanent");
+  const volume = new Volume("ext4", "512M");
+  const server = await Server.create({
+    dataDir: join(volume.path, "data"),
+    node: { "storage.segment_max_size": 16 * mib },
+  });
+  try {
+    await server.start();
+    const connection = await Connection.open(server.address);
+    await createTopic(connection, "filler", {});
+    await createTopic(connection, permanent.name, { configs: { "retention.ms": "-1" } });
+    const isAccepted = async (topic: string, batch: Uint8Array): Promise<boolean> =>
+      (await produce(connection, topic, 0, batch)).error === code.none;
+    while ((await isAccepted("filler", filler)) && (await isAccepted(permanent.name, permanent.nextBatch(random))))
+      permanent.acknowledged = permanent.sent.length;
+    if (volume.usedFraction() < 0.75) throw new Error("Produce failed before the disk was full");
+    await deleteRecords(connection, "filler", 0, -1);
+    await until("half of the disk is free", () => volume.usedFraction() < 0.5, waitMsMax);
+    await until("Produce succeeds", () => isAccepted("filler", filler), waitMsMax);
+    const lost = await permanent.verify(connection);
+    connection.close();
+    return lost;
+  } finally {
+    await server.dispose();
+    volume.dispose();
+  }
+}

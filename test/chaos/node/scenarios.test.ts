@@ -3,7 +3,7 @@
 import { expect, test } from "bun:test";
 import { testsKafka } from "../../harness/servers/server.ts";
 import { fullDisk, kills, powercut, powercutUnsynced } from "./scenarios.ts";
-import { powercutReclaim } from "./reclaim.ts";
+import { powercutReclaim, reclaimFullDisk } from "./reclaim.ts";
 import { noViolations } from "../history.ts";
 
 const rounds = 3;
@@ -48,6 +48,14 @@ if (!testsKafka) {
     async () => {
       const summary = await powercutReclaim("ext4", "buffered", 4, seed);
       expect(summary.compactedAway).toBeGreaterThan(0);
+    },
+    testMsMax,
+  );
+
+  test(
+    "chaos: merges free a full disk on which every segment has live records",
+    async () => {
+      expect(await reclaimFullDisk(seed)).toBe(0);
     },
     testMsMax,
   );
