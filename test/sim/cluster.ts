@@ -2,7 +2,7 @@
 // faults of its own: simulation.ts adds random ones, and the broker tests script them.
 
 import type { Outcome } from "../../src/base/commands.ts";
-import { type NodeId, nodeId } from "../../src/base/ids.ts";
+import { type NodeId, type Slot, nodeId } from "../../src/base/ids.ts";
 import type { Settings } from "../../src/base/settings.ts";
 import { ClusterImage } from "../../src/core/metadata/metadata.ts";
 import { controlLimits } from "../../src/core/node/node.ts";
@@ -42,6 +42,8 @@ export interface Observer {
   onCommitted?(node: SimNode, batches: Uint8Array, index: number, isSnapshot: boolean): void;
   /** A proposal has completed. `indexAtProposal` was the latest committed index at its start. */
   onOutcome?(data: DataThread, outcome: Outcome, indexAtProposal: number): void;
+  /** A node is about to trim its log of this partition. */
+  onTrim?(data: DataThread, slot: Slot): void;
 }
 
 export class Cluster {

@@ -117,7 +117,7 @@ export class Partitions {
     this.#env = env;
     this.#listener = listener;
     this.#peers = new PeerChannel(env);
-    this.#streams = new StreamStates(env);
+    this.#streams = new StreamStates(env, (slot) => this.chunks.canDropReplaced(slot));
     this.#host = new ReplicationHost(env, this.#peers, this.disk, this.#streams);
     const lease = new ReadLease(env);
     this.chunks = new ChunkReplicas(env, this.#peers, lease);

@@ -13,6 +13,7 @@ import type { Environment } from "./environment.ts";
 
 const State = { closed: 0, opening: 1, open: 2 } as const;
 const opensPerTick = 64;
+const trimsPerTick = 64;
 
 export class StreamStates {
   readonly #env: Environment;
@@ -22,8 +23,12 @@ export class StreamStates {
   #cursor = 0;
   /** Streams that the store could not open, in retry order. */
   readonly #failed = new Set<Slot>();
+  readonly #canTrim: (slot: Slot) => boolean;
+  /** Log start offsets that wait for `canTrim`, in retry order. */
+  readonly #deferredTrims = new Map<Slot, Offset>();
 
-  constructor(env: Environment) {
+  constructor(env: Environment, canTrim: (slot: Slot) => boolean) {
+    this.#canTrim = canTrim;
     this.#env = env;
   }
 
@@ -69,6 +74,9 @@ export class StreamStates {
   }
 
   tick(): void {
+    if (this.#deferredTrims.size > 0)
+      for (const trim of this.#deferredTrims.entries().take(trimsPerTick).toArray())
+        this.trim(...trim);
     if (this.#failed.size > 0)
       for (const slot of this.#failed.values().take(opensPerTick)) this.open(slot);
     for (let i = 0; i < opensPerTick && this.hasBacklog; i += 1) {
@@ -88,11 +96,14 @@ export class StreamStates {
   /** Skips a trim that the store already has: each one costs a synced frame. */
   trim(slot: Slot, logStart: Offset): void {
     if (logStart <= f64At(this.#logStart, slot)) return;
+    this.#deferredTrims.delete(slot);
+    if (!this.#canTrim(slot)) return void this.#deferredTrims.set(slot, logStart);
     this.#logStart[slot] = logStart;
     this.#env.effects.trim(slot, logStart);
   }
 
   remove(slot: Slot): void {
+    this.#deferredTrims.delete(slot);
     this.#state[slot] = State.closed;
     this.#env.effects.remove(slot);
   }

@@ -245,7 +245,10 @@ export async function reclaimFullDisk(seed: number): Promise<number> {
     await createTopic(connection, permanent.name, { configs: { "retention.ms": "-1" } });
     const isAccepted = async (topic: string, batch: Uint8Array): Promise<boolean> =>
       (await produce(connection, topic, 0, batch)).error === code.none;
-    while ((await isAccepted("filler", filler)) && (await isAccepted(permanent.name, permanent.nextBatch(random))))
+    while (
+      (await isAccepted("filler", filler)) &&
+      (await isAccepted(permanent.name, permanent.nextBatch(random)))
+    )
       permanent.acknowledged = permanent.sent.length;
     if (volume.usedFraction() < 0.75) throw new Error("Produce failed before the disk was full");
     await deleteRecords(connection, "filler", 0, -1);

@@ -71,6 +71,13 @@ export function checkChunks(scenario: Scenario): Checker {
     onLog(_node, _level, event) {
       if (event === "compacted") scenario.count("compactions");
     },
+    onTrim({ image, settings: { nodeId } }, trimmed) {
+      // A replica does not wait for a chunk that it cannot store, or that is lost.
+      if ("diskFull" in scenario.counters || "diskLoss" in scenario.counters) return;
+      for (const { slot, label, missing } of chunksOf(cluster, image))
+        if (slot === trimmed && missing.includes(nodeId))
+          fail(`node ${nodeId} trimmed its log without ${label}`);
+    },
     onCommitted() {
       const { image } = cluster;
       if (image.index === checkedIndex) return;
@@ -95,8 +102,7 @@ export function checkChunks(scenario: Scenario): Checker {
   };
 }
 
-function* chunksOf(cluster: Cluster) {
-  const { image } = cluster;
+function* chunksOf(cluster: Cluster, image = cluster.image) {
   for (const topic of image.topics())
     for (const slot of topic.slots as Iterable<number> as Iterable<Slot>)
       for (const { epoch, sequence, end } of image.prefixOf(slot).chunks) {
@@ -107,7 +113,7 @@ function* chunksOf(cluster: Cluster) {
         const missing = copyset.filter((id) => !cluster.node(id).drive.chunks.has(name));
         const targets = copysetAt(image.placementOf(slot), end - 1);
         const since = image.reassignmentOf(slot)?.since ?? Infinity;
-        yield { name, label, copyset, missing, targets, since };
+        yield { slot, name, label, copyset, missing, targets, since };
       }
 }
 

@@ -86,6 +86,13 @@ export const compactionBugs: readonly PlantedBug[] = [
     overrides: { ...oneNode, faults: "crash" },
   },
   {
+    name: "tail-trimmed-before-pull",
+    description: "a returning replica trims its log before it has the chunks that replace it",
+    edits: [[partition, "this.chunks.canDropReplaced(slot)", "true"]],
+    violation: /trimmed its log without/,
+    overrides: { ...threeNodes, faults: "crash" },
+  },
+  {
     name: "chunk-acknowledged-before-sync",
     description: "a replica acknowledges a chunk that it is still pulling",
     edits: [[replicas, 'if (file.state === "stored") this.#peers', "this.#peers"]],

@@ -169,6 +169,7 @@ export class DataThread implements Effects {
   }
 
   trim(...args: Parameters<LogStore["trim"]>): void {
+    for (const observer of this.machine.cluster.observers) observer.onTrim?.(this, args[0]);
     this.store.trim(...args);
   }
 

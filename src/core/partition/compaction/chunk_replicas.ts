@@ -50,6 +50,8 @@ export class ChunkReplicas {
   readonly #ticked = new Signal();
   #isListed = false;
   #jobCount = 0;
+  /** The last pull that reached this node's disk could not write its file. */
+  #hasWriteFailed = false;
 
   constructor(env: Environment, peers: PeerChannel, lease: ReadLease) {
     this.#lease = lease;
@@ -83,6 +85,15 @@ export class ChunkReplicas {
       const state = this.#find(slot, chunk)?.state;
       return state === "stored" || state === "lost";
     });
+  }
+
+  /**
+   * Whether the log and the chunks that the prefix has replaced may be deleted. A returning replica
+   * keeps them until it has the new chunks, because the other disks may fail first. If it cannot
+   * write those, it probably needs the space.
+   */
+  canDropReplaced(slot: Slot): boolean {
+    return this.#hasWriteFailed || this.isComplete(slot);
   }
 
   get isRepaired(): boolean {
@@ -153,13 +164,14 @@ export class ChunkReplicas {
       if (name !== null) assigned.set(this.#track(slot, name), chunk);
     }
     let isSettled = true;
+    const canDelete = this.canDropReplaced(slot);
     for (const file of this.#files.get(slot)?.values() ?? []) {
       const { name, state, retryAt } = file;
       const chunk = assigned.get(file);
       if (chunk === undefined ? this.#canBeCommitted(slot, name) : state === "stored") continue;
       isSettled = false;
       if (state === "busy" || this.#env.now < retryAt) continue;
-      if (chunk === undefined && this.#jobCount < jobsMax)
+      if (chunk === undefined && canDelete && this.#jobCount < jobsMax)
         this.#startJob(file, this.#delete(slot, name));
       else if (chunk !== undefined && this.#jobCount < repairJobsMax)
         this.#startJob(file, this.#pull(slot, name, chunk.bytes, this.sourcesOf(slot, chunk)));
@@ -224,6 +236,8 @@ export class ChunkReplicas {
       const end = position + page.bytes.byteLength;
       const [bytes, isLast] = [new Uint8Array(page.bytes), end >= size];
       const result = yield* this.io.run({ kind: "import", chunk, position, bytes, isLast });
+      if (isLast || result.kind === "error")
+        this.#hasWriteFailed = result.kind === "error" && result.status === "failed";
       if (result.kind === "error") {
         const fields = { chunk: keyOf(chunk), source, because: result.message };
         logPartition(this.#env, slot, "warn", "chunk-copy-failed", fields);
