@@ -125,6 +125,8 @@ const TopicRecord = record("TopicRecord", {
   name: string,
   partitions: int32,
   replicationFactor: int16,
+  /** After a disaster recovery: the replication factor to restore when nodes join. Otherwise 0. */
+  pendingReplicationFactor: int16.tag(0),
   ...placementList,
   /** Partition i gets entry i mod length. Epoch 1 is open and starts at offset 0. */
   assignments: array(assignment),

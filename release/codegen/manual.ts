@@ -68,7 +68,13 @@ function exitCodes(): string {
 
 export function manual(version: string, date: Date): string {
   const unused = () => Promise.reject(new Error("generating the man page must not run a command"));
-  const program = createProgram({ version, serve: unused, configuration: unused, command: [] });
+  const program = createProgram({
+    version,
+    serve: unused,
+    recover: unused,
+    configuration: unused,
+    command: [],
+  });
   const day = date.toISOString().slice(0, 10);
   return (
     `.TH PYRALOG 1 "${day}" "pyralog ${version}" "User Commands"\n` +

@@ -2,6 +2,7 @@
 // `--help` loads only this file.
 
 import { Command, Option } from "commander";
+import type { RecoveryOptions, RecoveryResult } from "../base/recovery_report.ts";
 import type { ConfigService } from "./config.ts";
 import type { Target } from "./connect.ts";
 import { devDirectory } from "./dev_socket.ts";
@@ -16,6 +17,7 @@ export interface CliDependencies {
     readonly set: readonly string[];
   }): Promise<void>;
   configuration(): Promise<ConfigService>;
+  readonly recover: (options: RecoveryOptions) => Promise<RecoveryResult>;
   /** The command line that runs this program, for spawning child processes. */
   readonly command: readonly string[];
 }
@@ -78,6 +80,7 @@ export function createProgram(dependencies: CliDependencies): Command {
   const program = createServeProgram(dependencies);
   dev(program, dependencies);
   config(program, dependencies);
+  recover(program, dependencies);
   program.commandsGroup("Records:");
   produce(program);
   consume(program);
@@ -226,6 +229,25 @@ function config(program: Command, dependencies: CliDependencies): void {
     const options = show.opts<{ set: readonly string[]; origin?: boolean; changed?: boolean }>();
     await showConfig(await dependencies.configuration(), format(show), file ?? null, options);
   });
+}
+
+function recover(program: Command, dependencies: CliDependencies): void {
+  const command = program
+    .command("recover")
+    .description("form a new cluster from surviving data directories or a backup")
+    .option("--config <file>", "the configuration of the new cluster's first node")
+    .addOption(repeatable("--set <section.key=value>", "override a setting"))
+    .addOption(repeatable("--from <directory>", "also read this data directory (repeatable)"))
+    .option("--dry-run", "only show what would be lost")
+    .option(...yes);
+  command.action(async () =>
+    (await import("./recover.ts")).recover(dependencies.recover, format(command), command.opts()),
+  );
+  examples(
+    command,
+    "pyralog recover --config node.toml --dry-run",
+    "pyralog recover --config node.toml --from /backup/node-1",
+  );
 }
 
 function produce(program: Command): void {

@@ -1,7 +1,7 @@
 // The first phase of startup: loads the configuration, opens the data directory and starts the
 // metadata replay. The rest of the server is imported during the replay.
 
-import { mkdirSync, readFileSync } from "node:fs";
+import { existsSync, mkdirSync, readFileSync } from "node:fs";
 import { resolve } from "node:path";
 import { newActivityCounters } from "./lifecycle/stall_detector.ts";
 import { parseAddress } from "../base/address.ts";
@@ -14,6 +14,9 @@ import type { ControlThread } from "./control/control_thread.ts";
 import { ExitCode, FatalError } from "./lifecycle/exit.ts";
 import { probePorts } from "./lifecycle/ports.ts";
 import { createLoopStats } from "./observability/event_loop_monitor.ts";
+
+/** Exists while `pyralog recover` replaces the contents of a data directory. */
+export const interruptedRecoveryFile = "RECOVERY_INTERRUPTED";
 
 export interface StartOptions {
   readonly configFile: string | null;
@@ -81,7 +84,7 @@ function readOrExit(read: () => Config): Config {
   }
 }
 
-function loadLibrary(config: Config): string {
+export function loadLibrary(config: Config): string {
   const resolved = resolveLibrary(config.server.data_dir);
   if (resolved.kind === "found") return resolved.path;
   throw new FatalError(
@@ -90,9 +93,15 @@ function loadLibrary(config: Config): string {
   );
 }
 
-function openDirectory(config: Config, libraryPath: string): Directory {
+export function openDirectory(config: Config, libraryPath: string): Directory {
   const { storage } = config;
   makeDirectory(config.server.data_dir);
+  const marker = resolve(config.server.data_dir, interruptedRecoveryFile);
+  if (existsSync(marker))
+    throw new FatalError(
+      ExitCode.format,
+      `a recovery was interrupted. Follow the steps in ${marker}.`,
+    );
   const opened = Directory.open(libraryPath, config.server.data_dir, {
     segmentBytes: storage.segment_max_size,
     spareSegmentsMax: storage.max_spare_segments,
@@ -180,7 +189,7 @@ function peersOf(config: Config): PeerConfig | null {
   };
 }
 
-function settingsOf(config: Config, version: string, opened: Opened): Settings {
+export function settingsOf(config: Config, version: string, opened: Opened): Settings {
   const [a = 0, b = 0, c = 0, d = 0] = crypto.getRandomValues(new Uint32Array(4));
   return {
     nodeId: nodeId(config.server.node_id),

@@ -214,11 +214,11 @@ export class Directory {
 
   /**
    * Drains and joins the engine threads. `clean` records a clean shutdown, which speeds up
-   * recovery.
+   * recovery. Returns false if a write or sync has failed.
    */
-  close(clean: boolean): void {
+  close(clean: boolean): boolean {
     this.log.detach();
-    this.#library.pyralog_dir_close(this.#handle, clean ? 1 : 0);
+    return this.#library.pyralog_dir_close(this.#handle, clean ? 1 : 0) === Status.ok;
   }
 }
 

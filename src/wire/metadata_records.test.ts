@@ -56,6 +56,7 @@ const samples: readonly MetadataRecord[] = [
   { kind: "register", ...registration },
   {
     kind: "topic",
+    pendingReplicationFactor: 0,
     topicId: id,
     name: "t",
     partitions: 3,

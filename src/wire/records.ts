@@ -65,11 +65,14 @@ export function buildBatch(
   return batch.finish(options);
 }
 
-/** Returns a batch without records. It moves a consumer past `offset` (KAFKA-5490). */
-export function buildEmptyBatch(offset: number, leaderEpoch: number): Uint8Array {
+/** Returns a batch without records. It moves a consumer past `count` offsets (KAFKA-5490). */
+export function buildEmptyBatch(offset: number, leaderEpoch: number, count = 1): Uint8Array {
   const record = { key: null, value: null, timestamp: -1 };
   const batch = buildBatch([record], { baseOffset: offset, leaderEpoch });
-  return replaceRecords(batch, new Uint8Array(0), Codec.none, { count: 0 });
+  return replaceRecords(batch, new Uint8Array(0), Codec.none, {
+    count: 0,
+    lastOffsetDelta: count - 1,
+  });
 }
 
 /** Builds a batch incrementally. `add` copies the record's bytes. */

@@ -14,12 +14,16 @@ export const modules: Readonly<Record<string, readonly string[]>> = {
   broker: ["base", "wire", "metadata", "partition", "coordinator"],
   controller: ["base", "wire", "raft", "metadata"],
   node: ["base", "broker", "controller"],
+  recovery: ["base", "wire", "metadata", "partition", "coordinator", "controller"],
   storage: ["base"],
   client: ["base", "wire"],
   registry: ["base"],
   tier: ["base"],
   // metadata declares the `[kafka]` settings that the server's configuration validates.
-  server: [...["base", "wire", "metadata", "broker", "node"], ...["storage", "registry", "tier"]],
+  server: [
+    ...["base", "wire", "metadata", "broker", "node", "recovery"],
+    ...["storage", "registry", "tier"],
+  ],
   cli: ["base", "client"],
   console: ["base"],
   main: ["base", "server", "cli", "console"],
@@ -35,6 +39,7 @@ const core = [
   "coordinator",
   "broker",
   "node",
+  "recovery",
 ];
 const pure = new Set([...core, "proto", "wire"]);
 /** Modules without an entry file. Their files are imported directly. */
@@ -45,9 +50,11 @@ const withoutEntryFile = new Set(["base", "proto", "wire"]);
  */
 const extraEntryFiles = new Set([
   "src/core/broker/apis.ts",
+  "src/core/controller/offline.ts",
   "src/core/coordinator/groups.ts",
   "src/core/coordinator/transactions.ts",
   "src/server/config/config_report.ts",
+  "src/server/recovery/recover.ts",
   "src/server/start.ts",
 ]);
 /** Modules that encode and decode the internal records declared in proto/records. */

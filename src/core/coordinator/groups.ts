@@ -9,6 +9,7 @@ import { decodeGroupRecord, encodeGroupRecord, subscribedTopics } from "./group_
 import { CoordinatorRuntime } from "./runtime/runtime.ts";
 import type { CoordinatorHost } from "./runtime/shard_log.ts";
 
+export { decodeGroupRecord, encodeGroupRecord } from "./group_records.ts";
 export { countdown } from "./runtime/runtime.ts";
 
 const textLengthMax = 255;

@@ -38,7 +38,12 @@ import {
 } from "./transaction/shard.ts";
 import { Verifier } from "./transaction/verifier.ts";
 
-export { type Transaction, transactionStates } from "./transaction/records.ts";
+export {
+  decodeTransactionRecord,
+  encodeTransactionRecord,
+  type Transaction,
+  transactionStates,
+} from "./transaction/records.ts";
 
 interface TransactionsHost extends CoordinatorHost {
   readonly groups: Groups;

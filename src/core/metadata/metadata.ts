@@ -42,6 +42,7 @@ export {
   type MetadataChange,
   type Node,
 } from "./image/image.ts";
+export { assignManually } from "./placement/placement.ts";
 export { plan } from "./plan/plan.ts";
 export { findLeaderTransfers } from "./plan/plan_partitions.ts";
 export { featureLevelMax, validateUnregister } from "./plan/plan_nodes.ts";

@@ -60,6 +60,7 @@ import { TimeLookups } from "./time_lookups.ts";
 import { PartitionTransactions } from "./transactions/transactions.ts";
 
 export { type Environment, logPartition } from "./environment.ts";
+export { ProducerTable } from "./producers.ts";
 export type { StableRange } from "./transactions/transaction_index.ts";
 
 /** Receives the outcome of one append, exactly once. */

@@ -124,7 +124,7 @@ function nonce(): Bytes {
 }
 
 /** Returns the reason why the two nodes must not connect, or null. */
-function incompatibility(self: Identity, other: Identity): RejectionReason | null {
+export function incompatibility(self: Identity, other: Identity): RejectionReason | null {
   if (self.disk === other.disk) return "self";
   if (self.node === other.node) return "node-id-in-use";
   const isForeign =

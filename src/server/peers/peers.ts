@@ -12,7 +12,7 @@ import type { Log } from "../observability/log.ts";
 import { AssemblyPool } from "../kafka/frame_decoder.ts";
 import type { DisconnectReason, PeerAddress, PeerOptions, PeerSelf, PeerSink } from "./contract.ts";
 import { InboundConnection, type InboundOwner, type InboundSocket } from "./inbound.ts";
-import type { Channel, Identity } from "./handshake.ts";
+import { incompatibility, type Channel, type Identity } from "./handshake.ts";
 import { OutboundConnection, type OutboundOwner } from "./outbound.ts";
 
 export type { DisconnectReason, PeerAddress, PeerOptions, PeerSelf, PeerSink } from "./contract.ts";
@@ -93,6 +93,9 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
   join(cluster: string, featureLevel: number): void {
     this.self = { ...this.self, cluster, featureLevel };
     for (const channel of this.#channels) channel.join(cluster, featureLevel);
+    // Until now, this node's handshakes accepted a member of any cluster.
+    for (const [node, { peer }] of [...this.#inbound, ...this.#up])
+      if (peer !== null && incompatibility(this.self, peer) !== null) this.reconnect(node);
   }
 
   /** Connects to new addresses and disconnects from those that are no longer listed. */

@@ -58,7 +58,7 @@ const epoch = leaderEpoch(1);
 /** Bytes per read during replay. */
 const replayBytes = 1024 * 1024;
 const registerRemedy =
-  "start a majority of the nodes; a removed node must rejoin with an empty data directory";
+  "start a majority of the nodes; a removed node must rejoin with an empty data directory; if most disks are lost, see pyralog recover --help";
 const controllerRemedy =
   "start a majority of the nodes, or check this node's network connection to them";
 /** How long shutdown waits for pending proposals, which never complete without a quorum. */
@@ -224,6 +224,9 @@ class ControlServer implements ControlEffects, PeerSink {
   #finishReplay(): void {
     this.#replayDone = true;
     this.#step({ kind: "start" });
+    // Before connecting, so that a cluster that has replaced this node's cluster rejects it.
+    const { clusterId, image } = this.#node;
+    if (clusterId) this.#peers?.join(clusterId, image.featureLevel);
     this.setPeers([]);
     this.#ticker.start();
   }

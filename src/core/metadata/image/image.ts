@@ -524,8 +524,10 @@ export class ClusterImage {
 
   #updateReplicationFactor(slot: Slot): void {
     const topic = this.slotTopic(slot);
-    if (topic !== undefined && this.slotPartition(slot) === 0)
-      topic.replicationFactor = this.placementOf(slot).table.width;
+    if (topic === undefined || this.slotPartition(slot) !== 0) return;
+    const { width, strategy } = this.placementOf(slot).table;
+    topic.replicationFactor = width;
+    if (width > 1 || strategy !== "per_partition") topic.pendingReplicationFactor = 0;
   }
 
   #startReassignments(record: MetadataRecordOf<"start-reassignment">, onChange: OnChange): boolean {
@@ -583,6 +585,7 @@ export class ClusterImage {
       configs,
       number,
     );
+    topic.pendingReplicationFactor = record.pendingReplicationFactor;
     this.#byNumber.push(topic);
     this.#byName.set(name, topic);
     this.#byId.set(topicId, topic);
@@ -604,6 +607,7 @@ export class ClusterImage {
     const topic = this.#byId.get(topicId);
     if (topic === undefined) return false;
     stale.delete(topicId);
+    topic.pendingReplicationFactor = record.pendingReplicationFactor;
     this.configs.change(ConfigResource.topic, name, record.configs);
     this.#reconfigure(topic, onChange);
     if (record.partitions > topic.slots.length)

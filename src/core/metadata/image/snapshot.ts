@@ -64,6 +64,7 @@ function snapshotTopic(
     name: topic.name,
     partitions: topic.slots.length,
     replicationFactor: topic.replicationFactor,
+    pendingReplicationFactor: topic.pendingReplicationFactor,
     ...list.placementList,
     assignments: [assignment],
     configs: [...pairs(image.configs.of(ConfigResource.topic, topic.name))],

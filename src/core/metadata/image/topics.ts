@@ -32,6 +32,8 @@ export class Topic {
   readonly internal: boolean;
   /** That of partition 0. Other partitions may differ after a reassignment. */
   replicationFactor: number;
+  /** After a disaster recovery: the replication factor to restore when nodes join. Otherwise 0. */
+  pendingReplicationFactor = 0;
   /** Slots by partition index. Replaced when partitions are added. */
   slots: Int32Array;
   /** Replaced when a config changes. Topics without overrides share one object. */

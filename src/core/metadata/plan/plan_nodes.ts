@@ -15,7 +15,11 @@ import { memberId, type NodeId, toLogPosition } from "../../../base/ids.ts";
 import type { Random } from "../../../base/random.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import type { ClusterImage, Node } from "../image/image.ts";
-import { updateWriteQuorums, expandInternalTopics } from "./plan_partitions.ts";
+import {
+  updateWriteQuorums,
+  expandInternalTopics,
+  expandRecoveredTopics,
+} from "./plan_partitions.ts";
 import type { PlacementNode } from "../placement/placement.ts";
 import { rebalance } from "./assignment.ts";
 import { success, type Plan, errorResult } from "./plan_result.ts";
@@ -93,6 +97,7 @@ export function planRegister(
     records.push(
       ...updateWriteQuorums(image, image.configs),
       ...expandInternalTopics(image, nodes),
+      ...expandRecoveredTopics(image, nodes, random),
     );
   }
   return { records, outcome: { kind: "register", result: { code: ErrorCode.NONE, message } } };

@@ -17,6 +17,7 @@ import {
   nodeId,
   partitionIndex,
   type Slot,
+  slot as slotOf,
   type TopicId,
 } from "../../../base/ids.ts";
 import { sealsPerCommandMax } from "../../../base/limits.ts";
@@ -375,6 +376,47 @@ export function expandInternalTopics(
       const members = [...next.slice(first), ...next.slice(0, first)];
       const of = { topic: topic.id, partition: partitionIndex(i) };
       changes.place(of, placementOn(members, topic.configs.minInsyncReplicas));
+      placed.push(of);
+    }
+  }
+  return [...changes.records(), ...startReassignments(placed)];
+}
+
+/** Keeps the entry of a registration below `metadataEntryBytesMax`. */
+const expandedPartitionsMax = 100_000;
+
+/**
+ * Disaster recovery leaves every topic with one replica. Restores a topic's replication factor and
+ * strategy once there are enough nodes. `nodes` is the complete node list after the change.
+ */
+export function expandRecoveredTopics(
+  image: ClusterImage,
+  nodes: readonly PlacementNode[],
+  random: Random,
+): readonly MetadataRecord[] {
+  const candidates = nodes
+    .filter(({ state }) => state === "active")
+    .map(({ node, rack }) => ({ node, rack: rack ?? "" }));
+  const placed: PartitionName[] = [];
+  const changes = new PartitionChanges();
+  for (const topic of image.topics()) {
+    const { configs, internal, pendingReplicationFactor: replicationFactor, slots } = topic;
+    if (internal || replicationFactor === 0 || candidates.length < replicationFactor) continue;
+    if (placed.length + slots.length > expandedPartitionsMax) continue;
+    const rules = rulesOf({ configs, internal, replicationFactor });
+    if (replicationFactor === 1 && rules.strategy === "per_partition") continue;
+    const placers = new Map(
+      candidates.map(({ node }) => [
+        node,
+        new Placer(rules, node, candidates, random, image.settings.blockShift),
+      ]),
+    );
+    if (!slots.every((each) => placers.has(image.leaderOf(slotOf(each))))) continue;
+    for (const [i, each] of slots.entries()) {
+      const placer = placers.get(image.leaderOf(slotOf(each)));
+      assert(placer !== undefined, "every leader is active");
+      const of = { topic: topic.id, partition: partitionIndex(i) };
+      changes.place(of, placer.at(i));
       placed.push(of);
     }
   }

@@ -223,6 +223,7 @@ function topicRecord(
   const assignments = sorted.length === 0 ? null : sorted.map(({ nodes }) => nodes);
   return {
     kind: "topic",
+    pendingReplicationFactor: 0,
     topicId: newTopicId(image, random),
     name: topic.name,
     partitions,

@@ -1,0 +1,40 @@
+// The contract between `pyralog recover` and the server code that does the work.
+
+export interface PartitionReport {
+  readonly topic: string;
+  readonly partition: number;
+  /** Records from this offset on are lost, if there were any. */
+  readonly end: number;
+  readonly bytes: number;
+  /** Offsets below `end` that no survivor has. */
+  readonly lostOffsets: number;
+  /** The first ranges of those offsets, both ends inclusive. */
+  readonly lostRanges: readonly (readonly [first: number, last: number])[];
+  readonly abortedTransactions: number;
+}
+
+export interface RecoveryReport {
+  readonly clusterId: string;
+  /** `node` is null if the newest metadata does not list the directory's disk. */
+  readonly survivors: readonly { readonly path: string; readonly node: number | null }[];
+  readonly lostNodes: readonly number[];
+  readonly partitions: readonly PartitionReport[];
+  readonly warnings: readonly string[];
+}
+
+export interface RecoveryOptions {
+  readonly configFile: string | null;
+  readonly set: readonly string[];
+  /** Data directories to read in addition to `server.data_dir`. */
+  readonly from: readonly string[];
+  /** Called often, with a description of the current step. */
+  onProgress(message: string): void;
+  /** Nothing is written unless this resolves to true. */
+  confirm(report: RecoveryReport): Promise<boolean>;
+}
+
+export type RecoveryResult =
+  | { readonly kind: "canceled" }
+  | { readonly kind: "failed"; readonly message: string }
+  /** `previous` is where the old contents of `server.data_dir` now are. */
+  | { readonly kind: "recovered"; readonly clusterId: string; readonly previous: string | null };
