@@ -1,8 +1,10 @@
 // Wire format of the commands that nodes forward to the controller, and of their outcomes.
 // src/base/commands.ts documents the fields.
 
+import type { AclFilter } from "../../src/base/acls.ts";
 import type { ConfigChange } from "../../src/base/commands.ts";
 import type { LeaderEpoch, MemberId, NodeId, Offset } from "../../src/base/ids.ts";
+import { quotaChanges } from "../kafka/49_alter_client_quotas.ts";
 import {
   type Fields,
   type Message,
@@ -19,7 +21,7 @@ import {
   struct,
   uuid,
 } from "../schema.ts";
-import { chunkId, prefix } from "./metadata.ts";
+import { chunkId, prefix, acl } from "./metadata.ts";
 
 function singleVersion<F extends Fields>(name: string, fields: F): Message<F> {
   return message(name, { versions: [0, 0], flexible: 0, fields });
@@ -155,6 +157,25 @@ export const commandTables = {
       acks: array({ ...incarnationFields, sequences: array(int64) }),
     }),
   },
+  "create-acls": { type: 60, table: singleVersion("CreateAcls", { acls: array(acl) }) },
+  "delete-acls": {
+    type: 61,
+    table: singleVersion("DeleteAcls", {
+      filters: array({
+        resourceType: acl.resourceType.nullable(),
+        resourceName: string.nullable(),
+        patternType: string.nullable().as<AclFilter["patternType"]>(),
+        principal: string.nullable(),
+        host: string.nullable(),
+        operation: acl.operation.nullable(),
+        permission: acl.permission.nullable(),
+      }),
+    }),
+  },
+  "alter-quotas": {
+    type: 62,
+    table: singleVersion("AlterQuotas", { changes: quotaChanges, validateOnly: bool }),
+  },
 } as const;
 
 const resultFields = { code: int16, message: string.nullable() };
@@ -210,6 +231,9 @@ export const outcomeTables = {
   "declare-lost": { type: 20, table: singleVersion("DeclaredLost", noFields) },
   "caught-up": { type: 21, table: singleVersion("CatchUpRecorded", noFields) },
   "commit-prefix": { type: 22, table: singleVersion("PrefixCommitted", noFields) },
+  "create-acls": { type: 60, table: singleVersion("AclsCreated", { changes: results }) },
+  "delete-acls": { type: 61, table: singleVersion("AclsDeleted", { matches: array(array(acl)) }) },
+  "alter-quotas": { type: 62, table: singleVersion("QuotasAltered", { changes: results }) },
   rejected: { type: 100, table: singleVersion("Rejected", { result }) },
 } as const;
 

@@ -10,7 +10,9 @@
 // when they are applied. Records that change placements list them in full, because placement
 // numbers are local to each image.
 
+import type { Acl } from "../../src/base/acls.ts";
 import type { LeaderEpoch, MemberId, NodeId, Offset, LogPosition } from "../../src/base/ids.ts";
+import { quotaChanges } from "../kafka/49_alter_client_quotas.ts";
 import {
   type Fields,
   type Message,
@@ -154,6 +156,20 @@ const ConfigsRecord = record("ConfigsRecord", {
   /** A null value deletes the config. */
   changes: array({ name: string, value: string.nullable() }),
 });
+
+export const acl = {
+  resourceType: string.as<Acl["resourceType"]>(),
+  resourceName: string,
+  patternType: string.as<Acl["patternType"]>(),
+  principal: string,
+  host: string,
+  operation: string.as<Acl["operation"]>(),
+  permission: string.as<Acl["permission"]>(),
+};
+
+const AclsRecord = record("AclsRecord", { added: array(acl), removed: array(acl) });
+
+const QuotasRecord = record("QuotasRecord", { changes: quotaChanges });
 
 /** Allocates the producer IDs [first, first + count). */
 const ProducerIdsRecord = record("ProducerIdsRecord", { first: int64, count: int32 });
@@ -305,6 +321,8 @@ export const metadataTables = {
   "start-reassignment": { type: 17, table: StartReassignmentRecord },
   "caught-up": { type: 18, table: CaughtUpRecord },
   prefix: { type: 19, table: PrefixRecord },
+  acls: { type: 60, table: AclsRecord },
+  quotas: { type: 61, table: QuotasRecord },
   snapshot: { type: 100, table: SnapshotRecord },
   node: { type: 101, table: NodeRecord },
   "partition-states": { type: 102, table: PartitionStatesRecord },

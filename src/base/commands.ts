@@ -2,6 +2,7 @@
 // validates a command against all earlier log entries when it plans it. Preconditions on epochs and
 // log start offsets are checked again when the records are applied.
 
+import type { Acl, AclFilter } from "./acls.ts";
 import type {
   LeaderEpoch,
   MemberId,
@@ -12,6 +13,7 @@ import type {
   TopicId,
 } from "./ids.ts";
 import type { Prefix } from "./prefix.ts";
+import type { QuotaChange } from "./quotas.ts";
 
 /**
  * - `fenced`: unreachable, or not yet stable after returning.
@@ -116,6 +118,13 @@ export type PlannedCommand =
       readonly validateOnly: boolean;
     }
   | { readonly kind: "delete-topics"; readonly topics: readonly TopicId[] }
+  | { readonly kind: "create-acls"; readonly acls: readonly Acl[] }
+  | { readonly kind: "delete-acls"; readonly filters: readonly AclFilter[] }
+  | {
+      readonly kind: "alter-quotas";
+      readonly changes: readonly QuotaChange[];
+      readonly validateOnly: boolean;
+    }
   | {
       readonly kind: "create-partitions";
       readonly topics: readonly {
@@ -246,6 +255,10 @@ export type Outcome =
       readonly first: number;
       readonly count: number;
     }
+  | { readonly kind: "create-acls"; readonly changes: readonly CommandResult[] }
+  /** The deleted ACLs, by filter. */
+  | { readonly kind: "delete-acls"; readonly matches: readonly (readonly Acl[])[] }
+  | { readonly kind: "alter-quotas"; readonly changes: readonly CommandResult[] }
   | { readonly kind: "commit-seals" }
   | { readonly kind: "soft-bumps" }
   | { readonly kind: "resigns" }

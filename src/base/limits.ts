@@ -95,6 +95,14 @@ export const retentionOffsetsPerTick = 10_000;
 export const partitionsPerCommandMax = 10_000;
 /** Partitions in the cluster. Bounds the metadata image and the work of one node registration. */
 export const partitionsMax = 1_000_000;
+/** ACLs in a cluster. */
+export const aclsMax = 100_000;
+/** ACLs that one request may create or delete, as in Kafka. */
+export const aclsPerCommandMax = 10_000;
+/** Length of a name in an ACL or a quota entity. */
+export const aclNameCharsMax = 1024;
+/** Users, client ids and addresses with a configured quota. */
+export const quotaEntitiesMax = 100_000;
 /** Reassignments in one metadata record, at about 40 bytes each. */
 export const reassignmentsPerRecordMax = 40_000;
 /** Partitions that one CommitSeal or Trim entry may name. */

@@ -8,7 +8,11 @@ export const loggerLevels: readonly string[] = ["TRACE", "DEBUG", "INFO", "WARN"
 export const loggerNames: readonly string[] = ["kafka.controller", "kafka.request.logger", "root"];
 
 export class Loggers {
-  readonly #levels = new Map([["kafka.request.logger", "WARN"]]);
+  /** `audit` is not among the names above, so a client cannot turn it off. */
+  readonly #levels = new Map([
+    ["audit", "INFO"],
+    ["kafka.request.logger", "WARN"],
+  ]);
   #logsRequests = false;
 
   /** Whether `kafka.request.logger` has DEBUG enabled. Cached, because every response checks it. */

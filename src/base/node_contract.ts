@@ -30,6 +30,11 @@ export interface Caller {
   readonly clientAddress: string;
 }
 
+/** The server itself: a super user without quotas. A client's principal starts with "User:". */
+export const internalCaller: Caller = { principal: "Node:internal", clientAddress: "" };
+
+export type AuditEvent = "authentication-failed" | "authorization-denied" | "admin-change";
+
 /** One client request, from any listener. Immutable. */
 export interface Call<Q = unknown, R = unknown> extends Caller {
   /** Connection id, unique within the process. */
@@ -64,6 +69,8 @@ export interface Call<Q = unknown, R = unknown> extends Caller {
    * resend after NOT_LEADER_OR_FOLLOWER without creating duplicates.
    */
   readonly atMostOnce?: boolean;
+  /** Fetch only: the most that the client's quota allows. With 0, the response is empty. */
+  readonly quotaBytes?: number;
   /** Never set; ties the call to the type of its response. */
   readonly response?: R;
 }
@@ -298,6 +305,8 @@ export interface Effects {
   reply(call: Call, response: unknown, waited?: boolean): void;
   /** Closes the connection without a response. */
   close(connection: number, reason: string): void;
+  /** Writes to the audit log, which limits its own rate. */
+  recordAudit(event: AuditEvent, caller: Caller, fields: Readonly<Record<string, string>>): void;
   /** `event` is a literal; fields are flat. */
   log(
     level: "debug" | "info" | "warn" | "error",

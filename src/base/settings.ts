@@ -13,6 +13,15 @@ export interface Settings {
    * A random id for this run of the process. The boot count is not unique: a wiped disk resets it.
    */
   readonly bootId: number;
+  /** Whether any client listener authenticates. */
+  readonly isAuthenticationEnabled?: boolean;
+  readonly authorization?: {
+    /** "auto" enforces ACLs if authentication is enabled. */
+    readonly mode: "auto" | "on" | "off";
+    readonly superUsers: readonly string[];
+    /** Kafka's allow.everyone.if.no.acl.found. */
+    readonly allowsUnprotected: boolean;
+  };
   /** Size of a segment of the node's log. */
   readonly segmentBytes: number;
   /** Durability of topics that do not set their own. */

@@ -24,17 +24,27 @@ import {
   readBytesMin,
   creditRequiredMax,
 } from "../base/limits.ts";
-import type { Call, Effects, Input, ReadPart, SegmentUsage } from "../base/node_contract.ts";
+import type {
+  Call,
+  Effects,
+  Input,
+  ReadPart,
+  SegmentUsage,
+  AuditEvent,
+  Caller,
+} from "../base/node_contract.ts";
 import { DataNode } from "../core/node/node.ts";
 import type { Settings } from "../base/settings.ts";
 import type { ReplicaStore } from "./disk/replica_store.ts";
+import { AuditLog } from "./observability/audit_log.ts";
 import { ResponseErrors } from "./observability/response_errors.ts";
 import type { Disk } from "./disk/disk.ts";
 import { ExitCode } from "./lifecycle/exit.ts";
 import { createRequestDuration } from "./observability/request_duration.ts";
 import { apiOf } from "../wire/apis.ts";
-import type { Log } from "./observability/log.ts";
+import type { Log, Fields } from "./observability/log.ts";
 import type { ProduceRequest } from "../../proto/kafka/00_produce.ts";
+import { ClientQuotas } from "./quotas/client_quotas.ts";
 import { ProduceValidator } from "./validation/produce_validator.ts";
 
 const produceKey = 0;
@@ -116,6 +126,8 @@ class Counters {
 export class Host implements Effects {
   readonly node: DataNode;
   readonly validator: ProduceValidator;
+  readonly audit: AuditLog;
+  readonly quotas: ClientQuotas;
   readonly counters = new Counters();
   /** The server replaces these with the counters that its control thread watches. */
   activity = newActivityCounters();
@@ -156,6 +168,8 @@ export class Host implements Effects {
       submit: (call) => this.input({ kind: "request", call }),
       whenWritable: (bytes, submit) => this.#whenWritable(bytes, submit),
     });
+    this.audit = new AuditLog(log);
+    this.quotas = new ClientQuotas(this.node.broker.image);
     this.#disk = disk;
     this.#chunks = chunks;
     this.#control = control;
@@ -220,6 +234,13 @@ export class Host implements Effects {
 
   /** The entry point for all listeners. A Produce request may reach the broker in a later turn. */
   request(call: Omit<ReceivedCall, "summaries">): void {
+    if (!this.quotas.isActive) return this.#submit(call);
+    const start = performance.now();
+    this.#submit(call);
+    this.quotas.chargeTime(call, performance.now() - start);
+  }
+
+  #submit(call: Omit<ReceivedCall, "summaries">): void {
     if (call.apiKey !== produceKey)
       return this.input({ kind: "request", call: { ...call, summaries: noSummaries } });
     this.validator.validate(call as Omit<Call<ProduceRequest>, "summaries">); // proof: the API key
@@ -433,6 +454,10 @@ export class Host implements Effects {
       };
       this.#log.debug("request-completed", { logger: "kafka.request.logger", ...fields });
     }
+    if (this.node.broker.image.authorizer.isEnabled) {
+      const rule = this.node.broker.access.ruleOf(call);
+      if (rule.isAudited) this.audit.recordChange(call, rule.api, call.request, response);
+    }
     if (call.apiKey < 0) return; // Request metrics cover Kafka APIs only.
     this.counters.errors.add(call.apiKey, response);
     if (waited) return;
@@ -440,6 +465,10 @@ export class Host implements Effects {
     const api = apiOf(call.apiKey)?.name;
     if (api !== undefined)
       this.counters.requestDuration.observe({ api }, (performance.now() - receivedMs) / 1000);
+  }
+
+  recordAudit(event: AuditEvent, caller: Caller, fields: Fields): void {
+    if (this.node.broker.image.authorizer.isEnabled) this.audit.record(event, caller, fields);
   }
 
   close(connection: number, reason: string): void {

@@ -248,6 +248,8 @@ class Node {
       version: this.#version,
       broker: this.#host.node.broker,
       counters: this.#host.counters,
+      audit: this.#host.audit,
+      quotas: this.#host.quotas,
       partitionBytes: (slot) => this.#host.bytesOf(slot),
       storeStats: () => this.#directory.log.stats(),
       connections: () => this.#listener?.connectionCount ?? 0,

@@ -200,6 +200,11 @@ export function settingsOf(config: Config, version: string, opened: Opened): Set
     durability: config.replication.durability,
     replicationFactor: config.replication.replication_factor,
     writeQuorum: config.replication.write_quorum,
+    authorization: {
+      mode: config.security.authorization,
+      superUsers: config.security.super_users,
+      allowsUnprotected: config.security.allow_everyone_if_no_acl_found,
+    },
     copysetStrategy: config.replication.copyset_strategy,
     // DescribeLogDirs names the directory by the absolute path that tools expect.
     kafka: new Map([...config.kafkaSettings, ["log.dirs", resolve(config.server.data_dir)]]),

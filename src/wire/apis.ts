@@ -1,6 +1,11 @@
 // The schemas of all Kafka APIs, by name and by API key. The broker's handler registry, not this
 // list, determines which APIs are advertised.
 
+import { DescribeAcls } from "../../proto/kafka/29_describe_acls.ts";
+import { CreateAcls } from "../../proto/kafka/30_create_acls.ts";
+import { DeleteAcls } from "../../proto/kafka/31_delete_acls.ts";
+import { DescribeClientQuotas } from "../../proto/kafka/48_describe_client_quotas.ts";
+import { AlterClientQuotas } from "../../proto/kafka/49_alter_client_quotas.ts";
 import type { Api, Fields } from "../../proto/schema.ts";
 import { Produce } from "../../proto/kafka/00_produce.ts";
 import { Fetch } from "../../proto/kafka/01_fetch.ts";
@@ -76,6 +81,9 @@ export const apis = {
   EndTxn,
   WriteTxnMarkers,
   TxnOffsetCommit,
+  DescribeAcls,
+  CreateAcls,
+  DeleteAcls,
   DescribeConfigs,
   AlterConfigs,
   DescribeLogDirs,
@@ -86,6 +94,8 @@ export const apis = {
   AlterPartitionReassignments,
   ListPartitionReassignments,
   OffsetDelete,
+  DescribeClientQuotas,
+  AlterClientQuotas,
   DescribeQuorum,
   DescribeCluster,
   DescribeProducers,

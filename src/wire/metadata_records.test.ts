@@ -141,6 +141,30 @@ const samples: readonly MetadataRecord[] = [
     incarnation: 2 ** 40,
     topics: [{ topicId: id, partitions: [{ partition: partitionIndex(1), since: 2 ** 41 }] }],
   },
+  {
+    kind: "acls",
+    added: [
+      {
+        resourceType: "Group",
+        resourceName: "g",
+        patternType: "Literal",
+        principal: "User:a",
+        host: "*",
+        operation: "All",
+        permission: "Allow",
+      },
+    ],
+    removed: [],
+  },
+  {
+    kind: "quotas",
+    changes: [
+      {
+        entity: [{ entityType: "ip", entityName: null }],
+        ops: [{ key: "k", value: 1.5, remove: false }],
+      },
+    ],
+  },
   { kind: "snapshot", index: 99 },
   { kind: "node", ...registration, rack: "r", incarnation: 12, state: 2 },
   {

@@ -1,6 +1,9 @@
 // The Kafka APIs that the node supports. Listing a handler here advertises it in ApiVersions.
 
+import { assert } from "../../base/assert.ts";
 import { type AnyApi, apis } from "../../wire/apis.ts";
+import type { RulesByKey } from "./access/access.ts";
+import { apiRules } from "./access/api_rules.ts";
 import { produce } from "./api/00_produce.ts";
 import { fetchApi } from "./api/01_fetch.ts";
 import { listOffsets } from "./api/02_list_offsets.ts";
@@ -25,6 +28,9 @@ import { addOffsetsToTxn } from "./api/25_add_offsets_to_txn.ts";
 import { endTxn } from "./api/26_end_txn.ts";
 import { writeTxnMarkers } from "./api/27_write_txn_markers.ts";
 import { txnOffsetCommit } from "./api/28_txn_offset_commit.ts";
+import { describeAcls } from "./api/29_describe_acls.ts";
+import { createAcls } from "./api/30_create_acls.ts";
+import { deleteAcls } from "./api/31_delete_acls.ts";
 import { describeConfigs } from "./api/32_describe_configs.ts";
 import { alterConfigs } from "./api/33_alter_configs.ts";
 import { describeLogDirs } from "./api/35_describe_log_dirs.ts";
@@ -35,6 +41,8 @@ import { incrementalAlterConfigs } from "./api/44_incremental_alter_configs.ts";
 import { alterPartitionReassignments } from "./api/45_alter_partition_reassignments.ts";
 import { listPartitionReassignments } from "./api/46_list_partition_reassignments.ts";
 import { offsetDelete } from "./api/47_offset_delete.ts";
+import { describeClientQuotas } from "./api/48_describe_client_quotas.ts";
+import { alterClientQuotas } from "./api/49_alter_client_quotas.ts";
 import { describeQuorum } from "./api/55_describe_quorum.ts";
 import { describeCluster } from "./api/60_describe_cluster.ts";
 import { describeProducers } from "./api/61_describe_producers.ts";
@@ -47,6 +55,7 @@ import { listConfigResources } from "./api/74_list_config_resources.ts";
 import { describeTopicPartitions } from "./api/75_describe_topic_partitions.ts";
 import { describeCopysets } from "./api/1000_describe_copysets.ts";
 import { describeStorage } from "./api/1001_describe_storage.ts";
+import { gatewayApiKeys } from "./api/gateway_apis.ts";
 import type { ApiHandler, ApiRange } from "./broker.ts";
 
 export { type GatewayApis, gatewayApiKeys, handleGatewayApi } from "./api/gateway_apis.ts";
@@ -76,6 +85,9 @@ export const handlers: readonly ApiHandler[] = [
   endTxn,
   writeTxnMarkers,
   txnOffsetCommit,
+  describeAcls,
+  createAcls,
+  deleteAcls,
   describeConfigs,
   alterConfigs,
   describeLogDirs,
@@ -86,6 +98,8 @@ export const handlers: readonly ApiHandler[] = [
   alterPartitionReassignments,
   listPartitionReassignments,
   offsetDelete,
+  describeClientQuotas,
+  alterClientQuotas,
   describeQuorum,
   describeCluster,
   describeProducers,
@@ -126,3 +140,12 @@ export const ranges: readonly ApiRange[] = handlers.map((handler) => {
     maxVersion: schema.versions[1],
   };
 });
+
+export const rulesByKey: RulesByKey = new Map(
+  Object.entries(apiRules).map(([api, rule]) => {
+    const key =
+      gatewayApiKeys.get(api) ?? Object.values(apis).find(({ name }) => name === api)?.key;
+    assert(key !== undefined, "every access rule belongs to an API");
+    return [key, { ...rule, api }];
+  }),
+);

@@ -15,6 +15,7 @@ import { Groups } from "../coordinator/groups.ts";
 import { Transactions } from "../coordinator/transactions.ts";
 import { ClusterImage, type MetadataChange } from "../metadata/metadata.ts";
 import { type Environment, type PartitionListener, Partitions } from "../partition/partition.ts";
+import { Access, type RulesByKey } from "./access/access.ts";
 import { type PartitionCounts, partitionCounts } from "./api/admin.ts";
 import { Fetches } from "./fetch/fetches.ts";
 import { LeaderProbes } from "./leader_probes.ts";
@@ -57,6 +58,7 @@ export class Broker implements Environment, PartitionListener {
   readonly image: ClusterImage;
   readonly partitions: Partitions = new Partitions(this, this);
   readonly fetches: Fetches;
+  readonly access: Access;
   readonly groups: Groups;
   readonly transactions: Transactions;
   readonly producerIds: ProducerIds = new ProducerIds(this);
@@ -75,12 +77,13 @@ export class Broker implements Environment, PartitionListener {
   #effects: Effects | null = null;
   readonly #proposals = new Callbacks<Outcome>();
 
-  constructor(settings: Settings, ranges: readonly ApiRange[]) {
+  constructor(settings: Settings, ranges: readonly ApiRange[], rules: RulesByKey) {
     this.settings = settings;
     this.ranges = ranges;
     this.image = new ClusterImage(settings);
     this.random = new Random(settings.seed, 1);
     this.topicCounts = new TopicCounts(this.image, this.partitions);
+    this.access = new Access(this, rules);
     this.fetches = new Fetches(this);
     this.groups = new Groups(this);
     this.transactions = new Transactions(this);
@@ -125,6 +128,7 @@ export class Broker implements Environment, PartitionListener {
     this.partitions.flush();
     // Delivering a message to this node can queue further ones.
     while (this.transactions.flush()) this.partitions.flush();
+    this.access.endStep();
     this.#effects = null;
   }
 

@@ -8,6 +8,15 @@ type ByKind<T extends { readonly kind: string }> = {
   [K in T["kind"]]: Omit<Extract<T, { kind: K }>, "kind">;
 };
 
+const acl = {
+  resourceType: "Topic",
+  resourceName: "t",
+  patternType: "Prefixed",
+  principal: "User:a",
+  host: "*",
+  operation: "Read",
+  permission: "Deny",
+} as const;
 const [node, epoch] = [nodeId(3), leaderEpoch(7)];
 const topic = topicId("AAAAAAAAAAAAAAAAAAAAAQ");
 const partition = { topic, partition: partitionIndex(5) };
@@ -34,6 +43,17 @@ const commands: ByKind<Command> = {
         ...{ name: "t", partitions: -1, replicationFactor: 3, internal: false },
         assignments: [{ partition: 0, nodes: [1, 2] }],
         configs: [{ name: "retention.ms", value: null }],
+      },
+    ],
+    validateOnly: true,
+  },
+  "create-acls": { acls: [acl] },
+  "delete-acls": { filters: [{ ...acl, host: null, patternType: "Match" }] },
+  "alter-quotas": {
+    changes: [
+      {
+        entity: [{ entityType: "user", entityName: null }],
+        ops: [{ key: "k", value: 0.5, remove: false }],
       },
     ],
     validateOnly: true,
@@ -108,6 +128,9 @@ const outcomes: ByKind<Outcome> = {
       { ...result, ...created, id: null },
     ],
   },
+  "create-acls": { changes: [{ code: 42, message: "invalid" }] },
+  "delete-acls": { matches: [[], [acl]] },
+  "alter-quotas": { changes: [{ code: 0, message: null }] },
   "delete-topics": { topics: [done, result] },
   "create-partitions": { topics: [done] },
   "alter-configs": { changes: [result] },
@@ -154,7 +177,7 @@ test("controller: decoding a corrupt command or outcome never throws", () => {
     ...listOf<Outcome>(outcomes).map(encodeOutcome),
   ].map((each) => new Uint8Array(each));
   expect(decodeCommand(new Uint8Array(0))).toMatchObject({ kind: "rejected" });
-  expect(all.length).toBe(45);
+  expect(all.length).toBe(Object.keys(commands).length + Object.keys(outcomes).length);
   fc.assert(
     fc.property(
       fc.constantFrom(...all),

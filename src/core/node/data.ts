@@ -2,29 +2,29 @@
 // and the simulator run the same code.
 
 import { assert } from "../../base/assert.ts";
-import type { Effects, Input } from "../../base/node_contract.ts";
+import type { Effects, Input, Call } from "../../base/node_contract.ts";
 import type { Settings } from "../../base/settings.ts";
 import { Broker } from "../broker/broker.ts";
-import { handlerByKey, handleGatewayApi, ranges } from "../broker/apis.ts";
+import { handlerByKey, handleGatewayApi, ranges, rulesByKey } from "../broker/apis.ts";
 
 export class DataNode {
   readonly broker: Broker;
 
   constructor(settings: Settings) {
-    this.broker = new Broker(settings, ranges);
+    this.broker = new Broker(settings, ranges, rulesByKey);
   }
 
   step(input: Input, effects: Effects): void {
     this.broker.begin(effects);
-    if (input.kind === "request" && input.call.apiKey < 0) {
-      handleGatewayApi(this.broker, input.call);
-    } else if (input.kind === "request") {
-      const handler = handlerByKey[input.call.apiKey];
-      assert(handler !== undefined, "listeners admit only supported APIs");
-      handler.handle(this.broker, input.call);
-    } else {
-      this.broker.handle(input);
-    }
+    if (input.kind !== "request") this.broker.handle(input);
+    else if (this.broker.access.admit(input.call)) this.#handle(input.call);
     this.broker.end();
+  }
+
+  #handle(call: Call): void {
+    if (call.apiKey < 0) return handleGatewayApi(this.broker, call);
+    const handler = handlerByKey[call.apiKey];
+    assert(handler !== undefined, "listeners admit only supported APIs");
+    handler.handle(this.broker, call);
   }
 }

@@ -424,6 +424,20 @@ export const configKeys = {
         "PEM file with CA certificates. If set, clients must present a certificate signed by one of them.",
       ),
     },
+    authorization: choice(
+      "auto",
+      ["auto", "on", "off"],
+      'Whether ACLs are enforced. "auto" enforces them if any listener authenticates.',
+    ),
+    super_users: list(
+      "Principals that may do anything, regardless of ACLs.",
+      (text) => /^User:./.test(text),
+      'a list of principals such as "User:admin"',
+    ),
+    allow_everyone_if_no_acl_found: boolean(
+      false,
+      "Allows access to a resource that has no ACL at all, instead of denying it.",
+    ),
     insecure_listeners: list(
       "Listeners that may bind to a non-loopback address without TLS.",
       (text) => listeners.includes(text),

@@ -8,6 +8,7 @@
 // `keyedProducersPerPartitionMax` other keys.
 
 import { keyedProducerIdMin, type Offset, offset } from "../../base/ids.ts";
+import type { Caller } from "../../base/node_contract.ts";
 import { Problem } from "./problems.ts";
 import type { Conditions, Idempotency } from "./record_batcher.ts";
 
@@ -17,13 +18,14 @@ const keyCharsMax = 255;
 
 /** `payload` returns every part of the request that distinguishes it from another. */
 export function conditionsOf(
+  { principal }: Caller,
   request: Pick<Request, "headers">,
   payload: () => readonly (string | Uint8Array)[],
 ) {
   const key = request.headers.get(keyHeader);
   const expected = request.headers.get(expectedHeader);
   const conditions: Conditions = {
-    ...(key !== null && { idempotency: idempotencyOf(key, payload()) }),
+    ...(key !== null && { idempotency: idempotencyOf(principal, key, payload()) }),
     ...(expected !== null && { expectedEnd: parseExpectedOffset(expected) }),
   };
   return conditions;
@@ -38,7 +40,11 @@ export function rejectConditions(request: Request, what: string): void {
   }
 }
 
-function idempotencyOf(key: string, payload: readonly (string | Uint8Array)[]): Idempotency {
+function idempotencyOf(
+  principal: string,
+  key: string,
+  payload: readonly (string | Uint8Array)[],
+): Idempotency {
   if (key.length === 0 || key.length > keyCharsMax) {
     const remedy = "Use a UUID, for example.";
     throw new Problem(
@@ -46,7 +52,8 @@ function idempotencyOf(key: string, payload: readonly (string | Uint8Array)[]): 
       `an Idempotency-Key must have 1 to ${keyCharsMax} characters. ${remedy}`,
     );
   }
-  const keyHash = hashOf([key]);
+  // Otherwise one principal could suppress the records of another by using its keys first.
+  const keyHash = hashOf([principal, key]);
   const payloadHash = hashOf(payload);
   const high = keyHash.getUint32(0) % 2 ** 20;
   return {

@@ -3,9 +3,11 @@
 
 import { httpProduceBytesMax, httpRequestsMax } from "../../base/limits.ts";
 import type { Caller } from "../../base/node_contract.ts";
-import type { Topic } from "../../core/metadata/metadata.ts";
+import type { Topic, Authorizer } from "../../core/metadata/metadata.ts";
 import type { Host } from "../host.ts";
+import type { AuditLog } from "../observability/audit_log.ts";
 import type { Log } from "../observability/log.ts";
+import type { ClientQuotas } from "../quotas/client_quotas.ts";
 import type { Dispatcher } from "../requests/dispatcher.ts";
 import type { PeerRequests } from "../requests/peer_requests.ts";
 import { BodyBudget } from "./bodies.ts";
@@ -25,6 +27,9 @@ export interface Stream {
 export class Gateway {
   readonly log: Log;
   readonly version: string;
+  readonly authorizer: Authorizer;
+  readonly audit: AuditLog;
+  readonly quotas: ClientQuotas;
   readonly streams = new Set<Stream>();
   /** Open polls, which are aborted at shutdown. */
   readonly polls = new Set<AbortController>();
@@ -42,6 +47,9 @@ export class Gateway {
     const { image, settings, groups, transactions } = host.node.broker;
     this.log = log;
     this.version = settings.version;
+    this.authorizer = image.authorizer;
+    this.audit = host.audit;
+    this.quotas = host.quotas;
     this.#host = host;
     this.#dispatcher = dispatcher;
     const self = settings.nodeId;

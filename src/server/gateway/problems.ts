@@ -1,12 +1,14 @@
 // Errors of the HTTP and RPC APIs, as RFC 9457 problem details. One table defines the status and
 // title of each problem type, and another maps Kafka error codes to them.
 
+import { denialCodes } from "../../base/acls.ts";
 import { diskFullMessage, ErrorCode } from "../../base/error_code.ts";
 
 export const problems = {
   "malformed-json": [400, "The JSON text is malformed"],
   "bad-parameter": [400, "A parameter is malformed"],
   "cross-origin": [403, "Cross-origin request rejected"],
+  forbidden: [403, "Not authorized"],
   "unknown-topic": [404, "No such topic"],
   "unknown-partition": [404, "No such partition"],
   "unknown-group": [404, "No such group"],
@@ -16,6 +18,7 @@ export const problems = {
   "method-not-allowed": [405, "Method not allowed"],
   "not-acceptable": [406, "No acceptable media type"],
   "slow-body": [408, "The request body timed out"],
+  "authorization-disabled": [409, "Authorization is off"],
   "topic-exists": [409, "The topic already exists"],
   "offset-mismatch": [409, "The log end offset is not the expected offset"],
   "group-not-empty": [409, "The group has members"],
@@ -166,6 +169,11 @@ const byCode: ReadonlyMap<number, Mapping> = new Map<number, Mapping>([
   ],
   [ErrorCode.CONCURRENT_TRANSACTIONS, ["coordinator-loading", retryLater]],
   [ErrorCode.INVALID_RECORD, ["invalid-record", "Correct the record and send it again."]],
+  ...Object.values(denialCodes).map((code): [number, Mapping] => [
+    code,
+    ["forbidden", 'An administrator can grant access with "pyralog acl add".'],
+  ]),
+  [ErrorCode.SECURITY_DISABLED, ["authorization-disabled", "The change needs a restart."]],
   [ErrorCode.THROTTLING_QUOTA_EXCEEDED, ["quota-exceeded", retryLater]],
 ]);
 

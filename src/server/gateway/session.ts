@@ -2,6 +2,13 @@
 // client's principal and address, on this node or on the node that the request is forwarded to.
 // Failures are thrown as a `Problem`.
 
+import {
+  type AclOperation,
+  type Action,
+  clusterResource,
+  Denial,
+  type GuardedType,
+} from "../../base/acls.ts";
 import { unmapAddress } from "../../base/address.ts";
 import { assert, AssertionError } from "../../base/assert.ts";
 import { ErrorCode } from "../../base/error_code.ts";
@@ -19,6 +26,7 @@ import { type AnyApi, type ApiName, apis } from "../../wire/apis.ts";
 import { batchHeaderBytes, batchProducerId } from "../../wire/batch.ts";
 import { encodeRequest } from "../../wire/codec.ts";
 import { Writer } from "../../wire/writer.ts";
+import { recordBytesOf } from "../quotas/record_bytes.ts";
 import {
   type ApiRequest,
   isKafkaApi,
@@ -29,14 +37,18 @@ import {
 import type { Gateway } from "./gateway.ts";
 import { Problem, problemOf, unknownOutcome } from "./problems.ts";
 import { ProduceQueue } from "./produce_queue.ts";
+import { SessionThrottle } from "./session_throttle.ts";
 
 export type AppendResult = ResponseBody<"Produce">["topics"][number]["partitions"][number];
+
+type ResourceType = GuardedType | "Subject";
 
 const produceTimeoutMs = 30_000;
 
 export class Session {
   readonly gateway: Gateway;
   readonly caller: Caller;
+  readonly throttle: SessionThrottle;
   /** By slot. */
   readonly #queues = new Map<number | undefined, ProduceQueue>();
 
@@ -44,10 +56,35 @@ export class Session {
   constructor(gateway: Gateway, clientAddress: string) {
     this.gateway = gateway;
     this.caller = { principal: anonymous, clientAddress: unmapAddress(clientAddress) };
+    this.throttle = new SessionThrottle(gateway.quotas, this.caller);
   }
 
+  /** For listings. `name` is omitted for the cluster. */
+  isAllowed(operation: AclOperation, type: ResourceType, name = clusterResource): boolean {
+    return this.gateway.authorizer.isAllowed(this.caller, ...actionOf(operation, type, name));
+  }
+
+  /** Throws `forbidden`, and records it in the audit log, unless the operation is allowed. */
+  authorize(operation: AclOperation, type: ResourceType, name = clusterResource): void {
+    if (this.isAllowed(operation, type, name)) return;
+    this.gateway.audit.record("authorization-denied", this.caller, {
+      api: "HTTP",
+      operation,
+      resourceType: type,
+      resourceName: name,
+    });
+    throwIfDenied(new Denial(this.caller.principal, actionOf(operation, type, name)));
+  }
+
+  /** Records an admin change that is not made through an audited API. */
+  audit(action: string, details: object): void {
+    if (this.gateway.authorizer.isEnabled)
+      this.gateway.audit.recordChange(this.caller, action, details);
+  }
+
+  /** Throws `forbidden` unless the caller may describe the topic, whether or not it exists. */
   findTopic(name: string): Topic | undefined {
-    return this.gateway.describeTopic(this.caller, name) ?? undefined;
+    return throwIfDenied(this.gateway.describeTopic(this.caller, name)) ?? undefined;
   }
 
   /** Throws `unknown-topic` if the topic does not exist. */
@@ -64,7 +101,7 @@ export class Session {
   ): Promise<ResponseBody<N>> {
     // A repeated DeleteGroups would report that the group does not exist.
     const request = { api, body, caller: this.caller, atMostOnce: api === "DeleteGroups" };
-    return this.gateway.admit(0, (router) => router.request(validate(request)));
+    return this.gateway.admit(0, (router) => router.request(validate(request))).then(throwIfDenied);
   }
 
   requestAt<N extends ApiName>(
@@ -77,9 +114,18 @@ export class Session {
   }
 
   /** The response may omit partitions. Rejects with `shutting-down` when the signal fires. */
-  fetch(body: RequestBody<"Fetch">, signal: AbortSignal): Promise<ResponseBody<"Fetch">> {
-    const request = { api: "Fetch", body, caller: this.caller, signal } as const;
-    return this.gateway.admit(0, (router) => router.longPoll(validate(request)));
+  async fetch(body: RequestBody<"Fetch">, signal: AbortSignal): Promise<ResponseBody<"Fetch">> {
+    await this.throttle.pause("consumer_byte_rate", signal);
+    const maxBytes = Math.min(body.maxBytes, this.throttle.fetchBytesMax);
+    const request = {
+      api: "Fetch",
+      body: { ...body, maxBytes },
+      caller: this.caller,
+      signal,
+    } as const;
+    const response = await this.gateway.admit(0, (router) => router.longPoll(validate(request)));
+    this.throttle.charge("consumer_byte_rate", recordBytesOf(response.responses));
+    return response;
   }
 
   /**
@@ -100,24 +146,42 @@ export class Session {
       const isIdempotent =
         records.byteLength >= batchHeaderBytes &&
         batchProducerId(new DataView(records.buffer), 0) >= 0;
-      return router.produce(queue, {
-        api: "Produce",
-        body: {
-          transactionalId: null,
-          acks,
-          timeoutMs: produceTimeoutMs,
-          topics: [{ name: "", topicId: topic.id, partitions: [{ index, records }] }],
-        },
-        caller: this.caller,
-        expectedEnd,
-        atMostOnce: !isIdempotent || expectedEnd !== none,
-      });
+      const pause = this.throttle.pauseProduce();
+      const send = () =>
+        router.produce(queue, {
+          api: "Produce",
+          body: {
+            transactionalId: null,
+            acks,
+            timeoutMs: produceTimeoutMs,
+            topics: [{ name: "", topicId: topic.id, partitions: [{ index, records }] }],
+          },
+          caller: this.caller,
+          expectedEnd,
+          atMostOnce: !isIdempotent || expectedEnd !== none,
+        });
+      return pause === null ? send() : pause.then(send);
     });
+    // Charged afterward, so that the batches of one request do not wait for each other.
+    this.throttle.charge("producer_byte_rate", batch.byteLength);
     const result = topics[0]?.partitions[0];
     assert(result !== undefined, "a Produce response covers the requested partition");
     if (result.errorCode === ErrorCode.NONE) return result;
     throw produceProblem(topic, result);
   }
+}
+
+/** A schema subject has the ACLs of its topic: `orders-key` and `orders-value` those of `orders`. */
+function actionOf(operation: AclOperation, type: ResourceType, name: string): Action {
+  return type === "Subject"
+    ? [operation, "Topic", name.replace(/-(key|value)$/, "")]
+    : [operation, type, name];
+}
+
+/** A gateway API responds with a `Denial` in place of its usual response. */
+function throwIfDenied<T>(response: T): T {
+  if (response instanceof Denial) throw problemOf(response.code, response.message);
+  return response;
 }
 
 /** Throws `unknown-partition` if the topic has no such partition. */

@@ -6,12 +6,16 @@ import type { Gateway } from "../gateway/gateway.ts";
 import { Problem } from "../gateway/problems.ts";
 import { toProblem } from "./errors.ts";
 import { documentationRoutes } from "./openapi/routes.ts";
+import { routeGroup } from "./route_group.ts";
+import type { EveryRouteHasRule } from "./route_rules.ts";
+import { aclRoutes } from "./routes/acls.ts";
 import { clusterRoutes } from "./routes/cluster.ts";
 import { consumeRoutes } from "./routes/consume.ts";
 import { groupRoutes } from "./routes/groups.ts";
 import { type Monitoring, monitoringRoutes } from "./routes/monitoring.ts";
 import { placementRoutes } from "./routes/placement.ts";
 import { produceRoutes } from "./routes/produce.ts";
+import { quotaRoutes } from "./routes/quotas.ts";
 import { restProxyRoutes } from "./routes/rest_proxy.ts";
 import { rpcRoutes } from "./routes/rpc.ts";
 import { topicRoutes } from "./routes/topics.ts";
@@ -45,9 +49,11 @@ export function createApi(
     .use(topicRoutes(gateway))
     .use(groupRoutes(gateway))
     .use(transactionRoutes(gateway))
+    .use(aclRoutes(gateway))
+    .use(quotaRoutes(gateway))
     .use(clusterRoutes(gateway))
     .use(rpcRoutes(gateway))
-    .use(monitoringRoutes(monitoring))
+    .use(routeGroup(gateway, {}).use(monitoringRoutes(monitoring)))
     .use(documentationRoutes(gateway.version));
 
   // Elysia responds with 404 when only the method is wrong. RFC 9110, 15.5.6 calls for 405.
@@ -60,5 +66,5 @@ export function createApi(
     };
     app.all(path, reject, { parse: "none", detail: { hide: true } });
   }
-  return app;
+  return app satisfies EveryRouteHasRule<(typeof app)["~Routes"]>;
 }

@@ -29,6 +29,7 @@ import { isRejected } from "../../wire/rejection.ts";
 import { Writer } from "../../wire/writer.ts";
 import type { ClientConnection, Host } from "../host.ts";
 import { receiveFrom } from "../../storage/storage.ts";
+import { ConnectionThrottle } from "../quotas/connection_throttle.ts";
 import { descriptorOf } from "./descriptor.ts";
 import { type AssemblyPool, FrameDecoder, type FrameSink } from "./frame_decoder.ts";
 import { Output } from "./output.ts";
@@ -44,6 +45,7 @@ const throttleWindowMs = 1000;
 
 export class KafkaConnection implements FrameSink, ClientConnection {
   readonly id: number;
+  readonly throttle: ConnectionThrottle;
   readonly #host: Host;
   readonly #socket: KafkaSocket;
   readonly #isPlaintext: boolean;
@@ -93,6 +95,11 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   ) {
     this.#host = host;
     this.#socket = socket;
+    this.throttle = new ConnectionThrottle(host.quotas, () => {
+      host.wake();
+      this.resume();
+      host.flush();
+    });
     this.#budget = budget;
     this.#isPlaintext = isPlaintext && descriptorOf(socket) >= 0;
     this.#decoder = new FrameDecoder(this, pool, bytesMax);
@@ -196,6 +203,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   onClose(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
+    this.throttle.cancel();
     this.#decoder.release();
     this.#budget.update(this, 0);
     this.#outOfOrder.clear();
@@ -213,7 +221,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   }
 
   admit(bytes: Uint8Array, start: number, end: number): boolean {
-    if (this.#isClosed || this.#isFinishing) return false;
+    if (this.#isClosed || this.#isFinishing || this.throttle.isMuted) return false;
     const isProduce = bytes[start] === 0 && bytes[start + 1] === produceKey;
     const inFlight = this.#nextRequest - this.#nextResponse;
     if (inFlight > 0 && (this.#isExclusive || !isProduce)) return false;
@@ -270,7 +278,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     this.#bytesInFlight += end - start;
     this.#frameBytes.set(order, end - start);
     this.#host.counters.requests += 1;
-    this.#host.request({
+    const call = {
       connection: this.id,
       order,
       apiKey: api.key,
@@ -283,7 +291,8 @@ export class KafkaConnection implements FrameSink, ClientConnection {
       clientAddress: this.peer,
       request,
       receivedMs,
-    });
+    };
+    this.#host.request(this.throttle.onRequest(call));
   }
 
   /** Encodes a response. A null response (acks=0) sends nothing but still completes the request. */
@@ -294,7 +303,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     const isNext = call.order === this.#nextResponse;
     const writer = isNext ? this.#output.writer() : new Writer(1024);
     if (isNext && api.key === fetchKey) writer.holes = [];
-    if (response !== null && !encode(writer, api, call, response))
+    if (response !== null && !encode(writer, api, call, this.throttle.onResponse(call, response)))
       return this.close("response larger than the limit");
     if (isNext) {
       this.#output.fillHoles();

@@ -86,6 +86,12 @@ export class KafkaListener {
             socket.end();
             return;
           }
+          const delayMs = host.quotas.admitConnection(unmapAddress(socket.remoteAddress));
+          if (delayMs === null) {
+            host.countRejection("connection rate exceeded", socket.remoteAddress);
+            socket.end();
+            return;
+          }
           socket.setNoDelay(true);
           socket.setKeepAlive(true, 60_000);
           const connection = new KafkaConnection(
@@ -97,6 +103,7 @@ export class KafkaListener {
             bytesMax,
             tls === null,
           );
+          connection.throttle.mute(delayMs);
           socket.data = connection;
           this.#connections.add(connection);
           connection.isHandshaking = tls !== null;

@@ -6,12 +6,16 @@ import { Counter, Gauge, type Histogram, Registry } from "prom-client";
 import { nodeStates } from "../../base/commands.ts";
 import type { Slot } from "../../base/ids.ts";
 import type { Broker } from "../../core/broker/broker.ts";
+import type { ClientQuotas } from "../quotas/client_quotas.ts";
+import type { AuditLog } from "./audit_log.ts";
 import { LoopStat } from "./event_loop_monitor.ts";
 import type { ResponseErrors } from "./response_errors.ts";
 
 export interface MetricSources {
   readonly version: string;
   readonly broker: Broker;
+  readonly audit: AuditLog;
+  readonly quotas: ClientQuotas;
   readonly counters: {
     readonly requests: number;
     readonly bytesIn: number;
@@ -61,6 +65,7 @@ export function createRegistry(sources: MetricSources): Registry {
   registry.registerMetric(sources.counters.requestDuration);
   for (const group of [
     requestMetrics,
+    accessMetrics,
     clusterMetrics,
     storageMetrics,
     cleanerMetrics,
@@ -69,6 +74,29 @@ export function createRegistry(sources: MetricSources): Registry {
   ])
     for (const metric of group(sources)) registry.registerMetric(metric);
   return registry;
+}
+
+function accessMetrics({ broker, audit, quotas }: MetricSources): Metric[] {
+  return [
+    gauge("acls", "ACLs in the cluster.", () => broker.image.authorizer.acls.size),
+    counter(
+      "audit_events_total",
+      "Audit events, including suppressed ones.",
+      () => audit.counts,
+      "event",
+    ),
+    counter(
+      "audit_suppressed_total",
+      "Audit events that were not logged because of their rate.",
+      () => audit.suppressedCount,
+    ),
+    counter(
+      "quota_violations_total",
+      "Requests and connections that exceeded a quota.",
+      () => quotas.violations,
+      "quota",
+    ),
+  ];
 }
 
 function requestMetrics({ broker, counters, connections }: MetricSources): Metric[] {

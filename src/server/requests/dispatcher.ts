@@ -8,6 +8,7 @@ import type { Call } from "../../base/node_contract.ts";
 import { gatewayApiKeys } from "../../core/node/node.ts";
 import { apis } from "../../wire/apis.ts";
 import type { ClientConnection, Host } from "../host.ts";
+import { recordBytesOf } from "../quotas/record_bytes.ts";
 import {
   type ApiRequest,
   type FailureReason,
@@ -16,6 +17,7 @@ import {
   type RequestName,
   type RequestResult,
   type ResponseBody,
+  gatewayClientId,
 } from "./request.ts";
 
 type Complete = (result: RequestResult) => void;
@@ -60,7 +62,7 @@ export class Dispatcher implements ClientConnection, RequestHandler {
   }
 
   #enqueue(request: ApiRequest<"Produce">, complete: Complete): void {
-    const bytes = 2 * recordBytesOf(request) + frameOverheadBytes;
+    const bytes = 2 * recordBytesOf(request.body.topics) + frameOverheadBytes;
     if (this.#queue.length > 0 && this.#queuedBytes + bytes > httpWaitingBytesMax)
       return complete({ kind: "busy" });
     this.producesInFlight += 1;
@@ -117,7 +119,7 @@ export class Dispatcher implements ClientConnection, RequestHandler {
       apiKey,
       version: request.version ?? table?.versions[1] ?? 0,
       correlationId: 0,
-      clientId: "http",
+      clientId: gatewayClientId,
       host: this.#advertised.host,
       port: this.#advertised.port,
       principal: caller.principal,
@@ -153,11 +155,6 @@ export class Dispatcher implements ClientConnection, RequestHandler {
 
 function isProduce(request: ApiRequest): request is ApiRequest<"Produce"> {
   return request.api === "Produce";
-}
-
-function recordBytesOf({ body }: ApiRequest<"Produce">): number {
-  const partitions = body.topics.flatMap((topic) => topic.partitions);
-  return partitions.reduce((sum, { records }) => sum + (records?.byteLength ?? 0), 0);
 }
 
 /** Fetched records are views into a buffer that the next read overwrites. */

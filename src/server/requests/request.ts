@@ -10,6 +10,9 @@ type Apis = GatewayApis & {
   [N in ApiName]: { request: RequestOf<(typeof apis)[N]>; response: ResponseOf<(typeof apis)[N]> };
 };
 
+/** The client id of HTTP and RPC requests, for quotas. */
+export const gatewayClientId = "http";
+
 export type RequestName = keyof Apis;
 export type RequestBody<N extends RequestName> = Apis[N]["request"];
 export type ResponseBody<N extends RequestName> = Apis[N]["response"];

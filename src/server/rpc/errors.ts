@@ -6,6 +6,7 @@ import { Problem } from "../gateway/problems.ts";
 import { type Problem as ProblemMessage, ProblemSchema } from "./pyralog.gen.ts";
 
 const codeByStatus: ReadonlyMap<number, Code> = new Map([
+  [403, Code.PermissionDenied],
   [404, Code.NotFound],
   [408, Code.DeadlineExceeded],
   [409, Code.FailedPrecondition],

@@ -72,11 +72,14 @@ async function produce(
   context: HandlerContext,
 ): Promise<ProduceResponse> {
   const topic = session.topic(request.topic);
+  // With acks=none, the result of the append is not reported.
+  session.authorize("Write", "Topic", topic.name);
+  session.throttle.admit("producer_byte_rate");
   if (request.records.length === 0)
     throw new Problem("validation", "the request has no records. Send at least one.");
   const isAcksAll = request.acks === Acks.ALL || request.acks === Acks.UNSPECIFIED;
   const payload = (): readonly Uint8Array[] => [toBinary(ProduceRequestSchema, request)];
-  const conditions = conditionsOf({ headers: context.requestHeader }, payload);
+  const conditions = conditionsOf(session.caller, { headers: context.requestHeader }, payload);
   const batcher = new RecordBatcher(session, topic, isAcksAll ? -1 : 1, conditions);
   const records = request.records.map((each) => recordOf(each, session.gateway.wallMs()));
   const results = sendRecords(batcher, records, request.partition ?? null);
@@ -128,6 +131,7 @@ async function* consume(
   context: HandlerContext,
 ): AsyncGenerator<ConsumeResponse> {
   const topic = session.topic(request.topic);
+  session.throttle.admit("consumer_byte_rate");
   if (request.limit < 0n)
     throw new Problem("validation", "limit is negative. Omit it for no limit.");
   const { from, partition } = request;
@@ -189,6 +193,7 @@ async function metadata(
   session: Session,
   { topics }: GetMetadataRequest,
 ): Promise<GetMetadataResponse> {
+  session.throttle.admit("request_percentage");
   const response = await session.request("Metadata", {
     topics: topics.length === 0 ? null : topics.map((name) => ({ topicId: noTopicId, name })),
     allowAutoTopicCreation: false,

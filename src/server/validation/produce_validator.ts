@@ -59,6 +59,10 @@ const rejections = {
     code: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
     message: "the partition did not exist when the request arrived",
   },
+  denied: {
+    code: ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+    message: "the client was not authorized when the request arrived",
+  },
   malformed: {
     code: ErrorCode.INVALID_RECORD,
     message: "the records cannot be decompressed with the codec in the batch header",
@@ -96,7 +100,7 @@ export class ProduceValidator {
   /** Takes over `call.request`. Its batches only need to stay valid until this returns. */
   validate(call: Omit<Call<ProduceRequest>, "summaries">): void {
     const validationResults: ValidationResults = new Map();
-    const entries = this.#summarize(call.request, validationResults);
+    const entries = this.#summarize(call, validationResults);
     let isDeferred = false;
     for (const entry of entries) {
       const result = entry.task === null ? null : this.tryInline(entry.task);
@@ -109,7 +113,11 @@ export class ProduceValidator {
     void this.#defer({ ...call, summaries, validationResults }, entries, validationResults);
   }
 
-  #summarize(request: ProduceRequest, validationResults: ValidationResults): Entry[] {
+  #summarize(
+    call: Omit<Call<ProduceRequest>, "summaries">,
+    validationResults: ValidationResults,
+  ): Entry[] {
+    const { request } = call;
     const { image, wall: now } = this.#host.broker;
     const length = batchCount(request) * summaryStride;
     if (length > this.#summaries.length) this.#summaries = new Float64Array(length);
@@ -125,6 +133,11 @@ export class ProduceValidator {
         const slot = topic?.slots[partition.index];
         if (topic === undefined || slot === undefined) {
           validationResults.set(at, rejections["unknown-partition"]);
+          continue;
+        }
+        // A denied client must not be able to keep the workers busy.
+        if (!image.authorizer.isAllowed(call, "Write", "Topic", topic.name)) {
+          validationResults.set(at, rejections.denied);
           continue;
         }
         const entry: Entry = { partition, slot, at, batch, task: null };

@@ -20,6 +20,7 @@ import {
   type Input,
   type ReadPart,
   type SegmentUsage,
+  type Caller,
 } from "../../../src/base/node_contract.ts";
 import type { Settings } from "../../../src/base/settings.ts";
 import type { ClusterImage } from "../../../src/core/metadata/metadata.ts";
@@ -290,6 +291,10 @@ export class DataThread implements Effects {
 
   close(connection: number, reason: string): void {
     fail(`node ${this.machine.id} closed connection ${connection}: ${reason}`);
+  }
+
+  recordAudit(event: string, { principal }: Caller, fields: object): void {
+    this.machine.log("info", event, { principal, ...fields });
   }
 
   log(level: string, event: string, fields: object): void {

@@ -227,17 +227,28 @@ function handle(broker: Broker, call: Call<ProduceRequest, ProduceResponse>): vo
   const request = call.request;
   const byId = call.version >= topicIdsSince;
   const pending = new PendingProduce(broker, call);
+  const { transactionalId } = request;
+  const transactionDenial =
+    transactionalId === null ? null : broker.access.check(call, "TransactionalId", transactionalId);
   let at = 0;
   for (const requestTopic of request.topics) {
     const topic = byId
       ? broker.image.topicById(requestTopic.topicId)
       : broker.image.topicByName(requestTopic.name);
+    const name = byId ? topic?.name : requestTopic.name;
+    const denial =
+      transactionDenial ?? (name === undefined ? null : broker.access.check(call, "Topic", name));
     const partitions: PartitionResult[] = [];
     for (const { index, records } of requestTopic.partitions) {
       const result = newResult(index);
       partitions.push(result);
       const summaryAt = at;
       if (records !== null) at += summaryStride;
+      if (denial !== null) {
+        // The message would reveal the name of a topic that was given by id.
+        reject(result, denial.code, null);
+        continue;
+      }
       if (topic === undefined) {
         result.errorCode = byId ? ErrorCode.UNKNOWN_TOPIC_ID : ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
         continue;

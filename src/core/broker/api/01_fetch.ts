@@ -22,13 +22,17 @@ function handle(broker: Broker, call: FetchCall): void {
   const { sessionId, sessionEpoch } = call.request;
   const { fetches, now } = broker;
   const { sessions } = fetches;
+  const isThrottled = call.quotaBytes === 0;
+  const cached = sessions.get(sessionId);
+  // Another principal's session would reveal its topics.
+  const session = cached?.principal === call.principal ? cached : undefined;
   if (sessionEpoch === sessionless || sessionEpoch === newSession) {
-    if (sessionId !== 0) sessions.close(sessionId);
+    if (session !== undefined) sessions.close(sessionId);
+    if (isThrottled) return fetches.start(call, [], null, false);
     const parts = partsOf(call);
-    const session = sessionEpoch === newSession ? sessions.open(parts, now) : null;
-    return fetches.start(call, parts, session, false);
+    const opened = sessionEpoch === newSession ? sessions.open(call.principal, parts, now) : null;
+    return fetches.start(call, parts, opened, false);
   }
-  const session = sessions.get(sessionId);
   if (session === undefined) return reject(broker, call, ErrorCode.FETCH_SESSION_ID_NOT_FOUND);
   // A client has one fetch in flight per session, and creates a new session after an error.
   if (session.epoch !== sessionEpoch || session.isBusy)
@@ -37,9 +41,9 @@ function handle(broker: Broker, call: FetchCall): void {
     return reject(broker, call, ErrorCode.FETCH_SESSION_ID_NOT_FOUND);
   if (session.parts.size === 0) {
     sessions.close(sessionId);
-    return fetches.start(call, partsOf(call), null, false);
+    return fetches.start(call, isThrottled ? [] : partsOf(call), null, false);
   }
-  fetches.start(call, [...session.parts.values()], session, true);
+  fetches.start(call, isThrottled ? [] : [...session.parts.values()], session, true);
 }
 
 /** The request's partitions, without duplicates. */

@@ -74,9 +74,11 @@ function handle(broker: Broker, call: ListCall): void {
   const duplicates = duplicatePartitions(call);
   for (const [t, topic] of call.request.topics.entries()) {
     for (const [p, query] of topic.partitions.entries()) {
-      if (duplicates.has(topic.name, query.partitionIndex)) {
+      const denial = broker.access.check(call, "Topic", topic.name);
+      if (denial !== null || duplicates.has(topic.name, query.partitionIndex)) {
         const responses = topics[t]?.partitions;
-        if (responses !== undefined) responses[p] = noOffset(query, ErrorCode.INVALID_REQUEST);
+        if (responses !== undefined)
+          responses[p] = noOffset(query, denial?.code ?? ErrorCode.INVALID_REQUEST);
         continue;
       }
       pending += 1;

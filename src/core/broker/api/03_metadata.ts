@@ -19,14 +19,7 @@ import {
   type Topic,
   validateTopicName,
 } from "../../metadata/metadata.ts";
-import {
-  addressOf,
-  clusterOperations,
-  operationsNotRequested,
-  ReplicaStates,
-  topicOperations,
-  liveNodes,
-} from "./admin.ts";
+import { addressOf, operationsNotRequested, ReplicaStates, liveNodes } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 type TopicResponse = MetadataResponse["topics"][number];
@@ -37,12 +30,27 @@ const allIsNullSince = 1;
 const topicsByIdSince = 12;
 
 function handle(broker: Broker, call: MetadataCall): void {
-  const missing = topicsToCreate(broker, call);
-  if (missing.length === 0) return confirmLeaders(broker, call, new Map());
+  const denied = new Map<string, number>();
+  const missing: string[] = [];
+  for (const name of topicsToCreate(broker, call)) {
+    const action = ["Create", "Topic", name] as const;
+    if (broker.access.isAllowed(call, action, "Create")) missing.push(name);
+    else denied.set(name, broker.access.deny(call, action).code);
+  }
+  if (missing.length === 0) return confirmLeaders(broker, call, denied);
   const topics = missing.map(newTopic);
   broker.propose({ kind: "create-topics", topics, validateOnly: false }, (outcome) => {
-    confirmLeaders(broker, call, failedCreations(missing, outcome));
+    for (const { name, code } of outcome.kind === "rejected" ? [] : outcome.topics)
+      if (code === ErrorCode.NONE)
+        broker.effects.recordAudit("admin-change", call, { api: "Metadata", createdTopic: name });
+    confirmLeaders(broker, call, new Map([...denied, ...failedCreations(missing, outcome)]));
   });
+}
+
+function operationsOf({ access }: Broker, call: MetadataCall, topic: string): number {
+  return call.request.includeTopicAuthorizedOperations
+    ? access.authorizedOperations(call, "Topic", topic)
+    : operationsNotRequested;
 }
 
 function isForAllTopics(call: MetadataCall): boolean {
@@ -60,7 +68,7 @@ function topicsToCreate(broker: Broker, call: MetadataCall): string[] {
       continue;
     if (validateTopicName(name) === null && !isInternalTopic(name)) names.add(name);
   }
-  return [...names];
+  return [...names].filter((name) => broker.access.isVisible(call, "Topic", name));
 }
 
 function newTopic(name: string): TopicToCreate {
@@ -127,16 +135,14 @@ function respond(broker: Broker, call: MetadataCall, failed: ReadonlyMap<string,
   const { image } = broker;
   const { request } = call;
   const replicaStates = new ReplicaStates(broker);
-  const operations = request.includeTopicAuthorizedOperations
-    ? topicOperations
-    : operationsNotRequested;
   const topics: TopicResponse[] = [];
   if (isForAllTopics(call)) {
     for (const topic of image.topics())
-      topics.push(describe(broker, topic, replicaStates, operations));
+      if (broker.access.isVisible(call, "Topic", topic.name))
+        topics.push(describe(broker, topic, replicaStates, operationsOf(broker, call, topic.name)));
   } else {
     for (const requested of distinctTopics(broker, request.topics ?? []))
-      topics.push(topicResponse(broker, call, requested, replicaStates, operations, failed));
+      topics.push(topicResponse(broker, call, requested, replicaStates, failed));
   }
   broker.reply(call, {
     throttleTimeMs: 0,
@@ -148,7 +154,7 @@ function respond(broker: Broker, call: MetadataCall, failed: ReadonlyMap<string,
     controllerId: broker.controller,
     topics,
     clusterAuthorizedOperations: request.includeClusterAuthorizedOperations
-      ? clusterOperations
+      ? broker.access.authorizedOperations(call, "Cluster")
       : operationsNotRequested,
     errorCode: ErrorCode.NONE,
   });
@@ -188,7 +194,6 @@ function topicResponse(
   call: MetadataCall,
   requested: RequestTopic,
   replicaStates: ReplicaStates,
-  operations: number,
   failed: ReadonlyMap<string, number>,
 ): TopicResponse {
   const { topicId, name } = requested;
@@ -197,8 +202,14 @@ function topicResponse(
       return errorResponse(ErrorCode.INVALID_REQUEST, name ?? "", topicId);
     const topic = broker.image.topicById(topicId);
     if (topic === undefined) return errorResponse(ErrorCode.UNKNOWN_TOPIC_ID, null, topicId);
-    return describe(broker, topic, replicaStates, operations);
+    const denial = broker.access.check(call, "Topic", topic.name);
+    if (denial !== null) return errorResponse(denial.code, null, topicId);
+    return describe(broker, topic, replicaStates, operationsOf(broker, call, topic.name));
   }
+  const denial = broker.access.check(call, "Topic", name);
+  if (denial !== null || failed.get(name) === ErrorCode.TOPIC_AUTHORIZATION_FAILED)
+    return errorResponse(ErrorCode.TOPIC_AUTHORIZATION_FAILED, name, noTopicId);
+  const operations = operationsOf(broker, call, name);
   const topic = broker.image.topicByName(name);
   if (topic !== undefined) return describe(broker, topic, replicaStates, operations);
   const invalid =

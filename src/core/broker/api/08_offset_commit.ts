@@ -52,7 +52,7 @@ function handle(broker: Broker, call: CommitCall): void {
   commitExisting(broker, call, call.version >= topicIdsSince, commit);
 }
 
-/** Rejects unknown partitions, passes the others to `commit`, and responds. */
+/** Rejects unknown and denied partitions, passes the others to `commit`, and responds. */
 export function commitExisting(
   broker: Broker,
   call: Call<Pick<OffsetCommitRequest, "topics">, OffsetCommitResponse>,
@@ -65,7 +65,7 @@ export function commitExisting(
   const errors: Map<PartitionIndex, number>[] = [];
   const indexes: (number | null)[] = [];
   for (const requestTopic of request.topics) {
-    const { topic, codes } = validateTopic(broker, requestTopic, byId);
+    const { topic, codes } = validateTopic(broker, call, requestTopic, byId);
     errors.push(codes);
     indexes.push(topic === null ? null : existing.length);
     if (topic !== null) existing.push(topic);
@@ -81,17 +81,21 @@ export function commitExisting(
 /** Splits a request topic into its existing partitions (null if none) and errors for the rest. */
 function validateTopic(
   broker: Broker,
+  call: Call,
   requestTopic: RequestTopic,
   byId: boolean,
 ): { readonly topic: CommitTopic | null; readonly codes: Map<PartitionIndex, number> } {
   const found = byId
     ? broker.image.topicById(requestTopic.topicId)
     : broker.image.topicByName(requestTopic.name);
+  const name = byId ? found?.name : requestTopic.name;
+  const denial = name === undefined ? null : broker.access.check(call, "Topic", name);
   const codes = new Map<PartitionIndex, number>();
   const unknownTopic = byId ? ErrorCode.UNKNOWN_TOPIC_ID : ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
   const partitions: CommitTopic["partitions"][number][] = [];
   for (const each of requestTopic.partitions) {
-    if (found === undefined) codes.set(each.partitionIndex, unknownTopic);
+    if (denial !== null) codes.set(each.partitionIndex, denial.code);
+    else if (found === undefined) codes.set(each.partitionIndex, unknownTopic);
     else if (found.slotOf(each.partitionIndex) === undefined) {
       codes.set(each.partitionIndex, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
     } else {

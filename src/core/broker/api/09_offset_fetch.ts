@@ -60,6 +60,7 @@ function handle(broker: Broker, call: FetchCall): void {
       ) ?? null;
     return fetchGroup(
       broker,
+      call,
       { groupId: request.groupId, memberId: null, memberEpoch: none, topics, requireStable },
       false,
       (response) => broker.reply(call, singleGroupResponse(response, version)),
@@ -78,6 +79,7 @@ function handle(broker: Broker, call: FetchCall): void {
     );
     fetchGroup(
       broker,
+      call,
       { groupId, memberId, memberEpoch, topics: query ?? null, requireStable },
       byId,
       (response) => {
@@ -120,11 +122,23 @@ function queryById(
 
 function fetchGroup(
   broker: Broker,
+  call: FetchCall,
   query: GroupQuery,
   byId: boolean,
   done: (response: GroupResponse) => void,
 ): void {
   const { groupId, topics } = query;
+  const denial = broker.access.check(call, "Group", groupId);
+  if (denial !== null)
+    return done({
+      groupId,
+      topics: errorTopics(topics, byId, denial.code),
+      errorCode: denial.code,
+    });
+  const ifAllowed = (shard: Shard, topic: TopicQuery): TopicResponse[] =>
+    topic.isUnknown || broker.access.check(call, "Topic", topic.name) === null
+      ? [offsetsOf(shard, query, topic, byId)]
+      : errorTopics([topic], byId, ErrorCode.TOPIC_AUTHORIZATION_FAILED);
   broker.groups.execute(
     groupId,
     (shard) => {
@@ -132,8 +146,8 @@ function fetchGroup(
       if (errorCode !== ErrorCode.NONE) return { groupId, topics: [], errorCode };
       const offsets =
         topics === null
-          ? allOffsets(broker, shard, query, byId)
-          : topics.map((topic) => offsetsOf(shard, query, topic, byId));
+          ? allOffsets(broker, call, shard, query, byId)
+          : topics.flatMap((topic) => ifAllowed(shard, topic));
       return { groupId, topics: offsets, errorCode };
     },
     (code, response) =>
@@ -176,6 +190,7 @@ function offsetsOf(
 /** Deleted topics have no id, so versions that use topic ids omit them. */
 function allOffsets(
   broker: Broker,
+  call: FetchCall,
   shard: Shard,
   group: GroupQuery,
   byId: boolean,
@@ -183,6 +198,7 @@ function allOffsets(
   const { groupId } = group;
   const responses: TopicResponse[] = [];
   for (const [name, committed] of shard.allCommitted(groupId)) {
+    if (!broker.access.isVisible(call, "Topic", name)) continue;
     const topicId = broker.image.topicByName(name)?.id ?? noTopicId;
     if (byId && topicId === noTopicId) continue;
     const partitions: PartitionResponse[] = [];

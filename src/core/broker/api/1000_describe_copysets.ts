@@ -34,6 +34,11 @@ function handle(
   const topics: Topic[] = [];
   let rows = 0;
   for (const name of new Set(call.request.topics)) {
+    const denial = broker.access.check(call, "Topic", name);
+    if (denial !== null) {
+      topics.push({ name, errorCode: denial.code, partitions: [] });
+      continue;
+    }
     const topic = image.topicByName(name);
     const partitions: Topic["partitions"][number][] = [];
     for (const slot of topic?.slots ?? []) {

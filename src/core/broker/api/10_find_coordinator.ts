@@ -33,14 +33,18 @@ function handle(broker: Broker, call: FindCall): void {
   const error = keyTypeError(call);
   if (error !== null) return reply(keys.map((key) => errorEntry(key, error.code, error.message)));
   const runtime = call.request.keyType === KeyType.group ? broker.groups : broker.transactions;
+  const type = call.request.keyType === KeyType.group ? "Group" : "TransactionalId";
+  const denied = keys.map((key) => {
+    const denial = broker.access.check(call, type, key);
+    return denial && errorEntry(key, denial.code, denial.message);
+  });
+  if (denied.every((entry) => entry !== null)) return reply(denied);
   runtime.whenTopicExists((code) => {
-    reply(
-      keys.map((key) =>
-        code === ErrorCode.NONE
-          ? find(broker, call, key, runtime.slotOf(key))
-          : errorEntry(key, code, `${runtime.topic} could not be created yet; see the broker log`),
-      ),
-    );
+    const entryOf = (key: string): Coordinator =>
+      code === ErrorCode.NONE
+        ? find(broker, call, key, runtime.slotOf(key))
+        : errorEntry(key, code, `${runtime.topic} could not be created yet; see the broker log`);
+    reply(keys.map((key, i) => denied[i] ?? entryOf(key)));
   });
 }
 

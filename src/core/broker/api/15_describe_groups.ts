@@ -13,11 +13,9 @@ import type { Call } from "../../../base/node_contract.ts";
 import type { DescribedGroup } from "../../coordinator/coordinator.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { countdown, truncateGroupId } from "../../coordinator/groups.ts";
+import { operationsNotRequested } from "./admin.ts";
 
 const notFoundSince = 6;
-/** Without access control everything is allowed: read 3, delete 6, describe 8, describe and alter configs 10, 11. */
-export const allOperations = (1 << 3) | (1 << 6) | (1 << 8) | (1 << 10) | (1 << 11);
-export const operationsOmitted = -2147483648;
 
 type DescribeCall = Call<DescribeGroupsRequest, DescribeGroupsResponse>;
 type GroupResponse = DescribeGroupsResponse["groups"][number];
@@ -27,14 +25,27 @@ function handle(broker: Broker, call: DescribeCall): void {
   const groups = new Array<GroupResponse>(ids.length);
   const finishOne = countdown(ids.length, () => broker.reply(call, { throttleTimeMs: 0, groups }));
   for (const [at, groupId] of ids.entries()) {
+    const denial = broker.access.check(call, "Group", groupId);
+    if (denial !== null) {
+      groups[at] = deadGroup(groupId, denial.code, null);
+      finishOne();
+      continue;
+    }
     broker.groups.execute(
       groupId,
       (shard) => ({ group: shard.describe(groupId) }),
       (code, result) => {
-        groups[at] =
+        const group =
           result === null
-            ? deadGroup(call, groupId, code, null)
+            ? deadGroup(groupId, code, null)
             : groupResponse(call, groupId, result.group);
+        groups[at] =
+          call.request.includeAuthorizedOperations && group.errorCode === ErrorCode.NONE
+            ? {
+                ...group,
+                authorizedOperations: broker.access.authorizedOperations(call, "Group", groupId),
+              }
+            : group;
         finishOne();
       },
     );
@@ -47,9 +58,8 @@ function groupResponse(
   group: DescribedGroup | null,
 ): GroupResponse {
   if (group === null) {
-    if (call.version < notFoundSince) return deadGroup(call, groupId, ErrorCode.NONE, null);
+    if (call.version < notFoundSince) return deadGroup(groupId, ErrorCode.NONE, null);
     return deadGroup(
-      call,
       groupId,
       ErrorCode.GROUP_ID_NOT_FOUND,
       `Group ${truncateGroupId(groupId)} not found.`,
@@ -70,16 +80,11 @@ function groupResponse(
       memberMetadata: member.metadata,
       memberAssignment: member.assignment,
     })),
-    authorizedOperations: operations(call),
+    authorizedOperations: operationsNotRequested,
   };
 }
 
-function deadGroup(
-  call: DescribeCall,
-  groupId: string,
-  errorCode: number,
-  errorMessage: string | null,
-): GroupResponse {
+function deadGroup(groupId: string, errorCode: number, errorMessage: string | null): GroupResponse {
   // Kafka returns an empty state with a coordinator error.
   const groupState =
     errorCode === ErrorCode.NONE || errorCode === ErrorCode.GROUP_ID_NOT_FOUND ? "Dead" : "";
@@ -91,12 +96,8 @@ function deadGroup(
     protocolType: "",
     protocolData: "",
     members: [],
-    authorizedOperations: errorCode === ErrorCode.NONE ? operations(call) : operationsOmitted,
+    authorizedOperations: operationsNotRequested,
   };
-}
-
-function operations(call: DescribeCall): number {
-  return call.request.includeAuthorizedOperations ? allOperations : operationsOmitted;
 }
 
 export const describeGroups = defineHandler<DescribeGroupsRequest, DescribeGroupsResponse>(

@@ -17,7 +17,10 @@ function handle(broker: Broker, call: Call<ListGroupsRequest, ListGroupsResponse
   broker.groups.executeOnAll(
     (shard) => shard.list(states).filter(({ type }) => types.size === 0 || types.has(type)),
     (errorCode, results) => {
-      const groups = results.flat().map(({ groupId, protocolType, state, type }) => ({
+      const visible = results
+        .flat()
+        .filter(({ groupId }) => broker.access.isVisible(call, "Group", groupId));
+      const groups = visible.map(({ groupId, protocolType, state, type }) => ({
         groupId,
         protocolType,
         groupState: state,

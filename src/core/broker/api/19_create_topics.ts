@@ -30,7 +30,8 @@ function handle(broker: Broker, call: Call<CreateTopicsRequest, CreateTopicsResp
   const errors = new Map<string, TopicResponse>();
   const requested: RequestTopic[] = [];
   for (const topic of topics) {
-    const error = validateName(topic.name, duplicates);
+    const error =
+      validateName(topic.name, duplicates) ?? broker.access.check(call, "Topic", topic.name);
     if (error === null) requested.push(topic);
     else errors.set(topic.name, errorResponse(topic.name, error));
   }
@@ -43,7 +44,7 @@ function handle(broker: Broker, call: Call<CreateTopicsRequest, CreateTopicsResp
     (outcome) => {
       if (outcome.kind === "rejected")
         return reply(requested.map(({ name }) => errorResponse(name, outcome.result)));
-      reply(outcome.topics.map((created, i) => topicResponse(broker, created, requested[i])));
+      reply(outcome.topics.map((created, i) => topicResponse(broker, call, created, requested[i])));
     },
   );
 }
@@ -89,6 +90,7 @@ function errorResponse(name: string, error: CommandResult): TopicResponse {
 
 function topicResponse(
   broker: Broker,
+  call: Call,
   created: CreatedTopic,
   requested: RequestTopic | undefined,
 ): TopicResponse {
@@ -98,6 +100,12 @@ function topicResponse(
   );
   for (const [name, value] of overrides)
     warnAboutConfig(broker, created.name, created.replicationFactor, name, value);
+  if (!broker.image.authorizer.isAllowed(call, "DescribeConfigs", "Topic", created.name))
+    return {
+      ...errorResponse(created.name, created),
+      topicId: created.id ?? noTopicId,
+      topicConfigErrorCode: ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+    };
   const entries = topicEntries(broker.image.configs, overrides, allEntries);
   return {
     name: created.name,

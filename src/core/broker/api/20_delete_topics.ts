@@ -32,7 +32,7 @@ function handle(broker: Broker, call: Call<DeleteTopicsRequest, DeleteTopicsResp
     version <= namesOnlyUntil
       ? request.topicNames.map((name) => ({ name, id: noTopicId }))
       : request.topics.map((topic) => ({ name: topic.name, id: topic.topicId }));
-  const resolved = distinct(resolve(broker, requested));
+  const resolved = distinct(resolve(broker, call, requested));
   const reply = (results: readonly CommandResult[]): void => {
     const responses = resolved.map((topic, i) => topicResponse(topic, results[i]));
     broker.reply(call, { throttleTimeMs: 0, responses });
@@ -58,16 +58,19 @@ interface Resolved extends RequestTopic {
   readonly error: CommandResult | null;
 }
 
-function resolve(broker: Broker, requested: readonly RequestTopic[]): Resolved[] {
+function resolve(broker: Broker, call: Call, requested: readonly RequestTopic[]): Resolved[] {
   const names = requested
     .map((each) => (each.id === noTopicId ? each.name : null))
     .filter((name) => name !== null);
   const duplicateNames = duplicatesOf(names);
   const wellFormed = requested.filter((each) => (each.name === null) !== (each.id === noTopicId));
   const duplicateIds = duplicatesOf(
-    wellFormed.map((each) => idOf(broker, each)).filter((id) => id !== noTopicId),
+    wellFormed
+      .filter(({ name }) => name === null || canDescribe(broker, call, name))
+      .map((each) => idOf(broker, each))
+      .filter((id) => id !== noTopicId),
   );
-  return requested.map((each) => resolveOne(broker, each, duplicateNames, duplicateIds));
+  return requested.map((each) => resolveOne(broker, call, each, duplicateNames, duplicateIds));
 }
 
 /** Keeps one response for identical entries. */
@@ -88,8 +91,13 @@ function idOf(broker: Broker, requested: RequestTopic): TopicId {
   return broker.image.topicByName(requested.name)?.id ?? noTopicId;
 }
 
+function canDescribe({ access }: Broker, call: Call, name: string): boolean {
+  return access.isAllowed(call, ["Describe", "Topic", name]);
+}
+
 function resolveOne(
   broker: Broker,
+  call: Call,
   requested: RequestTopic,
   duplicateNames: ReadonlySet<string>,
   duplicateIds: ReadonlySet<TopicId>,
@@ -106,16 +114,19 @@ function resolveOne(
     return reject(invalid, "specify a topic name or a topic id, not both");
   if (name !== null && duplicateNames.has(name))
     return reject(invalid, "duplicate topic in the request");
+  if (name !== null && !canDescribe(broker, call, name))
+    return { ...requested, error: broker.access.deny(call, ["Describe", "Topic", name]) };
   if (duplicateIds.has(idOf(broker, requested)))
     return reject(invalid, "duplicate topic in the request");
-  if (name !== null) {
-    const topic = broker.image.topicByName(name);
-    if (topic !== undefined) return { name, id: topic.id, error: null };
-    return reject(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, `topic ${name} does not exist`);
-  }
-  const topic = broker.image.topicById(id);
-  if (topic !== undefined) return { name: topic.name, id, error: null };
-  return reject(ErrorCode.UNKNOWN_TOPIC_ID, "topic id ${id} does not exist");
+  const topic = name === null ? broker.image.topicById(id) : broker.image.topicByName(name);
+  if (topic === undefined)
+    return name === null
+      ? reject(ErrorCode.UNKNOWN_TOPIC_ID, `topic id ${id} does not exist`)
+      : reject(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, `topic ${name} does not exist`);
+  const denial = broker.access.check(call, "Topic", topic.name);
+  if (denial === null) return { name: topic.name, id: topic.id, error: null };
+  if (canDescribe(broker, call, topic.name)) return { name: topic.name, id, error: denial };
+  return reject(denial.code, `${call.principal} is not authorized to Delete topic id ${id}`);
 }
 
 function topicResponse(topic: Resolved, error: CommandResult | undefined): TopicResponse {

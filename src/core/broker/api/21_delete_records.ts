@@ -41,14 +41,15 @@ function handle(broker: Broker, call: DeleteCall): void {
   // Each job may read a batch, so a repeated partition counts once. The last entry wins, as in Kafka.
   const jobsBySlot = new Map<number, Job>();
   for (const [topic, { name, partitions }] of call.request.topics.entries()) {
-    const topicMetadata = broker.image.topicByName(name);
+    const denial = broker.access.check(call, "Topic", name);
+    const topicMetadata = denial === null ? broker.image.topicByName(name) : undefined;
     for (const requested of partitions) {
       const slot = topicMetadata?.slotOf(requested.partitionIndex) ?? -1;
       jobsBySlot.set(slot < 0 ? -1 - jobsBySlot.size : slot, {
         topic,
         requested,
         slot,
-        code: ErrorCode.NONE,
+        code: denial?.code ?? (slot < 0 ? ErrorCode.UNKNOWN_TOPIC_OR_PARTITION : ErrorCode.NONE),
         to: offset(0),
         intoBatch: 0,
       });
@@ -61,10 +62,7 @@ function handle(broker: Broker, call: DeleteCall): void {
     if (pending === 0) trim(broker, call, jobs);
   };
   for (const job of jobs) {
-    if (job.slot < 0) {
-      job.code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
-      continue;
-    }
+    if (job.slot < 0) continue;
     pending += 1;
     broker.partitions.whenOpen(slotOf(job), (code) => {
       job.code = code === ErrorCode.NONE ? validate(broker, job) : code;

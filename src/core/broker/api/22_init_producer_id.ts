@@ -23,6 +23,10 @@ function handle(broker: Broker, call: Call<InitProducerIdRequest, InitProducerId
     broker.reply(call, { throttleTimeMs: 0, errorCode, producerId, producerEpoch });
   };
   const { transactionalId, producerId, producerEpoch, transactionTimeoutMs } = call.request;
+  if (transactionalId === null && !broker.image.authorizer.isAllowedOnAny(call, "Write", "Topic")) {
+    const denial = broker.access.check(call, "Cluster");
+    if (denial !== null) return reply(denial.code, none, noEpoch);
+  }
   if (transactionalId === "") return reply(ErrorCode.INVALID_REQUEST, none, noEpoch);
   if (producerId < 0 !== producerEpoch < 0) return reply(ErrorCode.INVALID_REQUEST, none, noEpoch);
   if (transactionalId !== null) {

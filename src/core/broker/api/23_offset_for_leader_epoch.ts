@@ -33,7 +33,7 @@ function handle(
   for (const [t, { topic, partitions }] of call.request.topics.entries()) {
     for (const [p, query] of partitions.entries()) {
       pending += 1;
-      findEpochEnd(broker, topic, query, (response) => {
+      findEpochEnd(broker, call, topic, query, (response) => {
         const responses = topics[t]?.partitions;
         if (responses !== undefined) responses[p] = response;
         finishOne();
@@ -45,6 +45,7 @@ function handle(
 
 function findEpochEnd(
   broker: Broker,
+  call: Call,
   topic: string,
   query: RequestPartition,
   done: (response: PartitionResponse) => void,
@@ -57,6 +58,8 @@ function findEpochEnd(
     done({ errorCode, partition: query.partition, leaderEpoch, endOffset });
   };
   const reject = (code: number): void => respond(code, none, none);
+  const denial = broker.access.check(call, "Topic", topic);
+  if (denial !== null) return reject(denial.code);
   const slot = broker.image.topicByName(topic)?.slotOf(query.partition);
   if (slot === undefined) return reject(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
   broker.partitions.whenOpen(slot, (code) => {

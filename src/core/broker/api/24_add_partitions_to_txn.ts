@@ -42,7 +42,7 @@ function handle(
       verifyOnly: false,
       topics: request.v3AndBelowTopics,
     };
-    return add(broker, entry, version, ({ topicResults }) =>
+    return add(broker, call, entry, ({ topicResults }) =>
       broker.reply(call, { ...empty, resultsByTopicV3AndBelow: topicResults }),
     );
   }
@@ -55,14 +55,15 @@ function handle(
     broker.reply(call, { ...empty, resultsByTransaction: results }),
   );
   for (const entry of request.transactions) {
-    add(broker, entry, version, (result) => {
+    add(broker, call, entry, (result) => {
       results.push(result);
       finishOne();
     });
   }
 }
 
-function add(broker: Broker, entry: Entry, version: number, done: (result: Result) => void): void {
+function add(broker: Broker, call: Call, entry: Entry, done: (result: Result) => void): void {
+  const { version } = call;
   const partitions = entry.topics.flatMap(({ name, partitions: indexes }) =>
     indexes.map((partition) => ({ topic: name, partition })),
   );
@@ -77,12 +78,14 @@ function add(broker: Broker, entry: Entry, version: number, done: (result: Resul
     }));
     done({ transactionalId: entry.transactionalId, topicResults });
   };
-  const errors = partitions.map(({ topic, partition }) =>
-    broker.image.topicByName(topic)?.slotOf(partition) === undefined
+  const errors = partitions.map(({ topic, partition }) => {
+    const denial = version < batchedSince ? broker.access.check(call, "Topic", topic) : null;
+    if (denial !== null) return denial.code;
+    return broker.image.topicByName(topic)?.slotOf(partition) === undefined
       ? ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-      : ErrorCode.OPERATION_NOT_ATTEMPTED,
-  );
-  if (errors.includes(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)) respond(errors);
+      : ErrorCode.OPERATION_NOT_ATTEMPTED;
+  });
+  if (errors.some((code) => code !== ErrorCode.OPERATION_NOT_ATTEMPTED)) respond(errors);
   else broker.transactions.addPartitions(entry, partitions, entry.verifyOnly, respond);
 }
 

@@ -15,7 +15,7 @@ import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
 import { responseEntriesMax } from "../../../base/limits.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { ConfigResource, validateTopicName } from "../../metadata/metadata.ts";
-import { ResourceType } from "./admin.ts";
+import { ResourceType, checkConfigAccess } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import {
   brokerEntries,
@@ -41,11 +41,15 @@ function handle(broker: Broker, call: Call<DescribeConfigsRequest, DescribeConfi
   const results: Result[] = [];
   let rows = 0;
   for (const resource of distinct(resources)) {
-    const description = describe(broker, resource, {
-      keys: resource.configurationKeys,
-      synonyms: includeSynonyms,
-      documentation: includeDocumentation && call.version >= documentationSince,
-    });
+    const denial = checkConfigAccess(broker.access, call, resource);
+    const description =
+      denial !== null
+        ? reject(denial.code, denial.message)
+        : describe(broker, resource, {
+            keys: resource.configurationKeys,
+            synonyms: includeSynonyms,
+            documentation: includeDocumentation && call.version >= documentationSince,
+          });
     const error = description.kind === "rejected" ? description.error : null;
     const configs = description.kind === "entries" ? description.entries : [];
     for (const each of configs) rows += 1 + each.synonyms.length;

@@ -28,7 +28,9 @@ function handle(
   const duplicates = duplicatesOf(call.request.topics.map((topic) => topic.name));
   // One result for each name, as in Kafka.
   const requested = [...new Map(call.request.topics.map((topic) => [topic.name, topic])).values()];
-  const errors = requested.map((topic) => (duplicates.has(topic.name) ? duplicateError : null));
+  const errors = requested.map((topic) =>
+    duplicates.has(topic.name) ? duplicateError : broker.access.check(call, "Topic", topic.name),
+  );
   const reply = (commandResults: readonly CommandResult[]): void => {
     const results = requested.map(({ name }, i) => ({
       name,
@@ -38,7 +40,7 @@ function handle(
     broker.reply(call, { throttleTimeMs: 0, results });
   };
   const topics = requested
-    .filter((topic) => !duplicates.has(topic.name))
+    .filter((_, i) => errors[i] === null)
     .map(({ name, count, assignments }) => ({
       name,
       count,

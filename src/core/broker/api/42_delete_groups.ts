@@ -20,6 +20,12 @@ function handle(broker: Broker, call: Call<DeleteGroupsRequest, DeleteGroupsResp
   const results = new Array<Result>(ids.length);
   const finishOne = countdown(ids.length, () => broker.reply(call, { throttleTimeMs: 0, results }));
   for (const [at, groupId] of ids.entries()) {
+    const denial = broker.access.check(call, "Group", groupId);
+    if (denial !== null) {
+      results[at] = { groupId, errorCode: denial.code, errorMessage: denial.message };
+      finishOne();
+      continue;
+    }
     broker.groups.execute(
       groupId,
       (shard, operation) => shard.delete(operation, groupId),

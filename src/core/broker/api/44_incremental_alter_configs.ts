@@ -26,7 +26,7 @@ function handle(
       value,
     })),
   }));
-  alter(broker, requested, false, validateOnly, (responses) => {
+  alter(broker, call, requested, false, validateOnly, (responses) => {
     broker.reply(call, { throttleTimeMs: 0, responses });
   });
 }

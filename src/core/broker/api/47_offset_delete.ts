@@ -18,19 +18,24 @@ type DeleteCall = Call<OffsetDeleteRequest, OffsetDeleteResponse>;
 
 function handle(broker: Broker, call: DeleteCall): void {
   const { groupId, topics } = call.request;
-  const exists = (name: string, partition: PartitionIndex): boolean =>
-    broker.image.topicByName(name)?.slotOf(partition) !== undefined;
+  const errorOf = (name: string, partition: PartitionIndex): number | null => {
+    const denial = broker.access.check(call, "Topic", name);
+    if (denial !== null) return denial.code;
+    return broker.image.topicByName(name)?.slotOf(partition) === undefined
+      ? ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+      : null;
+  };
+  // Check now, because the topic may be deleted before the coordinator responds.
+  const errors = topics.map(({ name, partitions }) =>
+    partitions.map((each) => errorOf(name, each.partitionIndex)),
+  );
   const seen = new PartitionSet();
-  const existing = topics.map(({ name, partitions }) => ({
+  const existing = topics.map(({ name, partitions }, t) => ({
     name,
     partitions: partitions
       .map((each) => each.partitionIndex)
-      .filter((partition) => exists(name, partition) && seen.add(name, partition)),
+      .filter((partition, p) => errors[t]?.[p] === null && seen.add(name, partition)),
   }));
-  // Check now, because the topic may be deleted before the coordinator responds.
-  const isUnknown = topics.map(({ name, partitions }) =>
-    partitions.map((each) => !exists(name, each.partitionIndex)),
-  );
   broker.groups.execute(
     groupId,
     (shard, operation) => shard.deleteOffsets(operation, { groupId, topics: existing }),
@@ -40,9 +45,7 @@ function handle(broker: Broker, call: DeleteCall): void {
         name: topic.name,
         partitions: topic.partitions.map(({ partitionIndex }, p) => ({
           partitionIndex,
-          errorCode: isUnknown[t]?.[p]
-            ? ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-            : (result?.codes[t] ?? ErrorCode.NONE),
+          errorCode: errors[t]?.[p] ?? result?.codes[t] ?? ErrorCode.NONE,
         })),
       }));
       broker.reply(call, {

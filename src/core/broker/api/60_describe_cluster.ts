@@ -10,7 +10,7 @@ import { isOffline } from "../../../base/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { addressOf, clusterOperations, operationsNotRequested, liveNodes } from "./admin.ts";
+import { addressOf, operationsNotRequested, liveNodes } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 const EndpointType = { brokers: 1, controllers: 2 } as const;
@@ -32,7 +32,7 @@ function handle(broker: Broker, call: Call<DescribeClusterRequest, DescribeClust
       isFenced: isOffline(node.state),
     })),
     clusterAuthorizedOperations: includeClusterAuthorizedOperations
-      ? clusterOperations
+      ? broker.access.authorizedOperations(call, "Cluster")
       : operationsNotRequested,
   });
 }

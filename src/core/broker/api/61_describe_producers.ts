@@ -29,6 +29,7 @@ function handle(
   for (const { name, partitionIndexes } of call.request.topics) {
     const partitions: PartitionResponse[] = [];
     topics.push({ name, partitions });
+    const denial = broker.access.check(call, "Topic", name);
     const distinct = partitionIndexes.filter((index) => seen.add(name, index));
     for (const [i, partitionIndex] of distinct.entries()) {
       const slot = broker.image.topicByName(name)?.slotOf(partitionIndex);
@@ -39,7 +40,8 @@ function handle(
         finishOne();
       };
       pending += 1;
-      if (slot === undefined) describe(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
+      if (denial !== null) describe(denial.code);
+      else if (slot === undefined) describe(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
       else transactions.whenLoaded(slot, describe);
     }
   }

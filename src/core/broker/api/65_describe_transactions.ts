@@ -28,14 +28,20 @@ function handle(
   for (const [at, id] of ids.entries()) {
     const done = (code: number, transaction: Transaction | null): void => {
       const isMissing = code === ErrorCode.NONE && transaction === null;
-      transactionStates[at] = describe(
+      const description = describe(
         id,
         isMissing ? ErrorCode.TRANSACTIONAL_ID_NOT_FOUND : code,
         transaction,
       );
+      const topics = description.topics.filter(({ topic }) =>
+        broker.access.isVisible(call, "Topic", topic),
+      );
+      transactionStates[at] = { ...description, topics };
       finishOne();
     };
-    if (id === "") done(ErrorCode.INVALID_REQUEST, null);
+    const denial = broker.access.check(call, "TransactionalId", id);
+    if (denial !== null) done(denial.code, null);
+    else if (id === "") done(ErrorCode.INVALID_REQUEST, null);
     else
       broker.transactions.execute<Transaction | null>(
         id,

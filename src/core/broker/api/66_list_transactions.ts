@@ -47,6 +47,7 @@ function handle(
         if (states.size > 0 && !states.has(state)) continue;
         if (producerIds.size > 0 && !producerIds.has(producerId)) continue;
         if (durationFilter >= 0 && broker.wall - startedAt <= durationFilter) continue;
+        if (!broker.access.isVisible(call, "TransactionalId", transactionalId)) continue;
         listings.push({ transactionalId, producerId, transactionState: state });
       }
       return listings;

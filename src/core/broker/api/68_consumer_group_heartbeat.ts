@@ -29,6 +29,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
   }
   const heartbeat = {
     ...request,
+    caller: { principal: call.principal, clientAddress: call.clientAddress },
     clientId: call.clientId ?? "",
     clientHost: `/${call.clientAddress}`,
   };

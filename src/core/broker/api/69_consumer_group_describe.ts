@@ -12,17 +12,18 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { countdown, truncateGroupId } from "../../coordinator/groups.ts";
 import { type Broker, defineHandler } from "../broker.ts";
-import { allOperations, operationsOmitted } from "./15_describe_groups.ts";
+import { operationsNotRequested } from "./admin.ts";
+
+type Group = Response["groups"][number];
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
   const ids = [...new Set(call.request.groupIds)];
   const groups = ids.map((groupId) => emptyGroup(groupId, ErrorCode.INVALID_GROUP_ID));
-  const authorizedOperations = call.request.includeAuthorizedOperations
-    ? allOperations
-    : operationsOmitted;
   const finishOne = countdown(ids.length, () => broker.reply(call, { throttleTimeMs: 0, groups }));
   for (const [at, groupId] of ids.entries()) {
-    if (groupId === "") {
+    const denial = broker.access.check(call, "Group", groupId);
+    if (denial !== null) groups[at] = emptyGroup(groupId, denial.code);
+    if (denial !== null || groupId === "") {
       finishOne();
       continue;
     }
@@ -31,7 +32,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
       (shard) => shard.describeConsumerGroup(groupId),
       (code, group) => {
         if (group !== null)
-          groups[at] = { ...emptyGroup(groupId, code), ...group, authorizedOperations };
+          groups[at] = authorize(broker, call, { ...emptyGroup(groupId, code), ...group });
         else
           groups[at] = emptyGroup(
             groupId,
@@ -43,7 +44,22 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
   }
 }
 
-function emptyGroup(groupId: string, errorCode: number): Response["groups"][number] {
+/** Withholds the whole group if it is assigned a topic that the caller may not describe. */
+function authorize({ access }: Broker, call: Call<Request>, group: Group): Group {
+  const topics = group.members.flatMap((member) => [
+    ...member.assignment.topicPartitions,
+    ...member.targetAssignment.topicPartitions,
+  ]);
+  if (topics.some(({ topicName }) => access.check(call, "Topic", topicName) !== null))
+    return emptyGroup(group.groupId, ErrorCode.TOPIC_AUTHORIZATION_FAILED);
+  if (!call.request.includeAuthorizedOperations) return group;
+  return {
+    ...group,
+    authorizedOperations: access.authorizedOperations(call, "Group", group.groupId),
+  };
+}
+
+function emptyGroup(groupId: string, errorCode: number): Group {
   const isMissing = errorCode === ErrorCode.GROUP_ID_NOT_FOUND;
   return {
     errorCode,
@@ -54,7 +70,7 @@ function emptyGroup(groupId: string, errorCode: number): Response["groups"][numb
     assignmentEpoch: 0,
     assignorName: "",
     members: [],
-    authorizedOperations: operationsOmitted,
+    authorizedOperations: operationsNotRequested,
   };
 }
 

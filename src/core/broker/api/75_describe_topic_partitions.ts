@@ -13,7 +13,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId, partitionIndex, type Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { isInternalTopic, type Topic, validateTopicName } from "../../metadata/metadata.ts";
-import { noNodes, operationsNotRequested, ReplicaStates, topicOperations } from "./admin.ts";
+import { noNodes, operationsNotRequested, ReplicaStates } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 type TopicResponse = DescribeTopicPartitionsResponse["topics"][number];
@@ -48,16 +48,23 @@ function handle(
     i += 1
   ) {
     const name = names[i] ?? "";
+    if (requested.size === 0 && !broker.access.isVisible(call, "Topic", name)) continue;
+    const denial = broker.access.check(call, "Topic", name);
+    if (denial !== null) {
+      topics.push(errorResponse(name, denial.code, operationsNotRequested));
+      continue;
+    }
+    const operations = broker.access.authorizedOperations(call, "Topic", name);
     const from = cursor !== null && cursor.topicName === name ? cursor.partitionIndex : 0;
     if (remaining === 0)
       return reply(topics, { topicName: name, partitionIndex: partitionIndex(from) });
     const topic = broker.image.topicByName(name);
     if (topic === undefined) {
-      topics.push(errorResponse(name, unknownCode(name), topicOperations));
+      topics.push(errorResponse(name, unknownCode(name), operations));
       continue;
     }
     const to = Math.min(topic.slots.length, from + remaining);
-    topics.push(describe(broker, topic, from, to, replicaStates));
+    topics.push(describe(broker, topic, from, to, replicaStates, operations));
     remaining -= Math.max(0, to - from);
     if (to < topic.slots.length)
       return reply(topics, { topicName: name, partitionIndex: partitionIndex(to) });
@@ -111,6 +118,7 @@ function describe(
   from: number,
   to: number,
   replicaStates: ReplicaStates,
+  operations: number,
 ): TopicResponse {
   const { image } = broker;
   const partitions: TopicResponse["partitions"][number][] = [];
@@ -130,7 +138,7 @@ function describe(
     topicId: topic.id,
     isInternal: topic.internal,
     partitions,
-    topicAuthorizedOperations: topicOperations,
+    topicAuthorizedOperations: operations,
   };
 }
 

@@ -1,6 +1,7 @@
 // Shared by the admin APIs: authorized operations, resource types, broker addresses and replica
 // states.
 
+import type { Denial } from "../../../base/acls.ts";
 import { isOffline, type CommandResult } from "../../../base/commands.ts";
 import { minCopysetOverlap, nodesetOf, type Placement } from "../../../base/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
@@ -9,18 +10,10 @@ import { topicConfigWarning } from "../../../base/ineffective_configs.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import type { ClusterImage, Node } from "../../metadata/metadata.ts";
 import type { Environment } from "../../partition/partition.ts";
+import type { Access } from "../access/access.ts";
 
 /** The value of an authorized operations field that was not requested. */
 export const operationsNotRequested = -2147483648;
-
-// One bit per operation, by AclOperation code: read 3, write 4, create 5, delete 6, alter 7,
-// describe 8, cluster action 9, describe configs 10, alter configs 11, idempotent write 12. Without
-// an authorizer every operation that applies to a resource is allowed.
-
-/** Create, alter, describe, cluster action, describe and alter configs, idempotent write. */
-export const clusterOperations = 0b1_1111_1010_0000;
-/** Read, write, create, delete, alter, describe, describe and alter configs. */
-export const topicOperations = 0b1101_1111_1000;
 
 /** Kafka's resource type codes in the config APIs. */
 export const ResourceType = {
@@ -38,6 +31,17 @@ export const changeResources: ReadonlyMap<number, "topic" | "broker" | "client-m
     [ResourceType.clientMetrics, "client-metrics"],
     [ResourceType.group, "group"],
   ]);
+
+/** Authorizes a config resource. Those other than topics and groups belong to the cluster. */
+export function checkConfigAccess(
+  access: Access,
+  call: Call,
+  { resourceType, resourceName }: { resourceType: number; resourceName: string },
+): Denial | null {
+  if (resourceType === ResourceType.topic) return access.check(call, "Topic", resourceName);
+  if (resourceType === ResourceType.group) return access.check(call, "Group", resourceName);
+  return access.check(call, "Cluster");
+}
 
 /** Warns about configs that are stored but have no effect. */
 export function warnAboutConfig(

@@ -9,6 +9,7 @@ import type { ConfigChange, CommandResult } from "../../../base/commands.ts";
 import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
 import { configWarning } from "../../../base/ineffective_configs.ts";
 import { loggerLevels, loggerNames } from "../../../base/loggers.ts";
+import type { Call } from "../../../base/node_contract.ts";
 import { brokerConfigByName } from "../../metadata/metadata.ts";
 import {
   changeResources,
@@ -16,6 +17,7 @@ import {
   mergeResults,
   ResourceType,
   warnAboutConfig,
+  checkConfigAccess,
 } from "./admin.ts";
 import type { Broker } from "../broker.ts";
 
@@ -39,6 +41,7 @@ export interface AlteredResource {
 
 export function alter(
   broker: Broker,
+  call: Call,
   requested: readonly ResourceToAlter[],
   replace: boolean,
   validateOnly: boolean,
@@ -48,6 +51,8 @@ export function alter(
   const changes: ConfigChange[] = [];
   const localResults = requested.map((resource): CommandResult | null => {
     if (duplicates.has(keyOf(resource))) return invalid("Duplicate resource in the request");
+    const denial = checkConfigAccess(broker.access, call, resource);
+    if (denial !== null) return denial;
     if (resource.resourceType === ResourceType.brokerLogger && !replace)
       return alterLoggers(broker, resource, validateOnly);
     const change = toChange(resource, replace);
@@ -129,7 +134,7 @@ function toChange(requested: ResourceToAlter, replace: boolean): ConfigChange | 
   if (resource === undefined) return `Unsupported resource type ${requested.resourceType}`;
   const operations: ConfigChange["operations"][number][] = [];
   for (const { name, operation, value } of requested.operations) {
-    if (operation === null) return "Unknown operation for config ${name}";
+    if (operation === null) return `Unknown operation for config ${name}`;
     operations.push({ name, operation, value });
   }
   return { resource, name: requested.resourceName, replace, operations };

@@ -61,11 +61,17 @@ const handlers: {
     broker.reply(call, broker.image.topicByName(call.request.name) ?? null);
   },
   ListTopics(broker, call) {
-    broker.reply(call, [...broker.image.topics()]);
+    broker.reply(
+      call,
+      [...broker.image.topics()].filter(({ name }) => broker.access.isVisible(call, "Topic", name)),
+    );
   },
   DescribeEpoch(broker, call) {
     const { topicId, partition, offset } = call.request;
-    const slot = broker.image.topicById(topicId)?.slotOf(partition);
+    const topic = broker.image.topicById(topicId);
+    if (topic === undefined || broker.access.check(call, "Topic", topic.name) !== null)
+      return broker.reply(call, null);
+    const slot = topic.slotOf(partition);
     if (slot === undefined) return broker.reply(call, null);
     const chunk = broker.image.prefixOf(slot).chunks.find(({ end }) => end > offset);
     const placementOffset = chunk === undefined ? offset : chunk.end - 1;

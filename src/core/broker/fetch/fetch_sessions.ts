@@ -51,12 +51,14 @@ export function partKey(name: string, id: TopicId, partition: PartitionIndex): s
 
 export class FetchSession {
   readonly id: number;
+  readonly principal: string;
   epoch = 1;
   lastUsed = 0;
   /** A fetch is in flight and is using `parts`. */
   isBusy = false;
   readonly parts = new Map<string, FetchPartition>();
-  constructor(id: number) {
+  constructor(id: number, principal: string) {
+    this.principal = principal;
     this.id = id;
   }
 
@@ -94,14 +96,14 @@ export class FetchSessions {
   }
 
   /** Creates a session. Returns null if the cache has no space for it. */
-  open(parts: readonly FetchPartition[], now: number): FetchSession | null {
+  open(principal: string, parts: readonly FetchPartition[], now: number): FetchSession | null {
     if (parts.length > fetchSessionPartitionsMax) return null;
     // Do not cache names that are too long to be topics.
     if (parts.some((part) => part.name.length > topicNameMax)) return null;
     while (this.#isFull(parts.length)) if (!this.#evict(now)) return null;
     let id = 0;
     while (id === 0 || this.#sessions.has(id)) id = this.#random.below(0x7fffffff);
-    const session = new FetchSession(id);
+    const session = new FetchSession(id, principal);
     for (const part of parts) session.parts.set(partKey(part.name, part.id, part.partition), part);
     session.lastUsed = now;
     this.#sessions.set(id, session);

@@ -25,6 +25,7 @@ import type { Call, ReadOutcome, ReadPart } from "../../../base/node_contract.ts
 import type { FetchRequest, FetchResponse } from "../../../../proto/kafka/01_fetch.ts";
 import type { Random } from "../../../base/random.ts";
 import type { Environment, Partitions, StableRange } from "../../partition/partition.ts";
+import type { Access } from "../access/access.ts";
 import type { TopicCounts } from "../topic_counts.ts";
 import { endpointsOf, hintOf, noHint } from "../api/leader_hints.ts";
 import { type FetchPartition, type FetchSession, FetchSessions } from "./fetch_sessions.ts";
@@ -32,6 +33,7 @@ import { IsolationLevel } from "../../../wire/markers.ts";
 
 interface FetchHost extends Environment {
   readonly partitions: Partitions;
+  readonly access: Access;
   readonly random: Random;
   readonly topicCounts: TopicCounts;
 }
@@ -122,7 +124,7 @@ export class Fetches {
     const { maxWaitMs, maxBytes } = call.request;
     const job = new FetchJob(call, parts, session, incremental, {
       deadline: this.#broker.now + Math.min(Math.max(0, maxWaitMs), fetchWaitMsMax),
-      bytesMax: Math.min(Math.max(0, maxBytes), this.#bytesMax),
+      bytesMax: Math.min(Math.max(0, maxBytes), this.#bytesMax, call.quotaBytes ?? Infinity),
     });
     if (session !== null) session.isBusy = true;
     // Track it even when it is not parked, because the connection may close during a read.
@@ -184,7 +186,7 @@ export class Fetches {
       if (pending === 0) then();
     };
     for (const part of job.parts) {
-      this.#resolve(part);
+      this.#resolve(part, job.call);
       const slot = part.slot as Slot; // proof: set by resolve
       if (slot < 0 || broker.partitions.isOpen(slot) || this.#isRecovering(slot)) continue;
       pending += 1;
@@ -193,9 +195,25 @@ export class Fetches {
     opened();
   }
 
-  #resolve(part: FetchPartition): void {
+  /** Nodes do not replicate with Fetch, so a replica id changes only the required permission. */
+  #isDenied(call: FetchCall, topic: string): boolean {
+    const { access } = this.#broker;
+    const isReplica = call.request.replicaId >= 0 || call.request.replicaState.replicaId >= 0;
+    return (
+      (isReplica ? access.check(call, "Cluster") : access.check(call, "Topic", topic)) !== null
+    );
+  }
+
+  /** Runs before every read, so a long poll returns nothing that was written after a revocation. */
+  #resolve(part: FetchPartition, call: FetchCall): void {
     const image = this.#broker.image;
     const topic = part.id === noTopicId ? image.topicByName(part.name) : image.topicById(part.id);
+    const name = part.id === noTopicId ? part.name : topic?.name;
+    if (name !== undefined && this.#isDenied(call, name)) {
+      part.slot = -1;
+      part.code = ErrorCode.TOPIC_AUTHORIZATION_FAILED;
+      return;
+    }
     const slot = topic?.slots[part.partition];
     part.slot = slot ?? -1;
     if (slot !== undefined) part.code = ErrorCode.NONE;
@@ -328,7 +346,7 @@ export class Fetches {
   #validatePartition(part: FetchPartition, job: FetchJob): void {
     const { rackId } = job.call.request;
     const { partitions, image } = this.#broker;
-    this.#resolve(part);
+    this.#resolve(part, job.call);
     part.highWatermark = -1;
     part.logStart = -1;
     part.divergingEpoch = -1;

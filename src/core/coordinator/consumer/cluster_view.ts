@@ -1,12 +1,13 @@
 // The part of the metadata image that consumer groups read.
 
 import type { TopicId } from "../../../base/ids.ts";
-import type { Configs, Topic } from "../../metadata/metadata.ts";
+import type { Configs, Topic, Authorizer } from "../../metadata/metadata.ts";
 import type { Assignment } from "./assignment.ts";
 
 export interface ClusterView {
   readonly index: number;
   readonly configs: Pick<Configs, "brokerValue" | "brokerNumber" | "groupNumber">;
+  readonly authorizer: Pick<Authorizer, "isEnabled" | "isAllowed" | "version">;
   topicByName(name: string): Topic | undefined;
   topicById(id: TopicId): Topic | undefined;
   /** Returns the same array until a topic is created or deleted. */

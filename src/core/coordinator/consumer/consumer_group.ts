@@ -12,6 +12,7 @@
 
 import { assertNever } from "../../../base/assert.ts";
 import type { TopicId } from "../../../base/ids.ts";
+import type { Caller } from "../../../base/node_contract.ts";
 import { Assignment } from "./assignment.ts";
 import { type Change, sizeOf, type ValueOf } from "./records.ts";
 
@@ -129,6 +130,8 @@ export class ConsumerGroup {
   checkedIndex = -1;
   /** Soft state: the version of the topic list against which the regexes were last queued. */
   regexVersion = -1;
+  /** Soft state: the last member with a regex that sent a heartbeat. Its ACLs limit the matches. */
+  regexCaller: Caller | null = null;
 
   constructor(id: string) {
     this.id = id;

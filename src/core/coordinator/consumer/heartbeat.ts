@@ -6,6 +6,7 @@ import type {
 } from "../../../../proto/kafka/68_consumer_group_heartbeat.ts";
 import { ErrorCode, truncateMessage } from "../../../base/error_code.ts";
 import { groupsPerShardMax } from "../../../base/limits.ts";
+import type { Caller } from "../../../base/node_contract.ts";
 import { compileRegex } from "../../../base/regex.ts";
 import { uuid } from "../group/join.ts";
 import type { Operation } from "../group/operation.ts";
@@ -24,6 +25,7 @@ import { upgrade } from "./migration.ts";
 import { isSame, sizeOf } from "./records.ts";
 
 export interface ConsumerHeartbeat extends ConsumerGroupHeartbeatRequest {
+  readonly caller: Caller;
   readonly clientId: string;
   readonly clientHost: string;
 }
@@ -186,6 +188,7 @@ function accept(
   request: ConsumerHeartbeat,
 ): Response {
   const { group, cluster } = writer;
+  if (metadata.subscribedTopicRegex) group.regexCaller = request.caller;
   const before = group.members.get(memberId)?.current.assigned ?? noPartitions;
   const { epoch, assigned } = updateMember(
     writer,

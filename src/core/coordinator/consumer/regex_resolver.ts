@@ -38,14 +38,15 @@ export class RegexResolver {
     if (groups?.delete(group) && groups.size === 0) this.#queue.delete(regex);
   }
 
-  /** Queues all of the group's regexes if the list of topics has changed. */
+  /** Queues all of the group's regexes if the topics or the ACLs have changed. */
   refresh(group: ConsumerGroup): void {
     if (group.regexes.size === 0) return;
     const names = this.#cluster.topicNames();
     if (names !== this.#names) this.#version += 1;
     this.#names = names;
-    if (group.regexVersion === this.#version) return;
-    group.regexVersion = this.#version;
+    const version = this.#version + this.#cluster.authorizer.version;
+    if (group.regexVersion === version) return;
+    group.regexVersion = version;
     for (const regex of group.regexes.keys()) this.enqueue(group, regex);
   }
 

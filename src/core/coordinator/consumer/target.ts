@@ -79,13 +79,18 @@ export function refreshTopics(writer: GroupWriter): void {
 export function resolveRegexes(state: ShardState, operation: Operation): void {
   const resolution = state.regexResolver.advance();
   if (resolution === null) return;
-  const { regex, topics, groups } = resolution;
-  const bytes = sizeOf(topics);
+  const { regex, groups } = resolution;
   for (const group of groups) {
     const writer = GroupWriter.open(state, operation, group.id);
     if (writer?.group !== group || !group.regexes.has(regex)) continue;
+    const topics = describableTopics(writer, resolution.topics);
+    if (topics === null) {
+      group.regexVersion = -1;
+      continue;
+    }
     const previous = group.resolved.get(regex);
     if (previous !== undefined && isSame([...previous], topics)) continue;
+    const bytes = sizeOf(topics);
     if (!canStore(writer, bytes, bytes)) {
       group.regexVersion = -1;
       continue;
@@ -94,6 +99,18 @@ export function resolveRegexes(state: ShardState, operation: Operation): void {
     writer.write({ type: "regex", subject: regex, value });
     bumpEpoch(writer, "the topics that match a regex changed");
   }
+}
+
+/** Null until a member with a regex has sent a heartbeat to this coordinator. */
+function describableTopics(
+  { cluster: { authorizer }, group: { regexCaller } }: GroupWriter,
+  topics: readonly string[],
+): readonly string[] | null {
+  if (!authorizer.isEnabled) return topics;
+  return (
+    regexCaller &&
+    topics.filter((name) => authorizer.isAllowed(regexCaller, "Describe", "Topic", name))
+  );
 }
 
 /** Logs the reason if not. The group then keeps its previous assignment. */

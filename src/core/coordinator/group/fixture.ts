@@ -31,6 +31,7 @@ const testSettings: GroupSettings = {
   cluster: {
     index: 0,
     configs: { brokerValue: () => null, brokerNumber: () => 0, groupNumber: () => 0 },
+    authorizer: { isEnabled: false, isAllowed: () => true, version: 0 },
     topicByName: () => undefined,
     topicById: () => undefined,
     topicNames: () => [],

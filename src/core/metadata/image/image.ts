@@ -26,6 +26,8 @@ import {
 import type { Prefix } from "../../../base/prefix.ts";
 import type { Settings } from "../../../base/settings.ts";
 import type { MetadataRecord, MetadataRecordOf } from "../../../../proto/records/metadata.ts";
+import { Authorizer } from "../access/authorizer.ts";
+import { QuotaTable } from "../access/quota_table.ts";
 import { ConfigResource, Configs } from "../configs/configs.ts";
 import { Reassignments } from "./reassignments.ts";
 import { partitionEpochs, renumberPlacements } from "./partition_epochs.ts";
@@ -135,10 +137,13 @@ export class ClusterImage {
   /** The snapshot being read is not newer than this image. */
   #isSkippingSnapshot = false;
   readonly settings: Settings;
+  readonly authorizer: Authorizer;
+  readonly quotas = new QuotaTable();
 
   constructor(settings: Settings) {
     this.settings = settings;
     this.configs = new Configs(settings);
+    this.authorizer = new Authorizer(settings);
   }
 
   /** The index of the last applied record, or 0. */
@@ -387,6 +392,12 @@ export class ClusterImage {
         return this.#changeConfigs(record, onChange);
       case "producer-ids":
         return this.#allocateProducerIds(record);
+      case "acls":
+        this.authorizer.apply(record.added, record.removed);
+        return true;
+      case "quotas":
+        for (const change of record.changes) this.quotas.apply(change);
+        return true;
       case "seals":
         return this.#eachPartition(record.topics, onChange, (slot, seal) =>
           this.#partitions.seal(slot, seal.target, seal.epoch, seal.end, seal.lossPossible),
@@ -698,6 +709,8 @@ export class ClusterImage {
     this.#isSkippingSnapshot = record.index <= this.#index;
     if (this.#isSkippingSnapshot) return "old";
     assert(this.#snapshot === null, "a snapshot ends before the next one begins");
+    this.authorizer.beginSnapshot();
+    this.quotas.entries.clear();
     const topics = new Set(this.#byId.keys());
     this.#snapshot = { records: 0, topics, nodes: new Set(this.#nodes.keys()) };
     if (this.#index > 0) this.#clearConfigs();
@@ -774,6 +787,7 @@ export class ClusterImage {
     assert(this.#snapshot.records === record.records + 1, "the snapshot's record count matches");
     const { topics, nodes } = this.#snapshot;
     this.#snapshot = null;
+    this.authorizer.endSnapshot();
     for (const id of topics) this.#deleteTopic(id, onChange);
     for (const node of nodes) {
       this.#nodes.delete(node);

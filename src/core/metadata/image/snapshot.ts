@@ -39,6 +39,12 @@ export function snapshotRecords(image: ClusterImage, emit: (record: MetadataReco
   }
   for (const topic of image.topics()) snapshotTopic(image, topic, count);
   count({ kind: "producer-ids", first: image.nextProducerId, count: 0 });
+  for (const acl of image.authorizer.acls.values())
+    count({ kind: "acls", added: [acl], removed: [] });
+  for (const { entity, values } of image.quotas.entries.values()) {
+    const ops = Array.from(values, ([key, value]) => ({ key, value, remove: false }));
+    count({ kind: "quotas", changes: [{ entity, ops }] });
+  }
   emit({ kind: "snapshot-end", records });
 }
 

@@ -8,6 +8,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { keyedProducerIdMin } from "../../../base/ids.ts";
 import type { Random } from "../../../base/random.ts";
 import type { ClusterImage } from "../image/image.ts";
+import { planCreateAcls, planDeleteAcls } from "./plan_acls.ts";
 import { planConfigs } from "./plan_configs.ts";
 import { planDrain, planLiveness, planRegister, planUnregister } from "./plan_nodes.ts";
 import {
@@ -20,6 +21,7 @@ import {
   planTrims,
 } from "./plan_partitions.ts";
 import { planPrefix } from "./plan_prefix.ts";
+import { planQuotas } from "./plan_quotas.ts";
 import { planCreatePartitions, planCreateTopics, planDeleteTopics } from "./plan_topics.ts";
 import { success, type Plan } from "./plan_result.ts";
 
@@ -47,6 +49,12 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
       return planConfigs(image, command, random);
     case "allocate-producer-ids":
       return planProducerIds(image, command);
+    case "create-acls":
+      return planCreateAcls(image.authorizer.acls, command.acls);
+    case "delete-acls":
+      return planDeleteAcls(image.authorizer.acls, command.filters);
+    case "alter-quotas":
+      return planQuotas(image.quotas, command.changes, command.validateOnly);
     case "commit-seals":
       return planSeals(command);
     case "soft-bumps":

@@ -309,6 +309,7 @@ export function groupRoutes(gateway: Gateway) {
       async ({ session, params, body }) => {
         await awaitCoordinator(session, params.group);
         await commitOffsets(session, params.group, body.offsets);
+        session.audit("ResetOffsets", { ...params, ...body });
         return computeLag(session, params.group, []);
       },
       {

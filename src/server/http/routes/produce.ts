@@ -236,7 +236,7 @@ async function produceRecords(
   const parameters = [mediaType, query.key, query.partition, query.timestamp].map((value) =>
     String(value ?? ""),
   );
-  const conditions = conditionsOf(request, () => [...parameters, ...payload]);
+  const conditions = conditionsOf(session.caller, request, () => [...parameters, ...payload]);
   const pending = sendRecords(
     new RecordBatcher(session, topic, acks, conditions),
     records,

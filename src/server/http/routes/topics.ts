@@ -1,9 +1,8 @@
 // Routes for managing topics, their configs and their partitions.
 
 import { type Static, Type } from "@sinclair/typebox";
-import { isOffline } from "../../../base/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { none, noTopicId, offset } from "../../../base/ids.ts";
+import { none, noTopicId, offset, nodeId } from "../../../base/ids.ts";
 import { stringBytesMax, partitionsPerCommandMax } from "../../../base/limits.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import { combineStorage } from "../../../wire/topic_storage.ts";
@@ -30,6 +29,7 @@ import {
   strictObject,
   topicNameSchema,
 } from "../schemas.ts";
+import { describeCluster } from "./cluster.ts";
 
 const topicResource = 2;
 const ConfigOperation = { set: 0, delete: 1 } as const;
@@ -121,7 +121,7 @@ const partitionsResponse = responseSchema(
 const updateProblems = problems(...bodyErrors, 404, 504);
 
 /** Returns a successful result, or throws the problem for its error code. */
-function checkResult<T extends { errorCode: number; errorMessage?: string | null }>(
+export function checkResult<T extends { errorCode: number; errorMessage?: string | null }>(
   result: T | undefined,
 ): T {
   if (result?.errorCode === ErrorCode.NONE) return result;
@@ -241,11 +241,12 @@ async function describePartitions(session: Session, name: string) {
 
 async function describeStorage(session: Session, name: string) {
   const topic = session.topic(name).name;
-  const { nodes } = await session.request("DescribeNodes", {});
+  const { brokers } = await describeCluster(session);
   const responses = await Promise.allSettled(
-    [...nodes]
-      .filter(([, { state }]) => !isOffline(state))
-      .map(async ([node]) => ({
+    brokers
+      .filter(({ isFenced }) => !isFenced)
+      .map(({ brokerId }) => nodeId(brokerId))
+      .map(async (node) => ({
         node,
         ...(await session.requestAt(node, "DescribeStorage", { topic })),
       })),

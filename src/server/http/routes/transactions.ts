@@ -3,6 +3,7 @@
 import { type Static, Type } from "@sinclair/typebox";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none } from "../../../base/ids.ts";
+import { internalCaller } from "../../../base/node_contract.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Problem, problemOf } from "../../gateway/problems.ts";
 import { partitionOf, type Session } from "../../gateway/session.ts";
@@ -50,7 +51,7 @@ async function describe(
 ): Promise<Static<typeof description>> {
   // Without the topic there is no coordinator, and a read should not create one.
   const [found] =
-    session.findTopic("__transaction_state") === undefined
+    session.gateway.describeTopic(internalCaller, "__transaction_state") === null
       ? []
       : (await session.request("DescribeTransactions", { transactionalIds: [transactionalId] }))
           .transactionStates;
@@ -156,6 +157,7 @@ export function transactionRoutes(gateway: Gateway) {
       "/v1/transactions/:id/abort",
       async ({ session, params, status }) => {
         await abort(session, params.id);
+        session.audit("AbortTransaction", { transactionalId: params.id });
         return status(204, undefined);
       },
       {

@@ -1,0 +1,159 @@
+// Applies the rules of api_rules.ts to calls, and reports denials to the audit log.
+
+import {
+  type AclOperation,
+  aclOperations,
+  type Action,
+  clusterResource,
+  Denial,
+  type GuardedType,
+} from "../../../base/acls.ts";
+import { assert } from "../../../base/assert.ts";
+import type { Call, Caller } from "../../../base/node_contract.ts";
+import { codeOf } from "../../../wire/acls.ts";
+import { apiOf } from "../../../wire/apis.ts";
+import { defaultOf, isPresent, membersOf } from "../../../wire/layout.ts";
+import type { Environment } from "../../partition/partition.ts";
+
+export interface ApiError {
+  readonly errorCode: number;
+  readonly errorMessage: string;
+}
+
+export interface Rule<Q, R> {
+  /** Checked in order before the handler runs. The first denial fails the whole request. */
+  requires?(request: Q, version: number): readonly Action[];
+  /** The fields of that failure's response, besides its top-level error and the defaults. */
+  denied?(request: Q, error: ApiError, version: number): Partial<R>;
+  /** Needed on each resource in the request or the listing. The handler applies it through `Access`. */
+  readonly each?: Partial<Record<GuardedType, AclOperation>>;
+  /** This operation on the cluster is sufficient in place of the above. */
+  readonly orCluster?: AclOperation;
+  /** The request is an admin change, which the audit log records. */
+  readonly isAudited?: true;
+}
+
+/** By API key. */
+export type RulesByKey = ReadonlyMap<number, Rule<unknown, object> & { readonly api: string }>;
+
+const configOperations = ["DescribeConfigs", "AlterConfigs"] as const;
+const supportedOperations = {
+  Topic: ["Read", "Write", "Create", "Delete", "Alter", "Describe", ...configOperations],
+  Group: ["Read", "Delete", "Describe", ...configOperations],
+  Cluster: ["Create", "Alter", "Describe", "ClusterAction", "IdempotentWrite", ...configOperations],
+} as const;
+
+export class Access {
+  readonly #host: Environment;
+  readonly #rules: RulesByKey;
+  /** The last `check` of this step. Handlers repeat it for each partition of a topic. */
+  #last: { call: Call; type: GuardedType; name: string; denial: Denial | null } | null = null;
+
+  constructor(host: Environment, rules: RulesByKey) {
+    this.#host = host;
+    this.#rules = rules;
+  }
+
+  ruleOf({ apiKey }: Pick<Call, "apiKey">) {
+    const rule = this.#rules.get(apiKey);
+    assert(rule !== undefined, "every API has an access rule");
+    return rule;
+  }
+
+  /** Checks what the whole request requires. If that is denied, responds and returns false. */
+  admit(call: Call): boolean {
+    if (!this.#host.image.authorizer.isEnabled) return true;
+    const actions = this.ruleOf(call).requires?.(call.request, call.version);
+    const denied = actions?.find((action) => !this.isAllowed(call, action));
+    if (denied === undefined) return true;
+    this.#host.effects.reply(call, this.#deniedResponse(call, this.deny(call, denied)));
+    return false;
+  }
+
+  /** Checks one resource that the request names. Returns null if it is allowed. */
+  check(call: Call, type: GuardedType, name = clusterResource): Denial | null {
+    if (!this.#host.image.authorizer.isEnabled) return null;
+    const last = this.#last;
+    if (last?.call === call && last.type === type && last.name === name) return last.denial;
+    const action = this.#actionOf(call, type, name);
+    const denial = this.isAllowed(call, action) ? null : this.deny(call, action);
+    this.#last = { call, type, name, denial };
+    return denial;
+  }
+
+  /** Like `check`, for listings. Hiding a resource is not audited. */
+  isVisible(call: Call, type: GuardedType, name: string): boolean {
+    return (
+      !this.#host.image.authorizer.isEnabled ||
+      this.isAllowed(call, this.#actionOf(call, type, name))
+    );
+  }
+
+  /** Whether the action, or else the operation `orCluster` on the cluster, is allowed. */
+  isAllowed(
+    call: Call,
+    [operation, type, name]: Action,
+    orCluster = this.ruleOf(call).orCluster,
+  ): boolean {
+    const { authorizer } = this.#host.image;
+    if (authorizer.isAllowed(call, operation, type, name)) return true;
+    return (
+      orCluster !== undefined && authorizer.isAllowed(call, orCluster, "Cluster", clusterResource)
+    );
+  }
+
+  /** Records a denial in the audit log. */
+  deny(call: Call, action: Action): Denial {
+    const [operation, resourceType, resourceName] = action;
+    const { api } = this.ruleOf(call);
+    this.#host.effects.recordAudit("authorization-denied", call, {
+      api,
+      operation,
+      resourceType,
+      resourceName,
+    });
+    return new Denial(call.principal, action);
+  }
+
+  /** One bit for each allowed operation, by its code (KIP-430). 0 unless Describe is allowed. */
+  authorizedOperations(
+    caller: Caller,
+    type: keyof typeof supportedOperations,
+    name = clusterResource,
+  ): number {
+    const { authorizer } = this.#host.image;
+    if (!authorizer.isAllowed(caller, "Describe", type, name)) return 0;
+    let bits = 0;
+    for (const operation of supportedOperations[type])
+      if (authorizer.isAllowed(caller, operation, type, name))
+        bits |= 1 << codeOf(aclOperations, operation);
+    return bits;
+  }
+
+  endStep(): void {
+    this.#last = null;
+  }
+
+  #actionOf(call: Call, type: GuardedType, name: string): Action {
+    const operation = this.ruleOf(call).each?.[type];
+    assert(operation !== undefined, "a handler checks only the resource types of its rule");
+    return [operation, type, name];
+  }
+
+  /** A gateway API has no schema, and responds with the denial itself. */
+  #deniedResponse(call: Call, denial: Denial): object {
+    const api = apiOf(call.apiKey);
+    if (api === undefined) return denial;
+    const error = { errorCode: denial.code, errorMessage: denial.message };
+    const fields: Record<string, unknown> = {
+      ...error,
+      ...this.ruleOf(call).denied?.(call.request, error, call.version),
+    };
+    return Object.fromEntries(
+      membersOf(api.response.root.spec).map(([name, field]) => [
+        name,
+        name in fields && isPresent(field, call.version) ? fields[name] : defaultOf(field),
+      ]),
+    );
+  }
+}

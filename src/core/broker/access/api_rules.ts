@@ -1,0 +1,136 @@
+// What each API requires of its caller. An API without a rule does not compile. HTTP and RPC
+// requests become calls to these APIs, so the rules also cover forwarded requests and open streams.
+// Source: "Operations and Resources on Protocols" in Kafka's security documentation.
+
+import type { RequestOf, ResponseOf } from "../../../../proto/schema.ts";
+import { type AclOperation, type Action, clusterResource } from "../../../base/acls.ts";
+import { none } from "../../../base/ids.ts";
+import type { ApiName, apis } from "../../../wire/apis.ts";
+import type { GatewayApis } from "../api/gateway_apis.ts";
+import type { Rule } from "./access.ts";
+import * as deny from "./denied_responses.ts";
+
+type Rules = {
+  readonly [N in ApiName]: Rule<RequestOf<(typeof apis)[N]>, ResponseOf<(typeof apis)[N]>>;
+} & { readonly [N in keyof GatewayApis]: Rule<GatewayApis[N]["request"], never> };
+
+function onCluster(operation: AclOperation) {
+  return { requires: (): Action[] => [[operation, "Cluster", clusterResource]] };
+}
+
+function onGroup(operation: AclOperation) {
+  return {
+    requires: ({ groupId }: { groupId: string }): Action[] => [[operation, "Group", groupId]],
+  };
+}
+
+function onConfigs(operation: AclOperation) {
+  return { each: { Topic: operation, Group: operation, Cluster: operation } };
+}
+
+function writeTransaction({ transactionalId }: { transactionalId: string | null }): Action[] {
+  return transactionalId === null ? [] : [["Write", "TransactionalId", transactionalId]];
+}
+
+function commitInTransaction(request: { transactionalId: string; groupId: string }): Action[] {
+  return [...writeTransaction(request), ["Read", "Group", request.groupId]];
+}
+
+const unrestricted = {};
+const describeTopics = { each: { Topic: "Describe" } } as const;
+const alterCluster = { ...onCluster("Alter"), isAudited: true } as const;
+
+export const apiRules: Rules = {
+  Produce: { each: { TransactionalId: "Write", Topic: "Write" } },
+  // The cluster is checked in place of the topics if the request has a replica id.
+  Fetch: { each: { Topic: "Read", Cluster: "ClusterAction" } },
+  ListOffsets: describeTopics,
+  // Creating a topic automatically also requires what CreateTopics does.
+  Metadata: describeTopics,
+  OffsetCommit: { ...onGroup("Read"), each: { Topic: "Read" }, denied: deny.offsetCommit },
+  OffsetFetch: { each: { Group: "Describe", Topic: "Describe" } },
+  FindCoordinator: { each: { Group: "Describe", TransactionalId: "Describe" } },
+  JoinGroup: { ...onGroup("Read"), denied: deny.joinGroup },
+  Heartbeat: onGroup("Read"),
+  LeaveGroup: onGroup("Read"),
+  SyncGroup: onGroup("Read"),
+  DescribeGroups: { each: { Group: "Describe" } },
+  ListGroups: { each: { Group: "Describe" }, orCluster: "Describe" },
+  ApiVersions: unrestricted,
+  CreateTopics: { each: { Topic: "Create" }, orCluster: "Create", isAudited: true },
+  DeleteTopics: { each: { Topic: "Delete" }, orCluster: "Delete", isAudited: true },
+  DeleteRecords: { each: { Topic: "Delete" }, isAudited: true },
+  // Without a transactional id, the handler requires IdempotentWrite, or Write on any topic.
+  InitProducerId: {
+    requires: writeTransaction,
+    each: { Cluster: "IdempotentWrite" },
+    denied: () => ({ producerId: none, producerEpoch: none }),
+  },
+  OffsetForLeaderEpoch: { ...describeTopics, orCluster: "ClusterAction" },
+  AddPartitionsToTxn: {
+    requires: ({ v3AndBelowTransactionalId: transactionalId }, version) =>
+      version >= 4 ? onCluster("ClusterAction").requires() : writeTransaction({ transactionalId }),
+    each: { Topic: "Write" },
+    denied: deny.addPartitionsToTxn,
+  },
+  AddOffsetsToTxn: { requires: commitInTransaction },
+  EndTxn: { requires: writeTransaction },
+  WriteTxnMarkers: { ...alterCluster, orCluster: "ClusterAction", denied: deny.writeTxnMarkers },
+  TxnOffsetCommit: {
+    requires: commitInTransaction,
+    each: { Topic: "Read" },
+    denied: deny.offsetCommit,
+  },
+  DescribeAcls: onCluster("Describe"),
+  CreateAcls: {
+    ...alterCluster,
+    denied: ({ creations }, error) => ({ results: creations.map(() => error) }),
+  },
+  DeleteAcls: {
+    ...alterCluster,
+    denied: ({ filters }, error) => ({
+      filterResults: filters.map(() => ({ ...error, matchingAcls: [] })),
+    }),
+  },
+  DescribeConfigs: onConfigs("DescribeConfigs"),
+  AlterConfigs: { ...onConfigs("AlterConfigs"), isAudited: true },
+  DescribeLogDirs: onCluster("Describe"),
+  CreatePartitions: { each: { Topic: "Alter" }, isAudited: true },
+  DeleteGroups: { each: { Group: "Delete" }, isAudited: true },
+  ElectLeaders: { ...alterCluster, denied: deny.electLeaders },
+  IncrementalAlterConfigs: { ...onConfigs("AlterConfigs"), isAudited: true },
+  AlterPartitionReassignments: { ...alterCluster, denied: deny.alterReassignments },
+  ListPartitionReassignments: onCluster("Describe"),
+  OffsetDelete: { ...onGroup("Delete"), each: { Topic: "Read" }, isAudited: true },
+  DescribeClientQuotas: onCluster("DescribeConfigs"),
+  AlterClientQuotas: {
+    ...onCluster("AlterConfigs"),
+    isAudited: true,
+    denied: ({ entries }, error) => ({
+      entries: entries.map(({ entity }) => ({ ...error, entity })),
+    }),
+  },
+  DescribeQuorum: onCluster("Describe"),
+  DescribeCluster: unrestricted,
+  DescribeProducers: { each: { Topic: "Read" } },
+  UnregisterBroker: alterCluster,
+  DescribeTransactions: { each: { TransactionalId: "Describe", Topic: "Describe" } },
+  ListTransactions: { each: { TransactionalId: "Describe" } },
+  ConsumerGroupHeartbeat: {
+    requires: ({ groupId, subscribedTopicNames }) => [
+      ["Read", "Group", groupId],
+      ...(subscribedTopicNames ?? []).map((name): Action => ["Describe", "Topic", name]),
+    ],
+  },
+  ConsumerGroupDescribe: { each: { Group: "Describe", Topic: "Describe" } },
+  ListConfigResources: onCluster("DescribeConfigs"),
+  DescribeTopicPartitions: describeTopics,
+  DescribeCopysets: describeTopics,
+  DescribeStorage: { requires: ({ topic }) => [["Describe", "Topic", topic]] },
+
+  DescribeTopic: { requires: ({ name }) => [["Describe", "Topic", name]] },
+  ListTopics: describeTopics,
+  DescribeEpoch: describeTopics,
+  DescribeNodes: onCluster("Describe"),
+  AlterNode: alterCluster,
+};

@@ -1,0 +1,107 @@
+// The cluster's ACLs, indexed by resource pattern and then by principal, so that the cost of a
+// decision does not depend on the ACLs of other resources and principals.
+
+import type { Acl, AclFilter } from "../../../base/acls.ts";
+
+/** The ACLs of one resource pattern, by principal. Never empty. */
+export type PatternAcls = Map<string, Set<Acl>>;
+
+class TypeIndex {
+  readonly Literal = new Map<string, PatternAcls>();
+  readonly Prefixed = new Map<string, PatternAcls>();
+  /** The distinct lengths of the prefixes. Null after an ACL is added. */
+  prefixLengths: readonly number[] | null = null;
+}
+
+export class AclSet {
+  readonly #byKey = new Map<string, Acl>();
+  readonly #byType = new Map<Acl["resourceType"], TypeIndex>();
+
+  get size(): number {
+    return this.#byKey.size;
+  }
+
+  /** In creation order. */
+  values(): MapIterator<Acl> {
+    return this.#byKey.values();
+  }
+
+  has(acl: Acl): boolean {
+    return this.#byKey.has(keyOf(acl));
+  }
+
+  add(acl: Acl): void {
+    if (this.has(acl)) return;
+    this.#byKey.set(keyOf(acl), acl);
+    const index = this.#byType.get(acl.resourceType) ?? new TypeIndex();
+    const pattern: PatternAcls = index[acl.patternType].get(acl.resourceName) ?? new Map();
+    pattern.set(acl.principal, (pattern.get(acl.principal) ?? new Set<Acl>()).add(acl));
+    index[acl.patternType].set(acl.resourceName, pattern);
+    index.prefixLengths = null;
+    this.#byType.set(acl.resourceType, index);
+  }
+
+  delete(acl: Acl): void {
+    const stored = this.#byKey.get(keyOf(acl));
+    if (stored === undefined) return;
+    this.#byKey.delete(keyOf(acl));
+    const patterns = this.#byType.get(acl.resourceType)?.[acl.patternType];
+    const pattern = patterns?.get(acl.resourceName);
+    const entries = pattern?.get(acl.principal);
+    entries?.delete(stored);
+    if (entries?.size === 0) pattern?.delete(acl.principal);
+    if (pattern?.size === 0) patterns?.delete(acl.resourceName);
+  }
+
+  /** Takes constant time for an exact filter, and scans all ACLs otherwise. */
+  find(filter: AclFilter): Acl[] {
+    if (!isExact(filter))
+      return this.values()
+        .filter((acl) => isMatch(filter, acl))
+        .toArray();
+    const acl = this.#byKey.get(keyOf(filter));
+    return acl === undefined ? [] : [acl];
+  }
+
+  /** The literal, wildcard and prefixed patterns that apply to a resource. */
+  patternsOf(type: Acl["resourceType"], name: string): PatternAcls[] {
+    const index = this.#byType.get(type);
+    if (index === undefined) return [];
+    index.prefixLengths ??= [...new Set(index.Prefixed.keys().map(({ length }) => length))];
+    const patterns = [index.Literal.get(name), index.Literal.get("*")];
+    for (const length of index.prefixLengths)
+      if (length <= name.length) patterns.push(index.Prefixed.get(name.slice(0, length)));
+    return patterns.filter((pattern) => pattern !== undefined);
+  }
+}
+
+export function isExact(filter: AclFilter): boolean {
+  return filter.patternType !== "Match" && !Object.values(filter).includes(null);
+}
+
+const plainFields = ["resourceType", "principal", "host", "operation", "permission"] as const;
+
+function keyOf(acl: AclFilter): string {
+  return JSON.stringify([
+    acl.patternType,
+    acl.resourceName,
+    ...plainFields.map((field) => acl[field]),
+  ]);
+}
+
+function isMatch(filter: AclFilter, acl: Acl): boolean {
+  return (
+    isPatternMatch(filter, acl) &&
+    plainFields.every((field) => filter[field] === null || filter[field] === acl[field])
+  );
+}
+
+function isPatternMatch({ patternType, resourceName: name }: AclFilter, acl: Acl): boolean {
+  const isSameName = name === null || name === acl.resourceName;
+  if (patternType !== "Match")
+    return isSameName && (patternType === null || patternType === acl.patternType);
+  if (name === null || isSameName) return true;
+  return acl.patternType === "Literal"
+    ? acl.resourceName === "*"
+    : name.startsWith(acl.resourceName);
+}

@@ -1,0 +1,116 @@
+// Decides whether a caller may perform an operation, by the rules of Kafka's StandardAuthorizer
+// (KIP-801): a super user may do anything, a matching Deny beats any Allow, and the default is to
+// deny. Decisions are not cached, so a change applies to the next request.
+
+import type { Acl, AclOperation, GuardedType } from "../../../base/acls.ts";
+import { addressBits, rangeBits } from "../../../base/ip_bits.ts";
+import { type Caller, internalCaller } from "../../../base/node_contract.ts";
+import type { Settings } from "../../../base/settings.ts";
+import { AclSet } from "./acl_set.ts";
+
+const everyone = "User:*";
+const parsedHostsMax = 10_000;
+
+/** Allowing the key also allows the value. Denying it does not deny the value. */
+const implied: Partial<Record<AclOperation, AclOperation>> = {
+  Read: "Describe",
+  Write: "Describe",
+  Delete: "Describe",
+  Alter: "Describe",
+  AlterConfigs: "DescribeConfigs",
+};
+
+export class Authorizer {
+  /** If false, everything is allowed. */
+  readonly isEnabled: boolean;
+  acls = new AclSet();
+  /** Increases when the ACLs change. Local to this image. */
+  version = 0;
+  readonly #superUsers: ReadonlySet<string>;
+  readonly #allowsUnprotected: boolean;
+  /** The ACLs of a snapshot that is loading. Half of them could hold an Allow without its Deny. */
+  #loading: AclSet | null = null;
+  readonly #rangeBits = memoize(rangeBits);
+  readonly #addressBits = memoize(addressBits);
+
+  constructor({
+    authorization,
+    isAuthenticationEnabled,
+  }: Pick<Settings, "authorization" | "isAuthenticationEnabled">) {
+    const mode = authorization?.mode ?? "auto";
+    this.isEnabled = mode === "auto" ? isAuthenticationEnabled === true : mode === "on";
+    this.#superUsers = new Set([internalCaller.principal, ...(authorization?.superUsers ?? [])]);
+    this.#allowsUnprotected = authorization?.allowsUnprotected ?? false;
+  }
+
+  apply(added: readonly Acl[], removed: readonly Acl[]): void {
+    const acls = this.#loading ?? this.acls;
+    for (const acl of added) acls.add(acl);
+    for (const acl of removed) acls.delete(acl);
+    this.version += 1;
+  }
+
+  beginSnapshot(): void {
+    this.#loading = new AclSet();
+  }
+
+  endSnapshot(): void {
+    if (this.isEnabled) this.version += 1;
+    this.acls = this.#loading ?? this.acls;
+    this.#loading = null;
+  }
+
+  isAllowed(caller: Caller, operation: AclOperation, type: GuardedType, name: string): boolean {
+    if (!this.isEnabled || this.#superUsers.has(caller.principal)) return true;
+    const patterns = this.acls.patternsOf(type, name);
+    if (patterns.length === 0) return this.#allowsUnprotected;
+    let isAllowed = false;
+    for (const pattern of patterns)
+      for (const principal of [caller.principal, everyone])
+        for (const acl of pattern.get(principal) ?? []) {
+          if (!this.#isApplicable(acl, caller, operation)) continue;
+          if (acl.permission === "Deny") return false;
+          isAllowed = true;
+        }
+    return isAllowed;
+  }
+
+  /** Whether there is any name for which the operation is allowed (KIP-679). */
+  isAllowedOnAny(caller: Caller, operation: AclOperation, type: GuardedType): boolean {
+    // Stands for a name, or the rest of a name, that no ACL spells out.
+    const unnamed = "\0";
+    if (this.isAllowed(caller, operation, type, unnamed)) return true;
+    return this.acls
+      .values()
+      .some(
+        ({ principal, resourceName, patternType }) =>
+          (principal === caller.principal || principal === everyone) &&
+          this.isAllowed(
+            caller,
+            operation,
+            type,
+            patternType === "Prefixed" ? resourceName + unnamed : resourceName,
+          ),
+      );
+  }
+
+  #isApplicable(acl: Acl, { clientAddress }: Caller, operation: AclOperation): boolean {
+    const isImplied = acl.permission === "Allow" && implied[acl.operation] === operation;
+    if (acl.operation !== operation && acl.operation !== "All" && !isImplied) return false;
+    if (acl.host === "*") return true;
+    const address = this.#addressBits(clientAddress);
+    // An HTTP client that has already disconnected has no address, which must not evade a Deny.
+    if (address === null) return acl.permission === "Deny";
+    const range = this.#rangeBits(acl.host);
+    return range !== null && address.startsWith(range);
+  }
+}
+
+function memoize(parse: typeof addressBits): typeof addressBits {
+  const results = new Map<string, string | null>();
+  return (text) => {
+    if (results.size > parsedHostsMax) results.clear();
+    if (!results.has(text)) results.set(text, parse(text));
+    return results.get(text) ?? null;
+  };
+}

@@ -1,0 +1,124 @@
+// The audit log: failed logins, denials and admin changes, as lines of the node's log with
+// `logger=audit`. Each event type has a rate limit per source and one per node, so a flood of one
+// type, or from one source, does not hide the rest. Suppressed events are counted and reported.
+
+import { denialCodes } from "../../base/acls.ts";
+import { ErrorCode } from "../../base/error_code.ts";
+import { loggerNames } from "../../base/loggers.ts";
+import type { AuditEvent, Caller } from "../../base/node_contract.ts";
+import { brokerConfigByName, ConfigResource, specsOf } from "../../core/metadata/metadata.ts";
+import { RateLimiter } from "../quotas/rate_limiter.ts";
+import type { Fields, Log } from "./log.ts";
+
+/** Lines per second. */
+const rates = {
+  "authentication-failed": { source: 1, node: 50 },
+  "authorization-denied": { source: 2, node: 50 },
+  "admin-change": { source: 200, node: 500 },
+} as const;
+const burstMs = 30_000;
+const summaryIntervalMs = 10_000;
+const fieldCharsMax = 2048;
+
+export class AuditLog {
+  /** By event type, including suppressed events. */
+  readonly counts = new Map<string, number>(Object.keys(rates).map((event) => [event, 0]));
+  suppressedCount = 0;
+  readonly #log: Log;
+  readonly #limiter: RateLimiter;
+  readonly #unreported = new Map<AuditEvent, number>();
+
+  constructor(log: Log, now = () => performance.now()) {
+    this.#log = log;
+    this.#limiter = new RateLimiter(burstMs, now);
+  }
+
+  record(event: AuditEvent, { principal, clientAddress }: Caller, fields: Fields): void {
+    this.counts.set(event, (this.counts.get(event) ?? 0) + 1);
+    // A client that has not logged in can claim a new name each time.
+    const source = `${event} ${clientAddress} ${event === "authentication-failed" ? "" : principal}`;
+    if (this.#limiter.delayMs(source) > 0 || this.#limiter.delayMs(event) > 0)
+      return this.#suppress(event);
+    this.#limiter.charge(source, 1, rates[event].source);
+    this.#limiter.charge(event, 1, rates[event].node);
+    const entries = Object.entries<string | number>({
+      logger: "audit",
+      principal,
+      clientAddress,
+      ...fields,
+    });
+    this.#log.info(
+      event,
+      Object.fromEntries(
+        entries.map(([name, value]) => [
+          name,
+          typeof value === "string" ? value.slice(0, fieldCharsMax) : value,
+        ]),
+      ),
+    );
+  }
+
+  /**
+   * Records an admin request without its secrets, and the error codes in its response. A long request
+   * takes several lines. Dry runs and requests that were denied entirely are left out.
+   */
+  recordChange(caller: Caller, api: string, request: unknown, response: unknown = null): void {
+    if (isObject(request) && request["validateOnly"] === true) return;
+    const codes = collectCodes(response, new Set());
+    if (codes.size > 0 && codes.isSubsetOf(new Set(Object.values(denialCodes)))) return;
+    const results = Object.entries(ErrorCode).filter(([, code]) => codes.has(code));
+    const result = results.map(([name]) => (name === "NONE" ? "OK" : name)).join(",") || "OK";
+    const text = JSON.stringify(request, (_key, value: unknown) => redact(value));
+    const parts = Math.ceil(text.length / fieldCharsMax);
+    for (let i = 0; i < parts; i += 1)
+      this.record("admin-change", caller, {
+        api,
+        result,
+        ...(parts > 1 && { part: `${i + 1}/${parts}` }),
+        request: text.slice(i * fieldCharsMax, (i + 1) * fieldCharsMax),
+      });
+  }
+
+  /** Logs how many events were suppressed since the last report. */
+  reportSuppressed(): void {
+    for (const [type, count] of this.#unreported)
+      this.#log.warn("audit-suppressed", { logger: "audit", type, count });
+    this.#unreported.clear();
+  }
+
+  #suppress(event: AuditEvent): void {
+    if (this.#unreported.size === 0)
+      setTimeout(() => this.reportSuppressed(), summaryIntervalMs).unref();
+    this.#unreported.set(event, (this.#unreported.get(event) ?? 0) + 1);
+    this.suppressedCount += 1;
+  }
+}
+
+function isObject(value: unknown): value is Record<string, unknown> {
+  return typeof value === "object" && value !== null;
+}
+
+function collectCodes(value: unknown, codes: Set<unknown>): Set<unknown> {
+  if (!isObject(value)) return codes;
+  const code = value["errorCode"] ?? value["code"];
+  if (code !== undefined) codes.add(code);
+  for (const child of Object.values(value)) collectCodes(child, codes);
+  return codes;
+}
+
+const publicConfigs: ReadonlySet<unknown> = new Set(
+  [...brokerConfigByName.values(), ...Object.values(ConfigResource).flatMap(specsOf)]
+    .filter(({ type }) => type !== "password")
+    .map(({ name }) => name),
+);
+
+/** Hides bytes, such as SCRAM credentials, and the value of any config that may be a secret. */
+function redact(value: unknown): unknown {
+  if (!isObject(value)) return value;
+  if (value instanceof Uint8Array || value["type"] === "Buffer") return "[redacted]";
+  const isSecret =
+    typeof value["value"] === "string" &&
+    !publicConfigs.has(value["name"]) &&
+    !loggerNames.includes(String(value["name"]));
+  return isSecret ? { ...value, value: "[redacted]" } : value;
+}
