@@ -56,6 +56,8 @@ function adviceFor({ codeName, subject }: KafkaError): string | null {
   // Kafka uses the same code for an invalid name and for an internal topic.
   if (codeName === "INVALID_TOPIC_EXCEPTION" && /^(topic )?__[\w.-]+(\/\d+)?$/.test(subject))
     return "this is an internal topic · to delete a group's offsets: pyralog group delete GROUP";
+  if (codeName.endsWith("_AUTHORIZATION_FAILED"))
+    return "an administrator can grant access: pyralog acl add --help";
   return advice[codeName] ?? null;
 }
 

@@ -5,6 +5,8 @@ import { ErrorCode } from "../base/error_code.ts";
 import { none, offset as offsetId, partitionIndex } from "../base/ids.ts";
 import { apis } from "../wire/apis.ts";
 import { combineStorage, type TopicStorage } from "../wire/topic_storage.ts";
+import { Acls } from "./acls.ts";
+import { Quotas } from "./quotas.ts";
 import { check, checkTopic, firstEntry } from "./responses.ts";
 import { tablesOf } from "./copysets.ts";
 import { KafkaError } from "./errors.ts";
@@ -76,6 +78,8 @@ const set = 0;
 const unset = 1;
 
 export class Admin {
+  readonly acls: Acls;
+  readonly quotas: Quotas;
   /** Consumer groups and their offsets. */
   readonly groups: Groups;
   /** The transactions of Kafka producers. */
@@ -84,6 +88,8 @@ export class Admin {
 
   constructor(network: Network) {
     this.#network = network;
+    this.acls = new Acls(network);
+    this.quotas = new Quotas(network);
     this.groups = new Groups(network);
     this.transactions = new Transactions(network);
   }
@@ -190,6 +196,8 @@ export class Admin {
         if (topic.partitions.length >= partitions) return;
       } catch (error) {
         if (!(error instanceof KafkaError)) throw error;
+        // Create does not imply Describe.
+        if (error.codeName === "TOPIC_AUTHORIZATION_FAILED") return;
       }
       await Bun.sleep(backoffMs(attempts));
     }

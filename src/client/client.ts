@@ -48,6 +48,10 @@ export type {
   TopicMetadata,
 } from "./network.ts";
 export { type FoundOffset, type PartitionId, Time, type TimeQuery } from "./offsets.ts";
+export type { Acl, AclFilter } from "../base/acls.ts";
+export type { QuotaEntity } from "../base/quotas.ts";
+export type { Acls } from "./acls.ts";
+export type { EntityQuotas, Quotas } from "./quotas.ts";
 export { murmur2, partitionOfKey } from "../wire/murmur2.ts";
 export type { Delivered, OnDelivery, Producer, ProducerOptions } from "./producer.ts";
 export type {

@@ -55,6 +55,8 @@ export class Connection {
   #socket: Bun.Socket | null = null;
   #versions: ReadonlyMap<number, readonly [min: number, max: number]> = new Map();
   #correlationId = 0;
+  /** A broker that throttles this client does not read its requests, so they must not time out. */
+  #throttledUntil = -Infinity;
   #closeReason: Error | null = null;
   #sweep: Timer | null = null;
 
@@ -168,6 +170,8 @@ export class Connection {
           reject(error);
           this.#fail(error);
         } else {
+          const throttleTimeMs = Number(response["throttleTimeMs"]);
+          if (throttleTimeMs > 0) this.#throttledUntil = performance.now() + throttleTimeMs;
           resolve(response);
         }
       },
@@ -320,6 +324,7 @@ export class Connection {
   #expire(): void {
     const first = this.#pending[0];
     if (first === undefined || performance.now() < first.deadline) return;
+    if (performance.now() < this.#throttledUntil + this.#options.requestTimeoutMs) return;
     this.#fail(new UnreachableError(this.address, `${first.api.name} request timed out`));
   }
 

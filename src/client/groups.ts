@@ -101,6 +101,9 @@ export class Groups {
       const successful = responses.filter(({ errorCode }) => errorCode === ErrorCode.NONE);
       const { topics } = await this.#network.cluster([offsetsTopic]);
       const partitions = topics.flatMap((topic) => topic.partitions);
+      // The topic is hidden from a user who may not describe it.
+      if (partitions.length === 0)
+        for (const { errorCode } of responses) check(errorCode, "groups");
       const missing = partitions.filter(
         ({ leader }) => !successful.some(({ id }) => id === leader),
       );

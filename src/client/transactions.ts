@@ -77,8 +77,12 @@ export class Transactions {
   }
 
   async #coordinators(): Promise<readonly { leader: number; leaderEpoch: number }[]> {
-    const { topics } = await this.#network.cluster([stateTopic]);
-    return topics[0]?.partitions.map(({ leader, leaderEpoch }) => ({ leader, leaderEpoch })) ?? [];
+    const { topics, nodes } = await this.#network.cluster([stateTopic]);
+    // The topic is hidden from a user who may not describe it, so any node may be a coordinator.
+    return (
+      topics[0]?.partitions.map(({ leader, leaderEpoch }) => ({ leader, leaderEpoch })) ??
+      nodes.map(({ id }) => ({ leader: id, leaderEpoch: none }))
+    );
   }
 
   /** @throws KafkaError TRANSACTIONAL_ID_NOT_FOUND */

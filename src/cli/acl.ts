@@ -1,0 +1,189 @@
+// `pyralog acl ...`: add, list and delete ACLs. The same options select ACLs in all three commands.
+
+import {
+  type Acl,
+  type AclFilter,
+  type AclOperation,
+  aclOperations,
+  clusterResource,
+  type GuardedType,
+} from "../base/acls.ts";
+import { rangeBits } from "../base/ip_bits.ts";
+import type { Client } from "../client/client.ts";
+import { CommandError, CommandExit, usageError } from "./command_error.ts";
+import { type Target, withClient } from "./connect.ts";
+import { confirm, escapeControls, type Format, printMessage, show } from "./terminal.ts";
+
+interface Options {
+  readonly topic: readonly string[];
+  readonly group: readonly string[];
+  readonly transactionalId: readonly string[];
+  readonly cluster?: boolean;
+  readonly operation: readonly string[];
+  readonly producer?: boolean;
+  readonly consumer?: boolean;
+  readonly host?: string;
+  readonly deny?: boolean;
+  readonly yes?: boolean;
+}
+
+type Pattern = Pick<Acl, "resourceName" | "patternType"> & { readonly resourceType: GuardedType };
+type Role = Partial<Record<GuardedType, readonly AclOperation[]>>;
+
+/** The shortcuts of kafka-acls.sh. */
+const producerRole: Role = {
+  Topic: ["Write", "Describe", "Create"],
+  TransactionalId: ["Write", "Describe"],
+};
+const consumerRole: Role = { Topic: ["Read", "Describe"], Group: ["Read"] };
+const example = "for example: pyralog acl add alice --consumer --topic orders --group billing";
+
+function principalOf(user: string): string {
+  return user.startsWith("User:") ? user : `User:${user}`;
+}
+
+function patternsOf({ topic, group, transactionalId, cluster }: Options): Pattern[] {
+  const parse = (resourceType: GuardedType, names: readonly string[]) =>
+    names.map(
+      (name): Pattern =>
+        /.\*$/.test(name)
+          ? { resourceType, resourceName: name.slice(0, -1), patternType: "Prefixed" }
+          : { resourceType, resourceName: name, patternType: "Literal" },
+    );
+  return [
+    ...parse("Topic", topic),
+    ...parse("Group", group),
+    ...parse("TransactionalId", transactionalId),
+    ...parse("Cluster", cluster ? [clusterResource] : []),
+  ];
+}
+
+function parseOperation(text: string): AclOperation {
+  const found = aclOperations.find(
+    (name) => name.toLowerCase() === text.toLowerCase().replace(/[-_]/g, ""),
+  );
+  if (found !== undefined) return found;
+  throw usageError(`unknown operation "${text}"`, `use ${aclOperations.join(", ")}`);
+}
+
+function namedOperations({ operation }: Options): AclOperation[] {
+  return operation.flatMap((text) => text.split(",")).map(parseOperation);
+}
+
+/** Pairs each resource with its operations. */
+function grantsOf(options: Options): (Pattern & Pick<Acl, "operation">)[] {
+  const patterns = patternsOf(options);
+  if (patterns.length === 0)
+    throw usageError(
+      "name a resource with --topic, --group, --transactional-id or --cluster",
+      example,
+    );
+  const roles = [options.producer ? producerRole : {}, options.consumer ? consumerRole : {}];
+  return patterns.flatMap((pattern) => {
+    const operations = new Set([
+      ...namedOperations(options),
+      ...roles.flatMap((role) => role[pattern.resourceType] ?? []),
+    ]);
+    if (operations.size === 0)
+      throw usageError(
+        `no operation for ${pattern.resourceType} ${pattern.resourceName}; use --operation, --producer or --consumer`,
+        example,
+      );
+    return [...operations].map((operation) => ({ ...pattern, operation }));
+  });
+}
+
+function filtersOf(options: Options): Partial<AclFilter>[] {
+  if (options.producer || options.consumer) return grantsOf(options);
+  const orAny = (filters: Partial<AclFilter>[]) => (filters.length === 0 ? [{}] : filters);
+  const operations = orAny(namedOperations(options).map((operation) => ({ operation })));
+  return orAny(patternsOf(options)).flatMap((pattern) =>
+    operations.map((each) => ({ ...pattern, ...each })),
+  );
+}
+
+async function find(
+  { admin }: Client,
+  user: string | undefined,
+  options: Options,
+  overrides: Partial<AclFilter>,
+): Promise<Acl[]> {
+  const shared = {
+    principal: user === undefined ? null : principalOf(user),
+    host: options.host ?? null,
+  };
+  const found = new Map<string, Acl>();
+  for (const filter of filtersOf(options))
+    for (const acl of await admin.acls.list({ ...filter, ...shared, ...overrides }))
+      found.set(`${acl.principal} ${JSON.stringify(acl)}`, acl);
+  return [...found].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, acl]) => acl);
+}
+
+function showAcls(format: Format, acls: readonly Acl[]): Promise<void> {
+  return show(format, acls, acls, [
+    { header: "PRINCIPAL", value: ({ principal }) => escapeControls(principal) },
+    { header: "PERMISSION", value: ({ permission }) => permission },
+    { header: "OPERATION", value: ({ operation }) => operation },
+    { header: "RESOURCE", value: ({ resourceType }) => resourceType },
+    { header: "NAME", value: ({ resourceName }) => escapeControls(resourceName) },
+    { header: "PATTERN", value: ({ patternType }) => patternType },
+    { header: "HOST", value: ({ host }) => escapeControls(host) },
+  ]);
+}
+
+export async function add(
+  target: Target,
+  format: Format,
+  user: string,
+  options: Options,
+): Promise<void> {
+  const { host = "*", deny } = options;
+  if (host !== "*" && rangeBits(host) === null)
+    throw usageError(`--host must be an IP address or a CIDR range, not "${host}"`);
+  const acls = grantsOf(options).map(
+    (grant): Acl => ({
+      ...grant,
+      principal: principalOf(user),
+      host,
+      permission: deny ? "Deny" : "Allow",
+    }),
+  );
+  await withClient(target, ({ admin }) => admin.acls.create(acls));
+  await showAcls(format, acls);
+}
+
+export async function list(
+  target: Target,
+  format: Format,
+  user: string | undefined,
+  options: Options,
+): Promise<void> {
+  const overrides = { patternType: "Match", permission: options.deny ? "Deny" : null } as const;
+  await showAcls(
+    format,
+    await withClient(target, (client) => find(client, user, options, overrides)),
+  );
+}
+
+/** Deleting a Deny grants access, so it is never selected without --deny. */
+export async function remove(
+  target: Target,
+  format: Format,
+  user: string | undefined,
+  options: Options,
+): Promise<void> {
+  if (user === undefined && patternsOf(options).length === 0)
+    throw usageError("name a user or a resource", "pyralog acl delete --help");
+  const permission = options.deny ? "Deny" : "Allow";
+  const acls = await withClient(target, (client) => find(client, user, options, { permission }));
+  if (acls.length === 0)
+    throw new CommandError(
+      CommandExit.notFound,
+      `no ${permission} ACL matches`,
+      "list the ACLs: pyralog acl list",
+    );
+  await showAcls(format, acls);
+  await confirm("Delete these ACLs?", options.yes === true);
+  const { length } = await withClient(target, ({ admin }) => admin.acls.delete(acls));
+  printMessage(`deleted ${length} ${length === 1 ? "ACL" : "ACLs"}`);
+}

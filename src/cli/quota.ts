@@ -1,0 +1,95 @@
+// `pyralog quota ...`: set, list and delete client quotas.
+
+import { componentsOf, entityOf, type QuotaEntity, quotaKeys } from "../base/quotas.ts";
+import { CommandError, CommandExit, usageError } from "./command_error.ts";
+import { type Target, withClient } from "./connect.ts";
+import { bytes, parseCount, parseSize } from "./format.ts";
+import { escapeControls, type Format, printMessage, show } from "./terminal.ts";
+
+interface Options {
+  readonly produce?: string;
+  readonly fetch?: string;
+  readonly request?: string;
+  readonly connections?: string;
+}
+
+const example = "for example: pyralog quota set user=alice --produce 10MiB";
+
+function parseEntity(words: readonly string[]): QuotaEntity {
+  const components = words.map((word) => {
+    const [, entityType, name = ""] = /^(user|client-id|ip)=(.+)$/.exec(word) ?? [];
+    if (entityType === undefined)
+      throw usageError(`"${word}" must be user=NAME, client-id=NAME or ip=ADDRESS`, example);
+    return { entityType, entityName: name === "*" ? null : name };
+  });
+  const entity = entityOf(components);
+  if (Object.keys(entity).length < words.length)
+    throw usageError("give each entity type only once", example);
+  return entity;
+}
+
+function formatEntity(entity: QuotaEntity): string {
+  return escapeControls(
+    componentsOf(entity)
+      .map(({ entityType, entityName }) => `${entityType}=${entityName ?? "*"}`)
+      .join(" "),
+  );
+}
+
+function parsePercent(text: string): number {
+  if (!/^\d+(\.\d+)?%?$/.test(text))
+    throw usageError(`--request must be a percentage, not "${text}"`);
+  return Number.parseFloat(text);
+}
+
+export async function set(
+  target: Target,
+  words: readonly string[],
+  options: Options,
+): Promise<void> {
+  const entity = parseEntity(words);
+  const parseRate = (text: string) => parseSize(text.replace(/\/s$/, ""));
+  const given = [
+    ["producer_byte_rate", options.produce, parseRate],
+    ["consumer_byte_rate", options.fetch, parseRate],
+    ["request_percentage", options.request, parsePercent],
+    [
+      "connection_creation_rate",
+      options.connections,
+      (text: string) => parseCount(text, "--connections", 1),
+    ],
+  ] as const;
+  const values = given.flatMap(([key, text, parse]) =>
+    text === undefined ? [] : [[key, text === "none" ? null : parse(text)] as const],
+  );
+  if (values.length === 0)
+    throw usageError("give --produce, --fetch, --request or --connections", example);
+  await withClient(target, ({ admin }) => admin.quotas.alter(entity, Object.fromEntries(values)));
+  printMessage(`updated the quotas of ${formatEntity(entity)}`);
+}
+
+export async function list(target: Target, format: Format): Promise<void> {
+  const rows = await withClient(target, ({ admin }) => admin.quotas.list());
+  const rate = (value?: number) => (value === undefined ? "-" : `${bytes(value)}/s`);
+  await show(format, rows, rows, [
+    { header: "ENTITY", value: ({ entity }) => formatEntity(entity) },
+    { header: "PRODUCE", value: ({ values }) => rate(values.producer_byte_rate) },
+    { header: "FETCH", value: ({ values }) => rate(values.consumer_byte_rate) },
+    { header: "REQUEST-%", value: ({ values }) => values.request_percentage ?? "-" },
+    { header: "CONNECTIONS/S", value: ({ values }) => values.connection_creation_rate ?? "-" },
+  ]);
+}
+
+export async function remove(target: Target, words: readonly string[]): Promise<void> {
+  const entity = parseEntity(words);
+  await withClient(target, async ({ admin }) => {
+    if (!(await admin.quotas.list()).some((each) => Bun.deepEquals(each.entity, entity)))
+      throw new CommandError(
+        CommandExit.notFound,
+        `${formatEntity(entity)} has no quota`,
+        "list the quotas: pyralog quota list",
+      );
+    await admin.quotas.alter(entity, Object.fromEntries(quotaKeys.map((key) => [key, null])));
+  });
+  printMessage(`deleted the quotas of ${formatEntity(entity)}`);
+}
