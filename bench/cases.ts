@@ -1,5 +1,6 @@
 // The benchmark cases, with the systems and workload shapes that each supports.
 
+import { benchAcls, benchQuota } from "./cases/access.ts";
 import { benchCompaction } from "./cases/compaction.ts";
 import { benchCompression } from "./cases/compression.ts";
 import { benchCopyset } from "./cases/copyset.ts";
@@ -67,6 +68,20 @@ export const cases: Readonly<Record<string, Case>> = {
     sides: ["kafka", "baseline"],
     shapes: ["B1"],
     ...{ vs: "kafka", defaultShapes: ["B1"], pairs: 5 },
+  },
+  acls: {
+    description: "produce with 10,000 ACLs, compared with authorization off",
+    run: benchAcls,
+    sides: [],
+    shapes: ["B1", "B2", "S2"],
+    ...{ vs: "none", defaultShapes: ["B2"], pairs: 5 },
+  },
+  quota: {
+    description: "produce and fetch throughput as a share of their quotas",
+    run: benchQuota,
+    sides: [],
+    shapes: ["B1"],
+    ...{ vs: "none", defaultShapes: ["B1"], pairs: 5 },
   },
   latency: {
     description: "latency of single-record requests at a fixed rate, open loop",

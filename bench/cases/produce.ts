@@ -51,7 +51,7 @@ export function loadOf(shape: Shape, idempotent: boolean): Omit<ProduceLoad, "ad
   };
 }
 
-function produceSide({ name, system }: Server, shape: Shape, idempotent = false): Side {
+export function produceSide({ name, system }: Server, shape: Shape, idempotent = false): Side {
   const { address } = system;
   let topic: string | undefined;
   return {
@@ -104,7 +104,7 @@ const warmRecords = 3_000_000;
 const warmRunsMax = 4;
 
 /** Performs unmeasured runs. */
-async function warmUp(sides: readonly Side[], count: number, quick: boolean): Promise<void> {
+export async function warmUp(sides: readonly Side[], count: number, quick: boolean): Promise<void> {
   const runs = quick ? 1 : Math.min(warmRunsMax, Math.ceil(warmRecords / count));
   for (const side of sides) {
     for (let run = 0; run < runs; run += 1) {
