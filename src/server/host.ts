@@ -39,7 +39,7 @@ import type { ReplicaStore } from "./disk/replica_store.ts";
 import { AuditLog } from "./observability/audit_log.ts";
 import { ResponseErrors } from "./observability/response_errors.ts";
 import type { Disk } from "./disk/disk.ts";
-import { ExitCode } from "./lifecycle/exit.ts";
+import { exitOnBug } from "./lifecycle/exit.ts";
 import { createRequestDuration } from "./observability/request_duration.ts";
 import { apiOf } from "../wire/apis.ts";
 import type { Log, Fields } from "./observability/log.ts";
@@ -482,9 +482,4 @@ export class Host implements Effects {
   ): void {
     this.#log[level](event, fields);
   }
-}
-
-function exitOnBug(message: string): never {
-  process.stderr.write(`pyralog: bug in the data thread: ${message}\n`);
-  process.exit(ExitCode.bug);
 }

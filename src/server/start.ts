@@ -3,12 +3,15 @@
 // That is why this file has almost no static imports.
 
 import { ControlThread } from "./control/control_thread.ts";
-import { FatalError } from "./lifecycle/exit.ts";
+import { exitOnBug, FatalError } from "./lifecycle/exit.ts";
 import type { StartOptions } from "./startup.ts";
 
 /** Runs a node until it is stopped and returns the exit code. */
 export async function start(options: StartOptions): Promise<number> {
   const started = Bun.nanoseconds();
+  // While the entry point awaits the node, Bun would print these and keep running.
+  process.on("uncaughtException", exitOnBug);
+  process.on("unhandledRejection", exitOnBug);
   const control = new ControlThread();
   // Install the handlers before the data directory is opened, so that it is closed cleanly.
   const stopSignal = new Promise<void>((resolve) => {

@@ -5,7 +5,7 @@ import { afterAll, expect, test } from "bun:test";
 import { chmodSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { Child, removeScratchDir, scratchDir, waitUntil } from "../harness/process/child.ts";
-import { needTool } from "../harness/tools/tools.ts";
+import { needTool, root } from "../harness/tools/tools.ts";
 import { ExitCode } from "../../src/server/lifecycle/exit.ts";
 import { crc32c } from "../../src/wire/crc32c.ts";
 import { createTopic, fetchPartition, produce } from "../harness/kafka/apis.ts";
@@ -28,13 +28,17 @@ interface SpawnOptions {
   readonly env?: Readonly<Record<string, string>>;
   /** A command prefix, such as `unshare -m ...`. */
   readonly before?: readonly string[];
+  readonly command?: readonly string[];
 }
 
-function spawn(dataDir: string, { env = {}, before = [] }: SpawnOptions = {}): Child {
+function spawn(
+  dataDir: string,
+  { env = {}, before = [], command = nodeCommand() }: SpawnOptions = {},
+): Child {
   logs += 1;
   const child = new Child({
     command: [
-      ...[...before, ...nodeCommand()],
+      ...[...before, ...command],
       ...["--set", "server.bind_addr=127.0.0.1:0", "--set", `server.data_dir=${dataDir}`],
       ...["--set", "server.http_addr=off", "--set", "storage.segment_max_size=16777216"],
     ],
@@ -261,6 +265,25 @@ test(
     expect(restarted.log()).toContain("failed-sync");
     reader.close();
     expect(await restarted.stop()).toBe(ExitCode.ok);
+  },
+  testMsMax,
+);
+
+test.each([
+  ["an exception", 'setTimeout(() => { throw new Error("planted"); })'],
+  ["a rejected promise", 'void Promise.reject(new Error("planted"))'],
+])(
+  "server: %s outside a step stops the node",
+  async (name, fault) => {
+    const preload = join(folder, "fault.ts");
+    writeFileSync(preload, `process.on("SIGUSR2", () => ${fault});`);
+    const child = spawn(join(folder, name), {
+      command: [process.execPath, "--preload", preload, join(root, "src/main.ts")],
+    });
+    await ready(child);
+    child.kill("SIGUSR2");
+    expect(await child.exited).toBe(ExitCode.bug);
+    expect(child.log()).toContain("bug in the data thread: Error: planted");
   },
   testMsMax,
 );

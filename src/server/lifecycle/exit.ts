@@ -23,6 +23,13 @@ export const ExitCode = {
 } as const;
 export type ExitCode = (typeof ExitCode)[keyof typeof ExitCode];
 
+/** Exits without a clean shutdown, because the node's state can no longer be trusted. */
+export function exitOnBug(error: unknown): never {
+  const message = error instanceof Error ? (error.stack ?? error.message) : String(error);
+  process.stderr.write(`pyralog: bug in the data thread: ${message}\n`);
+  process.exit(ExitCode.bug);
+}
+
 export class FatalError extends Error {
   override readonly name = "FatalError";
   readonly code: ExitCode;
