@@ -47,7 +47,9 @@ export const commandTables = {
       peerPort: int32,
       dataPort: int32,
       rack: string.nullable(),
-      isLossy: bool,
+      version: string,
+      featureLevelMax: int16,
+      failedBoot: int64,
       lostCache: bool,
       diskId: string,
       bootId: int64,
@@ -139,6 +141,10 @@ export const commandTables = {
     /** A leader of -1 selects the preferred leader. */
     table: singleVersion("Transfer", { partitions: array({ ...partition, leader: nodeId }) }),
   },
+  "update-features": {
+    type: 46,
+    table: singleVersion("UpdateFeatures", { level: int16, validateOnly: bool }),
+  },
   "describe-quorum": { type: 19, table: singleVersion("DescribeQuorum", noFields) },
   "declare-lost": { type: 20, table: singleVersion("DeclareLost", incarnationFields) },
   "caught-up": {
@@ -218,6 +224,7 @@ export const outcomeTables = {
   unregister: { type: 16, table: singleVersion("Unregistered", { result }) },
   reassign: { type: 17, table: singleVersion("Reassigned", { partitions: results }) },
   transfer: { type: 18, table: singleVersion("Transferred", { partitions: results }) },
+  "update-features": { type: 46, table: singleVersion("FeaturesUpdated", { result }) },
   "describe-quorum": {
     type: 19,
     table: singleVersion("QuorumDescribed", {

@@ -77,6 +77,9 @@ const registration = {
   rack: string.nullable(),
   /** The random ID of the data directory. A wiped disk is a new member. */
   memberId: string.as<MemberId>(),
+  /** The release of the executable, and the highest feature level that it supports. */
+  version: string.tag(0),
+  featureLevelMax: int16.tag(1).default(1),
   /** Random per process, so that a retried registration is recognized. */
   bootId: int64,
   /** The number of times that the data directory was opened, including this one. */

@@ -99,8 +99,11 @@ export type PlannedCommand =
       readonly peerPort: number;
       readonly dataPort: number;
       readonly rack: string | null;
-      /** The node may have lost batches that it had acknowledged. */
-      readonly isLossy: boolean;
+      /** The release of the executable, and the highest feature level that it supports. */
+      readonly version: string;
+      readonly featureLevelMax: number;
+      /** The `bootCount` of the last boot in which a write or sync failed, or 0. */
+      readonly failedBoot: number;
       /**
        * The page cache was lost, and with it acknowledged batches of topics with durability "os".
        */
@@ -140,6 +143,8 @@ export type PlannedCommand =
       readonly validateOnly: boolean;
     }
   | { readonly kind: "allocate-producer-ids"; readonly count: number }
+  /** Raises the feature level, if every registered node supports it. */
+  | { readonly kind: "update-features"; readonly level: number; readonly validateOnly: boolean }
   /**
    * Recovery found the end of epoch `target`, and `epoch` opens at that offset. A seal is skipped
    * unless `epoch` is current and recovering, `target` is unsealed, and `end` is at or after both
@@ -259,6 +264,7 @@ export type Outcome =
   /** The deleted ACLs, by filter. */
   | { readonly kind: "delete-acls"; readonly matches: readonly (readonly Acl[])[] }
   | { readonly kind: "alter-quotas"; readonly changes: readonly CommandResult[] }
+  | { readonly kind: "update-features"; readonly result: CommandResult }
   | { readonly kind: "commit-seals" }
   | { readonly kind: "soft-bumps" }
   | { readonly kind: "resigns" }

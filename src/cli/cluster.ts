@@ -17,6 +17,7 @@ const httpPort = 8080;
 const requestTimeoutMs = 20_000;
 /** Timeout per node while looking for a reachable one. */
 const probeTimeoutMs = 2_000;
+const noticeDelayMs = 1_500;
 const notFound = 404;
 const noContent = 204;
 
@@ -32,7 +33,7 @@ interface ClusterView {
  * selects the cluster, the node's cluster id must match, because another cluster may be using that
  * port.
  */
-async function findHttpAddress(target: ClusterTarget): Promise<string> {
+export async function findHttpAddress(target: ClusterTarget): Promise<string> {
   const { http, bootstrap: bootstrapFlag, profile } = target;
   if (http !== undefined) return urlOf(http);
   const configured = (process.env["PYRALOG_HTTP"] ?? "").split(",").filter((each) => each !== "");
@@ -85,7 +86,7 @@ interface CallOptions {
   readonly timeoutMs?: number;
 }
 
-async function callApi<T>(
+export async function callApi<T>(
   target: ClusterTarget,
   address: string,
   path: string,
@@ -94,6 +95,10 @@ async function callApi<T>(
   const tls = tlsOf(target);
   let response: Response;
   let body: unknown;
+  const notice = setTimeout(
+    () => printMessage(`waiting for ${address}; a change needs a majority of the nodes`),
+    noticeDelayMs,
+  );
   try {
     const signal = AbortSignal.timeout(timeoutMs);
     const tlsOptions = typeof tls === "object" ? { tls } : {};
@@ -104,6 +109,8 @@ async function callApi<T>(
     const message = `cannot reach the HTTP API at ${address}: ${reason}`;
     const next = "use --http http://HOST:PORT with the server.http_addr of a running node";
     throw new CommandError(CommandExit.unreachable, message, next);
+  } finally {
+    clearTimeout(notice);
   }
   if (response.ok) return body as T; // proof: the caller names the route's response type
   const { detail = response.statusText } = body as { readonly detail?: string }; // proof: errors are RFC 9457 documents

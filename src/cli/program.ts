@@ -641,6 +641,7 @@ function cluster(program: Command): void {
   remove.action(async (node: string) =>
     (await import("./cluster.ts")).remove(globals(remove), format(remove), node, remove.opts()),
   );
+  upgrade(parent);
   const explain = program
     .command("explain")
     .description("show which nodes store a record, and why")
@@ -650,6 +651,21 @@ function cluster(program: Command): void {
     (await import("./cluster.ts")).explain(globals(explain), format(explain), target),
   );
   examples(explain, "pyralog explain orders/0@42");
+}
+
+function upgrade(cluster: Command): void {
+  const parent = cluster.command("upgrade").description("check and finalize a rolling upgrade");
+  examples(parent, "pyralog cluster upgrade status", "pyralog cluster upgrade finalize");
+  const status = parent.command("status").description("show versions and feature levels");
+  status.action(async () => (await import("./upgrade.ts")).status(globals(status), format(status)));
+  const finalize = parent
+    .command("finalize")
+    .description("enable the new version's formats, which rules out a rollback")
+    .option("--dry-run", "only check that every node supports them")
+    .option(...yes);
+  finalize.action(async () =>
+    (await import("./upgrade.ts")).finalize(globals(finalize), format(finalize), finalize.opts()),
+  );
 }
 
 function health(program: Command): void {

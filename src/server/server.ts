@@ -138,7 +138,11 @@ class Node {
     // Signals are handled during startup too.
     void stopSignal.then(() => node.stop());
     // The seed reproduces the core's random choices.
-    log.info("starting", { seed: settings.seed.join(","), bootCount: opened.bootCount });
+    log.info("starting", {
+      seed: settings.seed.join(","),
+      bootCount: opened.bootCount,
+      failedBoot: opened.failedBoot,
+    });
     const dataPeers = listenForPeers(config, host, opened.diskId, log);
     // Preload while the control thread is busy. An import error surfaces at the real import.
     if (config.server.http_addr !== null) import("./http/listener.ts").catch(() => {});
@@ -150,8 +154,10 @@ class Node {
         rack: config.kafkaSettings.get("broker.rack") ?? null,
         // Corruption does not count: the store tracks corrupt ranges and never reports them as
         // absent.
-        isLossy: opened.bootKind === "failed-sync",
+        failedBoot: opened.failedBoot,
         lostCache: opened.bootKind === "power-cut",
+        version: settings.version,
+        featureLevelMax,
         diskId: opened.diskId,
         bootCount: opened.bootCount,
         logPosition: opened.logTail,

@@ -2,7 +2,7 @@
 // change that file instead.
 
 /** The `pyralog_abi_hash()` of a compatible library. */
-export const abiHash = 0x65770b1a;
+export const abiHash = 0x4e568dac;
 
 export const Status = {
   ok: 0,
@@ -60,17 +60,18 @@ export const layouts = {
     meta: 8,
     boot_kind: 12,
     boot_count: 16,
-    log_tail: 24,
-    meta_tail: 32,
-    corrupt_ranges: 40,
-    torn_bytes: 44,
-    disk_id: 48,
-    cluster_id: 64,
-    direct: 80,
-    rejected_version: 84,
-    error_number: 88,
-    lock_pid: 92,
-    size: 96,
+    failed_boot: 24,
+    log_tail: 32,
+    meta_tail: 40,
+    corrupt_ranges: 48,
+    torn_bytes: 52,
+    disk_id: 56,
+    cluster_id: 72,
+    direct: 88,
+    rejected_version: 92,
+    error_number: 96,
+    lock_pid: 100,
+    size: 104,
   },
   StreamEntry: {
     stream: 0,

@@ -78,6 +78,8 @@ const bootKinds: readonly BootKind[] = [
 export interface Opened {
   readonly bootKind: BootKind;
   readonly bootCount: number;
+  /** The `bootCount` of the last boot in which a write or sync failed, or 0. */
+  readonly failedBoot: number;
   readonly logTail: number;
   readonly corruptRanges: number;
   readonly tornBytes: number;
@@ -203,6 +205,7 @@ export class Directory {
     this.opened = {
       bootKind: bootKinds[view.getUint32(at.boot_kind, true)] ?? "power-cut",
       bootCount: view.getFloat64(at.boot_count, true),
+      failedBoot: view.getFloat64(at.failed_boot, true),
       logTail: view.getFloat64(at.log_tail, true),
       corruptRanges: view.getUint32(at.corrupt_ranges, true),
       tornBytes: view.getUint32(at.torn_bytes, true),

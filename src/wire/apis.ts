@@ -42,6 +42,7 @@ import { AlterPartitionReassignments } from "../../proto/kafka/45_alter_partitio
 import { ListPartitionReassignments } from "../../proto/kafka/46_list_partition_reassignments.ts";
 import { OffsetDelete } from "../../proto/kafka/47_offset_delete.ts";
 import { DescribeQuorum } from "../../proto/kafka/55_describe_quorum.ts";
+import { UpdateFeatures } from "../../proto/kafka/57_update_features.ts";
 import { DescribeCluster } from "../../proto/kafka/60_describe_cluster.ts";
 import { DescribeProducers } from "../../proto/kafka/61_describe_producers.ts";
 import { UnregisterBroker } from "../../proto/kafka/64_unregister_broker.ts";
@@ -97,6 +98,7 @@ export const apis = {
   DescribeClientQuotas,
   AlterClientQuotas,
   DescribeQuorum,
+  UpdateFeatures,
   DescribeCluster,
   DescribeProducers,
   UnregisterBroker,

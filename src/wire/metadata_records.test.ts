@@ -32,6 +32,8 @@ const registration = {
   bootCount: 7,
   logPosition: toLogPosition(2 ** 40),
   isLimbo: true,
+  version: "",
+  featureLevelMax: 1,
   isSyncedDataIntact: false,
 };
 const placementList = {

@@ -41,7 +41,9 @@ function cluster(): ScriptedNode {
         peerHost: `p${other}`,
         peerPort: 9192,
         dataPort: 9193,
-        isLossy: false,
+        version: "test",
+        featureLevelMax: 1,
+        failedBoot: 0,
         lostCache: false,
       },
       ...{

@@ -265,6 +265,10 @@ test(
     expect(restarted.log()).toContain("failed-sync");
     reader.close();
     expect(await restarted.stop()).toBe(ExitCode.ok);
+    const third = spawn(path);
+    await ready(third);
+    expect(await third.stop()).toBe(ExitCode.ok);
+    expect(third.log()).toContain('"bootCount":3,"failedBoot":1');
   },
   testMsMax,
 );

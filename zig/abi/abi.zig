@@ -68,22 +68,22 @@ const DirEntry = struct {
 var dir_entries: [limits.data_dirs_max]DirEntry = @splat(.{});
 var dir_entries_lock: stdx.Mutex = .{};
 
-/// A handle is generation * 16 + entry index * 4 + part.
+/// A handle is generation * 64 + entry index * 4 + part.
 const Part = enum(u32) { dir = 0, log = 1, meta = 2 };
 
 comptime {
-    assert(limits.data_dirs_max <= 4);
+    assert(limits.data_dirs_max <= 16);
 }
 
 fn handle_of(index: u32, generation: u32, part: Part) u32 {
-    return (generation << 4) | (index << 2) | @backingInt(part);
+    return (generation << 6) | (index << 2) | @backingInt(part);
 }
 
 fn store_of(handle: u32) ?*Store {
-    const index = (handle >> 2) & 3;
+    const index = (handle >> 2) & 15;
     const entry = &dir_entries[index];
     // A closed store rejects the call itself, under its own lock.
-    if (@atomicLoad(u32, &entry.generation, .acquire) != handle >> 4 or handle >> 4 == 0) return null;
+    if (@atomicLoad(u32, &entry.generation, .acquire) != handle >> 6 or handle >> 6 == 0) return null;
     return switch (handle & 3) {
         @backingInt(Part.log) => &entry.dir.log,
         @backingInt(Part.meta) => &entry.dir.meta,
@@ -148,7 +148,7 @@ fn dir_open(
         if (is_first_use) memory.release(DataDir, entry.dir[0..1]);
         return release_entry(entry, status);
     }
-    const generation = (entry.generation + 1) & 0x0fff_ffff;
+    const generation = (entry.generation + 1) & 0x03ff_ffff;
     out.dir = handle_of(index, generation, .dir);
     out.log = handle_of(index, generation, .log);
     out.meta = handle_of(index, generation, .meta);
@@ -188,11 +188,11 @@ fn are_options_valid(options: *const OpenOptions) bool {
 }
 
 fn dir_close(dir: u32, clean: u32) callconv(.c) Status {
-    const index = (dir >> 2) & 3;
+    const index = (dir >> 2) & 15;
     if (dir & 3 != @backingInt(Part.dir)) return .stale;
     const entry = &dir_entries[index];
     dir_entries_lock.lock();
-    if (entry.state != .open or entry.generation != dir >> 4) {
+    if (entry.state != .open or entry.generation != dir >> 6) {
         dir_entries_lock.unlock();
         return .stale;
     }

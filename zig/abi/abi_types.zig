@@ -36,6 +36,8 @@ pub const OpenResult = extern struct {
     /// 0 first boot, 1 clean shutdown, 2 process crash, 3 power loss, 4 failed write or sync.
     boot_kind: u32 = 0,
     boot_count: f64 = 0,
+    /// The `boot_count` of the last boot in which a write or sync failed, or 0.
+    failed_boot: f64 = 0,
     log_tail: f64 = 0,
     meta_tail: f64 = 0,
     corrupt_ranges: u32 = 0,

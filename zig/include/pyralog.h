@@ -9,7 +9,7 @@
 #include <stdint.h>
 
 /* The pyralog_abi_hash() of a compatible library. */
-#define PYRALOG_ABI_HASH 0x65770b1au
+#define PYRALOG_ABI_HASH 0x4e568dacu
 
 typedef int32_t pyralog_status;
 
@@ -88,6 +88,7 @@ struct pyralog_open_result {
   uint32_t meta;
   uint32_t boot_kind;
   double boot_count;
+  double failed_boot;
   double log_tail;
   double meta_tail;
   uint32_t corrupt_ranges;
@@ -105,17 +106,18 @@ static_assert(offsetof(struct pyralog_open_result, log) == 4, "offset");
 static_assert(offsetof(struct pyralog_open_result, meta) == 8, "offset");
 static_assert(offsetof(struct pyralog_open_result, boot_kind) == 12, "offset");
 static_assert(offsetof(struct pyralog_open_result, boot_count) == 16, "offset");
-static_assert(offsetof(struct pyralog_open_result, log_tail) == 24, "offset");
-static_assert(offsetof(struct pyralog_open_result, meta_tail) == 32, "offset");
-static_assert(offsetof(struct pyralog_open_result, corrupt_ranges) == 40, "offset");
-static_assert(offsetof(struct pyralog_open_result, torn_bytes) == 44, "offset");
-static_assert(offsetof(struct pyralog_open_result, disk_id) == 48, "offset");
-static_assert(offsetof(struct pyralog_open_result, cluster_id) == 64, "offset");
-static_assert(offsetof(struct pyralog_open_result, direct) == 80, "offset");
-static_assert(offsetof(struct pyralog_open_result, rejected_version) == 84, "offset");
-static_assert(offsetof(struct pyralog_open_result, error_number) == 88, "offset");
-static_assert(offsetof(struct pyralog_open_result, lock_pid) == 92, "offset");
-static_assert(sizeof(struct pyralog_open_result) == 96, "size");
+static_assert(offsetof(struct pyralog_open_result, failed_boot) == 24, "offset");
+static_assert(offsetof(struct pyralog_open_result, log_tail) == 32, "offset");
+static_assert(offsetof(struct pyralog_open_result, meta_tail) == 40, "offset");
+static_assert(offsetof(struct pyralog_open_result, corrupt_ranges) == 48, "offset");
+static_assert(offsetof(struct pyralog_open_result, torn_bytes) == 52, "offset");
+static_assert(offsetof(struct pyralog_open_result, disk_id) == 56, "offset");
+static_assert(offsetof(struct pyralog_open_result, cluster_id) == 72, "offset");
+static_assert(offsetof(struct pyralog_open_result, direct) == 88, "offset");
+static_assert(offsetof(struct pyralog_open_result, rejected_version) == 92, "offset");
+static_assert(offsetof(struct pyralog_open_result, error_number) == 96, "offset");
+static_assert(offsetof(struct pyralog_open_result, lock_pid) == 100, "offset");
+static_assert(sizeof(struct pyralog_open_result) == 104, "size");
 
 struct pyralog_stream_entry {
   uint32_t stream;

@@ -42,7 +42,9 @@ const BootFile = extern struct {
     boot_count: u64,
     log_tail: u64,
     meta_tail: u64,
-    unused: u32 = 0,
+    /// The last boot in which a write or sync failed, or 0. Later boots keep it, because any of
+    /// them may exit before it has reported the failure to the controller.
+    failed_boot: u32,
     crc: u32 = 0,
 
     const magic_expected = "PYRBOOT\n".*;
@@ -90,6 +92,7 @@ pub fn DataDirType(comptime IO: type) type {
         lock_file: io_layer.File,
         identity: store_module.Identity,
         boot_count: u64,
+        failed_boot: u32,
         boot_id: [16]u8,
         reserve: Store.Reserve,
         boot_lock: stdx.Mutex,
@@ -148,6 +151,7 @@ pub fn DataDirType(comptime IO: type) type {
             dir.io.boot_id(&dir.boot_id);
             out.boot_kind = dir.boot_kind(previous);
             dir.boot_count = if (previous) |boot| boot.boot_count + 1 else 1;
+            dir.failed_boot = if (previous) |boot| boot.failed_boot else 0;
             try dir.open_store(&dir.log, .log, "log", options, previous, out.boot_kind);
             errdefer dir.log.deinit();
 
@@ -178,6 +182,7 @@ pub fn DataDirType(comptime IO: type) type {
 
         fn describe(dir: *DataDir, out: *abi.OpenResult) void {
             out.boot_count = @floatFromInt(dir.boot_count);
+            out.failed_boot = @floatFromInt(dir.failed_boot);
             out.log_tail = @floatFromInt(dir.log.staged.load(.seq_cst));
             out.meta_tail = @floatFromInt(dir.meta.staged.load(.seq_cst));
             out.corrupt_ranges = dir.log.corruption.count + dir.meta.corruption.count;
@@ -349,6 +354,7 @@ pub fn DataDirType(comptime IO: type) type {
             dir.boot_lock.lock();
             defer dir.boot_lock.unlock();
 
+            if (flags == BootFile.failed) dir.failed_boot = std.math.lossyCast(u32, dir.boot_count);
             var record: BootFile = .{
                 .flags = flags,
                 .disk_id = dir.identity.disk_id,
@@ -356,6 +362,7 @@ pub fn DataDirType(comptime IO: type) type {
                 .boot_count = dir.boot_count,
                 .log_tail = dir.log.durable.load(.seq_cst),
                 .meta_tail = dir.meta.durable.load(.seq_cst),
+                .failed_boot = dir.failed_boot,
             };
             seal(&record);
             var buffer: PathBuffer = undefined;

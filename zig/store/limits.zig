@@ -77,7 +77,7 @@ pub const reserve_bytes: u64 = 16 << 20;
 /// Longest path of a data directory.
 pub const path_bytes_max: usize = 2048;
 /// Directories that one process may hold open.
-pub const data_dirs_max: u32 = 4;
+pub const data_dirs_max: u32 = 16;
 /// A deadline that never expires.
 pub const never_ns: u64 = std.math.maxInt(u64);
 pub const thread_stack_bytes: usize = 1 << 20;

@@ -44,6 +44,7 @@ import { offsetDelete } from "./api/47_offset_delete.ts";
 import { describeClientQuotas } from "./api/48_describe_client_quotas.ts";
 import { alterClientQuotas } from "./api/49_alter_client_quotas.ts";
 import { describeQuorum } from "./api/55_describe_quorum.ts";
+import { updateFeatures } from "./api/57_update_features.ts";
 import { describeCluster } from "./api/60_describe_cluster.ts";
 import { describeProducers } from "./api/61_describe_producers.ts";
 import { unregisterBroker } from "./api/64_unregister_broker.ts";
@@ -101,6 +102,7 @@ export const handlers: readonly ApiHandler[] = [
   describeClientQuotas,
   alterClientQuotas,
   describeQuorum,
+  updateFeatures,
   describeCluster,
   describeProducers,
   unregisterBroker,

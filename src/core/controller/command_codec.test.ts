@@ -28,7 +28,9 @@ const commands: ByKind<Command> = {
   register: {
     ...{ node, host: "h", port: 9092, peerHost: "p", peerPort: 7070, dataPort: 7071, rack: null },
     ...{
-      isLossy: true,
+      version: "test",
+      featureLevelMax: 1,
+      failedBoot: 0,
       lostCache: false,
       diskId: "d",
       bootId: 2 ** 51,
@@ -88,6 +90,7 @@ const commands: ByKind<Command> = {
   unfence: incarnation,
   "declare-lost": incarnation,
   repaired: incarnation,
+  "update-features": { level: 2, validateOnly: true },
   "caught-up": { ...incarnation, partitions: [{ ...partition, since: 2 ** 40 }] },
   "commit-prefix": {
     ...partition,
@@ -143,6 +146,7 @@ const outcomes: ByKind<Outcome> = {
   unfence: {},
   "declare-lost": {},
   repaired: {},
+  "update-features": { result },
   "caught-up": {},
   "commit-prefix": {},
   drain: { result },

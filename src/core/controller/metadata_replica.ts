@@ -93,9 +93,10 @@ export class MetadataReplica {
     const rejection = isRejected(snapshot)
       ? snapshot
       : readMetadata(snapshot.state, (record, at) => void image.apply(record, at, this.#changed));
+    // A newer level also explains any unreadable record.
+    this.#checkLevel();
     if (rejection !== null) this.#fatal("snapshot-unreadable", rejection.reason);
     else if (image.isLoadingSnapshot) this.#fatal("snapshot-truncated", `index ${image.index}`);
-    else this.#checkLevel();
     return this.#hasFailed || isRejected(snapshot) ? null : snapshot;
   }
 
@@ -106,7 +107,7 @@ export class MetadataReplica {
     if (featureLevel > featureLevelMax)
       this.#fatal(
         "metadata-too-new",
-        `feature level ${featureLevel}; this version supports ${featureLevelMax}`,
+        `the cluster is finalized at feature level ${featureLevel}, but this version supports only ${featureLevelMax}: start a newer version`,
       );
   }
 

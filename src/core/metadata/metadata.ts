@@ -47,7 +47,8 @@ export {
 export { assignManually } from "./placement/placement.ts";
 export { plan } from "./plan/plan.ts";
 export { findLeaderTransfers } from "./plan/plan_partitions.ts";
-export { featureLevelMax, validateUnregister } from "./plan/plan_nodes.ts";
+export { featureLevelMax, featureName } from "./plan/plan_features.ts";
+export { validateUnregister } from "./plan/plan_nodes.ts";
 export { snapshotRecords } from "./image/snapshot.ts";
 export { topicConfigs } from "./configs/topic_configs.ts";
 export { isInternalTopic, validateTopicName } from "./image/topic_names.ts";

@@ -20,9 +20,11 @@ import { restProxyRoutes } from "./routes/rest_proxy.ts";
 import { rpcRoutes } from "./routes/rpc.ts";
 import { topicRoutes } from "./routes/topics.ts";
 import { transactionRoutes } from "./routes/transactions.ts";
+import { upgradeRoutes } from "./routes/upgrade.ts";
 import { webSocketRoutes } from "./routes/websocket.ts";
 
 export type { NodeDescription } from "./routes/cluster.ts";
+export type { UpgradeStatus } from "./routes/upgrade.ts";
 export type { RecordPlacement } from "./routes/placement.ts";
 
 /** Gives a typed client with Eden: `treaty<HttpApi>(url)`. */
@@ -51,6 +53,7 @@ export function createApi(
     .use(transactionRoutes(gateway))
     .use(aclRoutes(gateway))
     .use(quotaRoutes(gateway))
+    .use(upgradeRoutes(gateway))
     .use(clusterRoutes(gateway))
     .use(rpcRoutes(gateway))
     .use(routeGroup(gateway, {}).use(monitoringRoutes(monitoring)))

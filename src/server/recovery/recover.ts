@@ -17,8 +17,8 @@ import { createCluster } from "./new_cluster.ts";
 import { isDataDirectory, OfflineDirectory } from "./offline_directory.ts";
 import { Survivors } from "./survivors.ts";
 
-/** The storage engine opens four directories per process, and one is the new directory. */
-const survivorsMax = 3;
+/** The storage engine opens 16 directories per process, and one is the new directory. */
+const survivorsMax = 15;
 
 export async function recover(options: RecoveryOptions): Promise<RecoveryResult> {
   const onProgress = (message: string): void => options.onProgress(message);

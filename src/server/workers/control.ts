@@ -415,6 +415,8 @@ class ControlServer implements ControlEffects, PeerSink {
 
   fatal(event: string, fields: Readonly<Record<string, string | number>>): void {
     this.#hasFailed = true;
+    if (event === "metadata-too-new")
+      return post({ kind: "rejected", message: String(fields["reason"]) });
     const details = Object.entries(fields).map(([name, value]) => `${name} ${value}`);
     post({
       kind: "failed",

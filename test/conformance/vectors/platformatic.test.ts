@@ -150,6 +150,7 @@ const args: Readonly<Record<string, readonly string[]>> = {
     "topics",
   ],
   UnregisterBroker: ["brokerId"],
+  UpdateFeatures: ["timeoutMs", "featureUpdates", "validateOnly"],
 };
 
 /** This client writes epoch 0 and sequence 0 for a non-idempotent batch. */

@@ -36,8 +36,8 @@ export const node: ServerKind = {
   async prepare(options: ServerOptions, _folder: string, dataDir: string): Promise<Launcher> {
     const command = nodeCommand();
     return {
-      command: async (port) => [
-        ...command,
+      command: async (port, executable) => [
+        ...(executable ?? command),
         ...["--set", `server.bind_addr=127.0.0.1:${port}`],
         ...["--set", "server.http_addr=127.0.0.1:0"],
         ...["--set", `server.data_dir=${dataDir}`],

@@ -27,7 +27,7 @@ export interface ServerKind {
 
 export interface Launcher {
   /** `port` is 0 on the first start, and the previous port on restarts. */
-  command(port: number): Promise<readonly string[]>;
+  command(port: number, executable?: readonly string[] | null): Promise<readonly string[]>;
   /** Returns host:port once the server accepts requests, and undefined until then. */
   ready(log: string, port: number): Promise<string | undefined>;
   /** Exit codes of a clean stop after SIGTERM. */
@@ -43,6 +43,8 @@ const stopMsMax = 30_000;
 /** A server that can be stopped, killed and restarted on the same data directory and port. */
 export class Server {
   readonly dataDir: string;
+  /** Replaces the Pyralog executable from the next start on. */
+  executable: readonly string[] | null = null;
   readonly #kind: ServerKind;
   readonly #folder: string;
   readonly #launcher: Launcher;
@@ -108,7 +110,7 @@ export class Server {
     if (this.running) throw new Error("the server is already running");
     this.#starts += 1;
     this.#child = new Child({
-      command: await this.#launcher.command(this.#port),
+      command: await this.#launcher.command(this.#port, this.executable),
       logPath: join(this.#folder, `server-${this.#starts}.log`),
     });
   }

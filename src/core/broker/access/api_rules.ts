@@ -114,6 +114,7 @@ export const apiRules: Rules = {
   DescribeCluster: unrestricted,
   DescribeProducers: { each: { Topic: "Read" } },
   UnregisterBroker: alterCluster,
+  UpdateFeatures: alterCluster,
   DescribeTransactions: { each: { TransactionalId: "Describe", Topic: "Describe" } },
   ListTransactions: { each: { TransactionalId: "Describe" } },
   ConsumerGroupHeartbeat: {
@@ -132,5 +133,6 @@ export const apiRules: Rules = {
   ListTopics: describeTopics,
   DescribeEpoch: describeTopics,
   DescribeNodes: onCluster("Describe"),
+  DescribeFeatures: onCluster("Describe"),
   AlterNode: alterCluster,
 };

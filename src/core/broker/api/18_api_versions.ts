@@ -11,6 +11,7 @@ import type {
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
+import { featureLevelMax, featureName } from "../../metadata/metadata.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 /** Valid client software names and versions (KIP-511). */
@@ -20,7 +21,7 @@ const latestVersion = 5;
 const featureLevelZeroSince = 4;
 
 /** Clients choose protocols by these levels (KIP-584). They cannot be changed. */
-const features = [
+export const fixedFeatures = [
   { name: "group.version", level: 1 },
   { name: "transaction.version", level: 2 },
 ];
@@ -38,14 +39,18 @@ function handle(broker: Broker, call: Call<ApiVersionsRequest, ApiVersionsRespon
   }
   const code = validate(broker, call);
   if (code !== ErrorCode.NONE) return broker.reply(call, response(code, ranges));
-  const supported = call.version >= featureLevelZeroSince ? features : [];
+  const supported = call.version >= featureLevelZeroSince ? fixedFeatures : [];
+  const features = [...fixedFeatures, { name: featureName, level: broker.image.featureLevel }];
   broker.reply(call, {
     ...response(code, ranges),
-    supportedFeatures: supported.map(({ name, level }) => ({
-      name,
-      minVersion: 0,
-      maxVersion: level,
-    })),
+    supportedFeatures: [
+      ...supported.map(({ name, level }) => ({
+        name,
+        minVersion: 0,
+        maxVersion: level,
+      })),
+      { name: featureName, minVersion: 1, maxVersion: featureLevelMax },
+    ],
     finalizedFeaturesEpoch: Math.max(0, broker.image.index),
     finalizedFeatures: features.map(({ name, level }) => ({
       name,

@@ -8,7 +8,7 @@ import { nodesetOf } from "../../../base/copyset.ts";
 import { type EpochRecord, ownerOf } from "../../../base/epochs.ts";
 import type { NodeId, TopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import type { ClusterImage, Topic } from "../../metadata/metadata.ts";
+import type { ClusterImage, Node, Topic } from "../../metadata/metadata.ts";
 import type { Broker } from "../broker.ts";
 
 interface NodeStatus {
@@ -35,6 +35,13 @@ export interface GatewayApis {
   DescribeEpoch: {
     request: { topicId: TopicId; partition: number; offset: number };
     response: (EpochRecord & { placementOffset: number }) | null;
+  };
+  DescribeFeatures: {
+    request: Record<string, never>;
+    response: {
+      featureLevel: number;
+      nodes: readonly Pick<Node, "node" | "state" | "version" | "featureLevelMax">[];
+    };
   };
   DescribeNodes: {
     request: Record<string, never>;
@@ -77,6 +84,12 @@ const handlers: {
     const placementOffset = chunk === undefined ? offset : chunk.end - 1;
     const epoch = ownerOf(broker.image.epochsOf(slot), placementOffset);
     broker.reply(call, epoch ? { ...epoch, placementOffset } : null);
+  },
+  DescribeFeatures(broker, call) {
+    broker.reply(call, {
+      featureLevel: broker.image.featureLevel,
+      nodes: [...broker.image.nodes()],
+    });
   },
   DescribeNodes(broker, call) {
     const { topicCount, partitionCount, index: metadataIndex } = broker.image;

@@ -131,7 +131,8 @@ function perform(fixture: MetadataFixture, of: Action): void {
       return;
     case "restart":
       // Restart existing nodes only.
-      if (of.node <= fixture.image.nodeCount) fixture.start(of.node, { isLossy: of.isLossy });
+      if (of.node <= fixture.image.nodeCount)
+        fixture.start(of.node, { failedBoot: of.isLossy ? Infinity : 0 });
       return;
     case "fence":
     case "unfence":

@@ -55,6 +55,9 @@ export interface Node {
   readonly dataPort: number;
   readonly rack: string | null;
   readonly memberId: MemberId;
+  /** The release of the executable, and the highest feature level that it supports. */
+  readonly version: string;
+  readonly featureLevelMax: number;
   readonly bootId: number;
   readonly bootCount: number;
   readonly logPosition: LogPosition;
@@ -811,5 +814,7 @@ function fieldsOf(
   return {
     ...{ node, host, port, peerHost, peerPort, dataPort },
     ...{ rack, memberId, bootId, bootCount, logPosition, isLimbo, isSyncedDataIntact },
+    version: record.version,
+    featureLevelMax: record.featureLevelMax,
   };
 }

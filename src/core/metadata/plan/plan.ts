@@ -10,6 +10,7 @@ import type { Random } from "../../../base/random.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { planCreateAcls, planDeleteAcls } from "./plan_acls.ts";
 import { planConfigs } from "./plan_configs.ts";
+import { planFeatures } from "./plan_features.ts";
 import { planDrain, planLiveness, planRegister, planUnregister } from "./plan_nodes.ts";
 import {
   planBumps,
@@ -55,6 +56,8 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
       return planDeleteAcls(image.authorizer.acls, command.filters);
     case "alter-quotas":
       return planQuotas(image.quotas, command.changes, command.validateOnly);
+    case "update-features":
+      return planFeatures(image, command);
     case "commit-seals":
       return planSeals(command);
     case "soft-bumps":

@@ -359,9 +359,21 @@ describe("metadata: node membership", () => {
 });
 
 describe("metadata: limbo", () => {
+  test("a failed sync counts once, even if the next boots never registered", () => {
+    const fixture = new MetadataFixture(replicated, 3);
+    fixture.start(2, { failedBoot: 2, bootCount: 9 });
+    expect(fixture.image.nodeOf(nodeId(2))).toMatchObject({
+      isLimbo: true,
+      isSyncedDataIntact: false,
+    });
+    fixture.run({ kind: "repaired", node: nodeId(2), incarnation: incarnation(fixture, 2) });
+    fixture.start(2, { failedBoot: 2, bootCount: 10 });
+    expect(fixture.image.nodeOf(nodeId(2))?.isLimbo).toBe(false);
+  });
+
   test("a node that lost data stays in limbo across restarts until it is repaired", () => {
     const fixture = new MetadataFixture(replicated, 3);
-    fixture.start(2, { isLossy: true });
+    fixture.start(2, { failedBoot: 2 });
     expect(fixture.image.nodeOf(nodeId(2))?.isLimbo).toBe(true);
     fixture.start(2);
     expect(fixture.image.nodeOf(nodeId(2))?.isLimbo).toBe(true);
@@ -396,7 +408,7 @@ describe("metadata: limbo", () => {
   test("a node in limbo leads only as a last resort", () => {
     const fixture = new MetadataFixture(replicated, 3);
     fixture.create("t", 30);
-    fixture.start(1, { isLossy: true });
+    fixture.start(1, { failedBoot: 1 });
     fence(fixture, 2);
     for (const slot of slotsOf(fixture)) expect(fixture.image.leaderOf(slot)).not.toBe(nodeId(2));
     fence(fixture, 3);

@@ -21,11 +21,9 @@ import {
   expandRecoveredTopics,
 } from "./plan_partitions.ts";
 import type { PlacementNode } from "../placement/placement.ts";
+import { featureLevelMax } from "./plan_features.ts";
 import { rebalance } from "./assignment.ts";
 import { success, type Plan, errorResult } from "./plan_result.ts";
-
-/** The highest metadata feature level that this version can read and write. */
-export const featureLevelMax = 1;
 
 type CommandOf<K extends Command["kind"]> = Extract<Command, { kind: K }>;
 
@@ -58,6 +56,11 @@ export function planRegister(
     );
   }
   const { node, host, port, peerHost, peerPort, dataPort, rack, bootId, bootCount } = command;
+  if (command.featureLevelMax < image.featureLevel) {
+    return rejectRegistration(
+      `the cluster is finalized at feature level ${image.featureLevel}, but version ${command.version} supports only ${command.featureLevelMax}: start a newer version`,
+    );
+  }
   // Its replicas are recorded under the old node ID and could not be found under a new one.
   const owner = nodesExcept(image, node).find((each) => each.memberId === command.diskId);
   if (owner !== undefined) {
@@ -70,7 +73,10 @@ export function planRegister(
   const records: MetadataRecord[] = [];
   if (image.clusterId === "") {
     records.push({ kind: "cluster", clusterId: command.clusterId });
-    records.push({ kind: "feature-level", level: featureLevelMax });
+    records.push({
+      kind: "feature-level",
+      level: Math.min(featureLevelMax, command.featureLevelMax),
+    });
   }
   const message = detectRollback(image, command);
   const lost = possibleLoss(image, command, message !== null);
@@ -79,6 +85,8 @@ export function planRegister(
     kind: "register",
     ...{ node, host, port, peerHost, peerPort, dataPort, rack, bootId, bootCount },
     memberId: memberId(command.diskId),
+    version: command.version,
+    featureLevelMax: command.featureLevelMax,
     logPosition: toLogPosition(command.logPosition),
     isLimbo,
     isSyncedDataIntact: lost === "unsynced",
@@ -120,7 +128,8 @@ function possibleLoss(
   if (existing === undefined) return image.slotsOn(command.node).length > 0 ? "all" : "nothing";
   const wasLossy = existing.isLimbo && !existing.isSyncedDataIntact;
   const isNewDisk = existing.memberId !== command.diskId;
-  if (command.isLossy || isRolledBack || wasLossy || isNewDisk) return "all";
+  const hasFailedSync = command.failedBoot > 0 && command.failedBoot >= existing.bootCount;
+  if (hasFailedSync || isRolledBack || wasLossy || isNewDisk) return "all";
   if (existing.isLimbo) return "unsynced";
   // Only the first boot after a power failure detects it, and that boot may have died unregistered.
   const mayHaveLostCache = command.lostCache || command.bootCount > existing.bootCount + 1;

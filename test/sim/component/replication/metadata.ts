@@ -199,7 +199,9 @@ export class Metadata {
       kind: "register",
       ...{ node, host: "h", port: 1, peerHost: "h", peerPort: 1, dataPort: 1, rack: null },
       ...{
-        isLossy,
+        version: "test",
+        featureLevelMax: 1,
+        failedBoot: isLossy ? Number.MAX_SAFE_INTEGER : 0,
         lostCache: false,
         diskId: `disk-${node}`,
         bootId: bootCount,

@@ -1,0 +1,45 @@
+// The cluster's feature level selects the formats and messages that nodes may write (KIP-584, ADR 47).
+// A new executable writes nothing new until an operator raises the level, so it can be rolled back.
+//
+//   1   the formats of release 0.2.0
+//
+// Invariants: the level never decreases, and every registered node supports it.
+
+import type { Command } from "../../../base/commands.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import type { ClusterImage } from "../image/image.ts";
+import { errorResult, type Plan, success } from "./plan_result.ts";
+
+/** The name of the level in ApiVersions and UpdateFeatures. */
+export const featureName = "pyralog.version";
+/** The highest feature level that this version can read and write. */
+export const featureLevelMax = 1;
+
+export function planFeatures(
+  image: ClusterImage,
+  { kind, level, validateOnly }: Extract<Command, { kind: "update-features" }>,
+): Plan {
+  const reason = validateLevel(image, level);
+  if (reason !== null) {
+    const result = errorResult(
+      ErrorCode.INVALID_UPDATE_VERSION,
+      `cannot set ${featureName} to ${level}: ${reason}`,
+    );
+    return { records: [], outcome: { kind, result } };
+  }
+  const isChange = !validateOnly && level > image.featureLevel;
+  return {
+    records: isChange ? [{ kind: "feature-level", level }] : [],
+    outcome: { kind, result: success },
+  };
+}
+
+function validateLevel(image: ClusterImage, level: number): string | null {
+  if (level < image.featureLevel)
+    return `level ${image.featureLevel} is finalized and cannot be lowered`;
+  const outdated = [...image.nodes()].filter((node) => node.featureLevelMax < level);
+  if (outdated.length > 0)
+    return `first upgrade or remove ${outdated.map(({ node }) => `node ${node}`).join(", ")}`;
+  // A controller that was just rolled back may not have registered again yet.
+  return level > featureLevelMax ? "first upgrade the controller" : null;
+}
