@@ -21,7 +21,7 @@ import {
   struct,
   uuid,
 } from "../schema.ts";
-import { chunkId, prefix, acl } from "./metadata.ts";
+import { chunkId, gap, prefix, acl } from "./metadata.ts";
 
 function singleVersion<F extends Fields>(name: string, fields: F): Message<F> {
   return message(name, { versions: [0, 0], flexible: 0, fields });
@@ -154,6 +154,14 @@ export const commandTables = {
       partitions: array({ ...partition, since: int64 }),
     }),
   },
+  "alter-isr": {
+    type: 30,
+    table: singleVersion("AlterIsr", {
+      ...incarnationFields,
+      gaps: array({ ...partition, ...gap }),
+      closed: array({ ...partition, version: int64 }),
+    }),
+  },
   "commit-prefix": {
     type: 22,
     table: singleVersion("CommitPrefix", {
@@ -237,6 +245,7 @@ export const outcomeTables = {
   },
   "declare-lost": { type: 20, table: singleVersion("DeclaredLost", noFields) },
   "caught-up": { type: 21, table: singleVersion("CatchUpRecorded", noFields) },
+  "alter-isr": { type: 30, table: singleVersion("IsrAltered", noFields) },
   "commit-prefix": { type: 22, table: singleVersion("PrefixCommitted", noFields) },
   "create-acls": { type: 60, table: singleVersion("AclsCreated", { changes: results }) },
   "delete-acls": { type: 61, table: singleVersion("AclsDeleted", { matches: array(array(acl)) }) },

@@ -244,6 +244,25 @@ const CaughtUpRecord = record("CaughtUpRecord", {
   topics: array({ topicId: uuid, partitions: array({ partition: partitionIndex, since: int64 }) }),
 });
 
+export const gap = { node, from: int64, epoch: int32 };
+
+/**
+ * Removes replicas from the ISR, or widens their gaps. `version` is the index of the record that last
+ * did so. Snapshots use this record too.
+ */
+const OutOfSyncRecord = record("OutOfSyncRecord", {
+  topics: array({
+    topicId: uuid,
+    partitions: array({ partition: partitionIndex, ...gap, version: int64 }),
+  }),
+});
+
+/** Returns the node to the ISR of these partitions. */
+const InSyncRecord = record("InSyncRecord", {
+  node,
+  topics: array({ topicId: uuid, partitions: array({ partition: partitionIndex }) }),
+});
+
 /** Raises log start offsets. */
 const TrimsRecord = record("TrimsRecord", {
   topics: array({
@@ -324,6 +343,8 @@ export const metadataTables = {
   "start-reassignment": { type: 17, table: StartReassignmentRecord },
   "caught-up": { type: 18, table: CaughtUpRecord },
   prefix: { type: 19, table: PrefixRecord },
+  "out-of-sync": { type: 30, table: OutOfSyncRecord },
+  "in-sync": { type: 31, table: InSyncRecord },
   acls: { type: 60, table: AclsRecord },
   quotas: { type: 61, table: QuotasRecord },
   snapshot: { type: 100, table: SnapshotRecord },

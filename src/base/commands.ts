@@ -12,6 +12,7 @@ import type {
   PartitionIndex,
   TopicId,
 } from "./ids.ts";
+import type { Gap } from "./epochs.ts";
 import type { Prefix } from "./prefix.ts";
 import type { QuotaChange } from "./quotas.ts";
 
@@ -217,6 +218,17 @@ export type PlannedCommand =
       readonly incarnation: number;
       readonly partitions: readonly (PartitionName & { readonly since: number })[];
     }
+  /**
+   * `node` reports gaps of any replica, and gaps of its own that it has closed. The latter are skipped
+   * if the node has registered again or the gap has a newer version.
+   */
+  | {
+      readonly kind: "alter-isr";
+      readonly node: NodeId;
+      readonly incarnation: number;
+      readonly gaps: readonly (PartitionName & Gap)[];
+      readonly closed: readonly (PartitionName & { readonly version: number })[];
+    }
   /** Reassigns partitions to `nodes`, preferred leader first. Null cancels a reassignment. */
   | {
       readonly kind: "reassign";
@@ -274,6 +286,7 @@ export type Outcome =
   | { readonly kind: "unfence" }
   | { readonly kind: "declare-lost" }
   | { readonly kind: "caught-up" }
+  | { readonly kind: "alter-isr" }
   | { readonly kind: "repaired" }
   | { readonly kind: "drain"; readonly result: CommandResult }
   | { readonly kind: "undrain"; readonly result: CommandResult }

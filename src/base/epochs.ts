@@ -40,6 +40,22 @@ export interface Reassignment {
   readonly caughtUp: readonly NodeId[];
 }
 
+/** A replica may lack committed records from offset `from` on, so it is not in the ISR. */
+export interface Gap {
+  readonly node: NodeId;
+  readonly from: number;
+  /** The replica cannot repair the gap before this epoch is sealed. 0 if it need not wait. */
+  readonly epoch: number;
+}
+
+/** The `from` of a replica that lacks only chunk files. */
+export const chunksOnly = Number.MAX_SAFE_INTEGER;
+
+/** Returns a gap that includes both. They must be of the same replica. */
+export function mergeGaps(a: Gap, b: Gap = a): Gap {
+  return { node: a.node, from: Math.min(a.from, b.from), epoch: Math.max(a.epoch, b.epoch) };
+}
+
 export interface PartitionEpochs {
   /** The newest epoch. */
   readonly current: LeaderEpoch;

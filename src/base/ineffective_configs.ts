@@ -9,7 +9,7 @@ const ignoredConfigs: readonly (readonly [names: RegExp, reason: string])[] = [
     /\.threads|\.fetchers$|cached\.buffer|buffer\.load\.factor/,
     "Pyralog sizes its own threads and buffers",
   ],
-  [/\.throttled\./, "this kind of throttling is not supported"],
+  [/\.throttled\.replicas$/, "the throttled rates apply to all repairs and reassignments"],
   [/^(cordoned|replica\.alter)\.log\.dirs/, "a node has one data directory"],
   [/^(metric\.reporters|config\.providers)$/, "Java plugins cannot be loaded"],
   [/^(log\.)?flush\./, "pyralog.durability controls fsync"],

@@ -294,14 +294,18 @@ export const parkedBytesMax = 128 * 1024 * 1024;
 export const earlyMessagesMax = 1024;
 /** Batch bytes in those messages. */
 export const earlyBytesMax = 16 * 1024 * 1024;
-/** Batches that a repair requests concurrently. */
+/** Batches that a recovery requests concurrently. */
 export const repairsInFlightMax = 16;
 /**
  * Offsets that a repair compares in one round. Each may be a batch, taking 24 bytes in a digest.
  */
-export const repairOffsetsMax = 2 ** 18;
-/** Repair throttle per node: 64 MB/s. */
+export const repairOffsetsMax = 2 ** 15;
+/** Default repair throttle per node and direction: 64 MB/s. */
 export const repairBytesPerMs = 64_000;
+/** A smaller batch counts as this many bytes toward the throttle, because it costs as much CPU. */
+export const repairBatchCostMin = 1024;
+/** The last offsets of an epoch, where a leader that failed may have left an unreported gap. */
+export const repairTailOffsets = 4096;
 
 assert(batchBytesMax <= parkedBytesMax, "the largest batch can be parked");
 

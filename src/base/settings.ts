@@ -24,6 +24,9 @@ export interface Settings {
   };
   /** Size of a segment of the node's log. */
   readonly segmentBytes: number;
+  /** The pace of chunk scrubbing, which is off without a rate. */
+  readonly scrubBytesPerSecond?: number;
+  readonly scrubIntervalMs?: number;
   /** Durability of topics that do not set their own. */
   readonly durability: "fsync" | "os";
   readonly replicationFactor: number;

@@ -113,7 +113,7 @@ export class Admin {
     );
   }
 
-  /** Returns the partitions whose ISR is below min.insync.replicas. They reject acks=all. */
+  /** Returns the partitions whose ISR is below min.insync.replicas. */
   underMinIsr(topics: readonly TopicMetadata[]): Promise<readonly PartitionId[]> {
     return underMinIsr(this.#network, topics);
   }

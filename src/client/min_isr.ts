@@ -1,6 +1,5 @@
-// Finds partitions whose ISR is below min.insync.replicas. They reject acks=all.
+// Finds partitions whose ISR is below min.insync.replicas.
 
-import { minCopysetOverlap } from "../base/copyset.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { apis } from "../wire/apis.ts";
 import { tablesOf } from "./copysets.ts";
@@ -34,8 +33,7 @@ export async function underMinIsr(
       for (const { partition, inSync, replicas } of partitions) {
         const table = tables.get(topic)?.[partition];
         const width = table?.width ?? replicas.length;
-        const inSyncCount = table === undefined ? inSync.length : minCopysetOverlap(table, inSync);
-        if (inSyncCount < (isOverride ? required : Math.min(required, width)))
+        if (inSync.length < (isOverride ? required : Math.min(required, width)))
           found.push({ topic, partition });
       }
     }

@@ -197,6 +197,8 @@ export function settingsOf(config: Config, version: string, opened: Opened): Set
     version,
     bootId: a * 2 ** 20 + (b >>> 12),
     segmentBytes: config.storage.segment_max_size,
+    scrubBytesPerSecond: config.storage.scrub_rate,
+    scrubIntervalMs: config.storage.scrub_interval_ms,
     durability: config.replication.durability,
     replicationFactor: config.replication.replication_factor,
     writeQuorum: config.replication.write_quorum,

@@ -106,6 +106,22 @@ const samples: readonly MetadataRecord[] = [
     ],
   },
   { kind: "node-state", node: nodeId(3), incarnation: 2 ** 40, state: 1, isLimbo: false },
+  {
+    kind: "out-of-sync",
+    topics: [
+      {
+        topicId: id,
+        partitions: [
+          { partition: partitionIndex(1), node: nodeId(3), from: 2 ** 40, epoch: 2, version: 9 },
+        ],
+      },
+    ],
+  },
+  {
+    kind: "in-sync",
+    node: nodeId(3),
+    topics: [{ topicId: id, partitions: [{ partition: partitionIndex(1) }] }],
+  },
   { kind: "unregister", node: nodeId(3) },
   {
     kind: "moves",

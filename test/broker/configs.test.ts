@@ -241,7 +241,7 @@ describe("configs", () => {
 
   test.each([
     ["log.cleaner.threads", "2", "1", 1],
-    ["leader.replication.throttled.rate", "1000", undefined, 1],
+    ["leader.replication.throttled.rate", "1000", undefined, 0],
     ["max.connections", "100", "2147483647", 0],
     ["producer.id.expiration.ms", "5", "86400000", 0],
   ])("sets, describes and deletes the broker config %s", (key, value, defaultValue, warnings) => {

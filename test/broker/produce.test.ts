@@ -16,6 +16,7 @@ import {
   record,
   withTopic,
 } from "./data_requests.ts";
+import { ReplicaStates } from "../../src/core/metadata/metadata.ts";
 
 describe("produce", () => {
   test("batches get consecutive offsets and are acknowledged once durable", () => {
@@ -140,7 +141,7 @@ describe("produce", () => {
 
   test("min.insync.replicas above the replication factor is logged and counted", () => {
     const node = withTopic();
-    const counted = () => node.node.broker.partitionCounts().under_min_isr;
+    const counted = () => new ReplicaStates(node.image).count().underMinIsr;
     expect(counted()).toBe(0);
     createTopic(node, "insync", 2, [{ name: "min.insync.replicas", value: "2" }]);
     expect(counted()).toBe(2);

@@ -84,14 +84,18 @@ describe("replicas", () => {
       expect([replicaNodes.length, replicaNodes[0]]).toEqual([3, leaderId]);
       expect([isrNodes, offlineReplicas]).toEqual([replicaNodes, []]);
     }
+    const before = partitions(node).map(({ replicaNodes }) => replicaNodes);
     for (const offline of [4, 3]) fence(node, offline);
     // Recently fenced brokers stay listed while clients move away from them.
     expect(metadata(node, 12, { topics: null }).brokers.map((each) => each.nodeId)).toEqual([
       1, 2, 3, 4,
     ] as never);
-    for (const { leaderId, replicaNodes, isrNodes, offlineReplicas } of partitions(node)) {
+    for (const { leaderId, replicaNodes, isrNodes, offlineReplicas, partitionIndex } of partitions(
+      node,
+    )) {
       expect([1, 2]).toContain(leaderId);
-      expect([...isrNodes].sort()).toEqual([1, 2] as never);
+      // A spare that replaces a fenced node does not have the existing records.
+      expect<unknown>(isrNodes).toEqual(before[partitionIndex]?.filter((id) => id <= 2));
       expect([...isrNodes, ...offlineReplicas].sort()).toEqual([...replicaNodes].sort());
     }
     const described = roundTrip<DescribeTopicPartitionsResponse>(

@@ -39,7 +39,14 @@ test("cluster: a node without a quorum is unready, reports why, and recovers wit
   const health = ["health", "-b", cluster.server(survivor).address];
   expect((await get("/readyz")).status).toBe(200);
   expect(await hasController()).toBe(1);
-  const states = ["all", "leaderless", "under_replicated", "under_min_isr"];
+  const states = [
+    "all",
+    "under_replicated",
+    "under_min_isr",
+    "leaderless",
+    "unavailable",
+    "reassigning",
+  ];
   expect(await partitionStates()).toEqual(states);
   expect((await cli(health)).code).toBe(0);
 

@@ -94,6 +94,8 @@ export class Cluster {
       version: "0.0.0-test",
       bootId: random.uint32(),
       segmentBytes: 64 * 1024 * 1024,
+      scrubBytesPerSecond: 1_000_000,
+      scrubIntervalMs: 60_000,
       durability: "fsync",
       replicationFactor: Math.min(3, bootstrapNodes.length),
       writeQuorum: Math.min(2, bootstrapNodes.length),

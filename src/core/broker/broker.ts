@@ -16,7 +16,6 @@ import { Transactions } from "../coordinator/transactions.ts";
 import { ClusterImage, type MetadataChange } from "../metadata/metadata.ts";
 import { type Environment, type PartitionListener, Partitions } from "../partition/partition.ts";
 import { Access, type RulesByKey } from "./access/access.ts";
-import { type PartitionCounts, partitionCounts } from "./api/admin.ts";
 import { Fetches } from "./fetch/fetches.ts";
 import { LeaderProbes } from "./leader_probes.ts";
 import { MetadataBarrier } from "./metadata_barrier.ts";
@@ -139,11 +138,6 @@ export class Broker implements Environment, PartitionListener {
   propose<C extends Command>(command: C, done: (outcome: OutcomeOf<C>) => void): void {
     const request = this.#proposals.add(done as (outcome: Outcome) => void); // proof: matched by id
     this.effects.propose(request, command);
-  }
-
-  /** Cluster-wide counts of offline and under-replicated partitions, from this node's metadata. */
-  partitionCounts(): PartitionCounts {
-    return partitionCounts(this);
   }
 
   onAppend(slot: Slot, records: number, bytes: number): void {

@@ -106,6 +106,11 @@ const commands: ByKind<Command> = {
   },
   drain: { node },
   undrain: { node },
+  "alter-isr": {
+    ...incarnation,
+    gaps: [{ ...partition, node, from: Number.MAX_SAFE_INTEGER, epoch }],
+    closed: [{ ...partition, version: 2 ** 40 }],
+  },
   unregister: { node, force: true },
   reassign: {
     partitions: [
@@ -125,6 +130,7 @@ const commands: ByKind<Command> = {
 const created = { name: "t", id: topic, partitions: 3, replicationFactor: 2 };
 const outcomes: ByKind<Outcome> = {
   register: { result },
+  "alter-isr": {},
   "create-topics": {
     topics: [
       { ...done, ...created },

@@ -49,6 +49,7 @@ export { plan } from "./plan/plan.ts";
 export { findLeaderTransfers } from "./plan/plan_partitions.ts";
 export { featureLevelMax, featureName } from "./plan/plan_features.ts";
 export { validateUnregister } from "./plan/plan_nodes.ts";
+export { hasRecords, ReplicaStates } from "./image/replica_states.ts";
 export { snapshotRecords } from "./image/snapshot.ts";
 export { topicConfigs } from "./configs/topic_configs.ts";
 export { isInternalTopic, validateTopicName } from "./image/topic_names.ts";

@@ -5,7 +5,7 @@
 // consumer is caught up, the follower probes the leader with a `release` message, and the leader
 // responds with its own. If the leader stays unreachable, the consumer gets an error and moves on.
 
-import { nodesetOf, storedFraction } from "../../base/copyset.ts";
+import { storedFraction } from "../../base/copyset.ts";
 import {
   type LeaderEpoch,
   type NodeId,
@@ -15,6 +15,7 @@ import {
   type Slot,
 } from "../../base/ids.ts";
 import { retryIntervalMs, leaderContactTimeoutMs, followerFetchIdleMs } from "../../base/limits.ts";
+import { ReplicaStates } from "../metadata/metadata.ts";
 import type { MessageOf } from "../replication/replication.ts";
 import type { Environment } from "./environment.ts";
 import type { PeerChannel } from "./peer_channel.ts";
@@ -71,9 +72,10 @@ export class FollowerFetch {
   preferredReplica(slot: Slot, rack: string, seed: number): NodeId | None {
     const { image, settings } = this.#env;
     if (image.nodeOf(settings.nodeId)?.rack === rack) return none;
-    const candidates = nodesetOf(image.placementOf(slot).table).filter((id) => {
+    // The Java client ignores a node that Metadata does not list as a replica.
+    const candidates = new ReplicaStates(image).of(slot).isrNodes.filter((id) => {
       const node = image.nodeOf(id);
-      if (node?.rack !== rack || node.state !== "active" || node.isLimbo) return false;
+      if (node?.rack !== rack || node.state !== "active") return false;
       return !this.#partitions.isLagging(slot, id);
     });
     return candidates[seed % candidates.length] ?? none;

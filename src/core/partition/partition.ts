@@ -16,7 +16,7 @@
 import { viewOf } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import { hasMember, isSoleMember, storedFraction } from "../../base/copyset.ts";
-import { type PartitionEpochs, unsealedEpoch } from "../../base/epochs.ts";
+import { type Gap, type PartitionEpochs, unsealedEpoch } from "../../base/epochs.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import {
   type LeaderEpoch,
@@ -30,7 +30,7 @@ import {
   toLogPosition,
   type TopicId,
 } from "../../base/ids.ts";
-import { openWaitMsMax } from "../../base/limits.ts";
+import { openWaitMsMax, repairBytesPerMs } from "../../base/limits.ts";
 import type { OpenedPartition, PartitionInput } from "../../base/node_contract.ts";
 import { batchCrc, stampAppendTime, stampBatch } from "../../wire/batch.ts";
 import type { MetadataChange } from "../metadata/metadata.ts";
@@ -49,6 +49,7 @@ import { ReadLease } from "./compaction/read_lease.ts";
 import { DiskCredit } from "./disk_credit.ts";
 import { type Environment, logPartition } from "./environment.ts";
 import { type FetchWaiters, FollowerFetch } from "./follower_fetch.ts";
+import { IsrReporter } from "./isr_reporter.ts";
 import { LogOffsets } from "./log_offsets.ts";
 import { PeerChannel } from "./peer_channel.ts";
 import { ProducerLoader } from "./producer_loader.ts";
@@ -91,6 +92,7 @@ export class Partitions {
   readonly followerFetch: FollowerFetch;
   readonly chunks: ChunkReplicas;
   readonly cleaner: Cleaner;
+  readonly isr: IsrReporter;
   readonly #env: Environment;
   readonly #listener: PartitionListener;
   readonly #offsets = new LogOffsets();
@@ -101,6 +103,8 @@ export class Partitions {
   /** Null until this boot is registered: earlier metadata describes the previous process. */
   #replicator: Replicator | null = null;
   #reservedSlots = 0;
+  /** The metadata index at which the throttles were last configured. */
+  #throttlesIndex = 0;
   #progress = { written: toLogPosition(0), durable: toLogPosition(0) };
   /** Leaders of open partitions. A local partition has none until its first append. */
   readonly #leaders = new Map<Slot, Leader>();
@@ -119,9 +123,10 @@ export class Partitions {
     this.#listener = listener;
     this.#peers = new PeerChannel(env);
     this.#streams = new StreamStates(env, (slot) => this.chunks.canDropReplaced(slot));
-    this.#host = new ReplicationHost(env, this.#peers, this.disk, this.#streams);
+    this.isr = new IsrReporter(env, (slot, gap) => this.#hasClosed(slot, gap));
+    this.#host = new ReplicationHost(env, this.#peers, this.disk, this.#streams, this.isr);
     const lease = new ReadLease(env);
-    this.chunks = new ChunkReplicas(env, this.#peers, lease);
+    this.chunks = new ChunkReplicas(env, this.#peers, lease, this);
     const prefix = new PrefixReads(env, this.chunks, lease);
     this.#loader = new ProducerLoader(env, this.#peers, this.disk, prefix);
     this.producers = new ProducerStates(env, this, this.#loader);
@@ -170,6 +175,11 @@ export class Partitions {
   highWatermarkOf(slot: Slot): Offset {
     if (this.isOpen(slot) || !this.isStored(slot)) return this.#offsets.highWatermarkOf(slot);
     return this.#started.member.highWatermarkOf(slot);
+  }
+
+  /** Null until this boot is registered. */
+  get replication(): Pick<Replicator, "repair" | "repairSource" | "blockedSlots"> | null {
+    return this.#replicator;
   }
 
   get #started(): Replicator {
@@ -330,8 +340,9 @@ export class Partitions {
         return this.#started.onBatchRead(input.request, input.outcome, this.#host);
       case "corrupt":
         // A local partition has no other replica to repair from.
-        if (!this.isLocal(input.slot)) this.#replicator?.onCorruption(input.slot);
-        return;
+        if (this.isLocal(input.slot)) return;
+        this.#replicator?.onCorruption(input.slot);
+        return this.isr.report(input.slot, { node: this.#env.settings.nodeId, from: 0, epoch: 0 });
       case "chunk-task-done":
         return this.chunks.io.local.complete(input.request, input.result);
       case "trim-due":
@@ -354,7 +365,7 @@ export class Partitions {
     if (message.kind === "chunk-response") return this.chunks.io.onResponse(from, message);
     if (message.kind === "chunk-request") {
       this.cleaner.onMessage(from, message);
-      return this.chunks.io.onRequest(from, message);
+      return this.chunks.onRequest(from, message);
     }
     if (message.kind === "transaction")
       return this.#listener.onTransactionMessage(from, message.slot, message.body);
@@ -406,7 +417,32 @@ export class Partitions {
     this.chunks.tick();
     this.cleaner.tick();
     this.#replicator.tick(now, this.#host, intervalMs);
+    this.isr.tick();
+    this.#configureThrottles();
     effects.sweep(this.#isAssigned);
+  }
+
+  #configureThrottles(): void {
+    const { index, configs } = this.#env.image;
+    if (index === this.#throttlesIndex) return;
+    this.#throttlesIndex = index;
+    const rateOf = (name: string): number =>
+      configs.brokerValue(name) === null
+        ? repairBytesPerMs
+        : Math.max(1, configs.brokerNumber(name) / 1000);
+    this.#started.repair.throttle.bytesPerMs = rateOf("follower.replication.throttled.rate");
+    this.#started.repairSource.throttle.bytesPerMs = rateOf("leader.replication.throttled.rate");
+  }
+
+  #hasClosed(slot: Slot, gap: Gap): boolean {
+    if (!this.isStored(slot)) return !this.#streams.isAssigned(slot);
+    const hasBatches = this.isLocal(slot) || this.#started.repair.hasClosed(slot, gap);
+    return hasBatches && this.chunks.isComplete(slot);
+  }
+
+  #prioritizeGap(slot: Slot): void {
+    const gap = this.#env.image.gaps.find(slot, this.#env.settings.nodeId);
+    if (gap !== undefined) this.#replicator?.repair.prioritize(slot, gap.from);
   }
 
   readonly #isAssigned = (topic: TopicId, partition: PartitionIndex): boolean => {
@@ -440,6 +476,10 @@ export class Partitions {
   onMetadataChange(change: MetadataChange): void {
     this.reserveSlots();
     if (change.kind === "node-changed") return this.#onNodeChanged(change.node);
+    if (change.kind === "isr-changed") {
+      this.isr.onIsrChange(change.slot);
+      return this.#prioritizeGap(change.slot);
+    }
     if ("slot" in change) return this.#reconcile(change.slot);
     for (const each of change.slots) {
       const slot = slotOf(each);
@@ -527,6 +567,7 @@ export class Partitions {
     const epochs = this.#env.image.epochsOf(slot);
     const previous = this.#leaders.get(slot);
     this.#started.applyEpochs(slot, epochs, this.#host);
+    this.#prioritizeGap(slot);
     const leader = this.#started.leaderOf(slot);
     const isSame =
       previous === undefined ? leader?.currentEpoch === this.epochOf(slot) : leader === previous;

@@ -1,14 +1,30 @@
 // Performs the replicator's effects: storage calls, peer messages and metadata proposals.
 
-import type { LeaderEpoch, NodeId, Offset, Slot, LogPosition } from "../../base/ids.ts";
+import { viewOf } from "../../base/arrays.ts";
+import type { Gap } from "../../base/epochs.ts";
+import {
+  type LeaderEpoch,
+  type NodeId,
+  type Offset,
+  offset,
+  type Slot,
+  type LogPosition,
+} from "../../base/ids.ts";
 import { creditRequiredMax } from "../../base/limits.ts";
 import { sealsPerCommandMax } from "../../base/limits.ts";
 import type { Command } from "../../base/commands.ts";
 import type { ReplicaBatch } from "../../base/replica_batch.ts";
-import { hasProducer } from "../../wire/batch.ts";
+import {
+  batchBaseOffset,
+  batchCrc,
+  batchEndOffset,
+  batchesOf,
+  hasProducer,
+} from "../../wire/batch.ts";
 import type { PeerMessage, Proposal, ReplicationEffects } from "../replication/replication.ts";
 import type { DiskCredit } from "./disk_credit.ts";
 import { type Environment, isSynced } from "./environment.ts";
+import type { IsrReporter } from "./isr_reporter.ts";
 import type { PeerChannel } from "./peer_channel.ts";
 import type { StreamStates } from "./stream_states.ts";
 
@@ -21,11 +37,19 @@ export class ReplicationHost implements ReplicationEffects {
   readonly #peers: PeerChannel;
   readonly #disk: DiskCredit;
   readonly #streams: StreamStates;
+  readonly #isr: IsrReporter;
   #proposals: Proposal[] = [];
   #commandsInFlight = 0;
   #proposedAt = -1;
 
-  constructor(env: Environment, peers: PeerChannel, disk: DiskCredit, streams: StreamStates) {
+  constructor(
+    env: Environment,
+    peers: PeerChannel,
+    disk: DiskCredit,
+    streams: StreamStates,
+    isr: IsrReporter,
+  ) {
+    this.#isr = isr;
     this.#env = env;
     this.#peers = peers;
     this.#disk = disk;
@@ -68,6 +92,18 @@ export class ReplicationHost implements ReplicationEffects {
 
   readBatches(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void {
     this.#env.effects.readBatches(request, slot, at, limit, bytesMax);
+  }
+
+  *splitBatches(run: ReplicaBatch): Iterable<ReplicaBatch> {
+    for (const batch of batchesOf(run.batch)) {
+      const view = viewOf(batch);
+      const base = offset(batchBaseOffset(view, 0));
+      yield { base, count: batchEndOffset(view, 0) - base, checksum: batchCrc(view, 0), batch };
+    }
+  }
+
+  reportGap(slot: Slot, gap: Gap): void {
+    this.#isr.report(slot, gap);
   }
 
   truncate(slot: Slot, epoch: LeaderEpoch, from: Offset): void {

@@ -69,6 +69,7 @@ export function newClusterImage(
         });
         return { ...record, ...placementList, partitions };
       }
+      case "out-of-sync":
       case "reassignments":
         return null;
       case "producer-ids":

@@ -1,6 +1,7 @@
 // The effects and metadata proposals of the replicator. The host performs or queues them, and never
 // calls back during the same step.
 
+import type { Gap } from "../../base/epochs.ts";
 import type { ReplicaBatch } from "../../base/replica_batch.ts";
 import type { LeaderEpoch, NodeId, Offset, Slot, LogPosition } from "../../base/ids.ts";
 import type { PeerMessage } from "./messages.ts";
@@ -76,10 +77,14 @@ export interface ReplicationEffects {
    * least one. Completed by `onBatchRead`.
    */
   readBatches(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void;
+  /** Splits the result of `readBatches` into single batches. */
+  splitBatches(run: ReplicaBatch): Iterable<ReplicaBatch>;
   /** Discards orphans: batches at or above `from` that belong to `epoch` or an older one. */
   truncate(slot: Slot, epoch: LeaderEpoch, from: Offset): void;
   trim(slot: Slot, logStart: Offset): void;
   propose(proposal: Proposal): void;
+  /** Removes a replica from the ISR. Unlike a proposal, the host retries this until it commits. */
+  reportGap(slot: Slot, gap: Gap): void;
   /** A message referred to an epoch that is newer than this node's metadata. */
   pullMetadata(): void;
 }

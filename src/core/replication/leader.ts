@@ -184,12 +184,17 @@ export class Leader {
     effects: ReplicationEffects,
   ): void {
     if (message.kind === "stored" || message.kind === "backfilled")
-      this.onStored(from, message, now);
+      this.onStored(from, message, now, effects);
     // A rejection from before the last bump is stale.
     else if (message.epoch === this.epoch) this.freeze(now, effects);
   }
 
-  private onStored(from: NodeId, message: MessageOf<"stored" | "backfilled">, now: number): void {
+  private onStored(
+    from: NodeId,
+    message: MessageOf<"stored" | "backfilled">,
+    now: number,
+    effects: ReplicationEffects,
+  ): void {
     this.lagging.delete(from);
     const entry = this.find(message.base);
     if (entry?.epoch !== message.epoch) return;
@@ -199,7 +204,7 @@ export class Leader {
     if (position < 0) return;
     entry.acks |= 1 << position;
     this.commit(now);
-    this.evict(now);
+    this.evict(now, effects);
   }
 
   private find(base: Offset): InFlight | undefined {
@@ -235,7 +240,7 @@ export class Leader {
   }
 
   /** Drops committed batches that only lagging members still need, and marks members as lagging. */
-  private evict(now: number): void {
+  private evict(now: number, effects: ReplicationEffects): void {
     const { laggingMs, laggingBytesMax } = this.limits;
     while (this.committedCount > 0) {
       const oldest = elementAt(this.window, 0);
@@ -245,6 +250,8 @@ export class Leader {
         if (!isOverdue && nodes.some((node) => !this.lagging.has(node))) return;
         for (const node of nodes) {
           this.lagging.add(node);
+          if (!this.missed.has(node))
+            effects.reportGap(this.slot, { node, from: oldest.base, epoch: oldest.epoch });
           if (oldest.epoch === this.epoch) this.missed.add(node);
         }
       }
@@ -273,7 +280,7 @@ export class Leader {
     if (this.state === "draining") this.freeze(now, effects);
     if (this.isFrozen && now - this.proposedAt >= this.limits.retryIntervalMs)
       this.propose(now, effects);
-    this.evict(now);
+    this.evict(now, effects);
     for (const entry of this.window) {
       // Back off exponentially: the member may only be slow.
       const backoffMs = Math.max(

@@ -38,7 +38,13 @@ function memberWith(limits: Partial<typeof replicationLimits>) {
   const noop = (): void => {};
   const effects: ReplicationEffects = {
     ...{ readBatch: noop, readBatches: noop, truncate: noop, trim: noop, send: noop },
-    ...{ propose: noop, pullMetadata: noop, fence: () => position },
+    ...{
+      propose: noop,
+      reportGap: () => {},
+      splitBatches: (run) => [run],
+      pullMetadata: noop,
+      fence: () => position,
+    },
     readDigest: () => {
       digestReads += 1;
     },

@@ -263,8 +263,6 @@ export class Member {
         return this.recoveryStore(from, message, effects);
       case "batch-request":
         return this.serveBatch(from, message, effects);
-      case "digest-request":
-        return this.serveDigest(from, message, effects);
       case "read":
         return this.read(from, message, true, effects);
       default:
@@ -414,7 +412,7 @@ export class Member {
   ): void {
     const { slot, epoch, base, by } = message;
     this.grow(slot);
-    if (by > 0 && this.rejectIfFenced(from, slot, by, effects)) return;
+    if (this.rejectIfFenced(from, slot, by, effects)) return;
     const key = transferKey(from, message);
     if (this.transfers.has(key)) return;
     this.setTransfer(key, Infinity);
@@ -422,25 +420,47 @@ export class Member {
     effects.readBatch(request, slot, epoch, base);
   }
 
+  /** Serves consecutive batches of a sealed epoch to repair. Returns the id of the disk read. */
+  serveRun(
+    from: NodeId,
+    message: MessageOf<"batch-request">,
+    bytesMax: number,
+    effects: ReplicationEffects,
+  ): number | null {
+    const { slot, epoch, base, end, by } = message;
+    const epochs = this.metadata.get(slot);
+    const owner = epochs === undefined ? undefined : ownerOf(epochs, base);
+    if (owner?.epoch !== epoch || end > owner.end || end <= base) {
+      effects.send(from, { kind: "batch-response", slot, epoch, base, by, replica: null });
+      return null;
+    }
+    if (this.transfers.has(transferKey(from, message))) return null;
+    const request = this.startRead({ kind: "batch-request", from, message });
+    effects.readBatches(request, slot, base, end, bytesMax);
+    return request;
+  }
+
   /**
    * Serves repair, for sealed epochs only: without the end offset, the digest could list orphans.
+   * Returns the id of the disk read.
    */
-  private serveDigest(
+  serveDigest(
     from: NodeId,
     message: MessageOf<"digest-request">,
     effects: ReplicationEffects,
-  ): void {
+  ): number | null {
     const { slot, epoch } = message;
     const epochs = this.metadata.get(slot);
     const record = epochs === undefined ? undefined : epochRecord(epochs, epoch);
     if (epochs === undefined || record === undefined || record.end < 0) {
       effects.pullMetadata();
-      return;
+      return null;
     }
     const request = this.startRead({ kind: "digest-request", from, message });
     const start = Math.max(record.start, epochs.logStart, message.from);
     const end = Math.min(record.end, message.to);
     effects.readDigest(request, slot, epoch, offset(start), offset(Math.max(start, end)));
+    return request;
   }
 
   /** `isTrusted` is true for a peer. A client's high watermark is never adopted. */

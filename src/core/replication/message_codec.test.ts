@@ -123,7 +123,7 @@ const messages: fc.Arbitrary<AnyMessage> = fc.oneof(
     base: at,
     incarnation: unsigned,
   }),
-  fc.record({ ...kind("batch-request"), epoch, base: at, by: epoch }),
+  fc.record({ ...kind("batch-request"), epoch, base: at, end: at, by: epoch }),
   fc.record({ ...kind("batch-response"), epoch, by: epoch, base: at, replica: fc.constant(null) }),
   fc
     .tuple(fc.record({ ...kind("batch-response"), epoch, by: epoch }), replica)

@@ -166,7 +166,7 @@ export function encodeMessage(message: AnyMessage, header: DataView): Uint8Array
       return noPayload;
     case "batch-request":
       putEpochs(header, message.by, message.epoch);
-      header.setFloat64(at.base, message.base, true);
+      putRange(header, { from: message.base, to: message.end });
       return noPayload;
     case "batch-response":
       putEpochs(header, message.by, message.epoch);
@@ -341,7 +341,7 @@ export function decodeMessage(bytes: Uint8Array, slot: Slot): AnyMessage | null 
     case "recovery-stored":
       return { kind, slot, by: epoch, target: other, base, incarnation: id };
     case "batch-request":
-      return { kind, slot, epoch: other, base, by: epoch };
+      return { kind, slot, epoch: other, base, end: highWatermark, by: epoch };
     case "batch-response":
       if (flag === 1 && !hasBatch) return null;
       return { kind, slot, epoch: other, base, by: epoch, replica: flag === 1 ? replica : null };

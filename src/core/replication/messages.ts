@@ -95,12 +95,16 @@ export type PeerMessage =
       readonly base: Offset;
       readonly incarnation: number;
     }
-  /** Requests one batch. `by` is the recovering epoch, or 0 for repair. */
+  /**
+   * Requests the batches in [base, end). The response may have only the first few. `by` is the
+   * recovering epoch, or 0 for repair.
+   */
   | {
       readonly kind: "batch-request";
       readonly slot: Slot;
       readonly epoch: LeaderEpoch;
       readonly base: Offset;
+      readonly end: Offset;
       readonly by: LeaderEpoch;
     }
   | {

@@ -52,6 +52,8 @@ function effectsWith(overrides: Partial<ReplicationEffects>): ReplicationEffects
     truncate: noop,
     trim: noop,
     propose: noop,
+    reportGap: () => {},
+    splitBatches: (run) => [run],
     pullMetadata: noop,
     append: () => null,
     fence: () => null,
@@ -100,7 +102,11 @@ test("recovery: a member ignores retries while it reads and sends the batch", ()
   const member = new Member(follower, 1, replicationLimits);
   const requestAfter = (ms: number): void => {
     member.tick(ms);
-    member.receive(newLeader, { kind: "batch-request", slot, epoch, base, by }, effects);
+    member.receive(
+      newLeader,
+      { kind: "batch-request", slot, epoch, base, end: offset(base + 1), by },
+      effects,
+    );
   };
   requestAfter(0);
   requestAfter(transferMs);

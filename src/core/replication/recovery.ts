@@ -91,6 +91,9 @@ export class Recovery {
   get epoch(): number {
     return this.by;
   }
+  get targetEpoch(): number {
+    return this.target.epoch;
+  }
 
   /**
    * Stops waiting for unresponsive members, because an operator has declared them permanently lost.
@@ -263,11 +266,12 @@ export class Recovery {
 
   private requestBatch(batch: TailBatch, effects: ReplicationEffects): void {
     const { base, storedOn } = batch;
+    const end = offset(base + batch.count);
     batch.attempts += 1;
     const { slot, by } = this;
     const { epoch } = this.target;
     for (const to of storedOn)
-      effects.send(to, { kind: "batch-request", slot, epoch, base, by: leaderEpoch(by) });
+      effects.send(to, { kind: "batch-request", slot, epoch, base, end, by: leaderEpoch(by) });
   }
 
   private replicate(

@@ -35,11 +35,20 @@ test("replication: repair stops requesting batches once they are trimmed", () =>
   const noop = (): void => {};
   const effects: ReplicationEffects = {
     ...{ readDigest: noop, readBatch: noop, readBatches: noop, truncate: noop, trim: noop },
-    ...{ propose: noop, pullMetadata: noop, append: () => null, fence: () => null },
+    ...{
+      propose: noop,
+      reportGap: () => {},
+      splitBatches: (run) => [run],
+      pullMetadata: noop,
+      append: () => null,
+      fence: () => null,
+    },
     send: (_, message) => void sent.push(message),
   };
   const requestedBatches = (): number[] =>
-    sent.flatMap((message) => (message.kind === "batch-request" ? [message.base] : []));
+    sent.flatMap((message) =>
+      message.kind === "batch-request" ? [message.base, message.end] : [],
+    );
   const apply = (logStart: number): void => {
     member.applyEpochs(slot, epochsFrom(logStart), effects);
     repair.applyEpochs(slot, epochsFrom(logStart));
@@ -48,7 +57,7 @@ test("replication: repair stops requesting batches once they are trimmed", () =>
   const tick = (): void => {
     now += replicationLimits.retryIntervalMs;
     sent = [];
-    repair.tick(now, effects);
+    repair.tick(now, new Set(), effects);
   };
 
   apply(0);
@@ -64,12 +73,12 @@ test("replication: repair stops requesting batches once they are trimmed", () =>
       { kind: "digest-response", slot, epoch: leaderEpoch(1), ...window, limbo: false, digest },
       effects,
     );
-  expect(requestedBatches()).toEqual([0, 1, 2]);
+  expect(requestedBatches()).toEqual([0, 3]);
   apply(2);
   tick();
-  expect(requestedBatches()).toEqual([2]);
+  expect(requestedBatches()).toEqual([2, 3]);
   apply(3);
   tick();
   expect(requestedBatches()).toEqual([]);
-  expect(repair.jobCount).toBe(0);
+  expect(repair.pendingCount).toBe(0);
 });

@@ -1,77 +1,88 @@
 // Pulls the batches of sealed epochs that this node should store but lacks, whether it was offline,
 // lagged, lost data or is the target of a reassignment. It compares its own digest with those of
-// other replicas and requests the difference, one window of offsets at a time and under a rate
-// limit.
+// other replicas and requests the difference (ADR 41).
 //
-// Invariants: only sealed epochs are compared, so a pulled batch is never an orphan; an epoch is
+// Two queues run side by side. The urgent one has ranges in which batches are expected to be missing.
+// The routine one slowly verifies all others, so that a large log does not delay the urgent work.
+//
+// Invariants: only sealed epochs are compared, so a pulled batch is never an orphan; a range is
 // complete only when the digests cover every committed batch and all pulled batches are durable; a
-// node that may have lost data needs a digest from every other member of its copysets.
+// node that may have lost data needs a digest from every other member of its copysets; each queue has
+// at most one local disk read in flight, which never times out.
 
-import { f64At } from "../../base/arrays.ts";
+import { elementAt } from "../../base/arrays.ts";
 import {
   hasMember,
   isSoleMember,
   memberAt,
   type Placement,
   positionOf,
-  copysetIndex,
   copysetCount,
   samePlacement,
 } from "../../base/copyset.ts";
-import { epochRecord, type PartitionEpochs } from "../../base/epochs.ts";
+import { epochRecord, type Gap, type PartitionEpochs } from "../../base/epochs.ts";
 import { leaderEpoch, type LeaderEpoch, type NodeId, offset, type Slot } from "../../base/ids.ts";
 import type { LogPosition } from "../../base/ids.ts";
 import type { ReplicationEffects } from "./effects.ts";
 import type { Member } from "./member.ts";
-import { digestStride, type MessageOf } from "./messages.ts";
+import type { MessageOf } from "./messages.ts";
+import {
+  addSource,
+  findMissing,
+  isContiguous,
+  type Job,
+  type MissingBatch,
+  newJob,
+  openWindow,
+} from "./repair_job.ts";
 import type { ReplicationLimits } from "./settings.ts";
-
-/** The repair of one sealed epoch of one partition. */
-interface Job {
-  readonly slot: Slot;
-  readonly epoch: LeaderEpoch;
-  /** Where the epoch is stored now. */
-  readonly source: Placement;
-  /** Where a reassignment moves it, or null. */
-  readonly target: Placement | null;
-  /** The window being compared; -1 before the first. */
-  from: number;
-  to: number;
-  readonly digests: Map<NodeId, { readonly limbo: boolean; readonly digest: Float64Array }>;
-  /** Nodes sent a digest request since the last retry. */
-  readonly queried: Set<NodeId>;
-  /** Base offset of each missing batch -> nodes that have it. */
-  readonly missing: Map<number, NodeId[]>;
-  /** Base offsets with a request in flight. */
-  readonly requested: Set<number>;
-  localDigest: Float64Array | null;
-  /** The local digest is uncertain because of corruption. */
-  isCorrupt: boolean;
-  isCompared: boolean;
-  /** Log position after the last pulled batch. */
-  logPosition: number;
-  retries: number;
-}
+import { Throttle } from "./throttle.ts";
 
 /** A stalled job moves to the back of the queue after this many retries. */
 const retriesBeforeYield = 4;
 /** The longest backoff, in retry intervals. */
 const backoffMax = 10;
+/** Batches per request. They are appended in one step. */
+const runBatchesMax = 512;
+/** A digest reads all batches of its window, so the queue then rests this many times as long. */
+const restRatio = { urgent: 1, routine: 4 } as const;
+const restMsMax = 1000;
+
+interface Queue {
+  readonly priority: keyof typeof restRatio;
+  /** The first job is the active one. A job whose priority has changed is dropped on its turn. */
+  readonly jobs: Job[];
+  digestRead: {
+    readonly request: number;
+    readonly job: Job;
+    readonly from: number;
+    readonly startedAt: number;
+  } | null;
+  restUntil: number;
+  /** When the active job last made progress or retried. */
+  progressAt: number;
+  /** The timeout in retry intervals. A retry raises it, and progress lowers it. */
+  backoff: number;
+}
 
 /** The placements for which an epoch has been repaired or queued. */
 interface Coverage {
   readonly source: Placement;
   readonly target: Placement;
-  /** A job for exactly these placements is queued. */
-  isPending: boolean;
 }
 
 export class Repair {
+  /** Incoming repair traffic. */
+  readonly throttle: Throttle;
+  /** Requests that were repeated since this process started. */
+  retryCount = 0;
   private readonly node: NodeId;
   private readonly limits: ReplicationLimits;
   private readonly member: Member;
-  /** The first job is the active one. */
-  private jobs: Job[] = [];
+  private readonly urgent = newQueue("urgent");
+  private readonly routine = newQueue("routine");
+  /** The unfinished jobs of each partition that has any. */
+  private readonly jobs = new Map<Slot, readonly Job[]>();
   private readonly coverage = new Map<Slot, Map<number, Coverage>>();
   /** Possibly still open epochs of which this node may have lost batches. */
   private readonly suspects = new Map<Slot, LeaderEpoch>();
@@ -80,12 +91,6 @@ export class Repair {
   /** Nodes that missed a request. They are still queried, but not counted on. */
   private readonly unresponsive = new Set<NodeId>();
   private now = 0;
-  private progressAt = -Infinity;
-  /** Retries since the last successful comparison. */
-  private backoff = 0;
-  /** Token bucket for the rate limit, in bytes. */
-  private credit = 0;
-  private digestRead: { readonly request: number; readonly job: Job } | null = null;
   private lastRequestId = 0;
   private durable = 0;
 
@@ -93,10 +98,21 @@ export class Repair {
     this.node = node;
     this.limits = limits;
     this.member = member;
+    this.throttle = new Throttle(limits.repairBytesPerMs);
   }
 
-  get jobCount(): number {
-    return this.jobs.length;
+  /** Partitions with unfinished jobs of either priority. */
+  get pendingCount(): number {
+    return this.jobs.size;
+  }
+
+  /** The urgent work that is left: partitions, and offsets to compare or pull. */
+  backlog(): { readonly partitions: number; readonly offsets: number } {
+    const jobs = this.urgent.jobs.filter(({ priority }) => priority === "urgent");
+    let offsets = 0;
+    for (const { from, end, missing } of jobs)
+      offsets += end - (missing.keys().next().value ?? from);
+    return { partitions: new Set(jobs.map(({ slot }) => slot)).size, offsets };
   }
 
   /** Repair does not wait for an unregistered node. */
@@ -119,60 +135,112 @@ export class Repair {
 
   remove(slot: Slot): void {
     this.suspects.delete(slot);
-    // Avoid scanning the queue for a partition that cannot have jobs.
-    if (this.coverage.delete(slot)) this.jobs = this.jobs.filter((job) => job.slot !== slot);
+    this.coverage.delete(slot);
+    for (const job of this.jobsOf(slot)) this.finish(job);
   }
 
   /** Queues every sealed epoch that is placed on this node and has not been compared yet. */
   applyEpochs(slot: Slot, epochs: PartitionEpochs): void {
+    const isOpening = !this.coverage.has(slot);
     const coverage = this.coverage.get(slot) ?? new Map<number, Coverage>();
     this.coverage.set(slot, coverage);
-    for (const [epoch, { isPending }] of coverage)
-      if (!isPending && epochRecord(epochs, epoch) === undefined) coverage.delete(epoch);
+    for (const epoch of coverage.keys())
+      if (epochRecord(epochs, epoch) === undefined) coverage.delete(epoch);
+    for (const job of this.jobsOf(slot)) if (job.end <= epochs.logStart) this.finish(job);
+    const pendingByEpoch = Map.groupBy(this.jobsOf(slot), ({ epoch }) => epoch);
+    const isSuspect = this.suspects.has(slot) || this.member.limboEpochOf(slot) > 0;
     for (const { epoch, start, end, placement: source } of epochs.epochs) {
       if (end < 0) continue;
       const target = epochs.reassignment === null ? source : epochs.placement;
       const before = coverage.get(epoch);
-      if (before !== undefined && isCovered(before, source, target)) continue;
-      if (before?.isPending === true)
-        this.jobs = this.jobs.filter((job) => job.slot !== slot || job.epoch !== epoch);
-      const hasPeers = !isSoleMember(source.table, this.node);
-      const isPending =
-        end > start && hasPeers && (this.isMemberOf(source) || this.isMemberOf(target));
-      coverage.set(epoch, { source, target, isPending });
-      if (isPending) this.jobs.push(newJob(slot, epoch, source, target));
+      const pending = pendingByEpoch.get(epoch) ?? [];
+      if (before !== undefined && isCovered(before, pending.length > 0, source, target)) continue;
+      for (const job of pending) this.finish(job);
+      coverage.set(epoch, { source, target });
+      const from = Math.max(start, epochs.logStart);
+      if (from >= end || isSoleMember(source.table, this.node)) continue;
+      if (!this.isMemberOf(source) && !this.isMemberOf(target)) continue;
+      const moveTo = samePlacement(source, target) ? null : target;
+      this.add(newJob({ slot, epoch, source, target: moveTo, from, end }), this.routine);
+      if (!isOpening) this.prioritize(slot, Math.max(from, end - this.limits.repairTailOffsets));
     }
+    const isTarget = epochs.reassignment !== null && this.isMemberOf(epochs.placement);
+    if (isSuspect || isTarget) this.prioritize(slot, 0);
+  }
+
+  /** Makes the partition's queued work from this offset on urgent. */
+  prioritize(slot: Slot, from: number): void {
+    for (const job of this.jobsOf(slot)) {
+      if (job.priority === "urgent" || job.end <= from) continue;
+      if (from > job.to) {
+        this.add(newJob({ ...job, from }), this.urgent);
+        job.end = from;
+      } else enqueue(job, this.urgent);
+    }
+  }
+
+  private jobsOf(slot: Slot): readonly Job[] {
+    return this.jobs.get(slot) ?? [];
+  }
+
+  private add(job: Job, queue: Queue): void {
+    this.jobs.set(job.slot, [...this.jobsOf(job.slot), job]);
+    enqueue(job, queue);
+  }
+
+  private finish(job: Job): void {
+    job.priority = null;
+    const rest = this.jobsOf(job.slot).filter((each) => each !== job);
+    if (rest.length === 0) this.jobs.delete(job.slot);
+    else this.jobs.set(job.slot, rest);
   }
 
   private isMemberOf({ table }: Placement): boolean {
     return hasMember(table, this.node);
   }
 
-  /** Refills the rate limit and retries requests that got no response. */
-  tick(now: number, effects: ReplicationEffects): void {
-    const { repairBytesPerMs, retryIntervalMs } = this.limits;
-    const wasSpent = this.credit <= 0;
-    const accrued = this.credit + (now - this.now) * repairBytesPerMs;
-    this.credit = Math.min(accrued, retryIntervalMs * repairBytesPerMs);
+  /** Refills the throttle and retries requests that got no response. */
+  tick(now: number, offline: ReadonlySet<NodeId>, effects: ReplicationEffects): void {
+    this.throttle.tick(now - this.now);
     this.now = now;
     if (this.suspects.size > 0 && now - this.bumpsRequestedAt >= this.limits.gapEpochMsMin)
       this.requestBumps(effects);
-    const job = this.jobs[0];
+    this.tickQueue(this.urgent, offline, effects);
+    this.tickQueue(this.routine, offline, effects);
+  }
+
+  private tickQueue(queue: Queue, offline: ReadonlySet<NodeId>, effects: ReplicationEffects): void {
+    this.advance(queue, effects);
+    const [job] = queue.jobs;
     if (job === undefined) return;
-    // Back off while waiting for an offline node.
-    if (now - this.progressAt < retryIntervalMs * Math.min(1 + this.backoff, backoffMax)) {
-      if (wasSpent) this.advance(false, effects);
-      return;
+    if (job.reportAt !== null && this.now >= job.reportAt && job.missing.size > 0) {
+      job.reportAt = Infinity;
+      effects.reportGap(job.slot, { node: this.node, from: job.from, epoch: 0 });
     }
-    this.progressAt = now;
-    if (!job.isCompared) this.backoff += 1;
+    const awaitsPeer = job.isCompared ? job.requested >= 0 : job.localDigest !== null;
+    if (!awaitsPeer) queue.progressAt = this.now;
+    if (this.now - queue.progressAt < this.limits.retryIntervalMs * queue.backoff) return;
+    queue.progressAt = this.now;
+    this.retryCount += 1;
     job.retries += 1;
-    job.requested.clear();
+    job.requested = -1;
     for (const node of job.queried) if (!job.digests.has(node)) this.unresponsive.add(node);
     job.queried.clear();
-    this.digestRead = null;
-    if (job.retries % retriesBeforeYield === 0) this.jobs.push(...this.jobs.splice(0, 1));
-    this.advance(true, effects);
+    const awaited = job.isCompared
+      ? []
+      : this.peersOf(job).filter((node) => !job.digests.has(node));
+    // Backing off protects a slow node. Waiting for an offline one would only delay other jobs.
+    const isBlocked = awaited.length > 0 && awaited.every((node) => offline.has(node));
+    queue.backoff = isBlocked ? 1 : Math.min(queue.backoff + 1, backoffMax);
+    // The nodes whose digests were compared may have failed since. Others may have the batches too.
+    if (job.isCompared && job.retries % retriesBeforeYield === 0)
+      this.requestDigests(job, this.peersOf(job), effects);
+    if (!job.isCompared) this.requestDigests(job, isBlocked ? awaited : this.peersOf(job), effects);
+    if (isBlocked || job.retries % retriesBeforeYield === 0) {
+      queue.jobs.shift();
+      queue.jobs.push(job);
+    }
+    this.advance(queue, effects);
   }
 
   /** Only sealed epochs can be compared, so this prompts the leaders of open ones to bump them. */
@@ -187,73 +255,66 @@ export class Repair {
     }
   }
 
-  private advance(isTick: boolean, effects: ReplicationEffects): void {
-    for (let job = this.jobs[0]; job !== undefined; job = this.jobs[0]) {
-      const epochs = this.member.epochsOf(job.slot);
-      if (epochs !== undefined && !this.runJob(job, epochs, isTick, effects)) return;
-      this.jobs.shift();
-      const coverage = this.coverage.get(job.slot)?.get(job.epoch);
-      if (coverage !== undefined) coverage.isPending = false;
-      this.digestRead = null;
+  private advance(queue: Queue, effects: ReplicationEffects): void {
+    for (let job = queue.jobs[0]; job !== undefined; job = queue.jobs[0]) {
+      if (job.priority === queue.priority) {
+        if (!this.runJob(job, queue, effects)) return;
+        this.finish(job);
+      }
+      queue.jobs.shift();
     }
   }
 
-  private runJob(
-    job: Job,
-    epochs: PartitionEpochs,
-    isTick: boolean,
-    effects: ReplicationEffects,
-  ): boolean {
-    const record = epochRecord(epochs, job.epoch);
-    if (record === undefined || record.end <= epochs.logStart) return true;
-    const from = Math.max(record.start, epochs.logStart);
-    for (;;) {
-      if (job.to <= from) this.openWindow(job, from, record.end);
-      if (!this.runWindow(job, from, isTick, effects)) return false;
-      if (job.to === record.end) return job.logPosition <= this.durable;
-      this.openWindow(job, job.to, record.end);
+  private runJob(job: Job, queue: Queue, effects: ReplicationEffects): boolean {
+    const logStart = this.member.epochsOf(job.slot)?.logStart;
+    if (logStart === undefined || job.end <= logStart) return true;
+    const from = Math.max(job.from, logStart);
+    if (job.to <= from) openWindow(job, from, this.limits.repairOffsetsMax);
+    while (this.compare(job, queue, effects) && this.pull(job, logStart, effects)) {
+      if (job.to === job.end) return job.logPosition <= this.durable;
+      openWindow(job, job.to, this.limits.repairOffsetsMax);
     }
+    return false;
   }
 
-  private openWindow(job: Job, from: number, end: number): void {
-    job.from = from;
-    job.to = Math.min(end, from + this.limits.repairOffsetsMax);
-    job.digests.clear();
-    job.queried.clear();
-    job.missing.clear();
-    job.requested.clear();
-    job.localDigest = null;
-    job.isCompared = false;
-    if (this.digestRead?.job === job) this.digestRead = null;
-  }
-
-  private runWindow(
-    job: Job,
-    logStart: number,
-    isTick: boolean,
-    effects: ReplicationEffects,
-  ): boolean {
+  /** Returns true once the missing batches of the window are known. */
+  private compare(job: Job, queue: Queue, effects: ReplicationEffects): boolean {
     const { slot, epoch, from, to } = job;
+    if (job.isCompared) return true;
     if (job.localDigest === null) {
-      if (this.digestRead !== null) return false;
+      if (queue.digestRead !== null || this.now < queue.restUntil) return false;
       this.lastRequestId -= 1; // Negative, to distinguish it from the member's request ids.
-      this.digestRead = { request: this.lastRequestId, job };
+      queue.digestRead = { request: this.lastRequestId, job, from, startedAt: this.now };
       effects.readDigest(this.lastRequestId, slot, epoch, offset(from), offset(to));
-      this.requestDigests(job, isTick ? this.peersOf(job) : this.quorumOf(job), effects);
       return false;
     }
-    if (!job.isCompared) {
-      const isLimbo = job.isCorrupt || this.member.limboEpochOf(slot) >= epoch;
-      if (isTick || isLimbo) this.requestDigests(job, this.peersOf(job), effects);
-      this.compare(job, job.localDigest, isLimbo);
+    const isLimbo = job.isCorrupt || this.member.limboEpochOf(slot) >= epoch;
+    if (!this.hasQuorum(job, isLimbo)) {
+      if (job.queried.size === 0)
+        this.requestDigests(job, isLimbo ? this.peersOf(job) : this.quorumOf(job), effects);
+      return false;
     }
-    if (!job.isCompared) return false;
-    for (const [base, sources] of job.missing) {
-      if (job.requested.size >= this.limits.repairsInFlightMax || this.credit <= 0) break;
-      if (base < logStart) job.missing.delete(base);
-      else if (!job.requested.has(base)) this.requestBatch(job, base, sources, effects);
+    job.isCompared = true;
+    job.missing = findMissing(job, job.localDigest, this.node);
+    // The target of a reassignment is not in the ISR yet, and a small gap closes in an instant.
+    if (job.missing.size > 0 && job.target === null)
+      job.reportAt ??= this.now + this.limits.laggingMs;
+    this.onProgress(queue);
+    return true;
+  }
+
+  /** Returns true once no batch of the window is missing. */
+  private pull(job: Job, logStart: number, effects: ReplicationEffects): boolean {
+    for (const [base, batch] of job.missing) {
+      if (base >= logStart) {
+        if (job.requested < 0 && this.throttle.hasCredit)
+          this.requestRun(job, base, batch, effects);
+        return false;
+      }
+      job.missing.delete(base);
     }
-    return job.missing.size === 0;
+    job.requested = -1;
+    return true;
   }
 
   /** Skips nodes that have a request in flight or have already sent a complete digest. */
@@ -267,17 +328,28 @@ export class Repair {
     }
   }
 
-  private requestBatch(
+  /** Requests `first` and the missing batches that directly follow it. */
+  private requestRun(
     job: Job,
     base: number,
-    sources: readonly NodeId[],
+    first: MissingBatch,
     effects: ReplicationEffects,
   ): void {
-    const to = sources[(job.retries + job.requested.size) % sources.length];
-    if (to === undefined) return;
-    job.requested.add(base);
-    const request = { kind: "batch-request", slot: job.slot, epoch: job.epoch } as const;
-    effects.send(to, { ...request, base: offset(base), by: leaderEpoch(0) });
+    let { end } = first;
+    for (let count = 1; count < runBatchesMax; count += 1) {
+      const next = job.missing.get(end);
+      if (next === undefined) break;
+      end = next.end;
+    }
+    job.requested = base;
+    effects.send(elementAt(first.sources, job.retries % first.sources.length), {
+      kind: "batch-request",
+      slot: job.slot,
+      epoch: job.epoch,
+      base: offset(base),
+      end: offset(end),
+      by: leaderEpoch(0),
+    });
   }
 
   /** Returns false if the request id is not one of repair's. */
@@ -287,23 +359,30 @@ export class Repair {
     isConclusive: boolean,
     effects: ReplicationEffects,
   ): boolean {
-    if (request >= 0) return false;
-    if (this.digestRead?.request !== request) return true;
-    this.digestRead.job.localDigest = digest;
-    this.digestRead.job.isCorrupt = !isConclusive;
-    this.digestRead = null;
-    this.onProgress(effects);
-    return true;
+    for (const queue of [this.urgent, this.routine]) {
+      if (queue.digestRead?.request !== request) continue;
+      const { job, from, startedAt } = queue.digestRead;
+      queue.digestRead = null;
+      queue.restUntil =
+        this.now + Math.min(restRatio[queue.priority] * (this.now - startedAt), restMsMax);
+      queue.progressAt = this.now;
+      if (job.from === from && job.localDigest === null) {
+        job.localDigest = digest;
+        job.isCorrupt = !isConclusive;
+        job.isCompared = isConclusive && isContiguous(job, digest);
+      }
+      this.advance(queue, effects);
+    }
+    return request < 0;
   }
 
-  /** Records progress, which postpones the next retry. */
-  private onProgress(effects: ReplicationEffects): void {
-    this.progressAt = this.now;
-    this.advance(false, effects);
+  private onProgress(queue: Queue): void {
+    queue.progressAt = this.now;
+    queue.backoff = Math.ceil(queue.backoff / 2);
   }
 
-  private jobOf(slot: Slot, epoch: number): Job | undefined {
-    return this.jobs.find((each) => each.slot === slot && each.epoch === epoch);
+  private queueOf({ priority }: Job): Queue {
+    return priority === "urgent" ? this.urgent : this.routine;
   }
 
   onDigestResponse(
@@ -313,11 +392,14 @@ export class Repair {
   ): void {
     const { slot, epoch, limbo, digest } = message;
     this.unresponsive.delete(from);
-    const job = this.jobOf(slot, epoch);
-    if (job?.from !== message.from || job.to !== message.to) return;
+    const job = this.jobsOf(slot).find(
+      (each) => each.epoch === epoch && each.from === message.from,
+    );
+    if (job?.to !== message.to) return;
+    if (job.isCompared && !job.digests.has(from)) addSource(job, from, digest);
     job.digests.set(from, { limbo, digest });
-    if (limbo) this.requestDigests(job, this.peersOf(job), effects);
-    this.advance(false, effects);
+    if (limbo && !job.isCompared) this.requestDigests(job, this.peersOf(job), effects);
+    this.advance(this.queueOf(job), effects);
   }
 
   onBatchResponse(
@@ -326,45 +408,61 @@ export class Repair {
     effects: ReplicationEffects,
   ): void {
     const { slot, epoch, base, replica } = message;
-    const job = this.jobOf(slot, epoch);
-    if (job === undefined || !job.missing.has(base)) return;
+    const job = this.jobsOf(slot).find((each) => each.epoch === epoch && each.missing.has(base));
+    if (job === undefined) return;
     if (replica === null) {
-      // That node's digest is out of date, so request a new one.
+      // That node's digest is out of date. The next retry requests a new one.
       job.digests.delete(from);
+      job.queried.add(from);
       job.isCompared = false;
       job.missing.clear();
-      job.requested.clear();
+      job.requested = -1;
       return;
     }
     // A sealed epoch's end offset is a valid high watermark.
     const end = this.member.epochsOf(slot)?.epochs.find((each) => each.epoch === epoch)?.end ?? 0;
-    const logPosition = effects.append(slot, epoch, offset(Math.max(end, 0)), replica);
-    if (logPosition === null) return;
-    this.credit -= replica.batch.byteLength;
-    // A batch that was already staged returns its earlier position.
-    job.logPosition = Math.max(job.logPosition, logPosition);
-    job.missing.delete(base);
-    job.requested.delete(base);
-    this.onProgress(effects);
+    for (const batch of effects.splitBatches(replica)) {
+      if (job.missing.get(batch.base)?.checksum !== batch.checksum) break;
+      const logPosition = effects.append(slot, epoch, offset(Math.max(end, 0)), batch);
+      if (logPosition === null) break;
+      this.throttle.take(batch.batch.byteLength, this.limits.repairBatchCostMin);
+      // A batch that was already staged returns its earlier position.
+      job.logPosition = Math.max(job.logPosition, logPosition);
+      job.missing.delete(batch.base);
+    }
+    if (job.missing.has(base)) return;
+    job.requested = -1;
+    this.onProgress(this.queueOf(job));
+    this.advance(this.queueOf(job), effects);
   }
 
   onDiskProgress(durable: LogPosition, effects: ReplicationEffects): void {
     this.durable = durable;
-    const job = this.jobs[0];
-    if (job !== undefined && job.missing.size === 0 && job.isCompared) this.advance(false, effects);
+    const job = this.urgent.jobs[0];
+    if (job?.isCompared === true && job.missing.size === 0) this.advance(this.urgent, effects);
   }
 
-  /** Partitions with queued jobs. */
-  pendingSlots(): ReadonlySet<Slot> {
-    return new Set(this.jobs.map(({ slot }) => slot));
+  isPending(slot: Slot): boolean {
+    return this.jobs.has(slot);
   }
 
   /** Whether every epoch up to `last` has been repaired. */
   isComplete(slot: Slot, last: number, epochs: PartitionEpochs): boolean {
-    const isOpen = epochs.epochs.some(
+    return this.isSealed(epochs, last) && !this.jobsOf(slot).some((job) => job.epoch <= last);
+  }
+
+  /** Whether this node has its batches of all sealed epochs from the start of the gap on. */
+  hasClosed(slot: Slot, gap: Gap): boolean {
+    const epochs = this.member.epochsOf(slot);
+    const last = Math.max(gap.epoch, this.suspects.get(slot) ?? 0);
+    if (epochs === undefined || !this.isSealed(epochs, last)) return false;
+    return this.jobsOf(slot).every((job) => job.end <= gap.from);
+  }
+
+  private isSealed({ epochs }: PartitionEpochs, last: number): boolean {
+    return !epochs.some(
       ({ epoch, end, placement }) => end < 0 && epoch <= last && this.isMemberOf(placement),
     );
-    return !isOpen && !this.jobs.some((job) => job.slot === slot && job.epoch <= last);
   }
 
   /** Nodes that may have batches that this node lacks. */
@@ -433,34 +531,12 @@ export class Repair {
     }
     return true;
   }
-
-  private compare(job: Job, localDigest: Float64Array, isLimbo: boolean): void {
-    if (!this.hasQuorum(job, isLimbo)) return;
-    job.isCompared = true;
-    this.backoff = 0;
-    const { source, target } = job;
-    const isPlacedHere = (placement: Placement | null, base: number): boolean =>
-      placement !== null &&
-      positionOf(placement.table, copysetIndex(placement, base), this.node) >= 0;
-    const stored = new Set<number>();
-    for (let at = 0; at < localDigest.length; at += digestStride)
-      stored.add(f64At(localDigest, at));
-    for (const [node, { digest }] of job.digests)
-      for (let at = 0; at < digest.length; at += digestStride) {
-        const base = f64At(digest, at);
-        if (base < job.from || stored.has(base)) continue;
-        if (positionOf(source.table, copysetIndex(source, base), node) < 0) continue;
-        if (!isPlacedHere(source, base) && !isPlacedHere(target, base)) continue;
-        const sources = job.missing.get(base);
-        if (sources === undefined) job.missing.set(base, [node]);
-        else if (!sources.includes(node)) sources.push(node);
-      }
-  }
 }
 
 /** A pending job covers only its exact placements; a finished one covers either in any role. */
 function isCovered(
-  { isPending, ...covered }: Coverage,
+  covered: Coverage,
+  isPending: boolean,
   source: Placement,
   target: Placement,
 ): boolean {
@@ -476,22 +552,11 @@ function responsesNeeded(isMember: boolean, width: number, writeQuorum: number):
   return isMember ? Math.max(1, width - writeQuorum) : width - writeQuorum + 1;
 }
 
-function newJob(slot: Slot, epoch: LeaderEpoch, source: Placement, target: Placement): Job {
-  return {
-    slot,
-    epoch,
-    source,
-    target: samePlacement(source, target) ? null : target,
-    from: -1,
-    to: -1,
-    digests: new Map(),
-    queried: new Set(),
-    missing: new Map(),
-    requested: new Set(),
-    localDigest: null,
-    isCorrupt: false,
-    isCompared: false,
-    logPosition: 0,
-    retries: 0,
-  };
+function newQueue(priority: Queue["priority"]): Queue {
+  return { priority, jobs: [], digestRead: null, restUntil: 0, progressAt: 0, backoff: 1 };
+}
+
+function enqueue(job: Job, queue: Queue): void {
+  job.priority = queue.priority;
+  queue.jobs.push(job);
 }

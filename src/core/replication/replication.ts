@@ -17,3 +17,4 @@ export { decodeMessage, encodeMessage, envelope, messageHeaderBytes } from "./me
 export type { AnyMessage, MessageOf, PeerMessage } from "./messages.ts";
 export { Replicator } from "./replicator.ts";
 export { replicationLimits } from "./settings.ts";
+export type { Throttle } from "./throttle.ts";

@@ -108,6 +108,8 @@ class Cluster {
       truncate: (...orphans) => store.drop(...orphans),
       trim: (...trimmed) => store.trim(...trimmed),
       propose: (proposal) => this.proposals.push(proposal),
+      reportGap: () => {},
+      splitBatches: (run) => [run],
       pullMetadata: () => {},
     };
   }

@@ -8,7 +8,7 @@
 import type { BatchOutcome } from "../../base/replica_batch.ts";
 import { assert } from "../../base/assert.ts";
 import { isOffline, type NodeState } from "../../base/commands.ts";
-import { hasMember, samePlacement } from "../../base/copyset.ts";
+import { hasMember, nodesetOf, samePlacement } from "../../base/copyset.ts";
 import { epochRecord, type PartitionEpochs, unsealedEpoch } from "../../base/epochs.ts";
 import { type NodeId, type Slot, type LogPosition } from "../../base/ids.ts";
 import { tickLateMsMax } from "../../base/limits.ts";
@@ -18,6 +18,7 @@ import { Member, type StoredStream } from "./member.ts";
 import type { PeerMessage } from "./messages.ts";
 import { Recovery } from "./recovery.ts";
 import { Repair } from "./repair.ts";
+import { RepairSource } from "./repair_source.ts";
 import type { ReplicationLimits } from "./settings.ts";
 
 /** A node's registration in the metadata. */
@@ -57,6 +58,8 @@ const recoveriesPerTick = 256;
 
 export class Replicator {
   readonly member: Member;
+  readonly repair: Repair;
+  readonly repairSource: RepairSource;
   private readonly node: NodeId;
   private readonly incarnation: number;
   private readonly limits: ReplicationLimits;
@@ -66,7 +69,6 @@ export class Replicator {
   /** Leaders that may have work in the next tick. */
   private readonly busy = new Set<Slot>();
   private readonly recoveries = new Map<Slot, Recovery>();
-  private readonly repair: Repair;
   private readonly parked = new Map<Slot, Parked>();
   /** The highest epoch that this process has led, and recovered. Neither is repeated. */
   private readonly leaderEpochs = new Map<Slot, number>();
@@ -93,6 +95,7 @@ export class Replicator {
     this.isSyncedDataIntact = self.isSyncedDataIntact ?? false;
     this.member = new Member(self.node, self.incarnation, limits);
     this.repair = new Repair(self.node, limits, this.member);
+    this.repairSource = new RepairSource(this.member, limits.repairBytesPerMs);
     for (const stream of streams) this.member.restore(stream);
   }
 
@@ -102,8 +105,14 @@ export class Replicator {
   recoveryOf(slot: Slot): Recovery | undefined {
     return this.recoveries.get(slot);
   }
-  get repairCount(): number {
-    return this.repair.jobCount;
+
+  /** The partitions that this node leads and that cannot commit at the moment. */
+  *blockedSlots(): Iterable<Slot> {
+    yield* this.recoveries.keys();
+    for (const slot of this.busy) {
+      const leader = this.leaders.get(slot);
+      if (leader !== undefined && (!leader.isOpen || leader.isBelowQuorum(this.now))) yield slot;
+    }
   }
 
   /**
@@ -178,12 +187,28 @@ export class Replicator {
       (recovery.epoch !== current.epoch || current.state !== "recovering")
     )
       this.recoveries.delete(slot);
+    if (recovery?.epoch === current.epoch && current.state === "open")
+      this.reportOfflineMembers(slot, epochs, recovery.targetEpoch, effects);
     const isLocalLeader =
       current.leader === this.node && current.leaderIncarnation === this.incarnation;
     if (!isLocalLeader) this.dropParked(slot);
     else this.takeRole(slot, epochs, effects);
     this.drain(slot, effects);
     this.assertInvariants(slot);
+  }
+
+  /** The previous leader may have failed before it could report what these members missed. */
+  private reportOfflineMembers(
+    slot: Slot,
+    epochs: PartitionEpochs,
+    epoch: number,
+    effects: ReplicationEffects,
+  ): void {
+    const sealed = epochRecord(epochs, epoch);
+    if (sealed === undefined) return;
+    const from = Math.max(sealed.start, sealed.end - this.limits.repairTailOffsets);
+    for (const node of nodesetOf(sealed.placement.table))
+      if (this.offline.has(node)) effects.reportGap(slot, { node, from, epoch });
   }
 
   /** Checks each role of the partition, and that the roles agree with each other. */
@@ -268,6 +293,11 @@ export class Replicator {
         return this.recoveries.get(message.slot)?.receive(from, message, effects);
       case "preempted":
         return this.recoveries.get(message.slot)?.receive(from, message, effects);
+      case "batch-request":
+        if (message.by > 0) return this.member.receive(from, message, effects);
+        return this.repairSource.receive(from, message, effects);
+      case "digest-request":
+        return this.repairSource.receive(from, message, effects);
       case "batch-response":
         if (message.by === 0) this.repair.onBatchResponse(from, message, effects);
         else this.recoveries.get(message.slot)?.receive(from, message, effects);
@@ -308,7 +338,8 @@ export class Replicator {
         effects.propose({ kind: "resign", slot, epoch: leader.currentEpoch });
     }
     this.recover(now, effects);
-    this.repair.tick(now, effects);
+    this.repair.tick(now, this.offline, effects);
+    this.repairSource.tick(elapsedMs, effects);
     this.proposeRepaired(effects);
     this.proposeCaughtUp(effects);
   }
@@ -341,12 +372,12 @@ export class Replicator {
     if (this.reassigning.size === 0 || this.isLimbo) return;
     if (this.now - this.caughtUpAt < this.limits.retryIntervalMs) return;
     this.caughtUpAt = this.now;
-    const busy = this.repair.pendingSlots();
     const { node, incarnation } = this;
     for (const slot of this.reassigning) {
       const epochs = this.member.epochsOf(slot);
       const current = epochs === undefined ? undefined : epochRecord(epochs, epochs.current);
-      if (epochs === undefined || current?.state !== "open" || busy.has(slot)) continue;
+      if (epochs === undefined || current?.state !== "open" || this.repair.isPending(slot))
+        continue;
       const { reassignment, placement } = epochs;
       if (reassignment === null || !samePlacement(current.placement, placement)) continue;
       const { since } = reassignment;
@@ -367,10 +398,13 @@ export class Replicator {
   ): void {
     if (this.repair.onDigest(request, digest, isConclusive, effects)) return;
     this.member.onDigest(request, digest, isConclusive, effects);
+    this.repairSource.onRead(request, 0, effects);
   }
 
   onBatchRead(request: number, outcome: BatchOutcome, effects: ReplicationEffects): void {
     this.member.onBatchRead(request, outcome, effects);
+    const bytes = outcome.kind === "ok" ? outcome.replica.batch.byteLength : 0;
+    this.repairSource.onRead(request, bytes, effects);
   }
 
   /** Whether the partition's queue of waiting batches has no capacity for one of this size. */

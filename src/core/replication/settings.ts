@@ -22,6 +22,8 @@ export interface ReplicationLimits {
   readonly repairsInFlightMax: number;
   readonly repairOffsetsMax: number;
   readonly repairBytesPerMs: number;
+  readonly repairBatchCostMin: number;
+  readonly repairTailOffsets: number;
 }
 
 export const replicationLimits: ReplicationLimits = {
@@ -43,4 +45,6 @@ export const replicationLimits: ReplicationLimits = {
   repairsInFlightMax: limits.repairsInFlightMax,
   repairOffsetsMax: limits.repairOffsetsMax,
   repairBytesPerMs: limits.repairBytesPerMs,
+  repairBatchCostMin: limits.repairBatchCostMin,
+  repairTailOffsets: limits.repairTailOffsets,
 };

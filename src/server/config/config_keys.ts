@@ -333,7 +333,7 @@ export const configKeys = {
     scrub_rate: integer(
       8_388_608,
       { min: 0, max: 4_294_967_295 },
-      "Bytes per second at which sealed segments are checked for corruption. 0 disables scrubbing.",
+      "Bytes per second at which sealed segments, and separately chunk files, are checked for corruption. 0 disables scrubbing.",
     ),
     scrub_interval_ms: integer(
       86_400_000,

@@ -8,6 +8,7 @@ import type { Slot } from "../../base/ids.ts";
 import type { Broker } from "../../core/broker/broker.ts";
 import type { ClientQuotas } from "../quotas/client_quotas.ts";
 import type { AuditLog } from "./audit_log.ts";
+import { ReplicaStates } from "../../core/metadata/metadata.ts";
 import { LoopStat } from "./event_loop_monitor.ts";
 import type { ResponseErrors } from "./response_errors.ts";
 
@@ -160,9 +161,14 @@ function requestMetrics({ broker, counters, connections }: MetricSources): Metri
   ];
 }
 
+function partitionStates({ image }: Broker): Record<string, number> {
+  const { total, underReplicated, underMinIsr, ...rest } = new ReplicaStates(image).count();
+  return { all: total, under_replicated: underReplicated, under_min_isr: underMinIsr, ...rest };
+}
+
 function clusterMetrics({ broker }: MetricSources): Metric[] {
   const partitions = () =>
-    Object.entries(broker.partitionCounts()).filter(
+    Object.entries(partitionStates(broker)).filter(
       ([state]) => state === "all" || broker.hasController,
     );
   const nodes = () => {
@@ -172,7 +178,7 @@ function clusterMetrics({ broker }: MetricSources): Metric[] {
   return [
     gauge(
       "partitions",
-      "Partitions in the cluster: all, leaderless, under-replicated and under min.insync.replicas. Only the total is reported without a controller.",
+      "Partitions in the cluster: all, leaderless, unavailable, under-replicated, under min.insync.replicas and reassigning. Only the total is reported without a controller.",
       partitions,
       "state",
     ),
@@ -277,7 +283,11 @@ function storageMetrics({ broker, storeStats, partitionBytes }: MetricSources): 
     ),
     counter("checkpoints_total", "Checkpoints written.", stat("checkpoints")),
     counter("corrupt_frames_total", "Corrupt frames encountered.", stat("corrupt_frames")),
-    counter("scrubbed_bytes_total", "Bytes verified by the scrubber.", stat("scrubbed_bytes")),
+    counter(
+      "scrubbed_bytes_total",
+      "Bytes verified by the scrubber.",
+      () => stat("scrubbed_bytes")() + broker.partitions.chunks.scrubbedBytes,
+    ),
     counter("scrub_passes_total", "Complete scrubber passes over the log.", stat("scrub_passes")),
     counter(
       "scrub_corruptions_total",
@@ -316,7 +326,7 @@ function cleanerMetrics({ broker }: MetricSources): Metric[] {
       "Batches that a pass could not decode and kept unchanged.",
       () => stats.unreadableBatches,
     ),
-    gauge("chunks_missing", "Chunks to copy from other replicas.", () => chunks.missingCount),
+    gauge("chunks_missing", "Chunks to copy from other replicas.", () => chunks.missing().length),
   ];
 }
 

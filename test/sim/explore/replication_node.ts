@@ -107,5 +107,13 @@ export class Recorder implements ReplicationEffects {
     this.proposals.push(this.#registry.proposal(proposal));
   }
 
+  /** The model store reads one batch at a time. */
+  splitBatches(run: ReplicaBatch): Iterable<ReplicaBatch> {
+    return [run];
+  }
+
+  /** The protocol does not depend on the ISR, which the cluster simulator checks. */
+  reportGap(): void {}
+
   pullMetadata(): void {}
 }

@@ -644,7 +644,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     description: "repair skips the first missing batch",
     edits: [
       [
-        "src/core/replication/repair.ts",
+        "src/core/replication/repair_job.ts",
         "if (base < job.from || stored.has(base)) continue;",
         "if (base <= job.from || stored.has(base)) continue;",
       ],
@@ -657,9 +657,9 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/repair.ts",
-        "for (const [base, sources] of job.missing) {",
+        "for (const [base, batch] of job.missing) {",
         `job.missing.clear();
-    for (const [base, sources] of job.missing) {`,
+    for (const [base, batch] of job.missing) {`,
       ],
     ],
     violation: /I14|I20/,

@@ -16,10 +16,11 @@ import type { Call } from "../../../base/node_contract.ts";
 import {
   isInternalTopic,
   type Node,
+  ReplicaStates,
   type Topic,
   validateTopicName,
 } from "../../metadata/metadata.ts";
-import { addressOf, operationsNotRequested, ReplicaStates, liveNodes } from "./admin.ts";
+import { addressOf, operationsNotRequested, describePartition, liveNodes } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 type TopicResponse = MetadataResponse["topics"][number];
@@ -134,7 +135,7 @@ function requestedTopics({ image }: Broker, { request }: MetadataCall): readonly
 function respond(broker: Broker, call: MetadataCall, failed: ReadonlyMap<string, number>): void {
   const { image } = broker;
   const { request } = call;
-  const replicaStates = new ReplicaStates(broker);
+  const replicaStates = new ReplicaStates(broker.image);
   const topics: TopicResponse[] = [];
   if (isForAllTopics(call)) {
     for (const topic of image.topics())
@@ -244,7 +245,7 @@ function describe(
   for (const each of topic.slots) {
     const slot = each as Slot; // proof: the image stores only valid slots
     partitions.push({
-      ...replicaStates.of(slot),
+      ...describePartition(broker, replicaStates, slot),
       partitionIndex: image.slotPartition(slot),
       leaderEpoch: image.epochOf(slot),
     });

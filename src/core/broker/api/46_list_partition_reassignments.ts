@@ -5,10 +5,10 @@ import type {
   ListPartitionReassignmentsRequest,
   ListPartitionReassignmentsResponse,
 } from "../../../../proto/kafka/46_list_partition_reassignments.ts";
-import { nodesetOf } from "../../../base/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
+import { ReplicaStates } from "../../metadata/metadata.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 type ListCall = Call<ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse>;
@@ -17,6 +17,7 @@ type Reassignment = ListPartitionReassignmentsResponse["topics"][number]["partit
 function handle(broker: Broker, call: ListCall): void {
   const { image } = broker;
   const { topics: requested } = call.request;
+  const states = new ReplicaStates(image);
   const candidates =
     requested?.map(({ name, partitionIndexes }) => ({
       name,
@@ -26,7 +27,7 @@ function handle(broker: Broker, call: ListCall): void {
     name,
     partitions: slots
       .filter((slot) => image.isReassigning(slot))
-      .map((slot) => describeReassignment(broker, slot)),
+      .map((slot) => describeReassignment(broker, states, slot)),
   }));
   broker.reply(call, {
     throttleTimeMs: 0,
@@ -36,9 +37,8 @@ function handle(broker: Broker, call: ListCall): void {
   });
 }
 
-function describeReassignment({ image }: Broker, slot: Slot): Reassignment {
-  const to = nodesetOf(image.placementOf(slot).table);
-  const from = nodesetOf(image.formerPlacementOf(slot).table);
+function describeReassignment({ image }: Broker, states: ReplicaStates, slot: Slot): Reassignment {
+  const { from, to } = states.moveOf(slot);
   const removingReplicas = from.filter((node) => !to.includes(node));
   return {
     partitionIndex: image.slotPartition(slot),

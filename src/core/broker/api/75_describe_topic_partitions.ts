@@ -12,8 +12,13 @@ import type {
 import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId, partitionIndex, type Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { isInternalTopic, type Topic, validateTopicName } from "../../metadata/metadata.ts";
-import { noNodes, operationsNotRequested, ReplicaStates } from "./admin.ts";
+import {
+  isInternalTopic,
+  ReplicaStates,
+  type Topic,
+  validateTopicName,
+} from "../../metadata/metadata.ts";
+import { noNodes, operationsNotRequested, describePartition } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 type TopicResponse = DescribeTopicPartitionsResponse["topics"][number];
@@ -40,7 +45,7 @@ function handle(
   const names = requested.size === 0 ? broker.image.topicNames() : [...requested].sort();
   const limit = broker.image.configs.brokerNumber("max.request.partition.size.limit");
   let remaining = Math.max(1, Math.min(limit, request.responsePartitionLimit));
-  const replicaStates = new ReplicaStates(broker);
+  const replicaStates = new ReplicaStates(broker.image);
   const topics: TopicResponse[] = [];
   for (
     let i = cursor === null ? 0 : firstAtOrAfter(names, cursor.topicName);
@@ -125,7 +130,7 @@ function describe(
   for (const each of topic.slots.subarray(from, to)) {
     const slot = each as Slot; // proof: the image stores only valid slots
     partitions.push({
-      ...replicaStates.of(slot),
+      ...describePartition(broker, replicaStates, slot),
       partitionIndex: image.slotPartition(slot),
       leaderEpoch: image.epochOf(slot),
       eligibleLeaderReplicas: noNodes,

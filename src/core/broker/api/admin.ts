@@ -3,12 +3,11 @@
 
 import type { Denial } from "../../../base/acls.ts";
 import { isOffline, type CommandResult } from "../../../base/commands.ts";
-import { minCopysetOverlap, nodesetOf, type Placement } from "../../../base/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, type None, none, type Slot } from "../../../base/ids.ts";
 import { topicConfigWarning } from "../../../base/ineffective_configs.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import type { ClusterImage, Node } from "../../metadata/metadata.ts";
+import type { Node, ReplicaStates } from "../../metadata/metadata.ts";
 import type { Environment } from "../../partition/partition.ts";
 import type { Access } from "../access/access.ts";
 
@@ -81,90 +80,13 @@ export function liveNodes({ image, settings }: Environment): readonly Node[] {
   );
 }
 
-/** A partition's leader and replicas, as reported to clients. */
-export interface ReplicaState {
-  /** -1, with LEADER_NOT_AVAILABLE, while the leader is offline. */
-  readonly leaderId: NodeId | None;
-  readonly errorCode: number;
-  /** The preferred leader comes first. For a striped topic this is the whole nodeset. */
-  readonly replicaNodes: readonly NodeId[];
-  /** Replicas that are online and not in limbo. */
-  readonly isrNodes: readonly NodeId[];
-  readonly offlineReplicas: readonly NodeId[];
-}
-
-type Nodes = Pick<ReplicaState, "replicaNodes" | "isrNodes" | "offlineReplicas">;
-
-/** Describes partitions, sharing the replica lists because a response may have 100,000 of them. */
-export class ReplicaStates {
-  readonly #image: ClusterImage;
-  readonly #nodes = new Map<Placement, Nodes>();
-
-  constructor({ image }: Environment) {
-    this.#image = image;
-  }
-
-  of(slot: Slot): ReplicaState {
-    const leader = this.#image.leaderOf(slot);
-    const hasLeader = this.#isUp(leader);
-    return {
-      ...this.#nodesOf(this.#image.placementOf(slot)),
-      leaderId: hasLeader ? leader : none,
-      errorCode: hasLeader ? ErrorCode.NONE : ErrorCode.LEADER_NOT_AVAILABLE,
-    };
-  }
-
-  #isUp(node: NodeId): boolean {
-    return !isOffline(this.#image.nodeOf(node)?.state ?? "fenced");
-  }
-
-  #nodesOf(placement: Placement): Nodes {
-    let nodes = this.#nodes.get(placement);
-    if (nodes === undefined) {
-      const replicaNodes = nodesetOf(placement.table);
-      const up = replicaNodes.filter((node) => this.#isUp(node));
-      nodes = {
-        replicaNodes,
-        isrNodes: up.filter((node) => this.#image.nodeOf(node)?.isLimbo === false),
-        offlineReplicas: replicaNodes.filter((node) => !up.includes(node)),
-      };
-      this.#nodes.set(placement, nodes);
-    }
-    return nodes;
-  }
-}
-
-export interface PartitionCounts {
-  readonly all: number;
-  /** Partitions whose leader is offline. */
-  readonly leaderless: number;
-  /** Partitions with a replica outside the ISR. */
-  readonly under_replicated: number;
-  /** Partitions with a copyset that has fewer than min.insync.replicas in the ISR. */
-  readonly under_min_isr: number;
-}
-
-export function partitionCounts(broker: Environment): PartitionCounts {
-  const replicaStates = new ReplicaStates(broker);
-  const counts = { all: 0, leaderless: 0, under_replicated: 0, under_min_isr: 0 };
-  const inSyncByPlacement = new Map<Placement, number>();
-  for (let at = 0; at < broker.image.slotCount; at += 1) {
-    const slot = at as Slot; // proof: below slotCount
-    const topic = broker.image.slotTopic(slot);
-    if (topic === undefined) continue;
-    const placement = broker.image.placementOf(slot);
-    const { leaderId, replicaNodes, isrNodes } = replicaStates.of(slot);
-    counts.all += 1;
-    if (leaderId === none) counts.leaderless += 1;
-    if (isrNodes.length < replicaNodes.length) counts.under_replicated += 1;
-    let inSync = inSyncByPlacement.get(placement);
-    if (inSync === undefined) {
-      inSync = minCopysetOverlap(placement.table, isrNodes);
-      inSyncByPlacement.set(placement, inSync);
-    }
-    if (inSync < topic.minInsyncReplicas(placement.table.width)) counts.under_min_isr += 1;
-  }
-  return counts;
+/** A partition's leader and replicas. The leader is -1 while it is offline. */
+export function describePartition({ image }: Environment, states: ReplicaStates, slot: Slot) {
+  const leader = image.leaderOf(slot);
+  const hasLeader = states.isOnline(leader);
+  const leaderId: NodeId | None = hasLeader ? leader : none;
+  const errorCode = hasLeader ? ErrorCode.NONE : ErrorCode.LEADER_NOT_AVAILABLE;
+  return { ...states.of(slot), leaderId, errorCode };
 }
 
 export const noNodes: readonly NodeId[] = [];

@@ -382,8 +382,20 @@ const dynamicConfigs: readonly ConfigSpec[] = [
     any,
     "Reject transactional records for a partition that was not added to the transaction.",
   ),
-  dynamic("follower.replication.throttled.rate", "long", null, atLeast(0)),
-  dynamic("leader.replication.throttled.rate", "long", null, atLeast(0)),
+  dynamic(
+    "follower.replication.throttled.rate",
+    "long",
+    null,
+    atLeast(0),
+    "Bytes per second that a node receives for repairs and reassignments. 64 MB/s if not set.",
+  ),
+  dynamic(
+    "leader.replication.throttled.rate",
+    "long",
+    null,
+    atLeast(0),
+    "Bytes per second that a node sends for repairs and reassignments. 64 MB/s if not set.",
+  ),
   dynamic("replica.alter.log.dirs.io.max.bytes.per.second", "long", null, atLeast(0)),
 ];
 

@@ -29,6 +29,7 @@ import type { MetadataRecord, MetadataRecordOf } from "../../../../proto/records
 import { Authorizer } from "../access/authorizer.ts";
 import { QuotaTable } from "../access/quota_table.ts";
 import { ConfigResource, Configs } from "../configs/configs.ts";
+import { Gaps } from "./gaps.ts";
 import { Reassignments } from "./reassignments.ts";
 import { partitionEpochs, renumberPlacements } from "./partition_epochs.ts";
 import {
@@ -78,6 +79,7 @@ export type MetadataChange =
   | { readonly kind: "configs-changed"; readonly topic: Topic; readonly slots: Int32Array }
   /** The partition is new, or the result of `epochsOf` or `prefixOf` changed. */
   | { readonly kind: "epochs-changed"; readonly slot: Slot }
+  | { readonly kind: "isr-changed"; readonly slot: Slot }
   /** The node registered, changed state or was unregistered. */
   | { readonly kind: "node-changed"; readonly node: NodeId }
   | { readonly kind: "trimmed"; readonly slot: Slot; readonly offset: Offset };
@@ -126,6 +128,7 @@ export class ClusterImage {
   readonly #partitions = new PartitionTable();
   readonly #placements = new Placements();
   readonly #reassignments = new Reassignments(this.#partitions);
+  readonly #gaps = new Gaps();
   #partitionCount = 0;
   #nextProducerId = 0;
   /**
@@ -287,6 +290,20 @@ export class ClusterImage {
     if (this.#reassignments.of(slot) !== null) return true;
     return this.#partitions.placementOf(slot) !== this.#partitions.desiredOf(slot);
   }
+  /** The replicas that are known to lack committed records. */
+  get gaps(): Pick<Gaps, "of" | "find" | "slots"> {
+    return this.#gaps;
+  }
+  /** The distinct placements of the partition: the desired one, then those of its epochs. */
+  placementsOf(slot: Slot): readonly Placement[] {
+    const desired = this.placementOf(slot);
+    if (!this.#partitions.needsReassignment(slot)) return [desired];
+    const stored = this.epochsOf(slot).epochs.map(({ placement }) => placement);
+    return [...new Set([desired, ...stored.reverse()])];
+  }
+  get reassignmentCount(): number {
+    return this.#reassignments.count;
+  }
   /** Groups all partitions by leader and desired placement. */
   assignmentGroups(): AssignmentGroup[] {
     const counts = new Map<number, Map<NodeId, number>>();
@@ -381,6 +398,7 @@ export class ClusterImage {
         return this.#changeNode(record, onChange);
       case "unregister":
         if (!this.#nodes.delete(record.node)) return false;
+        for (const slot of this.#gaps.slots()) this.#gaps.remove(slot, record.node);
         onChange({ kind: "node-changed", node: record.node });
         return true;
       case "moves":
@@ -425,6 +443,12 @@ export class ClusterImage {
           const { table } = this.placementOf(slot);
           return this.#reassignments.markCaughtUp(slot, since, record.node, nodesetOf(table));
         });
+      case "out-of-sync":
+        return this.#changeIsr(record.topics, onChange, (slot, gap) => this.#gaps.add(slot, gap));
+      case "in-sync":
+        return this.#changeIsr(record.topics, onChange, (slot) =>
+          this.#gaps.remove(slot, record.node),
+        );
       case "trims":
         return this.#eachPartition(record.topics, onChange, (slot, { offset, intoBatch }) => {
           if (!this.#partitions.trim(slot, offset, intoBatch)) return false;
@@ -583,6 +607,18 @@ export class ClusterImage {
     return isApplied;
   }
 
+  #changeIsr<P extends { readonly partition: PartitionIndex }>(
+    topics: readonly { readonly topicId: TopicId; readonly partitions: readonly P[] }[],
+    onChange: OnChange,
+    update: (slot: Slot, of: P) => void,
+  ): boolean {
+    return this.#eachPartition(topics, ignore, (slot, of) => {
+      update(slot, of);
+      onChange({ kind: "isr-changed", slot });
+      return true;
+    });
+  }
+
   #addTopic(record: MetadataRecordOf<"topic">, onChange: OnChange): boolean {
     const { topicId, name } = record;
     if (this.#snapshot !== null && this.#restoreTopic(this.#snapshot.topics, record, onChange))
@@ -671,6 +707,7 @@ export class ClusterImage {
     for (const each of topic.slots) {
       const slot = each as Slot; // proof: from the table
       this.#partitions.remove(slot);
+      this.#gaps.clear(slot);
       this.#reassignments.restore(slot, null);
     }
     this.#partitionCount -= topic.slots.length;
@@ -744,6 +781,7 @@ export class ClusterImage {
       assert(slot !== undefined, "a snapshot restores only existing partitions");
       const logStart = this.logStartOf(slot);
       this.#partitions.restore(slot, renumberPlacements(place, numberAt));
+      this.#gaps.clear(slot);
       this.#updateReplicationFactor(slot);
       this.#reassignments.restore(slot, null);
       onChange({ kind: "epochs-changed", slot });

@@ -19,6 +19,10 @@ export class Reassignments {
     this.#partitions = partitions;
   }
 
+  get count(): number {
+    return this.#inProgress.size;
+  }
+
   of(slot: Slot): Reassignment | null {
     return this.#inProgress.get(slot) ?? null;
   }

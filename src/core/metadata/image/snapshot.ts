@@ -1,7 +1,7 @@
 // Serializes an image as the records that rebuild it. Equal images produce equal snapshots.
 
 import { nodeStates } from "../../../base/commands.ts";
-import { partitionIndex } from "../../../base/ids.ts";
+import { partitionIndex, slot as slotOf } from "../../../base/ids.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import { ConfigResource } from "../configs/configs.ts";
 import type { ClusterImage } from "./image.ts";
@@ -75,8 +75,15 @@ function snapshotTopic(
     assignments: [assignment],
     configs: [...pairs(image.configs.of(ConfigResource.topic, topic.name))],
   });
-  for (let from = 0; from < topic.slots.length; from += partitionsPerRecord)
+  for (let from = 0; from < topic.slots.length; from += partitionsPerRecord) {
     emit(image.statesOf(topic, partitionIndex(from), partitionsPerRecord));
+    const partitions = [...topic.slots.subarray(from, from + partitionsPerRecord)].flatMap(
+      (slot, i) =>
+        image.gaps.of(slotOf(slot)).map((gap) => ({ partition: partitionIndex(from + i), ...gap })),
+    );
+    if (partitions.length > 0)
+      emit({ kind: "out-of-sync", topics: [{ topicId: topic.id, partitions }] });
+  }
   const reassignments = image.reassignmentsOf(topic);
   if (reassignments !== null) emit(reassignments);
 }

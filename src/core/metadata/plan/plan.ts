@@ -11,6 +11,7 @@ import type { ClusterImage } from "../image/image.ts";
 import { planCreateAcls, planDeleteAcls } from "./plan_acls.ts";
 import { planConfigs } from "./plan_configs.ts";
 import { planFeatures } from "./plan_features.ts";
+import { planIsr } from "./plan_isr.ts";
 import { planDrain, planLiveness, planRegister, planUnregister } from "./plan_nodes.ts";
 import {
   planBumps,
@@ -70,6 +71,8 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
       return planReassign(image, command);
     case "caught-up":
       return planCaughtUp(image, command);
+    case "alter-isr":
+      return planIsr(image, command);
     case "trim":
       return planTrims(command);
     case "commit-prefix":

@@ -9,7 +9,7 @@ import type {
   PartitionName,
   CommandResult,
 } from "../../../base/commands.ts";
-import { hasMember, memberAt, nodesetOf, type Placement } from "../../../base/copyset.ts";
+import { memberAt, nodesetOf, type Placement } from "../../../base/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import {
   type LeaderEpoch,
@@ -34,13 +34,14 @@ import {
   type PlacementNode,
 } from "../placement/placement.ts";
 import { placementOf, PlacementListBuilder } from "../placement/placement_table.ts";
+import { hasRecords } from "../image/replica_states.ts";
 import { rulesOf, type Topic } from "../image/topics.ts";
 import { success, type Plan, errorResult } from "./plan_result.ts";
 
 type CommandOf<K extends Command["kind"]> = Extract<Command, { kind: K }>;
 
 /** Groups entries by topic, in order of first appearance. */
-function groupByTopic<T extends { readonly topic: TopicId }, P>(
+export function groupByTopic<T extends { readonly topic: TopicId }, P>(
   all: readonly T[],
   partitionOf: (of: T) => P,
 ): { topicId: TopicId; partitions: P[] }[] {
@@ -215,12 +216,6 @@ export function findLeaderTransfers(
     }
   }
   return found;
-}
-
-/** Whether the node is a replica of every epoch or has caught up in the current reassignment. */
-function hasRecords(image: ClusterImage, slot: Slot, node: NodeId): boolean {
-  if (image.reassignmentOf(slot)?.caughtUp.includes(node) === true) return true;
-  return image.epochsOf(slot).epochs.every(({ placement }) => hasMember(placement.table, node));
 }
 
 /** Counts the striped partitions that each node leads, for the current topic and cumulatively. */

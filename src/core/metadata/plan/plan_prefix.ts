@@ -1,9 +1,11 @@
 // Plans the commit of a compaction pass. The leader sees the result only in the metadata.
 
 import type { Command } from "../../../base/commands.ts";
-import type { Slot } from "../../../base/ids.ts";
-import { compareIds, isReplicated } from "../../../base/prefix.ts";
+import { chunksOnly } from "../../../base/epochs.ts";
+import type { NodeId, Slot } from "../../../base/ids.ts";
+import { compareIds, isReplicated, replicasOf } from "../../../base/prefix.ts";
 import type { ClusterImage } from "../image/image.ts";
+import { recordGaps } from "./plan_isr.ts";
 import type { Plan } from "./plan_result.ts";
 
 type CommitPrefix = Extract<Command, { kind: "commit-prefix" }>;
@@ -13,7 +15,33 @@ export function planPrefix(image: ClusterImage, command: CommitPrefix): Plan {
   const slot = image.topicById(topicId)?.slotOf(partition);
   if (slot === undefined || !canCommit(image, slot, command))
     return { records: [], outcome: { kind } };
-  return { records: [{ kind: "prefix", topicId, partition, prefix }], outcome: { kind } };
+  const gaps = nodesLackingChunks(image, slot, command).map((node) => ({
+    topic: topicId,
+    partition,
+    node,
+    from: chunksOnly,
+    epoch: 0,
+  }));
+  return {
+    records: [{ kind: "prefix", topicId, partition, prefix }, ...recordGaps(image, gaps)],
+    outcome: { kind },
+  };
+}
+
+function nodesLackingChunks(
+  image: ClusterImage,
+  slot: Slot,
+  { parent, prefix, acks }: CommitPrefix,
+): readonly NodeId[] {
+  const epochs = image.epochsOf(slot);
+  const nodes = new Set<NodeId>();
+  for (const chunk of prefix.chunks) {
+    if (compareIds(chunk, parent) <= 0 || chunk.end <= image.logStartOf(slot)) continue;
+    const storedOn = acks.filter(({ sequences }) => sequences.includes(chunk.sequence));
+    for (const node of replicasOf(epochs, chunk))
+      if (!storedOn.some((ack) => ack.node === node)) nodes.add(node);
+  }
+  return [...nodes];
 }
 
 function canCommit(

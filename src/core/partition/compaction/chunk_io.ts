@@ -92,11 +92,16 @@ export class ChunkIo {
     return { status: result.status, bytes: noBytes };
   }
 
-  onRequest(from: NodeId, { slot, request, chunk, query }: MessageOf<"chunk-request">): void {
+  /** Responds with the result of `reading`, which is not started for a retry. */
+  serve(
+    from: NodeId,
+    { slot, request }: MessageOf<"chunk-request">,
+    reading: Steps<ChunkRead>,
+  ): void {
     const key = `${from}/${request}`;
     if (this.#serving.has(key)) return;
     this.#serving.add(key);
-    run(this.#readLocal(slot, chunk, query), (read) => {
+    run(reading, (read) => {
       this.#serving.delete(key);
       this.#peers.send(from, { kind: "chunk-response", slot, request, ...read });
     });

@@ -6,10 +6,12 @@
 // delay a deletion.
 
 import type { ChunkId, ChunkName } from "../../../base/chunk_tasks.ts";
+import { chunksOnly } from "../../../base/epochs.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
 import { type Chunk, compareIds, replicasOf, totalBytes } from "../../../base/prefix.ts";
-import type { MessageOf } from "../../replication/replication.ts";
+import type { MessageOf, Throttle } from "../../replication/replication.ts";
 import { type Environment, isOnline, logPartition } from "../environment.ts";
+import type { IsrReporter } from "../isr_reporter.ts";
 import type { PeerChannel } from "../peer_channel.ts";
 import { ChunkIo, type ChunkRead } from "./chunk_io.ts";
 import type { ReadLease } from "./read_lease.ts";
@@ -34,16 +36,25 @@ const repairJobsMax = 2;
 const partitionsPerTick = 64;
 const retryMs = 1_000;
 const lostRetryMs = 60_000;
-/** One file is verified per interval. */
-const scrubIntervalMs = 60_000;
+/** A throttled page is sent after this long regardless, before the requester times out. */
+const throttleWaitMsMax = 2_000;
+const scrubDelayMs = 60_000;
+
+interface ReplicaHost {
+  readonly isr: IsrReporter;
+  readonly replication: Record<"repair" | "repairSource", { readonly throttle: Throttle }> | null;
+}
 
 export class ChunkReplicas {
-  /** Bytes per request of a pull. Repair sends one request per tick. Simulations lower it. */
+  /** Bytes per request of a pull. Simulations lower it. */
   pageBytes = 256 * 1024;
+  /** Since this process started. */
+  scrubbedBytes = 0;
   readonly io: ChunkIo;
   readonly #env: Environment;
   readonly #peers: PeerChannel;
   readonly #lease: ReadLease;
+  readonly #host: ReplicaHost;
   readonly #files = new Map<Slot, Map<string, ChunkFile>>();
   /** Partitions whose files may differ from the metadata, in the order of their next visit. */
   readonly #unsettled = new Set<Slot>();
@@ -53,7 +64,8 @@ export class ChunkReplicas {
   /** The last pull that reached this node's disk could not write its file. */
   #hasWriteFailed = false;
 
-  constructor(env: Environment, peers: PeerChannel, lease: ReadLease) {
+  constructor(env: Environment, peers: PeerChannel, lease: ReadLease, host: ReplicaHost) {
+    this.#host = host;
     this.#lease = lease;
     this.#env = env;
     this.#peers = peers;
@@ -66,11 +78,10 @@ export class ChunkReplicas {
   }
 
   /** Committed chunks that this node should store and does not. */
-  get missingCount(): number {
-    let count = 0;
-    for (const slot of this.#unsettled)
-      count += this.#assigned(slot).filter((chunk) => !this.#isStored(slot, chunk)).length;
-    return count;
+  missing(): readonly Chunk[] {
+    return [...this.#unsettled].flatMap((slot) =>
+      this.#assigned(slot).filter((chunk) => !this.#isStored(slot, chunk)),
+    );
   }
 
   /** Size of the partition's committed chunks on this node. */
@@ -146,6 +157,24 @@ export class ChunkReplicas {
     else acknowledge();
   }
 
+  onRequest(from: NodeId, message: MessageOf<"chunk-request">): void {
+    this.io.serve(from, message, this.#serve(message));
+  }
+
+  /** Copies of committed files are repair traffic. Consumer reads and offered chunks are not. */
+  *#serve({ slot, chunk, query }: MessageOf<"chunk-request">): Steps<ChunkRead> {
+    const { nodeId } = this.#env.settings;
+    const throttle = this.#host.replication?.repairSource.throttle;
+    if (query.kind !== "file" || throttle === undefined || this.#canBeCommitted(slot, chunk))
+      return yield* this.io.read(nodeId, slot, chunk, query);
+    const deadline = this.#env.now + throttleWaitMsMax;
+    while (!throttle.hasCredit && this.#env.now < deadline) yield* this.#ticked.wait();
+    const bytesMax = Math.min(query.bytesMax, throttle.burstBytes);
+    const page = yield* this.io.read(nodeId, slot, chunk, { ...query, bytesMax });
+    throttle.take(page.bytes.byteLength);
+    return page;
+  }
+
   tick(): void {
     this.io.tick();
     this.#ticked.notify();
@@ -170,6 +199,7 @@ export class ChunkReplicas {
       const chunk = assigned.get(file);
       if (chunk === undefined ? this.#canBeCommitted(slot, name) : state === "stored") continue;
       isSettled = false;
+      if (chunk !== undefined && state === "missing") this.#leaveIsr(slot);
       if (state === "busy" || this.#env.now < retryAt) continue;
       if (chunk === undefined && canDelete && this.#jobCount < jobsMax)
         this.#startJob(file, this.#delete(slot, name));
@@ -177,6 +207,14 @@ export class ChunkReplicas {
         this.#startJob(file, this.#pull(slot, name, chunk.bytes, this.sourcesOf(slot, chunk)));
     }
     return isSettled;
+  }
+
+  /** The target of a reassignment is not in the ISR yet. */
+  #leaveIsr(slot: Slot): void {
+    const { image, settings } = this.#env;
+    const node = settings.nodeId;
+    if (image.reassignmentOf(slot) === null && image.gaps.find(slot, node) === undefined)
+      this.#host.isr.report(slot, { node, from: chunksOnly, epoch: 0 });
   }
 
   #assigned(slot: Slot): readonly Chunk[] {
@@ -228,11 +266,15 @@ export class ChunkReplicas {
 
   *#copy(slot: Slot, chunk: ChunkName, size: number, source: NodeId): Steps<ChunkRead["status"]> {
     for (let position = 0; position < size; ) {
-      if (position > 0 && !this.#canBeCommitted(slot, chunk)) yield* this.#ticked.wait();
+      const throttle = this.#canBeCommitted(slot, chunk)
+        ? undefined
+        : this.#host.replication?.repair.throttle;
+      while (throttle?.hasCredit === false) yield* this.#ticked.wait();
       const query = { kind: "file", from: position, bytesMax: this.pageBytes } as const;
       const page = yield* this.io.read(source, slot, chunk, query);
       if (page.status !== "ok") return page.status;
       if (page.bytes.byteLength === 0) return "corrupt";
+      throttle?.take(page.bytes.byteLength);
       const end = position + page.bytes.byteLength;
       const [bytes, isLast] = [new Uint8Array(page.bytes), end >= size];
       const result = yield* this.io.run({ kind: "import", chunk, position, bytes, isLast });
@@ -283,15 +325,21 @@ export class ChunkReplicas {
 
   /** Finds corruption in files that no consumer reads, while other replicas are still intact. */
   *#scrub(): Steps {
+    const { scrubBytesPerSecond = 0, scrubIntervalMs = scrubDelayMs } = this.#env.settings;
+    if (scrubBytesPerSecond === 0) return;
+    yield* this.#sleep(Math.min(scrubDelayMs, scrubIntervalMs));
     for (;;) {
-      yield* this.#sleep(scrubIntervalMs);
-      for (const [slot, files] of this.#files)
-        for (const file of files.values().toArray()) {
-          if (file.state !== "stored") continue;
+      const nextPassAt = this.#env.now + scrubIntervalMs;
+      for (const slot of this.#files.keys())
+        for (const chunk of this.#env.image.prefixOf(slot).chunks) {
+          const file = this.#find(slot, chunk);
+          if (file?.state !== "stored") continue;
           const result = yield* this.io.run({ kind: "verify", chunk: file.name });
           if (result.kind === "error") this.#onLost(slot, file.name, result.message);
-          yield* this.#sleep(scrubIntervalMs);
+          this.scrubbedBytes += chunk.bytes;
+          yield* this.#sleep((1000 * chunk.bytes) / scrubBytesPerSecond);
         }
+      yield* this.#sleep(nextPassAt - this.#env.now);
     }
   }
 

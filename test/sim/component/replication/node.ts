@@ -174,6 +174,14 @@ export class Host implements ReplicationEffects {
     this.#environment.propose(this, proposal);
   }
 
+  /** The model store reads one batch at a time. */
+  splitBatches(run: ReplicaBatch): Iterable<ReplicaBatch> {
+    return [run];
+  }
+
+  /** The protocol does not depend on the ISR, which the cluster simulator checks. */
+  reportGap(): void {}
+
   pullMetadata(): void {
     this.#environment.pull(this);
   }

@@ -21,6 +21,8 @@ export const limits: ReplicationLimits = {
   repairsInFlightMax: 2,
   repairOffsetsMax: 16,
   repairBytesPerMs: 8,
+  repairBatchCostMin: 0,
+  repairTailOffsets: 24,
 };
 
 /** Probabilities per mille (per message or per fault round), or delays in milliseconds. */

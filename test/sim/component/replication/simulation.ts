@@ -556,7 +556,7 @@ export class Simulation implements Environment {
 
   #awaitRepair(): void {
     this.#until("a repair never finishes", () =>
-      this.#hosts.every(({ replicator }) => replicator?.repairCount === 0),
+      this.#hosts.every(({ replicator }) => replicator?.repair.pendingCount === 0),
     );
     const isLimbo = ({ isLimbo: limbo }: { readonly isLimbo: boolean }): boolean => limbo;
     this.#until("a node stays in limbo", () => !this.#metadata.nodes().some(isLimbo));

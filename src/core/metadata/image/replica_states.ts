@@ -1,0 +1,177 @@
+// Derives Kafka's view of a partition (replicas, ISR) from its placements and gaps (ADR 40).
+//
+// A partition can have many copysets: one per stripe, and different ones for older epochs. The replica
+// list is the copyset with the fewest in-sync members, so that Kafka's tools compute the right
+// replication factor, under-replicated partitions and partitions under min.insync.replicas.
+
+import { isOffline } from "../../../base/commands.ts";
+import {
+  copysetCount,
+  hasMember,
+  memberAt,
+  minCopysetOverlap,
+  negativeQuorum,
+  nodesetOf,
+  type Placement,
+} from "../../../base/copyset.ts";
+import type { PartitionCounts } from "../../../base/health.ts";
+import { type NodeId, type Slot, slot as slotOf } from "../../../base/ids.ts";
+import type { ClusterImage } from "./image.ts";
+
+export interface Replicas {
+  /** The preferred leader comes first. During a reassignment, the old replicas follow the new ones. */
+  readonly replicaNodes: readonly NodeId[];
+  readonly isrNodes: readonly NodeId[];
+  readonly offlineReplicas: readonly NodeId[];
+}
+
+/** The weakest copyset of a placement. */
+interface CopysetState {
+  readonly replicas: Replicas;
+  /** Members outside the ISR. */
+  readonly deficit: number;
+  readonly isUnderMinIsr: boolean;
+  readonly isWritable: boolean;
+  readonly isReadable: boolean;
+}
+
+/** Whether the node has no gap, and is a replica of every epoch or has finished copying them. */
+export function hasRecords(image: ClusterImage, slot: Slot, node: NodeId): boolean {
+  if (image.gaps.find(slot, node) !== undefined) return false;
+  if (image.reassignmentOf(slot)?.caughtUp.includes(node) === true) return true;
+  return image.placementsOf(slot).every(({ table }) => hasMember(table, node));
+}
+
+/** Valid until the image changes. Results are shared, because a response may have 100,000. */
+export class ReplicaStates {
+  readonly #image: ClusterImage;
+  readonly #stopped: NodeId | null;
+  /** By placement and by the nodes that have a gap. */
+  readonly #cache = new Map<Placement, Map<string, CopysetState>>();
+
+  /** `stopped` is treated as offline, to predict the effect of stopping it. */
+  constructor(image: ClusterImage, stopped: NodeId | null = null) {
+    this.#image = image;
+    this.#stopped = stopped;
+  }
+
+  isOnline(node: NodeId): boolean {
+    return node !== this.#stopped && !isOffline(this.#image.nodeOf(node)?.state ?? "fenced");
+  }
+
+  #isInSync(slot: Slot, node: NodeId): boolean {
+    if (!this.isOnline(node) || this.#image.nodeOf(node)?.isLimbo === true) return false;
+    return this.#image.gaps.find(slot, node) === undefined;
+  }
+
+  of(slot: Slot): Replicas {
+    const reassignment = this.#image.reassignmentOf(slot);
+    if (reassignment === null) return this.#weakest(slot, this.#image.placementsOf(slot));
+    const { from, to } = this.moveOf(slot);
+    const replicaNodes = [...new Set([...to, ...from])];
+    const hasData = (node: NodeId): boolean =>
+      from.includes(node) || reassignment.caughtUp.includes(node);
+    return {
+      replicaNodes,
+      isrNodes: replicaNodes.filter((node) => hasData(node) && this.#isInSync(slot, node)),
+      offlineReplicas: replicaNodes.filter((node) => !this.isOnline(node)),
+    };
+  }
+
+  /** The replicas before and after the move of a partition that is being reassigned. */
+  moveOf(slot: Slot): { readonly from: readonly NodeId[]; readonly to: readonly NodeId[] } {
+    const placements = this.#image.placementsOf(slot);
+    const to = this.#weakest(slot, placements.slice(0, 1)).replicaNodes;
+    // The oldest placement wins a tie, because members of later ones may lack its records.
+    const older = placements.slice(1).reverse();
+    return { from: older.length === 0 ? to : this.#weakest(slot, older).replicaNodes, to };
+  }
+
+  /** Whether some retained or future records have fewer in-sync replicas than their write quorum. */
+  isUnderMinIsr(slot: Slot, placement: Placement): boolean {
+    return this.#stateOf(slot, placement).isUnderMinIsr;
+  }
+
+  /** Returns the categories of `PartitionCounts` that the partition is in. */
+  classify(slot: Slot): Record<Exclude<keyof PartitionCounts, "total">, boolean> {
+    const image = this.#image;
+    const desired = image.placementOf(slot);
+    const { width } = desired.table;
+    const leaderless = !this.isOnline(image.leaderOf(slot));
+    const states = image.placementsOf(slot).map((placement) => this.#stateOf(slot, placement));
+    const isMisconfigured = (image.slotTopic(slot)?.minInsyncReplicas(width) ?? 0) > width;
+    return {
+      leaderless,
+      unavailable:
+        leaderless ||
+        !this.#stateOf(slot, desired).isWritable ||
+        states.some(({ isReadable }) => !isReadable),
+      underReplicated: states.some(({ deficit }) => deficit > 0),
+      underMinIsr: isMisconfigured || states.some(({ isUnderMinIsr }) => isUnderMinIsr),
+      reassigning: image.reassignmentOf(slot) !== null,
+    };
+  }
+
+  count(): PartitionCounts {
+    const total = this.#image.partitionCount;
+    const counts = {
+      total,
+      leaderless: 0,
+      unavailable: 0,
+      underReplicated: 0,
+      underMinIsr: 0,
+      reassigning: 0,
+    };
+    for (const { slots } of this.#image.topics())
+      for (const slot of slots) {
+        const categories = this.classify(slotOf(slot));
+        if (categories.leaderless) counts.leaderless += 1;
+        if (categories.unavailable) counts.unavailable += 1;
+        if (categories.underReplicated) counts.underReplicated += 1;
+        if (categories.underMinIsr) counts.underMinIsr += 1;
+        if (categories.reassigning) counts.reassigning += 1;
+      }
+    return counts;
+  }
+
+  #weakest(slot: Slot, placements: readonly Placement[]): Replicas {
+    const states = placements.map((placement) => this.#stateOf(slot, placement));
+    return states.reduce((a, b) => (b.deficit > a.deficit ? b : a)).replicas;
+  }
+
+  #stateOf(slot: Slot, placement: Placement): CopysetState {
+    let key = "";
+    for (const { node } of this.#image.gaps.of(slot)) key += `${node},`;
+    const byGaps = this.#cache.get(placement) ?? new Map<string, CopysetState>();
+    let state = byGaps.get(key);
+    if (state === undefined) {
+      state = this.#computeState(slot, placement);
+      this.#cache.set(placement, byGaps.set(key, state));
+    }
+    return state;
+  }
+
+  #computeState(slot: Slot, placement: Placement): CopysetState {
+    const { table, salt, writeQuorum } = placement;
+    const online = nodesetOf(table).filter((node) => this.isOnline(node));
+    const inSync = online.filter((node) => this.#isInSync(slot, node));
+    const inSyncMin = minCopysetOverlap(table, inSync);
+    const onlineMin = minCopysetOverlap(table, online);
+    for (let i = salt; ; i += 1) {
+      const replicaNodes = Array.from({ length: table.width }, (_, position) =>
+        memberAt(table, i % copysetCount(table), position),
+      );
+      const isrNodes = replicaNodes.filter((node) => inSync.includes(node));
+      if (isrNodes.length > inSyncMin) continue;
+      const offlineReplicas = replicaNodes.filter((node) => !online.includes(node));
+      return {
+        replicas: { replicaNodes, isrNodes, offlineReplicas },
+        deficit: table.width - inSyncMin,
+        isUnderMinIsr: inSyncMin < writeQuorum,
+        // A replica with a gap still stores new batches, and serves the old ones that it has.
+        isWritable: onlineMin >= writeQuorum,
+        isReadable: inSyncMin > 0 || onlineMin >= negativeQuorum(placement),
+      };
+    }
+  }
+}
