@@ -310,3 +310,36 @@ test.each([1, 2] as const)(
     expect([producer.end("abort"), groupOffset(cluster)]).toEqual([ErrorCode.NONE, 2]);
   },
 );
+
+test("consumer groups: a large assignment finishes in the background, across changes to the group", () => {
+  let node = start();
+  create(node, [{ name: "wide", numPartitions: 6000 }]);
+  const wide = { subscribedTopicNames: ["wide"] };
+  const targetSizes = () => {
+    for (let tick = 0; tick < 5; tick += 1) node.tick(10);
+    return describe(node)?.members.map(
+      ({ targetAssignment }) => targetAssignment.topicPartitions[0]?.partitions.length ?? 0,
+    );
+  };
+  expect(heartbeat(node, "a", { ...wide, instanceId: "i" }).assignment?.topicPartitions).toEqual(
+    [],
+  );
+  heartbeat(node, "a", { instanceId: "i", memberEpoch: -2 });
+  heartbeat(node, "restarted", { ...wide, instanceId: "i" });
+  heartbeat(node, "b", wide);
+  expect(targetSizes()).toEqual([6000, 0]);
+  expect(describe(node)?.groupState).toBe("Assigning");
+
+  heartbeat(node, "b");
+  node = node.powerCut();
+  heartbeat(node, "b");
+  expect(targetSizes()).toEqual([3000, 3000]);
+
+  heartbeat(node, "c", wide);
+  for (const id of ["restarted", "b", "c"]) heartbeat(node, id, { memberEpoch: -1 });
+  heartbeat(node, "b");
+  expect(targetSizes()).toEqual([0]);
+  expect(heartbeat(node, "b").assignment?.topicPartitions).toEqual([
+    { topicId: idOf(node, "t"), partitions: [0, 1] },
+  ]);
+});

@@ -411,3 +411,17 @@ describe("transactional offsets", () => {
     expect(groupOffset(cluster)).toBe(9);
   });
 });
+
+test("ListTransactions: an expensive pattern is matched over several ticks, for a limited number of requests", () => {
+  const cluster = startCluster();
+  for (const letter of "abc") new TestProducer(cluster, 2, letter.repeat(1000)).add(0);
+  const list = (transactionalIdPattern: string) =>
+    begin(cluster.node(1), "ListTransactions", 2, { transactionalIdPattern });
+  const responses = Array.from({ length: 17 }, () => list("[ac]{100}.*")).map((response) =>
+    response(),
+  );
+  expect(responses.pop()?.errorCode).toBe(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
+  for (const { transactionStates } of responses)
+    expect(transactionStates.map(({ transactionalId }) => transactionalId[0])).toEqual(["a", "c"]);
+  expect(list("a{1000}.*")().errorCode).toBe(ErrorCode.INVALID_REGULAR_EXPRESSION);
+});

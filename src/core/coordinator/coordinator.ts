@@ -90,7 +90,7 @@ import { type ConsumerHeartbeat, planConsumerHeartbeat } from "./consumer/heartb
 import { onMemberTimeout, resumeGroup } from "./consumer/membership.ts";
 import { validateConsumerFetch } from "./consumer/offset_fencing.ts";
 import { RegexResolver } from "./consumer/regex_resolver.ts";
-import { resolveRegexes } from "./consumer/target.ts";
+import { storeRegex } from "./consumer/target.ts";
 import type { ConsumerRecord } from "./consumer/records.ts";
 
 export { assignorNames } from "./consumer/cluster_view.ts";
@@ -138,7 +138,9 @@ export class Shard {
       subscribedTopics,
       timers: new Deadlines<GroupTimer>(),
       memberTimers: new Deadlines(),
-      regexResolver: new RegexResolver(settings.cluster),
+      regexResolver: new RegexResolver(settings.cluster, settings.startJob, (resolution) =>
+        settings.execute((operation) => storeRegex(this.#state, operation, resolution)),
+      ),
       groups: new Map(),
       pendingOffsets: new PendingOffsets(),
       bytes: 0,
@@ -298,6 +300,18 @@ export class Shard {
     return listGroups(this.#state, states);
   }
 
+  /** The protocol, state and size of each group. */
+  summaries() {
+    return Array.from(this.#state.groups.values(), (group) => {
+      const { state, members } = group.consumer ?? group;
+      return {
+        type: group.consumer === null ? "classic" : "consumer",
+        state,
+        members: members.size,
+      };
+    });
+  }
+
   describe(groupId: string): DescribedGroup | null {
     return describeGroup(this.#state, groupId);
   }
@@ -319,7 +333,6 @@ export class Shard {
     this.#state.memberTimers.advance(operation.now, (timer) =>
       onMemberTimeout(this.#state, operation, timer),
     );
-    resolveRegexes(this.#state, operation);
   }
 
   /** Whether `sweep` has work to do. */

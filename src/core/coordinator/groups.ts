@@ -1,5 +1,6 @@
 // The group coordinator of this node: group shards on the coordinator runtime.
 
+import type { Slot } from "../../base/ids.ts";
 import { groupMemoryBytesMax, groupMetadataBytesMax } from "../../base/limits.ts";
 import { Random } from "../../base/random.ts";
 import type { Topic } from "../metadata/metadata.ts";
@@ -17,16 +18,23 @@ const textLengthMax = 255;
 const randomStream = 2;
 
 export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
+  /** Totals since this node started. */
+  readonly stats = { rebalances: 0, expirations: 0 };
   readonly #host: CoordinatorHost;
 
   constructor(host: CoordinatorHost) {
     const random = new Random(host.settings.seed, randomStream);
     super(host, {
       topic: "__consumer_offsets",
-      createShard: () => new Shard(this.#settings(), random, subscribedTopics),
+      createShard: (slot) => new Shard(this.#settings(slot), random, subscribedTopics),
       encode: encodeGroupRecord,
       decode: decodeGroupRecord,
       canDiscard: ({ kind }) => kind === "offset-commit" || kind === "offset-tombstone",
+      onEvent: (event) => {
+        if (event === "group-rebalance") this.stats.rebalances += 1;
+        if (event === "member-expired") this.stats.expirations += 1;
+      },
+      onUnload: (slot) => this.background.cancel(slot),
     });
     this.#host = host;
   }
@@ -36,7 +44,12 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
     this.runOnLoaded((shard, operation) => shard.onTopicDeleted(operation, topic.name, topic.id));
   }
 
-  #settings(): GroupSettings {
+  /** The groups of the loaded shards. */
+  summaries() {
+    return this.loadedShards.flatMap((shard) => shard.summaries());
+  }
+
+  #settings(slot: Slot): GroupSettings {
     const configs = this.#host.image.configs;
     return {
       sessionTimeoutMsMin: configs.brokerNumber("group.min.session.timeout.ms"),
@@ -50,6 +63,8 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
       offsetsRetentionMs: configs.brokerNumber("offsets.retention.minutes") * 60_000,
       retentionCheckMs: configs.brokerNumber("offsets.retention.check.interval.ms"),
       recordBytesMax: groupMetadataBytesMax,
+      startJob: (job) => this.background.start(slot, job),
+      execute: (plan) => this.logAt(slot)?.runInternal((_, operation) => plan(operation)),
       cluster: this.#host.image,
       freeBytes: () => groupMemoryBytesMax - this.bytes,
     };

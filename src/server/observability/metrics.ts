@@ -71,6 +71,7 @@ export function createRegistry(sources: MetricSources): Registry {
     storageMetrics,
     cleanerMetrics,
     stableOffsetMetrics,
+    groupMetrics,
     processMetrics,
   ])
     for (const metric of group(sources)) registry.registerMetric(metric);
@@ -185,6 +186,31 @@ function clusterMetrics({ broker }: MetricSources): Metric[] {
     gauge("nodes", "Registered nodes.", nodes, "state"),
     gauge("has_controller", "1 if the controller is reachable.", () =>
       Number(broker.hasController),
+    ),
+  ];
+}
+
+function groupMetrics({ broker: { groups } }: MetricSources): Metric[] {
+  // Samples with equal labels are added up.
+  const states = () => groups.summaries().map(({ type, state }): Sample => [type, state, 1]);
+  const sizes = () => groups.summaries().map(({ type, members }): Sample => [type, members]);
+  return [
+    gauge("groups", "Groups that this node coordinates.", states, "type", "state"),
+    gauge("group_members", "Members of those groups.", sizes, "type"),
+    gauge(
+      "group_memory_bytes",
+      "Estimated memory of those groups and their offsets.",
+      () => groups.bytes,
+    ),
+    counter(
+      "group_rebalances_total",
+      "Classic rebalances and KIP-848 group epoch increases.",
+      () => groups.stats.rebalances,
+    ),
+    counter(
+      "group_members_expired_total",
+      "Removals of members after a session or rebalance timeout.",
+      () => groups.stats.expirations,
     ),
   ];
 }

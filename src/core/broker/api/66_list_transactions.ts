@@ -10,14 +10,17 @@ import type {
 } from "../../../../proto/kafka/66_list_transactions.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { compileRegex } from "../../../base/regex.ts";
-import { transactionStates } from "../../coordinator/transactions.ts";
+import { compileRegex, type Regex } from "../../../base/regex.ts";
+import { type Job, runSlice, transactionStates } from "../../coordinator/transactions.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 /** Kafka has two more states, which exist only during a transition. */
 const knownStates = new Set([...transactionStates, "Dead", "PrepareEpochFence"]);
-/** Bounds how long a pattern can occupy the data thread: its size times the length of all ids. */
+/** Bounds on a pattern's size times the length of all ids, and of one id, which is matched in one step. */
 const matchStepsMax = 100_000_000;
+const matchStepsPerIdMax = 1_000_000;
+/** Requests whose pattern is being matched in the background. Each holds a list of ids. */
+const jobsMax = 16;
 
 type Listing = ListTransactionsResponse["transactionStates"][number];
 
@@ -56,15 +59,33 @@ function handle(
       if (code !== ErrorCode.NONE) return reply(code, []);
       const listings = results.flat();
       if (regex === null) return reply(code, listings);
-      const characters = listings.reduce((sum, each) => sum + each.transactionalId.length, 0);
-      if (characters * regex.instructions > matchStepsMax)
-        return reply(ErrorCode.INVALID_REGULAR_EXPRESSION, []);
-      reply(
-        code,
-        listings.filter((each) => regex.matches(each.transactionalId)),
-      );
+      const { background } = broker.transactions;
+      if (background.size >= jobsMax) return reply(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, []);
+      const job = filterByPattern(listings, regex, reply);
+      if (!runSlice(job).done) background.start(null, job);
     },
   );
+}
+
+function* filterByPattern(
+  listings: readonly Listing[],
+  regex: Regex,
+  reply: (errorCode: number, listings: readonly Listing[]) => void,
+): Job {
+  const costOf = ({ transactionalId }: Listing): number =>
+    transactionalId.length * regex.instructions;
+  const costs = listings.map(costOf);
+  if (
+    costs.reduce((a, b) => a + b, 0) > matchStepsMax ||
+    costs.some((cost) => cost > matchStepsPerIdMax)
+  )
+    return reply(ErrorCode.INVALID_REGULAR_EXPRESSION, []);
+  const matches: Listing[] = [];
+  for (const listing of listings) {
+    if (regex.matches(listing.transactionalId)) matches.push(listing);
+    yield costOf(listing);
+  }
+  reply(ErrorCode.NONE, matches);
 }
 
 export const listTransactions = defineHandler("ListTransactions", handle);

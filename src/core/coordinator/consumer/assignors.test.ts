@@ -2,7 +2,19 @@ import { expect, test } from "bun:test";
 import fc from "fast-check";
 import type { TopicId } from "../../../base/ids.ts";
 import { Assignment } from "./assignment.ts";
-import { assignRanges, assignUniformly, type Subscriber } from "./assignors.ts";
+import * as assignors from "./assignors.ts";
+import type { Subscriber } from "./assignors.ts";
+
+const toCompletion =
+  (assign: typeof assignors.assignRanges) =>
+  (...args: Parameters<typeof assign>) => {
+    for (const job = assign(...args); ; ) {
+      const step = job.next();
+      if (step.done) return step.value;
+    }
+  };
+const assignRanges = toCompletion(assignors.assignRanges);
+const assignUniformly = toCompletion(assignors.assignUniformly);
 
 const topics = ["a", "b", "c"] as TopicId[];
 const sizes = fc.array(fc.integer({ min: 1, max: 20 }), { minLength: 3, maxLength: 3 });
@@ -91,3 +103,21 @@ test("assignors: range co-partitions topics and orders static members by instanc
       ?.list(),
   ).toEqual(topics.map((topicId) => ({ topicId, partitions: [0, 1] })));
 });
+
+test.each(["assignRanges", "assignUniformly"] as const)(
+  "assignors: %s reports the cost of every subscription check, in small steps",
+  (name) => {
+    const counts = new Map(Array.from({ length: 200 }, (_, i) => [`${i}` as TopicId, 1 + (i % 9)]));
+    let lookups = 0;
+    const members = [...counts.keys()].map((own, id) => {
+      const has = (topic: TopicId): boolean => {
+        lookups += 1;
+        return topic === own;
+      };
+      return { ...subscriber(id), topics: { has } };
+    });
+    const costs = [...assignors[name](members, counts)];
+    expect(costs.reduce((a, b) => a + b)).toBeGreaterThanOrEqual(assignors.lookupCost * lookups);
+    expect(costs.filter((cost) => cost > 1000)).toEqual([]);
+  },
+);

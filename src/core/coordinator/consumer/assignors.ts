@@ -3,6 +3,7 @@
 import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import type { TopicId } from "../../../base/ids.ts";
+import type { Job } from "../runtime/background_work.ts";
 import { Assignment } from "./assignment.ts";
 
 export interface Subscriber {
@@ -13,17 +14,22 @@ export interface Subscriber {
   readonly previous: Assignment;
 }
 
-/** Returns assignments by member id. Every topic in `partitionCounts` must have a subscriber. */
-type Assignor = (
-  members: readonly Subscriber[],
-  partitionCounts: ReadonlyMap<TopicId, number>,
-) => Map<string, Assignment>;
+type PartitionCounts = ReadonlyMap<TopicId, number>;
+/** Returns assignments by subscriber id. A topic that is deleted meanwhile may stay unassigned. */
+type AssignorJob = Job<Map<string, Assignment>>;
+
+/** The job costs of checking one subscription and of placing one partition. */
+export const lookupCost = 2;
+const placementCost = 10;
 
 /**
  * Splits each topic into consecutive ranges, so that topics with the same subscribers and partition
  * count are co-partitioned. Static members sort by instance id to keep their range over restarts.
  */
-export const assignRanges: Assignor = (members, partitionCounts) => {
+export function* assignRanges(
+  members: readonly Subscriber[],
+  partitionCounts: PartitionCounts,
+): AssignorJob {
   const keyOf = ({ id, instanceId }: Subscriber) =>
     instanceId === null ? `1${id}` : `0${instanceId}`;
   const sorted = members
@@ -36,9 +42,10 @@ export const assignRanges: Assignor = (members, partitionCounts) => {
       const end = next + Math.ceil((count - next) / (subscribers.length - rank));
       for (; next < end; next += 1) assignment.add(topicId, next);
     }
+    yield lookupCost * sorted.length + placementCost * count;
   }
   return new Map(sorted.map(({ id, assignment }) => [id, assignment]));
-};
+}
 
 /** A member's partitions while the uniform assignor runs. */
 interface Share {
@@ -67,10 +74,12 @@ class Shares {
   }
 
   /** Moves one partition to the smallest share that can take it, if that improves the balance. */
-  shed(donor: Share): boolean {
+  *shed(donor: Share): Job<boolean> {
     for (const receiver of this.ranked) {
       if (receiver.size + 1 >= donor.size) break;
+      let lookups = 0;
       for (const [topicId, partitions] of donor.partitions) {
+        lookups += 1;
         if (!receiver.member.topics.has(topicId)) continue;
         const partition = partitions.pop();
         assert(partition !== undefined, "no topic of a share is empty");
@@ -80,8 +89,10 @@ class Shares {
         this.#swap(donor, this.#countBelow(donor.size));
         donor.size -= 1;
         this.add(receiver, topicId, partition);
+        yield placementCost + lookupCost * lookups;
         return true;
       }
+      yield lookupCost * lookups;
     }
     return false;
   }
@@ -112,7 +123,10 @@ const balancingRoundsMax = 10;
  * Balances the number of partitions per member and keeps partitions where they are if it can. With
  * equal subscriptions, the counts differ by at most one and the number of moves is minimal.
  */
-export const assignUniformly: Assignor = (members, partitionCounts) => {
+export function* assignUniformly(
+  members: readonly Subscriber[],
+  partitionCounts: PartitionCounts,
+): AssignorJob {
   const shares = new Shares(members);
   const kept = new Assignment();
   for (const share of shares.ranked.slice()) {
@@ -122,26 +136,27 @@ export const assignUniformly: Assignor = (members, partitionCounts) => {
       kept.add(topicId, partition);
       shares.add(share, topicId, partition);
     });
+    yield placementCost * share.member.previous.size;
   }
   for (const [topicId, count] of partitionCounts) {
     for (let partition = 0; partition < count; partition += 1) {
       if (kept.has(topicId, partition)) continue;
       const smallest = shares.ranked.find(({ member }) => member.topics.has(topicId));
-      assert(smallest !== undefined, "every topic has a subscriber");
+      yield placementCost + lookupCost * (smallest?.rank ?? members.length);
+      if (smallest === undefined) break;
       shares.add(smallest, topicId, partition);
     }
   }
   for (let round = 0, hasMoved = true; hasMoved && round < balancingRoundsMax; round += 1) {
     hasMoved = false;
     for (let rank = members.length - 1; rank > 0; rank -= 1)
-      while (shares.shed(elementAt(shares.ranked, rank))) hasMoved = true;
+      while (yield* shares.shed(elementAt(shares.ranked, rank))) hasMoved = true;
   }
-  return new Map(
-    shares.ranked.map((share) => [
-      share.member.id,
-      new Assignment(
-        [...share.partitions].map(([topicId, partitions]) => ({ topicId, partitions })),
-      ),
-    ]),
-  );
-};
+  const assignments = new Map<string, Assignment>();
+  for (const share of shares.ranked) {
+    const topics = [...share.partitions].map(([topicId, partitions]) => ({ topicId, partitions }));
+    assignments.set(share.member.id, new Assignment(topics));
+    yield placementCost * share.size;
+  }
+  return assignments;
+}

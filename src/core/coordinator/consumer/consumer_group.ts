@@ -130,6 +130,8 @@ export class ConsumerGroup {
   checkedIndex = -1;
   /** Soft state: the version of the topic list against which the regexes were last queued. */
   regexVersion = -1;
+  /** Soft state: a background job is computing the next target. */
+  isAssignorRunning = false;
   /** Soft state: the last member with a regex that sent a heartbeat. Its ACLs limit the matches. */
   regexCaller: Caller | null = null;
 

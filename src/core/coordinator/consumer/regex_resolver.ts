@@ -2,35 +2,46 @@
 // a large cluster nor an expensive pattern holds up the data thread.
 
 import { compileRegex } from "../../../base/regex.ts";
+import type { Job } from "../runtime/background_work.ts";
 import type { ClusterView } from "./cluster_view.ts";
 import type { ConsumerGroup } from "./consumer_group.ts";
 
-/** In regex instructions times input characters. */
-const workPerTick = 100_000;
 /** Compiling an instruction costs about as much as running it on this many characters. */
 const compileCost = 100;
+/** The cost of recording one matched topic in one group. */
+const storeCost = 100;
 
-interface Resolution {
+export interface Resolution {
   readonly regex: string;
   readonly topics: readonly string[];
-  readonly groups: ReadonlySet<ConsumerGroup>;
+  readonly group: ConsumerGroup;
 }
 
 export class RegexResolver {
   readonly #cluster: ClusterView;
   /** The groups that wait for each regex, in arrival order. */
   readonly #queue = new Map<string, Set<ConsumerGroup>>();
-  #running: Generator<number, Resolution> | null = null;
+  readonly #startJob: (job: Job) => void;
+  readonly #store: (resolution: Resolution) => void;
+  #isRunning = false;
   #names: readonly string[] = [];
   /** Increases when a topic is created or deleted. */
   #version = 0;
 
-  constructor(cluster: ClusterView) {
+  constructor(
+    cluster: ClusterView,
+    startJob: (job: Job) => void,
+    store: (resolution: Resolution) => void,
+  ) {
     this.#cluster = cluster;
+    this.#startJob = startJob;
+    this.#store = store;
   }
 
   enqueue(group: ConsumerGroup, regex: string): void {
     this.#queue.set(regex, (this.#queue.get(regex) ?? new Set<ConsumerGroup>()).add(group));
+    if (!this.#isRunning) this.#startJob(this.#drain());
+    this.#isRunning = true;
   }
 
   cancel(group: ConsumerGroup, regex: string): void {
@@ -50,36 +61,28 @@ export class RegexResolver {
     for (const regex of group.regexes.keys()) this.enqueue(group, regex);
   }
 
-  /** Does one tick's work. Returns a resolution if one was completed. */
-  advance(): Resolution | null {
-    if (this.#running === null) {
-      const [next] = this.#queue;
-      if (next === undefined) return null;
-      this.#queue.delete(next[0]);
-      this.#running = this.#resolve(...next);
-    }
-    for (let work = 0; work < workPerTick; ) {
-      const step = this.#running.next();
-      if (step.done) {
-        this.#running = null;
-        return step.value;
+  *#drain(): Job {
+    for (const [regex, groups] of this.#queue) {
+      this.#queue.delete(regex);
+      const topics = yield* this.#match(regex);
+      for (const group of groups) {
+        this.#store({ regex, topics, group });
+        yield storeCost * (topics.length + 1);
       }
-      work += step.value;
     }
-    return null;
+    this.#isRunning = false;
   }
 
-  /** Yields the work that each step took. */
-  *#resolve(regex: string, groups: ReadonlySet<ConsumerGroup>): Generator<number, Resolution> {
+  *#match(regex: string): Job<string[]> {
     const compiled = compileRegex(regex);
     const topics: string[] = [];
     // A version with other limits may have accepted the regex.
-    if (typeof compiled === "string") return { regex, topics, groups };
+    if (typeof compiled === "string") return topics;
     yield compiled.instructions * compileCost;
     for (const name of this.#cluster.topicNames()) {
       if (compiled.matches(name)) topics.push(name);
       yield compiled.instructions * name.length;
     }
-    return { regex, topics, groups };
+    return topics;
   }
 }

@@ -1,10 +1,14 @@
 // Advances a consumer group's epoch when its inputs change, and computes its target assignment.
 
 import { elementAt } from "../../../base/arrays.ts";
+import type { TopicId } from "../../../base/ids.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import type { Operation } from "../group/operation.ts";
 import { canGrow, type ShardState } from "../group/state.ts";
-import { assignRanges, assignUniformly, type Subscriber } from "./assignors.ts";
+import { type Job, runSlice } from "../runtime/background_work.ts";
+import type { Assignment } from "./assignment.ts";
+import type { Resolution } from "./regex_resolver.ts";
+import { assignRanges, assignUniformly, lookupCost, type Subscriber } from "./assignors.ts";
 import { assignorNames, type ClusterView } from "./cluster_view.ts";
 import {
   type ConsumerGroup,
@@ -30,7 +34,7 @@ export function preferredAssignor(cluster: ClusterView, group: ConsumerGroup): s
  */
 export function subscriptionOf(
   { cluster, group }: GroupWriter,
-  { metadata }: ConsumerMember,
+  { metadata }: Pick<ConsumerMember, "metadata">,
 ): Subscriber["topics"] {
   const matched = group.resolved.get(metadata.subscribedTopicRegex ?? "");
   const named = new Set(
@@ -75,42 +79,24 @@ export function refreshTopics(writer: GroupWriter): void {
   if (metadataHashOf(writer) !== group.metadataHash) bumpEpoch(writer, "subscribed topics changed");
 }
 
-/** Stores the next regex that the resolver completes, in the groups where its topics changed. */
-export function resolveRegexes(state: ShardState, operation: Operation): void {
-  const resolution = state.regexResolver.advance();
-  if (resolution === null) return;
-  const { regex, groups } = resolution;
-  for (const group of groups) {
-    const writer = GroupWriter.open(state, operation, group.id);
-    if (writer?.group !== group || !group.regexes.has(regex)) continue;
-    const topics = describableTopics(writer, resolution.topics);
-    if (topics === null) {
-      group.regexVersion = -1;
-      continue;
-    }
-    const previous = group.resolved.get(regex);
-    if (previous !== undefined && isSame([...previous], topics)) continue;
-    const bytes = sizeOf(topics);
-    if (!canStore(writer, bytes, bytes)) {
-      group.regexVersion = -1;
-      continue;
-    }
-    const value = { topics, version: writer.cluster.index, timestamp: operation.wall };
-    writer.write({ type: "regex", subject: regex, value });
-    bumpEpoch(writer, "the topics that match a regex changed");
+/** Stores the topics that match a regex, if they have changed. */
+export function storeRegex(
+  state: ShardState,
+  operation: Operation,
+  { regex, topics, group }: Resolution,
+): void {
+  const writer = GroupWriter.open(state, operation, group.id);
+  if (writer?.group !== group || !group.regexes.has(regex)) return;
+  const previous = group.resolved.get(regex);
+  if (previous !== undefined && isSame([...previous], topics)) return;
+  const bytes = sizeOf(topics);
+  if (!canStore(writer, bytes, bytes)) {
+    group.regexVersion = -1;
+    return;
   }
-}
-
-/** Null until a member with a regex has sent a heartbeat to this coordinator. */
-function describableTopics(
-  { cluster: { authorizer }, group: { regexCaller } }: GroupWriter,
-  topics: readonly string[],
-): readonly string[] | null {
-  if (!authorizer.isEnabled) return topics;
-  return (
-    regexCaller &&
-    topics.filter((name) => authorizer.isAllowed(regexCaller, "Describe", "Topic", name))
-  );
+  const value = { topics, version: writer.cluster.index, timestamp: operation.wall };
+  writer.write({ type: "regex", subject: regex, value });
+  bumpEpoch(writer, "the topics that match a regex changed");
 }
 
 /** Logs the reason if not. The group then keeps its previous assignment. */
@@ -125,27 +111,83 @@ function canStore(writer: GroupWriter, recordBytes: number, memoryBytes: number)
   return false;
 }
 
-/** Runs the assignor if the target is out of date, at most once per assignment interval (KIP-1263). */
+/**
+ * Runs the assignor if the target is out of date, at most once per assignment interval (KIP-1263).
+ * A large group keeps its previous target while the assignor finishes in the background.
+ */
 export function updateTarget(writer: GroupWriter): void {
   const { group, cluster, operation } = writer;
-  if (group.targetEpoch >= group.epoch) return;
+  if (group.targetEpoch >= group.epoch || group.isAssignorRunning) return;
   const intervalMs = cluster.configs.groupNumber(group.id, "consumer.assignment.interval.ms");
   // The timestamp may come from a previous coordinator whose clock was ahead.
   if (Math.abs(operation.wall - group.targetTimestamp) < intervalMs) return;
   const counts = new Map(subscribedTopics(writer).map(({ id, slots }) => [id, slots.length]));
-  const members = [...group.members.values()];
-  const total = counts.values().reduce((sum, count) => sum + count, 0);
-  const added = members.reduce((left, { target }) => left - target.size, total);
-  // In the worst case one member's record lists every topic twice, and every partition and epoch.
-  if (!canStore(writer, 64 * counts.size + 8 * total, 2 * partitionBytes * added)) return;
-  const subscribers = members.map((member) => ({
-    id: member.id,
-    instanceId: member.metadata.instanceId,
-    topics: subscriptionOf(writer, member),
+  if (!canStoreTarget(writer, counts)) return;
+  const job = computeTarget(writer, counts);
+  const slice = runSlice(job);
+  if (slice.done) return storeTarget(writer, slice.value);
+  group.isAssignorRunning = true;
+  writer.state.settings.startJob(finishInBackground(writer.state, group, job));
+}
+
+interface Target {
+  /** The group epoch when the assignor started. */
+  readonly epoch: number;
+  readonly counts: ReadonlyMap<TopicId, number>;
+  /** By `identityOf`. */
+  readonly assignments: ReadonlyMap<string, Assignment>;
+}
+
+/** A static member can restart with a new member id while the assignor runs, in the same epoch. */
+function identityOf({ id, metadata }: ConsumerMember): string {
+  return metadata.instanceId === null ? `member ${id}` : `instance ${metadata.instanceId}`;
+}
+
+function* computeTarget(writer: GroupWriter, counts: Target["counts"]): Job<Target> {
+  const { group, cluster } = writer;
+  const { epoch } = group;
+  const assign = preferredAssignor(cluster, group) === "range" ? assignRanges : assignUniformly;
+  const subscribers: Subscriber[] = [];
+  // A copy, because a restarted static member would be visited twice.
+  const members = Array.from(group.members.values(), (member) => ({
+    id: identityOf(member),
+    metadata: member.metadata,
     previous: member.target,
   }));
-  const assign = preferredAssignor(cluster, group) === "range" ? assignRanges : assignUniformly;
-  const targets = assign(subscribers, counts);
-  for (const member of members) writer.setTarget(member, targets.get(member.id) ?? noPartitions);
-  writer.write({ type: "targetEpoch", value: { epoch: group.epoch, timestamp: operation.wall } });
+  for (const { id, metadata, previous } of members) {
+    subscribers.push({
+      id,
+      instanceId: metadata.instanceId,
+      topics: subscriptionOf(writer, { metadata }),
+      previous,
+    });
+    yield lookupCost * (1 + metadata.subscribedTopicNames.length);
+  }
+  return { epoch, counts, assignments: yield* assign(subscribers, counts) };
+}
+
+/** Any change to the group in the meantime raises its epoch, and so causes another run. */
+function* finishInBackground(state: ShardState, group: ConsumerGroup, job: Job<Target>): Job {
+  const target = yield* job;
+  group.isAssignorRunning = false;
+  state.settings.execute((operation) => {
+    const writer = GroupWriter.open(state, operation, group.id);
+    if (writer?.group === group && group.targetEpoch < target.epoch) storeTarget(writer, target);
+  });
+}
+
+function storeTarget(writer: GroupWriter, { epoch, counts, assignments }: Target): void {
+  if (!canStoreTarget(writer, counts)) return;
+  for (const member of writer.group.members.values())
+    writer.setTarget(member, assignments.get(identityOf(member)) ?? noPartitions);
+  writer.write({ type: "targetEpoch", value: { epoch, timestamp: writer.operation.wall } });
+}
+
+function canStoreTarget(writer: GroupWriter, counts: Target["counts"]): boolean {
+  const total = counts.values().reduce((sum, count) => sum + count, 0);
+  const added = writer.group.members
+    .values()
+    .reduce((left, { target }) => left - target.size, total);
+  // In the worst case one member's record lists every topic twice, and every partition and epoch.
+  return canStore(writer, 64 * counts.size + 8 * total, 2 * partitionBytes * added);
 }

@@ -27,7 +27,9 @@ const testSettings: GroupSettings = {
   retentionCheckMs: 600_000,
   recordBytesMax: 4 * 1024 * 1024,
   freeBytes: () => Number.POSITIVE_INFINITY,
-  // Classic groups do not read the cluster's metadata.
+  // Classic groups do not read the cluster's metadata or run jobs.
+  startJob: () => undefined,
+  execute: () => undefined,
   cluster: {
     index: 0,
     configs: { brokerValue: () => null, brokerNumber: () => 0, groupNumber: () => 0 },

@@ -1,5 +1,6 @@
 // The state that a shard's operations share: its groups, timers and settings.
 
+import type { Job } from "../runtime/background_work.ts";
 import type { Random } from "../../../base/random.ts";
 import type { Deadlines } from "../../../base/deadlines.ts";
 import { groupMemoryReserveBytes } from "../../../base/limits.ts";
@@ -31,6 +32,10 @@ export interface GroupSettings {
   /** What is left of the group memory limit, which all shards of the node share. */
   readonly freeBytes: () => number;
   readonly cluster: ClusterView;
+  /** Runs the job over the next ticks, unless the shard is unloaded first. */
+  readonly startJob: (job: Job) => void;
+  /** Runs an operation for a job, which must then yield or return, as the shard may be unloaded. */
+  readonly execute: (plan: (operation: Operation) => void) => void;
 }
 
 /**

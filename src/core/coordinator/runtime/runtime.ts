@@ -9,6 +9,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
 import { coordinatorSegmentBytes, coordinatorRequestsParkedMax } from "../../../base/limits.ts";
 import { internalTopicLayout } from "../../metadata/metadata.ts";
+import { BackgroundWork } from "./background_work.ts";
 import { type CoordinatorHost, ShardLog } from "./shard_log.ts";
 import {
   type CoordinatorSpec,
@@ -29,6 +30,8 @@ export function shardOf(key: string, partitions: number): number {
 }
 
 export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends ShardEvent> {
+  /** A job belongs to the shard in a slot, or to none. */
+  readonly background = new BackgroundWork<Slot | null>();
   readonly #host: CoordinatorHost;
   readonly #spec: CoordinatorSpec<S, R>;
   /** Indexed by partition. */
@@ -150,6 +153,11 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
       else if (log.canLoad(now)) next ??= log;
     }
     if (!loading) next?.loadInBackground();
+    this.background.tick();
+  }
+
+  protected get loadedShards(): S[] {
+    return this.#logs.flatMap(({ shard }) => shard ?? []);
   }
 
   /** Runs an operation that has no response on every loaded shard. */

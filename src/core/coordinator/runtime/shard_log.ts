@@ -132,6 +132,11 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     return this.#shard?.bytes ?? 0;
   }
 
+  /** Null unless the shard is loaded. It may hold uncommitted state. */
+  get shard(): S | null {
+    return this.#shard;
+  }
+
   get isLoading(): boolean {
     return this.#state === "loading";
   }
@@ -199,7 +204,10 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     const operation = new ShardOperation<R, E>(this.#host.now, this.#host.wall);
     plan(shard, operation);
     const events: readonly ShardEvent[] = operation.events;
-    for (const { event, ...fields } of events) this.#host.effects.log("info", event, fields);
+    for (const { event, ...fields } of events) {
+      this.#host.effects.log("info", event, fields);
+      this.#spec.onEvent?.(event);
+    }
     if (
       !this.#host.partitions.disk.isWritable &&
       operation.records.length > 0 &&

@@ -98,6 +98,7 @@ export interface CoordinatorSpec<S, R> {
   decode(record: StoredRecord): R | null | DecodeRejection;
   /** Whether the shard stays consistent if this record is planned but never applied. */
   canDiscard(record: R): boolean;
+  onEvent?(event: string): void;
   onUnload?(slot: Slot): void;
 }
 
