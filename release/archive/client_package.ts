@@ -12,7 +12,7 @@ const source = "src/client/client.ts";
 
 const readme = `# ${name}
 
-A Kafka client for Bun: idempotent producer, consumer by assignment, administration.
+A Kafka client for Bun: idempotent producer, consumers with or without a group, administration.
 
     bun add ./${name}-VERSION.tgz
 

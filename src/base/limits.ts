@@ -342,6 +342,8 @@ export const httpRecordsMax = 10_000;
 export const httpPartitionsMax = 500;
 /** Longest HTTP long poll. */
 export const httpWaitMsMax = 60_000;
+/** Longest lease on the records of an HTTP group poll. */
+export const httpLeaseMsMax = 300_000;
 /** Items in one page of a listing. */
 export const httpPageMax = 1000;
 /** Unacknowledged produces, and subscriptions, per WebSocket. */
@@ -356,7 +358,7 @@ export const rpcElementsMax = 100_000;
 /** Connections to the gRPC listener, and concurrent calls per connection. */
 export const grpcConnectionsMax = 1024;
 export const grpcCallsMax = 100;
-/** Concurrent event streams and WebSockets. */
+/** Concurrent event streams, WebSockets and group members for HTTP polls. */
 export const httpStreamsMax = 1024;
 assert(jsonBytesMax < batchBytesMax, "the record of a JSON body fits in a batch");
 

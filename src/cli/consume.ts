@@ -6,10 +6,14 @@ import {
   type ConsumedBatch,
   type ConsumedRecord,
   type Consumer,
+  type ConsumerOptions,
+  type GroupConsumer,
+  type GroupConsumerOptions,
+  type PartitionId,
   type Isolation,
   Time,
 } from "../client/client.ts";
-import { assignmentsOf, parseStartPosition } from "./start_position.ts";
+import { assignmentsOf, parseStartPosition, type StartPosition } from "./start_position.ts";
 import { type Target, withClient } from "./connect.ts";
 import { usageError } from "./command_error.ts";
 import { bytes, count, parseCount, timeOfDay } from "./format.ts";
@@ -28,6 +32,7 @@ export interface ConsumeOptions {
   readonly from?: string;
   readonly partition?: string;
   readonly number?: string;
+  readonly group?: string;
   readonly follow?: boolean;
   readonly format?: string;
   readonly raw?: boolean;
@@ -130,22 +135,29 @@ export async function consume(
       partitions += one === undefined ? topic.partitions.length : 1;
     }
     notice.pause();
-    const assignments = selections.flatMap((selection) => assignmentsOf(selection, from));
-    const consumer = client.consumer(assignments, {
+    const settings: ConsumerOptions = {
       untilEnd: options.follow !== true,
       onOutOfRange: "earliest",
       isolation: options.isolation ?? "read_uncommitted",
       ...(options.follow === true ? { retryMs: followRetryMs } : {}),
-    });
-    const stop = (): void => consumer.close();
+    };
+    const consumer =
+      options.group === undefined
+        ? await assign(client, selections, from, settings)
+        : joinGroup(client, options.group, selections, from, {
+            ...settings,
+            onAssignment: (assigned) => output.reportAssignment(assigned),
+          });
+    const stop = (): void => ("stop" in consumer ? consumer.stop() : consumer.close());
     process.once("SIGINT", stop);
     process.once("SIGTERM", stop);
-    const output = new LiveOutput(topics, partitions, consumer, options.follow === true);
+    const output: LiveOutput = new LiveOutput(
+      topics,
+      partitions,
+      consumer,
+      options.follow === true,
+    );
     try {
-      await consumer.start();
-      warnIfBeyondEnd(consumer);
-      if (typeof from === "object" && ("offset" in from || "positions" in from))
-        await warnIfDeleted(client, consumer);
       await read(consumer, output, print, max);
     } finally {
       output.close();
@@ -153,6 +165,48 @@ export async function consume(
       process.off("SIGTERM", stop);
     }
   });
+}
+
+type Selection = ReturnType<typeof parseTopicPartition>;
+
+async function assign(
+  client: Client,
+  selections: readonly Selection[],
+  from: StartPosition,
+  settings: ConsumerOptions,
+): Promise<Consumer> {
+  const consumer = client.consumer(
+    selections.flatMap((selection) => assignmentsOf(selection, from)),
+    settings,
+  );
+  await consumer.start();
+  warnIfBeyondEnd(consumer);
+  if (typeof from === "object" && ("offset" in from || "positions" in from))
+    await warnIfDeleted(client, consumer);
+  return consumer;
+}
+
+function joinGroup(
+  client: Client,
+  group: string,
+  selections: readonly Selection[],
+  from: StartPosition,
+  settings: GroupConsumerOptions,
+): GroupConsumer {
+  if (
+    selections.some(({ partition }) => partition !== undefined) ||
+    (typeof from === "object" && "positions" in from)
+  )
+    throw usageError(
+      "--group cannot be combined with partition numbers",
+      "name only topics; the group assigns the partitions",
+    );
+  printMessage(`group ${group}: waiting for partitions`);
+  return client.groupConsumer(
+    group,
+    selections.map(({ topic }) => topic),
+    { ...settings, from },
+  );
 }
 
 function warnIfBeyondEnd(consumer: Consumer): void {
@@ -173,7 +227,7 @@ async function warnIfDeleted(client: Client, { positions }: Consumer): Promise<v
 }
 
 async function read(
-  consumer: Consumer,
+  consumer: Consumer | GroupConsumer,
   output: LiveOutput,
   print: Print,
   max: number | null,
@@ -183,7 +237,9 @@ async function read(
     const records = batch.records.slice(0, Math.min(left, batch.records.length));
     left -= records.length;
     await output.print(print(batch.topic, batch.partition, records), batch, records.length);
-    if (left <= 0) return;
+    if (left > 0) continue;
+    if ("commit" in consumer) await consumer.commit(records.at(-1));
+    return;
   }
 }
 
@@ -195,7 +251,7 @@ const redrawMs = 250;
 class LiveOutput {
   readonly #line = new StatusLine();
   readonly #label: string;
-  readonly #consumer: Consumer;
+  readonly #consumer: Pick<Consumer, "positions">;
   readonly #timer: Timer | null;
   #records = 0;
   #bytes = 0;
@@ -203,7 +259,12 @@ class LiveOutput {
   #recentSince = performance.now();
   #rate = 0;
 
-  constructor(topics: readonly string[], partitions: number, consumer: Consumer, live: boolean) {
+  constructor(
+    topics: readonly string[],
+    partitions: number,
+    consumer: Pick<Consumer, "positions">,
+    live: boolean,
+  ) {
     this.#label = `${topics.join(",")} ${partitions} partition${partitions === 1 ? "" : "s"}`;
     this.#consumer = consumer;
     this.#timer = live ? setInterval(() => this.#draw(), redrawMs) : null;
@@ -215,6 +276,12 @@ class LiveOutput {
     this.#bytes += batch.bytes;
     await this.#line.printAbove(text);
     if (this.#timer !== null) this.#draw();
+  }
+
+  reportAssignment(partitions: readonly PartitionId[]): void {
+    const names = partitions.map(({ topic, partition }) => `${topic}/${partition}`);
+    this.#line.clear();
+    printMessage(`assigned ${names.join(", ") || "no partitions"}`);
   }
 
   close(): void {

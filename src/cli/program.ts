@@ -284,6 +284,7 @@ function consume(program: Command): void {
     .description("print records up to the end of a topic")
     .argument("<topics...>", "TOPIC or TOPIC/PARTITION")
     .option("--from <position>", positionHelp, "earliest")
+    .option("-g, --group <name>", "join this consumer group and resume at its committed offsets")
     .option("-f, --follow", "keep waiting for new records");
   const tail = program
     .command("tail")
@@ -315,6 +316,7 @@ function consume(program: Command): void {
     command,
     "pyralog consume orders --from -1h -o json",
     "pyralog consume orders --raw -n 10",
+    "pyralog consume orders -g billing -f",
   );
   examples(tail, "pyralog tail orders", "pyralog tail orders clicks --from latest");
 }

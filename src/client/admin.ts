@@ -7,7 +7,7 @@ import { apis } from "../wire/apis.ts";
 import { combineStorage, type TopicStorage } from "../wire/topic_storage.ts";
 import { Acls } from "./acls.ts";
 import { Quotas } from "./quotas.ts";
-import { check, checkTopic, firstEntry } from "./responses.ts";
+import { check, checkTopic, firstEntry, trackAttempts } from "./responses.ts";
 import { tablesOf } from "./copysets.ts";
 import { KafkaError } from "./errors.ts";
 import { Groups } from "./groups.ts";
@@ -118,7 +118,10 @@ export class Admin {
     return underMinIsr(this.#network, topics);
   }
 
-  /** @throws KafkaError TOPIC_ALREADY_EXISTS and others. */
+  /**
+   * If a response is lost, an existing topic that matches the request counts as created.
+   * @throws KafkaError TOPIC_ALREADY_EXISTS and others.
+   */
   async createTopic(topic: NewTopic): Promise<CreatedTopic> {
     const result = await this.#create(topic);
     if (topic.dryRun !== true) await this.waitForTopic(topic.name);
@@ -126,61 +129,93 @@ export class Admin {
   }
 
   #create(topic: NewTopic): Promise<CreatedTopic> {
-    return this.#network.atController(async (connection) => {
-      const version = connection.versionOf(apis.CreateTopics);
-      const response = await connection.request(apis.CreateTopics, version, {
-        topics: [
-          {
-            name: topic.name,
-            numPartitions: topic.partitions ?? -1,
-            replicationFactor: topic.replicas ?? -1,
-            assignments: [],
-            configs: Object.entries(topic.configs ?? {}).map(([name, value]) => ({ name, value })),
-          },
-        ],
-        timeoutMs: this.#timeoutMs,
-        validateOnly: topic.dryRun ?? false,
-      });
-      const result = firstEntry(response.topics, `topic ${topic.name}`);
-      check(result.errorCode, `topic ${topic.name}`, result.errorMessage);
-      this.#network.invalidate(topic.name);
-      return {
-        name: result.name,
-        topicId: result.topicId,
-        partitions: result.numPartitions,
-        replicas: result.replicationFactor,
-      };
-    });
+    return this.#network.atController(
+      trackAttempts(async (connection, mayBeApplied) => {
+        const version = connection.versionOf(apis.CreateTopics);
+        const response = await connection.request(apis.CreateTopics, version, {
+          topics: [
+            {
+              name: topic.name,
+              numPartitions: topic.partitions ?? -1,
+              replicationFactor: topic.replicas ?? -1,
+              assignments: [],
+              configs: Object.entries(topic.configs ?? {}).map(([name, value]) => ({
+                name,
+                value,
+              })),
+            },
+          ],
+          timeoutMs: this.#timeoutMs,
+          validateOnly: topic.dryRun ?? false,
+        });
+        const result = firstEntry(response.topics, `topic ${topic.name}`);
+        if (mayBeApplied && !topic.dryRun && result.errorCode === ErrorCode.TOPIC_ALREADY_EXISTS) {
+          const created = await this.#findCreated(topic);
+          if (created !== null) return created;
+        }
+        check(result.errorCode, `topic ${topic.name}`, result.errorMessage);
+        this.#network.invalidate(topic.name);
+        return {
+          name: result.name,
+          topicId: result.topicId,
+          partitions: result.numPartitions,
+          replicas: result.replicationFactor,
+        };
+      }),
+    );
+  }
+
+  /** Returns the existing topic if it has the requested layout and configs. */
+  async #findCreated({ name, configs = {}, ...layout }: NewTopic): Promise<CreatedTopic | null> {
+    await this.waitForTopic(name);
+    const topic = await this.topic(name);
+    const partitions = topic.partitions.length;
+    const replicas = firstEntry(await this.replicationFactors([topic]), `topic ${name}`);
+    const values = new Map((await this.topicConfigs(name)).map((each) => [each.name, each.value]));
+    const isMatch =
+      (layout.partitions ?? partitions) === partitions &&
+      (layout.replicas ?? replicas) === replicas &&
+      Object.entries(configs).every(([key, value]) => values.get(key) === value);
+    return isMatch ? { name, topicId: topic.topicId, partitions, replicas } : null;
   }
 
   /** Deletes the topic and its records. */
   async deleteTopic(name: string): Promise<void> {
-    await this.#network.atController(async (connection) => {
-      const version = connection.versionOf(apis.DeleteTopics, 5);
-      const response = await connection.request(apis.DeleteTopics, version, {
-        topics: [],
-        topicNames: [name],
-        timeoutMs: this.#timeoutMs,
-      });
-      this.#network.invalidate(name);
-      const result = firstEntry(response.responses, `topic ${name}`);
-      checkTopic(result.errorCode, `topic ${name}`, result.errorMessage);
-    });
+    await this.#network.atController(
+      trackAttempts(async (connection, mayBeApplied) => {
+        const version = connection.versionOf(apis.DeleteTopics, 5);
+        const response = await connection.request(apis.DeleteTopics, version, {
+          topics: [],
+          topicNames: [name],
+          timeoutMs: this.#timeoutMs,
+        });
+        this.#network.invalidate(name);
+        const result = firstEntry(response.responses, `topic ${name}`);
+        if (mayBeApplied && result.errorCode === ErrorCode.UNKNOWN_TOPIC_OR_PARTITION) return;
+        checkTopic(result.errorCode, `topic ${name}`, result.errorMessage);
+      }),
+    );
   }
 
   /** Raises the number of partitions to `count`. */
   async addPartitions(name: string, count: number): Promise<void> {
-    await this.#network.atController(async (connection) => {
-      const version = connection.versionOf(apis.CreatePartitions);
-      const response = await connection.request(apis.CreatePartitions, version, {
-        topics: [{ name, count, assignments: null }],
-        timeoutMs: this.#timeoutMs,
-        validateOnly: false,
-      });
-      this.#network.invalidate(name);
-      const result = firstEntry(response.results, `topic ${name}`);
-      checkTopic(result.errorCode, `topic ${name}`, result.errorMessage);
-    });
+    await this.#network.atController(
+      trackAttempts(async (connection, mayBeApplied) => {
+        const version = connection.versionOf(apis.CreatePartitions);
+        const response = await connection.request(apis.CreatePartitions, version, {
+          topics: [{ name, count, assignments: null }],
+          timeoutMs: this.#timeoutMs,
+          validateOnly: false,
+        });
+        this.#network.invalidate(name);
+        const result = firstEntry(response.results, `topic ${name}`);
+        if (mayBeApplied && result.errorCode === ErrorCode.INVALID_PARTITIONS) {
+          await this.waitForTopic(name, count);
+          if ((await this.topic(name)).partitions.length === count) return;
+        }
+        checkTopic(result.errorCode, `topic ${name}`, result.errorMessage);
+      }),
+    );
     await this.waitForTopic(name, count);
   }
 

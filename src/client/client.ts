@@ -10,6 +10,7 @@
 import { Admin } from "./admin.ts";
 import { type Assignment, Consumer, type ConsumerOptions } from "./consumer.ts";
 import type { KafkaError } from "./errors.ts";
+import { GroupConsumer, type GroupConsumerOptions } from "./group_consumer.ts";
 import { Network } from "./network.ts";
 import { Producer, type ProducerOptions } from "./producer.ts";
 
@@ -33,7 +34,6 @@ export type {
 } from "./consumer.ts";
 export { codeName, KafkaError, TlsMismatchError, UnreachableError, UsageError } from "./errors.ts";
 export {
-  type CommittedOffset,
   type GroupDescription,
   type GroupLag,
   type GroupMember,
@@ -47,7 +47,15 @@ export type {
   PartitionMetadata,
   TopicMetadata,
 } from "./network.ts";
-export { type FoundOffset, type PartitionId, Time, type TimeQuery } from "./offsets.ts";
+export {
+  type FoundOffset,
+  type PartitionId,
+  type PartitionOffset,
+  Time,
+  type TimeQuery,
+} from "./offsets.ts";
+export type { GroupConsumer, GroupConsumerOptions } from "./group_consumer.ts";
+export type { CommittedOffset } from "./group_offsets.ts";
 export type { Acl, AclFilter } from "../base/acls.ts";
 export type { QuotaEntity } from "../base/quotas.ts";
 export type { Acls } from "./acls.ts";
@@ -84,6 +92,7 @@ export class Client implements AsyncDisposable {
   readonly #network: Network;
   readonly #producers = new Set<Producer>();
   readonly #consumers = new Set<Consumer>();
+  readonly #groupConsumers = new Set<GroupConsumer>();
 
   /** Connects lazily. @throws UsageError if a bootstrap address is invalid. */
   constructor(options: ClientOptions) {
@@ -118,12 +127,25 @@ export class Client implements AsyncDisposable {
     return consumer;
   }
 
+  /** Joins a consumer group (KIP-848). Iterate over the result to read this member's partitions. */
+  groupConsumer(
+    group: string,
+    topics: readonly string[],
+    options: GroupConsumerOptions = {},
+  ): GroupConsumer {
+    const consumer = new GroupConsumer(this.#network, group, topics, options);
+    this.#groupConsumers.add(consumer);
+    return consumer;
+  }
+
   /** Flushes the producers, then closes the consumers and the connections. */
   async close(): Promise<void> {
     for (const consumer of this.#consumers) consumer.close();
     try {
       await Promise.all([...this.#producers].map((producer) => producer.close()));
     } finally {
+      // A failed final commit is thrown by the consumer's iteration.
+      await Promise.allSettled([...this.#groupConsumers].map((consumer) => consumer.close()));
       await this.#network.close();
     }
   }

@@ -6,6 +6,7 @@
 // connections (lanes). Its fetches move from node to node and would otherwise queue behind the long
 // polls of other partitions.
 
+import { elementAt } from "../base/arrays.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { Attribute } from "../base/batch_summary.ts";
 import { leaderEpoch, noTopicId, none, offset as offsetId, partitionIndex } from "../base/ids.ts";
@@ -26,10 +27,17 @@ import { crc32c } from "../wire/crc32c.ts";
 import { readRecords } from "../wire/records.ts";
 import { DecodeRejection } from "../wire/rejection.ts";
 import { CorruptBatchError, decompressSection } from "./compression.ts";
-import { isRetriable, isStale, KafkaError, UnreachableError, UsageError } from "./errors.ts";
+import { isRetriable, isStale, isTransient, KafkaError, UsageError } from "./errors.ts";
 import { Copysets, type Source } from "./copysets.ts";
 import { backoffMs, type Network, type Purpose } from "./network.ts";
-import { type FoundOffset, keyOf, leaderOf, listOffsets, Time } from "./offsets.ts";
+import {
+  type FoundOffset,
+  keyOf,
+  leaderOf,
+  listOffsets,
+  type PartitionOffset,
+  Time,
+} from "./offsets.ts";
 import type { ConsumedRecord } from "./records.ts";
 import { BatchFilter, type Isolation, IsolationLevel } from "../wire/markers.ts";
 
@@ -132,8 +140,11 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
   readonly #partitions = new Map<string, PartitionState>();
   readonly #copysets: Copysets;
   readonly #fetching = new Set<string>();
+  /** The first batch stays here while the caller processes it. */
   readonly #buffer: ConsumedBatch[] = [];
   #bufferedBytes = 0;
+  /** The caller has processed the records of the first batch that are below this offset. */
+  #processedTo = 0;
   /** Fetching is paused because the buffer is full. */
   #stalled = false;
   #started: Promise<void> | null = null;
@@ -179,6 +190,30 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
     }));
   }
 
+  /**
+   * The offsets at which to resume, for every assigned partition. A batch counts as processed when
+   * the loop requests the next one. Transaction markers and aborted records need no processing.
+   */
+  get processed(): readonly PartitionOffset[] {
+    const buffered = new Map<string, number>();
+    for (const [i, batch] of this.#buffer.entries()) {
+      const offset = Math.max(elementAt(batch.records, 0).offset, i === 0 ? this.#processedTo : 0);
+      if (!buffered.has(keyOf(batch))) buffered.set(keyOf(batch), offset);
+    }
+    return [...this.#partitions].map(([key, { topic, partition, position }]) => ({
+      topic,
+      partition,
+      offset: buffered.get(key) ?? position,
+    }));
+  }
+
+  /** Counts the current batch as processed up to and including the record at `offset`. */
+  markProcessed(offset: number): void {
+    if (!this.#buffer[0]?.records.some((record) => record.offset === offset))
+      throw new UsageError(`offset ${offset} is not in the current batch`);
+    this.#processedTo = offset + 1;
+  }
+
   /** Ends the iteration. */
   close(): void {
     this.#closed = true;
@@ -194,11 +229,13 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
     try {
       await this.start();
       for (;;) {
-        const batch = this.#buffer.shift();
+        const batch = this.#buffer[0];
         if (batch !== undefined) {
           this.#bufferedBytes -= batch.bytes;
           if (this.#stalled && this.#bufferedBytes < this.#options.fetchBytes / 2) this.#advance();
           yield batch;
+          this.#buffer.shift();
+          this.#processedTo = 0;
           continue;
         }
         if (this.#failure !== null) throw this.#failure;
@@ -343,9 +380,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
 
   /** True if the error is retriable and `retryMs` has not expired. */
   #canRetry(error: unknown, state: PartitionState): boolean {
-    if (!(error instanceof UnreachableError) && !(error instanceof KafkaError && error.retriable)) {
-      return false;
-    }
+    if (!isTransient(error)) return false;
     const now = performance.now();
     if (state.failingSince === 0) state.failingSince = now;
     return now - state.failingSince <= this.#options.retryMs;
@@ -461,7 +496,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
       const next = batchBaseOffset(view, at) + batchLastOffsetDelta(view, at) + 1;
       if (filter.accept(view, at) && next > state.position)
         this.#bufferBatch(state, view, bytes, at, size);
-      state.position = Math.max(state.position, next);
+      state.position = Math.max(state.position, Math.min(next, state.end ?? next));
       epoch = batchLeaderEpoch(view, at);
       at += size;
     }

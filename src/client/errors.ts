@@ -120,6 +120,11 @@ export class UnreachableError extends Error {
   }
 }
 
+/** True if the same request may succeed later. */
+export function isTransient(error: unknown): boolean {
+  return error instanceof UnreachableError || (error instanceof KafkaError && error.retriable);
+}
+
 const tlsProblems = {
   "only-tls": "the node requires TLS",
   "no-tls": "the node closed the connection during the TLS handshake; it may not use TLS",

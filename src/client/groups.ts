@@ -1,14 +1,13 @@
-// Consumer group administration: listing, members, committed offsets and lag. This library does not
-// join groups.
+// Consumer group administration: listing, members, committed offsets and lag.
 
 import { ErrorCode } from "../base/error_code.ts";
-import { noTopicId, none, offset as offsetId, partitionIndex } from "../base/ids.ts";
+import { type CommittedOffset, commitOffsets, fetchOffsets } from "./group_offsets.ts";
 import { apis } from "../wire/apis.ts";
 import { assignmentOf, describedPartitions } from "../wire/assignment.ts";
-import { check, firstEntry } from "./responses.ts";
+import { check, firstEntry, trackAttempts } from "./responses.ts";
 import { KafkaError } from "./errors.ts";
 import type { Network } from "./network.ts";
-import { keyOf, listOffsets, type PartitionId, Time } from "./offsets.ts";
+import { keyOf, listOffsets, type PartitionId, type PartitionOffset, Time } from "./offsets.ts";
 import type { Connection } from "./connection.ts";
 
 export interface GroupSummary {
@@ -38,12 +37,6 @@ export interface GroupDescription extends GroupSummary {
   /** The epoch of a KIP-848 group. */
   readonly epoch?: number;
   readonly members: readonly GroupMember[];
-}
-
-export interface CommittedOffset extends PartitionId {
-  /** The next offset that the group will read. */
-  readonly offset: number;
-  readonly metadata: string;
 }
 
 export interface GroupLag extends PartitionId {
@@ -141,29 +134,8 @@ export class Groups {
   }
 
   /** Returns all committed offsets of the group. */
-  async offsets(group: string): Promise<readonly CommittedOffset[]> {
-    return this.#network.atCoordinator(group, async (connection) => {
-      const version = connection.versionOf(apis.OffsetFetch, 9);
-      const single = version < 8;
-      const response = await connection.request(apis.OffsetFetch, version, {
-        groupId: single ? group : "",
-        topics: single ? null : [],
-        groups: single ? [] : [{ groupId: group, memberId: null, memberEpoch: -1, topics: null }],
-        requireStable: false,
-      });
-      const found = single ? response : firstEntry(response.groups, `group ${group}`);
-      check(found.errorCode, `group ${group}`);
-      return found.topics.flatMap(({ name, partitions }) =>
-        partitions
-          .filter(({ errorCode, committedOffset }) => errorCode === 0 && committedOffset >= 0)
-          .map(({ partitionIndex: partition, committedOffset, metadata }) => ({
-            topic: name,
-            partition,
-            offset: committedOffset,
-            metadata: metadata ?? "",
-          })),
-      );
-    });
+  offsets(group: string): Promise<readonly CommittedOffset[]> {
+    return fetchOffsets(this.#network, group, null);
   }
 
   /**
@@ -214,48 +186,24 @@ export class Groups {
   }
 
   /** Commits offsets for an empty group. @throws KafkaError UNKNOWN_MEMBER_ID if it has members. */
-  async commit(
-    group: string,
-    offsets: readonly (PartitionId & { readonly offset: number })[],
-  ): Promise<void> {
-    await this.#network.atCoordinator(group, async (connection) => {
-      const version = connection.versionOf(apis.OffsetCommit, 9);
-      const byTopic = Map.groupBy(offsets, ({ topic }) => topic);
-      const response = await connection.request(apis.OffsetCommit, version, {
-        groupId: group,
-        generationIdOrMemberEpoch: -1,
-        memberId: "",
-        groupInstanceId: null,
-        retentionTimeMs: -1,
-        topics: [...byTopic].map(([name, each]) => ({
-          name,
-          topicId: noTopicId,
-          partitions: each.map(({ partition, offset }) => ({
-            partitionIndex: partitionIndex(partition),
-            committedOffset: offsetId(offset),
-            committedLeaderEpoch: none,
-            committedMetadata: "",
-          })),
-        })),
-      });
-      for (const { name, partitions } of response.topics) {
-        for (const { partitionIndex: partition, errorCode } of partitions) {
-          check(errorCode, `group ${group}, ${keyOf({ topic: name, partition })}`);
-        }
-      }
-    });
+  commit(group: string, offsets: readonly PartitionOffset[]): Promise<void> {
+    return commitOffsets(this.#network, group, offsets, { id: "", epoch: -1 });
   }
 
   /** Deletes an empty group and its offsets. */
   async delete(group: string): Promise<void> {
-    await this.#network.atCoordinator(group, async (connection) => {
-      const version = connection.versionOf(apis.DeleteGroups);
-      const response = await connection.request(apis.DeleteGroups, version, {
-        groupsNames: [group],
-      });
-      const result = firstEntry(response.results, `group ${group}`);
-      check(result.errorCode, `group ${group}`, result.errorMessage);
-    });
+    await this.#network.atCoordinator(
+      group,
+      trackAttempts(async (connection, mayBeApplied) => {
+        const version = connection.versionOf(apis.DeleteGroups);
+        const response = await connection.request(apis.DeleteGroups, version, {
+          groupsNames: [group],
+        });
+        const result = firstEntry(response.results, `group ${group}`);
+        if (mayBeApplied && result.errorCode === ErrorCode.GROUP_ID_NOT_FOUND) return;
+        check(result.errorCode, `group ${group}`, result.errorMessage);
+      }),
+    );
   }
 }
 

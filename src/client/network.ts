@@ -7,7 +7,7 @@ import { noTopicId } from "../base/ids.ts";
 import type { RequestOf, ResponseOf } from "../../proto/schema.ts";
 import { apis } from "../wire/apis.ts";
 import { Connection, type ConnectionOptions, parseAddress } from "./connection.ts";
-import { isStale, KafkaError, UnreachableError, UsageError } from "./errors.ts";
+import { isStale, isTransient, KafkaError, UnreachableError, UsageError } from "./errors.ts";
 
 export interface NetworkOptions extends ConnectionOptions {
   /** Bootstrap servers as `host:port`. */
@@ -152,10 +152,9 @@ export class Network {
       try {
         return await attempt();
       } catch (error) {
-        const canRetry =
-          error instanceof UnreachableError || (error instanceof KafkaError && error.retriable);
         const pauseMs = backoffMs(attempts);
-        if (!canRetry || this.#closed || performance.now() + pauseMs > deadline) throw error;
+        if (!isTransient(error) || this.#closed || performance.now() + pauseMs > deadline)
+          throw error;
         await Bun.sleep(pauseMs);
       }
     }

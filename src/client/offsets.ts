@@ -12,6 +12,11 @@ export interface PartitionId {
   readonly partition: number;
 }
 
+export interface PartitionOffset extends PartitionId {
+  /** The next offset to read. */
+  readonly offset: number;
+}
+
 export interface TimeQuery extends PartitionId {
   /** Unix time in milliseconds, or one of `Time`. */
   readonly timestamp: number;

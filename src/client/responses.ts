@@ -26,3 +26,25 @@ export function firstEntry<T>(entries: readonly T[], subject: string): T {
   }
   return first;
 }
+
+/**
+ * Wraps a request that fails when it is repeated, such as creating a topic. `mayBeApplied` tells
+ * each attempt whether an earlier one ended without a definite result.
+ */
+export function trackAttempts<C, T>(
+  attempt: (connection: C, mayBeApplied: boolean) => Promise<T>,
+): (connection: C) => Promise<T> {
+  let mayBeApplied = false;
+  return (connection) =>
+    attempt(connection, mayBeApplied).catch((error: unknown) => {
+      mayBeApplied ||= !(error instanceof KafkaError) || indefiniteCodes.has(error.code);
+      throw error;
+    });
+}
+
+/** A deposed controller or coordinator may have appended the change before it responded. */
+const indefiniteCodes: ReadonlySet<number> = new Set([
+  ErrorCode.REQUEST_TIMED_OUT,
+  ErrorCode.NOT_CONTROLLER,
+  ErrorCode.NOT_COORDINATOR,
+]);

@@ -16,12 +16,13 @@ export const modules: Readonly<Record<string, readonly string[]>> = {
   node: ["base", "broker", "controller"],
   recovery: ["base", "wire", "metadata", "partition", "coordinator", "controller"],
   storage: ["base"],
-  client: ["base", "wire"],
+  membership: ["base"],
+  client: ["base", "wire", "membership"],
   registry: ["base"],
   tier: ["base"],
   // metadata declares the `[kafka]` settings that the server's configuration validates.
   server: [
-    ...["base", "wire", "metadata", "broker", "node", "recovery"],
+    ...["base", "wire", "metadata", "broker", "node", "membership", "recovery"],
     ...["storage", "registry", "tier"],
   ],
   cli: ["base", "client"],

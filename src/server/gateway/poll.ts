@@ -78,7 +78,7 @@ export class Poll {
   readonly #isolation: Isolation;
   #stopped = false;
   /** The partition to read first. It rotates, so that a backlog cannot starve other partitions. */
-  #first = 0;
+  firstPartition = 0;
 
   constructor(
     session: Session,
@@ -129,7 +129,7 @@ export class Poll {
     const bytes = Math.max(this.#bytesMax, decodedBytesMax);
     const budget = { records: limit, bytes, headers: decodedHeadersMax };
     for (const each of fetched) await this.#decode(each, budget, onRecord);
-    this.#first = (fetched.find(({ records }) => records.length > 0)?.partition ?? -1) + 1;
+    this.firstPartition = (fetched.find(({ records }) => records.length > 0)?.partition ?? -1) + 1;
     return limit - budget.records;
   }
 
@@ -141,7 +141,7 @@ export class Poll {
 
   async #fetch(waitMs: number): Promise<readonly FetchedPartition[]> {
     const compare = (a: number, b: number): number =>
-      Number(a < this.#first) - Number(b < this.#first) || a - b;
+      Number(a < this.firstPartition) - Number(b < this.firstPartition) || a - b;
     const positions = [...this.positions].sort(([a], [b]) => compare(a, b));
     const request = requestOf(this.#topic, positions, waitMs, this.#bytesMax, this.#isolation);
     const { responses } = await this.#session.fetch(request, this.#abort.signal);

@@ -12,7 +12,7 @@ import { type Isolation, IsolationLevel } from "../../wire/markers.ts";
 
 /** Special timestamps of ListOffsets. */
 export const latest = -1;
-const earliest = -2;
+export const earliest = -2;
 const listOffsetsTimeoutMs = 30_000;
 const rfc3339 = /^(\+\d{2})?\d{4}-\d{2}-\d{2}T\d{2}:\d{2}:\d{2}(\.\d+)?(Z|[+-]\d{2}:\d{2})$/i;
 

@@ -22,6 +22,7 @@ export const problems = {
   "topic-exists": [409, "The topic already exists"],
   "offset-mismatch": [409, "The log end offset is not the expected offset"],
   "group-not-empty": [409, "The group has members"],
+  "lease-expired": [409, "The lease has ended"],
   "transaction-not-ongoing": [409, "The transaction is not ongoing"],
   "body-too-large": [413, "The body is too large"],
   "record-too-large": [413, "The record is too large"],

@@ -156,6 +156,10 @@ export const routes: { readonly [N in RequestName]?: Route<N> } = {
     split: (topology, body) => toCoordinator(topology, only(body.groupIds), body),
     entries: ({ groups }) => groups,
   },
+  ConsumerGroupHeartbeat: {
+    split: (topology, body) => toCoordinator(topology, body.groupId, body),
+    entries: (response) => [response],
+  },
   OffsetFetch: {
     split: (topology, body) => toCoordinator(topology, only(body.groups).groupId, body),
     entries: ({ groups }) => groups,

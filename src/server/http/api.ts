@@ -11,6 +11,7 @@ import type { EveryRouteHasRule } from "./route_rules.ts";
 import { aclRoutes } from "./routes/acls.ts";
 import { clusterRoutes } from "./routes/cluster.ts";
 import { consumeRoutes } from "./routes/consume.ts";
+import { groupPollRoutes } from "./routes/group_poll.ts";
 import { groupRoutes } from "./routes/groups.ts";
 import { type Monitoring, monitoringRoutes } from "./routes/monitoring.ts";
 import { placementRoutes } from "./routes/placement.ts";
@@ -50,6 +51,7 @@ export function createApi(
     .use(webSocketRoutes(gateway))
     .use(topicRoutes(gateway))
     .use(groupRoutes(gateway))
+    .use(groupPollRoutes(gateway))
     .use(transactionRoutes(gateway))
     .use(aclRoutes(gateway))
     .use(quotaRoutes(gateway))

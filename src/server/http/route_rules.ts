@@ -61,6 +61,8 @@ export const routeRules = {
   "GET /v1/groups/:group": on("Group", "Describe"),
   "GET /v1/groups/:group/lag": on("Group", "Describe"),
   "PUT /v1/groups/:group/offsets": on("Group", "Read"),
+  "POST /v1/groups/:group/poll": { ...on("Group", "Read"), quota: "consumer_byte_rate" },
+  "POST /v1/groups/:group/ack": on("Group", "Read"),
   "DELETE /v1/groups/:group": on("Group", "Delete"),
 
   "GET /v1/transactions": perResource,

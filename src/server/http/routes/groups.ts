@@ -2,12 +2,13 @@
 
 import { type Static, Type } from "@sinclair/typebox";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { none, offset } from "../../../base/ids.ts";
+import { none } from "../../../base/ids.ts";
 import { assignmentOf, describedPartitions } from "../../../wire/assignment.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { latest, offsetsAt } from "../../gateway/positions.ts";
 import { Problem, problemOf } from "../../gateway/problems.ts";
-import { partitionOf, type Session } from "../../gateway/session.ts";
+import { awaitCoordinator, checkResult, commitOffsets } from "../../gateway/groups/requests.ts";
+import type { Session } from "../../gateway/session.ts";
 import { jsonParser } from "../json.ts";
 import { routeGroup } from "../route_group.ts";
 import {
@@ -79,54 +80,6 @@ const offsetsSchema = Type.Array(
   strictObject({ ...topicPartition.properties, offset: offsetSchema }),
   { minItems: 1, maxItems: 10_000 },
 );
-
-interface Result {
-  readonly errorCode: number;
-  readonly errorMessage?: string | null;
-}
-
-/** Returns a successful result, or throws the problem for its error code. */
-function checkResult<T extends Result>(result: T | undefined, group: string): T {
-  if (result?.errorCode === ErrorCode.NONE) return result;
-  const code = result?.errorCode ?? ErrorCode.UNKNOWN_SERVER_ERROR;
-  if (code === ErrorCode.GROUP_ID_NOT_FOUND)
-    throw problemOf(code, `group "${group}" does not exist`);
-  throw problemOf(code, result?.errorMessage ?? `the request for group "${group}" failed`);
-}
-
-const coordinatorTimeoutMs = 5000;
-const coordinatorBackoffMs = 20;
-const retriableErrors: ReadonlySet<number | undefined> = new Set([
-  ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
-  ErrorCode.COORDINATOR_NOT_AVAILABLE,
-  ErrorCode.NOT_COORDINATOR,
-]);
-
-/**
- * Waits until the group's coordinator has loaded, and returns its DescribeGroups result. The first
- * FindCoordinator request in a cluster also creates `__consumer_offsets`.
- */
-async function awaitCoordinator(session: Session, group: string) {
-  const deadline = performance.now() + coordinatorTimeoutMs;
-  const canRetry = (result?: Result) =>
-    retriableErrors.has(result?.errorCode) && performance.now() < deadline;
-  for (;;) {
-    const { coordinators } = await session.request("FindCoordinator", {
-      key: "",
-      keyType: 0,
-      coordinatorKeys: [group],
-    });
-    if (!canRetry(coordinators[0])) {
-      checkResult(coordinators[0], group);
-      const { groups } = await session.request("DescribeGroups", {
-        groups: [group],
-        includeAuthorizedOperations: false,
-      });
-      if (!canRetry(groups[0])) return groups[0];
-    }
-    await Bun.sleep(coordinatorBackoffMs);
-  }
-}
 
 async function describeConsumerGroup(
   session: Session,
@@ -222,36 +175,22 @@ async function computeLag(
   };
 }
 
-async function commitOffsets(
+async function resetOffsets(
   session: Session,
   group: string,
   offsets: Static<typeof offsetsSchema>,
 ): Promise<void> {
-  const byTopic = Map.groupBy(offsets, ({ topic }) => session.topic(topic));
-  const { topics } = await session.request("OffsetCommit", {
-    groupId: group,
-    generationIdOrMemberEpoch: none,
-    memberId: "",
-    groupInstanceId: null,
-    retentionTimeMs: -1,
-    topics: [...byTopic].map(([topic, commits]) => ({
-      name: topic.name,
-      topicId: topic.id,
-      partitions: commits.map((commit) => ({
-        partitionIndex: partitionOf(topic, commit.partition),
-        committedOffset: offset(commit.offset),
-        committedLeaderEpoch: none,
-        committedMetadata: null,
-      })),
-    })),
-  });
-  for (const result of topics.flatMap(({ partitions }) => partitions)) {
-    if (result.errorCode === ErrorCode.UNKNOWN_MEMBER_ID) {
-      const detail = `group "${group}" has active members. Stop them before resetting offsets.`;
-      throw new Problem("group-not-empty", detail, { kafkaCode: result.errorCode });
-    }
-    checkResult(result, group);
+  const errorCode = await commitOffsets(
+    session,
+    group,
+    { id: "", epoch: none },
+    Map.groupBy(offsets, ({ topic }) => session.topic(topic)),
+  );
+  if (errorCode === ErrorCode.UNKNOWN_MEMBER_ID) {
+    const detail = `group "${group}" has active members. Stop them before resetting offsets.`;
+    throw new Problem("group-not-empty", detail, { kafkaCode: errorCode });
   }
+  checkResult({ errorCode }, group);
 }
 
 export function groupRoutes(gateway: Gateway) {
@@ -308,7 +247,7 @@ export function groupRoutes(gateway: Gateway) {
       "/v1/groups/:group/offsets",
       async ({ session, params, body }) => {
         await awaitCoordinator(session, params.group);
-        await commitOffsets(session, params.group, body.offsets);
+        await resetOffsets(session, params.group, body.offsets);
         session.audit("ResetOffsets", { ...params, ...body });
         return computeLag(session, params.group, []);
       },

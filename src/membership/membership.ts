@@ -1,0 +1,181 @@
+// The client side of the consumer group protocol (KIP-848), shared by the Bun client and the HTTP
+// gateway. A `Membership` joins a group, sends heartbeats and follows its assignment. Its host
+// provides the transport, and fetches records and commits offsets.
+//
+// Invariant: a revoked partition is reported as owned for as long as the host uses it. Until then the
+// coordinator accepts this member's commits for it and gives it to no other member.
+
+import type {
+  ConsumerGroupHeartbeatRequest as Request,
+  ConsumerGroupHeartbeatResponse as Response,
+} from "../../proto/kafka/68_consumer_group_heartbeat.ts";
+import { ErrorCode } from "../base/error_code.ts";
+import type { TopicId } from "../base/ids.ts";
+
+export interface GroupPartition {
+  readonly topicId: TopicId;
+  readonly partition: number;
+}
+
+export interface Subscription {
+  readonly group: string;
+  readonly topics: readonly string[];
+  /** The coordinator removes a member that takes longer to release a revoked partition. */
+  readonly rebalanceTimeoutMs: number;
+}
+
+export interface HeartbeatTransport {
+  /** Sends version 1 of the request to the group's coordinator. */
+  send(request: Request): Promise<Response>;
+  toError(response: Response, group: string): Error;
+  /** `failingMs` is the time since the first of the consecutive failures began. */
+  canRetry(error: unknown, failingMs: number): boolean;
+}
+
+export interface MembershipHost extends HeartbeatTransport {
+  /** Call `acknowledge` after this list has shrunk. */
+  partitionsInUse(): readonly GroupPartition[];
+  /** `assigned` has changed. */
+  onAssignment(): void;
+  /** The member was removed and will rejoin. The host must drop its partitions without a commit. */
+  onLost(): void;
+  /** Heartbeats have stopped for good. */
+  onFailure(error: unknown): void;
+}
+
+const [joinEpoch, leaveEpoch] = [0, -1];
+const retryBackoffMs = 500;
+
+/** Whether an error of a heartbeat or an offset commit means that the member lost its partitions. */
+export function isFenced(code: number): boolean {
+  return (
+    code === ErrorCode.UNKNOWN_MEMBER_ID ||
+    code === ErrorCode.FENCED_MEMBER_EPOCH ||
+    code === ErrorCode.STALE_MEMBER_EPOCH ||
+    code === ErrorCode.GROUP_ID_NOT_FOUND
+  );
+}
+
+export class Membership {
+  readonly id = crypto.randomUUID();
+  /** The member epoch; 0 until the member has joined. */
+  epoch = joinEpoch;
+  /** The partitions that the host may start to use. The array is replaced when they change. */
+  assigned: readonly GroupPartition[] = [];
+  readonly subscription: Subscription;
+  readonly #host: MembershipHost;
+  readonly #finished: Promise<void>;
+  /** The owned partitions in the latest heartbeat. */
+  #reported: Request["topicPartitions"] = [];
+  #inFlight: Promise<unknown> = Promise.resolve();
+  #isLeaving = false;
+  #wake = (): void => undefined;
+
+  constructor(subscription: Subscription, host: MembershipHost) {
+    this.subscription = subscription;
+    this.#host = host;
+    this.#finished = this.#run();
+  }
+
+  /** Reports released partitions without waiting for the heartbeat interval. */
+  acknowledge(): void {
+    if (!this.#isAcknowledged) this.#wake();
+  }
+
+  /** Returns the epoch once the heartbeat in flight, which may be advancing it, has completed. */
+  async settledEpoch(): Promise<number> {
+    await Promise.allSettled([this.#inFlight]);
+    return this.epoch;
+  }
+
+  /** Never rejects: if the coordinator is unreachable, the session timeout removes the member. */
+  leave(): Promise<void> {
+    this.#isLeaving = true;
+    this.#wake();
+    return this.#finished;
+  }
+
+  async #run(): Promise<void> {
+    for (let since = performance.now(); !this.#isLeaving; ) {
+      try {
+        const intervalMs = await (this.#inFlight = this.#heartbeat());
+        if (this.#isAcknowledged) await this.#sleep(intervalMs);
+        since = performance.now();
+      } catch (error) {
+        if (!this.#host.canRetry(error, performance.now() - since))
+          return this.#host.onFailure(error);
+        await this.#sleep(retryBackoffMs);
+      }
+    }
+    await Promise.allSettled([this.#send(leaveEpoch)]);
+  }
+
+  /** Returns the milliseconds until the next heartbeat. */
+  async #heartbeat(): Promise<number> {
+    this.#reported = this.#owned();
+    const response = await this.#send(this.epoch);
+    if (this.epoch !== joinEpoch && isFenced(response.errorCode)) {
+      this.epoch = joinEpoch;
+      this.assigned = [];
+      this.#host.onLost();
+      return 0;
+    }
+    if (response.errorCode !== ErrorCode.NONE)
+      throw this.#host.toError(response, this.subscription.group);
+    this.epoch = response.memberEpoch;
+    const assigned = response.assignment?.topicPartitions.flatMap(({ topicId, partitions }) =>
+      partitions.map((partition) => ({ topicId, partition })),
+    );
+    if (assigned !== undefined && !Bun.deepEquals(byTopic(assigned), byTopic(this.assigned))) {
+      this.assigned = assigned;
+      this.#host.onAssignment();
+    }
+    return response.heartbeatIntervalMs;
+  }
+
+  /** Sends every field each time, so a lost response needs no special handling. */
+  #send(memberEpoch: number): Promise<Response> {
+    const { group, topics, rebalanceTimeoutMs } = this.subscription;
+    return this.#host.send({
+      groupId: group,
+      memberId: this.id,
+      memberEpoch,
+      instanceId: null,
+      rackId: null,
+      rebalanceTimeoutMs,
+      subscribedTopicNames: topics,
+      subscribedTopicRegex: null,
+      serverAssignor: null,
+      topicPartitions: this.#reported,
+    });
+  }
+
+  #owned() {
+    return this.epoch === joinEpoch
+      ? []
+      : byTopic([...this.assigned, ...this.#host.partitionsInUse()]);
+  }
+
+  get #isAcknowledged(): boolean {
+    return Bun.deepEquals(this.#owned(), this.#reported);
+  }
+
+  async #sleep(ms: number): Promise<void> {
+    if (this.#isLeaving) return;
+    const { promise, resolve } = Promise.withResolvers<void>();
+    const timer = setTimeout(resolve, ms);
+    this.#wake = resolve;
+    await promise;
+    clearTimeout(timer);
+  }
+}
+
+/** Sorted and without duplicates, so that equal sets give equal lists. */
+function byTopic(all: readonly GroupPartition[]) {
+  return [...Map.groupBy(all, ({ topicId }) => topicId)]
+    .sort(([a], [b]) => (a < b ? -1 : 1))
+    .map(([topicId, each]) => ({
+      topicId,
+      partitions: [...new Set(each.map(({ partition }) => partition))].sort((a, b) => a - b),
+    }));
+}

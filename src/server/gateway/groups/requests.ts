@@ -1,0 +1,114 @@
+// Requests to a group's coordinator.
+
+import { ErrorCode } from "../../../base/error_code.ts";
+import { none, offset } from "../../../base/ids.ts";
+import type { Topic } from "../../../core/metadata/metadata.ts";
+import { problemOf } from "../problems.ts";
+import { partitionsIn } from "../routing.ts";
+import { partitionOf, type Session } from "../session.ts";
+
+interface Result {
+  readonly errorCode: number;
+  readonly errorMessage?: string | null;
+}
+
+/** Returns a successful result, or throws the problem for its error code. */
+export function checkResult<T extends Result>(result: T | undefined, group: string): T {
+  if (result?.errorCode === ErrorCode.NONE) return result;
+  const code = result?.errorCode ?? ErrorCode.UNKNOWN_SERVER_ERROR;
+  if (code === ErrorCode.GROUP_ID_NOT_FOUND)
+    throw problemOf(code, `group "${group}" does not exist`);
+  throw problemOf(code, result?.errorMessage ?? `the request for group "${group}" failed`);
+}
+
+const coordinatorTimeoutMs = 5000;
+const coordinatorBackoffMs = 20;
+const retriableErrors: ReadonlySet<number | undefined> = new Set([
+  ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+  ErrorCode.COORDINATOR_NOT_AVAILABLE,
+  ErrorCode.NOT_COORDINATOR,
+]);
+
+/**
+ * Waits until the group's coordinator has loaded, and returns its DescribeGroups result. The first
+ * FindCoordinator request in a cluster also creates `__consumer_offsets`.
+ */
+export async function awaitCoordinator(session: Session, group: string) {
+  const deadline = performance.now() + coordinatorTimeoutMs;
+  const canRetry = (result?: Result) =>
+    retriableErrors.has(result?.errorCode) && performance.now() < deadline;
+  for (;;) {
+    const { coordinators } = await session.request("FindCoordinator", {
+      key: "",
+      keyType: 0,
+      coordinatorKeys: [group],
+    });
+    if (!canRetry(coordinators[0])) {
+      checkResult(coordinators[0], group);
+      const { groups } = await session.request("DescribeGroups", {
+        groups: [group],
+        includeAuthorizedOperations: false,
+      });
+      if (!canRetry(groups[0])) return groups[0];
+    }
+    await Bun.sleep(coordinatorBackoffMs);
+  }
+}
+
+/** Returns offsets by partition, -1 if there is none. Omits those pending in a transaction (KIP-447). */
+export async function fetchStableOffsets(
+  session: Session,
+  group: string,
+  topic: Topic,
+  partitions: readonly number[],
+): Promise<Map<number, number>> {
+  const topics = [
+    {
+      name: topic.name,
+      topicId: topic.id,
+      partitionIndexes: partitions.map((each) => partitionOf(topic, each)),
+    },
+  ];
+  const { groups } = await session.request("OffsetFetch", {
+    groupId: "",
+    topics: [],
+    groups: [{ groupId: group, memberId: null, memberEpoch: none, topics }],
+    requireStable: true,
+  });
+  const stable = partitionsIn(checkResult(groups[0], group).topics).filter(
+    ({ errorCode }) => errorCode !== ErrorCode.UNSTABLE_OFFSET_COMMIT,
+  );
+  return new Map(
+    stable.map((each) => [each.partitionIndex, checkResult(each, group).committedOffset]),
+  );
+}
+
+/** Returns the first error code, or NONE. */
+export async function commitOffsets(
+  session: Session,
+  group: string,
+  member: { readonly id: string; readonly epoch: number },
+  byTopic: Iterable<readonly [Topic, readonly { partition: number; offset: number }[]]>,
+): Promise<number> {
+  const { topics } = await session.request("OffsetCommit", {
+    groupId: group,
+    generationIdOrMemberEpoch: member.epoch,
+    memberId: member.id,
+    groupInstanceId: null,
+    retentionTimeMs: -1,
+    topics: [...byTopic].map(([topic, commits]) => ({
+      name: topic.name,
+      topicId: topic.id,
+      partitions: commits.map((commit) => ({
+        partitionIndex: partitionOf(topic, commit.partition),
+        committedOffset: offset(commit.offset),
+        committedLeaderEpoch: none,
+        committedMetadata: null,
+      })),
+    })),
+  });
+  return (
+    partitionsIn(topics).find(({ errorCode }) => errorCode !== ErrorCode.NONE)?.errorCode ??
+    ErrorCode.NONE
+  );
+}

@@ -1,0 +1,248 @@
+// The Bun client, the CLI and HTTP polls as members of consumer groups, on three nodes.
+
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import { Client, type ConsumedBatch, type GroupConsumerOptions } from "../../src/client/client.ts";
+import { openNetwork, TransactionalProducer } from "../harness/kafka/transactional_producer.ts";
+import { cli } from "../harness/process/cli.ts";
+import { Cluster } from "../harness/servers/cluster.ts";
+import { until } from "../harness/until.ts";
+import { send, slugOf } from "../http/http.ts";
+
+const nodes = [1, 2, 3];
+let cluster: Cluster;
+let client: Client;
+
+beforeAll(async () => {
+  cluster = await Cluster.start(nodes.length, {
+    node: {
+      "server.http_addr": "127.0.0.1:0",
+      "kafka.offsets_topic_num_partitions": 1,
+      "kafka.transaction_state_log_num_partitions": 1,
+      "kafka.group_consumer_min_heartbeat_interval_ms": 200,
+      "kafka.group_consumer_heartbeat_interval_ms": 200,
+      "kafka.group_consumer_assignment_interval_ms": 0,
+    },
+  });
+  client = new Client({ bootstrap: nodes.map((id) => cluster.server(id).address) });
+});
+
+afterAll(async () => {
+  await client?.close();
+  await cluster?.dispose();
+});
+
+const range = (from: number, to: number): number[] =>
+  Array.from({ length: to - from }, (_, i) => from + i);
+const sorted = (values: readonly number[]): number[] => values.toSorted((a, b) => a - b);
+const valuesOf = ({ records }: ConsumedBatch): number[] =>
+  records.map(({ value }) => Number(Buffer.from(value ?? []).toString()));
+const committed = async (group: string): Promise<number[]> =>
+  (await client.admin.groups.offsets(group)).map(({ offset }) => offset);
+const membersOf = async (group: string) => (await client.admin.groups.describe(group)).members;
+
+async function produce(topic: string, values: readonly number[]): Promise<void> {
+  const { length } = (await client.admin.topic(topic)).partitions;
+  const producer = client.producer();
+  await Promise.all(
+    values.map((i) => producer.send({ topic, partition: i % length, value: String(i) })),
+  );
+}
+
+/** Each test uses one name for its topic and its group. */
+async function create(name: string, partitions: number, records: number): Promise<void> {
+  await client.admin.createTopic({ name, partitions });
+  for (const node of nodes)
+    await until(
+      "every node has the topic",
+      async () => (await http(node, "GET", `v1/topics/${name}`)).status === 200,
+    );
+  await produce(name, range(0, records));
+}
+
+function startMember(name: string, seen: number[], options: GroupConsumerOptions = {}) {
+  const consumer = client.groupConsumer(name, [name], options);
+  const done = Array.fromAsync(consumer, (batch) => seen.push(...valuesOf(batch)));
+  return {
+    owns: (count: number) =>
+      until(`a member has ${count} partitions`, () => consumer.positions.length === count),
+    async stop() {
+      consumer.stop();
+      await done;
+    },
+  };
+}
+
+function http(node: number, method: string, path: string, body?: object) {
+  return send(`${/HTTP\s+(http:\S+)/.exec(cluster.server(node).log())?.[1]}/${path}`, method, body);
+}
+
+async function poll(node: number, name: string, options: object = {}) {
+  const response = await http(node, "POST", `v1/groups/${name}/poll`, {
+    topic: name,
+    waitMs: 30_000,
+    ...options,
+  });
+  expect(response).toMatchObject({ status: 200 });
+  const { records, lease }: { records: { value: number }[]; lease: string } = response.body;
+  return { lease, values: records.map(({ value }) => value) };
+}
+
+async function ack(node: number, group: string, lease: string): Promise<string> {
+  const response = await http(node, "POST", `v1/groups/${group}/ack`, { lease });
+  return response.status === 204 ? "ok" : slugOf(response);
+}
+
+test("group consumer: a failed batch is delivered again, except for its committed records", async () => {
+  await create("failed", 1, 5);
+  const consumer = client.groupConsumer("failed", ["failed"]);
+  const failing = Array.fromAsync(consumer, async ({ records }) => {
+    const record = records.find(({ offset }) => offset === 1);
+    if (record === undefined) return;
+    await consumer.commit(record);
+    throw new Error("cannot process");
+  });
+  expect(await failing.catch(String)).toContain("cannot process");
+  expect(await membersOf("failed")).toEqual([]);
+  const manual = client.groupConsumer("failed", ["failed"], { untilEnd: true, autoCommitMs: null });
+  expect((await Array.fromAsync(manual, valuesOf)).flat()).toEqual([2, 3, 4]);
+  expect(await committed("failed")).toEqual([2]);
+});
+
+test("group consumer: a member that blocks a rebalance is fenced, cannot commit, and rejoins", async () => {
+  await create("stuck", 2, 2);
+  const stuck = client.groupConsumer("stuck", ["stuck"], {
+    rebalanceTimeoutMs: 100,
+    autoCommitMs: null,
+  });
+  const batches = stuck[Symbol.asyncIterator]();
+  const { value: batch } = await batches.next();
+  const other = startMember("stuck", [], { autoCommitMs: null });
+  await until("the member is fenced", () => stuck.positions.length === 0);
+  expect(await stuck.commit(batch?.records[0]).catch(String)).toContain("UNKNOWN_MEMBER_ID");
+  expect((await batches.next()).value?.records[0]?.offset).toBe(0);
+  const metrics = (await Promise.all(nodes.map((node) => http(node, "GET", "metrics"))))
+    .map(({ body }) => body)
+    .join("");
+  expect(metrics).toContain('pyralog_group_members{type="consumer"} 2');
+  expect(metrics).toMatch(/pyralog_groups\{type="consumer",state="(Stable|Reconciling)"\} 1/);
+  expect(metrics).toMatch(/pyralog_group_members_expired_total [1-9]/);
+  expect(metrics).toMatch(/pyralog_group_rebalances_total [1-9]/);
+  await Promise.all([stuck.close(), other.stop()]);
+});
+
+test("consume -g: each run resumes after the last printed record", async () => {
+  await create("cli", 2, 10);
+  const consume = (...args: string[]) =>
+    cli(["consume", "cli", "-g", "cli", "--raw", "-b", cluster.server(1).address, ...args]);
+  const runs = [await consume("-n", "3"), await consume()].map(({ out }) =>
+    out.trim().split("\n").map(Number),
+  );
+  expect(runs[0]).toHaveLength(3);
+  expect(sorted(runs.flat())).toEqual(range(0, 10));
+  expect(await committed("cli")).toEqual([5, 5]);
+  expect((await consume("-p", "0")).err).toContain("cannot be combined");
+});
+
+test("http poll: a lease excludes other polls until it expires or any node acknowledges it", async () => {
+  await create("lease", 1, 5);
+  const lapsed = await poll(1, "lease", { maxRecords: 3, leaseMs: 1, waitMs: 0 });
+  const first = await poll(1, "lease", { maxRecords: 2 });
+  expect([lapsed.values, first.values]).toEqual([
+    [0, 1, 2],
+    [0, 1],
+  ]);
+  expect((await poll(1, "lease", { waitMs: 0 })).values).toEqual([]);
+  expect(await ack(2, "lease", lapsed.lease)).toBe("lease-expired");
+  expect(await ack(2, "another", first.lease)).toBe("validation");
+  expect(await ack(2, "lease", "e30")).toBe("validation");
+  expect(await ack(2, "lease", first.lease)).toBe("ok");
+  const second = await poll(1, "lease");
+  expect(second.values).toEqual([2, 3, 4]);
+  for (const { lease } of [second, first]) expect(await ack(3, "lease", lease)).toBe("ok");
+  expect(await committed("lease")).toEqual([5]);
+});
+
+test("http poll: from=latest loses nothing to an expired lease, and partitions take turns", async () => {
+  await create("latest", 2, 2);
+  const options = { from: "latest", leaseMs: 1, maxRecords: 1 };
+  expect((await poll(2, "latest", { ...options, waitMs: 0 })).values).toEqual([]);
+  await produce("latest", [2, 3]);
+  for (const value of [2, 3, 2]) {
+    expect((await poll(2, "latest", options)).values).toEqual([value]);
+    await Bun.sleep(2 * options.leaseMs);
+  }
+});
+
+test("http poll: a leased partition moves to another member only after the acknowledgment", async () => {
+  await create("handover", 2, 2);
+  const { lease, values: seen } = await poll(1, "handover");
+  const member = startMember("handover", seen);
+  await until("the member has joined", async () => (await membersOf("handover")).length === 2);
+  expect((await poll(1, "handover", { waitMs: 1000 })).values).toEqual([]);
+  expect(await ack(3, "handover", lease)).toBe("ok");
+  await member.owns(1);
+  // Without polls, the node leaves the group.
+  await member.owns(2);
+  await member.stop();
+  expect(seen).toEqual([0, 1]);
+});
+
+test("groups: concurrent HTTP workers on every node and a Bun member get each record once", async () => {
+  await create("mixed", 4, 100);
+  const seen: number[] = [];
+  const workers = [...nodes, ...nodes].map(async (node) => {
+    while (seen.length < 200) {
+      const { lease, values } = await poll(node, "mixed", { maxRecords: 7, waitMs: 300 });
+      seen.push(...values);
+      if (values.length > 0) expect(await ack((node % 3) + 1, "mixed", lease)).toBe("ok");
+    }
+  });
+  const member = startMember("mixed", seen);
+  await member.owns(1);
+  await produce("mixed", range(100, 200));
+  await Promise.all(workers);
+  await member.stop();
+  expect(sorted(seen)).toEqual(range(0, 200));
+});
+
+test("groups: read_committed members commit past markers and aborted records", async () => {
+  await create("txn", 1, 0);
+  const network = openNetwork([cluster.server(1).address]);
+  const producer = new TransactionalProducer(network, "txn");
+  await producer.init();
+  for (const [i, outcome] of (["abort", "commit", "abort", null] as const).entries()) {
+    await producer.write("txn", Buffer.from(String(i)), 1);
+    if (outcome !== null) await producer.end(outcome);
+  }
+  await network.close();
+  const isolation = "read_committed";
+  const consumer = client.groupConsumer("txn-bun", ["txn"], { isolation, untilEnd: true });
+  const { lease, values } = await poll(3, "txn", { isolation });
+  expect([values, ...(await Array.fromAsync(consumer, valuesOf))]).toEqual([[1], [1]]);
+  await ack(3, "txn", lease);
+  const [end] = await committed("txn-bun");
+  expect([end, ...(await committed("txn"))]).toEqual([6, 6]);
+});
+
+test("group consumer: rebalances, new partitions and a coordinator failure repeat nothing", async () => {
+  await create("shared", 4, 40);
+  const seen: number[] = [];
+  const first = startMember("shared", seen, { autoCommitMs: 600_000 });
+  await until("the first member has read everything", () => seen.length === 40);
+  const second = startMember("shared", seen, { autoCommitMs: 100 });
+  await second.owns(2);
+  await client.admin.addPartitions("shared", 6);
+  await second.owns(3);
+  await cluster
+    .server((await client.admin.topic("__consumer_offsets")).partitions[0]?.leader ?? -1)
+    .kill9();
+  await produce("shared", range(40, 80));
+  await first.stop();
+  await second.owns(6);
+  await until(
+    "everything is committed",
+    async () => (await committed("shared")).reduce((a, b) => a + b) === 80,
+  );
+  await second.stop();
+  expect(sorted(seen)).toEqual(range(0, 80));
+});

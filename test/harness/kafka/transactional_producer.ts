@@ -1,0 +1,116 @@
+// A transactional producer for load generation. It sends what the Java client sends with
+// transaction version 2 (KIP-890): one Produce request per leader, then EndTxn.
+
+import { Attribute } from "../../../src/base/batch_summary.ts";
+import { ErrorCode } from "../../../src/base/error_code.ts";
+import {
+  type None,
+  none,
+  noTopicId,
+  partitionIndex,
+  type ProducerId,
+} from "../../../src/base/ids.ts";
+import { Network } from "../../../src/client/network.ts";
+import { check } from "../../../src/client/responses.ts";
+import { apis } from "../../../src/wire/apis.ts";
+import { buildBatch } from "../../../src/wire/records.ts";
+
+const timeoutMs = 60_000;
+
+/** The connections of one client. Requests are retried for `retryMs`. */
+export function openNetwork(bootstrap: readonly string[], retryMs = 120_000): Network {
+  return new Network({
+    bootstrap,
+    retryMs,
+    clientId: "load",
+    connectTimeoutMs: timeoutMs,
+    requestTimeoutMs: timeoutMs,
+    tls: false,
+  });
+}
+
+interface Identity {
+  readonly producerId: ProducerId | None;
+  readonly producerEpoch: number;
+}
+
+const anonymous: Identity = { producerId: none, producerEpoch: -1 };
+
+export class TransactionalProducer {
+  readonly #network: Network;
+  readonly #id: string;
+  #identity = anonymous;
+
+  constructor(network: Network, transactionalId: string) {
+    this.#network = network;
+    this.#id = transactionalId;
+  }
+
+  /** Starts or restarts the producer. Its previous transaction is complete when this resolves. */
+  init(): Promise<void> {
+    const request = { ...anonymous, transactionalId: this.#id, transactionTimeoutMs: 600_000 };
+    return this.#network.atCoordinator(
+      this.#id,
+      async (connection) => this.#adopt(await connection.request(apis.InitProducerId, 5, request)),
+      "transaction",
+    );
+  }
+
+  /** Writes `count` copies of `value` to every partition. Call it once per topic and transaction. */
+  async write(name: string, value: Uint8Array, count: number): Promise<void> {
+    const record = { key: null, value, timestamp: Date.now() };
+    const records = buildBatch(
+      Array.from({ length: count }, () => record),
+      { ...this.#identity, baseSequence: 0, attributes: Attribute.transactional },
+    );
+    const written = new Set<number>();
+    await this.#network.withRetries(async () => {
+      const pending = (await this.#network.topic(name)).partitions.filter(
+        ({ partition }) => !written.has(partition),
+      );
+      const requests = [...Map.groupBy(pending, ({ leader }) => leader)].map(
+        async ([leader, led]) => {
+          const partitions = led.map(({ partition }) => ({
+            index: partitionIndex(partition),
+            records,
+          }));
+          const connection = await this.#network.node(leader);
+          const { topics } = await connection.request(apis.Produce, 12, {
+            transactionalId: this.#id,
+            acks: -1,
+            timeoutMs,
+            topics: [{ name, topicId: noTopicId, partitions }],
+          });
+          const results = topics.flatMap((topic) => topic.partitions);
+          for (const { index, errorCode } of results)
+            if (errorCode === ErrorCode.NONE) written.add(index);
+          for (const { errorCode, errorMessage } of results) check(errorCode, name, errorMessage);
+        },
+      );
+      const failed = (await Promise.allSettled(requests)).find(
+        (each) => each.status === "rejected",
+      );
+      if (failed === undefined) return;
+      this.#network.invalidate(name);
+      throw failed.reason;
+    });
+  }
+
+  end(outcome: "commit" | "abort"): Promise<void> {
+    const request = {
+      ...this.#identity,
+      transactionalId: this.#id,
+      committed: outcome === "commit",
+    };
+    return this.#network.atCoordinator(
+      this.#id,
+      async (connection) => this.#adopt(await connection.request(apis.EndTxn, 5, request)),
+      "transaction",
+    );
+  }
+
+  #adopt({ errorCode, producerId, producerEpoch }: Identity & { errorCode: number }): void {
+    check(errorCode, this.#id);
+    this.#identity = { producerId, producerEpoch };
+  }
+}
