@@ -1,7 +1,13 @@
 // The applications of the exactly-once scenario. Each reads the topic "input" and writes "output".
 
 import { join } from "node:path";
-import { kafkaLibs } from "../../harness/tools/kafka_jars.ts";
+import { confluentPackage } from "../../harness/tools/confluent.ts";
+import {
+  type Artifact,
+  kafkaLibs,
+  kafkaVersion,
+  mavenLibs,
+} from "../../harness/tools/kafka_jars.ts";
 import { needJava, needTool, root, transpileForNode } from "../../harness/tools/tools.ts";
 import { compileJava } from "../clients/java_driver.ts";
 
@@ -16,7 +22,16 @@ export interface Application {
   readonly mustStayUp?: true;
 }
 
-async function java(name: string, libs: string): Promise<string[]> {
+/** connect-mirror is not published for 4.4.0. */
+const connectVersion = "4.3.1";
+const flinkVersion = "2.2.0";
+
+function libsOf(...artifacts: [Artifact, ...Artifact[]]): string {
+  const [[, name, version]] = artifacts;
+  return mavenLibs(`${name}-${version}`, [...artifacts, ["org.slf4j", "slf4j-simple", "1.7.36"]]);
+}
+
+export async function java(name: string, libs: string): Promise<string[]> {
   const classes = await compileJava(join(import.meta.dir, `apps/${name}.java`), libs);
   const flags = [
     "-Xmx512M",
@@ -40,4 +55,41 @@ function node(home: string, name: string): string[] {
 export const applications = {
   java: { command: () => java("CopyApp", kafkaLibs()) },
   kafkajs: { command: () => node(root, "kafkajs") },
+  librdkafka: {
+    command() {
+      const { home, libraryPath } = confluentPackage();
+      return [
+        "env",
+        `LD_LIBRARY_PATH=${libraryPath}`,
+        ...node(home, "@confluentinc/kafka-javascript"),
+      ];
+    },
+  },
+  streams: {
+    command: () => java("StreamsApp", libsOf(["org.apache.kafka", "kafka-streams", kafkaVersion])),
+    instances: 2,
+    emitsSums: true,
+  },
+  connect: {
+    command: () =>
+      java(
+        "ConnectApp",
+        libsOf(
+          ["org.apache.kafka", "connect-mirror", connectVersion],
+          ["org.apache.kafka", "connect-runtime", connectVersion],
+        ),
+      ),
+  },
+  flink: {
+    command: () =>
+      java(
+        "FlinkApp",
+        libsOf(
+          ["org.apache.flink", "flink-clients", flinkVersion],
+          ["org.apache.flink", "flink-connector-base", flinkVersion],
+          ["org.apache.flink", "flink-connector-kafka", "5.0.0-2.2"],
+        ),
+      ),
+    mustStayUp: true,
+  },
 } satisfies Record<string, Application>;

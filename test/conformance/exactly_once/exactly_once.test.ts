@@ -4,7 +4,7 @@ import { test } from "bun:test";
 import { applications } from "./applications.ts";
 import { runExactlyOnce } from "./scenario.ts";
 
-test.each(["java", "kafkajs"] as const)(
+test.each(["java", "librdkafka", "kafkajs"] as const)(
   "exactly once: %s survives the loss of its coordinator and its own restart",
   async (name) => {
     await runExactlyOnce(applications[name], {

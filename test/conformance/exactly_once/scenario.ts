@@ -126,7 +126,7 @@ export async function runExactlyOnce(
   );
   cleanup.defer(() => supervisor.stop());
   const reader = new Child({
-    command: kcatCommand(bootstrap.join(), [...readOutput, "-u", "-E"]),
+    command: kcatCommand(bootstrap.join(), [...readOutput, "-u", "-E", "-m", "180"]),
     logPath: join(folder, "output"),
   });
   cleanup.defer(async () => void (await kill(reader)));

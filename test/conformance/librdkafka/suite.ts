@@ -144,6 +144,8 @@ async function runMode(
       // rebalance entries rely on Kafka's default delay.
       "num.partitions": 4,
       "group.initial.rebalance.delay.ms": 3000,
+      // A retention check during 0052 would delete its records, which have timestamps from 1970.
+      "log.retention.check.interval.ms": 86_400_000,
     },
   });
   const log = openSync(join(options.logFolder, `librdkafka-${mode}.log`), "w");

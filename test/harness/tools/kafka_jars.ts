@@ -1,4 +1,4 @@
-// Downloads Apache Kafka from Maven Central.
+// Downloads Apache Kafka and other Java libraries from Maven Central.
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -7,7 +7,7 @@ import { cached, needJava, needTool, run } from "./tools.ts";
 export const kafkaVersion = "4.4.0";
 
 /** kafka-tools provides the command line tools. The logging backend matches Kafka's slf4j 1.7. */
-const artifacts = [
+const kafkaArtifacts = [
   ["org.apache.kafka", "kafka_2.13", kafkaVersion],
   ["org.apache.kafka", "kafka-tools", kafkaVersion],
   ["org.slf4j", "slf4j-simple", "1.7.36"],
@@ -15,10 +15,17 @@ const artifacts = [
 
 /** Folder with the jars of the broker, its tools and the Java client. Fetched once. */
 export function kafkaLibs(): string {
-  return cached(`kafka-${kafkaVersion}/libs`, (scratch) => {
+  return mavenLibs(`kafka-${kafkaVersion}`, kafkaArtifacts);
+}
+
+export type Artifact = readonly [group: string, artifact: string, version: string];
+
+/** Folder with the jars of the artifacts and their dependencies, cached under `name`. */
+export function mavenLibs(name: string, artifacts: readonly Artifact[]): string {
+  return cached(`${name}/libs`, (scratch) => {
     needJava(17);
     const maven = needTool("mvn", "maven");
-    console.error(`fetching Apache Kafka ${kafkaVersion} from Maven Central (54 MB) ...`);
+    console.error(`fetching ${name} from Maven Central ...`);
     const dependencies = artifacts.map(
       ([group, artifact, version]) =>
         `<dependency><groupId>${group}</groupId><artifactId>${artifact}</artifactId>` +
