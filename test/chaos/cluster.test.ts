@@ -29,3 +29,8 @@ test("cluster: the majority side of a network partition stays available", async 
   expect(summary).toMatchObject({ lost: 0, duplicated: 0 });
   expect(summary.rejections).not.toContain(0);
 });
+
+test("cluster: a full power loss tears no transaction", async () => {
+  const summary = await run("test/chaos/transactions.ts", "--cuts", "1", "--nodes", "3");
+  expect(summary.commit).toBeGreaterThan(0);
+});

@@ -153,6 +153,12 @@ export const suites: readonly Suite[] = [
     "bun run exactly-once",
     { ...machine, needs: ["build", "kafka-jars", "confluent"] },
   ),
+  long.command(
+    "long-powercut-transactions",
+    "20 whole-cluster power losses during transactions",
+    "bun test/chaos/transactions.ts",
+    machine,
+  ),
   long.command("long-flips", "2,000 bit flips", "bun test/chaos/flips.ts", library),
   long.command(
     "long-powercut-reclaim",

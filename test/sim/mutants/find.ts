@@ -13,13 +13,14 @@ interface Finding {
 
 export const searchTimeoutMs = 600_000;
 
-/** Runs a Bun script with the named bug planted. */
+/** Runs a Bun script, or `test` and its arguments, with the named bug planted. */
 export async function runWithBug(
   name: string,
   command: readonly string[],
 ): Promise<{ exitCode: number; stdout: string; stderr: string }> {
   const preload = join(import.meta.dir, "preload.ts");
-  const child = Bun.spawn([process.execPath, "--preload", preload, ...command], {
+  const args = command.toSpliced(command[0] === "test" ? 1 : 0, 0, "--preload", preload);
+  const child = Bun.spawn([process.execPath, ...args], {
     cwd: root,
     // The top JIT tier costs more CPU than it saves in a short run.
     env: { ...process.env, PLANTED_BUG: name, BUN_JSC_useFTLJIT: "0" },

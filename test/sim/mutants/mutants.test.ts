@@ -8,12 +8,20 @@ import { replay } from "../component/replication/run.ts";
 import type { SavedRun } from "../component/replication/shrink.ts";
 import { plantedBugs } from "./catalog.ts";
 import { findBug, runWithBug, searchTimeoutMs } from "./find.ts";
+import { scriptedBugs } from "./scripted.ts";
 
 setDefaultTimeout(searchTimeoutMs);
 
 for (const bug of plantedBugs)
   test(`${bug.simulator} simulator: finds ${bug.name} (${bug.description})`, async () => {
     expect((await findBug(bug)).violation).toMatch(bug.violation);
+  });
+
+for (const bug of scriptedBugs)
+  test(`scripted cluster: finds ${bug.name} (${bug.description})`, async () => {
+    const [file, name] = bug.test;
+    const { stderr } = await runWithBug(bug.name, ["test", `./${file}`, "-t", name]);
+    expect(Bun.stripANSI(stderr)).toMatch(bug.violation);
   });
 
 for (const [name, bounds, violation] of [

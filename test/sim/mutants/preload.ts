@@ -4,8 +4,10 @@
 
 import { bugNamed } from "./catalog.ts";
 import { mutate } from "./plant.ts";
+import { scriptedBugs } from "./scripted.ts";
 
-const sources = mutate(bugNamed(process.env["PLANTED_BUG"]));
+const name = process.env["PLANTED_BUG"];
+const sources = mutate(scriptedBugs.find((bug) => bug.name === name) ?? bugNamed(name));
 
 Bun.plugin({
   name: "planted-bug",

@@ -1,0 +1,48 @@
+// Planted bugs that need an exact order of events. Each names the test that scripts that order on
+// the simulated cluster, so it needs no seed.
+
+import type { PlantedBug } from "./plant.ts";
+
+export interface ScriptedBug extends PlantedBug {
+  readonly test: readonly [file: string, name: string];
+}
+
+const coordinatorTests = "test/broker/transaction_coordinator.test.ts";
+const order = "src/core/coordinator/transaction/message_order.ts";
+
+export const scriptedBugs: readonly ScriptedBug[] = [
+  {
+    name: "markers-before-prepare-commits",
+    description: "the coordinator sends markers while its decision can still be lost",
+    edits: [
+      [
+        "src/core/coordinator/transaction/shard.ts",
+        "operation.afterCommit.push(() => this.#host.writeMarkers(id, transaction));",
+        "this.#host.writeMarkers(id, transaction);",
+      ],
+    ],
+    test: [coordinatorTests, "no marker is sent before the decision is committed"],
+    violation: /Expected: 1\nReceived: 2/,
+  },
+  {
+    name: "delayed-marker-accepted",
+    description: "a resent marker ends the producer's next transaction",
+    edits: [[order, "? seen.verification", "? 0"]],
+    test: [coordinatorTests, "a delayed marker does not end the next transaction"],
+    violation: /Received: "data abort data abort/,
+  },
+  {
+    name: "delayed-verification-accepted",
+    description: "a late verification reopens a transaction after its marker",
+    edits: [[order, ": seen.marker", ": 0"]],
+    test: [coordinatorTests, "a delayed verification does not reopen an ended transaction"],
+    violation: /Expected: 120\nReceived: 0/,
+  },
+  {
+    name: "trimmed-marker-leaves-transaction-open",
+    description: "a snapshot below the log start offset contributes its open transactions",
+    edits: [["src/core/partition/producer_loader.ts", "load.table.transactions.open.clear();", ""]],
+    test: ["test/broker/read_committed.test.ts", "a snapshot does not reopen a transaction"],
+    violation: /error: expect\(received\)/,
+  },
+];
