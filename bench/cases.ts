@@ -7,6 +7,8 @@ import { benchCopyset } from "./cases/copyset.ts";
 import { benchDensity } from "./cases/density.ts";
 import { benchFailover } from "./cases/failover.ts";
 import { benchFetch } from "./cases/fetch.ts";
+import { benchGroups } from "./cases/groups.ts";
+import { benchTransactions } from "./cases/transactions.ts";
 import { benchHttp } from "./cases/http.ts";
 import { benchIdle } from "./cases/idle.ts";
 import { benchLatency } from "./cases/latency.ts";
@@ -68,6 +70,20 @@ export const cases: Readonly<Record<string, Case>> = {
     sides: ["kafka", "baseline"],
     shapes: ["B1"],
     ...{ vs: "kafka", defaultShapes: ["B1"], pairs: 5 },
+  },
+  transactions: {
+    description: "commit rate and CPU of transactions of 100 records over 10 partitions",
+    run: benchTransactions,
+    sides: ["kafka", "baseline"],
+    shapes: ["B1"],
+    ...{ vs: "kafka", defaultShapes: ["B1"], pairs: 5, nodes: 3 },
+  },
+  groups: {
+    description: "time until 2,000 new KIP-848 groups of five members are stable",
+    run: benchGroups,
+    sides: ["kafka", "baseline"],
+    shapes: ["B1"],
+    ...{ vs: "none", defaultShapes: ["B1"], pairs: 3, nodes: 3 },
   },
   acls: {
     description: "produce with 10,000 ACLs, compared with authorization off",
