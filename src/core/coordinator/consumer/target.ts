@@ -83,10 +83,15 @@ export function refreshTopics(writer: GroupWriter): void {
 export function storeRegex(
   state: ShardState,
   operation: Operation,
-  { regex, topics, group }: Resolution,
+  { regex, topics: matched, group }: Resolution,
 ): void {
   const writer = GroupWriter.open(state, operation, group.id);
   if (writer?.group !== group || !group.regexes.has(regex)) return;
+  const topics = describableTopics(writer, matched);
+  if (topics === null) {
+    group.regexVersion = -1;
+    return;
+  }
   const previous = group.resolved.get(regex);
   if (previous !== undefined && isSame([...previous], topics)) return;
   const bytes = sizeOf(topics);
@@ -97,6 +102,18 @@ export function storeRegex(
   const value = { topics, version: writer.cluster.index, timestamp: operation.wall };
   writer.write({ type: "regex", subject: regex, value });
   bumpEpoch(writer, "the topics that match a regex changed");
+}
+
+/** Null until a member with a regex has sent a heartbeat to this coordinator. */
+function describableTopics(
+  { cluster: { authorizer }, group: { regexCaller } }: GroupWriter,
+  topics: readonly string[],
+): readonly string[] | null {
+  if (!authorizer.isEnabled) return topics;
+  return (
+    regexCaller &&
+    topics.filter((name) => authorizer.isAllowed(regexCaller, "Describe", "Topic", name))
+  );
 }
 
 /** Logs the reason if not. The group then keeps its previous assignment. */
