@@ -11,6 +11,7 @@ import {
   type MessageOf,
   array,
   bool,
+  int8,
   int16,
   int32,
   int64,
@@ -21,7 +22,7 @@ import {
   struct,
   uuid,
 } from "../schema.ts";
-import { chunkId, gap, prefix, acl } from "./metadata.ts";
+import { acl, chunkId, gap, listeners, prefix, scramUser } from "./metadata.ts";
 
 function singleVersion<F extends Fields>(name: string, fields: F): Message<F> {
   return message(name, { versions: [0, 0], flexible: 0, fields });
@@ -43,6 +44,8 @@ export const commandTables = {
       node,
       host: string,
       port: int32,
+      listeners,
+      bootstrapUsers: array(scramUser).tag(6),
       peerHost: string,
       peerPort: int32,
       dataPort: int32,
@@ -190,6 +193,10 @@ export const commandTables = {
     type: 62,
     table: singleVersion("AlterQuotas", { changes: quotaChanges, validateOnly: bool }),
   },
+  "alter-users": {
+    type: 40,
+    table: singleVersion("AlterUsers", { users: array({ ...scramUser, deletions: array(int8) }) }),
+  },
 } as const;
 
 const resultFields = { code: int16, message: string.nullable() };
@@ -250,6 +257,7 @@ export const outcomeTables = {
   "create-acls": { type: 60, table: singleVersion("AclsCreated", { changes: results }) },
   "delete-acls": { type: 61, table: singleVersion("AclsDeleted", { matches: array(array(acl)) }) },
   "alter-quotas": { type: 62, table: singleVersion("QuotasAltered", { changes: results }) },
+  "alter-users": { type: 40, table: singleVersion("UsersAltered", { changes: results }) },
   rejected: { type: 100, table: singleVersion("Rejected", { result }) },
 } as const;
 

@@ -19,6 +19,7 @@ import {
   type MessageOf,
   array,
   bool,
+  bytes,
   int16,
   int32,
   int64,
@@ -65,11 +66,27 @@ export const prefix = struct({
   cleanedAt: int64,
 });
 
+/** The Kafka listeners of a node other than the default one. */
+export const listeners = array({ name: string, host: string, port: int32 }).tag(5);
+
+/** src/base/sasl.ts documents the fields. */
+export const scramUser = {
+  name: string,
+  credentials: array({
+    mechanism: int8,
+    iterations: int32,
+    salt: bytes,
+    storedKey: bytes,
+    serverKey: bytes,
+  }),
+};
+
 const registration = {
   node,
   /** The advertised Kafka address. */
   host: string,
   port: int32,
+  listeners,
   /** The peer listeners: `peerPort` for the control thread, `dataPort` for the data thread. */
   peerHost: string,
   peerPort: int32,
@@ -173,6 +190,9 @@ export const acl = {
 const AclsRecord = record("AclsRecord", { added: array(acl), removed: array(acl) });
 
 const QuotasRecord = record("QuotasRecord", { changes: quotaChanges });
+
+/** Replaces the credentials of a user. An empty list deletes the user. */
+const UserRecord = record("UserRecord", scramUser);
 
 /** Allocates the producer IDs [first, first + count). */
 const ProducerIdsRecord = record("ProducerIdsRecord", { first: int64, count: int32 });
@@ -347,6 +367,7 @@ export const metadataTables = {
   "in-sync": { type: 31, table: InSyncRecord },
   acls: { type: 60, table: AclsRecord },
   quotas: { type: 61, table: QuotasRecord },
+  user: { type: 40, table: UserRecord },
   snapshot: { type: 100, table: SnapshotRecord },
   node: { type: 101, table: NodeRecord },
   "partition-states": { type: 102, table: PartitionStatesRecord },

@@ -10,7 +10,7 @@ import {
   kafkaPaths,
   replacedKafkaConfigs,
 } from "../../src/server/config/config.ts";
-import { keyByPath } from "../../src/server/config/config_keys.ts";
+import { documentedKeys } from "../../src/server/config/config_keys.ts";
 import { problemTypes } from "../../src/server/gateway/problems.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { compatibilityDocument, compatibilityPath } from "../../test/differential/document.ts";
@@ -48,7 +48,7 @@ function cell(text: string): string {
 }
 
 function sectionTables(): string {
-  const bySection = Map.groupBy(keyByPath, ([path]) => path.slice(0, path.lastIndexOf(".")));
+  const bySection = Map.groupBy(documentedKeys, ([path]) => path.slice(0, path.lastIndexOf(".")));
   return [...bySection]
     .map(([section, keys]) => {
       const rows = keys.map(([path, key]) => {

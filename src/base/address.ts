@@ -6,6 +6,11 @@ export interface Address {
   readonly port: number;
 }
 
+/** The advertised address of a named Kafka listener. */
+export interface NamedAddress extends Address {
+  readonly name: string;
+}
+
 export function formatAddress({ host, port }: Address): string {
   return host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
 }

@@ -15,6 +15,8 @@ import type {
 import type { Gap } from "./epochs.ts";
 import type { Prefix } from "./prefix.ts";
 import type { QuotaChange } from "./quotas.ts";
+import type { NamedAddress } from "./address.ts";
+import type { ScramUser } from "./sasl.ts";
 
 /**
  * - `fenced`: unreachable, or not yet stable after returning.
@@ -71,6 +73,11 @@ export interface ConfigChange {
   }[];
 }
 
+/** Sets `credentials`, and removes the credentials of the mechanisms in `deletions`. */
+export interface UserChange extends ScramUser {
+  readonly deletions: readonly number[];
+}
+
 /** A member of the metadata quorum, identified by its data directory. */
 export interface QuorumMember {
   readonly member: MemberId;
@@ -95,6 +102,10 @@ export type PlannedCommand =
       readonly node: NodeId;
       readonly host: string;
       readonly port: number;
+      /** The Kafka listeners other than the default one. */
+      readonly listeners: readonly NamedAddress[];
+      /** Users to create unless they exist. */
+      readonly bootstrapUsers: readonly ScramUser[];
       /** The peer listeners: `peerPort` for the control thread, `dataPort` for the data thread. */
       readonly peerHost: string;
       readonly peerPort: number;
@@ -129,6 +140,7 @@ export type PlannedCommand =
       readonly changes: readonly QuotaChange[];
       readonly validateOnly: boolean;
     }
+  | { readonly kind: "alter-users"; readonly users: readonly UserChange[] }
   | {
       readonly kind: "create-partitions";
       readonly topics: readonly {
@@ -264,6 +276,7 @@ export type Outcome =
   | { readonly kind: "register"; readonly result: CommandResult }
   | { readonly kind: "create-topics"; readonly topics: readonly CreatedTopic[] }
   | { readonly kind: "delete-topics"; readonly topics: readonly CommandResult[] }
+  | { readonly kind: "alter-users"; readonly changes: readonly CommandResult[] }
   | { readonly kind: "create-partitions"; readonly topics: readonly CommandResult[] }
   | { readonly kind: "alter-configs"; readonly changes: readonly CommandResult[] }
   | {

@@ -66,6 +66,26 @@ export const connectionOutputBytesMax = 8 * 1024 * 1024;
 export const connectionsMax = 16_384;
 /** Timeout for a TLS handshake or an HTTP body, and for a Kafka request while memory is short. */
 export const receiveTimeoutMs = 30_000;
+/** Largest request before and during a SASL exchange. It must hold an access token. */
+export const unauthenticatedRequestBytesMax = 32 * 1024;
+/** Kafka connections that have not completed TLS and SASL. A new one evicts the oldest. */
+export const unauthenticatedConnectionsMax = 2048;
+/** Password and token checks in progress. */
+export const loginsPendingMax = 256;
+/** Successful password and token checks that are remembered. */
+export const loginsCachedMax = 10_000;
+/** Failed logins from one address: for one user, and for all users together. */
+export const loginFailuresPerUser = { burst: 10, perSecond: 1 } as const;
+export const loginFailuresPerAddress = { burst: 200, perSecond: 20 } as const;
+/** Addresses, and users at an address, whose failed logins are tracked. */
+export const loginFailureKeysMax = 10_000;
+/** Kafka's connection.failed.authentication.delay.ms. */
+export const loginFailureDelayMs = 100;
+export const userNameCharsMax = 255;
+export const usersPerRequestMax = 256;
+export const scramSaltBytesMax = 256;
+/** Kafka's tools send only a hash, so this applies to the HTTP API, the CLI and the configuration. */
+export const passwordCharsMin = 8;
 /** Decompressed size of one batch. Any batch that Kafka accepts uncompressed by default fits. */
 export const decompressedBatchBytesMax = 128 * 1024 * 1024;
 /** Decompressed size of one Produce request; its remaining compressed batches are rejected. */
@@ -388,6 +408,8 @@ export const voterReplaceAfterMs = 60_000;
 export const announceIntervalMs = 100;
 /** Largest frame accepted from a peer before the handshake completes. */
 export const peerHelloBytesMax = 256;
+/** The old and the new secret, during a rotation. */
+export const clusterSecretsMax = 2;
 /** Timeout for connecting to a peer, and for the handshake. */
 export const peerHandshakeMs = 5000;
 /** A peer connection that accepts no data for this long is reconnected. */

@@ -18,6 +18,7 @@ import type {
   LogPosition,
   TopicId,
 } from "./ids.ts";
+import type { ScramKeys, ScramMechanism } from "./sasl.ts";
 
 /** Kafka's principal for a client that has not authenticated. */
 export const anonymous = "User:ANONYMOUS";
@@ -48,6 +49,8 @@ export interface Call<Q = unknown, R = unknown> extends Caller {
   /** This node's address as Metadata should advertise it to the client. */
   readonly host: string;
   readonly port: number;
+  /** The named listener that the client uses. Undefined for the default Kafka listener and HTTP. */
+  readonly listener?: string | undefined;
   readonly request: Q;
   /**
    * Summaries of a Produce request's batches, in wire order (see batch_summary.ts); empty for other
@@ -235,6 +238,8 @@ export interface Effects {
   ): LogPosition | null;
   /** Computes a CRC-32C, with hardware support where the host has it. */
   crc32c(bytes: Uint8Array): number;
+  /** Derives the keys that are stored for a password (RFC 5802, section 3). */
+  scramKeys(mechanism: ScramMechanism, saltedPassword: Uint8Array): ScramKeys;
   /** Stages a fence against epochs below `epoch`. Returns null if there is no space. */
   fence(slot: Slot, epoch: LeaderEpoch): LogPosition | null;
   /**

@@ -3,10 +3,17 @@
 
 import { formatAddress } from "../base/address.ts";
 import type { NodeDescription, RecordPlacement } from "../server/http/api.ts";
-import { type Target, tlsOf, type Endpoints, resolveEndpoints, withClient } from "./connect.ts";
+import {
+  type Target,
+  credentialsOf,
+  type Endpoints,
+  resolveEndpoints,
+  withClient,
+} from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { bytes } from "./format.ts";
 import { confirm, type Format, colorize, show, showOne, printMessage } from "./terminal.ts";
+import { httpCredentials } from "./credentials.ts";
 
 export interface ClusterTarget extends Target {
   /** HTTP address of any node. */
@@ -92,7 +99,7 @@ export async function callApi<T>(
   path: string,
   { method = "GET", next = null, timeoutMs = requestTimeoutMs }: CallOptions = {},
 ): Promise<T> {
-  const tls = tlsOf(target);
+  const credentials = await httpCredentials(credentialsOf(target), address);
   let response: Response;
   let body: unknown;
   const notice = setTimeout(
@@ -101,8 +108,7 @@ export async function callApi<T>(
   );
   try {
     const signal = AbortSignal.timeout(timeoutMs);
-    const tlsOptions = typeof tls === "object" ? { tls } : {};
-    response = await fetch(`${address}${path}`, { method, signal, ...tlsOptions });
+    response = await fetch(`${address}${path}`, { method, signal, ...credentials });
     body = response.status === noContent ? null : await response.json();
   } catch (error) {
     const reason = error instanceof Error ? error.message : String(error);

@@ -96,10 +96,11 @@ async function fetchNames(
   source: ((client: Client) => Promise<readonly string[]>) | undefined,
 ): Promise<readonly string[]> {
   if (source === undefined) return [];
-  const { bootstrap, tls } = await resolveEndpoints({}, false);
+  const { bootstrap, tls, sasl } = await resolveEndpoints({}, false);
   const client = new Client({
     bootstrap,
     tls,
+    sasl,
     connectTimeoutMs: timeoutMs,
     requestTimeoutMs: timeoutMs,
     retryMs: 0,

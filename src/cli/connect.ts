@@ -2,7 +2,6 @@
 // PYRALOG_BOOTSTRAP, a profile (--profile, PYRALOG_PROFILE or the current one), a `pyralog dev`
 // cluster in the working directory, and localhost.
 
-import { readFileSync } from "node:fs";
 import { Client, KafkaError } from "../client/client.ts";
 import { nearest } from "../base/suggestion.ts";
 import type { NodeView } from "./dev_nodes.ts";
@@ -11,13 +10,11 @@ import { CommandError, CommandExit } from "./command_error.ts";
 import { WaitNotice } from "./wait_notice.ts";
 import { type Profile, profileNamed, readProfiles } from "./profiles.ts";
 import { printMessage } from "./terminal.ts";
+import { type CredentialOptions, type Credentials, resolveCredentials } from "./credentials.ts";
 
-export interface Target {
+export interface Target extends CredentialOptions {
   readonly bootstrap?: string;
   readonly profile?: string;
-  readonly tls?: boolean;
-  /** File of trusted CA certificates. Implies `tls`. */
-  readonly tlsCa?: string;
 }
 
 const defaultAddress = "127.0.0.1:9092";
@@ -28,9 +25,8 @@ const retryMs = 3000;
 export const deliveryTimeoutMs = 20_000;
 
 /** How to connect to the chosen cluster. */
-export interface Endpoints {
+export interface Endpoints extends Credentials {
   readonly bootstrap: readonly string[];
-  readonly tls: boolean | Bun.TLSOptions;
   /** HTTP addresses of its nodes, or null if unknown. */
   readonly http: readonly string[] | null;
 }
@@ -52,10 +48,8 @@ function selectProfile({ bootstrap, profile }: Target): Profile | null {
   return name === null ? null : profileNamed(name, profiles);
 }
 
-export function tlsOf(target: Target): Endpoints["tls"] {
-  const profile = selectProfile(target);
-  const ca = target.tlsCa ?? profile?.ca ?? null;
-  return ca === null ? (target.tls ?? profile?.tls ?? false) : { ca: readFileSync(ca, "utf8") };
+export function credentialsOf(target: Target): Credentials {
+  return resolveCredentials(target, selectProfile(target) ?? {});
 }
 
 /** Cached, so that the dev cluster is looked up and announced only once. */
@@ -65,19 +59,20 @@ let devCluster: Promise<readonly NodeView[] | null> | null = null;
 export async function resolveEndpoints(target: Target, announce = true): Promise<Endpoints> {
   const profile = selectProfile(target);
   const configured = target.bootstrap ?? (profile === null ? process.env["PYRALOG_BOOTSTRAP"] : "");
-  const tls = tlsOf(target);
-  if (configured) return { bootstrap: addresses(configured), tls, http: null };
-  if (profile !== null) return { bootstrap: profile.bootstrap, tls, http: null };
+  const credentials = credentialsOf(target);
+  if (configured) return { bootstrap: addresses(configured), ...credentials, http: null };
+  if (profile !== null)
+    return { bootstrap: profile.bootstrap, ...credentials, http: profile.http?.split(",") ?? null };
   const isFirst = devCluster === null;
   devCluster ??= findDevCluster();
   const nodes = await devCluster;
-  if (nodes === null) return { bootstrap: [defaultAddress], tls, http: null };
+  if (nodes === null) return { bootstrap: [defaultAddress], ...credentials, http: null };
   const running = nodes.filter(({ state }) => state === "running");
   const candidates = running.length > 0 ? running : nodes;
   const bootstrap = candidates.map(({ kafka }) => kafka);
   if (isFirst && announce)
     printMessage(`using the cluster in ${devDirectory}: ${bootstrap.join(",")}`);
-  return { bootstrap, tls, http: candidates.map(({ http }) => http) };
+  return { bootstrap, ...credentials, http: candidates.map(({ http }) => http) };
 }
 
 /**
@@ -89,15 +84,16 @@ export async function withClient<T>(
   use: (client: Client, notice: WaitNotice) => Promise<T>,
   { writes = false }: { readonly writes?: boolean } = {},
 ): Promise<T> {
-  const { bootstrap, tls } = await resolveEndpoints(target);
+  const { bootstrap, tls, sasl } = await resolveEndpoints(target);
   const client = new Client({
     bootstrap,
     tls,
+    sasl,
     clientId: "pyralog-cli",
     connectTimeoutMs,
     retryMs,
   });
-  const notice = new WaitNotice(client, tls);
+  const notice = new WaitNotice(client, { tls, sasl });
   try {
     return await use(client, notice);
   } catch (error) {

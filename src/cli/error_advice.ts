@@ -4,6 +4,7 @@
 import {
   CorruptBatchError,
   KafkaError,
+  LoginRequiredError,
   TlsMismatchError,
   UnreachableError,
   UsageError,
@@ -36,6 +37,12 @@ const advice: Readonly<Record<string, string>> = {
     "the node's disk is full or failing: check pyralog health and the node's log",
   CORRUPT_MESSAGE:
     "the node's log lists the corrupt offsets; to skip them: pyralog consume TOPIC --from OFFSET",
+  SASL_AUTHENTICATION_FAILED:
+    "check --username and --password-file, or the profile: pyralog profile list -o wide",
+  UNSUPPORTED_SASL_MECHANISM:
+    "select one with --sasl-mechanism, or use --token-file for OAUTHBEARER",
+  ILLEGAL_SASL_STATE: "connect without --username, which a profile or PYRALOG_USER may also set",
+  RESOURCE_NOT_FOUND: "list the users: pyralog user list",
   INVALID_RECORD: "records in a compacted topic need a key: -k KEY",
 };
 
@@ -50,6 +57,7 @@ const notFound = new Set([
   "UNKNOWN_TOPIC_ID",
   "TRANSACTIONAL_ID_NOT_FOUND",
   "GROUP_ID_NOT_FOUND",
+  "RESOURCE_NOT_FOUND",
 ]);
 
 function adviceFor({ codeName, subject }: KafkaError): string | null {
@@ -74,6 +82,12 @@ export function toCommandError(error: unknown): CommandError | null {
   }
   if (error instanceof TlsMismatchError)
     return new CommandError(CommandExit.unreachable, error.message, tlsAdvice[error.problem]);
+  if (error instanceof LoginRequiredError)
+    return new CommandError(
+      CommandExit.unreachable,
+      error.message,
+      "log in with --username and --password-file, or use --profile",
+    );
   if (error instanceof UnreachableError) {
     const suggestion = advice[error.lastError ?? ""];
     if (suggestion !== undefined)

@@ -254,13 +254,13 @@ async function checkDns(address: string): Promise<Finding> {
 }
 
 async function checkReachable(
-  { tls }: Endpoints,
+  { tls, sasl }: Endpoints,
   address: string,
   check: string,
   next: string,
 ): Promise<Finding> {
   const limits = { connectTimeoutMs: probeTimeoutMs, requestTimeoutMs: probeTimeoutMs, retryMs: 0 };
-  const client = new Client({ bootstrap: [address], tls, ...limits });
+  const client = new Client({ bootstrap: [address], tls, sasl, ...limits });
   try {
     const startMs = performance.now();
     const { nodes } = await client.admin.cluster([]);

@@ -7,14 +7,28 @@ import { dirname, join, resolve } from "node:path";
 import { nearest } from "../base/suggestion.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { type Format, writeOutput, show, printMessage } from "./terminal.ts";
+import type { CredentialOptions } from "./credentials.ts";
 
-export interface Profile {
+export interface Profile extends CredentialOptions {
   readonly name: string;
   readonly bootstrap: readonly string[];
   readonly tls: boolean;
-  /** File of trusted CA certificates, or null for the system's. */
-  readonly ca: string | null;
+  /** Comma-separated URLs of the HTTP API. */
+  readonly http?: string;
 }
+
+/** The optional text settings, with their keys in the file. Secrets are saved only as paths. */
+const settings = [
+  { option: "http", key: "http", isPath: false },
+  { option: "tlsCa", key: "ca", isPath: true },
+  { option: "tlsCert", key: "cert", isPath: true },
+  { option: "tlsKey", key: "key", isPath: true },
+  { option: "username", key: "username", isPath: false },
+  { option: "passwordFile", key: "password_file", isPath: true },
+  { option: "saslMechanism", key: "sasl_mechanism", isPath: false },
+  { option: "tokenFile", key: "token_file", isPath: true },
+] as const;
+type Settings = Partial<Record<(typeof settings)[number]["option"], string>>;
 
 export interface Profiles {
   readonly current: string | null;
@@ -56,14 +70,19 @@ export function readProfiles(): Profiles {
   const { current, profile } = table;
   const all = Object.entries(isTable(profile) ? profile : {}).map(([name, value]) => {
     if (!isTable(value)) throw invalidFile(path, `profile.${name} must be a table`);
-    const { bootstrap, tls = false, ca = null } = value;
+    const { bootstrap, tls = false } = value;
     if (!Array.isArray(bootstrap))
       throw invalidFile(path, `profile.${name}.bootstrap must be an array`);
     if (typeof tls !== "boolean")
       throw invalidFile(path, `profile.${name}.tls must be true or false`);
-    if (ca !== null && typeof ca !== "string")
-      throw invalidFile(path, `profile.${name}.ca must be a path`);
-    return { name, bootstrap: bootstrap.map(String), tls, ca };
+    const saved: Settings = {};
+    for (const { option, key } of settings) {
+      const text = value[key];
+      if (typeof text === "string") saved[option] = text;
+      else if (text !== undefined)
+        throw invalidFile(path, `profile.${name}.${key} must be a string`);
+    }
+    return { name, bootstrap: bootstrap.map(String), tls, ...saved };
   });
   return { current: typeof current === "string" ? current : null, all };
 }
@@ -71,11 +90,13 @@ export function readProfiles(): Profiles {
 /** For names, addresses and paths, a JSON string is also a valid TOML basic string. */
 function writeProfiles({ current, all }: Profiles): void {
   const path = profilesPath();
-  const parts = all.map(({ name, bootstrap, tls, ca }) => {
+  const parts = all.map(({ name, bootstrap, tls, ...saved }) => {
     const addresses = bootstrap.map((each) => JSON.stringify(each)).join(", ");
     const secure = tls ? "tls = true\n" : "";
-    const trusted = ca === null ? "" : `ca = ${JSON.stringify(ca)}\n`;
-    return `[profile.${JSON.stringify(name)}]\nbootstrap = [${addresses}]\n${secure}${trusted}`;
+    const lines = settings.map(({ option, key }) =>
+      saved[option] === undefined ? "" : `${key} = ${JSON.stringify(saved[option])}\n`,
+    );
+    return `[profile.${JSON.stringify(name)}]\nbootstrap = [${addresses}]\n${secure}${lines.join("")}`;
   });
   const header = current === null ? "" : `current = ${JSON.stringify(current)}\n\n`;
   mkdirSync(dirname(path), { recursive: true });
@@ -99,31 +120,45 @@ export function profileNamed(name: string, { all }: Profiles = readProfiles()): 
 
 export async function list(format: Format): Promise<void> {
   const { current, all } = readProfiles();
-  const rows = all.map((each) => ({ ...each, current: each.name === current }));
+  const rows = all.map(({ tlsCa: ca = null, ...each }) => ({
+    ...each,
+    ca,
+    current: each.name === current,
+  }));
   await show(format, rows, rows, [
     { header: "PROFILE", value: ({ name }) => name },
     { header: "CURRENT", value: (row) => (row.current ? "*" : "") },
     { header: "BOOTSTRAP", value: ({ bootstrap }) => bootstrap.join(",") },
     { header: "TLS", value: ({ tls }) => String(tls), wide: true },
     { header: "CA", value: ({ ca }) => ca ?? "", wide: true },
+    { header: "USER", value: ({ username }) => username ?? "", wide: true },
   ]);
 }
 
-export interface NewProfile {
+export interface NewProfile extends Readonly<Settings> {
   /** host:port,... */
   readonly bootstrap?: string;
   readonly tls?: boolean;
-  readonly tlsCa?: string;
 }
 
-export function create(name: string, { bootstrap, tls, tlsCa }: NewProfile): void {
+export function create(name: string, options: NewProfile): void {
+  const { bootstrap, tls, tlsCa } = options;
   if (bootstrap === undefined) throw usageError("a profile needs addresses", "use -b HOST:PORT");
   if (!/^[\w.-]+$/.test(name))
     throw usageError(`invalid profile name "${name}": use letters, digits, '.', '_' and '-'`);
   const { all } = readProfiles();
   const others = all.filter((each) => each.name !== name);
-  const ca = tlsCa === undefined ? null : resolve(tlsCa);
-  const profile = { name, bootstrap: bootstrap.split(","), tls: tls === true || ca !== null, ca };
+  const saved: Settings = {};
+  for (const { option, isPath } of settings) {
+    const text = options[option];
+    if (text !== undefined) saved[option] = isPath ? resolve(text) : text;
+  }
+  const profile = {
+    name,
+    bootstrap: bootstrap.split(","),
+    tls: tls === true || tlsCa !== undefined,
+    ...saved,
+  };
   writeProfiles({ current: name, all: [...others, profile] });
   printMessage(`saved and selected profile "${name}"`);
 }

@@ -60,6 +60,12 @@ export function createServeProgram(dependencies: CliDependencies): Command {
     .option("--profile <name>", "connection profile to use (PYRALOG_PROFILE)")
     .option("--tls", "connect with TLS, trusting the system's CAs")
     .option("--tls-ca <file>", "connect with TLS, trusting the CAs in this file")
+    .option("--tls-cert <file>", "client certificate for mTLS")
+    .option("--tls-key <file>", "private key of the client certificate")
+    .option("--username <name>", "log in as this user (PYRALOG_USER)")
+    .option("--password-file <file>", "file with the user's password (PYRALOG_PASSWORD)")
+    .option("--sasl-mechanism <name>", "SCRAM-SHA-256 (default), SCRAM-SHA-512 or PLAIN")
+    .option("--token-file <file>", "log in with the OIDC access token in this file (PYRALOG_TOKEN)")
     .option("-o, --output <format>", "table, wide, json or yaml")
     .configureHelp({ showGlobalOptions: true, sortSubcommands: false })
     .helpOption("-h, --help", "show help");
@@ -79,6 +85,7 @@ export function createServeProgram(dependencies: CliDependencies): Command {
 export function createProgram(dependencies: CliDependencies): Command {
   const program = createServeProgram(dependencies);
   dev(program, dependencies);
+  initCluster(program);
   config(program, dependencies);
   recover(program, dependencies);
   program.commandsGroup("Records:");
@@ -91,6 +98,7 @@ export function createProgram(dependencies: CliDependencies): Command {
   txn(program);
   acl(program);
   quota(program);
+  user(program);
   cluster(program);
   health(program);
   bench(program);
@@ -179,6 +187,64 @@ function dev(program: Command, dependencies: CliDependencies): void {
     .description("delete the dev cluster's data")
     .option(...yes);
   wipe.action(async () => (await import("./dev.ts")).wipe(dir(), wipe.opts()));
+}
+
+function initCluster(program: Command): void {
+  const command = program
+    .command("init")
+    .description("write the files for a new cluster; --tls adds certificates and an admin")
+    .argument("[folder]", "where to write them", "pyralog-cluster")
+    .option("--nodes <count>", "number of nodes on this machine's loopback (default: 1)")
+    .option("--hosts <names>", "comma-separated host name or IP address of each node")
+    .option("--san <names>", "further comma-separated names for every certificate")
+    .option("--renew", "reissue the certificates with the folder's CA, and add any new nodes");
+  command.action(async (folder: string) =>
+    (await import("./init/init.ts")).init(folder, command.optsWithGlobals()),
+  );
+  examples(
+    command,
+    "pyralog init --tls --nodes 3",
+    "pyralog init /opt/pyralog --tls --hosts a.example.com,b.example.com,c.example.com",
+  );
+}
+
+function user(program: Command): void {
+  const parent = program.command("user").description("manage users and their passwords");
+  examples(
+    parent,
+    "pyralog user create alice > alice.password",
+    "pyralog user set-password alice --password-stdin < new.password",
+  );
+  const list = parent.command("list").alias("ls").description("list users");
+  list.action(async () => (await import("./user.ts")).list(globals(list), format(list)));
+  for (const [kind, description] of [
+    ["create", "create a user and print its generated password"],
+    ["set-password", "replace a user's password and print the new one"],
+  ] as const) {
+    const command = parent
+      .command(kind)
+      .description(description)
+      .argument("<name>")
+      .option("--password-stdin", "read the password from standard input instead");
+    command.action(async (name: string) =>
+      (await import("./user.ts")).setPassword(
+        globals(command),
+        format(command),
+        kind,
+        name,
+        command.opts(),
+      ),
+    );
+  }
+  const remove = parent
+    .command("delete")
+    .alias("rm")
+    .description("delete a user and disconnect its clients")
+    .argument("<name>")
+    .option(...yes);
+  remove.action(async (name: string) =>
+    (await import("./user.ts")).remove(globals(remove), name, remove.opts()),
+  );
 }
 
 function config(program: Command, dependencies: CliDependencies): void {
@@ -718,7 +784,8 @@ function profile(program: Command): void {
   list.action(async () => (await import("./profiles.ts")).list(format(list)));
   const create = parent
     .command("create")
-    .description("save -b, --tls and --tls-ca as a profile and select it")
+    .description("save -b and the TLS and login options as a profile, and select it")
+    .option("--http <urls>", "comma-separated addresses of the HTTP API")
     .argument("<name>");
   create.action(async (name: string) =>
     (await import("./profiles.ts")).create(name, globals(create)),

@@ -4,6 +4,7 @@
 import { Client } from "../client/client.ts";
 import { toCommandError } from "./error_advice.ts";
 import { printMessage } from "./terminal.ts";
+import type { Credentials } from "./credentials.ts";
 
 const noticeDelayMs = 1000;
 const pollIntervalMs = 250;
@@ -24,16 +25,16 @@ export function formatWaitNotice(unreachable: readonly number[], nodes: number):
 
 export class WaitNotice {
   readonly #client: Client;
-  readonly #tls: boolean | Bun.TLSOptions;
+  readonly #credentials: Credentials;
   readonly #timer: Timer;
   /** When the wait began. Null while paused. */
   #since: number | null = performance.now();
   #hasProbed = false;
   #isStopped = false;
 
-  constructor(client: Client, tls: boolean | Bun.TLSOptions) {
+  constructor(client: Client, credentials: Credentials) {
     this.#client = client;
-    this.#tls = tls;
+    this.#credentials = credentials;
     this.#timer = setInterval(() => this.#check(), pollIntervalMs);
   }
 
@@ -96,7 +97,7 @@ export class WaitNotice {
 
   async #isReachable(address: string): Promise<boolean> {
     const limits = { connectTimeoutMs: probeMs, requestTimeoutMs: probeMs, retryMs: 0 };
-    const probe = new Client({ bootstrap: [address], tls: this.#tls, ...limits });
+    const probe = new Client({ bootstrap: [address], ...this.#credentials, ...limits });
     try {
       await probe.admin.cluster([]);
       return true;

@@ -22,6 +22,7 @@ import {
   type TimeQuery,
 } from "./offsets.ts";
 import { Transactions } from "./transactions.ts";
+import { Users } from "./users.ts";
 
 export interface NewTopic {
   readonly name: string;
@@ -84,6 +85,8 @@ export class Admin {
   readonly groups: Groups;
   /** The transactions of Kafka producers. */
   readonly transactions: Transactions;
+  /** SCRAM users. */
+  readonly users: Users;
   readonly #network: Network;
 
   constructor(network: Network) {
@@ -92,6 +95,7 @@ export class Admin {
     this.quotas = new Quotas(network);
     this.groups = new Groups(network);
     this.transactions = new Transactions(network);
+    this.users = new Users(network);
   }
 
   /** Returns the nodes and the named topics (null: all). Slower while a leader is unresponsive. */

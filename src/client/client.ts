@@ -9,10 +9,11 @@
 
 import { Admin } from "./admin.ts";
 import { type Assignment, Consumer, type ConsumerOptions } from "./consumer.ts";
-import type { KafkaError } from "./errors.ts";
+import { type KafkaError, UsageError } from "./errors.ts";
 import { GroupConsumer, type GroupConsumerOptions } from "./group_consumer.ts";
 import { Network } from "./network.ts";
 import { Producer, type ProducerOptions } from "./producer.ts";
+import type { SaslOptions } from "./sasl.ts";
 
 export type { CompactionStatus, TopicStorage } from "../wire/topic_storage.ts";
 export type {
@@ -32,7 +33,14 @@ export type {
   Position,
   StartAt,
 } from "./consumer.ts";
-export { codeName, KafkaError, TlsMismatchError, UnreachableError, UsageError } from "./errors.ts";
+export {
+  codeName,
+  KafkaError,
+  LoginRequiredError,
+  TlsMismatchError,
+  UnreachableError,
+  UsageError,
+} from "./errors.ts";
 export {
   type GroupDescription,
   type GroupLag,
@@ -68,6 +76,8 @@ export type {
   Transactions,
   TransactionSummary,
 } from "./transactions.ts";
+export type { SaslOptions } from "./sasl.ts";
+export type { User, Users } from "./users.ts";
 export type { Isolation } from "../wire/markers.ts";
 export type { Bytes, ConsumedRecord, OutgoingRecord } from "./records.ts";
 
@@ -84,6 +94,8 @@ export interface ClientOptions {
   readonly retryMs?: number;
   /** True to use the system's CAs, or TLS options for `Bun.connect`. Default false. */
   readonly tls?: boolean | Bun.TLSOptions;
+  /** Credentials for a SASL listener. PLAIN requires `tls`. For mTLS, set `tls.cert` and `tls.key`. */
+  readonly sasl?: SaslOptions | undefined;
 }
 
 export class Client implements AsyncDisposable {
@@ -96,6 +108,8 @@ export class Client implements AsyncDisposable {
 
   /** Connects lazily. @throws UsageError if a bootstrap address is invalid. */
   constructor(options: ClientOptions) {
+    if (options.sasl?.mechanism === "PLAIN" && !options.tls)
+      throw new UsageError("PLAIN would send the password unencrypted; use TLS or SCRAM");
     this.#network = new Network({
       bootstrap: options.bootstrap,
       clientId: options.clientId ?? "pyralog-bun",
@@ -103,6 +117,7 @@ export class Client implements AsyncDisposable {
       requestTimeoutMs: options.requestTimeoutMs ?? 30_000,
       retryMs: options.retryMs ?? 30_000,
       tls: options.tls ?? false,
+      sasl: options.sasl,
     });
     this.admin = new Admin(this.#network);
   }

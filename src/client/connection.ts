@@ -15,7 +15,9 @@ import {
 } from "../wire/frame.ts";
 import { DecodeRejection } from "../wire/rejection.ts";
 import { Writer } from "../wire/writer.ts";
-import { KafkaError, TlsMismatchError, UnreachableError } from "./errors.ts";
+import { KafkaError, LoginRequiredError, TlsMismatchError, UnreachableError } from "./errors.ts";
+import { check } from "./responses.ts";
+import type { SaslOptions } from "./sasl.ts";
 
 export interface ConnectionOptions {
   /** Sent in every request header. */
@@ -25,12 +27,15 @@ export interface ConnectionOptions {
   readonly requestTimeoutMs: number;
   /** Passed to `Bun.connect`. False means plaintext. */
   readonly tls: boolean | Bun.TLSOptions;
+  readonly sasl?: SaslOptions | undefined;
 }
 
 /** Further requests wait until a response arrives. */
 const requestsInFlightMax = 64;
 /** Interval between timeout checks. */
 const sweepMs = 250;
+/** The part of a session's lifetime after which the client authenticates again (KIP-368). */
+const sessionUsedMax = 0.8;
 const softwareName = "pyralog-bun";
 const softwareVersion = "0.1.0";
 
@@ -59,6 +64,13 @@ export class Connection {
   #throttledUntil = -Infinity;
   #closeReason: Error | null = null;
   #sweep: Timer | null = null;
+  /** Monotonic ms. */
+  #reauthenticateAt = Number.POSITIVE_INFINITY;
+  #reauthentication: Promise<void> = Promise.resolve();
+  /** Requests that are waiting for the re-authentication. Later ones must not overtake them. */
+  #sessionWaiterCount = 0;
+  /** The node has responded to ApiVersions and to nothing else. */
+  #mayNeedLogin = false;
 
   private constructor(address: string, options: ConnectionOptions) {
     this.address = address;
@@ -71,6 +83,7 @@ export class Connection {
     try {
       await connection.#connect();
       await connection.#negotiate();
+      await connection.#authenticate();
     } catch (error) {
       connection.close();
       throw error;
@@ -123,7 +136,49 @@ export class Connection {
       this.#slotWaiters.push(resolve);
       await promise;
     }
-    return this.#sendRequest(api, version, value, waitMs);
+    return this.#inSession(() => this.#sendRequest(api, version, value, waitMs));
+  }
+
+  /** Calls `send` immediately, unless the SASL session must be renewed first. */
+  async #inSession<T>(send: () => T | Promise<T>): Promise<T> {
+    if (performance.now() >= this.#reauthenticateAt) {
+      this.#reauthenticateAt = Number.POSITIVE_INFINITY;
+      this.#reauthentication = this.#authenticate().catch((error: unknown) =>
+        this.#fail(error instanceof Error ? error : new Error(String(error))),
+      );
+    } else if (this.#sessionWaiterCount === 0) return send();
+    this.#sessionWaiterCount += 1;
+    await this.#reauthentication;
+    this.#sessionWaiterCount -= 1;
+    return send();
+  }
+
+  async #authenticate(): Promise<void> {
+    const { sasl } = this.#options;
+    if (sasl === undefined) return;
+    const { runExchange } = await import("./sasl.ts");
+    const { mechanism } = sasl;
+    const { errorCode, mechanisms } = await this.#sendRequest(
+      apis.SaslHandshake,
+      1,
+      { mechanism },
+      0,
+    );
+    check(
+      errorCode,
+      this.address,
+      `the listener accepts ${mechanisms.join(", ") || "no SASL mechanism"}`,
+    );
+    const version = this.versionOf(apis.SaslAuthenticate);
+    await runExchange(sasl, async (message) => {
+      const sentAt = performance.now();
+      const request = { authBytes: Buffer.from(message) };
+      const response = await this.#sendRequest(apis.SaslAuthenticate, version, request, 0);
+      check(response.errorCode, this.address, response.errorMessage);
+      if (response.sessionLifetimeMs > 0)
+        this.#reauthenticateAt = sentAt + response.sessionLifetimeMs * sessionUsedMax;
+      return Buffer.from(response.authBytes).toString();
+    });
   }
 
   /** For Produce with acks=0. Resolves once the socket has accepted the bytes. */
@@ -132,8 +187,10 @@ export class Connection {
     version: number,
     value: Struct<Q>,
   ): Promise<void> {
-    this.#throwIfClosed();
-    this.#send(api, version, value);
+    await this.#inSession(() => {
+      this.#throwIfClosed();
+      this.#send(api, version, value);
+    });
     while (this.#output.length > 0) {
       const { promise, resolve } = Promise.withResolvers<void>();
       this.#drainWaiters.push(resolve);
@@ -235,7 +292,10 @@ export class Connection {
         binaryType: "uint8array",
         data: (_, chunk) => this.#receive(chunk),
         drain: () => this.#flush(),
-        close: () => this.#fail(new UnreachableError(address, "the node closed the connection")),
+        close: () => {
+          if (this.#mayNeedLogin) this.#fail(new LoginRequiredError(address));
+          else this.#fail(new UnreachableError(address, "the node closed the connection"));
+        },
         error: (_, error) => this.#fail(new UnreachableError(address, error.message)),
         connectError: () => {},
         handshake: (_, success, error) => {
@@ -308,6 +368,7 @@ export class Connection {
       return;
     }
     this.#slotWaiters.shift()?.();
+    this.#mayNeedLogin = pending.api === apis.ApiVersions && this.#options.sasl === undefined;
     let version = pending.version;
     // Only this response can have a different version than its request; see #negotiate.
     if (pending.api === apis.ApiVersions && frame[5] === ErrorCode.UNSUPPORTED_VERSION) version = 0;

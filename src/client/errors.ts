@@ -141,6 +141,13 @@ export class TlsMismatchError extends UnreachableError {
   }
 }
 
+/** The node disconnected after ApiVersions, which is all that a SASL listener allows without a login. */
+export class LoginRequiredError extends UnreachableError {
+  constructor(address: string) {
+    super(address, "the node closed the connection; it may require authentication");
+  }
+}
+
 /** An invalid call, such as naming a nonexistent partition or using a closed client. */
 export class UsageError extends Error {
   override readonly name = "UsageError";

@@ -7,6 +7,7 @@ import type { Log } from "./observability/log.ts";
 import { isOffline } from "../base/commands.ts";
 import { PeerRequests } from "./requests/peer_requests.ts";
 import { PeerTransport, type PeerSelf, type PeerSink } from "./peers/peers.ts";
+import type { PeerCredentials } from "./peers/contract.ts";
 
 export interface DataPeersOptions {
   readonly self: PeerSelf;
@@ -50,6 +51,10 @@ export class DataPeers implements PeerSink, PeerNetwork {
     this.#peers.setPeers(
       peers.map(({ node, peerHost, dataPort }) => ({ node, host: peerHost, port: dataPort })),
     );
+  }
+
+  renew(credentials: PeerCredentials): void {
+    this.#peers.renew(credentials);
   }
 
   isolate(nodes: ReadonlySet<NodeId>): void {

@@ -46,6 +46,7 @@ import type { Log, Fields } from "./observability/log.ts";
 import type { ProduceRequest } from "../../proto/kafka/00_produce.ts";
 import { ClientQuotas } from "./quotas/client_quotas.ts";
 import { ProduceValidator } from "./validation/produce_validator.ts";
+import { scramKeys } from "./auth/scram.ts";
 
 const produceKey = 0;
 const noSummaries = new Float64Array(0);
@@ -117,6 +118,8 @@ class Counters {
   bytesIn = 0;
   steps = 0;
   readonly rejections = new Map<string, number>();
+  /** By result: accepted, rejected, throttled or unavailable. */
+  readonly logins = new Map<string, number>();
   /** Error codes in responses, counted per partition. */
   readonly errors = new ResponseErrors();
   /** Excludes long polls, whose duration depends on producers. */
@@ -129,6 +132,7 @@ export class Host implements Effects {
   readonly audit: AuditLog;
   readonly quotas: ClientQuotas;
   readonly counters = new Counters();
+  readonly scramKeys = scramKeys;
   /** The server replaces these with the counters that its control thread watches. */
   activity = newActivityCounters();
   /** Called before an external event is processed, so that an idle node ticks first. */

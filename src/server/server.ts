@@ -3,50 +3,40 @@
 
 import { closeSync, openSync, statfsSync } from "node:fs";
 import { resolve } from "node:path";
-import { isLoopback, parseAddress } from "../base/address.ts";
+import { parseAddress } from "../base/address.ts";
 import type { ChunkTask } from "../base/chunk_tasks.ts";
 import { nodeId, type NodeId, type Slot } from "../base/ids.ts";
-import { connectionsMax } from "../base/limits.ts";
 import { featureLevelMax } from "../core/metadata/metadata.ts";
 import type { Completion, Directory } from "../storage/storage.ts";
 import { ChunkWorkers } from "./cleaner/chunk_workers.ts";
-import {
-  type Certificates,
-  describeCertificate,
-  type ServerTls,
-  tlsOptions,
-} from "./config/certificates.ts";
+import { newUser } from "./auth/scram.ts";
+import { describeCertificate } from "./config/certificates.ts";
 import {
   advertisedAddress,
   type Config,
   replicationAddress,
-  metricsHost,
+  advertisedAddressOf,
 } from "./config/config.ts";
 import type { ControlThread } from "./control/control_thread.ts";
 import { DataPeers } from "./data_peers.ts";
 import { corruptionFields } from "./disk/corruption.ts";
-import { connectionLimit, reserveForPeers } from "./lifecycle/fd_limit.ts";
 import { Disk } from "./disk/disk.ts";
 import { ExitCode, FatalError } from "./lifecycle/exit.ts";
 import { attachSupervisor } from "./lifecycle/supervisor.ts";
 import { PeriodicGc } from "./lifecycle/periodic_gc.ts";
-import type { Gateway } from "./gateway/gateway.ts";
 import { Dispatcher } from "./requests/dispatcher.ts";
 import type { PeerRequests } from "./requests/peer_requests.ts";
 import { Host } from "./host.ts";
 import { createLog, type NodeLog, type Log } from "./observability/log.ts";
-import type { HttpListener } from "./http/listener.ts";
-import type { GrpcListener } from "./rpc/grpc_listener.ts";
-import type { MetricsListener } from "./http/metrics_listener.ts";
 import type { Monitoring } from "./http/routes/monitoring.ts";
 import type { Registry } from "prom-client";
 import type { Startup } from "./startup.ts";
 import { Activity, countActivity } from "./lifecycle/stall_detector.ts";
 import { Ticker } from "./lifecycle/ticker.ts";
-import { bindFailure, grpcSetting, httpSetting, metricsSetting } from "./lifecycle/ports.ts";
+import { bindFailure } from "./lifecycle/ports.ts";
 import { EventLoopMonitor } from "./observability/event_loop_monitor.ts";
 import { planReload } from "./config/reload.ts";
-import { KafkaListener, type KafkaLimits } from "./kafka/listener.ts";
+import { Listeners } from "./listeners.ts";
 
 /** Interval between checks for idle and slow connections. */
 const sweepMs = 1000;
@@ -92,12 +82,10 @@ class Node {
   readonly #chunks: ChunkWorkers;
   readonly #control: ControlThread;
   /** Null until the metadata is loaded. */
-  #listener: KafkaListener | null = null;
+  #listeners: Listeners | null = null;
   #dispatcher: Dispatcher | null = null;
   #peerRequests: PeerRequests | null = null;
-  #http: HttpListener | null = null;
-  #grpc: GrpcListener | null = null;
-  #metricsListener: MetricsListener | null = null;
+  #dataPeers: DataPeers | null = null;
   #metrics: Promise<Registry> | null = null;
   readonly #loopMonitor: EventLoopMonitor;
   readonly #periodicGc = new PeriodicGc();
@@ -110,6 +98,9 @@ class Node {
     const { config, directory, settings, control, loopStats } = startup;
     const log = createLog(config.observability.log_level);
     const { opened } = directory;
+    const { bootstrapPassword: password, security } = config;
+    const bootstrapUsers =
+      password === null ? [] : [await newUser(security.bootstrap_user, password)];
     const wasClean = opened.bootKind === "first" || opened.bootKind === "clean";
     if (!wasClean || opened.corruptRanges > 0) {
       log.warn("recovered", {
@@ -150,6 +141,10 @@ class Node {
       {
         node: settings.nodeId,
         ...advertisedAddress(config.server),
+        listeners: config.clientListeners
+          .filter(({ protocol, name }) => protocol === "kafka" && name !== "kafka")
+          .map((each) => ({ name: each.name, ...advertisedAddressOf(config, each) })),
+        bootstrapUsers,
         dataPort: dataPeers?.port ?? 0,
         rack: config.kafkaSettings.get("broker.rack") ?? null,
         // Corruption does not count: the store tracks corrupt ranges and never reports them as
@@ -166,23 +161,27 @@ class Node {
       log,
       (code, message) => node.#fatal(new FatalError(code, message)),
     );
-    node.#listener = listen(config, host);
-    const bound = { ...config.server, bind_addr: node.#listener.address };
+    const listeners = new Listeners(config, host, opened.diskId, log);
+    node.#listeners = listeners;
+    node.#dataPeers = dataPeers;
+    await listeners.startKafka();
+    const bound = { ...config.server, bind_addr: listeners.address };
     const dispatcher = new Dispatcher(host, advertisedAddress(bound));
     node.#dispatcher = dispatcher;
     node.#peerRequests = dataPeers?.requests ?? null;
     if (dataPeers !== null) dataPeers.requests.handler = dispatcher;
-    if (loopStats !== null) await node.#startOptionalListeners(dispatcher, loopStats);
-    if (config.certificates !== null) logCertificate(log, config.certificates);
+    if (loopStats !== null) await node.#startOptionalListeners(listeners, dispatcher, loopStats);
+    logCertificates(log, config);
     return node;
   }
 
   /** Starts the HTTP, gRPC and metrics listeners. They are imported lazily to keep startup fast. */
   async #startOptionalListeners(
+    listeners: Listeners,
     dispatcher: Dispatcher,
     loopStats: Record<"data" | "control", Float64Array>,
   ): Promise<void> {
-    const { server, observability } = this.#config;
+    const { server } = this.#config;
     const monitoring: Monitoring = {
       metrics: () => (this.#metrics ??= this.#createRegistry(loopStats)),
       notReadyReasons: () => this.#notReadyReasons(),
@@ -190,62 +189,9 @@ class Node {
     if (server.http_addr !== null || server.grpc_addr !== null) {
       const { Gateway } = await import("./gateway/gateway.ts");
       const gateway = new Gateway(this.#host, dispatcher, this.#peerRequests, this.#log);
-      if (server.http_addr !== null)
-        this.#http = await this.#listenHttp(gateway, server.http_addr, monitoring);
-      if (server.grpc_addr !== null) this.#grpc = await this.#listenGrpc(gateway, server.grpc_addr);
+      await listeners.startGateway(gateway, monitoring);
     }
-    if (observability.metrics_port === null) return;
-    const { startMetricsListener } = await import("./http/metrics_listener.ts");
-    try {
-      this.#metricsListener = startMetricsListener(
-        monitoring,
-        metricsHost,
-        observability.metrics_port,
-      );
-    } catch (error) {
-      throw bindFailure(`${metricsHost}:${observability.metrics_port}`, error, metricsSetting);
-    }
-  }
-
-  async #listenHttp(
-    gateway: Gateway,
-    address: string,
-    monitoring: Monitoring,
-  ): Promise<HttpListener> {
-    const { HttpListener } = await import("./http/listener.ts");
-    const { advertised_addr } = this.#config.server;
-    const names =
-      advertised_addr === null ? [] : [parseAddress(advertised_addr).host.toLowerCase()];
-    try {
-      return new HttpListener({
-        hostname: parseAddress(address).host,
-        port: parseAddress(address).port,
-        allowedHosts: isLoopback(parseAddress(address).host) ? names : null,
-        http2: this.#config.server.http2,
-        gateway,
-        idleMsMax: this.#config.kafka.connections_max_idle_ms,
-        monitoring,
-        tls: tlsOf(this.#config),
-      });
-    } catch (error) {
-      throw bindFailure(address, error, httpSetting);
-    }
-  }
-
-  async #listenGrpc(gateway: Gateway, address: string): Promise<GrpcListener> {
-    const { GrpcListener } = await import("./rpc/grpc_listener.ts");
-    const tls = tlsOf(this.#config);
-    try {
-      return await GrpcListener.listen({
-        hostname: parseAddress(address).host,
-        port: parseAddress(address).port,
-        gateway,
-        idleMsMax: this.#config.kafka.connections_max_idle_ms,
-        tls,
-      });
-    } catch (error) {
-      throw bindFailure(address, error, grpcSetting);
-    }
+    await listeners.startMetrics(monitoring);
   }
 
   async #createRegistry(loopStats: Record<"data" | "control", Float64Array>): Promise<Registry> {
@@ -258,7 +204,11 @@ class Node {
       quotas: this.#host.quotas,
       partitionBytes: (slot) => this.#host.bytesOf(slot),
       storeStats: () => this.#directory.log.stats(),
-      connections: () => this.#listener?.connectionCount ?? 0,
+      connections: () => this.#listeners?.kafka.connectionCount ?? 0,
+      certificateExpiries: () =>
+        new Map(
+          certificatesOf(this.#config).map(({ use, until }) => [use, Date.parse(until) / 1000]),
+        ),
       loopStats: loopStats,
     });
   }
@@ -311,25 +261,10 @@ class Node {
 
   announce(readyMs: number): void {
     const { server } = this.#config;
-    const address = this.#listener?.address ?? "";
-    const { certificates } = this.#config;
-    const [kafka, http] =
-      certificates === null
-        ? ["any Kafka client, no auth", "http"]
-        : [
-            `TLS, ${certificates.clientCa === null ? "no auth" : "client certificate required"}`,
-            "https",
-          ];
+    const address = this.#listeners?.address ?? "";
     process.stderr.write(
       `  Pyralog ${this.#version} · node ${server.node_id} · data in ${server.data_dir}\n\n` +
-        `  Kafka     ${address}        ${kafka}\n` +
-        (this.#http === null
-          ? ""
-          : `  HTTP      ${http}://${this.#http.address}   API reference at /docs\n`) +
-        (this.#grpc === null ? "" : `  gRPC      ${this.#grpc.address}\n`) +
-        (this.#metricsListener === null
-          ? ""
-          : `  Metrics   http://${this.#metricsListener.address}/metrics\n`) +
+        (this.#listeners?.describe() ?? "") +
         `  ready in ${readyMs.toFixed(0)} ms · press Ctrl-C to stop\n`,
     );
     this.#log.info("ready", { address, ms: Math.round(readyMs) });
@@ -344,18 +279,15 @@ class Node {
   reload(read: () => Config): void {
     try {
       const { config, applied, deferred, texts } = planReload(this.#config, read());
-      const { certificates, observability, kafka } = config;
-      if (certificates !== null && applied.includes("security.tls")) {
-        this.#listener?.renew(tlsOptions(certificates));
-        this.#http?.renew(tlsOptions(certificates));
-        this.#grpc?.renew(tlsOptions(certificates));
-        logCertificate(this.#log, certificates);
-      }
+      const { observability, peerCredentials } = config;
+      if (applied.includes("security.tls")) this.#listeners?.renewCertificates(config);
+      this.#dataPeers?.renew(peerCredentials);
+      this.#control.renew(peerCredentials);
+      logCertificates(this.#log, config);
       this.#config = config;
       this.#log.level(observability.log_level);
       this.#host.input({ kind: "configured", configs: texts });
-      if (this.#listener !== null) this.#listener.limits = limitsOf(config);
-      if (this.#http !== null) this.#http.idleMsMax = kafka.connections_max_idle_ms;
+      this.#listeners?.setLimits(config);
       this.#log.info("reloaded", {
         changed: applied.join(", ") || "nothing",
         ...(deferred.length > 0 && { needsRestart: deferred.join(", ") }),
@@ -377,15 +309,10 @@ class Node {
     if (this.#stopping) return;
     this.#stopping = true;
     if (this.#peerRequests !== null) this.#peerRequests.handler = null;
-    this.#listener?.stopAccepting();
-    this.#http?.stopAccepting();
-    this.#grpc?.stopAccepting();
+    this.#listeners?.stopAccepting();
     const deadline = Bun.nanoseconds() + drainMsMax * 1e6;
     while (!this.#isDrained() && Bun.nanoseconds() < deadline) await Bun.sleep(1);
-    this.#listener?.closeAll();
-    this.#http?.closeAll();
-    this.#grpc?.closeAll();
-    this.#metricsListener?.stop();
+    this.#listeners?.closeAll();
     this.#ticker.stop();
     await this.#control.stop();
     // Close the peers first, because replication writes need the store.
@@ -394,15 +321,12 @@ class Node {
     this.#directory.close(true);
     await this.#log.last("stopped");
     // Startup is still waiting for the registration and would never return.
-    if (this.#listener === null) process.exit(ExitCode.ok);
+    if (this.#listeners === null) process.exit(ExitCode.ok);
     this.#stop(ExitCode.ok);
   }
 
   #isDrained(): boolean {
-    const kafka = this.#listener?.finish() ?? true;
-    const http = this.#http?.finish() ?? true;
-    const grpc = this.#grpc?.finish() ?? true;
-    return kafka && http && grpc && (this.#dispatcher?.producesInFlight ?? 0) === 0;
+    return (this.#listeners?.finish() ?? true) && (this.#dispatcher?.producesInFlight ?? 0) === 0;
   }
 
   #tick(now: number, intervalMs: number): void {
@@ -414,8 +338,7 @@ class Node {
     if (now < this.#sweptAt + sweepMs) return;
     this.#sweptAt = now;
     this.#peerRequests?.checkLiveness();
-    this.#listener?.sweep(this.#host.now());
-    this.#http?.sweep(this.#host.now());
+    this.#listeners?.sweep(this.#host.now());
   }
 
   #logDiskState(isWritable: boolean): void {
@@ -464,38 +387,17 @@ function diskFailure(config: Config, number: number): string {
   return `a write or sync of the log in ${config.server.data_dir} failed (error ${number}). Nothing after the last durable position was acknowledged. Check the disk; the next start re-validates the log.`;
 }
 
-function logCertificate(log: Log, { cert }: Certificates): void {
-  const details = describeCertificate(cert);
-  if (details.until > new Date().toISOString()) return log.info("certificate", details);
+function certificatesOf({ certificates: client, peerCredentials: { tls: peer } }: Config) {
+  return Object.entries({ client, peer }).flatMap(([use, pair]) =>
+    pair === null ? [] : { use, ...describeCertificate(pair.cert) },
+  );
+}
+
+function logCertificates(log: Log, config: Config): void {
   const remedy = "replace the certificate file and send SIGHUP";
-  log.warn("certificate-expired", { ...details, remedy });
-}
-
-function limitsOf({ kafka }: Config): KafkaLimits {
-  const limit = connectionLimit();
-  return {
-    idleMsMax: kafka.connections_max_idle_ms,
-    connectionsMax: (nodeCount) => Math.min(connectionsMax, reserveForPeers(limit, nodeCount)),
-    bytesMax: kafka.socket_request_max_bytes,
-  };
-}
-
-function tlsOf({ certificates }: Config): ServerTls | null {
-  return certificates === null ? null : tlsOptions(certificates);
-}
-
-function listen(config: Config, host: Host): KafkaListener {
-  const { bind_addr, advertised_addr } = config.server;
-  try {
-    return new KafkaListener(host, {
-      hostname: parseAddress(bind_addr).host,
-      port: parseAddress(bind_addr).port,
-      advertised: advertised_addr === null ? null : parseAddress(advertised_addr),
-      limits: limitsOf(config),
-      tls: tlsOf(config),
-    });
-  } catch (error) {
-    throw bindFailure(bind_addr, error, "server.bind_addr=127.0.0.1:PORT");
+  for (const details of certificatesOf(config)) {
+    if (details.until > new Date().toISOString()) log.info("certificate", details);
+    else log.warn("certificate-expired", { ...details, remedy });
   }
 }
 
@@ -508,7 +410,7 @@ function listenForPeers(config: Config, host: Host, diskId: string, log: Log): D
   const self = { node: nodeId(node_id), disk: diskId, cluster: null, ...levels };
   try {
     return new DataPeers({
-      self: { ...self, secret: config.clusterSecret },
+      self: { ...self, ...config.peerCredentials },
       hostname: parseAddress(address).host,
       port: parseAddress(address).port,
       host,

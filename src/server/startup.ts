@@ -8,12 +8,13 @@ import { parseAddress } from "../base/address.ts";
 import { nodeId } from "../base/ids.ts";
 import type { Settings } from "../base/settings.ts";
 import { Directory, type Opened, type OpenFailure, resolveLibrary } from "../storage/storage.ts";
-import { type Config, ConfigError, loadConfig } from "./config/config.ts";
+import { type Config, loadConfig } from "./config/config.ts";
 import type { PeerConfig } from "./control/control_messages.ts";
 import type { ControlThread } from "./control/control_thread.ts";
 import { ExitCode, FatalError } from "./lifecycle/exit.ts";
 import { probePorts } from "./lifecycle/ports.ts";
 import { createLoopStats } from "./observability/event_loop_monitor.ts";
+import { ConfigError } from "./config/config_error.ts";
 
 /** Exists while `pyralog recover` replaces the contents of a data directory. */
 export const interruptedRecoveryFile = "RECOVERY_INTERRUPTED";
@@ -180,11 +181,11 @@ function openFailure(config: Config, failure: OpenFailure): FatalError {
 
 /** Returns null if the node has no peer listener. */
 function peersOf(config: Config): PeerConfig | null {
-  const { server, cluster, clusterSecret: secret } = config;
+  const { server, cluster, peerCredentials: credentials } = config;
   if (server.peer_addr === null) return null;
   return {
     ...parseAddress(server.peer_addr),
-    secret,
+    credentials,
     servers: cluster.bootstrap_servers.map(parseAddress),
   };
 }
@@ -208,6 +209,9 @@ export function settingsOf(config: Config, version: string, opened: Opened): Set
       allowsUnprotected: config.security.allow_everyone_if_no_acl_found,
     },
     copysetStrategy: config.replication.copyset_strategy,
+    isAuthenticationEnabled: [config.security, ...Object.values(config.listeners)].some(
+      ({ authentication }) => authentication !== null && authentication.length > 0,
+    ),
     // DescribeLogDirs names the directory by the absolute path that tools expect.
     kafka: new Map([...config.kafkaSettings, ["log.dirs", resolve(config.server.data_dir)]]),
     seed: [a, b, c, d],

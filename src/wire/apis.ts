@@ -20,6 +20,7 @@ import { LeaveGroup } from "../../proto/kafka/13_leave_group.ts";
 import { SyncGroup } from "../../proto/kafka/14_sync_group.ts";
 import { DescribeGroups } from "../../proto/kafka/15_describe_groups.ts";
 import { ListGroups } from "../../proto/kafka/16_list_groups.ts";
+import { SaslHandshake } from "../../proto/kafka/17_sasl_handshake.ts";
 import { ApiVersions } from "../../proto/kafka/18_api_versions.ts";
 import { CreateTopics } from "../../proto/kafka/19_create_topics.ts";
 import { DeleteTopics } from "../../proto/kafka/20_delete_topics.ts";
@@ -34,6 +35,7 @@ import { TxnOffsetCommit } from "../../proto/kafka/28_txn_offset_commit.ts";
 import { DescribeConfigs } from "../../proto/kafka/32_describe_configs.ts";
 import { AlterConfigs } from "../../proto/kafka/33_alter_configs.ts";
 import { DescribeLogDirs } from "../../proto/kafka/35_describe_log_dirs.ts";
+import { SaslAuthenticate } from "../../proto/kafka/36_sasl_authenticate.ts";
 import { CreatePartitions } from "../../proto/kafka/37_create_partitions.ts";
 import { DeleteGroups } from "../../proto/kafka/42_delete_groups.ts";
 import { ElectLeaders } from "../../proto/kafka/43_elect_leaders.ts";
@@ -41,6 +43,8 @@ import { IncrementalAlterConfigs } from "../../proto/kafka/44_incremental_alter_
 import { AlterPartitionReassignments } from "../../proto/kafka/45_alter_partition_reassignments.ts";
 import { ListPartitionReassignments } from "../../proto/kafka/46_list_partition_reassignments.ts";
 import { OffsetDelete } from "../../proto/kafka/47_offset_delete.ts";
+import { DescribeUserScramCredentials } from "../../proto/kafka/50_describe_user_scram_credentials.ts";
+import { AlterUserScramCredentials } from "../../proto/kafka/51_alter_user_scram_credentials.ts";
 import { DescribeQuorum } from "../../proto/kafka/55_describe_quorum.ts";
 import { UpdateFeatures } from "../../proto/kafka/57_update_features.ts";
 import { DescribeCluster } from "../../proto/kafka/60_describe_cluster.ts";
@@ -71,6 +75,7 @@ export const apis = {
   SyncGroup,
   DescribeGroups,
   ListGroups,
+  SaslHandshake,
   ApiVersions,
   CreateTopics,
   DeleteTopics,
@@ -88,6 +93,7 @@ export const apis = {
   DescribeConfigs,
   AlterConfigs,
   DescribeLogDirs,
+  SaslAuthenticate,
   CreatePartitions,
   DeleteGroups,
   ElectLeaders,
@@ -97,6 +103,8 @@ export const apis = {
   OffsetDelete,
   DescribeClientQuotas,
   AlterClientQuotas,
+  DescribeUserScramCredentials,
+  AlterUserScramCredentials,
   DescribeQuorum,
   UpdateFeatures,
   DescribeCluster,

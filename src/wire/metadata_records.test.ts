@@ -23,6 +23,7 @@ const registration = {
   node: nodeId(3),
   host: "h",
   port: 9092,
+  listeners: [],
   peerHost: "p",
   peerPort: 9192,
   dataPort: 9193,
@@ -56,6 +57,7 @@ const samples: readonly MetadataRecord[] = [
   { kind: "cluster", clusterId: "AAAAAAAAAAAAAAAAAAAAAQ" },
   { kind: "feature-level", level: 1 },
   { kind: "register", ...registration },
+  { kind: "user", name: "alice", credentials: [] },
   {
     kind: "topic",
     pendingReplicationFactor: 0,

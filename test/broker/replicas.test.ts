@@ -38,6 +38,8 @@ function cluster(): ScriptedNode {
       kind: "register",
       ...{ node: nodeId(other), host: `h${other}`, port: 9092, rack: "r" },
       ...{
+        listeners: [],
+        bootstrapUsers: [],
         peerHost: `p${other}`,
         peerPort: 9192,
         dataPort: 9193,

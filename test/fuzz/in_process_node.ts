@@ -140,9 +140,13 @@ export class InProcessNode {
       peer as unknown as KafkaSocket,
       this.pool,
       new RequestBudget(),
-      null,
-      requestBytesMax,
-      false,
+      {
+        listener: undefined,
+        advertised: null,
+        bytesMax: requestBytesMax,
+        isPlaintext: false,
+        sasl: null,
+      },
     );
   }
 

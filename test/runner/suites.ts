@@ -116,6 +116,12 @@ export const suites: readonly Suite[] = [
     "test/chaos/{flips,history}.test.ts",
     library,
   ),
+  plain.files(
+    "authentication",
+    "logins, listeners and peer TLS",
+    "test/authentication",
+    executable,
+  ),
   plain.files("server", "startup, shutdown, reload and TLS", "test/server", executable),
   system.files("release", "archive and packaging", "test/release", {
     ...machine,

@@ -17,7 +17,7 @@ function load(toml: string): Config {
     file: "node.toml",
     set: [],
     env: {},
-    readFile: (path) => (path === "node.toml" ? toml : `contents of ${path}`),
+    readFile: (path) => (path === "node.toml" ? toml : `the contents of ${path}`),
     warn: (warning) => expect.unreachable(warning),
   });
 }
@@ -31,6 +31,6 @@ test("config: the cluster example is valid, and needs its [security] section", (
   const config = load(toml);
   expect(config.cluster.bootstrap_servers).toContain(config.server.peer_addr ?? "");
   expect(config.replication).toMatchObject({ replication_factor: 3, write_quorum: 2 });
-  expect(config.clusterSecret).toBe("contents of /etc/pyralog/secret");
+  expect(config.peerCredentials.secrets).toEqual(["the contents of /etc/pyralog/secret"]);
   expect(() => load(toml.slice(0, toml.indexOf("[security]")))).toThrow("has no TLS");
 });

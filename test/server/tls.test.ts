@@ -157,7 +157,7 @@ test("[system] server: SIGHUP rejects a mismatched key and keeps the old certifi
   expect(status).toBe("200");
 });
 
-test("[system] server: certificates are validated, and a valid one allows non-loopback listeners", async () => {
+test("[system] server: certificates are validated, and TLS with authentication allows non-loopback listeners", async () => {
   const text = (path: string) => readFileSync(path, "utf8");
   const [cert, key, other] = [text(first.cert), text(first.key), text(second.key)];
   expect(certificatesProblem({ cert, key, clientCa: null })).toBeNull();
@@ -169,7 +169,12 @@ test("[system] server: certificates are validated, and a valid one allows non-lo
   );
   expect(certificatesProblem({ cert, key, clientCa: key })).toContain("client_ca contains no");
   const pair = [`security.tls.cert=${first.cert}`, `security.tls.key=${first.key}`];
-  const all = ["server.bind_addr=0.0.0.0:9092", "server.http_addr=0.0.0.0:8080", ...pair];
+  const all = [
+    "server.bind_addr=0.0.0.0:9092",
+    "server.http_addr=0.0.0.0:8080",
+    "security.authentication=PLAIN",
+    ...pair,
+  ];
   const checked = await cli(["config", "check", ...all.flatMap((each) => ["--set", each])]);
   expect(checked).toMatchObject({ code: 0, err: "the configuration is valid\n" });
 });

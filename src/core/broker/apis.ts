@@ -17,6 +17,7 @@ import { leaveGroup } from "./api/13_leave_group.ts";
 import { syncGroup } from "./api/14_sync_group.ts";
 import { describeGroups } from "./api/15_describe_groups.ts";
 import { listGroups } from "./api/16_list_groups.ts";
+import { saslHandshake } from "./api/17_sasl_handshake.ts";
 import { apiVersions } from "./api/18_api_versions.ts";
 import { createTopics } from "./api/19_create_topics.ts";
 import { deleteTopics } from "./api/20_delete_topics.ts";
@@ -34,6 +35,7 @@ import { deleteAcls } from "./api/31_delete_acls.ts";
 import { describeConfigs } from "./api/32_describe_configs.ts";
 import { alterConfigs } from "./api/33_alter_configs.ts";
 import { describeLogDirs } from "./api/35_describe_log_dirs.ts";
+import { saslAuthenticate } from "./api/36_sasl_authenticate.ts";
 import { createPartitions } from "./api/37_create_partitions.ts";
 import { deleteGroups } from "./api/42_delete_groups.ts";
 import { electLeaders } from "./api/43_elect_leaders.ts";
@@ -43,6 +45,8 @@ import { listPartitionReassignments } from "./api/46_list_partition_reassignment
 import { offsetDelete } from "./api/47_offset_delete.ts";
 import { describeClientQuotas } from "./api/48_describe_client_quotas.ts";
 import { alterClientQuotas } from "./api/49_alter_client_quotas.ts";
+import { describeUserScramCredentials } from "./api/50_describe_user_scram_credentials.ts";
+import { alterUserScramCredentials } from "./api/51_alter_user_scram_credentials.ts";
 import { describeQuorum } from "./api/55_describe_quorum.ts";
 import { updateFeatures } from "./api/57_update_features.ts";
 import { describeCluster } from "./api/60_describe_cluster.ts";
@@ -75,6 +79,7 @@ export const handlers: readonly ApiHandler[] = [
   syncGroup,
   describeGroups,
   listGroups,
+  saslHandshake,
   apiVersions,
   createTopics,
   deleteTopics,
@@ -92,6 +97,7 @@ export const handlers: readonly ApiHandler[] = [
   describeConfigs,
   alterConfigs,
   describeLogDirs,
+  saslAuthenticate,
   createPartitions,
   deleteGroups,
   electLeaders,
@@ -101,6 +107,8 @@ export const handlers: readonly ApiHandler[] = [
   offsetDelete,
   describeClientQuotas,
   alterClientQuotas,
+  describeUserScramCredentials,
+  alterUserScramCredentials,
   describeQuorum,
   updateFeatures,
   describeCluster,

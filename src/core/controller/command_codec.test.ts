@@ -25,8 +25,35 @@ const result = { code: -1, message: "no" };
 const done = { code: 0, message: null };
 
 const commands: ByKind<Command> = {
+  "alter-users": {
+    users: [
+      {
+        name: "alice",
+        deletions: [2],
+        credentials: [
+          {
+            mechanism: 1,
+            iterations: 4096,
+            salt: Uint8Array.of(1),
+            storedKey: Uint8Array.of(2),
+            serverKey: Uint8Array.of(3),
+          },
+        ],
+      },
+    ],
+  },
   register: {
-    ...{ node, host: "h", port: 9092, peerHost: "p", peerPort: 7070, dataPort: 7071, rack: null },
+    ...{
+      node,
+      host: "h",
+      port: 9092,
+      listeners: [],
+      bootstrapUsers: [],
+      peerHost: "p",
+      peerPort: 7070,
+      dataPort: 7071,
+      rack: null,
+    },
     ...{
       version: "test",
       featureLevelMax: 1,
@@ -129,6 +156,7 @@ const commands: ByKind<Command> = {
 
 const created = { name: "t", id: topic, partitions: 3, replicationFactor: 2 };
 const outcomes: ByKind<Outcome> = {
+  "alter-users": { changes: [{ code: 91, message: "no" }] },
   register: { result },
   "alter-isr": {},
   "create-topics": {

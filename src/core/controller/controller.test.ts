@@ -65,6 +65,8 @@ const register: Command = {
   node: nodeId(1),
   host: "h",
   port: 1,
+  listeners: [],
+  bootstrapUsers: [],
   peerHost: "127.0.0.1",
   peerPort: 0,
   dataPort: 0,

@@ -21,7 +21,16 @@ test("membership: a returned node regains its leaderships once, after a delay", 
     for (const record of plan(image, command, random).records) image.apply(record, image.index + 1);
   };
   for (const id of [1, 2, 3]) {
-    const addresses = { host: "h", port: 1, peerHost: "h", peerPort: 1, dataPort: 1, rack: null };
+    const addresses = {
+      host: "h",
+      port: 1,
+      listeners: [],
+      bootstrapUsers: [],
+      peerHost: "h",
+      peerPort: 1,
+      dataPort: 1,
+      rack: null,
+    };
     const lost = { version: "test", featureLevelMax: 1, failedBoot: 0, lostCache: false };
     const disk = { ...lost, diskId: `d${id}`, bootId: id, bootCount: 1, logPosition: 0, clusterId };
     run({ kind: "register", node: nodeId(id), ...addresses, ...disk });

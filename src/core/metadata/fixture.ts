@@ -46,6 +46,8 @@ export class MetadataFixture {
       node: nodeId(node),
       host: "127.0.0.1",
       port: 9092,
+      listeners: [],
+      bootstrapUsers: [],
       peerHost: "127.0.0.1",
       peerPort: 0,
       dataPort: 0,

@@ -1,6 +1,8 @@
 // Validates the listeners' certificate at startup and on reload. A mismatched key would otherwise
 // show up only as failed client handshakes.
 
+import { assert } from "../../base/assert.ts";
+
 /** PEM-encoded. */
 export interface Certificates {
   readonly cert: string;
@@ -30,6 +32,29 @@ export function certificatesProblem({ cert, key, clientCa }: Certificates): stri
   return null;
 }
 
+const serverAuth = "1.3.6.1.5.5.7.3.1";
+const clientAuth = "1.3.6.1.5.5.7.3.2";
+
+/** Returns why peers that trust `ca` would reject this certificate chain, or null. */
+export function peerCertificateProblem(cert: string, ca: string): string | null {
+  const { X509Certificate } = process.getBuiltinModule("node:crypto");
+  const split = (pem: string) =>
+    pem
+      .split("-----BEGIN CERTIFICATE-----")
+      .slice(1)
+      .map((rest) => new X509Certificate(`-----BEGIN CERTIFICATE-----${rest}`));
+  try {
+    const [chain, authorities] = [split(cert), split(ca)];
+    if (!chain.some((each) => authorities.some(({ publicKey }) => each.verify(publicKey))))
+      return "is not signed by a CA in peer_ca. Add the CA on all nodes before you replace a certificate";
+    const usages = chain[0]?.keyUsage ?? [serverAuth, clientAuth];
+    if (usages.includes(serverAuth) && usages.includes(clientAuth)) return null;
+    return "needs the extended key usages serverAuth and clientAuth for peer connections. Reissue it, or set peer_cert and peer_key";
+  } catch {
+    return "or peer_ca contains a malformed certificate";
+  }
+}
+
 /** Returns the certificate's names and expiration time, for the log. */
 export function describeCertificate(cert: string): { names: string; until: string } {
   const { X509Certificate } = process.getBuiltinModule("node:crypto");
@@ -46,8 +71,15 @@ export interface ServerTls {
   readonly rejectUnauthorized?: boolean;
 }
 
-export function tlsOptions(certificates: Certificates): ServerTls {
+/** Returns null for a plaintext listener. */
+export function tlsOptions(
+  certificates: Certificates | null,
+  mode: "off" | "on" | "mutual",
+): ServerTls | null {
+  if (mode === "off") return null;
+  assert(certificates !== null, "a TLS listener has a certificate");
   const { cert, key, clientCa } = certificates;
-  if (clientCa === null) return { cert, key };
+  if (mode === "on") return { cert, key };
+  assert(clientCa !== null, "a mutual TLS listener has a client CA");
   return { cert, key, ca: clientCa, requestCert: true, rejectUnauthorized: true };
 }

@@ -2,8 +2,9 @@
 
 import { expect, test } from "bun:test";
 import { hostname } from "node:os";
-import { type Config, ConfigError, describeDefault, loadConfig } from "./config.ts";
+import { type Config, describeDefault, loadConfig } from "./config.ts";
 import { configKeys, keyByPath } from "./config_keys.ts";
+import { ConfigError } from "./config_error.ts";
 
 interface Sources {
   readonly toml?: string;
@@ -211,7 +212,7 @@ test("server: a setting without effect is accepted with a warning", () => {
 test("server: a plaintext listener outside loopback must be allowed explicitly", () => {
   for (const host of ["0.0.0.0", "[::]", "node1.example.net", "128.0.0.1"]) {
     const error = problem({ set: [`server.bind_addr=${host}:9092`] });
-    expect(error.message).toContain('bind_addr = "127.0.0.1:9092"');
+    expect(error.message).toContain("bind it to 127.0.0.1:9092");
     expect(error.message).toContain('insecure_listeners = ["kafka"]');
     expect(error.message).toContain('tls = { cert = "node.pem", key = "node.key" }');
   }
@@ -252,7 +253,7 @@ test("server: TLS needs both files, and says which one is wrong", () => {
   };
   const input = { file: null, set: [cert, key], env: {}, readFile, warn: () => {} };
   expect(() => loadConfig(input)).toThrow(
-    "security.tls.cert: cannot read n.pem: there is no such file. To generate a self-signed pair:\n  openssl req",
+    'security.tls.cert: cannot read n.pem: there is no such file. Correct the path, or generate the files with "pyralog init --tls"',
   );
 });
 
@@ -319,11 +320,16 @@ test("server: replication factor 1 in a cluster causes a warning", () => {
 test("server: peers outside loopback need a secret, which is never printed", () => {
   const open = ["server.peer_addr=0.0.0.0:7070"];
   expect(problem({ set: open }).message).toContain("set the same cluster.secret");
-  expect(load({ set: [...open, "cluster.secret=x"] }).config.clusterSecret).toBe("x");
+  const secret = crypto.randomUUID();
+  const set = [...open, `cluster.secret=${secret}`];
+  expect(problem({ set }).message).toContain("has no TLS");
+  const { config } = load({ set: [...set, "security.insecure_listeners=peer"] });
+  expect(config.peerCredentials.secrets).toEqual([secret]);
   expect(problem({ set: ["cluster.secret=x", "cluster.secret_file=y"] }).message).toContain(
     "mutually exclusive",
   );
-  expect(problem({ set: ["cluster.secret="] }).message).toContain("empty");
+  for (const weak of ["", secret.slice(0, 31), "ab".repeat(32), `${secret}\nx`])
+    expect(problem({ set: [`cluster.secret=${weak}`] }).message).toContain("too weak");
   expect(keyByPath.get("cluster.secret")?.isSecret).toBe(true);
 });
 
@@ -351,8 +357,8 @@ test.each([
   const set = [
     `server.bind_addr=${bind}:9092`,
     `server.peer_addr=${peer}:7070`,
-    "cluster.secret=x",
-    "security.insecure_listeners=kafka",
+    `cluster.secret=${crypto.randomUUID()}`,
+    "security.insecure_listeners=kafka,peer",
   ];
   expect(load({ set }).config.kafkaSettings.get("advertised.listeners")).toBe(
     `PLAINTEXT://${advertised}:9092`,

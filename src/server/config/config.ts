@@ -4,25 +4,33 @@
 
 import { hostname } from "node:os";
 import { parse, TomlError } from "smol-toml";
-import {
-  type Address,
-  formatAddress,
-  isLoopback,
-  isWildcard,
-  parseAddress,
-} from "../../base/address.ts";
+import { type Address, formatAddress, isWildcard, parseAddress } from "../../base/address.ts";
 import {
   brokerConfigByName,
   brokerConfigNames,
   validateStaticBrokerConfig,
   numberOf,
 } from "../../core/metadata/metadata.ts";
-import { configKeys, keyByPath, type Sections, sectionsOf } from "./config_keys.ts";
-import { type Certificates, certificatesProblem } from "./certificates.ts";
+import { ConfigError, type Location, noLocation, readProblem } from "./config_error.ts";
+import {
+  configKeys,
+  keyByPath,
+  keyOf,
+  listenerKeys,
+  type ListenerSection,
+  listenerSectionsOf,
+  type Sections,
+  sectionsOf,
+} from "./config_keys.ts";
+import {
+  type ListenerConfig,
+  resolveListeners,
+  securityProtocolOf,
+  validateListeners,
+} from "./listeners.ts";
+import { readSecurity, type SecurityConfig } from "./security.ts";
 import { nearest } from "../../base/suggestion.ts";
 import { configWarning } from "../../base/ineffective_configs.ts";
-
-export const metricsHost = "127.0.0.1";
 
 /** The `[kafka]` settings that the server applies. The core applies the rest. */
 const serverKafkaNames = [
@@ -39,11 +47,11 @@ export const listenerLimits: ReadonlySet<string> = new Set([
   "socket.request.max.bytes",
 ]);
 
-export interface Config extends Sections {
-  /** The contents of the `[security.tls]` files; null for plaintext listeners. */
-  readonly certificates: Certificates | null;
-  /** Authenticates peers. If null, only loopback peers are trusted. */
-  readonly clusterSecret: string | null;
+export interface Config extends Sections, SecurityConfig {
+  /** The `[listeners.NAME]` sections as written. */
+  readonly listeners: Readonly<Record<string, ListenerSection>>;
+  /** Every enabled client listener, with the defaults applied. */
+  readonly clientListeners: readonly ListenerConfig[];
   readonly kafka: { readonly [K in (typeof serverKafkaNames)[number]]: number };
   /** The explicit `[kafka]` settings as text, by Kafka name ("num.partitions"). */
   readonly kafkaSettings: ReadonlyMap<string, string>;
@@ -59,36 +67,10 @@ export interface ConfigInput {
   readonly warn: (line: string) => void;
 }
 
-/** The configuration cannot be used. The process exits with 2. */
-export class ConfigError extends Error {
-  override readonly name = "ConfigError";
-  readonly file: string | null;
-  readonly line: number | null;
-  readonly column: number | null;
-
-  constructor(message: string, location: Location = noLocation) {
-    super(
-      location.file === null
-        ? message
-        : `${location.file}:${location.line}:${location.column}: ${message}`,
-    );
-    this.file = location.file;
-    this.line = location.line;
-    this.column = location.column;
-  }
-}
-
-interface Location {
-  readonly file: string | null;
-  readonly line: number | null;
-  readonly column: number | null;
-}
-
-const noLocation: Location = { file: null, line: null, column: null };
-
 /** PYRALOG_ variables that are not settings. */
 const otherVariables = new Set([
   ...["PYRALOG_BOOTSTRAP", "PYRALOG_HTTP", "PYRALOG_PROFILE"],
+  ...["PYRALOG_USER", "PYRALOG_PASSWORD", "PYRALOG_TOKEN"],
   ...["PYRALOG_NATIVE_LIB", "PYRALOG_TRACE_FFI", "PYRALOG_ZIG"],
 ]);
 
@@ -147,6 +129,13 @@ const pathByVariable: ReadonlyMap<string, string> = new Map([
   ["PYRALOG_NODE_ID", "server.node_id"],
 ]);
 
+/** PYRALOG_LISTENERS_EXTERNAL_BIND_ADDR sets listeners.external.bind_addr. */
+function listenerPathOf(variable: string): string | undefined {
+  const pattern = new RegExp(`^pyralog_listeners_(.+)_(${Object.keys(listenerKeys).join("|")})$`);
+  const match = pattern.exec(variable.toLowerCase());
+  return match === null ? undefined : `listeners.${match[1]}.${match[2]}`;
+}
+
 /** The source of a value (a file, a variable or "--set") and the key as it was written. */
 export interface Origin {
   readonly source: string;
@@ -174,13 +163,13 @@ class ConfigBuilder {
       this.origins.set(path, { source, key: rawPath });
       return;
     }
-    const key = keyByPath.get(path);
+    const key = keyOf(path);
     if (key === undefined)
       throw new ConfigError(`unknown setting "${rawPath}"${hint(rawPath)}`, location);
     const read = key.read(fromText && typeof raw === "string" ? key.fromText(raw) : raw);
     if (read.kind === "invalid") {
       throw new ConfigError(
-        `${rawPath} must be ${read.expected}, not ${formatValue(raw)}`,
+        `${rawPath} must be ${read.expected}${key.isSecret ? "" : `, not ${formatValue(raw)}`}`,
         location,
       );
     }
@@ -244,6 +233,8 @@ function formatValue(raw: unknown): string {
 }
 
 function hint(rawPath: string): string {
+  if (rawPath.startsWith("listeners."))
+    return `; [listeners.NAME] takes ${Object.keys(listenerKeys).join(", ")}, and NAME has lowercase letters, digits and "_"`;
   const dotted = rawPath.replace(
     /^kafka\.(.*)$/s,
     (_, name: string) => `kafka.${name.replaceAll(".", "_")}`,
@@ -318,13 +309,16 @@ export function locate(file: string, text: string, path: readonly string[]): Loc
 /** smol-toml reports the position, and Bun's parser has the clearer message. */
 function syntaxError(file: string, text: string, error: TomlError): ConfigError {
   let message = error.message.split("\n")[0]?.replace("Invalid TOML document: ", "") ?? "";
+  const location = { file, line: error.line, column: error.column };
+  const next = `Correct it, then: pyralog config check ${file}`;
+  // The excerpt and Bun's message both quote the file.
+  if (/^[^#\n]*(secret|password|token)(?!_file)/im.test(text))
+    return new ConfigError(`${message}. ${next}`, location);
   try {
     Bun.TOML.parse(text);
   } catch (other) {
     if (other instanceof Error) message = other.message.replace("TOML Parse error: ", "");
   }
-  const location = { file, line: error.line, column: error.column };
-  const next = `Correct it, then: pyralog config check ${file}`;
   return new ConfigError(`${message}\n\n${error.codeblock.trimEnd()}\n\n${next}`, location);
 }
 
@@ -358,7 +352,7 @@ function readEnvironment(input: ConfigInput, rawPath: ConfigBuilder): void {
   for (const [name, text] of Object.entries(input.env)) {
     if (!name.startsWith("PYRALOG_") || otherVariables.has(name)) continue;
     if (text === undefined || text === "") continue;
-    const path = pathByVariable.get(name);
+    const path = pathByVariable.get(name) ?? listenerPathOf(name);
     if (path === undefined) {
       const best = nearest(name, pathByVariable.keys());
       input.warn(`${name} is not a known setting${best === null ? "" : `; did you mean ${best}?`}`);
@@ -404,16 +398,25 @@ export function advertisedAddress({
   advertised_addr,
   bind_addr,
   peer_addr,
-}: Sections["server"]): Address {
+}: Pick<Sections["server"], "advertised_addr" | "bind_addr" | "peer_addr">): Address {
   const { host, port } = parseAddress(advertised_addr ?? bind_addr);
   if (!isWildcard(host)) return { host, port };
   const peerHost = parseAddress(peer_addr ?? bind_addr).host;
   return { host: !isWildcard(peerHost) && covers(host, peerHost) ? peerHost : hostname(), port };
 }
 
+/** Like `advertisedAddress`, for any Kafka listener. */
+export function advertisedAddressOf({ server }: Sections, listener: ListenerConfig): Address {
+  return advertisedAddress({
+    ...server,
+    bind_addr: listener.address,
+    advertised_addr: listener.advertised,
+  });
+}
+
 /** Validates constraints between settings. */
 function validate(rawPath: Sections, kafka: ReadonlyMap<string, string>): void {
-  const { cluster, replication, raft, security } = rawPath;
+  const { cluster, replication, raft } = rawPath;
   const replicas: readonly (readonly [string, number])[] = [
     ["replication.replication_factor", replication.replication_factor],
     [
@@ -447,8 +450,6 @@ function validate(rawPath: Sections, kafka: ReadonlyMap<string, string>): void {
       `replication.read_quorum must be replication_factor - write_quorum + 1, which is ${derived}, not ${replication.read_quorum}; remove it`,
     );
   }
-  rejectPortConflicts(rawPath);
-  if (security.tls.cert === null) rejectInsecureListeners(rawPath);
 }
 
 /** Returns the replication listener's address. The default is the peer port + 1. */
@@ -462,15 +463,11 @@ export function replicationAddress({
 }
 
 /** Without this check, the bind error would blame another process. */
-function rejectPortConflicts({ server, observability }: Sections): void {
-  const { metrics_port } = observability;
+function rejectPortConflicts({ server }: Sections, clients: readonly ListenerConfig[]): void {
   const listeners = [
-    ["server.bind_addr", server.bind_addr],
-    ["server.http_addr", server.http_addr],
-    ["server.grpc_addr", server.grpc_addr],
+    ...clients.map(({ setting, address }) => [setting, address] as const),
     ["server.peer_addr", server.peer_addr],
     ["server.replication_addr", replicationAddress(server)],
-    ["observability.metrics_port", metrics_port === null ? null : `${metricsHost}:${metrics_port}`],
   ] as const;
   const bound: (readonly [name: string, address: string])[] = [];
   for (const [name, address] of listeners) {
@@ -493,106 +490,36 @@ function covers(bound: string, host: string): boolean {
   return bound === host || (isWildcard(bound) && (bound.includes(":") || !host.includes(":")));
 }
 
-/** Validates the cluster settings and returns the secret, if any. */
-function clusterSecretOf({ server, cluster }: Sections, input: ConfigInput): string | null {
-  const { bootstrap_servers, secret, secret_file } = cluster;
-  if (bootstrap_servers.length > 0 && server.peer_addr === null)
+function validateCluster(
+  { server, cluster }: Sections,
+  listeners: readonly ListenerConfig[],
+): void {
+  if (cluster.bootstrap_servers.length === 0) return;
+  if (server.peer_addr === null)
     throw new ConfigError(
       'cluster.bootstrap_servers requires a peer listener: set server.peer_addr, such as "127.0.0.1:7070"',
     );
-  if (bootstrap_servers.length > 0 && port(server.advertised_addr ?? server.bind_addr) === 0)
-    throw new ConfigError(
-      `server.bind_addr = "${server.bind_addr}" picks a random port, but a cluster member must advertise a fixed one; specify a port`,
-    );
-  if (secret !== null && secret_file !== null)
-    throw new ConfigError("cluster.secret and cluster.secret_file are mutually exclusive");
-  const found = secret_file === null ? secret : readSecret(secret_file, input);
-  if (found === "") throw new ConfigError("the cluster secret is empty");
-  for (const name of ["peer_addr", "replication_addr"] as const) {
-    const address = server[name];
-    if (found !== null || address === null || isLoopback(parseAddress(address).host)) continue;
-    throw new ConfigError(
-      `server.${name} = "${address}" is reachable from the network, so peers must authenticate: set the same cluster.secret (or secret_file) on all nodes`,
-    );
-  }
-  return found;
-}
-
-function readSecret(path: string, input: ConfigInput): string {
-  try {
-    return input.readFile(path).trim();
-  } catch (error) {
-    throw new ConfigError(`cluster.secret_file: cannot read ${path}: ${readProblem(error)}`);
-  }
-}
-
-/** A plaintext listener outside loopback must be listed in security.insecure_listeners. */
-function rejectInsecureListeners({ server, security }: Sections): void {
-  const listeners = [
-    ["kafka", "bind_addr", server.bind_addr],
-    ["http", "http_addr", server.http_addr],
-    ["grpc", "grpc_addr", server.grpc_addr],
-  ] as const;
-  const open = listeners.flatMap(([listener, name, address]) => {
-    if (address === null || isLoopback(parseAddress(address).host)) return [];
-    return security.insecure_listeners.includes(listener) ? [] : [{ listener, name, address }];
-  });
-  const [first] = open;
-  if (first === undefined) return;
-  const local = open.map(({ name, address }) => `  ${name} = "127.0.0.1:${port(address)}"\n`);
-  const allowed = [...security.insecure_listeners, ...open.map(({ listener }) => listener)];
-  throw new ConfigError(
-    `server.${first.name} = "${first.address}" is open to anyone on the network and has no TLS.\n` +
-      'To enable TLS:\n  [security]\n  tls = { cert = "node.pem", key = "node.key" }\n' +
-      `To accept local connections only:\n  [server]\n${local.join("")}` +
-      "To allow plaintext anyway:\n" +
-      `  [security]\n  insecure_listeners = ${JSON.stringify(allowed).replaceAll(",", ", ")}`,
-  );
-}
-
-function certificatesOf({ security }: Sections, input: ConfigInput): Certificates | null {
-  const { cert, key, client_ca } = security.tls;
-  if (cert === null && key === null && client_ca === null) return null;
-  if (cert === null || key === null) {
-    const missing = cert === null ? "cert" : "key";
-    throw new ConfigError(
-      `security.tls.${missing} is missing: TLS needs both a certificate and its key`,
-    );
-  }
-  const read = (name: string, path: string): string => {
-    try {
-      return input.readFile(path);
-    } catch (error) {
+  for (const { protocol, setting, address, advertised } of listeners)
+    if (protocol === "kafka" && port(advertised ?? address) === 0)
       throw new ConfigError(
-        `security.tls.${name}: cannot read ${path}: ${readProblem(error)}. To generate a self-signed pair:\n` +
-          `  openssl req -x509 -newkey rsa:2048 -nodes -days 90 -subj /CN=localhost -addext subjectAltName=DNS:localhost,IP:127.0.0.1 -out ${cert} -keyout ${key}`,
+        `${setting} = "${address}" picks a random port, but a cluster member must advertise a fixed one; specify a port`,
       );
-    }
-  };
-  const certificates = {
-    cert: read("cert", cert),
-    key: read("key", key),
-    clientCa: client_ca === null ? null : read("client_ca", client_ca),
-  };
-  const problem = certificatesProblem(certificates);
-  if (problem === null) return certificates;
-  const files = [cert, key, ...(client_ca === null ? [] : [client_ca])].join(", ");
-  throw new ConfigError(`security.tls: ${problem}. Correct the files (${files})`);
-}
-
-function readProblem(error: unknown): string {
-  const code = error instanceof Error && "code" in error ? error.code : null;
-  return code === "ENOENT" ? "there is no such file" : String(error);
 }
 
 /** Kafka configs that are derived from Pyralog settings, so that Kafka's tools can show them. */
-function derivedKafka(rawPath: Sections): readonly (readonly [string, string])[] {
-  const { bind_addr, data_dir } = rawPath.server;
-  const protocol = rawPath.security.tls.cert === null ? "PLAINTEXT" : "SSL";
+function derivedKafka(
+  values: Sections,
+  listeners: readonly ListenerConfig[],
+): readonly (readonly [string, string])[] {
+  const kafka = listeners.filter(({ protocol }) => protocol === "kafka");
+  const nameOf = (each: ListenerConfig): string =>
+    each.name === "kafka" ? securityProtocolOf(each) : each.name.toUpperCase();
+  const list = (addressOf: (each: ListenerConfig) => string): string =>
+    kafka.map((each) => `${nameOf(each)}://${addressOf(each)}`).join(",");
   return [
-    ["listeners", `${protocol}://${bind_addr}`],
-    ["advertised.listeners", `${protocol}://${formatAddress(advertisedAddress(rawPath.server))}`],
-    ["log.dirs", data_dir],
+    ["listeners", list(({ address }) => address)],
+    ["advertised.listeners", list((each) => formatAddress(advertisedAddressOf(values, each)))],
+    ["log.dirs", values.server.data_dir],
   ];
 }
 
@@ -612,15 +539,22 @@ export function explainConfig(input: ConfigInput): {
   rawPath.applyReplicationDefaults();
   const values = sectionsOf(rawPath.values);
   validate(values, rawPath.kafka);
-  for (const [name, text] of derivedKafka(values)) rawPath.kafka.set(name, text);
+  const listeners = listenerSectionsOf(rawPath.values);
+  const clientListeners = resolveListeners(values, listeners);
+  rejectPortConflicts(values, clientListeners);
+  validateCluster(values, clientListeners);
+  const security = readSecurity(values, input.readFile);
+  validateListeners(values, clientListeners, input.warn);
+  for (const [name, text] of derivedKafka(values, clientListeners)) rawPath.kafka.set(name, text);
   const number = (snake: string): number => {
     const name = kafkaPaths.get(`kafka.${snake}`) ?? "";
     return numberOf(rawPath.kafka.get(name) ?? brokerConfigByName.get(name)?.default ?? "");
   };
   const config = {
     ...values,
-    certificates: certificatesOf(values, input),
-    clusterSecret: clusterSecretOf(values, input),
+    ...security,
+    listeners,
+    clientListeners,
     kafka: {
       connections_max_idle_ms: number("connections_max_idle_ms"),
       log_retention_check_interval_ms: number("log_retention_check_interval_ms"),

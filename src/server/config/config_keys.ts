@@ -5,6 +5,7 @@
 import { isWildcard, parseAddress } from "../../base/address.ts";
 import { copysetStrategies, type CopysetStrategy } from "../../base/copyset.ts";
 import { stagingBytesMin, segmentBytesMin, stagingBytes } from "../../base/limits.ts";
+import { saslMechanisms } from "../../base/sasl.ts";
 
 /** The result of validating one value. */
 export type Parsed<T> =
@@ -259,7 +260,36 @@ function strategy(documentation: string): Key<CopysetStrategy> {
 }
 
 const port: Range = { min: 0, max: 65_535 };
-const listeners = ["kafka", "http", "grpc", "peer", "metrics"];
+
+function nonEmptyText(fallback: string, documentation: string): Key<string> {
+  return key(fallback, documentation, {}, (raw) =>
+    typeof raw === "string" && raw !== "" ? value(raw) : invalid("a non-empty string"),
+  );
+}
+
+function authentication(documentation: string): Key<readonly string[]> {
+  const methods: readonly string[] = [...saslMechanisms, "mTLS"];
+  const expected = `a list of ${methods.map((each) => `"${each}"`).join(", ")}`;
+  return list(documentation, (text) => methods.includes(text), expected);
+}
+
+/** Null until it is set. */
+function optional<T>(base: Key<T>): Key<T | null> {
+  return { ...base, default: null };
+}
+
+/** The keys of a `[listeners.NAME]` section. */
+export const listenerKeys = {
+  bind_addr: optionalAddress(
+    "Address of an additional Kafka listener. The sections kafka, http, grpc and metrics configure the built-in listeners and take no addresses.",
+  ),
+  advertised_addr: advertisedAddress("Address that clients of this listener receive in metadata."),
+  tls: optional(
+    boolean(false, "Whether the listener uses TLS. By default it does if there is a certificate."),
+  ),
+  authentication: optional(authentication("Replaces security.authentication for this listener.")),
+} as const;
+export type ListenerSection = Values<typeof listenerKeys>;
 
 export const configKeys = {
   server: {
@@ -295,10 +325,12 @@ export const configKeys = {
       'a list of addresses such as ["node1:7070"]',
     ),
     secret: optionalText(
-      "Shared secret that authenticates the nodes. Required unless all peers use loopback.",
-      { isSecret: true },
+      "Shared secret that authenticates the nodes: at least 32 random characters. Required unless all peers use loopback.",
+      { isSecret: true, reloadable: true },
     ),
-    secret_file: optionalFile("File that contains the cluster secret.", { reloadable: false }),
+    secret_file: optionalFile(
+      "File that contains the cluster secret. During a rotation it has two lines, and nodes connect if they share either secret.",
+    ),
   },
   storage: {
     segment_max_size: integer(
@@ -398,9 +430,13 @@ export const configKeys = {
     heartbeat_interval_ms: integer(50, { min: 10, max: 600_000 }, "Time between heartbeats."),
   },
   observability: {
+    metrics_host: nonEmptyText(
+      "127.0.0.1",
+      "Host that metrics_port binds to, without brackets. Beyond loopback it uses TLS and authentication, unless security.insecure_listeners names it.",
+    ),
     metrics_port: optionalInteger(
       port,
-      "Loopback port for /metrics (Prometheus), /healthz and /readyz. 0 picks a free port.",
+      "Port for /metrics (Prometheus), /healthz and /readyz. 0 picks a free port.",
     ),
     tracing_endpoint: optionalText("Where traces are sent (OTLP over HTTP).", {
       noEffectReason: "this version sends no traces",
@@ -417,12 +453,28 @@ export const configKeys = {
   security: {
     tls: {
       cert: optionalFile(
-        "PEM file with this node's certificate chain. Enables TLS on the Kafka, HTTP and gRPC listeners, but not on the peer, replication or metrics ports.",
+        "PEM file with this node's certificate chain. Enables TLS on the Kafka, HTTP and gRPC listeners. Peers also need peer_ca.",
       ),
       key: optionalFile("PEM file with the private key of the certificate, without a passphrase."),
       client_ca: optionalFile(
-        "PEM file with CA certificates. If set, clients must present a certificate signed by one of them.",
+        "PEM file with the CAs of client certificates. Listeners with mTLS require one, and so do all TLS listeners if security.authentication is empty.",
       ),
+      principal: choice(
+        "subject",
+        ["subject", "common_name"],
+        "Which part of a client certificate is the user name: the whole subject (RFC 2253), or its CN.",
+      ),
+      peer_ca: optionalFile(
+        "PEM file with the CAs of the nodes' certificates. Enables mutual TLS on the peer and replication ports.",
+      ),
+      peer_cert: optionalFile("Certificate for peer connections, if it differs from cert."),
+      peer_key: optionalFile("Private key of peer_cert."),
+    },
+    oidc: {
+      issuer: optionalText("URL of the OpenID Connect issuer, as in the iss claim of its tokens."),
+      audience: optionalText("Required value of the aud claim."),
+      jwks_url: optionalText("URL of the issuer's signing keys. By default it is discovered."),
+      principal_claim: nonEmptyText("sub", "The claim that contains the user name."),
     },
     authorization: choice(
       "auto",
@@ -438,10 +490,21 @@ export const configKeys = {
       false,
       "Allows access to a resource that has no ACL at all, instead of denying it.",
     ),
+    authentication: authentication(
+      "How clients authenticate: SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER or mTLS. HTTP and gRPC take the same passwords as Basic and tokens as Bearer.",
+    ),
+    bootstrap_user: nonEmptyText(
+      "admin",
+      "User that the node creates at startup if it does not exist and a bootstrap password is set.",
+    ),
+    bootstrap_password: optionalText("Initial password of bootstrap_user.", { isSecret: true }),
+    bootstrap_password_file: optionalFile("File that contains bootstrap_password.", {
+      reloadable: false,
+    }),
     insecure_listeners: list(
-      "Listeners that may bind to a non-loopback address without TLS.",
-      (text) => listeners.includes(text),
-      `a list of ${listeners.map((each) => `"${each}"`).join(", ")}`,
+      "Listeners that may bind beyond loopback without TLS or authentication: kafka, http, grpc, metrics, peer or the NAME of [listeners.NAME].",
+      (text) => text !== "",
+      "a list of listener names",
     ),
   },
 } as const;
@@ -473,6 +536,31 @@ function flatten(): ReadonlyMap<string, Key<unknown>> {
 
 /** "storage.cache.max_size" and so on, in the order of the table. */
 export const keyByPath: ReadonlyMap<string, Key<unknown>> = flatten();
+
+/** Like `keyByPath`, with the keys of a named listener under "listeners.NAME". */
+export const documentedKeys: ReadonlyMap<string, Key<unknown>> = new Map([
+  ...keyByPath,
+  ...Object.entries(listenerKeys).map(([name, each]) => [`listeners.NAME.${name}`, each] as const),
+]);
+
+const listenerPrefix = /^listeners\.([a-z][a-z0-9_]*)\./;
+
+export function keyOf(path: string): Key<unknown> | undefined {
+  if (!listenerPrefix.test(path)) return keyByPath.get(path);
+  return documentedKeys.get(path.replace(listenerPrefix, "listeners.NAME."));
+}
+
+export function listenerSectionsOf(
+  raw: ReadonlyMap<string, unknown>,
+): Readonly<Record<string, ListenerSection>> {
+  const sections: Record<string, ListenerSection> = {};
+  for (const path of raw.keys()) {
+    const [prefix, name] = listenerPrefix.exec(path) ?? [];
+    if (prefix === undefined || name === undefined) continue;
+    sections[name] = build(listenerKeys, prefix, raw) as ListenerSection; // proof: read by these keys
+  }
+  return sections;
+}
 
 function build(table: Table, prefix: string, raw: ReadonlyMap<string, unknown>): object {
   const entries = Object.entries(table).map(([name, entry]): [string, unknown] => {

@@ -13,7 +13,7 @@ import {
   type Origin,
   replacedKafkaConfigs,
 } from "./config.ts";
-import { keyByPath } from "./config_keys.ts";
+import { documentedKeys, keyByPath, listenerKeys } from "./config_keys.ts";
 
 const width = 96;
 
@@ -53,14 +53,14 @@ function kafkaValue(text: string | null | undefined): unknown {
 
 /** Returns a file with every key, its description and its default, all commented out. */
 export function template(): string {
-  const bySection = Map.groupBy(keyByPath, ([path]) => path.slice(0, path.lastIndexOf(".")));
+  const bySection = Map.groupBy(documentedKeys, ([path]) => path.slice(0, path.lastIndexOf(".")));
   const sections = [...bySection].map(([section, keys]) => {
     const lines = keys.map(([path, key]) => {
       const noEffectReason =
         key.noEffectReason === null ? "" : ` Has no effect: ${key.noEffectReason}.`;
       return setting(path, key.default, key.documentation + noEffectReason);
     });
-    return `[${section}]\n${lines.join("")}`;
+    return `${section === "listeners.NAME" ? "# " : ""}[${section}]\n${lines.join("")}`;
   });
   const kafka = [...kafkaPaths]
     .filter(([, name]) => !replacedKafkaConfigs.has(name))
@@ -105,6 +105,10 @@ export function schema(): object {
       ...(value === null || describeDefault(path) !== null ? {} : { default: value }),
     });
   }
+  const listener: Schema = {};
+  for (const [name, key] of Object.entries(listenerKeys))
+    listener[name] = { ...key.schema, description: key.documentation };
+  root["listeners"] = { type: "object", additionalProperties: objectOf(listener) };
   for (const [path, name] of kafkaPaths) {
     if (replacedKafkaConfigs.has(name)) continue;
     const spec = brokerConfigByName.get(name);
@@ -172,7 +176,10 @@ export function origins(
       const value = kafkaValue(configured ?? brokerConfigByName.get(name)?.default);
       return { path, value, origin: origin(path) };
     });
-  return [...own, ...kafka];
+  const listeners = [...found.keys()]
+    .filter((path) => path.startsWith("listeners."))
+    .map((path) => ({ path, value: valueAt(config, path), origin: origin(path) }));
+  return [...own, ...listeners, ...kafka];
 }
 
 function locationOf(origin: Origin | undefined, file: string | null, text: string): string {

@@ -33,8 +33,10 @@ test("server: a reload applies reloadable settings and lists those that need a r
 test("server: every reloadable key is applied", () => {
   const reloadable = [...keyByPath].filter(([, key]) => key.reloadable).map(([path]) => path);
   expect(reloadable).toEqual([
+    ...["cluster.secret", "cluster.secret_file"],
     ...["observability.log_level", "security.tls.cert", "security.tls.key"],
     "security.tls.client_ca",
+    ...["security.tls.peer_ca", "security.tls.peer_cert", "security.tls.peer_key"],
   ]);
   const limits = [...listenerLimits].map((name) => `kafka.${name.replaceAll(".", "_")}=9`);
   const after = load("observability.log_level=error", ...limits);

@@ -19,15 +19,36 @@ export function planReload(before: Config, after: Config): ReloadPlan {
   const applied: string[] = [];
   const deferred: string[] = [];
   for (const [path, { reloadable }] of keyByPath) {
-    if (path.startsWith("security.tls.") || valueAt(before, path) === valueAt(after, path))
-      continue;
+    const isCredential = reloadable && /^(security\.tls\.|cluster\.secret)/.test(path);
+    if (isCredential || valueAt(before, path) === valueAt(after, path)) continue;
     (reloadable ? applied : deferred).push(path);
   }
-  // Compare contents, because the file names may be unchanged. Turning TLS on or off needs a
-  // restart.
-  const keepsTls = (before.certificates === null) === (after.certificates === null);
-  if (!Bun.deepEquals(before.certificates, after.certificates))
-    (keepsTls ? applied : deferred).push("security.tls");
+  if (!Bun.deepEquals(before.listeners, after.listeners)) deferred.push("listeners");
+  // Compare contents, because the file names may be unchanged. Turning a protection on or off needs
+  // a restart.
+  const rotate = <T>(
+    name: string,
+    read: (config: Config) => T,
+    modeOf: (value: T) => unknown,
+  ): T => {
+    const [old, next] = [read(before), read(after)];
+    const keepsMode = modeOf(old) === modeOf(next);
+    if (!Bun.deepEquals(old, next)) (keepsMode ? applied : deferred).push(name);
+    return keepsMode ? next : old;
+  };
+  const certificates = rotate(
+    "security.tls",
+    (config) => config.certificates,
+    (value) => value && value.clientCa === null,
+  );
+  const peerCredentials = {
+    tls: rotate("peer certificates", (config) => config.peerCredentials.tls, Boolean),
+    secrets: rotate(
+      "cluster.secret",
+      (config) => config.peerCredentials.secrets,
+      ({ length }) => length > 0,
+    ),
+  };
   const texts = new Map<string, string | null>();
   for (const name of new Set([...before.kafkaSettings.keys(), ...after.kafkaSettings.keys()])) {
     const text = after.kafkaSettings.get(name);
@@ -36,7 +57,8 @@ export function planReload(before: Config, after: Config): ReloadPlan {
     if (isLimit) texts.set(name, text ?? null);
     (isLimit ? applied : deferred).push(`kafka.${name.replaceAll(".", "_")}`);
   }
-  return { config: merged(before, after, keepsTls, texts), applied, deferred, texts };
+  const config = { ...merged(before, after, texts), certificates, peerCredentials };
+  return { config, applied, deferred, texts };
 }
 
 function valueAt(config: Config, path: string): string {
@@ -46,12 +68,7 @@ function valueAt(config: Config, path: string): string {
   return JSON.stringify(at) ?? "";
 }
 
-function merged(
-  before: Config,
-  after: Config,
-  keepsTls: boolean,
-  texts: ReadonlyMap<string, string | null>,
-): Config {
+function merged(before: Config, after: Config, texts: ReadonlyMap<string, string | null>): Config {
   const kafkaSettings = new Map(before.kafkaSettings);
   for (const [name, text] of texts) {
     if (text === null) kafkaSettings.delete(name);
@@ -60,7 +77,6 @@ function merged(
   const { log_retention_check_interval_ms } = before.kafka;
   return {
     ...before,
-    certificates: keepsTls ? after.certificates : before.certificates,
     observability: { ...before.observability, log_level: after.observability.log_level },
     kafka: { ...after.kafka, log_retention_check_interval_ms },
     kafkaSettings,

@@ -4,14 +4,14 @@
 import type { Command, Outcome } from "../../base/commands.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Settings } from "../../base/settings.ts";
+import type { PeerCredentials } from "../peers/contract.ts";
 
 /** The configuration of the control thread's peer transport. */
 export interface PeerConfig {
   /** The address to bind. Port 0 picks a free port. */
   readonly host: string;
   readonly port: number;
-  /** The cluster secret. If null, only loopback peers are trusted. */
-  readonly secret: string | null;
+  readonly credentials: PeerCredentials;
   /** cluster.bootstrap_servers. If empty, this node bootstraps a cluster of one. */
   readonly servers: readonly { readonly host: string; readonly port: number }[];
 }
@@ -46,6 +46,7 @@ export type ToControl =
   /** The data thread has started. The response is `ready`. */
   | { readonly kind: "register"; readonly registration: Registration }
   | { readonly kind: "propose"; readonly request: number; readonly command: Command }
+  | { readonly kind: "renew"; readonly credentials: PeerCredentials }
   /** Simulates a network partition from exactly these nodes. */
   | { readonly kind: "isolate"; readonly nodes: ReadonlySet<NodeId> }
   /** Starts the shutdown. The response is `stopped`, once all appends are durable. */

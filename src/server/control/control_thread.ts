@@ -6,6 +6,7 @@ import type { ControlStart, FromControl, Registration, ToControl } from "./contr
 import { ExitCode } from "../lifecycle/exit.ts";
 import type { ControlPort, Host } from "../host.ts";
 import type { Log } from "../observability/log.ts";
+import type { PeerCredentials } from "../peers/contract.ts";
 
 export class ControlThread implements ControlPort {
   readonly #worker = new Worker(new URL("../workers/control.ts", import.meta.url).href);
@@ -67,6 +68,10 @@ export class ControlThread implements ControlPort {
       this.#earlyMessages = [];
       this.#post({ kind: "register", registration });
     });
+  }
+
+  renew(credentials: PeerCredentials): void {
+    this.#post({ kind: "renew", credentials });
   }
 
   isolate(nodes: ReadonlySet<NodeId>): void {

@@ -7,12 +7,14 @@ import { diskFullMessage, ErrorCode } from "../../base/error_code.ts";
 export const problems = {
   "malformed-json": [400, "The JSON text is malformed"],
   "bad-parameter": [400, "A parameter is malformed"],
+  unauthenticated: [401, "Authentication failed"],
   "cross-origin": [403, "Cross-origin request rejected"],
   forbidden: [403, "Not authorized"],
   "unknown-topic": [404, "No such topic"],
   "unknown-partition": [404, "No such partition"],
   "unknown-group": [404, "No such group"],
   "unknown-transaction": [404, "No such transactional id"],
+  "unknown-user": [404, "No such user"],
   "unknown-setting": [404, "No such setting"],
   "not-found": [404, "Not found"],
   "method-not-allowed": [405, "Method not allowed"],
@@ -41,6 +43,7 @@ export const problems = {
   "internal-topic": [422, "The topic is internal"],
   rejected: [422, "The cluster rejected the request"],
   "quota-exceeded": [429, "Quota exceeded"],
+  "login-throttled": [429, "Too many failed logins"],
   "internal-error": [500, "Internal server error"],
   "records-corrupt": [500, "Stored records are corrupt"],
   "not-leader": [503, "The leader is unavailable"],
@@ -186,7 +189,7 @@ export function unknownOutcome(reason: string): Problem {
 
 const retryable = new Set<Slug>([
   ...(["not-leader", "not-enough-replicas", "coordinator-loading", "shutting-down"] as const),
-  ...(["busy", "storage-failed", "quota-exceeded", "disk-full"] as const),
+  ...(["busy", "storage-failed", "quota-exceeded", "login-throttled", "disk-full"] as const),
 ]);
 
 /** The document served at a problem type's URI. */

@@ -20,7 +20,7 @@ import {
   type PartitionIndex,
   partitionIndex,
 } from "../../base/ids.ts";
-import { anonymous, type Caller } from "../../base/node_contract.ts";
+import type { Caller } from "../../base/node_contract.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import { type AnyApi, type ApiName, apis } from "../../wire/apis.ts";
 import { batchHeaderBytes, batchProducerId } from "../../wire/batch.ts";
@@ -38,6 +38,7 @@ import type { Gateway } from "./gateway.ts";
 import { Problem, problemOf, unknownOutcome } from "./problems.ts";
 import { ProduceQueue } from "./produce_queue.ts";
 import { SessionThrottle } from "./session_throttle.ts";
+import { anonymousIdentity, type Identity } from "../auth/identity.ts";
 
 export type AppendResult = ResponseBody<"Produce">["topics"][number]["partitions"][number];
 
@@ -49,13 +50,19 @@ export class Session {
   readonly gateway: Gateway;
   readonly caller: Caller;
   readonly throttle: SessionThrottle;
+  readonly identity: Identity;
   /** By slot. */
   readonly #queues = new Map<number | undefined, ProduceQueue>();
 
-  /** `clientAddress` is the client's IP address. */
-  constructor(gateway: Gateway, clientAddress: string) {
+  /** `identity` is the caller's login. The node's own sessions have none. */
+  constructor(
+    gateway: Gateway,
+    { principal, clientAddress }: Caller,
+    identity = anonymousIdentity,
+  ) {
+    this.identity = identity;
     this.gateway = gateway;
-    this.caller = { principal: anonymous, clientAddress: unmapAddress(clientAddress) };
+    this.caller = { principal, clientAddress: unmapAddress(clientAddress) };
     this.throttle = new SessionThrottle(gateway.quotas, this.caller);
   }
 
@@ -125,7 +132,17 @@ export class Session {
     } as const;
     const response = await this.gateway.admit(0, (router) => router.longPoll(validate(request)));
     this.throttle.charge("consumer_byte_rate", recordBytesOf(response.responses));
+    this.#requireValidIdentity();
     return response;
+  }
+
+  /** A stream can outlive its token or its user. */
+  #requireValidIdentity(): void {
+    if (this.identity.isValid()) return;
+    throw new Problem(
+      "unauthenticated",
+      "the token has expired or the user was deleted. Reconnect with valid credentials.",
+    );
   }
 
   /**
@@ -139,6 +156,7 @@ export class Session {
     acks: number,
     expectedEnd: Offset | None = none,
   ): Promise<AppendResult> {
+    this.#requireValidIdentity();
     const queue = this.#queues.get(topic.slots[index]) ?? new ProduceQueue();
     this.#queues.set(topic.slots[index], queue);
     const { topics } = await this.gateway.admit(batch.byteLength, (router) => {

@@ -22,7 +22,10 @@ import { rpcRoutes } from "./routes/rpc.ts";
 import { topicRoutes } from "./routes/topics.ts";
 import { transactionRoutes } from "./routes/transactions.ts";
 import { upgradeRoutes } from "./routes/upgrade.ts";
+import { userRoutes } from "./routes/users.ts";
 import { webSocketRoutes } from "./routes/websocket.ts";
+import type { SaslOptions } from "../auth/sasl_session.ts";
+import { authentication } from "./authentication.ts";
 
 export type { NodeDescription } from "./routes/cluster.ts";
 export type { UpgradeStatus } from "./routes/upgrade.ts";
@@ -36,12 +39,14 @@ export function createApi(
   gateway: Gateway,
   monitoring: Monitoring,
   admit: (request: Request) => void,
+  sasl: SaslOptions | null = null,
 ) {
   // With `normalize`, Elysia would silently drop a misspelled field instead of rejecting it.
   const app = new Elysia({ normalize: false })
     .onRequest(({ request }) => {
       admit(request);
     })
+    .use(authentication(sasl))
     // Registered before the error hook, because the REST Proxy API has its own error format.
     .use(restProxyRoutes(gateway))
     .onError(({ error, path }) => toProblem(error, gateway.log).response(path))
@@ -56,6 +61,7 @@ export function createApi(
     .use(aclRoutes(gateway))
     .use(quotaRoutes(gateway))
     .use(upgradeRoutes(gateway))
+    .use(userRoutes(gateway))
     .use(clusterRoutes(gateway))
     .use(rpcRoutes(gateway))
     .use(routeGroup(gateway, {}).use(monitoringRoutes(monitoring)))

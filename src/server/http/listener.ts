@@ -10,6 +10,7 @@ import { createApi } from "./api.ts";
 import { OriginCheck } from "./origin_check.ts";
 import type { Monitoring } from "./routes/monitoring.ts";
 import { rawMessages } from "./routes/websocket.ts";
+import type { SaslOptions } from "../auth/sasl_session.ts";
 
 export interface HttpListenerOptions {
   readonly hostname: string;
@@ -23,6 +24,8 @@ export interface HttpListenerOptions {
   readonly monitoring: Monitoring;
   /** Null for plaintext. */
   readonly tls: ServerTls | null;
+  /** Null if clients need no credentials. */
+  readonly sasl: SaslOptions | null;
 }
 
 /** Long polls and streams disable this timeout for their request. */
@@ -48,10 +51,11 @@ export class HttpListener {
   #listen(port: number, tls: ServerTls | null): Server {
     const { gateway, monitoring, hostname, http2, allowedHosts } = this.#options;
     const origins = new OriginCheck(allowedHosts);
-    const { server } = createApi(gateway, monitoring, (request) => {
+    const admit = (request: Request): void => {
       if (this.#isDraining) throw shuttingDown();
       origins.check(request);
-    }).listen({
+    };
+    const { server } = createApi(gateway, monitoring, admit, this.#options.sasl).listen({
       hostname,
       port,
       http2,

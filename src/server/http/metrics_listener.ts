@@ -1,27 +1,46 @@
 // Serves the monitoring routes without the API, on `observability.metrics_port`.
 
-import { formatAddress } from "../../base/address.ts";
+import { type Address, formatAddress } from "../../base/address.ts";
+import type { SaslOptions } from "../auth/sasl_session.ts";
+import type { ServerTls } from "../config/certificates.ts";
+import { authentication } from "./authentication.ts";
 import { type Monitoring, monitoringRoutes } from "./routes/monitoring.ts";
 
 export interface MetricsListener {
   readonly address: string;
+  renew(tls: ServerTls): void;
   stop(): void;
 }
 
 export function startMetricsListener(
   monitoring: Monitoring,
-  host: string,
-  port: number,
+  address: Address,
+  initialTls: ServerTls | null,
+  sasl: SaslOptions | null,
 ): MetricsListener {
-  // Elysia enables reusePort by default, which would let two nodes silently share the port.
-  const { server } = monitoringRoutes(monitoring).listen({
-    hostname: host,
-    port,
-    reusePort: false,
-  });
-  if (server === null) throw new Error("the metrics server did not start");
+  const listen = (port: number, tls: ServerTls | null) => {
+    // Elysia enables reusePort by default, which would let two nodes silently share the port. Only
+    // a certificate reload needs it.
+    const { server } = authentication(sasl)
+      .use(monitoringRoutes(monitoring))
+      .listen({
+        hostname: address.host,
+        port,
+        reusePort: tls !== null,
+        ...(tls !== null && { tls }),
+      });
+    if (server === null) throw new Error("the metrics server did not start");
+    return server;
+  };
+  let current = listen(address.port, initialTls);
+  const port = current.port ?? 0;
   return {
-    address: formatAddress({ host, port: server.port ?? 0 }),
-    stop: () => void server.stop(true),
+    address: formatAddress({ ...address, port }),
+    renew(tls) {
+      const old = current;
+      current = listen(port, tls);
+      void old.stop(false);
+    },
+    stop: () => void current.stop(true),
   };
 }

@@ -4,6 +4,7 @@ import { type DocumentDecoration, Elysia } from "elysia";
 import type { Gateway } from "../gateway/gateway.ts";
 import { Session } from "../gateway/session.ts";
 import { checkRoute } from "./route_rules.ts";
+import { identityOf } from "./authentication.ts";
 
 /**
  * Gives each handler the caller's `session`, and `disableTimeout` for long polls and streams. `detail`
@@ -12,10 +13,15 @@ import { checkRoute } from "./route_rules.ts";
 export function routeGroup(gateway: Gateway, detail: DocumentDecoration) {
   return new Elysia({ detail })
     .derive(({ request, server }) => ({
-      session: new Session(gateway, server?.requestIP(request)?.address ?? ""),
+      session: sessionOf(gateway, request, server?.requestIP(request)?.address ?? ""),
       disableTimeout: (): void => server?.timeout(request, 0),
     }))
     .onTransform(({ session, request, route, params }) =>
       checkRoute(session, request.method, route, params),
     );
+}
+
+function sessionOf(gateway: Gateway, request: Request, clientAddress: string): Session {
+  const identity = identityOf(request);
+  return new Session(gateway, { principal: identity.principal, clientAddress }, identity);
 }

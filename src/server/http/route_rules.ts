@@ -65,6 +65,12 @@ export const routeRules = {
   "POST /v1/groups/:group/ack": on("Group", "Read"),
   "DELETE /v1/groups/:group": on("Group", "Delete"),
 
+  "GET /v1/whoami": unrestricted,
+  "GET /v1/users": on("Cluster", "Describe"),
+  "GET /v1/users/:name": on("Cluster", "Describe"),
+  "PUT /v1/users/:name": on("Cluster", "Alter"),
+  "DELETE /v1/users/:name": on("Cluster", "Alter"),
+
   "GET /v1/transactions": perResource,
   "GET /v1/transactions/:id": on("TransactionalId", "Describe"),
   "POST /v1/transactions/:id/abort": on("TransactionalId", "Write"),

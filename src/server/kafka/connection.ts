@@ -11,7 +11,7 @@
 // client is not reading responses, the disk is behind, or the request budget is exhausted.
 
 import type { Socket } from "bun";
-import { unmapAddress } from "../../base/address.ts";
+import { type Address, unmapAddress } from "../../base/address.ts";
 import { assert } from "../../base/assert.ts";
 import {
   connectionBytesInFlightMax,
@@ -20,7 +20,9 @@ import {
   frameOverheadBytes,
   responseBytesMax,
   smallRequestBytesMax,
+  unauthenticatedRequestBytesMax,
 } from "../../base/limits.ts";
+import { ErrorCode } from "../../base/error_code.ts";
 import { anonymous, type Call } from "../../base/node_contract.ts";
 import { type AnyApi, apiOf } from "../../wire/apis.ts";
 import { decodeRequest } from "../../wire/codec.ts";
@@ -34,6 +36,12 @@ import { descriptorOf } from "./descriptor.ts";
 import { type AssemblyPool, FrameDecoder, type FrameSink } from "./frame_decoder.ts";
 import { Output } from "./output.ts";
 import type { RequestBudget } from "./request_budget.ts";
+import type { SaslSession } from "../auth/sasl_session.ts";
+import type { SaslHandshakeRequest } from "../../../proto/kafka/17_sasl_handshake.ts";
+import type {
+  SaslAuthenticateRequest,
+  SaslAuthenticateResponse,
+} from "../../../proto/kafka/36_sasl_authenticate.ts";
 
 /** `data` is undefined until the connection is accepted. */
 export type KafkaSocket = Socket<KafkaConnection | undefined>;
@@ -42,6 +50,19 @@ const produceKey = 0;
 const fetchKey = 1;
 const apiVersionsKey = 18;
 const throttleWindowMs = 1000;
+
+export interface ConnectionOptions {
+  /** See `Call.listener`. */
+  readonly listener: string | undefined;
+  /** Null advertises the address that the client connected to. */
+  readonly advertised: Address | null;
+  /** Largest request. */
+  readonly bytesMax: number;
+  /** False with TLS, where the socket cannot be read or written directly. */
+  readonly isPlaintext: boolean;
+  /** Null if the listener does not use SASL. */
+  readonly sasl: SaslSession | null;
+}
 
 export class KafkaConnection implements FrameSink, ClientConnection {
   readonly id: number;
@@ -53,7 +74,12 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   readonly #budget: RequestBudget;
   readonly #output: Output;
   readonly #advertised: { readonly host: string; readonly port: number };
+  readonly #listener: string | undefined;
+  readonly #sasl: SaslSession | null;
+  readonly #bytesMax: number;
   readonly peer: string;
+  /** From the client's certificate. A SASL login takes precedence. */
+  certificatePrincipal = anonymous;
   /** Sequence numbers of the next request and the next response. */
   #nextRequest = 0;
   #nextResponse = 0;
@@ -88,11 +114,11 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     socket: KafkaSocket,
     pool: AssemblyPool,
     budget: RequestBudget,
-    advertised: { host: string; port: number } | null,
-    bytesMax: number,
-    /** False with TLS, where the socket cannot be read or written directly. */
-    isPlaintext: boolean,
+    { listener, advertised, bytesMax, isPlaintext, sasl }: ConnectionOptions,
   ) {
+    this.#listener = listener;
+    this.#sasl = sasl;
+    this.#bytesMax = bytesMax;
     this.#host = host;
     this.#socket = socket;
     this.throttle = new ConnectionThrottle(host.quotas, () => {
@@ -102,7 +128,11 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     });
     this.#budget = budget;
     this.#isPlaintext = isPlaintext && descriptorOf(socket) >= 0;
-    this.#decoder = new FrameDecoder(this, pool, bytesMax);
+    this.#decoder = new FrameDecoder(
+      this,
+      pool,
+      sasl === null ? bytesMax : unauthenticatedRequestBytesMax,
+    );
     this.#output = new Output(socket, host.unsent, this.#isPlaintext);
     this.#advertised = advertised ?? {
       host: unmapAddress(socket.localAddress),
@@ -122,6 +152,11 @@ export class KafkaConnection implements FrameSink, ClientConnection {
 
   get closed(): boolean {
     return this.#isClosed;
+  }
+
+  /** Whether the client has completed the TLS and SASL handshakes that its listener requires. */
+  get isEstablished(): boolean {
+    return !this.isHandshaking && this.#sasl?.identity !== null;
   }
 
   get sendBudget(): number {
@@ -252,10 +287,14 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     if (this.#isClosed) return;
     const receivedMs = this.#diskWaitStart === 0 ? performance.now() : this.#diskWaitStart;
     this.#diskWaitStart = 0;
+    const sasl = this.#sasl;
+    if (sasl?.expectsBareMessage) return this.#onBareSaslMessage(sasl, bytes.slice(start, end));
     const header = decodeRequestHeader(bytes, start, end);
     if (isRejected(header)) return this.close("malformed request header");
     const { api } = header;
     if (api === null) return this.close("unknown API key");
+    const violation = sasl?.admit(api.name);
+    if (violation) return this.close(violation);
     const isNewerVersion = api.key === apiVersionsKey && header.apiVersion > api.versions[1];
     if (!header.versionKnown && !isNewerVersion) return this.close("unsupported API version");
     let body = bytes;
@@ -271,13 +310,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     const version = header.versionKnown ? header.apiVersion : 0;
     const request = decodeRequest(api, version, body, from, header.versionKnown ? to : from);
     if (isRejected(request)) return this.close(`malformed ${api.name} request: ${request.reason}`);
-    const order = this.#nextRequest;
-    this.#nextRequest += 1;
-    this.#isExclusive = api.key !== produceKey;
-    if (this.#isExclusive) this.#hasStartedThisTurn = true;
-    this.#bytesInFlight += end - start;
-    this.#frameBytes.set(order, end - start);
-    this.#host.counters.requests += 1;
+    const order = this.#startRequest(api.key !== produceKey, end - start);
     const call = {
       connection: this.id,
       order,
@@ -287,12 +320,65 @@ export class KafkaConnection implements FrameSink, ClientConnection {
       clientId: header.clientId,
       host: this.#advertised.host,
       port: this.#advertised.port,
-      principal: anonymous,
+      listener: this.#listener,
+      principal: sasl?.identity?.principal ?? this.certificatePrincipal,
       clientAddress: this.peer,
       request,
       receivedMs,
     };
+    if (sasl !== null && (sasl.isExchanging || api.name === "SaslHandshake"))
+      return this.#onSaslRequest(sasl, { ...call, summaries: new Float64Array(0) });
     this.#host.request(this.throttle.onRequest(call));
+  }
+
+  /** Returns the request's sequence number. */
+  #startRequest(isExclusive: boolean, bytes: number): number {
+    const order = this.#nextRequest;
+    this.#nextRequest += 1;
+    this.#isExclusive = isExclusive;
+    if (isExclusive) this.#hasStartedThisTurn = true;
+    this.#bytesInFlight += bytes;
+    this.#frameBytes.set(order, bytes);
+    this.#host.counters.requests += 1;
+    return order;
+  }
+
+  #onSaslRequest(sasl: SaslSession, call: Call): void {
+    if (sasl.isExchanging) {
+      const { authBytes } = call.request as SaslAuthenticateRequest; // proof: `admit` allows no other
+      return void this.#authenticate(sasl, authBytes, (response) => this.respond(call, response));
+    }
+    const { mechanism } = call.request as SaslHandshakeRequest; // proof: the caller checked the API
+    const response = sasl.handshake(mechanism, call.version);
+    this.#decoder.bytesMax = unauthenticatedRequestBytesMax;
+    this.respond(call, response);
+    if (response.errorCode !== ErrorCode.NONE) this.close("unsupported SASL mechanism");
+  }
+
+  /** This format has no error response, so a failure only closes the connection. */
+  #onBareSaslMessage(sasl: SaslSession, message: Uint8Array): void {
+    const order = this.#startRequest(true, message.byteLength);
+    void this.#authenticate(sasl, message, ({ errorCode, authBytes }) => {
+      if (errorCode !== ErrorCode.NONE) return;
+      const prefix = Buffer.alloc(4);
+      prefix.writeInt32BE(authBytes.byteLength);
+      this.#output.append(Buffer.concat([prefix, authBytes]));
+      this.#completeRequest(order);
+      this.#host.markDirty(this);
+    });
+  }
+
+  async #authenticate(
+    sasl: SaslSession,
+    message: Uint8Array,
+    send: (response: SaslAuthenticateResponse) => void,
+  ): Promise<void> {
+    const response = await sasl.authenticate(message);
+    if (this.#isClosed) return;
+    if (response !== null) send(response);
+    if (response?.errorCode !== ErrorCode.NONE) this.close("authentication failed");
+    else if (!sasl.isExchanging) this.#decoder.bytesMax = this.#bytesMax;
+    this.#host.flush();
   }
 
   /** Encodes a response. A null response (acks=0) sends nothing but still completes the request. */

@@ -62,7 +62,8 @@ export interface FrameSink {
 export class FrameDecoder {
   readonly #sink: FrameSink;
   readonly #pool: AssemblyPool;
-  readonly #bytesMax: number;
+  /** A change applies from the next frame on. */
+  bytesMax: number;
   /** Bytes of a frame that spans chunks, its prefix included; null between frames. */
   #assembly: Uint8Array | null = null;
   #filled = 0;
@@ -75,7 +76,7 @@ export class FrameDecoder {
   constructor(sink: FrameSink, pool: AssemblyPool, bytesMax = requestBytesMax) {
     this.#sink = sink;
     this.#pool = pool;
-    this.#bytesMax = bytesMax;
+    this.bytesMax = bytesMax;
   }
 
   get isPaused(): boolean {
@@ -136,7 +137,7 @@ export class FrameDecoder {
         continue;
       }
       const length = lengthAt(this.#assembly, 0);
-      if (length <= 0 || length > this.#bytesMax) return this.#reject(length);
+      if (length <= 0 || length > this.bytesMax) return this.#reject(length);
       this.#frameBytes = 4 + length;
     }
     this.#shrink();
@@ -168,7 +169,7 @@ export class FrameDecoder {
   #consumeFrame(chunk: Uint8Array, at: number): number {
     const left = chunk.byteLength - at;
     const length = left < 4 ? 0 : lengthAt(chunk, at);
-    if (left >= 4 && (length <= 0 || length > this.#bytesMax)) {
+    if (left >= 4 && (length <= 0 || length > this.bytesMax)) {
       this.#reject(length);
       return chunk.byteLength;
     }
@@ -212,7 +213,7 @@ export class FrameDecoder {
       at = missing;
       if (this.#filled < 4) return at;
       const length = this.#assembly === null ? 0 : lengthAt(this.#assembly, 0);
-      if (length <= 0 || length > this.#bytesMax) {
+      if (length <= 0 || length > this.bytesMax) {
         this.#reject(length);
         return chunk.byteLength;
       }

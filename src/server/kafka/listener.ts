@@ -1,8 +1,16 @@
-// The Kafka listener: accepts connections, and closes those that are idle or too slow.
+// Accepts connections on all Kafka listeners, and closes those that are idle or too slow. The
+// listeners share the connection limits and the request memory.
 
 import type { TCPSocketListener } from "bun";
-import { formatAddress, unmapAddress } from "../../base/address.ts";
-import { receiveTimeoutMs, outputBytesMax, outputStallMs } from "../../base/limits.ts";
+import { type Address, formatAddress, unmapAddress } from "../../base/address.ts";
+import {
+  receiveTimeoutMs,
+  outputBytesMax,
+  outputStallMs,
+  unauthenticatedConnectionsMax,
+} from "../../base/limits.ts";
+import { certificatePrincipal, type PrincipalSource } from "../auth/certificate_principal.ts";
+import type { SaslSession } from "../auth/sasl_session.ts";
 import type { ServerTls } from "../config/certificates.ts";
 import type { Host } from "../host.ts";
 import { KafkaConnection, type KafkaSocket } from "./connection.ts";
@@ -17,104 +25,98 @@ export interface KafkaLimits {
   readonly bytesMax: number;
 }
 
-export interface KafkaListenerOptions {
-  readonly hostname: string;
-  readonly port: number;
-  /** The advertised address. Null advertises the address that the client connected to. */
-  readonly advertised: { readonly host: string; readonly port: number } | null;
-  readonly limits: KafkaLimits;
-  /** Null for plaintext. */
-  readonly tls: ServerTls | null;
+/** One named listener. */
+export interface KafkaEndpoint extends Address {
+  /** See `Call.listener`. */
+  readonly name: string | undefined;
+  /** Null advertises the address that the client connected to. */
+  readonly advertised: Address | null;
+  readonly principalSource: PrincipalSource;
+  readonly onCertificateRejected: (clientAddress: string, reason: string) => void;
+  /** Returns null if the listener does not use SASL. */
+  readonly startSasl: (clientAddress: string) => SaslSession | null;
 }
+
+export interface BoundEndpoint {
+  readonly address: string;
+  /** Uses these certificates for new connections and keeps the existing connections. */
+  renew(tls: ServerTls): void;
+}
+
+type ListenSocket = TCPSocketListener<KafkaConnection | undefined>;
 
 export class KafkaListener {
   readonly #host: Host;
-  readonly #options: KafkaListenerOptions;
   readonly #pool = new AssemblyPool();
   readonly #budget = new RequestBudget();
   readonly #connections = new Set<KafkaConnection>();
+  /** Connections that were not established at the last sweep, with their opening times. */
+  readonly #unauthenticated = new Map<KafkaConnection, number>();
   limits: KafkaLimits;
   /** Connections rejected since the last sweep, which logs them in one line. */
   #rejectedCount = 0;
-  /** One per address family when listening on loopback. */
-  readonly #listeners: TCPSocketListener<KafkaConnection | undefined>[];
+  /** By endpoint: one socket per address family. */
+  readonly #listeners: ListenSocket[][] = [];
 
-  constructor(host: Host, options: KafkaListenerOptions) {
+  constructor(host: Host, limits: KafkaLimits) {
     this.#host = host;
-    this.#options = options;
-    this.limits = options.limits;
-    const first = this.#listen(options.hostname, options.port, options.tls);
-    this.#listeners = [first];
-    // A client may resolve `localhost` to ::1, so listen on both loopback addresses.
-    if (options.hostname !== "127.0.0.1") return;
+    this.limits = limits;
+  }
+
+  /** `tls` is null for plaintext. Throws the system's error if the address cannot be bound. */
+  bind(endpoint: KafkaEndpoint, tls: ServerTls | null): BoundEndpoint {
+    const first = this.#listen(endpoint, tls);
+    const { port } = first;
+    const sockets = [first];
+    this.#listeners.push(sockets);
     try {
-      this.#listeners.push(this.#listen("::1", first.port, options.tls));
+      // A client may resolve `localhost` to ::1, so listen on both loopback addresses.
+      if (endpoint.host === "127.0.0.1")
+        sockets.push(this.#listen({ ...endpoint, host: "::1", port }, tls));
     } catch (error) {
-      host.log("debug", "loopback-ipv6", {
+      this.#host.log("debug", "loopback-ipv6", {
         because: error instanceof Error ? error.message : String(error),
       });
     }
+    // Bun cannot update a listener's certificates, so a new one briefly shares the port with the old.
+    const renew = (renewed: ServerTls): void => {
+      for (const [i, old] of sockets.entries()) {
+        sockets[i] = this.#listen({ ...endpoint, host: old.hostname, port }, renewed);
+        old.stop(false);
+      }
+    };
+    return { address: formatAddress({ host: endpoint.host, port }), renew };
   }
 
-  /**
-   * Uses these certificates for new connections and keeps the existing connections. Bun cannot
-   * update a listener's certificates, so a new listener briefly shares the port with the old one.
-   */
-  renew(tls: ServerTls): void {
-    for (const [i, old] of this.#listeners.entries()) {
-      this.#listeners[i] = this.#listen(old.hostname, old.port, tls);
-      old.stop(false);
-    }
-  }
-
-  #listen(
-    hostname: string,
-    port: number,
-    tls: ServerTls | null,
-  ): TCPSocketListener<KafkaConnection | undefined> {
+  #listen(endpoint: KafkaEndpoint, tls: ServerTls | null): ListenSocket {
     const host = this.#host;
     return Bun.listen<KafkaConnection | undefined>({
-      hostname,
-      port,
+      hostname: endpoint.host,
+      port: endpoint.port,
       ...(tls !== null && { tls, reusePort: true }),
       socket: {
-        open: (socket) => {
-          const { bytesMax } = this.limits;
-          if (!this.#canAccept(unmapAddress(socket.remoteAddress))) {
-            this.#rejectedCount += 1;
-            host.countRejection("too many connections", socket.remoteAddress);
-            socket.end();
-            return;
-          }
-          const delayMs = host.quotas.admitConnection(unmapAddress(socket.remoteAddress));
-          if (delayMs === null) {
-            host.countRejection("connection rate exceeded", socket.remoteAddress);
-            socket.end();
-            return;
-          }
-          socket.setNoDelay(true);
-          socket.setKeepAlive(true, 60_000);
-          const connection = new KafkaConnection(
-            host,
-            socket,
-            this.#pool,
-            this.#budget,
-            this.#options.advertised,
-            bytesMax,
-            tls === null,
-          );
-          connection.throttle.mute(delayMs);
-          socket.data = connection;
-          this.#connections.add(connection);
-          connection.isHandshaking = tls !== null;
-        },
+        open: (socket) => this.#accept(socket, endpoint, tls === null),
         // With this handler, Bun calls `open` before the handshake, so the limits apply to it too.
         ...(tls !== null && {
           handshake: (socket: KafkaSocket, success: boolean, problem: Error | null) => {
-            // `problem` is about the client certificate, which matters only if one is required.
-            const isTrusted = success && (problem === null || tls.requestCert !== true);
-            if (!isTrusted) socket.data?.close("TLS handshake failed");
-            else if (socket.data !== undefined) socket.data.isHandshaking = false;
+            const connection = socket.data;
+            if (connection === undefined) return;
+            if (tls.requestCert === true) {
+              // Bun reports success even for an untrusted certificate.
+              const isTrusted = success && problem === null && socket.authorized;
+              const subject = isTrusted ? socket.getPeerX509Certificate()?.subject : undefined;
+              const principal = certificatePrincipal(subject ?? "", endpoint.principalSource);
+              if (principal === null) {
+                endpoint.onCertificateRejected(
+                  connection.peer,
+                  problem?.message ?? "no usable client certificate",
+                );
+                return connection.close("TLS handshake failed");
+              }
+              connection.certificatePrincipal = principal;
+            }
+            if (success) connection.isHandshaking = false;
+            else connection.close("TLS handshake failed");
           },
         }),
         data: (socket, chunk) => {
@@ -139,6 +141,42 @@ export class KafkaListener {
     });
   }
 
+  #accept(socket: KafkaSocket, endpoint: KafkaEndpoint, isPlaintext: boolean): void {
+    const host = this.#host;
+    const address = unmapAddress(socket.remoteAddress);
+    if (!this.#canAccept(address)) {
+      this.#rejectedCount += 1;
+      host.countRejection("too many connections", address);
+      socket.end();
+      return;
+    }
+    const delayMs = host.quotas.admitConnection(address);
+    if (delayMs === null) {
+      host.countRejection("connection rate exceeded", address);
+      socket.end();
+      return;
+    }
+    socket.setNoDelay(true);
+    socket.setKeepAlive(true, 60_000);
+    const connection = new KafkaConnection(host, socket, this.#pool, this.#budget, {
+      listener: endpoint.name,
+      advertised: endpoint.advertised,
+      bytesMax: this.limits.bytesMax,
+      isPlaintext,
+      sasl: endpoint.startSasl(address),
+    });
+    connection.throttle.mute(delayMs);
+    socket.data = connection;
+    this.#connections.add(connection);
+    connection.isHandshaking = !isPlaintext;
+    if (connection.isEstablished) return;
+    this.#unauthenticated.set(connection, host.now());
+    const [oldest] = this.#unauthenticated.keys();
+    if (oldest === undefined || this.#unauthenticated.size <= unauthenticatedConnectionsMax) return;
+    this.#unauthenticated.delete(oldest);
+    if (!oldest.isEstablished) oldest.close("too many unauthenticated connections");
+  }
+
   get #connectionsMax(): number {
     const { configs, nodeCount } = this.#host.node.broker.image;
     return Math.min(this.limits.connectionsMax(nodeCount), configs.brokerNumber("max.connections"));
@@ -157,13 +195,6 @@ export class KafkaListener {
     return this.#connections.size;
   }
 
-  get address(): string {
-    return formatAddress({ host: this.#options.hostname, port: this.port });
-  }
-  get port(): number {
-    return this.#listeners[0]?.port ?? this.#options.port;
-  }
-
   /** Called about once a second. */
   sweep(now: number): void {
     if (this.#rejectedCount > 0) {
@@ -173,16 +204,15 @@ export class KafkaListener {
       });
       this.#rejectedCount = 0;
     }
+    for (const [connection, openedAt] of this.#unauthenticated) {
+      if (connection.isEstablished || connection.closed) this.#unauthenticated.delete(connection);
+      else if (now - openedAt > receiveTimeoutMs)
+        connection.close(`${connection.isHandshaking ? "TLS" : "SASL"} handshake timed out`);
+    }
     for (const connection of this.#connections) {
-      const { isHandshaking, holdingSince, lastActive } = connection;
-      if (isHandshaking && now - lastActive > receiveTimeoutMs)
-        connection.close("TLS handshake timed out");
+      const { holdingSince, lastActive } = connection;
       // Kafka has no time limit for receiving a request, so ours applies only when memory is short.
-      else if (
-        this.#budget.isExhausted &&
-        holdingSince >= 0 &&
-        now - holdingSince > receiveTimeoutMs
-      )
+      if (this.#budget.isExhausted && holdingSince >= 0 && now - holdingSince > receiveTimeoutMs)
         connection.close("request memory exhausted");
       else if (now - lastActive > this.limits.idleMsMax) connection.close("idle");
       // Slow consumers are tolerated as long as there is memory for their responses.
@@ -197,7 +227,7 @@ export class KafkaListener {
 
   /** Stops accepting connections. Existing ones stay open until `closeAll`. */
   stopAccepting(): void {
-    for (const listener of this.#listeners) listener.stop(false);
+    for (const listener of this.#listeners.flat()) listener.stop(false);
   }
 
   /** Stops starting requests. Returns true once every accepted Produce has its response. */
@@ -218,6 +248,7 @@ export class KafkaListener {
   #onClose(connection: KafkaConnection | undefined): void {
     if (connection === undefined) return;
     connection.onClose();
+    this.#unauthenticated.delete(connection);
     this.#connections.delete(connection);
     this.#host.flush();
   }

@@ -1,27 +1,31 @@
 // Checks that the node's ports are free, and explains bind errors.
 
 import { parseAddress } from "../../base/address.ts";
-import { type Config, metricsHost } from "../config/config.ts";
+import { type Config, replicationAddress } from "../config/config.ts";
+import type { ListenerConfig } from "../config/listeners.ts";
 import { ExitCode, FatalError } from "./exit.ts";
 
-export const httpSetting = "server.http_addr=127.0.0.1:PORT";
-export const grpcSetting = "server.grpc_addr=127.0.0.1:PORT";
-export const metricsSetting = "observability.metrics_port=PORT";
+/** The argument of `--set` that moves a listener to another port. */
+export function portSetting({ protocol, setting }: ListenerConfig): string {
+  if (protocol === "metrics") return `${setting}=PORT`;
+  return `${setting}=127.0.0.1:PORT${setting === "server.http_addr" ? `, or none: ${setting}=off` : ""}`;
+}
 
 /**
  * Runs before the data directory is created, so a node started by mistake leaves nothing behind.
  */
 export function probePorts(config: Config): void {
-  const { bind_addr, http_addr, grpc_addr, peer_addr } = config.server;
-  const { metrics_port } = config.observability;
-  const listeners: [address: string, setting: string][] = [
-    [bind_addr, "server.bind_addr=127.0.0.1:PORT"],
-  ];
-  if (http_addr !== null)
-    listeners.push([http_addr, `${httpSetting}, or none: server.http_addr=off`]);
-  if (grpc_addr !== null) listeners.push([grpc_addr, grpcSetting]);
-  if (peer_addr !== null) listeners.push([peer_addr, "server.peer_addr=127.0.0.1:PORT"]);
-  if (metrics_port !== null) listeners.push([`${metricsHost}:${metrics_port}`, metricsSetting]);
+  const listeners = config.clientListeners.map((each): [string, string] => [
+    each.address,
+    portSetting(each),
+  ]);
+  const { peer_addr } = config.server;
+  const replication = replicationAddress(config.server);
+  if (peer_addr !== null && replication !== null)
+    listeners.push(
+      [peer_addr, "server.peer_addr=127.0.0.1:PORT"],
+      [replication, "server.replication_addr=127.0.0.1:PORT"],
+    );
   const sockets: { stop(closeAll: boolean): void }[] = [];
   try {
     // Hold all ports at once, to detect two listeners configured with the same one.

@@ -22,11 +22,14 @@ export interface MetricSources {
     readonly bytesIn: number;
     readonly steps: number;
     readonly rejections: ReadonlyMap<string, number>;
+    readonly logins: ReadonlyMap<string, number>;
     readonly errors: ResponseErrors;
     readonly requestDuration: Histogram<"api">;
   };
   readonly partitionBytes: (slot: Slot) => number;
   readonly storeStats: () => Readonly<Record<string, number>>;
+  /** Unix seconds, by use: "client" or "peer". */
+  readonly certificateExpiries: () => ReadonlyMap<string, number>;
   readonly connections: () => number;
   readonly loopStats: Readonly<Record<"data" | "control", Float64Array>>;
 }
@@ -101,7 +104,12 @@ function accessMetrics({ broker, audit, quotas }: MetricSources): Metric[] {
   ];
 }
 
-function requestMetrics({ broker, counters, connections }: MetricSources): Metric[] {
+function requestMetrics({
+  broker,
+  counters,
+  connections,
+  certificateExpiries,
+}: MetricSources): Metric[] {
   const perTopic = (name: "producedRecords" | "producedBytes" | "fetchedBytes") => () =>
     Array.from(broker.topicCounts.entries(), ([topic, counts]): Sample => [topic, counts[name]]);
   const perRole = () =>
@@ -115,6 +123,18 @@ function requestMetrics({ broker, counters, connections }: MetricSources): Metri
       "Connections and requests rejected by a listener.",
       () => counters.rejections,
       "reason",
+    ),
+    counter(
+      "logins_total",
+      "SASL exchanges and authenticated HTTP requests.",
+      () => counters.logins,
+      "result",
+    ),
+    gauge(
+      "certificate_expiry_timestamp_seconds",
+      "When the node's certificate expires.",
+      certificateExpiries,
+      "use",
     ),
     counter(
       "errors_total",

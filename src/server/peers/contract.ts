@@ -1,10 +1,11 @@
 // Types shared by the peer transport and its connections.
 
+import type { Socket } from "bun";
 import { isLoopback } from "../../base/address.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Log } from "../observability/log.ts";
 import type { AssemblyPool } from "../kafka/frame_decoder.ts";
-import type { Channel, Identity } from "./handshake.ts";
+import type { Channel, HandshakeKeys, Identity } from "./handshake.ts";
 
 export interface PeerAddress {
   /** The expected node. Null for a bootstrap address, where any node may be listening. */
@@ -13,10 +14,14 @@ export interface PeerAddress {
   readonly port: number;
 }
 
-export interface PeerSelf extends Identity {
-  /** The cluster secret. If null, only loopback connections are accepted. */
-  readonly secret: string | null;
+export interface PeerCredentials {
+  /** Two nodes connect if they share one. If empty, only loopback connections are accepted. */
+  readonly secrets: readonly string[];
+  /** PEM-encoded. Null for plaintext. */
+  readonly tls: { readonly cert: string; readonly key: string; readonly ca: string } | null;
 }
+
+export type PeerSelf = Identity & PeerCredentials;
 
 /** Why a peer is unreachable: its connection was reset, refused or closed cleanly. */
 export type DisconnectReason = "reset" | "refused" | "closed";
@@ -59,6 +64,19 @@ export interface TransportShared {
 }
 
 /** Without a cluster secret, only loopback peers are trusted. */
-export function isTrusted({ secret }: PeerSelf, address: string): boolean {
-  return secret !== null || isLoopback(address);
+export function isTrusted({ secrets }: PeerSelf, address: string): boolean {
+  return secrets.length > 0 || isLoopback(address);
 }
+
+/** With TLS, call this after the TLS handshake. Source of the binding: RFC 9266. */
+export function handshakeKeys({ secrets, tls }: PeerSelf, socket: Socket<unknown>): HandshakeKeys {
+  const none = Buffer.alloc(0);
+  return {
+    secrets: secrets.length === 0 ? [""] : secrets,
+    binding:
+      tls === null ? none : socket.exportKeyingMaterial(32, "EXPORTER-Channel-Binding", none),
+  };
+}
+
+export const tlsRemedy =
+  "set security.tls.peer_ca on all nodes, and give each a certificate from that CA for the host of its peer address";

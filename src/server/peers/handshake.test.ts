@@ -14,14 +14,16 @@ const level = { featureLevelMax: 1, featureLevel: 1 };
 const one: Identity = { node: nodeId(1), disk: "disk-1xxxxxxxxxxxxxxxx", cluster, ...level };
 const two: Identity = { node: nodeId(2), disk: "disk-2xxxxxxxxxxxxxxxx", cluster, ...level };
 
+const keys = (...secrets: string[]) => ({ secrets, binding: new Uint8Array(0) });
+
 function messageOf(step: HandshakeStep): Uint8Array {
   if (!("bytes" in step) || step.bytes === null) throw new Error(`${step.kind} has no message`);
   return step.bytes;
 }
 
 test("server: the handshake authenticates both sides in four messages of at most 256 bytes", () => {
-  const client = new ClientHandshake(one, "s", "control");
-  const server = new ServerHandshake(two, "s", "control");
+  const client = new ClientHandshake(one, keys("s"), "control");
+  const server = new ServerHandshake(two, keys("s"), "control");
   const challenge = messageOf(server.receive(client.hello));
   const proof = messageOf(client.receive(challenge));
   const accepted = server.receive(proof);
@@ -32,20 +34,20 @@ test("server: the handshake authenticates both sides in four messages of at most
 });
 
 test("server: a proof relayed from another handshake is rejected", () => {
-  const validClient = new ClientHandshake(one, "s", "control");
-  const server = new ServerHandshake(two, "s", "control");
+  const validClient = new ClientHandshake(one, keys("s"), "control");
+  const server = new ServerHandshake(two, keys("s"), "control");
   // The attacker has no secret. It opens its own connection and relays the challenge and proof.
-  const challenge = messageOf(server.receive(new ClientHandshake(one, "", "control").hello));
+  const challenge = messageOf(server.receive(new ClientHandshake(one, keys(""), "control").hello));
   const proof = messageOf(validClient.receive(challenge));
   expect(server.receive(proof)).toMatchObject({ kind: "rejected", reason: "secret" });
 });
 
 test("server: a welcome signed with the wrong secret is rejected", () => {
-  const client = new ClientHandshake(one, "s", "control");
-  const impostor = new ServerHandshake(two, "guess", "control");
+  const client = new ClientHandshake(one, keys("s"), "control");
+  const impostor = new ServerHandshake(two, keys("guess"), "control");
   client.receive(messageOf(impostor.receive(client.hello)));
-  const other = new ClientHandshake(one, "guess", "control");
-  const rogueServer = new ServerHandshake(two, "guess", "control");
+  const other = new ClientHandshake(one, keys("guess"), "control");
+  const rogueServer = new ServerHandshake(two, keys("guess"), "control");
   const welcome = messageOf(
     rogueServer.receive(messageOf(other.receive(messageOf(rogueServer.receive(other.hello))))),
   );
@@ -53,7 +55,7 @@ test("server: a welcome signed with the wrong secret is rejected", () => {
 });
 
 test("server: arbitrary bytes never authenticate and never throw", () => {
-  const hello = new ClientHandshake(one, "s", "control").hello;
+  const hello = new ClientHandshake(one, keys("s"), "control").hello;
   fc.assert(
     fc.property(
       fc.array(fc.uint8Array({ minLength: 1, maxLength: peerHelloBytesMax }), { maxLength: 3 }),
@@ -62,8 +64,8 @@ test("server: arbitrary bytes never authenticate and never throw", () => {
       (messages, at, byte) => {
         const mutated = new Uint8Array(hello);
         mutated[at] = byte;
-        const server = new ServerHandshake(two, "s", "control");
-        const client = new ClientHandshake(one, "s", "control");
+        const server = new ServerHandshake(two, keys("s"), "control");
+        const client = new ClientHandshake(one, keys("s"), "control");
         for (const each of [mutated, ...messages]) {
           expect(server.receive(each).kind).not.toBe("authenticated");
           expect(client.receive(each).kind).not.toBe("authenticated");
@@ -72,4 +74,26 @@ test("server: arbitrary bytes never authenticate and never throw", () => {
     ),
     { numRuns: 2000 },
   );
+});
+
+function outcome(clientKeys: ReturnType<typeof keys>, serverKeys: typeof clientKeys): string {
+  const client = new ClientHandshake(one, clientKeys, "data");
+  const server = new ServerHandshake(two, serverKeys, "data");
+  const proof = messageOf(client.receive(messageOf(server.receive(client.hello))));
+  return client.receive(messageOf(server.receive(proof))).kind;
+}
+
+test("server: two nodes connect exactly if they share a secret", () => {
+  const lists = [["a"], ["a", "b"], ["b", "a"], ["b"], ["b", "c"]];
+  for (const client of lists)
+    for (const server of lists)
+      expect(outcome(keys(...client), keys(...server))).toBe(
+        client.some((each) => server.includes(each)) ? "authenticated" : "rejected",
+      );
+});
+
+test("server: a handshake that is relayed between two TLS sessions is rejected", () => {
+  const session = (id: number) => ({ ...keys("s"), binding: Uint8Array.of(id) });
+  expect(outcome(session(1), session(1))).toBe("authenticated");
+  expect(outcome(session(1), session(2))).toBe("rejected");
 });

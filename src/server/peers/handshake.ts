@@ -3,14 +3,18 @@
 //
 //   client -> hello      identity, channel and a 32-byte nonce
 //   server -> challenge  a 32-byte nonce
-//   client -> proof      HMAC-SHA256 of both messages, keyed with the secret
+//   client -> proof      HMAC-SHA256 of both messages, one for each of its secrets
 //   server -> welcome    identity and the server's HMAC; or `rejected` with a reason
 //
 // The client proves itself first, so merely connecting yields nothing for guessing the secret
 // offline. Without a secret the key is empty, and both ends must be on loopback.
+//
+// With TLS, the HMACs also cover a value that is unique to the TLS session. The holder of another
+// certificate from the same CA therefore cannot relay the handshake and read the traffic.
 
 import { createHmac, timingSafeEqual } from "node:crypto";
 import { type NodeId, nodeId } from "../../base/ids.ts";
+import { clusterSecretsMax } from "../../base/limits.ts";
 
 const channels = ["control", "data", "request"] as const;
 export type Channel = (typeof channels)[number];
@@ -30,6 +34,12 @@ export interface Identity {
   /** The highest feature level that this executable supports, and the level its cluster uses. */
   readonly featureLevelMax: number;
   readonly featureLevel: number;
+}
+
+export interface HandshakeKeys {
+  readonly secrets: readonly string[];
+  /** Identifies the TLS session. Empty without TLS. */
+  readonly binding: Uint8Array;
 }
 
 export const rejectionReasons = [
@@ -56,7 +66,7 @@ export const remedies: Readonly<Record<RejectionReason, string>> = {
 };
 
 const Kind = { hello: 1, challenge: 2, proof: 3, welcome: 4, rejected: 5 } as const;
-const protocolVersion = 1;
+const protocolVersion = 2;
 const magic = 0x50_59_52_41; // "PYRA"
 const nonceBytes = 32;
 const macBytes = 32;
@@ -160,13 +170,13 @@ export function reject(reason: RejectionReason): HandshakeStep {
 /** The connecting side. */
 export class ClientHandshake {
   readonly #self: Identity;
-  readonly #secret: string;
+  readonly #keys: HandshakeKeys;
   readonly #hello: Bytes;
   #challenge: Bytes | null = null;
 
-  constructor(self: Identity, secret: string, channel: Channel) {
+  constructor(self: Identity, keys: HandshakeKeys, channel: Channel) {
     this.#self = self;
-    this.#secret = secret;
+    this.#keys = keys;
     this.#hello = new Uint8Array(helloBytes);
     const view = viewOf(this.#hello);
     view.setUint32(0, magic);
@@ -188,20 +198,20 @@ export class ClientHandshake {
         ? { kind: "malformed" }
         : { kind: "rejected", reason, bytes: null };
     }
+    const { secrets, binding } = this.#keys;
     if (this.#challenge === null) {
       if (message[0] !== Kind.challenge || message.byteLength !== 1 + nonceBytes)
         return { kind: "malformed" };
       this.#challenge = new Uint8Array(message);
-      const bytes = new Uint8Array(1 + macBytes);
-      bytes[0] = Kind.proof;
-      bytes.set(macOf(this.#secret, "client", [this.#hello, this.#challenge]), 1);
-      return { kind: "send", bytes };
+      const transcript = [binding, this.#hello, this.#challenge];
+      const proofs = secrets.map((secret) => macOf(secret, "client", transcript));
+      return { kind: "send", bytes: Buffer.concat([Uint8Array.of(Kind.proof), ...proofs]) };
     }
     if (message[0] !== Kind.welcome || message.byteLength !== welcomeBytes)
       return { kind: "malformed" };
-    const transcript = message.subarray(0, welcomeBytes - macBytes);
-    const mac = macOf(this.#secret, "server", [this.#hello, this.#challenge, transcript]);
-    if (!macEquals(message.subarray(welcomeBytes - macBytes), mac))
+    const transcript = [binding, this.#hello, this.#challenge, message.subarray(0, -macBytes)];
+    const mac = message.subarray(-macBytes);
+    if (!secrets.some((secret) => macEquals(mac, macOf(secret, "server", transcript))))
       return { kind: "rejected", reason: "secret", bytes: null };
     const peer = identityAt(viewOf(message), 1);
     if (peer === null) return { kind: "malformed" };
@@ -214,14 +224,14 @@ export class ClientHandshake {
 /** The listening side. */
 export class ServerHandshake {
   readonly #self: Identity;
-  readonly #secret: string;
+  readonly #keys: HandshakeKeys;
   readonly #channel: Channel;
   #hello: Bytes | null = null;
   #challenge: Bytes | null = null;
 
-  constructor(self: Identity, secret: string, channel: Channel) {
+  constructor(self: Identity, keys: HandshakeKeys, channel: Channel) {
     this.#self = self;
-    this.#secret = secret;
+    this.#keys = keys;
     this.#channel = channel;
   }
 
@@ -246,10 +256,18 @@ export class ServerHandshake {
   }
 
   #receiveProof(message: Uint8Array, hello: Bytes, challenge: Bytes): HandshakeStep {
-    if (message[0] !== Kind.proof || message.byteLength !== 1 + macBytes)
+    const length = (message.byteLength - 1) / macBytes;
+    if (message[0] !== Kind.proof || !Number.isInteger(length) || length > clusterSecretsMax)
       return { kind: "malformed" };
-    const mac = macOf(this.#secret, "client", [hello, challenge]);
-    if (!macEquals(message.subarray(1), mac)) return reject("secret");
+    const proofs = Array.from({ length }, (_, i) =>
+      message.subarray(1 + i * macBytes, 1 + (i + 1) * macBytes),
+    );
+    const { secrets, binding } = this.#keys;
+    const secret = secrets.find((each) => {
+      const expected = macOf(each, "client", [binding, hello, challenge]);
+      return proofs.some((proof) => macEquals(proof, expected));
+    });
+    if (secret === undefined) return reject("secret");
     const peer = identityAt(viewOf(hello), 7);
     if (peer === null) return { kind: "malformed" };
     const reason = incompatibility(this.#self, peer);
@@ -259,7 +277,7 @@ export class ServerHandshake {
     putIdentity(viewOf(bytes), 1, this.#self);
     const transcript = bytes.subarray(0, welcomeBytes - macBytes);
     bytes.set(
-      macOf(this.#secret, "server", [hello, challenge, transcript]),
+      macOf(secret, "server", [binding, hello, challenge, transcript]),
       welcomeBytes - macBytes,
     );
     return { kind: "authenticated", peer, bytes };

@@ -7,7 +7,7 @@ import { peerFrameBytesMax, peerHandshakeMs, peerHelloBytesMax } from "../../bas
 import { receiveFrom } from "../../storage/storage.ts";
 import { descriptorOf } from "../kafka/descriptor.ts";
 import { FrameDecoder, type FrameSink } from "../kafka/frame_decoder.ts";
-import { type TransportShared, isTrusted } from "./contract.ts";
+import { handshakeKeys, type TransportShared, isTrusted, tlsRemedy } from "./contract.ts";
 import {
   ServerHandshake,
   type Channel,
@@ -30,6 +30,7 @@ export interface InboundOwner extends TransportShared {
   isNodeIdInUse(peer: Identity): boolean;
   /** Registers an authenticated connection. */
   addInbound(connection: InboundConnection, node: NodeId): void;
+  logRejection(fields: Readonly<Record<"from" | "reason" | "remedy", string>>): void;
   removeInbound(connection: InboundConnection): void;
 }
 
@@ -37,7 +38,7 @@ export class InboundConnection implements FrameSink {
   #transport: InboundOwner;
   readonly #socket: InboundSocket;
   #handshake: ServerHandshake | null = null;
-  readonly #outbox = new Outbox();
+  readonly #outbox: Outbox;
   #decoder: FrameDecoder;
   #deadline: Timer | null;
   #closed = false;
@@ -46,9 +47,19 @@ export class InboundConnection implements FrameSink {
   constructor(transport: InboundOwner, socket: InboundSocket) {
     this.#transport = transport;
     this.#socket = socket;
+    this.#outbox = new Outbox(transport.self.tls === null);
     this.#decoder = new FrameDecoder(this, transport.pool, peerHelloBytesMax);
     this.#deadline = setTimeout(() => this.close(), peerHandshakeMs);
     socket.setNoDelay(true);
+  }
+
+  /** Bun reports success even for an untrusted certificate, together with an error. */
+  onTlsHandshake(success: boolean, error: Error | null): void {
+    if (success && error === null && this.#socket.authorized) return;
+    const reason = error?.message ?? "the TLS handshake failed";
+    const from = this.#socket.remoteAddress;
+    this.#transport.logRejection({ from, reason, remedy: tlsRemedy });
+    this.close();
   }
 
   receive(chunk: Uint8Array): void {
@@ -56,7 +67,8 @@ export class InboundConnection implements FrameSink {
     // Convert the Buffer, whose `slice` does not copy.
     this.#decoder.push(new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.byteLength));
     if (this.peer === null) return;
-    if (this.#decoder.hasPartialFrame) this.#decoder.pull(this.#read);
+    if (this.#transport.self.tls === null && this.#decoder.hasPartialFrame)
+      this.#decoder.pull(this.#read);
     this.#transport.sink.onIdle?.();
   }
 
@@ -77,7 +89,7 @@ export class InboundConnection implements FrameSink {
     if (this.peer !== null) return this.#transport.deliver(this.peer.node, frame);
     const step = this.#authenticate(frame);
     if (step.kind === "malformed") return this.close();
-    if (step.bytes !== null) this.send(step.bytes);
+    if (step.bytes !== null) this.send([step.bytes]);
     if (step.kind === "rejected") this.#reject(step.reason);
     if (step.kind === "authenticated") this.#activate(step.peer);
   }
@@ -87,7 +99,7 @@ export class InboundConnection implements FrameSink {
     if (this.#handshake === null) {
       this.#transport = this.#transport.ownerOf(channelOf(frame));
       const { self, channel } = this.#transport;
-      this.#handshake = new ServerHandshake(self, self.secret ?? "", channel);
+      this.#handshake = new ServerHandshake(self, handshakeKeys(self, this.#socket), channel);
     }
     const step = this.#handshake.receive(frame);
     const isTaken = step.kind === "authenticated" && this.#transport.isNodeIdInUse(step.peer);
@@ -106,15 +118,18 @@ export class InboundConnection implements FrameSink {
 
   #reject(reason: RejectionReason): void {
     // A node normally finds its own address among the bootstrap servers.
-    const level = reason === "self" ? "debug" : "warn";
-    const from = this.#socket.remoteAddress;
-    this.#transport.log[level]("peer-rejected", { from, reason, remedy: remedies[reason] });
+    if (reason !== "self")
+      this.#transport.logRejection({
+        from: this.#socket.remoteAddress,
+        reason,
+        remedy: remedies[reason],
+      });
     this.close();
   }
 
   /** Returns false if the send buffer is full. */
-  send(frame: Uint8Array): boolean {
-    const isQueued = this.#outbox.put([frame], this.#socket);
+  send(parts: readonly Uint8Array[]): boolean {
+    const isQueued = this.#outbox.put(parts, this.#socket);
     this.flush();
     return isQueued;
   }

@@ -18,7 +18,9 @@ import {
   type TransportShared,
   type DisconnectReason,
   type PeerAddress,
+  handshakeKeys,
   isTrusted,
+  tlsRemedy,
 } from "./contract.ts";
 import { ClientHandshake, type Identity, type RejectionReason, remedies } from "./handshake.ts";
 import { keepAlive } from "./keep_alive.ts";
@@ -28,7 +30,8 @@ type OutboundSocket = Socket<Attempt>;
 
 /** One connection attempt. Socket events from an earlier attempt are ignored. */
 interface Attempt {
-  readonly handshake: ClientHandshake;
+  /** Null until TCP and TLS are established. */
+  handshake: ClientHandshake | null;
   decoder: FrameDecoder;
 }
 
@@ -58,7 +61,7 @@ export class OutboundConnection implements FrameSink {
   isRejected = false;
   /** Errors already logged since the connection was last up. */
   readonly #loggedErrors = new Set<string>();
-  outbox = new Outbox();
+  outbox: Outbox;
   isDirty = false;
   /** The peer's identity while the connection is up. */
   peer: Identity | null = null;
@@ -66,6 +69,7 @@ export class OutboundConnection implements FrameSink {
   constructor(transport: OutboundOwner, address: PeerAddress) {
     this.#transport = transport;
     this.#address = address;
+    this.outbox = new Outbox(transport.self.tls === null);
   }
 
   expect(node: NodeId | null): void {
@@ -93,9 +97,9 @@ export class OutboundConnection implements FrameSink {
   connect(limitMs = peerHandshakeMs): void {
     this.#setTimer(limitMs, () => this.#fail("closed"));
     this.#state = "connecting";
-    const { self, channel, pool } = this.#transport;
+    const { self, pool } = this.#transport;
     const attempt: Attempt = {
-      handshake: new ClientHandshake(self, self.secret ?? "", channel),
+      handshake: null,
       decoder: new FrameDecoder(this, pool, peerHelloBytesMax),
     };
     this.#attempt = attempt;
@@ -105,8 +109,18 @@ export class OutboundConnection implements FrameSink {
       hostname: host,
       port,
       data: attempt,
+      ...(self.tls !== null && {
+        tls: { ...self.tls, serverName: host, rejectUnauthorized: true },
+      }),
       socket: {
-        open: (socket) => (isCurrent() ? this.#startHandshake(socket, attempt) : void socket.end()),
+        open: (socket) => (isCurrent() ? this.#onOpen(socket, attempt) : void socket.end()),
+        handshake: (socket, success, error) => {
+          if (!isCurrent()) return;
+          if (success && error === null && socket.authorized)
+            return this.#startHandshake(socket, attempt);
+          this.#logOnce("peer-tls-failed", error?.message ?? "the TLS handshake failed", tlsRemedy);
+          this.#fail("closed");
+        },
         data: (_, chunk) => {
           if (isCurrent()) this.#receive(chunk, attempt);
         },
@@ -125,13 +139,19 @@ export class OutboundConnection implements FrameSink {
     });
   }
 
-  #startHandshake(socket: OutboundSocket, { handshake }: Attempt): void {
+  #onOpen(socket: OutboundSocket, attempt: Attempt): void {
     this.#socket = socket;
     if (!isTrusted(this.#transport.self, socket.remoteAddress))
       return this.#handleRejection("secret");
     this.#state = "handshaking";
     socket.setNoDelay(true);
-    this.#sendHandshake(handshake.hello);
+    if (this.#transport.self.tls === null) this.#startHandshake(socket, attempt);
+  }
+
+  #startHandshake(socket: OutboundSocket, attempt: Attempt): void {
+    const { self, channel } = this.#transport;
+    attempt.handshake = new ClientHandshake(self, handshakeKeys(self, socket), channel);
+    this.#sendHandshake(attempt.handshake.hello);
   }
 
   #receive(chunk: Uint8Array, { decoder }: Attempt): void {
@@ -143,12 +163,15 @@ export class OutboundConnection implements FrameSink {
   }
 
   onInvalidLength(): void {
-    this.#logOnce("peer-protocol-mismatch", "the address is not a Pyralog peer listener");
+    this.#logOnce(
+      "peer-protocol-mismatch",
+      "the address is not a Pyralog peer listener, or it requires TLS",
+    );
     this.#fail("closed");
   }
 
   onFrame(bytes: Uint8Array, start: number, end: number): void {
-    if (this.#attempt === null) return;
+    if (!this.#attempt?.handshake) return;
     if (this.peer !== null)
       return this.#transport.deliver(this.peer.node, bytes.subarray(start, end));
     const step = this.#attempt.handshake.receive(bytes.subarray(start, end));
@@ -242,7 +265,7 @@ export class OutboundConnection implements FrameSink {
     this.#attempt = null;
     this.#socket = null;
     this.peer = null;
-    this.outbox = new Outbox();
+    this.outbox = new Outbox(this.#transport.self.tls === null);
     socket?.end();
   }
 

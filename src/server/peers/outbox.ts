@@ -18,6 +18,12 @@ export class Outbox {
   #bytes = new Uint8Array(bytesMin);
   #start = 0;
   #end = 0;
+  readonly #isPlaintext: boolean;
+
+  /** A TLS socket must not be written through its file descriptor. */
+  constructor(isPlaintext: boolean) {
+    this.#isPlaintext = isPlaintext;
+  }
 
   get pending(): number {
     return this.#end - this.#start;
@@ -50,6 +56,10 @@ export class Outbox {
 
   /** Writes the buffered bytes followed by `part`, and returns the unsent rest of `part`. */
   #sendNow(part: Uint8Array, socket: Socket<unknown>): Uint8Array {
+    if (!this.#isPlaintext) {
+      this.flush(socket);
+      return this.pending > 0 ? part : part.subarray(Math.max(0, socket.write(part)));
+    }
     const before = this.#bytes.subarray(this.#start, this.#end);
     const written = sendTo(descriptorOf(socket), before, part, empty);
     this.#start += Math.min(written, before.byteLength);

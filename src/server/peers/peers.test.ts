@@ -27,7 +27,14 @@ class TestNode implements PeerSink {
     };
     const log: Log = { debug: line, info: line, warn: line, error: line };
     const disk = `disk-${self.node}`.padEnd(22, "x");
-    const defaults = { disk, cluster, featureLevelMax: 1, featureLevel: 1, secret: "s" };
+    const defaults = {
+      disk,
+      cluster,
+      featureLevelMax: 1,
+      featureLevel: 1,
+      secrets: ["s"],
+      tls: null,
+    };
     const host = "127.0.0.1";
     this.peers = PeerTransport.listen({
       self: { ...defaults, ...self },
@@ -240,8 +247,8 @@ test("server: a bootstrap address resolves to the node listening there, includin
 });
 
 const mismatches: readonly (readonly [string, Partial<PeerSelf>, Channel, string])[] = [
-  ["another secret", { secret: "other" }, "data", "set the same cluster.secret"],
-  ["no secret", { secret: null }, "data", "set the same cluster.secret"],
+  ["another secret", { secrets: ["other"], tls: null }, "data", "set the same cluster.secret"],
+  ["no secret", { secrets: [], tls: null }, "data", "set the same cluster.secret"],
   ["another cluster", { cluster: "another-cluster-xxxxxx" }, "data", "belongs to another cluster"],
   [
     "the same node id",
@@ -313,7 +320,12 @@ function stalledPeer(): PeerAddress {
     hostname: "127.0.0.1",
     port: 0,
     socket: {
-      open: (socket) => void (socket.data = new ServerHandshake(self, "s", "data")),
+      open: (socket) =>
+        void (socket.data = new ServerHandshake(
+          self,
+          { secrets: ["s"], binding: new Uint8Array(0) },
+          "data",
+        )),
       data: (socket, chunk) => {
         const step = socket.data.receive(new Uint8Array(chunk).subarray(4));
         if (!("bytes" in step) || step.bytes === null) return;

@@ -10,7 +10,15 @@ import type { NodeId } from "../../base/ids.ts";
 import { peerUnauthenticatedMax } from "../../base/limits.ts";
 import type { Log } from "../observability/log.ts";
 import { AssemblyPool } from "../kafka/frame_decoder.ts";
-import type { DisconnectReason, PeerAddress, PeerOptions, PeerSelf, PeerSink } from "./contract.ts";
+import type {
+  DisconnectReason,
+  PeerAddress,
+  PeerCredentials,
+  PeerOptions,
+  PeerSelf,
+  PeerSink,
+} from "./contract.ts";
+import { appendChecksum, stripChecksum } from "./checksum.ts";
 import { InboundConnection, type InboundOwner, type InboundSocket } from "./inbound.ts";
 import { incompatibility, type Channel, type Identity } from "./handshake.ts";
 import { OutboundConnection, type OutboundOwner } from "./outbound.ts";
@@ -37,7 +45,9 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
   #blocked: ReadonlySet<NodeId> = new Set();
   #dirty: OutboundConnection[] = [];
   #isClosed = false;
-  readonly #listener: TCPSocketListener<InboundConnection | undefined>;
+  /** When a rejection was last logged, by reason. */
+  readonly #rejectionLoggedAt = new Map<string, number>();
+  #listener: TCPSocketListener<InboundConnection | undefined>;
 
   /** Throws the error from `Bun.listen` if the address cannot be bound. */
   static listen(options: PeerOptions): PeerTransport {
@@ -57,10 +67,16 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
   }
 
   #listen(host: string, port: number): TCPSocketListener<InboundConnection | undefined> {
+    const { tls } = this.self;
     return Bun.listen<InboundConnection | undefined>({
       hostname: host,
       port,
+      ...(tls !== null && {
+        tls: { ...tls, requestCert: true, rejectUnauthorized: true },
+        reusePort: true,
+      }),
       socket: {
+        handshake: (socket, success, error) => socket.data?.onTlsHandshake(success, error),
         open: (socket) => this.#accept(socket),
         data: (socket, chunk) => socket.data?.receive(chunk),
         drain: (socket) => socket.data?.flush(),
@@ -68,6 +84,20 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
         error: (socket) => socket.data?.close(),
       },
     });
+  }
+
+  /**
+   * Uses these credentials for new connections and keeps the existing ones. Bun cannot update a
+   * listener's certificates, so a new listener briefly shares the port with the old one.
+   */
+  renew(credentials: PeerCredentials): void {
+    if (this.#isClosed) return;
+    const hasNewCertificates = !Bun.deepEquals(this.self.tls, credentials.tls);
+    for (const each of [this, ...this.#channels]) each.self = { ...each.self, ...credentials };
+    if (!hasNewCertificates) return;
+    const old = this.#listener;
+    this.#listener = this.#listen(old.hostname, old.port);
+    old.stop(false);
   }
 
   /** Returns a transport with its own connections to the same peers, on the same port. */
@@ -159,19 +189,40 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
   }
 
   deliver(from: NodeId, frame: Uint8Array): void {
-    if (!this.#blocked.has(from)) this.sink.onFrame(from, frame);
+    if (this.#blocked.has(from)) return;
+    const payload = this.#needsChecksum ? stripChecksum(frame) : frame;
+    if (payload !== null) return this.sink.onFrame(from, payload);
+    this.log.warn("peer-checksum-mismatch", { from, channel: this.channel });
+    this.reconnect(from);
+  }
+
+  /** TLS detects corruption, and so does the checksum in each message of the data channel. */
+  get #needsChecksum(): boolean {
+    return this.self.tls === null && this.channel !== "data";
+  }
+
+  #frameOf(parts: readonly Uint8Array[]): readonly Uint8Array[] {
+    return this.#needsChecksum ? appendChecksum(parts) : parts;
+  }
+
+  /** Logs each reason at most once a second, because anyone can connect. */
+  logRejection(fields: Readonly<Record<"from" | "reason" | "remedy", string>>): void {
+    const now = performance.now();
+    if (now < (this.#rejectionLoggedAt.get(fields.reason) ?? -Infinity) + 1000) return;
+    this.#rejectionLoggedAt.set(fields.reason, now);
+    this.log.warn("peer-rejected", fields);
   }
 
   /** Like `send` followed by `flush`, but on the connection that the peer opened. */
   reply(to: NodeId, frame: Uint8Array): boolean {
-    return this.#blocked.has(to) || (this.#inbound.get(to)?.send(frame) ?? false);
+    return this.#blocked.has(to) || (this.#inbound.get(to)?.send(this.#frameOf([frame])) ?? false);
   }
 
   /** Copies the parts into one frame. Returns false if disconnected or the send buffer is full. */
   send(to: NodeId, parts: readonly Uint8Array[]): boolean {
     if (this.#blocked.has(to)) return true;
     const outbound = this.#up.get(to);
-    if (outbound === undefined || !outbound.send(parts)) return false;
+    if (outbound === undefined || !outbound.send(this.#frameOf(parts))) return false;
     if (!outbound.isDirty) {
       outbound.isDirty = true;
       this.#dirty.push(outbound);

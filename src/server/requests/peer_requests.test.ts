@@ -23,7 +23,15 @@ class TestNode {
   constructor(node: NodeId) {
     const disk = `disk-${node}`.padEnd(22, "x");
     this.data = PeerTransport.listen({
-      self: { node, disk, cluster: null, featureLevelMax: 1, featureLevel: 1, secret: "s" },
+      self: {
+        node,
+        disk,
+        cluster: null,
+        featureLevelMax: 1,
+        featureLevel: 1,
+        secrets: ["s"],
+        tls: null,
+      },
       channel: "data",
       host: "127.0.0.1",
       port: 0,

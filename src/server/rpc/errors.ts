@@ -7,6 +7,7 @@ import { type Problem as ProblemMessage, ProblemSchema } from "./pyralog.gen.ts"
 
 const codeByStatus: ReadonlyMap<number, Code> = new Map([
   [403, Code.PermissionDenied],
+  [401, Code.Unauthenticated],
   [404, Code.NotFound],
   [408, Code.DeadlineExceeded],
   [409, Code.FailedPrecondition],

@@ -21,6 +21,11 @@ import type { ServerTls } from "../config/certificates.ts";
 import type { Gateway } from "../gateway/gateway.ts";
 import { Session } from "../gateway/session.ts";
 import { Rpc } from "./rpc.ts";
+import type { SaslOptions } from "../auth/sasl_session.ts";
+import { anonymousIdentity } from "../auth/identity.ts";
+import { Problem } from "../gateway/problems.ts";
+import { authenticate } from "../http/authentication.ts";
+import { errorOf } from "./errors.ts";
 
 export interface GrpcListenerOptions {
   readonly hostname: string;
@@ -30,6 +35,8 @@ export interface GrpcListenerOptions {
   readonly idleMsMax: number;
   /** Null for plaintext. */
   readonly tls: ServerTls | null;
+  /** Null if clients need no credentials. */
+  readonly sasl: SaslOptions | null;
 }
 
 export class GrpcListener {
@@ -37,11 +44,13 @@ export class GrpcListener {
   readonly #server: Http2Server | Http2SecureServer;
   readonly #gateway: Gateway;
   readonly #rpc: Rpc;
+  readonly #sasl: SaslOptions | null;
   readonly #sessions = new Set<ServerHttp2Session>();
   /** Calls whose response has not ended. */
   #active = 0;
 
-  private constructor({ hostname, gateway, idleMsMax, tls }: GrpcListenerOptions) {
+  private constructor({ hostname, gateway, idleMsMax, tls, sasl }: GrpcListenerOptions) {
+    this.#sasl = sasl;
     this.#hostname = hostname;
     this.#gateway = gateway;
     this.#rpc = new Rpc(gateway, true);
@@ -112,13 +121,19 @@ export class GrpcListener {
       this.#active -= 1;
     });
     try {
-      const result = this.#rpc.call(
-        universalRequestFromNodeRequest(request, response, undefined, undefined),
-        {
-          session: new Session(this.#gateway, request.socket.remoteAddress ?? ""),
-          disableTimeout() {},
-        },
+      const call = universalRequestFromNodeRequest(request, response, undefined, undefined);
+      const address = request.socket.remoteAddress ?? "";
+      const identity =
+        this.#sasl === null
+          ? anonymousIdentity
+          : await authenticate(this.#sasl, call.header, address);
+      if (identity instanceof Problem) return rejectCall(request, response, identity);
+      const session = new Session(
+        this.#gateway,
+        { principal: identity.principal, clientAddress: address },
+        identity,
       );
+      const result = this.#rpc.call(call, { session, disableTimeout() {} });
       if (result === null) {
         response.writeHead(404);
         response.end();
@@ -132,4 +147,22 @@ export class GrpcListener {
       this.#gateway.log.error("grpc-bug", { path: request.url, stack });
     }
   }
+}
+
+/** Responds without reading the message. gRPC calls this a Trailers-Only response. */
+function rejectCall(
+  request: Http2ServerRequest,
+  response: Http2ServerResponse,
+  problem: Problem,
+): void {
+  if (response.stream.destroyed) return;
+  const type = request.headers["content-type"] ?? "";
+  const grpcHeaders = {
+    "content-type": type,
+    "grpc-status": ConnectError.from(errorOf(problem)).code,
+    "grpc-message": encodeURIComponent(problem.message),
+  };
+  const headers = type.startsWith("application/grpc") ? grpcHeaders : { ":status": problem.status };
+  response.stream.respond(headers, { endStream: true });
+  response.stream.close();
 }

@@ -48,6 +48,7 @@ import {
   type PeerSink,
 } from "../peers/peers.ts";
 import { EventLoopMonitor } from "../observability/event_loop_monitor.ts";
+import type { PeerCredentials } from "../peers/contract.ts";
 
 declare const self: Worker;
 
@@ -126,10 +127,10 @@ class ControlServer implements ControlEffects, PeerSink {
     );
   }
 
-  #listen({ host, port, secret }: PeerConfig): PeerTransport {
+  #listen({ host, port, credentials }: PeerConfig): PeerTransport {
     const { settings, diskId } = this.#start;
     const levels = { featureLevelMax, featureLevel: 0 };
-    const self = { node: settings.nodeId, disk: diskId, cluster: null, secret, ...levels };
+    const self = { node: settings.nodeId, disk: diskId, cluster: null, ...credentials, ...levels };
     const logAt =
       (level: Level): Log[Level] =>
       (event, fields) =>
@@ -186,6 +187,10 @@ class ControlServer implements ControlEffects, PeerSink {
     const own = { bootId: settings.bootId, peerHost, peerPort, clusterId };
     const command = { kind: "register", ...this.#registrationFields, ...own } as const;
     this.#node.step({ kind: "propose", request: registerRequest, command }, this);
+  }
+
+  renew(credentials: PeerCredentials): void {
+    this.#peers?.renew(credentials);
   }
 
   isolate(nodes: ReadonlySet<NodeId>): void {
@@ -457,6 +462,8 @@ self.onmessage = (event: MessageEvent<ToControl>) => {
       return server?.register(message.registration);
     case "propose":
       return server?.propose(message);
+    case "renew":
+      return server?.renew(message.credentials);
     case "isolate":
       return server?.isolate(message.nodes);
     case "stop":

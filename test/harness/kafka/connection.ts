@@ -42,11 +42,15 @@ export class Connection {
   }
 
   /** Connects to `host:port`. If `ca` (PEM) is given, uses TLS and trusts that authority. */
-  static open(address: string, ca?: string): Promise<Connection> {
+  static open(
+    address: string,
+    ca?: string,
+    client?: { cert: string; key: string },
+  ): Promise<Connection> {
     const { promise, resolve, reject } = Promise.withResolvers<Connection>();
     const { hostname: host, port } = parseAddress(address);
     const at = { host, port };
-    const socket = ca === undefined ? connect(at) : connectTls({ ...at, ca });
+    const socket = ca === undefined ? connect(at) : connectTls({ ...at, ca, ...client });
     socket.setNoDelay(true);
     socket.once("error", (error: Error) => reject(new ConnectionLost(error.message)));
     const opened = ca === undefined ? "connect" : "secureConnect";

@@ -9,6 +9,8 @@ import { Server } from "./server.ts";
 export interface ClusterOptions {
   /** Settings of every node, such as "raft.election_timeout_ms". */
   readonly node?: Readonly<Record<string, string | number | boolean>>;
+  /** Further settings of one node. */
+  readonly settingsOf?: (id: number) => ClusterOptions["node"];
   /** Puts each node in its own rack: "r1", "r2" and so on. */
   readonly hasRacks?: boolean;
   /** Hosts that the listeners bind to, with brackets for IPv6. Default: 127.0.0.1. */
@@ -110,6 +112,7 @@ export class Cluster {
       "raft.election_timeout_ms": 2000,
       ...(this.#options.hasRacks === true && { "kafka.broker_rack": `r${id}` }),
       ...this.#options.node,
+      ...this.#options.settingsOf?.(id),
     };
     const server = await Server.create({ ...options, node: settings }, node);
     this.servers.set(id, server);

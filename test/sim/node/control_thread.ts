@@ -92,6 +92,8 @@ export class ControlThread implements ControlEffects {
       node: id,
       host: "127.0.0.1",
       port: this.#node.port,
+      listeners: [],
+      bootstrapUsers: [],
       peerHost: this.core.address.host,
       peerPort: this.core.address.port,
       dataPort: 7100 + id,

@@ -36,6 +36,7 @@ import { EventLoop, tickMs } from "./event_loop.ts";
 import type { LogStore } from "./log_store.ts";
 import type { SimNode } from "./node.ts";
 import { Transport } from "./transport.ts";
+import { scramKeys } from "../../../src/server/auth/scram.ts";
 
 /** How often data is synced when no topic asks for it. */
 const backgroundSyncMs = 500;
@@ -47,6 +48,7 @@ export interface ClientConnection {
 }
 
 export class DataThread implements Effects {
+  readonly scramKeys = scramKeys;
   readonly node: DataNode;
   readonly machine: SimNode;
   readonly settings: Settings;

@@ -56,6 +56,8 @@ export const apiRules: Rules = {
   SyncGroup: onGroup("Read"),
   DescribeGroups: { each: { Group: "Describe" } },
   ListGroups: { each: { Group: "Describe" }, orCluster: "Describe" },
+  SaslHandshake: unrestricted,
+  SaslAuthenticate: unrestricted,
   ApiVersions: unrestricted,
   CreateTopics: { each: { Topic: "Create" }, orCluster: "Create", isAudited: true },
   DeleteTopics: { each: { Topic: "Delete" }, orCluster: "Delete", isAudited: true },
@@ -108,6 +110,16 @@ export const apiRules: Rules = {
     isAudited: true,
     denied: ({ entries }, error) => ({
       entries: entries.map(({ entity }) => ({ ...error, entity })),
+    }),
+  },
+  DescribeUserScramCredentials: onCluster("Describe"),
+  AlterUserScramCredentials: {
+    ...alterCluster,
+    denied: ({ deletions, upsertions }, error) => ({
+      results: [...new Set([...deletions, ...upsertions].map(({ name }) => name))].map((user) => ({
+        ...error,
+        user,
+      })),
     }),
   },
   DescribeQuorum: onCluster("Describe"),

@@ -11,7 +11,7 @@
 import type { MetadataRequest, MetadataResponse } from "../../../../proto/kafka/03_metadata.ts";
 import type { Outcome, TopicToCreate } from "../../../base/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { type NodeId, noTopicId, type Slot, type TopicId } from "../../../base/ids.ts";
+import { type NodeId, none, noTopicId, type Slot, type TopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import {
   isInternalTopic,
@@ -28,6 +28,7 @@ type MetadataCall = Call<MetadataRequest, MetadataResponse>;
 
 /** First version whose empty list means "no topic"; before, it means all. */
 const allIsNullSince = 1;
+const listenerNotFoundSince = 6;
 const topicsByIdSince = 12;
 
 function handle(broker: Broker, call: MetadataCall): void {
@@ -147,18 +148,40 @@ function respond(broker: Broker, call: MetadataCall, failed: ReadonlyMap<string,
   }
   broker.reply(call, {
     throttleTimeMs: 0,
-    brokers: advertisedNodes(broker).map((node) => ({
-      nodeId: node.node,
-      ...addressOf(broker, call, node),
-    })),
+    brokers: advertisedNodes(broker).flatMap((node) => {
+      const address = addressOf(broker, call, node);
+      return address === null ? [] : { nodeId: node.node, ...address };
+    }),
     clusterId: image.clusterId,
     controllerId: broker.controller,
-    topics,
+    topics: hideLeadersWithoutListener(broker, call, topics),
     clusterAuthorizedOperations: request.includeClusterAuthorizedOperations
       ? broker.access.authorizedOperations(call, "Cluster")
       : operationsNotRequested,
     errorCode: ErrorCode.NONE,
   });
+}
+
+/** While a listener is being rolled out, some nodes do not have it. */
+function hideLeadersWithoutListener(
+  broker: Broker,
+  call: MetadataCall,
+  topics: readonly TopicResponse[],
+): readonly TopicResponse[] {
+  const hidden = new Set<number>();
+  for (const node of broker.image.nodes())
+    if (addressOf(broker, call, node) === null) hidden.add(node.node);
+  if (hidden.size === 0) return topics;
+  const errorCode =
+    call.version >= listenerNotFoundSince
+      ? ErrorCode.LISTENER_NOT_FOUND
+      : ErrorCode.LEADER_NOT_AVAILABLE;
+  return topics.map((topic) => ({
+    ...topic,
+    partitions: topic.partitions.map((each) =>
+      hidden.has(each.leaderId) ? { ...each, errorCode, leaderId: none } : each,
+    ),
+  }));
 }
 
 /** Live brokers, and those fenced only recently. */

@@ -12,6 +12,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { none, nodeId, type NodeId, type None, type Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
+import { addressOf } from "./admin.ts";
 
 const batchedKeysSince = 4;
 const shareGroupsSince = 6;
@@ -75,13 +76,14 @@ function find(broker: Broker, call: FindCall, key: string, slot: Slot | undefine
   if (leader === broker.settings.nodeId)
     return coordinatorEntry(key, leader, call.host, call.port, ErrorCode.NONE, null);
   const node = broker.image.nodeOf(leader);
-  if (node === undefined)
+  const address = node && addressOf(broker, call, node);
+  if (!address)
     return errorEntry(
       key,
       ErrorCode.COORDINATOR_NOT_AVAILABLE,
-      "the coordinator's partition has no leader",
+      "the coordinator has no address on this listener",
     );
-  return coordinatorEntry(key, leader, node.host, node.port, ErrorCode.NONE, null);
+  return coordinatorEntry(key, leader, address.host, address.port, ErrorCode.NONE, null);
 }
 
 function errorEntry(key: string, code: number, message: string): Coordinator {

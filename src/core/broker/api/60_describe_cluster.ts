@@ -26,11 +26,12 @@ function handle(broker: Broker, call: Call<DescribeClusterRequest, DescribeClust
     endpointType,
     clusterId: image.clusterId,
     controllerId: broker.controller,
-    brokers: (includeFencedBrokers ? [...image.nodes()] : liveNodes(broker)).map((node) => ({
-      brokerId: node.node,
-      ...addressOf(broker, call, node),
-      isFenced: isOffline(node.state),
-    })),
+    brokers: (includeFencedBrokers ? [...image.nodes()] : liveNodes(broker)).flatMap((node) => {
+      const address = addressOf(broker, call, node);
+      return address === null
+        ? []
+        : { brokerId: node.node, ...address, isFenced: isOffline(node.state) };
+    }),
     clusterAuthorizedOperations: includeClusterAuthorizedOperations
       ? broker.access.authorizedOperations(call, "Cluster")
       : operationsNotRequested,

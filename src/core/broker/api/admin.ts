@@ -61,11 +61,17 @@ export interface Address {
 }
 
 /**
- * This node advertises the address of the client's listener, and other nodes their registered one.
+ * Returns the node's address on the client's listener, or null if the node lacks that listener. This
+ * node advertises the address of the client's connection, and other nodes their registered one.
  */
-export function addressOf(broker: Environment, call: Call, node: Node): Address {
-  if (node.node !== broker.settings.nodeId)
-    return { host: node.host, port: node.port, rack: node.rack };
+export function addressOf(broker: Environment, call: Call, node: Node): Address | null {
+  if (node.node !== broker.settings.nodeId) {
+    const found =
+      call.listener === undefined
+        ? node
+        : node.listeners.find(({ name }) => name === call.listener);
+    return found === undefined ? null : { host: found.host, port: found.port, rack: node.rack };
+  }
   return {
     host: call.host,
     port: call.port,

@@ -33,7 +33,8 @@ export function endpointsOf(
   const endpoints: Endpoint[] = [];
   for (const nodeId of leaders) {
     const node = broker.image.nodeOf(nodeId);
-    if (node !== undefined) endpoints.push({ nodeId, ...addressOf(broker, call, node) });
+    const address = node && addressOf(broker, call, node);
+    if (address) endpoints.push({ nodeId, ...address });
   }
   return endpoints;
 }

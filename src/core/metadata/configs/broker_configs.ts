@@ -64,6 +64,13 @@ const staticConfigs: readonly ConfigSpec[] = [
     any,
     "Idle time after which a connection is closed.",
   ),
+  readOnly(
+    "connections.max.reauth.ms",
+    "long",
+    "0",
+    any,
+    "Time after which a SASL client must authenticate again. With 0, only tokens expire.",
+  ),
   readOnly("default.replication.factor", "int", "1", atLeast(1), "Default replication factor."),
   readOnly("delete.topic.enable", "boolean", "true", any, "Whether topics can be deleted."),
   readOnly(

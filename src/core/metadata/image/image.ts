@@ -4,6 +4,7 @@
 // Some records carry a precondition, such as the expected leader epoch. A record whose precondition
 // fails is skipped, which makes late and duplicate records harmless.
 
+import type { NamedAddress } from "../../../base/address.ts";
 import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { type NodeState, nodeStates } from "../../../base/commands.ts";
@@ -45,11 +46,14 @@ import {
 } from "../placement/placement_table.ts";
 import { canCollide, collisionKey, isInternalTopic } from "./topic_names.ts";
 import { Topic } from "./topics.ts";
+import { Users } from "./users.ts";
 
 export interface Node {
   readonly node: NodeId;
   readonly host: string;
   readonly port: number;
+  /** The Kafka listeners other than the default one. */
+  readonly listeners: readonly NamedAddress[];
   /** The peer listeners: `peerPort` for the control thread, `dataPort` for the data thread. */
   readonly peerHost: string;
   readonly peerPort: number;
@@ -114,6 +118,7 @@ interface RoundRobin {
 
 export class ClusterImage {
   readonly configs: Configs;
+  readonly users = new Users();
   #index = metadataIndex(0);
   #clusterId = "";
   #featureLevel = 0;
@@ -411,6 +416,9 @@ export class ClusterImage {
         return this.#deleteTopic(record.topicId, onChange);
       case "configs":
         return this.#changeConfigs(record, onChange);
+      case "user":
+        this.users.set(record);
+        return true;
       case "producer-ids":
         return this.#allocateProducerIds(record);
       case "acls":
@@ -753,6 +761,7 @@ export class ClusterImage {
     this.quotas.entries.clear();
     const topics = new Set(this.#byId.keys());
     this.#snapshot = { records: 0, topics, nodes: new Set(this.#nodes.keys()) };
+    this.users.beginSnapshot();
     if (this.#index > 0) this.#clearConfigs();
     this.#index = metadataIndex(record.index);
     return "applied";
@@ -829,6 +838,7 @@ export class ClusterImage {
     const { topics, nodes } = this.#snapshot;
     this.#snapshot = null;
     this.authorizer.endSnapshot();
+    this.users.endSnapshot();
     for (const id of topics) this.#deleteTopic(id, onChange);
     for (const node of nodes) {
       this.#nodes.delete(node);
@@ -847,10 +857,10 @@ function stateOf(number: number): NodeState {
 function fieldsOf(
   record: Omit<Node, "incarnation" | "state">,
 ): Omit<Node, "incarnation" | "state"> {
-  const { node, host, port, peerHost, peerPort, dataPort } = record;
+  const { node, host, port, listeners, peerHost, peerPort, dataPort } = record;
   const { rack, memberId, bootId, bootCount, logPosition, isLimbo, isSyncedDataIntact } = record;
   return {
-    ...{ node, host, port, peerHost, peerPort, dataPort },
+    ...{ node, host, port, listeners, peerHost, peerPort, dataPort },
     ...{ rack, memberId, bootId, bootCount, logPosition, isLimbo, isSyncedDataIntact },
     version: record.version,
     featureLevelMax: record.featureLevelMax,

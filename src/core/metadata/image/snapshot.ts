@@ -23,6 +23,7 @@ export function snapshotRecords(image: ClusterImage, emit: (record: MetadataReco
   count({ kind: "feature-level", level: image.featureLevel });
   for (const node of image.nodes())
     count({ kind: "node", ...node, state: nodeStates.indexOf(node.state) });
+  for (const user of image.users.sorted()) count({ kind: "user", ...user });
   for (const resource of [
     ConfigResource.broker,
     ConfigResource.clientMetrics,

@@ -26,6 +26,7 @@ import { planPrefix } from "./plan_prefix.ts";
 import { planQuotas } from "./plan_quotas.ts";
 import { planCreatePartitions, planCreateTopics, planDeleteTopics } from "./plan_topics.ts";
 import { success, type Plan } from "./plan_result.ts";
+import { planUsers } from "./plan_users.ts";
 
 export function plan(image: ClusterImage, command: PlannedCommand, random: Random): Plan {
   switch (command.kind) {
@@ -49,6 +50,8 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
       return planCreatePartitions(image, command, random);
     case "alter-configs":
       return planConfigs(image, command, random);
+    case "alter-users":
+      return planUsers(image, command);
     case "allocate-producer-ids":
       return planProducerIds(image, command);
     case "create-acls":

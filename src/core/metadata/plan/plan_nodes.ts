@@ -84,6 +84,7 @@ export function planRegister(
   records.push({
     kind: "register",
     ...{ node, host, port, peerHost, peerPort, dataPort, rack, bootId, bootCount },
+    listeners: command.listeners,
     memberId: memberId(command.diskId),
     version: command.version,
     featureLevelMax: command.featureLevelMax,
@@ -91,6 +92,8 @@ export function planRegister(
     isLimbo,
     isSyncedDataIntact: lost === "unsynced",
   });
+  for (const user of command.bootstrapUsers)
+    if (image.users.get(user.name) === undefined) records.push({ kind: "user", ...user });
   // Leaderless and under-replicated partitions may be able to use this node.
   const otherNodes = nodesExcept(image, node);
   if (otherNodes.length > 0) {

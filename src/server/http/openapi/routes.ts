@@ -76,6 +76,14 @@ export function documentationRoutes(version: string) {
       license: { name: "Apache-2.0" },
     },
     servers: [{ url: "/" }],
+    components: {
+      securitySchemes: {
+        basic: { type: "http", scheme: "basic" },
+        bearer: { type: "http", scheme: "bearer", bearerFormat: "JWT" },
+      } as const,
+    },
+    // The empty alternative is a listener without authentication.
+    security: [{}, { basic: [] }, { bearer: [] }],
   };
   const document = new Elysia()
     .onAfterHandle(

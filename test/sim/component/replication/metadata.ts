@@ -197,7 +197,17 @@ export class Metadata {
     this.#bootCounts.set(node, bootCount);
     this.run({
       kind: "register",
-      ...{ node, host: "h", port: 1, peerHost: "h", peerPort: 1, dataPort: 1, rack: null },
+      ...{
+        node,
+        host: "h",
+        port: 1,
+        listeners: [],
+        bootstrapUsers: [],
+        peerHost: "h",
+        peerPort: 1,
+        dataPort: 1,
+        rack: null,
+      },
       ...{
         version: "test",
         featureLevelMax: 1,

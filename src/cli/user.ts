@@ -1,0 +1,68 @@
+// `pyralog user ...`: manage the users that log in with a password.
+
+import { passwordCharsMin } from "../base/limits.ts";
+import { CommandError, CommandExit, usageError } from "./command_error.ts";
+import { type Target, withClient } from "./connect.ts";
+import { generateSecret } from "./credentials.ts";
+import { confirm, type Format, printMessage, show, writeOutput } from "./terminal.ts";
+
+export async function list(target: Target, format: Format): Promise<void> {
+  const users = await withClient(target, (client) => client.admin.users.list());
+  await show(format, users, users, [
+    { header: "USER", value: ({ name }) => name },
+    {
+      header: "MECHANISMS",
+      value: ({ mechanisms }) => mechanisms.map(({ mechanism }) => mechanism).join(","),
+    },
+  ]);
+}
+
+/** Prints the password if it was generated. */
+export async function setPassword(
+  target: Target,
+  format: Format,
+  command: "create" | "set-password",
+  name: string,
+  { passwordStdin = false }: { readonly passwordStdin?: boolean },
+): Promise<void> {
+  if (passwordStdin && process.stdin.isTTY)
+    printMessage("type the password, then Enter and Ctrl-D");
+  const password = passwordStdin
+    ? (await Bun.stdin.text()).replace(/\r?\n$/, "")
+    : generateSecret();
+  if (password.length < passwordCharsMin)
+    throw usageError(
+      `a password needs at least ${passwordCharsMin} characters`,
+      "omit --password-stdin to generate one",
+    );
+  await withClient(target, async ({ admin: { users } }) => {
+    const exists = (await users.list()).some((user) => user.name === name);
+    if (exists && command === "create")
+      throw new CommandError(
+        CommandExit.rejected,
+        `user "${name}" already exists`,
+        `pyralog user set-password ${name}`,
+      );
+    if (!exists && command === "set-password")
+      throw new CommandError(
+        CommandExit.notFound,
+        `user "${name}" does not exist`,
+        `pyralog user create ${name}`,
+      );
+    await users.setPassword(name, password);
+  });
+  printMessage(`${command === "create" ? "created" : "changed the password of"} user "${name}"`);
+  if (passwordStdin) return;
+  if (format === "json" || format === "yaml") await show(format, { name, password }, [], []);
+  else await writeOutput(`${password}\n`);
+}
+
+export async function remove(
+  target: Target,
+  name: string,
+  { yes = false }: { readonly yes?: boolean },
+): Promise<void> {
+  await confirm(`Delete user "${name}" and disconnect its clients?`, yes);
+  await withClient(target, (client) => client.admin.users.delete(name));
+  printMessage(`deleted user "${name}"; its ACLs and quotas remain`);
+}

@@ -1,0 +1,42 @@
+// The SCRAM users in the metadata image. A user exists while it has at least one credential.
+
+import type { ScramCredential, ScramUser } from "../../../base/sasl.ts";
+
+export class Users {
+  readonly #byName = new Map<string, ScramUser>();
+  /** Users that the loading snapshot has not mentioned yet. They can log in until it ends. */
+  #unconfirmed = new Set<string>();
+
+  /** Returns a new object after every change to the user. */
+  get(name: string): ScramUser | undefined {
+    return this.#byName.get(name);
+  }
+
+  sorted(): readonly ScramUser[] {
+    return [...this.#byName.values()].sort((a, b) => (a.name < b.name ? -1 : 1));
+  }
+
+  set({ name, credentials }: ScramUser): void {
+    this.#unconfirmed.delete(name);
+    if (credentials.length === 0) this.#byName.delete(name);
+    else this.#byName.set(name, { name, credentials: credentials.map(copy) });
+  }
+
+  beginSnapshot(): void {
+    this.#unconfirmed = new Set(this.#byName.keys());
+  }
+
+  endSnapshot(): void {
+    for (const name of this.#unconfirmed) this.set({ name, credentials: [] });
+  }
+}
+
+/** A decoded record holds views of the buffer that it was read from. */
+function copy(credential: ScramCredential): ScramCredential {
+  return {
+    ...credential,
+    salt: new Uint8Array(credential.salt),
+    storedKey: new Uint8Array(credential.storedKey),
+    serverKey: new Uint8Array(credential.serverKey),
+  };
+}

@@ -1,0 +1,24 @@
+// Plans changes to SCRAM credentials. The changes to one user succeed or fail together.
+
+import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
+import type { Command } from "../../../base/commands.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import type { ClusterImage } from "../image/image.ts";
+import { errorResult, type Plan, success } from "./plan_result.ts";
+
+export function planUsers(
+  image: ClusterImage,
+  { kind, users }: Extract<Command, { kind: "alter-users" }>,
+): Plan {
+  const records: MetadataRecord[] = [];
+  const changes = users.map(({ name, credentials, deletions }) => {
+    const next = new Map(image.users.get(name)?.credentials.map((each) => [each.mechanism, each]));
+    if (!deletions.every((mechanism) => next.delete(mechanism)))
+      return errorResult(ErrorCode.RESOURCE_NOT_FOUND, "the credential does not exist");
+    for (const each of credentials) next.set(each.mechanism, each);
+    const sorted = [...next.values()].sort((a, b) => a.mechanism - b.mechanism);
+    records.push({ kind: "user", name, credentials: sorted });
+    return success;
+  });
+  return { records, outcome: { kind, changes } };
+}

@@ -1,0 +1,163 @@
+// Resolves the address, TLS and authentication of every client listener, and enforces the rule that
+// a listener beyond loopback needs both unless security.insecure_listeners names it.
+
+import { formatAddress, isLoopback, parseAddress } from "../../base/address.ts";
+import { type SaslMechanism, saslMechanisms } from "../../base/sasl.ts";
+import { ConfigError } from "./config_error.ts";
+import type { ListenerSection, Sections } from "./config_keys.ts";
+
+export interface ListenerConfig {
+  /** The protocol's name for a built-in listener, or the NAME of `[listeners.NAME]`. */
+  readonly name: string;
+  readonly protocol: "kafka" | "http" | "grpc" | "metrics";
+  /** The setting that holds the address, for error messages. */
+  readonly setting: string;
+  readonly address: string;
+  readonly advertised: string | null;
+  readonly tls: "off" | "on" | "mutual";
+  /** Empty if clients need no password or token. */
+  readonly mechanisms: readonly SaslMechanism[];
+}
+
+type Binding = Omit<ListenerConfig, "tls" | "mechanisms">;
+type Named = Readonly<Record<string, ListenerSection>>;
+
+const builtInSettings = {
+  kafka: "server.bind_addr",
+  http: "server.http_addr",
+  grpc: "server.grpc_addr",
+  metrics: "observability.metrics_port",
+} as const;
+
+/** Returns the enabled listeners. The default Kafka listener comes first. */
+export function resolveListeners(sections: Sections, named: Named): readonly ListenerConfig[] {
+  return bindings(sections, named).map((each) => secure(each, sections, named[each.name]));
+}
+
+/** Rejects listeners that are less protected than the settings suggest or their address requires. */
+export function validateListeners(
+  sections: Sections,
+  listeners: readonly ListenerConfig[],
+  warn: (line: string) => void,
+): void {
+  const { tls, oidc, insecure_listeners } = sections.security;
+  if (tls.client_ca !== null && listeners.every((each) => each.tls !== "mutual"))
+    throw new ConfigError(
+      'security.tls.client_ca is set, but no listener requires a certificate; add "mTLS" to security.authentication',
+    );
+  const names = new Set([
+    ...Object.keys(builtInSettings),
+    "peer",
+    ...listeners.map(({ name }) => name),
+  ]);
+  const unknown = insecure_listeners.find((name) => !names.has(name));
+  if (unknown !== undefined)
+    throw new ConfigError(
+      `security.insecure_listeners must be a list of ${quote([...names])}, not "${unknown}"`,
+    );
+  rejectInsecure(listeners, insecure_listeners);
+  if (
+    oidc.issuer !== null &&
+    !listeners.some(({ mechanisms }) => mechanisms.includes("OAUTHBEARER"))
+  )
+    warn('security.oidc has no effect: add "OAUTHBEARER" to security.authentication');
+}
+
+function bindings({ server, observability }: Sections, named: Named): readonly Binding[] {
+  const { metrics_host: host, metrics_port: port } = observability;
+  const builtIn = [
+    ["kafka", server.bind_addr, server.advertised_addr],
+    ["http", server.http_addr, null],
+    ["grpc", server.grpc_addr, null],
+    ["metrics", port === null ? null : formatAddress({ host, port }), null],
+  ] as const;
+  const all: Binding[] = [];
+  for (const [name, address, advertised] of builtIn) {
+    const setting = builtInSettings[name];
+    if (named[name]?.bind_addr ?? named[name]?.advertised_addr)
+      throw new ConfigError(
+        `[listeners.${name}] takes only tls and authentication; its address is ${setting}`,
+      );
+    if (address !== null) all.push({ name, protocol: name, setting, address, advertised });
+  }
+  for (const [name, { bind_addr: address, advertised_addr: advertised }] of Object.entries(named)) {
+    if (Object.hasOwn(builtInSettings, name)) continue;
+    const setting = `listeners.${name}.bind_addr`;
+    if (name === "peer")
+      throw new ConfigError(
+        "[listeners.peer] is reserved; use server.peer_addr and security.tls.peer_ca",
+      );
+    if (address === null) throw new ConfigError(`${setting} is missing`);
+    all.push({ name, protocol: "kafka", setting, address, advertised });
+  }
+  return all;
+}
+
+function isExposed({ name, address }: Binding, exempt: readonly string[]): boolean {
+  return !isLoopback(parseAddress(address).host) && !exempt.includes(name);
+}
+
+function secure(
+  binding: Binding,
+  { security }: Sections,
+  own: ListenerSection | undefined,
+): ListenerConfig {
+  const { name, protocol } = binding;
+  const { cert, client_ca } = security.tls;
+  // The metrics port exists for scrapers and probes without credentials, so it stays open if it may.
+  const inherits = protocol !== "metrics" || isExposed(binding, security.insecure_listeners);
+  const hasTls = own?.tls ?? (inherits && cert !== null);
+  const methods = own?.authentication ?? (inherits ? security.authentication : []);
+  const reject = (problem: string): never => {
+    throw new ConfigError(`listener "${name}": ${problem}`);
+  };
+  if (hasTls && cert === null) reject("TLS needs security.tls.cert and security.tls.key");
+  for (const method of protocol === "kafka" ? ["PLAIN", "mTLS"] : ["mTLS"])
+    if (methods.includes(method) && !hasTls)
+      reject(
+        `${method} needs TLS; enable it, or set listeners.${name}.authentication without ${method}`,
+      );
+  if (methods.includes("mTLS") && client_ca === null) reject("mTLS needs security.tls.client_ca");
+  if (methods.includes("OAUTHBEARER") && security.oidc.issuer === null)
+    reject("OAUTHBEARER needs security.oidc.issuer and security.oidc.audience");
+  const mechanisms = saslMechanisms.filter((each) => methods.includes(each));
+  // Bun's HTTP server does not expose the client's certificate, so a password must name the user.
+  if (protocol !== "kafka" && methods.length > 0 && mechanisms.length === 0)
+    mechanisms.push("PLAIN");
+  const isMutual =
+    methods.includes("mTLS") ||
+    (client_ca !== null && methods.length === 0 && !own?.authentication);
+  return { ...binding, mechanisms, tls: hasTls ? (isMutual ? "mutual" : "on") : "off" };
+}
+
+function rejectInsecure(listeners: readonly ListenerConfig[], exempt: readonly string[]): void {
+  const open = listeners.filter(
+    (each) => isExposed(each, exempt) && missingProtection(each) !== "",
+  );
+  const [first] = open;
+  if (first === undefined) return;
+  throw new ConfigError(
+    `${first.setting} = "${first.address}" is open to anyone on the network and has ${missingProtection(first)}.\n` +
+      'To secure it, run "pyralog init --tls", or set:\n' +
+      '  [security]\n  tls = { cert = "node.pem", key = "node.key" }\n  authentication = ["SCRAM-SHA-256"]\n' +
+      `To accept local connections only, bind it to 127.0.0.1:${parseAddress(first.address).port}.\n` +
+      "To allow it anyway:\n" +
+      `  [security]\n  insecure_listeners = [${quote([...exempt, ...open.map(({ name }) => name)])}]`,
+  );
+}
+
+function missingProtection({ tls, mechanisms }: ListenerConfig): string {
+  const isAnonymous = tls !== "mutual" && mechanisms.length === 0;
+  return [...(tls === "off" ? ["no TLS"] : []), ...(isAnonymous ? ["no authentication"] : [])].join(
+    " and ",
+  );
+}
+
+function quote(names: readonly string[]): string {
+  return names.map((name) => `"${name}"`).join(", ");
+}
+
+/** The `security.protocol` that Kafka clients of this listener need. */
+export function securityProtocolOf({ tls, mechanisms }: ListenerConfig): string {
+  return (mechanisms.length > 0 ? "SASL_" : "") + (tls === "off" ? "PLAINTEXT" : "SSL");
+}

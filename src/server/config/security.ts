@@ -1,0 +1,182 @@
+// Reads and validates the node's certificates, secrets and OIDC settings.
+
+import { isLoopback, parseAddress } from "../../base/address.ts";
+import { clusterSecretsMax, passwordCharsMin, userNameCharsMax } from "../../base/limits.ts";
+import type { PeerCredentials } from "../peers/contract.ts";
+import { type Certificates, certificatesProblem, peerCertificateProblem } from "./certificates.ts";
+import { ConfigError, readProblem } from "./config_error.ts";
+import type { Sections } from "./config_keys.ts";
+
+export interface OidcConfig {
+  readonly issuer: string;
+  readonly audience: string;
+  /** Null to discover it from the issuer. */
+  readonly jwksUrl: string | null;
+  readonly principalClaim: string;
+}
+
+export interface SecurityConfig {
+  /** The contents of the `[security.tls]` files; null without a certificate. */
+  readonly certificates: Certificates | null;
+  readonly peerCredentials: PeerCredentials;
+  readonly bootstrapPassword: string | null;
+  readonly oidc: OidcConfig | null;
+}
+
+type Read = (setting: string, path: string) => string;
+
+const secretCharsMin = 32;
+const secretDistinctCharsMin = 8;
+
+export function readSecurity(
+  sections: Sections,
+  readFile: (path: string) => string,
+): SecurityConfig {
+  const read: Read = (setting, path) => {
+    try {
+      return readFile(path);
+    } catch (error) {
+      const remedy = 'Correct the path, or generate the files with "pyralog init --tls"';
+      throw new ConfigError(`${setting}: cannot read ${path}: ${readProblem(error)}. ${remedy}`);
+    }
+  };
+  const certificates = certificatesOf(sections, read);
+  const peerCredentials = {
+    secrets: clusterSecretsOf(sections, read),
+    tls: peerTlsOf(sections, read),
+  };
+  rejectInsecurePeers(sections, peerCredentials);
+  const bootstrapPassword = bootstrapPasswordOf(sections, read);
+  return { certificates, peerCredentials, bootstrapPassword, oidc: oidcOf(sections) };
+}
+
+function certificatesOf({ security }: Sections, read: Read): Certificates | null {
+  const { cert, key, client_ca } = security.tls;
+  return (cert ?? key ?? client_ca) === null
+    ? null
+    : readCertificates("", cert, key, client_ca, read);
+}
+
+function readCertificates(
+  prefix: string,
+  cert: string | null,
+  key: string | null,
+  clientCa: string | null,
+  read: Read,
+): Certificates {
+  if (cert === null || key === null)
+    throw new ConfigError(
+      `security.tls.${prefix}${cert === null ? "cert" : "key"} is missing: TLS needs both a certificate and its key`,
+    );
+  const certificates = {
+    cert: read(`security.tls.${prefix}cert`, cert),
+    key: read(`security.tls.${prefix}key`, key),
+    clientCa: clientCa === null ? null : read("security.tls.client_ca", clientCa),
+  };
+  const problem = certificatesProblem(certificates);
+  if (problem === null) return certificates;
+  const files = [cert, key, ...(clientCa === null ? [] : [clientCa])].join(", ");
+  throw new ConfigError(`security.tls: ${prefix}${problem}. Correct the files (${files})`);
+}
+
+function peerTlsOf({ security: { tls } }: Sections, read: Read): PeerCredentials["tls"] {
+  const hasOwnPair = (tls.peer_cert ?? tls.peer_key) !== null;
+  if (tls.peer_ca === null) {
+    if (!hasOwnPair) return null;
+    throw new ConfigError("security.tls.peer_ca is missing: without it, peers would not use TLS");
+  }
+  const { cert, key } = hasOwnPair
+    ? readCertificates("peer_", tls.peer_cert, tls.peer_key, null, read)
+    : readCertificates("", tls.cert, tls.key, null, read);
+  const ca = read("security.tls.peer_ca", tls.peer_ca);
+  const problem = peerCertificateProblem(cert, ca);
+  if (problem === null) return { cert, key, ca };
+  throw new ConfigError(`security.tls: ${tls.peer_cert ?? tls.cert} ${problem}`);
+}
+
+/** Returns the value of `setting`, or the contents of the file that `setting`_file names. */
+function secretOf(
+  setting: string,
+  value: string | null,
+  file: string | null,
+  read: Read,
+): string | null {
+  if (file === null) return value;
+  if (value !== null)
+    throw new ConfigError(`${setting} and ${setting}_file are mutually exclusive`);
+  return read(`${setting}_file`, file).trim();
+}
+
+function clusterSecretsOf({ cluster }: Sections, read: Read): readonly string[] {
+  const text = secretOf("cluster.secret", cluster.secret, cluster.secret_file, read);
+  const secrets =
+    text
+      ?.trim()
+      .split("\n")
+      .map((line) => line.trim()) ?? [];
+  if (secrets.length > clusterSecretsMax)
+    throw new ConfigError(`list at most ${clusterSecretsMax} cluster secrets, one per line`);
+  // Without TLS, one recorded handshake is enough to test guesses offline.
+  if (
+    secrets.some(
+      (each) => each.length < secretCharsMin || new Set(each).size < secretDistinctCharsMin,
+    )
+  )
+    throw new ConfigError(
+      `the cluster secret is too weak: it needs at least ${secretCharsMin} random characters. Generate one with: openssl rand -hex 32`,
+    );
+  return secrets;
+}
+
+function rejectInsecurePeers(
+  { server, security }: Sections,
+  { secrets, tls }: PeerCredentials,
+): void {
+  for (const name of ["peer_addr", "replication_addr"] as const) {
+    const address = server[name];
+    if (address === null || isLoopback(parseAddress(address).host)) continue;
+    const exposed = `server.${name} = "${address}" is reachable from the network`;
+    if (secrets.length === 0)
+      throw new ConfigError(
+        `${exposed}, so peers must authenticate: set the same cluster.secret (or secret_file) on all nodes`,
+      );
+    if (tls === null && !security.insecure_listeners.includes("peer"))
+      throw new ConfigError(
+        `${exposed} and has no TLS. Set security.tls.peer_ca on all nodes ("pyralog init --tls" does), or add "peer" to security.insecure_listeners`,
+      );
+  }
+}
+
+function bootstrapPasswordOf({ security }: Sections, read: Read): string | null {
+  const setting = "security.bootstrap_password";
+  const password = secretOf(
+    setting,
+    security.bootstrap_password,
+    security.bootstrap_password_file,
+    read,
+  );
+  if (password !== null && password.length < passwordCharsMin)
+    throw new ConfigError(`${setting} must have at least ${passwordCharsMin} characters`);
+  if (security.bootstrap_user.length > userNameCharsMax)
+    throw new ConfigError(
+      `security.bootstrap_user must have at most ${userNameCharsMax} characters`,
+    );
+  return password;
+}
+
+/** Signing keys must not travel over a network without TLS. */
+export function isTrustedUrl(text: string): boolean {
+  const url = URL.parse(text);
+  if (url?.protocol === "http:") return isLoopback(parseAddress(`${url.hostname}:0`).host);
+  return url?.protocol === "https:";
+}
+
+function oidcOf({ security }: Sections): OidcConfig | null {
+  const { issuer, audience, jwks_url: jwksUrl, principal_claim: principalClaim } = security.oidc;
+  if ((issuer ?? audience ?? jwksUrl) === null) return null;
+  if (!issuer || !audience) throw new ConfigError("[security.oidc] needs both issuer and audience");
+  if (isTrustedUrl(jwksUrl ?? issuer)) return { issuer, audience, jwksUrl, principalClaim };
+  throw new ConfigError(
+    `security.oidc.${jwksUrl === null ? "issuer" : "jwks_url"} must be an https URL, unless it is on loopback`,
+  );
+}

@@ -1,0 +1,219 @@
+// Basic and Bearer credentials on the HTTP, WebSocket, RPC and metrics endpoints.
+
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import { once } from "node:events";
+import { connect } from "node:tls";
+import { Code, createClient } from "@connectrpc/connect";
+import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect-node";
+import { SignJWT, UnsecuredJWT } from "jose";
+import { PyralogService } from "../../src/server/rpc/pyralog.gen.ts";
+import { rejectionOf } from "../harness/rejection.ts";
+import { startIssuer } from "../harness/servers/oidc_issuer.ts";
+import { admin, basic } from "../harness/servers/secured.ts";
+import { until } from "../harness/until.ts";
+import { send, slugOf } from "../http/http.ts";
+import { type SecuredNode, startSecuredNode } from "./node.ts";
+
+let node: SecuredNode;
+
+beforeAll(async () => {
+  node = await startSecuredNode({
+    "observability.metrics_port": 0,
+    "listeners.metrics.tls": "true",
+    "listeners.metrics.authentication": "PLAIN",
+  });
+  await call("POST /v1/topics", basic(admin), { name: "orders", partitions: 1 });
+});
+afterAll(() => node.dispose());
+
+function call(
+  route: string,
+  headers: Record<string, string> = {},
+  body?: unknown,
+  base = node.http,
+) {
+  const [method = "", path] = route.split(" ");
+  return send(
+    `${base}${path}`,
+    method,
+    body,
+    { "content-type": "application/json", ...headers },
+    { ca: node.pki.ca },
+  );
+}
+
+const bearer = (token: string) => ({ authorization: `Bearer ${token}` });
+
+test("authentication: every documented route except the probes needs credentials", async () => {
+  const { paths } = (await call("GET /openapi.json")).body as { paths: Record<string, object> };
+  expect(Object.keys(paths).length).toBeGreaterThan(25);
+  for (const [path, methods] of Object.entries(paths))
+    for (const method of Object.keys(methods)) {
+      const { status } = await call(`${method.toUpperCase()} ${path.replace(/\{\w+\}/g, "0")}`);
+      expect([path, status === 401]).toEqual([path, !/^\/(health|ready|restart)z$/.test(path)]);
+    }
+  const response = await call("GET /v1/whoami");
+  expect(slugOf(response)).toBe("unauthenticated");
+  expect(response.headers.get("www-authenticate")).toBe(
+    'Basic realm="pyralog", Bearer realm="pyralog"',
+  );
+});
+
+test.each([
+  ["/docs/../metrics", "localhost"],
+  ["/docs/%2e%2e/metrics", "localhost"],
+  ["/metrics?/healthz", "localhost"],
+  ["/metrics#/../healthz/x", "localhost"],
+  ["//x/docs/../metrics", "localhost"],
+  ["/v1/groups/../../docs/x", "localhost"],
+  ["/metrics", "localhost/docs"],
+  ["/metrics", "localhost?"],
+  ["/metrics", "localhost#"],
+])("authentication: a crafted path is not public (%s at %s)", async (path, host) => {
+  for (const base of [node.http, metricsBase()]) {
+    const socket = connect({
+      host: "127.0.0.1",
+      port: Number(new URL(base).port),
+      ca: node.pki.ca,
+    });
+    socket.write(`GET ${path} HTTP/1.1\r\nHost: ${host}\r\n\r\n`);
+    expect(String(await once(socket, "data"))).toStartWith("HTTP/1.1 4");
+    socket.destroy();
+  }
+});
+
+function metricsBase(): string {
+  return /Metrics +(\S+)\/metrics/.exec(node.server.log())?.[1] ?? "";
+}
+
+test("authentication: the metrics port takes the same credentials", async () => {
+  expect((await call("GET /metrics", {}, undefined, metricsBase())).status).toBe(401);
+  const { body } = await call("GET /metrics", basic(admin), undefined, metricsBase());
+  expect(body).toMatch(/pyralog_logins_total\{result="accepted"\} [1-9]/);
+  expect(body).toMatch(/pyralog_certificate_expiry_timestamp_seconds\{use="peer"\} \d{10}/);
+});
+
+test("authentication: a password change or a deletion takes effect on the next request", async () => {
+  const whoami = (password: string) => call("GET /v1/whoami", basic({ username: "bob", password }));
+  const put = (password: string) => call("PUT /v1/users/bob", basic(admin), { password });
+  const tooShort = await put("tiny");
+  expect(tooShort.status).toBe(422);
+  expect(JSON.stringify(tooShort.body)).not.toContain("tiny");
+  expect((await put("first: pässword")).body.mechanisms).toHaveLength(2);
+  expect((await whoami("first: pässword")).body).toEqual({
+    principal: "User:bob",
+    mechanism: "Basic",
+    expiresAt: null,
+  });
+  await put("second password");
+  expect((await whoami("first: pässword")).status).toBe(401);
+  expect((await whoami("second password")).status).toBe(200);
+  expect((await call("GET /v1/users", basic(admin))).body.items).toMatchObject([
+    { name: "admin" },
+    { name: "bob" },
+  ]);
+  expect((await call("DELETE /v1/users/bob", basic(admin))).status).toBe(204);
+  expect((await whoami("second password")).status).toBe(401);
+  expect(slugOf(await call("GET /v1/users/bob", basic(admin)))).toBe("unknown-user");
+});
+
+test("authentication: guessing gets 429 and does not lock out other users", async () => {
+  const guesses = Array.from({ length: 60 }, (_, i) =>
+    call("GET /v1/whoami", basic({ username: "root", password: `${i}` })),
+  );
+  expect(new Set((await Promise.all(guesses)).map(({ status }) => status))).toEqual(
+    new Set([401, 429]),
+  );
+  expect((await call("GET /v1/whoami", basic(admin))).status).toBe(200);
+});
+
+test("authentication: forged tokens are rejected, and their URLs are not fetched (CVE-2025-27817)", async () => {
+  const { issuer } = node;
+  const attacker = await startIssuer();
+  let fetched = 0;
+  await using bait = Bun.serve({
+    hostname: "127.0.0.1",
+    port: 0,
+    fetch: () => new Response(`${(fetched += 1)}`),
+  });
+  const now = Math.floor(Date.now() / 1000);
+  const claims = { iss: issuer.url, aud: "pyralog", sub: "admin", exp: now + 600 };
+  const tokens = await Promise.all([
+    ...[
+      { aud: "x" },
+      { iss: bait.url.href },
+      { exp: now - 1 },
+      { exp: undefined },
+      { nbf: now + 600 },
+      { sub: 7 },
+      { sub: "" },
+    ].map((each) => issuer.token(each)),
+    attacker.token(claims, { jku: `${attacker.url}/jwks` }),
+    attacker.token(claims, { jku: bait.url.href, x5u: bait.url.href, kid: "file:///etc/passwd" }),
+    new SignJWT(claims).setProtectedHeader({ alg: "HS256" }).sign(new Uint8Array(32)),
+  ]);
+  for (const token of [...tokens, new UnsecuredJWT(claims).encode(), "garbage"])
+    expect((await call("GET /v1/whoami", bearer(token))).status).toBe(401);
+  expect(fetched).toBe(0);
+  expect((await call("GET /v1/whoami", bearer(await issuer.token(claims)))).body).toEqual({
+    principal: "User:admin",
+    mechanism: "Bearer",
+    expiresAt: new Date(claims.exp * 1000).toISOString(),
+  });
+  await attacker.stop();
+});
+
+test("authentication: gRPC and Connect take both schemes", async () => {
+  const nodeOptions = { ca: node.pki.ca };
+  for (const transport of [
+    createGrpcTransport({ baseUrl: `https://${node.grpc}`, nodeOptions }),
+    createConnectTransport({ baseUrl: node.http, httpVersion: "1.1", nodeOptions }),
+  ]) {
+    const client = createClient(PyralogService, transport);
+    for (const headers of [{}, basic({ username: "x", password: "y" })])
+      expect(await rejectionOf(client.getMetadata({}, { headers }))).toMatchObject({
+        code: Code.Unauthenticated,
+      });
+    for (const headers of [basic(admin), bearer(await node.issuer.token())])
+      expect((await client.getMetadata({}, { headers })).topics).toHaveLength(1);
+  }
+});
+
+test("authentication: a WebSocket needs credentials, and streams end with their token", async () => {
+  const tls = { ca: node.pki.ca };
+  const url = `${node.http.replace("https", "wss")}/v1/stream`;
+  const events: string[] = [];
+  const watch = (name: string, headers: Record<string, string>): WebSocket => {
+    const socket = new WebSocket(url, { headers, tls } as never); // Bun's options
+    for (const type of ["open", "close"])
+      socket.addEventListener(type, () => events.push(`${name} ${type}`));
+    socket.addEventListener("message", ({ data }) => events.push(String(data)));
+    return socket;
+  };
+  watch("anonymous", {});
+  await until("the upgrade fails", () => events.length > 0);
+  expect(events).toEqual(["anonymous close"]);
+
+  const headers = bearer(await node.issuer.token({ exp: Date.now() / 1000 + 4 }));
+  const socket = watch("admin", headers);
+  await until("the socket is open", () => events.includes("admin open"));
+  socket.send(JSON.stringify({ op: "consume", id: 1, topic: "orders", from: "earliest" }));
+  const stream = await fetch(`${node.http}/v1/topics/orders/records?from=earliest`, {
+    headers: { ...headers, accept: "text/event-stream" },
+    tls,
+  });
+  const produce = (value: string) =>
+    call("POST /v1/topics/orders/records", basic(admin), { value });
+  await produce("in time");
+  await until(
+    "the token expires",
+    async () => (await call("GET /v1/whoami", headers)).status === 401,
+  );
+  await produce("too late");
+  await until("the socket reports it", () => events.join().includes("unauthenticated"));
+  for (const text of [await stream.text(), events.join()]) {
+    expect(text).toContain("in time");
+    expect(text).not.toContain("too late");
+  }
+  socket.close();
+});
