@@ -6,7 +6,7 @@ import type { Gateway } from "../gateway/gateway.ts";
 import { Problem } from "../gateway/problems.ts";
 import { toProblem } from "./errors.ts";
 import { documentationRoutes } from "./openapi/routes.ts";
-import { routeGroup } from "./route_group.ts";
+import { metricsGuard } from "./route_group.ts";
 import type { EveryRouteHasRule } from "./route_rules.ts";
 import { aclRoutes } from "./routes/acls.ts";
 import { clusterRoutes } from "./routes/cluster.ts";
@@ -64,7 +64,7 @@ export function createApi(
     .use(userRoutes(gateway))
     .use(clusterRoutes(gateway))
     .use(rpcRoutes(gateway))
-    .use(routeGroup(gateway, {}).use(monitoringRoutes(monitoring)))
+    .use(metricsGuard(gateway).use(monitoringRoutes(monitoring)))
     .use(documentationRoutes(gateway.version));
 
   // Elysia responds with 404 when only the method is wrong. RFC 9110, 15.5.6 calls for 405.

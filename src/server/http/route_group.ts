@@ -21,6 +21,18 @@ export function routeGroup(gateway: Gateway, detail: DocumentDecoration) {
     );
 }
 
+/** For the monitoring routes, whose probes are public and have no session. */
+export function metricsGuard(gateway: Gateway) {
+  return new Elysia().onTransform(({ request, server, route }) => {
+    if (route !== "/metrics") return;
+    checkRoute(
+      sessionOf(gateway, request, server?.requestIP(request)?.address ?? ""),
+      request.method,
+      route,
+    );
+  });
+}
+
 function sessionOf(gateway: Gateway, request: Request, clientAddress: string): Session {
   const identity = identityOf(request);
   return new Session(gateway, { principal: identity.principal, clientAddress }, identity);
