@@ -35,6 +35,21 @@ function key({ topic, partition }: PartitionId): string {
   return `${topic}/${partition}`;
 }
 
+/** For details that need more ACLs than describing the topic does. */
+async function unlessDenied<T>(
+  what: string,
+  request: Promise<readonly T[]>,
+): Promise<readonly T[]> {
+  try {
+    return await request;
+  } catch (error) {
+    if (!(error instanceof KafkaError) || !error.codeName.endsWith("_AUTHORIZATION_FAILED"))
+      throw error;
+    printMessage(`not authorized to show ${what}`);
+    return [];
+  }
+}
+
 /** Fetches the start and end offset of every partition that has a leader. */
 async function fetchOffsetRanges(
   client: Client,
@@ -65,7 +80,7 @@ export async function list(
       .toSorted((a, b) => (a.name < b.name ? -1 : 1));
     const [offsets, sizes, factors] = await Promise.all([
       fetchOffsetRanges(client, chosen),
-      client.admin.sizes(),
+      unlessDenied("sizes", client.admin.sizes()),
       client.admin.replicationFactors(chosen),
     ]);
     const sizeOf = Map.groupBy(sizes, key);
@@ -95,8 +110,12 @@ export async function list(
       { header: "PARTITIONS", value: ({ partitions }) => partitions },
       { header: "REPLICAS", value: ({ replicas }) => replicas },
       { header: "RECORDS", value: ({ records }) => records ?? "unknown" },
-      { header: "SIZE", value: (row) => bytes(row.bytes) },
-      { header: "TOTAL SIZE", value: (row) => bytes(row.totalBytes), wide: true },
+      { header: "SIZE", value: (row) => (sizes.length === 0 ? "-" : bytes(row.bytes)) },
+      {
+        header: "TOTAL SIZE",
+        value: (row) => (sizes.length === 0 ? "-" : bytes(row.totalBytes)),
+        wide: true,
+      },
       { header: "ID", value: ({ id }) => id, wide: true },
       { header: "INTERNAL", value: (row) => String(row.internal), wide: true },
     ]);
@@ -199,9 +218,9 @@ export async function describe(target: Target, format: Format, name: string): Pr
     const topic = await client.admin.topic(name);
     const [offsets, sizes, configs, moves, storage] = await Promise.all([
       fetchOffsetRanges(client, [topic]),
-      client.admin.sizes(name),
-      client.admin.topicConfigs(name),
-      client.admin.reassignments(topic),
+      unlessDenied("sizes", client.admin.sizes(name)),
+      unlessDenied("configs", client.admin.topicConfigs(name)),
+      unlessDenied("reassignments", client.admin.reassignments(topic)),
       client.admin.storage(name),
     ]);
     const sizeOf = Map.groupBy(sizes, key);
@@ -238,7 +257,7 @@ export async function describe(target: Target, format: Format, name: string): Pr
         header: isCompacted ? "OFFSETS" : "RECORDS",
         value: ({ start, end }) => (end === null ? "-" : end - start),
       },
-      { header: "SIZE", value: (row) => bytes(row.bytes) },
+      { header: "SIZE", value: (row) => (sizes.length === 0 ? "-" : bytes(row.bytes)) },
       ...(isCompacted ? compactionColumns(storage) : []),
       { header: "EPOCH", value: ({ leaderEpoch }) => leaderEpoch, wide: true },
       { header: "REPLICAS", value: ({ replicas }) => replicas.join(","), wide: isUnreplicated },

@@ -2,15 +2,20 @@
 // decision does not depend on the ACLs of other resources and principals.
 
 import type { Acl, AclFilter } from "../../../base/acls.ts";
+import { topicNameMax } from "../../../base/limits.ts";
 
 /** The ACLs of one resource pattern, by principal. Never empty. */
 export type PatternAcls = Map<string, Set<Acl>>;
+
+const matchesMax = 10_000;
 
 class TypeIndex {
   readonly Literal = new Map<string, PatternAcls>();
   readonly Prefixed = new Map<string, PatternAcls>();
   /** The distinct lengths of the prefixes. Null after an ACL is added. */
   prefixLengths: readonly number[] | null = null;
+  /** Results of `patternsOf` since the last change. */
+  readonly matches = new Map<string, readonly PatternAcls[]>();
 }
 
 export class AclSet {
@@ -38,6 +43,7 @@ export class AclSet {
     pattern.set(acl.principal, (pattern.get(acl.principal) ?? new Set<Acl>()).add(acl));
     index[acl.patternType].set(acl.resourceName, pattern);
     index.prefixLengths = null;
+    index.matches.clear();
     this.#byType.set(acl.resourceType, index);
   }
 
@@ -45,7 +51,9 @@ export class AclSet {
     const stored = this.#byKey.get(keyOf(acl));
     if (stored === undefined) return;
     this.#byKey.delete(keyOf(acl));
-    const patterns = this.#byType.get(acl.resourceType)?.[acl.patternType];
+    const index = this.#byType.get(acl.resourceType);
+    index?.matches.clear();
+    const patterns = index?.[acl.patternType];
     const pattern = patterns?.get(acl.resourceName);
     const entries = pattern?.get(acl.principal);
     entries?.delete(stored);
@@ -64,14 +72,19 @@ export class AclSet {
   }
 
   /** The literal, wildcard and prefixed patterns that apply to a resource. */
-  patternsOf(type: Acl["resourceType"], name: string): PatternAcls[] {
+  patternsOf(type: Acl["resourceType"], name: string): readonly PatternAcls[] {
     const index = this.#byType.get(type);
     if (index === undefined) return [];
+    const cached = index.matches.get(name);
+    if (cached !== undefined) return cached;
     index.prefixLengths ??= [...new Set(index.Prefixed.keys().map(({ length }) => length))];
     const patterns = [index.Literal.get(name), index.Literal.get("*")];
     for (const length of index.prefixLengths)
       if (length <= name.length) patterns.push(index.Prefixed.get(name.slice(0, length)));
-    return patterns.filter((pattern) => pattern !== undefined);
+    const matches = patterns.filter((pattern) => pattern !== undefined);
+    if (index.matches.size >= matchesMax) index.matches.clear();
+    if (name.length <= topicNameMax) index.matches.set(name, matches);
+    return matches;
   }
 }
 

@@ -1,0 +1,113 @@
+import { expect, test } from "bun:test";
+import type { Acl } from "../../../base/acls.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { aclsMax, aclsPerCommandMax } from "../../../base/limits.ts";
+import { quotaChangeOf } from "../../../base/quotas.ts";
+import { buildImage, fixtureSettings, MetadataFixture, snapshotOf } from "../fixture.ts";
+import { Authorizer } from "./authorizer.ts";
+
+const settings = { ...fixtureSettings, isAuthenticationEnabled: true };
+const allow: Acl = {
+  resourceType: "Topic",
+  resourceName: "orders",
+  patternType: "Literal",
+  principal: "User:alice",
+  host: "*",
+  operation: "Read",
+  permission: "Allow",
+};
+const deny: Acl = { ...allow, permission: "Deny" };
+
+function canRead(authorizer: Authorizer, clientAddress = "10.1.2.3", name = "orders"): boolean {
+  return authorizer.isAllowed({ principal: "User:alice", clientAddress }, "Read", "Topic", name);
+}
+
+function withAcls(...acls: Acl[]): Authorizer {
+  const authorizer = new Authorizer(settings);
+  authorizer.apply(acls, []);
+  return authorizer;
+}
+
+test.each([
+  ["0:0:0:0:0:0:0:1", "::1", true],
+  ["2001:DB8::/33", "2001:db8:7fff::5", true],
+  ["2001:db8::/33", "2001:db8:8000::5", false],
+  ["fe80::1", "fe80::1%eth0", true],
+  ["10.1.2.0/30", "::ffff:10.1.2.3", true],
+  ["10.1.2.0/31", "10.1.2.3", false],
+  ["0.0.0.0/0", "::1", false],
+  ["localhost", "127.0.0.1", false],
+])("authorizer: host %s matches %s: %p", (host, address, isMatch) => {
+  expect(canRead(withAcls({ ...allow, host }), address)).toBe(isMatch);
+  expect(canRead(withAcls(allow, { ...deny, host }), address)).toBe(!isMatch);
+});
+
+test("authorizer: an unknown address matches every Deny by host and no Allow", () => {
+  expect(canRead(withAcls({ ...allow, host: "0.0.0.0/0" }), "")).toBe(false);
+  expect(canRead(withAcls(allow, { ...deny, host: "10.0.0.1" }), "")).toBe(false);
+});
+
+test("authorizer: allow_everyone_if_no_acl_found covers only resources without any ACL", () => {
+  const authorizer = new Authorizer({
+    authorization: { mode: "on", superUsers: [], allowsUnprotected: true },
+  });
+  const other: Acl = {
+    ...allow,
+    principal: "User:bob",
+    resourceName: "ord",
+    patternType: "Prefixed",
+  };
+  authorizer.apply([other], []);
+  expect([canRead(authorizer), canRead(authorizer, "::1", "or")]).toEqual([false, true]);
+  authorizer.apply([], [other]);
+  expect(canRead(authorizer)).toBe(true);
+});
+
+test("authorizer: deleting one ACL keeps the others of its resource (CVE-2024-27309)", () => {
+  const write: Acl = { ...allow, operation: "Write" };
+  const authorizer = withAcls(allow, write, deny);
+  authorizer.apply([], [{ ...write }]);
+  expect(canRead(authorizer)).toBe(false);
+  authorizer.apply([], [{ ...deny }]);
+  expect(canRead(authorizer)).toBe(true);
+});
+
+test("authorizer: a snapshot replaces ACLs and quotas, and never exposes an Allow without its Deny", () => {
+  const source = new MetadataFixture();
+  const setQuota = (user: string, rate: number | null) =>
+    source.run({
+      kind: "alter-quotas",
+      changes: [quotaChangeOf({ user }, { producer_byte_rate: rate })],
+      validateOnly: false,
+    });
+  const stale = { ...allow, resourceName: "stale" };
+  source.run({ kind: "create-acls", acls: [stale] });
+  setQuota("stale", 1);
+  const lagging = buildImage(settings, source.log);
+  source.run({ kind: "delete-acls", filters: [stale] });
+  source.run({ kind: "create-acls", acls: [allow, deny] });
+  setQuota("stale", null);
+  setQuota("alice", 2);
+  for (const record of snapshotOf(source.image)) {
+    lagging.apply(record, 0);
+    expect(canRead(lagging.authorizer)).toBe(false);
+  }
+  expect([...lagging.authorizer.acls.values()]).toEqual([allow, deny]);
+  expect(lagging.quotas.entries).toEqual(source.image.quotas.entries);
+});
+
+test("authorizer: the number of ACLs is limited per request and per cluster", () => {
+  const fixture = new MetadataFixture();
+  const acls = Array.from({ length: aclsMax }, (_, i) => ({ ...allow, principal: `User:${i}` }));
+  const overLimit = { code: ErrorCode.POLICY_VIOLATION };
+  expect(
+    fixture.run({ kind: "create-acls", acls: acls.slice(0, aclsPerCommandMax + 1) }),
+  ).toMatchObject({ result: overLimit });
+  fixture.image.authorizer.apply(acls.slice(1), []);
+  expect(fixture.run({ kind: "create-acls", acls: [deny, allow] })).toMatchObject({
+    changes: [{ code: 0 }, overLimit],
+  });
+  expect(
+    fixture.run({ kind: "delete-acls", filters: [{ ...allow, principal: null }] }),
+  ).toMatchObject({ result: overLimit });
+});
