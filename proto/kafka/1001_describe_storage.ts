@@ -44,6 +44,18 @@ export const DescribeStorage = api("DescribeStorage", {
       /** Why the last pass failed, or null. */
       error: string.nullable(),
     }),
+    /** Empty unless the topic is tiered. src/wire/topic_storage.ts documents the fields. */
+    remote: array({
+      partition: partitionIndex,
+      logStartOffset: int64,
+      localStartOffset: int64,
+      remoteEndOffset: int64,
+      remoteBytes: int64,
+      objects: int64,
+      backlogRecords: int64,
+      backlogBytes: int64,
+      error: string.nullable(),
+    }),
   },
 });
 export type DescribeStorageRequest = RequestOf<typeof DescribeStorage>;

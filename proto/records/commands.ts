@@ -12,6 +12,7 @@ import {
   array,
   bool,
   int8,
+  bytes,
   int16,
   int32,
   int64,
@@ -22,7 +23,7 @@ import {
   struct,
   uuid,
 } from "../schema.ts";
-import { acl, chunkId, gap, listeners, prefix, scramUser } from "./metadata.ts";
+import { acl, chunkId, gap, listeners, prefix, remoteLogChange, scramUser } from "./metadata.ts";
 
 function singleVersion<F extends Fields>(name: string, fields: F): Message<F> {
   return message(name, { versions: [0, 0], flexible: 0, fields });
@@ -197,6 +198,15 @@ export const commandTables = {
     type: 40,
     table: singleVersion("AlterUsers", { users: array({ ...scramUser, deletions: array(int8) }) }),
   },
+  "commit-upload": {
+    type: 70,
+    table: singleVersion("CommitUpload", {
+      ...partition,
+      parent: struct(chunkId),
+      change: remoteLogChange,
+    }),
+  },
+  restore: { type: 71, table: singleVersion("Restore", { records: bytes }) },
 } as const;
 
 const resultFields = { code: int16, message: string.nullable() };
@@ -258,6 +268,8 @@ export const outcomeTables = {
   "delete-acls": { type: 61, table: singleVersion("AclsDeleted", { matches: array(array(acl)) }) },
   "alter-quotas": { type: 62, table: singleVersion("QuotasAltered", { changes: results }) },
   "alter-users": { type: 40, table: singleVersion("UsersAltered", { changes: results }) },
+  "commit-upload": { type: 70, table: singleVersion("UploadCommitted", noFields) },
+  restore: { type: 71, table: singleVersion("Restored", noFields) },
   rejected: { type: 100, table: singleVersion("Rejected", { result }) },
 } as const;
 

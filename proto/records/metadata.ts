@@ -57,13 +57,27 @@ const assignment = { leader: node, placement: int32 };
 
 export const chunkId = { epoch: int32, sequence: int64 };
 
+const chunk = { ...chunkId, end: int64, bytes: int64, maxTimestamp: int64 };
+
 /** The compacted part of a partition. src/base/prefix.ts documents the fields. */
 export const prefix = struct({
   version: struct(chunkId),
   end: int64,
-  chunks: array({ ...chunkId, end: int64, bytes: int64, maxTimestamp: int64 }),
+  chunks: array(chunk),
   tombstones: array({ end: int64, ageMs: int64 }),
   cleanedAt: int64,
+  isRemote: bool,
+  dirtyStart: int64,
+});
+
+/** src/base/remote_log.ts documents the fields. */
+export const remoteLogChange = struct({
+  version: struct(chunkId),
+  from: int64,
+  to: int64,
+  chunks: array({ ...chunk, origin: int16, metadataIndex: int64, uploadedAt: int64 }),
+  compactedTo: int64,
+  restoredEnds: array(int64),
 });
 
 /** The Kafka listeners of a node other than the default one. */
@@ -294,6 +308,18 @@ const TrimsRecord = record("TrimsRecord", {
 /** Replaces the prefix of a partition. */
 const PrefixRecord = record("PrefixRecord", { topicId: uuid, partition: partitionIndex, prefix });
 
+/** Adds or replaces chunks in the bucket. In snapshots, it follows the partition states. */
+const RemoteLogRecord = record("RemoteLogRecord", {
+  topicId: uuid,
+  partition: partitionIndex,
+  change: remoteLogChange,
+});
+
+/** Begins each entry of a restore. */
+const RestoreRecord = record("RestoreRecord", {
+  state: struct({ ancestors: array(string), snapshot: int64, step: int32, stepCount: int32 }),
+});
+
 /** Begins a snapshot of the image at `index`. All records of the snapshot share that index. */
 const SnapshotRecord = record("SnapshotRecord", { index: int64 });
 
@@ -305,7 +331,7 @@ const NodeRecord = record("NodeRecord", {
   state: int8,
 });
 
-/** In snapshots: the states of consecutive partitions, starting at `first`. */
+/** In snapshots and restores: the states of consecutive partitions, starting at `first`. */
 const PartitionStatesRecord = record("PartitionStatesRecord", {
   topicId: uuid,
   first: partitionIndex,
@@ -368,6 +394,8 @@ export const metadataTables = {
   acls: { type: 60, table: AclsRecord },
   quotas: { type: 61, table: QuotasRecord },
   user: { type: 40, table: UserRecord },
+  "remote-log": { type: 70, table: RemoteLogRecord },
+  restore: { type: 71, table: RestoreRecord },
   snapshot: { type: 100, table: SnapshotRecord },
   node: { type: 101, table: NodeRecord },
   "partition-states": { type: 102, table: PartitionStatesRecord },

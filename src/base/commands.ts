@@ -17,6 +17,7 @@ import type { Prefix } from "./prefix.ts";
 import type { QuotaChange } from "./quotas.ts";
 import type { NamedAddress } from "./address.ts";
 import type { ScramUser } from "./sasl.ts";
+import type { RemoteLogChange } from "./remote_log.ts";
 
 /**
  * - `fenced`: unreachable, or not yet stable after returning.
@@ -212,6 +213,12 @@ export type PlannedCommand =
       readonly prefix: Prefix;
       readonly acks: readonly ChunkAck[];
     })
+  /** Changes a remote log. Skipped unless its version is `parent` and the proposer is still the leader. */
+  | (PartitionName & {
+      readonly kind: "commit-upload";
+      readonly parent: Prefix["version"];
+      readonly change: RemoteLogChange;
+    })
   /** The node is unreachable. Like the next three, skipped if the node has registered again. */
   | { readonly kind: "fence"; readonly node: NodeId; readonly incarnation: number }
   | { readonly kind: "unfence"; readonly node: NodeId; readonly incarnation: number }
@@ -256,6 +263,8 @@ export type PlannedCommand =
 
 export type Command =
   | PlannedCommand
+  /** Appends a batch of metadata records from `restoreEntries`. Skipped unless it is the next one. */
+  | { readonly kind: "restore"; readonly records: Uint8Array }
   /** Read-only: returns the replication progress of the metadata quorum. */
   | { readonly kind: "describe-quorum" };
 
@@ -295,6 +304,8 @@ export type Outcome =
   | { readonly kind: "resigns" }
   | { readonly kind: "trim" }
   | { readonly kind: "commit-prefix" }
+  | { readonly kind: "commit-upload" }
+  | { readonly kind: "restore" }
   | { readonly kind: "fence" }
   | { readonly kind: "unfence" }
   | { readonly kind: "declare-lost" }

@@ -3,10 +3,17 @@
 
 /** Topic and broker config names with the reason that they are ignored. The first match wins. */
 const ignoredConfigs: readonly (readonly [names: RegExp, reason: string])[] = [
-  [/^(log\.)?(remote|local)\.|\.tiered\./, "tiered storage is not supported"],
+  [
+    /remote\.copy\.lag/,
+    "storage.remote.upload_interval_ms and chunk_size control when data is uploaded",
+  ],
+  [/^remote\.log\.index/, "storage.remote.cache_size controls the cache"],
+  [/^remote\.list\.offsets/, "storage.remote.request_timeout_ms applies to each request"],
+  [/^remote\..*\.second$/, "uploads and remote reads are not throttled"],
+  [/\.tiered\./, "a new replica always copies what is retained locally"],
   [/^(group\.)?(share|streams)\.|deadletterqueue/, "share and streams groups are not supported"],
   [
-    /\.threads|\.fetchers$|cached\.buffer|buffer\.load\.factor/,
+    /\.threads|\.thread\.pool|\.fetchers$|cached\.buffer|buffer\.load\.factor/,
     "Pyralog sizes its own threads and buffers",
   ],
   [/\.throttled\.replicas$/, "the throttled rates apply to all repairs and reassignments"],

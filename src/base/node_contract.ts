@@ -19,6 +19,7 @@ import type {
   TopicId,
 } from "./ids.ts";
 import type { ScramKeys, ScramMechanism } from "./sasl.ts";
+import type { RemoteResult, RemoteTask } from "./remote_tasks.ts";
 
 /** Kafka's principal for a client that has not authenticated. */
 export const anonymous = "User:ANONYMOUS";
@@ -88,6 +89,10 @@ export interface ReadPart {
   /** Exclusive: no batch at or above it is returned (the high watermark, or the LSO). */
   readonly limit: Offset;
   readonly bytesMax: number;
+  /** For read_committed: batches from the bucket come without the aborted ones. */
+  readonly skipsAborted?: boolean;
+  /** A slow read from the bucket may return nothing, because the fetch has other partitions. */
+  readonly canDefer?: boolean;
 }
 
 export type ReadStatus =
@@ -213,6 +218,7 @@ export type PartitionInput =
   /** A message from another node, in send order. The bytes are valid only during the step. */
   | { readonly kind: "peer"; readonly from: NodeId; readonly message: Uint8Array }
   | { readonly kind: "chunk-task-done"; readonly request: number; readonly result: ChunkResult }
+  | { readonly kind: "remote-task-done"; readonly request: number; readonly result: RemoteResult }
   | { readonly kind: "digest-read"; readonly request: number; readonly outcome: DigestOutcome }
   | { readonly kind: "batch-read"; readonly request: number; readonly outcome: BatchOutcome };
 
@@ -304,6 +310,8 @@ export interface Effects {
   bytesOf(slot: Slot): number;
   /** Completed by `chunk-task-done`. */
   runChunkTask(request: number, task: ChunkTask): void;
+  /** Completed by `remote-task-done`. */
+  runRemoteTask(request: number, task: RemoteTask): void;
   /** Sends a command to the control thread. Completed by `proposed`. */
   propose(request: number, command: Command): void;
   /** `waited` marks a long poll, which is excluded from latency metrics. */

@@ -36,6 +36,13 @@ export interface Prefix {
   readonly tombstones: readonly TombstoneAge[];
   /** When the last pass finished, in Unix ms; 0 before the first. */
   readonly cleanedAt: number;
+  /**
+   * The batches are only in the bucket; see remote_log.ts. The single chunk then holds nothing but the
+   * producer state, and after a restore there is none.
+   */
+  readonly isRemote: boolean;
+  /** The first offset that came from the bucket and is not compacted yet, or -1. */
+  readonly dirtyStart: number;
 }
 
 export const emptyPrefix: Prefix = {
@@ -44,6 +51,8 @@ export const emptyPrefix: Prefix = {
   chunks: [],
   tombstones: [],
   cleanedAt: 0,
+  isRemote: false,
+  dirtyStart: -1,
 };
 
 export function compareIds(a: ChunkId, b: ChunkId): number {
@@ -59,8 +68,9 @@ export function totalBytes(chunks: readonly Chunk[]): number {
  * `targets` is its copyset after the reassignment in progress, and empty if there is none.
  */
 function placeChunk(epochs: PartitionEpochs, { end }: Chunk) {
-  const placement = ownerOf(epochs, end - 1)?.placement;
-  assert(placement !== undefined, "a retained chunk ends in a retained epoch");
+  // The epochs of offsets that were once remote are gone.
+  const placement = (ownerOf(epochs, end - 1) ?? epochs.epochs[0])?.placement;
+  assert(placement !== undefined, "a partition has an epoch");
   return {
     copyset: copysetAt(placement, end - 1),
     quorum: Math.max(placement.writeQuorum, Math.floor(placement.table.width / 2) + 1),

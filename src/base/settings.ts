@@ -3,6 +3,7 @@
 
 import type { CopysetStrategy } from "./copyset.ts";
 import type { NodeId } from "./ids.ts";
+import type { RemoteSettings } from "./remote_tasks.ts";
 
 export interface Settings {
   readonly nodeId: NodeId;
@@ -37,6 +38,8 @@ export interface Settings {
   readonly blockShift?: number;
   /** The `[kafka]` section, keyed by Kafka's config names ("num.partitions"). */
   readonly kafka: ReadonlyMap<string, string>;
+  /** Undefined unless storage.remote.url is set. */
+  readonly remote?: RemoteSettings;
   /** 128 bits for the pseudo-random source. */
   readonly seed: readonly [number, number, number, number];
 }

@@ -88,6 +88,8 @@ function urlOf(configured: string): string {
 
 interface CallOptions {
   readonly method?: string;
+  /** The request body. */
+  readonly json?: unknown;
   /** Replaces the API's suggested next step with one for the CLI. */
   readonly next?: string | null;
   readonly timeoutMs?: number;
@@ -97,7 +99,7 @@ export async function callApi<T>(
   target: ClusterTarget,
   address: string,
   path: string,
-  { method = "GET", next = null, timeoutMs = requestTimeoutMs }: CallOptions = {},
+  { method = "GET", json, next = null, timeoutMs = requestTimeoutMs }: CallOptions = {},
 ): Promise<T> {
   const credentials = await httpCredentials(credentialsOf(target), address);
   let response: Response;
@@ -108,7 +110,11 @@ export async function callApi<T>(
   );
   try {
     const signal = AbortSignal.timeout(timeoutMs);
-    response = await fetch(`${address}${path}`, { method, signal, ...credentials });
+    const content =
+      json === undefined
+        ? {}
+        : { body: new Blob([JSON.stringify(json)], { type: "application/json" }) };
+    response = await fetch(`${address}${path}`, { method, signal, ...content, ...credentials });
     body = response.status === noContent ? null : await response.json();
   } catch (error) {
     const reason = error instanceof Error ? error.message : String(error);
@@ -250,12 +256,22 @@ export async function explain(
   );
   const { firstOffset, lastOffset, copyset, copysetCount } = placement;
   const durable = `committed with ${placement.writeQuorum} of ${placement.nodes.length} replicas durable`;
+  const object = placement.object === null ? [] : [["object", placement.object] as const];
+  const batch = ["batch", `offsets ${firstOffset} to ${lastOffset}`] as const;
+  if (placement.nodes.length === 0)
+    return showOne(format, placement, [
+      ["replicas", "none, only in remote storage"],
+      ...object,
+      ["epoch", placement.epoch],
+      batch,
+    ]);
   await showOne(format, placement, [
     ["replicas", placement.nodes.join(", ")],
+    ...object,
     ["strategy", placement.strategy],
     ["write quorum", durable],
     ["epoch", `${placement.epoch}, led by node ${placement.epochLeader}`],
-    ["batch", `offsets ${firstOffset} to ${lastOffset}`],
+    batch,
     ["copyset", `${copyset + 1} of ${copysetCount}, chosen by offset ${placement.placementOffset}`],
   ]);
 }

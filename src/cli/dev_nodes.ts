@@ -20,6 +20,9 @@ const portTries = 100;
 export const nodesMax = 5;
 const replicationFactorMax = 3;
 const segmentBytes = 64 * 1024 * 1024;
+const bucketFolder = "dev-bucket";
+/** Short enough to watch. */
+const remoteIntervalMs = 10_000;
 const stopMsMax = 15_000;
 
 /** An entry of dev.json. */
@@ -90,7 +93,7 @@ export class DevNodes {
   constructor(directory: string, command: readonly string[], count: number | null) {
     this.directory = directory;
     this.#command = command;
-    mkdirSync(directory, { recursive: true });
+    mkdirSync(join(directory, bucketFolder), { recursive: true });
     const saved = this.#loadPorts();
     if (count !== null && count < saved.length) {
       throw new CommandError(
@@ -222,6 +225,17 @@ export class DevNodes {
       "server.data_dir": join(this.directory, `node-${node}`),
       "storage.segment_max_size": segmentBytes,
     };
+    // A variable has lower precedence than --set.
+    if (!process.env["PYRALOG_STORAGE_REMOTE_URL"]) {
+      settings["storage.remote.url"] = Bun.pathToFileURL(join(this.directory, bucketFolder)).href;
+      for (const name of [
+        "upload_interval",
+        "snapshot_interval",
+        "snapshot_retention",
+        "cleanup_interval",
+      ])
+        settings[`storage.remote.${name}_ms`] = remoteIntervalMs;
+    }
     if (count > 1) {
       const peers = this.ports.map((each) => `${host}:${each.peer}`);
       settings["server.peer_addr"] = `${host}:${peer}`;
@@ -286,7 +300,7 @@ export class DevNodes {
 export function clean(directory: string): void {
   if (!existsSync(directory)) return;
   for (const name of readdirSync(directory)) {
-    if (/^(dev\.json|dev\.sock|node-\d+(\.log)?)$/.test(name))
+    if (/^(dev\.json|dev\.sock|dev-bucket|node-\d+(\.log)?)$/.test(name))
       rmSync(join(directory, name), { recursive: true, force: true });
   }
 }

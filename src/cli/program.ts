@@ -719,6 +719,19 @@ function cluster(program: Command): void {
     (await import("./cluster.ts")).explain(globals(explain), format(explain), target),
   );
   examples(explain, "pyralog explain orders/0@42");
+  const restore = program
+    .command("restore")
+    .description("fill a new cluster from the bucket of a lost one")
+    .option("--from <cluster-id>", "the old cluster, if the bucket has several")
+    .option("--snapshot <index>", "an older metadata snapshot")
+    .option("--replication-factor <n>", "give topics at most N replicas")
+    .option("--allow-missing", "continue if objects are missing")
+    .option("--dry-run", "check the bucket and report, but change nothing")
+    .option(...http);
+  restore.action(async () =>
+    (await import("./restore.ts")).restore(globals(restore), format(restore), restore.opts()),
+  );
+  examples(restore, "pyralog restore --dry-run", "pyralog restore");
 }
 
 function upgrade(cluster: Command): void {

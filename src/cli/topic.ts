@@ -2,7 +2,6 @@
 
 import {
   type Client,
-  type CompactionStatus,
   KafkaError,
   type PartitionId,
   type Reassignment,
@@ -259,6 +258,7 @@ export async function describe(target: Target, format: Format, name: string): Pr
       },
       { header: "SIZE", value: (row) => (sizes.length === 0 ? "-" : bytes(row.bytes)) },
       ...(isCompacted ? compactionColumns(storage) : []),
+      ...(storage.remote.length > 0 ? remoteColumns(storage) : []),
       { header: "EPOCH", value: ({ leaderEpoch }) => leaderEpoch, wide: true },
       { header: "REPLICAS", value: ({ replicas }) => replicas.join(","), wide: isUnreplicated },
       { header: "IN SYNC", value: ({ inSync }) => inSync.join(","), wide: isUnreplicated },
@@ -266,7 +266,7 @@ export async function describe(target: Target, format: Format, name: string): Pr
   });
 }
 
-function printStorage(topic: string, { nodes, compaction }: TopicStorage): void {
+function printStorage(topic: string, { nodes, compaction, remote }: TopicStorage): void {
   for (const { node, topicBytes, liveBytes, reclaimableBytes } of nodes) {
     const segments = `${bytes(liveBytes)} live, ${bytes(reclaimableBytes)} reclaimable`;
     if (topicBytes > 0)
@@ -276,17 +276,33 @@ function printStorage(topic: string, { nodes, compaction }: TopicStorage): void 
   }
   for (const { partition, error } of compaction)
     if (error !== null) printMessage(`  compaction of ${topic}/${partition} failed: ${error}`);
+  for (const { partition, error } of remote)
+    if (error !== null) printMessage(`  upload of ${topic}/${partition} failed: ${error}`);
 }
 
-function compactionColumns({ compaction }: TopicStorage) {
-  const byPartition = new Map(compaction.map((status) => [status.partition, status]));
-  const column = (header: string, format: (status: CompactionStatus) => string) => ({
+/** Returns a function that defines a column over the statuses that the leaders reported. */
+function columnsOf<S extends { readonly partition: number }>(statuses: readonly S[]) {
+  const byPartition = new Map(statuses.map((status) => [status.partition, status]));
+  return (header: string, format: (status: S) => string) => ({
     header,
     value({ partition }: { readonly partition: number }): string {
       const status = byPartition.get(partition);
       return status === undefined ? "-" : format(status);
     },
   });
+}
+
+function remoteColumns({ remote }: TopicStorage) {
+  const column = columnsOf(remote);
+  return [
+    column("LOCAL START", ({ localStartOffset }) => String(localStartOffset)),
+    column("REMOTE", ({ remoteBytes }) => bytes(remoteBytes)),
+    column("BACKLOG", ({ backlogBytes }) => bytes(backlogBytes)),
+  ];
+}
+
+function compactionColumns({ compaction }: TopicStorage) {
+  const column = columnsOf(compaction);
   return [
     column("CLEAN", ({ cleanBytes }) => bytes(cleanBytes)),
     column("DIRTY", ({ dirtyBytes }) => bytes(dirtyBytes)),

@@ -47,6 +47,8 @@ import type { ProduceRequest } from "../../proto/kafka/00_produce.ts";
 import { ClientQuotas } from "./quotas/client_quotas.ts";
 import { ProduceValidator } from "./validation/produce_validator.ts";
 import { scramKeys } from "./auth/scram.ts";
+import type { RemoteTask } from "../base/remote_tasks.ts";
+import type { RemoteWorker } from "./remote/remote_worker.ts";
 
 const produceKey = 0;
 const noSummaries = new Float64Array(0);
@@ -144,6 +146,8 @@ export class Host implements Effects {
   readonly unsent = { bytes: 0 };
   /** Null if the node has no peer listener. */
   peers: PeerNetwork | null = null;
+  /** Null unless storage.remote.url is set. */
+  remote: RemoteWorker | null = null;
   readonly #disk: HostDisk;
   readonly #chunks: Pick<Effects, "runChunkTask">;
   readonly #control: ControlPort;
@@ -215,6 +219,7 @@ export class Host implements Effects {
           countActivity(this.activity, Activity.work);
           this.counters.steps += 1;
           this.node.step(next, this);
+          if (next.kind === "metadata") this.remote?.onMetadata(next.batches);
         }
       } while (this.#readNext());
     } catch (error) {
@@ -434,6 +439,16 @@ export class Host implements Effects {
 
   runChunkTask(request: number, task: ChunkTask): void {
     this.#chunks.runChunkTask(request, task);
+  }
+
+  runRemoteTask(request: number, task: RemoteTask): void {
+    if (this.remote !== null) return this.remote.run(request, task);
+    const message = "storage.remote.url is not set on this node";
+    this.input({
+      kind: "remote-task-done",
+      request,
+      result: { kind: "error", status: "failed", message },
+    });
   }
 
   propose(request: number, command: Command): void {

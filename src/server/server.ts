@@ -125,6 +125,18 @@ class Node {
       });
     const host = new Host(settings, disk, { runChunkTask }, control, log);
     host.node.broker.image.configs.loggers = log.loggers;
+    if (settings.remote !== undefined) {
+      const { RemoteWorker } = await import("./remote/remote_worker.ts");
+      host.remote = new RemoteWorker(
+        config.storage.remote,
+        host.node.broker.image,
+        (request, result) => {
+          host.wake();
+          host.input({ kind: "remote-task-done", request, result });
+          host.flush();
+        },
+      );
+    }
     const node = new Node(startup, log, host, disk, chunks);
     // Signals are handled during startup too.
     void stopSignal.then(() => node.stop());
@@ -203,6 +215,7 @@ class Node {
       audit: this.#host.audit,
       quotas: this.#host.quotas,
       partitionBytes: (slot) => this.#host.bytesOf(slot),
+      remoteStats: () => this.#host.remote?.stats,
       storeStats: () => this.#directory.log.stats(),
       connections: () => this.#listeners?.kafka.connectionCount ?? 0,
       certificateExpiries: () =>
@@ -318,6 +331,7 @@ class Node {
     // Close the peers first, because replication writes need the store.
     this.#host.peers?.close();
     this.#chunks.close();
+    this.#host.remote?.close();
     this.#directory.close(true);
     await this.#log.last("stopped");
     // Startup is still waiting for the registration and would never return.

@@ -15,6 +15,7 @@ import { ExitCode, FatalError } from "./lifecycle/exit.ts";
 import { probePorts } from "./lifecycle/ports.ts";
 import { createLoopStats } from "./observability/event_loop_monitor.ts";
 import { ConfigError } from "./config/config_error.ts";
+import type { RemoteSettings } from "../base/remote_tasks.ts";
 
 /** Exists while `pyralog recover` replaces the contents of a data directory. */
 export const interruptedRecoveryFile = "RECOVERY_INTERRUPTED";
@@ -214,6 +215,19 @@ export function settingsOf(config: Config, version: string, opened: Opened): Set
     ),
     // DescribeLogDirs names the directory by the absolute path that tools expect.
     kafka: new Map([...config.kafkaSettings, ["log.dirs", resolve(config.server.data_dir)]]),
+    ...(config.storage.remote.url !== null && { remote: remoteSettingsOf(config) }),
     seed: [a, b, c, d],
+  };
+}
+
+function remoteSettingsOf({ storage: { remote } }: Config): RemoteSettings {
+  return {
+    chunkBytes: remote.chunk_size,
+    cacheBytes: remote.cache_size,
+    uploadIntervalMs: remote.upload_interval_ms,
+    snapshotIntervalMs: remote.snapshot_interval_ms,
+    snapshotRetentionMs: remote.snapshot_retention_ms,
+    cleanupIntervalMs: remote.cleanup_interval_ms,
+    deletesInherited: remote.delete_inherited,
   };
 }

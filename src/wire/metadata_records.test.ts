@@ -50,6 +50,8 @@ const prefix = {
   end: 9,
   chunks: [{ epoch: 3, sequence: 7, end: 9, bytes: 2 ** 33, maxTimestamp: -1 }],
   tombstones: [{ end: 5, ageMs: 2 ** 35 }],
+  isRemote: true,
+  dirtyStart: 3,
   cleanedAt: 2 ** 41,
 };
 
@@ -154,6 +156,31 @@ const samples: readonly MetadataRecord[] = [
     nodes: [nodeId(3)],
     topics: [{ topicId: id, partitions: [{ partition: partitionIndex(1) }] }],
   },
+  {
+    kind: "remote-log",
+    topicId: id,
+    partition: partitionIndex(3),
+    change: {
+      version: { epoch: 3, sequence: 9 },
+      from: 5,
+      to: 2 ** 40,
+      chunks: [
+        {
+          epoch: 3,
+          sequence: 8,
+          end: 2 ** 40,
+          bytes: 100,
+          maxTimestamp: -1,
+          origin: 1,
+          metadataIndex: 70,
+          uploadedAt: 1e12,
+        },
+      ],
+      compactedTo: 4,
+      restoredEnds: [2],
+    },
+  },
+  { kind: "restore", state: { ancestors: ["a"], snapshot: 7, step: 1, stepCount: 2 } },
   { kind: "prefix", topicId: id, partition: partitionIndex(1), prefix },
   {
     kind: "caught-up",

@@ -34,3 +34,9 @@ export function readMetadata(
     return null;
   });
 }
+
+/** Returns all records, or none if one of them cannot be decoded. */
+export function decodeMetadata(batches: Uint8Array): MetadataRecord[] {
+  const records: MetadataRecord[] = [];
+  return readMetadata(batches, (record) => records.push(record)) === null ? records : [];
+}

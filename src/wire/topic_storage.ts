@@ -26,11 +26,29 @@ export interface CompactionStatus {
   readonly error: string | null;
 }
 
+interface RemoteStatus {
+  readonly partition: number;
+  readonly logStartOffset: number;
+  /** Offsets below this one are only in the bucket. */
+  readonly localStartOffset: number;
+  /** Offsets below this one are uploaded. */
+  readonly remoteEndOffset: number;
+  readonly remoteBytes: number;
+  readonly objects: number;
+  /** Committed offsets that are not uploaded, and their estimated size. */
+  readonly backlogRecords: number;
+  readonly backlogBytes: number;
+  /** Why the last upload failed, or null. */
+  readonly error: string | null;
+}
+
 export interface TopicStorage {
   /** The nodes that responded, ordered by id. */
   readonly nodes: NodeStorage[];
   /** The partitions that those nodes lead, in order. Empty unless the topic is compacted. */
   readonly compaction: CompactionStatus[];
+  /** Likewise. Empty unless the topic is tiered. */
+  readonly remote: RemoteStatus[];
 }
 
 export function combineStorage(
@@ -39,6 +57,9 @@ export function combineStorage(
   // During a failover, two nodes can report the same partition.
   const partitions = new Map(
     responses.flatMap((response) => response.partitions).map((each) => [each.partition, each]),
+  );
+  const remote = new Map(
+    responses.flatMap((response) => response.remote).map((each) => [each.partition, each]),
   );
   return {
     nodes: responses
@@ -54,5 +75,6 @@ export function combineStorage(
       cleanedAt: each.cleanedAt < 0 ? null : each.cleanedAt,
       progressPercent: each.progressPercent < 0 ? null : each.progressPercent,
     })).sort((a, b) => a.partition - b.partition),
+    remote: [...remote.values()].sort((a, b) => a.partition - b.partition),
   };
 }

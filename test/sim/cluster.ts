@@ -13,6 +13,7 @@ import { Network } from "./network.ts";
 import { DataThread } from "./node/data_thread.ts";
 import { SimNode } from "./node/node.ts";
 import type { SimRandom } from "./random.ts";
+import { SimBucket } from "./bucket.ts";
 
 export interface ClusterOptions {
   readonly settings: Partial<Settings>;
@@ -50,6 +51,7 @@ export class Cluster {
   readonly clock = new Clock();
   readonly random: SimRandom;
   readonly network: Network;
+  readonly bucket: SimBucket;
   readonly options: ClusterOptions;
   /** Node ids start at 1. */
   readonly nodes: SimNode[] = [];
@@ -62,6 +64,7 @@ export class Cluster {
   /** Creates the nodes without starting them. */
   constructor(nodeCount: number, random: SimRandom, options: Partial<ClusterOptions> = {}) {
     this.random = random;
+    this.bucket = new SimBucket(this.clock, random);
     this.options = { ...defaults, ...options };
     this.network = new Network(this.clock, random, () => this.options.latency.network());
     this.bootstrapNodes = Array.from({ length: nodeCount }, () => this.addNode().id);

@@ -104,6 +104,14 @@ export const faults: Readonly<Record<string, Fault>> = {
     };
   },
 
+  bucketFaults(_, { cluster, parameters, random }) {
+    if (parameters.bucket === 0) return null;
+    cluster.bucket.faultsPerMille = random.pick([100, 300, 1000]);
+    return () => {
+      cluster.bucket.faultsPerMille = 0;
+    };
+  },
+
   slowChunkWorker(node, { random }) {
     node.chunkWorkerDelayMs = random.pick([100, 700]);
     return () => {

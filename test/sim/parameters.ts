@@ -6,6 +6,7 @@ import type { ClusterOptions } from "./cluster.ts";
 import { DataThread } from "./node/data_thread.ts";
 import type { SimRandom } from "./random.ts";
 import type { Overrides } from "./simulators.ts";
+import type { RemoteSettings } from "../../src/base/remote_tasks.ts";
 
 export type RunParameters = ReturnType<typeof drawParameters>;
 
@@ -73,6 +74,9 @@ export function drawParameters(
     chunkBytes: number("chunkBytes", 600, 1 << 20),
     chunkPageBytes: number("chunkPageBytes", 500, 1 << 20),
     keyMapBytes: number("keyMapBytes", 400, 1 << 20),
+    /** 1: the cluster has a bucket, and this share of the topics is tiered. */
+    bucket: number("bucket", 0, 0, "workloads" in overrides ? 0 : 1),
+    tieredPerMille: number("tieredPerMille", 500, 1000),
   };
   if (unused.size > 0)
     throw new Error(
@@ -80,6 +84,16 @@ export function drawParameters(
     );
   return parameters;
 }
+
+export const remoteSettings: RemoteSettings = {
+  chunkBytes: 4000,
+  cacheBytes: 8000,
+  uploadIntervalMs: 200,
+  snapshotIntervalMs: 400,
+  snapshotRetentionMs: 100,
+  cleanupIntervalMs: 300,
+  deletesInherited: false,
+};
 
 /** Sizes and intervals are scaled down so that a few virtual seconds reach them. */
 export function clusterOptions(parameters: RunParameters, random: SimRandom): ClusterOptions {
@@ -108,6 +122,9 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
       blockShift,
       kafka,
       copysetStrategy: parameters.strategy,
+      ...(parameters.bucket === 1 && {
+        remote: { ...remoteSettings, chunkBytes: Math.min(parameters.chunkBytes, 4000) },
+      }),
     },
     latency: {
       network: () => upTo(parameters.networkMsMax) * (random.chance(10) ? 5 : 1),

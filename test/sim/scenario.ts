@@ -9,6 +9,7 @@ import { clusterOptions, type RunParameters } from "./parameters.ts";
 import type { SimRandom } from "./random.ts";
 import type { Trace } from "./simulators.ts";
 import { fail } from "./violation.ts";
+import type { TopicId } from "../../src/base/ids.ts";
 
 /** A task suspends by yielding a function that arranges for `resume` to be called later. */
 export type Task<T = void> = Generator<(resume: () => void) => void, T, void>;
@@ -25,6 +26,8 @@ export class Scenario {
   readonly topic: TopicModel;
   /** The topics whose contents are verified at the end. */
   readonly topics = new Set<TopicModel>();
+  /** Including deleted ones, which a restore may bring back. */
+  readonly createdTopics = new Map<TopicId, TopicModel>();
   readonly counters: Record<string, number> = {};
   /** True until the faults end. A workload then completes its outstanding work and returns. */
   isActive = true;

@@ -14,6 +14,8 @@ import { tickMs } from "./node/event_loop.ts";
 import { type SimNode, wallClockStartMs } from "./node/node.ts";
 import { addressOf } from "./node/transport.ts";
 import { SimRandom } from "./random.ts";
+import type { RemoteSettings } from "../../src/base/remote_tasks.ts";
+import type { SimBucket } from "./bucket.ts";
 
 export interface ScriptedOptions {
   /** Static broker configs. */
@@ -24,6 +26,8 @@ export interface ScriptedOptions {
   /** Puts each node in its own rack: "r1", "r2" and so on. */
   readonly hasRacks?: boolean;
   readonly ringBytes?: number;
+  readonly remote?: RemoteSettings;
+  readonly clusterId?: string;
   readonly createNode?: (...args: ConstructorParameters<typeof ScriptedNode>) => ScriptedNode;
 }
 
@@ -203,6 +207,10 @@ export class ScriptedCluster {
   /** The latest committed metadata. */
   get image(): ClusterImage {
     return this.#cluster.image;
+  }
+
+  get bucket(): SimBucket {
+    return this.#cluster.bucket;
   }
 
   get wall(): number {

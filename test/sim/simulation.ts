@@ -29,6 +29,7 @@ import { offsets } from "./workloads/offsets.ts";
 import { producers } from "./workloads/producers.ts";
 import { createTopic, topicChurn } from "./workloads/topics.ts";
 import { transactions } from "./workloads/transactions.ts";
+import { checkRemoteStorage } from "./checkers/remote_storage.ts";
 
 /** Spawns client tasks, which loop while `scenario.isActive`. */
 type Workload = (scenario: Scenario) => void;
@@ -58,6 +59,7 @@ const checkers: readonly ((scenario: Scenario) => Checker)[] = [
   checkLimbo,
   checkLogs,
   checkChunks,
+  checkRemoteStorage,
 ];
 
 function* startWorkloads(scenario: Scenario): Task {

@@ -31,6 +31,7 @@ import {
   type ClusterImage,
   type MetadataChange,
   plan,
+  planRestore,
   validateUnregister,
 } from "../metadata/metadata.ts";
 import {
@@ -45,7 +46,7 @@ import {
   type SnapshotMetadata,
   type Term,
 } from "../raft/raft.ts";
-import { encodeMetadata } from "../../wire/metadata_records.ts";
+import { decodeMetadata, encodeMetadata } from "../../wire/metadata_records.ts";
 import { type DecodeRejection, isRejected } from "../../wire/rejection.ts";
 import {
   type CommandRequest,
@@ -69,6 +70,8 @@ import { MetadataReplica } from "./metadata_replica.ts";
 import { type Proposer, internalRequest, type Proposal, Proposals, timedOut } from "./proposals.ts";
 import { initialConfiguration } from "./raft_values.ts";
 import { Snapshots } from "./snapshots.ts";
+
+export { snapshotBatches } from "./metadata_replica.ts";
 
 export type * from "./control_contract.ts";
 export { controlLimits } from "./control_contract.ts";
@@ -443,7 +446,10 @@ export class ControlNode {
       this.#stepRaft({ kind: "read", request: this.#lastRead });
       return true;
     }
-    const { records, outcome } = plan(this.image, command, this.#random);
+    const { records, outcome } =
+      command.kind === "restore"
+        ? planRestore(this.image, decodeMetadata(command.records))
+        : plan(this.image, command, this.#random);
     if (records.length > 0) {
       const base = metadataIndex(this.image.index + 1);
       const payload = encodeMetadata(records, base, this.#wall);

@@ -9,6 +9,8 @@ import type { GroupEvent } from "./group/operation.ts";
 import { decodeGroupRecord, encodeGroupRecord, subscribedTopics } from "./group_records.ts";
 import { CoordinatorRuntime } from "./runtime/runtime.ts";
 import type { CoordinatorHost } from "./runtime/shard_log.ts";
+import { isRejected } from "../../wire/rejection.ts";
+import { clampRestoredOffset } from "./group/restored_offsets.ts";
 
 export { decodeGroupRecord, encodeGroupRecord } from "./group_records.ts";
 export { countdown } from "./runtime/runtime.ts";
@@ -28,7 +30,11 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
       topic: "__consumer_offsets",
       createShard: (slot) => new Shard(this.#settings(slot), random, subscribedTopics),
       encode: encodeGroupRecord,
-      decode: decodeGroupRecord,
+      decode(stored, slot) {
+        const record = decodeGroupRecord(stored);
+        if (record === null || isRejected(record)) return record;
+        return clampRestoredOffset(host.image, slot, stored.offset, record);
+      },
       canDiscard: ({ kind }) => kind === "offset-commit" || kind === "offset-tombstone",
       onEvent: (event) => {
         if (event === "group-rebalance") this.stats.rebalances += 1;

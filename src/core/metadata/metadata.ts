@@ -54,3 +54,9 @@ export { snapshotRecords } from "./image/snapshot.ts";
 export { topicConfigs } from "./configs/topic_configs.ts";
 export { isInternalTopic, validateTopicName } from "./image/topic_names.ts";
 export { Topic } from "./image/topics.ts";
+export {
+  planRestore,
+  restoredTopics,
+  restoreEntries,
+  validateRestore,
+} from "./plan/plan_restore.ts";

@@ -5,6 +5,7 @@
 //   append   offsets -> replicator -> write quorum -> high watermark -> `CommitWaiter`
 //   read     local store -> recent batches -> other replicas (reads.ts)
 //   compact  tail -> chunk files -> metadata -> every replica (compaction/cleaner.ts)
+//   tier     tail -> bucket -> metadata (remote/remote_storage.ts)
 //   trim     retention or DeleteRecords -> metadata -> every replica
 //
 // A partition is *open* while this node leads it and has sealed the previous epoch. It is *local* if
@@ -59,6 +60,8 @@ import { ReplicationHost } from "./replication_host.ts";
 import { StreamStates } from "./stream_states.ts";
 import { TimeLookups } from "./time_lookups.ts";
 import { PartitionTransactions } from "./transactions/transactions.ts";
+import { RemoteIo } from "./remote/remote_io.ts";
+import { RemoteStorage } from "./remote/remote_storage.ts";
 
 export { type Environment, logPartition } from "./environment.ts";
 export { ProducerTable } from "./producers.ts";
@@ -93,6 +96,7 @@ export class Partitions {
   readonly chunks: ChunkReplicas;
   readonly cleaner: Cleaner;
   readonly isr: IsrReporter;
+  readonly remote: RemoteStorage;
   readonly #env: Environment;
   readonly #listener: PartitionListener;
   readonly #offsets = new LogOffsets();
@@ -127,15 +131,15 @@ export class Partitions {
     this.#host = new ReplicationHost(env, this.#peers, this.disk, this.#streams, this.isr);
     const lease = new ReadLease(env);
     this.chunks = new ChunkReplicas(env, this.#peers, lease, this);
-    const prefix = new PrefixReads(env, this.chunks, lease);
+    this.remote = new RemoteStorage(env, new RemoteIo(env, lease), this);
+    const prefix = new PrefixReads(env, this.chunks, lease, this.remote.io);
+    const wake = (slot: Slot): void => listener.fetches.wake(slot, Number.MAX_SAFE_INTEGER);
     this.#loader = new ProducerLoader(env, this.#peers, this.disk, prefix);
     this.producers = new ProducerStates(env, this, this.#loader);
     this.timeLookups = new TimeLookups(env, this.#peers, prefix);
-    this.reads = new Reads(env, this.#peers, this.timeLookups, prefix);
+    this.reads = new Reads(env, this.#peers, this.timeLookups, prefix, wake);
     this.cleaner = new Cleaner(env, this.#peers, this);
-    this.transactions = new PartitionTransactions(env, this.#peers, this, (slot) =>
-      listener.fetches.wake(slot, Number.MAX_SAFE_INTEGER),
-    );
+    this.transactions = new PartitionTransactions(env, this.#peers, this, wake);
     this.followerFetch = new FollowerFetch(env, this.#peers, this, listener);
   }
 
@@ -274,6 +278,7 @@ export class Partitions {
   ): void {
     this.#offsets.commit(slot, base, end);
     this.cleaner.onCommitted(slot, bytes);
+    this.remote.uploader.onCommitted(slot, bytes);
     if (copy !== null && this.#remote.has(slot)) {
       stampBatch(viewOf(copy), 0, base, this.epochOf(slot));
       this.reads.recent.add(slot, base, end, copy);
@@ -345,7 +350,15 @@ export class Partitions {
         return this.isr.report(input.slot, { node: this.#env.settings.nodeId, from: 0, epoch: 0 });
       case "chunk-task-done":
         return this.chunks.io.local.complete(input.request, input.result);
+      case "remote-task-done":
+        return this.remote.io.local.complete(input.request, input.result);
       case "trim-due":
+        // Records that wait for their upload do not expire.
+        if (
+          this.#env.image.isUploading(input.slot) &&
+          input.offset > this.#env.image.remoteEndOf(input.slot)
+        )
+          return;
         // The store sees only the tail. The cleaner applies retention to the chunks before it.
         if (this.reads.prefix.overlaps(input.slot, 0)) return;
         if (this.#env.image.slotTopic(input.slot)?.deletes) this.trim(input.slot, input.offset);
@@ -415,6 +428,7 @@ export class Partitions {
     this.followerFetch.tick();
     this.reads.prefix.lease.tick();
     this.chunks.tick();
+    this.remote.tick();
     this.cleaner.tick();
     this.#replicator.tick(now, this.#host, intervalMs);
     this.isr.tick();
@@ -487,6 +501,7 @@ export class Partitions {
       else if (this.isStored(slot)) this.#configureRetention(slot);
       this.chunks.onMetadataChange(slot);
       this.cleaner.update(slot);
+      this.remote.uploader.update(slot);
     }
   }
 
@@ -552,6 +567,7 @@ export class Partitions {
       return this.#remove(slot, ErrorCode.NOT_LEADER_OR_FOLLOWER);
     this.#applyEpochs(slot);
     this.cleaner.update(slot);
+    this.remote.uploader.update(slot);
     this.followerFetch.onMetadataChange(slot);
     // Until a local partition's first append in an epoch, its replication state follows from the
     // metadata. Dropping it keeps an idle partition down to a few array elements.
@@ -603,6 +619,7 @@ export class Partitions {
     if (!this.isOpen(slot)) return;
     this.#offsets.close(slot);
     this.cleaner.update(slot);
+    this.remote.uploader.update(slot);
     this.#leaders.delete(slot);
     this.#remote.delete(slot);
     for (const { waiter } of this.#commitWaiters.get(slot) ?? []) waiter.failed(slot);

@@ -31,7 +31,7 @@ import {
 } from "../../wire/batch.ts";
 import type { MessageOf } from "../replication/replication.ts";
 import type { PrefixReads } from "./compaction/prefix_reads.ts";
-import { run } from "./compaction/steps.ts";
+import { run } from "../../base/steps.ts";
 import { epochsBetween, isCovered, isOrphan, membersOf } from "./coverage.ts";
 import type { DiskCredit } from "./disk_credit.ts";
 import { type Environment, logPartition } from "./environment.ts";
@@ -322,8 +322,10 @@ export class ProducerLoader {
   #advance(load: Load): readonly NodeId[] {
     const { image, settings } = this.#env;
     const { slot, limit, replicas } = load;
-    if (load.phase === "headers" && this.#prefix.overlaps(slot, load.replayedTo))
+    if (load.phase === "headers" && this.#prefix.overlaps(slot, load.replayedTo)) {
       this.#loadPrefix(load);
+      return [];
+    }
     if (load.phase === "prefix") return [];
     const isTransactional = image.isTransactional(slot);
     if (isTransactional && load.phase === "headers") this.#skipTrimmed(load);

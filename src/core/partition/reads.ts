@@ -1,5 +1,5 @@
 // Reads committed batches from the first source that has them: the local store, the leader's cache of
-// recent batches, then other replicas one at a time. Compacted offsets come from their chunks instead.
+// recent batches, then other replicas one at a time. Compacted and remote offsets come from chunks.
 //
 // Members of the offset's copyset are tried first, those in this node's rack before the others. The
 // rest of the nodeset follows, because the batch that contains the offset may start in the previous
@@ -16,7 +16,7 @@ import { batchBaseOffset, batchEndOffset, batchesOf } from "../../wire/batch.ts"
 import { buildEmptyBatch } from "../../wire/records.ts";
 import type { MessageOf } from "../replication/replication.ts";
 import type { PrefixReads } from "./compaction/prefix_reads.ts";
-import { run, type Steps, waitFor } from "./compaction/steps.ts";
+import { run, type Steps, waitFor } from "../../base/steps.ts";
 import { type Environment, isSynced, logPartition } from "./environment.ts";
 import type { PeerChannel } from "./peer_channel.ts";
 import { RecentBatches } from "./recent_batches.ts";
@@ -53,9 +53,20 @@ export class Reads {
   readonly #remote = new Map<number, RemoteRead>();
   /** The highest offset up to which data loss has been logged. */
   readonly #lossLoggedTo = new Map<Slot, Offset>();
+  /** Client reads that wait for the bucket. */
+  readonly #bucketReads = new Set<{ readonly deadline: number; readonly expire: () => void }>();
+  readonly #wake: (slot: Slot) => void;
   #lastId = 0;
 
-  constructor(env: Environment, peers: PeerChannel, lookups: TimeLookups, prefix: PrefixReads) {
+  /** `wake` makes the partition's waiting fetches run again. */
+  constructor(
+    env: Environment,
+    peers: PeerChannel,
+    lookups: TimeLookups,
+    prefix: PrefixReads,
+    wake: (slot: Slot) => void,
+  ) {
+    this.#wake = wake;
     this.prefix = prefix;
     this.#env = env;
     this.#peers = peers;
@@ -94,7 +105,7 @@ export class Reads {
   #read(parts: readonly ReadPart[], bytesMax: number, done: OnParts, connection: number): void {
     const id = this.local.add((outcomes) => {
       if (outcomes.every(isFinal) && !parts.some(this.#isCompacted)) done(outcomes);
-      else this.#fillIn(parts, bytesMax, outcomes.map(retained), done);
+      else this.#fillIn(parts, bytesMax, outcomes.map(retained), done, connection !== 0);
     });
     this.#env.effects.read(id, parts, bytesMax, connection);
   }
@@ -104,6 +115,7 @@ export class Reads {
     bytesMax: number,
     outcomes: ReadOutcome[],
     done: OnParts,
+    isClient: boolean,
   ): void {
     let pending = 1;
     const finish = (): void => {
@@ -132,12 +144,27 @@ export class Reads {
       }
       budget -= Math.max(1, part.bytesMax);
       pending += 1;
-      run(this.#readElsewhere(part, local.status), (outcome) => {
+      const isRemote = isCompacted && this.#env.image.prefixOf(part.slot).isRemote;
+      const onRead: OnPart = (outcome) => {
         outcomes[i] = retained(outcome);
         finish();
-      });
+      };
+      run(
+        this.#readElsewhere(part, local.status),
+        isClient && isRemote ? this.#withDeadline(part, onRead) : onRead,
+      );
     }
     finish();
+  }
+
+  /** A slow bucket must not hold up a fetch's other partitions. The read continues into the cache. */
+  #withDeadline(part: ReadPart, done: OnPart): OnPart {
+    const { now, image } = this.#env;
+    const waitMs = image.configs.brokerNumber("remote.fetch.max.wait.ms");
+    const deadline = now + (part.canDefer ? waitMs : Math.max(waitMs, remoteReadMsMax));
+    const read = { deadline, expire: () => done(empty(part.canDefer ? "ok" : "failed", part)) };
+    this.#bucketReads.add(read);
+    return (outcome) => (this.#bucketReads.delete(read) ? done(outcome) : this.#wake(part.slot));
   }
 
   /** The store may still have such an offset, but its records may be deleted ones. */
@@ -166,7 +193,7 @@ export class Reads {
     const { status, bytes, searchedTo } = yield* this.prefix.readBatches(part);
     if (image.slotTopic(slot) === undefined) return empty("failed", part);
     if (this.#isDeleted(part)) return empty("out-of-range", part);
-    if (status === "absent") this.#logMissing(part);
+    if (status === "absent" && !image.prefixOf(slot).isRemote) this.#logMissing(part);
     if (status !== "ok") return empty(status, part);
     if (bytes.byteLength === 0 && searchedTo < limit) {
       const rest = { ...part, offset: offset(searchedTo) };
@@ -256,6 +283,11 @@ export class Reads {
   }
 
   tick(): void {
+    for (const read of this.#bucketReads) {
+      if (this.#env.now < read.deadline) continue;
+      this.#bucketReads.delete(read);
+      read.expire();
+    }
     for (const read of this.#remote.values()) {
       const [current] = read.replicas;
       if (this.#env.now - read.sentAt < (current === undefined ? remoteReadMsMax : retryIntervalMs))

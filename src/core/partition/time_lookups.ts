@@ -9,7 +9,7 @@ import type { LookupBy, ReadOutcome } from "../../base/node_contract.ts";
 import { batchBaseOffset, batchMaxTimestamp } from "../../wire/batch.ts";
 import type { MessageOf } from "../replication/replication.ts";
 import type { PrefixReads } from "./compaction/prefix_reads.ts";
-import { run, type Steps, waitFor } from "./compaction/steps.ts";
+import { run, type Steps, waitFor } from "../../base/steps.ts";
 import { epochsBetween, isCovered, isOrphan, membersOf } from "./coverage.ts";
 import type { Environment } from "./environment.ts";
 import type { PeerChannel } from "./peer_channel.ts";
@@ -80,7 +80,7 @@ export class TimeLookups {
       const tail = yield* waitFor<ReadOutcome>((done) =>
         this.#findInTail(slot, by, value, offset(searchedTo), limit, done),
       );
-      if (tail.status !== "ok" && image.slotTopic(slot)?.compacts)
+      if (tail.status !== "ok" && (image.slotTopic(slot)?.compacts || image.isTiered(slot)))
         yield* this.#prefix.lease.confirm();
       if (this.#prefix.overlaps(slot, searchedTo)) continue;
       if (tail.status !== "ok") return null;

@@ -15,6 +15,7 @@ import {
 } from "../../base/ids.ts";
 import type { Prefix } from "../../base/prefix.ts";
 import { assignManually, ClusterImage, snapshotRecords } from "../metadata/metadata.ts";
+import { chunkIndexAt, inheritRemoteLog } from "../../base/remote_log.ts";
 
 /** A partition of the new cluster. Its store has every offset from the prefix's end to `end`. */
 export interface RecoveredLog {
@@ -47,6 +48,7 @@ export function newClusterImage(
   const { assignments, ...placementList } = assignManually([[node]], 1);
   const template = old.nodeOf(node) ?? elementAt([...old.nodes()], 0);
   const newDisk = { bootCount: 0, logPosition: toLogPosition(0), isLimbo: false };
+  const hasRemoteData = old.restoreCount > 0 || logs.keys().some((slot) => old.isTiered(slot));
   let count = 0;
   const rewrite = (record: MetadataRecord): MetadataRecord | null => {
     switch (record.kind) {
@@ -69,7 +71,16 @@ export function newClusterImage(
         });
         return { ...record, ...placementList, partitions };
       }
+      case "remote-log": {
+        const slot = old.topicById(record.topicId)?.slotOf(record.partition);
+        assert(slot !== undefined, "a remote log belongs to a partition");
+        // The local range is uploaded again as recovered. Group offsets are already clamped.
+        const log = inheritRemoteLog(record.change, old.restoreCount + 1, 0);
+        const chunks = log.chunks.slice(0, chunkIndexAt(log.chunks, old.localStartOf(slot)));
+        return { ...record, change: { ...record.change, ...log, chunks } };
+      }
       case "out-of-sync":
+      case "restore":
       case "reassignments":
         return null;
       case "producer-ids":
@@ -83,6 +94,14 @@ export function newClusterImage(
   snapshotRecords(old, (record) => {
     const rewritten = rewrite(record);
     if (rewritten === null) return;
+    if (record.kind === "cluster" && hasRemoteData) {
+      const ancestors = [...old.restoreState.ancestors, old.clusterId];
+      image.apply(
+        { kind: "restore", state: { ancestors, snapshot: old.index, step: 1, stepCount: 1 } },
+        0,
+      );
+      count += 1;
+    }
     image.apply(rewritten, 0);
     count += 1;
   });

@@ -60,17 +60,17 @@ function indexChecksum(chunk: ChunkName, index: Uint8Array): number {
   return nativeCrc32c(bytes, 0, bytes.length);
 }
 
-function encodeNumbers(numbers: readonly number[]): Uint8Array {
+export function encodeNumbers(numbers: readonly number[]): Uint8Array {
   return new Uint8Array(Float64Array.from(numbers).buffer);
 }
 
-function decodeNumbers(bytes: Uint8Array): Float64Array {
+export function decodeNumbers(bytes: Uint8Array): Float64Array {
   return new Float64Array(new Uint8Array(bytes).buffer);
 }
 
 /** Streams one chunk to a temporary file. */
 export class ChunkWriter {
-  readonly #files: ChunkFiles;
+  readonly #files: Pick<ChunkFiles, "write" | "commit">;
   readonly #temporary: string;
   readonly #index: number[] = [];
   #position = 0;
@@ -80,7 +80,7 @@ export class ChunkWriter {
   #pendingBytes = 0;
   #pendingMaxTimestamp = -1;
 
-  constructor(files: ChunkFiles, temporary: string) {
+  constructor(files: Pick<ChunkFiles, "write" | "commit">, temporary: string) {
     this.#files = files;
     this.#temporary = temporary;
   }
@@ -138,12 +138,16 @@ interface Block {
 
 /** Verifies everything that it reads, and throws a `ChunkFailure` if the file is corrupt. */
 export class ChunkReader {
-  readonly #files: ChunkFiles;
+  readonly #files: Pick<ChunkFiles, "size" | "read">;
   readonly #file: string;
   readonly #blocks: readonly Block[];
   readonly #producers: Block;
 
-  constructor(files: ChunkFiles, chunk: ChunkName, file = chunkFileName(chunk)) {
+  constructor(
+    files: Pick<ChunkFiles, "size" | "read">,
+    chunk: ChunkName,
+    file = chunkFileName(chunk),
+  ) {
     this.#files = files;
     this.#file = file;
     const indexEnd = files.size(file) - footerBytes;

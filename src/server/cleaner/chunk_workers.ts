@@ -84,7 +84,7 @@ class ChunkWorker {
 }
 
 /** The buffers of a task or result. Empty ones are shared constants and must stay attached. */
-export function transferList(message: ChunkTask | ChunkResult): ArrayBuffer[] {
+export function transferList(message: object): ArrayBuffer[] {
   return Object.values(message).flatMap((field: unknown) =>
     field instanceof Uint8Array && field.length > 0 && field.buffer instanceof ArrayBuffer
       ? [field.buffer]

@@ -83,6 +83,7 @@ export const replacedKafkaConfigs: ReadonlyMap<string, string> = new Map([
   ["node.id", "server.node_id"],
   ["pyralog.copyset.strategy", "replication.copyset_strategy"],
   ["pyralog.durability", "replication.durability"],
+  ["remote.log.storage.system.enable", "storage.remote.url"],
 ]);
 
 /** Kafka configs that are accepted as aliases of a Pyralog setting. */
@@ -229,6 +230,9 @@ function kafkaText(raw: unknown): string | null {
 }
 
 function formatValue(raw: unknown): string {
+  // A URL may carry credentials.
+  if (typeof raw === "string" && raw.includes("://"))
+    return JSON.stringify(raw.replace(/(?<=:\/\/).*(?=@)|(?<=\?).*/g, "***"));
   return typeof raw === "bigint" ? raw.toString() : (JSON.stringify(raw) ?? String(raw));
 }
 

@@ -196,6 +196,15 @@ function optionalText(documentation: string, options: KeyOptions = {}): Key<stri
   );
 }
 
+/** Null until it is set. */
+function optionalUrl(pattern: RegExp, expected: string, documentation: string): Key<string | null> {
+  return key<string | null>(null, documentation, {}, (raw) =>
+    typeof raw === "string" && pattern.test(raw) && URL.canParse(raw)
+      ? value(raw)
+      : invalid(`${expected}, without credentials or a query`),
+  );
+}
+
 /** In the environment and on the command line, elements are separated by commas. */
 function list(
   documentation: string,
@@ -259,6 +268,7 @@ function strategy(documentation: string): Key<CopysetStrategy> {
   });
 }
 
+const interval: Range = { min: 10, max: 31_536_000_000 };
 const port: Range = { min: 0, max: 65_535 };
 
 function nonEmptyText(fallback: string, documentation: string): Key<string> {
@@ -385,6 +395,60 @@ export const configKeys = {
         1000,
         { min: 1, max: 3_600_000 },
         'Maximum time before records of topics with durability "os" are synced.',
+      ),
+    },
+    remote: {
+      url: optionalUrl(
+        /^((s3|az|gs):\/\/[\w.-]+(\/[\w./=-]*)?|file:\/\/\/[^?#]+)$/,
+        "s3://BUCKET/PATH, az://CONTAINER/PATH, gs://BUCKET/PATH or file:///DIRECTORY",
+        "Bucket for tiered storage, the same on all nodes: s3://BUCKET/PATH, az://CONTAINER/PATH, gs://BUCKET/PATH or file:///DIRECTORY.",
+      ),
+      endpoint: optionalUrl(
+        /^https?:\/\/[^@?#]+$/,
+        "an http:// or https:// URL",
+        "URL of the object store, if it is not the cloud's public one.",
+      ),
+      region: optionalText(
+        "Region of an S3 bucket. Defaults to AWS_REGION, AWS_DEFAULT_REGION or us-east-1.",
+      ),
+      chunk_size: integer(
+        33_554_432,
+        { min: 65_536, max: 1_073_741_824 },
+        "Size in bytes of an object. A node buffers up to two in memory.",
+      ),
+      cache_size: integer(
+        33_554_432,
+        { min: 1_048_576, max: 68_719_476_736 },
+        "Bytes of memory for remote reads. Up to half is used for read-ahead.",
+      ),
+      upload_interval_ms: integer(
+        3_600_000,
+        interval,
+        "Time after which records are uploaded even if they do not fill an object.",
+      ),
+      snapshot_interval_ms: integer(
+        300_000,
+        interval,
+        "Time between uploads of the metadata, which a restore starts from.",
+      ),
+      snapshot_retention_ms: integer(
+        3_600_000,
+        { ...interval, min: 0 },
+        "How long replaced metadata snapshots and the objects that they list are kept.",
+      ),
+      cleanup_interval_ms: integer(
+        3_600_000,
+        interval,
+        "Time between listings of the bucket that delete expired and orphaned objects.",
+      ),
+      request_timeout_ms: integer(
+        10_000,
+        { min: 10, max: 3_600_000 },
+        "Timeout of a request to the bucket, per 8 MiB.",
+      ),
+      delete_inherited: boolean(
+        false,
+        "After a restore, also delete the old cluster's snapshots and expired objects. Set it only once that cluster is gone for good.",
       ),
     },
   },

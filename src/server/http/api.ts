@@ -18,6 +18,7 @@ import { placementRoutes } from "./routes/placement.ts";
 import { produceRoutes } from "./routes/produce.ts";
 import { quotaRoutes } from "./routes/quotas.ts";
 import { restProxyRoutes } from "./routes/rest_proxy.ts";
+import { restoreRoutes } from "./routes/restore.ts";
 import { rpcRoutes } from "./routes/rpc.ts";
 import { topicRoutes } from "./routes/topics.ts";
 import { transactionRoutes } from "./routes/transactions.ts";
@@ -63,6 +64,7 @@ export function createApi(
     .use(upgradeRoutes(gateway))
     .use(userRoutes(gateway))
     .use(clusterRoutes(gateway))
+    .use(restoreRoutes(gateway))
     .use(rpcRoutes(gateway))
     .use(metricsGuard(gateway).use(monitoringRoutes(monitoring)))
     .use(documentationRoutes(gateway.version));

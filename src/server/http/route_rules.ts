@@ -78,6 +78,8 @@ export const routeRules = {
   "GET /v1/cluster": on("Cluster", "Describe"),
   "GET /v1/cluster/upgrade": on("Cluster", "Describe"),
   "POST /v1/cluster/upgrade/finalize": on("Cluster", "Alter"),
+  "GET /v1/cluster/restore": on("Cluster", "Alter"),
+  "POST /v1/cluster/restore": on("Cluster", "Alter"),
   "GET /v1/nodes": on("Cluster", "Describe"),
   "GET /v1/nodes/:node": on("Cluster", "Describe"),
   "POST /v1/nodes/:node/drain": on("Cluster", "Alter"),

@@ -11,6 +11,7 @@ import type { AuditLog } from "./audit_log.ts";
 import { ReplicaStates } from "../../core/metadata/metadata.ts";
 import { LoopStat } from "./event_loop_monitor.ts";
 import type { ResponseErrors } from "./response_errors.ts";
+import type { RemoteWorkerStats } from "../remote/remote_worker.ts";
 
 export interface MetricSources {
   readonly version: string;
@@ -30,6 +31,7 @@ export interface MetricSources {
   readonly storeStats: () => Readonly<Record<string, number>>;
   /** Unix seconds, by use: "client" or "peer". */
   readonly certificateExpiries: () => ReadonlyMap<string, number>;
+  readonly remoteStats?: () => RemoteWorkerStats | undefined;
   readonly connections: () => number;
   readonly loopStats: Readonly<Record<"data" | "control", Float64Array>>;
 }
@@ -73,6 +75,7 @@ export function createRegistry(sources: MetricSources): Registry {
     clusterMetrics,
     storageMetrics,
     cleanerMetrics,
+    remoteMetrics,
     stableOffsetMetrics,
     groupMetrics,
     processMetrics,
@@ -373,6 +376,70 @@ function cleanerMetrics({ broker }: MetricSources): Metric[] {
       () => stats.unreadableBatches,
     ),
     gauge("chunks_missing", "Chunks to copy from other replicas.", () => chunks.missing().length),
+  ];
+}
+
+function remoteMetrics({ broker, remoteStats }: MetricSources): Metric[] {
+  const { remote } = broker.partitions;
+  const { stats } = remote.io;
+  const requests = () =>
+    Object.entries(remoteStats?.()?.requests ?? {}).flatMap(
+      ([operation, { ok, failed }]): Sample[] => [
+        [operation, "ok", ok],
+        [operation, "failed", failed],
+      ],
+    );
+  return [
+    gauge("remote_failing", "1 while this node has an error with the bucket.", () =>
+      Number(remote.health().error !== null),
+    ),
+    gauge(
+      "remote_backlog_records",
+      "Offsets that wait for their upload, in the partitions that this node leads.",
+      () => remote.health().backlogRecords,
+    ),
+    gauge(
+      "remote_backlog_bytes",
+      "Estimated size of the upload backlog.",
+      () => remote.health().backlogBytes,
+    ),
+    gauge(
+      "remote_backlog_seconds",
+      "How long the oldest part of the upload backlog has waited.",
+      () => remote.health().backlogMs / 1000,
+    ),
+    counter(
+      "remote_uploaded_bytes_total",
+      "Size of the chunks stored in the bucket.",
+      () => stats.uploadedBytes,
+    ),
+    counter(
+      "remote_upload_failures_total",
+      "Uploads that failed after their retries.",
+      () => stats.failedUploads,
+    ),
+    counter(
+      "remote_read_bytes_total",
+      "Bytes served from the bucket or its cache.",
+      () => stats.readBytes,
+    ),
+    counter(
+      "remote_read_failures_total",
+      "Remote reads that failed after their retries.",
+      () => stats.failedReads,
+    ),
+    counter(
+      "remote_requests_total",
+      "Requests to the bucket, including retries.",
+      requests,
+      "operation",
+      "result",
+    ),
+    gauge(
+      "remote_cache_bytes",
+      "Memory used by the cache of remote reads.",
+      () => remoteStats?.()?.cacheBytes ?? 0,
+    ),
   ];
 }
 

@@ -89,7 +89,9 @@ export class CopyPass {
     const intact = chunks.flatMap(
       (chunk) => files.find((file) => compareIds(file.name, chunk) === 0) ?? [],
     );
-    const keepsPrefix = intact.length === chunks.length;
+    // The chunk of a remote prefix has no records.
+    const keepsPrefix = intact.length === chunks.length || prefix?.isRemote === true;
+    const keptPrefix = prefix && { ...prefix, chunks: chunks.slice(0, intact.length) };
     const start = keepsPrefix ? image.tailStartOf(slot) : logStart - intoBatch;
     const log = new LogRebuilder(image.epochsOf(slot), start, this.#committed, this.#wall);
     const offsets = topic.name === offsetsTopic ? new GroupOffsets() : null;
@@ -130,7 +132,12 @@ export class CopyPass {
     if (offsets !== null) this.#clampOffsets(offsets, log);
     await flush();
     this.partitions.push({ topic: topic.name, partition: name.partition, end, ...log.report });
-    this.logs.set(slot, { logStart, intoBatch, prefix: keepsPrefix ? prefix : null, end: log.end });
+    this.logs.set(slot, {
+      logStart,
+      intoBatch,
+      prefix: keepsPrefix ? keptPrefix : null,
+      end: log.end,
+    });
   }
 
   #copyChunks(

@@ -4,7 +4,7 @@ import type { Scenario } from "../scenario.ts";
 import type { Checker } from "../simulation.ts";
 
 /** Operations that fail during a fault and are retried. */
-const transientErrors = ["snapshot-failed", "coordinator-log-unreadable"];
+const transientErrors = ["snapshot-failed", "remote-storage-failed", "coordinator-log-unreadable"];
 const possibleLossErrors = ["records-may-be-lost", "producers-incomplete"];
 
 export function checkErrorLogs(scenario: Scenario): Checker {
@@ -19,6 +19,7 @@ export function checkErrorLogs(scenario: Scenario): Checker {
         isLossSuspected ||=
           node.drive.bootCount > (scenario.cluster.image.nodeOf(node.id)?.bootCount ?? Infinity);
       if (isLossSuspected && possibleLossErrors.includes(event)) return;
+      if (event === "remote-read-failed" && "bucketFaults" in scenario.counters) return;
       if (event === "peer-checksum-mismatch" && "bitFlips" in scenario.counters) return;
       scenario.checkDurable(level !== "error" || transientErrors.includes(event), describe);
     },

@@ -23,6 +23,7 @@ export class TopicModel {
   readonly isCompacted: boolean;
   /** Set after deletion, which stops the topic's clients. */
   isDeleted = false;
+  isTiered = false;
 
   constructor(
     scenario: Scenario,

@@ -13,6 +13,7 @@ import { ownerOf } from "../../../src/base/epochs.ts";
 import type { Slot } from "../../../src/base/ids.ts";
 import {
   batchAttributes,
+  batchBaseOffset,
   batchEndOffset,
   batchesOf,
   batchProducerId,
@@ -56,6 +57,8 @@ interface Write {
   offset: number;
 }
 
+export const transactionalLogs = new WeakMap<PartitionModel, TransactionalLog>();
+
 /** What transactional producers have written to one partition. */
 export class TransactionalLog {
   readonly partition: PartitionModel;
@@ -71,6 +74,7 @@ export class TransactionalLog {
   constructor(cluster: Cluster, partition: PartitionModel) {
     this.#cluster = cluster;
     this.partition = partition;
+    transactionalLogs.set(partition, this);
     this.slot =
       cluster.image.topicByName(partition.topic.name)?.slotOf(partition.index) ??
       fail("a topic disappeared");
@@ -92,6 +96,7 @@ export class TransactionalLog {
     from: number,
     response: FetchResponse["responses"][number]["partitions"][number],
     delivered = new Set<string>(),
+    localStart = this.#cluster.image.localStartOf(this.slot),
   ): number {
     const { name, topic } = this.partition;
     const { lastStableOffset, highWatermark } = response;
@@ -101,7 +106,11 @@ export class TransactionalLog {
     for (const batch of batchesOf(response.records ?? new Uint8Array(0))) {
       const records = readBatch(batch);
       if (isRejected(records)) fail(`${name}: fetched a malformed batch`);
-      if (!topic.isCompacted && (records[0]?.offset ?? Infinity) > next)
+      // Aborted batches in the bucket are left out. `verify` checks that no others are.
+      if (
+        !topic.isCompacted &&
+        batchBaseOffset(viewOf(batch), 0) > Math.max(next, topic.isTiered ? localStart : 0)
+      )
         fail(`T2: ${name}: offset ${next} was skipped`);
       next = batchEndOffset(viewOf(batch), 0);
       if (next > lastStableOffset) fail(`T2: ${name}: fetched offset ${next - 1} above the LSO`);
@@ -119,14 +128,18 @@ export class TransactionalLog {
   }
 
   /** Checks a complete read. Compaction may keep only the last committed record of each key. */
-  verify(delivered: ReadonlySet<string>): void {
+  verify(
+    delivered: ReadonlySet<string>,
+    start: number = this.#cluster.image.logStartOf(this.slot),
+    end = Infinity,
+  ): void {
     const { name, topic } = this.partition;
-    const start = this.#cluster.image.logStartOf(this.slot);
+
     const replacedKeys = new Set<string>();
     for (const [value, { transaction, key, offset }] of [...this.writes].sort(
       ([, a], [, b]) => b.offset - a.offset,
     )) {
-      if (offset < start || replacedKeys.has(key)) continue;
+      if (offset < start || offset >= end || replacedKeys.has(key)) continue;
       if (!delivered.has(value)) transaction.observe("aborted", `the missing ${name}@${offset}`);
       else if (topic.isCompacted) replacedKeys.add(key);
     }

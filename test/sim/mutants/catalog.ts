@@ -11,6 +11,7 @@ import { raftBugs } from "./raft.ts";
 import { replicationBugs } from "./replication.ts";
 import recordedSeeds from "./seeds.json" with { type: "json" };
 import { transactionBugs } from "./transactions.ts";
+import { remoteStorageBugs } from "./remote_storage.ts";
 
 export interface CatalogEntry extends PlantedBug {
   readonly simulator: SimulatorName;
@@ -34,6 +35,7 @@ export const plantedBugs: readonly CatalogEntry[] = [
   ...entries("cluster", 1000, compactionBugs),
   ...entries("cluster", 1000, consumerGroupBugs),
   ...entries("cluster", 1000, transactionBugs),
+  ...entries("cluster", 1000, remoteStorageBugs),
   ...entries("raft", 10_000, raftBugs),
   ...entries("replication", 10_000, replicationBugs),
 ];

@@ -37,6 +37,8 @@ import type { LogStore } from "./log_store.ts";
 import type { SimNode } from "./node.ts";
 import { Transport } from "./transport.ts";
 import { scramKeys } from "../../../src/server/auth/scram.ts";
+import type { RemoteTask, RestoreOptions } from "../../../src/base/remote_tasks.ts";
+import { RemoteTasks } from "../../../src/server/remote/remote_tasks.ts";
 
 /** How often data is synced when no topic asks for it. */
 const backgroundSyncMs = 500;
@@ -61,6 +63,7 @@ export class DataThread implements Effects {
   isReady = false;
   readonly #disk: Disk;
   readonly #chunkTasks: ChunkTasks;
+  #remoteTasks: RemoteTasks | null = null;
   #lastTickMs = 0;
   #requestCount = 0;
 
@@ -142,6 +145,15 @@ export class DataThread implements Effects {
       request,
       summaries: summarize(name === "Produce" ? (request as ProduceRequest).topics : []),
     };
+  }
+
+  /** Does what the gateway's RestoreCluster request does. */
+  startRestore(options: RestoreOptions) {
+    const { broker } = this.node;
+    broker.begin(this);
+    broker.partitions.remote.restore.start(options);
+    broker.end();
+    return broker.partitions.remote.restore;
   }
 
   onMessage(from: NodeId, message: Uint8Array): void {
@@ -258,6 +270,17 @@ export class DataThread implements Effects {
     );
   }
 
+  runRemoteTask(request: number, task: RemoteTask): void {
+    this.#remoteTasks ??= new RemoteTasks(
+      this.machine.cluster.bucket.connect((callback) => this.loop.run(callback)),
+      this.image,
+      this.settings.remote ?? fail("there is no bucket"),
+    );
+    this.#remoteTasks.run(task, (result) =>
+      this.post({ kind: "remote-task-done", request, result }),
+    );
+  }
+
   crc32c(bytes: Uint8Array): number {
     return crc32c(bytes);
   }
@@ -276,7 +299,7 @@ export class DataThread implements Effects {
 
   propose(request: number, command: Command): void {
     const { reportDelayMs } = this.machine;
-    if (reportDelayMs > 0 && (command.kind === "commit-prefix" || command.kind === "caught-up"))
+    if (reportDelayMs > 0 && ["commit-prefix", "commit-upload", "caught-up"].includes(command.kind))
       this.loop.schedule(reportDelayMs, () => this.#propose(request, command));
     else this.#propose(request, command);
   }

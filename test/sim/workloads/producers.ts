@@ -52,7 +52,7 @@ class Producer {
   readonly #inFlight = new Set<Batch>();
   /** After an error, in-flight requests drain before retries start from the oldest batch. */
   #isDraining = false;
-  /** A response was lost. The retry waits until the batch may have been compacted. */
+  /** A response was lost. The retry waits until the batch may have been compacted or offloaded. */
   #hasTimedOut = false;
   #nextSequence = 0;
   #batchesLeft: number;
@@ -122,7 +122,9 @@ class Producer {
     );
     this.#client.send(leader, "Produce", 9, { acks: -1, timeoutMs: 300, topics }, (response) => {
       this.#inFlight.delete(batch);
-      const isLost = partition.topic.isCompacted && this.#scenario.random.chance(30);
+      const isLost =
+        (partition.topic.isCompacted || partition.topic.isTiered) &&
+        this.#scenario.random.chance(30);
       this.#hasTimedOut ||= isLost;
       const result = isLost ? undefined : response?.topics[0]?.partitions[0];
       if (result && isOk(result, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)) {

@@ -11,16 +11,28 @@ import { produce } from "./producers.ts";
 /** Creates the topic, with retries, and waits until every ready node knows it. */
 export function* createTopic(
   scenario: Scenario,
-  { name, partitions }: TopicModel,
+  model: TopicModel,
   configs: Readonly<Record<string, string>> = {},
 ): Task {
   const { image, nodes } = scenario.cluster;
   const client = new Client(scenario);
+  const { name, partitions } = model;
+  const { parameters, random } = scenario;
+  model.isTiered = parameters.bucket === 1 && random.chance(parameters.tieredPerMille);
+  const tiering = model.isTiered
+    ? {
+        "remote.storage.enable": "true",
+        [random.pick(["local.retention.ms", "local.retention.bytes"])]: random.pick(["0", "400"]),
+      }
+    : {};
   const topic = {
     name,
     numPartitions: partitions.length,
     replicationFactor: scenario.parameters.replicationFactor,
-    configs: Object.entries(configs).map(([key, value]) => ({ name: key, value })),
+    configs: Object.entries<string>({ ...tiering, ...configs }).map(([key, value]) => ({
+      name: key,
+      value,
+    })),
   };
   while (image.topicByName(name) === undefined) {
     const response = yield* client.request(client.anyNode(), "CreateTopics", 7, {
@@ -39,6 +51,7 @@ export function* createTopic(
       fail(`topic ${name} was acknowledged but not committed`);
   }
   scenario.count("topicsCreated");
+  scenario.createdTopics.set(image.topicByName(name)?.id ?? fail("a topic disappeared"), model);
   // As in Kafka, a node that learns of a topic between a new producer's first two batches rejects
   // the first and accepts the second. It could also still serve an older topic of the same name.
   const { index } = image;

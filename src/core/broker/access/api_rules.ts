@@ -147,4 +147,8 @@ export const apiRules: Rules = {
   DescribeNodes: onCluster("Describe"),
   DescribeFeatures: onCluster("Describe"),
   AlterNode: alterCluster,
+  LocateObject: describeTopics,
+  RestoreCluster: alterCluster,
+  // The report names every topic.
+  DescribeRestore: onCluster("Alter"),
 };

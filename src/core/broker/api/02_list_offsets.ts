@@ -1,6 +1,6 @@
 // ListOffsets (2), v1-11: finds the offset for a timestamp. Special timestamps: -1 latest (the high
 // watermark), -2 earliest, -3 max timestamp (v7), -4 earliest local (v8), -5 latest tiered (v9), -6
-// earliest pending upload (v11). There is no tiered storage, so -5 and -6 return no offset.
+// earliest pending upload (v11). -5 and -6 return no offset unless the topic is tiered.
 //
 // With read_committed, latest is the last stable offset, and no record at or above it is returned.
 // A record below the log start offset is never returned, even if its batch is still stored.
@@ -153,17 +153,20 @@ function bySpecialTimestamp(
 ): void {
   const found = (at: Offset | None, leaderEpoch: LeaderEpoch | None): void =>
     done(partitionResponse(query.partitionIndex, ErrorCode.NONE, at, -1, leaderEpoch));
+  const foundAt = (at: number): void => found(offset(at), epochAt(broker, slot, offset(at)));
+  const { image } = broker;
+  const isUploaded = image.remoteLogOf(slot).chunks.length > 0;
   switch (query.timestamp) {
     case Time.latest:
       return found(end, broker.partitions.epochOf(slot));
     case Time.earliest:
-    case Time.earliestLocal: {
-      const start = broker.partitions.logStartOf(slot);
-      return found(start, epochAt(broker, slot, start));
-    }
-
+      return foundAt(image.logStartOf(slot));
+    case Time.earliestLocal:
+      return foundAt(image.localStartOf(slot));
+    case Time.latestTiered:
+      return isUploaded ? foundAt(image.remoteEndOf(slot) - 1) : found(none, none);
     default:
-      return found(none, none);
+      return image.isTiered(slot) ? foundAt(image.remoteEndOf(slot)) : found(none, none);
   }
 }
 
@@ -278,9 +281,9 @@ function recordResponse(
   );
 }
 
-/** The epoch that owns an offset: the last one that starts at or below it. */
-function epochAt(broker: Broker, slot: Slot, at: Offset): LeaderEpoch {
-  let owner = broker.partitions.epochOf(slot);
+/** The epoch that owns an offset: the last one that starts at or below it. -1 for old remote offsets. */
+function epochAt(broker: Broker, slot: Slot, at: Offset): LeaderEpoch | None {
+  let owner: LeaderEpoch | None = none;
   for (const { epoch, start } of broker.image.chainOf(slot)) if (start <= at) owner = epoch;
   return owner;
 }

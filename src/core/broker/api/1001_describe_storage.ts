@@ -19,15 +19,18 @@ function handle(broker: Broker, call: Call<DescribeStorageRequest, DescribeStora
   const { chunks, cleaner } = broker.partitions;
   const topic = image.topicByName(call.request.topic);
   const partitions: DescribeStorageResponse["partitions"][number][] = [];
+  const remote: DescribeStorageResponse["remote"][number][] = [];
   let topicBytes = 0;
   for (const each of topic?.slots ?? []) {
     const slot = each as Slot; // proof: a topic has slots of the image
     if (broker.partitions.isStored(slot))
       topicBytes += effects.bytesOf(slot) + chunks.bytesOf(slot);
     const status = cleaner.describe(slot);
-    if (status === null) continue;
-    if (partitions.length === responseEntriesMax)
+    const upload = describeUpload(broker, slot);
+    if (upload !== null) remote.push(upload);
+    if (partitions.length + remote.length >= responseEntriesMax)
       return effects.close(call.connection, "response larger than the limit");
+    if (status === null) continue;
     const prefix = image.prefixOf(slot);
     partitions.push({
       partition: image.slotPartition(slot),
@@ -40,7 +43,25 @@ function handle(broker: Broker, call: Call<DescribeStorageRequest, DescribeStora
     });
   }
   const errorCode = topic === undefined ? ErrorCode.UNKNOWN_TOPIC_OR_PARTITION : ErrorCode.NONE;
-  broker.reply(call, { errorCode, topicBytes, ...effects.segmentUsage(), partitions });
+  broker.reply(call, { errorCode, topicBytes, ...effects.segmentUsage(), partitions, remote });
+}
+
+function describeUpload({ image, partitions }: Broker, slot: Slot) {
+  const status = partitions.remote.uploader.describe(slot);
+  if (status === null) return null;
+  const { chunks } = image.remoteLogOf(slot);
+  const { backlogRecords, backlogBytes, error } = status;
+  return {
+    partition: image.slotPartition(slot),
+    logStartOffset: image.logStartOf(slot),
+    localStartOffset: image.localStartOf(slot),
+    remoteEndOffset: image.remoteEndOf(slot),
+    remoteBytes: totalBytes(chunks),
+    objects: chunks.length,
+    backlogRecords,
+    backlogBytes,
+    error,
+  };
 }
 
 export const describeStorage = defineHandler("DescribeStorage", handle);

@@ -10,6 +10,7 @@ import type { NodeId, TopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import type { ClusterImage, Node, Topic } from "../../metadata/metadata.ts";
 import type { Broker } from "../broker.ts";
+import { objectKey, type RestoreOptions, type RestoreStatus } from "../../../base/remote_tasks.ts";
 
 interface NodeStatus {
   readonly state: NodeState;
@@ -52,6 +53,14 @@ export interface GatewayApis {
       nodes: ReadonlyMap<NodeId, NodeStatus>;
     };
   };
+  /** The key of the object that contains an offset, or null, and whether the nodes store it too. */
+  LocateObject: {
+    request: { topicId: TopicId; partition: number; offset: number };
+    response: { key: string; isLocal: boolean } | null;
+  };
+  /** Null: a restore is already running. */
+  RestoreCluster: { request: RestoreOptions; response: RestoreStatus | null };
+  DescribeRestore: { request: Record<string, never>; response: RestoreStatus };
   AlterNode: {
     request: Extract<Command, { kind: "drain" | "undrain" | "unregister" }>;
     response: CommandResult;
@@ -82,7 +91,11 @@ const handlers: {
     if (slot === undefined) return broker.reply(call, null);
     const chunk = broker.image.prefixOf(slot).chunks.find(({ end }) => end > offset);
     const placementOffset = chunk === undefined ? offset : chunk.end - 1;
-    const epoch = ownerOf(broker.image.epochsOf(slot), placementOffset);
+    const epochs = broker.image.epochsOf(slot);
+    // The epochs of remote offsets are gone.
+    const epoch =
+      ownerOf(epochs, placementOffset) ??
+      (broker.partitions.reads.prefix.overlaps(slot, offset) ? epochs.epochs[0] : undefined);
     broker.reply(call, epoch ? { ...epoch, placementOffset } : null);
   },
   DescribeFeatures(broker, call) {
@@ -95,6 +108,24 @@ const handlers: {
     const { topicCount, partitionCount, index: metadataIndex } = broker.image;
     const nodes = nodeStatuses(broker.image);
     broker.reply(call, { topicCount, partitionCount, metadataIndex, nodes });
+  },
+  LocateObject(broker, call) {
+    const { image, partitions } = broker;
+    const { topicId, partition, offset } = call.request;
+    const slot = image.topicById(topicId)?.slotOf(partition);
+    const chunk = slot === undefined ? undefined : partitions.remote.io.chunkAt(slot, offset);
+    if (slot === undefined || chunk === undefined) return broker.reply(call, null);
+    broker.reply(call, {
+      key: objectKey(image.objectOf(slot, chunk)),
+      isLocal: offset >= image.localStartOf(slot),
+    });
+  },
+  RestoreCluster(broker, call) {
+    const { restore } = broker.partitions.remote;
+    broker.reply(call, restore.start(call.request) ? restore.status : null);
+  },
+  DescribeRestore(broker, call) {
+    broker.reply(call, broker.partitions.remote.restore.status);
   },
   AlterNode(broker, call) {
     broker.propose(call.request, ({ result }) => broker.reply(call, result));

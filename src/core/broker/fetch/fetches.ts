@@ -250,6 +250,8 @@ export class Fetches {
         offset: offset(part.fetchOffset),
         limit: offset(limit),
         bytesMax: part.bytesMax,
+        canDefer: job.parts.length > 1 && job.call.request.maxWaitMs > 0,
+        skipsAborted: job.call.request.isolationLevel === IsolationLevel.read_committed,
       });
     }
     if (reads.length === 0) return this.#completeOrPark(job, failed);

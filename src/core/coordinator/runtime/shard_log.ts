@@ -406,7 +406,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
       }
       const isTransactional = (batchAttributes(view, at) & Attribute.transactional) !== 0;
       for (const stored of records) {
-        const record = this.#spec.decode(stored);
+        const record = this.#spec.decode(stored, this.slot);
         if (isRejected(record)) return false;
         // Compaction keeps only committed records, and eventually removes their markers.
         const isPending = isTransactional && stored.offset >= this.#tailStart;

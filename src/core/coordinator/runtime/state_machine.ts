@@ -95,7 +95,7 @@ export interface CoordinatorSpec<S, R> {
   /** `wall` is the record's timestamp in Unix ms. */
   encode(record: R, wall: number): NewRecord;
   /** Returns null for a record that can be skipped. */
-  decode(record: StoredRecord): R | null | DecodeRejection;
+  decode(record: StoredRecord, slot: Slot): R | null | DecodeRejection;
   /** Whether the shard stays consistent if this record is planned but never applied. */
   canDiscard(record: R): boolean;
   onEvent?(event: string): void;

@@ -250,6 +250,13 @@ const staticConfigs: readonly ConfigSpec[] = [
   ),
   readOnly("quota.window.size.seconds", "int", "1", atLeast(1), "Length of a quota window."),
   readOnly(
+    "remote.log.storage.system.enable",
+    "boolean",
+    "false",
+    any,
+    "Whether storage.remote.url is set.",
+  ),
+  readOnly(
     "socket.request.max.bytes",
     "int",
     String(requestBytesMax),
@@ -372,7 +379,13 @@ const dynamicConfigs: readonly ConfigSpec[] = [
   dynamic("num.network.threads", "int", "3", atLeast(1)),
   dynamic("num.recovery.threads.per.data.dir", "int", "2", atLeast(1)),
   dynamic("num.replica.fetchers", "int", "1", atLeast(1)),
-  dynamic("remote.fetch.max.wait.ms", "int", "500", atLeast(1)),
+  dynamic(
+    "remote.fetch.max.wait.ms",
+    "int",
+    "500",
+    atLeast(1),
+    "How long a fetch waits for the bucket before it returns its other partitions.",
+  ),
   dynamic("remote.list.offsets.request.timeout.ms", "long", "30000", atLeast(1)),
   dynamic("remote.log.index.file.cache.total.size.bytes", "long", "1073741824", atLeast(1)),
   dynamic("remote.log.manager.copier.thread.pool.size", "int", "10", atLeast(1)),

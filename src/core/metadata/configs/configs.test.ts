@@ -201,7 +201,7 @@ describe("configs: effective values", () => {
     expect(problem({ "min.compaction.lag.ms": "10", "max.compaction.lag.ms": "5" })).toContain(
       "(10) exceeds",
     );
-    expect(problem({ "remote.storage.enable": "true" })).toContain("tiered storage");
+    expect(problem({ "remote.storage.enable": "true" })).toContain("storage.remote.url");
     expect(problem({ "retention.weeks": "1" })).toBe("Unknown topic config name: retention.weeks");
     expect(problem({ "retention.ms": "1", "cleanup.policy": "compact,delete" })).toBeNull();
   });

@@ -64,6 +64,12 @@ export interface TopicConfigs {
   readonly copysetStrategy: CopysetStrategy;
   readonly deleteRetentionMs: number;
   readonly durability: "fsync" | "os";
+  readonly isTiered: boolean;
+  readonly isRemoteCopyDisabled: boolean;
+  readonly deletesRemoteOnDisable: boolean;
+  /** -1 means no limit, and -2 the same as the total retention. */
+  readonly localRetentionBytes: number;
+  readonly localRetentionMs: number;
   readonly logAppendTime: boolean;
   readonly maxCompactionLagMs: number;
   readonly maxDecompressedBytes: number;
@@ -117,6 +123,14 @@ const parsers: ReadonlyMap<string, (draft: Draft, text: string) => void> = new M
     "pyralog.durability",
     (draft, text) => (draft.durability = text.trim() === "os" ? "os" : "fsync"),
   ],
+  ["local.retention.bytes", (draft, text) => (draft.localRetentionBytes = numberOf(text))],
+  ["local.retention.ms", (draft, text) => (draft.localRetentionMs = numberOf(text))],
+  ["remote.log.copy.disable", (draft, text) => (draft.isRemoteCopyDisabled = booleanOf(text))],
+  [
+    "remote.log.delete.on.disable",
+    (draft, text) => (draft.deletesRemoteOnDisable = booleanOf(text)),
+  ],
+  ["remote.storage.enable", (draft, text) => (draft.isTiered = booleanOf(text))],
   ["retention.bytes", (draft, text) => (draft.retentionBytes = numberOf(text))],
   ["retention.ms", (draft, text) => (draft.retentionMs = numberOf(text))],
   ["segment.bytes", (draft, text) => (draft.segmentBytes = numberOf(text))],
@@ -143,6 +157,11 @@ const blank: TopicConfigs = {
   copysetStrategy: "per_partition",
   deleteRetentionMs: 0,
   durability: "fsync",
+  isTiered: false,
+  isRemoteCopyDisabled: false,
+  deletesRemoteOnDisable: false,
+  localRetentionBytes: -2,
+  localRetentionMs: -2,
   logAppendTime: false,
   maxCompactionLagMs: 0,
   maxDecompressedBytes: 0,
@@ -312,15 +331,16 @@ export class Configs {
   validateTopicConfigs(overrides: ReadonlyMap<string, string>): string | null {
     const error = validateAll(topicConfigByName, overrides, "topic");
     if (error !== null) return error;
-    if (booleanOf(overrides.get("remote.storage.enable") ?? "false")) {
-      return "remote.storage.enable cannot be true: tiered storage is not supported";
-    }
-    const { minCompactionLagMs, maxCompactionLagMs } = this.topicConfigs(overrides);
+    const configs = this.topicConfigs(overrides);
+    const { minCompactionLagMs, maxCompactionLagMs } = configs;
     if (minCompactionLagMs > maxCompactionLagMs) {
       const [min, max] = [minCompactionLagMs, maxCompactionLagMs];
       return `min.compaction.lag.ms (${min}) exceeds max.compaction.lag.ms (${max})`;
     }
-    return null;
+    if (!configs.isTiered) return null;
+    if (this.#settings.remote === undefined)
+      return "remote.storage.enable requires a bucket; set storage.remote.url on every node";
+    return validateLocalRetention(configs);
   }
 
   /** Returns a group's value of a `consumer.*` config, or else the broker's default for it. */
@@ -392,6 +412,21 @@ export class Configs {
   }
 }
 
+/** Source: KIP-405 and KIP-950. */
+function validateLocalRetention(configs: TopicConfigs): string | null {
+  for (const [name, local, total] of [
+    ["retention.bytes", configs.localRetentionBytes, configs.retentionBytes],
+    ["retention.ms", configs.localRetentionMs, configs.retentionMs],
+  ] as const) {
+    if (local === -2 || local === total) continue;
+    if (total >= 0 && (local === -1 || local > total))
+      return `local.${name} (${local}) exceeds ${name} (${total})`;
+    if (configs.isRemoteCopyDisabled)
+      return `local.${name} does not apply with remote.log.copy.disable; set it to -2`;
+  }
+  return null;
+}
+
 /** A negative value means "no limit" in any unit. */
 function toMilliseconds(text: string, factor: number): string {
   if (factor === 1) return text;
@@ -411,6 +446,7 @@ function staticValues(settings: Settings): Map<string, string> {
     ["min.insync.replicas", String(settings.writeQuorum)],
     ["pyralog.copyset.strategy", settings.copysetStrategy],
     ["pyralog.durability", settings.durability],
+    ["remote.log.storage.system.enable", String(settings.remote !== undefined)],
   ];
   for (const [name, text] of derived) {
     if (!values.has(name) && brokerConfigByName.get(name)?.default !== text) values.set(name, text);

@@ -300,7 +300,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "false",
     any,
     [],
-    "Enables tiered storage. Only false is accepted.",
+    "Uploads the topic to storage.remote.url. A compacted topic also stays on the nodes in full.",
   ),
   setting(
     "retention.bytes",
@@ -328,7 +328,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "1073741824",
     atLeast(1_048_576),
     ["log.segment.bytes"],
-    "Size at which new records become eligible for compaction, and a limit on the batch size. storage.segment_max_size sets the size of segment files.",
+    "Size at which new records become eligible for compaction or upload, and a limit on the batch size. storage.segment_max_size sets the size of segment files.",
   ),
   setting(
     "segment.index.bytes",
@@ -352,7 +352,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "604800000",
     atLeast(1),
     ["log.roll.ms", { name: "log.roll.hours", factor: hourMs }],
-    "Age at which new records become eligible for compaction. Retention does not depend on it.",
+    "Age at which new records become eligible for compaction or upload. Retention does not depend on it.",
   ),
   setting(
     "unclean.leader.election.enable",

@@ -47,6 +47,14 @@ import {
 import { canCollide, collisionKey, isInternalTopic } from "./topic_names.ts";
 import { Topic } from "./topics.ts";
 import { Users } from "./users.ts";
+import {
+  applyRemoteChange,
+  neverRestored,
+  type RemoteChunk,
+  type RemoteLog,
+  type RestoreState,
+} from "../../../base/remote_log.ts";
+import type { RemoteObject } from "../../../base/remote_tasks.ts";
 
 export interface Node {
   readonly node: NodeId;
@@ -136,6 +144,7 @@ export class ClusterImage {
   readonly #gaps = new Gaps();
   #partitionCount = 0;
   #nextProducerId = 0;
+  #restoreState = neverRestored;
   /**
    * While a snapshot is loading: the number of records applied, and the existing topics and nodes
    * that it has not mentioned yet. Those are removed when the snapshot ends.
@@ -170,6 +179,16 @@ export class ClusterImage {
   }
   get nextProducerId(): number {
     return this.#nextProducerId;
+  }
+  get restoreState(): RestoreState {
+    return this.#restoreState;
+  }
+  /** How often the data has passed to a new cluster through the bucket. */
+  get restoreCount(): number {
+    return this.#restoreState.ancestors.length;
+  }
+  get isRestoring(): boolean {
+    return this.#restoreState.step < this.#restoreState.stepCount;
   }
   get topicCount(): number {
     return this.#byId.size;
@@ -270,6 +289,47 @@ export class ClusterImage {
   /** Empty for a partition that was never compacted, or is deleted. */
   prefixOf(slot: Slot): Prefix {
     return this.#partitions.prefixOf(slot);
+  }
+  /** Empty for a partition that was never uploaded, or is deleted. */
+  remoteLogOf(slot: Slot): RemoteLog {
+    return this.#partitions.remoteLogOf(slot);
+  }
+  /** The first retained offset that is not in the bucket. */
+  remoteEndOf(slot: Slot): number {
+    return this.remoteLogOf(slot).chunks.at(-1)?.end ?? this.logStartOf(slot);
+  }
+  /** The first retained offset that the nodes store. */
+  localStartOf(slot: Slot): number {
+    const { isRemote, end } = this.prefixOf(slot);
+    return Math.max(this.logStartOf(slot), isRemote ? end : 0);
+  }
+  /** Group offsets and schemas are tiered whenever there is a bucket, because a restore needs them. */
+  isTiered(slot: Slot): boolean {
+    const topic = this.slotTopic(slot);
+    if (topic?.configs.isTiered === true) return true;
+    return (
+      this.settings.remote !== undefined &&
+      (topic?.name === "__consumer_offsets" || topic?.name === "_schemas")
+    );
+  }
+  isUploading(slot: Slot): boolean {
+    return this.isTiered(slot) && this.slotTopic(slot)?.configs.isRemoteCopyDisabled === false;
+  }
+  objectOf(slot: Slot, chunk: Omit<RemoteChunk, "maxTimestamp" | "uploadedAt">): RemoteObject {
+    const topic = this.slotTopic(slot)?.id;
+    assert(topic !== undefined, "the partition exists");
+    const { origin, epoch, sequence, bytes } = chunk;
+    const cluster =
+      origin === 0 ? this.#clusterId : elementAt(this.#restoreState.ancestors, origin - 1);
+    return {
+      cluster,
+      topic,
+      partition: this.slotPartition(slot),
+      epoch,
+      sequence,
+      metadataIndex: chunk.metadataIndex,
+      bytes,
+    };
   }
   /** Whether the partition may contain transactional batches. Never reverts while it exists. */
   isTransactional(slot: Slot): boolean {
@@ -468,6 +528,17 @@ export class ClusterImage {
           this.#partitions.setPrefix(slot, record.prefix);
           return true;
         });
+      case "remote-log":
+        return this.#eachPartition([{ ...record, partitions: [record] }], ignore, (slot) => {
+          this.#partitions.setRemoteLog(
+            slot,
+            applyRemoteChange(this.remoteLogOf(slot), record.change),
+          );
+          return true;
+        });
+      case "restore":
+        this.#restoreState = record.state;
+        return true;
       case "node":
         this.#snapshot?.nodes.delete(record.node);
         this.#nodes.set(record.node, {
@@ -782,6 +853,8 @@ export class ClusterImage {
 
   #restorePartitions(record: MetadataRecordOf<"partition-states">, onChange: OnChange): boolean {
     const topic = this.#byId.get(record.topicId);
+    // A restore skips a topic whose name is taken.
+    if (topic === undefined && this.#snapshot === null) return false;
     assert(topic !== undefined, "a snapshot lists a topic before its partitions");
     const numbers = this.#placements.numbersOf(record);
     const numberAt = (index: number): number => elementAt(numbers, index);

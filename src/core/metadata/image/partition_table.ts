@@ -31,6 +31,7 @@ import {
   slot,
 } from "../../../base/ids.ts";
 import { emptyPrefix, type Prefix } from "../../../base/prefix.ts";
+import { chunkIndexAt, emptyRemoteLog, type RemoteLog } from "../../../base/remote_log.ts";
 
 export interface EpochStart {
   readonly epoch: LeaderEpoch;
@@ -94,6 +95,7 @@ export class PartitionTable {
   /** Partitions that may contain transactional batches. */
   readonly transactional = new Set<Slot>();
   readonly #prefixes = new Map<Slot, Prefix>();
+  readonly #remoteLogs = new Map<Slot, RemoteLog>();
   /** The cell of the newest sealed epoch, or -1. */
   #sealed = new Int32Array(initialSlots);
 
@@ -146,6 +148,7 @@ export class PartitionTable {
     this.#releaseFrom(i32At(this.#sealed, at));
     this.#sealed[at] = -1;
     this.#prefixes.delete(at);
+    this.#remoteLogs.delete(at);
     this.transactional.delete(at);
     this.#topic[at] = -1;
     this.#leader[at] = -1;
@@ -198,6 +201,20 @@ export class PartitionTable {
     const isRetained = ({ end }: { end: number }): boolean => end > this.logStartOf(at);
     const chunks = prefix.chunks.filter(isRetained);
     this.#prefixes.set(at, { ...prefix, chunks, tombstones: prefix.tombstones.filter(isRetained) });
+    if (prefix.isRemote) this.#dropTrimmed(at, f64At(this.#targetStart, at));
+  }
+
+  remoteLogOf(at: Slot): RemoteLog {
+    return this.#remoteLogs.get(at) ?? emptyRemoteLog;
+  }
+
+  /** Leaves out the chunks below the log start offset, and those that end above `end`. */
+  setRemoteLog(at: Slot, log: RemoteLog, end = Infinity): void {
+    const chunks = log.chunks.slice(
+      chunkIndexAt(log.chunks, this.logStartOf(at)),
+      chunkIndexAt(log.chunks, end),
+    );
+    this.#remoteLogs.set(at, { ...log, chunks });
   }
 
   isOpen(at: Slot): boolean {
@@ -318,6 +335,8 @@ export class PartitionTable {
   /** Seals the target and opens the current epoch at `end`. */
   #open(at: Slot, end: number, lossPossible: boolean): boolean {
     if (!this.#canEndAt(at, end)) return false;
+    // At durability "os", a power loss may take records that were already uploaded.
+    if (this.#remoteLogs.has(at)) this.setRemoteLog(at, this.remoteLogOf(at), end);
     if (end > f64At(this.#targetStart, at)) {
       const { epoch, start } = this.#startOf(at);
       const [leader, placement] = [i32At(this.#targetLeader, at), i32At(this.#targetPlacement, at)];
@@ -337,6 +356,7 @@ export class PartitionTable {
     if (to <= f64At(this.#logStart, at)) return false;
     this.#setLogStart(at, to, intoBatch);
     if (this.#prefixes.has(at)) this.setPrefix(at, this.prefixOf(at));
+    if (this.#remoteLogs.has(at)) this.setRemoteLog(at, this.remoteLogOf(at));
     this.#dropTrimmed(at, f64At(this.#targetStart, at));
     return true;
   }
@@ -396,6 +416,8 @@ export class PartitionTable {
   /** Replaces the state of a partition with one from a snapshot. */
   restore(at: Slot, of: PartitionState): void {
     this.#releaseFrom(i32At(this.#sealed, at));
+    this.#sealed[at] = -1;
+    this.#remoteLogs.delete(at);
     this.#leader[at] = of.leader;
     this.#epoch[at] = of.epoch;
     this.#since[at] = of.since;
@@ -434,9 +456,10 @@ export class PartitionTable {
     return sealed;
   }
 
-  /** Removes the sealed epochs that end at or before the log start offset. */
+  /** Removes the sealed epochs whose offsets are all deleted, or remote except for the last one. */
   #dropTrimmed(at: Slot, endOfNewest: number): void {
-    const logStart = f64At(this.#logStart, at);
+    const prefix = this.prefixOf(at);
+    const logStart = Math.max(f64At(this.#logStart, at), prefix.isRemote ? prefix.end - 1 : 0);
     let end = endOfNewest;
     let newer = -1;
     let cell = i32At(this.#sealed, at);

@@ -7,6 +7,7 @@ import { ConfigResource } from "../configs/configs.ts";
 import type { ClusterImage } from "./image.ts";
 import { PlacementListBuilder } from "../placement/placement_table.ts";
 import type { Topic } from "./topics.ts";
+import { emptyRemoteLog, remoteChangesOf } from "../../../base/remote_log.ts";
 
 /** Bounds the size of one record. */
 const partitionsPerRecord = 1024;
@@ -21,6 +22,7 @@ export function snapshotRecords(image: ClusterImage, emit: (record: MetadataReco
   emit({ kind: "snapshot", index: image.index });
   count({ kind: "cluster", clusterId: image.clusterId });
   count({ kind: "feature-level", level: image.featureLevel });
+  if (image.restoreCount > 0) count({ kind: "restore", state: image.restoreState });
   for (const node of image.nodes())
     count({ kind: "node", ...node, state: nodeStates.indexOf(node.state) });
   for (const user of image.users.sorted()) count({ kind: "user", ...user });
@@ -84,6 +86,12 @@ function snapshotTopic(
     );
     if (partitions.length > 0)
       emit({ kind: "out-of-sync", topics: [{ topicId: topic.id, partitions }] });
+  }
+  for (const slot of topic.partitionSlots()) {
+    const log = image.remoteLogOf(slot);
+    if (log === emptyRemoteLog) continue;
+    for (const change of remoteChangesOf(log))
+      emit({ kind: "remote-log", topicId: topic.id, partition: image.slotPartition(slot), change });
   }
   const reassignments = image.reassignmentsOf(topic);
   if (reassignments !== null) emit(reassignments);

@@ -62,6 +62,18 @@ export class Topic {
     return this.slots[partition] as Slot | undefined; // proof: filled from the partition table
   }
 
+  partitionSlots(): Iterable<Slot> {
+    return this.slots as Iterable<number> as Iterable<Slot>; // proof: filled from the partition table
+  }
+
+  /** How much of a tiered partition stays on the nodes. Negative means no limit. */
+  get localRetention(): { readonly ms: number; readonly bytes: number } {
+    const { localRetentionMs: ms, localRetentionBytes: bytes } = this.configs;
+    return {
+      ms: ms === -2 ? this.retentionMs : ms,
+      bytes: bytes === -2 ? this.retentionBytes : bytes,
+    };
+  }
   get compacts(): boolean {
     return this.configs.compacts;
   }

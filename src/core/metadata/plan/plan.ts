@@ -27,6 +27,7 @@ import { planQuotas } from "./plan_quotas.ts";
 import { planCreatePartitions, planCreateTopics, planDeleteTopics } from "./plan_topics.ts";
 import { success, type Plan } from "./plan_result.ts";
 import { planUsers } from "./plan_users.ts";
+import { planUpload } from "./plan_remote.ts";
 
 export function plan(image: ClusterImage, command: PlannedCommand, random: Random): Plan {
   switch (command.kind) {
@@ -78,6 +79,8 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
       return planIsr(image, command);
     case "trim":
       return planTrims(command);
+    case "commit-upload":
+      return planUpload(image, command);
     case "commit-prefix":
       return planPrefix(image, command);
     default:

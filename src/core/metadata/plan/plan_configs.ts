@@ -17,6 +17,7 @@ import type { ClusterImage } from "../image/image.ts";
 import { updatePlacements, updateWriteQuorums } from "./plan_partitions.ts";
 import { validateTopicName } from "../image/topic_names.ts";
 import { success, type Plan } from "./plan_result.ts";
+import { deleteRemoteData } from "./plan_remote.ts";
 
 type AlterConfigs = Extract<Command, { kind: "alter-configs" }>;
 
@@ -54,9 +55,10 @@ export function planConfigs(
     }
     const topic = change.resource === "topic" ? image.topicByName(change.name) : undefined;
     if (topic === undefined) continue;
-    records.push(
-      ...updatePlacements(image, topic, image.configs.topicConfigs(planned.after), random),
-    );
+    const configs = image.configs.topicConfigs(planned.after);
+    records.push(...updatePlacements(image, topic, configs, random));
+    if (topic.configs.isTiered && !configs.isTiered)
+      records.push(...deleteRemoteData(image, topic));
   }
   return { records, outcome: { kind: "alter-configs", changes } };
 }
@@ -165,7 +167,11 @@ function validateValues(
       if (change.name === "") return invalid(ErrorCode.INVALID_REQUEST, "The topic name is empty");
       const name = validateTopicName(change.name);
       if (name !== null) return { code: ErrorCode.INVALID_TOPIC_EXCEPTION, message: name };
-      return invalid(ErrorCode.INVALID_CONFIG, image.configs.validateTopicConfigs(after));
+      return invalid(
+        ErrorCode.INVALID_CONFIG,
+        image.configs.validateTopicConfigs(after) ??
+          validateTieringChange(image, change.name, after),
+      );
     }
     case "group":
       if (change.name === "") return invalid(ErrorCode.INVALID_REQUEST, "The group ID is empty");
@@ -190,6 +196,18 @@ function validateValues(
       return null;
     }
   }
+}
+
+/** Source: KIP-950. */
+function validateTieringChange(
+  image: ClusterImage,
+  name: string,
+  after: ReadonlyMap<string, string>,
+): string | null {
+  const { isTiered, deletesRemoteOnDisable } = image.configs.topicConfigs(after);
+  if (isTiered || deletesRemoteOnDisable || image.topicByName(name)?.configs.isTiered !== true)
+    return null;
+  return "Disabling remote.storage.enable deletes the remote data: confirm with remote.log.delete.on.disable=true, or stop uploads with remote.log.copy.disable=true";
 }
 
 /** Kafka checks names, types, the interval and the selectors in this order, with alternating codes. */

@@ -1,4 +1,4 @@
-// Plans the commit of a compaction pass. The leader sees the result only in the metadata.
+// Plans the commit of a compaction pass or an offload. The leader sees the result only in the metadata.
 
 import type { Command } from "../../../base/commands.ts";
 import { chunksOnly } from "../../../base/epochs.ts";
@@ -54,7 +54,13 @@ function canCommit(
   if (compareIds(parent, image.prefixOf(slot).version) !== 0) return false;
 
   const added = prefix.chunks.filter((chunk) => compareIds(chunk, parent) > 0);
-  if (added.length > 0 && image.slotTopic(slot)?.compacts !== true) return false;
+  if (added.length > 0 && image.slotTopic(slot)?.compacts === prefix.isRemote) return false;
+  if (
+    added.length > 0 &&
+    prefix.isRemote &&
+    !image.remoteLogOf(slot).chunks.some(({ end }) => end === prefix.end)
+  )
+    return false;
   // A node that has registered again may have a new disk.
   const valid = acks.filter((ack) => image.nodeOf(ack.node)?.incarnation === ack.incarnation);
   const epochs = image.epochsOf(slot);

@@ -107,6 +107,10 @@ function replicationFactorOf(image: ClusterImage, topic: TopicToCreate): number 
 }
 
 function validatePartitionLimits(image: ClusterImage, added: number): CommandResult | null {
+  if (image.isRestoring) {
+    const message = 'A restore is in progress; if it was interrupted, run "pyralog restore" again';
+    return { code: ErrorCode.POLICY_VIOLATION, message };
+  }
   if (added > partitionsPerCommandMax) {
     return {
       code: ErrorCode.POLICY_VIOLATION,

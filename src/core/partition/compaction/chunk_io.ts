@@ -15,7 +15,7 @@ import { remoteReadMsMax, retryIntervalMs } from "../../../base/limits.ts";
 import type { MessageOf } from "../../replication/replication.ts";
 import { type Environment, isOnline, logPartition } from "../environment.ts";
 import type { PeerChannel } from "../peer_channel.ts";
-import { run, type Steps, waitFor } from "./steps.ts";
+import { run, type Steps, waitFor } from "../../../base/steps.ts";
 
 /** `bytes` is valid only during the step, and empty unless the status is "ok". */
 export type ChunkRead = Pick<MessageOf<"chunk-response">, "status" | "bytes">;

@@ -15,7 +15,7 @@ import type { IsrReporter } from "../isr_reporter.ts";
 import type { PeerChannel } from "../peer_channel.ts";
 import { ChunkIo, type ChunkRead } from "./chunk_io.ts";
 import type { ReadLease } from "./read_lease.ts";
-import { run, Signal, type Steps } from "./steps.ts";
+import { run, Signal, type Steps } from "../../../base/steps.ts";
 
 interface ChunkFile {
   readonly name: ChunkName;

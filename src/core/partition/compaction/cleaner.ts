@@ -27,9 +27,9 @@ import type { Reads } from "../reads.ts";
 import type { TimeLookups } from "../time_lookups.ts";
 import type { ChunkReplicas } from "./chunk_replicas.ts";
 import { DirtyTail } from "./dirty_tail.ts";
-import { Pass, type PassError, type PassHost, type PassPlan } from "./pass.ts";
+import { type Offload, Pass, type PassError, type PassHost, type PassPlan } from "./pass.ts";
 import { retainedFrom } from "./retention.ts";
-import { run, type Steps, waitFor } from "./steps.ts";
+import { run, type Steps, waitFor } from "../../../base/steps.ts";
 import { addTombstones, expiredBelow } from "./tombstones.ts";
 import type { PartitionTransactions } from "../transactions/transactions.ts";
 
@@ -38,12 +38,13 @@ interface PartitionLogs {
   readonly timeLookups: TimeLookups;
   readonly transactions: PartitionTransactions;
   readonly chunks: ChunkReplicas;
+  readonly remote: { readonly uploader: { needsPrefix(slot: Slot): boolean } };
   isOpen(slot: Slot): boolean;
   highWatermarkOf(slot: Slot): Offset;
   trim(slot: Slot, logStart: Offset): void;
 }
 
-/** An open partition that is compacted or has chunks. Replaced when leadership changes. */
+/** An open partition that is compacted, tiered or has chunks. Replaced when leadership changes. */
 interface Led {
   readonly slot: Slot;
   readonly topic: Topic;
@@ -91,10 +92,13 @@ export class Cleaner implements PassHost {
   readonly #newVersions: ChunkId[] = [];
   /** The rest of the current round, last first. */
   #queue: Led[] = [];
+  /** In request order. Each stays here until it ends. */
+  readonly #offloads = new Map<Led, Offload>();
   #roundEndedAt = 0;
   /** This round has rolled or cleaned a partition, so the next one probably has work. */
   #hasMoreWork = false;
   #isVisiting = false;
+  #wasOffload = false;
   #visitsLeft = 0;
   #pass: Pass | null = null;
   #sequence = 0;
@@ -145,7 +149,14 @@ export class Cleaner implements PassHost {
     const topic = image.slotTopic(slot);
     const { chunks, tombstones, version } = image.prefixOf(slot);
     if (tombstones.length > 0 && !this.#appliedAt.has(version)) this.#newVersions.push(version);
-    if (topic === undefined || !this.#logs.isOpen(slot) || (!topic.compacts && chunks.length === 0))
+    if (
+      topic === undefined ||
+      !this.#logs.isOpen(slot) ||
+      (!topic.compacts &&
+        chunks.length === 0 &&
+        !image.isTiered(slot) &&
+        !this.#hasGarbage(this.#led.get(slot)))
+    )
       return void this.#led.delete(slot);
     const [start, highWatermark] = [image.tailStartOf(slot), this.#logs.highWatermarkOf(slot)];
     const led = this.#led.get(slot);
@@ -162,6 +173,17 @@ export class Cleaner implements PassHost {
     });
   }
 
+  canOffload(slot: Slot): boolean {
+    const led = this.#led.get(slot);
+    return led !== undefined && !this.#offloads.has(led) && this.env.now >= led.retryAt;
+  }
+
+  /** Queues the removal of uploaded records from the nodes. The caller sees the result in the metadata. */
+  offload(slot: Slot, offload: Offload): void {
+    const led = this.#led.get(slot);
+    if (led !== undefined) this.#offloads.set(led, offload);
+  }
+
   onCommitted(slot: Slot, bytes: number): void {
     if (this.#led.size > 0) this.#led.get(slot)?.tail.append(bytes, this.env.now);
   }
@@ -176,7 +198,7 @@ export class Cleaner implements PassHost {
     for (const version of this.#newVersions.splice(0)) this.#appliedAt.set(version, now);
     this.#pass?.tick();
     if (this.#led.size === 0 || !this.chunks.isListed || image.isLoadingSnapshot) return;
-    if (this.#isVisiting || this.#queue.length > 0) this.#roundEndedAt = now;
+    if ((this.#isVisiting && !this.#wasOffload) || this.#queue.length > 0) this.#roundEndedAt = now;
     else if (
       now - this.#roundEndedAt >=
       Math.min(this.#backoffMs, this.#hasMoreWork ? busyBackoffMs : Infinity)
@@ -196,14 +218,23 @@ export class Cleaner implements PassHost {
   }
 
   #visitNext(): void {
-    const led = this.#isVisiting || this.#visitsLeft === 0 ? undefined : this.#queue.pop();
+    if (this.#isVisiting || this.#visitsLeft === 0) return;
+    // Neither offloads nor the round may starve the other.
+    const [next] = this.#wasOffload && this.#queue.length > 0 ? [] : this.#offloads;
+    const [led, offload] = next ?? [this.#queue.pop()];
+    this.#wasOffload = offload !== undefined;
     if (led === undefined) return;
     this.#visitsLeft -= 1;
-    if (this.#led.get(led.slot) !== led) return this.#visitNext();
+    if (this.#led.get(led.slot) !== led) {
+      this.#offloads.delete(led);
+      return this.#visitNext();
+    }
     this.#isVisiting = true;
     const finish = (error: PassError): void =>
       run(this.#endVisit(led, error), () => this.#visitNext());
-    run(this.#visit(led), finish, () => (this.#isSuperseded(led) ? interrupted : undefined));
+    run(offload === undefined ? this.#visit(led) : this.#offload(led, offload), finish, () =>
+      this.#isSuperseded(led) ? interrupted : undefined,
+    );
   }
 
   /** The partitions of a deleted topic are closed one by one, so this also checks the metadata. */
@@ -222,12 +253,14 @@ export class Cleaner implements PassHost {
       const error = yield* this.#commit(led, { ...prefix, tombstones: this.#agesOf(prefix) }, []);
       if (error !== null) return error;
     }
-    if (topic.deletes) {
+    const { isRemote, chunks } = this.env.image.prefixOf(slot);
+    if (!topic.compacts && (isRemote || chunks.length === 0)) return null;
+    if (topic.deletes && !isRemote) {
       yield* this.#measureForRetention(led);
       const logStart = yield* retainedFrom(this.env, this.reads.prefix, led);
       if (topic.deletes) this.#logs.trim(slot, logStart);
     }
-    if (this.env.now < led.retryAt) return null;
+    if (this.env.now < led.retryAt || this.#logs.remote.uploader.needsPrefix(slot)) return null;
     const plan = (yield* this.#measureInherited(led)) ?? (yield* this.#planPass(led));
     if (plan === null || typeof plan === "string") return plan;
     const pass = new Pass(this, plan);
@@ -235,13 +268,46 @@ export class Cleaner implements PassHost {
     return (yield* pass.run()) ?? (yield* this.#commitPass(led, pass));
   }
 
+  *#offload(led: Led, offload: Offload): Steps<PassError> {
+    const { image } = this.env;
+    const { slot, topic } = led;
+    const { end } = offload;
+    if (end <= image.localStartOf(slot) || end < image.prefixOf(slot).end) return null;
+    const pass = new Pass(this, {
+      slot,
+      topic,
+      limit: end,
+      dirtyBytes: 0,
+      expiredBelow: 0,
+      aborted: [],
+    });
+    this.#pass = pass;
+    const error = yield* pass.offload(offload);
+    yield* this.#endPass(led);
+    const prefix = {
+      ...pass.parent,
+      end,
+      chunks: pass.chunks,
+      tombstones: [],
+      isRemote: true,
+      dirtyStart: 0,
+    };
+    return error ?? (yield* this.#commit(led, prefix, pass.acks));
+  }
+
   *#endVisit(led: Led, error: PassError): Steps {
     yield* this.#endPass(led);
     this.#isVisiting = false;
+    if (this.#wasOffload) this.#offloads.delete(led);
     if (error === interrupted || this.env.now < led.retryAt) return;
     led.error = error;
     led.failures = error === null ? 0 : led.failures + 1;
     if (error === null) return;
+    if (this.#wasOffload) {
+      // The disks fill up in the meantime, so the backoff is short.
+      led.retryAt = this.env.now + Math.min(this.#backoffMs, busyBackoffMs * led.failures);
+      return logPartition(this.env, led.slot, "warn", "offload-failed", { because: error });
+    }
     led.retryAt =
       this.env.now + this.#backoffMs * 2 ** Math.min(led.failures - 1, backoffExponentMax);
     this.stats.failedPasses += 1;
@@ -256,11 +322,17 @@ export class Cleaner implements PassHost {
   }
 
   /** Committing the same chunks again frees those of a failed pass and saves the tombstone ages. */
-  #needsNewVersion({ slot, lastWritten }: Led): boolean {
+  #needsNewVersion(led: Led): boolean {
     const { image, now } = this.env;
-    const { version } = image.prefixOf(slot);
-    if (lastWritten !== null && compareIds(lastWritten, version) > 0) return true;
+    const { version } = image.prefixOf(led.slot);
+    if (this.#hasGarbage(led)) return true;
     return now - (this.#appliedAt.get(version) ?? now) >= ageCommitIntervalMs;
+  }
+
+  #hasGarbage(led: Led | undefined): boolean {
+    if (led === undefined) return false;
+    const written = this.#pass?.plan.slot === led.slot ? this.#pass.lastWritten : led.lastWritten;
+    return written !== null && compareIds(written, this.env.image.prefixOf(led.slot).version) > 0;
   }
 
   #agesOf({ version, tombstones }: Prefix): readonly TombstoneAge[] {
@@ -347,6 +419,7 @@ export class Cleaner implements PassHost {
     const prefix = image.prefixOf(slot);
     const dirtyBytes = limit > tail.start ? tail.bytesBelow(limit) : 0;
     const isDirty =
+      prefix.dirtyStart >= 0 ||
       dirtyBytes > configs.minCleanableRatio * (dirtyBytes + totalBytes(prefix.chunks));
     const isOverdue = limit > tail.start && now - tail.cleanableSince >= configs.maxCompactionLagMs;
     const retentionMs = configs.deleteRetentionMs + this.reads.prefix.lease.leaseMsOf(slot);
@@ -368,11 +441,22 @@ export class Cleaner implements PassHost {
   }
 
   *#commitPass(led: Led, pass: Pass): Steps<PassError> {
-    const { plan, parent, end, chunks, lastTombstone } = pass;
+    const { plan, parent, end, chunks, lastTombstone, mappedFrom, mappedTo } = pass;
     const ages = this.#agesOf(parent).filter((age) => age.end > plan.expiredBelow);
-    const tombstones = lastTombstone < parent.end ? ages : addTombstones(ages, lastTombstone + 1);
+    const tombstones =
+      lastTombstone < mappedFrom
+        ? ages
+        : addTombstones(ages, Math.min(lastTombstone + 1, mappedTo));
     yield* this.#endPass(led);
-    const prefix = { ...parent, end, chunks, tombstones, cleanedAt: Math.floor(this.env.wall) };
+    const prefix = {
+      ...parent,
+      end,
+      chunks,
+      tombstones,
+      cleanedAt: Math.floor(this.env.wall),
+      isRemote: false,
+      dirtyStart: mappedTo < end ? mappedTo : -1,
+    };
     const error = yield* this.#commit(led, prefix, pass.acks);
     if (error !== null) return error;
     this.stats.passes += 1;

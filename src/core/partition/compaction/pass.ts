@@ -37,7 +37,7 @@ import { replayHeader } from "../producer_loader.ts";
 import { ProducerTable } from "../producers.ts";
 import type { Reads } from "../reads.ts";
 import type { ChunkReplicas } from "./chunk_replicas.ts";
-import { run, Signal, type Steps, waitFor } from "./steps.ts";
+import { run, Signal, type Steps, waitFor } from "../../../base/steps.ts";
 
 /** What all passes of a node share. */
 export interface PassHost {
@@ -60,6 +60,12 @@ export interface PassPlan {
   readonly aborted: readonly AbortedRange[];
 }
 
+/** Replaces the log below `end`, which is in the bucket, with the producer snapshot at that offset. */
+export interface Offload {
+  readonly end: number;
+  readonly producers: Uint8Array;
+}
+
 /** Null for success, or the reason for the failure. */
 export type PassError = string | null;
 
@@ -74,6 +80,9 @@ export class Pass {
   readonly chunks: Chunk[] = [];
   /** The end of the new prefix. It advances while keys are mapped. */
   end: number;
+  /** Keys are mapped in [mappedFrom, mappedTo). A range that came from the bucket precedes the tail. */
+  readonly mappedFrom: number;
+  mappedTo: number;
   /** The highest offset of a retained tombstone, or -1. */
   lastTombstone = -1;
   /** The last chunk that may exist on disk. */
@@ -100,6 +109,12 @@ export class Pass {
     this.parent = image.prefixOf(plan.slot);
     this.#tailStart = image.tailStartOf(plan.slot);
     this.end = this.#tailStart;
+    const { dirtyStart } = this.parent;
+    this.mappedFrom =
+      dirtyStart < 0
+        ? this.end
+        : Math.min(this.end, Math.max(dirtyStart, image.logStartOf(plan.slot)));
+    this.mappedTo = this.mappedFrom;
     this.#startedAt = now;
   }
 
@@ -107,9 +122,16 @@ export class Pass {
     return [...this.#acks.values()];
   }
 
+  get #parentBytes(): number {
+    const { chunks } = this.parent.isRemote
+      ? this.#host.env.image.remoteLogOf(this.plan.slot)
+      : this.parent;
+    return totalBytes(chunks);
+  }
+
   /** From 0 to 1. The tail is read twice. */
   get progress(): number {
-    const expected = totalBytes(this.parent.chunks) + 2 * this.plan.dirtyBytes;
+    const expected = this.#parentBytes + 2 * this.plan.dirtyBytes;
     return Math.min(1, this.#readBytes / Math.max(1, expected));
   }
 
@@ -117,10 +139,20 @@ export class Pass {
   *run(): Steps<PassError> {
     return (
       (yield* this.#loadProducers()) ??
+      (yield* this.#begin()) ??
       (yield* this.#mapKeys()) ??
       (yield* this.#rewrite()) ??
       (yield* this.#replicate())
     );
+  }
+
+  /** Runs instead of `run`, under the same rules. It writes one chunk without batches. */
+  *offload({ end, producers }: Offload): Steps<PassError> {
+    const table = ProducerTable.fromSnapshot(producers, end);
+    if (table === null) return "the producer snapshot in the bucket has an unknown format";
+    this.#producers = table;
+    this.end = end;
+    return (yield* this.#begin()) ?? (yield* this.#finishChunk(end)) ?? (yield* this.#replicate());
   }
 
   tick(): void {
@@ -158,20 +190,26 @@ export class Pass {
     return null;
   }
 
-  *#mapKeys(): Steps<PassError> {
+  *#begin(): Steps<PassError> {
     const { env, chunks } = this.#host;
     const { topic, limit, expiredBelow, aborted } = this.plan;
     const begun = yield* chunks.io.run({
       kind: "begin-pass",
       mapBytesMax: env.image.configs.brokerNumber("log.cleaner.dedupe.buffer.size"),
-      recordsMax: limit - this.end,
+      recordsMax: limit - this.mappedFrom,
       expiredBelow,
       aborted,
       compressionLevels: Object.values(Codec).map((codec) => topic.compressionLevel(codec)),
     });
-    if (begun.kind === "error") return begun.message;
-    while (this.end < limit) {
-      const read = yield* this.#read(this.end, limit);
+    return begun.kind === "error" ? begun.message : null;
+  }
+
+  *#mapKeys(): Steps<PassError> {
+    const { chunks } = this.#host;
+    const { limit } = this.plan;
+    while (this.mappedTo < limit) {
+      const isTail = this.mappedTo >= this.#tailStart;
+      const read = yield* this.#read(this.mappedTo, isTail ? limit : this.#tailStart);
       if (typeof read === "string") return read;
       const batches = new Uint8Array(read.records);
       const bases = new Map<number, number>();
@@ -179,9 +217,10 @@ export class Pass {
         bases.set(batch.byteOffset, batchBaseOffset(viewOf(batch), 0));
       const result = yield* chunks.io.run({ kind: "map", batches });
       if (result.kind === "error") return result.message;
-      this.#mappedBytes += result.mappedBytes;
+      if (isTail) this.#mappedBytes += result.mappedBytes;
       const firstUnmapped = bases.get(result.mappedBytes);
-      this.end = firstUnmapped ?? read.nextOffset;
+      this.mappedTo = firstUnmapped ?? read.nextOffset;
+      this.end = Math.max(this.end, this.mappedTo);
       if (firstUnmapped !== undefined) break;
     }
     return null;
@@ -192,7 +231,7 @@ export class Pass {
     const { slot, topic } = this.plan;
     const chunkBytes = Math.max(
       Math.min(limits.chunkBytes, topic.segmentBytes),
-      (totalBytes(this.parent.chunks) + this.#mappedBytes) / chunksMax,
+      (this.#parentBytes + this.#mappedBytes) / chunksMax,
     );
     let tailBytes = 0;
     let finishedBytes = 0;

@@ -1,4 +1,4 @@
-// Reads the compacted part of a partition from the first replica that has the chunk.
+// Reads the prefix of a partition: from the first replica that has the chunk, or from the bucket.
 //
 // A pass replaces chunks at any time. So a reader keeps only its offset, and finds the chunk in the
 // current metadata before each attempt.
@@ -13,7 +13,10 @@ import type { Environment } from "../environment.ts";
 import { type ChunkRead, failedRead } from "./chunk_io.ts";
 import type { ChunkReplicas } from "./chunk_replicas.ts";
 import type { ReadLease } from "./read_lease.ts";
-import type { Steps } from "./steps.ts";
+import type { Steps } from "../../../base/steps.ts";
+import { ProducerTable } from "../producers.ts";
+import type { RemoteIo } from "../remote/remote_io.ts";
+import type { RemoteQuery } from "../../../base/remote_tasks.ts";
 
 /** `searchedTo` is the offset at which the caller continues if there was no match. */
 type Search = ChunkRead & { readonly searchedTo: number };
@@ -22,8 +25,10 @@ export class PrefixReads {
   readonly lease: ReadLease;
   readonly #env: Environment;
   readonly #chunks: ChunkReplicas;
+  readonly #remote: RemoteIo;
 
-  constructor(env: Environment, chunks: ChunkReplicas, lease: ReadLease) {
+  constructor(env: Environment, chunks: ChunkReplicas, lease: ReadLease, remote: RemoteIo) {
+    this.#remote = remote;
     this.#env = env;
     this.#chunks = chunks;
     this.lease = lease;
@@ -31,17 +36,25 @@ export class PrefixReads {
 
   /** Whether some offset at or above `from` is stored in a chunk. */
   overlaps(slot: Slot, from: number): boolean {
-    const { chunks, end } = this.#env.image.prefixOf(slot);
-    return from < end && chunks.length > 0;
+    const { image } = this.#env;
+    const { chunks, end, isRemote } = image.prefixOf(slot);
+    return from < end && (isRemote ? end > image.logStartOf(slot) : chunks.length > 0);
   }
 
   /** Reads the first surviving batches at or above the part's offset. They may exceed its limit. */
-  *readBatches({ slot, offset, limit, bytesMax }: ReadPart): Steps<Search> {
+  *readBatches({ slot, offset, limit, bytesMax, skipsAborted }: ReadPart): Steps<Search> {
     for (let from: number = offset; ; ) {
       const chunk = this.#chunkAt(slot, from);
+      if (chunk === undefined && this.overlaps(slot, from))
+        return { ...failedRead, searchedTo: from };
       if (chunk === undefined || from >= limit)
         return { status: "ok", bytes: noBytes, searchedTo: from };
-      const read = yield* this.#read(slot, chunk, { kind: "batches", from, bytesMax });
+      const read = yield* this.#query(
+        slot,
+        chunk,
+        { kind: "batches", from, bytesMax },
+        skipsAborted,
+      );
       if (read === "replaced") continue;
       if (read.status !== "ok" || read.bytes.byteLength > 0) return { ...read, searchedTo: from };
       from = chunk.end;
@@ -54,10 +67,12 @@ export class PrefixReads {
     let minimum = by === "timestamp" ? value : 0;
     for (let from = start; ; ) {
       const chunk = this.#chunkAt(slot, from);
+      if (chunk === undefined && this.overlaps(slot, from))
+        return { ...failedRead, searchedTo: from };
       if (chunk === undefined || (by === "timestamp" && best.byteLength > 0))
         return { status: "ok", bytes: best, searchedTo: from };
       if (chunk.maxTimestamp >= minimum) {
-        const read = yield* this.#read(slot, chunk, { kind: by, from, value });
+        const read = yield* this.#query(slot, chunk, { kind: by, from, value });
         if (read === "replaced") continue;
         if (read.status !== "ok") return { ...read, searchedTo: from };
         const view = viewOf(read.bytes);
@@ -74,18 +89,43 @@ export class PrefixReads {
     }
   }
 
-  /** Reads the producer snapshot as of `searchedTo`, the end of the prefix. Requires a chunk. */
+  /** Reads the producer snapshot as of `searchedTo`, the end of the prefix. Requires `overlaps`. */
   *readProducers(slot: Slot): Steps<Search> {
     for (;;) {
-      const chunk = this.#env.image.prefixOf(slot).chunks.at(-1);
+      const { chunks, end } = this.#env.image.prefixOf(slot);
+      const chunk = chunks.at(-1);
+      // A restore discards the producer state.
+      if (chunk === undefined && this.overlaps(slot, 0))
+        return { status: "ok", bytes: new ProducerTable().snapshot(), searchedTo: end };
       if (chunk === undefined) return { ...failedRead, searchedTo: 0 };
       const read = yield* this.#read(slot, chunk, { kind: "producers" });
       if (read !== "replaced") return { ...read, searchedTo: chunk.end };
     }
   }
 
+  /** During a restore, this can be undefined for an offset in the prefix. */
   #chunkAt(slot: Slot, from: number): Chunk | undefined {
-    return this.#env.image.prefixOf(slot).chunks.find(({ end }) => end > from);
+    const { chunks, isRemote } = this.#env.image.prefixOf(slot);
+    if (!isRemote) return chunks.find(({ end }) => end > from);
+    return this.overlaps(slot, from) ? this.#remote.chunkAt(slot, from) : undefined;
+  }
+
+  /** Coordinators and the cleaner rely on a compacted topic's prefix having no aborted records. */
+  #query(
+    slot: Slot,
+    chunk: Chunk,
+    query: RemoteQuery,
+    skipsAborted = false,
+  ): Steps<ChunkRead | "replaced"> {
+    const { image } = this.#env;
+    if (!image.prefixOf(slot).isRemote) return this.#read(slot, chunk, query);
+    const isCommittedOnly = skipsAborted || image.slotTopic(slot)?.compacts === true;
+    return this.#remote.read(
+      slot,
+      chunk.end - 1,
+      query,
+      isCommittedOnly && image.isTransactional(slot),
+    );
   }
 
   /** The result is "absent" or "corrupt" only if no replica has a readable copy. */

@@ -9,7 +9,7 @@
 
 import type { Slot } from "../../../base/ids.ts";
 import type { Environment } from "../environment.ts";
-import { Signal, type Steps } from "./steps.ts";
+import { Signal, type Steps } from "../../../base/steps.ts";
 
 const leaseMsMax = 3_600_000;
 /** Renewing early lets reads continue for almost a whole lease if the controller is lost. */

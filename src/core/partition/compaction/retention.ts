@@ -9,7 +9,7 @@ import type { Topic } from "../../metadata/metadata.ts";
 import type { Environment } from "../environment.ts";
 import type { DirtyTail } from "./dirty_tail.ts";
 import type { PrefixReads } from "./prefix_reads.ts";
-import type { Steps } from "./steps.ts";
+import type { Steps } from "../../../base/steps.ts";
 
 const scanBytes = 512 * 1024;
 

@@ -247,7 +247,7 @@ export class PartitionTransactions {
     return this.scans.find(slot, from, target ?? from + readAheadOffsets, lastStable);
   }
 
-  /** Offsets below this one are deleted, or compacted and so free of aborted records. */
+  /** Offsets below this one are deleted, or in chunks, which are read without aborted records. */
   #startOf(slot: Slot): number {
     return Math.max(this.#env.image.logStartOf(slot), this.#env.image.tailStartOf(slot));
   }

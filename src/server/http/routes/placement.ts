@@ -7,6 +7,7 @@ import {
   batchBaseOffset,
   batchHeaderBytes,
   batchLastOffsetDelta,
+  batchLeaderEpoch,
   batchRecordsCount,
 } from "../../../wire/batch.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
@@ -16,6 +17,7 @@ import { routeGroup } from "../route_group.ts";
 import {
   nodeSchema,
   noQuery,
+  nullable,
   parseIntegers,
   problems,
   recordParams,
@@ -25,7 +27,14 @@ import { fetchRecord, recordNotFound } from "./consume.ts";
 
 const placementSchema = Type.Object({
   ...recordParams.properties,
-  nodes: Type.Array(nodeSchema, { description: "The nodes that store a replica of the record." }),
+  nodes: Type.Array(nodeSchema, {
+    description:
+      "The nodes that store a replica of the record. Empty if it is only in the bucket; the strategy, quorum, leader and copyset then do not apply.",
+  }),
+  object: nullable(
+    Type.String(),
+    "The key of its object below storage.remote.url, or null if it is not uploaded.",
+  ),
   strategy: Type.String({ description: "The copyset_strategy in effect when it was written." }),
   writeQuorum: Type.Integer({ description: "Durable replicas required to commit it." }),
   epoch: Type.Integer({ description: "The leader epoch in which it was written." }),
@@ -64,12 +73,21 @@ async function locateRecord(
   if (epoch === null || firstOffset > params.offset) throw recordNotFound(params);
   const { table, writeQuorum } = epoch.placement;
   const copyset = copysetIndex(epoch.placement, epoch.placementOffset);
+  const object = await session.request("LocateObject", {
+    topicId: topic.id,
+    partition,
+    offset: params.offset,
+  });
+  const isRemote = object?.isLocal === false;
   return {
     ...params,
-    nodes: Array.from({ length: table.width }, (_, position) => memberAt(table, copyset, position)),
+    object: object?.key ?? null,
+    nodes: isRemote
+      ? []
+      : Array.from({ length: table.width }, (_, position) => memberAt(table, copyset, position)),
     strategy: table.strategy,
     writeQuorum,
-    epoch: epoch.epoch,
+    epoch: isRemote ? batchLeaderEpoch(view, 0) : epoch.epoch,
     epochLeader: epoch.leader,
     firstOffset,
     lastOffset: firstOffset + batchLastOffsetDelta(view, 0),

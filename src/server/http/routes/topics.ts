@@ -91,6 +91,22 @@ const topicStorage = Type.Object({
       }),
     }),
   ),
+  remote: Type.Array(
+    Type.Object({
+      partition: partitionSchema,
+      logStartOffset: offsetSchema,
+      localStartOffset: Type.Integer({
+        description: "Offsets below this one are only in the bucket.",
+      }),
+      remoteEndOffset: Type.Integer({ description: "Offsets below this one are uploaded." }),
+      remoteBytes: Type.Integer(),
+      objects: Type.Integer(),
+      backlogRecords: Type.Integer({ description: "Committed offsets that are not uploaded." }),
+      backlogBytes: Type.Integer({ description: "Their estimated size." }),
+      error: nullable(Type.String({ description: "Why the last upload failed." })),
+    }),
+    { description: "Empty unless the topic is tiered." },
+  ),
   compaction: Type.Array(
     Type.Object({
       partition: partitionSchema,
@@ -389,7 +405,7 @@ export function topicRoutes(gateway: Gateway) {
       async ({ session, params }) => describeStorage(session, params.topic),
       {
         detail: {
-          summary: "Show a topic's disk usage and compaction state",
+          summary: "Show a topic's disk usage, compaction and upload state",
           description: "Unreachable nodes and the partitions that they lead are omitted.",
         },
         query: noQuery,

@@ -2,7 +2,7 @@
 // `await`. Unlike a promise it resumes inside the step that completes the wait, so it is deterministic
 // and may use effects. The metadata can change across every `yield*`.
 
-import { elementAt } from "../../../base/arrays.ts";
+import { elementAt } from "./arrays.ts";
 
 export type Steps<T = void> = Generator<(resume: () => void) => void, T, void>;
 

@@ -1,0 +1,124 @@
+// The work on the bucket that the core delegates to its host.
+
+import type { ChunkError, ChunkName, ChunkQuery } from "./chunk_tasks.ts";
+
+export interface RemoteSettings {
+  /** The target size of an object. */
+  readonly chunkBytes: number;
+  readonly cacheBytes: number;
+  readonly uploadIntervalMs: number;
+  readonly snapshotIntervalMs: number;
+  readonly snapshotRetentionMs: number;
+  readonly cleanupIntervalMs: number;
+  /** The operator has declared that the clusters from which this one was restored are gone. */
+  readonly deletesInherited: boolean;
+}
+
+/** Identifies a chunk in the bucket. A name never gets other content. */
+export interface ObjectName extends ChunkName {
+  readonly cluster: string;
+  readonly metadataIndex: number;
+}
+
+export interface RemoteObject extends ObjectName {
+  readonly bytes: number;
+}
+
+/** The key below the path of storage.remote.url. */
+export function objectKey(name: ObjectName): string {
+  const { cluster, topic, partition, epoch, sequence, metadataIndex } = name;
+  return `chunks/${cluster}/${topic}/${partition}/${epoch}-${sequence}-${metadataIndex}`;
+}
+
+export interface RestoreOptions {
+  /** The ID of the old cluster. Required if the bucket has several. */
+  readonly from?: string;
+  /** The metadata index of a snapshot. Defaults to the newest. */
+  readonly snapshot?: number;
+  /** Caps the replication factor of the restored topics. */
+  readonly replicationFactor?: number;
+  /** Continues if objects are missing. Reading their offsets then fails. */
+  readonly allowMissing?: boolean;
+  readonly dryRun?: boolean;
+}
+
+export interface RestoreReport {
+  readonly from: string;
+  readonly snapshot: number;
+  /** When the snapshot was taken, in Unix ms. */
+  readonly takenAt: number;
+  readonly missingObjects: number;
+  /** Offsets [startOffset, endOffset) are restored, from `bytes` of objects. */
+  readonly partitions: {
+    readonly topic: string;
+    readonly partition: number;
+    readonly startOffset: number;
+    readonly endOffset: number;
+    readonly bytes: number;
+  }[];
+}
+
+export type RestoreStatus =
+  | { readonly state: "idle" }
+  /** Counts objects while checking, and then metadata entries. */
+  | { readonly state: "checking" | "committing"; readonly done: number; readonly total: number }
+  | { readonly state: "completed"; readonly report: RestoreReport }
+  | { readonly state: "failed"; readonly error: string };
+
+/** The host owns a task's buffers. `upload` identifies one of several concurrent uploads. */
+export type RemoteTask =
+  /** Adds batches to the chunk in memory. Without `isFirst`, fails if there is no such chunk. */
+  | {
+      readonly kind: "append";
+      readonly upload: number;
+      readonly isFirst: boolean;
+      readonly batches: Uint8Array;
+    }
+  /** Stores that chunk in the bucket. After a failure the object may exist, or appear later. */
+  | {
+      readonly kind: "put";
+      readonly upload: number;
+      readonly name: ObjectName;
+      readonly producers: Uint8Array;
+      /** The start and end offset of each run of aborted batches, in order. */
+      readonly aborted: readonly number[];
+    }
+  | { readonly kind: "discard"; readonly upload: number }
+  | {
+      readonly kind: "read";
+      readonly object: RemoteObject;
+      /** The objects after it, for read-ahead. */
+      readonly following: readonly RemoteObject[];
+      readonly query: RemoteQuery;
+      readonly skipsAborted: boolean;
+    }
+  /** Checks that the bucket is reachable with this node's credentials. */
+  | { readonly kind: "probe" }
+  /** Uploads the metadata, or deletes old snapshots and garbage. `wall` is Unix ms. */
+  | { readonly kind: "snapshot" | "cleanup"; readonly wall: number }
+  /** A restore is one open-restore, check-restore until it is done, and one plan-restore. */
+  | { readonly kind: "open-restore"; readonly options: RestoreOptions }
+  | { readonly kind: "check-restore" | "plan-restore" };
+
+export type RemoteQuery = Exclude<ChunkQuery, { kind: "file" }>;
+
+export type RemoteResult =
+  | ChunkError
+  | { readonly kind: "append" | "discard" | "probe" | "snapshot" | "cleanup" | "open-restore" }
+  | { readonly kind: "put"; readonly bytes: number; readonly maxTimestamp: number }
+  | { readonly kind: "read"; readonly bytes: Uint8Array }
+  /** Counts objects. */
+  | {
+      readonly kind: "check-restore";
+      readonly found: number;
+      readonly total: number;
+      readonly isDone: boolean;
+    }
+  /** Each entry is a batch of metadata records for a `restore` command. */
+  | {
+      readonly kind: "plan-restore";
+      readonly entries: readonly Uint8Array[];
+      readonly report: RestoreReport;
+    };
+
+export type RemoteResultOf<T extends RemoteTask> = (RemoteResult & Pick<T, "kind">) | ChunkError;

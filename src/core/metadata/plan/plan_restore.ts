@@ -1,0 +1,214 @@
+// Restores the metadata of an old cluster into a new one (ADR 44).
+//
+// The records are split into numbered entries. The split depends only on the old metadata, so any
+// node can resume an interrupted restore, and the controller accepts each entry once.
+
+import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
+import { elementAt } from "../../../base/arrays.ts";
+import { leaderEpoch, type NodeId, offset, partitionIndex, type Slot } from "../../../base/ids.ts";
+import { emptyPrefix } from "../../../base/prefix.ts";
+import type { Random } from "../../../base/random.ts";
+import { inheritRemoteLog, remoteChangesOf } from "../../../base/remote_log.ts";
+import { ConfigResource } from "../configs/configs.ts";
+import type { ClusterImage } from "../image/image.ts";
+import type { PartitionState } from "../image/partition_table.ts";
+import { snapshotRecords } from "../image/snapshot.ts";
+import { rulesOf, type Topic } from "../image/topics.ts";
+import { assignRoundRobin } from "../placement/placement.ts";
+import type { Plan } from "./plan_result.ts";
+
+/** The old cluster may have assigned more producer IDs after its last snapshot. */
+const producerIdGap = 2 ** 32;
+const partitionsPerRecord = 1024;
+/** Partitions and chunks. Each takes about 100 bytes. */
+const rowsPerEntry = 4096;
+const rowsPerRecord = 16;
+
+/** Records that must be committed together. */
+interface Unit {
+  readonly records: readonly MetadataRecord[];
+  readonly rows: number;
+}
+
+/** Accepts an entry from `restoreEntries` if it is the next one. */
+export function planRestore(image: ClusterImage, records: readonly MetadataRecord[]): Plan {
+  const [first] = records;
+  const { step, snapshot, ancestors } = image.restoreState;
+  const isNext =
+    first?.kind === "restore" &&
+    first.state.step === step + 1 &&
+    (step === 0 ||
+      (first.state.snapshot === snapshot && first.state.ancestors.at(-1) === ancestors.at(-1)));
+  return { records: isNext ? records : [], outcome: { kind: "restore" } };
+}
+
+/**
+ * Transaction state is discarded, because every uploaded record is below the last stable offset.
+ * Group offsets come last, because they are clamped to the other topics' ends when they load.
+ */
+export function restoredTopics(source: ClusterImage): readonly Topic[] {
+  return [...source.topics()]
+    .filter(({ name }) => name !== "__transaction_state")
+    .sort(
+      (a, b) => Number(a.name === "__consumer_offsets") - Number(b.name === "__consumer_offsets"),
+    );
+}
+
+/** Returns why `source` cannot be restored into `target`, or null. */
+export function validateRestore(
+  source: ClusterImage,
+  target: ClusterImage,
+  replicasMax: number,
+): string | null {
+  for (const topic of restoredTopics(source)) {
+    const { name, id, replicationFactor } = topic;
+    const hasData = [...topic.partitionSlots()].some(
+      (slot) => source.remoteLogOf(slot).chunks.length > 0,
+    );
+    if (hasData && (target.topicByName(name)?.id ?? id) !== id)
+      return `topic ${name} already exists; restore into a new cluster that no client has used`;
+    if (Math.min(replicationFactor, replicasMax) > target.nodeCount)
+      return `topic ${name} has ${replicationFactor} replicas, but the cluster has ${target.nodeCount} nodes; start more nodes or pass --replication-factor ${target.nodeCount}`;
+  }
+  return null;
+}
+
+/** Requires `validateRestore`. */
+export function restoreEntries(
+  source: ClusterImage,
+  target: ClusterImage,
+  replicasMax: number,
+  random: Random,
+): MetadataRecord[][] {
+  // The operator who runs the restore keeps their password.
+  const exists = (record: MetadataRecord): boolean =>
+    record.kind === "user" && target.users.get(record.name) !== undefined;
+  const units = [
+    ...clusterRecords(source).map((record) => ({
+      records: exists(record) ? [] : [record],
+      rows: 0,
+    })),
+    ...restoredTopics(source).flatMap((topic) => [
+      ...topicUnits(source, target, topic, replicasMax, random),
+    ]),
+  ];
+  const entries: MetadataRecord[][] = [];
+  let rows = rowsPerEntry;
+  for (const unit of units) {
+    if (rows >= rowsPerEntry) {
+      entries.push([]);
+      rows = 0;
+    }
+    elementAt(entries, entries.length - 1).push(...unit.records);
+    rows += unit.rows + rowsPerRecord;
+  }
+  const ancestors = [...source.restoreState.ancestors, source.clusterId];
+  const state = { ancestors, snapshot: source.index, stepCount: entries.length };
+  return entries.map((records, i) => [
+    { kind: "restore", state: { ...state, step: i + 1 } },
+    ...records,
+  ]);
+}
+
+/** Everything that belongs to neither a topic nor a node. */
+function clusterRecords(source: ClusterImage): MetadataRecord[] {
+  const records: MetadataRecord[] = [];
+  snapshotRecords(source, (record) => {
+    if (record.kind === "user" || record.kind === "acls" || record.kind === "quotas")
+      records.push(record);
+    if (record.kind === "producer-ids")
+      records.push({ ...record, first: record.first + producerIdGap });
+    if (
+      record.kind === "configs" &&
+      (record.resource !== ConfigResource.broker || record.name === "")
+    )
+      records.push(record);
+  });
+  return records;
+}
+
+function* topicUnits(
+  source: ClusterImage,
+  target: ClusterImage,
+  topic: Topic,
+  replicasMax: number,
+  random: Random,
+): Generator<Unit> {
+  const { id: topicId, name, internal } = topic;
+  const replicationFactor = Math.min(topic.replicationFactor, replicasMax);
+  const rules = rulesOf({ configs: topic.configs, internal, replicationFactor });
+  const configs = Array.from(source.configs.of(ConfigResource.topic, name), ([key, value]) => ({
+    name: key,
+    value,
+  }));
+  const slots = [...topic.partitionSlots()];
+  for (let first = 0; first < slots.length; first += partitionsPerRecord) {
+    const added = slots.slice(first, first + partitionsPerRecord);
+    const { assignments, ...placements } = assignRoundRobin(target, rules, added.length, random);
+    const partitions = added.map((slot, i) =>
+      restoredState(source, slot, elementAt(assignments, i % assignments.length)),
+    );
+    const shared = { topicId, assignments, ...placements };
+    // In one entry, so that no partition opens at offset 0.
+    const records: MetadataRecord[] = [
+      first === 0
+        ? {
+            kind: "topic",
+            ...shared,
+            name,
+            partitions: added.length,
+            replicationFactor,
+            pendingReplicationFactor: 0,
+            configs,
+          }
+        : { kind: "partitions", ...shared, count: first + added.length },
+      {
+        kind: "partition-states",
+        topicId,
+        first: partitionIndex(first),
+        ...placements,
+        partitions,
+      },
+    ];
+    yield { records, rows: added.length };
+  }
+  for (const slot of slots) {
+    const [partition, end] = [source.slotPartition(slot), source.remoteEndOf(slot)];
+    if (end === 0) continue;
+    const log = inheritRemoteLog(source.remoteLogOf(slot), source.restoreCount + 1, end);
+    for (const change of remoteChangesOf(log))
+      yield {
+        records: [{ kind: "remote-log", topicId, partition, change }],
+        rows: change.chunks.length,
+      };
+  }
+}
+
+/** Every record is remote, and a new epoch opens after the last one. */
+function restoredState(
+  source: ClusterImage,
+  slot: Slot,
+  { leader, placement }: { readonly leader: NodeId; readonly placement: number },
+): PartitionState {
+  const [logStart, end] = [source.logStartOf(slot), offset(source.remoteEndOf(slot))];
+  const epoch = leaderEpoch(source.epochOf(slot) + 1);
+  // Consumers validate their committed offsets against the epoch of the last record (KIP-320).
+  const last =
+    end > logStart ? source.chainOf(slot).findLast(({ start }) => start < end) : undefined;
+  return {
+    leader,
+    epoch,
+    since: epoch,
+    logStart,
+    intoBatch: 0,
+    isTransactional: source.isTransactional(slot),
+    prefix: end > logStart ? { ...emptyPrefix, end, isRemote: true, dirtyStart: 0 } : null,
+    placement,
+    desired: placement,
+    target: epoch,
+    targetStart: end,
+    targetLeader: leader,
+    targetPlacement: placement,
+    sealed: last === undefined ? [] : [{ ...last, leader, placement, lossPossible: false }],
+  };
+}

@@ -1,0 +1,111 @@
+// Tiered storage (ADR 43, KIP-405). A leader uploads its partition as immutable chunks and commits each
+// one in the metadata. That commit is the only fence: a deposed leader can leave only garbage.
+//
+//   uploader.ts    decides what to upload, offload and delete
+//   upload.ts      builds and stores the chunks
+//   remote_io.ts   reads them, for compaction/prefix_reads.ts
+//   restore.ts     restores another cluster's topics (ADR 44)
+//
+// The online node with the lowest ID also uploads metadata snapshots and deletes garbage. Both are safe
+// if several nodes do them at once.
+//
+// Invariants: a consumer gets the same records wherever they are stored (S1); the newest snapshot
+// restores a committed prefix of every tiered partition (S2); garbage is eventually deleted (S3).
+
+import { run } from "../../../base/steps.ts";
+import { type Environment, isOnline } from "../environment.ts";
+import type { RemoteIo } from "./remote_io.ts";
+import { Restore } from "./restore.ts";
+import { type UploadedLogs, Uploader } from "./uploader.ts";
+
+interface PeriodicTask {
+  readonly kind: "probe" | "snapshot" | "cleanup";
+  /** Monotonic ms. Infinite while the task runs. */
+  dueAt: number;
+  error: string | null;
+}
+
+export interface RemoteHealth {
+  /** Why this node cannot use the bucket, or null. */
+  readonly error: string | null;
+  /** The sums and the maximum over the partitions that this node leads; see `UploadStatus`. */
+  readonly backlogRecords: number;
+  readonly backlogBytes: number;
+  readonly backlogMs: number;
+}
+
+const retryMs = 10_000;
+/** How long health reports an unreadable object after the last attempt to read it. */
+const unreadableReportMs = 60_000;
+
+export class RemoteStorage {
+  readonly io: RemoteIo;
+  readonly uploader: Uploader;
+  readonly restore: Restore;
+  readonly #env: Environment;
+  readonly #tasks: readonly PeriodicTask[] = [
+    { kind: "probe", dueAt: 0, error: null },
+    { kind: "snapshot", dueAt: 0, error: null },
+    { kind: "cleanup", dueAt: 0, error: null },
+  ];
+
+  constructor(env: Environment, io: RemoteIo, logs: UploadedLogs) {
+    this.#env = env;
+    this.io = io;
+    this.uploader = new Uploader(env, io, logs);
+    this.restore = new Restore(env, io);
+  }
+
+  health(): RemoteHealth {
+    const { lastUnreadable } = this.io;
+    let error = this.#tasks.find((task) => task.error !== null)?.error ?? null;
+    if (lastUnreadable !== null && this.#env.now - lastUnreadable.at < unreadableReportMs)
+      error ??= lastUnreadable.message;
+    const health = { error, backlogRecords: 0, backlogBytes: 0, backlogMs: 0 };
+    for (const slot of this.uploader.slots()) {
+      const status = this.uploader.describe(slot);
+      if (status === null || !this.#env.image.isUploading(slot)) continue;
+      health.error ??= status.error;
+      health.backlogRecords += status.backlogRecords;
+      health.backlogBytes += status.backlogBytes;
+      health.backlogMs = Math.max(health.backlogMs, status.backlogMs);
+    }
+    return health;
+  }
+
+  tick(): void {
+    const { image, now } = this.#env;
+    const settings = this.#env.settings.remote;
+    if (settings === undefined || image.isLoadingSnapshot || image.isRestoring) return;
+    this.uploader.tick(settings);
+    for (const task of this.#tasks) {
+      if (now < task.dueAt) continue;
+      const intervalMs =
+        task.kind === "cleanup" ? settings.cleanupIntervalMs : settings.snapshotIntervalMs;
+      if (task.kind === "probe" || this.#isLowestOnline()) this.#run(task, intervalMs);
+      else {
+        task.dueAt = now + Math.min(intervalMs, retryMs);
+        task.error = null;
+      }
+    }
+  }
+
+  #isLowestOnline(): boolean {
+    const { image, settings } = this.#env;
+    return [...image.nodes()].every(
+      ({ node }) => node >= settings.nodeId || !isOnline(this.#env, node),
+    );
+  }
+
+  #run(task: PeriodicTask, intervalMs: number): void {
+    const env = this.#env;
+    task.dueAt = Infinity;
+    run(this.io.run({ kind: task.kind, wall: Math.floor(env.wall) }), (result) => {
+      const error = result.kind === "error" ? result.message : null;
+      if (error !== null && task.error === null)
+        env.effects.log("error", "remote-storage-failed", { task: task.kind, because: error });
+      task.error = error;
+      task.dueAt = env.now + (error === null ? intervalMs : Math.min(intervalMs, retryMs));
+    });
+  }
+}

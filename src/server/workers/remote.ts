@@ -1,0 +1,41 @@
+// Entry point of the remote storage worker: makes all requests to the bucket.
+
+import { assert } from "../../base/assert.ts";
+import { ClusterImage } from "../../core/metadata/metadata.ts";
+import { library } from "../../storage/storage.ts";
+import { readMetadata } from "../../wire/metadata_records.ts";
+import { transferList } from "../cleaner/chunk_workers.ts";
+import { RemoteTasks } from "../remote/remote_tasks.ts";
+import type { RemoteRequest, RemoteResponse } from "../remote/remote_worker.ts";
+import { RetryingBucket } from "../remote/retrying_bucket.ts";
+
+declare const self: Worker;
+
+const idleMs = 5000;
+
+self.onmessage = ({ data: start }: MessageEvent<RemoteRequest>) => {
+  assert(start.kind === "start", "the first message starts the worker");
+  const { settings, config } = start;
+  assert(config.url !== null && settings.remote !== undefined, "remote storage is configured");
+  library(start.libraryPath);
+  const image = new ClusterImage(settings);
+  const bucket = new RetryingBucket({ ...config, url: config.url }, config.request_timeout_ms);
+  const tasks = new RemoteTasks(bucket, image, settings.remote);
+  const collectWhenIdle = setTimeout(() => {
+    tasks.spareBuffers.length = 0;
+    Bun.gc(true);
+  }, idleMs);
+
+  self.onmessage = ({ data }: MessageEvent<Exclude<RemoteRequest, { kind: "start" }>>) => {
+    if (data.kind === "metadata")
+      return void readMetadata(data.batches, (record, index) => image.apply(record, index));
+    tasks.run(data.task, (result) => {
+      const stats = { requests: bucket.counts, cacheBytes: tasks.reads.cache.bytes };
+      self.postMessage(
+        { request: data.request, result, stats } satisfies RemoteResponse,
+        transferList(result),
+      );
+      collectWhenIdle.refresh();
+    });
+  };
+};

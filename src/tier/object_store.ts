@@ -1,0 +1,67 @@
+// What each backend implements.
+
+export interface ObjectEntry {
+  readonly key: string;
+  readonly size: number;
+}
+
+export interface ObjectPage {
+  readonly objects: readonly ObjectEntry[];
+  /** Continues the listing. Null after the last page. */
+  readonly cursor: string | null;
+}
+
+/** Each call is one attempt. It throws a `StoreError` if the service rejects it. */
+export interface ObjectStore {
+  /** Stores an object atomically and durably. */
+  put(key: string, bytes: Uint8Array, signal: AbortSignal): Promise<void>;
+  /** Returns bytes [start, end), which must not be empty. A missing object has status 404. */
+  get(key: string, start: number, end: number, signal: AbortSignal): Promise<Uint8Array>;
+  /** `prefix` ends with a slash. */
+  list(prefix: string, cursor: string | null, signal: AbortSignal): Promise<ObjectPage>;
+  /** Succeeds if the object is missing. */
+  delete(key: string, signal: AbortSignal): Promise<void>;
+}
+
+/** The `[storage.remote]` settings of the same names. */
+export interface StoreOptions {
+  readonly url: string;
+  readonly endpoint: string | null;
+  readonly region: string | null;
+}
+
+/** Its message never contains credentials. */
+export class StoreError extends Error {
+  /** An HTTP status. 401 also stands for credentials that could not be loaded. */
+  readonly status: number;
+
+  constructor(status: number, message: string) {
+    super(message);
+    this.status = status;
+  }
+}
+
+/** A library's own message may quote a key file or a token, so only the error's type is kept. */
+export function rejectCredentials(error: unknown): never {
+  throw new StoreError(
+    401,
+    `no credentials could be loaded (${error instanceof Error ? error.name : "Error"})`,
+  );
+}
+
+/** Returns the body of a response that succeeded or has the status `allowed`. */
+export async function bodyOf(response: Response, allowed = 200): Promise<Uint8Array> {
+  if (response.ok || response.status === allowed) return response.bytes();
+  // The rest of an error body can contain the access key and the session token.
+  const code =
+    /(?:<Code>|"reason":\s*")(\w+)/.exec(await response.text())?.[1] ?? response.statusText;
+  throw new StoreError(response.status, `HTTP ${response.status} ${code}`);
+}
+
+export function md5Of(bytes: Uint8Array): Buffer {
+  return new Bun.CryptoHasher("md5").update(bytes).digest();
+}
+
+export function asBody(bytes: Uint8Array): Uint8Array<ArrayBuffer> {
+  return bytes as Uint8Array<ArrayBuffer>; // proof: no object is built in shared memory
+}

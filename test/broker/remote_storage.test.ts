@@ -1,0 +1,364 @@
+// Tiered storage and restore on in-memory nodes: when data moves, and what clients see.
+
+import { describe, expect, test } from "bun:test";
+import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
+import { elementAt } from "../../src/base/arrays.ts";
+import { copysetStrategies } from "../../src/base/copyset.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { offset, type Slot } from "../../src/base/ids.ts";
+import type { RemoteSettings, RestoreOptions } from "../../src/base/remote_tasks.ts";
+import { remoteSettings } from "../sim/parameters.ts";
+import { ScriptedCluster, type ScriptedNode, type ScriptedOptions } from "../sim/scripted.ts";
+import {
+  baseOffsets,
+  batchOf,
+  createTopic,
+  fetchPartition,
+  fetchRequest,
+  listOffset,
+  produceBatch,
+} from "./data_requests.ts";
+import { commit, committedOffset, findCoordinator } from "./group_requests.ts";
+
+const slot = 0 as Slot;
+const hourly = { uploadIntervalMs: 3_600_000 };
+const allRemote = { "local.retention.ms": "0" };
+let clusterCount = 0;
+
+/** A cluster with a bucket. Its first topic is "t". */
+class Tiered {
+  readonly cluster: ScriptedCluster;
+
+  constructor(settings: Partial<RemoteSettings> = {}, nodes = 1, options: ScriptedOptions = {}) {
+    clusterCount += 1;
+    this.cluster = new ScriptedCluster(nodes, {
+      ...options,
+      clusterId: `${clusterCount}`.padEnd(22, "A"),
+      remote: { ...remoteSettings, ...settings },
+      kafka: { "log.cleaner.backoff.ms": "100", "offsets.topic.num.partitions": "1" },
+    });
+  }
+
+  create(configs: Record<string, string> = {}, name = "t", partitions = 1): this {
+    const all = Object.entries({ "remote.storage.enable": "true", ...configs });
+    createTopic(
+      this.cluster.node(1),
+      name,
+      partitions,
+      all.map(([key, value]) => ({ name: key, value })),
+    );
+    return this;
+  }
+
+  get leader(): ScriptedNode {
+    return this.cluster.node(this.cluster.image.leaderOf(slot));
+  }
+
+  /** The log start, the local start and the remote end. */
+  get offsets(): number[] {
+    const { image } = this.cluster;
+    return [image.logStartOf(slot), image.localStartOf(slot), image.remoteEndOf(slot)];
+  }
+
+  get objects(): string[] {
+    return this.cluster.bucket.keys("chunks/");
+  }
+
+  get health() {
+    return this.leader.node.broker.partitions.remote.health();
+  }
+
+  /** Writes batches of one record and about 1,100 bytes, and waits after each. */
+  write(count: number, waitMs = 500, timestamp?: number): this {
+    for (let i = 0; i < count; i += 1) {
+      const batch = batchOf(["v".repeat(1000)], {}, timestamp ?? this.cluster.wall);
+      expect(produceBatch(this.leader, batch)?.errorCode).toBe(ErrorCode.NONE);
+      this.wait(waitMs);
+    }
+    return this;
+  }
+
+  read(node = this.leader): number[] {
+    const all: number[] = [];
+    for (;;) {
+      const next = (all.at(-1) ?? this.cluster.image.logStartOf(slot) - 1) + 1;
+      const response = fetchPartition(node, next, { rackId: "elsewhere" });
+      expect(response?.errorCode).toBe(ErrorCode.NONE);
+      if (!response?.records?.length) return all;
+      all.push(...baseOffsets(response.records));
+    }
+  }
+
+  wait(ms = 2000): this {
+    this.cluster.tick(ms, 50);
+    return this;
+  }
+
+  /** Returns the error message or null. */
+  configure(configs: Record<string, string>): string | null | undefined {
+    const operations = Object.entries(configs).map(([name, value]) => ({
+      name,
+      operation: "set" as const,
+      value,
+    }));
+    const changes = [{ resource: "topic", name: "t", replace: false, operations }] as const;
+    const outcome = this.cluster.commit({ kind: "alter-configs", changes, validateOnly: false });
+    return outcome?.kind === "alter-configs" ? outcome.changes[0]?.message : undefined;
+  }
+
+  deleteTopics(): this {
+    this.cluster.commit({
+      kind: "delete-topics",
+      topics: [...this.cluster.image.topics()].map(({ id }) => id),
+    });
+    return this.wait();
+  }
+
+  /** A new cluster on the same bucket. */
+  successor(settings: Partial<RemoteSettings> = {}): Tiered {
+    const next = new Tiered(settings);
+    next.cluster.bucket.objects = this.cluster.bucket.objects;
+    return next;
+  }
+
+  /** Returns "completed" or the error. */
+  restore(options: RestoreOptions = {}): string {
+    const job = this.cluster.node(1).startRestore(options);
+    this.wait(50);
+    return job.status.state === "failed" ? job.status.error : job.status.state;
+  }
+}
+
+describe("tiered storage: uploads and retention", () => {
+  test("records wait for a full chunk, unless they are past local retention", () => {
+    const log = new Tiered(hourly).create().write(3).wait();
+    expect(log.offsets).toEqual([0, 0, 0]);
+    expect(log.write(1).wait().write(1).wait().offsets).toEqual([0, 0, 4]);
+    log.configure({ "local.retention.ms": "1000" });
+    expect([log.wait().offsets, log.leader.store.bytesOf(slot)]).toEqual([[0, 5, 5], 0]);
+    expect(log.read()).toEqual([0, 1, 2, 3, 4]);
+  });
+
+  test("existing records are uploaded when tiering is enabled, and schemas at once", () => {
+    const log = new Tiered(hourly).create({ "remote.storage.enable": "false" }).write(2);
+    log.configure({ "remote.storage.enable": "true" });
+    expect(log.wait().offsets).toEqual([0, 0, 2]);
+    log.create({ "remote.storage.enable": "false" }, "_schemas").wait();
+    produceBatch(log.leader, batchOf(["schema"]), { name: "_schemas" });
+    expect(log.wait().objects).toHaveLength(2);
+  });
+
+  test("size limits keep at least that much, and expired objects leave the bucket", () => {
+    const log = new Tiered().create({ "retention.bytes": "4000", "local.retention.bytes": "2000" });
+    expect([log.write(7).wait().offsets, log.objects.length]).toEqual([[3, 5, 7], 4]);
+    log.configure({ "retention.ms": "1000" });
+    expect([log.wait().offsets, log.objects]).toEqual([[7, 7, 7], []]);
+    expect(log.cluster.bucket.keys("snapshots/")).toHaveLength(1);
+  });
+
+  test("during an outage nothing expires, and health shows the backlog", () => {
+    const log = new Tiered().create({ "retention.ms": "100" });
+    log.cluster.bucket.isDown = true;
+    log.write(3).leader.post({ kind: "trim-due", slot, offset: offset(3) });
+    expect(log.wait().read()).toEqual([0, 1, 2]);
+    expect(log.health).toMatchObject({
+      error: "the request timed out",
+      backlogRecords: 3,
+      backlogMs: 3500,
+    });
+    log.cluster.bucket.isDown = false;
+    expect([log.wait().offsets, log.health.error, log.health.backlogBytes]).toEqual([
+      [3, 3, 3],
+      null,
+      0,
+    ]);
+  });
+
+  test("an object that is lost while its records are local is uploaded again", () => {
+    const log = new Tiered().create().write(2);
+    log.cluster.bucket.objects.delete(elementAt(log.objects, 1));
+    log.configure(allRemote);
+    expect([log.wait().offsets, log.read()]).toEqual([
+      [0, 2, 2],
+      [0, 1],
+    ]);
+  });
+
+  test("uploads can be paused, and disabling needs a confirmation (KIP-950)", () => {
+    const log = new Tiered().create(allRemote).write(2);
+    expect(log.configure({ "retention.ms": "5", "local.retention.ms": "-1" })).toContain(
+      "exceeds retention.ms",
+    );
+    expect(log.configure({ "remote.log.copy.disable": "true" })).toContain("set it to -2");
+    expect(
+      log.configure({ "remote.log.copy.disable": "true", "local.retention.ms": "-2" }),
+    ).toBeNull();
+    expect([log.write(1).offsets, log.read()]).toEqual([
+      [0, 2, 2],
+      [0, 1, 2],
+    ]);
+    expect(log.configure({ "remote.storage.enable": "false" })).toContain("confirm");
+    log.configure({ "remote.storage.enable": "false", "remote.log.delete.on.disable": "true" });
+    expect([log.wait().read(), log.objects]).toEqual([[2], []]);
+  });
+
+  test("the cleanup policy can change in both directions", () => {
+    const log = new Tiered().create({ ...allRemote, "segment.ms": "1" }).write(1);
+    log.leader.powerCut();
+    log.write(2).configure({ "cleanup.policy": "compact" });
+    expect([log.wait().offsets, log.read(), log.objects.length]).toEqual([[0, 0, 3], [2], 1]);
+    log.configure({ "cleanup.policy": "delete" });
+    expect([log.write(1).wait().offsets, log.read()]).toEqual([
+      [0, 4, 4],
+      [2, 3],
+    ]);
+  });
+
+  for (const strategy of copysetStrategies)
+    test(`one object per chunk, no old epochs, and nothing remote for a new disk (${strategy})`, () => {
+      const log = new Tiered({}, 4, { strategy }).create(allRemote);
+      for (let i = 0; i < 3; i += 1) log.write(1, 1000).leader.powerCut();
+      const node = log.cluster.restart(log.leader.machine.id, { losesDisk: true });
+      expect([log.wait().objects.length, log.cluster.image.chainOf(slot).length]).toEqual([3, 2]);
+      expect([node.store.bytesOf(slot), log.read()]).toEqual([0, [0, 1, 2]]);
+    });
+});
+
+describe("tiered storage: reads", () => {
+  test("ListOffsets finds timestamps in the bucket, and the tiered offsets", () => {
+    const log = new Tiered().create({ "retention.ms": "-1", "local.retention.bytes": "1000" });
+    const list = (...times: number[]) =>
+      times.map((time) => Number(listOffset(log.leader, time, 11)?.offset));
+    expect(list(-4, -5, -6)).toEqual([0, -1, 0]);
+    for (const time of [20, 90, 50, 30]) log.write(1, 500, time);
+    log.write(1, 0, 60);
+    expect(list(-1, -2, -3, -4, -5, -6)).toEqual([5, 0, 1, 3, 3, 4]);
+    expect(list(0, 21, 91)).toEqual([0, 1, -1]);
+  });
+
+  test("a missing or corrupt object is an error, and later objects stay readable", () => {
+    const log = new Tiered().create(allRemote).write(3);
+    const { bucket } = log.cluster;
+    const [first = "", second = ""] = [...bucket.objects.keys()].filter((key) =>
+      key.startsWith("chunks/"),
+    );
+    bucket.objects.delete(first);
+    bucket.objects.get(second)?.fill(7, 0, 8);
+    log.leader.powerCut();
+    expect([0, 1, 2].map((from) => fetchPartition(log.leader, from)?.errorCode)).toEqual([
+      ErrorCode.KAFKA_STORAGE_ERROR,
+      ErrorCode.CORRUPT_MESSAGE,
+      ErrorCode.NONE,
+    ]);
+    expect(log.health.error).toContain(`${second} is corrupt`);
+  });
+
+  test("a hanging bucket delays local partitions by remote.fetch.max.wait.ms, and is then an error", () => {
+    const log = new Tiered().create(allRemote, "t", 2).write(1);
+    const node = log.leader.powerCut();
+    log.cluster.bucket.latencyMs = () => 1e9;
+    produceBatch(node, batchOf(["local"]), { index: 1 });
+    const alone = fetchRequest(0, { maxWaitMs: 100, minBytes: 1 });
+    const both = { ...alone, topics: [...alone.topics, ...fetchRequest(0, { index: 1 }).topics] };
+    const calls = [both, alone].map((request, i) => node.send("Fetch", 12, request, i + 1));
+    const results = () =>
+      calls.map((call) =>
+        node
+          .responseTo<FetchResponse>(call)
+          ?.responses[0]?.partitions.map((each) => [
+            each.errorCode,
+            baseOffsets(each.records).length,
+          ]),
+      );
+    log.wait(600);
+    expect(results()).toEqual([
+      [
+        [0, 0],
+        [0, 1],
+      ],
+      undefined,
+    ]);
+    log.wait(5000);
+    expect(results()[1]).toEqual([[ErrorCode.KAFKA_STORAGE_ERROR, 0]]);
+  });
+
+  test("a new leader recognizes the retry of a remote batch without the bucket", () => {
+    const log = new Tiered().create(allRemote);
+    const batch = batchOf(["a"], { producerId: 7, producerEpoch: 0, baseSequence: 0 });
+    produceBatch(log.leader, batch);
+    expect(log.wait().write(1).offsets).toEqual([0, 2, 2]);
+    log.cluster.bucket.isDown = true;
+    expect(produceBatch(log.leader.powerCut(), batch)).toMatchObject({
+      errorCode: 0,
+      baseOffset: 0,
+    });
+  });
+});
+
+describe("restore", () => {
+  test("group offsets are clamped to the restored end, also through a second restore", () => {
+    const first = new Tiered().create().write(2);
+    first.configure({ "remote.log.copy.disable": "true" });
+    findCoordinator(first.write(2).leader);
+    expect(commit(first.leader, 9, 4)).toBe(ErrorCode.NONE);
+    const second = first.wait().successor();
+    expect([second.restore(), committedOffset(second.leader)]).toEqual(["completed", 2]);
+    second.configure({ "remote.log.copy.disable": "false" });
+    const third = second.write(3).wait().successor();
+    expect(third.restore()).toContain("several clusters");
+    expect(third.restore({ from: second.cluster.image.clusterId })).toBe("completed");
+    expect([third.read(), committedOffset(third.leader)]).toEqual([[0, 1, 2, 3, 4], 2]);
+    commit(third.write(1).leader, 9, 6);
+    expect(committedOffset(third.wait().leader.powerCut())).toBe(6);
+  });
+
+  test("neither cluster deletes shared objects, until the old one is declared gone", () => {
+    const old = new Tiered().create().write(2).wait();
+    const [drill, heir] = [old.successor(), old.successor({ deletesInherited: true })];
+    const from = old.cluster.image.clusterId;
+    for (const next of [drill, heir]) expect(next.restore({ from })).toBe("completed");
+    expect(old.wait().health.error).toContain("another cluster was restored");
+    for (const log of [old, drill, heir]) expect(log.wait().deleteTopics().objects).toHaveLength(2);
+    old.cluster.bucket.objects.delete(`holds/${from}/${drill.cluster.image.clusterId}`);
+    expect([heir.wait().objects, heir.cluster.bucket.keys(`snapshots/${from}`)]).toEqual([[], []]);
+  });
+
+  test("a dry run and a rejected restore change nothing", () => {
+    const old = new Tiered({}, 3).create().write(2).wait();
+    const next = old.successor();
+    const options = { from: old.cluster.image.clusterId, replicationFactor: 1 };
+    expect(next.restore()).toContain("--replication-factor 1");
+    expect(next.restore({ ...options, snapshot: 1 })).toContain("has no snapshot 1;");
+    expect(old.successor().create().restore(options)).toContain("topic t already exists");
+    expect(next.restore({ ...options, dryRun: true })).toBe("completed");
+    expect(next.cluster.bucket.keys("holds/")).toEqual([]);
+    old.cluster.bucket.objects.delete(elementAt(old.objects, 0));
+    expect(next.restore(options)).toContain("1 of 2 objects are missing");
+    expect(next.cluster.image.topicCount).toBe(0);
+    expect([next.restore({ ...options, allowMissing: true }), next.offsets]).toEqual([
+      "completed",
+      [0, 2, 2],
+    ]);
+  });
+
+  test("an interrupted restore rejects new topics and can be resumed", () => {
+    const old = new Tiered()
+      .create()
+      .write(1)
+      .create({ "remote.storage.enable": "false" }, "wide", 5000)
+      .wait(500);
+    const next = old.successor();
+    const node = next.cluster.node(1);
+    const propose = node.propose.bind(node);
+    node.propose = (request, command) =>
+      node.image.isRestoring ? undefined : propose(request, command);
+    expect(next.restore()).toBe("committing");
+    node.powerCut();
+    expect(next.create({}, "early").cluster.image.topicByName("early")).toBeUndefined();
+    expect([next.restore(), next.cluster.image.partitionCount, next.read()]).toEqual([
+      "completed",
+      5001,
+      [0],
+    ]);
+  });
+});

@@ -1,0 +1,153 @@
+// Invariants of tiered storage. In runs with a bucket, the other workloads' topics may be tiered.
+//
+//   S1  Reads do not depend on location. The workloads' own models check that.
+//   S2  At any moment, the newest snapshot restores a committed prefix of each tiered partition.
+//   S3  After the faults, everything is uploaded and all garbage is deleted.
+
+import type { Slot } from "../../../src/base/ids.ts";
+import { ClusterImage } from "../../../src/core/metadata/metadata.ts";
+import { committedObjects } from "../../../src/server/remote/snapshots.ts";
+import { IsolationLevel } from "../../../src/wire/markers.ts";
+import { readMetadata } from "../../../src/wire/metadata_records.ts";
+import { Client } from "../client.ts";
+import { Scenario, type Task } from "../scenario.ts";
+import type { Checker } from "../simulation.ts";
+import { fail } from "../violation.ts";
+import { verifyScan } from "./compaction.ts";
+import type { PartitionModel } from "./topic_model.ts";
+import { transactionalLogs } from "./transactions.ts";
+
+export function checkRemoteStorage(scenario: Scenario): Checker {
+  const { cluster, random, parameters } = scenario;
+  const { bucket, clock, image } = cluster;
+  if (parameters.bucket === 0) return {};
+  bucket.latencyMs = () => 1 + random.below(parameters.networkMsMax);
+  const disasterAt = (parameters.durationMs * (5 + random.below(10))) / 10;
+  let survivingObjects: typeof bucket.objects | null = null;
+  let newest = { key: "", listed: [] as string[] };
+  const indexOf = (key: string): number => Number.parseInt(key.split("/")[2] ?? "0", 10);
+
+  bucket.onChange = () => {
+    const key = bucket.keys("snapshots/").reduce((a, b) => (indexOf(b) > indexOf(a) ? b : a), "");
+    if (indexOf(key) < indexOf(newest.key)) fail("S2: the newest snapshot was deleted");
+    const bytes = bucket.objects.get(key);
+    if (bytes === undefined) return;
+    if (key !== newest.key) {
+      const snapshot = new ClusterImage(image.settings);
+      readMetadata(bytes, (record, index) => snapshot.apply(record, index));
+      newest = { key, listed: [...committedObjects(snapshot).keys()] };
+    }
+    for (const object of newest.listed)
+      if (!bucket.objects.has(object)) fail(`S2: ${key} lists ${object}, which is missing`);
+    if (clock.now >= disasterAt) survivingObjects ??= new Map(bucket.objects);
+  };
+
+  function* verify(): Task {
+    yield* scenario.waitFor(() =>
+      indexOf(newest.key) === image.index
+        ? findUnfinishedWork(scenario)
+        : "S3: the snapshot is stale",
+    );
+    scenario.count("remoteObjects", newest.listed.length);
+    for (const { process } of cluster.nodes)
+      scenario.count(
+        "remoteReadBytes",
+        process?.data.node.broker.partitions.remote.io.stats.readBytes ?? 0,
+      );
+    const quiet = { nodes: 1, replicationFactor: 1, writeQuorum: 1, networkMsMax: 1, diskMsMax: 1 };
+    const restored = new Scenario({ ...parameters, ...quiet }, random, scenario.trace);
+    restored.cluster.bucket.objects = survivingObjects ?? new Map(bucket.objects);
+    restored.spawn("S2: restore", restore(scenario, restored));
+    restored.finishTasks();
+  }
+  return { verify: () => scenario.spawn("remote storage", verify()) };
+}
+
+function findUnfinishedWork({ cluster, createdTopics, mayHaveLostData }: Scenario): string | null {
+  const { image, bucket } = cluster;
+  // An upload cannot pass records that were lost at the end of a log.
+  if (mayHaveLostData) return null;
+  for (const [id, { partitions }] of createdTopics)
+    for (const { name, index, highWatermark } of partitions) {
+      const slot = image.topicById(id)?.slotOf(index);
+      if (slot !== undefined && image.isTiered(slot) && image.remoteEndOf(slot) < highWatermark)
+        return `S3: ${name} is not uploaded`;
+    }
+  const committed = committedObjects(image);
+  const orphan = bucket.keys("chunks/").find((key) => !committed.has(key));
+  return orphan === undefined ? null : `S3: ${orphan} is garbage`;
+}
+
+function* restore(original: Scenario, scenario: Scenario): Task {
+  const { image } = scenario.cluster;
+  const node = scenario.cluster.node(1);
+  node.start();
+  yield* scenario.waitFor(() => (node.isReady ? null : "registration"));
+  const job = (node.process ?? fail("the node exited")).data.startRestore({ replicationFactor: 1 });
+  yield* scenario.waitFor(() => ("done" in job.status ? job.status.state : null));
+  const { status } = job;
+  if (status.state !== "completed") fail(`S2: ${JSON.stringify(status)}`);
+  if (image.nextProducerId < original.cluster.image.nextProducerId)
+    fail("S2: producer IDs are reused");
+  for (const { topic: name, partition: index, startOffset, endOffset } of status.report
+    .partitions) {
+    const topic = image.topicByName(name) ?? fail(`S2: ${name} is missing`);
+    const [slot, model] = [
+      topic.slotOf(index),
+      original.createdTopics.get(topic.id)?.partitions[index],
+    ];
+    if (slot === undefined || model === undefined || original.mayHaveLostData) continue;
+    original.count("offsetsRestored", endOffset - startOffset);
+    scenario.spawn(
+      `S2: ${model.name}`,
+      verifyPartition(scenario, model, slot, startOffset, endOffset),
+    );
+  }
+}
+
+/** A compacted partition is read again once the cleaner has brought it back to the node. */
+function* verifyPartition(
+  scenario: Scenario,
+  model: PartitionModel,
+  slot: Slot,
+  start: number,
+  end: number,
+): Task {
+  yield* verifyRange(scenario, model, start, end);
+  if (!model.topic.isCompacted) return;
+  yield* scenario.waitFor(() => {
+    const { dirtyStart, tombstones } = scenario.cluster.image.prefixOf(slot);
+    return dirtyStart < 0 && tombstones.length === 0 ? null : "compaction";
+  });
+  yield* verifyRange(scenario, model, start, end);
+}
+
+function* verifyRange(scenario: Scenario, model: PartitionModel, start: number, end: number): Task {
+  const client = new Client(scenario);
+  const log = transactionalLogs.get(model);
+  const [offsets, delivered] = [new Set<number>(), new Set<string>()];
+  for (let next = start; next < end; ) {
+    const partitions = [{ partition: model.index, fetchOffset: next, partitionMaxBytes: 1 << 20 }];
+    const response = yield* client.request(client.anyNode(), "Fetch", 12, {
+      isolationLevel: IsolationLevel.read_committed,
+      maxWaitMs: 1000,
+      minBytes: 1,
+      topics: [{ topic: model.topic.name, partitions }],
+    });
+    const result = response?.responses[0]?.partitions[0];
+    if (result?.errorCode !== 0 || result.highWatermark !== end)
+      fail(`S2: ${model.name}@${next}: ${JSON.stringify(result)}`);
+    next = log?.onFetch(next, result, delivered, end) ?? model.onFetch(next, result, offsets);
+  }
+  if (log !== undefined) log.verify(delivered, start, end);
+  else if (model.topic.isCompacted)
+    verifyScan(model, {
+      start,
+      end,
+      offsets,
+      compactedTo: end,
+      unexpiredFrom: end,
+      isTimely: true,
+    });
+  else if (offsets.size !== end - start) fail(`S2: ${model.name} lacks offsets`);
+}

@@ -1,0 +1,107 @@
+// Planted bugs in tiered storage and restore, for the cluster simulator.
+
+import type { PlantedBug } from "./plant.ts";
+
+const upload = "src/core/partition/remote/upload.ts";
+const cleanup = "src/server/remote/cleanup.ts";
+
+const oneNode = {
+  nodes: 1,
+  bucket: 1,
+  tieredPerMille: 1000,
+  durability: "fsync",
+  faults: "",
+  workloads: "",
+  thinkMs: 30,
+  partitions: 1,
+  durationMs: 2000,
+  diskMsMax: 1,
+  networkMsMax: 3,
+};
+const faulty = { ...oneNode, faults: "bucketFaults", faultIntervalMs: 250 };
+
+export const remoteStorageBugs: readonly PlantedBug[] = [
+  {
+    name: "objects-named-by-offset",
+    description: "a repeated upload reuses the key of an attempt that may still complete",
+    edits: [
+      [
+        upload,
+        "origin: 0, metadataIndex: env.image.index",
+        "origin: 0, metadataIndex: 0, epoch: 1e6, sequence: env.image.remoteEndOf(this.#slot)",
+      ],
+    ],
+    violation: /S1: .* was overwritten/,
+    overrides: faulty,
+  },
+  {
+    name: "commit-before-put",
+    description: "a chunk is committed before its PUT has succeeded",
+    edits: [
+      [
+        "src/server/remote/remote_tasks.ts",
+        "const isReusable = yield* this.#bucket.put(",
+        "const isReusable = ((...args) => run(attempt(this.#bucket.put(...args)), () => {}))(",
+      ],
+    ],
+    violation: /S2: .* is missing/,
+    overrides: faulty,
+  },
+  {
+    name: "cleanup-by-current-metadata",
+    description: "objects are deleted while the newest snapshot still lists them",
+    edits: [[cleanup, "committedObjects(oldest)", "committedObjects(image)"]],
+    violation: /S2: .* is missing/,
+    overrides: { ...oneNode, workloads: "deleteRecords,topicChurn" },
+  },
+  {
+    name: "cleanup-sweeps-new-topic",
+    description: "a topic that is newer than the snapshot counts as deleted",
+    edits: [[cleanup, "return isNewerThanSnapshot;", "return false;"]],
+    violation: /S2: .* is missing|remote-read-failed/,
+    overrides: { ...oneNode, workloads: "topicChurn" },
+  },
+  {
+    name: "orphans-kept",
+    description: "the objects of a failed upload are deleted only when the leader changes",
+    edits: [[cleanup, "compareIds(id, snapshot.remoteLogOf(slot).version) > 0", "true"]],
+    violation: /S3: .* is garbage/,
+    overrides: faulty,
+  },
+  {
+    name: "missing-object-is-a-gap",
+    description: "a fetch skips an object that the bucket does not return",
+    edits: [
+      [
+        "src/core/partition/compaction/prefix_reads.ts",
+        'read.status !== "ok" || read.bytes.byteLength > 0',
+        'read.status === "failed" || read.bytes.byteLength > 0',
+      ],
+    ],
+    violation: /fetched offset \d+ instead of/,
+    overrides: { ...faulty, workloads: "consumers" },
+  },
+  {
+    name: "restore-reuses-producer-ids",
+    description: "a restored cluster assigns the producer IDs that followed the snapshot",
+    edits: [
+      ["src/core/metadata/plan/plan_restore.ts", "record.first + producerIdGap", "record.first"],
+    ],
+    violation: /S2: producer IDs/,
+    overrides: { ...oneNode, faults: "crash", faultIntervalMs: 250 },
+  },
+  {
+    name: "object-without-aborts",
+    description: "an object does not record which batches are aborted",
+    edits: [[upload, "aborted: this.#aborted", "aborted: []"]],
+    violation: /T[12]:/,
+    overrides: { ...oneNode, workloads: "transactions" },
+  },
+  {
+    name: "object-without-producer-state",
+    description: "offloading forgets the producers of the remote batches",
+    edits: [[upload, "if (hasProducer(batch))", "if (false)"]],
+    violation: /duplicate|as out of order|changed from/,
+    overrides: { ...oneNode, faults: "crash", faultIntervalMs: 250 },
+  },
+];
