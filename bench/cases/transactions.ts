@@ -1,6 +1,7 @@
 // Measures the commit rate and server CPU of concurrent producers whose transactions each write 100
 // records to 10 partitions. Pyralog always syncs transactions. `--durability os` compares that with
-// Kafka's default of not syncing.
+// Kafka's default of not syncing. On a small machine its JVMs need minutes to warm up: `--count` sets
+// the warm-up in seconds.
 
 import {
   openNetwork,
@@ -41,7 +42,8 @@ async function measure(system: System, seconds: number): Promise<Figures> {
 }
 
 export async function benchTransactions(options: Options, command: string): Promise<void> {
-  const [warmUpSeconds, seconds] = options.quick ? [1, 1] : [25, 3];
+  const warmUpSeconds = options.count ?? (options.quick ? 1 : 25);
+const seconds = options.quick ? 1 : 3;
   await withServers(options, async (ours, others) => {
     const servers = [ours, ...others];
     for (const { name, system } of servers) {
@@ -58,7 +60,7 @@ export async function benchTransactions(options: Options, command: string): Prom
     publish({
       options,
       folder: ours.system.folder,
-      shape: { ...shape, seconds, nodes: options.nodes, durability: options.durability },
+      shape: { ...shape, seconds, warm_up_s: warmUpSeconds, nodes: options.nodes, durability: options.durability },
       ours: sideReport(ours, runs),
       others: others.map((other) => sideReport(other, runs)),
       compared: { commits_per_s: "rate", cpu_us_per_commit: "cost" },

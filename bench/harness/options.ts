@@ -62,6 +62,7 @@ export const optionsUsage = `  --shape A,B          workloads to run, with one r
   --size BYTES         override the shape's record size
   --partitions N       override the shape's partition count
   --count N            override the shape's records per run
+                       groups: the number of groups; transactions: seconds of warm-up (25)
   --rate N             requests per second for latency and density (1000)
   --gib N              log size in GiB for recovery (10)
   --nodes N            cluster size for produce, durability, latency and scale (1)

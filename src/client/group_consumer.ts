@@ -165,10 +165,16 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
   /** Stops, commits and leaves the group. Rejects if the commit fails. */
   close(): Promise<void> {
     this.stop();
-    this.#closed ??= (this.#commitTimer === undefined ? Promise.resolve() : this.commit()).finally(
-      () => this.#membership.leave(),
-    );
+    this.#closed ??= this.#commitAndLeave();
     return this.#closed;
+  }
+
+  async #commitAndLeave(): Promise<void> {
+    try {
+      if (this.#commitTimer !== undefined) await this.commit();
+    } finally {
+      await this.#membership.leave();
+    }
   }
 
   async #commit(consumer: Consumer | null): Promise<void> {

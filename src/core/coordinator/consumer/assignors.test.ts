@@ -104,9 +104,9 @@ test("assignors: range co-partitions topics and orders static members by instanc
   ).toEqual(topics.map((topicId) => ({ topicId, partitions: [0, 1] })));
 });
 
-test.each(["assignRanges", "assignUniformly"] as const)(
+test.each([["range", assignors.assignRanges], ["uniform", assignors.assignUniformly]])(
   "assignors: %s reports the cost of every subscription check, in small steps",
-  (name) => {
+  (_name, assign) => {
     const counts = new Map(Array.from({ length: 200 }, (_, i) => [`${i}` as TopicId, 1 + (i % 9)]));
     let lookups = 0;
     const members = [...counts.keys()].map((own, id) => {
@@ -116,7 +116,7 @@ test.each(["assignRanges", "assignUniformly"] as const)(
       };
       return { ...subscriber(id), topics: { has } };
     });
-    const costs = [...assignors[name](members, counts)];
+    const costs = [...assign(members, counts)];
     expect(costs.reduce((a, b) => a + b)).toBeGreaterThanOrEqual(assignors.lookupCost * lookups);
     expect(costs.filter((cost) => cost > 1000)).toEqual([]);
   },
