@@ -43,7 +43,7 @@ async function measure(system: System, seconds: number): Promise<Figures> {
 
 export async function benchTransactions(options: Options, command: string): Promise<void> {
   const warmUpSeconds = options.count ?? (options.quick ? 1 : 25);
-const seconds = options.quick ? 1 : 3;
+  const seconds = options.quick ? 1 : 3;
   await withServers(options, async (ours, others) => {
     const servers = [ours, ...others];
     for (const { name, system } of servers) {
@@ -60,7 +60,13 @@ const seconds = options.quick ? 1 : 3;
     publish({
       options,
       folder: ours.system.folder,
-      shape: { ...shape, seconds, warm_up_s: warmUpSeconds, nodes: options.nodes, durability: options.durability },
+      shape: {
+        ...shape,
+        seconds,
+        warm_up_s: warmUpSeconds,
+        nodes: options.nodes,
+        durability: options.durability,
+      },
       ours: sideReport(ours, runs),
       others: others.map((other) => sideReport(other, runs)),
       compared: { commits_per_s: "rate", cpu_us_per_commit: "cost" },

@@ -3,6 +3,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { kcat, kcatCommand } from "../harness/tools/kcat.ts";
 import { until } from "../harness/until.ts";
+import { Session } from "../differential/session.ts";
 import { get, type HttpServer, send, slugOf, startHttp } from "./http.ts";
 
 let node: HttpServer;
@@ -99,5 +100,49 @@ test("[system] http: the lag of a group is unknown if a member has committed not
   } finally {
     consumer.kill("SIGKILL");
     await consumer.exited;
+  }
+});
+
+test("groups: a poll cannot join for an unreadable topic, and a regex cannot match a hidden one", async () => {
+  const secured = await startHttp({
+    node: { "security.authorization": "on", "security.allow_everyone_if_no_acl_found": true },
+  });
+  const session = new Session({ name: "pyralog", address: secured.server.address });
+  const post = (path: string, body: object) => send(`${secured.base()}/v1/${path}`, "POST", body);
+  try {
+    for (const [name, permission] of Object.entries({ visible: "Allow", hidden: "Deny" })) {
+      await post("topics", { name, partitions: 1 });
+      await post("acls", {
+        acls: [
+          {
+            principal: "User:*",
+            operation: "Describe",
+            permission,
+            resourceType: "Topic",
+            resourceName: name,
+            host: "*",
+            patternType: "Literal",
+          },
+        ],
+      });
+    }
+    expect((await post("groups/g/poll", { topic: "visible" })).status).toBe(403);
+    expect((await get(`${secured.base()}/v1/groups/g`)).status).toBe(404);
+
+    const join = {
+      groupId: "g",
+      memberId: "m",
+      rebalanceTimeoutMs: 1000,
+      subscribedTopicRegex: "visible|hidden",
+      topicPartitions: [],
+    };
+    const countTopics = async () =>
+      (await session.query("ConsumerGroupHeartbeat", 1, join)).assignment?.topicPartitions.length ??
+      0;
+    await until("the regex is resolved", async () => (await countTopics()) > 0);
+    expect(await countTopics()).toBe(1);
+  } finally {
+    session.close();
+    await secured.server.dispose();
   }
 });

@@ -104,7 +104,10 @@ test("assignors: range co-partitions topics and orders static members by instanc
   ).toEqual(topics.map((topicId) => ({ topicId, partitions: [0, 1] })));
 });
 
-test.each([["range", assignors.assignRanges], ["uniform", assignors.assignUniformly]])(
+test.each([
+  ["range", assignors.assignRanges],
+  ["uniform", assignors.assignUniformly],
+])(
   "assignors: %s reports the cost of every subscription check, in small steps",
   (_name, assign) => {
     const counts = new Map(Array.from({ length: 200 }, (_, i) => [`${i}` as TopicId, 1 + (i % 9)]));
