@@ -54,6 +54,8 @@ const extraEntryFiles = new Set([
   "src/core/controller/offline.ts",
   "src/core/coordinator/groups.ts",
   "src/core/coordinator/transactions.ts",
+  "src/registry/contract.ts",
+  "src/registry/formats/tasks.ts",
   "src/server/config/config_report.ts",
   "src/server/recovery/recover.ts",
   "src/server/start.ts",

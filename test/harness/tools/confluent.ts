@@ -70,7 +70,11 @@ function needHeader(header: string, debianPackage: string): void {
 }
 
 /** Installs into a separate folder to keep these packages out of bun.lock. */
-function npmInstall(npm: string, folder: string, packages: Readonly<Record<string, string>>): void {
+export function npmInstall(
+  npm: string,
+  folder: string,
+  packages: Readonly<Record<string, string>>,
+): void {
   writeFileSync(
     join(folder, "package.json"),
     JSON.stringify({ name: "cache", version: "0.0.0", private: true, dependencies: packages }),

@@ -1,0 +1,56 @@
+// JSON with a depth limit and without rounding of 64-bit integers.
+
+import { JsonScanner } from "../../base/json_scanner.ts";
+import { checkDepth } from "./format.ts";
+
+declare global {
+  /** Source text access (ECMAScript 2026). */
+  interface JSON {
+    rawJSON(text: string): object;
+    isRawJSON(value: unknown): boolean;
+  }
+}
+
+export type JsonObject = Readonly<Record<string, unknown>>;
+
+const scanner = new JsonScanner();
+
+export function isArray(value: unknown): value is readonly unknown[] {
+  return Array.isArray(value);
+}
+
+export function isObject(value: unknown): value is JsonObject {
+  return typeof value === "object" && value !== null && !isArray(value) && !JSON.isRawJSON(value);
+}
+
+/** `toNumber` converts the source text of each number. */
+export function parseJson(text: string, toNumber: (source: string) => unknown = Number): unknown {
+  checkDepth(scanner.reset(Buffer.from(text)).measureDepth());
+  return JSON.parse(text, (_key, value: unknown, parsed?: { readonly source: string }) =>
+    typeof value === "number" && parsed !== undefined ? toNumber(parsed.source) : value,
+  );
+}
+
+/** JSON.stringify writes the numbers of the result exactly as they were. */
+export function parseVerbatim(text: string): unknown {
+  return parseJson(text, (source) => JSON.rawJSON(source));
+}
+
+/** Passes the 64-bit integers that a double would round to `toLong`. */
+export function parseWithLongs(text: string, toLong: (digits: string) => unknown): unknown {
+  return parseJson(text, (source) =>
+    !Number.isSafeInteger(Number(source)) && /^-?\d{16,20}$/.test(source)
+      ? toLong(source)
+      : Number(source),
+  );
+}
+
+export function sortKeys(value: unknown): unknown {
+  if (isArray(value)) return value.map(sortKeys);
+  if (!isObject(value)) return value;
+  return Object.fromEntries(
+    Object.keys(value)
+      .sort()
+      .map((key) => [key, sortKeys(value[key])]),
+  );
+}

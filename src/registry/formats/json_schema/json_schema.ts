@@ -1,0 +1,104 @@
+// The JSON Schema format, drafts 4, 6, 7 (the default), 2019-09 and 2020-12. Ajv checks a schema
+// against its metaschema, and compiles it only to validate a record.
+
+import { Ajv, type Options, type ValidateFunction } from "ajv";
+import { Ajv2019 } from "ajv/dist/2019.js";
+import { Ajv2020 } from "ajv/dist/2020.js";
+import Ajv04 from "ajv-draft-04";
+import type { Format } from "../format.ts";
+import { isObject, parseJson, parseVerbatim, sortKeys } from "../json.ts";
+import { checkReferenceCycles, compareJsonSchema } from "./compatibility.ts";
+import { type Documents, linkDocuments, mapSubschemas } from "./documents.ts";
+import { compilePattern } from "./patterns.ts";
+
+const options: Options = {
+  // Schemas carry unknown keywords such as connect.index.
+  strict: false,
+  logger: false,
+  validateFormats: false,
+  ownProperties: true,
+  inlineRefs: false,
+  // Without this, the generated code nests one level deeper for each property.
+  allErrors: true,
+  code: {
+    optimize: false,
+    regExp: Object.assign((pattern: string) => compilePattern(pattern), { code: "re2" }),
+  },
+};
+
+function draftOf(schema: unknown) {
+  const uri = isObject(schema) && typeof schema["$schema"] === "string" ? schema["$schema"] : "";
+  if (uri.includes("draft-04")) return Ajv04;
+  if (uri.includes("2019-09")) return Ajv2019;
+  return uri.includes("2020-12") ? Ajv2020 : Ajv;
+}
+
+const metaValidators = new Map<unknown, Ajv>();
+const validators = new WeakMap<Documents, ValidateFunction>();
+
+function findMetaschemaError(schema: unknown): string | null {
+  if (!isObject(schema)) return null;
+  const Draft = draftOf(schema);
+  const ajv = metaValidators.get(Draft) ?? new Draft({ ...options, allErrors: false });
+  metaValidators.set(Draft, ajv);
+  const { $schema: _, ...keywords } = schema;
+  return ajv.validateSchema(keywords) === true
+    ? null
+    : ajv.errorsText(ajv.errors, { dataVar: "#" });
+}
+
+/** Gives Ajv one self-contained document, so that it resolves references exactly as we did. */
+function compile({ root, targets }: Documents): ValidateFunction {
+  const indexes = new Map(
+    [...new Set([root, ...targets.values()])].map((target, i) => [target, i]),
+  );
+  const relink = (schema: unknown): unknown => {
+    if (!isObject(schema)) return schema;
+    const dropped = [
+      "$id",
+      "id",
+      "$schema",
+      "$anchor",
+      "$async",
+      "$defs",
+      "definitions",
+      "nullable",
+    ];
+    const kept = Object.fromEntries(
+      Object.entries(schema).filter(([key]) => !dropped.includes(key)),
+    );
+    const link = targets.has(schema) && { $ref: `#/$defs/${indexes.get(targets.get(schema))}` };
+    return { ...mapSubschemas(kept, relink), ...link };
+  };
+  const $defs = Object.fromEntries([...indexes].map(([target, i]) => [i, relink(target)]));
+  const Draft = draftOf(root);
+  return new Draft({ ...options, validateSchema: false }).compile({ $defs, $ref: "#/$defs/0" });
+}
+
+const decoder = new TextDecoder("utf-8", { fatal: true });
+
+export const jsonSchema: Format<Documents> = {
+  parse(source) {
+    const documents = linkDocuments(source);
+    checkReferenceCycles(documents);
+    if (isObject(documents.root) || typeof documents.root === "boolean") return documents;
+    throw new Error("a JSON Schema is an object or a boolean");
+  },
+  describe({ root }, text) {
+    const json = parseVerbatim(text);
+    const canonical = JSON.stringify(json);
+    const normalized = JSON.stringify(sortKeys(json));
+    return { text: canonical, canonical, normalized, defect: findMetaschemaError(root) };
+  },
+  compare: compareJsonSchema,
+  decode: (_documents, payload) => JSON.stringify(parseVerbatim(decoder.decode(payload))),
+  encode(documents, json) {
+    const validate = validators.get(documents) ?? compile(documents);
+    validators.set(documents, validate);
+    if (validate(parseJson(json))) return new TextEncoder().encode(json);
+    const errors = validate.errors?.slice(0, 3) ?? [];
+    throw new Error(
+      errors.map(({ instancePath, message }) => `#${instancePath} ${message}`).join("; "),
+    );
+  },
+};

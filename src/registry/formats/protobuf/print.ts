@@ -1,0 +1,221 @@
+// Prints a descriptor as .proto text that compiles to the same descriptor. Type names are fully
+// qualified, so equal descriptors have equal text.
+
+import { type DescMessage, isFieldSet, type Message } from "@bufbuild/protobuf";
+import * as pb from "@bufbuild/protobuf/wkt";
+import { jsonNameOf, type ProtoSchema } from "./compile.ts";
+import { escapeString, formatOptions } from "./options.ts";
+
+const { FieldDescriptorProto_Type: FieldType, FieldDescriptorProto_Label: Label } = pb;
+const fieldSchema = pb.FieldDescriptorProtoSchema.field;
+
+type Field = pb.FieldDescriptorProto;
+type Range = { readonly start: number; readonly end: number };
+/** The messages of a scope by full name, in order of declaration. */
+type Messages = Map<string, pb.DescriptorProto>;
+
+/** With `normalize`, sorts the imports and the fields. */
+export function printProto(schema: ProtoSchema, normalize: boolean): string {
+  return `${new Printer(schema, normalize).file().join("\n")}\n`;
+}
+
+function block(header: string, body: readonly string[]): string[] {
+  return [`${header} {`, ...body.map((line) => `  ${line}`), "}"];
+}
+
+function typeOf({ type, typeName }: Field): string {
+  return typeName || FieldType[type].toLowerCase();
+}
+
+function brackets(options: readonly string[]): string {
+  return options.length === 0 ? "" : ` [${options.join(", ")}]`;
+}
+
+function ranges(keyword: string, list: readonly Range[], endOffset: number): string[] {
+  return list.map(
+    ({ start, end }) =>
+      `${keyword} ${start}${end - endOffset === start ? "" : ` to ${end - endOffset}`};`,
+  );
+}
+
+function oneofIndexOf(field: Field): number {
+  return isFieldSet(field, fieldSchema.oneofIndex) && !field.proto3Optional ? field.oneofIndex : -1;
+}
+
+function messagesOf(scope: string, messages: readonly pb.DescriptorProto[]): Messages {
+  return new Map(messages.map((message) => [`${scope}.${message.name}`, message]));
+}
+
+class Printer {
+  readonly #schema: ProtoSchema;
+  readonly #normalize: boolean;
+  readonly #syntax: string;
+
+  constructor(schema: ProtoSchema, normalize: boolean) {
+    this.#schema = schema;
+    this.#normalize = normalize;
+    this.#syntax = schema.file.proto.syntax || "proto2";
+  }
+
+  file(): string[] {
+    const { proto } = this.#schema.file;
+    const imports = proto.dependency.map((path, i) => {
+      const weak = proto.weakDependency.includes(i) ? "weak " : "";
+      return `import ${proto.publicDependency.includes(i) ? "public " : weak}"${escapeString(path)}";`;
+    });
+    const messages = messagesOf(proto.package && `.${proto.package}`, proto.messageType);
+    const extensions = this.#extensions(proto.extension, messages);
+    const sections = [
+      [
+        this.#syntax === "editions"
+          ? `edition = "${pb.Edition[proto.edition].replace("EDITION_", "")}";`
+          : `syntax = "${this.#syntax}";`,
+        ...(proto.package === "" ? [] : [`package ${proto.package};`]),
+      ],
+      this.#normalize ? imports.sort() : imports,
+      this.#statements(pb.FileOptionsSchema, proto.options),
+      this.#takeMessages(messages),
+      ...proto.enumType.map((each) => this.#enum(each)),
+      extensions,
+      ...proto.service.map((each) => this.#service(each)),
+    ];
+    return sections
+      .filter((lines) => lines.length > 0)
+      .flatMap((lines, i) => (i === 0 ? lines : ["", ...lines]));
+  }
+
+  #statements(schema: DescMessage, options: Message | undefined): string[] {
+    return formatOptions(schema, options, this.#schema.registry).map(
+      (option) => `option ${option};`,
+    );
+  }
+
+  /** Prints and removes the leading messages, up to the first one that a field declares. */
+  #takeMessages(messages: Messages, declaredByFields: ReadonlySet<string> = new Set()): string[] {
+    const lines: string[] = [];
+    for (const [name, message] of messages) {
+      if (declaredByFields.has(name)) break;
+      messages.delete(name);
+      lines.push(...block(`message ${message.name}`, this.#messageBody(name, message)));
+    }
+    return lines;
+  }
+
+  #messageBody(fullName: string, message: pb.DescriptorProto): string[] {
+    const nested = messagesOf(fullName, message.nestedType);
+    const extensions = this.#extensions(message.extension, nested);
+    const inline = new Set(
+      message.field
+        .filter(
+          ({ type, typeName }) =>
+            type === FieldType.GROUP || nested.get(typeName)?.options?.mapEntry,
+        )
+        .map(({ typeName }) => typeName),
+    );
+    // Moving a map field past a nested message would change that message's index.
+    const canSort = this.#normalize && (inline.size < 2 || inline.size === nested.size);
+    const fields = canSort ? message.field.toSorted((a, b) => a.number - b.number) : message.field;
+    const groups = Map.groupBy(fields, (field) => message.oneofDecl[oneofIndexOf(field)] ?? field);
+    const members = [...groups].flatMap(([owner, group]) => {
+      const before = group.some(({ typeName }) => inline.has(typeName))
+        ? this.#takeMessages(nested, inline)
+        : [];
+      const lines = group.flatMap((field) => this.#field(field, nested));
+      if ("number" in owner) return [...before, ...lines];
+      return [
+        ...before,
+        ...block(`oneof ${owner.name}`, [
+          ...this.#statements(pb.OneofOptionsSchema, owner.options),
+          ...lines,
+        ]),
+      ];
+    });
+    return [
+      ...this.#statements(pb.MessageOptionsSchema, message.options),
+      ...this.#reserved(message, 1),
+      ...members,
+      ...ranges("extensions", message.extensionRange, 1),
+      ...this.#takeMessages(nested),
+      ...message.enumType.flatMap((each) => this.#enum(each)),
+      ...extensions,
+    ];
+  }
+
+  #reserved(
+    { reservedRange, reservedName }: pb.DescriptorProto | pb.EnumDescriptorProto,
+    endOffset: number,
+  ): string[] {
+    const quote = this.#syntax === "editions" ? "" : '"';
+    return [
+      ...ranges("reserved", reservedRange, endOffset),
+      ...reservedName.map((name) => `reserved ${quote}${name}${quote};`),
+    ];
+  }
+
+  #extensions(fields: readonly Field[], messages: Messages): string[] {
+    return fields.flatMap((field) =>
+      block(`extend ${field.extendee}`, this.#field(field, messages)),
+    );
+  }
+
+  /** Removes a map entry or a group from `messages`, because the field declares it. */
+  #field(field: Field, messages: Messages): string[] {
+    const tail = `= ${field.number}${brackets(this.#fieldOptions(field))}`;
+    const message = messages.get(field.typeName);
+    if (message === undefined || !(message.options?.mapEntry || field.type === FieldType.GROUP))
+      return [`${this.#label(field)}${typeOf(field)} ${field.name} ${tail};`];
+    messages.delete(field.typeName);
+    if (field.type !== FieldType.GROUP)
+      return [`map<${message.field.map(typeOf).join(", ")}> ${field.name} ${tail};`];
+    return block(
+      `${this.#label(field)}group ${message.name} ${tail}`,
+      this.#messageBody(field.typeName, message),
+    );
+  }
+
+  #label(field: Field): string {
+    if (field.label === Label.REPEATED) return "repeated ";
+    if (field.label === Label.REQUIRED) return "required ";
+    return field.proto3Optional || (this.#syntax === "proto2" && oneofIndexOf(field) < 0)
+      ? "optional "
+      : "";
+  }
+
+  #fieldOptions(field: Field): string[] {
+    const { type, defaultValue, jsonName, name } = field;
+    const options = formatOptions(pb.FieldOptionsSchema, field.options, this.#schema.registry);
+    if (jsonName !== "" && jsonName !== jsonNameOf(name))
+      options.unshift(`json_name = "${escapeString(jsonName)}"`);
+    if (!isFieldSet(field, fieldSchema.defaultValue)) return options;
+    // A descriptor holds the default of a bytes field already escaped.
+    const text = type === FieldType.STRING ? escapeString(defaultValue) : defaultValue;
+    const isQuoted = type === FieldType.STRING || type === FieldType.BYTES;
+    return [`default = ${isQuoted ? `"${text}"` : text}`, ...options];
+  }
+
+  #enum(type: pb.EnumDescriptorProto): string[] {
+    const values = type.value.map(
+      ({ name, number, options }) =>
+        `${name} = ${number}${brackets(formatOptions(pb.EnumValueOptionsSchema, options, this.#schema.registry))};`,
+    );
+    return block(`enum ${type.name}`, [
+      ...this.#statements(pb.EnumOptionsSchema, type.options),
+      ...this.#reserved(type, 0),
+      ...values,
+    ]);
+  }
+
+  #service(service: pb.ServiceDescriptorProto): string[] {
+    const methods = service.method.flatMap((method) => {
+      const input = `${method.clientStreaming ? "stream " : ""}${method.inputType}`;
+      const output = `${method.serverStreaming ? "stream " : ""}${method.outputType}`;
+      const header = `rpc ${method.name}(${input}) returns (${output})`;
+      const options = this.#statements(pb.MethodOptionsSchema, method.options);
+      return options.length === 0 ? [`${header};`] : block(header, options);
+    });
+    return block(`service ${service.name}`, [
+      ...this.#statements(pb.ServiceOptionsSchema, service.options),
+      ...methods,
+    ]);
+  }
+}

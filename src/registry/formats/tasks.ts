@@ -1,0 +1,110 @@
+// Everything that parses a schema. These tasks take untrusted input, so the server runs them in a
+// worker. Their arguments and results are plain data.
+
+import { registryLimits, type Source } from "../contract.ts";
+import { avro } from "./avro/avro.ts";
+import type { Format } from "./format.ts";
+import { jsonSchema } from "./json_schema/json_schema.ts";
+import { protobuf, serializeDescriptor } from "./protobuf/protobuf.ts";
+
+export type Outcome<T> =
+  | { readonly kind: "ok"; readonly value: T }
+  | { readonly kind: "error"; readonly message: string };
+
+const formats: Readonly<Record<Source["schemaType"], Format<unknown>>> = {
+  AVRO: avro,
+  JSON: jsonSchema,
+  PROTOBUF: protobuf,
+};
+
+/** Libraries quote the invalid input in their errors. */
+const messageCharsMax = 500;
+const cachedCharsMax = 1_000_000;
+const cache = new Map<string, unknown>();
+let cachedChars = 0;
+
+function parse(source: Source): unknown {
+  const key = JSON.stringify(source);
+  if (cache.has(key)) return cache.get(key);
+  if (cachedChars > cachedCharsMax) {
+    cache.clear();
+    cachedChars = 0;
+  }
+  const parsed = formats[source.schemaType].parse(source);
+  cache.set(key, parsed);
+  cachedChars += key.length;
+  return parsed;
+}
+
+export function attempt<T>(run: () => T): Outcome<T> {
+  try {
+    return { kind: "ok", value: run() };
+  } catch (error) {
+    const message = error instanceof Error ? error.message : String(error);
+    return { kind: "error", message: message.slice(0, messageCharsMax) };
+  }
+}
+
+function hash(text: string): string {
+  return Bun.SHA256.hash(text, "base64");
+}
+
+function describe(source: Source, normalize: boolean) {
+  const { text, canonical, normalized, defect } = formats[source.schemaType].describe(
+    parse(source),
+    source.text,
+  );
+  const digests = { canonical: hash(canonical), normalized: hash(normalized) };
+  return { text: normalize ? normalized : text, digests, defect };
+}
+
+export const tasks = {
+  describe,
+
+  /** Returns null for an invalid schema. */
+  digest(source: Source) {
+    const outcome = attempt(() => describe(source, false));
+    return outcome.kind === "ok" ? outcome.value.digests : null;
+  },
+
+  /** Both schemas have the same type. */
+  compare(reader: Source, writer: Source) {
+    return formats[reader.schemaType].compare(parse(reader), parse(writer));
+  },
+
+  /** Returns a Protobuf schema as a FileDescriptorProto in base64. */
+  serialize(source: Source): string {
+    return serializeDescriptor(protobuf.parse(source));
+  },
+
+  /** Fails the remaining payloads once the JSON exceeds `charsMax`. */
+  decode(source: Source, payloads: readonly Uint8Array[], charsMax: number): Outcome<string>[] {
+    const parsed = parse(source);
+    let chars = 0;
+    return payloads.map((payload) =>
+      attempt(() => {
+        const json = chars > charsMax ? "" : formats[source.schemaType].decode(parsed, payload);
+        chars += json.length;
+        if (chars <= charsMax) return json;
+        throw new Error(
+          `the records decode to more than ${registryLimits.decodedBytesMax} bytes; request fewer`,
+        );
+      }),
+    );
+  },
+
+  encode(source: Source, values: readonly string[], message: string | null): Outcome<Uint8Array>[] {
+    const parsed = parse(source);
+    return values.map((json) =>
+      attempt(() => formats[source.schemaType].encode(parsed, json, message)),
+    );
+  },
+};
+
+export type Tasks = typeof tasks;
+
+/** Runs a task. Rejects with `RegistryCode.invalidSchema` if the task throws or exceeds a limit. */
+export type RunTask = <N extends keyof Tasks>(
+  name: N,
+  ...args: Parameters<Tasks[N]>
+) => Promise<ReturnType<Tasks[N]>>;

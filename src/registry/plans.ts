@@ -1,0 +1,176 @@
+// The writes that need no parsing. Each validates a request against the state and returns the records
+// to append, or throws a `RegistryError`.
+
+import {
+  type Mode,
+  RegistryCode,
+  RegistryError,
+  type SchemaVersion,
+  type SubjectConfig,
+} from "./contract.ts";
+import type { Change } from "./records.ts";
+import type { RegistryState } from "./state.ts";
+
+export interface Plan<T> {
+  /** Appended atomically. */
+  readonly changes: readonly Change[];
+  readonly result: T;
+}
+
+const subjectCharsMax = 1000;
+
+export function checkSubjectName(subject: string | null): void {
+  if (subject === null) return;
+  const isReserved = ["", "__GLOBAL", "__EMPTY"].includes(subject) || subject.startsWith(":.");
+  if (!isReserved && subject.length <= subjectCharsMax && !/\p{Cc}/u.test(subject)) return;
+  throw new RegistryError(
+    RegistryCode.invalidSubject,
+    `The subject name is invalid. Use 1 to ${subjectCharsMax} characters without control characters. Contexts are not supported.`,
+  );
+}
+
+function describeScope(subject: string | null): string {
+  return subject === null ? "The registry" : `Subject '${subject}'`;
+}
+
+export function checkWritable(state: RegistryState, subject: string | null): void {
+  if (!state.modeOf(subject).startsWith("READONLY")) return;
+  throw new RegistryError(
+    RegistryCode.notPermitted,
+    `${describeScope(subject)} is in read-only mode. Change that with PUT /mode.`,
+  );
+}
+
+export function tombstoneOf({ subject, version }: SchemaVersion): Change {
+  return { kind: "schema", subject, version, value: null };
+}
+
+/** A soft-deleted schema still decodes records, so it blocks the permanent deletion of its references. */
+function checkUnreferenced(
+  state: RegistryState,
+  versions: readonly SchemaVersion[],
+  isPermanent: boolean,
+): void {
+  for (const each of versions) {
+    const referrer = state
+      .referrersOf(each, isPermanent)
+      .find((other) => !versions.includes(other));
+    if (referrer === undefined) continue;
+    throw new RegistryError(
+      RegistryCode.referenceExists,
+      `Version ${each.version} of subject '${each.subject}' is referenced by version ${referrer.version} of '${referrer.subject}'. Delete that first.`,
+    );
+  }
+}
+
+/** A subject loses its settings with its last version. */
+function clearSettings({ configs, modes }: RegistryState, subject: string): Change[] {
+  return [
+    ...(configs.has(subject) ? [{ kind: "config", subject, value: null } as const] : []),
+    ...(modes.has(subject) ? [{ kind: "mode", subject, value: null } as const] : []),
+  ];
+}
+
+const usePermanent = "was soft deleted. Set permanent=true to delete it permanently.";
+const useSoftFirst = "must be soft deleted before it is deleted permanently.";
+
+export function planDeleteVersion(
+  state: RegistryState,
+  subject: string,
+  requested: number,
+  isPermanent: boolean,
+): Plan<number> {
+  checkWritable(state, subject);
+  const target = state.requireVersion(subject, requested, true);
+  const { version, deleted } = target;
+  const name = `Version ${version} of subject '${subject}'`;
+  if (deleted && !isPermanent)
+    throw new RegistryError(RegistryCode.versionSoftDeleted, `${name} ${usePermanent}`);
+  if (!deleted && isPermanent)
+    throw new RegistryError(RegistryCode.versionNotSoftDeleted, `${name} ${useSoftFirst}`);
+  checkUnreferenced(state, [target], isPermanent);
+  if (isPermanent) return { changes: [tombstoneOf(target)], result: version };
+  const settings = state.versionsOf(subject).length === 1 ? clearSettings(state, subject) : [];
+  return {
+    changes: [
+      { kind: "schema", subject, version, value: { ...target, deleted: true } },
+      ...settings,
+    ],
+    result: version,
+  };
+}
+
+export function planDeleteSubject(
+  state: RegistryState,
+  subject: string,
+  isPermanent: boolean,
+): Plan<number[]> {
+  checkWritable(state, subject);
+  const all = state.requireSubject(subject, true);
+  const live = state.versionsOf(subject);
+  const latest = live.at(-1);
+  if (latest === undefined && !isPermanent)
+    throw new RegistryError(
+      RegistryCode.subjectSoftDeleted,
+      `Subject '${subject}' ${usePermanent}`,
+    );
+  if (latest !== undefined && isPermanent)
+    throw new RegistryError(
+      RegistryCode.subjectNotSoftDeleted,
+      `Subject '${subject}' ${useSoftFirst}`,
+    );
+  const targets = isPermanent ? all : live;
+  checkUnreferenced(state, targets, isPermanent);
+  // This record replaces any earlier one in compaction, so it covers the deleted versions too.
+  const version = all.reduce((max, each) => Math.max(max, each.version), 0);
+  const changes: Change[] = isPermanent
+    ? all.map(tombstoneOf)
+    : [{ kind: "delete-subject", subject, version }];
+  return {
+    changes: [...changes, ...clearSettings(state, subject)],
+    result: targets.map((each) => each.version),
+  };
+}
+
+/** Merges `update` into the configuration, or removes it if null. The result is the previous one. */
+export function planConfig(
+  state: RegistryState,
+  subject: string | null,
+  update: SubjectConfig | null,
+) {
+  checkSubjectName(subject);
+  checkWritable(state, subject);
+  if (update === null && subject !== null && !state.configs.has(subject))
+    throw new RegistryError(
+      RegistryCode.subjectNotFound,
+      `Subject '${subject}' has no configuration.`,
+    );
+  const change: Change = {
+    kind: "config",
+    subject,
+    value: update && { ...state.configs.get(subject), ...update },
+  };
+  return { changes: [change], result: state.configOf(subject) };
+}
+
+/** Sets the mode, or removes it if null. The result is the previous one. */
+export function planMode(
+  state: RegistryState,
+  subject: string | null,
+  mode: Mode | null,
+  force: boolean,
+): Plan<Mode> {
+  checkSubjectName(subject);
+  const previous = state.modeOf(subject);
+  if (mode === null && subject !== null && !state.modes.has(subject))
+    throw new RegistryError(RegistryCode.subjectNotFound, `Subject '${subject}' has no mode.`);
+  if (mode === "IMPORT" && previous !== "IMPORT" && !force) {
+    const subjects = subject === null ? state.subjects() : [subject];
+    if (subjects.some((each) => state.isLive(each)))
+      throw new RegistryError(
+        RegistryCode.notPermitted,
+        `${describeScope(subject)} already has schemas. Set force=true to import anyway.`,
+      );
+  }
+  return { changes: [{ kind: "mode", subject, value: mode }], result: previous };
+}

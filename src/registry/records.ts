@@ -1,0 +1,156 @@
+// The records of `_schemas`: JSON keys and values in the format of Confluent Schema Registry.
+// Compaction compares key bytes, so the order of a key's fields is part of the format.
+
+import { type Static, Type } from "@sinclair/typebox";
+import { TypeCompiler } from "@sinclair/typebox/compiler";
+import {
+  levels,
+  type Mode,
+  modes,
+  schemaFields,
+  type SchemaVersion,
+  schemaTypes,
+  type SubjectConfig,
+} from "./contract.ts";
+
+export interface LogRecord {
+  readonly key: string;
+  readonly value: string | null;
+}
+
+/** Changes when the log may have lost its tail: in a restore from a bucket, or in a recovery. */
+export interface Lineage {
+  readonly clusterId: string;
+  readonly restoreCount: number;
+}
+
+/** The highest ID ever used. It outlives the permanent deletion of that ID's schema. */
+export interface IdMark extends Lineage {
+  readonly idMax: number;
+}
+
+/** A null value is a tombstone. A null subject is the global setting. */
+export type Change =
+  | {
+      readonly kind: "schema";
+      readonly subject: string;
+      readonly version: number;
+      readonly value: SchemaVersion | null;
+    }
+  | {
+      readonly kind: "config";
+      readonly subject: string | null;
+      readonly value: SubjectConfig | null;
+    }
+  | { readonly kind: "mode"; readonly subject: string | null; readonly value: Mode | null }
+  /** Soft-deletes all versions up to `version`. */
+  | { readonly kind: "delete-subject"; readonly subject: string; readonly version: number }
+  | { readonly kind: "id-mark"; readonly value: IdMark }
+  | { readonly kind: "noop" };
+
+/** The ID mark is a NOOP record, which other registries skip. */
+const idMarkSubject = "__pyralog_ids";
+
+function toRecord(keytype: string, key: object, value: object | null): LogRecord {
+  const magic = keytype === "SCHEMA" ? 1 : 0;
+  return { key: JSON.stringify({ keytype, ...key, magic }), value: value && JSON.stringify(value) };
+}
+
+export function encodeChange(change: Change): LogRecord {
+  if (change.kind === "noop") return toRecord("NOOP", {}, null);
+  if (change.kind === "id-mark") return toRecord("NOOP", { subject: idMarkSubject }, change.value);
+  const { subject } = change;
+  switch (change.kind) {
+    case "schema": {
+      const { version, value } = change;
+      return toRecord(
+        "SCHEMA",
+        { subject, version },
+        value && { subject, version, id: value.id, ...schemaFields(value), deleted: value.deleted },
+      );
+    }
+    case "config":
+      return toRecord("CONFIG", { subject }, change.value);
+    case "mode":
+      return toRecord("MODE", { subject }, change.value && { mode: change.value });
+    case "delete-subject":
+      return toRecord("DELETE_SUBJECT", { subject }, { subject, version: change.version });
+  }
+}
+
+const oneOf = <T extends string>(values: readonly T[]) =>
+  Type.Union(values.map((value) => Type.Literal(value)));
+const [text, integer] = [Type.String(), Type.Integer({ minimum: 0 })];
+const keySchema = Type.Object({
+  keytype: text,
+  subject: Type.Optional(text),
+  version: Type.Optional(integer),
+});
+const shapes = {
+  key: TypeCompiler.Compile(keySchema),
+  schema: TypeCompiler.Compile(
+    Type.Object({
+      id: integer,
+      schema: text,
+      schemaType: Type.Optional(oneOf(schemaTypes)),
+      references: Type.Optional(
+        Type.Array(Type.Object({ name: text, subject: text, version: Type.Integer() })),
+      ),
+      deleted: Type.Optional(Type.Boolean()),
+    }),
+  ),
+  config: TypeCompiler.Compile(
+    Type.Object({
+      compatibilityLevel: Type.Optional(oneOf(levels)),
+      normalize: Type.Optional(Type.Boolean()),
+    }),
+  ),
+  mode: TypeCompiler.Compile(Type.Object({ mode: oneOf(modes) })),
+  deletion: TypeCompiler.Compile(Type.Object({ version: integer })),
+  idMark: TypeCompiler.Compile(
+    Type.Object({ idMax: integer, clusterId: text, restoreCount: integer }),
+  ),
+};
+
+/** Drops null fields. Returns undefined for anything but an object. */
+function parseObject(json: string): unknown {
+  try {
+    const value: Record<string, unknown> = JSON.parse(json);
+    for (const field in value) if (value[field] === null) delete value[field];
+    return value ?? undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+/** Returns null for a record that is malformed or that needs an unsupported feature. */
+export function decodeChange(record: LogRecord): Change | null {
+  const key = parseObject(record.key);
+  // Each context has its own IDs, which would collide with ours.
+  if (!shapes.key.Check(key) || key.subject?.startsWith(":.")) return null;
+  return decodeValue(key, record.value === null ? null : parseObject(record.value));
+}
+
+function decodeValue(
+  { keytype, subject, version }: Static<typeof keySchema>,
+  value: unknown,
+): Change | null {
+  if (keytype === "SCHEMA" && subject !== undefined && version !== undefined) {
+    if (value === null) return { kind: "schema", subject, version, value };
+    if (!shapes.schema.Check(value)) return null;
+    return {
+      kind: "schema",
+      subject,
+      version,
+      value: { schemaType: "AVRO", references: [], deleted: false, ...value, subject, version },
+    };
+  }
+  if (keytype === "CONFIG" && (value === null || shapes.config.Check(value)))
+    return { kind: "config", subject: subject ?? null, value };
+  if (keytype === "MODE" && (value === null || shapes.mode.Check(value)))
+    return { kind: "mode", subject: subject ?? null, value: value?.mode ?? null };
+  if (keytype === "DELETE_SUBJECT" && subject !== undefined && shapes.deletion.Check(value))
+    return { kind: "delete-subject", subject, version: value.version };
+  if (subject === idMarkSubject && shapes.idMark.Check(value)) return { kind: "id-mark", value };
+  return value === null ? { kind: "noop" } : null;
+}

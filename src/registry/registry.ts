@@ -1,0 +1,330 @@
+// A schema registry with the behavior of Confluent's. The server supplies the log that stores it and
+// the worker that parses schemas. Methods reject with a `RegistryError`.
+//
+// Invariants: an ID never identifies two schemas, and a new version was checked against exactly the
+// versions that precede it in the log. Both follow from the conditional append in store.ts.
+
+import {
+  type Level,
+  type Mode,
+  RegistryCode,
+  RegistryError,
+  registryLimits,
+  type Schema,
+  type SchemaVersion,
+  type Source,
+  type SubjectConfig,
+} from "./contract.ts";
+import type { RunTask, Tasks } from "./formats/tasks.ts";
+import {
+  checkSubjectName,
+  checkWritable,
+  type Plan,
+  planConfig,
+  planDeleteSubject,
+  planDeleteVersion,
+  planMode,
+  tombstoneOf,
+} from "./plans.ts";
+import type { Lineage } from "./records.ts";
+import { attributesOf, type RegistryState } from "./state.ts";
+import { RegistryStore, type SchemaLog } from "./store.ts";
+
+export type { LogRecord } from "./records.ts";
+export type { RegistryState } from "./state.ts";
+export type { LogSnapshot, SchemaLog } from "./store.ts";
+
+export interface SchemaRequest extends Schema {
+  readonly subject: string;
+  readonly normalize: boolean;
+  /** Required in IMPORT mode, and not allowed otherwise. */
+  readonly id: number | null;
+  /** Outside IMPORT mode, it must be the next version. */
+  readonly version: number | null;
+}
+
+type Description = ReturnType<Tasks["describe"]>;
+
+/** A parsed request, with the text to store. */
+type Candidate = SchemaRequest & Omit<Description, "text">;
+
+function notPermitted(message: string): RegistryError {
+  return new RegistryError(RegistryCode.notPermitted, message);
+}
+
+function checkSize(schema: Schema): void {
+  const { schemaBytesMax } = registryLimits;
+  if (Buffer.byteLength(JSON.stringify(schema)) <= schemaBytesMax) return;
+  throw new RegistryError(
+    RegistryCode.schemaTooLarge,
+    `The schema exceeds ${schemaBytesMax} bytes. Split it with references.`,
+  );
+}
+
+function checkNoDefect({ defect }: Candidate): void {
+  if (defect !== null)
+    throw new RegistryError(RegistryCode.invalidSchema, `Invalid schema: ${defect}`);
+}
+
+/** A request without a data contract keeps that of `base`. */
+function inherit(
+  { schemaType, schema, references, metadata, ruleSet }: Schema,
+  base: Schema | undefined,
+): Schema {
+  return {
+    schemaType,
+    schema,
+    references,
+    metadata: metadata ?? base?.metadata,
+    ruleSet: ruleSet ?? base?.ruleSet,
+  };
+}
+
+export class SchemaRegistry {
+  readonly store: RegistryStore;
+  readonly run: RunTask;
+  /** Null if the stored text cannot be parsed, which only a copied log can cause. */
+  readonly #digests = new WeakMap<SchemaVersion, Description["digests"] | null>();
+  readonly #descriptors = new WeakMap<SchemaVersion, string>();
+
+  constructor(log: SchemaLog, run: RunTask) {
+    this.store = new RegistryStore(log);
+    this.run = run;
+  }
+
+  /** Returns a state with every write that any node acknowledged before this call. */
+  async current(): Promise<RegistryState> {
+    await this.store.sync();
+    return this.store.state;
+  }
+
+  /** Returns the subject's version with this schema, and creates it if there is none. */
+  async register(request: SchemaRequest): Promise<SchemaVersion> {
+    checkSubjectName(request.subject);
+    const candidate = await this.#parse(await this.current(), request);
+    // Serializers register at every start, which need not wait for other writes.
+    const existing =
+      request.id === null && (await this.#findVersion(this.store.state, candidate, false));
+    return (
+      existing ||
+      this.store.write((state, lineage) => this.#planRegister(state, lineage, candidate), true)
+    );
+  }
+
+  async lookUp(request: SchemaRequest, includeDeleted: boolean): Promise<SchemaVersion> {
+    const state = await this.current();
+    state.requireSubject(request.subject, includeDeleted);
+    const found = await this.#findVersion(state, await this.#parse(state, request), includeDeleted);
+    if (found !== undefined) return found;
+    throw new RegistryError(
+      RegistryCode.schemaNotFound,
+      `Schema not found in subject '${request.subject}'.`,
+    );
+  }
+
+  /** Returns the incompatibilities with one version, or with those that a registration would check. */
+  async check(request: SchemaRequest, version: number | null): Promise<string[]> {
+    const state = await this.current();
+    const { subject } = request;
+    const all = state.versionsOf(subject);
+    const versions =
+      version === null
+        ? all
+        : version < 0
+          ? all.slice(-1)
+          : [state.requireVersion(subject, version)];
+    const candidate = await this.#parse(state, request);
+    checkNoDefect(candidate);
+    return this.#findIncompatibilities(state, candidate, versions);
+  }
+
+  /** Returns a Protobuf schema as a FileDescriptorProto in base64. */
+  async serialize(version: SchemaVersion): Promise<string> {
+    const descriptor =
+      this.#descriptors.get(version) ??
+      (await this.run("serialize", this.store.state.sourceOf(version)));
+    this.#descriptors.set(version, descriptor);
+    return descriptor;
+  }
+
+  deleteVersion(subject: string, version: number, isPermanent: boolean): Promise<number> {
+    return this.store.write((state) => planDeleteVersion(state, subject, version, isPermanent));
+  }
+
+  deleteSubject(subject: string, isPermanent: boolean): Promise<number[]> {
+    return this.store.write((state) => planDeleteSubject(state, subject, isPermanent));
+  }
+
+  setConfig(subject: string | null, update: SubjectConfig | null) {
+    return this.store.write((state) => planConfig(state, subject, update), update !== null);
+  }
+
+  setMode(subject: string | null, mode: Mode | null, force = false): Promise<Mode> {
+    return this.store.write((state) => planMode(state, subject, mode, force), mode !== null);
+  }
+
+  async #parse(state: RegistryState, request: SchemaRequest): Promise<Candidate> {
+    checkSize(request);
+    const normalize =
+      request.normalize ||
+      (request.id === null && state.configOf(request.subject).normalize === true);
+    // Pins a reference to "latest".
+    const references = request.references.map((each) => ({
+      name: each.name,
+      subject: each.subject,
+      version: state.resolve(each, true).version,
+    }));
+    const { text, ...description } = await this.run(
+      "describe",
+      state.sourceOf({ ...request, references }),
+      normalize,
+    );
+    const candidate = { ...request, ...description, normalize, references, schema: text };
+    checkSize(candidate);
+    return candidate;
+  }
+
+  async #isSame(
+    state: RegistryState,
+    candidate: Candidate,
+    stored: SchemaVersion,
+  ): Promise<boolean> {
+    if (attributesOf(inherit(candidate, stored)) !== attributesOf(stored)) return false;
+    if (candidate.schema === stored.schema) return true;
+    if (!this.#digests.has(stored))
+      this.#digests.set(stored, await this.run("digest", state.sourceOf(stored)));
+    const form = candidate.normalize ? "normalized" : "canonical";
+    return this.#digests.get(stored)?.[form] === candidate.digests[form];
+  }
+
+  async #findVersion(
+    state: RegistryState,
+    candidate: Candidate,
+    includeDeleted: boolean,
+  ): Promise<SchemaVersion | undefined> {
+    for (const stored of state.versionsOf(candidate.subject, includeDeleted).reverse()) {
+      const isSelected =
+        (candidate.version ?? stored.version) === stored.version &&
+        (candidate.id ?? stored.id) === stored.id;
+      if (isSelected && (await this.#isSame(state, candidate, stored))) return stored;
+    }
+    return undefined;
+  }
+
+  async #planRegister(
+    state: RegistryState,
+    lineage: Lineage,
+    candidate: Candidate,
+  ): Promise<Plan<SchemaVersion>> {
+    const { subject } = candidate;
+    const existing = await this.#findVersion(state, candidate, false);
+    if (existing !== undefined) return { changes: [], result: existing };
+    checkWritable(state, subject);
+    const isImport = state.modeOf(subject) === "IMPORT";
+    if (isImport && candidate.id === null)
+      throw notPermitted(`Subject '${subject}' is in IMPORT mode, so the request needs an id.`);
+    if (!isImport && candidate.id !== null)
+      throw notPermitted(
+        `Subject '${subject}' is not in IMPORT mode, so the request must not have an id.`,
+      );
+    for (const reference of candidate.references) state.resolve(reference, isImport);
+
+    const all = state.versionsOf(subject, true);
+    const next = (all.at(-1)?.version ?? 0) + 1;
+    const version = candidate.version ?? next;
+    const schema =
+      candidate.id === null
+        ? await this.#checkEvolution(state, candidate, next)
+        : await this.#checkImport(state, candidate, candidate.id, version);
+    const id = candidate.id ?? state.findId(schema) ?? state.idMax(lineage) + 1;
+    if (Math.max(id, version) > registryLimits.idMax)
+      throw notPermitted(`The next ID or version would exceed ${registryLimits.idMax}.`);
+    const value = { ...schema, subject, version, id, deleted: false };
+    // As in Confluent, registering a soft-deleted schema again replaces its old version.
+    const replaced = all.filter(
+      (each) =>
+        !isImport && each.deleted && each.id === id && state.referrersOf(each, true).length === 0,
+    );
+    return {
+      changes: [{ kind: "schema", subject, version, value }, ...replaced.map(tombstoneOf)],
+      result: value,
+    };
+  }
+
+  /** Returns the schema to store. */
+  async #checkEvolution(state: RegistryState, candidate: Candidate, next: number): Promise<Schema> {
+    const { subject, version } = candidate;
+    checkNoDefect(candidate);
+    if (version !== null && version !== next)
+      throw new RegistryError(
+        RegistryCode.invalidSchema,
+        `The next version of subject '${subject}' is ${next}, not ${version}.`,
+      );
+    const live = state.versionsOf(subject);
+    const messages = await this.#findIncompatibilities(state, candidate, live);
+    if (messages.length === 0) return inherit(candidate, live.at(-1));
+    // Tools match the start of this message.
+    throw new RegistryError(
+      RegistryCode.incompatible,
+      `Schema being registered is incompatible with an earlier schema for subject "${subject}", details: [${messages.join("; ")}]`,
+    );
+  }
+
+  /** Returns the schema to store. */
+  async #checkImport(
+    state: RegistryState,
+    candidate: Candidate,
+    id: number,
+    version: number,
+  ): Promise<Schema> {
+    const [holder] = state.versionsWithId(id);
+    if (holder !== undefined && !(await this.#isSame(state, candidate, holder)))
+      throw notPermitted(`ID ${id} already belongs to a different schema.`);
+    const previous = state.findVersion(candidate.subject, version, true);
+    if (previous !== undefined && previous.id !== id)
+      throw new RegistryError(
+        RegistryCode.idMismatch,
+        `Version ${version} of subject '${candidate.subject}' already has ID ${previous.id}, not ${id}.`,
+      );
+    return inherit(holder ?? candidate, undefined);
+  }
+
+  /** Stops at the newest version that is incompatible. */
+  async #findIncompatibilities(
+    state: RegistryState,
+    candidate: Candidate,
+    versions: readonly SchemaVersion[],
+  ): Promise<string[]> {
+    const level = state.configOf(candidate.subject).compatibilityLevel;
+    if (level === "NONE") return [];
+    for (const old of level.endsWith("TRANSITIVE") ? versions.toReversed() : versions.slice(-1)) {
+      const messages = await this.#compare(
+        level,
+        state.sourceOf(candidate),
+        state.sourceOf(old),
+        `version ${old.version}`,
+      );
+      if (messages.length > 0) return messages;
+    }
+    return [];
+  }
+
+  async #compare(level: Level, added: Source, old: Source, oldName: string): Promise<string[]> {
+    if (added.schemaType !== old.schemaType)
+      return [
+        `SCHEMA_TYPE_CHANGED: ${oldName} is ${old.schemaType}, not ${added.schemaType} (${level})`,
+      ];
+    const explain = async (reader: Source, writer: Source, roles: string) =>
+      (await this.run("compare", reader, writer)).map(
+        ({ rule, path, detail }) => `${rule} at ${path}: ${detail} (${level}: ${roles})`,
+      );
+    return [
+      ...(level.startsWith("FORWARD")
+        ? []
+        : await explain(added, old, `the new schema reads, ${oldName} writes`)),
+      ...(level.startsWith("BACKWARD")
+        ? []
+        : await explain(old, added, `${oldName} reads, the new schema writes`)),
+    ];
+  }
+}

@@ -1,0 +1,242 @@
+// The registry's contents: the result of applying the records of `_schemas` in order.
+
+import {
+  latestVersion,
+  type Mode,
+  type Reference,
+  RegistryCode,
+  RegistryError,
+  registryLimits,
+  type Schema,
+  type SchemaVersion,
+  type Source,
+  type SubjectConfig,
+} from "./contract.ts";
+import type { Change, IdMark, Lineage } from "./records.ts";
+
+/** More IDs than a lost tail of the log can have assigned. */
+const idsSkippedPerRestore = 1_000_000;
+
+/** Everything but the text that distinguishes one schema from another. */
+export function attributesOf({ schemaType, references, metadata, ruleSet }: Schema): string {
+  const sorted = references
+    .map(({ name, subject, version }) => JSON.stringify([name, subject, version]))
+    .sort();
+  return JSON.stringify([schemaType, sorted, metadata, ruleSet]);
+}
+
+const none: ReadonlySet<SchemaVersion> = new Set();
+
+class Index<K> extends Map<K, Set<SchemaVersion>> {
+  at(key: K): ReadonlySet<SchemaVersion> {
+    return this.get(key) ?? none;
+  }
+
+  update(key: K, version: SchemaVersion, isPresent: boolean): void {
+    const versions = this.get(key) ?? new Set();
+    if (isPresent) this.set(key, versions.add(version));
+    else if (versions.delete(version) && versions.size === 0) this.delete(key);
+  }
+}
+
+export class RegistryState {
+  /** The offset after the last applied record. */
+  end = 0;
+  /** By subject. Null is the global setting. */
+  readonly configs = new Map<string | null, SubjectConfig>();
+  readonly modes = new Map<string | null, Mode>();
+  /** By `version/subject`. */
+  readonly #versions = new Map<string, SchemaVersion>();
+  readonly #byReference = new Index<string>();
+  readonly #bySubject = new Index<string>();
+  readonly #byId = new Index<number>();
+  readonly #byText = new Index<string>();
+  #idMax = 0;
+  #idMark: IdMark | null = null;
+
+  apply(change: Change): void {
+    switch (change.kind) {
+      case "schema":
+        return this.#replace(keyOf(change), change.value);
+      case "config":
+        return setOrDelete(this.configs, change.subject, change.value);
+      case "mode":
+        return setOrDelete(this.modes, change.subject, change.value);
+      case "delete-subject":
+        for (const each of this.versionsOf(change.subject))
+          if (each.version <= change.version)
+            this.#replace(keyOf(each), { ...each, deleted: true });
+        return;
+      case "id-mark":
+        this.#idMark = change.value;
+        this.#idMax = Math.max(this.#idMax, change.value.idMax);
+        return;
+      case "noop":
+        return;
+    }
+  }
+
+  #replace(key: string, version: SchemaVersion | null): void {
+    const previous = this.#versions.get(key);
+    if (previous !== undefined) this.#updateIndexes(previous, false);
+    setOrDelete(this.#versions, key, version);
+    if (version !== null) this.#updateIndexes(version, true);
+  }
+
+  #updateIndexes(version: SchemaVersion, isPresent: boolean): void {
+    this.#bySubject.update(version.subject, version, isPresent);
+    this.#byId.update(version.id, version, isPresent);
+    this.#byText.update(version.schema, version, isPresent);
+    for (const reference of version.references)
+      this.#byReference.update(keyOf(reference), version, isPresent);
+    this.#idMax = Math.max(this.#idMax, version.id);
+  }
+
+  /** Both include soft-deleted ones. */
+  get counts() {
+    return { subjects: this.#bySubject.size, schemas: this.#byId.size };
+  }
+
+  /** The highest ID that may ever have been given to a client. */
+  idMax({ clusterId, restoreCount }: Lineage): number {
+    const mark = this.#idMark ?? { clusterId, restoreCount: 0 };
+    const restores = Math.max(
+      restoreCount - mark.restoreCount,
+      clusterId === mark.clusterId ? 0 : 1,
+    );
+    return this.#idMax + restores * idsSkippedPerRestore;
+  }
+
+  /** Sorted, including soft-deleted subjects. */
+  subjects(prefix = ""): string[] {
+    // Java's client selects all contexts with ":*:" and the default one with ":.:".
+    const start = prefix.replace(/^:[*.]:/, "");
+    return [...this.#bySubject.keys()].filter((subject) => subject.startsWith(start)).sort();
+  }
+
+  /** Whether the subject has a version that is not deleted. */
+  isLive(subject: string): boolean {
+    return this.#bySubject
+      .at(subject)
+      .values()
+      .some(({ deleted }) => !deleted);
+  }
+
+  /** Oldest first. */
+  versionsOf(subject: string, includeDeleted = false): SchemaVersion[] {
+    return [...this.#bySubject.at(subject)]
+      .filter(({ deleted }) => includeDeleted || !deleted)
+      .sort((a, b) => a.version - b.version);
+  }
+
+  /** Throws `subjectNotFound` instead of returning no versions. */
+  requireSubject(subject: string, includeDeleted = false): SchemaVersion[] {
+    const versions = this.versionsOf(subject, includeDeleted);
+    if (versions.length > 0) return versions;
+    throw new RegistryError(RegistryCode.subjectNotFound, `Subject '${subject}' not found.`);
+  }
+
+  findVersion(subject: string, version: number, includeDeleted = false): SchemaVersion | undefined {
+    if (version === latestVersion)
+      return this.versionsOf(subject).at(-1) ?? this.versionsOf(subject, includeDeleted).at(-1);
+    const found = this.#versions.get(keyOf({ subject, version }));
+    return found?.deleted && !includeDeleted ? undefined : found;
+  }
+
+  requireVersion(subject: string, version: number, includeDeleted = false): SchemaVersion {
+    const found = this.findVersion(subject, version, includeDeleted);
+    if (found !== undefined) return found;
+    this.requireSubject(subject, includeDeleted);
+    throw new RegistryError(
+      RegistryCode.versionNotFound,
+      `Version ${version} of subject '${subject}' not found.`,
+    );
+  }
+
+  /** Includes soft-deleted versions, because records may still carry their ID. */
+  versionsWithId(id: number): ReadonlySet<SchemaVersion> {
+    return this.#byId.at(id);
+  }
+
+  isRegistered(subject: string, id: number): boolean {
+    return this.#byId
+      .at(id)
+      .values()
+      .some((each) => each.subject === subject && !each.deleted);
+  }
+
+  /** The ID that exactly this schema has under any subject. */
+  findId(schema: Schema): number | undefined {
+    const attributes = attributesOf(schema);
+    return this.#byText
+      .at(schema.schema)
+      .values()
+      .find((each) => attributesOf(each) === attributes)?.id;
+  }
+
+  referrersOf(version: SchemaVersion, includeDeleted = false): SchemaVersion[] {
+    return [...this.#byReference.at(keyOf(version))].filter(
+      ({ deleted }) => includeDeleted || !deleted,
+    );
+  }
+
+  /** The effective configuration. */
+  configOf(
+    subject: string | null,
+  ): SubjectConfig & Required<Pick<SubjectConfig, "compatibilityLevel">> {
+    return {
+      compatibilityLevel: "BACKWARD",
+      ...this.configs.get(null),
+      ...this.configs.get(subject),
+    };
+  }
+
+  /** The effective mode. */
+  modeOf(subject: string | null): Mode {
+    const global = this.modes.get(null) ?? "READWRITE";
+    return global === "READONLY_OVERRIDE" ? global : (this.modes.get(subject) ?? global);
+  }
+
+  /** Throws `invalidSchema` if the target does not exist. */
+  resolve({ name, subject, version }: Reference, includeDeleted: boolean): SchemaVersion {
+    const target = this.findVersion(subject, version, includeDeleted);
+    if (target !== undefined) return target;
+    throw new RegistryError(
+      RegistryCode.invalidSchema,
+      `Invalid schema: the reference "${name}" needs version ${version} of subject '${subject}'. Register that first.`,
+    );
+  }
+
+  /** Collects the transitive references. If a name occurs twice, the schema's own reference wins. */
+  sourceOf(schema: Schema): Source {
+    const { closureBytesMax, closureCountMax } = registryLimits;
+    const direct = new Map(schema.references.map((reference) => [reference.name, reference]));
+    const dependencies: { name: string; text: string }[] = [];
+    const visited = new Set<string>();
+    let size = schema.schema.length;
+    const visit = (reference: Reference): void => {
+      const { name } = reference;
+      if (visited.has(name)) return;
+      const target = this.resolve(direct.get(name) ?? reference, true);
+      size += target.schema.length;
+      if (visited.add(name).size > closureCountMax || size > closureBytesMax)
+        throw new RegistryError(
+          RegistryCode.schemaTooLarge,
+          `The schema references more than ${closureCountMax} schemas or ${closureBytesMax} bytes.`,
+        );
+      target.references.forEach(visit);
+      dependencies.push({ name, text: target.schema });
+    };
+    schema.references.forEach(visit);
+    return { schemaType: schema.schemaType, text: schema.schema, dependencies };
+  }
+}
+
+function keyOf({ subject, version }: Pick<Reference, "subject" | "version">): string {
+  return `${version}/${subject}`;
+}
+
+function setOrDelete<K, V>(map: Map<K, V>, key: K, value: V | null): void {
+  if (value === null) map.delete(key);
+  else map.set(key, value);
+}

@@ -1,0 +1,173 @@
+// Parsing, compatibility rules and codecs of the three formats, in process.
+
+import { expect, test } from "bun:test";
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import type { Source } from "../../src/registry/contract.ts";
+import { type Outcome, tasks } from "../../src/registry/formats/tasks.ts";
+import { compileWithBuf } from "./buf.ts";
+import { jsonCases, protobufCases } from "./rule_cases.ts";
+import { record, source } from "./sources.ts";
+
+const protos = join(import.meta.dir, "protos");
+const readProto = (name: string) => source("PROTOBUF", readFileSync(join(protos, name), "utf8"));
+
+function unwrap<T>([outcome]: Outcome<T>[]): T {
+  if (outcome?.kind !== "ok") throw new Error(outcome?.message);
+  return outcome.value;
+}
+
+const encode = (schema: Source, json: string, message: string | null = null) =>
+  unwrap(tasks.encode(schema, [json], message));
+const decode = (schema: Source, bytes: Uint8Array) => unwrap(tasks.decode(schema, [bytes], 1e6));
+
+for (const [type, cases] of [
+  ["PROTOBUF", protobufCases],
+  ["JSON", jsonCases],
+] as const) {
+  for (const [i, [rule, isCompatible, before, after]] of cases.entries()) {
+    test(`registry: ${type} ${rule} is ${isCompatible ? "compatible" : "incompatible"} (${i})`, () => {
+      const rules = tasks
+        .compare(source(type, after), source(type, before))
+        .map((each) => each.rule);
+      expect(rules[0]).toBe(isCompatible ? undefined : rule);
+      expect(tasks.compare(source(type, after), source(type, after))).toEqual([]);
+    });
+  }
+}
+
+test("registry: a change inside a recursive, referenced type is reported with its path", () => {
+  const versions = (type: string): Source[] => [
+    source("AVRO", record("Top", { node: "Node" }), {
+      Node: record("Node", { next: ["null", "Node"], x: type === "number" ? "int" : type }),
+    }),
+    source(
+      "JSON",
+      { properties: { node: { $ref: "node.json" } } },
+      { "node.json": { properties: { next: { $ref: "#" }, x: { type } } } },
+    ),
+    source("PROTOBUF", 'syntax = "proto3"; import "n.proto"; message Top { Node node = 1; }', {
+      "n.proto": `syntax = "proto3"; message Node { Node next = 1; ${type === "number" ? "int32" : type} x = 2; }`,
+    }),
+  ];
+  const paths = versions("string").flatMap((reader, i) =>
+    tasks.compare(reader, versions("number")[i] ?? reader).map(({ path }) => path),
+  );
+  expect(paths).toEqual(["Top.node.x", "#/properties/node/properties/x/type", "Node.x"]);
+});
+
+test("registry: Protobuf text compiles to buf's descriptor, and survives printing", () => {
+  const { files, expectSameDescriptor } = compileWithBuf(protos);
+  for (const file of files.filter(({ name }) => !name.startsWith("google/"))) {
+    const descriptor = tasks.serialize(readProto(file.name));
+    expectSameDescriptor(descriptor, file);
+    const printed = tasks.describe(source("PROTOBUF", descriptor), false);
+    expectSameDescriptor(tasks.serialize(source("PROTOBUF", printed.text)), file);
+    expect(printed.digests).toEqual(tasks.describe(readProto(file.name), false).digests);
+  }
+});
+
+test("registry: Protobuf as Kafka Connect writes it keeps options that have no import", () => {
+  const connect = (type: string) =>
+    source(
+      "PROTOBUF",
+      `syntax = "proto3"; import "confluent/type/decimal.proto"; import "google/type/date.proto";
+    message V {
+      int32 a = 1 [(confluent.field_meta) = { params: [{ key: "connect.type", value: "${type}" }] }];
+      confluent.type.Decimal b = 2; google.type.Date c = 3; repeated DEntry d = 4;
+      message DEntry { option map_entry = true; string key = 1; int32 value = 2; }
+    }`,
+    );
+  const { text, digests } = tasks.describe(connect("int8"), true);
+  expect(text).toContain('value: "int8"');
+  expect(text).toContain("map<string, int32> d = 4;");
+  expect(digests).not.toEqual(tasks.describe(connect("int16"), true).digests);
+});
+
+test("registry: a Protobuf payload names its message by index, counting map entries", () => {
+  const schema = readProto("modern.proto");
+  const bytes = encode(schema, '{"big_number":18446744073709551615}', "Event.Second");
+  expect([...bytes.subarray(0, 3)]).toEqual([4, 2, 4]);
+  expect(decode(schema, bytes)).toBe('{"big_number":"18446744073709551615"}');
+  expect([...encode(schema, "{}")]).toEqual([0]);
+  expect(() => decode(schema, Uint8Array.of(2, 8))).toThrow("message index");
+});
+
+test("registry: Avro encodes the examples of its specification, bare unions and defaults", () => {
+  const schema = source(
+    "AVRO",
+    record(
+      "R",
+      { a: "long", b: "string", c: { type: "array", items: "long" }, d: ["null", "string"] },
+      { d: "a" },
+    ),
+  );
+  const bytes = [0x36, 6, 0x66, 0x6f, 0x6f, 4, 6, 0x36, 0, 2, 2, 0x61];
+  for (const d of ["", ',"d":"a"', ',"d":{"string":"a"}'])
+    expect([...encode(schema, `{"a":27,"b":"foo","c":[3,27]${d}}`)]).toEqual(bytes);
+  expect(() => encode(schema, '{"a":9223372036854775808}')).toThrow("R.a is not a valid long");
+  expect(() => encode(schema, '{"a":1,"b":"","c":[],"e":1}')).toThrow("no field named e");
+  for (let end = 0; end < bytes.length; end += 1)
+    expect(() => decode(schema, Uint8Array.from(bytes.slice(0, end)))).toThrow();
+  const rest = source(
+    "AVRO",
+    record("S", {
+      m: { type: "map", values: ["float", "boolean"] },
+      d: "double",
+      e: { type: "enum", name: "E", symbols: ["A", "B"] },
+      f: { type: "fixed", name: "F", size: 2 },
+    }),
+  );
+  const json =
+    '{"m":{"__proto__":{"float":1.5},"é":{"boolean":true}},"d":"NaN","e":"B","f":"ÿ\\u0000"}';
+  expect(decode(rest, encode(rest, json))).toBe(json);
+});
+
+test.each([
+  ["http://json-schema.org/draft-04/schema#", { items: [{ maximum: 5, exclusiveMaximum: true }] }],
+  ["http://json-schema.org/draft-06/schema#", { items: [{ exclusiveMaximum: 5 }] }],
+  [
+    "https://json-schema.org/draft/2019-09/schema",
+    { items: { $ref: "#small" }, $defs: { s: { $anchor: "small", maximum: 4 } } },
+  ],
+  [
+    "https://json-schema.org/draft/2020-12/schema",
+    { $id: "https://example.com/a", prefixItems: [{ $ref: "b.json#/x" }] },
+  ],
+])("registry: JSON Schema validates by its draft (%s)", ($schema, keywords) => {
+  const schema = source("JSON", { $schema, ...keywords }, { "b.json": { x: { maximum: 4 } } });
+  expect(tasks.describe(schema, false).defect).toBeNull();
+  expect(decode(schema, encode(schema, "[ -9007199254740993 ]"))).toBe("[-9007199254740993]");
+  expect(() => encode(schema, "[5]")).toThrow("#/0 must be");
+});
+
+test.each([
+  [
+    "AVRO",
+    '{"type":"fixed","name":"a.F","size":1,"x":1,"y":2}',
+    '{"size":1,"namespace":"a","name":"F","type":"fixed","x":1,"y":2}',
+    '{"type":"fixed","name":"a.F","size":1,"y":2,"x":1}',
+  ],
+  [
+    "JSON",
+    '{"type":"string","title":"t"}',
+    '{ "type": "string", "title": "t" }',
+    '{"title":"t","type":"string"}',
+  ],
+  [
+    "PROTOBUF",
+    "message M { optional M a = 1; optional M b = 2; }",
+    "message M {optional .M a=1; /* c */ optional M b=2;}",
+    "message M { optional M b = 2; optional M a = 1; }",
+  ],
+] as const)(
+  "registry: formatting never matters, and order only without normalization (%s)",
+  (type, ...texts) => {
+    const [original, reformatted, reordered] = texts.map(
+      (text) => tasks.describe(source(type, text), false).digests,
+    );
+    expect(reformatted).toEqual(original);
+    expect(reordered?.canonical).not.toBe(original?.canonical);
+    expect(reordered?.normalized).toBe(original?.normalized);
+  },
+);
