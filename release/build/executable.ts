@@ -11,6 +11,7 @@ const entries = [
   "src/server/workers/chunk.ts",
   "src/server/workers/control.ts",
   "src/server/workers/remote.ts",
+  "src/server/workers/schema.ts",
 ];
 
 /**

@@ -125,7 +125,7 @@ export async function callApi<T>(
     clearTimeout(notice);
   }
   if (response.ok) return body as T; // proof: the caller names the route's response type
-  const { detail = response.statusText } = body as { readonly detail?: string }; // proof: errors are RFC 9457 documents
+  const { message, detail = message ?? response.statusText } = body as Record<string, string>; // proof: an RFC 9457 or registry error
   const code = response.status === notFound ? CommandExit.notFound : CommandExit.rejected;
   // The first sentence is the cause; the rest is advice for HTTP clients.
   const [what] = next === null ? [detail] : detail.split(". ", 1);

@@ -27,6 +27,7 @@ import {
   printMessage,
   yaml,
 } from "./terminal.ts";
+import { createDecoder, type Decoder } from "./schema/serde.ts";
 
 export interface ConsumeOptions {
   readonly from?: string;
@@ -35,6 +36,7 @@ export interface ConsumeOptions {
   readonly group?: string;
   readonly follow?: boolean;
   readonly format?: string;
+  readonly decode?: boolean;
   readonly raw?: boolean;
   readonly isolation?: Isolation;
 }
@@ -127,6 +129,7 @@ export async function consume(
   const print = printer(format, options);
   const selections = names.map((each) => parseTopicPartition(each, partition));
   const topics = [...new Set(selections.map(({ topic }) => topic))];
+  const decode = options.decode === true ? await createDecoder(target) : null;
   await withClient(target, async (client, notice) => {
     let partitions = 0;
     for (const { topic: name, partition: one } of selections) {
@@ -158,7 +161,7 @@ export async function consume(
       options.follow === true,
     );
     try {
-      await read(consumer, output, print, max);
+      await read(consumer, output, print, max, decode);
     } finally {
       output.close();
       process.off("SIGINT", stop);
@@ -231,12 +234,14 @@ async function read(
   output: LiveOutput,
   print: Print,
   max: number | null,
+  decode: Decoder | null,
 ): Promise<void> {
   let left = max ?? Number.POSITIVE_INFINITY;
   for await (const batch of consumer) {
     const records = batch.records.slice(0, Math.min(left, batch.records.length));
     left -= records.length;
-    await output.print(print(batch.topic, batch.partition, records), batch, records.length);
+    const shown = decode === null ? records : await decode(records);
+    await output.print(print(batch.topic, batch.partition, shown), batch, records.length);
     if (left > 0) continue;
     if ("commit" in consumer) await consumer.commit(records.at(-1));
     return;

@@ -9,8 +9,9 @@ import { splitLines } from "./lines.ts";
 import type { WaitNotice } from "./wait_notice.ts";
 import { requirePartition } from "./topic.ts";
 import { type Format, writeOutput, printMessage, yaml } from "./terminal.ts";
+import { type EncodeOptions, encodeRecords, type KeyValue } from "./schema/serde.ts";
 
-export interface ProduceOptions {
+export interface ProduceOptions extends EncodeOptions {
   readonly key?: string;
   readonly delimiter?: string;
   readonly header: readonly string[];
@@ -92,9 +93,10 @@ export async function produce(
     process.on("SIGINT", interrupt);
     process.on("SIGTERM", interrupt);
     try {
-      for await (const line of source.lines()) {
+      const input = source.records(splitter);
+      const isEncoded = (options.schema ?? options.keySchema) !== undefined;
+      for await (const [key, value] of isEncoded ? encodeRecords(target, options, input) : input) {
         read += 1;
-        const [key, value] = splitter(line, read);
         const sentMs = performance.now();
         if (completed === read - 1) notice.restart();
         producer.enqueue(
@@ -127,7 +129,7 @@ export async function produce(
     await report.flush();
     report.close();
     if (source.failure === null) return;
-    printMessage(`${count(report.records)} of ${count(read)} records were stored`);
+    printMessage(`${count(report.records)} of ${count(source.lineCount)} records were stored`);
     throw source.failure;
   };
   await withClient(target, use, { writes: true });
@@ -141,6 +143,7 @@ class Source {
   readonly #reader: ReadableStreamDefaultReader<Uint8Array> | null;
   /** The first reason for stopping. */
   failure: Error | null = null;
+  lineCount = 0;
 
   /** Reads standard input if `values` is empty. */
   constructor(values: readonly string[]) {
@@ -154,14 +157,15 @@ class Source {
     void this.#reader?.cancel();
   }
 
-  async *lines(): AsyncGenerator<Uint8Array> {
+  async *records(split: Splitter): AsyncGenerator<KeyValue> {
     const all =
       this.#reader === null
         ? this.#values.map((each) => encoder.encode(each))
         : splitLines(this.#chunks(this.#reader));
     for await (const line of all) {
       if (this.failure !== null) return;
-      yield line;
+      this.lineCount += 1;
+      yield split(line, this.lineCount);
     }
   }
 
@@ -174,10 +178,7 @@ class Source {
   }
 }
 
-type Splitter = (
-  line: Uint8Array,
-  number: number,
-) => readonly [key: Uint8Array | string | null, value: Uint8Array];
+type Splitter = (line: Uint8Array, number: number) => KeyValue;
 
 function createSplitter({ key, delimiter }: ProduceOptions): Splitter {
   if (delimiter === undefined) return (line) => [key ?? null, line];

@@ -7,6 +7,7 @@ import type { ConfigService } from "./config.ts";
 import type { Target } from "./connect.ts";
 import { devDirectory } from "./dev_socket.ts";
 import { type Format, parseFormat } from "./terminal.ts";
+import { addSchemaCommands } from "./schema/program.ts";
 
 /** What the CLI needs from the rest of the executable. Supplied by main.ts. */
 export interface CliDependencies {
@@ -47,6 +48,10 @@ function format(command: Command): Format {
 }
 
 const yes = ["-y, --yes", "skip the confirmation prompt"] as const;
+const http = [
+  "--http <url>",
+  "HTTP address of any node (PYRALOG_HTTP; default: port 8080 of the bootstrap host)",
+] as const;
 const positionHelp = "earliest, latest, offset:N, last:N, -5m or 2026-01-31T10:00:00Z";
 
 /**
@@ -96,6 +101,7 @@ export function createProgram(dependencies: CliDependencies): Command {
   topic(program);
   group(program);
   txn(program);
+  schema(program);
   acl(program);
   quota(program);
   user(program);
@@ -331,6 +337,10 @@ function produce(program: Command): void {
     .option("--timestamp <ms>", "timestamp in epoch milliseconds (default: now)")
     .option("--acks <level>", "all, leader or none", "all")
     .option("-z, --compression <codec>", "none, gzip or zstd", "none")
+    .option("--schema <subject[:version]>", "encode JSON values with a registered schema")
+    .option("--key-schema <subject[:version]>", "encode JSON keys with a registered schema")
+    .option("--message <name>", "Protobuf message of the values (default: the first)")
+    .option(...http)
     .option("-q, --quiet", "do not print the offsets");
   command.action(async (name: string, values: readonly string[]) => {
     const { produce: send } = await import("./produce.ts");
@@ -371,6 +381,8 @@ function consume(program: Command): void {
           "read_committed hides open and aborted transactions",
         ).choices(["read_uncommitted", "read_committed"]),
       )
+      .option("--decode", "decode keys and values that have a schema ID to JSON")
+      .option(...http)
       .option("--raw", "print only the raw values, one per line");
     each.action(async (topics: readonly string[]) => {
       const { consume: read } = await import("./consume.ts");
@@ -673,11 +685,21 @@ function txn(program: Command): void {
   examples(abort, "pyralog txn abort billing-1", "pyralog txn abort --hanging orders/0");
 }
 
+function schema(program: Command): void {
+  const parent = program
+    .command("schema")
+    .description("manage the schema registry")
+    .option(...http);
+  examples(
+    parent,
+    "pyralog schema create orders-value order.avsc",
+    "pyralog schema level orders-value --set FULL",
+    "pyralog schema import http://old-registry:8081",
+  );
+  addSchemaCommands(parent);
+}
+
 function cluster(program: Command): void {
-  const http = [
-    "--http <url>",
-    "HTTP address of any node (PYRALOG_HTTP; default: port 8080 of the bootstrap host)",
-  ] as const;
   const parent = program
     .command("cluster")
     .description("list, drain and remove nodes")

@@ -115,7 +115,13 @@ export class Listeners {
       const { HttpListener } = await import("./http/listener.ts");
       const options = optionsOf(listener);
       const allowedHosts = isLoopback(options.hostname) ? names : null;
-      const http = new HttpListener({ ...options, allowedHosts, http2: server.http2, monitoring });
+      const http = new HttpListener({
+        ...options,
+        allowedHosts,
+        http2: server.http2,
+        monitoring,
+        isRegistry: listener.name === "registry",
+      });
       this.#http.push(http);
       return http;
     });
@@ -204,6 +210,7 @@ function describe(listener: ListenerConfig, address: string): string {
   const url = `${tls === "off" ? "http" : "https"}://${address}`;
   switch (protocol) {
     case "http":
+      if (name === "registry") return `Registry  ${url}`;
       return `HTTP      ${url}   API reference at /docs`;
     case "grpc":
       return `gRPC      ${address}`;

@@ -37,6 +37,8 @@ import { bindFailure } from "./lifecycle/ports.ts";
 import { EventLoopMonitor } from "./observability/event_loop_monitor.ts";
 import { planReload } from "./config/reload.ts";
 import { Listeners } from "./listeners.ts";
+import type { Gateway } from "./gateway/gateway.ts";
+import { loadedRegistry, loadRegistry } from "./registry/loader.ts";
 
 /** Interval between checks for idle and slow connections. */
 const sweepMs = 1000;
@@ -84,6 +86,7 @@ class Node {
   /** Null until the metadata is loaded. */
   #listeners: Listeners | null = null;
   #dispatcher: Dispatcher | null = null;
+  #gateway: Gateway | null = null;
   #peerRequests: PeerRequests | null = null;
   #dataPeers: DataPeers | null = null;
   #metrics: Promise<Registry> | null = null;
@@ -182,6 +185,10 @@ class Node {
     node.#dispatcher = dispatcher;
     node.#peerRequests = dataPeers?.requests ?? null;
     if (dataPeers !== null) dataPeers.requests.handler = dispatcher;
+    host.validator.schemas = {
+      cached: () => loadedRegistry(node.#gateway)?.store.state,
+      current: async () => (await loadRegistry(await node.#loadGateway(dispatcher))).current(),
+    };
     if (loopStats !== null) await node.#startOptionalListeners(listeners, dispatcher, loopStats);
     logCertificates(log, config);
     return node;
@@ -198,12 +205,16 @@ class Node {
       metrics: () => (this.#metrics ??= this.#createRegistry(loopStats)),
       notReadyReasons: () => this.#notReadyReasons(),
     };
-    if (server.http_addr !== null || server.grpc_addr !== null) {
-      const { Gateway } = await import("./gateway/gateway.ts");
-      const gateway = new Gateway(this.#host, dispatcher, this.#peerRequests, this.#log);
-      await listeners.startGateway(gateway, monitoring);
-    }
+    if ((server.http_addr ?? server.grpc_addr ?? server.registry_addr) !== null)
+      await listeners.startGateway(await this.#loadGateway(dispatcher), monitoring);
     await listeners.startMetrics(monitoring);
+  }
+
+  /** Schema validation needs the gateway even on a node without an HTTP listener. */
+  async #loadGateway(dispatcher: Dispatcher): Promise<Gateway> {
+    const { Gateway } = await import("./gateway/gateway.ts");
+    this.#gateway ??= new Gateway(this.#host, dispatcher, this.#peerRequests, this.#log);
+    return this.#gateway;
   }
 
   async #createRegistry(loopStats: Record<"data" | "control", Float64Array>): Promise<Registry> {
@@ -217,6 +228,7 @@ class Node {
       partitionBytes: (slot) => this.#host.bytesOf(slot),
       remoteStats: () => this.#host.remote?.stats,
       storeStats: () => this.#directory.log.stats(),
+      schemaRegistry: () => loadedRegistry(this.#gateway),
       connections: () => this.#listeners?.kafka.connectionCount ?? 0,
       certificateExpiries: () =>
         new Map(
@@ -326,6 +338,7 @@ class Node {
     const deadline = Bun.nanoseconds() + drainMsMax * 1e6;
     while (!this.#isDrained() && Bun.nanoseconds() < deadline) await Bun.sleep(1);
     this.#listeners?.closeAll();
+    this.#gateway?.stop();
     this.#ticker.stop();
     await this.#control.stop();
     // Close the peers first, because replication writes need the store.

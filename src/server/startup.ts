@@ -55,8 +55,10 @@ export function open({ configFile, set, version }: StartOptions, control: Contro
   const directory = openDirectory(config, libraryPath);
   const settings = settingsOf(config, version, directory.opened);
   const hasOptionalListener =
-    (config.server.http_addr ?? config.server.grpc_addr ?? config.observability.metrics_port) !==
-    null;
+    (config.server.http_addr ??
+      config.server.grpc_addr ??
+      config.server.registry_addr ??
+      config.observability.metrics_port) !== null;
   const loopStats = hasOptionalListener
     ? { data: createLoopStats(), control: createLoopStats() }
     : null;

@@ -52,7 +52,7 @@ export { validateUnregister } from "./plan/plan_nodes.ts";
 export { hasRecords, ReplicaStates } from "./image/replica_states.ts";
 export { snapshotRecords } from "./image/snapshot.ts";
 export { topicConfigs } from "./configs/topic_configs.ts";
-export { isInternalTopic, validateTopicName } from "./image/topic_names.ts";
+export { isInternalTopic, schemasTopic, validateTopicName } from "./image/topic_names.ts";
 export { Topic } from "./image/topics.ts";
 export {
   planRestore,

@@ -41,6 +41,7 @@ test("server: without any configuration a node has its defaults", () => {
     bind_addr: "127.0.0.1:9092",
     http_addr: "127.0.0.1:8080",
     grpc_addr: null,
+    registry_addr: null,
     http2: true,
     peer_addr: null,
     replication_addr: null,

@@ -291,7 +291,7 @@ function optional<T>(base: Key<T>): Key<T | null> {
 /** The keys of a `[listeners.NAME]` section. */
 export const listenerKeys = {
   bind_addr: optionalAddress(
-    "Address of an additional Kafka listener. The sections kafka, http, grpc and metrics configure the built-in listeners and take no addresses.",
+    "Address of an additional Kafka listener. The sections kafka, http, grpc, registry and metrics configure the built-in listeners and take no addresses.",
   ),
   advertised_addr: advertisedAddress("Address that clients of this listener receive in metadata."),
   tls: optional(
@@ -313,6 +313,9 @@ export const configKeys = {
       'Address of the HTTP listener. Port 0 picks a free port; "off" disables HTTP.',
     ),
     grpc_addr: optionalAddress("Address of the gRPC listener. Connect and gRPC-Web use http_addr."),
+    registry_addr: optionalAddress(
+      "Address that serves only the schema registry, at the root path. It is always at /registry of http_addr.",
+    ),
     http2: boolean(true, "Serve HTTP/2 as well as HTTP/1.1 on http_addr."),
     peer_addr: optionalAddress(
       "Address for metadata traffic between nodes. Required in a cluster.",
@@ -566,7 +569,7 @@ export const configKeys = {
       reloadable: false,
     }),
     insecure_listeners: list(
-      "Listeners that may bind beyond loopback without TLS or authentication: kafka, http, grpc, metrics, peer or the NAME of [listeners.NAME].",
+      "Listeners that may bind beyond loopback without TLS or authentication: kafka, http, grpc, registry, metrics, peer or the NAME of [listeners.NAME].",
       (text) => text !== "",
       "a list of listener names",
     ),

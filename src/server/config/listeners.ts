@@ -26,6 +26,7 @@ const builtInSettings = {
   kafka: "server.bind_addr",
   http: "server.http_addr",
   grpc: "server.grpc_addr",
+  registry: "server.registry_addr",
   metrics: "observability.metrics_port",
 } as const;
 
@@ -69,6 +70,7 @@ function bindings({ server, observability }: Sections, named: Named): readonly B
     ["kafka", server.bind_addr, server.advertised_addr],
     ["http", server.http_addr, null],
     ["grpc", server.grpc_addr, null],
+    ["registry", server.registry_addr, null],
     ["metrics", port === null ? null : formatAddress({ host, port }), null],
   ] as const;
   const all: Binding[] = [];
@@ -78,7 +80,14 @@ function bindings({ server, observability }: Sections, named: Named): readonly B
       throw new ConfigError(
         `[listeners.${name}] takes only tls and authentication; its address is ${setting}`,
       );
-    if (address !== null) all.push({ name, protocol: name, setting, address, advertised });
+    if (address !== null)
+      all.push({
+        name,
+        protocol: name === "registry" ? "http" : name,
+        setting,
+        address,
+        advertised,
+      });
   }
   for (const [name, { bind_addr: address, advertised_addr: advertised }] of Object.entries(named)) {
     if (Object.hasOwn(builtInSettings, name)) continue;

@@ -17,9 +17,12 @@ import { type Monitoring, monitoringRoutes } from "./routes/monitoring.ts";
 import { placementRoutes } from "./routes/placement.ts";
 import { produceRoutes } from "./routes/produce.ts";
 import { quotaRoutes } from "./routes/quotas.ts";
+import { registryErrorResponse, registryPrefix } from "./routes/registry/protocol.ts";
+import { registryRoutes } from "./routes/registry/registry.ts";
 import { restProxyRoutes } from "./routes/rest_proxy.ts";
 import { restoreRoutes } from "./routes/restore.ts";
 import { rpcRoutes } from "./routes/rpc.ts";
+import { serdeRoutes } from "./routes/serde.ts";
 import { topicRoutes } from "./routes/topics.ts";
 import { transactionRoutes } from "./routes/transactions.ts";
 import { upgradeRoutes } from "./routes/upgrade.ts";
@@ -30,6 +33,7 @@ import { authentication } from "./authentication.ts";
 
 export type { NodeDescription } from "./routes/cluster.ts";
 export type { UpgradeStatus } from "./routes/upgrade.ts";
+export type { VersionView } from "./routes/registry/protocol.ts";
 export type { RecordPlacement } from "./routes/placement.ts";
 
 /** Gives a typed client with Eden: `treaty<HttpApi>(url)`. */
@@ -42,15 +46,19 @@ export function createApi(
   admit: (request: Request) => void,
   sasl: SaslOptions | null = null,
 ) {
+  const respond = (error: unknown, path: string): Response =>
+    path.startsWith(registryPrefix)
+      ? registryErrorResponse(error, gateway.log)
+      : toProblem(error, gateway.log).response(path);
   // With `normalize`, Elysia would silently drop a misspelled field instead of rejecting it.
   const app = new Elysia({ normalize: false })
     .onRequest(({ request }) => {
       admit(request);
     })
-    .use(authentication(sasl))
+    .use(authentication(sasl, respond))
     // Registered before the error hook, because the REST Proxy API has its own error format.
     .use(restProxyRoutes(gateway))
-    .onError(({ error, path }) => toProblem(error, gateway.log).response(path))
+    .onError(({ error, path }) => respond(error, path))
     .use(produceRoutes(gateway))
     .use(consumeRoutes(gateway))
     .use(placementRoutes(gateway))
@@ -65,6 +73,8 @@ export function createApi(
     .use(userRoutes(gateway))
     .use(clusterRoutes(gateway))
     .use(restoreRoutes(gateway))
+    .use(registryRoutes(gateway, registryPrefix))
+    .use(serdeRoutes(gateway))
     .use(rpcRoutes(gateway))
     .use(metricsGuard(gateway).use(monitoringRoutes(monitoring)))
     .use(documentationRoutes(gateway.version));
@@ -80,4 +90,20 @@ export function createApi(
     app.all(path, reject, { parse: "none", detail: { hide: true } });
   }
   return app satisfies EveryRouteHasRule<(typeof app)["~Routes"]>;
+}
+
+/** Only the schema registry, at the root path, for `server.registry_addr`. */
+export function createRegistryApi(
+  gateway: Gateway,
+  admit: (request: Request) => void,
+  sasl: SaslOptions | null,
+) {
+  const respond = (error: unknown): Response => registryErrorResponse(error, gateway.log);
+  return new Elysia({ normalize: false })
+    .onRequest(({ request }) => {
+      admit(request);
+    })
+    .use(authentication(sasl, respond, () => false))
+    .onError(({ error }) => respond(error))
+    .use(registryRoutes(gateway, ""));
 }

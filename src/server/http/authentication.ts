@@ -33,16 +33,23 @@ export function identityOf(request: Request): Identity {
   throw new Problem("not-found", "no route matches this path. See /docs for the API reference.");
 }
 
-/** A plugin that authenticates every request before it is routed or its body is read. */
-export function authentication(options: SaslOptions | null) {
+/**
+ * A plugin that authenticates every request before it is routed or its body is read. `respond` formats
+ * a rejection.
+ */
+export function authentication(
+  options: SaslOptions | null,
+  respond = (problem: Problem, path: string): Response => problem.response(path),
+  isPublic = isPublicPath,
+) {
   const plugin = new Elysia();
   if (options === null) return plugin;
   return plugin.onRequest(async ({ request, server }) => {
     const path = URL.parse(request.url, "http://localhost")?.pathname ?? "";
-    if (isPublicPath(path)) return void identities.set(request, null);
+    if (isPublic(path)) return void identities.set(request, null);
     const address = server?.requestIP(request)?.address ?? "";
     const result = await authenticate(options, request.headers, address);
-    return result instanceof Problem ? result.response(path) : void identities.set(request, result);
+    return result instanceof Problem ? respond(result, path) : void identities.set(request, result);
   });
 }
 

@@ -9,6 +9,7 @@ import {
 } from "@sinclair/typebox/compiler";
 import { NotFoundError, ParseError, ValidationError } from "elysia";
 import { nearest } from "../../base/suggestion.ts";
+import { RegistryError } from "../../registry/contract.ts";
 import { Problem } from "../gateway/problems.ts";
 import type { Log } from "../observability/log.ts";
 
@@ -19,6 +20,14 @@ const errorsExaminedMax = 100;
 export function toProblem(error: unknown, log: Log): Problem {
   if (error instanceof Problem) return error;
   if (error instanceof ParseError) return toProblem(error.cause, log);
+  if (error instanceof RegistryError) {
+    if (error.status >= 500) return new Problem("busy", error.message);
+    const remedy = "GET /registry/schemas lists the registered schemas.";
+    return new Problem(
+      error.status === 404 ? "not-found" : "validation",
+      `${error.message} ${remedy}`,
+    );
+  }
   if (error instanceof NotFoundError)
     return new Problem("not-found", "no route matches this path. See /docs for the API reference.");
   if (error instanceof ValidationError && error.type !== "response") {

@@ -31,10 +31,14 @@ export function parseJson(bytes: Uint8Array, depth = scanner.reset(bytes).measur
 }
 
 /** The `parse` hook for routes with a JSON body. Elysia's own parser has no limits. */
-export function jsonParser(bodies: BodyBudget) {
+export function jsonParser(
+  bodies: BodyBudget,
+  mediaTypes: readonly string[] = [MediaType.json],
+  bytesMax = jsonBytesMax,
+) {
   return async ({ request }: { readonly request: Request }): Promise<unknown> => {
-    requireContentType(request, [MediaType.json]);
-    const body = await withBody(bodies, request, jsonBytesMax, (bytes) => parseJson(bytes));
+    requireContentType(request, mediaTypes);
+    const body = await withBody(bodies, request, bytesMax, (bytes) => parseJson(bytes));
     // Elysia pretty-prints an invalid body into its error, on the data thread.
     if (countValues(body) <= jsonValuesMax) return body;
     throw new Problem(

@@ -6,7 +6,7 @@ import { formatAddress } from "../../base/address.ts";
 import type { ServerTls } from "../config/certificates.ts";
 import type { Gateway } from "../gateway/gateway.ts";
 import { shuttingDown } from "../gateway/problems.ts";
-import { createApi } from "./api.ts";
+import { createApi, createRegistryApi } from "./api.ts";
 import { OriginCheck } from "./origin_check.ts";
 import type { Monitoring } from "./routes/monitoring.ts";
 import { rawMessages } from "./routes/websocket.ts";
@@ -18,6 +18,7 @@ export interface HttpListenerOptions {
   /** Host names accepted besides `localhost` and IP addresses. Null accepts any name. */
   readonly allowedHosts: readonly string[] | null;
   readonly http2: boolean;
+  readonly isRegistry: boolean;
   readonly gateway: Gateway;
   /** A streaming produce is closed after this long without client activity. */
   readonly idleMsMax: number;
@@ -55,7 +56,11 @@ export class HttpListener {
       if (this.#isDraining) throw shuttingDown();
       origins.check(request);
     };
-    const { server } = createApi(gateway, monitoring, admit, this.#options.sasl).listen({
+    const { isRegistry, sasl } = this.#options;
+    const app = isRegistry
+      ? createRegistryApi(gateway, admit, sasl)
+      : createApi(gateway, monitoring, admit, sasl);
+    const { server } = app.listen({
       hostname,
       port,
       http2,

@@ -7,6 +7,7 @@ import { type Static, type TSchema, Type } from "@sinclair/typebox";
 import { JsonScanner } from "../../base/json_scanner.ts";
 import { jsonHeadersMax, jsonRecordsMax } from "../../base/limits.ts";
 import type { NewRecord, RecordHeader } from "../../wire/records.ts";
+import type { RecordPart } from "../../wire/schema_ids.ts";
 import { timeOf } from "../gateway/positions.ts";
 import { Problem } from "../gateway/problems.ts";
 import { validator } from "./errors.ts";
@@ -76,28 +77,35 @@ const validateList = validator(recordListSchema(Type.Unknown()));
 const recordScanner = new JsonScanner(["key", "value"]);
 const listScanner = new JsonScanner(["records"]);
 const encoder = new TextEncoder();
+const noParts: readonly RecordPart[] = [];
 const backslash = 0x5c;
 
 /** Parses one record or `{ records }`, and throws a problem if any record is invalid. */
-export function parseJsonRecords(body: Uint8Array, nowMs: number): readonly IncomingRecord[] {
+export function parseJsonRecords(
+  body: Uint8Array,
+  nowMs: number,
+  quoted = noParts,
+): readonly IncomingRecord[] {
   const fields = listScanner.reset(body).readFields();
   const list = fields?.[0];
-  if (fields !== null && list === undefined) return [parseJsonRecord(body, nowMs)];
+  if (fields !== null && list === undefined)
+    return [parseJsonRecord(body, nowMs, undefined, quoted)];
   const parsed = parseJson(body);
   checkRecordList(parsed);
   validateList(parsed, "the body");
   const elements = listScanner.reset(list ?? body).readElements();
-  return elements.map((bytes, i) => parseJsonRecord(bytes, nowMs, `record ${i}`));
+  return elements.map((bytes, i) => parseJsonRecord(bytes, nowMs, `record ${i}`, quoted));
 }
 
 /**
  * The returned key and value may be views of `bytes`. `nowMs` is the default timestamp, and `subject`
- * names the record in error messages.
+ * names the record in error messages. A string keeps its quotes in the `quoted` parts.
  */
 export function parseJsonRecord(
   bytes: Uint8Array,
   nowMs: number,
   subject = "the record",
+  quoted = noParts,
 ): IncomingRecord {
   const raw = recordScanner.reset(bytes).readFields();
   const record = validateRecord(
@@ -114,8 +122,8 @@ export function parseJsonRecord(
     throw new Problem("validation", detail, { pointer: "/key" });
   }
   return {
-    key: toBytes(key, keyBase64, raw?.[0]),
-    value: toBytes(value, valueBase64, raw?.[1]),
+    key: toBytes(key, keyBase64, raw?.[0], quoted.includes("key")),
+    value: toBytes(value, valueBase64, raw?.[1], quoted.includes("value")),
     headers: parseHeaders(record, subject),
     timestamp: parseTimestamp(record.timestamp, subject) ?? nowMs,
     partition: record.partition ?? null,
@@ -123,10 +131,15 @@ export function parseJsonRecord(
 }
 
 /** `raw` is the JSON source text of `value`. */
-function toBytes(value: unknown, base64?: string, raw?: Uint8Array): Uint8Array | null {
+function toBytes(
+  value: unknown,
+  base64?: string,
+  raw?: Uint8Array,
+  isQuoted = false,
+): Uint8Array | null {
   if (value === undefined || value === null)
     return base64 === undefined ? null : Buffer.from(base64, "base64");
-  if (typeof value !== "string") return raw ?? null;
+  if (typeof value !== "string" || isQuoted) return raw ?? null;
   if (raw !== undefined && !raw.includes(backslash)) return raw.subarray(1, -1);
   return encoder.encode(checkWellFormed(value));
 }

@@ -7,6 +7,9 @@ import { type Static, Type } from "@sinclair/typebox";
 import { JsonScanner } from "../../base/json_scanner.ts";
 import { jsonDepthMax } from "../../base/limits.ts";
 import type { RecordHeader, StoredRecord } from "../../wire/records.ts";
+import type { RecordPart } from "../../wire/schema_ids.ts";
+import type { Session } from "../gateway/session.ts";
+import { type Decoded, decodeFramed } from "../registry/serde.ts";
 import { headerSchema } from "./record_json.ts";
 import {
   isoTime,
@@ -18,10 +21,10 @@ import {
 } from "./schemas.ts";
 
 const formatSchema = Type.Union(
-  [Type.Literal("auto"), Type.Literal("text"), Type.Literal("base64")],
+  [Type.Literal("auto"), Type.Literal("text"), Type.Literal("base64"), Type.Literal("schema")],
   {
     description:
-      "Use auto (default) to embed JSON as JSON, text for a string, or base64 for raw bytes.",
+      "Use auto (default) to embed JSON as JSON, text for a string, base64 for raw bytes, or schema to decode with the schema registry where possible.",
   },
 );
 export const formatQuery = strictObject({
@@ -38,20 +41,63 @@ export const recordViewSchema = Type.Object({
   keyBase64: Type.Optional(Type.String()),
   value: Type.Optional(Type.Unknown()),
   valueBase64: Type.Optional(Type.String()),
+  keySchemaId: Type.Optional(Type.Integer()),
+  keySchemaError: Type.Optional(Type.String()),
+  valueSchemaId: Type.Optional(Type.Integer()),
+  valueSchemaError: Type.Optional(Type.String({ description: "Why the value was not decoded." })),
   headers: Type.Optional(Type.Array(headerSchema)),
 });
 
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 const scanner = new JsonScanner();
 
+export type Page = (readonly [partition: number, record: StoredRecord])[];
+
+/** Renders each record, after decoding the keys or values whose format is `schema`. */
+export async function renderRecords(
+  session: Session,
+  page: Readonly<Page>,
+  formats: Formats,
+): Promise<string[]> {
+  const decode = async (part: RecordPart) =>
+    formats[`${part}Format`] === "schema"
+      ? decodeFramed(
+          session,
+          page.map(([, record]) => record[part]),
+        )
+      : [];
+  const [keys, values] = [await decode("key"), await decode("value")];
+  return page.map(([partition, record], i) =>
+    renderRecord(partition, record, formats, keys[i], values[i]),
+  );
+}
+
 /** Returns a single line of JSON that matches `recordViewSchema`. */
-export function renderRecord(partition: number, record: StoredRecord, formats: Formats): string {
+export function renderRecord(
+  partition: number,
+  record: StoredRecord,
+  formats: Formats,
+  decodedKey: Decoded = null,
+  decodedValue: Decoded = null,
+): string {
   const timestamp = JSON.stringify(isoTime(record.timestamp));
-  const key = renderField("key", record.key, formats.keyFormat ?? "auto");
-  const value = renderField("value", record.value, formats.valueFormat ?? "auto");
+  const key = renderPart("key", record.key, formats.keyFormat, decodedKey);
+  const value = renderPart("value", record.value, formats.valueFormat, decodedValue);
   const headers =
     record.headers.length === 0 ? "" : `,"headers":[${record.headers.map(renderHeader).join(",")}]`;
   return `{"partition":${partition},"offset":${record.offset},"timestamp":${timestamp},${key},${value}${headers}}`;
+}
+
+function renderPart(
+  part: RecordPart,
+  bytes: Uint8Array | null,
+  format: Formats["keyFormat"] = "auto",
+  decoded: Decoded,
+): string {
+  if (decoded === null) return renderField(part, bytes, format === "schema" ? "auto" : format);
+  const id = `"${part}SchemaId":${decoded.id}`;
+  if ("json" in decoded) return `"${part}":${decoded.json},${id}`;
+  return `${renderField(part, bytes, "base64")},${id},"${part}SchemaError":${JSON.stringify(decoded.error)}`;
 }
 
 function renderHeader({ key, value }: RecordHeader): string {

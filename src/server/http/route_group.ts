@@ -8,16 +8,20 @@ import { identityOf } from "./authentication.ts";
 
 /**
  * Gives each handler the caller's `session`, and `disableTimeout` for long polls and streams. `detail`
- * holds the OpenAPI fields common to the group.
+ * holds the OpenAPI fields common to the group. `ruleNameOf` maps a route to its path in route_rules.ts.
  */
-export function routeGroup(gateway: Gateway, detail: DocumentDecoration) {
+export function routeGroup(
+  gateway: Gateway,
+  detail: DocumentDecoration,
+  ruleNameOf = (route: string): string => route,
+) {
   return new Elysia({ detail })
     .derive(({ request, server }) => ({
       session: sessionOf(gateway, request, server?.requestIP(request)?.address ?? ""),
       disableTimeout: (): void => server?.timeout(request, 0),
     }))
     .onTransform(({ session, request, route, params }) =>
-      checkRoute(session, request.method, route, params),
+      checkRoute(session, request.method, ruleNameOf(route), params),
     );
 }
 

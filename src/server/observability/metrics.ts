@@ -12,6 +12,7 @@ import { ReplicaStates } from "../../core/metadata/metadata.ts";
 import { LoopStat } from "./event_loop_monitor.ts";
 import type { ResponseErrors } from "./response_errors.ts";
 import type { RemoteWorkerStats } from "../remote/remote_worker.ts";
+import type { NodeRegistry } from "../registry/node_registry.ts";
 
 export interface MetricSources {
   readonly version: string;
@@ -32,6 +33,8 @@ export interface MetricSources {
   /** Unix seconds, by use: "client" or "peer". */
   readonly certificateExpiries: () => ReadonlyMap<string, number>;
   readonly remoteStats?: () => RemoteWorkerStats | undefined;
+  /** Undefined until the schema registry is first used. */
+  readonly schemaRegistry?: () => NodeRegistry | undefined;
   readonly connections: () => number;
   readonly loopStats: Readonly<Record<"data" | "control", Float64Array>>;
 }
@@ -78,6 +81,7 @@ export function createRegistry(sources: MetricSources): Registry {
     remoteMetrics,
     stableOffsetMetrics,
     groupMetrics,
+    schemaMetrics,
     processMetrics,
   ])
     for (const metric of group(sources)) registry.registerMetric(metric);
@@ -103,6 +107,45 @@ function accessMetrics({ broker, audit, quotas }: MetricSources): Metric[] {
       "Requests and connections that exceeded a quota.",
       () => quotas.violations,
       "quota",
+    ),
+  ];
+}
+
+function schemaMetrics({ schemaRegistry }: MetricSources): Metric[] {
+  const read = (value: (registry: NodeRegistry) => number) => () => {
+    const registry = schemaRegistry?.();
+    return registry === undefined ? 0 : value(registry);
+  };
+  return [
+    gauge(
+      "registry_schemas",
+      "Schemas that this node has loaded.",
+      read(({ store }) => store.state.counts.schemas),
+    ),
+    gauge(
+      "registry_subjects",
+      "Subjects that this node has loaded.",
+      read(({ store }) => store.state.counts.subjects),
+    ),
+    counter(
+      "registry_writes_total",
+      "Registry changes made through this node.",
+      read(({ store }) => store.counts.writes),
+    ),
+    counter(
+      "registry_write_retries_total",
+      "Registry changes retried, usually because another node wrote first.",
+      read(({ store }) => store.counts.conflicts),
+    ),
+    counter(
+      "registry_skipped_records_total",
+      "Malformed or unsupported records in _schemas.",
+      read(({ store }) => store.counts.skippedRecords),
+    ),
+    counter(
+      "registry_worker_terminations_total",
+      "Schema tasks that exceeded the time or memory limit.",
+      read(({ worker }) => worker.terminations),
     ),
   ];
 }

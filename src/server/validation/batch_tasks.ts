@@ -10,6 +10,7 @@ import { batchCodec, batchHeaderBytes, RecordCursor, replaceRecords } from "../.
 import { type RecordRules, validateRecords } from "../../wire/record_validation.ts";
 import { findRecord } from "../../wire/records.ts";
 import { isRejected } from "../../wire/rejection.ts";
+import { collectSchemaIds, type SchemaIds } from "../../wire/schema_ids.ts";
 import { compressRecords, type DecompressError, decompressRecords } from "./compression.ts";
 
 /** Validates a produced batch and converts it to `codec`. */
@@ -25,6 +26,7 @@ export interface ValidateTask {
   readonly level: number;
   /** Size limit of the converted batch. */
   readonly bytesMax: number;
+  readonly collectsSchemaIds?: boolean;
 }
 
 /** Reduces a stored batch to its header and the offset and timestamp that `findRecord` selects. */
@@ -53,6 +55,7 @@ interface Outputs {
     readonly rejection: BatchRejection | null;
     /** Null if the batch is stored as it was sent. */
     readonly converted: Uint8Array | null;
+    readonly schemaIds: SchemaIds | null;
   };
   readonly lookup: { readonly batch: Uint8Array };
   readonly page: { readonly batch: Uint8Array; readonly hasMore: boolean };
@@ -81,7 +84,15 @@ function validate(task: ValidateTask, records: Uint8Array): TaskResult<ValidateT
   const { batch, summary, codec, bytesMax } = task;
   summarizeRecords(batch, records, summary);
   const rejection = validateRecords(batch, summary, 0, task.rules, task.now, records);
-  const result = { summary, rejection, converted: null, decompressedBytes: records.length };
+  const schemaIds =
+    task.collectsSchemaIds && rejection === null ? collectSchemaIds(batch, records) : null;
+  const result = {
+    summary,
+    rejection,
+    schemaIds,
+    converted: null,
+    decompressedBytes: records.length,
+  };
   if (rejection !== null || codec === batchCodec(batch)) return result;
   const section = compressRecords(records, codec, task.level);
   const bytes = batchHeaderBytes + section.length;

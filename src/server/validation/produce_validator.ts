@@ -23,10 +23,12 @@ import {
   requestBytesMax,
 } from "../../base/limits.ts";
 import type { Call } from "../../base/node_contract.ts";
-import type { ClusterImage } from "../../core/metadata/metadata.ts";
+import type { ClusterImage, Topic } from "../../core/metadata/metadata.ts";
 import { nativeCrc32c, summarizeBatch } from "../../storage/storage.ts";
 import { batchCodec, stampMaxTimestamp } from "../../wire/batch.ts";
+import type { SchemaIds } from "../../wire/schema_ids.ts";
 import type { TaskResult, ValidateTask } from "./batch_tasks.ts";
+import { checkSchemaIds, recheckSchemaIds, type SchemaSource } from "./schema_validation.ts";
 import { runOnWorker, tryInline } from "./task_scheduler.ts";
 
 export interface ValidatorHost {
@@ -41,12 +43,15 @@ export interface ValidatorHost {
 interface Entry {
   /** Part of the request; `records` is replaced by a copy or by the converted batch. */
   readonly partition: { records: Uint8Array | null };
+  readonly topic: Topic;
   readonly slot: number;
   /** Start of its summary. */
   readonly at: number;
   batch: Uint8Array;
   /** Null if no decompression or conversion is pending. */
   task: ValidateTask | null;
+  /** Null unless the topic validates schemas. */
+  schemaIds: SchemaIds | null;
 }
 
 type ValidationResults = Map<number, BatchRejection | null>;
@@ -80,6 +85,8 @@ const rejections = {
 export class ProduceValidator {
   /** Replaced by tests that have no event loop. */
   tryInline: (task: ValidateTask) => TaskResult<ValidateTask> | null = tryInline;
+  /** Set during startup. */
+  schemas: SchemaSource | null = null;
   readonly #host: ValidatorHost;
   /** Reused by every request that is not deferred. */
   #summaries = new Float64Array(32 * summaryStride);
@@ -105,7 +112,8 @@ export class ProduceValidator {
     for (const entry of entries) {
       const result = entry.task === null ? null : this.tryInline(entry.task);
       if (result !== null) applyResult(entry, result, this.#summaries, validationResults);
-      isDeferred ||= entry.task !== null || this.#tails.has(entry.slot);
+      isDeferred ||=
+        entry.task !== null || this.#tails.has(entry.slot) || this.#hasUnknownSchemaId(entry);
     }
     if (!isDeferred)
       return this.#submit({ ...call, summaries: this.#summaries, validationResults }, entries);
@@ -140,19 +148,36 @@ export class ProduceValidator {
           validationResults.set(at, rejections.denied);
           continue;
         }
-        const entry: Entry = { partition, slot, at, batch, task: null };
+        const entry: Entry = { partition, topic, slot, at, batch, task: null, schemaIds: null };
         entries.push(entry);
         const { configs: rules, maxMessageBytes: bytesMax } = topic;
         // The broker rejects these by their summary alone.
         if (this.#summaries[at + BatchSummary.errors] !== 0 || batch.length > bytesMax) continue;
         const codec = rules.compressionCodec ?? batchCodec(batch);
-        if (codec === Codec.none && batchCodec(batch) === Codec.none) continue;
+        const collectsSchemaIds = rules.validatesKeySchema || rules.validatesValueSchema;
+        if (codec === Codec.none && batchCodec(batch) === Codec.none && !collectsSchemaIds)
+          continue;
         const summary = this.#summaries.slice(at, at + summaryStride);
         const level = topic.compressionLevel(codec);
-        entry.task = { kind: "validate", batch, summary, rules, now, codec, level, bytesMax };
+        entry.task = {
+          kind: "validate",
+          batch,
+          summary,
+          rules,
+          now,
+          codec,
+          level,
+          bytesMax,
+          collectsSchemaIds,
+        };
       }
     }
     return entries;
+  }
+
+  #hasUnknownSchemaId(entry: Entry): entry is Entry & { schemaIds: SchemaIds } {
+    const { topic, schemaIds } = entry;
+    return schemaIds !== null && checkSchemaIds(topic, schemaIds, this.schemas?.cached()) !== null;
   }
 
   async #defer(
@@ -192,6 +217,15 @@ export class ProduceValidator {
       bytes += entry.batch.length - batch.length;
       this.#deferredBytes += entry.batch.length - batch.length;
     }
+
+    // The schema may have just been registered through another node.
+    const rechecks = entries
+      .filter((entry) => this.#hasUnknownSchemaId(entry))
+      .map(async ({ topic, schemaIds, at }) => {
+        const rejection = await recheckSchemaIds(topic, schemaIds, this.schemas);
+        if (rejection !== null) validationResults.set(at, rejection);
+      });
+    if (rechecks.length > 0) await Promise.all(rechecks);
 
     this.#host.whenWritable(bytes, () => {
       this.#deferredBytes -= bytes;
@@ -238,5 +272,6 @@ function applyResult(
   );
   if (typeof result === "string") return;
   summaries.set(result.summary, entry.at);
+  entry.schemaIds = result.schemaIds;
   entry.batch = result.converted ?? entry.batch;
 }

@@ -55,7 +55,7 @@ function brokerValuesOf(spec: ConfigSpec): readonly string[] {
 
 function entriesOf(specs: readonly ConfigSpec[], values = valuesOf): fc.Arbitrary<Entry> {
   const entries = specs
-    .filter(({ name }) => !name.startsWith("pyralog."))
+    .filter(({ name }) => !/^(pyralog|confluent)\./.test(name))
     .map((spec) => fc.constantFrom(...values(spec)).map((value) => ({ name: spec.name, value })));
   const odd = fc.constantFrom(
     { name: "no.such.config", value: "1" },

@@ -146,6 +146,7 @@ export const apiRules: Rules = {
   DescribeEpoch: describeTopics,
   DescribeNodes: onCluster("Describe"),
   DescribeFeatures: onCluster("Describe"),
+  SyncMetadata: onCluster("Describe"),
   AlterNode: alterCluster,
   LocateObject: describeTopics,
   RestoreCluster: alterCluster,

@@ -292,7 +292,12 @@ function planPartition(
   const slot = topic.slots[result.index] as Slot | undefined; // proof: a slot of the image
   if (slot === undefined) return reject(result, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, null);
   const replicationFactor = broker.image.placementOf(slot).table.width;
-  if (!validateRequest(pending, topic, replicationFactor, result, records, summaries, at)) return;
+  if (!validateRequest(pending, topic, replicationFactor, result, records, summaries, at)) {
+    // Only an unavailable schema registry makes validation fail with a retriable error.
+    if (result.errorCode === ErrorCode.NOT_ENOUGH_REPLICAS)
+      reserveSequenceOf(broker, slot, summaries, at);
+    return;
+  }
   if (records === null) return;
   if (!validateBatch(broker, pending, topic, result, records, summaries, at)) return;
   if (!broker.partitions.isLeader(slot)) {

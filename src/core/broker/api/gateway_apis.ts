@@ -61,6 +61,11 @@ export interface GatewayApis {
   /** Null: a restore is already running. */
   RestoreCluster: { request: RestoreOptions; response: RestoreStatus | null };
   DescribeRestore: { request: Record<string, never>; response: RestoreStatus };
+  /** Responds once this node has applied all committed metadata, or fails without a controller. */
+  SyncMetadata: {
+    request: Record<string, never>;
+    response: { isCurrent: boolean; clusterId: string; restoreCount: number };
+  };
   AlterNode: {
     request: Extract<Command, { kind: "drain" | "undrain" | "unregister" }>;
     response: CommandResult;
@@ -126,6 +131,12 @@ const handlers: {
   },
   DescribeRestore(broker, call) {
     broker.reply(call, broker.partitions.remote.restore.status);
+  },
+  SyncMetadata(broker, call) {
+    broker.metadataBarrier.wait((isCurrent) => {
+      const { clusterId, restoreCount } = broker.image;
+      broker.reply(call, { isCurrent, clusterId, restoreCount });
+    });
   },
   AlterNode(broker, call) {
     broker.propose(call.request, ({ result }) => broker.reply(call, result));

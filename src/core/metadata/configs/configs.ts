@@ -87,6 +87,8 @@ export interface TopicConfigs {
   readonly segmentMs: number;
   readonly timestampAfterMaxMs: number;
   readonly timestampBeforeMaxMs: number;
+  readonly validatesKeySchema: boolean;
+  readonly validatesValueSchema: boolean;
 }
 
 type Draft = { -readonly [K in keyof TopicConfigs]: TopicConfigs[K] };
@@ -99,6 +101,14 @@ const parsers: ReadonlyMap<string, (draft: Draft, text: string) => void> = new M
   ["compression.gzip.level", (draft, text) => (draft.gzipLevel = numberOf(text))],
   ["compression.lz4.level", (draft, text) => (draft.lz4Level = numberOf(text))],
   ["compression.zstd.level", (draft, text) => (draft.zstdLevel = numberOf(text))],
+  [
+    "confluent.key.schema.validation",
+    (draft, text) => (draft.validatesKeySchema = text.trim().toLowerCase() === "true"),
+  ],
+  [
+    "confluent.value.schema.validation",
+    (draft, text) => (draft.validatesValueSchema = text.trim().toLowerCase() === "true"),
+  ],
   ["delete.retention.ms", (draft, text) => (draft.deleteRetentionMs = numberOf(text))],
   ["max.compaction.lag.ms", (draft, text) => (draft.maxCompactionLagMs = numberOf(text))],
   [
@@ -176,6 +186,8 @@ const blank: TopicConfigs = {
   segmentMs: 0,
   timestampAfterMaxMs: 0,
   timestampBeforeMaxMs: 0,
+  validatesKeySchema: false,
+  validatesValueSchema: false,
 };
 
 function parseOnto(base: TopicConfigs, values: Iterable<readonly [string, string]>): TopicConfigs {

@@ -87,6 +87,22 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "Level at which the broker compresses to zstd.",
   ),
   setting(
+    "confluent.key.schema.validation",
+    "boolean",
+    "false",
+    any,
+    [],
+    "Reject a key whose schema ID is not registered under the subject TOPIC-key.",
+  ),
+  setting(
+    "confluent.value.schema.validation",
+    "boolean",
+    "false",
+    any,
+    [],
+    "Reject a value whose schema ID is not registered under the subject TOPIC-value.",
+  ),
+  setting(
     "delete.retention.ms",
     "long",
     "86400000",

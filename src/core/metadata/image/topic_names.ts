@@ -36,3 +36,6 @@ const internalTopics: ReadonlySet<string> = new Set([
 export function isInternalTopic(name: string): boolean {
   return internalTopics.has(name);
 }
+
+/** The schema registry's log. As in Confluent Platform, clients can create, read and write it. */
+export const schemasTopic = "_schemas";

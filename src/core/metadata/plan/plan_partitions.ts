@@ -37,6 +37,7 @@ import { placementOf, PlacementListBuilder } from "../placement/placement_table.
 import { hasRecords } from "../image/replica_states.ts";
 import { rulesOf, type Topic } from "../image/topics.ts";
 import { success, type Plan, errorResult } from "./plan_result.ts";
+import { schemasTopic } from "../image/topic_names.ts";
 
 type CommandOf<K extends Command["kind"]> = Extract<Command, { kind: K }>;
 
@@ -354,7 +355,7 @@ export function expandInternalTopics(
   const placed: PartitionName[] = [];
   const changes = new PartitionChanges();
   for (const topic of image.topics()) {
-    if (!topic.internal) continue;
+    if (!topic.internal && topic.name !== schemasTopic) continue;
     const replicas = internalTopicLayout(image.configs, topic.name).replicationFactor;
     if (topic.replicationFactor >= replicas || active.length < replicas) continue;
     for (const [i, each] of topic.slots.entries()) {

@@ -10,7 +10,7 @@ import { Problem } from "../../gateway/problems.ts";
 import { partitionOf, type Session } from "../../gateway/session.ts";
 import { MediaType, negotiate } from "../media_types.ts";
 import { encodeMsgpackPage } from "../msgpack.ts";
-import { formatQuery, recordViewSchema, renderRecord } from "../record_view.ts";
+import { formatQuery, type Page, recordViewSchema, renderRecords } from "../record_view.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   emptyResponse,
@@ -76,8 +76,6 @@ const recordPageSchema = Type.Object({
   next: Type.String({ description: "Pass this as `from` to continue." }),
 });
 
-type Page = (readonly [partition: number, record: StoredRecord])[];
-
 /** Polls once and then stops the poll. A client disconnect cancels the wait. */
 export async function fetchPage(
   poll: Poll,
@@ -99,18 +97,19 @@ export async function fetchPage(
   }
 }
 
-function renderPage(
+async function renderPage(
+  session: Session,
   page: Page,
   next: string,
   mediaType: string,
   query: Static<typeof consumeQuery>,
-): BodyInit {
+): Promise<BodyInit> {
   if (mediaType === msgpack || mediaType === msgpackAlias) return encodeMsgpackPage(page, next);
   if (mediaType === binary) {
     const delimiter = Buffer.from(query.delimiter ?? "\n");
     return Buffer.concat(page.flatMap(([, { value }]) => [value ?? new Uint8Array(0), delimiter]));
   }
-  const records = page.map(([partition, record]) => renderRecord(partition, record, query));
+  const records = await renderRecords(session, page, query);
   if (mediaType === ndjson) return records.map((record) => `${record}\n`).join("");
   return `{"records":[${records.join(",")}],"next":"${next}"}`;
 }
@@ -156,7 +155,7 @@ async function getRecord(
   const body =
     mediaType === binary
       ? new Uint8Array(record.value ?? [])
-      : renderRecord(partition, record, formats);
+      : (await renderRecords(session, [[partition, record]], formats)).join();
   return new Response(body, { headers: { ...headers, "content-type": mediaType } });
 }
 
@@ -188,10 +187,10 @@ export function consumeRoutes(gateway: Gateway) {
         const poll = new Poll(session, topic, positions, maxBytes, clamp, query.isolation);
         const waitMs = Number.parseInt(wait, 10) * (wait.endsWith("ms") ? 1 : 1000);
         if (isStream || waitMs > 0) disableTimeout();
-        if (isStream) return streamEvents(gateway, poll, query, query.partition === undefined);
+        if (isStream) return streamEvents(session, poll, query, query.partition === undefined);
         const page = await fetchPage(poll, request, limit, waitMs);
         const next = formatPositions(positions);
-        return new Response(renderPage(page, next, mediaType, query), {
+        return new Response(await renderPage(session, page, next, mediaType, query), {
           headers: { "pyralog-next": next, "content-type": mediaType, vary: "accept" },
         });
       },

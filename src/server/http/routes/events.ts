@@ -2,22 +2,23 @@
 // partition, so a client that reconnects with Last-Event-ID sees no gaps and no duplicates.
 
 import { eventPingMs, httpRecordsMax, httpStreamsMax } from "../../../base/limits.ts";
-import type { Gateway } from "../../gateway/gateway.ts";
 import { type Poll, formatPositions } from "../../gateway/poll.ts";
 import { busy } from "../../gateway/problems.ts";
+import type { Session } from "../../gateway/session.ts";
 import { toProblem } from "../errors.ts";
 import { MediaType } from "../media_types.ts";
-import { type Formats, renderRecord } from "../record_view.ts";
+import { type Formats, type Page, renderRecords } from "../record_view.ts";
 
 const encoder = new TextEncoder();
 
 /** Takes ownership of `poll`. With `isWholeTopic`, partitions added later are included. */
 export function streamEvents(
-  gateway: Gateway,
+  session: Session,
   poll: Poll,
   formats: Formats,
   isWholeTopic: boolean,
 ): Response {
+  const { gateway } = session;
   // No idle timeout: pings detect a disconnected client.
   const stream = { end: () => poll.stop(), lastActive: null, expire: () => poll.stop() };
   const close = (): void => {
@@ -29,8 +30,8 @@ export function streamEvents(
     throw busy();
   }
   gateway.streams.add(stream);
-  const event = (name: string, data: string) =>
-    `event: ${name}\nid: ${formatPositions(poll.positions)}\ndata: ${data}\n\n`;
+  const event = (name: string, data: string, id = formatPositions(poll.positions)) =>
+    `event: ${name}\nid: ${id}\ndata: ${data}\n\n`;
   const body = new ReadableStream({
     // Lets a client resume even if it disconnects before the first record.
     start: (controller) => controller.enqueue(encoder.encode(event("position", "{}"))),
@@ -38,9 +39,18 @@ export function streamEvents(
       let text = "";
       try {
         if (isWholeTopic) poll.addNewPartitions();
-        await poll.next(httpRecordsMax, eventPingMs, (partition, record) => {
-          text += event("record", renderRecord(partition, record, formats));
-        });
+        const page: Page = [];
+        const ids: string[] = [];
+        try {
+          await poll.next(httpRecordsMax, eventPingMs, (partition, record) => {
+            page.push([partition, record]);
+            ids.push(formatPositions(poll.positions));
+          });
+        } finally {
+          // The records before a corrupt batch are still delivered.
+          const records = await renderRecords(session, page, formats);
+          text = records.map((record, i) => event("record", record, ids[i])).join("");
+        }
       } catch (error) {
         close();
         const problem = toProblem(error, gateway.log);

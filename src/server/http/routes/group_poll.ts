@@ -15,7 +15,7 @@ import { busy } from "../../gateway/problems.ts";
 import type { Session } from "../../gateway/session.ts";
 import { jsonParser } from "../json.ts";
 import { MediaType } from "../media_types.ts";
-import { formatQuery, recordViewSchema, renderRecord } from "../record_view.ts";
+import { formatQuery, recordViewSchema, renderRecords } from "../record_view.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   bodyErrors,
@@ -98,9 +98,7 @@ export function groupPollRoutes(gateway: Gateway) {
         const delivery = await member.poll(session, { ...defaults, ...body }, request.signal);
         if (delivery === null) return Response.json({ records: [], lease: null, expiresAt: null });
         const { lease } = delivery;
-        const records = delivery.records.map(([partition, record]) =>
-          renderRecord(partition, record, query),
-        );
+        const records = await renderRecords(session, delivery.records, query);
         const text = `{"records":[${records.join(",")}],"lease":"${encodeLease(lease)}","expiresAt":"${isoTime(lease.expiresAt)}"}`;
         return new Response(text, { headers: { "content-type": MediaType.json } });
       },

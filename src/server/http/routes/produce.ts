@@ -16,6 +16,7 @@ import { timeOf } from "../../gateway/positions.ts";
 import { Problem } from "../../gateway/problems.ts";
 import { type ProduceResults, sendRecords, RecordBatcher } from "../../gateway/record_batcher.ts";
 import { partitionOf, type Session } from "../../gateway/session.ts";
+import { encodeFramed } from "../../registry/serde.ts";
 import { withBody } from "../body.ts";
 import { Coalescer } from "../ingest/coalescer.ts";
 import { produceNdjson } from "../ingest/ndjson.ts";
@@ -56,6 +57,12 @@ const produceQuery = strictObject({
     }),
   ),
   key: Type.Optional(Type.String({ description: "The record key, if the body is a raw value." })),
+  keySubject: Type.Optional(
+    Type.String({ description: "Encode keys with this subject's latest schema." }),
+  ),
+  valueSubject: Type.Optional(
+    Type.String({ description: "Encode values with this subject's latest schema." }),
+  ),
   partition: Type.Optional(partitionSchema),
   timestamp: Type.Optional(
     Type.String({ description: "The RFC 3339 timestamp, if the body is a raw value." }),
@@ -112,6 +119,12 @@ export function produceRoutes(gateway: Gateway) {
       const topic = session.topic(params.topic);
       const acks = kafkaAcks[query.acks ?? "all"];
       const produce = { session, request, topic, query, mediaType, acks };
+      const hasSubject = (query.keySubject ?? query.valueSubject) !== undefined;
+      if (hasSubject && mediaType !== json)
+        throw new Problem(
+          "validation",
+          `keySubject and valueSubject do not apply to ${mediaType}. Send ${json}.`,
+        );
       if (mediaType === binary || mediaType === text)
         return withBody(gateway.bodies, request, topic.maxMessageBytes, (bytes) =>
           produceValue(produce, bytes),
@@ -123,7 +136,7 @@ export function produceRoutes(gateway: Gateway) {
         );
       if (mediaType !== ndjson && mediaType !== batch)
         return withBody(gateway.bodies, request, jsonBytesMax, (bytes) =>
-          produceDocument(produce, bytes, coalescer),
+          hasSubject ? produceEncoded(produce, bytes) : produceDocument(produce, bytes, coalescer),
         );
       rejectConditions(request, `${mediaType} bodies`);
       if (mediaType === batch)
@@ -186,8 +199,26 @@ async function produceDocument(
   return offsetsResponse([metadataAt(results, index)]);
 }
 
-/** Conditions apply to a whole batch, and a compacted topic rejects a whole batch for one missing key. */
+/** A JSON body whose keys or values are encoded with a registered schema. */
+async function produceEncoded(produce: Produce, body: Uint8Array): Promise<Response> {
+  const { session, query } = produce;
+  const parts = (["key", "value"] as const).filter((part) => query[`${part}Subject`] !== undefined);
+  let records = parseJsonRecords(body, session.gateway.wallMs(), parts);
+  for (const part of parts) {
+    const texts = records.map(({ [part]: bytes }) => bytes && Buffer.from(bytes).toString());
+    const { values } = await encodeFramed(
+      session,
+      { subject: query[`${part}Subject`] ?? "" },
+      texts,
+    );
+    records = records.map((record, i) => ({ ...record, [part]: values[i] }));
+  }
+  return produceRecords(produce, records, [body, query.keySubject ?? "", query.valueSubject ?? ""]);
+}
+
+/** Conditions apply to a whole batch, and one missing key or schema ID rejects a whole batch. */
 function canCoalesce({ topic, query, request: { headers } }: Produce): boolean {
+  if (topic.configs.validatesKeySchema || topic.configs.validatesValueSchema) return false;
   if (topic.compacts || query.acks !== undefined || query.partition !== undefined) return false;
   return !headers.has(keyHeader) && !headers.has(expectedHeader);
 }

@@ -1,0 +1,35 @@
+// Requests to the schema registry of the selected cluster.
+
+import { callApi, type ClusterTarget, findHttpAddress } from "../cluster.ts";
+import { CommandError, CommandExit } from "../command_error.ts";
+
+export type Call = <T>(method: string, path: string, body?: object) => Promise<T>;
+
+export async function connectRegistry(target: ClusterTarget, prefix = "/registry"): Promise<Call> {
+  const address = await findHttpAddress(target);
+  return (method, path, json) => callApi(target, address, prefix + path, { method, json });
+}
+
+/** Escapes each segment and skips undefined ones. */
+export function pathOf(...segments: readonly (string | number | undefined)[]): string {
+  return segments
+    .map((each) => (each === undefined ? "" : `/${encodeURIComponent(each)}`))
+    .join("");
+}
+
+export async function ignoreNotFound<T>(request: Promise<T>): Promise<T | null> {
+  try {
+    return await request;
+  } catch (error) {
+    if (error instanceof CommandError && error.code === CommandExit.notFound) return null;
+    throw error;
+  }
+}
+
+/** Parses SUBJECT or SUBJECT:VERSION. */
+export function parseSubjectVersion(text: string): { subject: string; version?: number } {
+  const match = /:(\d+)$/.exec(text);
+  return match === null
+    ? { subject: text }
+    : { subject: text.slice(0, match.index), version: Number(match[1]) };
+}

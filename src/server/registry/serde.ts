@@ -1,0 +1,96 @@
+// Converts keys and values between Confluent's framing and JSON, with one worker task per schema.
+
+import { latestVersion, RegistryError, registryLimits } from "../../registry/contract.ts";
+import {
+  frameWithSchemaId,
+  noSchemaId,
+  schemaHeaderBytes,
+  schemaIdOf,
+} from "../../wire/schema_ids.ts";
+import { Problem } from "../gateway/problems.ts";
+import type { Session } from "../gateway/session.ts";
+import { findReadable } from "./access.ts";
+import { loadRegistry } from "./loader.ts";
+
+/** Null if the bytes are not framed. */
+export type Decoded =
+  | { readonly id: number; readonly json: string }
+  | { readonly id: number; readonly error: string }
+  | null;
+
+/** Returns one result per input. An unknown ID or a malformed payload fails only its own entry. */
+export async function decodeFramed(
+  session: Session,
+  inputs: readonly (Uint8Array | null)[],
+): Promise<Decoded[]> {
+  const results: Decoded[] = inputs.map(() => null);
+  const entries = inputs.flatMap((bytes, index) => (bytes === null ? [] : [{ bytes, index }]));
+  const byId = Map.groupBy(entries, ({ bytes }) => schemaIdOf(bytes));
+  byId.delete(noSchemaId);
+  if (byId.size === 0) return results;
+  const registry = await loadRegistry(session.gateway);
+  const isCached = byId
+    .keys()
+    .every((id) => findReadable(session, registry.store.state, id) !== undefined);
+  const state = isCached ? registry.store.state : await registry.current();
+  let charsLeft: number = registryLimits.decodedBytesMax;
+  for (const [id, group] of byId) {
+    const version = findReadable(session, state, id);
+    try {
+      // A view would take its whole buffer to the worker.
+      const payloads = group.map(({ bytes }) => new Uint8Array(bytes.subarray(schemaHeaderBytes)));
+      const outcomes =
+        version === undefined
+          ? []
+          : await registry.run("decode", state.sourceOf(version), payloads, charsLeft);
+      for (const [i, { index }] of group.entries()) {
+        const outcome = outcomes[i] ?? { kind: "error", message: `schema ${id} not found` };
+        results[index] =
+          outcome.kind === "ok" ? { id, json: outcome.value } : { id, error: outcome.message };
+        if (outcome.kind === "ok") charsLeft -= outcome.value.length;
+      }
+    } catch (error) {
+      if (!(error instanceof RegistryError) || error.status >= 500) throw error;
+      for (const { index } of group) results[index] = { id, error: error.message };
+    }
+  }
+  return results;
+}
+
+export interface EncodeTarget {
+  readonly subject: string;
+  /** Default: the latest. */
+  readonly version?: number | undefined;
+  /** A Protobuf message. Default: the first. */
+  readonly message?: string | undefined;
+}
+
+/** Encodes JSON texts. Throws `invalid-record` with the `index` of the first that does not match. */
+export async function encodeFramed(
+  session: Session,
+  target: EncodeTarget,
+  texts: readonly (string | null)[],
+) {
+  const { subject, version: requested = latestVersion, message = null } = target;
+  session.authorize("Describe", "Subject", subject);
+  const registry = await loadRegistry(session.gateway);
+  const state = await registry.current();
+  const schema = state.requireVersion(subject, requested);
+  const { id, version } = schema;
+  const outcomes = (
+    await registry.run(
+      "encode",
+      state.sourceOf(schema),
+      texts.filter((text) => text !== null),
+      message,
+    )
+  ).values();
+  const values = texts.map((text, index) => {
+    const outcome = text === null ? undefined : outcomes.next().value;
+    if (outcome === undefined) return null;
+    if (outcome.kind === "ok") return frameWithSchemaId(id, outcome.value);
+    const detail = `a record does not match version ${version} of subject "${subject}": ${outcome.message}. Correct it and send it again.`;
+    throw new Problem("invalid-record", detail, { index });
+  });
+  return { id, version, values };
+}

@@ -1,0 +1,142 @@
+// The registry's log: the topic `_schemas`, which the first write creates. Requests go through the
+// gateway like those of any HTTP client, so they reach the leader wherever it is.
+
+import { ErrorCode } from "../../base/error_code.ts";
+import { none, offset, partitionIndex } from "../../base/ids.ts";
+import { schemasTopic, type Topic } from "../../core/metadata/metadata.ts";
+import { RegistryCode, RegistryError } from "../../registry/contract.ts";
+import type { LogRecord, LogSnapshot, SchemaLog } from "../../registry/registry.ts";
+import { buildBatch } from "../../wire/records.ts";
+import { Poll } from "../gateway/poll.ts";
+import { latest, offsetsAt } from "../gateway/positions.ts";
+import { Problem, problemOf } from "../gateway/problems.ts";
+import type { Session } from "../gateway/session.ts";
+
+const partition = partitionIndex(0);
+/** The data thread applies this much between two turns of the event loop. */
+const pageBytes = 256 * 1024;
+const topicConfigs = {
+  "cleanup.policy": "compact",
+  "max.message.bytes": "4194304",
+  "pyralog.copyset.strategy": "per_partition",
+  "pyralog.durability": "fsync",
+};
+const decoder = new TextDecoder();
+
+export class TopicLog implements SchemaLog {
+  readonly #session: Session;
+  #lastOpenMs = performance.now();
+  #gapCount = 0;
+
+  constructor(session: Session) {
+    this.#session = session;
+  }
+
+  async open(): Promise<LogSnapshot> {
+    // Stale metadata could hide the topic, or name a deposed leader.
+    const { isCurrent, ...lineage } = await this.#session.request("SyncMetadata", {});
+    if (!isCurrent)
+      throw problemOf(ErrorCode.LEADER_NOT_AVAILABLE, "the registry cannot reach the controller");
+    const topic = this.#session.findTopic(schemasTopic);
+    if (topic === undefined)
+      return {
+        identity: "",
+        lineage,
+        end: 0,
+        read: async () => ({ records: [], next: 0 }),
+        append: () => this.#create(),
+      };
+    const [end = 0] = await offsetsAt(this.#session, topic, latest);
+    // After a long gap, compaction may have removed tombstones that this node has not read.
+    if (performance.now() - this.#lastOpenMs > topic.configs.deleteRetentionMs) this.#gapCount += 1;
+    this.#lastOpenMs = performance.now();
+    return {
+      identity: `${topic.id}/${this.#gapCount}`,
+      lineage,
+      end,
+      read: (from) => this.#read(topic, from),
+      append: (records, expectedEnd) => this.#append(topic, records, expectedEnd),
+    };
+  }
+
+  reportSkipped(count: number): void {
+    const reason = `records in ${schemasTopic} are malformed or use an unsupported feature, such as contexts`;
+    this.#session.gateway.log.warn("registry-records-skipped", { count, reason });
+  }
+
+  /** Another node may create the topic and write first, so the caller has to plan again. */
+  async #create(): Promise<"conflict"> {
+    const configs = Object.entries(topicConfigs).map(([name, value]) => ({ name, value }));
+    const { topics } = await this.#session.request("CreateTopics", {
+      topics: [
+        { name: schemasTopic, numPartitions: 1, replicationFactor: -1, assignments: [], configs },
+      ],
+      timeoutMs: 30_000,
+      validateOnly: false,
+    });
+    for (const { errorCode, errorMessage } of topics)
+      if (errorCode !== ErrorCode.NONE && errorCode !== ErrorCode.TOPIC_ALREADY_EXISTS)
+        throw new RegistryError(
+          RegistryCode.storeFailed,
+          `The topic ${schemasTopic} cannot be created: ${errorMessage}`,
+        );
+    return "conflict";
+  }
+
+  async #read(topic: Topic, from: number): ReturnType<LogSnapshot["read"]> {
+    // A read from memory completes without yielding to other clients.
+    await new Promise(setImmediate);
+    const poll = new Poll(this.#session, topic, new Map([[partition, from]]), pageBytes, true);
+    const records: LogRecord[] = [];
+    try {
+      await poll.next(Number.MAX_SAFE_INTEGER, 1000, (_, { key, value }) =>
+        records.push({
+          key: decoder.decode(key ?? undefined),
+          value: value && decoder.decode(value),
+        }),
+      );
+    } finally {
+      poll.stop();
+    }
+    const next = poll.positions.get(partition) ?? from;
+    if (next > from) return { records, next };
+    throw problemOf(
+      ErrorCode.OFFSET_NOT_AVAILABLE,
+      `${schemasTopic} cannot be read at offset ${from}`,
+    );
+  }
+
+  async #append(
+    topic: Topic,
+    records: readonly LogRecord[],
+    expectedEnd: number | null,
+  ): ReturnType<LogSnapshot["append"]> {
+    if (topic.configs.deletes || topic.slots.length > 1)
+      throw new RegistryError(
+        RegistryCode.storeFailed,
+        `The topic ${schemasTopic} must have one partition and cleanup.policy=compact, or it would lose schemas. Correct it with "pyralog topic".`,
+      );
+    const timestamp = this.#session.gateway.wallMs();
+    const batch = buildBatch(
+      records.map(({ key, value }) => ({
+        key: Buffer.from(key),
+        value: value === null ? null : Buffer.from(value),
+        timestamp,
+      })),
+    );
+    try {
+      await this.#session.produce(
+        topic,
+        partition,
+        batch,
+        -1,
+        expectedEnd === null ? none : offset(expectedEnd),
+      );
+      return "committed";
+    } catch (error) {
+      if (error instanceof Problem && error.slug === "offset-mismatch") return "conflict";
+      if (error instanceof Problem && error.slug === "timed-out") return "unknown";
+      throw error;
+    }
+  }
+}

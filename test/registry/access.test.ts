@@ -1,0 +1,72 @@
+// Authentication and ACLs on the registry, through both of its ports.
+
+import { expect, test } from "bun:test";
+import { admin, basic, createUser, saslSettings } from "../harness/servers/secured.ts";
+import { Server } from "../harness/servers/server.ts";
+import { jsonType, send } from "../http/http.ts";
+import { baseOf, call } from "./http.ts";
+
+test("registry: a subject has the ACLs of its topic, and users need none on _schemas", async () => {
+  const server = await Server.start({
+    node: { ...saslSettings, "server.registry_addr": "127.0.0.1:0" },
+  });
+  try {
+    const base = baseOf(server);
+    const alice = { ...jsonType, ...basic(await createUser(server, "alice")) };
+    const acl = {
+      principal: "User:alice",
+      host: "*",
+      operation: "Write",
+      permission: "Allow",
+      resourceType: "Topic",
+      resourceName: "orders",
+      patternType: "Literal",
+    };
+    await send(`${base}/v1/acls`, "POST", { acls: [acl] }, { ...jsonType, ...basic(admin) });
+    await call(server, "POST /subjects/secret-value/versions", { schema: '"long"' }, basic(admin));
+    const schema = '"int"';
+    const references = [{ name: "s", subject: "secret-value", version: 1 }];
+    const steps: [string, string, unknown, object?][] = [
+      ["GET", "/", {}],
+      ["POST", "/subjects/orders-value/versions", { id: 2 }, { schema }],
+      ["GET", "/schemas/ids/2", { schema }],
+      ["GET", "/subjects", ["orders-value"]],
+      ["GET", "/schemas?subjectPrefix=secret", []],
+      ["GET", "/schemas/ids/1", 40301],
+      ["GET", "/subjects/secret-value/versions/1", 40301],
+      ["POST", "/subjects/orders-key/versions", 40301, { schema, references }],
+      ["POST", "/subjects/orders-key/versions", 40301, { schema, id: 9 }],
+      ["DELETE", "/subjects/orders-value", 40301],
+      ["PUT", "/config", 40301, { compatibility: "NONE" }],
+    ];
+    for (const url of [`${base}/registry`, /Registry\s+(\S+)/.exec(server.log())?.[1]]) {
+      expect((await send(`${url}/subjects`, "GET")).body.error_code).toBe(401);
+      for (const [method, path, expected, request] of steps) {
+        const { body } = await send(`${url}${path}`, method, request, alice);
+        expect([path, body.error_code ?? body]).toEqual([path, expected]);
+      }
+    }
+    const decoded = await send(
+      `${base}/v1/schemas/decode`,
+      "POST",
+      { values: ["AAAAAAEC", "AAAAAAIC"] },
+      alice,
+    );
+    expect(decoded.body.values).toEqual([
+      { id: 1, error: "schema 1 not found" },
+      { id: 2, json: "1" },
+    ]);
+    expect(
+      (
+        await send(
+          `${base}/v1/schemas/encode`,
+          "POST",
+          { subject: "secret-value", values: [] },
+          alice,
+        )
+      ).status,
+    ).toBe(403);
+  } finally {
+    await server.dispose();
+  }
+});

@@ -1,0 +1,320 @@
+// The Confluent API, record conversion, topic validation and the CLI, on one node.
+
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import { join } from "node:path";
+import { Client } from "../../src/client/client.ts";
+import { levels, schemaTypes } from "../../src/registry/contract.ts";
+import { frameWithSchemaId } from "../../src/wire/schema_ids.ts";
+import { cli } from "../harness/process/cli.ts";
+import { Server } from "../harness/servers/server.ts";
+import { get, send } from "../http/http.ts";
+import { baseOf, bodyOf, call, register } from "./http.ts";
+import { debeziumEnvelope, debeziumEvent, record, source } from "./sources.ts";
+
+let server: Server;
+let client: Client;
+
+beforeAll(async () => {
+  server = await Server.start({ node: { "server.registry_addr": "127.0.0.1:0" } });
+  client = new Client({ bootstrap: [server.address] });
+});
+
+afterAll(async () => {
+  await client.close();
+  await server.dispose();
+});
+
+const avro = (name: string, fields = {}) => source("AVRO", record(name, fields));
+const run = (node: Server, ...args: string[]) =>
+  cli([...args, "-b", node.address, "--http", baseOf(node)]);
+
+/** Each step is a route, the expected response or error code, and an optional body. */
+async function expectSteps(...steps: (readonly [string, unknown, object?])[]): Promise<void> {
+  for (const [route, expected, body] of steps) {
+    const response = await call(server, route, body);
+    expect([route, response.error_code ?? response]).toEqual([route, expected]);
+  }
+}
+
+test("registry: reads create no topic, and both ports serve the API", async () => {
+  await expectSteps(
+    ["GET ", {}],
+    ["POST /", {}],
+    ["GET /subjects", []],
+    ["GET /contexts", ["."]],
+    ["GET /config", { compatibilityLevel: "BACKWARD" }],
+    ["GET /mode", { mode: "READWRITE" }],
+    ["GET /schemas/ids/1", 40403],
+    ["GET /associations/resources/-/t", 404],
+    ["PATCH /config", 405],
+  );
+  expect((await client.admin.cluster()).topics).toEqual([]);
+  expect((await call(server, "GET /subjects", undefined, { accept: "text/html" })).error_code).toBe(
+    406,
+  );
+  const own = /Registry\s+(\S+)/.exec(server.log())?.[1];
+  const types = await get(`${own}/schemas/types`);
+  expect([types.body, types.headers.get("content-type")]).toEqual([
+    schemaTypes,
+    "application/vnd.schemaregistry.v1+json",
+  ]);
+  expect([(await get(`${own}/`)).body, (await get(`${own}/v1/topics`)).body.error_code]).toEqual([
+    {},
+    404,
+  ]);
+  expect((await get(`${baseOf(server)}/openapi.json`)).body.paths).toContainKey(
+    "/registry/subjects/{subject}/versions",
+  );
+});
+
+test("registry: subjects share IDs, and deletion is soft before it is permanent", async () => {
+  const [first, second] = [avro("A", { x: "int" }), avro("A", { x: "long" })];
+  const { id } = await register(server, "a", first);
+  const view = { subject: "a", version: 1, id, schema: first.text };
+  await expectSteps(
+    ["POST /subjects/a/versions", { id }, { schema: ` ${first.text}`, references: null, id: -1 }],
+    ["POST /subjects/a%2Fb/versions", { id }, bodyOf(first)],
+    ["POST /subjects/a", 40403, bodyOf(second)],
+    ["POST /subjects/a/versions", { id: id + 1 }, bodyOf(second)],
+    ["POST /subjects/a?normalize=False", view, bodyOf(first)],
+    ["POST /subjects/:.x:a/versions", 42208, bodyOf(first)],
+    [`GET /schemas/ids/${id}/subjects`, ["a", "a/b"]],
+    ["GET /subjects?subjectPrefix=:*:&offset=1&limit=1", ["a/b"]],
+    ["GET /subjects/a/versions/latest/schema", JSON.parse(second.text)],
+    ["GET /subjects/a/versions/3", 40402],
+    ["GET /subjects/a/versions/0", 42202],
+    ["GET /subjects/b/versions", 40401],
+    ["DELETE /subjects/a/versions/1?permanent=true", 40407],
+    ["DELETE /subjects/a/versions/1", 1],
+    ["DELETE /subjects/a/versions/1", 40406],
+    ["GET /subjects/a/versions", [2]],
+    ["GET /subjects/a/versions/1?deleted=True", { ...view, deleted: true }],
+    ["DELETE /subjects/a?permanent=true", 40405],
+    ["DELETE /subjects/a", [2]],
+    ["DELETE /subjects/a", 40404],
+    ["GET /subjects?deletedOnly=true", ["a"]],
+    [`GET /schemas/ids/${id + 1}`, { schema: second.text }],
+    ["DELETE /subjects/a?permanent=true", [1, 2]],
+    [`GET /schemas/ids/${id + 1}`, 40403],
+    [`GET /schemas/ids/${id}/versions`, [{ subject: "a/b", version: 1 }]],
+    ["POST /subjects/a/versions", { id: id + 2 }, bodyOf(second)],
+  );
+});
+
+test("registry: a referenced version cannot be deleted", async () => {
+  const outer = bodyOf(avro("Outer", { inner: "Inner" }), {
+    references: [{ name: "Inner", subject: "z-inner", version: -1 }],
+  });
+  await expectSteps(["POST /subjects/outer/versions", 42201, outer]);
+  const { id } = await register(server, "z-inner", avro("Inner"));
+  await expectSteps(
+    ["POST /subjects/outer/versions", { id: id + 1 }, outer],
+    ["GET /subjects/z-inner/versions/1/referencedby", [id + 1]],
+    ["DELETE /subjects/z-inner", 42206],
+    ["DELETE /subjects/outer", [1]],
+    ["DELETE /subjects/z-inner", [1]],
+    ["DELETE /subjects/z-inner?permanent=true", 42206],
+  );
+});
+
+test("registry: modes and configuration", async () => {
+  const imported = (name: string, id: number, version = 7) => bodyOf(avro(name), { id, version });
+  await expectSteps(
+    ["GET /config/m", 40408],
+    ["GET /mode/m", 40409],
+    ["PUT /config/m", 42203, { compatibility: "SIDEWAYS" }],
+    ["PUT /config/m", 42203, { alias: "a" }],
+    ["PUT /mode/m", 42204, { mode: "OFF" }],
+    ["PUT /mode", 42205, { mode: "IMPORT" }],
+    ["POST /subjects/m/versions", 42205, imported("M", 500)],
+    ["PUT /mode/m", { mode: "IMPORT" }, { mode: "IMPORT" }],
+    ["POST /subjects/m/versions", 42205, bodyOf(avro("M"))],
+    ["POST /subjects/m/versions", { id: 500 }, imported("M", 500)],
+    ["POST /subjects/m/versions", 42205, imported("N", 500, 8)],
+    ["POST /subjects/m/versions", 42207, imported("N", 501)],
+    ["PUT /mode", { mode: "READONLY_OVERRIDE" }, { mode: "READONLY_OVERRIDE" }],
+    ["DELETE /subjects/m", 42205],
+    ["POST /subjects/m/versions", { id: 500 }, bodyOf(avro("M"))],
+    ["DELETE /mode", { mode: "READONLY_OVERRIDE" }],
+    ["DELETE /mode/m", { mode: "IMPORT" }],
+    ["PUT /config/n", { normalize: true }, { normalize: true }],
+    [
+      "POST /subjects/n/versions",
+      { id: 501 },
+      bodyOf(source("JSON", { type: "null", title: "n" })),
+    ],
+    [
+      "POST /subjects/n/versions",
+      { id: 501 },
+      bodyOf(source("JSON", { title: "n", type: "null" })),
+    ],
+  );
+});
+
+test.each([...schemaTypes])(
+  "registry: each level checks its versions and directions (%s)",
+  async (type) => {
+    // A schema can read another if it has all of the other's letters.
+    const schemaOf = (letters: string, doc = "") => {
+      const symbols = letters.split("");
+      const texts = {
+        AVRO: { type: "enum", name: "E", doc, symbols },
+        JSON: { enum: symbols, title: doc },
+        PROTOBUF: `option go_package = "${doc}"; ${symbols.map((each) => `message ${each} {}`).join("")}`,
+      };
+      return source(type, texts[type]);
+    };
+    const setLevel = (compatibility: string) =>
+      call(server, `PUT /config/${type}`, { compatibility });
+    await setLevel("NONE");
+    for (const letters of ["AB", "AC"]) await register(server, type, schemaOf(letters));
+    const accepted: Record<string, string> = {};
+    for (const level of levels) {
+      await setLevel(level);
+      const passing = [];
+      for (const letters of ["A", "C", "AC", "ACD", "ABC", "D"])
+        if (
+          (
+            await call(
+              server,
+              `POST /compatibility/subjects/${type}/versions`,
+              bodyOf(schemaOf(letters, "new")),
+            )
+          ).is_compatible
+        )
+          passing.push(letters);
+      accepted[level] = passing.join();
+    }
+    expect(accepted).toEqual({
+      NONE: "A,C,AC,ACD,ABC,D",
+      BACKWARD: "AC,ACD,ABC",
+      BACKWARD_TRANSITIVE: "ABC",
+      FORWARD: "A,C,AC",
+      FORWARD_TRANSITIVE: "A",
+      FULL: "AC",
+      FULL_TRANSITIVE: "",
+    });
+    expect(await register(server, type, schemaOf("AC", "new"))).toEqual({
+      error_code: 409,
+      message: expect.stringContaining("version 1 writes"),
+    });
+  },
+);
+
+test("registry: a Debezium envelope round-trips through HTTP and the CLI with exact longs", async () => {
+  await client.admin.createTopic({ name: "cdc", partitions: 1 });
+  const { id } = await register(server, "cdc-value", source("AVRO", debeziumEnvelope));
+  await register(server, "cdc-key", source("AVRO", '"string"'));
+  expect(await call(server, `GET /schemas/ids/${id}/schema`)).toEqual(debeziumEnvelope);
+  const url = `${baseOf(server)}/v1/topics/cdc/records`;
+  const encoding = `${url}?valueSubject=cdc-value&keySubject=cdc-key`;
+  expect((await send(encoding, "POST", `{"key":"k","value":${debeziumEvent}}`)).status).toBe(200);
+  expect((await send(encoding, "POST", { value: {} })).body.detail).toContain(
+    "Envelope.source is missing",
+  );
+  expect((await run(server, "produce", "cdc", debeziumEvent, "--schema", "cdc-value:1")).code).toBe(
+    0,
+  );
+  await send(url, "POST", { records: [{ value: "plain" }, { valueBase64: "AAAAf38=" }] });
+
+  const text = await (await fetch(`${url}?valueFormat=schema&keyFormat=schema`)).text();
+  expect(text.split(`"value":${debeziumEvent},"valueSchemaId":${id}`)).toHaveLength(3);
+  expect(JSON.parse(text).records).toMatchObject([
+    { key: "k" },
+    { key: null },
+    { value: "plain" },
+    { valueSchemaError: "schema 32639 not found" },
+  ]);
+  expect((await run(server, "consume", "cdc", "--decode", "--raw", "-n", "3")).out).toBe(
+    `${debeziumEvent}\n${debeziumEvent}\nplain\n`,
+  );
+});
+
+test.each(["none", "zstd"] as const)(
+  "registry: a validating topic rejects other schema IDs (%s)",
+  async (compression) => {
+    const topic = `checked-${compression}`;
+    const part = compression === "none" ? "value" : "key";
+    await client.admin.createTopic({
+      name: topic,
+      partitions: 1,
+      configs: { [`confluent.${part}.schema.validation`]: "true" },
+    });
+    const { id } = await register(server, `${topic}-${part}`, avro("Checked"));
+    const other = await register(server, "other", avro("Other"));
+    const produce = async (bytes: Uint8Array | null) => {
+      const producer = client.producer({ compression });
+      const result = await producer.send({ topic, key: "k", value: "v", [part]: bytes }).then(
+        () => "ok",
+        (error) => error.codeName,
+      );
+      await producer.close();
+      return result;
+    };
+    const framed = (schemaId: number) => frameWithSchemaId(schemaId, new Uint8Array(900_000));
+    for (const bytes of [framed(id), null]) expect(await produce(bytes)).toBe("ok");
+    for (const bytes of [framed(other.id), framed(2 ** 31), new Uint8Array(4)])
+      expect(await produce(bytes)).toBe("INVALID_RECORD");
+    await call(server, `DELETE /subjects/${topic}-${part}`);
+    expect(await produce(framed(id))).toBe("INVALID_RECORD");
+  },
+);
+
+test("registry: the schema commands", async () => {
+  const schema = (...args: string[]) => run(server, "schema", ...args);
+  const file = join(import.meta.dir, "protos/modern.proto");
+  const created = JSON.parse((await schema("create", "cli", file, "-o", "json")).out);
+  expect((await schema("get", "--id", `${created.id}`)).out).toBe(await Bun.file(file).text());
+  expect((await schema("list")).out).toMatch(new RegExp(`cli +1 +${created.id} +PROTOBUF`));
+  expect((await schema("level", "cli", "--set", "full")).out).toContain("FULL");
+  expect(await schema("check", "cli", file.replace("modern", "legacy"))).toMatchObject({
+    code: 4,
+    out: expect.stringContaining("PACKAGE_CHANGED"),
+  });
+  expect((await schema("delete", "cli", "latest", "--permanent", "-y")).code).toBe(0);
+  expect(await schema("get", "cli")).toMatchObject({
+    code: 3,
+    err: expect.stringContaining("Subject 'cli' not found"),
+  });
+});
+
+test("registry: an import copies all of the above, and can be repeated", async () => {
+  const copy = await Server.start();
+  try {
+    for (let i = 0; i < 2; i += 1) {
+      expect(await run(copy, "schema", "import", `${baseOf(server)}/registry`)).toMatchObject({
+        code: 0,
+      });
+      for (const route of ["GET /schemas?deleted=true", "GET /config/JSON", "GET /mode"])
+        expect(await call(copy, route)).toEqual(await call(server, route));
+    }
+  } finally {
+    await copy.dispose();
+  }
+});
+
+test("registry: reads records that Confluent wrote, and skips malformed ones", async () => {
+  const producer = client.producer();
+  const key = '{"keytype":"SCHEMA","subject":"copied","version":3,"magic":1}';
+  const value = '{"subject":"copied","version":3,"id":9000,"schema":"\\"int\\"","deleted":false}';
+  for (const each of [
+    { key: "{", value },
+    { key, value: "[]" },
+    { key, value },
+  ])
+    await producer.send({ topic: "_schemas", ...each });
+  await producer.close();
+  await expectSteps(
+    ["POST /subjects/copied/versions", { id: 9001 }, { schema: '"long"' }],
+    ["DELETE /subjects/copied/versions/3", 3],
+  );
+  const { records } = (
+    await get(
+      `${baseOf(server)}/v1/topics/_schemas/records?from=-2&keyFormat=text&valueFormat=text`,
+    )
+  ).body;
+  expect(records[0]).toMatchObject({ key, value: value.replace("false", "true") });
+  expect((await get(`${baseOf(server)}/metrics`)).body).toContain(
+    "pyralog_registry_skipped_records_total 2",
+  );
+});

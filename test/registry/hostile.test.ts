@@ -1,0 +1,157 @@
+// Schemas and records that try to run code, fetch URLs, or exhaust time and memory.
+
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import { Client } from "../../src/client/client.ts";
+import type { Source } from "../../src/registry/contract.ts";
+import { SchemaWorker } from "../../src/server/registry/schema_worker.ts";
+import { frameWithSchemaId } from "../../src/wire/schema_ids.ts";
+import { Server } from "../harness/servers/server.ts";
+import { send } from "../http/http.ts";
+import { baseOf, register } from "./http.ts";
+import { record, source } from "./sources.ts";
+
+let server: Server;
+let requestCount = 0;
+const trap = Bun.serve({
+  hostname: "127.0.0.1",
+  port: 0,
+  fetch: () => new Response(`${(requestCount += 1)}`),
+});
+const url = trap.url.href;
+const code = `a"]);fetch('${url}');//\${fetch('${url}')}`;
+
+beforeAll(async () => {
+  server = await Server.start();
+});
+
+afterAll(async () => {
+  await Promise.all([server.dispose(), trap.stop()]);
+});
+
+const nest = (open: string, core: string, close: string, depth: number) =>
+  open.repeat(depth) + core + close.repeat(depth);
+const many = (count: number, value: (i: number) => unknown) =>
+  Object.fromEntries(Array.from({ length: count }, (_, i) => [`p${i}`, value(i)]));
+const proto = (body: string) => source("PROTOBUF", `syntax = "proto3"; ${body}`);
+/** Validation visits 2^60 subschemas. Each one that fails adds an error. */
+const exponential = source("JSON", {
+  $ref: "#/$defs/p60",
+  $defs: many(61, (i) =>
+    i === 0 ? { type: "string" } : { allOf: [0, 1].map(() => ({ $ref: `#/$defs/p${i - 1}` })) },
+  ),
+});
+
+async function encode(schema: Source, json: string) {
+  const subject = crypto.randomUUID();
+  expect(await register(server, subject, schema)).toContainKey("id");
+  return send(`${baseOf(server)}/v1/schemas/encode`, "POST", { subject, values: [json] });
+}
+
+const rejected: [string, Source][] = [
+  ["invalid name", source("AVRO", record(code, {}))],
+  ["invalid field name", source("AVRO", record("R", { [code]: "int" }))],
+  ["__proto__", source("AVRO", record("R", { ["__proto__"]: "int" }))],
+  ["invalid default", source("AVRO", record("R", { a: "int" }, { a: code }))],
+  ["undefined type", source("AVRO", '"constructor"')],
+  ["deeper", source("AVRO", nest('{"type":"array","items":', '"int"', "}", 20_000))],
+  ["deeper", source("JSON", nest('{"items":', "{}", "}", 1000))],
+  ["deeper", source("JSON", { $ref: "#" })],
+  ["10000 fields", source("JSON", { properties: many(20_000, () => ({ type: "string" })) })],
+  ["never fetched", source("JSON", { $ref: url })],
+  ["never fetched", source("JSON", { $id: url, items: { $ref: "file:///etc/passwd" } })],
+  ["must be number", source("JSON", { maximum: { $data: "1/a" } })],
+  ["exceeds", source("JSON", { title: "x".repeat(1_000_000) })],
+  ["depth", proto(nest("message M {", "", "}", 50))],
+  ["references", proto(`import "${url}a.proto";`)],
+  ["__proto__", proto("message M { int32 __proto__ = 1; }")],
+  ...[0, 19_000, 2 ** 29].map((n): [string, Source] => [
+    "has the number",
+    proto(`message M { int32 a = ${n}; }`),
+  ]),
+  ["Invalid schema", source("PROTOBUF", "abcd")],
+];
+
+test.each(rejected)("registry: a hostile schema gets a 422 (%s, %#)", async (reason, schema) => {
+  expect(await register(server, "hostile", schema)).toEqual({
+    error_code: reason === "exceeds" ? 42209 : 42201,
+    message: expect.stringContaining(reason),
+  });
+});
+
+test("registry: code in names is inert, and patterns match correctly without backtracking", async () => {
+  const named = source("JSON", {
+    $schema: url,
+    properties: { [code]: { const: code }, ...many(2000, () => ({ type: "string" })) },
+  });
+  expect((await encode(named, JSON.stringify({ [code]: code }))).status).toBe(200);
+  const letters = "a".repeat(1000);
+  expect(
+    (await encode(source("JSON", { pattern: "^(a|a)*$" }), `"${letters}!"`)).body.detail,
+  ).toContain("must match pattern");
+  expect(
+    (await encode(source("JSON", { pattern: "^(?:(?:a|a)*!|a*\\?)$" }), `"${letters}?"`)).status,
+  ).toBe(200);
+});
+
+test("registry: a small record cannot decode to a huge or deep value", async () => {
+  const bombs = [
+    [
+      source("AVRO", { type: "array", items: "null" }),
+      Uint8Array.of(0x80, 0x80, 0x80, 0x10, 0),
+      "1000000 values",
+    ],
+    [
+      source("AVRO", record("L", { next: ["null", "L"] })),
+      new Uint8Array(200_000).fill(2),
+      "deeper",
+    ],
+    [proto("message M { M m = 1; }"), new Uint8Array(200_000).fill(0x13, 1), "depth"],
+  ] as const;
+  for (const [schema, payload, reason] of bombs) {
+    const { id } = await register(server, crypto.randomUUID(), schema);
+    const { body } = await send(`${baseOf(server)}/v1/schemas/decode`, "POST", {
+      values: [frameWithSchemaId(id, payload).toBase64()],
+    });
+    expect(body.values).toEqual([{ id, error: expect.stringContaining(reason) }]);
+  }
+});
+
+test("registry: Kafka clients are served while a task runs into its time limit", async () => {
+  const client = new Client({ bootstrap: [server.address] });
+  await client.admin.createTopic({ name: "t", partitions: 1 });
+  const producer = client.producer({ lingerMs: 0 });
+  await register(server, "slow", exponential);
+  const slow = send(`${baseOf(server)}/v1/schemas/encode`, "POST", {
+    subject: "slow",
+    values: ['""'],
+  });
+  const latencies: number[] = [];
+  while ((await Promise.race([slow, Bun.sleep(20)])) === undefined) {
+    const start = performance.now();
+    await producer.send({ topic: "t", value: "v" });
+    latencies.push(performance.now() - start);
+  }
+  await client.close();
+  console.log(`${latencies.length} produces, slowest ${Math.max(...latencies).toFixed(0)} ms`);
+  expect(latencies.length).toBeGreaterThan(2);
+  expect((await slow).body).toMatchObject({
+    status: 422,
+    detail: expect.stringContaining("more than 5000 ms"),
+  });
+  expect((await encode(source("AVRO", '"int"'), "1")).status).toBe(200);
+});
+
+test("registry: the worker has a memory limit and a bounded queue", async () => {
+  const worker = new SchemaWorker({ growthBytesMax: 16e6, taskMsMax: 60_000, queuedMax: 1 });
+  const results = await Promise.allSettled(
+    [0, 1].map(() => worker.run("encode", exponential, ["1"], null)),
+  );
+  expect(results.map((each) => each.status === "rejected" && each.reason.message)).toEqual([
+    expect.stringContaining("bytes of memory"),
+    expect.stringContaining("Too many"),
+  ]);
+});
+
+test("registry: none of the schemas above ran code or caused a request", () => {
+  expect([requestCount, server.running]).toEqual([0, true]);
+});
