@@ -8,8 +8,11 @@ import {
   scramSaltBytes,
 } from "../base/sasl.ts";
 import { apis } from "../wire/apis.ts";
+import { KafkaError } from "./errors.ts";
 import type { Network } from "./network.ts";
 import { check, firstEntry } from "./responses.ts";
+
+type AlterRequest = RequestOf<typeof apis.AlterUserScramCredentials>;
 
 export interface User {
   readonly name: string;
@@ -62,7 +65,19 @@ export class Users {
     });
   }
 
-  #alter(request: RequestOf<typeof apis.AlterUserScramCredentials>): Promise<void> {
+  async #alter(request: AlterRequest): Promise<void> {
+    try {
+      await this.#send(request);
+    } catch (error) {
+      if (!(error instanceof KafkaError && error.codeName === "DUPLICATE_RESOURCE")) throw error;
+      // Apache Kafka accepts only one change per user in a request.
+      for (const each of request.deletions) await this.#send({ deletions: [each], upsertions: [] });
+      for (const each of request.upsertions)
+        await this.#send({ deletions: [], upsertions: [each] });
+    }
+  }
+
+  #send(request: AlterRequest): Promise<void> {
     return this.#network.atController(async (connection) => {
       const api = apis.AlterUserScramCredentials;
       const { results } = await connection.request(api, connection.versionOf(api), request);

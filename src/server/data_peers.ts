@@ -7,7 +7,7 @@ import type { Log } from "./observability/log.ts";
 import { isOffline } from "../base/commands.ts";
 import { PeerRequests } from "./requests/peer_requests.ts";
 import { PeerTransport, type PeerSelf, type PeerSink } from "./peers/peers.ts";
-import type { PeerCredentials } from "./peers/contract.ts";
+import type { PeerCredentials } from "./config/security.ts";
 
 export interface DataPeersOptions {
   readonly self: PeerSelf;

@@ -188,6 +188,7 @@ function peersOf(config: Config): PeerConfig | null {
   if (server.peer_addr === null) return null;
   return {
     ...parseAddress(server.peer_addr),
+    advertisedHost: server.advertised_peer_host,
     credentials,
     servers: cluster.bootstrap_servers.map(parseAddress),
   };

@@ -1,4 +1,5 @@
-// Small requests that could cause large responses or a lot of work.
+// Small requests that could cause large responses or a lot of work, as in Kafka's CVE-2026-111073,
+// CVE-2026-111108 and CVE-2026-111115.
 
 import { describe, expect, test } from "bun:test";
 import type { DescribeConfigsResponse } from "../../proto/kafka/32_describe_configs.ts";

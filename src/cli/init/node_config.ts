@@ -45,6 +45,7 @@ advertised_addr = "${addressOf(node, "kafka")}"
 http_addr = "${addressOf(bound, "http")}"
 # Peers use this port for metadata and the next port for replication.
 peer_addr = "${addressOf(bound, "peer")}"
+advertised_peer_host = "${node.host}"
 data_dir = ${path("data")}
 
 [replication]

@@ -44,6 +44,7 @@ test("server: without any configuration a node has its defaults", () => {
     registry_addr: null,
     http2: true,
     peer_addr: null,
+    advertised_peer_host: null,
     replication_addr: null,
     data_dir: "./pyralog-data",
     advertised_addr: null,

@@ -320,6 +320,12 @@ export const configKeys = {
     peer_addr: optionalAddress(
       "Address for metadata traffic between nodes. Required in a cluster.",
     ),
+    advertised_peer_host: optional(
+      nonEmptyText(
+        "",
+        "Host that other nodes connect to, and that the peer certificate must name. Defaults to the host of peer_addr; if that is a wildcard, to the node's entry in bootstrap_servers once it has found it, or else its host name.",
+      ),
+    ),
     replication_addr: optionalAddress(
       "Address for replication and forwarded requests. Defaults to the port of peer_addr plus 1.",
     ),

@@ -2,7 +2,6 @@
 
 import { isLoopback, parseAddress } from "../../base/address.ts";
 import { clusterSecretsMax, passwordCharsMin, userNameCharsMax } from "../../base/limits.ts";
-import type { PeerCredentials } from "../peers/contract.ts";
 import { type Certificates, certificatesProblem, peerCertificateProblem } from "./certificates.ts";
 import { ConfigError, readProblem } from "./config_error.ts";
 import type { Sections } from "./config_keys.ts";
@@ -13,6 +12,13 @@ export interface OidcConfig {
   /** Null to discover it from the issuer. */
   readonly jwksUrl: string | null;
   readonly principalClaim: string;
+}
+
+export interface PeerCredentials {
+  /** Two nodes connect if they share one. If empty, only loopback connections are accepted. */
+  readonly secrets: readonly string[];
+  /** PEM-encoded. Null for plaintext. */
+  readonly tls: { readonly cert: string; readonly key: string; readonly ca: string } | null;
 }
 
 export interface SecurityConfig {

@@ -4,13 +4,15 @@
 import type { Command, Outcome } from "../../base/commands.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Settings } from "../../base/settings.ts";
-import type { PeerCredentials } from "../peers/contract.ts";
+import type { PeerCredentials } from "../config/security.ts";
 
 /** The configuration of the control thread's peer transport. */
 export interface PeerConfig {
   /** The address to bind. Port 0 picks a free port. */
   readonly host: string;
   readonly port: number;
+  /** server.advertised_peer_host. */
+  readonly advertisedHost: string | null;
   readonly credentials: PeerCredentials;
   /** cluster.bootstrap_servers. If empty, this node bootstraps a cluster of one. */
   readonly servers: readonly { readonly host: string; readonly port: number }[];

@@ -6,7 +6,7 @@ import type { ControlStart, FromControl, Registration, ToControl } from "./contr
 import { ExitCode } from "../lifecycle/exit.ts";
 import type { ControlPort, Host } from "../host.ts";
 import type { Log } from "../observability/log.ts";
-import type { PeerCredentials } from "../peers/contract.ts";
+import type { PeerCredentials } from "../config/security.ts";
 
 export class ControlThread implements ControlPort {
   readonly #worker = new Worker(new URL("../workers/control.ts", import.meta.url).href);

@@ -6,19 +6,13 @@ import type { NodeId } from "../../base/ids.ts";
 import type { Log } from "../observability/log.ts";
 import type { AssemblyPool } from "../kafka/frame_decoder.ts";
 import type { Channel, HandshakeKeys, Identity } from "./handshake.ts";
+import type { PeerCredentials } from "../config/security.ts";
 
 export interface PeerAddress {
   /** The expected node. Null for a bootstrap address, where any node may be listening. */
   readonly node: NodeId | null;
   readonly host: string;
   readonly port: number;
-}
-
-export interface PeerCredentials {
-  /** Two nodes connect if they share one. If empty, only loopback connections are accepted. */
-  readonly secrets: readonly string[];
-  /** PEM-encoded. Null for plaintext. */
-  readonly tls: { readonly cert: string; readonly key: string; readonly ca: string } | null;
 }
 
 export type PeerSelf = Identity & PeerCredentials;

@@ -7,6 +7,8 @@ import { resolveLibrary, Store } from "../../storage/storage.ts";
 import type { Log } from "../observability/log.ts";
 import { ServerHandshake, type Channel } from "./handshake.ts";
 import { type PeerAddress, PeerTransport, type PeerSelf, type PeerSink } from "./peers.ts";
+import { createAuthority, issueCertificate } from "../../../test/harness/servers/pki.ts";
+import { connect, createServer } from "node:net";
 
 const library = resolveLibrary(".");
 if (library.kind !== "found") throw new Error(library.tried.join("\n"));
@@ -368,3 +370,59 @@ test("server: maximum-size frames survive partial writes", async () => {
   await until("all frames arrive", () => remote.frames.length === 1);
   expect(remote.bytes).toBe(2 * peerFrameBytesMax + 4);
 });
+
+test.each(["another CA", "another host", "plaintext", "another secret"])(
+  "server: a TLS peer rejects %s",
+  async (fault) => {
+    const [authority, other] = [await createAuthority(), await createAuthority()];
+    const tlsOf = async (issuer = authority, host = "127.0.0.1") => ({
+      ...(await issueCertificate(issuer, "CN=node", [host])),
+      ca: authority.cert,
+    });
+    const local = new TestNode({ node: one, tls: await tlsOf() });
+    const tls = await tlsOf(
+      fault === "another CA" ? other : authority,
+      fault === "another host" ? "10.0.0.1" : "127.0.0.1",
+    );
+    const secrets = [fault === "another secret" ? "guess" : "s"];
+    const remote = new TestNode({ node: two, secrets, tls: fault === "plaintext" ? null : tls });
+    local.peers.setPeers([remote.address]);
+    await until("the outbound connection fails", () =>
+      /peer-tls-failed|rejected-by-peer/.test(local.lines.join()),
+    );
+    if (fault !== "another host") {
+      remote.peers.setPeers([local.address]);
+      await until("the inbound connection fails", () =>
+        local.lines.join().includes("peer-rejected"),
+      );
+    }
+    expect([...local.events, ...remote.events]).toEqual([]);
+  },
+);
+
+test.each(["control", "request"] as const)(
+  "server: a corrupt %s frame is not delivered",
+  async (channel) => {
+    const [local, remote] = [
+      new TestNode({ node: one }, channel),
+      new TestNode({ node: two }, channel),
+    ];
+    const relay = createServer((from) => {
+      const to = connect(remote.address.port, "127.0.0.1");
+      from.on("data", (chunk) =>
+        to.write(chunk.toString("latin1").replace("term 1", "term 3"), "latin1"),
+      );
+      to.on("error", () => {}).pipe(from.on("error", () => {}));
+    });
+    open.push(relay);
+    await new Promise<void>((resolve) => relay.listen(0, "127.0.0.1", resolve));
+    local.peers.setPeers([{ ...remote.address, port: (relay.address() as { port: number }).port }]);
+    await until("up", () => local.events.length === 1);
+    for (const term of ["0", "1", "2"]) local.peers.send(two, [text("term "), text(term)]);
+    local.peers.flush();
+    await until("the corruption is logged", () =>
+      remote.lines.join().includes("peer-checksum-mismatch"),
+    );
+    expect(remote.frames).toEqual(["1 term 0"]);
+  },
+);

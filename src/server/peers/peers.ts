@@ -10,18 +10,12 @@ import type { NodeId } from "../../base/ids.ts";
 import { peerUnauthenticatedMax } from "../../base/limits.ts";
 import type { Log } from "../observability/log.ts";
 import { AssemblyPool } from "../kafka/frame_decoder.ts";
-import type {
-  DisconnectReason,
-  PeerAddress,
-  PeerCredentials,
-  PeerOptions,
-  PeerSelf,
-  PeerSink,
-} from "./contract.ts";
+import type { DisconnectReason, PeerAddress, PeerOptions, PeerSelf, PeerSink } from "./contract.ts";
 import { appendChecksum, stripChecksum } from "./checksum.ts";
 import { InboundConnection, type InboundOwner, type InboundSocket } from "./inbound.ts";
 import { incompatibility, type Channel, type Identity } from "./handshake.ts";
 import { OutboundConnection, type OutboundOwner } from "./outbound.ts";
+import type { PeerCredentials } from "../config/security.ts";
 
 export type { DisconnectReason, PeerAddress, PeerOptions, PeerSelf, PeerSink } from "./contract.ts";
 

@@ -24,7 +24,7 @@ import { Rpc } from "./rpc.ts";
 import type { SaslOptions } from "../auth/sasl_session.ts";
 import { anonymousIdentity } from "../auth/identity.ts";
 import { Problem } from "../gateway/problems.ts";
-import { authenticate } from "../http/authentication.ts";
+import { authenticate } from "../gateway/login.ts";
 import { errorOf } from "./errors.ts";
 
 export interface GrpcListenerOptions {

@@ -48,7 +48,7 @@ import {
   type PeerSink,
 } from "../peers/peers.ts";
 import { EventLoopMonitor } from "../observability/event_loop_monitor.ts";
-import type { PeerCredentials } from "../peers/contract.ts";
+import type { PeerCredentials } from "../config/security.ts";
 
 declare const self: Worker;
 
@@ -108,7 +108,9 @@ class ControlServer implements ControlEffects, PeerSink {
     this.#store = Store.of(start.libraryPath, start.store);
     this.#peers = peers === null ? null : this.#listen(peers);
     const own =
-      this.#peers === null ? null : new AdvertisedPeerAddress(this.#peers, peers?.host ?? "");
+      this.#peers === null
+        ? null
+        : new AdvertisedPeerAddress(this.#peers, peers?.advertisedHost ?? peers?.host ?? "");
     const stalls = new StallDetector(start.dataActivity);
     this.#node = new ControlNode(settings, {
       member: memberId(start.diskId),

@@ -9,6 +9,8 @@ import {
 } from "../../../src/cli/init/certificates.ts";
 import { saslSettings } from "./secured.ts";
 
+export { createAuthority, issueCertificate };
+
 /** All nodes share the files, and one certificate covers all their hosts. */
 export class Pki {
   readonly #folder: string;
