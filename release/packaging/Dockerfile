@@ -1,6 +1,7 @@
 # Builds a single-node image from the release archives in this directory:
 #   docker build -t pyralog:{{version}} .
 #   docker run -p 127.0.0.1:9092:9092 -p 127.0.0.1:8080:8080 \
+#     -e PYRALOG_SECURITY_INSECURE_LISTENERS=kafka,http \
 #     -e PYRALOG_SERVER_ADVERTISED_ADDR=localhost:9092 -v pyralog:/var/lib/pyralog pyralog:{{version}}
 ARG TARGETARCH=amd64
 
@@ -19,12 +20,11 @@ USER 10001:10001
 WORKDIR /var/lib/pyralog
 VOLUME /var/lib/pyralog
 
-# A container must listen on all interfaces. There is no authentication yet, so publish the ports
-# only on trusted addresses. Remove the last line once security.tls has a certificate.
+# A container must listen on all interfaces, so the node starts only with TLS and authentication or
+# with insecure_listeners. In the second case, publish the ports only on trusted addresses.
 ENV PYRALOG_SERVER_BIND_ADDR=0.0.0.0:9092 \
     PYRALOG_SERVER_HTTP_ADDR=0.0.0.0:8080 \
-    PYRALOG_SERVER_DATA_DIR=/var/lib/pyralog \
-    PYRALOG_SECURITY_INSECURE_LISTENERS=kafka,http
+    PYRALOG_SERVER_DATA_DIR=/var/lib/pyralog
 EXPOSE 9092 8080
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s CMD ["pyralog", "health", "--node"]

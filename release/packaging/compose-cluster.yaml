@@ -1,7 +1,7 @@
 # A three-node cluster, reachable only from this machine:
 #   docker compose -f compose-cluster.yaml up -d
-# The nodes share one network namespace, so localhost:9092, 9093 and 9094 work both for clients on
-# the host and between the nodes.
+# Clients on the host connect to localhost:9092-9094, and other containers to pyralog:29092-29094.
+# The nodes share one network namespace, which keeps their peer ports on loopback.
 name: pyralog-cluster
 
 x-node: &node
@@ -18,8 +18,8 @@ x-node: &node
 
 x-settings: &settings
   PYRALOG_CLUSTER_BOOTSTRAP_SERVERS: 127.0.0.1:7070,127.0.0.1:7080,127.0.0.1:7090
-  # Required if the peer addresses are not on loopback.
-  PYRALOG_CLUSTER_SECRET: ${PYRALOG_CLUSTER_SECRET:-}
+  # No TLS and no logins, which is why the ports are published only on loopback.
+  PYRALOG_SECURITY_INSECURE_LISTENERS: kafka,http,internal
 
 services:
   network:
@@ -29,6 +29,9 @@ services:
     init: true
     healthcheck:
       disable: true
+    networks:
+      default:
+        aliases: [pyralog]
     ports:
       - 127.0.0.1:9092-9094:9092-9094
       - 127.0.0.1:8080-8082:8080-8082
@@ -42,6 +45,8 @@ services:
       PYRALOG_SERVER_HTTP_ADDR: 0.0.0.0:8080
       PYRALOG_SERVER_PEER_ADDR: 127.0.0.1:7070
       PYRALOG_SERVER_ADVERTISED_ADDR: localhost:9092
+      PYRALOG_LISTENERS_INTERNAL_BIND_ADDR: 0.0.0.0:29092
+      PYRALOG_LISTENERS_INTERNAL_ADVERTISED_ADDR: pyralog:29092
       # The node that the image's health check connects to.
       PYRALOG_BOOTSTRAP: localhost:9092
     volumes:
@@ -55,6 +60,8 @@ services:
       PYRALOG_SERVER_HTTP_ADDR: 0.0.0.0:8081
       PYRALOG_SERVER_PEER_ADDR: 127.0.0.1:7080
       PYRALOG_SERVER_ADVERTISED_ADDR: localhost:9093
+      PYRALOG_LISTENERS_INTERNAL_BIND_ADDR: 0.0.0.0:29093
+      PYRALOG_LISTENERS_INTERNAL_ADVERTISED_ADDR: pyralog:29093
       PYRALOG_BOOTSTRAP: localhost:9093
     volumes:
       - data-2:/var/lib/pyralog
@@ -67,6 +74,8 @@ services:
       PYRALOG_SERVER_HTTP_ADDR: 0.0.0.0:8082
       PYRALOG_SERVER_PEER_ADDR: 127.0.0.1:7090
       PYRALOG_SERVER_ADVERTISED_ADDR: localhost:9094
+      PYRALOG_LISTENERS_INTERNAL_BIND_ADDR: 0.0.0.0:29094
+      PYRALOG_LISTENERS_INTERNAL_ADVERTISED_ADDR: pyralog:29094
       PYRALOG_BOOTSTRAP: localhost:9094
     volumes:
       - data-3:/var/lib/pyralog

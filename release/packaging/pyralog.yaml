@@ -1,9 +1,10 @@
 # Three nodes on Kubernetes 1.28 or later, using the image built from the release's Dockerfile.
-# Create the secret that authenticates the nodes to each other once, then apply this file:
-#   kubectl create secret generic pyralog --from-literal=secret="$(openssl rand -hex 32)"
-#   kubectl apply -f pyralog.yaml
-# Clients inside Kubernetes bootstrap from pyralog-clients:9092. There is no client authentication
-# yet, so restrict access with a NetworkPolicy.
+# Create the certificate, the cluster secret and the admin's password once, then apply this file:
+#   NS=default
+#   pyralog init secrets --tls --hosts pyralog-clients --san "pyralog-clients.$NS.svc,pyralog-0.pyralog,pyralog-1.pyralog,pyralog-2.pyralog,*.pyralog.$NS.svc,*.pyralog.$NS.svc.cluster.local"
+#   kubectl -n $NS create secret generic pyralog --from-file=secrets/node-1
+#   kubectl -n $NS apply -f pyralog.yaml
+# Clients inside Kubernetes bootstrap from pyralog-clients:9092 with SASL_SSL and secrets/ca.crt.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -16,6 +17,14 @@ data:
 
     [cluster]
     bootstrap_servers = ["pyralog-0.pyralog:7070", "pyralog-1.pyralog:7070", "pyralog-2.pyralog:7070"]
+    secret_file = "/etc/pyralog-secret/secret"
+
+    [security]
+    insecure_listeners = []
+    tls = { cert = "/etc/pyralog-tls/tls.crt", key = "/etc/pyralog-tls/tls.key", peer_ca = "/etc/pyralog-tls/ca.crt" }
+    authentication = ["SCRAM-SHA-256","SCRAM-SHA-512"]
+    super_users = ["User:admin"]
+    bootstrap_password_file = "/etc/pyralog-secret/admin.password"
 ---
 # A headless service for the nodes, which must resolve each other before they are ready.
 apiVersion: v1
@@ -113,11 +122,6 @@ spec:
                   fieldPath: metadata.namespace
             - name: PYRALOG_SERVER_ADVERTISED_ADDR
               value: $(POD_NAME).pyralog.$(POD_NAMESPACE).svc:9092
-            - name: PYRALOG_CLUSTER_SECRET
-              valueFrom:
-                secretKeyRef:
-                  name: pyralog
-                  key: secret
             # A restarted pod has a new IP address, and its peers would cache the old one for 30 s.
             - name: BUN_CONFIG_DNS_TIME_TO_LIVE_SECONDS
               value: "0"
@@ -129,16 +133,16 @@ spec:
           # The port opens after log recovery, once a majority of nodes is up. Restarting the pod
           # would speed up neither.
           startupProbe:
-            httpGet: { path: /healthz, port: http }
+            httpGet: { path: /healthz, port: http, scheme: HTTPS }
             periodSeconds: 5
             failureThreshold: 720
           livenessProbe:
-            httpGet: { path: /healthz, port: http }
+            httpGet: { path: /healthz, port: http, scheme: HTTPS }
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: { path: /readyz, port: http }
+            httpGet: { path: /readyz, port: http, scheme: HTTPS }
             periodSeconds: 5
             timeoutSeconds: 5
           resources:
@@ -152,10 +156,18 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /var/lib/pyralog }
             - { name: config, mountPath: /etc/pyralog }
+            - { name: secret, mountPath: /etc/pyralog-secret, readOnly: true }
+            - { name: tls, mountPath: /etc/pyralog-tls, readOnly: true }
       volumes:
         - name: config
           configMap:
             name: pyralog
+        - name: secret
+          secret:
+            secretName: pyralog
+        - name: tls
+          secret:
+            secretName: pyralog
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -97,16 +97,41 @@ test(
 );
 
 test(
-  "release: tls.secret mounts the certificate and switches the probes to HTTPS",
+  "release: tls.secret mounts another certificate",
   () => {
-    const plaintext = JSON.stringify(render());
-    expect(plaintext).not.toContain("HTTPS");
     const text = JSON.stringify(render("--set", "tls.secret=certificate,replicas=5"));
     expect(text.match(/"httpGet":\{[^}]*"scheme":"HTTPS"\}/g)).toHaveLength(3);
     expect(text).toContain('"secretName":"certificate"');
     expect(text).toContain('cert = \\"/etc/pyralog-tls/tls.crt\\"');
     expect(text).toContain('"mountPath":"/etc/pyralog-tls"');
     expect(text).toContain('"replicas":5');
+  },
+  testMsMax,
+);
+
+test(
+  "release: the chart runs without TLS or logins only if insecureListeners says so",
+  () => {
+    const open = ["--set", "tls.enabled=false", "--set-json", "authentication=[]"];
+    expect(() => render(...open)).toThrow("set insecureListeners={kafka,http,peer}");
+    expect(() => render(...open.slice(2), "--set", "external.host=h")).toThrow(
+      "{kafka,http,external}",
+    );
+    const text = JSON.stringify(render(...open, "--set", "insecureListeners={kafka,http,peer}"));
+    expect(text).not.toMatch(/HTTPS|pyralog-tls|admin\.password/);
+  },
+  testMsMax,
+);
+
+test(
+  "release: external.host gives each pod a node port and advertises it",
+  () => {
+    const text = JSON.stringify(render("--set", "external.host=localhost"));
+    expect(text).toContain('"localhost:3009$(PYRALOG_SERVER_NODE_ID)"');
+    for (const pod of [0, 1, 2])
+      expect(text).toContain(
+        `"pyralog-${pod}"},"ports":[{"name":"external","port":9094,"nodePort":3009${pod}}`,
+      );
   },
   testMsMax,
 );

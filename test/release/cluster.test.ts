@@ -80,7 +80,7 @@ const Compose = Type.Object({
 
 test("release: the containers of compose-cluster.yaml form a cluster", async () => {
   const text = readFileSync(join(root, "dist/release/compose-cluster.yaml"), "utf8");
-  const { services } = Value.Parse(Compose, Bun.YAML.parse(text.replace(/\$\{\w+:-\}/g, "sesame")));
+  const { services } = Value.Parse(Compose, Bun.YAML.parse(text));
   const settings = Object.values(services).flatMap(({ environment }) =>
     environment === undefined ? [] : [environment],
   );
@@ -97,6 +97,13 @@ test("release: the containers of compose-cluster.yaml form a cluster", async () 
     });
   }
   await expectCluster(nodes, addresses, "./pyralog --bootstrap localhost:9093");
+  // Another container resolves the alias to an address that is not 127.0.0.1.
+  writeFileSync(join(folder, "sibling-hosts"), "127.0.0.2 pyralog\n");
+  const sibling = "./pyralog --bootstrap pyralog:29092";
+  const commands = `mount --bind ../sibling-hosts /etc/hosts && ${sibling} health && ${sibling} consume tea --raw`;
+  expect((await sandbox.run(`unshare --mount sh -c '${commands}'`, unpacked)).text).toMatch(
+    /3 at pyralog:29094.*green/s,
+  );
   await stop(nodes);
 });
 
@@ -146,7 +153,11 @@ test("release: the pods of share/k8s/pyralog.yaml form a cluster", async () => {
   const text = readFileSync(join(unpacked, "share/k8s/pyralog.yaml"), "utf8");
   const resources = Value.Parse(Type.Array(Resource), Bun.YAML.parse(text));
   const files = resources.find(({ kind }) => kind === "ConfigMap")?.data ?? {};
-  writeFileSync(join(folder, "node.toml"), files["node.toml"] ?? "");
+  const cli = `XDG_CONFIG_HOME=${folder} ./pyralog`;
+  const init = /^# +pyralog (init .*)$/m.exec(text)?.[1];
+  expect(await sandbox.run(`NS=tea; ${cli} ${init}`, unpacked)).toMatchObject({ code: 0 });
+  const mounted = files["node.toml"]?.replace(/\/etc\/pyralog-\w+/g, "secrets/node-1");
+  writeFileSync(join(folder, "node.toml"), mounted ?? "");
   const set = Value.Parse(Pods, resources.find(({ kind }) => kind === "StatefulSet")?.spec);
   const [container] = set.template.spec.containers;
   // One pod more than the bootstrap servers list, as after `kubectl scale`.
@@ -165,7 +176,6 @@ test("release: the pods of share/k8s/pyralog.yaml form a cluster", async () => {
   const start = ({ i, name, full }: (typeof pods)[number]): SandboxProcess => {
     const podFields: Readonly<Record<string, string>> = {
       PYRALOG_SERVER_NODE_ID: `${i}`,
-      PYRALOG_CLUSTER_SECRET: "sesame",
       POD_NAME: name,
       POD_NAMESPACE: "tea",
     };
@@ -185,12 +195,16 @@ test("release: the pods of share/k8s/pyralog.yaml form a cluster", async () => {
   };
   const nodes = pods.map(start);
   const addresses = pods.map(({ i, short }) => `${i} at ${short}.tea.svc:9092`);
-  await expectCluster(nodes, addresses, "./pyralog --bootstrap pyralog-2.pyralog:9092");
+  await expectCluster(
+    nodes,
+    addresses,
+    `${cli} --profile secrets --bootstrap pyralog-2.pyralog:9092`,
+  );
 
   const { path, port } = container.readinessProbe.httpGet;
   const number = container.ports.find(({ name }) => name === port)?.containerPort;
   needTool("curl", "curl");
-  const probe = `curl --silent --show-error --fail http://pyralog-1.pyralog:${number}${path}`;
+  const probe = `curl --silent --show-error --fail --cacert ${unpacked}/secrets/ca.crt https://pyralog-1.pyralog:${number}${path}`;
   expect(await sandbox.run(probe)).toEqual({ code: 0, text: '{"status":"ready"}' });
   for (const node of nodes) expect(node.text).not.toContain("is not a known setting");
   await stop(nodes.splice(1, 1));

@@ -93,11 +93,12 @@ test(
     }
     run(["chown", "-R", "10001:10001", join(image, "var/lib/pyralog")], root);
     const settings = environmentOfImage();
-    expect(settings.length).toBeGreaterThan(3);
+    expect(settings.length).toBeGreaterThan(2);
     const chroot = `$(command -v chroot) --userspec=10001:10001 ${image} /${name}/pyralog`;
     const node = sandbox.start(
       `mkdir ${image}/proc ${image}/dev && mount --bind /proc ${image}/proc && ` +
         `mount --bind /dev ${image}/dev && exec env -i ${settings.join(" ")} ` +
+        "PYRALOG_SECURITY_INSECURE_LISTENERS=kafka,http " +
         `PYRALOG_SERVER_ADVERTISED_ADDR=localhost:9092 ${chroot}`,
     );
     await until("the node of the image is ready", () => {

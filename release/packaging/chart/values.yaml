@@ -12,14 +12,30 @@ storage:
   # Defaults to the cluster's default storage class.
   class: ""
 
-# The Secret whose "secret" key authenticates the nodes to each other. Defaults to the release name.
-# Create it once:
-#   kubectl create secret generic NAME --from-literal=secret="$(openssl rand -hex 32)"
+# The Secret with the keys "secret" (the cluster secret) and "admin.password". Defaults to the release
+# name. The header of share/k8s/pyralog.yaml has the two commands that create it.
 secret: ""
 
 tls:
-  # A Secret of type kubernetes.io/tls. Enables TLS for clients and probes.
+  # TLS for clients, and mutual TLS between the nodes.
+  enabled: true
+  # The Secret with tls.crt, tls.key and ca.crt. Defaults to the one above.
   secret: ""
+
+# How clients log in. An empty list turns off authentication and ACLs.
+authentication: [SCRAM-SHA-256, SCRAM-SHA-512]
+superUsers: ["User:admin"]
+
+# Listeners that may run without TLS or authentication: kafka, http, peer and external.
+insecureListeners: []
+
+# A second Kafka listener for clients outside Kubernetes, with one NodePort Service per pod.
+external:
+  # The name or address at which these clients reach the node ports. It must be in the certificate.
+  # Empty disables the listener.
+  host: ""
+  # Pod N gets this port plus N. It must be a multiple of 10, which allows ten pods.
+  firstNodePort: 30090
 
 resources:
   requests:

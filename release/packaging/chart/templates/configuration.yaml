@@ -1,3 +1,13 @@
+{{- /* A node enforces the same rule, but an install error is easier to read than a crash loop. */}}
+{{- $exposed := list }}
+{{- if not (and .Values.tls.enabled .Values.authentication) }}
+  {{- $exposed = list "kafka" "http" (ternary "external" "" (ne .Values.external.host "")) (ternary "" "peer" .Values.tls.enabled) | compact }}
+{{- end }}
+{{- range $exposed }}
+  {{- if not (has . $.Values.insecureListeners) }}
+    {{- fail (printf "listener %s needs TLS and authentication; to run without them, set insecureListeners={%s}" . (join "," $exposed)) }}
+  {{- end }}
+{{- end -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -10,10 +20,17 @@ data:
 
     [cluster]
     bootstrap_servers = ["{{ .Release.Name }}-0.{{ .Release.Name }}:7070", "{{ .Release.Name }}-1.{{ .Release.Name }}:7070", "{{ .Release.Name }}-2.{{ .Release.Name }}:7070"]
-    {{- with .Values.tls.secret }}
+    secret_file = "/etc/pyralog-secret/secret"
 
     [security]
-    tls = { cert = "/etc/pyralog-tls/tls.crt", key = "/etc/pyralog-tls/tls.key" }
+    insecure_listeners = {{ toJson .Values.insecureListeners }}
+    {{- if .Values.tls.enabled }}
+    tls = { cert = "/etc/pyralog-tls/tls.crt", key = "/etc/pyralog-tls/tls.key", peer_ca = "/etc/pyralog-tls/ca.crt" }
+    {{- end }}
+    {{- if .Values.authentication }}
+    authentication = {{ toJson .Values.authentication }}
+    super_users = {{ toJson .Values.superUsers }}
+    bootstrap_password_file = "/etc/pyralog-secret/admin.password"
     {{- end }}
     {{- with .Values.configuration }}
 

@@ -24,3 +24,21 @@ spec:
   ports:
     - { name: kafka, port: 9092, targetPort: kafka }
     - { name: http, port: 8080, targetPort: http }
+{{- if .Values.external.host }}
+{{- if gt (int .Values.replicas) 10 }}{{ fail "external.host supports at most 10 replicas" }}{{ end }}
+{{- range until (int .Values.replicas) }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $.Release.Name }}-external-{{ . }}
+spec:
+  type: NodePort
+  # A node can lead partitions before it is ready.
+  publishNotReadyAddresses: true
+  selector:
+    statefulset.kubernetes.io/pod-name: {{ $.Release.Name }}-{{ . }}
+  ports:
+    - { name: external, port: 9094, nodePort: {{ add $.Values.external.firstNodePort . }} }
+{{- end }}
+{{- end }}

@@ -1,4 +1,5 @@
-{{- $scheme := ternary ", scheme: HTTPS" "" (ne .Values.tls.secret "") -}}
+{{- $scheme := ternary ", scheme: HTTPS" "" .Values.tls.enabled -}}
+{{- $secret := .Values.secret | default .Release.Name -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -58,11 +59,13 @@ spec:
                   fieldPath: metadata.namespace
             - name: PYRALOG_SERVER_ADVERTISED_ADDR
               value: $(POD_NAME).{{ .Release.Name }}.$(POD_NAMESPACE).svc:9092
-            - name: PYRALOG_CLUSTER_SECRET
-              valueFrom:
-                secretKeyRef:
-                  name: {{ .Values.secret | default .Release.Name }}
-                  key: secret
+            {{- if .Values.external.host }}
+            - name: PYRALOG_LISTENERS_EXTERNAL_BIND_ADDR
+              value: 0.0.0.0:9094
+            # The pod's ordinal is the last digit of its node port.
+            - name: PYRALOG_LISTENERS_EXTERNAL_ADVERTISED_ADDR
+              value: "{{ .Values.external.host }}:{{ div .Values.external.firstNodePort 10 }}$(PYRALOG_SERVER_NODE_ID)"
+            {{- end }}
             # A restarted pod has a new IP address, and its peers would cache the old one for 30 s.
             - name: BUN_CONFIG_DNS_TIME_TO_LIVE_SECONDS
               value: "0"
@@ -95,17 +98,21 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /var/lib/pyralog }
             - { name: config, mountPath: /etc/pyralog }
-            {{- if .Values.tls.secret }}
+            - { name: secret, mountPath: /etc/pyralog-secret, readOnly: true }
+            {{- if .Values.tls.enabled }}
             - { name: tls, mountPath: /etc/pyralog-tls, readOnly: true }
             {{- end }}
       volumes:
         - name: config
           configMap:
             name: {{ .Release.Name }}
-        {{- with .Values.tls.secret }}
+        - name: secret
+          secret:
+            secretName: {{ $secret }}
+        {{- if .Values.tls.enabled }}
         - name: tls
           secret:
-            secretName: {{ . }}
+            secretName: {{ .Values.tls.secret | default $secret }}
         {{- end }}
   volumeClaimTemplates:
     - metadata:
