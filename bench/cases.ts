@@ -19,6 +19,7 @@ import { benchReplay } from "./cases/replay.ts";
 import { benchScale } from "./cases/scale.ts";
 import { benchStartup } from "./cases/startup.ts";
 import { benchSyscalls } from "./cases/syscalls.ts";
+import { benchTls } from "./cases/tls.ts";
 import type { Defaults, Options } from "./harness/options.ts";
 import type { SideName } from "./systems/systems.ts";
 import { type ShapeName, shapeNames } from "./harness/workloads.ts";
@@ -98,6 +99,13 @@ export const cases: Readonly<Record<string, Case>> = {
     sides: [],
     shapes: ["B1"],
     ...{ vs: "none", defaultShapes: ["B1"], pairs: 5 },
+  },
+  tls: {
+    description: "CPU of three nodes with mutual TLS for the producer, replication and metadata",
+    run: benchTls,
+    sides: ["kafka"],
+    shapes: ["S2", "B1", "B2"],
+    ...{ vs: "kafka", defaultShapes: ["S2"], pairs: 5, nodes: 3 },
   },
   latency: {
     description: "latency of single-record requests at a fixed rate, open loop",

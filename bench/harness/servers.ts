@@ -5,7 +5,7 @@ import { KafkaClient } from "../../test/harness/kafka/client.ts";
 import type { Options } from "./options.ts";
 import { streamLeader } from "../load/nats_client.ts";
 import type { Member, System } from "../systems/system.ts";
-import { type SystemName, startSystem } from "../systems/systems.ts";
+import { type SystemName, type SystemOptions, startSystem } from "../systems/systems.ts";
 
 export interface Server {
   readonly name: SystemName;
@@ -16,7 +16,7 @@ const logTailCharacters = 3_000;
 
 /** Starts the subject and the systems it is compared with, runs `body`, and always stops them. */
 export async function withServers<T>(
-  options: Options,
+  options: Options & SystemOptions,
   body: (ours: Server, others: readonly Server[]) => Promise<T>,
 ): Promise<T> {
   const started: Server[] = [];

@@ -55,6 +55,9 @@ export interface SystemOptions {
   readonly durability: Durability;
   /** Pyralog settings as `section.key=value`. */
   readonly settings: readonly string[];
+  /** Further settings of one cluster member, for Pyralog and for Kafka. */
+  readonly memberSettings?: (node: NodeConfig) => readonly string[];
+  readonly kafkaMemberSettings?: (node: NodeConfig) => Readonly<Record<string, string>>;
   /** The cluster size and replication factor both default to 1. */
   readonly nodes?: number;
   readonly replicationFactor?: number;
@@ -76,11 +79,14 @@ export function prepareSystem(
 
 function prepareMember(
   name: SystemName,
-  { durability, settings, baseline }: SystemOptions,
+  options: SystemOptions,
   port: number,
   config?: NodeConfig,
 ): LaunchConfig {
   const node = config === undefined ? {} : { node: config };
+  const { durability, baseline, memberSettings, kafkaMemberSettings } = options;
+  const settings = [...options.settings, ...((config && memberSettings?.(config)) ?? [])];
+  const extra = { ...kafkaExtra, ...(config && kafkaMemberSettings?.(config)) };
   switch (name) {
     case "pyralog":
       return prepareNode({ durability, settings, port, ...node });
@@ -100,7 +106,7 @@ function prepareMember(
     case "bare":
       return prepareBare();
     case "kafka":
-      return prepareKafka({ flush: durability === "fsync", extra: kafkaExtra, ...node });
+      return prepareKafka({ flush: durability === "fsync", extra, ...node });
     case "nats":
       return prepareNats({ flush: durability === "fsync", ...node });
     case "etcd":

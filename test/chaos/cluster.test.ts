@@ -24,6 +24,13 @@ test("cluster: acknowledged records survive every minority fault and a full powe
   expect(summary.acked).toBeGreaterThan(0);
 });
 
+test("[long] cluster: a secured cluster rotates its certificates between faults", async () => {
+  const faults = faultNames.map((name) => `${name}=2`).join(",");
+  const summary = await run("test/chaos/cluster.ts", "--secure", "--faults", faults, "--seed", "6");
+  expect(summary).toMatchObject({ lost: 0, duplicated: 0, rotationSteps: 3 });
+  expect(summary.acked).toBeGreaterThan(0);
+});
+
 test("cluster: the majority side of a network partition stays available", async () => {
   const summary = await run("test/chaos/network_partition.ts");
   expect(summary).toMatchObject({ lost: 0, duplicated: 0 });

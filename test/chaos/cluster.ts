@@ -1,7 +1,8 @@
 // `bun test/chaos/cluster.ts --nodes 3 --strategy per_partition --faults kill=20,network=10`
 // injects faults into a cluster of real processes under load. Every acknowledged record must be
 // readable exactly once and in order. Requires root. Prints a JSON summary and exits with 1 on a
-// violation.
+// violation. `--secure` turns on TLS, logins, ACLs and quotas, and rotates the CA, the certificates
+// and the cluster secret between the faults.
 
 import { parseArgs } from "node:util";
 import { exitOnSignals } from "../harness/process/child.ts";
@@ -26,6 +27,7 @@ const { values } = parseArgs({
     durability: { type: "string", default: "fsync" },
     faults: { type: "string", default: faultNames.map((name) => `${name}=2`).join(",") },
     seed: { type: "string", default: String(Date.now() % 2 ** 31) },
+    secure: { type: "boolean", default: false },
     help: { type: "boolean", default: false },
   },
 });
@@ -61,10 +63,14 @@ const seed = Number(values.seed);
 const random = new Random(seed);
 const injections = planFaults(values.faults, random);
 const verdict = new Verdict();
-const members = await Members.start(Number(values.nodes), {
-  "replication.copyset_strategy": values.strategy,
-  "replication.durability": values.durability,
-});
+const members = await Members.start(
+  Number(values.nodes),
+  {
+    "replication.copyset_strategy": values.strategy,
+    "replication.durability": values.durability,
+  },
+  values.secure,
+);
 const faults = new Faults(members, random);
 /** With durability `os`, unsynced records may be lost when all nodes lose power. */
 const mayLose = values.durability === "os" && injections.includes("blackout");
@@ -79,13 +85,14 @@ async function round(number: number, roundFaults: readonly FaultName[]): Promise
   faults.startRound();
   const tolerated = new Verdict();
   const roundVerdict = mayLose ? tolerated : verdict;
-  const load = await ClusterLoad.start(members.addresses, topic, seed + number, roundVerdict);
+  const load = await ClusterLoad.start(members.clientOptions, topic, seed + number, roundVerdict);
   await until("the load runs", () => load.ackedByPartition.every((count) => count > 0));
   const baselineStart = load.acked;
   await Bun.sleep(baselineMs);
   baselineRate += (load.acked - baselineStart) / (baselineMs / 1000);
   const [faultStart, since] = [load.acked, performance.now()];
   for (const name of roundFaults) {
+    await members.security?.rotate(members.all.map(({ server }) => server));
     await faults.inject(name);
     const healedMs = performance.now();
     const before = load.ackedByPartition;
@@ -130,6 +137,7 @@ const summary = {
   ...{
     acked,
     checked,
+    rotationSteps: members.security?.completedSteps ?? 0,
     lossesLogged: lossEvents,
     relativeThroughput: Number((faultRate / baselineRate).toFixed(2)),
   },

@@ -74,7 +74,7 @@ try {
   const connection = await Connection.open(first);
   await createTopic(connection, "probe", { partitions, replicationFactor: 3 });
   connection.close();
-  const load = await ClusterLoad.start(members.addresses, "t", seed, verdict);
+  const load = await ClusterLoad.start(members.clientOptions, "t", seed, verdict);
   await waitFor("the load runs", () => load.ackedByPartition.every((count) => count > 0));
   const [assignments, probeAssignments] = [
     await assignmentsOf("t", first),

@@ -2,7 +2,12 @@
 // acknowledged, while a consumer verifies what it reads.
 
 import { Client } from "../../../src/client/client.ts";
-import type { ConsumedRecord, Consumer, Producer } from "../../../src/client/client.ts";
+import type {
+  ClientOptions,
+  ConsumedRecord,
+  Consumer,
+  Producer,
+} from "../../../src/client/client.ts";
 import type { Header, StoredRecord } from "../../harness/kafka/batch.ts";
 import { PartitionHistory, type Verdict } from "../history.ts";
 import { recordOf } from "../payload.ts";
@@ -49,12 +54,12 @@ export class ClusterLoad {
   }
 
   static async start(
-    bootstrap: readonly string[],
+    connection: ClientOptions,
     topic: string,
     seed: number,
     verdict: Verdict,
   ): Promise<ClusterLoad> {
-    const client = new Client({ bootstrap, retryMs: timeoutMs, connectTimeoutMs: 1000 });
+    const client = new Client({ ...connection, retryMs: timeoutMs, connectTimeoutMs: 1000 });
     await client.admin.createTopic({ name: topic, partitions });
     return new ClusterLoad(client, topic, seed, verdict);
   }

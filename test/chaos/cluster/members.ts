@@ -10,6 +10,8 @@ import { Server, type ServerKind } from "../../harness/servers/server.ts";
 import type { Random } from "../payload.ts";
 import { type LossMode, Volume } from "../volume.ts";
 import type { Endpoint } from "./network.ts";
+import type { ClientOptions } from "../../../src/client/client.ts";
+import { Security } from "./security.ts";
 
 const firstUid = 20_000;
 const ports = { kafka: 9092, peer: 7070, data: 7071 } as const;
@@ -169,6 +171,8 @@ function hostOf(id: number): string {
 export class Members {
   readonly #folder: string;
   readonly all: readonly Member[];
+  /** Null for a plaintext cluster without logins. */
+  security: Security | null = null;
 
   private constructor(folder: string, all: readonly Member[]) {
     this.#folder = folder;
@@ -178,6 +182,7 @@ export class Members {
   static async start(
     count: number,
     settings: Readonly<Record<string, string | number>>,
+    isSecure = false,
   ): Promise<Members> {
     const folder = scratchDir("cluster");
     chmodSync(folder, 0o755);
@@ -186,11 +191,18 @@ export class Members {
     const all: Member[] = [];
     const members = new Members(folder, all);
     try {
+      const hosts = initialVoters.map((_, i) => hostOf(i + 1));
+      if (isSecure) members.security = await Security.create(folder, hosts);
       for (let id = 1; id <= count; id += 1) {
-        const nodeSettings = { "cluster.bootstrap_servers": initialVoters.join(","), ...settings };
+        const nodeSettings = {
+          "cluster.bootstrap_servers": initialVoters.join(","),
+          ...members.security?.settings,
+          ...settings,
+        };
         all.push(await Member.create(id, executable, nodeSettings));
       }
       await members.startAll();
+      await members.security?.addUser(members.addresses);
       return members;
     } catch (error) {
       await members.dispose();
@@ -200,6 +212,10 @@ export class Members {
 
   get addresses(): readonly string[] {
     return this.all.map(({ address }) => address);
+  }
+
+  get clientOptions(): ClientOptions {
+    return { bootstrap: this.addresses, ...this.security?.credentials };
   }
 
   /** Starts all stopped nodes at once, because a node may need a quorum to become ready. */
