@@ -20,6 +20,7 @@ import { benchScale } from "./cases/scale.ts";
 import { benchStartup } from "./cases/startup.ts";
 import { benchSyscalls } from "./cases/syscalls.ts";
 import { benchTls } from "./cases/tls.ts";
+import { benchTracing } from "./cases/tracing.ts";
 import type { Defaults, Options } from "./harness/options.ts";
 import type { SideName } from "./systems/systems.ts";
 import { type ShapeName, shapeNames } from "./harness/workloads.ts";
@@ -183,6 +184,13 @@ export const cases: Readonly<Record<string, Case>> = {
     sides: ["os"],
     shapes: ["B1"],
     ...{ vs: "none", defaultShapes: ["B1"], pairs: 3 },
+  },
+  tracing: {
+    description: "produce with default trace sampling, compared with tracing off",
+    run: benchTracing,
+    sides: [],
+    shapes: ["B1"],
+    ...{ vs: "none", defaultShapes: ["B1"], pairs: 5, nodes: 3 },
   },
   syscalls: {
     description: "system calls per batch under strace",

@@ -29,5 +29,6 @@ export const PeerRequest = message("PeerRequest", {
     atMostOnce: bool,
     /** A Kafka request or response without its header. */
     body: bytes,
+    traceparent: string.tag(0),
   },
 });

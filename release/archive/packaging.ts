@@ -89,6 +89,11 @@ export async function addSupportFiles(folder: string, notice: string, date: Date
   for (const node of [1, 2, 3]) write(`etc/cluster-3/${node}.toml`, clusterConfiguration(node));
   write("share/k8s/pyralog.yaml", render("pyralog.yaml"));
   copyChart(join(folder, "share/helm/pyralog"));
+  for (const name of ["dashboard.json", "alerts.yaml"])
+    write(
+      `share/monitoring/${name}`,
+      readFileSync(join(root, "release/packaging/monitoring", name), "utf8"),
+    );
   write("share/systemd/pyralog.service", render("pyralog.service"));
   write("share/man/man1/pyralog.1", manual(version, date));
   for (const [shell, name] of Object.entries(completions)) {

@@ -30,6 +30,17 @@ export interface Caller {
   readonly principal: string;
   /** IP address, without brackets or port. */
   readonly clientAddress: string;
+  /** The W3C trace context of the request, if it has one. Not validated. */
+  readonly traceparent?: string | null;
+}
+
+/** Follows produced batches through replication. It never influences the core. */
+export interface BatchTracer {
+  /** The leader is about to append a batch of this request at `base`. */
+  onAppend(call: Call, slot: Slot, base: Offset): void;
+  /** The next message to this follower is that batch. */
+  onSend(to: NodeId, slot: Slot, base: Offset): void;
+  onAcknowledged(from: NodeId, slot: Slot, base: Offset): void;
 }
 
 /** The server itself: a super user without quotas. A client's principal starts with "User:". */
@@ -223,6 +234,7 @@ export type PartitionInput =
   | { readonly kind: "batch-read"; readonly request: number; readonly outcome: BatchOutcome };
 
 export interface Effects {
+  readonly tracer?: BatchTracer | null;
   /**
    * Stages the producer state after all batches below `at`. Uses disk credit but no offset, and
    * does not trigger a sync.

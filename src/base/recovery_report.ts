@@ -6,6 +6,8 @@ export interface PartitionReport {
   /** Records from this offset on are lost, if there were any. */
   readonly end: number;
   readonly bytes: number;
+  /** False if some or all of its latest records were replicated only to lost nodes. */
+  readonly hasReplica: boolean;
   /** Offsets below `end` that no survivor has. */
   readonly lostOffsets: number;
   /** The first ranges of those offsets, both ends inclusive. */

@@ -59,7 +59,9 @@ async function showReport(format: Format, report: RecoveryReport): Promise<void>
   for (const { node, path } of survivors)
     printMessage(`  surviving: ${node === null ? "a replaced disk" : `node ${node}`} in ${path}`);
   printMessage(`  lost nodes: ${lostNodes.join(", ") || "none"}\n`);
-  const rows = partitions.filter(({ topic, end }) => end > 0 || !topic.startsWith("__"));
+  const rows = partitions.filter(
+    ({ topic, end, hasReplica }) => end > 0 || !hasReplica || !topic.startsWith("__"),
+  );
   await show(format, report, rows, [
     { header: "PARTITION", value: ({ topic, partition }) => `${topic}/${partition}` },
     { header: "SIZE", value: (row) => bytes(row.bytes) },
@@ -73,8 +75,8 @@ async function showReport(format: Format, report: RecoveryReport): Promise<void>
   for (const warning of warnings) printMessage(`warning: ${escapeControls(warning)}`);
 }
 
-function formatLoss({ lostOffsets, lostRanges }: PartitionReport): string {
-  if (lostOffsets === 0) return "none";
+function formatLoss({ lostOffsets, lostRanges, hasReplica }: PartitionReport): string {
+  if (lostOffsets === 0) return hasReplica ? "none" : "unknown: no full replica survived";
   const ranges = lostRanges.slice(0, rangesShownMax).map((range) => range.join("-"));
   return `${count(lostOffsets)} (${ranges.join(", ")}${lostRanges.length > rangesShownMax ? ", ..." : ""})`;
 }

@@ -5,6 +5,7 @@ import type { NodeId } from "../base/ids.ts";
 import type { PeerNetwork, Host } from "./host.ts";
 import type { Log } from "./observability/log.ts";
 import { isOffline } from "../base/commands.ts";
+import { traceparentLength } from "./tracing/trace_frame.ts";
 import { PeerRequests } from "./requests/peer_requests.ts";
 import { PeerTransport, type PeerSelf, type PeerSink } from "./peers/peers.ts";
 import type { PeerCredentials } from "./config/security.ts";
@@ -70,7 +71,11 @@ export class DataPeers implements PeerSink, PeerNetwork {
   }
 
   onFrame(from: NodeId, message: Uint8Array): void {
+    const { tracer } = this.#host;
+    if (message.byteLength === traceparentLength) return tracer?.onTraceFrame(from, message);
+    tracer?.enterFrame(from);
     this.#host.input({ kind: "peer", from, message });
+    tracer?.leaveFrame();
   }
 
   onIdle(): void {

@@ -45,6 +45,7 @@ import { apiOf } from "../wire/apis.ts";
 import type { Log, Fields } from "./observability/log.ts";
 import type { ProduceRequest } from "../../proto/kafka/00_produce.ts";
 import { ClientQuotas } from "./quotas/client_quotas.ts";
+import type { Tracer } from "./tracing/tracer.ts";
 import { ProduceValidator } from "./validation/produce_validator.ts";
 import { scramKeys } from "./auth/scram.ts";
 import type { RemoteTask } from "../base/remote_tasks.ts";
@@ -148,6 +149,8 @@ export class Host implements Effects {
   peers: PeerNetwork | null = null;
   /** Null unless storage.remote.url is set. */
   remote: RemoteWorker | null = null;
+  /** Null unless traces are exported. */
+  tracer: Tracer | null = null;
   readonly #disk: HostDisk;
   readonly #chunks: Pick<Effects, "runChunkTask">;
   readonly #control: ControlPort;
@@ -210,6 +213,7 @@ export class Host implements Effects {
 
   /** Processes an input and all inputs that its effects queue. The caller must flush afterward. */
   input(input: Input): void {
+    this.tracer?.onInput(input);
     this.#queue.push(input);
     if (this.#isStepping) return;
     this.#isStepping = true;
@@ -242,7 +246,8 @@ export class Host implements Effects {
   }
 
   /** The entry point for all listeners. A Produce request may reach the broker in a later turn. */
-  request(call: Omit<ReceivedCall, "summaries">): void {
+  request(received: Omit<ReceivedCall, "summaries">): void {
+    const call = this.tracer?.onRequest(received) ?? received;
     if (!this.quotas.isActive) return this.#submit(call);
     const start = performance.now();
     this.#submit(call);
@@ -329,7 +334,17 @@ export class Host implements Effects {
     sync: boolean,
     batch: Uint8Array,
   ): LogPosition | null {
-    return this.#disk.replicas.append(slot, epoch, base, count, highWatermark, sync, batch);
+    const position = this.#disk.replicas.append(
+      slot,
+      epoch,
+      base,
+      count,
+      highWatermark,
+      sync,
+      batch,
+    );
+    if (position !== null) this.tracer?.onStaged(slot, base, position, sync);
+    return position;
   }
 
   fence(slot: Slot, epoch: LeaderEpoch): LogPosition | null {
@@ -460,6 +475,7 @@ export class Host implements Effects {
   }
 
   reply(call: Call, response: unknown, waited = false): void {
+    this.tracer?.onResponse(call, response);
     this.#connections.get(call.connection)?.respond(call, response);
     if (this.node.broker.image.configs.loggers.logsRequests) {
       const { apiKey, version, correlationId, principal, clientAddress } = call;

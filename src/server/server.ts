@@ -4,6 +4,7 @@
 import { closeSync, openSync, statfsSync } from "node:fs";
 import { resolve } from "node:path";
 import { parseAddress } from "../base/address.ts";
+import { noBytes } from "../base/arrays.ts";
 import type { ChunkTask } from "../base/chunk_tasks.ts";
 import { nodeId, type NodeId, type Slot } from "../base/ids.ts";
 import { featureLevelMax } from "../core/metadata/metadata.ts";
@@ -140,6 +141,7 @@ class Node {
         },
       );
     }
+    host.tracer = await startTracer(config, host, log);
     const node = new Node(startup, log, host, disk, chunks);
     // Signals are handled during startup too.
     void stopSignal.then(() => node.stop());
@@ -227,6 +229,11 @@ class Node {
       quotas: this.#host.quotas,
       partitionBytes: (slot) => this.#host.bytesOf(slot),
       remoteStats: () => this.#host.remote?.stats,
+      traceSpans: this.#host.tracer?.spans ?? {},
+      request: async (node, request) =>
+        (node === this.#config.server.node_id
+          ? this.#dispatcher?.submit(request)
+          : this.#peerRequests?.send(node, request)) ?? { kind: "unreachable" },
       storeStats: () => this.#directory.log.stats(),
       schemaRegistry: () => loadedRegistry(this.#gateway),
       connections: () => this.#listeners?.kafka.connectionCount ?? 0,
@@ -346,6 +353,7 @@ class Node {
     this.#chunks.close();
     this.#host.remote?.close();
     this.#directory.close(true);
+    await this.#host.tracer?.stop();
     await this.#log.last("stopped");
     // Startup is still waiting for the registration and would never return.
     if (this.#listeners === null) process.exit(ExitCode.ok);
@@ -364,6 +372,7 @@ class Node {
     this.#host.flush();
     if (now < this.#sweptAt + sweepMs) return;
     this.#sweptAt = now;
+    this.#host.tracer?.sweep();
     this.#peerRequests?.checkLiveness();
     this.#listeners?.sweep(this.#host.now());
   }
@@ -398,6 +407,24 @@ class Node {
     process.stderr.write(`pyralog: ${error.message}\n`);
     process.exit(error.code);
   }
+}
+
+/** Returns null, without loading the SDK, if no collector is configured. */
+async function startTracer(
+  { observability }: Config,
+  host: Host,
+  log: Log,
+): Promise<Host["tracer"]> {
+  if (observability.tracing_endpoint === null) return null;
+  const { Tracer } = await import("./tracing/tracer.ts");
+  return Tracer.start({
+    endpoint: observability.tracing_endpoint,
+    protocol: observability.tracing_protocol,
+    sampleRatio: observability.tracing_sample_ratio,
+    image: host.node.broker.image,
+    log,
+    send: (to, frame) => host.transmit(to, frame, noBytes),
+  });
 }
 
 /** Returns -1 if statfs fails. */

@@ -12,6 +12,7 @@ import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { cli } from "../harness/process/cli.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
 import { Server } from "../harness/servers/server.ts";
+import { kcat } from "../harness/tools/kcat.ts";
 import { until } from "../harness/until.ts";
 
 /** Three blocks of offsets, so that a striped topic uses several copysets. */
@@ -156,6 +157,12 @@ afterAll(async () => {
   removeScratchDir(backups);
 });
 
+test("recover: an empty node that cannot join says so", async () => {
+  const empty = await cluster.wipe(3);
+  await until("it logs the remedy", () => /pyralog recover.*waiting-for-cluster/.test(empty.log()));
+  await empty.kill9();
+});
+
 test("recover: reports the loss, and changes nothing without confirmation", async () => {
   const { dataDir } = cluster.server(1);
   const before = readdirSync(dataDir);
@@ -175,6 +182,7 @@ test("recover: reports the loss, and changes nothing without confirmation", asyn
   );
   expect(partitions.some(({ lostRanges }) => lostRanges.length > 0)).toBe(true);
   expect(report.partitions.find(({ topic }) => topic === "ledger")?.abortedTransactions).toBe(1);
+  expect(partitions.find(({ end }) => end === 0)?.hasReplica).toBe(false);
   expect(err).toContain("Group readers moves back from offset 12000 to 0");
   expect(err).toContain("Topic ledger sets min.insync.replicas");
 });
@@ -283,4 +291,22 @@ test("backup: copies of all data directories start as the same cluster", async (
   expect((await client.admin.cluster()).clusterId).toBe(oldClusterId);
   expect((await readAll(client)).length).toBe(12 * recordCount);
   expect(await read(client, "table")).toEqual(["b1", "a2"]);
+});
+
+test("[system] recover: librdkafka reads and seeks by time across lost offsets", async () => {
+  const server = await Server.create({ node: { "server.node_id": 1 } });
+  try {
+    expect(await recover(server.dataDir, "--from", join(backups, "1"), "--yes")).toMatchObject({
+      code: 0,
+    });
+    await server.start();
+    for (const from of ["beginning", "s@1"]) {
+      const outputs = await Promise.all(
+        topics.map(({ name }) => kcat(server.address, ["-C", "-e", "-q", "-o", from, "-t", name])),
+      );
+      expect(outputs.join("").trimEnd().split("\n").sort()).toEqual([...held]);
+    }
+  } finally {
+    await server.dispose();
+  }
 });

@@ -292,6 +292,10 @@ export class Shard {
     return this.#state.groups.get(groupId)?.offsets ?? new Map();
   }
 
+  groupIds(): Iterable<string> {
+    return this.#state.groups.keys();
+  }
+
   deleteOffsets(operation: Operation, request: OffsetDeleteRequest): OffsetDeleteResult {
     return planOffsetDelete(this.#state, operation, request);
   }

@@ -39,6 +39,7 @@ export class PeerChannel {
     const batchCrc = message.kind === "store" ? message.checksum : null;
     const checksum = this.#checksum(this.#header, payload, batchCrc);
     this.#headerView.setInt32(envelope.checksum, checksum, true);
+    if (message.kind === "store") effects.tracer?.onSend(to, message.slot, message.base);
     effects.transmit(to, this.#header, payload);
   }
 
@@ -64,7 +65,10 @@ export class PeerChannel {
     const topic = this.#env.image.topicById(topicId(readUuid(view, envelope.topicId)));
     const slot: Slot | undefined = topic?.slotOf(view.getUint32(envelope.partition, true));
     if (slot === undefined) return null;
-    return decodeMessage(bytes, slot) ?? this.#reject("peer-message-malformed", from);
+    const message = decodeMessage(bytes, slot);
+    if (message?.kind === "stored")
+      this.#env.effects.tracer?.onAcknowledged(from, slot, message.base);
+    return message ?? this.#reject("peer-message-malformed", from);
   }
 
   #reject(event: string, from: NodeId): null {

@@ -511,9 +511,30 @@ export const configKeys = {
       port,
       "Port for /metrics (Prometheus), /healthz and /readyz. 0 picks a free port.",
     ),
-    tracing_endpoint: optionalText("Where traces are sent (OTLP over HTTP).", {
-      noEffectReason: "this version sends no traces",
-    }),
+    tracing_endpoint: key<string | null>(
+      null,
+      "URL of the OTLP collector that receives traces, such as http://jaeger:4317.",
+      {},
+      (raw) =>
+        typeof raw === "string" && /^https?:\/\//.test(raw) && URL.canParse(raw)
+          ? value(raw)
+          : invalid("an http:// or https:// URL"),
+    ),
+    tracing_protocol: choice(
+      "auto",
+      ["auto", "grpc", "http/protobuf"],
+      "The OTLP transport. auto is grpc for port 4317, and http/protobuf otherwise.",
+    ),
+    tracing_sample_ratio: key(
+      0.001,
+      "The fraction of requests to trace. A request with a traceparent follows its client's decision.",
+      { schema: { type: "number", minimum: 0, maximum: 1 } },
+      (raw) =>
+        typeof raw === "number" && raw >= 0 && raw <= 1
+          ? value(raw)
+          : invalid("a number from 0 to 1"),
+      (text) => (/^[\d.]+$/.test(text) ? Number(text) : text),
+    ),
     log_level: choice(
       "info",
       ["debug", "info", "warn", "error"],

@@ -86,6 +86,10 @@ export class Gateway {
     }
   }
 
+  get isTracing(): boolean {
+    return this.#host.tracer !== null;
+  }
+
   /** Monotonic ms at the last tick. */
   now(): number {
     return this.#host.now();

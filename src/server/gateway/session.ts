@@ -34,6 +34,7 @@ import {
   type RequestName,
   type ResponseBody,
 } from "../requests/request.ts";
+import { traceparentLength } from "../tracing/trace_frame.ts";
 import type { Gateway } from "./gateway.ts";
 import { Problem, problemOf, unknownOutcome } from "./problems.ts";
 import { ProduceQueue } from "./produce_queue.ts";
@@ -48,7 +49,7 @@ const produceTimeoutMs = 30_000;
 
 export class Session {
   readonly gateway: Gateway;
-  readonly caller: Caller;
+  caller: Caller;
   readonly throttle: SessionThrottle;
   readonly identity: Identity;
   /** By slot. */
@@ -109,6 +110,15 @@ export class Session {
     // A repeated DeleteGroups would report that the group does not exist.
     const request = { api, body, caller: this.caller, atMostOnce: api === "DeleteGroups" };
     return this.gateway.admit(0, (router) => router.request(validate(request))).then(throwIfDenied);
+  }
+
+  /** Makes the session's requests part of the client's trace, if it sent one. */
+  continueTrace(request: { readonly headers: Headers }): this {
+    // Bun builds `headers` on first access.
+    const header = this.gateway.isTracing ? request.headers.get("traceparent") : null;
+    if (header !== null)
+      this.caller = { ...this.caller, traceparent: header.slice(0, traceparentLength) };
+    return this;
   }
 
   requestAt<N extends ApiName>(

@@ -17,7 +17,9 @@ export function routeGroup(
 ) {
   return new Elysia({ detail })
     .derive(({ request, server }) => ({
-      session: sessionOf(gateway, request, server?.requestIP(request)?.address ?? ""),
+      session: sessionOf(gateway, request, server?.requestIP(request)?.address ?? "").continueTrace(
+        request,
+      ),
       disableTimeout: (): void => server?.timeout(request, 0),
     }))
     .onTransform(({ session, request, route, params }) =>

@@ -8,7 +8,8 @@ import type { Slot } from "../../base/ids.ts";
 import type { Broker } from "../../core/broker/broker.ts";
 import type { ClientQuotas } from "../quotas/client_quotas.ts";
 import type { AuditLog } from "./audit_log.ts";
-import { ReplicaStates } from "../../core/metadata/metadata.ts";
+import { featureLevelMax, ReplicaStates } from "../../core/metadata/metadata.ts";
+import { consumerLagMetrics, type ListOffsetsAt } from "./consumer_lag.ts";
 import { LoopStat } from "./event_loop_monitor.ts";
 import type { ResponseErrors } from "./response_errors.ts";
 import type { RemoteWorkerStats } from "../remote/remote_worker.ts";
@@ -29,6 +30,9 @@ export interface MetricSources {
     readonly requestDuration: Histogram<"api">;
   };
   readonly partitionBytes: (slot: Slot) => number;
+  /** Span counts by result. Empty unless traces are exported. */
+  readonly traceSpans: Readonly<Record<string, number>>;
+  readonly request: ListOffsetsAt;
   readonly storeStats: () => Readonly<Record<string, number>>;
   /** Unix seconds, by use: "client" or "peer". */
   readonly certificateExpiries: () => ReadonlyMap<string, number>;
@@ -82,6 +86,7 @@ export function createRegistry(sources: MetricSources): Registry {
     stableOffsetMetrics,
     groupMetrics,
     schemaMetrics,
+    consumerLagMetrics,
     processMetrics,
   ])
     for (const metric of group(sources)) registry.registerMetric(metric);
@@ -248,6 +253,12 @@ function clusterMetrics({ broker }: MetricSources): Metric[] {
       "Partitions in the cluster: all, leaderless, unavailable, under-replicated, under min.insync.replicas and reassigning. Only the total is reported without a controller.",
       partitions,
       "state",
+    ),
+    gauge(
+      "feature_level",
+      "The cluster's finalized feature level, and the highest one that this node supports.",
+      () => Object.entries({ finalized: broker.image.featureLevel, supported: featureLevelMax }),
+      "kind",
     ),
     gauge("nodes", "Registered nodes.", nodes, "state"),
     gauge("has_controller", "1 if the controller is reachable.", () =>
@@ -486,7 +497,7 @@ function remoteMetrics({ broker, remoteStats }: MetricSources): Metric[] {
   ];
 }
 
-function processMetrics({ version, loopStats }: MetricSources): Metric[] {
+function processMetrics({ version, loopStats, traceSpans }: MetricSources): Metric[] {
   const perThread =
     (index: number, scale = 1) =>
     () =>
@@ -503,6 +514,12 @@ function processMetrics({ version, loopStats }: MetricSources): Metric[] {
     return (user + system) / 1e6;
   };
   return [
+    counter(
+      "trace_spans_total",
+      "Spans sent to the collector.",
+      () => Object.entries(traceSpans),
+      "result",
+    ),
     gauge("build_info", "Always 1.", () => [[version, 1]], "version"),
     counter("loop_ticks_total", "Event loop timer ticks.", perThread(LoopStat.ticks), "thread"),
     counter("loop_lag_seconds_total", "Event loop lag.", perThread(LoopStat.lagMs, 1e-3), "thread"),

@@ -131,7 +131,14 @@ export class CopyPass {
     await flush();
     if (offsets !== null) this.#clampOffsets(offsets, log);
     await flush();
-    this.partitions.push({ topic: topic.name, partition: name.partition, end, ...log.report });
+    const hasReplica = this.#survivors.hasReplica(image, slot);
+    this.partitions.push({
+      topic: topic.name,
+      partition: name.partition,
+      end,
+      hasReplica,
+      ...log.report,
+    });
     this.logs.set(slot, {
       logStart,
       intoBatch,

@@ -4,6 +4,10 @@ import { elementAt, viewOf } from "../../base/arrays.ts";
 import type { ChunkName } from "../../base/chunk_tasks.ts";
 import type { PartitionName } from "../../base/commands.ts";
 import { batchBaseOffset, batchEndOffset, batchesOf, batchLeaderEpoch } from "../../wire/batch.ts";
+import { minCopysetOverlap } from "../../base/copyset.ts";
+import { unsealedEpoch } from "../../base/epochs.ts";
+import type { Slot } from "../../base/ids.ts";
+import type { ClusterImage } from "../../core/metadata/metadata.ts";
 import type { ChunkFiles } from "../cleaner/chunk_files.ts";
 import {
   ChunkFailure,
@@ -80,6 +84,20 @@ export class Survivors {
         throw error;
       }
     });
+  }
+
+  /** Whether each copyset of the partition's last epoch with records has a survivor. */
+  hasReplica(image: ClusterImage, slot: Slot): boolean {
+    const nodes = [...image.nodes()].filter(({ memberId }) =>
+      this.#directories.some(({ opened }) => opened.diskId === memberId),
+    );
+    const epochs = image.epochsOf(slot);
+    return (
+      minCopysetOverlap(
+        (unsealedEpoch(epochs) ?? epochs).placement.table,
+        nodes.map(({ node }) => node),
+      ) > 0
+    );
   }
 
   /** Every offset below the result was committed, or is in a corrupt batch. */

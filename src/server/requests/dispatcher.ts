@@ -124,6 +124,7 @@ export class Dispatcher implements ClientConnection, RequestHandler {
       port: this.#advertised.port,
       principal: caller.principal,
       clientAddress: caller.clientAddress,
+      traceparent: caller.traceparent ?? null,
       request: body,
       expectedEnd: request.expectedEnd ?? none,
       atMostOnce: request.atMostOnce ?? false,

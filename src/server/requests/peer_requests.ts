@@ -70,7 +70,12 @@ export class PeerRequests implements PeerSink {
       this.#nextId += 1;
       const header = { apiKey: api.key, apiVersion: version, expectedEnd, atMostOnce };
       const body = encode(api.request, version, request.body);
-      const frame = frameOf(Kind.request, id, { ...header, ...request.caller, body });
+      const frame = frameOf(Kind.request, id, {
+        ...header,
+        ...request.caller,
+        body,
+        traceparent: request.caller.traceparent ?? "",
+      });
       if (frame.byteLength > peerFrameBytesMax) return resolve({ kind: "too-large" });
       if (pending.size >= peerRequestsMax || !this.#transport.send(node, [frame]))
         return resolve({ kind: "busy" });
@@ -146,7 +151,7 @@ export class PeerRequests implements PeerSink {
       api: api.name,
       version,
       body: body as RequestBody<RequestName>, // proof: decoded with the table of that API
-      caller: { principal, clientAddress },
+      caller: { principal, clientAddress, traceparent: envelope.traceparent },
       signal: controller.signal,
       expectedEnd: envelope.expectedEnd,
       atMostOnce: envelope.atMostOnce,
@@ -188,6 +193,7 @@ const emptyEnvelope: Omit<Envelope, "kind" | "id"> = {
   expectedEnd: none,
   atMostOnce: false,
   body: new Uint8Array(0),
+  traceparent: "",
 };
 
 function frameOf(kind: number, id: number, fields: Partial<Envelope> = {}): Uint8Array {

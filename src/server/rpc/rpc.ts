@@ -46,6 +46,7 @@ export class Rpc {
     if (handler === undefined) return null;
     const { body } = request;
     if (!isStream(body)) throw new Error("an RPC body must be a byte stream");
+    client.session.continueTrace({ headers: request.header });
     const contextValues = createContextValues().set(clientKey, client);
     return handler({ ...request, contextValues, body: this.#readBounded(body, request.header) });
   }

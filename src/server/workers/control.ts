@@ -66,6 +66,7 @@ const controllerRemedy =
 const proposalDrainMsMax = 1000;
 /** A node that is not registered after this long logs a warning. */
 const registrationWarningMs = 2000;
+const waitLogIntervalMs = 30_000;
 /** Request ID of the registration. The data thread's IDs start at 1. */
 const registerRequest = 0;
 
@@ -90,6 +91,7 @@ class ControlServer implements ControlEffects, PeerSink {
   /** When to warn about a slow registration; infinite if no warning is due. */
   #warnAt = Number.POSITIVE_INFINITY;
   #cluster: string | null = null;
+  #waitLoggedAt = performance.now() + registrationWarningMs - waitLogIntervalMs;
   #hasController = true;
   /** The metadata is unusable, so all further inputs are ignored. */
   #hasFailed = false;
@@ -245,6 +247,18 @@ class ControlServer implements ControlEffects, PeerSink {
     if (this.#registration !== "done") this.#logNotRegistered("no response from a controller");
   }
 
+  /** A node with an empty data directory opens no client listener until it is in a cluster. */
+  #logWaitForCluster(now: number, hasReachedAll: boolean): void {
+    if (this.#node.clusterId !== null || now < this.#waitLoggedAt + waitLogIntervalMs) return;
+    this.#waitLoggedAt = now;
+    const reason = hasReachedAll
+      ? "no controller has admitted this node"
+      : "not all bootstrap servers are reachable";
+    const remedy =
+      "a new cluster needs all of cluster.bootstrap_servers, and an existing one a majority of its disks; if those are lost, see pyralog recover --help";
+    this.log("info", "waiting-for-cluster", { reason, remedy });
+  }
+
   #logNotRegistered(reason: string): void {
     this.log("warn", "not-registered", { reason, remedy: registerRemedy });
   }
@@ -257,6 +271,7 @@ class ControlServer implements ControlEffects, PeerSink {
     if (this.#cluster === null && this.#peers !== null) {
       const nodes = this.#peers.nodesAt(this.#start.peers?.servers ?? []);
       if (nodes !== null) this.#step({ kind: "servers-discovered", nodes });
+      this.#logWaitForCluster(now, nodes !== null);
     }
     this.#step({ kind: "tick", now: Math.floor(now), wall: Date.now() });
     this.#reportControllerState();

@@ -72,6 +72,11 @@ class PendingProduce implements Expiring {
     this.#receivedAt = broker.now;
   }
 
+  traceAppend(slot: Slot): void {
+    const { effects, partitions } = this.#broker;
+    effects.tracer?.onAppend(this.#call, slot, partitions.endOf(slot));
+  }
+
   get deadline(): number {
     const { timeoutMs } = this.request;
     return (
@@ -596,6 +601,7 @@ function appendBatch(
     ? broker.wall
     : f64At(summaries, at + BatchSummary.highestTimestamp);
   waiter.markPending();
+  pending.traceAppend(slot);
   const base = broker.partitions.append(slot, batch, count, logAppendTime, waiter);
   if (producerId >= 0) {
     const table = broker.partitions.producers.tableOf(slot);

@@ -156,7 +156,7 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
     this.background.tick();
   }
 
-  protected get loadedShards(): S[] {
+  get loadedShards(): S[] {
     return this.#logs.flatMap(({ shard }) => shard ?? []);
   }
 

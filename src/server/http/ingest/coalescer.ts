@@ -21,8 +21,8 @@ export class Coalescer {
    * must not be able to make the broker reject the whole batch.
    */
   add(session: Session, topic: Topic, record: IncomingRecord) {
-    const { principal, clientAddress } = session.caller;
-    const key = `${topic.id} ${clientAddress} ${principal}`;
+    const { principal, clientAddress, traceparent } = session.caller;
+    const key = `${topic.id} ${clientAddress} ${principal} ${traceparent}`;
     const { batcher, results, appends, done } =
       this.#groups.get(key) ?? this.#startGroup(key, session, topic);
     const index = results.count;

@@ -1,0 +1,182 @@
+# For `promtool test rules`. Each cluster is healthy for 30 minutes and then has one fault.
+rule_files: [alerts.yaml]
+evaluation_interval: 1m
+tests:
+  - interval: 1m
+    input_series:
+      - series: 'up{job="a",instance="n"}'
+        values: 1x30 0x90
+      - series: 'pyralog_build_info{job="a",instance="n"}'
+        values: 1x30
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 35m
+        exp_samples: [{ labels: '{alertname="PyralogNodeDown"}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'pyralog_has_controller{job="a",instance="n"}'
+        values: 1x30 0x90
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 35m
+        exp_samples: [{ labels: '{alertname="PyralogNoController"}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'pyralog_partitions{state="unavailable",job="a",instance="n"}'
+        values: 0x30 3x90
+      - series: 'pyralog_partitions{state="all",job="a",instance="n"}'
+        values: 9x120
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 35m
+        exp_samples: [{ labels: '{alertname="PyralogPartitionsUnavailable"}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'pyralog_partitions{state="under_replicated",job="a",instance="n"}'
+        values: 0x30 3x90
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 50m
+        exp_samples: [{ labels: '{alertname="PyralogUnderReplicated"}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'pyralog_repair_partitions{job="a",instance="n"}'
+        values: 4x120
+      - series: 'pyralog_repair_received_bytes_total{job="a",instance="n"}'
+        values: 0+10x30 300x90
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 60m
+        exp_samples: [{ labels: '{alertname="PyralogRepairStalled"}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'pyralog_node_fencings_total{job="a",instance="n"}'
+        values: 0+1x3 3x26 4+1x90
+      - series: 'pyralog_nodes{state="active",job="a",instance="n"}'
+        values: 3x120
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 50m
+        exp_samples: [{ labels: '{alertname="PyralogNodesFlapping"}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'pyralog_controller_elections_total{job="a",instance="n"}'
+        values: 0x30 1+1x90
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 50m
+        exp_samples: [{ labels: '{alertname="PyralogControllerUnstable"}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'pyralog_disk_free_bytes{job="a",instance="n"}'
+        values: 50x30 10x90
+      - series: 'pyralog_disk_total_bytes{job="a",instance="n"}'
+        values: 100x120
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 45m
+        exp_samples: [{ labels: '{alertname="PyralogDiskLow"}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'pyralog_disk_writable{job="a",instance="n"}'
+        values: 1x30 0x90
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 35m
+        exp_samples: [{ labels: '{alertname="PyralogDiskFull"}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'pyralog_scrub_corruptions_total{job="a",instance="n"}'
+        values: 0x30 1x90
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 35m
+        exp_samples: [{ labels: '{alertname="PyralogCorruption"}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'pyralog_request_duration_seconds_bucket{api="Produce",le="0.1",job="a",instance="n"}'
+        values: 0+10x30 300x90
+      - series: 'pyralog_request_duration_seconds_bucket{api="Produce",le="1",job="a",instance="n"}'
+        values: 0+10x120
+      - series: 'pyralog_request_duration_seconds_bucket{api="Produce",le="+Inf",job="a",instance="n"}'
+        values: 0+10x120
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 50m
+        exp_samples: [{ labels: '{alertname="PyralogProduceSlow"}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'pyralog_consumer_group_lag{group="g",topic="t",job="a",instance="n"}'
+        values: 90000-1000x30 60000+1000x90
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 65m
+        exp_samples: [{ labels: '{alertname="PyralogConsumerLagGrowing"}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'pyralog_open_transaction_age_seconds_max{job="a",instance="n"}'
+        values: 60x30 1000x90
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{ labels: '{alertname="PyralogTransactionHanging"}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'pyralog_cleaner_uncleanable_partitions{job="a",instance="n"}'
+        values: 0x30 1x90
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 65m
+        exp_samples: [{ labels: '{alertname="PyralogCompactionFailing"}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'pyralog_remote_failing{job="a",instance="n"}'
+        values: 0x30 1x90
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 50m
+        exp_samples: [{ labels: '{alertname="PyralogBucketFailing"}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'pyralog_remote_backlog_seconds{job="a",instance="n"}'
+        values: 3600x30 8000x90
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 50m
+        exp_samples: [{ labels: '{alertname="PyralogUploadsBehind"}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'pyralog_certificate_expiry_timestamp_seconds{job="a",instance="n"}'
+        values: 1211520x120
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 35m
+        exp_samples: [{ labels: '{alertname="PyralogCertificateExpiring"}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'pyralog_feature_level{kind="supported",job="a",instance="n"}'
+        values: 1x30 2x4400
+      - series: 'pyralog_feature_level{kind="finalized",job="a",instance="n"}'
+        values: 1x4430
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 4360m
+        exp_samples: [{ labels: '{alertname="PyralogUpgradeNotFinalized"}', value: 1 }]

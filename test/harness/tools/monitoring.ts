@@ -1,0 +1,49 @@
+// Prometheus and an OTLP receiver. Both are unpacked into the cache, so no service is installed.
+
+import { join } from "node:path";
+import { needSystemTier } from "../tier.ts";
+import { cached, cacheDir, run } from "./tools.ts";
+
+/** Returns the path of a program in Debian's prometheus package. */
+export function needPrometheus(program: "prometheus" | "promtool"): string {
+  needSystemTier(program);
+  const folder = cached("prometheus", (scratch) => {
+    run(
+      [
+        "flock",
+        "-o",
+        join(cacheDir, "apt.lock"),
+        "-c",
+        "apt-get update -q && apt-get download prometheus",
+      ],
+      scratch,
+    );
+    run(["sh", "-c", "dpkg -x prometheus_*.deb files"], scratch);
+    return join(scratch, "files/usr/bin");
+  });
+  return join(folder, program);
+}
+
+/** otel-tui is a terminal trace viewer that embeds the OpenTelemetry Collector's OTLP receiver. */
+export function needOtelTui(): string {
+  needSystemTier("otel-tui");
+  const version = "0.7.1";
+  return cached(`otel-tui-${version}`, (scratch) => {
+    if (Bun.which("micromamba") === null)
+      throw new Error("otel-tui comes from conda-forge; install micromamba");
+    run(
+      [
+        "micromamba",
+        "create",
+        "-y",
+        "-p",
+        join(scratch, "env"),
+        "-c",
+        "conda-forge",
+        `otel-tui=${version}`,
+      ],
+      scratch,
+    );
+    return join(scratch, "env/bin/otel-tui");
+  });
+}
