@@ -61,6 +61,16 @@ describe("bench", () => {
   );
 
   test(
+    "[system] bench: repair reads while a node catches up",
+    () => {
+      expect(quickBench("repair", "--count", "1200")).toMatchObject({
+        ours: { throughput_ratio: twoFigures },
+      });
+    },
+    limitMs,
+  );
+
+  test(
     "[system] bench: fetch reads every record back",
     () => {
       const line = quickBench("fetch", "--count", "50000", "--vs", "null,floor");

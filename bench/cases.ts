@@ -15,6 +15,7 @@ import { benchLatency } from "./cases/latency.ts";
 import { benchMemory } from "./cases/memory.ts";
 import { benchDurability, benchProduce } from "./cases/produce.ts";
 import { benchRecovery } from "./cases/recovery.ts";
+import { benchRepair } from "./cases/repair.ts";
 import { benchReplay } from "./cases/replay.ts";
 import { benchScale } from "./cases/scale.ts";
 import { benchStartup } from "./cases/startup.ts";
@@ -65,6 +66,13 @@ export const cases: Readonly<Record<string, Case>> = {
     sides: ["null", "kafka", "os", "nats", "baseline", "floor"],
     shapes: ["B1", "S5"],
     ...{ vs: "null", defaultShapes: ["B1"], pairs },
+  },
+  repair: {
+    description: "consumer throughput while a node repairs single-record batches, against before",
+    run: benchRepair,
+    sides: [],
+    shapes: ["B1"],
+    ...{ vs: "none", defaultShapes: ["B1"], pairs: 5, nodes: 3 },
   },
   replay: {
     description: "server CPU to replay single-record batches interleaved over 50 partitions",

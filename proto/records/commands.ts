@@ -23,7 +23,16 @@ import {
   struct,
   uuid,
 } from "../schema.ts";
-import { acl, chunkId, gap, listeners, prefix, remoteLogChange, scramUser } from "./metadata.ts";
+import {
+  acl,
+  chunkId,
+  gap,
+  listeners,
+  prefix,
+  remoteLogChange,
+  scramUser,
+  rebalanceStatus,
+} from "./metadata.ts";
 
 function singleVersion<F extends Fields>(name: string, fields: F): Message<F> {
   return message(name, { versions: [0, 0], flexible: 0, fields });
@@ -166,6 +175,24 @@ export const commandTables = {
       closed: array({ ...partition, version: int64 }),
     }),
   },
+  rebalance: {
+    type: 31,
+    table: singleVersion("Rebalance", {
+      status: rebalanceStatus,
+      moves: array({
+        ...partition,
+        from: array(node),
+        to: array(node),
+        leader: node,
+        copiesData: bool,
+      }),
+    }),
+  },
+  "cancel-rebalance": { type: 32, table: singleVersion("CancelRebalance", { at: int64 }) },
+  "set-replication-factor": {
+    type: 33,
+    table: singleVersion("SetReplicationFactor", { topic: uuid, replicationFactor: int32 }),
+  },
   "commit-prefix": {
     type: 22,
     table: singleVersion("CommitPrefix", {
@@ -263,6 +290,9 @@ export const outcomeTables = {
   "declare-lost": { type: 20, table: singleVersion("DeclaredLost", noFields) },
   "caught-up": { type: 21, table: singleVersion("CatchUpRecorded", noFields) },
   "alter-isr": { type: 30, table: singleVersion("IsrAltered", noFields) },
+  rebalance: { type: 31, table: singleVersion("RebalanceUpdated", { result }) },
+  "cancel-rebalance": { type: 32, table: singleVersion("RebalanceCanceled", { result }) },
+  "set-replication-factor": { type: 33, table: singleVersion("ReplicationFactorSet", { result }) },
   "commit-prefix": { type: 22, table: singleVersion("PrefixCommitted", noFields) },
   "create-acls": { type: 60, table: singleVersion("AclsCreated", { changes: results }) },
   "delete-acls": { type: 61, table: singleVersion("AclsDeleted", { matches: array(array(acl)) }) },

@@ -11,6 +11,7 @@
 // numbers are local to each image.
 
 import type { Acl } from "../../src/base/acls.ts";
+import type { RebalanceStatus } from "../../src/base/commands.ts";
 import type { LeaderEpoch, MemberId, NodeId, Offset, LogPosition } from "../../src/base/ids.ts";
 import { quotaChanges } from "../kafka/49_alter_client_quotas.ts";
 import {
@@ -281,8 +282,8 @@ const CaughtUpRecord = record("CaughtUpRecord", {
 export const gap = { node, from: int64, epoch: int32 };
 
 /**
- * Removes replicas from the ISR, or widens their gaps. `version` is the index of the record that last
- * did so. Snapshots use this record too.
+ * Removes replicas from the ISR, or widens their gaps. `version` is the metadata index at which that
+ * last happened. Snapshots use this record too.
  */
 const OutOfSyncRecord = record("OutOfSyncRecord", {
   topics: array({
@@ -296,6 +297,24 @@ const InSyncRecord = record("InSyncRecord", {
   node,
   topics: array({ topicId: uuid, partitions: array({ partition: partitionIndex }) }),
 });
+
+/** src/base/commands.ts documents the fields. */
+export const rebalanceStatus = struct({
+  id: int64,
+  version: int64,
+  state: string.as<RebalanceStatus["state"]>(),
+  isAutomatic: bool,
+  startedAt: int64,
+  finishedAt: int64,
+  waitingFor: string.nullable(),
+  movesTotal: int64,
+  bytesTotal: int64,
+  movesDone: int64,
+  bytesDone: int64,
+  moving: array({ topic: uuid, partition: partitionIndex, bytes: int64 }),
+});
+
+const RebalanceRecord = record("RebalanceRecord", { status: rebalanceStatus });
 
 /** Raises log start offsets. */
 const TrimsRecord = record("TrimsRecord", {
@@ -391,6 +410,7 @@ export const metadataTables = {
   prefix: { type: 19, table: PrefixRecord },
   "out-of-sync": { type: 30, table: OutOfSyncRecord },
   "in-sync": { type: 31, table: InSyncRecord },
+  rebalance: { type: 32, table: RebalanceRecord },
   acls: { type: 60, table: AclsRecord },
   quotas: { type: 61, table: QuotasRecord },
   user: { type: 40, table: UserRecord },

@@ -141,6 +141,11 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          # Holds a stopping pod while that would break a quorum, within the grace period.
+          lifecycle:
+            preStop:
+              httpGet: { path: "/restartz?waitSeconds=90", port: http }
+          # A restarted pod is ready once its replicas are in sync, so a rolling update waits for that.
           readinessProbe:
             httpGet: { path: /readyz, port: http, scheme: HTTPS }
             periodSeconds: 5

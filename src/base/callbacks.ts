@@ -13,6 +13,11 @@ export class Callbacks<T> {
     return this.#lastId;
   }
 
+  /** The id of the request that has been pending longest, or 0. */
+  get oldestId(): number {
+    return this.#pending.keys().next().value ?? 0;
+  }
+
   complete(id: number, result: T): void {
     const done = this.#pending.get(id);
     assert(done !== undefined, "a request completes once");

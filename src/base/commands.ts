@@ -95,6 +95,38 @@ export interface ChunkAck {
   readonly sequences: readonly number[];
 }
 
+/** The progress of the latest rebalance. */
+export interface RebalanceStatus {
+  /** Increases with each rebalance. */
+  readonly id: number;
+  /** Increases with each update. */
+  readonly version: number;
+  readonly state: "idle" | "running" | "completed" | "canceled";
+  readonly isAutomatic: boolean;
+  /** Unix ms, or -1. */
+  readonly startedAt: number;
+  readonly finishedAt: number;
+  /** Why the rebalance cannot continue yet. */
+  readonly waitingFor: string | null;
+  /** The totals grow if a later round finds more to move. */
+  readonly movesTotal: number;
+  readonly bytesTotal: number;
+  readonly movesDone: number;
+  readonly bytesDone: number;
+  /** The current wave of moves, which is not counted as done yet. */
+  readonly moving: readonly (PartitionName & { readonly bytes: number })[];
+}
+
+export interface PartitionMove extends PartitionName {
+  /** The nodeset that the plan assumed. The move is skipped if it has changed since. */
+  readonly from: readonly NodeId[];
+  /** The new nodeset. That of a striped partition follows from its leader. */
+  readonly to: readonly NodeId[];
+  readonly leader: NodeId;
+  /** Whether existing records move too. */
+  readonly copiesData: boolean;
+}
+
 /** Commands that may change the metadata. */
 export type PlannedCommand =
   /** A node has started. It becomes active, and the partitions that it leads get a new epoch. */
@@ -248,6 +280,19 @@ export type PlannedCommand =
       readonly gaps: readonly (PartitionName & Gap)[];
       readonly closed: readonly (PartitionName & { readonly version: number })[];
     }
+  /** Updates the status and starts the moves. Skipped unless `status.version` is the current one. */
+  | {
+      readonly kind: "rebalance";
+      readonly status: RebalanceStatus;
+      readonly moves: readonly PartitionMove[];
+    }
+  /** Ends the running rebalance at this Unix time and reverts its unfinished moves. */
+  | { readonly kind: "cancel-rebalance"; readonly at: number }
+  | {
+      readonly kind: "set-replication-factor";
+      readonly topic: TopicId;
+      readonly replicationFactor: number;
+    }
   /** Reassigns partitions to `nodes`, preferred leader first. Null cancels a reassignment. */
   | {
       readonly kind: "reassign";
@@ -311,6 +356,9 @@ export type Outcome =
   | { readonly kind: "declare-lost" }
   | { readonly kind: "caught-up" }
   | { readonly kind: "alter-isr" }
+  | { readonly kind: "rebalance"; readonly result: CommandResult }
+  | { readonly kind: "cancel-rebalance"; readonly result: CommandResult }
+  | { readonly kind: "set-replication-factor"; readonly result: CommandResult }
   | { readonly kind: "repaired" }
   | { readonly kind: "drain"; readonly result: CommandResult }
   | { readonly kind: "undrain"; readonly result: CommandResult }
@@ -332,3 +380,18 @@ export type Outcome =
 export type OutcomeOf<C extends Command> =
   | Extract<Outcome, { kind: C["kind"] }>
   | Extract<Outcome, { kind: "rejected" }>;
+
+export const noRebalance: RebalanceStatus = {
+  id: 0,
+  version: 0,
+  state: "idle",
+  isAutomatic: false,
+  startedAt: -1,
+  finishedAt: -1,
+  waitingFor: null,
+  movesTotal: 0,
+  bytesTotal: 0,
+  movesDone: 0,
+  bytesDone: 0,
+  moving: [],
+};

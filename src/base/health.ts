@@ -11,3 +11,22 @@ export interface PartitionCounts {
   readonly underMinIsr: number;
   readonly reassigning: number;
 }
+
+/** In order of severity. "unavailable" means that some requests fail. */
+export const healthStatuses = ["healthy", "degraded", "unavailable"] as const;
+export type HealthStatus = (typeof healthStatuses)[number];
+
+/** One thing that is wrong. docs/operating/health.md lists the codes. */
+export interface HealthReason {
+  readonly code: string;
+  readonly severity: Exclude<HealthStatus, "healthy">;
+  /** -1 if it concerns the whole cluster. */
+  readonly node: number;
+  readonly message: string;
+  readonly remedy: string;
+}
+
+export function statusOf(reasons: readonly HealthReason[]): HealthStatus {
+  if (reasons.some(({ severity }) => severity === "unavailable")) return "unavailable";
+  return reasons.length > 0 ? "degraded" : "healthy";
+}

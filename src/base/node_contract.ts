@@ -10,6 +10,7 @@ import type { Command, Outcome } from "./commands.ts";
 import type { BatchOutcome } from "./replica_batch.ts";
 import type {
   LeaderEpoch,
+  MemberId,
   NodeId,
   None,
   Offset,
@@ -173,6 +174,14 @@ export interface SegmentUsage {
   readonly reclaimableBytes: number;
 }
 
+/** The metadata quorum, as this node's control thread sees it. */
+export interface QuorumState {
+  /** Null during an election. */
+  readonly controller: NodeId | null;
+  readonly term: number;
+  readonly voters: readonly MemberId[];
+}
+
 export type Input =
   /**
    * About every 10 ms. `now` is monotonic ms; `wall` is Unix ms, used only for timestamps and expiry.
@@ -192,6 +201,9 @@ export type Input =
    * election.
    */
   | { readonly kind: "controller-state"; readonly hasController: boolean }
+  | { readonly kind: "quorum-state"; readonly quorum: QuorumState }
+  /** The node is about to stop, and transfers its partitions to other leaders. */
+  | { readonly kind: "hand-over" }
   /** Reloaded broker configs, by Kafka name. Null restores the default. */
   | { readonly kind: "configured"; readonly configs: ReadonlyMap<string, string | null> }
   /** The outcome of a proposal, delivered after this node has applied its metadata entry. */
@@ -222,6 +234,8 @@ export type PartitionInput =
   | { readonly kind: "headers-read"; readonly slot: Slot; readonly outcome: HeadersOutcome }
   /** The disk has filled up, or has space again. */
   | { readonly kind: "disk-state"; readonly isWritable: boolean }
+  /** The size and free space of the file system, every few seconds; -1 if unknown. */
+  | { readonly kind: "disk-space"; readonly totalBytes: number; readonly freeBytes: number }
   /** The store has found corruption in the partition. */
   | { readonly kind: "corrupt"; readonly slot: Slot }
   /** Everything below `offset` has passed its retention limit. */
@@ -328,6 +342,8 @@ export interface Effects {
   propose(request: number, command: Command): void;
   /** `waited` marks a long poll, which is excluded from latency metrics. */
   reply(call: Call, response: unknown, waited?: boolean): void;
+  /** Starts a graceful shutdown of this node. */
+  shutDown(): void;
   /** Closes the connection without a response. */
   close(connection: number, reason: string): void;
   /** Writes to the audit log, which limits its own rate. */

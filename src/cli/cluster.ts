@@ -215,7 +215,7 @@ export async function remove(
   await alterNode(target, format, "DELETE", `${checkNodeId(node)}${force ? "?force=true" : ""}`);
 }
 
-function checkNodeId(node: string): string {
+export function checkNodeId(node: string): string {
   if (/^\d+$/.test(node)) return node;
   throw usageError(`invalid node id "${node}"`, "pyralog cluster");
 }

@@ -1,173 +1,78 @@
-// `pyralog health` checks that every partition has a leader and is fully replicated. `pyralog
-// doctor` checks this machine and its connectivity to the nodes, and suggests a fix for each
-// problem.
+// `pyralog health` shows what the nodes report about storage, Raft and replicas. `pyralog doctor` also
+// checks this machine and its connectivity to the nodes, and suggests a fix for each problem.
 
 import { lookup } from "node:dns/promises";
 import { accessSync, constants, readFileSync, statfsSync } from "node:fs";
-import { Client, type ClusterMetadata } from "../client/client.ts";
+import { Client, type HealthReport } from "../client/client.ts";
 import { type Target, type Endpoints, resolveEndpoints, withClient } from "./connect.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
-import { bytes, formatPartitions, milliseconds } from "./format.ts";
+import { bytes, count, formatPartitions, milliseconds } from "./format.ts";
 import { toCommandError } from "./error_advice.ts";
 import { type Format, colorize, show, showOne } from "./terminal.ts";
 
 /** A node that takes longer to respond counts as unreachable. */
 const probeTimeoutMs = 3000;
 
-interface PartitionHealth {
-  readonly leaderless: readonly string[];
-  readonly underReplicated: readonly string[];
-  /** Fewer in-sync replicas than min.insync.replicas. */
-  readonly underMinIsr: readonly string[];
-  /** Nodes with offline replicas. */
-  readonly offlineNodes: readonly number[];
-}
-
-async function checkPartitions(
-  client: Client,
-  { topics }: ClusterMetadata,
-): Promise<PartitionHealth> {
-  const belowMinIsr = await client.admin.underMinIsr(topics);
-  const all = topics.flatMap(({ name, partitions }) =>
-    partitions.map((each) => ({ ...each, label: `${name}/${each.partition}` })),
-  );
-  return {
-    offlineNodes: [...new Set(all.flatMap(({ offline }) => offline))].sort((a, b) => a - b),
-    leaderless: all.filter(({ leader }) => leader < 0).map(({ label }) => label),
-    underReplicated: all
-      .filter(({ replicas, inSync }) => inSync.length < replicas.length)
-      .map(({ label }) => label),
-    underMinIsr: belowMinIsr.map(({ topic, partition }) => `${topic}/${partition}`),
-  };
-}
-
-/** Null if all partitions are healthy. */
-function summarize({ leaderless, underReplicated, underMinIsr }: PartitionHealth): string | null {
-  if (leaderless.length + underReplicated.length + underMinIsr.length === 0) return null;
-  const message = `${leaderless.length} partitions without a leader, ${underReplicated.length} under-replicated`;
-  if (underMinIsr.length === 0) return message;
-  return `${message}, ${underMinIsr.length} under min.insync.replicas`;
-}
-
-function offlineFinding(offlineNodes: readonly number[]): {
-  readonly result: string;
-  readonly next: string;
-} {
-  const which = `node${offlineNodes.length === 1 ? "" : "s"} ${offlineNodes.join(", ")}`;
-  const next = `restart ${which}; pyralog cluster lists all nodes`;
-  return { result: `${which} ${offlineNodes.length === 1 ? "is" : "are"} offline`, next };
-}
-
 /** Checks only that this node responds. A liveness probe must not fail because of another node. */
 export async function nodeHealth(target: Target): Promise<void> {
   await withClient(target, (client) => client.admin.cluster());
 }
 
-/**
- * Probes each node directly, because without a quorum the metadata still lists dead nodes as live.
- */
-async function probeNodes(
-  endpoints: Endpoints,
-  { nodes }: ClusterMetadata,
-): Promise<readonly number[]> {
-  const probes = nodes.map(async ({ id, address }) => {
-    const { status } = await checkReachable(endpoints, address, "", "");
-    return status === "ok" ? [] : [id];
-  });
-  const unreachableNodes = (await Promise.all(probes)).flat();
-  // A bootstrap node just responded. If all probes fail, the advertised addresses are not routable
-  // from here.
-  return unreachableNodes.length === nodes.length ? [] : unreachableNodes;
-}
+const statusColors = { healthy: "green", degraded: "yellow", unavailable: "red" } as const;
 
 export async function health(target: Target, format: Format): Promise<void> {
-  const endpoints = await resolveEndpoints(target);
   await withClient(target, async (client) => {
     const startMs = performance.now();
-    const cluster = await client.admin.cluster();
-    const ms = performance.now() - startMs;
-    const state = await checkPartitions(client, cluster);
-    const { leaderless, underReplicated, underMinIsr } = state;
-    const unreachableNodes = await probeNodes(endpoints, cluster);
-    const offlineNodes = [...new Set([...state.offlineNodes, ...unreachableNodes])].sort(
-      (a, b) => a - b,
+    const { clusterId, nodes } = await client.admin.cluster([]);
+    const responseMs = performance.now() - startMs;
+    const { names, ...report } = await client.admin.health(probeTimeoutMs);
+    const { status, controller, partitions, reasons } = report;
+    // Without a controller the state of the partitions is stale.
+    const lists =
+      controller === null ? { leaderless: null, underReplicated: null, underMinIsr: null } : names;
+    const listOf = (kind: keyof typeof names): string => formatList(lists[kind], partitions[kind]);
+    const addresses = new Map(nodes.map(({ id, address }) => [id, address]));
+    await showOne(
+      format,
+      { healthy: status === "healthy", clusterId, ...report, ...lists, responseMs },
+      [
+        ["status", colorize(statusColors[status], status)],
+        ["cluster", clusterId ?? ""],
+        ["controller", controller === null ? "none" : `node ${controller}`],
+        ...report.nodes.map(
+          (each) => [`node ${each.node}`, formatNode(each, addresses.get(each.node))] as const,
+        ),
+        ["partitions", `${partitions.total} (${partitions.reassigning} moving)`],
+        ["leaderless", listOf("leaderless")],
+        ["under-replicated", listOf("underReplicated")],
+        ["under min.insync.replicas", listOf("underMinIsr")],
+        ["response time", `${milliseconds(responseMs)} ms`],
+      ],
     );
-    const message = summarize(state);
-    const diskFullNodes = await client.admin.fullNodes(probeTimeoutMs);
-    const hasController = cluster.controller >= 0;
-    const hasNoProblems =
-      message === null && offlineNodes.length === 0 && diskFullNodes.length === 0;
-    const healthy = hasNoProblems && hasController;
-    const partitions = cluster.topics.reduce((sum, topic) => sum + topic.partitions.length, 0);
-    /** Without a controller the partition state is stale, so it is reported as unknown. */
-    const ifCurrent = <T>(value: T): T | null => (hasController ? value : null);
-    const data = {
-      healthy,
-      clusterId: cluster.clusterId,
-      controller: cluster.controller,
-      nodes: cluster.nodes,
-      topics: cluster.topics.length,
-      partitions,
-      offlineNodes,
-      diskFullNodes,
-      leaderless: ifCurrent(leaderless),
-      underReplicated: ifCurrent(underReplicated),
-      underMinIsr: ifCurrent(underMinIsr),
-      responseMs: ms,
-    };
-    await showOne(format, data, [
-      ["status", healthy ? colorize("green", "healthy") : colorize("red", "unhealthy")],
-      ["cluster", cluster.clusterId ?? ""],
-      ["nodes", cluster.nodes.map(({ id, address }) => `${id} at ${address}`).join(", ")],
-      ["controller", hasController ? "active" : "none"],
-      ["offline nodes", offlineNodes.length === 0 ? "none" : offlineNodes.join(", ")],
-      ["nodes with full disks", diskFullNodes.length === 0 ? "none" : diskFullNodes.join(", ")],
-      ["partitions", `${partitions} in ${cluster.topics.length} topics`],
-      ["leaderless", formatList(ifCurrent(leaderless))],
-      ["under-replicated", formatList(ifCurrent(underReplicated))],
-      ["under min.insync.replicas", formatList(ifCurrent(underMinIsr))],
-      ["response time", `${milliseconds(ms)} ms`],
-    ]);
-    if (healthy) return;
-    if (!hasController)
-      throw new CommandError(CommandExit.failed, noController, noControllerAdvice);
-    if (offlineNodes.length > 0) {
-      const finding = offlineFinding(offlineNodes);
-      const what = message === null ? finding.result : `${finding.result}: ${message}`;
-      throw new CommandError(CommandExit.failed, what, finding.next);
-    }
-    if (message === null) {
-      const [first = -1] = diskFullNodes;
-      const disk = fullDisk(first);
-      throw new CommandError(CommandExit.failed, `node ${first}: ${disk.result}`, disk.next);
-    }
-    const next = leaderless.length + underReplicated.length === 0 ? minIsrAdvice : "pyralog doctor";
-    throw new CommandError(CommandExit.failed, message, next);
+    if (reasons[0] === undefined) return;
+    throw new CommandError(
+      CommandExit.failed,
+      reasons.map(({ message }) => message).join("; "),
+      reasons[0].remedy,
+    );
   });
 }
 
-const noController =
-  "no active controller: topics cannot be changed and partitions cannot fail over";
-const noControllerAdvice =
-  "start a majority of the nodes, or restore the network between them; pyralog doctor shows which are reachable";
-
-function formatList(partitions: readonly string[] | null): string {
-  if (partitions === null) return "unknown";
-  return partitions.length === 0 ? "none" : formatPartitions(partitions);
+function formatNode(node: HealthReport["nodes"][number], address: string | undefined): string {
+  const { state, diskFreeBytes, repairRemainingOffsets, repairRemainingChunkBytes } = node;
+  const parts = [address === undefined ? state : `${state} at ${address}`];
+  if (!node.reachable) parts.push("unreachable");
+  if (diskFreeBytes !== null) parts.push(`${bytes(diskFreeBytes)} free`);
+  if (repairRemainingOffsets) parts.push(`${count(repairRemainingOffsets)} offsets to repair`);
+  if (repairRemainingChunkBytes)
+    parts.push(`${bytes(repairRemainingChunkBytes)} of chunks to copy`);
+  return parts.join(", ");
 }
 
-/** The advice when all replicas are in sync but min.insync.replicas requires more. */
-const minIsrAdvice =
-  "start any offline nodes: pyralog cluster · or lower the minimum: pyralog topic config NAME --set min.insync.replicas=N";
-
-function fullDisk(node: number): Finding {
-  const next = "delete topics or records, reduce retention, or add disk space";
-  return {
-    check: `disk of node ${node}`,
-    status: "bad",
-    result: "disk full: produce requests are rejected",
-    next,
-  };
+function formatList(names: readonly string[] | null, total: number): string {
+  if (names === null) return "unknown";
+  if (total === 0) return "none";
+  return `${formatPartitions(names)}${total > names.length ? ` (${count(total)} in total)` : ""}`;
 }
 
 interface Finding {
@@ -277,33 +182,39 @@ async function checkReachable(
 
 async function cluster(target: Target, endpoints: Endpoints): Promise<readonly Finding[]> {
   return withClient(target, async (client) => {
-    const metadata = await client.admin.cluster();
-    const state = await checkPartitions(client, metadata);
+    const metadata = await client.admin.cluster([]);
+    const { reasons, controller } = await client.admin.health(probeTimeoutMs);
     const next =
       "start the node, or set its server.advertised_addr to an address that clients can reach";
     // A node stays in the metadata for a while after it goes offline.
-    const running = metadata.nodes.filter(({ id }) => !state.offlineNodes.includes(id));
+    const running = metadata.nodes.filter(
+      ({ id }) => !reasons.some(({ code, node }) => code === "node-offline" && node === id),
+    );
     const advertised = await Promise.all(
       running.map(({ id, address }) =>
         checkReachable(endpoints, address, `node ${id} as advertised`, next),
       ),
     );
-    const message = summarize(state);
-    const missing = state.offlineNodes.map((id): Finding => {
-      const finding = offlineFinding([id]);
-      return { check: `node ${id}`, status: "bad", ...finding };
-    });
-    const diskFullNodes = (await client.admin.fullNodes(probeTimeoutMs)).map(fullDisk);
-    return [...advertised, ...missing, ...diskFullNodes, partitionsFinding(metadata, message)];
+    const check = "partitions";
+    const findings = reasons.map(
+      ({ node, message, remedy }): Finding => ({
+        check: node === null ? check : `node ${node}`,
+        status: "bad",
+        result: message,
+        next: remedy,
+      }),
+    );
+    if (controller === null)
+      findings.push({
+        check,
+        status: "bad",
+        result: "unknown",
+        next: "run pyralog health for details",
+      });
+    if (findings.length === 0)
+      findings.push(ok(check, "all have a leader and are fully replicated"));
+    return [...advertised, ...findings];
   });
-}
-
-function partitionsFinding({ controller }: ClusterMetadata, message: string | null): Finding {
-  const check = "partitions";
-  if (controller < 0)
-    return { check, status: "bad", result: "unknown", next: "run pyralog health for details" };
-  if (message === null) return ok(check, "all have a leader and are fully replicated");
-  return { check, status: "bad", result: message, next: "run pyralog health to list them" };
 }
 
 export async function doctor(

@@ -47,11 +47,11 @@ function format(command: Command): Format {
   return parseFormat(globals(command).output);
 }
 
-const yes = ["-y, --yes", "skip the confirmation prompt"] as const;
 const http = [
   "--http <url>",
   "HTTP address of any node (PYRALOG_HTTP; default: port 8080 of the bootstrap host)",
 ] as const;
+const yes = ["-y, --yes", "skip the confirmation prompt"] as const;
 const positionHelp = "earliest, latest, offset:N, last:N, -5m or 2026-01-31T10:00:00Z";
 
 /**
@@ -504,6 +504,17 @@ function topicDataCommands(parent: Command): void {
     (await import("./topic.ts")).move(globals(move), target, move.opts()),
   );
   examples(move, "pyralog topic move orders/0 --to 1,2,3");
+  const replicas = parent
+    .command("set-replicas")
+    .description("change a topic's replication factor")
+    .argument("<topic>")
+    .argument("<count>", "the new replication factor")
+    .option("--no-wait", "return before the records are copied")
+    .option(...http)
+    .option(...yes);
+  replicas.action(async (name: string, count: string) =>
+    (await import("./rebalance.ts")).setReplicas(globals(replicas), name, count, replicas.opts()),
+  );
   const trim = parent
     .command("trim")
     .description("delete records before an offset")
@@ -702,7 +713,7 @@ function schema(program: Command): void {
 function cluster(program: Command): void {
   const parent = program
     .command("cluster")
-    .description("list, drain and remove nodes")
+    .description("list, rebalance, stop, drain and remove nodes")
     .option(...http);
   examples(parent, "pyralog cluster", "pyralog cluster drain 3");
   parent.addHelpText(
@@ -732,6 +743,8 @@ function cluster(program: Command): void {
     (await import("./cluster.ts")).remove(globals(remove), format(remove), node, remove.opts()),
   );
   upgrade(parent);
+  rebalance(parent);
+  restart(parent);
   const explain = program
     .command("explain")
     .description("show which nodes store a record, and why")
@@ -771,10 +784,49 @@ function upgrade(cluster: Command): void {
   );
 }
 
+function rebalance(cluster: Command): void {
+  const parent = cluster
+    .command("rebalance")
+    .description("even out leaders and bytes across the nodes")
+    .option("--dry-run", "show the plan without moving anything")
+    .option("--no-wait", "return once the rebalance has started");
+  parent.action(async () =>
+    (await import("./rebalance.ts")).start(globals(parent), format(parent), parent.opts()),
+  );
+  for (const [name, method, description] of [
+    ["status", "GET", "show the progress of the latest rebalance"],
+    ["cancel", "DELETE", "stop the rebalance and revert unfinished moves"],
+  ] as const) {
+    const command = parent.command(name).description(description);
+    command.action(async () =>
+      (await import("./rebalance.ts")).status(globals(command), format(command), method),
+    );
+  }
+}
+
+function restart(cluster: Command): void {
+  const check = cluster
+    .command("restart-check")
+    .description("check whether a node can stop without breaking a quorum")
+    .argument("<node>", "node id")
+    .option("--wait <duration>", "wait this long for it to become safe");
+  check.action(async (node: string) =>
+    (await import("./restart.ts")).restartCheck(globals(check), format(check), node, check.opts()),
+  );
+  const shutdown = cluster
+    .command("shutdown")
+    .description("transfer a node's leaderships and stop it")
+    .argument("<node>", "node id")
+    .option("--force", "stop it even if partitions become unavailable");
+  shutdown.action(async (node: string) =>
+    (await import("./restart.ts")).shutdown(globals(shutdown), node, shutdown.opts()),
+  );
+}
+
 function health(program: Command): void {
   const state = program
     .command("health")
-    .description("check that all partitions have a leader and are fully replicated");
+    .description("check the controller, disks and replicas, and show repair progress");
   state.option("--node", "only check that the node responds (for liveness probes)");
   state.action(async ({ node }: { readonly node?: boolean }) => {
     const { health, nodeHealth } = await import("./health.ts");

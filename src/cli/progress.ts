@@ -1,6 +1,7 @@
 // A progress bar on standard error, using cli-progress. It is shown only on a terminal.
 
 import { Presets, SingleBar } from "cli-progress";
+import { printMessage } from "./terminal.ts";
 
 export interface Progress {
   /** `message` is shown after the bar. */
@@ -27,5 +28,16 @@ export function progress(total: number): Progress {
   return {
     update: (done, message) => bar.update(Math.min(done, total), { message }),
     stop: () => bar.stop(),
+  };
+}
+
+/** Returns a function that prints a status line when it changes, and repeats it every ten seconds. */
+export function statusPrinter(): (line: string) => void {
+  let last = { line: "", at: -Infinity };
+  return (line) => {
+    const at = performance.now();
+    if (at - last.at < (line === last.line ? 10_000 : 1000)) return;
+    last = { line, at };
+    printMessage(line);
   };
 }

@@ -11,7 +11,7 @@ import { check, checkTopic, firstEntry, trackAttempts } from "./responses.ts";
 import { tablesOf } from "./copysets.ts";
 import { KafkaError } from "./errors.ts";
 import { Groups } from "./groups.ts";
-import { underMinIsr } from "./min_isr.ts";
+import { describeHealth, type HealthReport } from "./health.ts";
 import { backoffMs, type ClusterMetadata, type Network, type TopicMetadata } from "./network.ts";
 import {
   type FoundOffset,
@@ -117,9 +117,9 @@ export class Admin {
     );
   }
 
-  /** Returns the partitions whose ISR is below min.insync.replicas. */
-  underMinIsr(topics: readonly TopicMetadata[]): Promise<readonly PartitionId[]> {
-    return underMinIsr(this.#network, topics);
+  /** Queries every node. One that does not respond within `timeoutMs` is reported as unreachable. */
+  health(timeoutMs = this.#timeoutMs): Promise<HealthReport> {
+    return describeHealth(this.#network, timeoutMs);
   }
 
   /**
@@ -411,20 +411,6 @@ export class Admin {
       return [{ node, ...(await connection.request(apis.DescribeStorage, version, { topic })) }];
     });
     return combineStorage(perNode.flat());
-  }
-
-  /** Returns the nodes that report a full disk. Unreachable nodes are omitted. */
-  async fullNodes(timeoutMs = this.#timeoutMs): Promise<readonly number[]> {
-    const perNode = await this.#network.eachNode(async (connection, id) => {
-      const version = connection.versionOf(apis.DescribeLogDirs);
-      const request = { topics: [] };
-      const response = await connection.request(apis.DescribeLogDirs, version, request, timeoutMs);
-      const isFull = response.results.some(
-        ({ errorCode }) => errorCode === ErrorCode.KAFKA_STORAGE_ERROR,
-      );
-      return isFull ? [id] : [];
-    });
-    return perNode.flat();
   }
 
   get #timeoutMs(): number {

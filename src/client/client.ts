@@ -15,6 +15,7 @@ import { Network } from "./network.ts";
 import { Producer, type ProducerOptions } from "./producer.ts";
 import type { SaslOptions } from "./sasl.ts";
 
+export type { HealthReport } from "./health.ts";
 export type { CompactionStatus, TopicStorage } from "../wire/topic_storage.ts";
 export type {
   Admin,

@@ -140,6 +140,8 @@ export class Host implements Effects {
   activity = newActivityCounters();
   /** Called before an external event is processed, so that an idle node ticks first. */
   wake: () => void = () => {};
+  /** The server replaces it. */
+  shutDown: () => void = () => {};
   /** Runs a callback on the next event loop iteration, or after `delayMs`. Tests replace it. */
   defer: (run: () => void, delayMs: number) => void = (run, delayMs) =>
     void (delayMs === 0 ? setImmediate(run) : setTimeout(run, delayMs));

@@ -45,6 +45,11 @@ import { loadedRegistry, loadRegistry } from "./registry/loader.ts";
 const sweepMs = 1000;
 /** How long shutdown waits for in-flight requests to complete. */
 const drainMsMax = 5000;
+/** The handover fails produces that are still in flight, so they get this head start. */
+const handoverDelayMsMax = 1000;
+/** How long the handover may make no progress. A signal often stops the other nodes too. */
+const handoverStallMs = { signal: 1000, api: 15_000 };
+const diskSpaceIntervalMs = 5000;
 
 /**
  * Runs a node until it is stopped and returns the exit code. `started` is from `Bun.nanoseconds`.
@@ -97,6 +102,7 @@ class Node {
   #stop: (code: number) => void = () => {};
   #stopping = false;
   #sweptAt = 0;
+  #diskSpaceAt = 0;
 
   static async start(startup: Startup, stopSignal: Promise<void>): Promise<Node> {
     const { config, directory, settings, control, loopStats } = startup;
@@ -206,6 +212,7 @@ class Node {
     const monitoring: Monitoring = {
       metrics: () => (this.#metrics ??= this.#createRegistry(loopStats)),
       notReadyReasons: () => this.#notReadyReasons(),
+      checkRestart: () => this.#host.node.broker.clusterHealth.checkRestart(nodeId(server.node_id)),
     };
     if ((server.http_addr ?? server.grpc_addr ?? server.registry_addr) !== null)
       await listeners.startGateway(await this.#loadGateway(dispatcher), monitoring);
@@ -246,10 +253,7 @@ class Node {
   }
 
   #notReadyReasons(): readonly string[] {
-    const reasons: string[] = [];
-    if (!this.#host.node.broker.partitions.disk.isWritable) reasons.push("the disk is full");
-    if (!this.#host.node.broker.hasController)
-      reasons.push("no active controller: start a majority of the nodes");
+    const reasons = this.#host.node.broker.health.notReadyReasons();
     if (this.#stopping) reasons.push("the node is shutting down");
     return reasons;
   }
@@ -285,9 +289,11 @@ class Node {
     });
     this.#ticker = new Ticker(
       (now, intervalMs) => this.#tick(now, intervalMs),
-      () => host.node.broker.partitions.hasBacklog,
+      () => host.node.broker.partitions.hasBacklog || host.node.broker.rebalancer.isBusy,
     );
     host.wake = () => this.#ticker.touch();
+    // The response to the request is sent first.
+    host.shutDown = () => setImmediate(() => void this.stop("api"));
     this.#ticker.start();
   }
 
@@ -333,17 +339,18 @@ class Node {
   }
 
   /**
-   * Shuts down cleanly: stops accepting requests, completes those in flight, and marks the data
-   * directory clean. A produce that was appended but not acknowledged would be resent and
-   * duplicated.
+   * Shuts down cleanly: stops accepting requests, completes those in flight, transfers leadership,
+   * and marks the data directory clean. A produce that was appended but not acknowledged would be
+   * resent and duplicated.
    */
-  async stop(): Promise<void> {
+  async stop(cause: keyof typeof handoverStallMs = "signal"): Promise<void> {
     if (this.#stopping) return;
     this.#stopping = true;
     if (this.#peerRequests !== null) this.#peerRequests.handler = null;
     this.#listeners?.stopAccepting();
-    const deadline = Bun.nanoseconds() + drainMsMax * 1e6;
-    while (!this.#isDrained() && Bun.nanoseconds() < deadline) await Bun.sleep(1);
+    await this.#drain(handoverDelayMsMax);
+    await this.#handOver(handoverStallMs[cause]);
+    await this.#drain(drainMsMax - handoverDelayMsMax);
     this.#listeners?.closeAll();
     this.#gateway?.stop();
     this.#ticker.stop();
@@ -360,6 +367,28 @@ class Node {
     this.#stop(ExitCode.ok);
   }
 
+  async #drain(timeoutMs: number): Promise<void> {
+    const deadline = performance.now() + timeoutMs;
+    while (!this.#isDrained() && performance.now() < deadline) await Bun.sleep(1);
+  }
+
+  async #handOver(stallMs: number): Promise<void> {
+    const { broker } = this.#host.node;
+    if (this.#dispatcher === null || !broker.hasController) return;
+    this.#host.input({ kind: "hand-over" });
+    const total = broker.handover.remainingCount;
+    let remaining = total;
+    let progressAt = performance.now();
+    while (remaining > 0 && broker.hasController && performance.now() - progressAt < stallMs) {
+      this.#host.wake();
+      await Bun.sleep(5);
+      if (broker.handover.remainingCount < remaining) progressAt = performance.now();
+      remaining = broker.handover.remainingCount;
+    }
+    if (total > 0)
+      this.#log.info("leadership-transferred", { partitions: total - remaining, remaining });
+  }
+
   #isDrained(): boolean {
     return (this.#listeners?.finish() ?? true) && (this.#dispatcher?.producesInFlight ?? 0) === 0;
   }
@@ -370,6 +399,10 @@ class Node {
     countActivity(this.#host.activity, Activity.ticks);
     this.#host.input({ kind: "tick", now: Math.floor(now), wall: Date.now(), intervalMs });
     this.#host.flush();
+    if (now >= this.#diskSpaceAt) {
+      this.#diskSpaceAt = now + diskSpaceIntervalMs;
+      this.#host.input({ kind: "disk-space", ...diskSpaceOf(this.#config.server.data_dir) });
+    }
     if (now < this.#sweptAt + sweepMs) return;
     this.#sweptAt = now;
     this.#host.tracer?.sweep();
@@ -379,7 +412,7 @@ class Node {
 
   #logDiskState(isWritable: boolean): void {
     const dataDir = resolve(this.#config.server.data_dir);
-    const freeBytes = freeBytesOf(dataDir);
+    const { freeBytes } = diskSpaceOf(dataDir);
     // Recycling a segment also ends the condition, so `freeBytes` may still be small.
     if (isWritable) return this.#log.info("disk-recovered", { dataDir, freeBytes });
     const neededBytes = this.#directory.log.stats()["space_required"] ?? 0;
@@ -428,12 +461,14 @@ async function startTracer(
 }
 
 /** Returns -1 if statfs fails. */
-function freeBytesOf(path: string): number {
+function diskSpaceOf(path: string): { readonly totalBytes: number; readonly freeBytes: number } {
   try {
-    const { bavail, bsize } = statfsSync(path);
-    return bavail * bsize;
+    const { blocks, bavail, bsize } = statfsSync(path);
+    // Elastic network file systems report exabytes.
+    const bytesOf = (count: number): number => Math.min(count * bsize, Number.MAX_SAFE_INTEGER);
+    return { totalBytes: bytesOf(blocks), freeBytes: bytesOf(bavail) };
   } catch {
-    return -1;
+    return { totalBytes: -1, freeBytes: -1 };
   }
 }
 

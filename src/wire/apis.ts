@@ -58,6 +58,8 @@ import { ListConfigResources } from "../../proto/kafka/74_list_config_resources.
 import { DescribeTopicPartitions } from "../../proto/kafka/75_describe_topic_partitions.ts";
 import { DescribeCopysets } from "../../proto/kafka/1000_describe_copysets.ts";
 import { DescribeStorage } from "../../proto/kafka/1001_describe_storage.ts";
+import { DescribeHealth } from "../../proto/kafka/1002_describe_health.ts";
+import { ShutdownNode } from "../../proto/kafka/1003_shutdown_node.ts";
 
 export type AnyApi = Api<Fields, Fields>;
 
@@ -118,6 +120,8 @@ export const apis = {
   DescribeTopicPartitions,
   DescribeCopysets,
   DescribeStorage,
+  DescribeHealth,
+  ShutdownNode,
 } as const;
 export type ApiName = keyof typeof apis;
 

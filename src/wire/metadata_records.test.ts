@@ -17,6 +17,7 @@ import {
 import { stampCrc } from "./batch.ts";
 import { encodeMetadata, readMetadata } from "./metadata_records.ts";
 import { buildBatch } from "./records.ts";
+import { noRebalance } from "../base/commands.ts";
 
 const id = topicId("AAAAAAAAAAAAAAAAAAAABA");
 const registration = {
@@ -126,6 +127,7 @@ const samples: readonly MetadataRecord[] = [
     node: nodeId(3),
     topics: [{ topicId: id, partitions: [{ partition: partitionIndex(1) }] }],
   },
+  { kind: "rebalance", status: { ...noRebalance, state: "running", waitingFor: "node 3" } },
   { kind: "unregister", node: nodeId(3) },
   {
     kind: "moves",

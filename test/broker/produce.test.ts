@@ -16,7 +16,6 @@ import {
   record,
   withTopic,
 } from "./data_requests.ts";
-import { ReplicaStates } from "../../src/core/metadata/metadata.ts";
 
 describe("produce", () => {
   test("batches get consecutive offsets and are acknowledged once durable", () => {
@@ -141,7 +140,7 @@ describe("produce", () => {
 
   test("min.insync.replicas above the replication factor is logged and counted", () => {
     const node = withTopic();
-    const counted = () => new ReplicaStates(node.image).count().underMinIsr;
+    const counted = () => node.node.broker.clusterHealth.census().counts.underMinIsr;
     expect(counted()).toBe(0);
     createTopic(node, "insync", 2, [{ name: "min.insync.replicas", value: "2" }]);
     expect(counted()).toBe(2);

@@ -198,10 +198,11 @@ test("[system] cli: a three-node dev cluster stays available when one node is is
 
   const rest = ["-b", nodes[1]?.kafka ?? ""];
   const message =
-    "pyralog: node 1 is offline: 0 partitions without a leader, 3 under-replicated\n" +
-    "  next: restart node 1; pyralog cluster lists all nodes\n";
+    /^pyralog: node 1 is offline; 3 of 3 partitions \(such as t\/0\) are under-replicated\n {2}next: restart node 1/;
   // The previously isolated node has to rejoin first.
-  await until("health names node 1", async () => (await run(["health", ...rest])).err === message);
+  await until("health names node 1", async () =>
+    message.test((await run(["health", ...rest])).err),
+  );
   expect((await run(["doctor", ...rest])).out).toMatch(/^node 1 +bad +node 1 is offline/m);
   for (const command of [
     ["health", "--node"],

@@ -202,8 +202,7 @@ test("cluster: min.insync.replicas is compared with the copyset, not the nodeset
     const created = (await client.admin.cluster()).topics.filter(({ name }) =>
       name.startsWith("short-"),
     );
-    const found = await client.admin.underMinIsr(created);
-    const names = found.map((each) => `${each.topic}/${each.partition}`);
+    const names = (await client.admin.health()).names.underMinIsr;
     return created.length === topics.length && names.join() === expected.join();
   });
   // The next test unregisters a node, which fails if it holds a partition's only replica.

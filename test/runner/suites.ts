@@ -166,6 +166,12 @@ export const suites: readonly Suite[] = [
     "bun test/chaos/transactions.ts",
     machine,
   ),
+  long.command(
+    "long-operations",
+    "catching up on 1 GB, and resizing a cluster",
+    "bun run operations",
+    machine,
+  ),
   long.command("long-flips", "2,000 bit flips", "bun test/chaos/flips.ts", library),
   long.command(
     "long-powercut-reclaim",

@@ -69,6 +69,7 @@ export function drawParameters(
     diskMsMax: number("diskMsMax", 1, 5, 20),
     ringBytes: number("ringBytes", 4096, 1 << 20),
     rebuildDelayMs: number("rebuildDelayMs", 800, 600_000),
+    autoRebalanceDelayMs: number("autoRebalanceDelayMs", 300, 600_000, 600_000),
     snapshotAfterBytes: number("snapshotAfterBytes", 1500, 6000, 1 << 20),
     blockShift: number("blockShift", 1, 3, 5),
     chunkBytes: number("chunkBytes", 600, 1 << 20),
@@ -112,6 +113,7 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
     ["log.cleaner.backoff.ms", "50"],
     ["log.cleaner.dedupe.buffer.size", `${parameters.keyMapBytes}`],
     ["log.cleaner.io.buffer.size", "1000"],
+    ["pyralog.auto.rebalance.delay.ms", `${parameters.autoRebalanceDelayMs}`],
     ["log.roll.ms", "700"],
   ]);
   return {

@@ -10,6 +10,7 @@
 import { checkChunks } from "./checkers/compaction.ts";
 import { awaitConvergence, checkUnfencing } from "./checkers/convergence.ts";
 import { checkErrorLogs } from "./checkers/error_logs.ts";
+import { checkIsr } from "./checkers/isr.ts";
 import { checkLimbo } from "./checkers/limbo.ts";
 import { checkLogs } from "./checkers/logs.ts";
 import { checkMetadata } from "./checkers/metadata.ts";
@@ -27,6 +28,7 @@ import { fetchSessions } from "./workloads/fetch_sessions.ts";
 import { groups } from "./workloads/groups.ts";
 import { offsets } from "./workloads/offsets.ts";
 import { producers } from "./workloads/producers.ts";
+import { checkRebalance, rebalance } from "./workloads/rebalance.ts";
 import { createTopic, topicChurn } from "./workloads/topics.ts";
 import { transactions } from "./workloads/transactions.ts";
 import { checkRemoteStorage } from "./checkers/remote_storage.ts";
@@ -48,6 +50,7 @@ const workloads: Readonly<Record<string, Workload>> = {
   consumerGroups,
   offsets,
   admin,
+  rebalance,
   topicChurn,
   compaction,
   transactions,
@@ -57,6 +60,8 @@ const checkers: readonly ((scenario: Scenario) => Checker)[] = [
   checkMetadata,
   checkErrorLogs,
   checkLimbo,
+  checkIsr,
+  checkRebalance,
   checkLogs,
   checkChunks,
   checkRemoteStorage,

@@ -60,6 +60,8 @@ import { listConfigResources } from "./api/74_list_config_resources.ts";
 import { describeTopicPartitions } from "./api/75_describe_topic_partitions.ts";
 import { describeCopysets } from "./api/1000_describe_copysets.ts";
 import { describeStorage } from "./api/1001_describe_storage.ts";
+import { describeHealth } from "./api/1002_describe_health.ts";
+import { shutdownNode } from "./api/1003_shutdown_node.ts";
 import { gatewayApiKeys } from "./api/gateway_apis.ts";
 import type { ApiHandler, ApiRange } from "./broker.ts";
 
@@ -122,6 +124,8 @@ export const handlers: readonly ApiHandler[] = [
   describeTopicPartitions,
   describeCopysets,
   describeStorage,
+  describeHealth,
+  shutdownNode,
 ];
 
 /**

@@ -17,9 +17,13 @@ import { ClusterImage, type MetadataChange } from "../metadata/metadata.ts";
 import { type Environment, type PartitionListener, Partitions } from "../partition/partition.ts";
 import { Access, type RulesByKey } from "./access/access.ts";
 import { Fetches } from "./fetch/fetches.ts";
+import { ClusterHealth } from "./health/cluster_health.ts";
+import { NodeHealth } from "./health/node_health.ts";
 import { LeaderProbes } from "./leader_probes.ts";
 import { MetadataBarrier } from "./metadata_barrier.ts";
 import { ProducerIds } from "./producer_ids.ts";
+import { Handover } from "./rebalance/handover.ts";
+import { Rebalancer } from "./rebalance/rebalancer.ts";
 import { TopicCounts } from "./topic_counts.ts";
 import { TransactionalBatches } from "./transactional_batches.ts";
 
@@ -65,6 +69,10 @@ export class Broker implements Environment, PartitionListener {
   readonly topicCounts: TopicCounts;
   readonly transactionalBatches: TransactionalBatches = new TransactionalBatches(this);
   readonly leaderProbes = new LeaderProbes((...probe) => this.partitions.ping(...probe));
+  readonly health: NodeHealth = new NodeHealth(this);
+  readonly clusterHealth: ClusterHealth = new ClusterHealth(this);
+  readonly rebalancer: Rebalancer = new Rebalancer(this, this.partitions);
+  readonly handover: Handover = new Handover(this);
   readonly expiring = new Set<Expiring>();
   readonly random: Random;
   readonly ranges: readonly ApiRange[];
@@ -112,6 +120,10 @@ export class Broker implements Environment, PartitionListener {
       case "controller-state":
         this.hasController = input.hasController;
         return;
+      case "quorum-state":
+        return this.clusterHealth.onQuorumChange(input.quorum);
+      case "hand-over":
+        return this.handover.start();
       case "configured":
         return this.image.configs.updateStatic(input.configs);
       case "proposed":
@@ -163,6 +175,9 @@ export class Broker implements Environment, PartitionListener {
     this.wall = wall;
     this.partitions.tick(intervalMs);
     this.leaderProbes.tick(now);
+    this.health.tick();
+    this.rebalancer.tick();
+    this.handover.tick();
     for (const request of this.expiring) if (request.deadline <= now) request.expire();
     this.fetches.tick(now);
     this.groups.tick(now);
@@ -186,6 +201,8 @@ export class Broker implements Environment, PartitionListener {
     } else if (change.kind === "node-changed") {
       const isFenced = this.image.nodeOf(change.node)?.state === "fenced";
       this.leaderProbes.onNodeChange(change.node, isFenced, this.now);
+      this.clusterHealth.onNodeChange(change.node);
+      this.rebalancer.onNodeChange(change.node);
     }
   };
 }

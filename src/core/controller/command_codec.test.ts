@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import type { Command, Outcome } from "../../base/commands.ts";
+import { type Command, noRebalance, type Outcome } from "../../base/commands.ts";
 import { leaderEpoch, memberId, nodeId, offset, partitionIndex, topicId } from "../../base/ids.ts";
 import { decodeCommand, decodeOutcome, encodeCommand, encodeOutcome } from "./command_codec.ts";
 
@@ -159,6 +159,12 @@ const commands: ByKind<Command> = {
   },
   drain: { node },
   undrain: { node },
+  rebalance: {
+    status: { ...noRebalance, moving: [{ ...partition, bytes: 2 ** 40 }] },
+    moves: [{ ...partition, from: [nodeId(1)], to: [node], leader: node, copiesData: true }],
+  },
+  "cancel-rebalance": { at: 2 ** 41 },
+  "set-replication-factor": { topic, replicationFactor: 3 },
   "alter-isr": {
     ...incarnation,
     gaps: [{ ...partition, node, from: Number.MAX_SAFE_INTEGER, epoch }],
@@ -185,6 +191,9 @@ const outcomes: ByKind<Outcome> = {
   "alter-users": { changes: [{ code: 91, message: "no" }] },
   register: { result },
   "alter-isr": {},
+  rebalance: { result },
+  "cancel-rebalance": { result },
+  "set-replication-factor": { result },
   "create-topics": {
     topics: [
       { ...done, ...created },

@@ -25,6 +25,7 @@ import {
   leaderlessTimeoutsMax,
   metadataEntryBytesMax,
 } from "../../base/limits.ts";
+import type { QuorumState } from "../../base/node_contract.ts";
 import { Random } from "../../base/random.ts";
 import type { Settings } from "../../base/settings.ts";
 import {
@@ -115,6 +116,7 @@ export class ControlNode {
   #leaderTerm: Term = 0;
   #effects: ControlEffects | null = null;
   #hasFailed = false;
+  #reportedQuorum: QuorumState | null = null;
 
   constructor(settings: Settings, options: ControlOptions) {
     this.#settings = settings;
@@ -179,6 +181,16 @@ export class ControlNode {
   get hasController(): boolean {
     const limitMs = leaderlessTimeoutsMax * this.#options.electionTimeoutMs;
     return this.#now - (this.#controllerSeenAt ?? this.#now) < limitMs;
+  }
+
+  /** Returns the state of the quorum if it has changed since the last call. */
+  pollQuorum(): QuorumState | null {
+    const [controller, term, { voters }] = [this.leader, this.#raft?.term ?? 0, this.members];
+    const last = this.#reportedQuorum;
+    if (last?.controller === controller && last.term === term && last.voters === voters)
+      return null;
+    this.#reportedQuorum = { controller, term, voters };
+    return this.#reportedQuorum;
   }
 
   step(input: ControlInput, effects: ControlEffects): void {
@@ -569,7 +581,8 @@ export class ControlNode {
 
   /** A node without a controller announces itself, to bootstrap a cluster or to join one. */
   #greet(): void {
-    if (this.#now < this.#greetAt || this.#members.size === 0) return;
+    // A node that is the only bootstrap server has no peer to wait for.
+    if (this.#now < this.#greetAt || (this.#members.size === 0 && this.#bootstrap === null)) return;
     if (this.#raft !== null && this.#raft.leader !== null) return;
     this.#greetAt = this.#now + announceIntervalMs;
     const { clusterId, seen } = this.#bootstrap?.greeting() ?? { clusterId: "", seen: [] };

@@ -103,6 +103,7 @@ export class Membership {
     this.#nextLeaderCheckAt ??= this.#now + leaderRebalanceIntervalMs;
     if (this.#now < this.#nextLeaderCheckAt) return null;
     this.#nextLeaderCheckAt = this.#now + leaderRebalanceIntervalMs;
+    if (!image.configs.brokerBoolean("auto.leader.rebalance.enable")) return null;
     const isStable = (node: NodeId): boolean => this.#detector.isStable(node, this.#now);
     const partitions = findLeaderTransfers(image, leaderRebalancePartitionsMax, isStable);
     return partitions.length === 0 ? null : { kind: "transfer", partitions };

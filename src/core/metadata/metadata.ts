@@ -45,6 +45,12 @@ export {
   type Node,
 } from "./image/image.ts";
 export { assignManually } from "./placement/placement.ts";
+export {
+  type BalancePlan,
+  Balancer,
+  type DiskUsage,
+  type PlannedMove,
+} from "./placement/balancer.ts";
 export { plan } from "./plan/plan.ts";
 export { findLeaderTransfers } from "./plan/plan_partitions.ts";
 export { featureLevelMax, featureName } from "./plan/plan_features.ts";

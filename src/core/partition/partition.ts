@@ -56,6 +56,7 @@ import { PeerChannel } from "./peer_channel.ts";
 import { ProducerLoader } from "./producer_loader.ts";
 import { ProducerStates } from "./producer_state.ts";
 import { Reads } from "./reads.ts";
+import { ReplicaSizes } from "./replica_sizes.ts";
 import { ReplicationHost } from "./replication_host.ts";
 import { StreamStates } from "./stream_states.ts";
 import { TimeLookups } from "./time_lookups.ts";
@@ -97,6 +98,9 @@ export class Partitions {
   readonly cleaner: Cleaner;
   readonly isr: IsrReporter;
   readonly remote: RemoteStorage;
+  readonly sizes: ReplicaSizes;
+  /** Times that this process has taken over a partition from a previous leader. */
+  electionCount = 0;
   readonly #env: Environment;
   readonly #listener: PartitionListener;
   readonly #offsets = new LogOffsets();
@@ -127,6 +131,7 @@ export class Partitions {
     this.#listener = listener;
     this.#peers = new PeerChannel(env);
     this.#streams = new StreamStates(env, (slot) => this.chunks.canDropReplaced(slot));
+    this.sizes = new ReplicaSizes(env, this.#peers, this);
     this.isr = new IsrReporter(env, (slot, gap) => this.#hasClosed(slot, gap));
     this.#host = new ReplicationHost(env, this.#peers, this.disk, this.#streams, this.isr);
     const lease = new ReadLease(env);
@@ -179,6 +184,17 @@ export class Partitions {
   highWatermarkOf(slot: Slot): Offset {
     if (this.isOpen(slot) || !this.isStored(slot)) return this.#offsets.highWatermarkOf(slot);
     return this.#started.member.highWatermarkOf(slot);
+  }
+
+  /** The size of the local replica, in segments and chunks. */
+  bytesOf(slot: Slot): number {
+    return this.isStored(slot) ? this.#env.effects.bytesOf(slot) + this.chunks.bytesOf(slot) : 0;
+  }
+
+  /** Returns a test of whether the disk has completed every append that is in flight now. */
+  watchAppends(): () => boolean {
+    const { written, durable } = this.#host.staged;
+    return () => this.#progress.written >= written && this.#progress.durable >= durable;
   }
 
   /** Null until this boot is registered. */
@@ -328,6 +344,10 @@ export class Partitions {
       case "disk-state":
         this.disk.isWritable = input.isWritable;
         return;
+      case "disk-space":
+        this.disk.totalBytes = input.totalBytes;
+        this.disk.freeBytes = input.freeBytes;
+        return;
       case "opened":
         return this.#onStreamOpened(input.slot, input.partition);
       case "read-done":
@@ -373,6 +393,8 @@ export class Partitions {
   readonly #receive = (from: NodeId, message: AnyMessage): void => {
     if (message.kind === "ping") return this.#peers.send(from, { ...message, kind: "pong" });
     if (message.kind === "pong") return this.#listener.onPong(from, message.request);
+    if (message.kind === "sizes-request") return this.sizes.onRequest(from, message);
+    if (message.kind === "sizes-response") return this.sizes.onResponse(from, message);
     if (message.kind === "chunk-offer") return this.chunks.onOffer(from, message);
     if (message.kind === "chunk-stored") return this.cleaner.onMessage(from, message);
     if (message.kind === "chunk-response") return this.chunks.io.onResponse(from, message);
@@ -432,6 +454,7 @@ export class Partitions {
     this.cleaner.tick();
     this.#replicator.tick(now, this.#host, intervalMs);
     this.isr.tick();
+    this.sizes.tick();
     this.#configureThrottles();
     effects.sweep(this.#isAssigned);
   }
@@ -522,6 +545,7 @@ export class Partitions {
       this.#streams.openEventually(slot);
     }
     this.chunks.start();
+    this.#configureThrottles();
     replicator.tick(now, this.#host);
   }
 
@@ -607,6 +631,7 @@ export class Partitions {
       logPartition(this.#env, slot, "error", "records-may-be-lost", fields);
     }
     this.#offsets.open(slot, current, end);
+    if (current > 1) this.electionCount += 1;
     this.producers.open(
       slot,
       this.#host.idempotent.has(slot) || this.#env.image.isTransactional(slot),

@@ -47,6 +47,11 @@ export class Reads {
   readonly prefix: PrefixReads;
   /** Total bytes read from other replicas. */
   remoteBytes = 0;
+  /** An offset of each partition that no replica could serve, and when its reads failed. */
+  readonly failures = new Map<
+    Slot,
+    { readonly offset: Offset; readonly firstAt: number; lastAt: number }
+  >();
   readonly #env: Environment;
   readonly #peers: PeerChannel;
   readonly #lookups: TimeLookups;
@@ -147,6 +152,7 @@ export class Reads {
       const isRemote = isCompacted && this.#env.image.prefixOf(part.slot).isRemote;
       const onRead: OnPart = (outcome) => {
         outcomes[i] = retained(outcome);
+        this.#trackFailure(part, outcome);
         finish();
       };
       run(
@@ -165,6 +171,16 @@ export class Reads {
     const read = { deadline, expire: () => done(empty(part.canDefer ? "ok" : "failed", part)) };
     this.#bucketReads.add(read);
     return (outcome) => (this.#bucketReads.delete(read) ? done(outcome) : this.#wake(part.slot));
+  }
+
+  #trackFailure({ slot, offset: from }: ReadPart, outcome: ReadOutcome): void {
+    const { now } = this.#env;
+    const known = this.failures.get(slot);
+    if (isFinal(outcome)) {
+      if (known?.offset === from) this.failures.delete(slot);
+    } else if (known === undefined)
+      this.failures.set(slot, { offset: from, firstAt: now, lastAt: now });
+    else known.lastAt = now;
   }
 
   /** The store may still have such an offset, but its records may be deleted ones. */
@@ -302,6 +318,7 @@ export class Reads {
   /** Fails the partition's remote reads and time lookups, and drops its cached state. */
   cancel(slot: Slot): void {
     this.recent.drop(slot);
+    this.failures.delete(slot);
     this.#lossLoggedTo.delete(slot);
     this.#lookups.cancel(slot);
     for (const read of this.#remote.values())

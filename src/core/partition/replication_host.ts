@@ -38,6 +38,8 @@ export class ReplicationHost implements ReplicationEffects {
   readonly #disk: DiskCredit;
   readonly #streams: StreamStates;
   readonly #isr: IsrReporter;
+  /** The log position after the newest batch, and after the newest one that needs a sync. */
+  readonly staged = { written: 0, durable: 0 };
   #proposals: Proposal[] = [];
   #commandsInFlight = 0;
   #proposedAt = -1;
@@ -74,6 +76,10 @@ export class ReplicationHost implements ReplicationEffects {
     const position = this.#env.effects.append(slot, epoch, base, count, highWatermark, sync, batch);
     // No progress report follows a rejected or already written batch to give its credit back.
     if (position !== null && position > this.#disk.written) this.#disk.take(batch.byteLength, 0);
+    if (position !== null && position > this.staged.written) {
+      this.staged.written = position;
+      if (sync) this.staged.durable = position;
+    }
     return position;
   }
 

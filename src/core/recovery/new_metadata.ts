@@ -81,6 +81,7 @@ export function newClusterImage(
       }
       case "out-of-sync":
       case "restore":
+      case "rebalance":
       case "reassignments":
         return null;
       case "producer-ids":

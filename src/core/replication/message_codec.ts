@@ -66,6 +66,8 @@ const kinds = [
   "stable-request",
   "stable-response",
   "transaction",
+  "sizes-request",
+  "sizes-response",
 ] as const satisfies readonly AnyMessage["kind"][];
 
 const readResults = [
@@ -195,6 +197,13 @@ export function encodeMessage(message: AnyMessage, header: DataView): Uint8Array
       return message.state;
     case "transaction":
       return message.body;
+    case "sizes-request":
+    case "sizes-response":
+      header.setFloat64(at.id, message.request, true);
+      header.setFloat64(at.base, message.cursor, true);
+      if (message.kind === "sizes-request") return noPayload;
+      header.setFloat64(at.highWatermark, message.spareBytes, true);
+      return message.sizes;
     case "snapshot-request":
     case "ping":
     case "pong":
@@ -368,6 +377,10 @@ export function decodeMessage(bytes: Uint8Array, slot: Slot): AnyMessage | null 
       return { kind, slot, epoch, at: base, state: payload };
     case "transaction":
       return { kind, slot, body: payload };
+    case "sizes-request":
+      return { kind, slot, request: id, cursor: base };
+    case "sizes-response":
+      return { kind, slot, request: id, cursor: base, spareBytes: highWatermark, sizes: payload };
     case "snapshot-request":
     case "ping":
     case "pong":

@@ -263,6 +263,24 @@ type PingMessage =
   | { readonly kind: "ping"; readonly slot: Slot; readonly request: number }
   | { readonly kind: "pong"; readonly slot: Slot; readonly request: number };
 
+/** Lists all replica sizes of a node, in pages. `slot` is any partition that both nodes know. */
+type SizesMessage =
+  | {
+      readonly kind: "sizes-request";
+      readonly slot: Slot;
+      readonly request: number;
+      readonly cursor: number;
+    }
+  /** `cursor` is 0 after the last page. `partition/replica_sizes.ts` has the format of `sizes`. */
+  | {
+      readonly kind: "sizes-response";
+      readonly slot: Slot;
+      readonly request: number;
+      readonly cursor: number;
+      readonly spareBytes: number;
+      readonly sizes: Uint8Array;
+    };
+
 /** To or from the transaction coordinator of `slot`; see proto/records/transaction_messages.ts. */
 interface CoordinatorMessage {
   readonly kind: "transaction";
@@ -277,6 +295,7 @@ export type AnyMessage =
   | LookupMessage
   | StableMessage
   | ChunkMessage
+  | SizesMessage
   | PingMessage;
 
 export type MessageOf<K extends AnyMessage["kind"]> = Extract<AnyMessage, { kind: K }>;

@@ -336,7 +336,11 @@ export class Repair {
     effects: ReplicationEffects,
   ): void {
     let { end } = first;
-    for (let count = 1; count < runBatchesMax; count += 1) {
+    const countMax = Math.min(
+      runBatchesMax,
+      this.throttle.burstBytes / this.limits.repairBatchCostMin,
+    );
+    for (let count = 1; count < countMax; count += 1) {
       const next = job.missing.get(end);
       if (next === undefined) break;
       end = next.end;

@@ -3,6 +3,7 @@
 
 import type { Command, Outcome } from "../../base/commands.ts";
 import type { NodeId } from "../../base/ids.ts";
+import type { QuorumState } from "../../base/node_contract.ts";
 import type { Settings } from "../../base/settings.ts";
 import type { PeerCredentials } from "../config/security.ts";
 
@@ -59,6 +60,7 @@ export type FromControl =
   | { readonly kind: "ready" }
   | { readonly kind: "metadata"; readonly batches: Uint8Array }
   | { readonly kind: "controller-state"; readonly hasController: boolean }
+  | { readonly kind: "quorum-state"; readonly quorum: QuorumState }
   | { readonly kind: "outcome"; readonly request: number; readonly outcome: Outcome }
   | {
       readonly kind: "log";

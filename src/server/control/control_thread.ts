@@ -47,6 +47,7 @@ export class ControlThread implements ControlPort {
             host.peers?.refresh();
             return host.flush();
           case "controller-state":
+          case "quorum-state":
             return host.input(received);
           case "outcome":
             host.completeProposal(received.request, received.outcome);

@@ -26,6 +26,7 @@ export const problems = {
   "group-not-empty": [409, "The group has members"],
   "lease-expired": [409, "The lease has ended"],
   "transaction-not-ongoing": [409, "The transaction is not ongoing"],
+  "restart-unsafe": [409, "The node is not safe to stop"],
   "body-too-large": [413, "The body is too large"],
   "record-too-large": [413, "The record is too large"],
   "unsupported-media-type": [415, "Unsupported media type"],

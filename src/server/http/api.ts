@@ -13,12 +13,14 @@ import { clusterRoutes } from "./routes/cluster.ts";
 import { consumeRoutes } from "./routes/consume.ts";
 import { groupPollRoutes } from "./routes/group_poll.ts";
 import { groupRoutes } from "./routes/groups.ts";
+import { healthRoutes } from "./routes/health.ts";
 import { type Monitoring, monitoringRoutes } from "./routes/monitoring.ts";
 import { placementRoutes } from "./routes/placement.ts";
 import { produceRoutes } from "./routes/produce.ts";
 import { quotaRoutes } from "./routes/quotas.ts";
 import { registryErrorResponse, registryPrefix } from "./routes/registry/protocol.ts";
 import { registryRoutes } from "./routes/registry/registry.ts";
+import { rebalanceRoutes } from "./routes/rebalance.ts";
 import { restProxyRoutes } from "./routes/rest_proxy.ts";
 import { restoreRoutes } from "./routes/restore.ts";
 import { rpcRoutes } from "./routes/rpc.ts";
@@ -34,6 +36,8 @@ import { authentication } from "./authentication.ts";
 export type { NodeDescription } from "./routes/cluster.ts";
 export type { UpgradeStatus } from "./routes/upgrade.ts";
 export type { VersionView } from "./routes/registry/protocol.ts";
+export type { RestartCheck } from "./routes/monitoring.ts";
+export type { RebalanceDescription } from "./routes/rebalance.ts";
 export type { RecordPlacement } from "./routes/placement.ts";
 
 /** Gives a typed client with Eden: `treaty<HttpApi>(url)`. */
@@ -75,6 +79,8 @@ export function createApi(
     .use(restoreRoutes(gateway))
     .use(registryRoutes(gateway, registryPrefix))
     .use(serdeRoutes(gateway))
+    .use(healthRoutes(gateway))
+    .use(rebalanceRoutes(gateway))
     .use(rpcRoutes(gateway))
     .use(metricsGuard(gateway).use(monitoringRoutes(monitoring)))
     .use(documentationRoutes(gateway.version));

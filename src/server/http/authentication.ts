@@ -12,6 +12,7 @@ const publicPaths = new Set([
   "/healthz",
   "/readyz",
   "/restartz",
+  "/restartz",
   "/docs",
   "/openapi.json",
   "/console",

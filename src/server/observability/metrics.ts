@@ -4,11 +4,12 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { Counter, Gauge, type Histogram, Registry } from "prom-client";
 import { nodeStates } from "../../base/commands.ts";
+import { healthStatuses, statusOf } from "../../base/health.ts";
 import type { Slot } from "../../base/ids.ts";
 import type { Broker } from "../../core/broker/broker.ts";
 import type { ClientQuotas } from "../quotas/client_quotas.ts";
 import type { AuditLog } from "./audit_log.ts";
-import { featureLevelMax, ReplicaStates } from "../../core/metadata/metadata.ts";
+import { featureLevelMax } from "../../core/metadata/metadata.ts";
 import { consumerLagMetrics, type ListOffsetsAt } from "./consumer_lag.ts";
 import { LoopStat } from "./event_loop_monitor.ts";
 import type { ResponseErrors } from "./response_errors.ts";
@@ -80,6 +81,8 @@ export function createRegistry(sources: MetricSources): Registry {
     requestMetrics,
     accessMetrics,
     clusterMetrics,
+    healthMetrics,
+    repairMetrics,
     storageMetrics,
     cleanerMetrics,
     remoteMetrics,
@@ -233,8 +236,8 @@ function requestMetrics({
   ];
 }
 
-function partitionStates({ image }: Broker): Record<string, number> {
-  const { total, underReplicated, underMinIsr, ...rest } = new ReplicaStates(image).count();
+function partitionStates({ clusterHealth }: Broker): Record<string, number> {
+  const { total, underReplicated, underMinIsr, ...rest } = clusterHealth.census().counts;
   return { all: total, under_replicated: underReplicated, under_min_isr: underMinIsr, ...rest };
 }
 
@@ -289,6 +292,86 @@ function groupMetrics({ broker: { groups } }: MetricSources): Metric[] {
       "Removals of members after a session or rebalance timeout.",
       () => groups.stats.expirations,
     ),
+  ];
+}
+
+function healthMetrics({ broker }: MetricSources): Metric[] {
+  const { health, clusterHealth, partitions } = broker;
+  const status = () =>
+    healthStatuses.indexOf(statusOf([...health.reasons(), ...clusterHealth.reasons()]));
+  return [
+    gauge("health_status", "0 healthy, 1 degraded, 2 unavailable, as this node sees it.", status),
+    gauge("leaders", "Partitions that this node leads.", () => clusterHealth.census().leaderCount),
+    gauge("active_controller", "1 on the controller.", () => Number(clusterHealth.isController)),
+    counter(
+      "controller_elections_total",
+      "Controller elections that this node has seen.",
+      () => clusterHealth.stats.elections,
+    ),
+    counter(
+      "leader_elections_total",
+      "Partitions that this node has taken over as leader.",
+      () => partitions.electionCount,
+    ),
+    counter(
+      "node_fencings_total",
+      "Fencings of any node that this node has seen.",
+      () => clusterHealth.stats.fencings,
+    ),
+    gauge(
+      "disk_total_bytes",
+      "Size of the data directory's file system.",
+      () => partitions.disk.totalBytes,
+    ),
+    gauge("disk_free_bytes", "Free space on that file system.", () => partitions.disk.freeBytes),
+  ];
+}
+
+function repairMetrics({ broker }: MetricSources): Metric[] {
+  const { health, partitions, rebalancer } = broker;
+  const progress = (name: keyof ReturnType<typeof health.repairProgress>) => () =>
+    health.repairProgress()[name];
+  const remaining = (unit: "moves" | "bytes") => () => {
+    const status = rebalancer.status();
+    return status.state === "running" ? status[`${unit}Total`] - status[`${unit}Done`] : 0;
+  };
+  return [
+    gauge(
+      "replicas_out_of_sync",
+      "Partitions whose ISR excludes this node.",
+      progress("outOfSyncReplicas"),
+    ),
+    gauge(
+      "replica_lag_offsets",
+      "Offsets that this node has yet to compare or copy, for repairs and reassignments.",
+      progress("repairRemainingOffsets"),
+    ),
+    gauge("repair_partitions", "Partitions with such offsets.", progress("repairPartitions")),
+    gauge(
+      "repair_remaining_chunk_bytes",
+      "Size of the chunks to copy from other replicas.",
+      progress("repairRemainingChunkBytes"),
+    ),
+    counter(
+      "repair_received_bytes_total",
+      "Batches and chunks copied from other replicas.",
+      progress("repairedBytes"),
+    ),
+    counter(
+      "repair_sent_bytes_total",
+      "Batches and chunks copied to other replicas.",
+      () => partitions.replication?.repairSource.throttle.totalBytes ?? 0,
+    ),
+    counter(
+      "repair_retries_total",
+      "Repair requests that timed out.",
+      () => partitions.replication?.repair.retryCount ?? 0,
+    ),
+    gauge("rebalance_running", "1 during a rebalance.", () =>
+      Number(broker.image.rebalance.state === "running"),
+    ),
+    gauge("rebalance_remaining_moves", "Partitions that it has yet to move.", remaining("moves")),
+    gauge("rebalance_remaining_bytes", "Estimated size of those moves.", remaining("bytes")),
   ];
 }
 

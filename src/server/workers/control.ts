@@ -275,6 +275,8 @@ class ControlServer implements ControlEffects, PeerSink {
     }
     this.#step({ kind: "tick", now: Math.floor(now), wall: Date.now() });
     this.#reportControllerState();
+    const quorum = this.#node.pollQuorum();
+    if (quorum !== null) post({ kind: "quorum-state", quorum });
     this.#maybeFinishStop();
   }
 

@@ -53,6 +53,9 @@ function findPartitionProblem({ image }: Cluster): string | null {
       if (image.epochStateOf(slot as Slot) !== "open") return `${name}/${index} is recovering`;
       if (image.reassignmentOf(slot as Slot) !== null)
         return `${name}/${index} is being reassigned`;
+      const [gap] = image.gaps.of(slot as Slot);
+      if (gap !== undefined) return `${name}/${index} is out of sync on node ${gap.node}`;
     }
-  return null;
+  const { state, waitingFor } = image.rebalance;
+  return state === "running" ? `the rebalance is waiting for ${waitingFor ?? "its moves"}` : null;
 }

@@ -124,6 +124,8 @@ export class ControlThread implements ControlEffects {
     )
       this.#step({ kind: "servers-discovered", nodes });
     this.#step({ kind: "tick", now: nowMs, wall: wallMs });
+    const quorum = this.core.pollQuorum();
+    if (quorum !== null) this.#data.post({ kind: "quorum-state", quorum });
     const { hasController } = this.core;
     if (hasController === this.#hasController || !this.#data.isReady) return;
     this.#hasController = hasController;

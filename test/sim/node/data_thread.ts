@@ -42,6 +42,8 @@ import { RemoteTasks } from "../../../src/server/remote/remote_tasks.ts";
 
 /** How often data is synced when no topic asks for it. */
 const backgroundSyncMs = 500;
+/** Digests scan the log and delay client reads. Allowed: one per repair queue, and one for peers. */
+const repairDigestsMax = 3;
 
 export interface ClientConnection {
   /** `response` may contain views that are valid only during this call. */
@@ -66,6 +68,7 @@ export class DataThread implements Effects {
   #remoteTasks: RemoteTasks | null = null;
   #lastTickMs = 0;
   #requestCount = 0;
+  #repairDigests = 0;
 
   constructor(machine: SimNode, settings: Settings) {
     this.machine = machine;
@@ -229,7 +232,15 @@ export class DataThread implements Effects {
   }
 
   readDigest(request: number, ...args: Parameters<LogStore["digest"]>): void {
-    this.readLater(() => ({ kind: "digest-read", request, outcome: this.store.digest(...args) }));
+    // A seal's digest has no upper bound.
+    const weight = Number(args[3] < Number.MAX_SAFE_INTEGER);
+    this.#repairDigests += weight;
+    if (this.#repairDigests > repairDigestsMax)
+      fail(`repair: node ${this.machine.id} reads ${this.#repairDigests} digests at once`);
+    this.readLater(() => {
+      this.#repairDigests -= weight;
+      return { kind: "digest-read", request, outcome: this.store.digest(...args) };
+    });
   }
 
   readBatch(request: number, ...args: Parameters<LogStore["readBatch"]>): void {
@@ -312,6 +323,10 @@ export class DataThread implements Effects {
 
   reply(call: Call, response: unknown): void {
     this.connections[call.connection - 1]?.respond(call, response);
+  }
+
+  shutDown(): void {
+    this.post({ kind: "hand-over" });
   }
 
   close(connection: number, reason: string): void {

@@ -30,6 +30,10 @@ export class EventLoop {
     this.schedule(intervalMs, () => this.repeat(intervalMs, event));
   }
 
+  get isPaused(): boolean {
+    return this.#backlog !== null;
+  }
+
   pause(): void {
     this.#backlog ??= [];
   }

@@ -139,6 +139,8 @@ export const apiRules: Rules = {
   ListConfigResources: onCluster("DescribeConfigs"),
   DescribeTopicPartitions: describeTopics,
   DescribeCopysets: describeTopics,
+  DescribeHealth: onCluster("Describe"),
+  ShutdownNode: alterCluster,
   DescribeStorage: { requires: ({ topic }) => [["Describe", "Topic", topic]] },
 
   DescribeTopic: { requires: ({ name }) => [["Describe", "Topic", name]] },
@@ -152,4 +154,9 @@ export const apiRules: Rules = {
   RestoreCluster: alterCluster,
   // The report names every topic.
   DescribeRestore: onCluster("Alter"),
+  CheckRestart: onCluster("Describe"),
+  DescribeRebalance: onCluster("Describe"),
+  PlanRebalance: onCluster("Alter"),
+  AlterRebalance: alterCluster,
+  SetReplicationFactor: alterCluster,
 };

@@ -15,8 +15,6 @@ import { PartitionSet } from "./partition_set.ts";
 
 type TopicResponse = DescribeLogDirsResponse["results"][number]["topics"][number];
 
-const unknownBytes = -1;
-
 function handle(broker: Broker, call: Call<DescribeLogDirsRequest, DescribeLogDirsResponse>): void {
   const { topics: requested } = call.request;
   const topics: TopicResponse[] = [];
@@ -35,8 +33,8 @@ function handle(broker: Broker, call: Call<DescribeLogDirsRequest, DescribeLogDi
     errorCode: broker.partitions.disk.isWritable ? ErrorCode.NONE : ErrorCode.KAFKA_STORAGE_ERROR,
     logDir: broker.image.configs.brokerValue("log.dirs") ?? "",
     topics,
-    totalBytes: unknownBytes,
-    usableBytes: unknownBytes,
+    totalBytes: broker.partitions.disk.totalBytes,
+    usableBytes: broker.partitions.disk.freeBytes,
     isCordoned: false,
   };
   broker.reply(call, { throttleTimeMs: 0, errorCode: ErrorCode.NONE, results: [directory] });
@@ -50,9 +48,7 @@ function describe(broker: Broker, topic: Topic, partitions: Iterable<number>): T
     const partitionIndex = broker.image.slotPartition(slot);
     responses.push({
       partitionIndex,
-      partitionSize: broker.partitions.isStored(slot)
-        ? broker.effects.bytesOf(slot) + broker.partitions.chunks.bytesOf(slot)
-        : 0,
+      partitionSize: broker.partitions.bytesOf(slot),
       offsetLag: 0,
       isFutureKey: false,
     });

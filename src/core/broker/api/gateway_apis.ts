@@ -3,14 +3,15 @@
 // have no wire format.
 
 import { assert } from "../../../base/assert.ts";
-import type { Command, NodeState, CommandResult } from "../../../base/commands.ts";
+import type { Command, NodeState, CommandResult, RebalanceStatus } from "../../../base/commands.ts";
 import { nodesetOf } from "../../../base/copyset.ts";
 import { type EpochRecord, ownerOf } from "../../../base/epochs.ts";
 import type { NodeId, TopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import type { ClusterImage, Node, Topic } from "../../metadata/metadata.ts";
+import type { BalancePlan, ClusterImage, Node, Topic } from "../../metadata/metadata.ts";
 import type { Broker } from "../broker.ts";
 import { objectKey, type RestoreOptions, type RestoreStatus } from "../../../base/remote_tasks.ts";
+import type { RestartCheck } from "../health/cluster_health.ts";
 
 interface NodeStatus {
   readonly state: NodeState;
@@ -65,6 +66,16 @@ export interface GatewayApis {
   SyncMetadata: {
     request: Record<string, never>;
     response: { isCurrent: boolean; clusterId: string; restoreCount: number };
+  };
+  /** Null: unknown node. */
+  CheckRestart: { request: { node: NodeId }; response: RestartCheck | null };
+  DescribeRebalance: { request: Record<string, never>; response: RebalanceStatus };
+  /** A dry run. The response is a node's id if that node does not report its disk usage. */
+  PlanRebalance: { request: Record<string, never>; response: BalancePlan | NodeId };
+  AlterRebalance: { request: { action: "start" | "cancel" }; response: CommandResult };
+  SetReplicationFactor: {
+    request: { topic: TopicId; replicationFactor: number };
+    response: CommandResult;
   };
   AlterNode: {
     request: Extract<Command, { kind: "drain" | "undrain" | "unregister" }>;
@@ -137,6 +148,28 @@ const handlers: {
       const { clusterId, restoreCount } = broker.image;
       broker.reply(call, { isCurrent, clusterId, restoreCount });
     });
+  },
+  CheckRestart(broker, call) {
+    const { node } = call.request;
+    broker.reply(call, broker.image.nodeOf(node) ? broker.clusterHealth.checkRestart(node) : null);
+  },
+  DescribeRebalance(broker, call) {
+    broker.reply(call, broker.rebalancer.status());
+  },
+  PlanRebalance(broker, call) {
+    broker.rebalancer.dryRun((plan) => broker.reply(call, plan));
+  },
+  AlterRebalance(broker, call) {
+    const reply = (result: CommandResult): void => broker.reply(call, result);
+    if (call.request.action === "start") return broker.rebalancer.start(false, reply);
+    broker.propose({ kind: "cancel-rebalance", at: Math.floor(broker.wall) }, ({ result }) =>
+      reply(result),
+    );
+  },
+  SetReplicationFactor(broker, call) {
+    broker.propose({ kind: "set-replication-factor", ...call.request }, ({ result }) =>
+      broker.reply(call, result),
+    );
   },
   AlterNode(broker, call) {
     broker.propose(call.request, ({ result }) => broker.reply(call, result));

@@ -55,6 +55,13 @@ const staticConfigs: readonly ConfigSpec[] = [
     any,
     "Whether a Metadata request creates missing topics.",
   ),
+  readOnly(
+    "auto.leader.rebalance.enable",
+    "boolean",
+    "true",
+    any,
+    "Whether leadership returns to the preferred leader every five minutes.",
+  ),
   readOnly("broker.id", "int", "-1", any, "The legacy name of node.id."),
   readOnly("broker.rack", "string", null, any, "Rack of the node, for rack-aware clients."),
   readOnly(
@@ -365,6 +372,20 @@ const dynamicConfigs: readonly ConfigSpec[] = [
     "1.7976931348623157E308",
     any,
     "Limit on the bytes that the cleaner reads and writes.",
+  ),
+  dynamic(
+    "pyralog.auto.rebalance.enable",
+    "boolean",
+    "true",
+    any,
+    "Whether the cluster rebalances after a node joins, returns or leaves.",
+  ),
+  dynamic(
+    "pyralog.auto.rebalance.delay.ms",
+    "long",
+    "30000",
+    atLeast(0),
+    "How long the set of nodes must stay unchanged before that rebalance starts.",
   ),
   dynamic("log.cleaner.threads", "int", "1", atLeast(0)),
   dynamic(

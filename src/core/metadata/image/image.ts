@@ -7,7 +7,12 @@
 import type { NamedAddress } from "../../../base/address.ts";
 import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
-import { type NodeState, nodeStates } from "../../../base/commands.ts";
+import {
+  type NodeState,
+  nodeStates,
+  noRebalance,
+  type RebalanceStatus,
+} from "../../../base/commands.ts";
 import { isSoleMember, nodesetOf, type Placement } from "../../../base/copyset.ts";
 import type { Reassignment, PartitionEpochs } from "../../../base/epochs.ts";
 import {
@@ -142,6 +147,7 @@ export class ClusterImage {
   readonly #placements = new Placements();
   readonly #reassignments = new Reassignments(this.#partitions);
   readonly #gaps = new Gaps();
+  #rebalance = noRebalance;
   #partitionCount = 0;
   #nextProducerId = 0;
   #restoreState = neverRestored;
@@ -366,6 +372,9 @@ export class ClusterImage {
     const stored = this.epochsOf(slot).epochs.map(({ placement }) => placement);
     return [...new Set([desired, ...stored.reverse()])];
   }
+  get rebalance(): RebalanceStatus {
+    return this.#rebalance;
+  }
   get reassignmentCount(): number {
     return this.#reassignments.count;
   }
@@ -511,6 +520,9 @@ export class ClusterImage {
           const { table } = this.placementOf(slot);
           return this.#reassignments.markCaughtUp(slot, since, record.node, nodesetOf(table));
         });
+      case "rebalance":
+        this.#rebalance = record.status;
+        return true;
       case "out-of-sync":
         return this.#changeIsr(record.topics, onChange, (slot, gap) => this.#gaps.add(slot, gap));
       case "in-sync":

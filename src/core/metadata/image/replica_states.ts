@@ -15,7 +15,7 @@ import {
   type Placement,
 } from "../../../base/copyset.ts";
 import type { PartitionCounts } from "../../../base/health.ts";
-import { type NodeId, type Slot, slot as slotOf } from "../../../base/ids.ts";
+import type { NodeId, Slot } from "../../../base/ids.ts";
 import type { ClusterImage } from "./image.ts";
 
 export interface Replicas {
@@ -110,28 +110,6 @@ export class ReplicaStates {
       underMinIsr: isMisconfigured || states.some(({ isUnderMinIsr }) => isUnderMinIsr),
       reassigning: image.reassignmentOf(slot) !== null,
     };
-  }
-
-  count(): PartitionCounts {
-    const total = this.#image.partitionCount;
-    const counts = {
-      total,
-      leaderless: 0,
-      unavailable: 0,
-      underReplicated: 0,
-      underMinIsr: 0,
-      reassigning: 0,
-    };
-    for (const { slots } of this.#image.topics())
-      for (const slot of slots) {
-        const categories = this.classify(slotOf(slot));
-        if (categories.leaderless) counts.leaderless += 1;
-        if (categories.unavailable) counts.unavailable += 1;
-        if (categories.underReplicated) counts.underReplicated += 1;
-        if (categories.underMinIsr) counts.underMinIsr += 1;
-        if (categories.reassigning) counts.reassigning += 1;
-      }
-    return counts;
   }
 
   #weakest(slot: Slot, placements: readonly Placement[]): Replicas {

@@ -41,6 +41,7 @@ export function snapshotRecords(image: ClusterImage, emit: (record: MetadataReco
     }
   }
   for (const topic of image.topics()) snapshotTopic(image, topic, count);
+  if (image.rebalance.state !== "idle") count({ kind: "rebalance", status: image.rebalance });
   count({ kind: "producer-ids", first: image.nextProducerId, count: 0 });
   for (const acl of image.authorizer.acls.values())
     count({ kind: "acls", added: [acl], removed: [] });

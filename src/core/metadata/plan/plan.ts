@@ -24,6 +24,8 @@ import {
 } from "./plan_partitions.ts";
 import { planPrefix } from "./plan_prefix.ts";
 import { planQuotas } from "./plan_quotas.ts";
+import { planCancelRebalance, planRebalance } from "./plan_rebalance.ts";
+import { planReplicationFactor } from "./plan_replication_factor.ts";
 import { planCreatePartitions, planCreateTopics, planDeleteTopics } from "./plan_topics.ts";
 import { success, type Plan } from "./plan_result.ts";
 import { planUsers } from "./plan_users.ts";
@@ -77,6 +79,12 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
       return planCaughtUp(image, command);
     case "alter-isr":
       return planIsr(image, command);
+    case "rebalance":
+      return planRebalance(image, command, random);
+    case "cancel-rebalance":
+      return planCancelRebalance(image, command);
+    case "set-replication-factor":
+      return planReplicationFactor(image, command, random);
     case "trim":
       return planTrims(command);
     case "commit-upload":

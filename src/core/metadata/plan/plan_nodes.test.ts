@@ -194,30 +194,6 @@ describe("metadata: node membership", () => {
     expect(findLeaderTransfers(fixture.image, 100, () => true)).toEqual([]);
   });
 
-  for (const strategy of ["per_record_hybrid", "per_record_coordinator"])
-    test(`rebalances the leaders of striped partitions (${strategy})`, () => {
-      const fixture = new MetadataFixture(
-        { ...replicated, "pyralog.copyset.strategy": strategy },
-        4,
-      );
-      fixture.create("t", 8);
-      for (let i = 0; i < 6; i += 1) fixture.create(`one-${i}`, 1);
-      for (const away of [2, 3, 4]) fence(fixture, away);
-      for (const back of [2, 3, 4]) unfence(fixture, back);
-      expect([...leaderCounts(fixture)]).toEqual([[1, 8]]);
-      const partitions = findLeaderTransfers(fixture.image, 100, () => true);
-      fixture.run({ kind: "transfer", partitions });
-      expect([...leaderCounts(fixture).values()]).toEqual([2, 2, 2, 2]);
-      const ofAll = new Map<number, number>();
-      for (let i = 0; i < 6; i += 1)
-        for (const slot of slotsOf(fixture, `one-${i}`)) {
-          const leader = fixture.image.leaderOf(slot);
-          ofAll.set(leader, (ofAll.get(leader) ?? 0) + 1);
-        }
-      expect([...ofAll.values()].sort()).toEqual([1, 1, 2, 2]);
-      expect(findLeaderTransfers(fixture.image, 100, () => true)).toEqual([]);
-    });
-
   test("an offline partition gets a leader when one replica returns", () => {
     for (const how of ["start", "unfence"]) {
       const fixture = new MetadataFixture(replicated, 3);

@@ -110,7 +110,7 @@ type EntryOf<K extends "assigns" | "placements"> =
   MetadataRecordOf<K>["topics"][number]["partitions"][number];
 
 /** Collects leader changes and placement changes into at most one record each. */
-class PartitionChanges {
+export class PartitionChanges {
   readonly #assigned = new PlacementListBuilder();
   readonly #placed = new PlacementListBuilder();
   readonly #assigns: { readonly topic: TopicId; readonly entry: EntryOf<"assigns"> }[] = [];
@@ -188,10 +188,7 @@ interface Transfer extends PartitionName {
   readonly leader: NodeId;
 }
 
-/**
- * Returns up to `countMax` leadership transfers: to the preferred leader once it has the records
- * or, for striped partitions, to a node that leads fewer of them.
- */
+/** Returns up to `countMax` transfers to preferred leaders that have the records. */
 export function findLeaderTransfers(
   image: ClusterImage,
   countMax: number,
@@ -201,71 +198,19 @@ export function findLeaderTransfers(
   for (const { node, state, isLimbo } of image.nodes())
     if (state === "active" && !isLimbo && canLead(node)) eligible.add(node);
   const found: Transfer[] = [];
-  const striped = new LeaderCounts(eligible);
   for (const topic of image.topics()) {
-    striped.begin(image, topic);
     for (const each of topic.slots) {
       const slot = each as Slot; // proof: the image stores only valid slots
       const leader = image.leaderOf(slot);
       const { table } = image.placementOf(slot);
-      const better =
-        table.strategy === "per_partition" ? memberAt(table, 0, 0) : striped.balanceFrom(leader);
-      if (better === leader || !eligible.has(better)) continue;
-      if (table.strategy === "per_partition" && !hasRecords(image, slot, better)) continue;
-      found.push({ topic: topic.id, partition: image.slotPartition(slot), leader: better });
+      const preferred = memberAt(table, 0, 0);
+      if (table.strategy !== "per_partition" || preferred === leader) continue;
+      if (!eligible.has(preferred) || !hasRecords(image, slot, preferred)) continue;
+      found.push({ topic: topic.id, partition: image.slotPartition(slot), leader: preferred });
       if (found.length === countMax) return found;
     }
   }
   return found;
-}
-
-/** Counts the striped partitions that each node leads, for the current topic and cumulatively. */
-class LeaderCounts {
-  readonly #all: Map<NodeId, number>;
-  #ofTopic = new Map<NodeId, number>();
-
-  constructor(nodes: Iterable<NodeId>) {
-    this.#all = new Map([...nodes].map((node) => [node, 0]));
-  }
-
-  begin(image: ClusterImage, topic: Topic): void {
-    this.#ofTopic = new Map([...this.#all.keys()].map((node) => [node, 0]));
-    for (const each of topic.slots) {
-      const slot = each as Slot; // proof: the image stores only valid slots
-      if (image.placementOf(slot).table.strategy === "per_partition") continue;
-      this.#count(image.leaderOf(slot), 1);
-    }
-  }
-
-  /**
-   * Returns the node that should take one partition from `leader`, or `leader` if it is balanced.
-   */
-  balanceFrom(leader: NodeId): NodeId {
-    const delta = (node: NodeId): number =>
-      (this.#ofTopic.get(leader) ?? 0) - (this.#ofTopic.get(node) ?? 0);
-    const totalDelta = (node: NodeId): number =>
-      (this.#all.get(leader) ?? 0) - (this.#all.get(node) ?? 0);
-    let leastLoaded = leader;
-    for (const node of this.#all.keys())
-      if (
-        delta(node) > delta(leastLoaded) ||
-        (delta(node) === delta(leastLoaded) && totalDelta(node) > totalDelta(leastLoaded))
-      )
-        leastLoaded = node;
-    const isBetter =
-      delta(leastLoaded) > 1 || (delta(leastLoaded) === 1 && totalDelta(leastLoaded) > 1);
-    if (!this.#all.has(leader) || !isBetter) return leader;
-    this.#count(leader, -1);
-    this.#count(leastLoaded, 1);
-    return leastLoaded;
-  }
-
-  #count(node: NodeId, delta: number): void {
-    for (const counts of [this.#ofTopic, this.#all]) {
-      const count = counts.get(node);
-      if (count !== undefined) counts.set(node, count + delta);
-    }
-  }
 }
 
 export function planTransfer(
@@ -338,7 +283,7 @@ export function planReassign(
 }
 
 /** Starts copying the sealed epochs of these partitions to their desired placements. */
-function startReassignments(placed: readonly PartitionName[]): readonly MetadataRecord[] {
+export function startReassignments(placed: readonly PartitionName[]): readonly MetadataRecord[] {
   const topics = groupByTopic(placed, ({ partition }) => ({ partition }));
   return topics.length === 0 ? [] : [{ kind: "start-reassignment", nodes: [], topics }];
 }

@@ -84,6 +84,13 @@ export class ChunkReplicas {
     );
   }
 
+  /** Partitions with a chunk that every replica has reported absent. */
+  lostSlots(): readonly Slot[] {
+    return [...this.#unsettled].filter((slot) =>
+      this.#assigned(slot).some((chunk) => this.#find(slot, chunk)?.state === "lost"),
+    );
+  }
+
   /** Size of the partition's committed chunks on this node. */
   bytesOf(slot: Slot): number {
     const { chunks } = this.#env.image.prefixOf(slot);
@@ -270,7 +277,8 @@ export class ChunkReplicas {
         ? undefined
         : this.#host.replication?.repair.throttle;
       while (throttle?.hasCredit === false) yield* this.#ticked.wait();
-      const query = { kind: "file", from: position, bytesMax: this.pageBytes } as const;
+      const bytesMax = Math.min(this.pageBytes, throttle?.burstBytes ?? Infinity);
+      const query = { kind: "file", from: position, bytesMax } as const;
       const page = yield* this.io.read(source, slot, chunk, query);
       if (page.status !== "ok") return page.status;
       if (page.bytes.byteLength === 0) return "corrupt";

@@ -112,7 +112,7 @@ async function alterNode(
   if (code !== ErrorCode.NONE) throw problemOf(code, message ?? "");
 }
 
-function unknownNode(id: number): Problem {
+export function unknownNode(id: number): Problem {
   return new Problem("not-found", `node ${id} does not exist. GET /v1/nodes lists the nodes.`);
 }
 

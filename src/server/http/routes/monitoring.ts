@@ -1,17 +1,30 @@
-// Liveness, readiness and Prometheus metrics. These routes ignore the query string, which probes and
-// scrapers often add to.
+// Liveness, readiness and Prometheus metrics. These routes ignore unknown query parameters, which
+// probes and scrapers often add.
 
-import { Type } from "@sinclair/typebox";
+import { type Static, Type } from "@sinclair/typebox";
 import { Elysia } from "elysia";
 import type { Registry } from "prom-client";
-import { responseSchema } from "../schemas.ts";
+import { parseIntegers, problems, responseSchema } from "../schemas.ts";
 
 export interface Monitoring {
   /** Loads the registry on the first scrape, to keep startup fast. */
   readonly metrics: () => Promise<Registry>;
   /** Empty when the node is ready. */
   readonly notReadyReasons: () => readonly string[];
+  /** Whether this node is safe to stop. */
+  readonly checkRestart: () => RestartCheck;
 }
+
+export const restartCheckSchema = Type.Object({
+  safe: Type.Boolean(),
+  reasons: Type.Array(Type.String(), { description: "Why the restart should wait." }),
+  warnings: Type.Array(Type.String(), {
+    description: "What a restart interrupts even in a healthy cluster.",
+  }),
+});
+export type RestartCheck = Static<typeof restartCheckSchema>;
+
+const restartPollMs = 500;
 
 const statusSchema = Type.Object({ status: Type.String() });
 const notReadySchema = Type.Object({ status: Type.String(), reasons: Type.Array(Type.String()) });
@@ -35,9 +48,46 @@ export function monitoringRoutes(monitoring: Monitoring) {
         response: {
           200: responseSchema(
             statusSchema,
-            "The node accepts writes and can reach the controller.",
+            "The node accepts writes, can reach the controller, and has caught up since it started.",
           ),
           503: responseSchema(notReadySchema, "The node is not ready."),
+        },
+      },
+    )
+    .get(
+      "/restartz",
+      async ({ query, request, server, status }) => {
+        const deadline = performance.now() + 1000 * (query.waitSeconds ?? 0);
+        server?.timeout(request, 0);
+        for (;;) {
+          const check = monitoring.checkRestart();
+          if (check.safe) return check;
+          if (request.signal.aborted || performance.now() >= deadline) return status(503, check);
+          await Bun.sleep(restartPollMs);
+        }
+      },
+      {
+        detail: {
+          summary: "Check whether this node is safe to stop",
+          description: "For a Kubernetes preStop hook.",
+        },
+        transform: parseIntegers("waitSeconds"),
+        query: Type.Object(
+          {
+            waitSeconds: Type.Optional(
+              Type.Integer({
+                minimum: 0,
+                maximum: 3600,
+                description: "How long to wait for it to become safe (default 0).",
+              }),
+            ),
+          },
+          { additionalProperties: true },
+        ),
+        response: {
+          200: responseSchema(restartCheckSchema, "The node is safe to stop."),
+          422: problems()[422],
+          503: responseSchema(restartCheckSchema, "Stopping it would break a quorum."),
         },
       },
     )

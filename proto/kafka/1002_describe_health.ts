@@ -1,0 +1,72 @@
+// DescribeHealth (1002): one node's own health, and optionally its view of the cluster. A Pyralog
+// extension, like DescribeCopysets. Flexible from v0. src/base/health.ts documents the shared fields.
+
+import type { NodeState } from "../../src/base/commands.ts";
+import type { HealthReason } from "../../src/base/health.ts";
+import {
+  type RequestOf,
+  type ResponseOf,
+  api,
+  array,
+  bool,
+  int16,
+  int32,
+  int64,
+  string,
+  struct,
+} from "../schema.ts";
+
+const reasons = array({
+  code: string,
+  severity: string.as<HealthReason["severity"]>(),
+  node: int32,
+  message: string,
+  remedy: string,
+});
+
+export const DescribeHealth = api("DescribeHealth", {
+  key: 1002,
+  versions: [0, 0],
+  flexible: 0,
+  request: {
+    /** This visits every partition, so a client requests it from one node only. */
+    includeCluster: bool,
+  },
+  response: {
+    errorCode: int16,
+    nodeId: int32,
+    reasons,
+    /** Of the file system; -1 if unknown. */
+    diskTotalBytes: int64,
+    diskFreeBytes: int64,
+    outOfSyncReplicas: int32,
+    /** What the node has yet to compare or copy, for repairs and reassignments. */
+    repairPartitions: int32,
+    repairRemainingOffsets: int64,
+    repairRemainingChunkBytes: int64,
+    /** Since the node started. */
+    repairedBytes: int64,
+    cluster: struct({
+      /** The Raft leader. Without one it is -1, and the other fields may be stale. */
+      controllerId: int32,
+      reasons,
+      nodes: array({ node: int32, state: string.as<NodeState>() }),
+      partitions: struct({
+        total: int32,
+        leaderless: int32,
+        unavailable: int32,
+        underReplicated: int32,
+        underMinIsr: int32,
+        reassigning: int32,
+      }),
+      /** Up to 1,000 partitions of each kind, as "topic/partition". */
+      names: struct({
+        leaderless: array(string),
+        underReplicated: array(string),
+        underMinIsr: array(string),
+      }),
+    }).nullable(),
+  },
+});
+export type DescribeHealthRequest = RequestOf<typeof DescribeHealth>;
+export type DescribeHealthResponse = ResponseOf<typeof DescribeHealth>;

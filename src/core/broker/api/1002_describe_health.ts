@@ -1,0 +1,25 @@
+// DescribeHealth (1002), v0, a Pyralog extension. Only a node itself knows the state of its disk and
+// its repairs, so a client sends the request to every node.
+
+import type {
+  DescribeHealthRequest,
+  DescribeHealthResponse,
+} from "../../../../proto/kafka/1002_describe_health.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import type { Call } from "../../../base/node_contract.ts";
+import { type Broker, defineHandler } from "../broker.ts";
+
+function handle(broker: Broker, call: Call<DescribeHealthRequest, DescribeHealthResponse>): void {
+  const { health, clusterHealth, partitions, settings } = broker;
+  broker.reply(call, {
+    errorCode: ErrorCode.NONE,
+    nodeId: settings.nodeId,
+    reasons: [...health.reasons()],
+    diskTotalBytes: partitions.disk.totalBytes,
+    diskFreeBytes: partitions.disk.freeBytes,
+    ...health.repairProgress(),
+    cluster: call.request.includeCluster ? clusterHealth.describe() : null,
+  });
+}
+
+export const describeHealth = defineHandler("DescribeHealth", handle);

@@ -1,0 +1,219 @@
+// The health of the cluster as far as the metadata shows it, and whether a node is safe to restart.
+// Both visit every partition, so they run on request and are cached until the metadata changes.
+
+import { isOffline } from "../../../base/commands.ts";
+import { hasMember } from "../../../base/copyset.ts";
+import type { HealthReason, PartitionCounts } from "../../../base/health.ts";
+import { type NodeId, none, type Slot, slot as slotOf } from "../../../base/ids.ts";
+import type { QuorumState } from "../../../base/node_contract.ts";
+import { type ClusterImage, ReplicaStates } from "../../metadata/metadata.ts";
+import type { Environment } from "../../partition/partition.ts";
+
+export interface RestartCheck {
+  readonly safe: boolean;
+  /** Why the restart should wait. */
+  readonly reasons: string[];
+  /** What a restart interrupts even in a healthy cluster, so that waiting cannot help. */
+  readonly warnings: string[];
+}
+
+const categories = [
+  "leaderless",
+  "unavailable",
+  "underReplicated",
+  "underMinIsr",
+  "reassigning",
+] as const;
+const namesMax = 1000;
+
+interface Census {
+  readonly index: number;
+  readonly counts: PartitionCounts;
+  readonly names: Record<(typeof categories)[number], string[]>;
+  /** The partitions that this node leads. */
+  readonly leaderCount: number;
+}
+
+export class ClusterHealth {
+  /** Controller elections and fenced nodes that this process has seen. */
+  readonly stats = { elections: 0, fencings: 0 };
+  readonly #env: Environment & { readonly hasController: boolean };
+  #quorum: QuorumState = { controller: null, term: 0, voters: [] };
+  /** The last state that had a controller. */
+  #elected = this.#quorum;
+  readonly #offline = new Set<NodeId>();
+  #census: Census | null = null;
+  #impact = { key: "", atRisk: 0, notRedundant: 0 };
+
+  constructor(env: Environment & { readonly hasController: boolean }) {
+    this.#env = env;
+  }
+
+  get isController(): boolean {
+    return this.#quorum.controller === this.#env.settings.nodeId;
+  }
+
+  onQuorumChange(quorum: QuorumState): void {
+    this.#quorum = quorum;
+    if (quorum.controller === null) return;
+    if (this.#elected.controller !== null && quorum.term !== this.#elected.term)
+      this.stats.elections += 1;
+    this.#elected = quorum;
+  }
+
+  onNodeChange(node: NodeId): void {
+    const { image, settings } = this.#env;
+    if (!isOffline(image.nodeOf(node)?.state ?? "active")) return void this.#offline.delete(node);
+    const isReplay = image.nodeOf(settings.nodeId)?.bootId !== settings.bootId;
+    if (!isReplay && !this.#offline.has(node)) this.stats.fencings += 1;
+    this.#offline.add(node);
+  }
+
+  census(): Census {
+    const { image, settings } = this.#env;
+    if (this.#census?.index === image.index) return this.#census;
+    const states = new ReplicaStates(image);
+    const counts = {
+      total: image.partitionCount,
+      leaderless: 0,
+      unavailable: 0,
+      underReplicated: 0,
+      underMinIsr: 0,
+      reassigning: 0,
+    };
+    const names: Census["names"] = {
+      leaderless: [],
+      unavailable: [],
+      underReplicated: [],
+      underMinIsr: [],
+      reassigning: [],
+    };
+    let leaderCount = 0;
+    for (const slot of slotsOf(image)) {
+      if (image.isLedBy(slot, settings.nodeId)) leaderCount += 1;
+      const isIn = states.classify(slot);
+      for (const category of categories) {
+        if (!isIn[category]) continue;
+        counts[category] += 1;
+        if (counts[category] <= namesMax) names[category].push(nameOf(image, slot));
+      }
+    }
+    // All records of a snapshot share one index.
+    this.#census = {
+      index: image.isLoadingSnapshot ? -1 : image.index,
+      counts,
+      names,
+      leaderCount,
+    };
+    return this.#census;
+  }
+
+  describe() {
+    const { image, hasController } = this.#env;
+    const { counts, names } = this.census();
+    return {
+      controllerId: hasController ? (this.#elected.controller ?? none) : none,
+      reasons: [...this.reasons()],
+      nodes: Array.from(image.nodes(), ({ node, state }) => ({ node, state })).sort(
+        (a, b) => a.node - b.node,
+      ),
+      partitions: counts,
+      names,
+    };
+  }
+
+  /** Nothing without a controller: the metadata is stale then, and `NodeHealth` says so. */
+  *reasons(): Iterable<HealthReason> {
+    const { image, hasController } = this.#env;
+    if (!hasController) return;
+    const { counts, names } = this.census();
+    const partitions = (category: (typeof categories)[number]): string =>
+      `${counts[category]} of ${counts.total} partitions (such as ${names[category][0]})`;
+    for (const { node, state } of image.nodes())
+      if (isOffline(state))
+        yield {
+          code: "node-offline",
+          severity: "degraded",
+          node,
+          message: `node ${node} is offline`,
+          remedy: `restart node ${node}, or drain and remove it; pyralog cluster lists all nodes`,
+        };
+    if (counts.unavailable > 0)
+      yield {
+        code: "partitions-unavailable",
+        severity: "unavailable",
+        node: none,
+        message: `${partitions("unavailable")} cannot be read or written`,
+        remedy: "start the offline nodes",
+      };
+    if (counts.underMinIsr > 0)
+      yield {
+        code: "under-min-isr",
+        severity: "degraded",
+        node: none,
+        message: `${partitions("underMinIsr")} are under min.insync.replicas`,
+        remedy:
+          "start any offline nodes, or lower the minimum: pyralog topic config NAME --set min.insync.replicas=N",
+      };
+    if (counts.underReplicated > 0)
+      yield {
+        code: "under-replicated",
+        severity: "degraded",
+        node: none,
+        message: `${partitions("underReplicated")} are under-replicated`,
+        remedy: "start any offline nodes and wait for them to catch up",
+      };
+  }
+
+  /** Whether the metadata quorum and every write quorum survive while the node is stopped. */
+  checkRestart(node: NodeId): RestartCheck {
+    const { image, hasController } = this.#env;
+    if (!hasController)
+      return { safe: false, reasons: ["there is no active controller"], warnings: [] };
+    const reasons: string[] = [];
+    const warnings: string[] = [];
+    const { voters } = this.#quorum;
+    const online = [...image.nodes()].filter(
+      ({ state, memberId }) => !isOffline(state) && voters.includes(memberId),
+    );
+    if (online.some((voter) => voter.node === node) && 2 * (online.length - 1) <= voters.length)
+      (voters.length < 3 ? warnings : reasons).push(
+        `only ${online.length - 1} of ${voters.length} metadata voters would be online`,
+      );
+    const { atRisk, notRedundant } = this.#impactOf(node);
+    if (atRisk > 0)
+      reasons.push(
+        `${atRisk} partitions would have fewer in-sync replicas than min.insync.replicas`,
+      );
+    if (notRedundant > 0)
+      warnings.push(`${notRedundant} partitions need all of their replicas and may be unavailable`);
+    return { safe: reasons.length === 0, reasons, warnings };
+  }
+
+  #impactOf(node: NodeId): { readonly atRisk: number; readonly notRedundant: number } {
+    const { image } = this.#env;
+    const key = `${node} ${image.index} ${image.isLoadingSnapshot}`;
+    if (this.#impact.key === key) return this.#impact;
+    this.#impact = { key, atRisk: 0, notRedundant: 0 };
+    const states = new ReplicaStates(image, node);
+    for (const slot of this.#offline.has(node) ? [] : slotsOf(image)) {
+      const affected = image
+        .placementsOf(slot)
+        .filter(
+          (placement) => hasMember(placement.table, node) && states.isUnderMinIsr(slot, placement),
+        );
+      if (affected.some(({ table, writeQuorum }) => table.width > writeQuorum))
+        this.#impact.atRisk += 1;
+      else if (affected.length > 0) this.#impact.notRedundant += 1;
+    }
+    return this.#impact;
+  }
+}
+
+function* slotsOf(image: ClusterImage): Iterable<Slot> {
+  for (const { slots } of image.topics()) for (const slot of slots) yield slotOf(slot);
+}
+
+export function nameOf(image: ClusterImage, slot: Slot): string {
+  return `${image.slotTopic(slot)?.name}/${image.slotPartition(slot)}`;
+}

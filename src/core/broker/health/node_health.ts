@@ -1,0 +1,200 @@
+// The problems that only this node can see: its disk, its reads and writes, and its repairs. Once a
+// second it samples the work in flight, so the cost does not depend on the number of idle partitions.
+
+import { isOffline } from "../../../base/commands.ts";
+import type { HealthReason } from "../../../base/health.ts";
+import type { Slot } from "../../../base/ids.ts";
+import { totalBytes } from "../../../base/prefix.ts";
+import type { Environment, Partitions } from "../../partition/partition.ts";
+import { nameOf } from "./cluster_health.ts";
+
+const sampleMs = 1000;
+/** Work that is stuck for this many samples is reported. A failover takes about one. */
+const stallSamples = 5;
+/** A failed read is forgotten if no consumer has repeated it for this long. */
+const readFailureMs = 15_000;
+/** The disk is low if less than both of these is free. */
+const lowDisk = { ratio: 0.05, bytes: 2 * 1024 ** 3 };
+
+interface Host extends Environment {
+  readonly hasController: boolean;
+  readonly partitions: Partitions;
+}
+
+export class NodeHealth {
+  readonly #host: Host;
+  #sampledAt = 0;
+  /** For each kind of work: what was in flight, and for how many samples it has not changed. */
+  #read = { id: 0, samples: 0 };
+  #appends = { isDone: (): boolean => true, samples: 0 };
+  #repair = { progress: "", samples: 0 };
+  #blocked = new Map<Slot, number>();
+  /** All replicas have been in sync at some point since this process started. */
+  #hasCaughtUp = false;
+
+  constructor(host: Host) {
+    this.#host = host;
+  }
+
+  tick(): void {
+    const { now, partitions } = this.#host;
+    const { reads, replication } = partitions;
+    if (replication === null) this.#sampledAt = now;
+    if (replication === null || now - this.#sampledAt < sampleMs) return;
+    this.#sampledAt = now;
+    const id = reads.local.oldestId;
+    this.#read = { id, samples: id !== 0 && id === this.#read.id ? this.#read.samples + 1 : 0 };
+    if (this.#appends.isDone()) this.#appends = { isDone: partitions.watchAppends(), samples: 0 };
+    else this.#appends.samples += 1;
+    const blocked = this.#blocked;
+    this.#blocked = new Map();
+    for (const slot of replication.blockedSlots())
+      this.#blocked.set(slot, (blocked.get(slot) ?? 0) + 1);
+    for (const [slot, { lastAt }] of reads.failures)
+      if (now - lastAt > readFailureMs) reads.failures.delete(slot);
+    this.#hasCaughtUp ||= !this.#isCatchingUp;
+    if (this.#hasCaughtUp) return;
+    const progress = `${replication.repair.throttle.totalBytes} ${replication.repair.backlog().offsets}`;
+    this.#repair = {
+      progress,
+      samples: progress === this.#repair.progress ? this.#repair.samples + 1 : 0,
+    };
+  }
+
+  get #isLimbo(): boolean {
+    return this.#host.image.nodeOf(this.#host.settings.nodeId)?.isLimbo === true;
+  }
+
+  get #isCatchingUp(): boolean {
+    return this.#isLimbo || this.#host.partitions.isr.outOfSync.size > 0;
+  }
+
+  get #isStorageStalled(): boolean {
+    return Math.max(this.#read.samples, this.#appends.samples) >= stallSamples;
+  }
+
+  repairProgress() {
+    const { isr, chunks, replication } = this.#host.partitions;
+    const { partitions = 0, offsets = 0 } = replication?.repair.backlog() ?? {};
+    return {
+      outOfSyncReplicas: Math.max(isr.outOfSync.size, this.#isLimbo ? partitions : 0),
+      repairPartitions: partitions,
+      repairRemainingOffsets: offsets,
+      repairRemainingChunkBytes: totalBytes(chunks.missing()),
+      repairedBytes: replication?.repair.throttle.totalBytes ?? 0,
+    };
+  }
+
+  /**
+   * Empty if the node is ready. Only the first catch-up counts, so that load cannot make every node
+   * unready. It stops counting while it waits for an offline node, or a cold start would never finish.
+   */
+  notReadyReasons(): string[] {
+    const { image, partitions, hasController } = this.#host;
+    const reasons: string[] = [];
+    if (!partitions.disk.isWritable) reasons.push("the disk is full");
+    if (this.#isStorageStalled) reasons.push("the disk is not responding");
+    if (!hasController) reasons.push("no active controller: start a majority of the nodes");
+    if (this.#hasCaughtUp || !this.#isCatchingUp) return reasons;
+    const isBlocked =
+      this.#repair.samples >= stallSamples &&
+      [...image.nodes()].some(({ state }) => isOffline(state));
+    return isBlocked ? reasons : [...reasons, this.#describeCatchUp()];
+  }
+
+  #describeCatchUp(): string {
+    const { outOfSyncReplicas, repairRemainingOffsets, repairedBytes } = this.repairProgress();
+    const activity = this.#isLimbo ? "rebuilding" : "catching up on";
+    return `${activity} ${outOfSyncReplicas} partitions: ${Math.round(repairedBytes / 1e6)} MB copied, ${repairRemainingOffsets} offsets to go`;
+  }
+
+  *reasons(): Iterable<HealthReason> {
+    const { image, settings, partitions, hasController } = this.#host;
+    const { disk, reads, chunks } = partitions;
+    const node = settings.nodeId;
+    const reason = (
+      code: string,
+      severity: HealthReason["severity"],
+      message: string,
+      remedy: string,
+    ): HealthReason => ({ code, severity, node, message: `node ${node}: ${message}`, remedy });
+    if (!hasController)
+      yield reason(
+        "no-controller",
+        "unavailable",
+        "no active controller: topics cannot be changed and partitions cannot fail over",
+        "start a majority of the nodes, or restore the network between them; pyralog doctor shows which are reachable",
+      );
+    const freeSpace = "delete topics or records, reduce retention, or add disk space";
+    if (!disk.isWritable)
+      yield reason(
+        "disk-full",
+        "unavailable",
+        "disk full: produce requests are rejected",
+        freeSpace,
+      );
+    else if (
+      disk.freeBytes >= 0 &&
+      disk.freeBytes < Math.min(lowDisk.ratio * disk.totalBytes, lowDisk.bytes)
+    )
+      yield reason(
+        "disk-low",
+        "degraded",
+        `only ${Math.round(disk.freeBytes / 1e6)} MB of disk space is free`,
+        freeSpace,
+      );
+    if (this.#isStorageStalled) {
+      const operation = this.#read.samples > this.#appends.samples ? "read" : "write";
+      const seconds = Math.max(this.#read.samples, this.#appends.samples);
+      yield reason(
+        "storage-stalled",
+        "unavailable",
+        `a disk ${operation} has been pending for ${seconds} s`,
+        "check the disk's load and dmesg",
+      );
+    }
+    const blocked = [...this.#blocked].filter(([, samples]) => samples >= stallSamples);
+    if (blocked[0] !== undefined)
+      yield reason(
+        "writes-blocked",
+        "unavailable",
+        `${blocked.length} partitions (such as ${nameOf(image, blocked[0][0])}) cannot reach a write quorum`,
+        "check the disks of their replicas, and the replication port between the nodes",
+      );
+    const failing = [...reads.failures].filter(
+      ([, { firstAt, lastAt }]) => lastAt - firstAt >= sampleMs,
+    );
+    if (failing[0] !== undefined) {
+      const [slot, { offset }] = failing[0];
+      yield reason(
+        "reads-failing",
+        "unavailable",
+        `reads of ${failing.length} partitions fail, such as ${nameOf(image, slot)} at offset ${offset}`,
+        'start any offline replicas, and search the logs for "corruption" and "records-missing"',
+      );
+    }
+    const lost = chunks.lostSlots();
+    if (lost[0] !== undefined)
+      yield reason(
+        "chunks-lost",
+        "unavailable",
+        `${lost.length} compacted partitions (such as ${nameOf(image, lost[0])}) have a chunk that no replica stores`,
+        "restore a backup, or delete the affected records: pyralog topic trim",
+      );
+    const { error } = partitions.remote.health();
+    if (error !== null)
+      yield reason(
+        "remote-storage-failing",
+        "degraded",
+        `tiered storage is failing: ${error}`,
+        "check the bucket's endpoint, credentials and permissions",
+      );
+    if (this.#isCatchingUp)
+      yield reason(
+        "catching-up",
+        "degraded",
+        this.#describeCatchUp(),
+        "wait; follower.replication.throttled.rate and leader.replication.throttled.rate limit the speed",
+      );
+  }
+}

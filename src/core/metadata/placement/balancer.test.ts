@@ -1,0 +1,117 @@
+import { expect, test } from "bun:test";
+import { nodesetOf } from "../../../base/copyset.ts";
+import { type NodeId, nodeId, type Slot } from "../../../base/ids.ts";
+import { Random } from "../../../base/random.ts";
+import { MetadataFixture } from "../fixture.ts";
+import { type BalancePlan, Balancer } from "./balancer.ts";
+
+const replicated = { "default.replication.factor": "3", "min.insync.replicas": "2" };
+const megabyte = 1_000_000;
+
+function planOf(
+  { image }: MetadataFixture,
+  sizeOf: (slot: Slot) => number,
+  spareBytes = new Map<NodeId, number>(),
+): BalancePlan {
+  const slots = [...image.topics()].flatMap((topic) => [...topic.slots] as Slot[]);
+  const partitions = new Map(
+    slots.map((slot) => [
+      slot,
+      new Map(nodesetOf(image.placementOf(slot).table).map((node) => [node, sizeOf(slot)])),
+    ]),
+  );
+  const planning = new Balancer(
+    image,
+    { partitions, spareBytes },
+    new Random([1, 2, 3, 4], 0),
+  ).plan();
+  for (;;) {
+    const next = planning.next();
+    if (next.done === true) return next.value;
+  }
+}
+
+/** The largest deviation from the mean, as a fraction of it. */
+function skewOf({ nodes }: BalancePlan, load: "leaders" | "bytes" | "replicas"): number {
+  const mean = nodes.reduce((sum, { after }) => sum + after[load], 0) / nodes.length;
+  return Math.max(...nodes.map(({ after }) => Math.abs(after[load] / mean - 1)));
+}
+
+function grown(
+  from: number,
+  to: number,
+  partitions: readonly number[],
+  racks = 0,
+): MetadataFixture {
+  const fixture = new MetadataFixture(replicated, 0);
+  for (let node = 1; node <= to; node += 1) {
+    fixture.start(node, { rack: racks === 0 ? null : `r${node % racks}` });
+    if (node === from)
+      for (const [i, count] of partitions.entries()) fixture.create(`t${i}`, count);
+  }
+  return fixture;
+}
+
+test.each([
+  ["equal sizes", 3, 5, [60], () => megabyte],
+  ["varied sizes", 3, 5, [12, 30, 30], (slot: number) => (1 + ((slot * 37) % 50)) * megabyte],
+  [
+    "one busy topic among idle ones",
+    3,
+    5,
+    [15, 50, 50],
+    (slot: number) => (slot < 15 ? 99 * megabyte : 0),
+  ],
+  ["single-partition topics", 3, 4, Array<number>(80).fill(1), () => megabyte],
+  ["50 nodes", 40, 50, [1000, 500, 500], (slot: number) => (1 + (slot % 7)) * megabyte],
+])(
+  "balancer: evens out a grown cluster and copies little more than the new nodes' share (%s)",
+  (_, from, to, partitions, sizeOf) => {
+    const plan = planOf(grown(from, to, partitions), sizeOf);
+    expect(skewOf(plan, "bytes")).toBeLessThan(0.1);
+    expect(skewOf(plan, "leaders")).toBeLessThan(0.1);
+    const total = plan.nodes.reduce((sum, { before }) => sum + before.bytes, 0);
+    const copied = plan.moves.reduce((sum, { bytes }) => sum + bytes, 0);
+    expect(copied).toBeLessThan((1.15 * total * (to - from)) / to);
+  },
+);
+
+test("balancer: a balanced cluster needs no moves", () => {
+  expect(planOf(grown(5, 5, [20, 40]), (slot) => megabyte + slot).moves).toEqual([]);
+});
+
+test("balancer: racks take precedence over even bytes", () => {
+  const { moves, nodes } = planOf(grown(3, 5, [30], 3), () => megabyte);
+  for (const { to } of moves) expect(to.map((node) => node % 3).sort()).toEqual([0, 1, 2]);
+  expect(nodes.map(({ after }) => after.replicas)).toEqual([15, 15, 30, 15, 15]);
+  expect(nodes.map(({ after }) => after.leaders)).toEqual([6, 6, 6, 6, 6]);
+});
+
+test("balancer: a node receives no more than it has space for", () => {
+  const plan = planOf(grown(3, 4, [40]), () => megabyte, new Map([[nodeId(4), 5.5 * megabyte]]));
+  expect(plan.nodes[3]?.after.bytes).toBe(5 * megabyte);
+});
+
+test("balancer: one huge partition stays, and does not displace the small ones", () => {
+  const plan = planOf(grown(3, 5, [1, 49]), (slot) => (slot === 0 ? 1e12 : 1000));
+  expect(plan.moves.every(({ bytes }) => bytes < megabyte)).toBe(true);
+  expect(skewOf(plan, "replicas")).toBeLessThan(0.1);
+});
+
+test.each(["per_record_hybrid", "per_record_coordinator"])(
+  "balancer: spreads striped leaders per topic and in total (%s)",
+  (strategy) => {
+    const fixture = new MetadataFixture({ "pyralog.copyset.strategy": strategy }, 1);
+    fixture.create("t", 8);
+    for (let i = 0; i < 6; i += 1) fixture.create(`one-${i}`, 1);
+    for (const node of [2, 3, 4]) fixture.start(node);
+    const { moves, nodes } = planOf(fixture, () => 0);
+    expect(nodes.map(({ after }) => after.leaders).sort()).toEqual([3, 3, 4, 4]);
+    fixture.run({ kind: "rebalance", status: fixture.image.rebalance, moves });
+    const leaders = Array.from({ length: 8 }, (_, i): number =>
+      fixture.image.leaderOf(fixture.slot("t", i)),
+    );
+    expect(leaders.sort()).toEqual([1, 1, 2, 2, 3, 3, 4, 4]);
+    expect(planOf(fixture, () => 0).moves).toEqual([]);
+  },
+);

@@ -1,0 +1,449 @@
+// Chooses the moves that even out leaders and bytes (ADR 42). It improves the current assignment one
+// move at a time, in this order:
+//
+//   1. leaders of striped partitions, which determine their copysets
+//   2. replicas that share a rack while another rack has none
+//   3. bytes, largest partitions first
+//   4. replica counts, smallest partitions first, as far as the bytes stay even
+//   5. leaders of the other partitions, which moves no data
+//
+// Invariants: a move never changes the replication factor or reduces the number of racks; only active
+// nodes receive anything; a balanced cluster needs no moves.
+
+import { elementAt } from "../../../base/arrays.ts";
+import type { PartitionMove } from "../../../base/commands.ts";
+import { copysetCount, hasMember, nodesetOf, type Placement } from "../../../base/copyset.ts";
+import { type NodeId, type PartitionIndex, type Slot, slot as slotOf } from "../../../base/ids.ts";
+import type { Random } from "../../../base/random.ts";
+import type { ClusterImage } from "../image/image.ts";
+import type { Topic } from "../image/topics.ts";
+import { placementForLeader } from "./placement.ts";
+
+export interface DiskUsage {
+  /** The bytes of each partition on each node. Empty replicas may be omitted. */
+  readonly partitions: ReadonlyMap<Slot, ReadonlyMap<NodeId, number>>;
+  /** How much more each node may store. Unlimited if omitted. */
+  readonly spareBytes: ReadonlyMap<NodeId, number>;
+}
+
+export interface NodeLoad {
+  leaders: number;
+  replicas: number;
+  bytes: number;
+}
+
+export interface PlannedMove extends PartitionMove {
+  readonly topicName: string;
+  readonly fromLeader: NodeId;
+  /** An estimate of the bytes to copy. */
+  readonly bytes: number;
+}
+
+export interface BalancePlan {
+  readonly moves: readonly PlannedMove[];
+  /** The active nodes. `replicas` omits striped partitions, which span all nodes. */
+  readonly nodes: readonly {
+    readonly node: NodeId;
+    readonly before: NodeLoad;
+    readonly after: NodeLoad;
+  }[];
+}
+
+interface Partition {
+  readonly topic: Topic;
+  readonly index: PartitionIndex;
+  readonly placement: Placement;
+  readonly fromLeader: NodeId;
+  readonly stored: ReadonlyMap<NodeId, number>;
+  /** The size of one complete replica. */
+  readonly bytes: number;
+  /** Older epochs are on other copysets than new records. */
+  readonly isScattered: boolean;
+  nodes: readonly NodeId[];
+  leader: NodeId;
+  /** The bytes to copy if a striped partition's older epochs move. */
+  restripeBytes: number | null;
+}
+
+/** An active node in the planned assignment. */
+interface Candidate extends NodeLoad {
+  readonly node: NodeId;
+  readonly before: NodeLoad;
+  readonly topicLeaders: Map<Topic, number>;
+  readonly topicReplicas: Map<Topic, number>;
+  spareBytes: number;
+}
+
+/** Yields regularly, so that the caller can spread the work over several ticks. */
+type Work<T = void> = Generator<void, T, void>;
+
+/** A node this close to the mean is balanced. */
+const tolerance = 0.05;
+const toleranceBytesMin = 256 * 1024;
+const passesMax = 8;
+/** The search for pairs of transfers is quadratic, and one leader matters less among more. */
+const pairSearchPartitionsMax = 1000;
+/** Partition-node pairs examined between two yields. */
+const workPerSlice = 20_000;
+const noBytes: ReadonlyMap<NodeId, number> = new Map();
+
+export class Balancer {
+  readonly #image: ClusterImage;
+  readonly #usage: DiskUsage;
+  readonly #random: Random;
+  readonly #nodes = new Map<NodeId, Candidate>();
+  readonly #striped: Partition[] = [];
+  readonly #plain: Partition[] = [];
+  #work = 0;
+
+  constructor(image: ClusterImage, usage: DiskUsage, random: Random) {
+    this.#image = image;
+    this.#usage = usage;
+    this.#random = random;
+    const zero = { leaders: 0, replicas: 0, bytes: 0 };
+    for (const { node, state } of [...image.nodes()].sort((a, b) => a.node - b.node)) {
+      if (state !== "active") continue;
+      const spareBytes = usage.spareBytes.get(node) ?? Infinity;
+      this.#nodes.set(node, {
+        ...zero,
+        node,
+        before: { ...zero },
+        topicLeaders: new Map(),
+        topicReplicas: new Map(),
+        spareBytes,
+      });
+    }
+  }
+
+  *plan(): Work<BalancePlan> {
+    const slots = [...this.#image.topics()].flatMap((topic) => Array.from(topic.slots, slotOf));
+    yield* this.#each(slots, (slot) => this.#add(slot));
+    yield* this.#balanceLeaders(this.#striped, () => this.#nodes.keys());
+    yield* this.#each(this.#striped, (partition) => this.#restripe(partition));
+    yield* this.#moveReplicas(
+      this.#plain,
+      "replicas",
+      (_partition, _from, _to, addsRack) => addsRack,
+    );
+    // Next to one huge partition, moving all the tiny ones would not even out the bytes.
+    const { mean, high } = this.#rangeOf("bytes");
+    const large = dropNegligible(
+      this.#plain.toSorted((a, b) => b.bytes - a.bytes),
+      (high - mean) / 2,
+    );
+    yield* this.#balanceBytes(large);
+    yield* this.#balanceReplicaCounts(new Set(large));
+    yield* this.#balanceLeaders(this.#plain, ({ nodes }) => nodes);
+    const moves: PlannedMove[] = [];
+    yield* this.#each([...this.#plain, ...this.#striped], (partition) => {
+      const move = moveOf(partition);
+      if (move !== null) moves.push(move);
+    });
+    const nodes = Array.from(
+      this.#nodes.values(),
+      ({ node, before, leaders, replicas, bytes }) => ({
+        node,
+        before,
+        after: { leaders, replicas, bytes: Math.round(bytes) },
+      }),
+    );
+    return { moves, nodes };
+  }
+
+  *#each<T>(all: readonly T[], visit: (each: T) => void): Work {
+    for (const each of all) {
+      visit(each);
+      this.#work += 10 + this.#nodes.size;
+      if (this.#work < workPerSlice) continue;
+      this.#work = 0;
+      yield;
+    }
+  }
+
+  /** Repeats `improve` over all partitions until it changes none. */
+  *#repeat(partitions: readonly Partition[], improve: (each: Partition) => boolean): Work {
+    for (let pass = 0; pass < passesMax; pass += 1) {
+      let changes = 0;
+      yield* this.#each(partitions, (each) => (changes += Number(improve(each))));
+      if (changes === 0) return;
+    }
+  }
+
+  #add(slot: Slot): void {
+    const image = this.#image;
+    const topic = image.slotTopic(slot);
+    if (topic === undefined) return;
+    const placement = image.placementOf(slot);
+    const { table } = placement;
+    const nodes = nodesetOf(table);
+    const isPlain = table.strategy === "per_partition";
+    const stored = this.#usage.partitions.get(slot) ?? noBytes;
+    const sizes = [...stored.values()];
+    const fromLeader = image.leaderOf(slot);
+    const preferred = elementAt(nodes, 0);
+    const partition = {
+      topic,
+      index: image.slotPartition(slot),
+      placement,
+      fromLeader,
+      stored,
+      nodes,
+      bytes: Math.max(sum(sizes) / table.width, ...sizes),
+      isScattered: image
+        .placementsOf(slot)
+        .some((old) =>
+          isPlain
+            ? old.table.width !== table.width ||
+              nodesetOf(old.table).some((node) => !hasMember(table, node))
+            : old.table !== table,
+        ),
+      leader: isPlain && this.#nodes.has(preferred) ? preferred : fromLeader,
+      restripeBytes: null,
+    };
+    (isPlain ? this.#plain : this.#striped).push(partition);
+    for (const node of this.#active([fromLeader])) node.before.leaders += 1;
+    for (const node of this.#active(stored.keys())) {
+      const bytes = stored.get(node.node) ?? 0;
+      node.before.bytes += bytes;
+      if (!isPlain) node.bytes += bytes;
+    }
+    for (const node of isPlain ? this.#active(nodes) : []) {
+      node.before.replicas += 1;
+      countReplica(node, partition, 1);
+    }
+  }
+
+  #active(nodes: Iterable<NodeId>): readonly Candidate[] {
+    return Array.from(nodes, (node) => this.#nodes.get(node)).filter((node) => node !== undefined);
+  }
+
+  /** The mean of a load, and how far from it a balanced node may be. */
+  #rangeOf(load: "bytes" | "replicas") {
+    const mean = sum(Array.from(this.#nodes.values(), (node) => node[load])) / this.#nodes.size;
+    const slack = Math.max(mean * tolerance, load === "bytes" ? toleranceBytesMin : 0);
+    return { mean, low: mean - slack, high: mean + slack };
+  }
+
+  /**
+   * Lowers the sum of squares of the leader counts, both per topic and in total. Totals alone would let
+   * idle internal topics offset a busy topic that is led by one node.
+   */
+  *#balanceLeaders(
+    partitions: readonly Partition[],
+    eligible: (each: Partition) => Iterable<NodeId>,
+  ): Work {
+    yield* this.#each(partitions, ({ leader, topic }) => {
+      for (const node of this.#active([leader])) countLeader(node, topic, 1);
+    });
+    /** Makes the best transfer of the partition, if it gains more than `loss`. */
+    const improve = (partition: Partition, loss = 0): boolean => {
+      const from = this.#nodes.get(partition.leader);
+      if (from === undefined) return false;
+      const gain = (to: Candidate): number => leaderGain(partition, from, to);
+      const to = this.#active(eligible(partition)).reduce(
+        (a, b) => (gain(b) > gain(a) ? b : a),
+        from,
+      );
+      if (to === from || gain(to) <= loss) return false;
+      transferLeader(partition, from, to);
+      return true;
+    };
+    /** Two nodes that share no partition can still exchange a leadership through a third. */
+    const improvePair = (partition: Partition): boolean => {
+      const from = this.#nodes.get(partition.leader);
+      if (from === undefined) return false;
+      const isBehind = (node: Candidate): boolean =>
+        from.leaders - node.leaders > 1 || topicLeaderExcess(partition, from, node) > 1;
+      if (!this.#nodes.values().some(isBehind)) return false;
+      return this.#active(eligible(partition)).some((via) => {
+        if (via === from) return false;
+        this.#work += partitions.length;
+        const loss = -leaderGain(partition, from, via);
+        transferLeader(partition, from, via);
+        if (partitions.some((next) => next.leader === via.node && improve(next, loss))) return true;
+        transferLeader(partition, via, from);
+        return false;
+      });
+    };
+    yield* this.#repeat(partitions, improve);
+    if (partitions.length <= pairSearchPartitionsMax)
+      yield* this.#repeat(partitions, (each) => improve(each) || improvePair(each));
+  }
+
+  /** Moves a striped partition's older epochs to its current table if that makes the bytes more even. */
+  #restripe(partition: Partition): void {
+    const { placement, leader, stored, bytes } = partition;
+    const isSame = leader === partition.fromLeader;
+    if (isSame && !partition.isScattered) return;
+    const { table } = isSame
+      ? placement
+      : placementForLeader(this.#image, placement, leader, this.#random);
+    partition.nodes = nodesetOf(table);
+    const { low, high } = this.#rangeOf("bytes");
+    if (
+      bytes === 0 ||
+      this.#nodes.values().every((node) => node.bytes >= low && node.bytes <= high)
+    )
+      return;
+    const shares = new Map<number, number>();
+    for (const node of table.members) increase(shares, node, bytes / copysetCount(table));
+    const changes = Array.from(this.#nodes.values(), (node) => {
+      const [before, after] = [stored.get(node.node) ?? 0, shares.get(node.node) ?? 0];
+      return { node, delta: after - before, copied: after * (1 - before / bytes) };
+    });
+    const copied = sum(changes.map((change) => change.copied));
+    const shifted = sum(changes.map(({ delta }) => Math.max(0, delta)));
+    // Most batches change their copyset, which a small shift between nodes is not worth.
+    if (shifted <= copied / 5 || changes.some((change) => change.copied > change.node.spareBytes))
+      return;
+    if (sum(changes.map(({ node, delta }) => (node.bytes + delta) ** 2 - node.bytes ** 2)) >= 0)
+      return;
+    for (const { node, delta } of changes) {
+      node.bytes += delta;
+      node.spareBytes -= Math.max(0, delta);
+    }
+    partition.restripeBytes = copied;
+  }
+
+  *#balanceBytes(largestFirst: readonly Partition[]): Work {
+    const { mean, low, high } = this.#rangeOf("bytes");
+    // The margin keeps a move from merely swapping the heavy node and the light one.
+    const helps = ({ bytes }: Partition, from: Candidate, to: Candidate): boolean =>
+      (from.bytes > high || to.bytes < low) && from.bytes - to.bytes > 1.25 * bytes;
+    const fits = (partition: Partition, from: Candidate, to: Candidate): boolean =>
+      helps(partition, from, to) &&
+      Math.min(from.bytes - mean, mean - to.bytes) > partition.bytes / 2;
+    // Moves that also spread their topic come first, so that new nodes get a share of every topic.
+    yield* this.#moveReplicas(
+      largestFirst,
+      "bytes",
+      (each, from, to) => fits(each, from, to) && topicExcess(each, from, to) > 1,
+    );
+    yield* this.#moveReplicas(largestFirst, "bytes", fits);
+    yield* this.#moveReplicas(largestFirst, "bytes", helps);
+  }
+
+  *#balanceReplicaCounts(large: ReadonlySet<Partition>): Work {
+    const counts = this.#rangeOf("replicas");
+    const { low, high } = this.#rangeOf("bytes");
+    const smallestFirst = this.#plain.toSorted(
+      (a, b) => Number(a.topic.internal) - Number(b.topic.internal) || a.bytes - b.bytes,
+    );
+    for (const excessMin of [2, 1])
+      yield* this.#moveReplicas(smallestFirst, "replicas", (partition, from, to) => {
+        if (from.replicas <= counts.high && to.replicas >= counts.low) return false;
+        if (from.replicas - to.replicas < 2 || topicExcess(partition, from, to) < excessMin)
+          return false;
+        return (
+          !large.has(partition) ||
+          (from.bytes - partition.bytes >= low && to.bytes + partition.bytes <= high)
+        );
+      });
+  }
+
+  /** Moves replicas while `isWanted`, each between the pair of nodes that differ most in `load`. */
+  #moveReplicas(
+    partitions: readonly Partition[],
+    load: "bytes" | "replicas",
+    isWanted: (partition: Partition, from: Candidate, to: Candidate, addsRack: boolean) => boolean,
+  ): Work {
+    const rackOf = (node: NodeId): string | null => this.#image.nodeOf(node)?.rack ?? null;
+    return this.#repeat(partitions, (partition) => {
+      let best: { from: Candidate; to: Candidate } | null = null;
+      for (const from of this.#active(partition.nodes)) {
+        const otherRacks = partition.nodes.filter((node) => node !== from.node).map(rackOf);
+        const isShared = otherRacks.includes(rackOf(from.node));
+        for (const to of this.#nodes.values()) {
+          if (best !== null && from[load] - to[load] <= best.from[load] - best.to[load]) continue;
+          if (partition.nodes.includes(to.node) || to.spareBytes <= partition.bytes) continue;
+          const isNewRack = !otherRacks.includes(rackOf(to.node));
+          if (!isShared && !isNewRack) continue;
+          if (isWanted(partition, from, to, isShared && isNewRack)) best = { from, to };
+        }
+      }
+      if (best === null) return false;
+      const { from, to } = best;
+      countReplica(from, partition, -1);
+      countReplica(to, partition, 1);
+      to.spareBytes -= partition.bytes;
+      partition.nodes = partition.nodes.map((node) => (node === from.node ? to.node : node));
+      if (partition.leader === from.node) partition.leader = to.node;
+      return true;
+    });
+  }
+}
+
+function moveOf(partition: Partition): PlannedMove | null {
+  const { topic, placement, nodes, leader, fromLeader, restripeBytes } = partition;
+  const from = nodesetOf(placement.table);
+  const move = {
+    topic: topic.id,
+    topicName: topic.name,
+    partition: partition.index,
+    from,
+    fromLeader,
+    leader,
+  };
+  if (placement.table.strategy !== "per_partition") {
+    if (leader === fromLeader && restripeBytes === null) return null;
+    return {
+      ...move,
+      to: nodes,
+      copiesData: restripeBytes !== null,
+      bytes: Math.round(restripeBytes ?? 0),
+    };
+  }
+  const to = nodes.toSorted((a, b) => Number(b === leader) - Number(a === leader));
+  const receivers = to.filter((node) => partition.isScattered || !from.includes(node));
+  if (receivers.length === 0 && leader === fromLeader && to[0] === from[0]) return null;
+  const bytes = sum(receivers.map((node) => partition.bytes - (partition.stored.get(node) ?? 0)));
+  return { ...move, to, copiesData: receivers.length > 0, bytes: Math.round(bytes) };
+}
+
+/** Removes the smallest partitions, up to `bytes` in total. */
+function dropNegligible(largestFirst: readonly Partition[], bytes: number): readonly Partition[] {
+  let total = 0;
+  return largestFirst.slice(
+    0,
+    largestFirst.findLastIndex((each) => (total += each.bytes) > bytes) + 1,
+  );
+}
+
+function topicExcess({ topic }: Partition, from: Candidate, to: Candidate): number {
+  return (from.topicReplicas.get(topic) ?? 0) - (to.topicReplicas.get(topic) ?? 0);
+}
+
+function countReplica(node: Candidate, { topic, bytes }: Partition, delta: number): void {
+  node.replicas += delta;
+  node.bytes += delta * bytes;
+  increase(node.topicReplicas, topic, delta);
+}
+
+function topicLeaderExcess({ topic }: Partition, from: Candidate, to: Candidate): number {
+  return (from.topicLeaders.get(topic) ?? 0) - (to.topicLeaders.get(topic) ?? 0);
+}
+
+/** With equal weights, a topic would stay uneven whenever the totals are even. */
+function leaderGain(partition: Partition, from: Candidate, to: Candidate): number {
+  if (from === to) return 0;
+  return 10 * (topicLeaderExcess(partition, from, to) - 1) + 9 * (from.leaders - to.leaders - 1);
+}
+
+function transferLeader(partition: Partition, from: Candidate, to: Candidate): void {
+  countLeader(from, partition.topic, -1);
+  countLeader(to, partition.topic, 1);
+  partition.leader = to.node;
+}
+
+function countLeader(node: Candidate, topic: Topic, delta: number): void {
+  node.leaders += delta;
+  increase(node.topicLeaders, topic, delta);
+}
+
+function increase<K>(counts: Map<K, number>, key: K, delta: number): void {
+  counts.set(key, (counts.get(key) ?? 0) + delta);
+}
+
+function sum(values: readonly number[]): number {
+  return values.reduce((total, value) => total + value, 0);
+}

@@ -1,0 +1,199 @@
+// The ISR, health reasons, readiness and the restart check while replicas fail and catch up.
+
+import { expect, test } from "bun:test";
+import { copysetStrategies } from "../../src/base/copyset.ts";
+import { nodeId, type Slot } from "../../src/base/ids.ts";
+import type { ScriptedOptions } from "../sim/scripted.ts";
+import { batchOf, fetchPartition, produceBatch } from "./data_requests.ts";
+import { OperatedCluster } from "./operations_fixture.ts";
+
+function start(options: ScriptedOptions = {}) {
+  const cluster = new OperatedCluster(3, options);
+  cluster.createTopic("t", 1);
+  cluster.runUntilIdle();
+  const [leader = 0, follower = 0, victim = 0] = cluster.partitions()[0]?.replicaNodes ?? [];
+  return {
+    cluster,
+    leader,
+    follower,
+    victim,
+    isInSync: (id: number) => cluster.partitions()[0]?.isrNodes.includes(nodeId(id)) === true,
+    isReady: (id: number) => cluster.node(id).node.broker.health.notReadyReasons().length === 0,
+    checkRestart: (id: number) =>
+      cluster.leader().node.broker.clusterHealth.checkRestart(nodeId(id)),
+    stop: (id: number) => {
+      cluster.kill(id);
+      cluster.fence(id);
+    },
+  };
+}
+
+test.each(["follower", "leader"])(
+  "health: a returning replica is out of sync until it has the data (%s throttle)",
+  (side) => {
+    const { cluster, follower, victim, isInSync, isReady, checkRestart, stop } = start();
+    cluster.configure("broker", `${side}.replication.throttled.rate`, "20000");
+    stop(victim);
+    cluster.fill(100);
+    cluster.tick(1000);
+    expect(cluster.reasons()).toEqual(["node-offline", "under-replicated"]);
+    expect(checkRestart(follower).reasons).toHaveLength(2);
+    const node = cluster.restart(victim);
+    const remaining = new Set<number>();
+    const ms = cluster.tickUntil(() => {
+      if (cluster.storedBatches(victim) === 100) return true;
+      expect([isInSync(victim), isReady(victim), checkRestart(follower).safe]).toEqual([
+        false,
+        false,
+        false,
+      ]);
+      expect(cluster.reasons(node)).toEqual(["catching-up", "under-replicated"]);
+      remaining.add(node.node.broker.health.repairProgress().repairRemainingOffsets);
+      return false;
+    });
+    // Two sources can each send at the leader rate.
+    expect(ms).toBeGreaterThan(side === "leader" ? 2400 : 4800);
+    expect(remaining.size).toBeGreaterThan(20);
+    cluster.tickUntil(() => isInSync(victim));
+    expect([cluster.reasons(node), isReady(victim), checkRestart(follower).safe]).toEqual([
+      [],
+      true,
+      true,
+    ]);
+  },
+);
+
+test("health: a replica that lacks only chunks is out of sync, and copies them under the throttle", () => {
+  const { cluster, victim, isInSync, stop } = start({
+    kafka: { "log.cleaner.backoff.ms": "50", "log.roll.ms": "100" },
+  });
+  cluster.fill(2, 600_000);
+  cluster.configure("broker", "follower.replication.throttled.rate", "200000");
+  stop(victim);
+  cluster.configure("topic", "cleanup.policy", "compact");
+  cluster.tickUntil(() => cluster.image.prefixOf(cluster.topic.slots[0] as Slot).end === 2);
+  const { chunks } = cluster.restart(victim).node.broker.partitions;
+  expect(cluster.tickUntil(() => isInSync(victim))).toBeGreaterThan(2000);
+  expect(chunks.missing()).toEqual([]);
+  cluster.tickUntil(() => chunks.scrubbedBytes > 600_000);
+});
+
+test("health: restarting the follower of an idle partition does not change the ISR", () => {
+  const { cluster, victim, isInSync, isReady, stop } = start();
+  cluster.fill(3);
+  stop(victim);
+  cluster.tick(2000);
+  cluster.restart(victim);
+  expect([isInSync(victim), isReady(victim)]).toEqual([true, true]);
+});
+
+test("health: a follower that falls behind later leaves the ISR but stays ready", () => {
+  const { cluster, leader, follower, victim, isInSync, isReady } = start();
+  cluster.tick(2000);
+  for (const peer of [leader, follower]) cluster.partition(peer, victim);
+  cluster.fill(3);
+  cluster.tick(3000);
+  expect([isInSync(victim), isReady(victim)]).toEqual([false, true]);
+  cluster.heal();
+  cluster.tickUntil(() => isInSync(victim));
+  expect(cluster.storedBatches(victim)).toBe(3);
+});
+
+test("health: a rebuild that waits for an offline node does not block readiness", () => {
+  const { cluster, follower, victim, isInSync, isReady, stop } = start();
+  cluster.fill(3);
+  stop(follower);
+  cluster.restart(victim, { losesDisk: true });
+  expect(isReady(victim)).toBe(false);
+  cluster.tickUntil(() => isReady(victim));
+  expect(isInSync(victim)).toBe(false);
+});
+
+test("health: repair on a disk that is slower than every timeout adds no reads, and finishes", () => {
+  const { cluster, victim, isInSync, stop } = start();
+  stop(victim);
+  cluster.fill(600, 10);
+  cluster.tick(1000);
+  cluster.restart(victim);
+  for (let round = 0; round < 8; round += 1) {
+    for (const node of cluster.nodes.values()) node.heldReads ??= [];
+    cluster.tick(3000, 50);
+    for (const node of cluster.nodes.values()) {
+      const reads = node.heldReads?.splice(0) ?? [];
+      expect(reads.length).toBeLessThanOrEqual(4);
+      for (const read of reads) node.step(read());
+    }
+  }
+  expect([isInSync(victim), cluster.storedBatches(victim)]).toEqual([true, 600]);
+});
+
+test("health: reports stalled reads, stalled syncs and disk space", () => {
+  const cluster = new OperatedCluster(1);
+  cluster.createTopic("t", 1);
+  cluster.fill(1);
+  const node = cluster.node(1);
+  const reasonsAfter = (ms: number): string[] => {
+    cluster.tick(ms, 100);
+    return cluster.reasons();
+  };
+  node.heldReads = [];
+  fetchPartition(node, 0);
+  expect([reasonsAfter(2000), reasonsAfter(5000)]).toEqual([[], ["storage-stalled"]]);
+  node.releaseReads();
+  node.autoSync = false;
+  produceBatch(node, batchOf(["x"]));
+  expect([reasonsAfter(2000), reasonsAfter(5000)]).toEqual([[], ["storage-stalled"]]);
+  node.autoSync = true;
+  node.post({ kind: "disk-space", totalBytes: 1e11, freeBytes: 1e9 });
+  expect(reasonsAfter(2000)).toEqual(["disk-low"]);
+  node.post({ kind: "disk-state", isWritable: false });
+  expect(cluster.reasons()).toEqual(["disk-full"]);
+  expect(node.node.broker.clusterHealth.checkRestart(nodeId(1))).toMatchObject({
+    safe: true,
+    warnings: { length: 2 },
+  });
+});
+
+test("health: reports a partition that cannot be written although every node sends heartbeats", () => {
+  const { cluster } = start();
+  for (const id of [1, 2, 3]) cluster.partition(id, (id % 3) + 1);
+  produceBatch(cluster.leader(), batchOf(["x"]));
+  cluster.tickUntil(() => cluster.reasons().includes("writes-blocked"));
+  cluster.heal();
+  cluster.tickUntil(() => cluster.reasons().length === 0);
+});
+
+test("health: reports records that no replica can serve", () => {
+  const { cluster } = start();
+  cluster.fill(2);
+  for (const { store } of cluster.nodes.values()) store.lose(cluster.topic.slots[0] as Slot, 1);
+  cluster.tickUntil(() => {
+    fetchPartition(cluster.leader(), 0);
+    return cluster.reasons().includes("reads-failing");
+  });
+});
+
+test("health: a partition without a write quorum is unavailable", () => {
+  const { cluster, follower, victim, stop } = start();
+  stop(follower);
+  stop(victim);
+  expect(cluster.reasons()).toContain("partitions-unavailable");
+});
+
+test.each([...copysetStrategies])(
+  "health: Kafka's tools see the replication factor and any offline member (%s)",
+  (strategy) => {
+    const cluster = new OperatedCluster(5, { strategy });
+    cluster.createTopic("t", 10);
+    const sizes = () =>
+      cluster
+        .partitions()
+        .map(({ replicaNodes, isrNodes }) => [replicaNodes.length, isrNodes.length]);
+    expect(sizes()).toEqual(Array(10).fill([3, 3]));
+    cluster.fence(5);
+    const affected = cluster.image.slotsOn(nodeId(5));
+    expect(sizes()).toEqual(
+      Array.from(cluster.topic.slots, (slot) => [3, affected.includes(slot as Slot) ? 2 : 3]),
+    );
+  },
+);

@@ -1,0 +1,130 @@
+// Rebalances, changes of the replication factor, and the leadership handover.
+
+import { expect, test } from "bun:test";
+import { copysetStrategies } from "../../src/base/copyset.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import type { ScriptedOptions } from "../sim/scripted.ts";
+import { OperatedCluster } from "./operations_fixture.ts";
+
+const partitions = 10;
+const batches = 4;
+
+function start(nodes: number, options: ScriptedOptions = {}): OperatedCluster {
+  const cluster = new OperatedCluster(nodes, {
+    kafka: { "pyralog.auto.rebalance.delay.ms": "500" },
+    ...options,
+  });
+  cluster.createTopic("t", partitions);
+  cluster.fill(batches, 100_000);
+  return cluster;
+}
+
+function leaderCounts(cluster: OperatedCluster): number[] {
+  const leaders = cluster.partitions().map(({ leaderId }) => leaderId);
+  return Array.from(cluster.nodes.keys(), (id) => leaders.filter((leader) => leader === id).length);
+}
+
+const stored = (cluster: OperatedCluster): number[] =>
+  Array.from(cluster.nodes.keys(), (id) => cluster.storedBatches(id));
+const complete = (cluster: OperatedCluster) =>
+  cluster.tickUntil(() => cluster.image.rebalance.state === "completed");
+const everyBatch = Array<number>(partitions).fill(batches);
+
+/** Returns once data is moving to two new nodes. */
+function growSlowly(): OperatedCluster {
+  const cluster = start(3);
+  cluster.configure("broker", "follower.replication.throttled.rate", "100000");
+  cluster.addNode();
+  cluster.addNode();
+  cluster.tickUntil(() => cluster.storedBatches(5) > 0);
+  return cluster;
+}
+
+test.each([...copysetStrategies])(
+  "rebalance: leaders are even again after a node returns, without copying (%s)",
+  (strategy) => {
+    const cluster = start(3, { strategy });
+    cluster.fence(1);
+    cluster.unfence(1);
+    expect(leaderCounts(cluster)[0]).toBe(0);
+    complete(cluster);
+    expect(leaderCounts(cluster).sort()).toEqual([3, 3, 4]);
+    expect(cluster.image.rebalance).toMatchObject({ isAutomatic: true, bytesDone: 0 });
+  },
+);
+
+test("rebalance: does not start by itself when switched off", () => {
+  const cluster = start(3);
+  cluster.configure("broker", "pyralog.auto.rebalance.enable", "false");
+  cluster.addNode();
+  cluster.tick(3000, 50);
+  expect([cluster.image.rebalance.state, cluster.storedBatches(4)]).toEqual(["idle", 0]);
+});
+
+test("rebalance: survives a failure of the node that runs it", () => {
+  const cluster = growSlowly();
+  expect(cluster.reasons()).toEqual([]);
+  cluster.kill(1);
+  cluster.fence(1);
+  cluster.tickUntil(() => cluster.image.rebalance.waitingFor?.includes("node 1") === true);
+  cluster.restart(1);
+  complete(cluster);
+  expect(stored(cluster)).toEqual([24, 24, 24, 24, 24]);
+  expect(leaderCounts(cluster)).toEqual([2, 2, 2, 2, 2]);
+  expect(cluster.readAll()).toEqual(everyBatch);
+});
+
+test("rebalance: canceling reverts unfinished moves and keeps the records written meanwhile", () => {
+  const cluster = growSlowly();
+  cluster.fill(1);
+  const stale = cluster.image.rebalance;
+  cluster.commit({ kind: "cancel-rebalance", at: cluster.wall });
+  cluster.commit({ kind: "rebalance", status: stale, moves: [] });
+  cluster.tick(5000, 50);
+  expect(cluster.image.rebalance.state).toBe("canceled");
+  expect(stored(cluster)).toEqual([50, 50, 50, 0, 0]);
+  expect(cluster.readAll()).toEqual(everyBatch.map((count) => count + 1));
+});
+
+test.each([...copysetStrategies])(
+  "replication factor: existing records gain and lose replicas (%s)",
+  (strategy) => {
+    const cluster = start(5, { strategy, replicationFactor: 1, writeQuorum: 1 });
+    const set = (replicationFactor: number) =>
+      cluster.commit({
+        kind: "set-replication-factor",
+        topic: cluster.topic.id,
+        replicationFactor,
+      });
+    for (const factor of [4, 2]) {
+      expect(set(factor)).toMatchObject({ result: { code: 0 } });
+      cluster.tickUntil(() => cluster.image.reassignmentCount === 0);
+      for (const { replicaNodes, isrNodes } of cluster.partitions())
+        expect([replicaNodes.length, isrNodes.length]).toEqual([factor, factor]);
+      const total = stored(cluster).reduce((sum, count) => sum + count);
+      // A node that stays in a striped nodeset keeps its former batches until they expire.
+      if (strategy === "per_partition") expect(total).toBe(factor * partitions * batches);
+      else expect(total).toBeGreaterThanOrEqual(factor * partitions * batches);
+      expect(cluster.readAll()).toEqual(everyBatch);
+    }
+    cluster.configure("topic", "min.insync.replicas", "2");
+    for (const factor of [0, 1, 6])
+      expect(set(factor)).toMatchObject({ result: { code: ErrorCode.INVALID_REPLICATION_FACTOR } });
+  },
+);
+
+test.each([...copysetStrategies])(
+  "shutdown: the node hands over its leaderships evenly (%s)",
+  (strategy) => {
+    const cluster = start(3, { strategy });
+    const { clusterId } = cluster.image;
+    const shutDown = (at: number, nodeId: number) =>
+      cluster.node(at).request("ShutdownNode", 0, { clusterId, nodeId, force: false });
+    expect(shutDown(1, 2)).toMatchObject({ errorCode: ErrorCode.INVALID_REQUEST });
+    expect(shutDown(1, 1)).toMatchObject({ errorCode: 0 });
+    cluster.tickUntil(() => cluster.node(1).node.broker.handover.remainingCount === 0);
+    expect(leaderCounts(cluster)).toEqual([0, 5, 5]);
+    cluster.fence(1);
+    expect(shutDown(2, 2)).toMatchObject({ errorCode: ErrorCode.NOT_ENOUGH_REPLICAS });
+  },
+);

@@ -1,0 +1,74 @@
+// A cluster of real processes, operated through the CLI and the HTTP API.
+
+import { equal } from "node:assert/strict";
+import { Client } from "../../src/client/client.ts";
+import type { ClusterHealth } from "../../src/wire/cluster_health.ts";
+import { cli } from "../harness/process/cli.ts";
+import { Cluster, type ClusterOptions } from "../harness/servers/cluster.ts";
+import { until } from "../harness/until.ts";
+
+export const deadlineMs = 300_000;
+
+/** Node 1 must keep running. */
+export class Operator implements AsyncDisposable {
+  readonly cluster: Cluster;
+  readonly client: Client;
+
+  private constructor(cluster: Cluster) {
+    this.cluster = cluster;
+    this.client = new Client({ bootstrap: [cluster.server(1).address], retryMs: deadlineMs });
+  }
+
+  static async start(nodes: number, settings: ClusterOptions["node"]): Promise<Operator> {
+    const node = { "server.http_addr": "127.0.0.1:0", ...settings };
+    return new Operator(await Cluster.start(nodes, { node }));
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.client.close();
+    await this.cluster.dispose();
+  }
+
+  url(id = 1): string {
+    return /HTTP\s+(http:\S+)/.exec(this.cluster.server(id).log())?.[1] ?? "";
+  }
+
+  async get<T>(path: string): Promise<T> {
+    const response = await fetch(`${this.url()}${path}`);
+    equal(response.status, 200, path);
+    return (await response.json()) as T;
+  }
+
+  /** Runs a CLI command and checks its exit code. */
+  async run(
+    command: string,
+    expectedCode = 0,
+  ): Promise<{ readonly out: string; readonly err: string }> {
+    const env = { PYRALOG_HTTP: this.url(), PYRALOG_BOOTSTRAP: this.cluster.server(1).address };
+    const result = await cli(command.split(" "), { env });
+    equal(result.code, expectedCode, `${command}: ${result.out}${result.err}`);
+    return result;
+  }
+
+  health(): Promise<ClusterHealth> {
+    return this.get("/v1/cluster/health");
+  }
+
+  /** Polls slowly, because each check queries every node. */
+  async until(what: string, condition: () => Promise<boolean>): Promise<void> {
+    const check = async (): Promise<boolean> =>
+      (await condition()) || Bun.sleep(200).then(() => false);
+    await until(what, check, deadlineMs).catch(async (cause: unknown) => {
+      throw new Error(JSON.stringify(await this.health()), { cause });
+    });
+  }
+
+  /** The size of the replicas on one node. */
+  async bytesOn(id: number): Promise<number> {
+    const metrics = [...(await this.cluster.metrics(id))];
+    return metrics.reduce(
+      (sum, [name, value]) => sum + (name.startsWith("pyralog_topic_disk_bytes") ? value : 0),
+      0,
+    );
+  }
+}

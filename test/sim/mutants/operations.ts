@@ -1,0 +1,98 @@
+// Planted bugs in ISR tracking, the repair budget and rebalancing, for the cluster simulator. The
+// overrides are narrow enough that one of the first few seeds finds each.
+
+import type { PlantedBug } from "./plant.ts";
+
+const replication = "src/core/replication";
+const balancer = "src/core/metadata/placement/balancer.ts";
+const quiet = {
+  nodes: 3,
+  replicationFactor: 3,
+  writeQuorum: 2,
+  partitions: 3,
+  strategy: "per_partition",
+  durability: "fsync",
+  durationMs: 4000,
+  earlyFaults: 0,
+  workloads: "",
+};
+const crashes = { ...quiet, faults: "crash", faultIntervalMs: 1000, durationMs: 8000 };
+const slowDisks = { ...quiet, faults: "slowDisk", faultIntervalMs: 250, workloads: "admin" };
+const growth = {
+  ...quiet,
+  faults: "addNode",
+  faultIntervalMs: 100,
+  durationMs: 1000,
+  addedNodesMax: 2,
+  racks: 0,
+  workloads: "rebalance",
+};
+
+export const operationsBugs: readonly PlantedBug[] = [
+  {
+    name: "gap-not-reported",
+    description: "a replica that misses batches stays in the ISR",
+    edits: [[`${replication}/leader.ts`, "if (!this.missed.has(node))", "if (false)"]],
+    violation: /has no recorded gap/,
+    overrides: crashes,
+  },
+  {
+    name: "rejoins-before-repair",
+    description: "a replica rejoins the ISR before it has pulled what it missed",
+    edits: [[`${replication}/repair.ts`, "job.end <= gap.from", "true"]],
+    violation: /but rejoined/,
+    overrides: { ...crashes, diskMsMax: 40 },
+  },
+  {
+    name: "rejoins-in-open-epoch",
+    description:
+      "a replica rejoins the ISR while its gap is in an epoch that it cannot compare yet",
+    edits: [[`${replication}/repair.ts`, "Math.max(gap.epoch, this.suspects.get(slot) ?? 0)", "0"]],
+    violation: /but rejoined/,
+    overrides: { ...crashes, faults: "crash,diskFull" },
+  },
+  {
+    name: "slow-digest-restarted",
+    description: "repair starts a digest again when the disk is slower than the retry interval",
+    edits: [
+      [
+        `${replication}/repair.ts`,
+        "queue.digestRead !== null ||",
+        "(queue.digestRead !== null && this.now < queue.digestRead.startedAt + 100) ||",
+      ],
+    ],
+    violation: /digests at once/,
+    overrides: slowDisks,
+  },
+  {
+    name: "repair-retries-reach-disk",
+    description: "every repeated repair request starts another disk read",
+    edits: [[`${replication}/repair_source.ts`, "if (id !== null)", "if (false)"]],
+    violation: /digests at once/,
+    overrides: { ...slowDisks, nodes: 5 },
+  },
+  {
+    name: "rebalance-oscillates",
+    description: "the balancer moves a leader even if that gains nothing",
+    edits: [
+      [balancer, "(from.leaders - to.leaders - 1)", "(from.leaders - to.leaders + 2)"],
+      [balancer, "passesMax = 8", "passesMax = 1"],
+    ],
+    violation: /finds more to move/,
+    overrides: growth,
+  },
+  {
+    name: "rebalance-ignores-racks",
+    description: "the balancer moves a replica into a rack that already has one",
+    edits: [[balancer, "if (!isShared && !isNewRack) continue;", ""]],
+    violation: /rebalance: /,
+    overrides: { ...growth, racks: 3, partitions: 6 },
+  },
+  {
+    name: "rebalance-leaves-data",
+    description: "a rebalance moves new records but not the existing ones",
+    edits: [["src/core/metadata/plan/plan_rebalance.ts", "if (move.copiesData)", "if (false)"]],
+    violation: /finds more to move/,
+    overrides: growth,
+  },
+];
