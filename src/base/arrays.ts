@@ -46,3 +46,11 @@ export const noBytes = new Uint8Array(0);
 export function viewOf(bytes: Uint8Array): DataView {
   return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }
+
+/**
+ * Frees the whole buffer behind `bytes` now, which empties every view of it. The garbage collector
+ * would let hundreds of megabytes of large buffers pile up first.
+ */
+export function freeBuffer({ buffer, byteLength }: Uint8Array): void {
+  if (byteLength > 0 && buffer instanceof ArrayBuffer) buffer.transfer(0);
+}

@@ -106,6 +106,7 @@ export type RemoteResult =
   | ChunkError
   | { readonly kind: "append" | "discard" | "probe" | "snapshot" | "cleanup" | "open-restore" }
   | { readonly kind: "put"; readonly bytes: number; readonly maxTimestamp: number }
+  /** `bytes` is valid only during the step. */
   | { readonly kind: "read"; readonly bytes: Uint8Array }
   /** Counts objects. */
   | {

@@ -2,7 +2,7 @@
 
 import { GoogleAuth } from "google-auth-library";
 import {
-  asBody,
+  uploadOf,
   bodyOf,
   md5Of,
   type ObjectStore,
@@ -39,12 +39,15 @@ export function openGcs(bucket: string, options: StoreOptions): ObjectStore {
   }
 
   return {
-    async put(key, body, signal) {
+    async put(key, bytes, signal) {
       const path = `upload/${objects}?uploadType=media&name=${encodeURIComponent(key)}`;
-      const md5 = md5Of(body).toString("base64");
-      const headers = { "content-type": "application/octet-stream", "x-goog-hash": `md5=${md5}` };
+      const md5 = md5Of(bytes).toString("base64");
+      const { body, headers } = uploadOf(bytes, {
+        "content-type": "application/octet-stream",
+        "x-goog-hash": `md5=${md5}`,
+      });
       const { md5Hash } = await jsonOf<{ md5Hash?: string }>(
-        await send(path, { method: "POST", body: asBody(body), signal }, headers),
+        await send(path, { method: "POST", body, signal }, headers),
       );
       if ((md5Hash ?? md5) !== md5) throw new Error("the object was corrupted in transit");
     },

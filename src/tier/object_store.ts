@@ -1,5 +1,7 @@
 // What each backend implements.
 
+const uploadPartBytes = 256 * 1024;
+
 export interface ObjectEntry {
   readonly key: string;
   readonly size: number;
@@ -62,6 +64,15 @@ export function md5Of(bytes: Uint8Array): Buffer {
   return new Bun.CryptoHasher("md5").update(bytes).digest();
 }
 
-export function asBody(bytes: Uint8Array): Uint8Array<ArrayBuffer> {
-  return bytes as Uint8Array<ArrayBuffer>; // proof: no object is built in shared memory
+/** A request with this body. Unlike a buffer, a stream is not copied whole by `fetch`. */
+export function uploadOf(bytes: Uint8Array, headers: Record<string, string>) {
+  let at = 0;
+  const body = new ReadableStream<Uint8Array>({
+    pull(controller) {
+      if (at >= bytes.length) return controller.close();
+      controller.enqueue(bytes.subarray(at, at + uploadPartBytes));
+      at += uploadPartBytes;
+    },
+  });
+  return { body, headers: { ...headers, "content-length": String(bytes.length) } };
 }

@@ -3,7 +3,7 @@
 
 import { defaultProvider } from "@aws-sdk/credential-provider-node";
 import {
-  asBody,
+  uploadOf,
   bodyOf,
   md5Of,
   type ObjectStore,
@@ -54,9 +54,8 @@ export function openS3(bucket: string, options: StoreOptions): ObjectStore {
     async put(key, body, signal) {
       await bodyOf(
         await send("PUT", key, {
-          body: asBody(body),
           signal,
-          headers: { "content-md5": md5Of(body).toString("base64") },
+          ...uploadOf(body, { "content-md5": md5Of(body).toString("base64") }),
         }),
       );
     },

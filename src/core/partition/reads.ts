@@ -151,7 +151,8 @@ export class Reads {
       pending += 1;
       const isRemote = isCompacted && this.#env.image.prefixOf(part.slot).isRemote;
       const onRead: OnPart = (outcome) => {
-        outcomes[i] = retained(outcome);
+        // The last outcome is consumed within this step.
+        outcomes[i] = pending === 1 ? outcome : retained(outcome);
         this.#trackFailure(part, outcome);
         finish();
       };

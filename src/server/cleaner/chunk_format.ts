@@ -7,7 +7,7 @@
 //
 // Blocks have their own checksum because a batch's CRC covers neither its offset nor its length.
 
-import { elementAt, f64At, noBytes, viewOf } from "../../base/arrays.ts";
+import { elementAt, ensureCapacity, f64At, noBytes, viewOf } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import type { ChunkError, ChunkName } from "../../base/chunk_tasks.ts";
 import { partitionIndex, topicId } from "../../base/ids.ts";
@@ -76,7 +76,7 @@ export class ChunkWriter {
   #position = 0;
   #endOffset = 0;
   #maxTimestamp = -1;
-  #pending: Uint8Array[] = [];
+  #pending: Uint8Array = noBytes;
   #pendingBytes = 0;
   #pendingMaxTimestamp = -1;
 
@@ -90,8 +90,9 @@ export class ChunkWriter {
     assert(batchBaseOffset(header, 0) >= this.#endOffset, "a chunk's batches are in offset order");
     this.#endOffset = batchEndOffset(header, 0);
     this.#pendingMaxTimestamp = Math.max(this.#pendingMaxTimestamp, batchMaxTimestamp(header, 0));
-    // A view would keep the whole input of its task in memory.
-    this.#pending.push(new Uint8Array(batch));
+    if (this.#pendingBytes === 0 && batch.length >= blockBytesMin) return this.#flush(batch);
+    this.#pending = ensureCapacity(this.#pending, this.#pendingBytes + batch.length);
+    this.#pending.set(batch, this.#pendingBytes);
     this.#pendingBytes += batch.length;
     if (this.#pendingBytes >= blockBytesMin) this.#flush();
   }
@@ -107,9 +108,8 @@ export class ChunkWriter {
     return { bytes: this.#position, maxTimestamp: this.#maxTimestamp };
   }
 
-  #flush(): void {
-    this.#writeBlock(Buffer.concat(this.#pending), this.#pendingMaxTimestamp);
-    this.#pending = [];
+  #flush(block = this.#pending.subarray(0, this.#pendingBytes)): void {
+    this.#writeBlock(block, this.#pendingMaxTimestamp);
     this.#pendingBytes = 0;
     this.#pendingMaxTimestamp = -1;
   }
@@ -183,10 +183,11 @@ export class ChunkReader {
   batches(from: number, bytesMax: number): Uint8Array {
     const [first, ...later] = this.#blocks.filter((block) => block.endOffset > from);
     if (first === undefined) return noBytes;
-    const bytes = this.#readBlocks([
-      first,
-      ...later.filter(({ start }) => start < first.end + bytesMax),
-    ]);
+    // Every batch starts in the first `blockBytesMin` of its block. A large last block would be wasted.
+    const limit = first.start + blockBytesMin + bytesMax;
+    const isNeeded = ({ start, end }: Block): boolean =>
+      start < limit && end <= limit + 2 * blockBytesMin;
+    const bytes = this.#readBlocks([first, ...later.filter(isNeeded)]);
     let [start, end] = [0, 0];
     for (const batch of batchesOf(bytes)) {
       if (end === start && batchEndOffset(viewOf(batch), 0) <= from) start += batch.length;

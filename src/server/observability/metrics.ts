@@ -13,7 +13,6 @@ import { featureLevelMax } from "../../core/metadata/metadata.ts";
 import { consumerLagMetrics, type ListOffsetsAt } from "./consumer_lag.ts";
 import { LoopStat } from "./event_loop_monitor.ts";
 import type { ResponseErrors } from "./response_errors.ts";
-import type { RemoteWorkerStats } from "../remote/remote_worker.ts";
 import type { NodeRegistry } from "../registry/node_registry.ts";
 
 export interface MetricSources {
@@ -37,7 +36,12 @@ export interface MetricSources {
   readonly storeStats: () => Readonly<Record<string, number>>;
   /** Unix seconds, by use: "client" or "peer". */
   readonly certificateExpiries: () => ReadonlyMap<string, number>;
-  readonly remoteStats?: () => RemoteWorkerStats | undefined;
+  readonly remoteStats?: () =>
+    | {
+        readonly requests: Readonly<Record<string, { ok: number; failed: number }>>;
+        readonly cacheBytes: number;
+      }
+    | undefined;
   /** Undefined until the schema registry is first used. */
   readonly schemaRegistry?: () => NodeRegistry | undefined;
   readonly connections: () => number;

@@ -6,7 +6,7 @@ import type { Steps } from "../../base/steps.ts";
 import { ChunkFailure, ChunkReader } from "../cleaner/chunk_format.ts";
 import { attempt, type Bucket } from "./bucket.ts";
 import { decodeState, removeAborted, skipAborted } from "./object_format.ts";
-import { PageCache, type PageRange } from "./page_cache.ts";
+import { type LoadedPage, PageCache, type PageRange } from "./page_cache.ts";
 
 type ReadTask = Extract<RemoteTask, { kind: "read" }>;
 
@@ -68,9 +68,17 @@ export class ObjectReads {
   }
 
   *#run(task: ReadTask): Steps<Uint8Array> {
-    const { object, query, skipsAborted } = task;
     // The cache may evict these before the query has all that it needs.
-    const pages = new Map<number, Uint8Array>();
+    const pages = new Map<number, LoadedPage>();
+    try {
+      return yield* this.#query(task, pages);
+    } finally {
+      for (const page of pages.values()) page.release();
+    }
+  }
+
+  *#query(task: ReadTask, pages: Map<number, LoadedPage>): Steps<Uint8Array> {
+    const { object, query, skipsAborted } = task;
     const files = {
       size: () => object.bytes,
       read: (_: string, start: number, size: number) =>
@@ -99,7 +107,7 @@ export class ObjectReads {
 
   *#withPages<T>(
     object: RemoteObject,
-    pages: Map<number, Uint8Array>,
+    pages: Map<number, LoadedPage>,
     read: () => T,
     onMiss?: (end: number) => void,
   ): Steps<T> {
@@ -109,7 +117,9 @@ export class ObjectReads {
       } catch (error) {
         if (!(error instanceof PageMiss)) throw error;
         onMiss?.(error.end);
-        const ranges = [...this.#pagesOf(object, error.start, error.end)];
+        const ranges = [...this.#pagesOf(object, error.start, error.end)].filter(
+          ({ start }) => !pages.has(start),
+        );
         for (const range of ranges) this.cache.prefetch(range);
         for (const range of ranges) pages.set(range.start, yield* this.cache.load(range));
       }
@@ -118,14 +128,14 @@ export class ObjectReads {
 
   #copy(
     object: RemoteObject,
-    pages: Map<number, Uint8Array>,
+    pages: Map<number, LoadedPage>,
     start: number,
     end: number,
   ): Uint8Array {
     const parts = Array.from(this.#pagesOf(object, start, end), (range) => {
       const page = pages.get(range.start);
       if (page === undefined) throw new PageMiss(start, end);
-      return page.subarray(Math.max(0, start - range.start), end - range.start);
+      return page.bytes.subarray(Math.max(0, start - range.start), end - range.start);
     });
     return new Uint8Array(Bun.concatArrayBuffers(parts));
   }

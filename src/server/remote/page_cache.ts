@@ -3,6 +3,7 @@
 import { run, Signal, type Steps } from "../../base/steps.ts";
 import { ChunkFailure } from "../cleaner/chunk_format.ts";
 import { attempt, type Bucket } from "./bucket.ts";
+import { freeBuffer } from "../../base/arrays.ts";
 
 /** Bytes [start, end) of an object. */
 export interface PageRange {
@@ -14,6 +15,13 @@ export interface PageRange {
 interface Page extends PageRange {
   /** Null while the request is in flight. */
   result: Uint8Array | ChunkFailure | null;
+  /** Readers, plus one while the page is cached. Its memory is freed at 0. */
+  references: number;
+}
+
+export interface LoadedPage {
+  readonly bytes: Uint8Array;
+  release(): void;
 }
 
 /** Bounds the number of tiny pages. */
@@ -40,14 +48,14 @@ export class PageCache {
     this.#request(range);
   }
 
-  *load(range: PageRange): Steps<Uint8Array> {
+  /** The page stays valid until it is released, even if it is evicted. */
+  *load(range: PageRange): Steps<LoadedPage> {
     let page = this.#request(range);
-    while (page === null || page.result === null) {
-      yield* this.#completed.wait();
-      page ??= this.#request(range);
-    }
+    for (; page === null; page = this.#request(range)) yield* this.#completed.wait();
+    page.references += 1;
+    while (page.result === null) yield* this.#completed.wait();
     if (page.result instanceof ChunkFailure) throw page.result;
-    return page.result;
+    return { bytes: page.result, release: () => release(page) };
   }
 
   /** Drops the loaded pages of an object. */
@@ -65,7 +73,7 @@ export class PageCache {
       return cached;
     }
     if (this.#requestCount === requestsMax || !this.#makeSpace(sizeOf(range))) return null;
-    const page: Page = { ...range, result: null };
+    const page: Page = { ...range, result: null, references: 1 };
     this.#pages.set(id, page);
     this.bytes += sizeOf(page);
     this.#requestCount += 1;
@@ -89,7 +97,13 @@ export class PageCache {
   #remove(page: Page): void {
     this.#pages.delete(idOf(page));
     this.bytes -= sizeOf(page);
+    release(page);
   }
+}
+
+function release(page: Page): void {
+  page.references -= 1;
+  if (page.references === 0 && page.result instanceof Uint8Array) freeBuffer(page.result);
 }
 
 function idOf({ key, start }: PageRange): string {

@@ -12,6 +12,7 @@ import { ObjectWriter } from "./object_format.ts";
 import { ObjectReads } from "./object_reads.ts";
 import { RestoreSource } from "./restore_source.ts";
 import { uploadSnapshot } from "./snapshots.ts";
+import { freeBuffer } from "../../base/arrays.ts";
 
 /** A chunk exceeds its target size by the last read and the index. */
 const bufferRatio = 1.1;
@@ -52,6 +53,7 @@ export class RemoteTasks {
       case "append":
         if (task.isFirst) this.#uploads.set(task.upload, new ObjectWriter(this.#takeBuffer()));
         started(this.#uploads.get(task.upload)).append(task.batches);
+        freeBuffer(task.batches);
         break;
       case "put":
         return yield* this.#put(task);

@@ -9,10 +9,15 @@ import type { ClusterImage } from "../../core/metadata/metadata.ts";
 import { snapshotBatches } from "../../core/node/node.ts";
 import { libraryPath } from "../../storage/storage.ts";
 import { transferList } from "../cleaner/chunk_workers.ts";
-import type { Config } from "../config/config.ts";
+import type { StoreOptions } from "../../tier/tier.ts";
 import type { RequestCounts } from "./retrying_bucket.ts";
+import { freeBuffer } from "../../base/arrays.ts";
 
-type RemoteConfig = Config["storage"]["remote"];
+/** From `[storage.remote]`. */
+type RemoteConfig = Omit<StoreOptions, "url"> & {
+  readonly url: string | null;
+  readonly request_timeout_ms: number;
+};
 
 export type RemoteRequest =
   | {
@@ -90,6 +95,7 @@ export class RemoteWorker {
     worker.onmessage = ({ data }: MessageEvent<RemoteResponse>) => {
       this.stats = data.stats;
       if (this.#pending.delete(data.request)) this.#onResult(data.request, data.result);
+      if (data.result.kind === "read") freeBuffer(data.result.bytes);
     };
     // The worker holds only uncommitted work, so its crash does not have to stop the node.
     worker.onerror = (event) => {

@@ -288,7 +288,10 @@ export class DataThread implements Effects {
       this.settings.remote ?? fail("there is no bucket"),
     );
     this.#remoteTasks.run(task, (result) =>
-      this.post({ kind: "remote-task-done", request, result }),
+      this.loop.schedule(0, () => {
+        this.step({ kind: "remote-task-done", request, result });
+        if (result.kind === "read") result.bytes.fill(0xdb);
+      }),
     );
   }
 

@@ -48,6 +48,7 @@ export class RemoteStorage {
     { kind: "snapshot", dueAt: 0, error: null },
     { kind: "cleanup", dueAt: 0, error: null },
   ];
+  #restoreCount = 0;
 
   constructor(env: Environment, io: RemoteIo, logs: UploadedLogs) {
     this.#env = env;
@@ -78,6 +79,14 @@ export class RemoteStorage {
     const settings = this.#env.settings.remote;
     if (settings === undefined || image.isLoadingSnapshot || image.isRestoring) return;
     this.uploader.tick(settings);
+    // A restored cluster cannot itself be restored until it has a snapshot.
+    if (
+      image.restoreCount !== this.#restoreCount &&
+      this.#tasks.every(({ dueAt }) => dueAt < Infinity)
+    ) {
+      this.#restoreCount = image.restoreCount;
+      for (const task of this.#tasks) task.dueAt = now;
+    }
     for (const task of this.#tasks) {
       if (now < task.dueAt) continue;
       const intervalMs =

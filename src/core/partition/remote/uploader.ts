@@ -279,7 +279,7 @@ export class Uploader implements UploadHost {
   *#offload(slot: Slot, end: number): Steps<string | null> {
     const { status, bytes, message } = yield* this.io.read(slot, end - 1, { kind: "producers" });
     if (status !== "ok") return message ?? interrupted;
-    this.logs.cleaner.offload(slot, { end, producers: bytes });
+    this.logs.cleaner.offload(slot, { end, producers: new Uint8Array(bytes) });
     return null;
   }
 
