@@ -16,6 +16,7 @@ import { benchMemory } from "./cases/memory.ts";
 import { benchDurability, benchProduce } from "./cases/produce.ts";
 import { benchRecovery } from "./cases/recovery.ts";
 import { benchRepair } from "./cases/repair.ts";
+import { benchRemote } from "./cases/remote.ts";
 import { benchReplay } from "./cases/replay.ts";
 import { benchScale } from "./cases/scale.ts";
 import { benchStartup } from "./cases/startup.ts";
@@ -115,6 +116,13 @@ export const cases: Readonly<Record<string, Case>> = {
     sides: ["kafka"],
     shapes: ["S2", "B1", "B2"],
     ...{ vs: "kafka", defaultShapes: ["S2"], pairs: 5, nodes: 3 },
+  },
+  remote: {
+    description: "replay from a bucket with 30 ms of latency, and produce p99 and RSS with tiering",
+    run: benchRemote,
+    sides: [],
+    shapes: ["B1"],
+    ...{ vs: "none", defaultShapes: ["B1"], pairs: 5 },
   },
   latency: {
     description: "latency of single-record requests at a fixed rate, open loop",

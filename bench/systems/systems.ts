@@ -40,11 +40,11 @@ export const clusterSizes = { three: 3, five: 5, ten: 10 } as const;
 export type ClusterSize = keyof typeof clusterSizes;
 
 /** `one` is Pyralog with a single partition, the control of the density case. */
-export type SideName = SystemName | LimitName | Strategy | ClusterSize | "one";
+export type SideName = SystemName | LimitName | Strategy | ClusterSize | "one" | "plain";
 
 /** Controls are reported as `ours / control`. All other sides are competitors. */
 export const controlNames: readonly SideName[] = [
-  ...(["null", "bare", "baseline", "os", "one", "three", "five", "ten"] as const),
+  ...(["null", "bare", "baseline", "os", "one", "plain", "three", "five", "ten"] as const),
   ...strategies,
   ...limitNames,
 ];

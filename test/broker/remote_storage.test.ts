@@ -6,7 +6,9 @@ import { elementAt } from "../../src/base/arrays.ts";
 import { copysetStrategies } from "../../src/base/copyset.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { offset, type Slot } from "../../src/base/ids.ts";
+import { quotaChangeOf } from "../../src/base/quotas.ts";
 import type { RemoteSettings, RestoreOptions } from "../../src/base/remote_tasks.ts";
+import { snapshotOf } from "../../src/core/metadata/fixture.ts";
 import { remoteSettings } from "../sim/parameters.ts";
 import { ScriptedCluster, type ScriptedNode, type ScriptedOptions } from "../sim/scripted.ts";
 import {
@@ -310,6 +312,47 @@ describe("restore", () => {
     expect([third.read(), committedOffset(third.leader)]).toEqual([[0, 1, 2, 3, 4], 2]);
     commit(third.write(1).leader, 9, 6);
     expect(committedOffset(third.wait().leader.powerCut())).toBe(6);
+  });
+
+  test("users, ACLs and quotas return, but an existing user keeps their password", () => {
+    const [old, key] = [new Tiered().create(), new Uint8Array(32)];
+    const next = old.successor();
+    const addUser = ({ cluster }: Tiered, name: string, iterations: number) => {
+      const credentials = [{ mechanism: 1, iterations, salt: key, storedKey: key, serverKey: key }];
+      cluster.commit({ kind: "alter-users", users: [{ name, credentials, deletions: [] }] });
+    };
+    for (const name of ["admin", "alice"]) addUser(old, name, 4096);
+    addUser(next, "admin", 8192);
+    const acl = {
+      resourceType: "Topic",
+      resourceName: "t",
+      patternType: "Literal",
+      principal: "User:alice",
+      host: "*",
+      operation: "Read",
+      permission: "Allow",
+    } as const;
+    old.cluster.commit({ kind: "create-acls", acls: [acl] });
+    const changes = [quotaChangeOf({ user: "alice" }, { producer_byte_rate: 7 })];
+    old.cluster.commit({ kind: "alter-quotas", changes, validateOnly: false });
+    old.wait();
+    expect(next.restore()).toBe("completed");
+    const rules = ({ cluster }: Tiered) =>
+      snapshotOf(cluster.image).filter(({ kind }) => kind === "acls" || kind === "quotas");
+    expect([rules(next).length, rules(next)]).toEqual([2, rules(old)]);
+    expect(
+      ["admin", "alice"].map(
+        (name) => next.cluster.image.users.get(name)?.credentials[0]?.iterations,
+      ),
+    ).toEqual([8192, 4096]);
+  });
+
+  test("the restored cluster uploads its first snapshot at once", () => {
+    const next = new Tiered().create().wait().successor({ snapshotIntervalMs: 3_600_000 }).wait();
+    expect(next.restore()).toBe("completed");
+    expect(
+      next.wait().cluster.bucket.keys(`snapshots/${next.cluster.image.clusterId}`),
+    ).toHaveLength(1);
   });
 
   test("neither cluster deletes shared objects, until the old one is declared gone", () => {

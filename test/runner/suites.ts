@@ -53,6 +53,7 @@ const executable = { needs: ["build"] };
 const zigBuild = { needs: ["zig-build"], ...background };
 /** A new mount namespace copies the loop mounts of other tests and keeps them from unmounting. */
 const machine = { ...executable, lock: "machine" } as const;
+const smallRun = "--megabytes 100 --local-megabytes 16 --kills 2";
 const prepare = "bun test/runner/prepare.ts";
 
 export const suites: readonly Suite[] = [
@@ -188,6 +189,20 @@ export const suites: readonly Suite[] = [
     "compaction under kill -9",
     "bun test/chaos/compaction.ts",
     machine,
+  ),
+  ...Object.entries({
+    s3: "--backend s3",
+    outage: "--megabytes 300 --local-megabytes 32 --kills 2 --outage-seconds 120",
+    azure: `--backend az ${smallRun}`,
+    gcs: `--backend gs --strategy per_record_hybrid ${smallRun}`,
+    directory: `--backend file --strategy per_record_coordinator ${smallRun}`,
+  }).map(([name, flags]) =>
+    long.command(
+      `long-remote-${name}`,
+      "tiered storage and restore",
+      `bun test/chaos/remote_storage.ts ${flags}`,
+      machine,
+    ),
   ),
   long.command("long-soak", "15 minutes of steady load", "bun bench/endurance/soak.ts", machine),
   long.command(

@@ -1,0 +1,202 @@
+// Each backend of tiered storage against a real server or emulator.
+
+import { expect, setDefaultTimeout, test } from "bun:test";
+import { run, type Steps } from "../../src/base/steps.ts";
+import { Client } from "../../src/client/client.ts";
+import { attempt, listAll } from "../../src/server/remote/bucket.ts";
+import { RetryingBucket } from "../../src/server/remote/retrying_bucket.ts";
+import { openStore, type StoreOptions } from "../../src/tier/tier.ts";
+import { runRemoteStorageScenario } from "../chaos/remote_storage.ts";
+import { cli } from "../harness/process/cli.ts";
+import { backends, secret, TestBucket } from "../harness/servers/object_stores.ts";
+import { Server } from "../harness/servers/server.ts";
+import { until } from "../harness/until.ts";
+
+setDefaultTimeout(600_000);
+
+const outcomeOf = (steps: Steps<unknown>) => new Promise((resolve) => run(attempt(steps), resolve));
+const errorOf = async (options: StoreOptions) =>
+  String(await outcomeOf(new RetryingBucket(options, 60_000).list("holds/", null)));
+
+/** Undefined removes a variable. */
+function setEnvironment(values: Record<string, string | undefined>): Disposable {
+  const previous = Object.fromEntries(Object.keys(values).map((name) => [name, process.env[name]]));
+  for (const [name, value] of Object.entries(values))
+    if (value === undefined) delete process.env[name];
+    else process.env[name] = value;
+  return { [Symbol.dispose]: () => void setEnvironment(previous) };
+}
+
+async function checkRequests(options: StoreOptions): Promise<void> {
+  const bucket = new RetryingBucket(options, 60_000);
+  const bytes = crypto.getRandomValues(new Uint8Array(300_000)).subarray(7);
+  for (const key of ["a/-_/1", "a/2", "ab/3"]) await outcomeOf(bucket.put(key, bytes));
+  expect(await outcomeOf(bucket.get("a/-_/1", 5, 200_000))).toEqual(
+    Buffer.from(bytes.subarray(5, 200_000)),
+  );
+  expect(await outcomeOf(bucket.get("a/2", 299_990, 300_000))).toMatchObject({ status: "failed" });
+  expect(await outcomeOf(bucket.delete(["a/2", "a/never"]))).toBeUndefined();
+  expect(await outcomeOf(bucket.get("a/2", 0, 1))).toMatchObject({ status: "absent" });
+  expect(await outcomeOf(listAll(bucket, "a/"))).toEqual([{ key: "a/-_/1", size: bytes.length }]);
+
+  const url = options.url.replace(/\/\/\/?/, "$&missing");
+  expect(await errorOf({ ...options, url })).toMatch(
+    /storage\.remote\.url .*(create the bucket|directory exists)/,
+  );
+  if (!/^(s3|az)/.test(url)) return;
+  const wrong = btoa("wrong secret");
+  using _ = setEnvironment({ AWS_SECRET_ACCESS_KEY: wrong, AZURE_STORAGE_KEY: wrong });
+  const error = await errorOf(options);
+  expect(error).toMatch(/storage\.remote\.url .*(AWS_SECRET_ACCESS_KEY|AZURE_STORAGE_KEY)/);
+  expect(error).not.toContain(wrong);
+}
+
+/** Covers the backend's libraries in the executable. */
+async function checkNode(bucket: TestBucket): Promise<void> {
+  const server = await Server.start({
+    node: {
+      ...bucket.settings(),
+      "storage.remote.upload_interval_ms": 100,
+      "storage.segment_max_size": 2 ** 24,
+    },
+  });
+  try {
+    const http = /HTTP\s+(http:\S+)/.exec(server.log())?.[1] ?? "";
+    const pyralog = async (line: string, input = "") =>
+      (await cli([...line.split(" "), "-b", server.address], { input })).out;
+    const text = `${"0123456789".repeat(20_000)}\n`;
+    await pyralog("topic create t -c remote.storage.enable=true -c local.retention.ms=0");
+    await pyralog("produce t", text);
+    await until("the record is only in the bucket", async () => {
+      await Bun.sleep(100);
+      return (
+        (await (await fetch(`${http}/v1/topics/t/storage`)).json()).remote[0]?.localStartOffset ===
+        1
+      );
+    });
+    expect(await (await fetch(`${http}/v1/topics/t/partitions/0/records/0`)).text()).toContain(
+      text.trim(),
+    );
+    const [object] = await bucket.list("chunks/");
+    expect(await pyralog(`explain t/0@0 --http ${http}`)).toMatch(
+      new RegExp(`only in remote storage\\s+object +${object?.key}`),
+    );
+    expect(await pyralog("topic describe t")).toMatch(/REMOTE +BACKLOG\n.* 1 +19\d KiB +0 B/);
+    await server.stop();
+    expect(server.log()).not.toContain(secret);
+  } finally {
+    await server.dispose();
+  }
+}
+
+for (const backend of backends)
+  test(`${backend === "file" ? "" : "[system] "}object stores: requests, errors and a tiered topic (${backend})`, async () => {
+    await using bucket = await TestBucket.start(backend);
+    await checkRequests(bucket.options());
+    await checkNode(bucket);
+  });
+
+test("object stores: role credentials are fetched, and refreshed before they expire (s3, gs)", async () => {
+  let issued = 0;
+  const used: string[] = [];
+  using server = Bun.serve({
+    hostname: "127.0.0.1",
+    port: 0,
+    fetch(request) {
+      const { pathname, searchParams } = new URL(request.url);
+      const headers = { "metadata-flavor": "Google" };
+      if (request.method === "DELETE")
+        used.push(
+          searchParams.get("X-Amz-Security-Token") ?? request.headers.get("authorization") ?? "",
+        );
+      if (!pathname.endsWith("/token")) return new Response("googleapis.com", { headers });
+      const token = `token${++issued}`;
+      const aws = {
+        AccessKeyId: "id",
+        SecretAccessKey: "key",
+        Token: token,
+        Expiration: new Date(Date.now() + 1000),
+      };
+      return Response.json({ ...aws, access_token: token, expires_in: 1 }, { headers });
+    },
+  });
+  const own = Object.keys(process.env).filter((name) =>
+    /^(AWS|GOOGLE|STORAGE_EMULATOR)_/.test(name),
+  );
+  using _ = setEnvironment({
+    ...Object.fromEntries(own.map((name) => [name, undefined])),
+    HOME: "/nonexistent",
+    AWS_CONTAINER_CREDENTIALS_FULL_URI: `${server.url.origin}/token`,
+    GCE_METADATA_HOST: server.url.host,
+    GOOGLE_CLOUD_PROJECT: "test",
+  });
+  for (const url of ["s3://bucket", "gs://bucket"]) {
+    const store = await openStore({ url, endpoint: server.url.origin, region: null });
+    await until("a second token is used", async () => {
+      await store.delete("key", AbortSignal.timeout(60_000));
+      return new Set(used).size > 1;
+    });
+    for (const token of used.splice(0)) expect(token).toMatch(/^(Bearer )?token\d+$/);
+  }
+});
+
+test("tiered storage: pyralog recover joins a survivor's records to those in the bucket", async () => {
+  await using bucket = await TestBucket.start("file");
+  const node = {
+    ...bucket.settings(bucket.port),
+    "server.node_id": 1,
+    "kafka.log_cleaner_backoff_ms": 50,
+  };
+  const server = await Server.start({ node });
+  /** Appends a value, waits until only that one is local, and returns all values. */
+  async function append(letter: string): Promise<string> {
+    await using client = new Client({ bootstrap: [server.address], retryMs: 60_000 });
+    const { offset } = await client
+      .producer({ compression: "none" })
+      .send({ topic: "t", value: letter.repeat(1000) });
+    await until("older records are offloaded", async () =>
+      (await client.admin.storage("t")).remote.some(
+        (each) => each.backlogRecords === 0 && each.localStartOffset === offset,
+      ),
+    );
+    let letters = "";
+    for await (const { records } of client.consumer([{ topic: "t" }], { untilEnd: true }))
+      for (const { value } of records) letters += Buffer.from(value ?? []).toString("utf8", 0, 1);
+    return letters;
+  }
+  try {
+    const configs = [
+      "-c",
+      "remote.storage.enable=true",
+      "-c",
+      "local.retention.bytes=500",
+      "-c",
+      "segment.ms=1",
+    ];
+    await cli(["topic", "create", "t", "-p", "1", ...configs, "-b", server.address]);
+    expect([await append("a"), await append("b")]).toEqual(["a", "ab"]);
+    await server.kill9();
+    const settings = ["--set", `server.data_dir=${server.dataDir}`, "--set", "server.node_id=1"];
+    expect(await cli(["recover", ...settings, "--yes"])).toMatchObject({ code: 0 });
+    await server.start();
+    await until(
+      "the local record is uploaded again",
+      async () => (await bucket.list("chunks/")).length === 3,
+    );
+    expect(await append("c")).toBe("abc");
+    expect(await bucket.list("holds/")).toHaveLength(1);
+  } finally {
+    await server.dispose();
+  }
+});
+
+test("[system] tiered storage: three nodes survive a kill, request faults, an outage and the loss of all disks", async () => {
+  await using bucket = await TestBucket.start("s3");
+  await runRemoteStorageScenario(bucket, {
+    strategy: "per_partition",
+    megabytes: 12,
+    localMegabytes: 2,
+    kills: 1,
+    outageSeconds: 2,
+  });
+});
