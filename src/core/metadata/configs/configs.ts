@@ -494,7 +494,8 @@ export function validateDynamicBrokerConfig(
   perNode: boolean,
 ): string | null {
   // Accepting and ignoring one of these would leave the operator believing that a node is secured.
-  if (/^(listeners?|ssl|sasl|principal)\b/.test(name))
+  // Kerberos tuning secures nothing, so it gets only the warning for an unknown config.
+  if (/^(listeners?|ssl|sasl|principal)\b/.test(name) && !name.startsWith("sasl.kerberos."))
     return `Cannot update ${name} dynamically; configure listeners and security in node.toml`;
   const spec = brokerConfigByName.get(name);
   if (spec === undefined) return fitsInString(text) ? null : valueTooLong(name);
