@@ -25,7 +25,7 @@ import {
 
 const { values } = parseArgs({
   options: {
-    class: { type: "string", default: "A,B,C,E" },
+    class: { type: "string", default: "A,B,C,D,E" },
     quick: { type: "boolean", default: false },
     entry: { type: "string", multiple: true, default: [] },
     add: { type: "boolean", default: false },
@@ -37,6 +37,8 @@ exitOnSignals();
 const classes = values.class.split(",");
 const selected = loadEntries()
   .filter((entry) => classes.includes(entry.class))
+  // The harness cannot start three Kafka brokers.
+  .filter((entry) => !testsKafka || entry.mode !== "sasl")
   .filter((entry) => !values.quick || entry.quick)
   .filter(
     (entry) =>

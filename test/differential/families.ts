@@ -1,5 +1,6 @@
 // The command families of the differential test.
 
+import { accessFamily } from "./families/access.ts";
 import { brokerConfigFamily, configFamily } from "./families/configs.ts";
 import { consumerGroupFamily } from "./families/consumer_groups.ts";
 import { groupFamily } from "./families/groups.ts";
@@ -16,4 +17,5 @@ export const families: readonly Family[] = [
   topicFamily,
   configFamily,
   brokerConfigFamily,
+  accessFamily,
 ];

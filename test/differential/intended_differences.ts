@@ -125,11 +125,11 @@ export const intendedDifferences: readonly IntendedDifference[] = [
   {
     title: "Config and logger names",
     behavior:
-      "DescribeConfigs adds the `pyralog.*` configs. It omits Kafka's listener and security configs, which cannot be altered dynamically, and the read-only broker configs that Pyralog does not have. The loggers are `root`, `kafka.controller` and `kafka.request.logger`.",
+      "DescribeConfigs adds the `pyralog.*` and `confluent.*.schema.validation` configs. It omits Kafka's listener and security configs, which cannot be altered dynamically, and the read-only broker configs that Pyralog does not have. The loggers are `root`, `kafka.controller` and `kafka.request.logger`.",
     reason:
       "Listeners and security are configured in node.toml, and most of Kafka's loggers are Java class names.",
     matches: (d) =>
-      /\/configs\/(pyralog\.|ssl\.|sasl\.|principal\.|listener|advertised\.listeners|log\.dirs)/.test(
+      /\/configs\/(pyralog\.|confluent\.|ssl\.|sasl\.|principal\.|listener|advertised\.listeners|log\.dirs)/.test(
         d.path,
       ) ||
       /\/configs\/(kafka|org\.apache)\./.test(d.path) ||

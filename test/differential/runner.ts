@@ -2,10 +2,12 @@
 // show a difference. Sequences use their own topics and groups, so many share one pair of servers.
 
 import fc from "fast-check";
+import { freePorts } from "../harness/process/child.ts";
 import { broker } from "../harness/servers/apache_kafka.ts";
 import { node } from "../harness/servers/pyralog.ts";
 import { Server, type ServerOptions } from "../harness/servers/server.ts";
 import { type Difference, diff, normalize } from "./compare.ts";
+import { createAlice } from "./families/access.ts";
 import { resetBroker } from "./families/configs.ts";
 import type { Command, Family } from "./family.ts";
 import { type IntendedDifference, intendedDifferences } from "./intended_differences.ts";
@@ -18,6 +20,7 @@ const assignorOffload = "consumer.assignor.offload.enable";
 
 /** Turns off what happens by the clock, which the servers cannot do at the same moment. */
 const serverOptions: ServerOptions = {
+  authorization: { superUser: "User:ANONYMOUS", allowsUnprotected: false },
   kafka: {
     "group.initial.rebalance.delay.ms": 0,
     "group.consumer.assignment.interval.ms": 0,
@@ -53,7 +56,7 @@ export interface Options {
   readonly extraJobs?: readonly Job[];
   /** Time allowed for shrinking each distinct failure. */
   readonly shrinkSeconds: number;
-  /** The address of a running Kafka with `serverOptions`. By default, one is started. */
+  /** The address of a running Kafka with `serverOptions`. By default, one is started, which the access family needs. */
   readonly kafkaAddress?: string | undefined;
 }
 
@@ -207,6 +210,7 @@ async function runJobs<J extends Job>(
 async function warmUp(target: Target): Promise<void> {
   const session = new Session(target);
   await resetBroker(session);
+  await createAlice(session);
   for (const groupId of ["a", "b"]) {
     await poll(`the coordinators of ${target.name}`, async () => {
       await session.query("FindCoordinator", 3, { key: groupId });
@@ -260,15 +264,17 @@ async function compareServers(targets: Targets, options: Options): Promise<Repor
 
 /** Starts the servers, runs the sequences and stops the servers. A Pyralog crash is a failure. */
 export async function runDifferential(options: Options): Promise<Report> {
-  const pyralog = await Server.start(serverOptions, node);
+  const [kafkaPort = 0, pyralogPort = 0] = freePorts(2);
+  const pyralog = await Server.start({ ...serverOptions, saslPort: pyralogPort }, node);
   let kafka: Server | undefined;
   try {
     const address =
-      options.kafkaAddress ?? (kafka = await Server.start(serverOptions, broker)).address;
+      options.kafkaAddress ??
+      (kafka = await Server.start({ ...serverOptions, saslPort: kafkaPort }, broker)).address;
     const report = await compareServers(
       [
-        { name: "kafka", address },
-        { name: "pyralog", address: pyralog.address },
+        { name: "kafka", address, saslAddress: `127.0.0.1:${kafkaPort}` },
+        { name: "pyralog", address: pyralog.address, saslAddress: `127.0.0.1:${pyralogPort}` },
       ],
       options,
     );

@@ -8,6 +8,7 @@ import { decodeResponse, encodeRequest } from "../../src/wire/codec.ts";
 import { defaultOf, elementOf, isPresent, isNullable, membersOf } from "../../src/wire/layout.ts";
 import { DecodeRejection } from "../../src/wire/rejection.ts";
 import { Writer } from "../../src/wire/writer.ts";
+import { login, type User } from "../harness/servers/secured.ts";
 
 /** A message without brands in which every field is optional. */
 type Loose<T> = T extends number
@@ -33,6 +34,10 @@ export interface Exchange {
 export interface Target {
   readonly name: "kafka" | "pyralog";
   readonly address: string;
+  /** Logs in on every connection. */
+  readonly user?: User;
+  /** A second listener, which requires SCRAM-SHA-256. */
+  readonly saslAddress?: string;
 }
 
 /** Only a request that hangs reaches it. Commands use longer server-side timeouts. */
@@ -112,6 +117,12 @@ export class Session {
     for (const connection of this.#idle.splice(0)) connection.close();
   }
 
+  async #connect(): Promise<Connection> {
+    const connection = await Connection.open(this.target.address);
+    if (this.target.user !== undefined) await login(connection, this.target.user);
+    return connection;
+  }
+
   async #roundTrip<A extends ApiName>(
     name: A,
     version: number,
@@ -121,7 +132,7 @@ export class Session {
     const writer = new Writer();
     encodeRequest(api, version, writer, Object(complete(api.request.root.spec, version, request)));
     const body = new BodyWriter().raw(writer.written());
-    const connection = this.#idle.pop() ?? (await Connection.open(this.target.address));
+    const connection = this.#idle.pop() ?? (await this.#connect());
     let failure = "connection closed";
     const timer = setTimeout(() => {
       failure = "no response";

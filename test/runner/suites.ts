@@ -109,6 +109,7 @@ export const suites: readonly Suite[] = [
   plain.files("e2e", "Kafka protocol against the executable", "test/e2e", executable),
   plain.files("http", "HTTP and RPC APIs", "test/http", executable),
   plain.files("registry", "schema registry", "test/registry", executable),
+  plain.files("access", "ACLs, quotas and the audit log", "test/access", executable),
   plain.files("cli", "command line", "test/cli", executable),
   plain.files("client", "client library", "test/client", executable),
   plain.files("fuzz", "malformed input", "test/fuzz", executable),

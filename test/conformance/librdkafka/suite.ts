@@ -11,15 +11,17 @@ import {
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
+import { Cluster } from "../../harness/servers/cluster.ts";
+import { admin, saslSettings } from "../../harness/servers/secured.ts";
 import { kafkaLibs, kafkaVersion } from "../../harness/tools/kafka_jars.ts";
 import { removeScratchDir, scratchDir } from "../../harness/process/child.ts";
 import { cached, needJava, needTool, run } from "../../harness/tools/tools.ts";
 import { confluentPackage } from "../../harness/tools/confluent.ts";
 import { Server } from "../../harness/servers/server.ts";
 
-export type EntryClass = "A" | "B" | "C" | "E";
+export type EntryClass = "A" | "B" | "C" | "D" | "E";
 /** How the runner and the server are set up for an entry; one runner per mode. */
-export type Mode = "plain" | "sockem" | "noautocreate" | "kip848";
+export type Mode = (typeof modes)[number];
 
 export interface Entry {
   readonly name: string;
@@ -40,7 +42,23 @@ export interface Outcome {
   readonly attempts: number;
 }
 
-const modes: readonly Mode[] = ["plain", "sockem", "noautocreate", "kip848"];
+const modes = ["plain", "sockem", "noautocreate", "kip848", "acls", "acls-kip848", "sasl"] as const;
+
+/** The subtests of the SASL entries that use neither a share consumer nor OAUTHBEARER. */
+const saslSubtests: Readonly<Record<string, readonly string[]>> = {
+  "0135": ["do_test:"],
+  "0142": [
+    "do_test_consumer:",
+    "do_test_producer:",
+    "do_test_txn_producer:",
+    "do_test_reauth_failure:",
+  ],
+};
+const saslConfig = `security.protocol=SASL_PLAINTEXT
+sasl.mechanisms=SCRAM-SHA-256
+sasl.username=${admin.username}
+sasl.password=${admin.password}
+`;
 
 /** The timeout, as a multiple of the duration in entries.tsv. */
 const timeoutFactor = 4;
@@ -51,7 +69,13 @@ export function loadEntries(): Entry[] {
   const rows = text.split("\n").filter((line) => line !== "" && !line.startsWith("#"));
   return rows.slice(1).map((line): Entry => {
     const [name = "", entryClass, mode, quick, seconds] = line.split("\t");
-    if (entryClass !== "A" && entryClass !== "B" && entryClass !== "C" && entryClass !== "E") {
+    if (
+      entryClass !== "A" &&
+      entryClass !== "B" &&
+      entryClass !== "C" &&
+      entryClass !== "D" &&
+      entryClass !== "E"
+    ) {
       throw new Error(`entries.tsv: class of ${line}`);
     }
     const known = modes.find((each) => each === mode);
@@ -137,7 +161,11 @@ async function runMode(
   entries: readonly Entry[],
   options: RunOptions,
 ): Promise<Outcome[]> {
+  if (mode === "sasl") return runSasl(entries, options);
   const server = await Server.start({
+    ...(mode.startsWith("acls") && {
+      authorization: { superUser: "User:admin", allowsUnprotected: true },
+    }),
     kafka: {
       "auto.create.topics.enable": mode !== "noautocreate",
       // Several entries need more than one partition in an auto-created topic, and three of the
@@ -172,6 +200,40 @@ async function runMode(
   }
 }
 
+/** 0142 needs three brokers. The runner cannot exclude subtests, so each is selected in turn. */
+async function runSasl(entries: readonly Entry[], options: RunOptions): Promise<Outcome[]> {
+  const cluster = await Cluster.start(3, {
+    node: { ...saslSettings, "kafka.connections_max_reauth_ms": 10_000 },
+  });
+  const logPath = join(options.logFolder, "librdkafka-sasl.log");
+  const log = openSync(logPath, "w");
+  try {
+    const outcomes: Outcome[] = [];
+    for (const entry of entries) {
+      let state: State = "PASSED";
+      let seconds = 0;
+      for (const subtest of saslSubtests[numberOf(entry)] ?? [""]) {
+        const [outcome] = await runRunner(
+          cluster.server(1).address,
+          "sasl",
+          [entry],
+          false,
+          log,
+          subtest,
+        );
+        if (outcome?.state !== "PASSED") state = "FAILED";
+        else if (!readFileSync(logPath, "utf8").includes(`[ ${subtest}`)) state = "MISSING";
+        seconds += outcome?.seconds ?? 0;
+      }
+      outcomes.push({ entry, state, seconds, attempts: 1 });
+    }
+    return outcomes;
+  } finally {
+    closeSync(log);
+    await cluster.dispose();
+  }
+}
+
 function numberOf(entry: Entry): string {
   return entry.name.slice(0, 4);
 }
@@ -182,13 +244,17 @@ async function runRunner(
   entries: readonly Entry[],
   quick: boolean,
   log: number,
+  subtest?: string,
 ): Promise<Outcome[]> {
   const { librdkafka, libraryPath } = confluentPackage();
   const tests = join(librdkafka, "tests");
   const folder = scratchDir("librdkafka");
   try {
     const config = join(folder, "test.conf");
-    writeFileSync(config, `bootstrap.servers=${address}\ntest.timeout.multiplier=2\n`);
+    writeFileSync(
+      config,
+      `bootstrap.servers=${address}\ntest.timeout.multiplier=2\n${mode === "sasl" ? saslConfig : ""}`,
+    );
     const report = join(folder, "report.json");
     const seconds = entries.reduce((sum, entry) => sum + entry.seconds, 0);
     const flags = [
@@ -214,7 +280,8 @@ async function runRunner(
         TESTS: [...new Set(entries.map(numberOf))].join(" "),
         KAFKA_PATH: kafkaInstallation(tests),
         BROKERS: address,
-        ...(mode === "kip848" && { TEST_CONSUMER_GROUP_PROTOCOL: "consumer" }),
+        ...(subtest !== undefined && { SUBTESTS: subtest }),
+        ...(mode.endsWith("kip848") && { TEST_CONSUMER_GROUP_PROTOCOL: "consumer" }),
       },
     });
     await child.exited;

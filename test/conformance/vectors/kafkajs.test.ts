@@ -6,6 +6,8 @@ import { createRequire } from "node:module";
 import { dirname, join } from "node:path";
 import { buildBatch } from "../../../src/wire/records.ts";
 import { noTopicId } from "../../../src/base/ids.ts";
+import { BodyWriter } from "../../harness/kafka/connection.ts";
+import { aclFilterNames } from "./names.ts";
 import {
   expectRead,
   type Forms,
@@ -36,6 +38,7 @@ const forms: Forms = {
   uuid: (bytes) => bytes,
   nullIsEmpty: false,
   names: {
+    ...aclFilterNames,
     "AlterConfigsRequest.resources.resourceType": "type",
     "AlterConfigsRequest.resources.resourceName": "name",
     "AlterConfigsRequest.resources.configs": "configEntries",
@@ -143,6 +146,10 @@ const shapes: Readonly<Record<string, (data: Members, version: number) => unknow
       ...topic,
       partitions: (topic["partitions"] as readonly number[]).map((partition) => ({ partition })),
     })),
+  }),
+  // It expects the mechanism to have added the length prefix.
+  SaslAuthenticate: (data) => ({
+    authBytes: new BodyWriter().bytes(data["authBytes"] as Buffer).done(),
   }),
   Produce: (data) => ({
     ...data,

@@ -36,3 +36,14 @@ export function kafkaClass(message: string): string {
   const suffix = message.endsWith("Request") || message.endsWith("Response") ? "Data" : "";
   return `org.apache.kafka.common.message.${message}${suffix}`;
 }
+
+/** What kafkajs and @platformatic/kafka call the fields of an ACL filter, by path. */
+export const aclFilterNames: Readonly<Record<string, string>> = Object.fromEntries(
+  ["DescribeAclsRequest", "DeleteAclsRequest.filters"].flatMap((path) => [
+    [`${path}.patternTypeFilter`, "resourcePatternType"],
+    ...["resourceType", "resourceName", "principal", "host"].map((name) => [
+      `${path}.${name}Filter`,
+      name,
+    ]),
+  ]),
+);

@@ -5,6 +5,7 @@ import { describe, expect, test } from "bun:test";
 import * as platformatic from "@platformatic/kafka";
 import { noTopicId } from "../../../src/base/ids.ts";
 import { buildBatch } from "../../../src/wire/records.ts";
+import { aclFilterNames } from "./names.ts";
 import {
   encoded,
   expectRead,
@@ -41,6 +42,10 @@ const forms: Forms = {
     bytes.toString("hex").replace(/(.{8})(.{4})(.{4})(.{4})(.{12})/, "$1-$2-$3-$4-$5"),
   nullIsEmpty: false,
   names: {
+    ...aclFilterNames,
+    "AlterClientQuotasRequest.entries.entity": "entities",
+    "DeleteAclsResponse.filterResults.matchingAcls.patternType": "resourcePatternType",
+    "DescribeAclsResponse.resources.patternType": "resourcePatternType",
     "DescribeLogDirsRequest.topics.topic": "name",
     "FetchRequest.topics.topic": "topicId",
     "FetchResponse.responses.topic": "topicId",
@@ -53,8 +58,10 @@ const forms: Forms = {
 const args: Readonly<Record<string, readonly string[]>> = {
   AddOffsetsToTxn: ["transactionalId", "producerId", "producerEpoch", "groupId"],
   AddPartitionsToTxn: ["transactions"],
+  AlterClientQuotas: ["entries", "validateOnly"],
   AlterConfigs: ["resources", "validateOnly"],
   AlterPartitionReassignments: ["timeoutMs", "allowReplicationFactorChange", "topics"],
+  AlterUserScramCredentials: ["deletions", "upsertions"],
   ApiVersions: ["clientSoftwareName", "clientSoftwareVersion"],
   ConsumerGroupDescribe: ["groupIds", "includeAuthorizedOperations"],
   ConsumerGroupHeartbeat: [
@@ -69,11 +76,15 @@ const args: Readonly<Record<string, readonly string[]>> = {
     "serverAssignor",
     "topicPartitions",
   ],
+  CreateAcls: ["creations"],
   CreatePartitions: ["topics", "timeoutMs", "validateOnly"],
   CreateTopics: ["topics", "timeoutMs", "validateOnly"],
+  DeleteAcls: ["filters"],
   DeleteGroups: ["groupsNames"],
   DeleteRecords: ["topics", "timeoutMs"],
   DeleteTopics: ["topics", "timeoutMs"],
+  DescribeAcls: ["filter"],
+  DescribeClientQuotas: ["components", "strict"],
   DescribeCluster: ["includeClusterAuthorizedOperations", "endpointType"],
   DescribeConfigs: ["resources", "includeSynonyms", "includeDocumentation"],
   DescribeGroups: ["groups", "includeAuthorizedOperations"],
@@ -82,6 +93,7 @@ const args: Readonly<Record<string, readonly string[]>> = {
   DescribeQuorum: ["topics"],
   DescribeTopicPartitions: ["topics", "responsePartitionLimit", "cursor"],
   DescribeTransactions: ["transactionalIds"],
+  DescribeUserScramCredentials: ["users"],
   EndTxn: ["transactionalId", "producerId", "producerEpoch", "committed"],
   Fetch: [
     "maxWaitMs",
@@ -130,6 +142,8 @@ const args: Readonly<Record<string, readonly string[]>> = {
   OffsetFetch: ["groups", "requireStable"],
   OffsetForLeaderEpoch: ["replicaId", "topics"],
   Produce: ["acks", "timeoutMs", "topicData", "options"],
+  SaslAuthenticate: ["authBytes"],
+  SaslHandshake: ["mechanism"],
   SyncGroup: [
     "groupId",
     "generationId",
@@ -168,6 +182,8 @@ function requestLimits(name: string, version: number): Limits {
     tags: false,
     nulls: !nameless,
     fixed: {
+      // It derives this field of v0 from an upgrade type, which v0 lacks.
+      "UpdateFeaturesRequest.featureUpdates.allowDowngrade": true,
       "FetchRequest.replicaId": -1,
       "FetchRequest.topics.partitions.logStartOffset": -1,
       "ListGroupsRequest.typesFilter": ["classic"],
@@ -209,6 +225,7 @@ const requestShapes: Readonly<Record<string, (data: Members, version: number) =>
             },
           ],
         },
+  DescribeAcls: (filter) => ({ filter }),
   DeleteTopics: (data, version) =>
     version < 6 ? { ...data, topics: list(data, "topicNames").map((name) => ({ name })) } : data,
   FindCoordinator: (data, version) =>

@@ -37,6 +37,7 @@ export interface BatchOptions {
   /** Use a real client to produce Snappy or LZ4 batches. */
   readonly codec?: "none" | "gzip" | "zstd";
   readonly producer?: Producer;
+  readonly transactional?: boolean;
 }
 
 /** Size of the batch header. The CRC covers everything from `crcStart` on. */
@@ -85,7 +86,7 @@ export function encodeBatch(records: readonly NewRecord[], options: BatchOptions
     records.map((record, index) => encodeRecord(record, index, baseTimestamp)),
   );
   const checked = new BodyWriter()
-    .int16(codecs.indexOf(codec))
+    .int16(codecs.indexOf(codec) | (options.transactional ? 0x10 : 0))
     .int32(records.length - 1)
     .int64(baseTimestamp)
     .int64(records.reduce((most, record) => Math.max(most, record.timestamp), 0))

@@ -18,21 +18,34 @@ function properties(
   port: number,
   controllerPort: number,
 ): string {
+  const { saslPort, authorization } = options;
+  const sasl = saslPort === undefined ? "" : `,SASL://127.0.0.1:${saslPort}`;
   const settings = {
     "process.roles": "broker,controller",
     "node.id": 1,
     "controller.quorum.voters": `1@127.0.0.1:${controllerPort}`,
-    listeners: `PLAINTEXT://127.0.0.1:${port},CONTROLLER://127.0.0.1:${controllerPort}`,
-    "advertised.listeners": `PLAINTEXT://127.0.0.1:${port}`,
+    listeners: `PLAINTEXT://127.0.0.1:${port},CONTROLLER://127.0.0.1:${controllerPort}${sasl}`,
+    "advertised.listeners": `PLAINTEXT://127.0.0.1:${port}${sasl}`,
     "inter.broker.listener.name": "PLAINTEXT",
     "controller.listener.names": "CONTROLLER",
-    "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT",
+    "listener.security.protocol.map":
+      "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SASL:SASL_PLAINTEXT",
     "log.dirs": dataDir,
     "offsets.topic.replication.factor": 1,
     "transaction.state.log.replication.factor": 1,
     "transaction.state.log.min.isr": 1,
     "share.coordinator.state.topic.replication.factor": 1,
     "share.coordinator.state.topic.min.isr": 1,
+    ...(sasl !== "" && {
+      "sasl.enabled.mechanisms": "SCRAM-SHA-256",
+      "listener.name.sasl.scram-sha-256.sasl.jaas.config":
+        "org.apache.kafka.common.security.scram.ScramLoginModule required;",
+    }),
+    ...(authorization && {
+      "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+      "super.users": authorization.superUser,
+      "allow.everyone.if.no.acl.found": authorization.allowsUnprotected,
+    }),
     ...options.kafka,
     ...options.broker,
   };

@@ -25,7 +25,19 @@ function settings(options: ServerOptions): string[] {
   for (const [name, value] of Object.entries(options.kafka ?? {})) {
     all.push("--set", `kafka.${name.replaceAll(".", "_")}=${value}`);
   }
-  for (const [name, value] of Object.entries(options.node ?? {})) {
+  const { saslPort, authorization } = options;
+  const security = {
+    ...(saslPort !== undefined && {
+      "listeners.sasl.bind_addr": `127.0.0.1:${saslPort}`,
+      "listeners.sasl.authentication": "SCRAM-SHA-256",
+    }),
+    ...(authorization && {
+      "security.authorization": "on",
+      "security.super_users": authorization.superUser,
+      "security.allow_everyone_if_no_acl_found": authorization.allowsUnprotected,
+    }),
+  };
+  for (const [name, value] of Object.entries({ ...security, ...options.node })) {
     all.push("--set", `${name}=${value}`);
   }
   return all;

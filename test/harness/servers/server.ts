@@ -14,6 +14,10 @@ export interface ServerOptions {
   readonly node?: Readonly<Record<string, string | number | boolean>>;
   /** Settings that only Apache Kafka has or needs. */
   readonly broker?: Readonly<Record<string, string | number | boolean>>;
+  /** Adds a listener on this port that requires SCRAM-SHA-256. */
+  readonly saslPort?: number;
+  /** Enforces ACLs, with this principal as the super user. */
+  readonly authorization?: { readonly superUser: string; readonly allowsUnprotected: boolean };
   /** Survives `dispose`. Defaults to a temporary folder. */
   readonly dataDir?: string;
 }
