@@ -27,7 +27,7 @@ test("audit: a flood is bounded and counted, and hides neither other sources nor
   ]);
 });
 
-test("audit: a change omits secrets, and padding cannot push a part of it out of the log", () => {
+test("audit: a change omits secrets, and a long one takes several lines", () => {
   const { lines, audit } = setUp();
   const configs = [
     { name: "retention.ms", value: "1" },
@@ -53,4 +53,11 @@ test("audit: dry runs and denied requests are not changes", () => {
   audit.recordChange(alice, "CreateTopics", { validateOnly: true });
   audit.recordChange(alice, "CreateTopics", {}, { topics: [{ errorCode: 29 }] });
   expect(lines).toEqual([]);
+});
+
+test("audit: a huge request is truncated", () => {
+  const { lines, audit } = setUp();
+  audit.recordChange(alice, "DeleteTopics", new Array(3000).fill("x".repeat(30_000)));
+  expect(lines.length).toBeLessThan(1000);
+  expect(lines.at(-1)?.["request"]).toEndWith('"..."]');
 });

@@ -19,6 +19,8 @@ const rates = {
 const burstMs = 30_000;
 const summaryIntervalMs = 10_000;
 const fieldCharsMax = 2048;
+/** Holds 10,000 ACLs. Any user can send a request of 100 MiB, which JSON may expand sixfold. */
+const requestCharsMax = 2_000_000;
 
 export class AuditLog {
   /** By event type, including suppressed events. */
@@ -68,7 +70,7 @@ export class AuditLog {
     if (codes.size > 0 && codes.isSubsetOf(new Set(Object.values(denialCodes)))) return;
     const results = Object.entries(ErrorCode).filter(([, code]) => codes.has(code));
     const result = results.map(([name]) => (name === "NONE" ? "OK" : name)).join(",") || "OK";
-    const text = JSON.stringify(request, (_key, value: unknown) => redact(value));
+    const text = serialize(request);
     const parts = Math.ceil(text.length / fieldCharsMax);
     for (let i = 0; i < parts; i += 1)
       this.record("admin-change", caller, {
@@ -92,6 +94,14 @@ export class AuditLog {
     this.#unreported.set(event, (this.#unreported.get(event) ?? 0) + 1);
     this.suppressedCount += 1;
   }
+}
+
+function serialize(request: unknown): string {
+  let remaining = requestCharsMax;
+  return JSON.stringify(request, (key, value: unknown) => {
+    remaining -= key.length + (typeof value === "string" ? value.length : 1);
+    return remaining < 0 ? "..." : redact(value);
+  });
 }
 
 function isObject(value: unknown): value is Record<string, unknown> {
