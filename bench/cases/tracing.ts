@@ -10,9 +10,9 @@ import { produceSide, warmUp } from "./produce.ts";
 
 /** The baseline is the same build without a collector. */
 export async function benchTracing(options: Options, command: string): Promise<void> {
-  const count = options.count ?? (options.quick ? 100_000 : 1_500_000);
+  const count = options.count ?? (options.quick ? 100_000 : 500_000);
   const shape = { ...shapeOf(options), count, batchRecords: 50 };
-  await using collector = Bun.serve({
+  using collector = Bun.serve({
     hostname: "127.0.0.1",
     port: 0,
     fetch: () => new Response(),

@@ -37,7 +37,7 @@ afterAll(() => cluster?.dispose());
 async function restartWith(
   ratio: number,
   endpoint: string,
-  protocolOf = (_: number) => "auto",
+  protocolOf: (id: number) => string = () => "auto",
 ): Promise<void> {
   await stopAll();
   for (const [id, server] of cluster.servers) {
@@ -107,7 +107,7 @@ test("tracing: produce, fetch and admin requests continue the client's trace, th
     spans.push(...spansOf(await request.bytes()));
     return new Response();
   };
-  await using collector = Bun.serve({
+  using collector = Bun.serve({
     hostname: "127.0.0.1",
     port: 0,
     routes: { "/v1/traces": receive },

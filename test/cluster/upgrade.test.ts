@@ -101,7 +101,7 @@ test("upgrade: nodes roll forward and back under load until the upgrade is final
       featureLevel: level + 1,
     });
 
-    await expect(roll(null, 3)).rejects.toThrow("start a newer version");
+    expect(await roll(null, 3).catch(String)).toContain("start a newer version");
     expect(await cluster.server(3).exited).toBe(ExitCode.usage);
     await roll(next, 3);
 

@@ -120,7 +120,7 @@ groups:
           runbook: docs/operating/runbook.md#pyralogcertificateexpiring
       - alert: PyralogUpgradeNotFinalized
         expr: max by (job) (pyralog_feature_level{kind="supported"}) > max by (job) (pyralog_feature_level{kind="finalized"})
-        for: 3d
+        for: 12h
         labels: { severity: info }
         annotations:
           summary: "an upgrade of {{ $labels.job }} is not finalized"

@@ -172,11 +172,11 @@ tests:
   - interval: 1m
     input_series:
       - series: 'pyralog_feature_level{kind="supported",job="a",instance="n"}'
-        values: 1x30 2x4400
+        values: 1x30 2x730
       - series: 'pyralog_feature_level{kind="finalized",job="a",instance="n"}'
-        values: 1x4430
+        values: 1x760
     promql_expr_test:
       - { expr: ALERTS, eval_time: 29m }
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
-        eval_time: 4360m
+        eval_time: 755m
         exp_samples: [{ labels: '{alertname="PyralogUpgradeNotFinalized"}', value: 1 }]

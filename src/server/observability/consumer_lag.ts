@@ -2,18 +2,22 @@
 // leaders during the scrape, with one ListOffsets per node.
 
 import { Gauge } from "prom-client";
+import type {
+  ListOffsetsRequest,
+  ListOffsetsResponse,
+} from "../../../proto/kafka/02_list_offsets.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { type NodeId, none, type Slot } from "../../base/ids.ts";
-import { internalCaller } from "../../base/node_contract.ts";
+import { type Caller, internalCaller } from "../../base/node_contract.ts";
 import type { Broker } from "../../core/broker/broker.ts";
 import type { ClusterImage } from "../../core/metadata/metadata.ts";
 import { IsolationLevel } from "../../wire/markers.ts";
-import type { ApiRequest, RequestResult } from "../requests/request.ts";
 
+/** Sends a request to this node or a peer. The result has no body if the request failed. */
 export type ListOffsetsAt = (
   node: NodeId,
-  request: ApiRequest<"ListOffsets">,
-) => Promise<RequestResult<"ListOffsets">>;
+  request: { api: "ListOffsets"; body: ListOffsetsRequest; caller: Caller; signal: AbortSignal },
+) => Promise<{ readonly kind: string; readonly body?: ListOffsetsResponse }>;
 
 /** Bound the size and the duration of a scrape. */
 const seriesMax = 2000;
@@ -106,7 +110,7 @@ async function endOffsets(
         caller: internalCaller,
         signal: AbortSignal.timeout(timeoutMs),
       });
-      for (const { name, partitions } of result.kind === "response" ? result.body.topics : [])
+      for (const { name, partitions } of result.body?.topics ?? [])
         for (const { partitionIndex, errorCode, offset } of partitions) {
           const slot = image.topicByName(name)?.slotOf(partitionIndex);
           if (slot !== undefined && errorCode === ErrorCode.NONE) ends.set(slot, offset);

@@ -1,0 +1,131 @@
+// The consumer lag metric, and the shipped dashboard and alert rules against a real Prometheus.
+
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import dashboard from "../../release/packaging/monitoring/dashboard.json" with { type: "json" };
+import { Client } from "../../src/client/client.ts";
+import { Child, freePort, removeScratchDir, scratchDir } from "../harness/process/child.ts";
+import { Cluster } from "../harness/servers/cluster.ts";
+import { needPrometheus } from "../harness/tools/monitoring.ts";
+import { root, run } from "../harness/tools/tools.ts";
+import { until } from "../harness/until.ts";
+
+const ids = [1, 2, 3];
+const folder = join(root, "release/packaging/monitoring");
+const alerts = readFileSync(join(folder, "alerts.yaml"), "utf8");
+const alertNames = [...(alerts.match(/(?<=- alert: )\w+/g) ?? [])];
+let cluster: Cluster;
+let client: Client;
+
+const addressOf = (id: number) => /HTTP\s+http:\/\/(\S+)/.exec(cluster.server(id).log())?.[1];
+const produce = (count: number) => {
+  const producer = client.producer();
+  return Promise.all(
+    Array.from({ length: count }, (_, i) =>
+      producer.send({ topic: "t", partition: i % 3, value: "v" }),
+    ),
+  );
+};
+
+beforeAll(async () => {
+  cluster = await Cluster.start(3, {
+    node: { "server.http_addr": "127.0.0.1:0", "kafka.offsets_topic_num_partitions": 3 },
+  });
+  client = new Client({ bootstrap: [cluster.server(1).address], retryMs: 60_000 });
+  await client.admin.createTopic({ name: "t", partitions: 3 });
+  await produce(30);
+  await client.admin.groups.commit(
+    "g",
+    [1, 4, 99].map((offset, partition) => ({ topic: "t", partition, offset })),
+  );
+});
+afterAll(async () => {
+  await client?.close();
+  await cluster?.dispose();
+});
+
+test("metrics: one node reports a group's lag over the partitions of all leaders", async () => {
+  const expectLag = (expected: string) =>
+    until(`the lag is "${expected}"`, async () => {
+      const scrapes = await Promise.all(ids.map((id) => cluster.metrics(id)));
+      return (
+        scrapes
+          .flatMap(
+            (metrics) => metrics.get('pyralog_consumer_group_lag{group="g",topic="t"}') ?? [],
+          )
+          .join() === expected
+      );
+    });
+  await expectLag(`${9 + 6}`);
+  await client.admin.deleteRecords("t", 0, 8);
+  await expectLag(`${2 + 6}`);
+});
+
+test("alerts: each has a runbook section and a test, and uses metrics that exist", async () => {
+  const runbook = readFileSync(join(root, "docs/operating/runbook.md"), "utf8");
+  expect([...(runbook.match(/(?<=^## )\w+/gm) ?? [])]).toEqual(alertNames);
+  const tests = readFileSync(join(folder, "alerts_test.yaml"), "utf8");
+  expect([...(tests.match(/(?<=labels: '{alertname=")\w+/g) ?? [])]).toEqual(alertNames);
+  const scrape = await (await fetch(`http://${addressOf(1)}/metrics`)).text();
+  const missing = alerts
+    .match(/pyralog_\w+/g)
+    ?.filter((name) => !scrape.includes(`# TYPE ${name.replace(/_bucket$/, "")} `));
+  expect(missing).toEqual([]);
+});
+
+test("[system] alerts: promtool fires every alert, and none before its fault", () => {
+  run([needPrometheus("promtool"), "test", "rules", "alerts_test.yaml"], folder);
+});
+
+test("[system] dashboard: Prometheus returns data for every query", async () => {
+  const scratch = scratchDir("prometheus");
+  const address = `127.0.0.1:${freePort()}`;
+  const job = {
+    job_name: "pyralog",
+    scrape_interval: "2s",
+    static_configs: [{ targets: ids.map(addressOf) }],
+  };
+  writeFileSync(
+    join(scratch, "config.yaml"),
+    JSON.stringify({ rule_files: [join(folder, "alerts.yaml")], scrape_configs: [job] }),
+  );
+  const prometheus = new Child({
+    command: [
+      needPrometheus("prometheus"),
+      `--config.file=${scratch}/config.yaml`,
+      `--storage.tsdb.path=${scratch}/data`,
+      `--web.listen-address=${address}`,
+    ],
+    logPath: join(scratch, "log"),
+  });
+  try {
+    await until("Prometheus is ready", () =>
+      prometheus.log().includes("ready to receive web requests"),
+    );
+    expect(await client.admin.deleteRecords("t", 1, 1e9).catch(String)).toContain(
+      "OFFSET_OUT_OF_RANGE",
+    );
+    await Array.fromAsync(client.consumer([{ topic: "t" }], { untilEnd: true }));
+    const queries = dashboard.panels.flatMap(({ targets = [] }) => targets.map(({ expr }) => expr));
+    expect(queries.length).toBeGreaterThan(0);
+    for (const template of queries) {
+      const query = template.replaceAll("$job", job.job_name).replaceAll("$__rate_interval", "2m");
+      await until(`${query} has data`, async () => {
+        const response = await fetch(
+          `http://${address}/api/v1/query?query=${encodeURIComponent(query)}`,
+        );
+        const { data } = (await response.json()) as {
+          data: { result: { value: [number, string] }[] };
+        };
+        if (data.result.some(({ value }) => Number.isFinite(Number(value[1])))) return true;
+        await produce(3);
+        await Bun.sleep(250);
+        return false;
+      });
+    }
+  } finally {
+    await prometheus.stop();
+    removeScratchDir(scratch);
+  }
+});
