@@ -26,6 +26,7 @@ import { benchTracing } from "./cases/tracing.ts";
 import type { Defaults, Options } from "./harness/options.ts";
 import type { SideName } from "./systems/systems.ts";
 import { type ShapeName, shapeNames } from "./harness/workloads.ts";
+import { benchRegistry } from "./cases/registry.ts";
 
 export interface Case extends Defaults {
   readonly description: string;
@@ -144,6 +145,13 @@ export const cases: Readonly<Record<string, Case>> = {
     sides: ["bare"],
     shapes: ["H1", "H2", "H3"],
     ...{ vs: "bare", defaultShapes: ["H1", "H2", "H3"], pairs },
+  },
+  registry: {
+    description: "schema lookups by ID, and the time to load 20,000 schemas",
+    run: benchRegistry,
+    sides: ["bare"],
+    shapes: ["H1"],
+    ...{ vs: "bare", defaultShapes: ["H1"], pairs },
   },
   startup: {
     description: "from exec to the first acknowledged record",

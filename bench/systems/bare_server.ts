@@ -10,6 +10,7 @@ import { RecordBatcher } from "../../src/server/gateway/record_batcher.ts";
 import { produceNdjson } from "../../src/server/http/ingest/ndjson.ts";
 import { recordSchema } from "../../src/server/http/record_json.ts";
 import { noQuery } from "../../src/server/http/schemas.ts";
+import { sampleSchema } from "../load/schemas.ts";
 
 const topic = {
   id: noTopicId,
@@ -38,6 +39,7 @@ class NoLog implements Partial<Session> {
 }
 
 const session = new NoLog() as unknown as Session; // proof: all that NDJSON ingest uses
+const schema = sampleSchema(1);
 let next = 0;
 
 const app = new Elysia({ normalize: false, serve: { http2: true } })
@@ -55,6 +57,7 @@ const app = new Elysia({ normalize: false, serve: { http2: true } })
       produceNdjson(session.gateway, request, new RecordBatcher(session, topic, -1), null),
     { parse: "none" },
   )
+  .get("/registry/schemas/ids/:id", () => ({ schema }))
   .listen({ hostname: "127.0.0.1", port: Number(process.argv[2] ?? 0), reusePort: false });
 
 process.on("SIGTERM", () => process.exit(0));
