@@ -160,7 +160,12 @@ export const routeRules = {
   "GET /problems/:slug": unrestricted,
 } satisfies Record<string, RouteRule>;
 
-const rules: ReadonlyMap<string, RouteRule> = new Map(Object.entries(routeRules));
+/** By path and method, so that a request does not build and hash a key. */
+const rules = new Map<string, Record<string, RouteRule>>();
+for (const [name, rule] of Object.entries(routeRules)) {
+  const [method = "", path = ""] = name.split(" ");
+  rules.set(path, { ...rules.get(path), [method]: rule });
+}
 
 /** `path` is the route's pattern. Throws `forbidden` or `quota-exceeded`. */
 export function checkRoute(
@@ -169,7 +174,7 @@ export function checkRoute(
   path: string,
   params: Readonly<Record<string, unknown>> = {},
 ): void {
-  const rule = rules.get(`${method === "HEAD" ? "GET" : method} ${path}`);
+  const rule = rules.get(path)?.[method === "HEAD" ? "GET" : method];
   assert(rule !== undefined, "every route has an access rule");
   if (rule === unrestricted) return;
   for (const [operation, type] of rule.requires)

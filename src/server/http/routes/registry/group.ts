@@ -8,17 +8,24 @@ import { mediaTypes, registryPrefix, v1 } from "./protocol.ts";
 
 /** The registry's own port serves the routes without their prefix, under the same access rules. */
 function ruleNameOf(route: string): string {
-  return (route.startsWith(registryPrefix) ? route : registryPrefix + route).replace(/\/$/, "");
+  const path = route.endsWith("/") ? route.slice(0, -1) : route;
+  return path.startsWith(registryPrefix) ? path : registryPrefix + path;
+}
+
+export function responseTypeOf(request: Request): string {
+  const accept = request.headers.get("accept") ?? "*/*";
+  return accept === "*/*" || accept.startsWith(v1) ? v1 : negotiate(request, mediaTypes);
+}
+
+/** For routes that build their own `Response`. */
+export function rawRegistryGroup(gateway: Gateway) {
+  return routeGroup(gateway, { tags: ["Schema registry"] }, ruleNameOf);
 }
 
 export function registryGroup(gateway: Gateway) {
-  return routeGroup(gateway, { tags: ["Schema registry"] }, ruleNameOf).onTransform(
-    ({ request, set }) => {
-      const accept = request.headers.get("accept") ?? "*/*";
-      set.headers["content-type"] =
-        accept === "*/*" || accept.startsWith(v1) ? v1 : negotiate(request, mediaTypes);
-    },
-  );
+  return rawRegistryGroup(gateway).onTransform(({ request, set }) => {
+    set.headers["content-type"] = responseTypeOf(request);
+  });
 }
 
 export function registryParser(gateway: Gateway) {

@@ -6,7 +6,7 @@ import type { Gateway } from "../../../gateway/gateway.ts";
 import { describeCluster } from "../cluster.ts";
 import { registryGroup } from "./group.ts";
 import { documented, openObject } from "./protocol.ts";
-import { schemaRoutes } from "./schemas.ts";
+import { lookupRoute, schemaRoutes } from "./schemas.ts";
 import { settingRoutes } from "./settings.ts";
 import { subjectRoutes } from "./subjects.ts";
 
@@ -44,6 +44,7 @@ function serverRoutes(gateway: Gateway) {
 export function registryRoutes<const Prefix extends string>(gateway: Gateway, prefix: Prefix) {
   return new Elysia({ prefix })
     .use(subjectRoutes(gateway))
+    .use(lookupRoute(gateway))
     .use(schemaRoutes(gateway))
     .use(settingRoutes(gateway))
     .use(serverRoutes(gateway));

@@ -13,7 +13,7 @@ import type { Gateway } from "../../../gateway/gateway.ts";
 import type { Session } from "../../../gateway/session.ts";
 import { canRead, findReadable } from "../../../registry/access.ts";
 import { loadedRegistry } from "../../../registry/loader.ts";
-import { registryGroup } from "./group.ts";
+import { rawRegistryGroup, registryGroup, responseTypeOf } from "./group.ts";
 import {
   currentState,
   deleted,
@@ -27,6 +27,7 @@ import {
   parameter,
   schemaView,
   subjectPrefix,
+  v1,
   versionView,
   viewOf,
 } from "./protocol.ts";
@@ -43,16 +44,40 @@ function requireSchema(session: Session, state: RegistryState, id: string): Sche
 }
 
 /** An ID never changes its schema, so a known ID needs neither the log nor a quorum. */
+function findLoaded(session: Session, id: string): SchemaVersion | undefined {
+  const state = loadedRegistry(session.gateway)?.store.state;
+  return state && findReadable(session, state, Number(id));
+}
+
 async function readSchema(
   session: Session,
   id: string,
   query: { format?: string },
 ): Promise<SchemaVersion> {
-  const cached = loadedRegistry(session.gateway)?.store.state;
-  const found =
-    (cached && findReadable(session, cached, Number(id))) ??
-    requireSchema(session, await currentState(session), id);
-  return query.format === undefined ? found : formatted(session, found, query);
+  const found = findLoaded(session, id) ?? requireSchema(session, await currentState(session), id);
+  return formatted(session, found, query);
+}
+
+/** Every consumer requests this route, so it serializes each schema only once. */
+export function lookupRoute(gateway: Gateway) {
+  const bodies = new WeakMap<SchemaVersion, Blob>();
+  return rawRegistryGroup(gateway).get(
+    "/schemas/ids/:id",
+    async ({ session, request, params, query }) => {
+      const type = responseTypeOf(request);
+      const loaded = query.format === undefined ? findLoaded(session, params.id) : undefined;
+      const version = loaded ?? (await readSchema(session, params.id, query));
+      let body = bodies.get(version);
+      if (body === undefined) {
+        body = new Blob([JSON.stringify(schemaFields(version))], { type: v1 });
+        bodies.set(version, body);
+      }
+      return type === v1
+        ? new Response(body)
+        : new Response(body, { headers: { "content-type": type } });
+    },
+    { ...documented("Get a schema by ID", schemaView), query: formatQuery },
+  );
 }
 
 async function listUses(session: Session, id: string, query: { deleted?: string }) {
@@ -93,12 +118,6 @@ export function schemaRoutes(gateway: Gateway) {
           ...paging,
         }),
       },
-    )
-    .get(
-      "/schemas/ids/:id",
-      async ({ session, params, query }) =>
-        schemaFields(await readSchema(session, params.id, query)),
-      { ...documented("Get a schema by ID", schemaView), query: formatQuery },
     )
     .get(
       "/schemas/ids/:id/schema",
