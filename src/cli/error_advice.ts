@@ -60,12 +60,14 @@ const notFound = new Set([
   "RESOURCE_NOT_FOUND",
 ]);
 
-function adviceFor({ codeName, subject }: KafkaError): string | null {
+function adviceFor({ codeName, subject, message }: KafkaError): string | null {
   // Kafka uses the same code for an invalid name and for an internal topic.
   if (codeName === "INVALID_TOPIC_EXCEPTION" && /^(topic )?__[\w.-]+(\/\d+)?$/.test(subject))
     return "this is an internal topic · to delete a group's offsets: pyralog group delete GROUP";
   if (codeName.endsWith("_AUTHORIZATION_FAILED"))
     return "an administrator can grant access: pyralog acl add --help";
+  if (codeName === "INVALID_RECORD" && message.includes("schema ID"))
+    return "encode the records: --schema SUBJECT or --key-schema SUBJECT";
   return advice[codeName] ?? null;
 }
 

@@ -70,6 +70,10 @@ test("registry: reads create no topic, and both ports serve the API", async () =
 test("registry: subjects share IDs, and deletion is soft before it is permanent", async () => {
   const [first, second] = [avro("A", { x: "int" }), avro("A", { x: "long" })];
   const { id } = await register(server, "a", first);
+  for (const accept of ["application/vnd.schemaregistry.v1+json", "application/json"]) {
+    const { headers } = await get(`${baseOf(server)}/registry/schemas/ids/${id}`, { accept });
+    expect(headers.get("content-type")).toBe(accept);
+  }
   const view = { subject: "a", version: 1, id, schema: first.text };
   await expectSteps(
     ["POST /subjects/a/versions", { id }, { schema: ` ${first.text}`, references: null, id: -1 }],
@@ -266,6 +270,10 @@ test("registry: the schema commands", async () => {
   const created = JSON.parse((await schema("create", "cli", file, "-o", "json")).out);
   expect((await schema("get", "--id", `${created.id}`)).out).toBe(await Bun.file(file).text());
   expect((await schema("list")).out).toMatch(new RegExp(`cli +1 +${created.id} +PROTOBUF`));
+  const shop = join(import.meta.dir, "../conformance/registry");
+  await schema("create", "customer", `${shop}/customer.proto`);
+  const reference = ["--reference", "customer.proto=customer"];
+  expect((await schema("create", "order", `${shop}/order_v1.proto`, ...reference)).code).toBe(0);
   expect((await schema("level", "cli", "--set", "full")).out).toContain("FULL");
   expect(await schema("check", "cli", file.replace("modern", "legacy"))).toMatchObject({
     code: 4,

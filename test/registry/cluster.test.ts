@@ -2,9 +2,10 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Client } from "../../src/client/client.ts";
+import { frameWithSchemaId } from "../../src/wire/schema_ids.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
 import { until } from "../harness/until.ts";
-import { get } from "../http/http.ts";
+import { get, send } from "../http/http.ts";
 import { baseOf, call, register } from "./http.ts";
 import { checkRace, contender } from "./race.ts";
 import { source } from "./sources.ts";
@@ -97,3 +98,22 @@ test(
   () => race(120, 1002, 9),
   900_000,
 );
+
+test("registry: without a quorum, known IDs are served and unknown ones are not reported absent", async () => {
+  await client.admin.createTopic({ name: "alone", partitions: 1, replicas: 1, configs });
+  const survivor = cluster.server((await client.admin.topic("alone")).partitions[0]?.leader ?? 0);
+  const { id } = await register(survivor, "alone-value", source("AVRO", '"null"'));
+  const produce = async (schemaId: number) => {
+    const valueBase64 = frameWithSchemaId(schemaId, new Uint8Array(0)).toBase64();
+    return (await send(`${baseOf(survivor)}/v1/topics/alone/records`, "POST", { valueBase64 }))
+      .status;
+  };
+  expect([await produce(id), await produce(id + 1)]).toEqual([200, 422]);
+  for (const server of cluster.servers.values()) if (server !== survivor) await server.kill9();
+  const lookUp = (schemaId: number) => call(survivor, `GET /schemas/ids/${schemaId}`);
+  expect(await Promise.all([lookUp(id), lookUp(id + 1), produce(id + 1)])).toMatchObject([
+    { schema: '"null"' },
+    { error_code: 503 },
+    503,
+  ]);
+}, 120_000);

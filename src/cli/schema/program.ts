@@ -41,7 +41,11 @@ export function addSchemaCommands(parent: Command): void {
           "json",
         ]),
       )
-      .option("--reference <name=subject[:version]...>", "schemas that it imports")
+      .option(
+        "--reference <name=subject[:version]>",
+        "a schema that it imports (repeatable)",
+        (value: string, before: string[] = []) => [...before, value],
+      )
       .option("--normalize", "normalize the schema first");
     command.action(async (subject: string, file: string) =>
       (await load())[name](optionsOf(command), subject, file),

@@ -25,7 +25,7 @@ export function toProblem(error: unknown, log: Log): Problem {
     const remedy = "GET /registry/schemas lists the registered schemas.";
     return new Problem(
       error.status === 404 ? "not-found" : "validation",
-      `${error.message} ${remedy}`,
+      `${error.message.replace(/\.$/, "")}. ${remedy}`,
     );
   }
   if (error instanceof NotFoundError)

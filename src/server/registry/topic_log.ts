@@ -15,6 +15,8 @@ import type { Session } from "../gateway/session.ts";
 const partition = partitionIndex(0);
 /** The data thread applies this much between two turns of the event loop. */
 const pageBytes = 256 * 1024;
+/** Outlasts an election, but lets a client try another node before its own timeout. */
+const controllerTimeoutMs = 5000;
 const topicConfigs = {
   "cleanup.policy": "compact",
   "max.message.bytes": "4194304",
@@ -34,9 +36,9 @@ export class TopicLog implements SchemaLog {
 
   async open(): Promise<LogSnapshot> {
     // Stale metadata could hide the topic, or name a deposed leader.
-    const { isCurrent, ...lineage } = await this.#session.request("SyncMetadata", {});
-    if (!isCurrent)
-      throw problemOf(ErrorCode.LEADER_NOT_AVAILABLE, "the registry cannot reach the controller");
+    const { isCurrent: _, isRestoring, ...lineage } = await this.#syncMetadata();
+    if (isRestoring)
+      throw new RegistryError(RegistryCode.busy, "The cluster is being restored. Retry afterward.");
     const topic = this.#session.findTopic(schemasTopic);
     if (topic === undefined)
       return {
@@ -57,6 +59,15 @@ export class TopicLog implements SchemaLog {
       read: (from) => this.#read(topic, from),
       append: (records, expectedEnd) => this.#append(topic, records, expectedEnd),
     };
+  }
+
+  async #syncMetadata() {
+    const timeout = Promise.withResolvers<undefined>();
+    const timer = setTimeout(timeout.resolve, controllerTimeoutMs);
+    const request = this.#session.request("SyncMetadata", {}).finally(() => clearTimeout(timer));
+    const response = await Promise.race([request, timeout.promise]);
+    if (response?.isCurrent) return response;
+    throw problemOf(ErrorCode.LEADER_NOT_AVAILABLE, "the registry cannot reach the controller");
   }
 
   reportSkipped(count: number): void {

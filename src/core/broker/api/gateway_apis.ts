@@ -65,7 +65,7 @@ export interface GatewayApis {
   /** Responds once this node has applied all committed metadata, or fails without a controller. */
   SyncMetadata: {
     request: Record<string, never>;
-    response: { isCurrent: boolean; clusterId: string; restoreCount: number };
+    response: { isCurrent: boolean; isRestoring: boolean; clusterId: string; restoreCount: number };
   };
   /** Null: unknown node. */
   CheckRestart: { request: { node: NodeId }; response: RestartCheck | null };
@@ -145,8 +145,8 @@ const handlers: {
   },
   SyncMetadata(broker, call) {
     broker.metadataBarrier.wait((isCurrent) => {
-      const { clusterId, restoreCount } = broker.image;
-      broker.reply(call, { isCurrent, clusterId, restoreCount });
+      const { clusterId, restoreCount, isRestoring } = broker.image;
+      broker.reply(call, { isCurrent, isRestoring, clusterId, restoreCount });
     });
   },
   CheckRestart(broker, call) {
