@@ -23,7 +23,7 @@ function connectSource(text: string): Read {
     "base64",
   );
   const headers = url.username === "" ? {} : { authorization: `Basic ${credentials}` };
-  return async (path) => {
+  return async <T>(path: string) => {
     const fail = (code: CommandError["code"], reason: string): never => {
       throw new CommandError(
         code,
@@ -40,7 +40,8 @@ function connectSource(text: string): Read {
         response.status === 404 ? CommandExit.notFound : CommandExit.rejected,
         `HTTP ${response.status}`,
       );
-    return response.json().catch(() => fail(CommandExit.failed, "the response is not JSON"));
+    const json = response.json() as Promise<T>; // proof: the caller names the response type
+    return json.catch(() => fail(CommandExit.failed, "the response is not JSON"));
   };
 }
 

@@ -44,7 +44,7 @@ export function addSchemaCommands(parent: Command): void {
       .option(
         "--reference <name=subject[:version]>",
         "a schema that it imports (repeatable)",
-        (value: string, before: string[] = []) => [...before, value],
+        (value: string, before?: string[]) => [...(before ?? []), value],
       )
       .option("--normalize", "normalize the schema first");
     command.action(async (subject: string, file: string) =>

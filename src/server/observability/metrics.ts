@@ -13,7 +13,9 @@ import { featureLevelMax } from "../../core/metadata/metadata.ts";
 import { consumerLagMetrics, type ListOffsetsAt } from "./consumer_lag.ts";
 import { LoopStat } from "./event_loop_monitor.ts";
 import type { ResponseErrors } from "./response_errors.ts";
-import type { NodeRegistry } from "../registry/node_registry.ts";
+import type { SchemaRegistry } from "../../registry/registry.ts";
+
+type NodeRegistry = SchemaRegistry & { readonly worker: { readonly terminations: number } };
 
 export interface MetricSources {
   readonly version: string;

@@ -11,7 +11,7 @@ import {
 } from "../json.ts";
 import { AvroEncoder, decodeAvro } from "./codec.ts";
 import { compareAvro } from "./compatibility.ts";
-import { type AvroSchema, nameOf, parseAvro, primitives } from "./types.ts";
+import { type AvroSchema, nameOf, parseAvro, primitives } from "./parser.ts";
 
 /**
  * Writes a valid schema the way Java's `Schema.toString` does: standard attributes first, and names

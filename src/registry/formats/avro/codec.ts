@@ -12,7 +12,7 @@ import {
   type AvroType,
   type AvroUnion,
   nameOf,
-} from "./types.ts";
+} from "./parser.ts";
 
 /** Bounds the work for one record. */
 class ValueBudget {

@@ -3,7 +3,7 @@
 
 import type { Incompatibility } from "../../contract.ts";
 import { PairCache } from "../format.ts";
-import { type AvroRecord, type AvroSchema, type AvroType, type Named, nameOf } from "./types.ts";
+import { type AvroRecord, type AvroSchema, type AvroType, type Named, nameOf } from "./parser.ts";
 
 /** The writer types that each reader type accepts besides itself. */
 const promotions: Readonly<Record<string, readonly string[]>> = {

@@ -104,7 +104,10 @@ function rangesOf(ranges: readonly (string | number[])[] | undefined, endOffset:
     .map(([start = 0, end = 0]) => ({ start, end: end + endOffset }));
 }
 
-function reservedOf({ reserved = [] }: Type | Enum, endOffset: number) {
+function reservedOf(
+  { reserved = [] }: { readonly reserved?: Type["reserved"] },
+  endOffset: number,
+) {
   return {
     reservedRange: rangesOf(reserved, endOffset),
     reservedName: reserved.filter((each) => typeof each === "string"),

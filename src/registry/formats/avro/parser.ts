@@ -66,7 +66,7 @@ export function nameOf(type: AvroType): string {
 export function parseAvro({ text, dependencies }: Source): AvroSchema {
   const defaults = new Map<AvroField, unknown>();
   const withoutDefaults = new Set<unknown>();
-  const registry: Record<string, Type> = Object.create(null);
+  const registry = Object.create(null) as Record<string, Type>; // proof: it is empty
   let fieldCount = 0;
   const options: Partial<ForSchemaOptions> = {
     registry,
