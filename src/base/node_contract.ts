@@ -344,6 +344,8 @@ export interface Effects {
   reply(call: Call, response: unknown, waited?: boolean): void;
   /** Starts a graceful shutdown of this node. */
   shutDown(): void;
+  /** The durations of all Produce requests since startup. */
+  produceLatency(): LatencyHistogram;
   /** Closes the connection without a response. */
   close(connection: number, reason: string): void;
   /** Writes to the audit log, which limits its own rate. */
@@ -354,4 +356,10 @@ export interface Effects {
     event: string,
     fields: Readonly<Record<string, string | number>>,
   ): void;
+}
+
+export interface LatencyHistogram {
+  readonly count: number;
+  /** Cumulative and ascending: `count` requests took at most `ms`. */
+  readonly buckets: readonly { readonly ms: number; readonly count: number }[];
 }

@@ -28,6 +28,7 @@ import type {
   Call,
   Effects,
   Input,
+  LatencyHistogram,
   ReadPart,
   SegmentUsage,
   AuditEvent,
@@ -40,7 +41,7 @@ import { AuditLog } from "./observability/audit_log.ts";
 import { ResponseErrors } from "./observability/response_errors.ts";
 import type { Disk } from "./disk/disk.ts";
 import { exitOnBug } from "./lifecycle/exit.ts";
-import { createRequestDuration } from "./observability/request_duration.ts";
+import { createRequestDuration, latencyOf } from "./observability/request_duration.ts";
 import { apiOf } from "../wire/apis.ts";
 import type { Log, Fields } from "./observability/log.ts";
 import type { ProduceRequest } from "../../proto/kafka/00_produce.ts";
@@ -444,6 +445,10 @@ export class Host implements Effects {
 
   sweep(owns: (topic: TopicId, partition: PartitionIndex) => boolean): void {
     this.#disk.sweep(owns);
+  }
+
+  produceLatency(): LatencyHistogram {
+    return latencyOf(this.counters.requestDuration, "Produce");
   }
 
   segmentUsage(): SegmentUsage {

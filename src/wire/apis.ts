@@ -57,6 +57,7 @@ import { ConsumerGroupDescribe } from "../../proto/kafka/69_consumer_group_descr
 import { ListConfigResources } from "../../proto/kafka/74_list_config_resources.ts";
 import { DescribeTopicPartitions } from "../../proto/kafka/75_describe_topic_partitions.ts";
 import { DescribeCopysets } from "../../proto/kafka/1000_describe_copysets.ts";
+import { DescribeTraffic } from "../../proto/kafka/1010_describe_traffic.ts";
 import { DescribeStorage } from "../../proto/kafka/1001_describe_storage.ts";
 import { DescribeHealth } from "../../proto/kafka/1002_describe_health.ts";
 import { ShutdownNode } from "../../proto/kafka/1003_shutdown_node.ts";
@@ -122,6 +123,7 @@ export const apis = {
   DescribeStorage,
   DescribeHealth,
   ShutdownNode,
+  DescribeTraffic,
 } as const;
 export type ApiName = keyof typeof apis;
 

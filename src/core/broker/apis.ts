@@ -59,6 +59,7 @@ import { consumerGroupDescribe } from "./api/69_consumer_group_describe.ts";
 import { listConfigResources } from "./api/74_list_config_resources.ts";
 import { describeTopicPartitions } from "./api/75_describe_topic_partitions.ts";
 import { describeCopysets } from "./api/1000_describe_copysets.ts";
+import { describeTraffic } from "./api/1010_describe_traffic.ts";
 import { describeStorage } from "./api/1001_describe_storage.ts";
 import { describeHealth } from "./api/1002_describe_health.ts";
 import { shutdownNode } from "./api/1003_shutdown_node.ts";
@@ -126,6 +127,7 @@ export const handlers: readonly ApiHandler[] = [
   describeStorage,
   describeHealth,
   shutdownNode,
+  describeTraffic,
 ];
 
 /**

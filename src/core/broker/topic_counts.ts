@@ -13,6 +13,8 @@ interface Counts {
 }
 
 export class TopicCounts {
+  /** All topics, including deleted ones. */
+  readonly total: Counts = { producedRecords: 0, producedBytes: 0, fetchedBytes: 0 };
   readonly #image: ClusterImage;
   readonly #partitions: Pick<Partitions, "isStored">;
   /** In order of first use, so busy topics tend to be within the reporting limit. */
@@ -24,6 +26,8 @@ export class TopicCounts {
   }
 
   addProduced(slot: Slot, records: number, bytes: number): void {
+    this.total.producedRecords += records;
+    this.total.producedBytes += bytes;
     const counts = this.#of(slot);
     if (counts === null) return;
     counts.producedRecords += records;
@@ -31,6 +35,7 @@ export class TopicCounts {
   }
 
   addFetched(slot: Slot, bytes: number): void {
+    this.total.fetchedBytes += bytes;
     const counts = this.#of(slot);
     if (counts !== null) counts.fetchedBytes += bytes;
   }

@@ -25,7 +25,9 @@ import { kafkaClass, kafkaName } from "./names.ts";
 const seed = 44;
 const runs = 15;
 const isKafkaMessage = ({ name }: AnyMessage): boolean =>
-  !/^(Everything|DescribeCopysets|DescribeStorage|DescribeHealth|ShutdownNode)/.test(name);
+  !/^(Everything|DescribeCopysets|DescribeStorage|DescribeHealth|ShutdownNode|DescribeTraffic)/.test(
+    name,
+  );
 
 /** For `__consumer_offsets` keys, our version is the record type; Kafka's class has version 0. */
 const isKey = (message: AnyMessage): boolean => message.name.endsWith("Key");

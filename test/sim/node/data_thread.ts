@@ -206,6 +206,10 @@ export class DataThread implements Effects {
     });
   }
 
+  produceLatency() {
+    return { count: 0, buckets: [] };
+  }
+
   segmentUsage(): SegmentUsage {
     return { liveBytes: 0, reclaimableBytes: 0 }; // The simulated store has no segments.
   }

@@ -141,11 +141,13 @@ export const apiRules: Rules = {
   DescribeCopysets: describeTopics,
   DescribeHealth: onCluster("Describe"),
   ShutdownNode: alterCluster,
+  DescribeTraffic: onCluster("Describe"),
   DescribeStorage: { requires: ({ topic }) => [["Describe", "Topic", topic]] },
 
   DescribeTopic: { requires: ({ name }) => [["Describe", "Topic", name]] },
   ListTopics: describeTopics,
   DescribeEpoch: describeTopics,
+  ListEpochs: describeTopics,
   DescribeNodes: onCluster("Describe"),
   DescribeFeatures: onCluster("Describe"),
   SyncMetadata: onCluster("Describe"),

@@ -5,7 +5,7 @@
 import { assert } from "../../../base/assert.ts";
 import type { Command, NodeState, CommandResult, RebalanceStatus } from "../../../base/commands.ts";
 import { nodesetOf } from "../../../base/copyset.ts";
-import { type EpochRecord, ownerOf } from "../../../base/epochs.ts";
+import { type EpochRecord, ownerOf, type PartitionEpochs } from "../../../base/epochs.ts";
 import type { NodeId, TopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import type { BalancePlan, ClusterImage, Node, Topic } from "../../metadata/metadata.ts";
@@ -44,6 +44,11 @@ export interface GatewayApis {
       featureLevel: number;
       nodes: readonly Pick<Node, "node" | "state" | "version" | "featureLevelMax">[];
     };
+  };
+  /** Null: unknown partition. */
+  ListEpochs: {
+    request: { topicId: TopicId; partition: number };
+    response: PartitionEpochs | null;
   };
   DescribeNodes: {
     request: Record<string, never>;
@@ -119,6 +124,13 @@ const handlers: {
       featureLevel: broker.image.featureLevel,
       nodes: [...broker.image.nodes()],
     });
+  },
+  ListEpochs(broker, call) {
+    const topic = broker.image.topicById(call.request.topicId);
+    if (topic === undefined || broker.access.check(call, "Topic", topic.name) !== null)
+      return broker.reply(call, null);
+    const slot = topic.slotOf(call.request.partition);
+    broker.reply(call, slot === undefined ? null : broker.image.epochsOf(slot));
   },
   DescribeNodes(broker, call) {
     const { topicCount, partitionCount, index: metadataIndex } = broker.image;

@@ -1,0 +1,22 @@
+// DescribeTraffic (1010), v0, a Pyralog extension: this node's traffic counters. A client sends the
+// request to every node, and computes rates from two responses.
+
+import type {
+  DescribeTrafficRequest,
+  DescribeTrafficResponse,
+} from "../../../../proto/kafka/1010_describe_traffic.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import type { Call } from "../../../base/node_contract.ts";
+import { type Broker, defineHandler } from "../broker.ts";
+
+function handle(broker: Broker, call: Call<DescribeTrafficRequest, DescribeTrafficResponse>): void {
+  const { count, buckets } = broker.effects.produceLatency();
+  broker.reply(call, {
+    errorCode: ErrorCode.NONE,
+    ...broker.topicCounts.total,
+    produceCount: count,
+    produceLatency: buckets,
+  });
+}
+
+export const describeTraffic = defineHandler("DescribeTraffic", handle);
