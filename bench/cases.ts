@@ -3,6 +3,7 @@
 import { benchAcls, benchQuota } from "./cases/access.ts";
 import { benchCompaction } from "./cases/compaction.ts";
 import { benchCompression } from "./cases/compression.ts";
+import { benchConsole } from "./cases/console.ts";
 import { benchCopyset } from "./cases/copyset.ts";
 import { benchDensity } from "./cases/density.ts";
 import { benchFailover } from "./cases/failover.ts";
@@ -201,6 +202,13 @@ export const cases: Readonly<Record<string, Case>> = {
     sides: ["null", "kafka", "os"],
     shapes: ["S1", "S2", "B1", "B2"],
     ...{ vs: "none", defaultShapes: ["S1"], pairs: 3 },
+  },
+  console: {
+    description: "the web console with 10,000 topics, and tailing 50,000 records/s",
+    run: benchConsole,
+    sides: [],
+    shapes: ["B1"],
+    ...{ vs: "none", defaultShapes: ["B1"], pairs: 5 },
   },
   idle: {
     description: "CPU and disk writes of an idle node with 10,000 partitions",

@@ -41,7 +41,7 @@ function nodeConfiguration(): string {
 /** The user documentation. Links between these files must resolve inside the archive. */
 const documents = [
   ...["LICENSE", "CHANGELOG.md", "SECURITY.md", "docs/kafka_compatibility.md"],
-  ...["docs/consumer_groups.md", "docs/transactions.md"],
+  ...["docs/consumer_groups.md", "docs/transactions.md", "docs/console.md", "docs/console"],
   ...["docs/operating", "docs/http.md", "docs/http_api.png", "docs/rpc.md", "proto/pyralog"],
 ];
 

@@ -3,6 +3,7 @@
 
 import { existsSync, readdirSync, readFileSync, realpathSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { bundleInChild } from "../../src/server/http/console/bundle_macro.ts";
 import { isJsonObject, type LockEntry, readLock } from "./lock.ts";
 import { root, SetupError } from "../build/progress.ts";
 import { zigVersion } from "../build/toolchain.ts";
@@ -101,8 +102,12 @@ function bundled(metafile: unknown): readonly Component[] {
   if (!isJsonObject(inputs)) throw new Error("the bundler's metafile names no inputs");
   const lock = readLock();
   const files = Map.groupBy(
-    // The metafile omits what a macro embeds (src/client/wasm_binary.ts).
-    [...Object.keys(inputs), "node_modules/@platformatic/wasm-utils/dist/native.wasm"],
+    // The metafile omits what a macro embeds (src/client/wasm_binary.ts and the console).
+    [
+      ...Object.keys(inputs),
+      ...bundleInChild("inputs"),
+      "node_modules/@platformatic/wasm-utils/dist/native.wasm",
+    ],
     (path) => /^.*node_modules\/(?:@[^/]+\/)?[^/]+/.exec(path)?.[0] ?? "",
   );
   files.delete("");

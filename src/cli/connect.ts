@@ -4,7 +4,7 @@
 
 import { Client, KafkaError } from "../client/client.ts";
 import { nearest } from "../base/suggestion.ts";
-import type { NodeView } from "./dev_nodes.ts";
+import type { NodeView } from "../base/dev_cluster.ts";
 import { findDevCluster, devDirectory } from "./dev_socket.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { WaitNotice } from "./wait_notice.ts";

@@ -2,10 +2,12 @@
 // can be killed, paused and restarted from another terminal.
 
 import { existsSync, rmSync } from "node:fs";
+import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client } from "../client/client.ts";
 import { serveControl } from "./dev_control.ts";
 import { clean, DevNodes, nodesMax } from "./dev_nodes.ts";
+import { serveProxy } from "./dev_proxy.ts";
 import { sendControl, devDirectory, directoryError, socketPath } from "./dev_socket.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { milliseconds } from "./format.ts";
@@ -15,18 +17,23 @@ const readyTimeoutMs = 60_000;
 const pollIntervalMs = 10;
 /** How long to wait for a node that does not join, such as one that was removed. */
 const joinTimeoutMs = 10_000;
+/** The smallest cluster that survives a failure. */
+const demoNodeCount = 3;
+/** How long the demo's clients get to flush and leave their groups. */
+const demoStopMs = 2000;
 
 export interface DevOptions {
   readonly dir: string;
   readonly nodes?: string;
   readonly fresh?: boolean;
+  readonly demo?: boolean;
 }
 
 /** `command` is the command line that runs this program. */
 export async function dev(
   command: readonly string[],
   version: string,
-  { dir, nodes: text, fresh }: DevOptions,
+  { dir, nodes: text, fresh, demo }: DevOptions,
 ): Promise<void> {
   if (text !== undefined && !(Number(text) >= 1 && Number(text) <= nodesMax))
     throw usageError(`--nodes must be between 1 and ${nodesMax}, got "${text}"`);
@@ -35,7 +42,9 @@ export async function dev(
     throw new CommandError(CommandExit.failed, `a dev cluster is already running in ${dir}`, next);
   }
   const startMs = performance.now();
-  const count = text === undefined ? null : Number(text);
+  const isNew = fresh || !existsSync(join(dir, "dev.json"));
+  const defaultCount = demo && isNew ? demoNodeCount : null;
+  const count = text === undefined ? defaultCount : Number(text);
   const nodes = openNodes(dir, fresh ?? false, command, count);
   for (const message of nodes.notices) printMessage(`pyralog: ${message}`);
   const { promise: stopped, resolve: stop, reject: fail } = Promise.withResolvers<void>();
@@ -43,6 +52,8 @@ export async function dev(
   // A killed process leaves its socket file behind.
   if (existsSync(socketPath(dir))) rmSync(socketPath(dir));
   const control = serveControl(dir, nodes, stop);
+  const proxy = serveProxy(nodes);
+  let demoDone: Promise<void> | null = null;
   const shutdown = new AbortController();
   let isReady = false;
   nodes.onUnexpectedExit = (node, message) => {
@@ -54,17 +65,26 @@ export async function dev(
     const unreadyNodes = await Promise.race([stopped, awaitNodes(nodes, shutdown.signal)]);
     if (unreadyNodes === undefined) return;
     isReady = true;
-    printBanner(nodes, version, performance.now() - startMs);
+    printBanner(nodes, proxy.url.origin, version, performance.now() - startMs);
     for (const node of unreadyNodes)
       printMessage(`  node ${node} has not joined: see ${nodes.directory}/node-${node}.log`);
+    if (demo) {
+      const { runDemo } = await import("./dev_demo.ts");
+      printMessage("  the demo is running: open the console and kill a node");
+      demoDone = runDemo(nodes.bootstrap.split(","), proxy.url.origin, shutdown.signal);
+    }
     await stopped;
   } finally {
     isReady = true;
     shutdown.abort();
+    await Promise.race([demoDone, sleep(demoStopMs, undefined, { ref: false })]);
+    await proxy.stop(true);
     await nodes.stopAll();
     await control.stop();
     rmSync(socketPath(dir), { force: true });
   }
+  // If the cluster was down, the demo's clients are still retrying.
+  if (demo) process.exit(0);
 }
 
 function openNodes(
@@ -129,7 +149,7 @@ async function awaitReady(port: number, shutdown: AbortSignal): Promise<void> {
   }
 }
 
-function printBanner(nodes: DevNodes, version: string, ms: number): void {
+function printBanner(nodes: DevNodes, proxyUrl: string, version: string, ms: number): void {
   const views = nodes.view();
   const [first] = views;
   const count = views.length;
@@ -146,6 +166,7 @@ function printBanner(nodes: DevNodes, version: string, ms: number): void {
     printMessage(
       `  node ${node}  Kafka ${kafka}  HTTP ${http}  pid ${pid}  ${colorize("green", "●")}`,
     );
+  printMessage(`  Console   ${proxyUrl}/console`);
   if (nodes.directory === devDirectory)
     printMessage("\n  commands run in this directory use this cluster; elsewhere, set:");
   else printMessage("\n  to use this cluster in other commands, set:");

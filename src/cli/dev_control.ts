@@ -1,10 +1,11 @@
 // Both ends of subcommands such as `pyralog dev kill 2`, which send requests to the running
 // `pyralog dev` over a Unix socket in the cluster's directory.
 
+import type { ControlResponse, NodeView } from "../base/dev_cluster.ts";
 import { type Client, KafkaError, UnreachableError } from "../client/client.ts";
 import { withClient } from "./connect.ts";
-import type { DevNodes, NodeView } from "./dev_nodes.ts";
-import { sendControl, socketPath, type ControlResponse } from "./dev_socket.ts";
+import type { DevNodes } from "./dev_nodes.ts";
+import { sendControl, socketPath } from "./dev_socket.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { milliseconds } from "./format.ts";
 import { type Format, colorize, show, printMessage } from "./terminal.ts";
@@ -23,17 +24,22 @@ export function serveControl(
 ): { stop(): Promise<void> } {
   return Bun.serve({
     unix: socketPath(directory),
-    fetch: async (request) => {
-      const [, name, node, others] = new URL(request.url).pathname.split("/");
-      if (name === "heal") nodes.heal();
-      if (name === "partition")
-        nodes.partition(Number(node), (others ?? "").split(",").map(Number));
-      const action = actions.find((each) => each === name);
-      const problem = action && node ? await act(nodes, action, Number(node)) : null;
-      if (action === "stop" && !node) stop();
-      return Response.json({ nodes: nodes.view(), problem });
+    fetch: (request) => {
+      const { pathname } = new URL(request.url);
+      if (pathname === "/stop") stop();
+      return handleControl(nodes, pathname);
     },
   });
+}
+
+/** Executes a path such as `/kill/2` or `/partition/1/2,3`. The body is a `ControlResponse`. */
+export async function handleControl(nodes: DevNodes, path: string): Promise<Response> {
+  const [, name, node, others] = path.split("/");
+  if (name === "heal") nodes.heal();
+  if (name === "partition") nodes.partition(Number(node), (others ?? "").split(",").map(Number));
+  const action = actions.find((each) => each === name);
+  const problem = action && node ? await act(nodes, action, Number(node)) : null;
+  return Response.json({ nodes: nodes.view(), problem });
 }
 
 /** Returns an error message, or null on success. */

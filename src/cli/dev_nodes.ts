@@ -12,6 +12,7 @@ import {
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
+import type { DevNodeState, NodeView } from "../base/dev_cluster.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 
 const host = "127.0.0.1";
@@ -32,19 +33,6 @@ export interface NodePorts {
   readonly http: number;
   /** 0 in a single-node cluster. */
   readonly peer: number;
-}
-
-export type State = "running" | "paused" | "stopped" | "killed" | "failed";
-
-export interface NodeView {
-  readonly node: number;
-  readonly state: State;
-  readonly pid: number | null;
-  readonly kafka: string;
-  readonly http: string;
-  readonly log: string;
-  /** Nodes separated from this one by a simulated network partition. */
-  readonly isolatedFrom: readonly number[];
 }
 
 function isFree(port: number): boolean {
@@ -83,7 +71,7 @@ export class DevNodes {
   readonly notices: string[] = [];
   readonly #command: readonly string[];
   readonly #children = new Map<number, Bun.Subprocess>();
-  readonly #states = new Map<number, State>();
+  readonly #states = new Map<number, DevNodeState>();
   /** Blocked links, each recorded at only one of its two nodes. */
   readonly #blockedPeers = new Map<number, ReadonlySet<number>>();
   /** Called when a node exits unexpectedly. */

@@ -3,7 +3,7 @@
 
 import { existsSync } from "node:fs";
 import { join, relative, resolve } from "node:path";
-import type { NodeView } from "./dev_nodes.ts";
+import type { ControlResponse, NodeView } from "../base/dev_cluster.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 
 /** The default data directory of `pyralog dev`. */
@@ -12,11 +12,6 @@ export const devDirectory = "./pyralog-dev";
 const socketBytesMax = 100;
 /** A hung `pyralog dev` must not block other commands. */
 const discoveryTimeoutMs = 1000;
-
-export interface ControlResponse {
-  readonly nodes: readonly NodeView[];
-  readonly problem: string | null;
-}
 
 export function socketPath(directory: string): string {
   const path = join(resolve(directory), "dev.sock");

@@ -152,10 +152,12 @@ function dev(program: Command, dependencies: CliDependencies): void {
     .description("run a local development cluster")
     .option("--nodes <count>", "number of nodes (default: the existing cluster's size, or 1)")
     .option("--dir <path>", "data directory", devDirectory)
-    .option("--fresh", "delete existing data first");
+    .option("--fresh", "delete existing data first")
+    .option("--demo", "run sample producers and consumers; a new cluster gets 3 nodes");
   examples(
     parent,
     "pyralog dev                 run one node until Ctrl-C",
+    "pyralog dev --demo          watch sample traffic and a failover in the web console",
     "pyralog dev kill 1          from another terminal; then: pyralog dev start 1",
   );
   parent.action(async () =>

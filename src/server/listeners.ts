@@ -211,7 +211,7 @@ function describe(listener: ListenerConfig, address: string): string {
   switch (protocol) {
     case "http":
       if (name === "registry") return `Registry  ${url}`;
-      return `HTTP      ${url}   API reference at /docs`;
+      return `HTTP      ${url}   /console and /docs`;
     case "grpc":
       return `gRPC      ${address}`;
     case "metrics":

@@ -110,6 +110,7 @@ export const suites: readonly Suite[] = [
   plain.files("http", "HTTP and RPC APIs", "test/http", executable),
   plain.files("registry", "schema registry", "test/registry", executable),
   plain.files("access", "ACLs, quotas and the audit log", "test/access", executable),
+  system.files("console", "the web console in Chromium", "test/console", executable),
   plain.files("cli", "command line", "test/cli", executable),
   plain.files("client", "client library", "test/client", executable),
   plain.files("fuzz", "malformed input", "test/fuzz", executable),
@@ -174,6 +175,7 @@ export const suites: readonly Suite[] = [
     "bun run operations",
     machine,
   ),
+  long.command("long-console", "every console page", "bun test/console/screenshots.ts", executable),
   long.command("long-flips", "2,000 bit flips", "bun test/chaos/flips.ts", library),
   long.command(
     "long-powercut-reclaim",

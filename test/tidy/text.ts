@@ -10,7 +10,8 @@ const unfinished = alternatives([
   "TO·DO",
   "FIX·ME",
   "not imple·mented",
-  "place·holder",
+  // The HTML attribute of that name is allowed.
+  "place·holder(?!=)",
   "for n·ow",
 ]);
 const machine = alternatives(["/wo·rk/", "/ro·ot/", "/ho·me/", "/tm·p/", "\\.\\./sha·red/"]);

@@ -46,7 +46,8 @@ export async function positionsFrom(
   return positions;
 }
 
-async function startOf(
+/** Resolves `from`, and returns a function that gives the start offset of each of `partitions`. */
+export async function startOf(
   session: Session,
   topic: Topic,
   partitions: readonly number[],

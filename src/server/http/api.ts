@@ -4,6 +4,7 @@
 import { Elysia } from "elysia";
 import type { Gateway } from "../gateway/gateway.ts";
 import { Problem } from "../gateway/problems.ts";
+import { consoleRoutes } from "./console/routes.ts";
 import { toProblem } from "./errors.ts";
 import { documentationRoutes } from "./openapi/routes.ts";
 import { metricsGuard } from "./route_group.ts";
@@ -12,6 +13,7 @@ import { aclRoutes } from "./routes/acls.ts";
 import { clusterRoutes } from "./routes/cluster.ts";
 import { consumeRoutes } from "./routes/consume.ts";
 import { groupPollRoutes } from "./routes/group_poll.ts";
+import { epochRoutes } from "./routes/epochs.ts";
 import { groupRoutes } from "./routes/groups.ts";
 import { healthRoutes } from "./routes/health.ts";
 import { type Monitoring, monitoringRoutes } from "./routes/monitoring.ts";
@@ -25,7 +27,9 @@ import { restProxyRoutes } from "./routes/rest_proxy.ts";
 import { restoreRoutes } from "./routes/restore.ts";
 import { rpcRoutes } from "./routes/rpc.ts";
 import { serdeRoutes } from "./routes/serde.ts";
+import { topicGroupRoutes } from "./routes/topic_groups.ts";
 import { topicRoutes } from "./routes/topics.ts";
+import { trafficRoutes } from "./routes/traffic.ts";
 import { transactionRoutes } from "./routes/transactions.ts";
 import { upgradeRoutes } from "./routes/upgrade.ts";
 import { userRoutes } from "./routes/users.ts";
@@ -66,6 +70,9 @@ export function createApi(
     .use(produceRoutes(gateway))
     .use(consumeRoutes(gateway))
     .use(placementRoutes(gateway))
+    .use(epochRoutes(gateway))
+    .use(trafficRoutes(gateway))
+    .use(topicGroupRoutes(gateway))
     .use(webSocketRoutes(gateway))
     .use(topicRoutes(gateway))
     .use(groupRoutes(gateway))
@@ -83,6 +90,7 @@ export function createApi(
     .use(rebalanceRoutes(gateway))
     .use(rpcRoutes(gateway))
     .use(metricsGuard(gateway).use(monitoringRoutes(monitoring)))
+    .use(consoleRoutes())
     .use(documentationRoutes(gateway.version));
 
   // Elysia responds with 404 when only the method is wrong. RFC 9110, 15.5.6 calls for 405.

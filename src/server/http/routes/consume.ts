@@ -5,7 +5,7 @@ import { batchBytesMax, httpRecordsMax, httpWaitMsMax } from "../../../base/limi
 import type { StoredRecord } from "../../../wire/records.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Poll, formatPositions } from "../../gateway/poll.ts";
-import { offsetRanges, partitionsOf, positionsFrom } from "../../gateway/positions.ts";
+import { offsetRanges, partitionsOf, positionsFrom, startOf } from "../../gateway/positions.ts";
 import { Problem } from "../../gateway/problems.ts";
 import { partitionOf, type Session } from "../../gateway/session.ts";
 import { MediaType, negotiate } from "../media_types.ts";
@@ -16,6 +16,7 @@ import {
   emptyResponse,
   isolationSchema,
   parseIntegers,
+  offsetSchema,
   partitionSchema,
   problems,
   recordParams,
@@ -74,6 +75,10 @@ const recordQuery = strictObject({
 const recordPageSchema = Type.Object({
   records: Type.Array(recordViewSchema),
   next: Type.String({ description: "Pass this as `from` to continue." }),
+});
+
+const offsetsSchema = Type.Object({
+  items: Type.Array(Type.Object({ partition: partitionSchema, offset: offsetSchema })),
 });
 
 /** Polls once and then stops the poll. A client disconnect cancels the wait. */
@@ -207,6 +212,33 @@ export function consumeRoutes(gateway: Gateway) {
         response: {
           200: responseSchema(recordPageSchema, "The records.", pageMediaTypes),
           ...problems(404, 406, 416),
+        },
+      },
+    )
+    .get(
+      "/v1/topics/:topic/offsets",
+      async ({ session, params, query }) => {
+        const { partition, from = "latest", isolation } = query;
+        const topic = session.topic(params.topic);
+        const partitions =
+          partition === undefined
+            ? Array.from(topic.slots.keys())
+            : [partitionOf(topic, partition)];
+        const offsetOf = await startOf(session, topic, partitions, from, isolation);
+        return {
+          items: partitions.map((index) => ({ partition: index, offset: offsetOf(index) })),
+        };
+      },
+      {
+        detail: { summary: "Resolve a position, such as a time, to offsets" },
+        query: strictObject({
+          partition: Type.Optional(partitionSchema),
+          from: Type.Optional(Type.String({ description: "As for consuming. Default: latest." })),
+          isolation: Type.Optional(isolationSchema),
+        }),
+        response: {
+          200: responseSchema(offsetsSchema, "One offset per partition."),
+          ...problems(404),
         },
       },
     )

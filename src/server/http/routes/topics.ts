@@ -63,6 +63,12 @@ const topicListing = Type.Object({
   partitions: Type.Integer(),
   internal: Type.Boolean(),
 });
+const topicSummary = Type.Object({
+  ...topicListing.properties,
+  replicationFactor: Type.Integer(),
+  strategy: Type.String({ description: "The value of pyralog.copyset.strategy." }),
+  compacted: Type.Boolean(),
+});
 const topicDescription = Type.Object({
   ...topicListing.properties,
   config: Type.Record(Type.String(), nullable(Type.String()), {
@@ -214,6 +220,11 @@ function toListing(topic: Topic): Static<typeof topicListing> {
   };
 }
 
+function toSummary(topic: Topic): Static<typeof topicSummary> {
+  const { replicationFactor, configs, compacts: compacted } = topic;
+  return { ...toListing(topic), replicationFactor, strategy: configs.copysetStrategy, compacted };
+}
+
 async function describeTopic(session: Session, name: string) {
   const overrides = (await describeConfigs(session, name)).filter(
     ({ source }) => source === "topic",
@@ -291,9 +302,10 @@ export function topicRoutes(gateway: Gateway) {
     .get(
       "/v1/topics",
       async ({ session, query }) => {
-        const topics = (await session.request("ListTopics", {})).map(toListing);
+        const topics = await session.request("ListTopics", {});
         const visible = topics.filter((topic) => query.internal === true || !topic.internal);
-        return paginate(visible, (topic) => topic.name, query);
+        const page = paginate(visible, (topic) => topic.name, query);
+        return { ...page, items: page.items.map(toSummary) };
       },
       {
         detail: { summary: "List topics" },
@@ -302,7 +314,7 @@ export function topicRoutes(gateway: Gateway) {
           internal: Type.Optional(Type.Boolean({ description: "Include internal topics." })),
         }),
         response: {
-          200: responseSchema(pageSchema(topicListing), "A page of topics."),
+          200: responseSchema(pageSchema(topicSummary), "A page of topics."),
           ...problems(),
         },
       },

@@ -1,0 +1,96 @@
+// Cached, periodically refreshed API responses for components.
+
+import { QueryCache, QueryClient, useQuery } from "@tanstack/preact-query";
+import { useRef } from "preact/hooks";
+import {
+  ApiError,
+  hasStatus,
+  type Input,
+  type ItemOf,
+  type Known,
+  type Output,
+  request,
+  requestAll,
+} from "./request.ts";
+
+export interface Query<T> {
+  /** The last successful result, which is kept while refreshes fail. */
+  readonly data: T | undefined;
+  readonly error: Error | null;
+}
+
+export const queryClient: QueryClient = new QueryClient({
+  defaultOptions: {
+    // The node may be reachable while the browser considers itself offline.
+    queries: { retry: false, networkMode: "always", staleTime: 500, gcTime: 120_000 },
+    mutations: { networkMode: "always" },
+  },
+  queryCache: new QueryCache({
+    onError(error, { queryKey }) {
+      if (hasStatus(error, 401) && queryKey[0] !== "GET /v1/whoami")
+        void queryClient.invalidateQueries({ queryKey: ["GET /v1/whoami"] });
+    },
+  }),
+});
+
+/** `load` receives the previous result. An interval of 0 loads only once. */
+export function usePolled<T>(
+  queryKey: readonly unknown[],
+  load: (signal: AbortSignal, previous: T | undefined) => Promise<T>,
+  intervalMs = 3000,
+): Query<T> {
+  const query = useQuery({
+    queryKey,
+    queryFn: ({ signal }) => load(signal, queryClient.getQueryData<T>(queryKey)),
+    // Repeating a denied request would only fill the audit log.
+    refetchInterval: ({ state: { error } }) =>
+      error instanceof ApiError && error.status >= 400 && error.status < 429 ? false : intervalMs,
+    refetchOnWindowFocus: ({ state }) => intervalMs > 0 && state.error === null,
+  });
+  // Without data, each retry clears the error, which would make the message flicker.
+  const lastError = useRef(query.error);
+  if (!query.isPending || query.errorUpdateCount === 0) lastError.current = query.error;
+  const isGone = [401, 403, 404].some((status) => hasStatus(query.error, status));
+  return { data: isGone ? undefined : query.data, error: lastError.current };
+}
+
+export function useApi<R extends string>(
+  route: Known<R>,
+  input: Input<R> = {},
+  intervalMs?: number,
+): Query<Output<R>> {
+  return usePolled([route, input], (signal) => request(route, input, signal), intervalMs);
+}
+
+/** Loads a route and updates the components that show it with `useApi`. */
+export function refresh<R extends string>(route: Known<R>, input: Input<R>): Promise<Output<R>> {
+  return queryClient.fetchQuery({ queryKey: [route, input], queryFn: () => request(route, input) });
+}
+
+export function useList<R extends string>(
+  route: Known<R>,
+  input: Input<R> = {},
+  intervalMs = 10_000,
+): Query<ItemOf<R>[]> {
+  return usePolled([route, input, "all"], (signal) => requestAll(route, input, signal), intervalMs);
+}
+
+export interface Sample<T> {
+  readonly timeMs: number;
+  readonly value: T;
+}
+
+const historyMs = 300_000;
+
+/** Samples a value every second, and keeps `historyMs` of samples. */
+export function useHistory<T>(
+  key: readonly unknown[],
+  load: (signal: AbortSignal) => Promise<T>,
+): Query<Sample<T>[]> {
+  const append = async (signal: AbortSignal, samples: Sample<T>[] = []) => {
+    const value = await load(signal);
+    const timeMs = Date.now();
+    return [...samples.filter((sample) => sample.timeMs > timeMs - historyMs), { timeMs, value }];
+  };
+  return usePolled(["history", ...key], append, 1000);
+}

@@ -1,0 +1,116 @@
+// Typed requests to the HTTP API. A route is written as in the server, such as "GET /v1/topics/:topic",
+// and its types are looked up in `HttpApi`, so an API change that breaks the console fails to compile.
+
+import { devHeader } from "../../base/dev_cluster.ts";
+import { httpPageMax } from "../../base/limits.ts";
+import type { HttpApi } from "../../server/http/api.ts";
+
+type At<T, K> = K extends keyof T ? T[K] : never;
+type Walk<T, P> = P extends `${infer Head}/${infer Rest}` ? Walk<At<T, Head>, Rest> : At<T, P>;
+type Route<R> = R extends `${infer Method} /${infer Path}`
+  ? At<Walk<HttpApi["~Routes"], Path>, Lowercase<Method>>
+  : never;
+
+/** `never` if the API has no such route. */
+export type Known<R> = [Route<R>] extends [never] ? never : R;
+export type Output<R> = Exclude<At<At<Route<R>, "response">, 200 | 201 | 204>, Response>;
+export type ItemOf<R> = At<At<Output<R>, "items">, number>;
+export interface Input<R> {
+  readonly params?: At<Route<R>, "params">;
+  readonly query?: At<Route<R>, "query">;
+  /** A Blob is sent unchanged, with its own media type. */
+  readonly body?: At<Route<R>, "body">;
+}
+
+const timeoutMs = { read: 15_000, write: 120_000 };
+
+/** Credentials stay in memory, where other pages and later users of the browser cannot read them. */
+export const connection: { authorization: string | null; isDev: boolean } = {
+  authorization: null,
+  isDev: false,
+};
+
+export class ApiError extends Error {
+  /** 0 if there was no response. */
+  readonly status: number;
+  readonly title: string;
+
+  constructor(status: number, title: string, detail: string) {
+    super(detail.charAt(0).toUpperCase() + detail.slice(1));
+    this.status = status;
+    this.title = title;
+  }
+}
+
+export function hasStatus(error: unknown, status: number): boolean {
+  return error instanceof ApiError && error.status === status;
+}
+
+/** Returns a successful response, or throws an `ApiError`. */
+export async function send(url: string, init: RequestInit): Promise<Response> {
+  const headers = new Headers(init.headers);
+  // Suppresses the browser's own login dialog.
+  headers.set("x-requested-with", "console");
+  if (connection.authorization !== null) headers.set("authorization", connection.authorization);
+  const timeout = AbortSignal.timeout(init.method === "GET" ? timeoutMs.read : timeoutMs.write);
+  const signal = init.signal ? AbortSignal.any([init.signal, timeout]) : timeout;
+  const response = await fetch(url, { ...init, headers, signal, cache: "no-store" }).catch(() => {
+    const detail = `${location.host} did not respond. Check the node, or open the console on another one.`;
+    throw new ApiError(0, "Cannot reach the node", detail);
+  });
+  connection.isDev = response.headers.has(devHeader);
+  if (response.ok) return response;
+  // The schema registry reports `message`, and a proxy may not return JSON at all.
+  const body = (await response.json().catch(() => ({}))) as Record<string, string>; // proof: RFC 9457
+  const detail = body["detail"] ?? body["message"] ?? `HTTP status ${response.status}.`;
+  throw new ApiError(response.status, body["title"] ?? "The request failed", detail);
+}
+
+export function rawRequest<R extends string>(
+  route: Known<R>,
+  input: Input<R>,
+  init: RequestInit = {},
+): Promise<Response> {
+  const [method = "", pattern = ""] = route.split(" ");
+  const texts = (values: unknown) =>
+    new URLSearchParams(Object.entries(values ?? {}).map(([name, value]) => [name, String(value)]));
+  const params = texts(input.params);
+  const path = pattern.replace(/:(\w+)/g, (_, name: string) =>
+    encodeURIComponent(params.get(name) ?? ""),
+  );
+  const query = texts(input.query);
+  const url = query.size === 0 ? path : `${path}?${query.toString()}`;
+  return send(url, { ...init, method, body: encodeBody(input.body) });
+}
+
+function encodeBody(body: unknown): Blob | null {
+  if (body === undefined || body instanceof Blob) return body ?? null;
+  return new Blob([JSON.stringify(body)], { type: "application/json" });
+}
+
+export async function request<R extends string>(
+  route: Known<R>,
+  input: Input<R> = {},
+  signal: AbortSignal | null = null,
+): Promise<Output<R>> {
+  const text = await (await rawRequest(route, input, { signal })).text();
+  return JSON.parse(text || "null") as Output<R>; // proof: the server validates its responses
+}
+
+/** Reads all pages of a listing. */
+export async function requestAll<R extends string>(
+  route: Known<R>,
+  input: Input<R>,
+  signal: AbortSignal,
+): Promise<ItemOf<R>[]> {
+  type Page = { items: ItemOf<R>[]; nextCursor: string | null };
+  const all: ItemOf<R>[] = [];
+  for (let cursor: string | null = ""; cursor !== null; ) {
+    const query = Object.assign({ limit: httpPageMax }, cursor && { cursor }, input.query);
+    const page: unknown = await request(route, { ...input, query }, signal);
+    const { items, nextCursor } = page as Page; // proof: all listings share `pageSchema`
+    all.push(...items);
+    cursor = nextCursor;
+  }
+  return all;
+}

@@ -1,0 +1,104 @@
+// Previews, starts, follows and cancels a rebalance.
+
+import { useApi } from "../api/queries.ts";
+import { request } from "../api/request.ts";
+import { bytes, count, plural } from "../ui/format.ts";
+import { Action, Confirm, Form } from "../ui/forms.tsx";
+import { Card, Loaded, Meter, Notice, State } from "../ui/layout.tsx";
+import { Table } from "../ui/table.tsx";
+
+function PlanForm() {
+  const preview = useApi("POST /v1/cluster/rebalance", { query: { dryRun: true } }, 0);
+  const start = async () => {
+    await request("POST /v1/cluster/rebalance");
+    return "Started the rebalance";
+  };
+  return (
+    <Form verb="Start" isDisabled={!preview.data?.plan?.moveCount} onSubmit={start}>
+      <Loaded query={preview}>
+        {({ plan }) =>
+          plan && (
+            <>
+              <p>
+                {plan.moveCount === 0
+                  ? "The cluster is already balanced."
+                  : `The plan has ${plural(plan.moveCount, "move")} and copies ${bytes(plan.bytes)}.`}
+              </p>
+              <Card>
+                <Table
+                  label="Plan"
+                  rows={plan.nodes}
+                  keyOf={(row) => row.node}
+                  columns={(column) => [
+                    column.text("Node", (row) => `${row.node}`, 80),
+                    column.text(
+                      "Leaders",
+                      ({ before, after }) => `${before.leaders} → ${after.leaders}`,
+                    ),
+                    column.text(
+                      "Replicas",
+                      ({ before, after }) => `${before.replicas} → ${after.replicas}`,
+                    ),
+                    column.text(
+                      "Size",
+                      ({ before, after }) => `${bytes(before.bytes)} → ${bytes(after.bytes)}`,
+                    ),
+                  ]}
+                />
+              </Card>
+            </>
+          )
+        }
+      </Loaded>
+    </Form>
+  );
+}
+
+export function Rebalance() {
+  const status = useApi("GET /v1/cluster/rebalance", {}, 1000);
+  const cancel = async () => {
+    await request("DELETE /v1/cluster/rebalance");
+    return "Stopped the rebalance";
+  };
+  const actions =
+    status.data?.state === "running" ? (
+      <Confirm verb="Stop" subject="the rebalance" onSubmit={cancel}>
+        No further moves start. Completed moves are kept.
+      </Confirm>
+    ) : (
+      <Action label="Rebalance" class="primary" kind="wide">
+        <PlanForm />
+      </Action>
+    );
+  return (
+    <Card
+      title="Rebalancing"
+      note="Evens out leaders and bytes across the nodes."
+      actions={status.data && actions}
+    >
+      <Loaded query={status}>
+        {({ state, movesDone, movesTotal, bytesDone, bytesTotal, waitingFor }) =>
+          state !== "idle" && (
+            <>
+              <div class="row padded">
+                <State value={state} />
+                <div class="grow">
+                  <Meter
+                    value={movesDone}
+                    max={movesTotal}
+                    label={`${count(movesDone)} of ${plural(movesTotal, "move")} · ${bytes(bytesDone)} of ${bytes(bytesTotal)}`}
+                  />
+                </div>
+              </div>
+              {waitingFor && (
+                <Notice tone="warn" title="Waiting">
+                  {waitingFor}
+                </Notice>
+              )}
+            </>
+          )
+        }
+      </Loaded>
+    </Card>
+  );
+}

@@ -1,0 +1,87 @@
+// The web console: a Preact application that uses only the public HTTP API, with the credentials of
+// the logged-in user. It makes no authorization decisions of its own. server/http/console serves it.
+
+import { QueryClientProvider } from "@tanstack/preact-query";
+import { render } from "preact";
+import { LocationProvider, Route, Router, useLocation } from "preact-iso/router";
+import { useEffect, useErrorBoundary } from "preact/hooks";
+import { queryClient, useApi } from "./api/queries.ts";
+import { hasStatus } from "./api/request.ts";
+import { NodesPage } from "./cluster/nodes_page.tsx";
+import { OverviewPage } from "./cluster/overview_page.tsx";
+import { GroupPage } from "./groups/group_page.tsx";
+import { GroupsPage } from "./groups/groups_page.tsx";
+import { SchemasPage } from "./schemas/schemas_page.tsx";
+import { SubjectPage } from "./schemas/subject_page.tsx";
+import { SecurityPage } from "./security/security_page.tsx";
+import { Login } from "./shell/login.tsx";
+import { applyTheme, Sidebar } from "./shell/sidebar.tsx";
+import { TopicPage } from "./topics/topic_page.tsx";
+import { TopicsPage } from "./topics/topics_page.tsx";
+import { TransactionsPage } from "./transactions/transactions_page.tsx";
+import { Empty, Loaded, Notice, Page } from "./ui/layout.tsx";
+
+function NotFound() {
+  return (
+    <Page title="Not found">
+      <Empty title="No such page">Choose one from the menu.</Empty>
+    </Page>
+  );
+}
+
+function Pages() {
+  const boundary: [unknown, () => void] = useErrorBoundary(reportError);
+  const [error, reset] = boundary;
+  useEffect(reset, [useLocation().path]);
+  if (error instanceof Error)
+    return (
+      <Notice tone="bad" title="This page failed">
+        {error.message}
+      </Notice>
+    );
+  return (
+    <Router>
+      <Route path="/console" component={OverviewPage} />
+      <Route path="/console/nodes" component={NodesPage} />
+      <Route path="/console/topics" component={TopicsPage} />
+      <Route path="/console/topics/:topic/:tab?" component={TopicPage} />
+      <Route path="/console/groups" component={GroupsPage} />
+      <Route path="/console/groups/:group" component={GroupPage} />
+      <Route path="/console/transactions" component={TransactionsPage} />
+      <Route path="/console/schemas" component={SchemasPage} />
+      <Route path="/console/schemas/:subject" component={SubjectPage} />
+      <Route path="/console/security/:tab?" component={SecurityPage} />
+      <Route default component={NotFound} />
+    </Router>
+  );
+}
+
+function Console() {
+  const identity = useApi("GET /v1/whoami", {}, 0);
+  if (hasStatus(identity.error, 401)) return <Login />;
+  if (identity.data === undefined)
+    return (
+      <main class="login">
+        <Loaded query={identity}>{() => null}</Loaded>
+      </main>
+    );
+  return (
+    <>
+      <Sidebar principal={identity.data.principal} />
+      <main id="main" tabIndex={-1}>
+        <Pages />
+      </main>
+      <div id="toasts" role="status" />
+    </>
+  );
+}
+
+applyTheme();
+render(
+  <QueryClientProvider client={queryClient}>
+    <LocationProvider scope="/console">
+      <Console />
+    </LocationProvider>
+  </QueryClientProvider>,
+  document.body,
+);

@@ -1,0 +1,95 @@
+import { expect, test } from "bun:test";
+import { trafficBetween } from "./cluster/traffic.ts";
+import { rangesOf } from "./placement/ranges.ts";
+import { compileFilter } from "./records/filter.ts";
+import { parseRecord, toCsv } from "./records/record.ts";
+import { merge } from "./records/scan.ts";
+import { indentJson } from "./ui/json_text.ts";
+
+function record(value: string, partition = 0, offset = 0, timeMs = 0) {
+  const timestamp = new Date(timeMs).toISOString();
+  const rest = JSON.stringify({
+    partition,
+    offset,
+    timestamp,
+    key: "k",
+    headers: [{ key: "h", value: "x" }],
+  });
+  return parseRecord(`{"value":${value},${rest.slice(1)}`);
+}
+
+test("console: JSON keeps its digits, key order and duplicate keys", () => {
+  const { text } = record('{"2":9223372036854775807,"1":"a\\",{","1":[],"__proto__":1.10}').value;
+  expect(indentJson(text)).toBe(
+    '{\n  "2": 9223372036854775807,\n  "1": "a\\",{",\n  "1": [],\n  "__proto__": 1.10\n}',
+  );
+});
+
+test("console: a big-endian integer is binary although it is valid UTF-8", () => {
+  expect(record('"\\u0000\\u0000\\u0000*"').value).toMatchObject({
+    kind: "binary",
+    text: "AAAAKg==",
+  });
+});
+
+test("console: expressions compare 64-bit integers exactly, and mix them with decimals", () => {
+  const matches = (text: string) =>
+    compileFilter(text, true)(record('{"id":9007199254740993,"total":10.5,"n":2.0}'));
+  expect(matches("value.id == 9007199254740993")).toBe(true);
+  expect(matches("value.id == 9007199254740992")).toBe(false);
+  expect(
+    matches('value.total > 10 && value.n == 2 && headers.h == "x" && key.startsWith("k")'),
+  ).toBe(true);
+  expect(matches('!has(value.x) && offset == 0 && time < timestamp("2020-01-01T00:00:00Z")')).toBe(
+    true,
+  );
+  for (const text of ["value.constructor == 1", "fetch('/')", "value.id ==", "value.id"])
+    expect(() => matches(text)).toThrow();
+});
+
+test("console: merging keeps offset order when timestamps go backward, and drops repeats", () => {
+  const records = [
+    record("1", 0, 0, 50),
+    record("2", 0, 1, 10),
+    record("3", 1, 0, 30),
+    record("2", 0, 1, 10),
+  ];
+  expect(merge(records, 1, 9).map(({ value }) => value.text)).toEqual(["3", "1", "2"]);
+  expect(merge(records, -1, 2).map(({ value }) => value.text)).toEqual(["3", "2"]);
+});
+
+test("console: CSV escapes quotes and formulas", () => {
+  expect(toCsv([record('"=A(\\"1\\")"'), record("-5")])).toMatch(/"'=A\(""1""\)".*\r\n.*"-5"/);
+});
+
+test("console: the placement map covers an epoch without gaps", () => {
+  const epoch = {
+    blockOffsets: 10,
+    copysets: [
+      [1, 2],
+      [1, 3],
+      [1, 4],
+    ],
+  };
+  expect(rangesOf(epoch, 5, 35, 2)).toEqual([
+    { start: 5, end: 20, nodes: [1, 2, 3], copyset: null },
+    { start: 20, end: 30, nodes: [1, 4], copyset: 2 },
+    { start: 30, end: 35, nodes: [1, 2], copyset: 0 },
+  ]);
+  expect(rangesOf(epoch, 10, 10, 2)).toEqual([{ start: 10, end: 10, nodes: [1, 3], copyset: 1 }]);
+  expect(rangesOf(epoch, 0, 2 ** 50, 8)).toHaveLength(9);
+});
+
+test("console: rates ignore a node that restarted", () => {
+  const counters = (node: number, n: number) => ({
+    ...{ node, producedRecords: n, producedBytes: 10 * n, fetchedBytes: 0, produceCount: n },
+    produceLatency: [
+      { ms: 2, count: 0 },
+      { ms: 4, count: n },
+    ],
+  });
+  const before = { timeMs: 0, value: [counters(1, 100), counters(2, 900)] };
+  const after = { timeMs: 2000, value: [counters(1, 300), counters(2, 5)] };
+  expect(trafficBetween(before, after)).toMatchObject({ records: 100, bytesIn: 1000, p50: 3 });
+  expect(trafficBetween(after, after).p99).toBeNull();
+});

@@ -1,0 +1,115 @@
+// Produces one record, or imports a file of records.
+
+import { useState } from "preact/hooks";
+import { useApi } from "../api/queries.ts";
+import { request } from "../api/request.ts";
+import { count, plural } from "../ui/format.ts";
+import { Field, type Fields, Form, parsePairs, Select } from "../ui/forms.tsx";
+import { partitionOptions } from "./records_tab.tsx";
+
+const subjectPrefix = "subject:";
+
+/** Returns the JSON member for the key or value. JSON input is kept verbatim, with all its digits. */
+function member(name: "key" | "value", field: Fields): string {
+  const [format, text] = [field(`${name}Format`), field(name)];
+  if (format === "null" || (name === "key" && text === "")) return `"${name}":null`;
+  if (format === "base64") return `"${name}Base64":${JSON.stringify(text.trim())}`;
+  if (format === "text") return `"${name}":${JSON.stringify(text)}`;
+  try {
+    JSON.parse(text);
+  } catch (cause) {
+    throw new Error(`The ${name} is not valid JSON. ${String(cause)}`, { cause });
+  }
+  return `"${name}":${format === "json" ? JSON.stringify(text) : text}`;
+}
+
+async function produce(topic: string, field: Fields, file: File | undefined): Promise<string> {
+  const subjectOf = (name: string) => field(name).split(subjectPrefix).slice(1).join(subjectPrefix);
+  const [keySubject, valueSubject] = [subjectOf("keyFormat"), subjectOf("valueFormat")];
+  const query = {
+    ...(field("partition") !== "" && { partition: Number(field("partition")) }),
+    ...(keySubject !== "" && { keySubject }),
+    ...(valueSubject !== "" && { valueSubject }),
+  };
+  const headers = JSON.stringify(
+    parsePairs(field("headers")).map(([key, value]) => ({ key, value })),
+  );
+  const body = file
+    ? new Blob([file], { type: "application/x-ndjson" })
+    : new Blob([`{${member("key", field)},${member("value", field)},"headers":${headers}}`], {
+        type: "application/json",
+      });
+  const result = await request("POST /v1/topics/:topic/records", {
+    params: { topic },
+    query,
+    body,
+  });
+  if ("offsets" in result) {
+    const [first] = result.offsets;
+    if (first === undefined || "problem" in first) throw new Error(first?.problem.detail);
+    return `Produced to partition ${first.partition} at offset ${first.offset}`;
+  }
+  const [failure] = result.problems;
+  const imported = `Imported ${plural(result.lines - result.failed, "record")}`;
+  if (failure === undefined) return imported;
+  throw new Error(
+    `${imported}, but ${count(result.failed)} failed. Line ${failure.line}: ${failure.problem.detail}`,
+  );
+}
+
+export function ProduceForm(props: {
+  topic: string;
+  partitionCount: number;
+  onProduced: () => void;
+}) {
+  const [source, setSource] = useState("form");
+  const subjects = useApi("GET /registry/subjects", {}, 0).data ?? [];
+  const formats = [
+    ...Object.entries({ text: "Text", json: "JSON", base64: "Base64", null: "Null" }),
+    ...subjects.map((subject) => [subjectPrefix + subject, `Schema: ${subject}`] as const),
+  ];
+  const submit = (field: Fields, form: HTMLFormElement) => {
+    const file = form.querySelector<HTMLInputElement>("[type=file]")?.files?.[0];
+    return produce(props.topic, field, file).finally(props.onProduced);
+  };
+  return (
+    <Form verb="Produce" onSubmit={submit}>
+      <div class="columns">
+        <Select
+          label="Source"
+          options={[
+            ["form", "One record"],
+            ["file", "NDJSON file"],
+          ]}
+          onChange={setSource}
+        />
+        <Select
+          label="Partition"
+          name="partition"
+          options={[["", "By key"], ...partitionOptions(props.partitionCount)]}
+        />
+      </div>
+      {source === "file" ? (
+        <Field label="File" hint={'One record per line: {"key": "a", "value": {"n": 1}}'}>
+          <input type="file" required />
+        </Field>
+      ) : (
+        <>
+          <div class="columns">
+            <Select label="Key format" name="keyFormat" options={formats} />
+            <Select label="Value format" name="valueFormat" options={formats} />
+          </div>
+          <Field label="Key">
+            <input name="key" class="mono" />
+          </Field>
+          <Field label="Value">
+            <textarea name="value" rows={7} spellcheck={false} />
+          </Field>
+          <Field label="Headers" hint="One name=value pair per line.">
+            <textarea name="headers" rows={2} spellcheck={false} />
+          </Field>
+        </>
+      )}
+    </Form>
+  );
+}

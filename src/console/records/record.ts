@@ -1,0 +1,98 @@
+// A consumed record. Keys and values stay source text, because JSON.parse rounds 64-bit numbers.
+
+import { JsonScanner } from "../../base/json_scanner.ts";
+import type { Output } from "../api/request.ts";
+
+type RecordView = Output<"GET /v1/topics/:topic/partitions/:partition/records/:offset">;
+
+export interface Payload {
+  readonly kind: "null" | "json" | "text" | "binary";
+  /** Base64 if the payload is binary. */
+  readonly text: string;
+  /** Set if the schema registry decoded the payload. */
+  readonly schemaId?: number | undefined;
+  readonly schemaError?: string | undefined;
+}
+
+export interface LogRecord {
+  readonly partition: number;
+  readonly offset: number;
+  readonly timestamp: string | null;
+  readonly key: Payload;
+  readonly value: Payload;
+  readonly headers: readonly { readonly key: string; readonly value: Payload }[];
+  /** The record as the API returned it. */
+  readonly line: string;
+}
+
+const scanner = new JsonScanner(["key", "value"]);
+const encoder = new TextEncoder();
+const decoder = new TextDecoder();
+
+function payloadOf(value: unknown, base64: string | undefined, source?: Uint8Array): Payload {
+  if (base64 !== undefined) return { kind: "binary", text: base64 };
+  if (value === null || value === undefined) return { kind: "null", text: "" };
+  if (typeof value !== "string") return { kind: "json", text: decoder.decode(source) };
+  // Binary data with only small bytes, such as a big-endian integer, is also valid UTF-8.
+  if (!/[\0-\x08\x0e-\x1a]/.test(value)) return { kind: "text", text: value };
+  const binary = Array.from(encoder.encode(value), (byte) => String.fromCharCode(byte));
+  return { kind: "binary", text: btoa(binary.join("")) };
+}
+
+export function parseRecord(line: string): LogRecord {
+  const view = JSON.parse(line) as RecordView; // proof: the consume routes return this schema
+  const [key, value] = scanner.reset(encoder.encode(line)).readFields() ?? [];
+  return {
+    partition: view.partition,
+    offset: view.offset,
+    timestamp: view.timestamp,
+    key: {
+      ...payloadOf(view.key, view.keyBase64, key),
+      schemaId: view.keySchemaId,
+      schemaError: view.keySchemaError,
+    },
+    value: {
+      ...payloadOf(view.value, view.valueBase64, value),
+      schemaId: view.valueSchemaId,
+      schemaError: view.valueSchemaError,
+    },
+    headers: (view.headers ?? []).map((header) => ({
+      key: header.key,
+      value: payloadOf(header.value, header.valueBase64),
+    })),
+    line,
+  };
+}
+
+export function bytesOf({ kind, text }: Payload): Uint8Array<ArrayBuffer> {
+  if (kind !== "binary") return encoder.encode(text);
+  return Uint8Array.from(atob(text), (char) => char.charCodeAt(0));
+}
+
+export function hex(bytes: Uint8Array): string {
+  return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join(" ");
+}
+
+/** Sixteen bytes per line: position, hexadecimal and ASCII. */
+export function hexDump(bytes: Uint8Array): string {
+  const lines: string[] = [];
+  for (let at = 0; at < bytes.length; at += 16) {
+    const row = bytes.subarray(at, at + 16);
+    const ascii = String.fromCharCode(...row).replace(/[^ -~]/g, ".");
+    lines.push(`${at.toString(16).padStart(8, "0")}  ${hex(row).padEnd(47)}  ${ascii}`);
+  }
+  return lines.join("\n");
+}
+
+/** RFC 4180. A cell that a spreadsheet would run as a formula gets a leading apostrophe. */
+export function toCsv(records: readonly LogRecord[]): string {
+  const quote = (text: string) => {
+    const isFormula = /^[=+\-@\t\r]/.test(text) && !/^-[\d.]+$/.test(text);
+    return `"${isFormula ? "'" : ""}${text.replaceAll('"', '""')}"`;
+  };
+  const rows = records.map(({ partition, offset, timestamp, key, value, headers }) => {
+    const pairs = headers.map((header) => `${header.key}=${header.value.text}`).join("\n");
+    return `${[partition, offset, timestamp, quote(key.text), quote(value.text), quote(pairs)].join(",")}\r\n`;
+  });
+  return `partition,offset,timestamp,key,value,headers\r\n${rows.join("")}`;
+}

@@ -1,0 +1,141 @@
+// One record in full: key, value, headers and the nodes that store it.
+
+import { Copy, Download } from "lucide-preact";
+import { useMemo } from "preact/hooks";
+import { useApi, usePolled } from "../api/queries.ts";
+import { rawRequest } from "../api/request.ts";
+import { Code, highlightJson } from "../ui/code.tsx";
+import { bytes, count, localTime, unknown } from "../ui/format.ts";
+import { Dialog, download } from "../ui/forms.tsx";
+import { indentJson } from "../ui/json_text.ts";
+import { Badge, Card, Loaded, Notice, Stats } from "../ui/layout.tsx";
+import { Table } from "../ui/table.tsx";
+import { bytesOf, hex, hexDump, type Payload, parseRecord } from "./record.ts";
+import type { ScanRequest } from "./scan_contract.ts";
+
+/** `length` must be a multiple of four, so that a prefix of base64 can be decoded. */
+export function Preview({ payload, length = 200 }: { payload: Payload; length?: number }) {
+  const text = payload.text.slice(0, length);
+  if (text === "") return <i class="muted">{payload.kind === "null" ? "null" : "empty"}</i>;
+  if (payload.kind === "binary")
+    return (
+      <>
+        <Badge>binary</Badge> {hex(bytesOf({ ...payload, text }))}
+      </>
+    );
+  return (
+    <>
+      {payload.schemaId !== undefined && <Badge tone="accent">schema {payload.schemaId}</Badge>}
+      {payload.kind === "json" ? highlightJson(text) : text}
+    </>
+  );
+}
+
+function PayloadCard({ title, payload }: { readonly title: string; readonly payload: Payload }) {
+  const { kind, schemaId, schemaError } = payload;
+  const data = useMemo(() => bytesOf(payload), [payload]);
+  const text = useMemo(() => {
+    if (kind === "binary") return hexDump(data);
+    return kind === "json" ? indentJson(payload.text) : payload.text;
+  }, [payload]);
+  if (kind === "null") return <Card title={title} actions={<Badge>null</Badge>} />;
+  const actions = (
+    <>
+      {schemaId === undefined ? (
+        <Badge>
+          {kind} · {bytes(data.length)}
+        </Badge>
+      ) : (
+        <Badge tone="accent">schema {schemaId}</Badge>
+      )}
+      {isSecureContext && (
+        <button
+          type="button"
+          class="icon"
+          aria-label={`Copy ${title}`}
+          onClick={() => void navigator.clipboard.writeText(payload.text)}
+        >
+          <Copy />
+        </button>
+      )}
+      <button
+        type="button"
+        class="icon"
+        aria-label={`Download ${title}`}
+        onClick={() => download(title.toLowerCase(), [data])}
+      >
+        <Download />
+      </button>
+    </>
+  );
+  return (
+    <Card title={title} actions={actions}>
+      {schemaError && (
+        <Notice tone="warn" title="Not decoded">
+          {schemaError}
+        </Notice>
+      )}
+      <Code text={text} isJson={kind === "json"} />
+    </Card>
+  );
+}
+
+/** `id` is `partition:offset`. */
+export function RecordDrawer(props: {
+  topic: string;
+  id: string;
+  format: ScanRequest["format"];
+  onClose: () => void;
+}) {
+  const [partition = 0, offset = 0] = props.id.split(":").map(Number);
+  const params = { topic: props.topic, partition, offset };
+  const input = { params, query: { keyFormat: props.format, valueFormat: props.format } };
+  const route = "GET /v1/topics/:topic/partitions/:partition/records/:offset";
+  const load = async () => parseRecord(await (await rawRequest(route, input)).text());
+  const record = usePolled([route, input], load, 0);
+  const placement = useApi(`${route}/copies`, { params }, 0).data;
+  return (
+    <Dialog
+      title={`${props.topic}/${partition} at offset ${offset}`}
+      kind="drawer"
+      onClose={props.onClose}
+    >
+      <div class="stack padded">
+        <Loaded query={record}>
+          {({ timestamp, key, value, headers }) => (
+            <>
+              <Stats
+                values={{
+                  Timestamp: localTime(timestamp),
+                  "Stored on nodes": placement
+                    ? placement.nodes.join(", ") || "Remote only"
+                    : unknown,
+                  "Leader epoch": count(placement?.epoch),
+                }}
+              />
+              <PayloadCard title="Key" payload={key} />
+              <PayloadCard title="Value" payload={value} />
+              <Card title="Headers" actions={<Badge>{headers.length}</Badge>}>
+                <Table
+                  label="Headers"
+                  rows={[...headers.entries()]}
+                  keyOf={([index]) => index}
+                  columns={() => [
+                    { title: "Key", width: 160, kind: "wrap", cell: ([, header]) => header.key },
+                    {
+                      title: "Value",
+                      kind: "wrap",
+                      cell: ([, header]) => (
+                        <Preview payload={header.value} length={Number.POSITIVE_INFINITY} />
+                      ),
+                    },
+                  ]}
+                />
+              </Card>
+            </>
+          )}
+        </Loaded>
+      </div>
+    </Dialog>
+  );
+}

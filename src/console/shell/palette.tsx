@@ -1,0 +1,53 @@
+// Jumps to a page, topic, group or subject by name.
+
+import { useState } from "preact/hooks";
+import { useApi, useList } from "../api/queries.ts";
+import { contains } from "../ui/format.ts";
+import { Dialog, SearchBox } from "../ui/forms.tsx";
+import { href } from "../ui/location.ts";
+
+const resultsMax = 9;
+
+function onKeyDown(event: KeyboardEvent & { currentTarget: HTMLElement }): void {
+  const stops = [...event.currentTarget.querySelectorAll<HTMLElement>("input, a")];
+  const index = stops.findIndex((stop) => stop === document.activeElement);
+  if (event.key === "ArrowDown") stops[index + 1]?.focus();
+  else if (event.key === "ArrowUp") stops[index - 1]?.focus();
+  else if (event.key === "Enter" && index === 0) stops[1]?.click();
+  else return;
+  event.preventDefault();
+}
+
+export function Palette(props: {
+  pages: readonly { label: string; url: string }[];
+  onClose: () => void;
+}) {
+  const [search, setSearch] = useState("");
+  const topics = useList("GET /v1/topics", { query: { internal: true } }, 0).data ?? [];
+  const groups = useList("GET /v1/groups", {}, 0).data ?? [];
+  const subjects = useApi("GET /registry/subjects", {}, 0).data ?? [];
+  const entry = (kind: string, label: string) => ({ kind, label, url: href(`${kind}s`, label) });
+  const results = [
+    ...props.pages.map((page) => ({ ...page, kind: "page" })),
+    ...topics.map(({ name }) => entry("topic", name)),
+    ...groups.map(({ group }) => entry("group", group)),
+    ...subjects.map((subject) => entry("schema", subject)),
+  ].filter(({ label }) => contains(label, search));
+  return (
+    <Dialog title="Go to" onClose={props.onClose}>
+      <div class="palette padded" onKeyDown={onKeyDown}>
+        <SearchBox label="Page, topic, group or subject" value={search} onInput={setSearch} />
+        {results.slice(0, resultsMax).map(({ kind, label, url }) => (
+          <a
+            key={url}
+            href={url}
+            onClick={(event) => event.currentTarget.closest("dialog")?.close()}
+          >
+            {label} <small>{kind}</small>
+          </a>
+        ))}
+        {results.length === 0 && <p class="muted">Nothing matches.</p>}
+      </div>
+    </Dialog>
+  );
+}

@@ -1,0 +1,101 @@
+// A topic's partitions with their leaders, replicas and offsets.
+
+import type { Query } from "../api/queries.ts";
+import { type ItemOf, request } from "../api/request.ts";
+import { Action, Field, type Fields, Form } from "../ui/forms.tsx";
+import { Badge, Card, Loaded } from "../ui/layout.tsx";
+import { href } from "../ui/location.ts";
+import { Table } from "../ui/table.tsx";
+
+export type Partition = ItemOf<"GET /v1/topics/:topic/partitions">;
+
+export interface PartitionsProps {
+  readonly topic: string;
+  readonly partitionCount: number;
+  readonly partitions: Query<{ readonly items: readonly Partition[] }>;
+}
+
+function TrimForm({ topic, row }: { readonly topic: string; readonly row: Partition }) {
+  const trim = async (field: Fields) => {
+    const query = { partition: row.partition, before: Number(field("before")) };
+    const { startOffset } = await request("DELETE /v1/topics/:topic/records", {
+      params: { topic },
+      query,
+    });
+    return `${topic}/${row.partition} now starts at offset ${startOffset}`;
+  };
+  return (
+    <Form verb="Delete records" isDestructive onSubmit={trim}>
+      <Field label="Delete all records before offset" hint="This cannot be undone.">
+        <input name="before" type="number" required min={row.startOffset} max={row.endOffset} />
+      </Field>
+    </Form>
+  );
+}
+
+export function PartitionsTab({ topic, partitionCount, partitions }: PartitionsProps) {
+  const add = async (field: Fields) => {
+    const body = { count: Number(field("count")) };
+    await request("POST /v1/topics/:topic/partitions", { params: { topic }, body });
+    return `${topic} now has ${body.count} partitions`;
+  };
+  const actions = (
+    <Action label="Add partitions">
+      <Form verb="Add" onSubmit={add}>
+        <Field
+          label="New total"
+          hint="Keys will map to different partitions, and partitions cannot be removed."
+        >
+          <input name="count" type="number" required min={partitionCount + 1} />
+        </Field>
+      </Form>
+    </Action>
+  );
+  const replicas = (row: Partition) =>
+    row.replicas.map((node) =>
+      row.inSync.includes(node) ? (
+        <Badge>{node}</Badge>
+      ) : (
+        <Badge tone="bad">{node} · out of sync</Badge>
+      ),
+    );
+  return (
+    <Card title="Partitions" actions={actions}>
+      <Loaded query={partitions}>
+        {({ items }) => (
+          <Table
+            label="Partitions"
+            rows={items}
+            keyOf={(row) => row.partition}
+            columns={(column) => [
+              {
+                title: "Partition",
+                width: 90,
+                cell: ({ partition }) => (
+                  <a href={`${href("topics", topic, "placement")}?partition=${partition}`}>
+                    {partition}
+                  </a>
+                ),
+              },
+              {
+                title: "Leader",
+                width: 100,
+                cell: ({ leader }) =>
+                  leader === null ? <Badge tone="bad">none</Badge> : `Node ${leader}`,
+              },
+              { title: "Replicas", cell: replicas },
+              column.optional(column.number("Leader epoch", (row) => row.leaderEpoch)),
+              column.number("Start offset", (row) => row.startOffset, 140),
+              column.number("End offset", (row) => row.endOffset, 140),
+              column.actions(100, (row) => (
+                <Action label="Trim" title={`Trim ${topic}/${row.partition}`}>
+                  <TrimForm topic={topic} row={row} />
+                </Action>
+              )),
+            ]}
+          />
+        )}
+      </Loaded>
+    </Card>
+  );
+}

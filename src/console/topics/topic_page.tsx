@@ -1,0 +1,111 @@
+// One topic: its summary, actions and tabs.
+
+import { Send } from "lucide-preact";
+import { useLocation } from "preact-iso/router";
+import { useState } from "preact/hooks";
+import { useApi, useList } from "../api/queries.ts";
+import { hasStatus, request } from "../api/request.ts";
+import { PlacementTab } from "../placement/placement_tab.tsx";
+import { ProduceForm } from "../records/produce_form.tsx";
+import { RecordsTab } from "../records/records_tab.tsx";
+import { bytes, count, sum } from "../ui/format.ts";
+import { Action, Confirm } from "../ui/forms.tsx";
+import { Card, Empty, Loaded, Page, Stats, Tabs } from "../ui/layout.tsx";
+import { href } from "../ui/location.ts";
+import { Table } from "../ui/table.tsx";
+import { ConfigTab } from "./config_tab.tsx";
+import { PartitionsTab } from "./partitions_tab.tsx";
+import { useTopicSize } from "./size.ts";
+import { strategyLabel } from "./strategies.ts";
+
+const tabs = ["Records", "Partitions", "Placement", "Consumers", "Configuration"];
+
+function ConsumersTab({ topic }: { readonly topic: string }) {
+  const groups = useList("GET /v1/topics/:topic/groups", { params: { topic } }, 5000);
+  return (
+    <Card>
+      <Loaded query={groups}>
+        {(rows) => (
+          <Table
+            label="Consumers"
+            rows={rows}
+            keyOf={(row) => row.group}
+            empty={
+              <Empty title="No consumers">No group has committed an offset for this topic.</Empty>
+            }
+            columns={(column) => [
+              column.link("Group", "groups", (row) => row.group),
+              column.optional(column.state((row) => row.state)),
+              column.optional(column.number("Partitions", (row) => row.partitions)),
+              column.number("Lag", (row) => row.lag),
+            ]}
+          />
+        )}
+      </Loaded>
+    </Card>
+  );
+}
+
+export function TopicPage({ topic, tab = "records" }: { topic: string; tab?: string }) {
+  const router = useLocation();
+  const params = { topic };
+  // Unlike the topic's own route, the listing does not need the DescribeConfigs permission.
+  const listing = useApi(
+    "GET /v1/topics",
+    { query: { prefix: topic, limit: 1, internal: true } },
+    10_000,
+  );
+  const summary = listing.data?.items.find(({ name }) => name === topic);
+  const partitions = useApi("GET /v1/topics/:topic/partitions", { params }, 2000);
+  const size = useTopicSize(topic, 5000);
+  const [revision, setRevision] = useState(0);
+  const parent = ["Topics", href("topics")] as const;
+  if (summary === undefined) {
+    const isDenied = hasStatus(partitions.error, 403);
+    return (
+      <Page title={topic} parent={parent}>
+        <Loaded<unknown> query={isDenied ? partitions : listing}>
+          {() => <Empty title="No such topic">It may have been deleted.</Empty>}
+        </Loaded>
+      </Page>
+    );
+  }
+  const remove = async () => {
+    await request("DELETE /v1/topics/:topic", { params });
+    router.route(href("topics"));
+    return `Deleted topic ${topic}`;
+  };
+  const shared = { topic, partitionCount: summary.partitions };
+  const actions = !summary.internal && (
+    <>
+      <Confirm verb="Delete" subject={`topic ${topic}`} name={topic} onSubmit={remove}>
+        This permanently deletes the topic and all its records, including those in remote storage.
+      </Confirm>
+      <Action label="Produce" title={`Produce to ${topic}`} icon={<Send />} class="primary">
+        <ProduceForm {...shared} onProduced={() => setRevision((last) => last + 1)} />
+      </Action>
+    </>
+  );
+  const offsetCount =
+    partitions.data && sum(partitions.data.items, (each) => each.endOffset - each.startOffset);
+  return (
+    <Page key={topic} title={topic} parent={parent} actions={actions}>
+      <Stats
+        values={{
+          [summary.compacted ? "Offsets" : "Records"]: count(offsetCount),
+          "Local size": bytes(size?.local),
+          "Remote size": bytes(size?.remote),
+          Partitions: count(summary.partitions),
+          "Replication factor": summary.replicationFactor,
+          Strategy: strategyLabel(summary.strategy),
+        }}
+      />
+      <Tabs base={href("topics", topic)} names={tabs} current={tab} />
+      {tab === "records" && <RecordsTab {...shared} revision={revision} />}
+      {tab === "partitions" && <PartitionsTab {...shared} partitions={partitions} />}
+      {tab === "placement" && <PlacementTab {...shared} partitions={partitions} />}
+      {tab === "consumers" && <ConsumersTab topic={topic} />}
+      {tab === "configuration" && <ConfigTab topic={topic} />}
+    </Page>
+  );
+}

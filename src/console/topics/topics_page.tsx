@@ -1,0 +1,163 @@
+// The list of topics, and the form that creates one.
+
+import { Plus } from "lucide-preact";
+import { useLocation } from "preact-iso/router";
+import { useMemo, useState } from "preact/hooks";
+import { useList } from "../api/queries.ts";
+import { request } from "../api/request.ts";
+import { bytes, contains, plural, sum } from "../ui/format.ts";
+import {
+  Action,
+  Checkbox,
+  Field,
+  type Fields,
+  Form,
+  parsePairs,
+  SearchBox,
+  Select,
+} from "../ui/forms.tsx";
+import { Card, Empty, Loaded, Page } from "../ui/layout.tsx";
+import { href, useParams } from "../ui/location.ts";
+import { Table } from "../ui/table.tsx";
+import { useTopicSize } from "./size.ts";
+import { strategies, strategyLabel } from "./strategies.ts";
+
+const clusterDefault = ["", "Cluster default"] as const;
+const retentions = [
+  clusterDefault,
+  ["3600000", "1 hour"],
+  ["86400000", "1 day"],
+  ["604800000", "7 days"],
+  ["2592000000", "30 days"],
+  ["-1", "Unlimited"],
+] as const;
+
+function CreateForm() {
+  const router = useLocation();
+  const [strategy, setStrategy] = useState("");
+  const create = async (field: Fields) => {
+    const selected = ["cleanup.policy", "retention.ms", "pyralog.copyset.strategy"]
+      .filter((name) => field(name) !== "")
+      .map((name) => [name, field(name)] as const);
+    const body = {
+      name: field("name").trim(),
+      ...(field("partitions") !== "" && { partitions: Number(field("partitions")) }),
+      ...(field("replicas") !== "" && { replicationFactor: Number(field("replicas")) }),
+      config: Object.fromEntries([...selected, ...parsePairs(field("config"))]),
+    };
+    await request("POST /v1/topics", { body });
+    router.route(href("topics", body.name));
+    return `Created topic ${body.name}`;
+  };
+  return (
+    <Form verb="Create" onSubmit={create}>
+      <Field label="Name">
+        <input name="name" required maxLength={249} />
+      </Field>
+      <div class="columns">
+        <Field label="Partitions">
+          <input name="partitions" type="number" min={1} placeholder="Cluster default" />
+        </Field>
+        <Field label="Replication factor">
+          <input name="replicas" type="number" min={1} placeholder="Cluster default" />
+        </Field>
+        <Select
+          label="Cleanup policy"
+          name="cleanup.policy"
+          options={[clusterDefault, "delete", "compact", "compact,delete"]}
+        />
+        <Select label="Retention" name="retention.ms" options={retentions} />
+      </div>
+      <Select
+        label="Copyset strategy"
+        name="pyralog.copyset.strategy"
+        options={[
+          clusterDefault,
+          ...[...strategies].map(([name, { label }]) => [name, label] as const),
+        ]}
+        onChange={setStrategy}
+        hint={strategies.get(strategy)?.explanation}
+      />
+      <Field label="Other configs" hint="One name=value pair per line.">
+        <textarea name="config" rows={2} placeholder="remote.storage.enable=true" />
+      </Field>
+    </Form>
+  );
+}
+
+function Size({ topic, tier }: { readonly topic: string; readonly tier: "local" | "remote" }) {
+  return <>{bytes(useTopicSize(topic, 15_000)?.[tier])}</>;
+}
+
+export function TopicsPage() {
+  const [{ q, internal }, update] = useParams({ q: "", internal: "false" });
+  const topics = useList("GET /v1/topics", { query: { internal: true } });
+  const rows = useMemo(
+    () =>
+      (topics.data ?? []).filter(
+        (topic) => (internal === "true" || !topic.internal) && contains(topic.name, q),
+      ),
+    [topics.data, q, internal],
+  );
+  const empty = q ? (
+    <Empty title="No matching topics">Try a shorter search.</Empty>
+  ) : (
+    <Empty title="No topics">Create a topic to start producing records.</Empty>
+  );
+  return (
+    <Page
+      title="Topics"
+      note={`${plural(rows.length, "topic")} · ${plural(
+        sum(rows, (row) => row.partitions),
+        "partition",
+      )}`}
+      actions={
+        <Action label="Create topic" icon={<Plus />} class="primary">
+          <CreateForm />
+        </Action>
+      }
+    >
+      <Card>
+        <div class="toolbar">
+          <SearchBox label="Search topics" value={q} onInput={(text) => update({ q: text })} />
+          <Checkbox
+            label="Show internal topics"
+            isChecked={internal === "true"}
+            onChange={(isChecked) => update({ internal: String(isChecked) })}
+          />
+        </div>
+        <Loaded query={topics}>
+          {() => (
+            <Table
+              label="Topics"
+              rows={rows}
+              keyOf={(row) => row.id}
+              empty={empty}
+              columns={(column) => [
+                column.link("Name", "topics", (row) => row.name),
+                column.optional(column.text("Strategy", (row) => strategyLabel(row.strategy), 140)),
+                column.optional(
+                  column.text("Cleanup", (row) => (row.compacted ? "compact" : "delete"), 100),
+                ),
+                column.optional(column.number("Partitions", (row) => row.partitions, 110)),
+                column.optional(column.number("Replicas", (row) => row.replicationFactor, 100)),
+                {
+                  title: "Local size",
+                  kind: "number",
+                  width: 120,
+                  cell: (row) => <Size topic={row.name} tier="local" />,
+                },
+                column.optional({
+                  title: "Remote size",
+                  kind: "number",
+                  width: 120,
+                  cell: (row) => <Size topic={row.name} tier="remote" />,
+                }),
+              ]}
+            />
+          )}
+        </Loaded>
+      </Card>
+    </Page>
+  );
+}

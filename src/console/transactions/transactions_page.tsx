@@ -1,0 +1,124 @@
+// Open transactions, with their age and partitions.
+
+import type { ComponentChildren } from "preact";
+import { useEffect, useState } from "preact/hooks";
+import { useApi, useList } from "../api/queries.ts";
+import { type Output, request } from "../api/request.ts";
+import { contains, duration, partitionList, unknown } from "../ui/format.ts";
+import { Checkbox, Confirm, SearchBox } from "../ui/forms.tsx";
+import { Card, Empty, Loaded, Page } from "../ui/layout.tsx";
+import { useParams } from "../ui/location.ts";
+import { Table } from "../ui/table.tsx";
+
+type Transaction = Output<"GET /v1/transactions/:id">;
+
+function isOpen(state: string): boolean {
+  return state === "Ongoing" || state.startsWith("Prepare");
+}
+
+function Detail({
+  id,
+  cell,
+}: {
+  id: string;
+  cell: (transaction: Transaction) => ComponentChildren;
+}) {
+  const { data } = useApi("GET /v1/transactions/:id", { params: { id } });
+  return <>{data ? cell(data) : unknown}</>;
+}
+
+function Age({ state, startedAt, timeoutMs }: Transaction) {
+  const [now, setNow] = useState(Date.now());
+  useEffect(() => {
+    const timer = setInterval(() => setNow(Date.now()), 1000);
+    return () => clearInterval(timer);
+  }, []);
+  const ageMs =
+    startedAt !== null && isOpen(state) ? Math.max(0, now - Date.parse(startedAt)) : null;
+  return (
+    <>
+      {duration(ageMs)} <span class="muted">/ {duration(timeoutMs)}</span>
+    </>
+  );
+}
+
+function Abort({ id }: { readonly id: string }) {
+  const abort = async () => {
+    await request("POST /v1/transactions/:id/abort", { params: { id } });
+    return `Aborted transaction ${id}`;
+  };
+  return (
+    <Confirm verb="Abort" subject={`transaction ${id}`} onSubmit={abort}>
+      Its records stay hidden from read_committed consumers. Its producer is fenced and must
+      restart.
+    </Confirm>
+  );
+}
+
+export function TransactionsPage() {
+  const [{ q, all }, update] = useParams({ q: "", all: "false" });
+  const transactions = useList("GET /v1/transactions", {}, 3000);
+  return (
+    <Page
+      title="Transactions"
+      note="An open transaction holds back read_committed consumers of its partitions."
+    >
+      <Card>
+        <div class="toolbar">
+          <SearchBox
+            label="Search transactional IDs"
+            value={q}
+            onInput={(text) => update({ q: text })}
+          />
+          <Checkbox
+            label="Show completed"
+            isChecked={all === "true"}
+            onChange={(isChecked) => update({ all: String(isChecked) })}
+          />
+        </div>
+        <Loaded query={transactions}>
+          {(rows) => (
+            <Table
+              label="Transactions"
+              rows={rows.filter(
+                (row) => (all === "true" || isOpen(row.state)) && contains(row.transactionalId, q),
+              )}
+              keyOf={(row) => row.transactionalId}
+              empty={
+                <Empty title="No open transactions">
+                  Producers with a transactional.id appear here.
+                </Empty>
+              }
+              columns={(column) => [
+                column.text("Transactional ID", (row) => row.transactionalId),
+                column.state((row) => row.state, 160),
+                column.optional({
+                  title: "Partitions",
+                  cell: (row) => (
+                    <Detail
+                      id={row.transactionalId}
+                      cell={(each) => partitionList(each.partitions)}
+                    />
+                  ),
+                }),
+                column.optional(column.number("Producer ID", (row) => row.producerId, 130, String)),
+                {
+                  title: "Age / timeout",
+                  kind: "number",
+                  width: 170,
+                  cell: (row) => (
+                    <Detail id={row.transactionalId} cell={(each) => <Age {...each} />} />
+                  ),
+                },
+                column.actions(
+                  100,
+                  (row) => row.state === "Ongoing" && <Abort id={row.transactionalId} />,
+                ),
+              ]}
+            />
+          )}
+        </Loaded>
+      </Card>
+    </Page>
+  );
+}

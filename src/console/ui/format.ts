@@ -1,0 +1,61 @@
+// Formats numbers, sizes and times for display.
+
+const integers = new Intl.NumberFormat("en-US", { maximumFractionDigits: 0 });
+const rounded = new Intl.NumberFormat("en-US", { maximumSignificantDigits: 3 });
+const byteUnits = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
+const timeUnits = [
+  ["d", 86_400_000],
+  ["h", 3_600_000],
+  ["min", 60_000],
+  ["s", 1000],
+] as const;
+
+type Maybe = number | null | undefined;
+export const unknown = "–";
+
+export function count(value: Maybe): string {
+  return typeof value === "number" ? integers.format(value) : unknown;
+}
+
+export function plural(value: number, noun: string): string {
+  return `${count(value)} ${noun}${value === 1 ? "" : "s"}`;
+}
+
+export function bytes(value: Maybe): string {
+  if (typeof value !== "number") return unknown;
+  const power = Math.min(5, Math.floor(Math.log2(Math.max(1, value)) / 10));
+  return `${rounded.format(value / 1024 ** power)} ${byteUnits[power]}`;
+}
+
+export function duration(ms: Maybe): string {
+  if (typeof ms !== "number") return unknown;
+  const [unit, size] = timeUnits.find((each) => ms >= each[1]) ?? ["ms", 1];
+  return `${rounded.format(ms / size)} ${unit}`;
+}
+
+/** `2026-01-02 03:04:05.678`, in the browser's time zone. */
+export function localTime(iso: string | null): string {
+  const date = new Date(iso ?? "");
+  const shifted = new Date(date.getTime() - date.getTimezoneOffset() * 60_000);
+  return Number.isNaN(shifted.getTime())
+    ? unknown
+    : shifted.toISOString().replace("T", " ").slice(0, -1);
+}
+
+export function sum<T>(rows: readonly T[], valueOf: (row: T) => number): number {
+  return rows.reduce((total, row) => total + valueOf(row), 0);
+}
+
+/** Case-insensitive substring search. */
+export function contains(text: string, search: string): boolean {
+  return text.toLowerCase().includes(search.toLowerCase());
+}
+
+/** `orders: 0, 2; clicks: 1` */
+export function partitionList(all: readonly { topic: string; partition: number }[]): string {
+  const topics = [...Map.groupBy(all, ({ topic }) => topic)].map(([topic, rows]) => {
+    const indexes = rows.map(({ partition }) => partition).sort((a, b) => a - b);
+    return `${topic}: ${indexes.join(", ")}`;
+  });
+  return topics.sort().join("; ") || "none";
+}

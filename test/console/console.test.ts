@@ -1,0 +1,260 @@
+// The console in Chromium. The tests on the secured node share one page and build on each other.
+
+import { afterAll, afterEach, beforeAll, expect, test } from "bun:test";
+import type { Browser } from "playwright-core";
+import { Client } from "../../src/client/client.ts";
+import { admin } from "../harness/servers/secured.ts";
+import { until } from "../harness/until.ts";
+import { get, send } from "../http/http.ts";
+import { ConsolePage, launch } from "./browser.ts";
+import { startDemo } from "./demo.ts";
+import { startSecured } from "./secured.ts";
+
+let browser: Browser;
+let node: Awaited<ReturnType<typeof startSecured>>;
+let ui: ConsolePage;
+
+const markup = '<img src=x onerror="document.title=1">';
+const avro = (...extra: object[]) =>
+  JSON.stringify({
+    type: "record",
+    name: "Order",
+    fields: [{ name: "id", type: "long" }, ...extra],
+  });
+
+beforeAll(async () => {
+  [browser, node] = await Promise.all([launch(), startSecured()]);
+  ui = await ConsolePage.open(browser, node.base);
+}, 600_000);
+
+afterEach(() => expect(ui.errors.splice(0)).toEqual([]));
+
+afterAll(() => Promise.all([browser.close(), node.server.dispose()]));
+
+test("console: log in, create a topic and configure it", async () => {
+  await ui.logIn({ ...admin, password: "wrong" });
+  await ui.page.getByRole("alert").waitFor();
+  await ui.logIn(admin);
+  await ui.see("The cluster is healthy");
+  expect(await ui.audit()).toEqual([]);
+  await ui.page.keyboard.press("Control+k");
+  await ui.fill({ "Page, topic, group or subject": "topics" });
+  await ui.page.keyboard.press("Enter");
+  await ui.click("Create topic");
+  await ui.submit({ Name: "orders", Partitions: "1" });
+  await ui.see("No records");
+  await ui.go("/topics/orders/configuration?q=max.message.bytes");
+  await ui.click("Edit");
+  await ui.submit({ Value: "2000000" });
+  expect((await node.call("GET", "/v1/topics/orders")).config).toEqual({
+    "max.message.bytes": "2000000",
+  });
+});
+
+test("console: register, check and compare schemas", async () => {
+  await ui.go("/schemas");
+  await ui.click("Register schema");
+  await ui.submit({ Subject: "orders-value", Schema: avro() });
+  await ui.click("New version");
+  await ui.fill({ Schema: avro({ name: "note", type: "string" }) });
+  await ui.click("Check compatibility");
+  await ui.see(/Incompatible.*note/s);
+  await ui.submit({ Schema: avro({ name: "note", type: "string", default: "" }) });
+  await ui.fill({ "Compare with": "1" });
+  await ui.see('"name": "note"', ui.page.locator("ins"));
+});
+
+test("console: produce Avro, find it by a 64-bit field, and export it", async () => {
+  await ui.go("/topics/orders");
+  await ui.click("Produce");
+  await ui.submit({
+    "Value format": "subject:orders-value",
+    Value: '{"id":9007199254740993,"note":"needle"}',
+  });
+  const stored = await node.call(
+    "GET",
+    "/v1/topics/orders/partitions/0/records/0?valueFormat=base64",
+  );
+  expect(stored.valueBase64).toStartWith("AAAAAA");
+  const records = Array.from({ length: 999 }, () => ({ value: { id: 2 ** 53, note: "hay" } }));
+  await node.call("POST", "/v1/topics/orders/records?valueSubject=orders-value", { records });
+  await ui.fill({ Match: "cel", Filter: "value.id == 9007199254740993" });
+  await ui.page.keyboard.press("Enter");
+  await ui.see("1 record · 1,000 scanned");
+  await ui.page.reload();
+  await ui.logIn(admin);
+  await ui.see("1 record · 1,000 scanned");
+  await ui.see('{"id":9007199254740993,"note":"needle"}');
+  const [file] = await Promise.all([ui.page.waitForEvent("download"), ui.click("Export NDJSON")]);
+  expect(await Bun.file(await file.path()).text()).toContain('"value":{"id":9007199254740993,');
+  await ui.go("/topics/orders?from=offset&at=993");
+  await ui.see(/^7 records$/);
+  await ui.go("/topics/orders?from=time&at=2020-01-01T00:00:00Z&filter=NEEDLE");
+  await ui.see("1 record · 1,000 scanned");
+});
+
+test("console: a live tail shows markup, binary and 1 MB values literally", async () => {
+  await node.call("POST", "/v1/topics", {
+    name: "secret",
+    partitions: 1,
+    config: { "max.message.bytes": 2e6 },
+  });
+  await ui.go("/topics/secret?from=live");
+  await ui.see("Waiting for records");
+  const large = `${"x".repeat(1e6)}end`;
+  const records = [
+    { key: markup, value: markup, headers: [{ key: markup, value: markup }] },
+    { valueBase64: "/wBB" },
+    { value: large },
+  ];
+  await node.call("POST", "/v1/topics/secret/records", { records });
+  await ui.see("ff 00 41");
+  await ui.click("Open record 0:0");
+  await ui.see("Headers");
+  expect(await ui.scope.getByText(markup, { exact: true }).count()).toBe(4);
+  expect(await ui.page.locator("img").count()).toBe(0);
+  expect(await ui.audit()).toEqual([]);
+  await ui.page.keyboard.press("Escape");
+  await ui.click("Open record 0:2");
+  await ui.click("Show all 1,000,003 characters");
+  expect(await ui.scope.locator("pre").textContent()).toBe(large);
+});
+
+test("console: a group shows its members, and is reset to the previewed offsets", async () => {
+  const group = `a/b?${markup}`;
+  const path = `/groups/${encodeURIComponent(group)}`;
+  await node.call("PUT", `/v1${path}/offsets`, {
+    offsets: [{ topic: "orders", partition: 0, offset: 1000 }],
+  });
+  {
+    const sasl = { mechanism: "SCRAM-SHA-256", ...admin } as const;
+    await using client = new Client({ bootstrap: [node.server.address], clientId: markup, sasl });
+    client.groupConsumer(group, ["orders"]);
+    await ui.go("/topics/orders/consumers");
+    await ui.page.getByRole("link", { name: group }).click();
+    await ui.see(markup, ui.page.getByRole("table", { name: "Members" }));
+    expect(await ui.page.locator("img").count()).toBe(0);
+    await ui.click("Reset offsets");
+    await ui.see("The group has 1 active member");
+  }
+  await ui.fill({ "Reset to": "shift", "Shift by": "-40" });
+  await ui.see("Replays 40");
+  expect((await node.call("GET", `/v1${path}/lag`)).lag).toBe(0);
+  await ui.submit();
+  expect((await node.call("GET", `/v1${path}/lag`)).lag).toBe(40);
+});
+
+test("console: abort a transaction, import a file, and delete a topic after typing its name", async () => {
+  await node.call("POST", "/v1/topics", { name: "scratch" });
+  await node.leaveTransactionOpen("stuck", "scratch");
+  await ui.go("/transactions");
+  await ui.click("Abort");
+  await ui.submit();
+  await ui.see("No open transactions");
+  await ui.go("/topics/scratch?isolation=committed");
+  await ui.click("Produce");
+  await ui.fill({ Source: "file" });
+  await ui.scope
+    .locator("[type=file]")
+    .setInputFiles({ name: "a", mimeType: "", buffer: Buffer.from('{"value":1}\n{"value":2}\n') });
+  await ui.submit();
+  await ui.see(/^2 records$/);
+  await ui.click("Delete");
+  expect(await ui.scope.locator("[type=submit]").isDisabled()).toBe(true);
+  await ui.submit({ 'Type "scratch" to confirm': "scratch" });
+  await ui.see("3 topics");
+});
+
+test("console: a restricted user sees only what the ACLs allow", async () => {
+  const alice = { username: "alice", password: "password-of-alice" };
+  await ui.go("/security");
+  await ui.click("Create user");
+  await ui.submit({ Name: alice.username, Password: alice.password });
+  await ui.go("/security/acls");
+  await ui.click("Create ACL");
+  await ui.scope.getByLabel("Read").check();
+  await ui.submit({ User: "alice", "Resource name": "orders" });
+  await ui.go("/security/quotas");
+  await ui.click("Set quota");
+  await ui.submit({ User: "alice", "Produce bytes/s": "1048576" });
+  await ui.see("1 MiB");
+  await ui.click("Log out admin");
+  await ui.logIn(alice);
+  await ui.see("Cluster status is restricted");
+  for (const [path, text] of Object.entries({
+    "/topics?internal=true": "1 topic ·",
+    "/topics/secret": "Not authorized",
+    "/groups": "No groups found",
+    "/security/acls": "Not authorized",
+    "/topics/orders/consumers": "No consumers",
+    "/topics/orders?from=oldest": "needle",
+  })) {
+    await ui.go(path);
+    await ui.see(text);
+  }
+  await ui.click("Produce");
+  await ui.click("Produce");
+  await ui.see("Write", ui.page.getByRole("alert"));
+});
+
+test("console: the demo recovers from a killed, a partitioned and a paused node", async () => {
+  await ui.page.close();
+  await using demo = await startDemo();
+  const foreign = await send(`${demo.base}/dev/kill/1`, "POST", undefined, {
+    origin: "http://example.com",
+  });
+  expect(foreign.status).toBe(403);
+  type Row = { partition: number; leader: number; endOffset: number };
+  let rows: Row[] = [];
+  const waitFor = (what: string, test: (row: Row) => boolean) =>
+    until(what, async () => {
+      await Bun.sleep(250);
+      rows = (await get(`${demo.base}/v1/topics/orders/partitions`)).body.items ?? [];
+      return rows.some(test);
+    });
+  // Node 1 also serves the console's requests.
+  await waitFor(
+    "node 1 leads a partition with records",
+    (row) => row.leader === 1 && row.endOffset > 0,
+  );
+  const partition = rows.findIndex((row) => row.leader === 1 && row.endOffset > 0);
+  ui = await ConsolePage.open(
+    browser,
+    demo.base,
+    `/console/topics/orders/placement?partition=${partition}`,
+  );
+  const panel = (id: number) => ui.page.getByRole("group", { name: `Node ${id}` });
+  await ui.click("Kill", panel(1));
+  await ui.page
+    .locator(".epoch")
+    .last()
+    .getByRole("img", { name: /Led by node [23]/ })
+    .waitFor();
+  await ui.see("fenced");
+  await waitFor("there is a new leader", (row) => row.partition === partition && row.leader > 1);
+  const end = rows[partition]?.endOffset ?? 0;
+  await waitFor(
+    "the demo produces again",
+    (row) => row.partition === partition && row.endOffset > end,
+  );
+  await ui.go("");
+  await ui.see("The cluster is degraded");
+  await ui.click("Start");
+  await ui.see("The cluster is healthy");
+  for (const [fault, remedy] of [
+    ["Partition", "Heal network"],
+    ["Pause", "Resume"],
+  ] as const) {
+    await ui.click(fault, panel(1));
+    await ui.see("2 of 3");
+    await ui.click(remedy);
+    await ui.see("The cluster is healthy");
+  }
+  await ui.go("/nodes");
+  await ui.click("Drain");
+  await ui.submit();
+  await ui.see(/\d+ replicas left/);
+  await ui.click("Undrain");
+  await ui.submit();
+  await ui.page.close();
+}, 280_000);
