@@ -137,7 +137,10 @@ export class Transactions {
     });
   }
 
-  /** Returns the open transactions of these partitions that no coordinator is going to end. */
+  /**
+   * Returns the open transactions of these partitions that no coordinator is going to end.
+   * @throws KafkaError TRANSACTIONAL_ID_AUTHORIZATION_FAILED if ACLs may be hiding a live one.
+   */
   async findHanging(partitions: readonly PartitionId[]): Promise<readonly OpenTransaction[]> {
     const candidates: OpenTransaction[] = [];
     for (const each of partitions) candidates.push(...(await this.open(each)));
@@ -153,7 +156,24 @@ export class Transactions {
         ...(await this.open(each)).filter(({ startOffset }) => startOffset === each.startOffset),
       );
     }
+    if (hanging.some((each) => !ids.has(each.producerId))) await this.#requireDescribeOnAll();
     return hanging;
+  }
+
+  /** `list` silently omits the ids that the user may not describe. Only a wildcard covers a random id. */
+  async #requireDescribeOnAll(): Promise<void> {
+    try {
+      await this.describe(crypto.randomUUID());
+    } catch (error) {
+      const code = error instanceof KafkaError ? error.code : null;
+      if (code === ErrorCode.TRANSACTIONAL_ID_NOT_FOUND) return;
+      if (code !== ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED) throw error;
+      throw new KafkaError(
+        code,
+        "transactions",
+        'a live transaction would look hanging; grant Describe on the transactional id "*"',
+      );
+    }
   }
 
   /** Writes an abort marker to one partition. Use it only on a result of `findHanging`. */
