@@ -49,7 +49,8 @@ export function sizeOf(value: unknown): number {
   if (typeof value === "string") return 16 + 3 * value.length;
   if (value instanceof Uint8Array) return 16 + value.byteLength;
   if (typeof value !== "object" || value === null) return 8;
-  return Object.values(value).reduce<number>((sum, field) => sum + sizeOf(field), 16);
+  const fields: unknown[] = Array.isArray(value) ? value : Object.values(value);
+  return fields.reduce<number>((sum, field) => sum + sizeOf(field), 16);
 }
 
 /** Compares record values, or parts of them, field by field. */
@@ -58,9 +59,11 @@ export function isSame(a: unknown, b: unknown): boolean {
   if (typeof a !== "object" || typeof b !== "object" || a === null || b === null) return false;
   if (a instanceof Uint8Array && b instanceof Uint8Array)
     return a.length === b.length && a.every((byte, at) => byte === b[at]);
-  const fields = Object.entries(a);
+  if (Array.isArray(a) && Array.isArray(b))
+    return a.length === b.length && a.every((element, at) => isSame(element, b[at]));
+  const names = Object.keys(a);
   return (
-    fields.length === Object.keys(b).length &&
-    fields.every(([name, field]) => isSame(field, Reflect.get(b, name)))
+    names.length === Object.keys(b).length &&
+    names.every((name) => isSame(Reflect.get(a, name), Reflect.get(b, name)))
   );
 }
