@@ -256,7 +256,7 @@ const redrawMs = 250;
 class LiveOutput {
   readonly #line = new StatusLine();
   readonly #label: string;
-  readonly #consumer: Pick<Consumer, "positions">;
+  readonly #consumer: Consumer | GroupConsumer;
   readonly #timer: Timer | null;
   #records = 0;
   #bytes = 0;
@@ -267,7 +267,7 @@ class LiveOutput {
   constructor(
     topics: readonly string[],
     partitions: number,
-    consumer: Pick<Consumer, "positions">,
+    consumer: Consumer | GroupConsumer,
     live: boolean,
   ) {
     this.#label = `${topics.join(",")} ${partitions} partition${partitions === 1 ? "" : "s"}`;
@@ -279,7 +279,8 @@ class LiveOutput {
     this.#records += records;
     this.#recent += records;
     this.#bytes += batch.bytes;
-    await this.#line.printAbove(text);
+    // A member that exits without leaving holds its partitions for a session timeout.
+    await this.#line.printAbove(text, () => this.#consumer.close());
     if (this.#timer !== null) this.#draw();
   }
 

@@ -32,15 +32,17 @@ function ignoreErrorEvents(): void {
 
 /**
  * Writes to standard output, waiting if the reader is slow.
+ * If the reader has closed the pipe, the process exits once `beforeExit` has finished.
  * @throws CommandError if the write fails.
  */
-export function writeOutput(text: string | Uint8Array): Promise<void> {
+export function writeOutput(text: string | Uint8Array, beforeExit?: () => unknown): Promise<void> {
   ignoreErrorEvents();
   const { promise, resolve, reject } = Promise.withResolvers<void>();
   process.stdout.write(text, (error) => {
     if (!error) return resolve();
     // The reader closed the pipe, as in `pyralog consume orders | head`.
-    if ("code" in error && error.code === "EPIPE") process.exit(0);
+    if ("code" in error && error.code === "EPIPE")
+      return void Promise.resolve(beforeExit?.()).then(() => process.exit(0), reject);
     const next = "free up disk space, or redirect the output elsewhere";
     reject(new CommandError(CommandExit.failed, `standard output: ${error.message}`, next));
   });
@@ -141,9 +143,9 @@ export class StatusLine {
     this.#visible = true;
   }
 
-  async printAbove(text: string | Uint8Array): Promise<void> {
+  async printAbove(text: string | Uint8Array, beforeExit?: () => unknown): Promise<void> {
     this.clear();
-    await writeOutput(text);
+    await writeOutput(text, beforeExit);
   }
 
   clear(): void {

@@ -3,6 +3,7 @@
 // starts the new ones at their committed offsets. Delivery is at least once.
 
 import { ErrorCode } from "../base/error_code.ts";
+import type { TopicId } from "../base/ids.ts";
 import {
   type GroupPartition,
   type HeartbeatTransport,
@@ -27,6 +28,8 @@ import { check } from "./responses.ts";
 export interface GroupConsumerOptions extends ConsumerOptions {
   /** Where to start in a partition without a committed offset. Default earliest. */
   readonly from?: StartAt;
+  /** Where to continue if retention has passed the committed offset. Default earliest. */
+  readonly onOutOfRange?: NonNullable<ConsumerOptions["onOutOfRange"]>;
   /**
    * Commit processed batches this often, before a rebalance and on close. With null, only `commit`
    * does. Default 5 s.
@@ -37,6 +40,8 @@ export interface GroupConsumerOptions extends ConsumerOptions {
   /** Receives all of the member's partitions, before the first batch of each new assignment. */
   readonly onAssignment?: (partitions: readonly PartitionId[]) => void;
 }
+
+type NamedPartition = GroupPartition & PartitionId;
 
 export function heartbeatTransport(network: Network, retryMs: number): HeartbeatTransport {
   const api = apis.ConsumerGroupHeartbeat;
@@ -66,6 +71,8 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
   readonly #commitTimer: Timer | undefined;
   /** The assignment that `#consumer` reads. It trails the membership's until the next batch. */
   #inUse: readonly GroupPartition[] = [];
+  /** The topics of `#inUse`, by name. A topic that is created again has a new id. */
+  #topicIds: ReadonlyMap<string, TopicId> = new Map();
   /** Null while the member has no partitions. */
   #consumer: Consumer | null = null;
   /** The iteration must stop reading from `#consumer`. */
@@ -87,7 +94,7 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
     const { autoCommitMs = 5000, rebalanceTimeoutMs = 300_000, retryMs = 0 } = options;
     this.#network = network;
     this.#group = group;
-    this.#options = options;
+    this.#options = { onOutOfRange: "earliest", ...options };
     this.#membership = new Membership(
       { group, topics, rebalanceTimeoutMs },
       {
@@ -186,7 +193,13 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
         "this member lost its partitions, and their uncommitted records will be delivered again",
       );
     try {
-      await commitOffsets(this.#network, this.#group, consumer.processed, { id, epoch });
+      await commitOffsets(
+        this.#network,
+        this.#group,
+        consumer.processed,
+        { id, epoch },
+        this.#topicIds,
+      );
     } catch (error) {
       // Before KIP-1251, Kafka rejects a commit that a heartbeat has overtaken.
       const isStale = error instanceof KafkaError && error.code === ErrorCode.STALE_MEMBER_EPOCH;
@@ -216,27 +229,33 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
     if (this.#isStopped || assigned !== this.#membership.assigned) return;
     this.#consumer = consumer;
     this.#inUse = assigned;
+    this.#topicIds = new Map(partitions.map(({ topic, topicId }) => [topic, topicId]));
     this.#isInterrupted = false;
     this.#membership.acknowledge();
-    this.#options.onAssignment?.(partitions);
+    this.#options.onAssignment?.(partitions.map(({ topic, partition }) => ({ topic, partition })));
   }
 
-  async #resolveNames(assigned: readonly GroupPartition[]): Promise<PartitionId[]> {
+  async #resolveNames(assigned: readonly GroupPartition[]): Promise<NamedPartition[]> {
     const { topics } = await this.#network.cluster(this.#membership.subscription.topics);
     const byId = new Map(topics.map((topic) => [topic.topicId, topic]));
     return assigned.map(({ topicId, partition }) => {
       const topic = byId.get(topicId);
-      if (topic?.partitions[partition] !== undefined) return { topic: topic.name, partition };
+      if (topic?.partitions[partition] !== undefined)
+        return { topic: topic.name, topicId, partition };
       // Either this node's metadata or the assignment is behind.
       throw new KafkaError(ErrorCode.UNKNOWN_TOPIC_ID, `topic ${topicId}`);
     });
   }
 
   /** Partitions that the member keeps continue where they were, whether committed or not. */
-  async #startConsumer(partitions: readonly PartitionId[]): Promise<Consumer> {
+  async #startConsumer(partitions: readonly NamedPartition[]): Promise<Consumer> {
     const committed = await fetchOffsets(this.#network, this.#group, partitions);
+    const recreated = new Set(
+      partitions.filter(({ topic, topicId }) => this.#topicIds.get(topic) !== topicId).map(keyOf),
+    );
+    const kept = this.#consumer?.processed.filter((each) => !recreated.has(keyOf(each))) ?? [];
     const offsets = new Map<string, PartitionOffset>(
-      [...committed, ...(this.#consumer?.processed ?? [])].map((each) => [keyOf(each), each]),
+      [...committed, ...kept].map((each) => [keyOf(each), each]),
     );
     const assignments = partitions.map((each) => ({
       ...each,

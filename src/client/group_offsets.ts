@@ -1,6 +1,7 @@
 // OffsetFetch and OffsetCommit, for both group members and the admin client.
 
-import { noTopicId, none, offset as offsetId, partitionIndex } from "../base/ids.ts";
+import { ErrorCode } from "../base/error_code.ts";
+import { noTopicId, none, offset as offsetId, partitionIndex, type TopicId } from "../base/ids.ts";
 import { apis } from "../wire/apis.ts";
 import type { Network } from "./network.ts";
 import { keyOf, type PartitionId, type PartitionOffset } from "./offsets.ts";
@@ -48,14 +49,19 @@ export function fetchOffsets(
   });
 }
 
+/**
+ * With `topicIds` (by name), the offsets of a deleted topic are dropped, and never apply to a new
+ * topic of the same name. That needs version 10 of the request.
+ */
 export async function commitOffsets(
   network: Network,
   group: string,
   offsets: readonly PartitionOffset[],
   member: { readonly id: string; readonly epoch: number },
+  topicIds?: ReadonlyMap<string, TopicId>,
 ): Promise<void> {
   await network.atCoordinator(group, async (connection) => {
-    const version = connection.versionOf(apis.OffsetCommit, 9);
+    const version = connection.versionOf(apis.OffsetCommit, topicIds === undefined ? 9 : 10);
     const byTopic = Map.groupBy(offsets, ({ topic }) => topic);
     const response = await connection.request(apis.OffsetCommit, version, {
       groupId: group,
@@ -65,7 +71,7 @@ export async function commitOffsets(
       retentionTimeMs: -1,
       topics: [...byTopic].map(([name, each]) => ({
         name,
-        topicId: noTopicId,
+        topicId: topicIds?.get(name) ?? noTopicId,
         partitions: each.map(({ partition, offset }) => ({
           partitionIndex: partitionIndex(partition),
           committedOffset: offsetId(offset),
@@ -74,9 +80,11 @@ export async function commitOffsets(
         })),
       })),
     });
-    for (const { name, partitions } of response.topics) {
+    for (const { name, topicId, partitions } of response.topics) {
+      const topic = byTopic.keys().find((each) => topicIds?.get(each) === topicId) ?? name;
       for (const { partitionIndex: partition, errorCode } of partitions) {
-        check(errorCode, `group ${group}, ${keyOf({ topic: name, partition })}`);
+        if (errorCode !== ErrorCode.UNKNOWN_TOPIC_ID)
+          check(errorCode, `group ${group}, ${keyOf({ topic, partition })}`);
       }
     }
   });

@@ -3,8 +3,9 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Client, type ConsumedBatch, type GroupConsumerOptions } from "../../src/client/client.ts";
 import { openNetwork, TransactionalProducer } from "../harness/kafka/transactional_producer.ts";
-import { cli } from "../harness/process/cli.ts";
+import { cleanEnvironment, cli } from "../harness/process/cli.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
+import { nodeCommand } from "../harness/servers/pyralog.ts";
 import { until } from "../harness/until.ts";
 import { send, slugOf } from "../http/http.ts";
 
@@ -141,6 +142,54 @@ test("consume -g: each run resumes after the last printed record", async () => {
   expect(sorted(runs.flat())).toEqual(range(0, 10));
   expect(await committed("cli")).toEqual([5, 5]);
   expect((await consume("-p", "0")).err).toContain("cannot be combined");
+});
+
+test("consume -g: a closed pipe makes the member leave without committing unprinted records", async () => {
+  await create("pipe", 1, 0);
+  await client.producer().send({ topic: "pipe", value: "x".repeat(500_000) });
+  const command = [
+    ...nodeCommand(),
+    "consume",
+    "pipe",
+    "-g",
+    "pipe",
+    "-b",
+    cluster.server(1).address,
+  ];
+  await Bun.spawn(["sh", "-c", '"$@" | head -c 1', "sh", ...command], {
+    env: cleanEnvironment(),
+    stderr: "ignore",
+  }).exited;
+  expect([await membersOf("pipe"), await committed("pipe")]).toEqual([[], [0]]);
+});
+
+test("group consumer: a topic that is created again is read from its start", async () => {
+  await create("again", 1, 3);
+  const consumer = client.groupConsumer("again", ["again"]);
+  const batches = consumer[Symbol.asyncIterator]();
+  const { value: batch } = await batches.next();
+  await client.admin.deleteTopic("again");
+  for (const node of nodes)
+    await until(
+      "no node has the topic",
+      async () => (await http(node, "GET", "v1/topics/again")).status === 404,
+    );
+  await create("again", 1, 5);
+  await consumer.commit(batch?.records.at(-1));
+  expect(await committed("again")).toEqual([]);
+  // The member can fetch by name until a heartbeat revokes the old topic.
+  for await (const { records } of batches) if (records[0]?.offset === 0) break;
+});
+
+test("groups: a member continues at the log start if its committed offset was deleted", async () => {
+  await create("trimmed", 1, 5);
+  const partition = { topic: "trimmed", partition: 0 };
+  for (const group of ["trimmed", "trimmed-bun"])
+    await client.admin.groups.commit(group, [{ ...partition, offset: 1 }]);
+  await client.admin.deleteRecords("trimmed", 0, 3);
+  const consumer = client.groupConsumer("trimmed-bun", ["trimmed"], { untilEnd: true });
+  expect((await Array.fromAsync(consumer, valuesOf)).flat()).toEqual([3, 4]);
+  expect((await poll(1, "trimmed")).values).toEqual([3, 4]);
 });
 
 test("http poll: a lease excludes other polls until it expires or any node acknowledges it", async () => {
