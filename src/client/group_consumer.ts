@@ -135,16 +135,27 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
         else if (this.#consumer === null)
           await new Promise<void>((resolve) => (this.#wake = resolve));
         else {
-          for await (const batch of this.#consumer) {
-            if (this.#isInterrupted) break;
-            yield batch;
-          }
+          yield* this.#read(this.#consumer);
           if (!this.#isInterrupted) return;
         }
       }
       if (this.#failure !== null) throw this.#failure.error;
     } finally {
       await this.close();
+    }
+  }
+
+  async *#read(consumer: Consumer): AsyncGenerator<ConsumedBatch, void, undefined> {
+    try {
+      for await (const batch of consumer) {
+        if (this.#isInterrupted) break;
+        yield batch;
+      }
+    } catch (error) {
+      if (!(error instanceof KafkaError && error.code === ErrorCode.UNKNOWN_TOPIC_OR_PARTITION))
+        throw error;
+      // A topic was deleted. The rebalance is retried until a heartbeat has revoked its partitions.
+      this.#interrupt();
     }
   }
 

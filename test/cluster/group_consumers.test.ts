@@ -181,6 +181,21 @@ test("group consumer: a topic that is created again is read from its start", asy
   for await (const { records } of batches) if (records[0]?.offset === 0) break;
 });
 
+test("group consumer: deleting one topic does not stop the others", async () => {
+  for (const name of ["kept", "dropped"]) await create(name, 1, 1);
+  const consumer = client.groupConsumer("kept", ["kept", "dropped"], { maxWaitMs: 10 });
+  const seen: number[] = [];
+  const done = Array.fromAsync(consumer, (batch) => seen.push(...valuesOf(batch)));
+  await until("both topics are read", () => seen.length === 2);
+  await client.admin.deleteTopic("dropped");
+  await until("the deleted topic is revoked", () => consumer.positions.length === 1);
+  await produce("kept", [1]);
+  await until("the new record is read", () => seen.includes(1));
+  consumer.stop();
+  await done;
+  expect(seen).toEqual([0, 0, 1]);
+});
+
 test("groups: a member continues at the log start if its committed offset was deleted", async () => {
   await create("trimmed", 1, 5);
   const partition = { topic: "trimmed", partition: 0 };
