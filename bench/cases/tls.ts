@@ -16,7 +16,7 @@ import { publish, sideReport } from "../report/report.ts";
 import type { NodeConfig } from "../systems/system.ts";
 import { produceSide, warmUp } from "./produce.ts";
 
-const runBytesMax = 150e6;
+const runBytesMax = 200e6;
 
 function pyralogSettings(pki: Pki, address: string): readonly string[] {
   return Object.entries({

@@ -3,7 +3,12 @@
 
 import { lookup } from "node:dns/promises";
 import { accessSync, constants, readFileSync, statfsSync } from "node:fs";
-import { Client, type HealthReport } from "../client/client.ts";
+import {
+  Client,
+  type HealthReport,
+  LoginRequiredError,
+  TlsMismatchError,
+} from "../client/client.ts";
 import { type Target, type Endpoints, resolveEndpoints, withClient } from "./connect.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { bytes, count, formatPartitions, milliseconds } from "./format.ts";
@@ -15,7 +20,12 @@ const probeTimeoutMs = 3000;
 
 /** Checks only that this node responds. A liveness probe must not fail because of another node. */
 export async function nodeHealth(target: Target): Promise<void> {
-  await withClient(target, (client) => client.admin.cluster());
+  await using client = new Client({ ...(await resolveEndpoints(target)), retryMs: 0 });
+  await client.admin.cluster([]).catch((error: unknown) => {
+    // A container's health check has no credentials, and a node that demands them is alive.
+    const needsTls = error instanceof TlsMismatchError && error.problem === "only-tls";
+    if (!needsTls && !(error instanceof LoginRequiredError)) throw error;
+  });
 }
 
 const statusColors = { healthy: "green", degraded: "yellow", unavailable: "red" } as const;

@@ -5,10 +5,11 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { loadConfig } from "../../src/server/config/config.ts";
 import { origins } from "../../src/server/config/config_report.ts";
 import { planReload } from "../../src/server/config/reload.ts";
-import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
-import { cli } from "../harness/process/cli.ts";
+import { freePort, removeScratchDir, scratchDir } from "../harness/process/child.ts";
+import { cli, RunningCli } from "../harness/process/cli.ts";
 import { rejectionOf } from "../harness/rejection.ts";
 import { Pki } from "../harness/servers/pki.ts";
+import { until } from "../harness/until.ts";
 
 const folder = scratchDir("security-config");
 const pki = await Pki.create(folder);
@@ -116,8 +117,34 @@ test("init: configs for other hosts are valid, and a second run overwrites nothi
       set: [],
       env: {},
       readFile: (path) => readFileSync(path, "utf8"),
-      warn: expect.unreachable,
+      warn: (line) => expect.unreachable(line),
     });
     expect([server.advertised_peer_host, security.insecure_listeners]).toEqual([host, []]);
+  }
+});
+
+test("init: a single secured node starts, and its profile logs in", async () => {
+  const options = { cwd: folder, env: { XDG_CONFIG_HOME: folder } };
+  await cli(["init", "single", "--tls"], options);
+  const address = `127.0.0.1:${freePort()}`;
+  const ports = [
+    `bind_addr=${address}`,
+    `advertised_addr=${address}`,
+    "http_addr=off",
+    "peer_addr=127.0.0.1:0",
+  ];
+  const node = new RunningCli([
+    "--config",
+    pki.path("single/node-1/node.toml"),
+    ...ports.flatMap((each) => ["--set", `server.${each}`]),
+  ]);
+  try {
+    await until("the node is ready", () => node.err.includes("ready in"));
+    expect(
+      await cli(["topic", "create", "t", "--profile", "single", "-b", address], options),
+    ).toMatchObject({ code: 0 });
+  } finally {
+    node.signal("SIGKILL");
+    await node.waitForExit();
   }
 });

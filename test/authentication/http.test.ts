@@ -131,7 +131,7 @@ test("authentication: forged tokens are rejected, and their URLs are not fetched
   const { issuer } = node;
   const attacker = await startIssuer();
   let fetched = 0;
-  await using bait = Bun.serve({
+  using bait = Bun.serve({
     hostname: "127.0.0.1",
     port: 0,
     fetch: () => new Response(`${(fetched += 1)}`),

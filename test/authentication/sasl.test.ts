@@ -276,6 +276,12 @@ test("authentication: the CLI manages users, and only deletion disconnects them"
   );
 });
 
+test("authentication: the container's health check needs no credentials", async () => {
+  for (const address of [node.server.address, node.plaintext])
+    expect(await cli(["health", "--node", "-b", address])).toMatchObject({ code: 0 });
+  expect(await cli(["health", "--node", "-b", "127.0.0.1:1"])).toMatchObject({ code: 5 });
+});
+
 test("authentication: the debug log records failures and contains no secret", () => {
   const log = node.server.log();
   expect(log).toMatch(/authentication-failed/);

@@ -47,12 +47,12 @@ test("security: a config cannot read files or name classes (CVE-2024-31141, CVE-
 });
 
 test("security: a batch that expires in flight never gets another topic's records (CVE-2026-35554)", async () => {
-  await using impatient = new Client({ bootstrap: [node.server.address], requestTimeoutMs: 1000 });
+  await using expiring = new Client({ bootstrap: [node.server.address], requestTimeoutMs: 1000 });
   const send = (producer: ReturnType<Client["producer"]>, topic: string) =>
     Promise.allSettled(
       Array.from({ length: 8 }, () => producer.send({ topic, value: topic.repeat(900_000) })),
     );
-  const producer = impatient.producer({ deliveryTimeoutMs: 1000 });
+  const producer = expiring.producer({ deliveryTimeoutMs: 1000 });
   for (const topic of ["a", "b"]) await send(producer, topic);
   process.kill(node.server.pid, "SIGSTOP");
   const expired = await send(producer, "a");

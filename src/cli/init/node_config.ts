@@ -35,6 +35,7 @@ export function nodeConfig(
   const path = (name: string): string => JSON.stringify(join(node.directory, name));
   const wildcard = node.host.includes(":") ? "::" : "0.0.0.0";
   const bound = isLoopback(node.host) ? node : { ...node, host: wildcard };
+  const servers = nodes.length === 1 ? [] : nodes;
   const common = `# Start this node with: pyralog --config ${path("node.toml")}
 # "pyralog config init -" lists all settings.
 
@@ -47,12 +48,9 @@ http_addr = "${addressOf(bound, "http")}"
 peer_addr = "${addressOf(bound, "peer")}"
 advertised_peer_host = "${node.host}"
 data_dir = ${path("data")}
-
-[replication]
-replication_factor = ${Math.min(nodes.length, 3)}
-
+${nodes.length === 2 ? "\n[replication]\nreplication_factor = 2\n" : ""}
 [cluster]
-bootstrap_servers = [${nodes.map((each) => `"${addressOf(each, "peer")}"`).join(", ")}]
+bootstrap_servers = [${servers.map((each) => `"${addressOf(each, "peer")}"`).join(", ")}]
 `;
   if (!isSecure) return common;
   return `${common}secret_file = ${path("secret")}

@@ -63,7 +63,7 @@ test("auth: the failure table is bounded", () => {
 test("auth: a flood of tokens costs a failing issuer one request, whose redirect is not followed", async () => {
   spyOn(performance, "now").mockReturnValue(0);
   let requests = 0;
-  await using issuer = Bun.serve({
+  using issuer = Bun.serve({
     hostname: "127.0.0.1",
     port: 0,
     fetch: () => Response.redirect(`/${(requests += 1)}`),

@@ -71,10 +71,8 @@ export const bodyErrors = [400, 408, 413, 415] as const;
 /** Error responses for a route: the given statuses, plus those that every route can return. */
 export function problems<const S extends number = never>(...statuses: S[]) {
   const entries = [401, 403, 422, 429, 503, ...statuses].map((status) => [status, problemResponse]);
-  return Object.fromEntries(entries) as Record<
-    S | 401 | 403 | 422 | 429 | 503,
-    typeof problemResponse
-  >; // proof: the keys are listed above
+  type Status = S | 401 | 403 | 422 | 429 | 503;
+  return Object.fromEntries(entries) as Record<Status, typeof problemResponse>; // proof: the keys are listed above
 }
 
 /**
