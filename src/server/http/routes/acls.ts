@@ -22,22 +22,21 @@ function oneOf<const T extends string>(values: readonly T[]) {
   return Type.Unsafe<T>(Type.Union(literals, { description: `Use one of ${values.join(", ")}.` }));
 }
 
-function name(description: string, example: string) {
+function name(description: string) {
   return Type.String({
     minLength: 1,
     maxLength: aclNameCharsMax,
     description,
-    examples: [example],
   });
 }
 
 const fields = {
-  principal: name("User:NAME, or User:* for all.", "User:alice"),
-  host: name("An IP address, a CIDR range or *.", "*"),
+  principal: name("User:NAME, or User:* for all."),
+  host: name("An IP address, a CIDR range or *."),
   operation: oneOf(aclOperations),
   permission: oneOf(permissions),
   resourceType: oneOf(resourceTypes),
-  resourceName: name("A name, a prefix or *. The cluster is named kafka-cluster.", "orders"),
+  resourceName: name("A name, a prefix or *. The cluster is named kafka-cluster."),
   patternType: oneOf(["Literal", "Prefixed"]),
 };
 const defaults = { host: "*", permission: "Allow", patternType: "Literal" } as const;
