@@ -3,6 +3,7 @@
 
 import { Client } from "../../src/client/client.ts";
 import { ConsolePage, launch } from "../../test/console/browser.ts";
+import { treeRssBytes } from "../../test/harness/process/proc.ts";
 import { startHttp } from "../../test/http/http.ts";
 import { Kafka, logLevel } from "kafkajs";
 import type { Options } from "../harness/options.ts";
@@ -70,21 +71,31 @@ async function produce(address: string, signal: AbortSignal): Promise<number> {
   return Math.round((1000 * acknowledged) / (performance.now() - start));
 }
 
+/** The largest renderer process, which holds the page and its worker. */
+async function rendererRssMb({ page }: ConsolePage): Promise<number> {
+  const devtools = await page.context().browser()?.newBrowserCDPSession();
+  const { processInfo = [] } = (await devtools?.send("SystemInfo.getProcessInfo")) ?? {};
+  const renderers = processInfo.filter(({ type }) => type === "renderer");
+  return Math.round(Math.max(...renderers.map(({ id }) => treeRssBytes(id))) / 1e6);
+}
+
 async function tail(ui: ConsolePage, address: string, query: string) {
   await ui.go(`/topics/topic-0?from=live${query}`);
   await ui.see("arrived");
   const devtools = await ui.page.context().newCDPSession(ui.page);
   const stop = new AbortController();
   const rate = produce(address, stop.signal);
+  const renderer_rss_mb: number[] = [];
   const [stall_ms_max, heap_mb]: [number[], number[]] = [[], []];
   for (let i = 0; i < 5; i += 1) {
     stall_ms_max.push(await ui.page.evaluate(longestStall, (tailSeconds * 1000) / 5));
     await devtools.send("HeapProfiler.collectGarbage");
+    renderer_rss_mb.push(await rendererRssMb(ui));
     heap_mb.push(Math.round((await devtools.send("Runtime.getHeapUsage")).usedSize / 1e5) / 10);
   }
   const status = await ui.page.getByText("arrived").innerText();
   stop.abort();
-  return { produced_per_s: await rate, status, stall_ms_max, heap_mb };
+  return { produced_per_s: await rate, status, stall_ms_max, heap_mb, renderer_rss_mb };
 }
 
 export async function benchConsole(options: Options, command: string): Promise<void> {

@@ -281,6 +281,7 @@ export const probes: readonly Probe[] = [
   probe("DescribeTopicPartitions", [topic("Describe")], empty, { isListing }),
   probe("DescribeCopysets", [topic("Describe")], ({ name }) => ({ topics: [name] })),
   probe("DescribeHealth", [cluster("Describe")], empty),
+  probe("DescribeTraffic", [cluster("Describe")], empty),
   probe("ShutdownNode", [cluster("Alter")], () => ({ nodeId: 99 })),
   probe("DescribeStorage", [topic("Describe")], ({ name }) => ({ topic: name })),
 ];

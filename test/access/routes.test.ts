@@ -53,6 +53,9 @@ const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
     { params: { method: "GetMetadata" }, body: {}, ...listing("Topic") },
   ],
   "GET /v1/groups": listing("Group"),
+  "GET /v1/topics/:topic/groups": listing("Group"),
+  "GET /": { status: 404 },
+  "GET /console/assets/:file": { params: { file: "console.css" } },
   "PUT /v1/groups/:group/offsets": {
     body: { offsets: [{ topic: "$", partition: 0, offset: 1 }] },
     needs: readTopic,
