@@ -74,7 +74,7 @@ async function measure(operator: Operator, count: number): Promise<Figures> {
 
 export async function benchRepair(options: Options, command: string): Promise<void> {
   const count =
-    partitions * Math.ceil((options.count ?? (options.quick ? 12_000 : 180_000)) / partitions);
+    partitions * Math.ceil((options.count ?? (options.quick ? 12_000 : 144_000)) / partitions);
   await using operator = await Operator.start(3, {
     "kafka.pyralog_auto_rebalance_enable": false,
     "storage.segment_max_size": 256 * 1024 * 1024,

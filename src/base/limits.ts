@@ -323,7 +323,7 @@ export const repairOffsetsMax = 2 ** 15;
 /** Default repair throttle per node and direction: 64 MB/s. */
 export const repairBytesPerMs = 64_000;
 /** A smaller batch counts as this many bytes toward the throttle, because it costs as much CPU. */
-export const repairBatchCostMin = 1024;
+export const repairBatchCostMin = 2048;
 /** The last offsets of an epoch, where a leader that failed may have left an unreported gap. */
 export const repairTailOffsets = 4096;
 

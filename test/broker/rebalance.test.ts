@@ -77,6 +77,7 @@ test("rebalance: survives a failure of the node that runs it", () => {
 test("rebalance: canceling reverts unfinished moves and keeps the records written meanwhile", () => {
   const cluster = growSlowly();
   cluster.fill(1);
+  cluster.restart(3);
   const stale = cluster.image.rebalance;
   cluster.commit({ kind: "cancel-rebalance", at: cluster.wall });
   cluster.commit({ kind: "rebalance", status: stale, moves: [] });

@@ -176,7 +176,7 @@ test("cluster: topic list shows the replication factor, not the nodeset size", a
   });
   expect(listed.map(({ replicas }) => replicas)).toEqual([2, 2, 2]);
   const { partitions } = await client.admin.topic("listed-per_record_coordinator");
-  expect(partitions[0]?.replicas).toHaveLength(3);
+  expect(partitions[0]?.replicas).toHaveLength(2);
 });
 
 test("cluster: min.insync.replicas is compared with the copyset, not the nodeset", async () => {

@@ -1,7 +1,7 @@
 // Grows a cluster from 1 to 3 to 5 nodes and shrinks it to 3, while kafkajs commits and aborts
 // transactions. Leaders and bytes must end up even each time, and exactly the committed records remain.
 
-import { deepEqual, equal, ok } from "node:assert/strict";
+import { equal, ok } from "node:assert/strict";
 import { Kafka, logLevel, Partitioners } from "kafkajs";
 import type { NodeDescription, RebalanceDescription } from "../../src/server/http/api.ts";
 import { Operator } from "./operator.ts";
@@ -45,12 +45,11 @@ class Load {
         await producer.connect();
         for (; !this.#isStopped; number += 1) {
           const transaction = await producer.transaction();
-          const messages = Array.from({ length: partitions }, (_, partition) => ({
-            partition,
-            key: String(number),
-            value: padding,
-          }));
-          await transaction.send({ topic: "t", messages });
+          // kafkajs retries by broker. After a leader change, a send to several partitions would repeat
+          // acknowledged records under new sequence numbers.
+          const message = { key: String(number), value: padding };
+          for (let partition = 0; partition < partitions; partition += 1)
+            await transaction.send({ topic: "t", messages: [{ ...message, partition }] });
           if (number % 5 === 4) await transaction.abort();
           else {
             this.unknown.add(number);
@@ -58,7 +57,7 @@ class Load {
             this.unknown.delete(number);
             this.committed.push(number);
           }
-          await Bun.sleep(100);
+          await Bun.sleep(20);
         }
       } catch {
         // kafkajs does not follow a coordinator that moves. The next producer resolves the transaction.
@@ -170,10 +169,7 @@ async function verify({ client }: Operator, load: Load, initialCount: number): P
   }
   equal(initial, partitions * initialCount);
   const [first = [], ...rest] = found.map((numbers) => numbers.filter((number) => number <= last));
-  deepEqual(
-    first.filter((number) => !load.unknown.has(number)),
-    load.committed,
-  );
+  equal(first.filter((number) => !load.unknown.has(number)).join(), load.committed.join());
   ok(
     rest.every((numbers) => numbers.join() === first.join()),
     "transactions are atomic",

@@ -41,7 +41,7 @@ export class Rebalancer {
   readonly #nodes = new Map<NodeId, string>();
   #nodeChanges = 0;
   /** When a node last changed, and the latest rebalance at that time. */
-  #trigger: { readonly at: number; readonly afterId: number } | null = null;
+  #trigger: { readonly at: number; readonly after: RebalanceStatus } | null = null;
   #checkAt = 0;
   #isDriving = false;
   #dryRuns: ((plan: BalancePlan | NodeId) => void)[] = [];
@@ -102,7 +102,7 @@ export class Rebalancer {
     this.#nodes.set(node, key);
     this.#nodeChanges += 1;
     if (record?.state !== "fenced" && image.topicCount > 0 && image.nodeCount > 1)
-      this.#trigger = { at: now, afterId: image.rebalance.id };
+      this.#trigger = { at: now, after: image.rebalance };
   }
 
   tick(): void {
@@ -135,7 +135,9 @@ export class Rebalancer {
   #startIfDue(): void {
     const { image, now } = this.#env;
     const isEnabled = image.configs.brokerBoolean("pyralog.auto.rebalance.enable");
-    if (!isEnabled || this.#trigger?.afterId !== image.rebalance.id) {
+    const { id, state } = image.rebalance;
+    const wasCanceled = state === "canceled" && this.#trigger?.after.state === "running";
+    if (!isEnabled || wasCanceled || this.#trigger?.after.id !== id) {
       this.#trigger = null;
       return;
     }
