@@ -39,7 +39,7 @@ export function metricsGuard(gateway: Gateway) {
   });
 }
 
-function sessionOf(gateway: Gateway, request: Request, clientAddress: string): Session {
+export function sessionOf(gateway: Gateway, request: Request, clientAddress: string): Session {
   const identity = identityOf(request);
   return new Session(gateway, { principal: identity.principal, clientAddress }, identity);
 }

@@ -17,13 +17,10 @@ export function responseTypeOf(request: Request): string {
   return accept === "*/*" || accept.startsWith(v1) ? v1 : negotiate(request, mediaTypes);
 }
 
-/** For routes that build their own `Response`. */
-export function rawRegistryGroup(gateway: Gateway) {
-  return routeGroup(gateway, { tags: ["Schema registry"] }, ruleNameOf);
-}
+export const tags = ["Schema registry"];
 
 export function registryGroup(gateway: Gateway) {
-  return rawRegistryGroup(gateway).onTransform(({ request, set }) => {
+  return routeGroup(gateway, { tags }, ruleNameOf).onTransform(({ request, set }) => {
     set.headers["content-type"] = responseTypeOf(request);
   });
 }

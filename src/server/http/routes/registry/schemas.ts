@@ -1,6 +1,7 @@
 // Schemas by ID, and the list of all schemas.
 
 import { Type } from "@sinclair/typebox";
+import { Elysia } from "elysia";
 import {
   RegistryCode,
   RegistryError,
@@ -13,7 +14,10 @@ import type { Gateway } from "../../../gateway/gateway.ts";
 import type { Session } from "../../../gateway/session.ts";
 import { canRead, findReadable } from "../../../registry/access.ts";
 import { loadedRegistry } from "../../../registry/loader.ts";
-import { rawRegistryGroup, registryGroup, responseTypeOf } from "./group.ts";
+import { identityOf } from "../../authentication.ts";
+import { sessionOf } from "../../route_group.ts";
+import { checkRoute } from "../../route_rules.ts";
+import { registryGroup, responseTypeOf, tags } from "./group.ts";
 import {
   currentState,
   deleted,
@@ -25,6 +29,7 @@ import {
   page,
   paging,
   parameter,
+  registryPrefix,
   schemaView,
   subjectPrefix,
   v1,
@@ -58,15 +63,29 @@ async function readSchema(
   return formatted(session, found, query);
 }
 
-/** Every consumer requests this route, so it serializes each schema only once. */
+/**
+ * Every consumer requests this route. It serializes each schema only once, and creates no session for
+ * a loaded schema unless ACLs or quotas apply.
+ */
 export function lookupRoute(gateway: Gateway) {
+  const path = "/schemas/ids/:id";
   const bodies = new WeakMap<SchemaVersion, Blob>();
-  return rawRegistryGroup(gateway).get(
-    "/schemas/ids/:id",
-    async ({ session, request, params, query }) => {
+  const findUnrestricted = (request: Request, id: string): SchemaVersion | undefined => {
+    if (gateway.authorizer.isEnabled || gateway.quotas.isActive) return undefined;
+    // Throws if the request bypassed authentication.
+    identityOf(request);
+    return loadedRegistry(gateway)?.store.state.versionsWithId(Number(id)).values().next().value;
+  };
+  return new Elysia({ detail: { tags } }).get(
+    path,
+    async ({ request, server, params, query }) => {
       const type = responseTypeOf(request);
-      const loaded = query.format === undefined ? findLoaded(session, params.id) : undefined;
-      const version = loaded ?? (await readSchema(session, params.id, query));
+      let version = query.format === undefined ? findUnrestricted(request, params.id) : undefined;
+      if (version === undefined) {
+        const session = sessionOf(gateway, request, server?.requestIP(request)?.address ?? "");
+        checkRoute(session, request.method, registryPrefix + path);
+        version = await readSchema(session, params.id, query);
+      }
       let body = bodies.get(version);
       if (body === undefined) {
         body = new Blob([JSON.stringify(schemaFields(version))], { type: v1 });
