@@ -83,7 +83,7 @@ export function PartitionsTab({ topic, partitionCount, partitions }: PartitionsP
                 cell: ({ leader }) =>
                   leader === null ? <Badge tone="bad">none</Badge> : `Node ${leader}`,
               },
-              { title: "Replicas", cell: replicas },
+              { title: "Replicas", narrowWidth: 280, cell: replicas },
               column.optional(column.number("Leader epoch", (row) => row.leaderEpoch)),
               column.number("Start offset", (row) => row.startOffset, 140),
               column.number("End offset", (row) => row.endOffset, 140),
