@@ -12,7 +12,7 @@
 
 import { elementAt } from "../../../base/arrays.ts";
 import type { PartitionMove } from "../../../base/commands.ts";
-import { copysetCount, hasMember, nodesetOf, type Placement } from "../../../base/copyset.ts";
+import { hasMember, nodesetOf, type Placement } from "../../../base/copyset.ts";
 import { type NodeId, type PartitionIndex, type Slot, slot as slotOf } from "../../../base/ids.ts";
 import type { Random } from "../../../base/random.ts";
 import type { ClusterImage } from "../image/image.ts";
@@ -57,12 +57,10 @@ interface Partition {
   readonly stored: ReadonlyMap<NodeId, number>;
   /** The size of one complete replica. */
   readonly bytes: number;
-  /** Older epochs are on other copysets than new records. */
+  /** The partition is not striped, and has older epochs on other nodes. */
   readonly isScattered: boolean;
   nodes: readonly NodeId[];
   leader: NodeId;
-  /** The bytes to copy if a striped partition's older epochs move. */
-  restripeBytes: number | null;
 }
 
 /** An active node in the planned assignment. */
@@ -119,7 +117,7 @@ export class Balancer {
     const slots = [...this.#image.topics()].flatMap((topic) => Array.from(topic.slots, slotOf));
     yield* this.#each(slots, (slot) => this.#add(slot));
     yield* this.#balanceLeaders(this.#striped, () => this.#nodes.keys());
-    yield* this.#each(this.#striped, (partition) => this.#restripe(partition));
+    yield* this.#each(this.#striped, (partition) => this.#followLeader(partition));
     yield* this.#moveReplicas(
       this.#plain,
       "replicas",
@@ -189,16 +187,16 @@ export class Balancer {
       stored,
       nodes,
       bytes: Math.max(sum(sizes) / table.width, ...sizes),
-      isScattered: image
-        .placementsOf(slot)
-        .some((old) =>
-          isPlain
-            ? old.table.width !== table.width ||
-              nodesetOf(old.table).some((node) => !hasMember(table, node))
-            : old.table !== table,
-        ),
+      isScattered:
+        isPlain &&
+        image
+          .placementsOf(slot)
+          .some(
+            (old) =>
+              old.table.width !== table.width ||
+              nodesetOf(old.table).some((node) => !hasMember(table, node)),
+          ),
       leader: isPlain && this.#nodes.has(preferred) ? preferred : fromLeader,
-      restripeBytes: null,
     };
     (isPlain ? this.#plain : this.#striped).push(partition);
     for (const node of this.#active([fromLeader])) node.before.leaders += 1;
@@ -270,39 +268,16 @@ export class Balancer {
       yield* this.#repeat(partitions, (each) => improve(each) || improvePair(each));
   }
 
-  /** Moves a striped partition's older epochs to its current table if that makes the bytes more even. */
-  #restripe(partition: Partition): void {
-    const { placement, leader, stored, bytes } = partition;
-    const isSame = leader === partition.fromLeader;
-    if (isSame && !partition.isScattered) return;
-    const { table } = isSame
-      ? placement
-      : placementForLeader(this.#image, placement, leader, this.#random);
-    partition.nodes = nodesetOf(table);
-    const { low, high } = this.#rangeOf("bytes");
-    if (
-      bytes === 0 ||
-      this.#nodes.values().every((node) => node.bytes >= low && node.bytes <= high)
-    )
-      return;
-    const shares = new Map<number, number>();
-    for (const node of table.members) increase(shares, node, bytes / copysetCount(table));
-    const changes = Array.from(this.#nodes.values(), (node) => {
-      const [before, after] = [stored.get(node.node) ?? 0, shares.get(node.node) ?? 0];
-      return { node, delta: after - before, copied: after * (1 - before / bytes) };
-    });
-    const copied = sum(changes.map((change) => change.copied));
-    const shifted = sum(changes.map(({ delta }) => Math.max(0, delta)));
-    // Most batches change their copyset, which a small shift between nodes is not worth.
-    if (shifted <= copied / 5 || changes.some((change) => change.copied > change.node.spareBytes))
-      return;
-    if (sum(changes.map(({ node, delta }) => (node.bytes + delta) ** 2 - node.bytes ** 2)) >= 0)
-      return;
-    for (const { node, delta } of changes) {
-      node.bytes += delta;
-      node.spareBytes -= Math.max(0, delta);
-    }
-    partition.restripeBytes = copied;
+  /**
+   * Only new records of a striped partition follow its leader. Moving older ones would free no space,
+   * because a node that stays in the nodeset cannot delete single batches.
+   */
+  #followLeader(partition: Partition): void {
+    const { placement, leader, fromLeader } = partition;
+    if (leader === fromLeader) return;
+    partition.nodes = nodesetOf(
+      placementForLeader(this.#image, placement, leader, this.#random).table,
+    );
   }
 
   *#balanceBytes(largestFirst: readonly Partition[]): Work {
@@ -374,7 +349,7 @@ export class Balancer {
 }
 
 function moveOf(partition: Partition): PlannedMove | null {
-  const { topic, placement, nodes, leader, fromLeader, restripeBytes } = partition;
+  const { topic, placement, nodes, leader, fromLeader } = partition;
   const from = nodesetOf(placement.table);
   const move = {
     topic: topic.id,
@@ -384,15 +359,8 @@ function moveOf(partition: Partition): PlannedMove | null {
     fromLeader,
     leader,
   };
-  if (placement.table.strategy !== "per_partition") {
-    if (leader === fromLeader && restripeBytes === null) return null;
-    return {
-      ...move,
-      to: nodes,
-      copiesData: restripeBytes !== null,
-      bytes: Math.round(restripeBytes ?? 0),
-    };
-  }
+  if (placement.table.strategy !== "per_partition")
+    return leader === fromLeader ? null : { ...move, to: nodes, copiesData: false, bytes: 0 };
   const to = nodes.toSorted((a, b) => Number(b === leader) - Number(a === leader));
   const receivers = to.filter((node) => partition.isScattered || !from.includes(node));
   if (receivers.length === 0 && leader === fromLeader && to[0] === from[0]) return null;
