@@ -143,6 +143,8 @@ export async function benchRemote(options: Options, command: string): Promise<vo
     ],
     logPath: join(scratchDir("proxy"), "log"),
   });
+  await using cleanup = new AsyncDisposableStack();
+  cleanup.defer(async () => void (await proxy.stop()));
   const settings = [
     ...Object.entries(bucket.settings(port)).map((pair) => pair.join("=")),
     ...options.settings,
@@ -171,5 +173,5 @@ export async function benchRemote(options: Options, command: string): Promise<vo
         command,
       });
     }),
-  ).finally(() => proxy.stop());
+  );
 }

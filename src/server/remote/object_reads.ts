@@ -19,11 +19,12 @@ const pagesPerReadMax = 4;
 const readsMax = 1024;
 
 /** Interrupts a query. */
-class PageMiss {
+class PageMiss extends Error {
   readonly start: number;
   readonly end: number;
 
   constructor(start: number, end: number) {
+    super();
     this.start = start;
     this.end = end;
   }

@@ -115,5 +115,5 @@ export class RetryingBucket implements Bucket {
 }
 
 function settle<T>(request: Promise<T>): Steps<T> {
-  return waitOrThrow<T>((done) => void request.then(done, done));
+  return waitOrThrow<T>((resume) => void request.then(resume, resume));
 }

@@ -37,8 +37,12 @@ export interface UploadHost {
 /** Not a failure: the next attempt starts from the new state. */
 export const interrupted = "the leader or the log changed";
 
-/** Each read passes through the data thread. */
-const readBytesMax = 512 * 1024;
+/**
+ * Each read delays the data thread's requests, so reads are small. But a busy thread completes few of
+ * them per second, so a partition whose backlog has grown uses large ones.
+ */
+const readBytes = { normal: 512 * 1024, catchUp: 4 * 1024 * 1024 };
+const catchUpBacklogChunks = 2;
 const transactionsTimeoutMs = 10_000;
 
 export class Upload {
@@ -49,15 +53,18 @@ export class Upload {
   readonly #host: UploadHost;
   readonly #slot: Slot;
   readonly #chunkBytes: number;
+  readonly #readBytes: number;
   /** The size of the chunk in memory, and its runs of aborted batches. */
   #bytes = 0;
   readonly #aborted: number[] = [];
 
-  constructor(host: UploadHost, slot: Slot, chunkBytes: number) {
+  constructor(host: UploadHost, slot: Slot, chunkBytes: number, backlogBytes: number) {
     this.id = host.nextId(slot).sequence;
     this.#host = host;
     this.#slot = slot;
     this.#chunkBytes = chunkBytes;
+    this.#readBytes =
+      backlogBytes > catchUpBacklogChunks * chunkBytes ? readBytes.catchUp : readBytes.normal;
   }
 
   /**
@@ -170,7 +177,7 @@ export class Upload {
   *#read(from: number, limit: number): Steps<ReadOutcome | string> {
     const { env, logs } = this.#host;
     if (from >= limit) return interrupted;
-    const bytesMax = Math.min(readBytesMax, this.#chunkBytes);
+    const bytesMax = Math.min(this.#readBytes, this.#chunkBytes);
     const part = { slot: this.#slot, offset: offset(from), limit: offset(limit), bytesMax };
     const read = yield* waitFor<ReadOutcome>((done) =>
       logs.reads.read([part], bytesMax, (outcomes) => done(elementAt(outcomes, 0))),

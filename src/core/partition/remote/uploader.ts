@@ -162,7 +162,7 @@ export class Uploader implements UploadHost {
     } else if (offloadTo > 0) {
       this.#startJob(led, settings, this.#offload(slot, offloadTo));
     } else if (this.#isPrefixDue(led) || (limit > from && !this.#hasNewPrefix(slot))) {
-      const upload = new Upload(this, slot, chunkBytes);
+      const upload = new Upload(this, slot, chunkBytes, this.describe(slot)?.backlogBytes ?? 0);
       const isPrefix = this.#isPrefixDue(led);
       const bytes =
         isPrefix || from < backlog.countedFrom
