@@ -66,3 +66,4 @@ export {
   restoreEntries,
   validateRestore,
 } from "./plan/plan_restore.ts";
+export { Users } from "./image/users.ts";

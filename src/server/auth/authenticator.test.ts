@@ -7,12 +7,14 @@ import {
   loginFailuresPerUser,
   loginsPendingMax,
 } from "../../base/limits.ts";
+import { Users } from "../../core/metadata/metadata.ts";
 import { Authenticator, invalidCredentials } from "./authenticator.ts";
 import { certificatePrincipal } from "./certificate_principal.ts";
 import { FailureLimiter } from "./failure_limiter.ts";
 import { newUser } from "./scram.ts";
 
-const users = new Map([["alice", await newUser("alice", "right")]]);
+const users = new Users();
+users.set(await newUser("alice", "right"));
 const alice = { clientAddress: "10.0.0.1", mechanism: "PLAIN", user: "alice" };
 
 function create(issuer = ""): Authenticator {
@@ -89,4 +91,16 @@ test.each([
   );
   expect(certificatePrincipal(subject, "subject")).toBe(bySubject);
   expect(certificatePrincipal(subject, "common_name")).toBe(byCommonName);
+});
+
+test("auth: a session survives a password change, but not a deletion and a new user of that name", async () => {
+  users.set(await newUser("bob", "stolen"));
+  const login = await create().checkPassword({ ...alice, user: "bob" }, "stolen");
+  const isValid = () => login.kind === "accepted" && login.identity.isValid();
+  const replacement = await newUser("bob", "new");
+  users.set(replacement);
+  expect(isValid()).toBe(true);
+  users.set({ name: "bob", credentials: [] });
+  users.set(replacement);
+  expect(isValid()).toBe(false);
 });

@@ -32,7 +32,7 @@ export interface LoginAttempt {
 }
 
 export interface AuthenticatorOptions {
-  readonly users: Pick<ClusterImage["users"], "get">;
+  readonly users: Pick<ClusterImage["users"], "get" | "incarnationOf">;
   readonly oidc: OidcConfig | null;
   /** Determines the salts of unknown users, so it should be the same on all nodes. */
   readonly decoySecret: string;
@@ -82,7 +82,10 @@ export class Authenticator {
 
   /** The login of a user that has proved its password. Pass it to `conclude`. */
   loginOf({ user, mechanism }: LoginAttempt): Login {
-    const isValid = (): boolean => this.#options.users.get(user) !== undefined;
+    const { users } = this.#options;
+    const incarnation = users.incarnationOf(user);
+    const isValid = (): boolean =>
+      incarnation !== undefined && users.incarnationOf(user) === incarnation;
     const expiresAt = Number.POSITIVE_INFINITY;
     return {
       kind: "accepted",
@@ -97,8 +100,10 @@ export class Authenticator {
         const [first] = this.#options.users.get(attempt.user)?.credentials ?? [];
         const mechanism = findScramMechanism(first?.mechanism ?? "") ?? scramMechanisms[0];
         const credential = this.credentialOf(attempt.user, mechanism);
+        // The user may be replaced while the password is being hashed.
+        const accepted = this.loginOf(attempt);
         const isValid = await isPasswordValid(mechanism, credential, password);
-        return isValid ? this.loginOf(attempt) : invalidCredentials;
+        return isValid ? accepted : invalidCredentials;
       });
       this.#lastHash = login;
       return login;

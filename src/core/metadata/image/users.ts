@@ -6,10 +6,16 @@ export class Users {
   readonly #byName = new Map<string, ScramUser>();
   /** Users that the loading snapshot has not mentioned yet. They can log in until it ends. */
   #unconfirmed = new Set<string>();
+  readonly #incarnations = new Map<string, symbol>();
 
   /** Returns a new object after every change to the user. */
   get(name: string): ScramUser | undefined {
     return this.#byName.get(name);
+  }
+
+  /** Survives a password change, but differs for a user that was deleted and created again. */
+  incarnationOf(name: string): symbol | undefined {
+    return this.#incarnations.get(name);
   }
 
   sorted(): readonly ScramUser[] {
@@ -18,8 +24,13 @@ export class Users {
 
   set({ name, credentials }: ScramUser): void {
     this.#unconfirmed.delete(name);
-    if (credentials.length === 0) this.#byName.delete(name);
-    else this.#byName.set(name, { name, credentials: credentials.map(copy) });
+    if (credentials.length === 0) {
+      this.#byName.delete(name);
+      this.#incarnations.delete(name);
+      return;
+    }
+    if (!this.#byName.has(name)) this.#incarnations.set(name, Symbol(name));
+    this.#byName.set(name, { name, credentials: credentials.map(copy) });
   }
 
   beginSnapshot(): void {
