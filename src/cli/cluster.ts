@@ -58,10 +58,9 @@ export async function findHttpAddress(target: ClusterTarget): Promise<string> {
     ...(endpoints === null ? [] : defaultHttpAddresses(endpoints)),
   ]) {
     try {
-      const timeoutMs = probeTimeoutMs;
-      const view = await callApi<ClusterView>(target, address, "/v1/cluster", { timeoutMs });
+      const view = await probeNode(target, address);
       if (clusterId === null || view.clusterId === clusterId) {
-        if (view.controller !== null) return address;
+        if (!view.isStale) return address;
         staleAddress ??= address;
         continue;
       }
@@ -73,6 +72,21 @@ export async function findHttpAddress(target: ClusterTarget): Promise<string> {
   }
   if (staleAddress !== null) return staleAddress;
   throw failure ?? usageError("no node address given", "use --http http://HOST:PORT");
+}
+
+async function probeNode(target: ClusterTarget, address: string) {
+  const get = <T>(path: string) => callApi<T>(target, address, path, { timeoutMs: probeTimeoutMs });
+  try {
+    const { clusterId, controller } = await get<ClusterView>("/v1/cluster");
+    return { clusterId, isStale: controller === null };
+  } catch (error) {
+    if (!(error instanceof CommandError && error.code === CommandExit.rejected)) throw error;
+    // This route gives the cluster id to a user without Describe on the cluster.
+    const { scope } = await get<{ scope: { clusters: Record<string, string> } }>(
+      "/registry/v1/metadata/id",
+    );
+    return { clusterId: scope.clusters["kafka-cluster"], isStale: false };
+  }
 }
 
 function defaultHttpAddresses({ bootstrap, tls, http }: Endpoints): readonly string[] {

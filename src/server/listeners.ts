@@ -133,15 +133,16 @@ export class Listeners {
     });
   }
 
-  startMetrics(monitoring: Monitoring): Promise<void> {
+  startMetrics(monitoring: Monitoring, loadGateway: () => Promise<Gateway>): Promise<void> {
     return this.#bindAll("metrics", async (listener) => {
       const { startMetricsListener } = await import("./http/metrics_listener.ts");
       const tls = tlsOptions(this.#config.certificates, listener.tls);
+      const sasl = this.#saslOf(listener);
       this.#metrics = startMetricsListener(
         monitoring,
         parseAddress(listener.address),
         tls,
-        this.#saslOf(listener),
+        sasl && { sasl, gateway: await loadGateway() },
       );
       return this.#metrics;
     });

@@ -216,7 +216,7 @@ class Node {
     };
     if ((server.http_addr ?? server.grpc_addr ?? server.registry_addr) !== null)
       await listeners.startGateway(await this.#loadGateway(dispatcher), monitoring);
-    await listeners.startMetrics(monitoring);
+    await listeners.startMetrics(monitoring, () => this.#loadGateway(dispatcher));
   }
 
   /** Schema validation needs the gateway even on a node without an HTTP listener. */

@@ -58,6 +58,7 @@ async function pyralog(command: string, { username, password } = admin) {
     PYRALOG_USER: username,
     PYRALOG_PASSWORD: password,
     PYRALOG_BOOTSTRAP: cluster.server(1).address,
+    PYRALOG_HTTP: baseOf(1),
   };
   const result = await cli(command.split(" "), { env, input: "from-cli\n" });
   await awaitMetadata();
@@ -121,6 +122,19 @@ test("access: the CLI grants, lists and revokes, and the audit log records it", 
     /"User:admin","clientAddress":"127.0.0.1","api":"DeleteAcls","result":"OK".*User:shop.*"admin-change"/,
   );
   await awaitAudit(/"AlterUserScramCredentials".*saltedPassword\\":\\"\[redacted\]/);
+});
+
+test("access: a restricted user lists its schemas, and a schema ID reveals no hidden name", async () => {
+  const { user, base } = await setUp("typed");
+  const register = (topic: string, schema: string) =>
+    http(admin, "POST", `${base}/registry/subjects/${topic}-value/versions`, { schema });
+  await register("typed", '"int"');
+  const { id } = (await register("merger", '"string"')).body;
+  const denied = await http(user, "GET", `${base}/registry/schemas/ids/${id}`);
+  expect(denied.status).toBe(403);
+  const { out } = await pyralog(`schema list -b ${cluster.server(1).address}`, user);
+  expect(out).toContain("typed-value");
+  expect(out + JSON.stringify(denied.body)).not.toContain("merger");
 });
 
 // NATS advisory 2026-18: one way to subscribe skipped a Deny.

@@ -86,8 +86,13 @@ function metricsBase(): string {
   return /Metrics +(\S+)\/metrics/.exec(node.server.log())?.[1] ?? "";
 }
 
-test("authentication: the metrics port takes the same credentials", async () => {
+test("authentication: the metrics port takes the same credentials and ACLs", async () => {
   expect((await call("GET /metrics", {}, undefined, metricsBase())).status).toBe(401);
+  const stranger = { username: "stranger", password: "a user without ACLs" };
+  await call("PUT /v1/users/stranger", basic(admin), { password: stranger.password });
+  expect((await call("GET /metrics", basic(stranger), undefined, metricsBase())).status).toBe(403);
+  await call("DELETE /v1/users/stranger", basic(admin));
+  expect((await call("GET /healthz", {}, undefined, metricsBase())).status).toBe(200);
   const { body } = await call("GET /metrics", basic(admin), undefined, metricsBase());
   expect(body).toMatch(/pyralog_logins_total\{result="accepted"\} [1-9]/);
   expect(body).toMatch(/pyralog_certificate_expiry_timestamp_seconds\{use="peer"\} \d{10}/);

@@ -72,8 +72,16 @@ export class Session {
     return this.gateway.authorizer.isAllowed(this.caller, ...actionOf(operation, type, name));
   }
 
-  /** Throws `forbidden`, and records it in the audit log, unless the operation is allowed. */
-  authorize(operation: AclOperation, type: ResourceType, name = clusterResource): void {
+  /**
+   * Throws `forbidden`, and records it in the audit log, unless the operation is allowed. If the
+   * caller did not supply `name`, pass a `shownName` so that the error does not reveal it.
+   */
+  authorize(
+    operation: AclOperation,
+    type: ResourceType,
+    name = clusterResource,
+    shownName = name,
+  ): void {
     if (this.isAllowed(operation, type, name)) return;
     this.gateway.audit.record("authorization-denied", this.caller, {
       api: "HTTP",
@@ -81,7 +89,7 @@ export class Session {
       resourceType: type,
       resourceName: name,
     });
-    throwIfDenied(new Denial(this.caller.principal, actionOf(operation, type, name)));
+    throwIfDenied(new Denial(this.caller.principal, actionOf(operation, type, shownName)));
   }
 
   /** Records an admin change that is not made through an audited API. */

@@ -140,7 +140,10 @@ const handlers: {
   LocateObject(broker, call) {
     const { image, partitions } = broker;
     const { topicId, partition, offset } = call.request;
-    const slot = image.topicById(topicId)?.slotOf(partition);
+    const topic = image.topicById(topicId);
+    if (topic === undefined || broker.access.check(call, "Topic", topic.name) !== null)
+      return broker.reply(call, null);
+    const slot = topic.slotOf(partition);
     const chunk = slot === undefined ? undefined : partitions.remote.io.chunkAt(slot, offset);
     if (slot === undefined || chunk === undefined) return broker.reply(call, null);
     broker.reply(call, {

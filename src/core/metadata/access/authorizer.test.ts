@@ -111,3 +111,21 @@ test("authorizer: the number of ACLs is limited per request and per cluster", ()
     fixture.run({ kind: "delete-acls", filters: [{ ...allow, principal: null }] }),
   ).toMatchObject({ result: overLimit });
 });
+
+test("authorizer: only an ACL that names _schemas allows changing it", () => {
+  const caller = { principal: "User:alice", clientAddress: "10.1.2.3" };
+  const operations = ["Read", "Write", "Delete", "Alter", "AlterConfigs"] as const;
+  const allowedBy = (...patterns: Partial<Acl>[]) => {
+    const authorizer = withAcls(
+      ...patterns.map((each): Acl => ({ ...allow, operation: "All", ...each })),
+    );
+    return operations.filter((each) => authorizer.isAllowed(caller, each, "Topic", "_schemas"));
+  };
+  expect(allowedBy({ resourceName: "*" }, { resourceName: "_", patternType: "Prefixed" })).toEqual([
+    "Read",
+  ]);
+  expect(allowedBy({ resourceName: "_schemas" })).toEqual([...operations]);
+  expect(
+    allowedBy({ resourceName: "_schemas" }, { resourceName: "*", permission: "Deny" }),
+  ).toEqual([]);
+});

@@ -6,6 +6,7 @@ import type { Acl, AclOperation, GuardedType } from "../../../base/acls.ts";
 import { addressBits, rangeBits } from "../../../base/ip_bits.ts";
 import { type Caller, internalCaller } from "../../../base/node_contract.ts";
 import type { Settings } from "../../../base/settings.ts";
+import { schemasTopic } from "../image/topic_names.ts";
 import { AclSet } from "./acl_set.ts";
 
 const everyone = "User:*";
@@ -19,6 +20,14 @@ const implied: Partial<Record<AclOperation, AclOperation>> = {
   Alter: "Describe",
   AlterConfigs: "DescribeConfigs",
 };
+
+/** On `_schemas` these bypass the registry's checks, so only an ACL that names it allows them. */
+const modifications: ReadonlySet<AclOperation> = new Set([
+  "Write",
+  "Delete",
+  "Alter",
+  "AlterConfigs",
+]);
 
 export class Authorizer {
   /** If false, everything is allowed. */
@@ -63,14 +72,15 @@ export class Authorizer {
   isAllowed(caller: Caller, operation: AclOperation, type: GuardedType, name: string): boolean {
     if (!this.isEnabled || this.#superUsers.has(caller.principal)) return true;
     const patterns = this.acls.patternsOf(type, name);
-    if (patterns.length === 0) return this.#allowsUnprotected;
+    const needsOwnAcl = name === schemasTopic && type === "Topic" && modifications.has(operation);
+    if (patterns.length === 0) return this.#allowsUnprotected && !needsOwnAcl;
     let isAllowed = false;
     for (const pattern of patterns)
       for (const principal of [caller.principal, everyone])
         for (const acl of pattern.get(principal) ?? []) {
           if (!this.#isApplicable(acl, caller, operation)) continue;
           if (acl.permission === "Deny") return false;
-          isAllowed = true;
+          if (!needsOwnAcl || acl.resourceName === name) isAllowed = true;
         }
     return isAllowed;
   }

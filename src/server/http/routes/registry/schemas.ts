@@ -44,7 +44,8 @@ function requireSchema(session: Session, state: RegistryState, id: string): Sche
   const found = findReadable(session, state, Number(id));
   if (found !== undefined) return found;
   const [hidden] = state.versionsWithId(Number(id));
-  if (hidden !== undefined) session.authorize("Describe", "Subject", hidden.subject);
+  if (hidden !== undefined)
+    session.authorize("Describe", "Subject", hidden.subject, `<topic of schema ${hidden.id}>`);
   throw new RegistryError(RegistryCode.schemaNotFound, `Schema ${id} not found.`);
 }
 
