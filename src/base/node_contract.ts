@@ -47,7 +47,12 @@ export interface BatchTracer {
 /** The server itself: a super user without quotas. A client's principal starts with "User:". */
 export const internalCaller: Caller = { principal: "Node:internal", clientAddress: "" };
 
-export type AuditEvent = "authentication-failed" | "authorization-denied" | "admin-change";
+export type AuditEvent =
+  | "authentication-failed"
+  | "authorization-denied"
+  | "admin-change"
+  | "admin-change-failed"
+  | "offsets-reset";
 
 /** One client request, from any listener. Immutable. */
 export interface Call<Q = unknown, R = unknown> extends Caller {

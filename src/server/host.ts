@@ -496,10 +496,9 @@ export class Host implements Effects {
       };
       this.#log.debug("request-completed", { logger: "kafka.request.logger", ...fields });
     }
-    if (this.node.broker.image.authorizer.isEnabled) {
-      const rule = this.node.broker.access.ruleOf(call);
-      if (rule.isAudited) this.audit.recordChange(call, rule.api, call.request, response);
-    }
+    const rule = this.node.broker.access.ruleOf(call);
+    if (rule.isAudited) this.audit.recordChange(call, rule.api, call.request, response);
+    else if (rule.api === "OffsetCommit") this.audit.recordCommit(call, response);
     if (call.apiKey < 0) return; // Request metrics cover Kafka APIs only.
     this.counters.errors.add(call.apiKey, response);
     if (waited) return;
@@ -510,7 +509,7 @@ export class Host implements Effects {
   }
 
   recordAudit(event: AuditEvent, caller: Caller, fields: Fields): void {
-    if (this.node.broker.image.authorizer.isEnabled) this.audit.record(event, caller, fields);
+    this.audit.record(event, caller, fields);
   }
 
   close(connection: number, reason: string): void {

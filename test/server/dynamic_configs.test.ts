@@ -55,6 +55,6 @@ test("server: log levels apply per logger", async () => {
   await admin.query("Metadata", 1, {});
   await until("the request is logged", () => server.log().includes('"apiKey":3,'));
   expect(server.log()).toContain("num.io.threads has no effect");
-  expect(server.log()).not.toContain("log.cleaner.threads");
+  expect(server.log()).not.toContain("log.cleaner.threads has no effect");
   expect(server.log()).not.toContain('"apiKey":16,');
 });

@@ -94,8 +94,7 @@ export class Session {
 
   /** Records an admin change that is not made through an audited API. */
   audit(action: string, details: object): void {
-    if (this.gateway.authorizer.isEnabled)
-      this.gateway.audit.recordChange(this.caller, action, details);
+    this.gateway.audit.recordChange(this.caller, action, details);
   }
 
   /** Throws `forbidden` unless the caller may describe the topic, whether or not it exists. */

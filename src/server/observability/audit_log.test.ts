@@ -48,10 +48,12 @@ test("audit: a change omits secrets, and a long one takes several lines", () => 
   });
 });
 
-test("audit: dry runs and denied requests are not changes", () => {
+test("audit: dry runs, empty requests and denied requests are not changes", () => {
   const { lines, audit } = setUp();
   audit.recordChange(alice, "CreateTopics", { validateOnly: true });
   audit.recordChange(alice, "CreateTopics", {}, { topics: [{ errorCode: 29 }] });
+  audit.recordChange(alice, "RestoreCluster", { dryRun: true });
+  audit.recordChange(alice, "CreateTopics", {}, { topics: [] });
   expect(lines).toEqual([]);
 });
 
@@ -60,4 +62,35 @@ test("audit: a huge request is truncated", () => {
   audit.recordChange(alice, "DeleteTopics", new Array(3000).fill("x".repeat(30_000)));
   expect(lines.length).toBeLessThan(1000);
   expect(lines.at(-1)?.["request"]).toEndWith('"..."]');
+});
+
+test("audit: a flood of invalid requests does not hide a change", () => {
+  const { lines, audit } = setUp();
+  for (let i = 0; i < 8; i += 1)
+    audit.recordChange(alice, "CreateTopics", ["x".repeat(1_900_000)], { errorCode: 42 });
+  audit.recordChange(alice, "DeleteTopics", {}, { errorCode: 0 });
+  expect(lines.slice(-2)).toMatchObject([
+    { event: "admin-change-failed" },
+    { event: "admin-change", api: "DeleteTopics" },
+  ]);
+});
+
+test("audit: members' commits are not resets, and a series of commits is recorded once", () => {
+  const { lines, audit } = setUp();
+  const commit = (
+    connection: number,
+    groupId: string,
+    generationIdOrMemberEpoch: number,
+    errorCode = 0,
+  ) => {
+    audit.recordCommit(
+      { ...alice, connection, request: { groupId, generationIdOrMemberEpoch } },
+      { errorCode },
+    );
+    return lines.splice(0).length;
+  };
+  expect([commit(1, "a", 3), commit(1, "a", -1, 16)]).toEqual([0, 0]);
+  expect([commit(1, "a", -1), commit(1, "a", -1), commit(1, "b", -1), commit(2, "a", -1)]).toEqual([
+    1, 0, 1, 1,
+  ]);
 });

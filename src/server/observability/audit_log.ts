@@ -2,11 +2,13 @@
 // `logger=audit`. Each event type has a rate limit per source and one per node, so a flood of one
 // type, or from one source, does not hide the rest. Suppressed events are counted and reported.
 
+import type { OffsetCommitRequest } from "../../../proto/kafka/08_offset_commit.ts";
 import { denialCodes } from "../../base/acls.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { loggerNames } from "../../base/loggers.ts";
-import type { AuditEvent, Caller } from "../../base/node_contract.ts";
+import type { AuditEvent, Call, Caller } from "../../base/node_contract.ts";
 import { brokerConfigByName, ConfigResource, specsOf } from "../../core/metadata/metadata.ts";
+import { apis } from "../../wire/apis.ts";
 import { RateLimiter } from "../quotas/rate_limiter.ts";
 import type { Fields, Log } from "./log.ts";
 
@@ -15,12 +17,18 @@ const rates = {
   "authentication-failed": { source: 1, node: 50 },
   "authorization-denied": { source: 2, node: 50 },
   "admin-change": { source: 200, node: 500 },
+  // These need few or no permissions, so they must not use up the limit of real changes.
+  "admin-change-failed": { source: 2, node: 50 },
+  "offsets-reset": { source: 20, node: 50 },
 } as const;
 const burstMs = 30_000;
 const summaryIntervalMs = 10_000;
 const fieldCharsMax = 2048;
 /** Holds 10,000 ACLs. Any user can send a request of 100 MiB, which JSON may expand sixfold. */
 const requestCharsMax = 2_000_000;
+/** Commits that follow each other within this time come from a running consumer. */
+const commitIntervalMsMax = 60_000;
+const committersMax = 100_000;
 
 export class AuditLog {
   /** By event type, including suppressed events. */
@@ -29,9 +37,13 @@ export class AuditLog {
   readonly #log: Log;
   readonly #limiter: RateLimiter;
   readonly #unreported = new Map<AuditEvent, number>();
+  readonly #now: () => number;
+  /** When a client outside a group last committed, by a hash of its connection and the group. */
+  readonly #committedAt = new Map<number | bigint, number>();
 
   constructor(log: Log, now = () => performance.now()) {
     this.#log = log;
+    this.#now = now;
     this.#limiter = new RateLimiter(burstMs, now);
   }
 
@@ -62,18 +74,55 @@ export class AuditLog {
 
   /**
    * Records an admin request without its secrets, and the error codes in its response. A long request
-   * takes several lines. Dry runs and requests that were denied entirely are left out.
+   * takes several lines. Dry runs, empty requests and entirely denied ones are left out.
    */
   recordChange(caller: Caller, api: string, request: unknown, response: unknown = null): void {
-    if (isObject(request) && request["validateOnly"] === true) return;
+    if (isObject(request) && (request["validateOnly"] ?? request["dryRun"]) === true) return;
     const codes = collectCodes(response, new Set());
     if (codes.size > 0 && codes.isSubsetOf(new Set(Object.values(denialCodes)))) return;
+    if (codes.size === 0 && response !== null && api in apis) return;
+    // A change that timed out may still take effect.
+    const hasFailed =
+      codes.size > 0 && !codes.has(ErrorCode.NONE) && !codes.has(ErrorCode.REQUEST_TIMED_OUT);
+    this.#recordRequest(
+      hasFailed ? "admin-change-failed" : "admin-change",
+      caller,
+      api,
+      request,
+      codes,
+    );
+  }
+
+  /**
+   * Records an OffsetCommit from outside the group, which is how tools reset offsets. A consumer that
+   * assigns its own partitions sends the same request, so only the first of a series is recorded.
+   */
+  recordCommit(call: Caller & Pick<Call, "connection" | "request">, response: unknown): void {
+    const { groupId, generationIdOrMemberEpoch, topics } = call.request as OffsetCommitRequest; // proof: the caller checked the API key
+    if (generationIdOrMemberEpoch >= 0) return;
+    const codes = collectCodes(response, new Set());
+    if (!codes.has(ErrorCode.NONE)) return;
+    const key = Bun.hash(`${call.connection} ${groupId}`);
+    const elapsedMs = this.#now() - (this.#committedAt.get(key) ?? -Infinity);
+    if (this.#committedAt.size >= committersMax) this.#committedAt.clear();
+    this.#committedAt.set(key, this.#now());
+    if (elapsedMs > commitIntervalMsMax)
+      this.#recordRequest("offsets-reset", call, "OffsetCommit", { groupId, topics }, codes);
+  }
+
+  #recordRequest(
+    event: AuditEvent,
+    caller: Caller,
+    api: string,
+    request: unknown,
+    codes: ReadonlySet<unknown>,
+  ): void {
     const results = Object.entries(ErrorCode).filter(([, code]) => codes.has(code));
     const result = results.map(([name]) => (name === "NONE" ? "OK" : name)).join(",") || "OK";
     const text = serialize(request);
     const parts = Math.ceil(text.length / fieldCharsMax);
     for (let i = 0; i < parts; i += 1)
-      this.record("admin-change", caller, {
+      this.record(event, caller, {
         api,
         result,
         ...(parts > 1 && { part: `${i + 1}/${parts}` }),

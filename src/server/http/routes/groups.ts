@@ -248,7 +248,6 @@ export function groupRoutes(gateway: Gateway) {
       async ({ session, params, body }) => {
         await awaitCoordinator(session, params.group);
         await resetOffsets(session, params.group, body.offsets);
-        session.audit("ResetOffsets", { ...params, ...body });
         return computeLag(session, params.group, []);
       },
       {
