@@ -229,11 +229,14 @@ function kafkaText(raw: unknown): string | null {
   }
 }
 
+/** Hides the user information and query of a URL, which may be credentials. Keeps other values. */
+export function redactUrl(raw: unknown): unknown {
+  if (typeof raw !== "string" || !raw.includes("://")) return raw;
+  return raw.replace(/(?<=:\/\/).*(?=@)|(?<=\?).*/g, "***");
+}
+
 function formatValue(raw: unknown): string {
-  // A URL may carry credentials.
-  if (typeof raw === "string" && raw.includes("://"))
-    return JSON.stringify(raw.replace(/(?<=:\/\/).*(?=@)|(?<=\?).*/g, "***"));
-  return typeof raw === "bigint" ? raw.toString() : (JSON.stringify(raw) ?? String(raw));
+  return typeof raw === "bigint" ? raw.toString() : (JSON.stringify(redactUrl(raw)) ?? String(raw));
 }
 
 function hint(rawPath: string): string {

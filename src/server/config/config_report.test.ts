@@ -90,3 +90,12 @@ test("server: the JSON schema has every key with its range and default", () => {
   expect(at("server")).toMatchObject({ type: "object", additionalProperties: false });
   expect(at("kafka.num_partitions")["default"]).toBe(1);
 });
+
+test("server: the effective values hide the credentials in a URL", () => {
+  const values = origins(
+    null,
+    ["observability.tracing_endpoint=https://u:secret@host/?key=secret"],
+    () => {},
+  );
+  expect(values.map(({ value }) => value)).toContain("https://***@host/?***");
+});

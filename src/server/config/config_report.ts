@@ -11,6 +11,7 @@ import {
   kafkaPaths,
   locate,
   type Origin,
+  redactUrl,
   replacedKafkaConfigs,
 } from "./config.ts";
 import { documentedKeys, keyByPath, listenerKeys } from "./config_keys.ts";
@@ -163,7 +164,7 @@ export function origins(
   const text = file === null ? "" : readFile(file);
   const origin = (path: string): string => locationOf(found.get(path), file, text);
   const own = [...keyByPath].map(([path, { isSecret }]) => {
-    const value = valueAt(config, path);
+    const value = redactUrl(valueAt(config, path));
     return { path, value: isSecret && value !== null ? "(secret)" : value, origin: origin(path) };
   });
   const kafka = [...kafkaPaths]

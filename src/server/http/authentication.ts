@@ -12,7 +12,6 @@ const publicPaths = new Set([
   "/healthz",
   "/readyz",
   "/restartz",
-  "/restartz",
   "/docs",
   "/openapi.json",
   "/console",

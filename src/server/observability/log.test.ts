@@ -55,3 +55,7 @@ test("server: the final log line waits for the sink to drain, with a timeout", a
   await last;
   await log.last("stopped");
 });
+
+test("server: a name from a client cannot send escape sequences to the terminal", () => {
+  expect(prettyLine(JSON.stringify({ principal: "\u001b[2J" }), false)).not.toContain("\u001b");
+});

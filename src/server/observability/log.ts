@@ -46,7 +46,7 @@ export function prettyLine(json: string, color: boolean): string {
   const clock = time.slice("2026-01-01T".length, -1);
   const rest = Object.entries(fields).map(([name, value]) => {
     const text = String(value);
-    return ` ${paint(90, `${name}=`)}${/[\s"]/.test(text) || text === "" ? JSON.stringify(text) : text}`;
+    return ` ${paint(90, `${name}=`)}${/[\s"\p{Cc}]/u.test(text) || text === "" ? JSON.stringify(text) : text}`;
   });
   return `${paint(90, clock)} ${paint(colors[level] ?? 0, level.padEnd(5))} ${event}${rest.join("")}\n`;
 }
