@@ -729,3 +729,25 @@ describe("metadata: reassignment of sealed epochs", () => {
     expect(oldest()).toEqual([leader, second, two] as never);
   });
 });
+
+test("nodes: recovered and internal topics expand although a node was fenced when the last one joined", () => {
+  const fixture = new MetadataFixture({ "offsets.topic.replication.factor": "3" });
+  fixture.create("t");
+  for (const topic of fixture.image.topics()) topic.pendingReplicationFactor = 3;
+  const offsets = {
+    name: "__consumer_offsets",
+    partitions: 1,
+    replicationFactor: 1,
+    assignments: [],
+    configs: [],
+    internal: true,
+  };
+  fixture.run({ kind: "create-topics", topics: [offsets], validateOnly: false });
+  const factors = () => Array.from(fixture.image.topics(), (topic) => topic.replicationFactor);
+  fixture.start(2);
+  fence(fixture, 2);
+  fixture.start(3);
+  expect(factors()).toEqual([1, 1]);
+  unfence(fixture, 2);
+  expect(factors()).toEqual([3, 3]);
+});

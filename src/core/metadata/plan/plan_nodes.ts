@@ -204,7 +204,12 @@ function planNodeChange(
   if (!isComplete) return moves;
   const number = nodeStates.indexOf(state);
   const record = { kind: "node-state", node, incarnation, state: number, isLimbo } as const;
-  return [...moves, ...reassignFromLeavingNodes(image, nodes), record];
+  // The node may have been fenced when the last of the required nodes registered.
+  const expansions =
+    state === "active" && existing.state !== "active"
+      ? [...expandInternalTopics(image, nodes), ...expandRecoveredTopics(image, nodes, random)]
+      : [];
+  return [...moves, ...reassignFromLeavingNodes(image, nodes), ...expansions, record];
 }
 
 /** Plans a change to one incarnation of a node. Does nothing if the node has registered again. */
