@@ -197,3 +197,17 @@ test.each([...copysetStrategies])(
     );
   },
 );
+
+test("health: the last online replica of two is not safe to restart", () => {
+  const cluster = new OperatedCluster(5, { kafka: { "default.replication.factor": "2" } });
+  cluster.createTopic("t", 1);
+  cluster.runUntilIdle();
+  cluster.fill(1);
+  const [leader = 0, follower = 0] = cluster.partitions()[0]?.replicaNodes ?? [];
+  const check = () => cluster.node(leader).node.broker.clusterHealth.checkRestart(nodeId(leader));
+  expect(check()).toMatchObject({ safe: true, warnings: { length: 1 } });
+  cluster.kill(follower);
+  cluster.fence(follower);
+  cluster.tick(1000);
+  expect(check().reasons.join()).toContain("1 partitions would have fewer in-sync replicas");
+});

@@ -194,6 +194,9 @@ test("recover: the survivor alone serves every record that it held, and accepts 
   expect((await recover(survivor.dataDir, "--yes")).err).toContain("is in use by process");
   await using client = connect();
   expect((await client.admin.cluster()).clusterId).not.toBe(oldClusterId);
+  expect((await cli(["health", "-o", "json", "-b", survivor.address])).out).toContain(
+    "recovery-incomplete",
+  );
   expect(await readAll(client)).toEqual([...held]);
   expect(await read(client, "ledger")).toEqual(["committed"]);
   expect(await read(client, "table")).toEqual(["b1", "a2"]);
@@ -225,6 +228,9 @@ test("recover: empty nodes restore the replication factors, after which the surv
       if ((await client.admin.replicationFactors(found))[0] !== replicas) return false;
       return found[0] !== undefined && (await client.admin.reassignments(found[0])).length === 0;
     });
+  expect((await cli(["health", "-o", "json", "-b", cluster.server(2).address])).out).not.toContain(
+    "recovery-incomplete",
+  );
   await (await transact("later")).commit();
   await until("the commit marker", async () => (await read(client, "ledger")).length === 2);
   await compact(client, "b2");

@@ -151,7 +151,7 @@ export class ClusterHealth {
         code: "under-min-isr",
         severity: "degraded",
         node: none,
-        message: `${partitions("underMinIsr")} are under min.insync.replicas`,
+        message: `${partitions("underMinIsr")} are under min.insync.replicas; they accept writes if enough replicas are online`,
         remedy:
           "start any offline nodes, or lower the minimum: pyralog topic config NAME --set min.insync.replicas=N",
       };
@@ -162,6 +162,17 @@ export class ClusterHealth {
         node: none,
         message: `${partitions("underReplicated")} are under-replicated`,
         remedy: "start any offline nodes and wait for them to catch up",
+      };
+    const pending = [...image.topics()].filter(
+      (topic) => !topic.internal && topic.pendingReplicationFactor > 1,
+    );
+    if (pending[0] !== undefined)
+      yield {
+        code: "recovery-incomplete",
+        severity: "degraded",
+        node: none,
+        message: `${pending.length} topics (such as ${pending[0].name}) have had only one replica since pyralog recover`,
+        remedy: `start nodes with empty data directories until ${pending[0].pendingReplicationFactor} are active`,
       };
   }
 
@@ -202,7 +213,8 @@ export class ClusterHealth {
         .filter(
           (placement) => hasMember(placement.table, node) && states.isUnderMinIsr(slot, placement),
         );
-      if (affected.some(({ table, writeQuorum }) => table.width > writeQuorum))
+      // Waiting helps only if a replica other than this node is out of sync.
+      if (affected.some((placement) => states.deficitOf(slot, placement) > 1))
         this.#impact.atRisk += 1;
       else if (affected.length > 0) this.#impact.notRedundant += 1;
     }

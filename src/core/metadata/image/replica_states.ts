@@ -92,6 +92,11 @@ export class ReplicaStates {
     return this.#stateOf(slot, placement).isUnderMinIsr;
   }
 
+  /** The most members that any copyset has outside the ISR. */
+  deficitOf(slot: Slot, placement: Placement): number {
+    return this.#stateOf(slot, placement).deficit;
+  }
+
   /** Returns the categories of `PartitionCounts` that the partition is in. */
   classify(slot: Slot): Record<Exclude<keyof PartitionCounts, "total">, boolean> {
     const image = this.#image;
