@@ -2,7 +2,10 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { BinaryReader, WireType } from "@bufbuild/protobuf/wire";
+import { createClient } from "@connectrpc/connect";
+import { createGrpcTransport } from "@connectrpc/connect-node";
 import { Client } from "../../src/client/client.ts";
+import { PyralogService } from "../../src/server/rpc/pyralog.gen.ts";
 import { freePort, removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { Screen } from "../harness/process/screen.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
@@ -23,7 +26,9 @@ const urlOf = (id: number, path: string) =>
   `${/HTTP\s+(http:\S+)/.exec(cluster.server(id).log())?.[1]}${path}`;
 
 beforeAll(async () => {
-  cluster = await Cluster.start(3, { node: { "server.http_addr": "127.0.0.1:0" } });
+  cluster = await Cluster.start(3, {
+    node: { "server.http_addr": "127.0.0.1:0", "server.grpc_addr": "127.0.0.1:0" },
+  });
   await using client = connect();
   // With a write quorum of three, every span has ended when the producer gets its response.
   await client.admin.createTopic({
@@ -126,6 +131,11 @@ test("tracing: produce, fetch and admin requests continue the client's trace, th
   for (const id of ids) await call(id, `${id}`, "/v1/topics/t/records", { value: "v" });
   await call(1, "c", "/v1/topics/t/records");
   await call(1, "d", "/v1/topics", { name: "t" });
+  const baseUrl = `http://${/gRPC\s+(\S+:\d+)/.exec(cluster.server(2).log())?.[1]}`;
+  await createClient(PyralogService, createGrpcTransport({ baseUrl })).produce(
+    { topic: "t", records: [{ value: Uint8Array.of(1) }] },
+    { headers: { traceparent: traceparent("e") } },
+  );
 
   const spansIn = (digit: string) => spans.filter(({ trace }) => trace === digit.repeat(32));
   // A resent batch is staged again, which repeats a span.
@@ -139,17 +149,17 @@ test("tracing: produce, fetch and admin requests continue the client's trace, th
   await until(
     "all spans have arrived",
     () =>
-      ["a", "1", "2", "3"].every((digit) => spansIn(digit).length >= 6) &&
+      ["a", "e", "1", "2", "3"].every((digit) => spansIn(digit).length >= 6) &&
       tree("c").includes("Fetch") &&
       tree("d") !== "",
   );
   await stopAll();
-  for (const digit of ["a", "1", "2", "3"]) {
+  for (const digit of ["a", "e", "1", "2", "3"]) {
     expect(tree(digit)).toBe("Produce(fsync() replicate(fsync()) replicate(fsync()))");
     expect(new Set(spansIn(digit).map(({ node }) => node)).size).toBe(3);
   }
   expect(tree("d")).toBe("CreateTopics:TOPIC_ALREADY_EXISTS()");
-  expect(new Set(spans.map(({ trace }) => trace?.[0]))).toEqual(new Set("a123cd"));
+  expect(new Set(spans.map(({ trace }) => trace?.[0]))).toEqual(new Set("a123cde"));
 });
 
 test("tracing: a collector that hangs and then dies does not affect clients", async () => {
