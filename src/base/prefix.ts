@@ -55,6 +55,11 @@ export const emptyPrefix: Prefix = {
   dirtyStart: -1,
 };
 
+/** The prefix of a new cluster whose offsets below `end` are only in the bucket. */
+export function restoredPrefix(end: number): Prefix {
+  return { ...emptyPrefix, end, isRemote: true, dirtyStart: 0 };
+}
+
 export function compareIds(a: ChunkId, b: ChunkId): number {
   return a.epoch - b.epoch || a.sequence - b.sequence;
 }

@@ -29,6 +29,7 @@ export interface RecoveryOptions {
   readonly set: readonly string[];
   /** Data directories to read in addition to `server.data_dir`. */
   readonly from: readonly string[];
+  readonly isDryRun: boolean;
   /** Called often, with a description of the current step. */
   onProgress(message: string): void;
   /** Nothing is written unless this resolves to true. */

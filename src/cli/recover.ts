@@ -31,6 +31,7 @@ export async function recover(
     configFile: flags.config ?? null,
     set: flags.set,
     from: flags.from,
+    isDryRun: flags.dryRun === true,
     onProgress(message) {
       if (performance.now() - printedAt < progressIntervalMs) return;
       printedAt = performance.now();

@@ -104,7 +104,7 @@ export function openDirectory(config: Config, libraryPath: string): Directory {
   if (existsSync(marker))
     throw new FatalError(
       ExitCode.format,
-      `a recovery was interrupted. Follow the steps in ${marker}.`,
+      `the recovery of ${config.server.data_dir} was interrupted. Run "pyralog recover" again to finish it.`,
     );
   const opened = Directory.open(libraryPath, config.server.data_dir, {
     segmentBytes: storage.segment_max_size,

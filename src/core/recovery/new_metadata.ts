@@ -76,7 +76,11 @@ export function newClusterImage(
         assert(slot !== undefined, "a remote log belongs to a partition");
         // The local range is uploaded again as recovered. Group offsets are already clamped.
         const log = inheritRemoteLog(record.change, old.restoreCount + 1, 0);
-        const chunks = log.chunks.slice(0, chunkIndexAt(log.chunks, old.localStartOf(slot)));
+        const prefix = logs.get(slot)?.prefix;
+        const chunks = log.chunks.slice(
+          0,
+          chunkIndexAt(log.chunks, prefix?.isRemote ? prefix.end : 0),
+        );
         return { ...record, change: { ...record.change, ...log, chunks } };
       }
       case "out-of-sync":

@@ -3,7 +3,13 @@
 
 import type { PartitionName } from "../../base/commands.ts";
 import { type Slot, slot as slotOf } from "../../base/ids.ts";
-import { compareIds, totalBytes } from "../../base/prefix.ts";
+import {
+  type Chunk,
+  compareIds,
+  type Prefix,
+  restoredPrefix,
+  totalBytes,
+} from "../../base/prefix.ts";
 import type { PartitionReport } from "../../base/recovery_report.ts";
 import type { ClusterImage, Topic } from "../../core/metadata/metadata.ts";
 import {
@@ -12,6 +18,7 @@ import {
   LogRebuilder,
   type RecoveredLog,
 } from "../../core/recovery/recovery.ts";
+import { ExitCode, FatalError } from "../lifecycle/exit.ts";
 import type { OfflineDirectory } from "./offline_directory.ts";
 import type { SurvivingChunk, Survivors } from "./survivors.ts";
 
@@ -42,8 +49,9 @@ export class CopyPass {
     this.#onProgress = onProgress;
   }
 
-  /** Partitions need the transaction outcomes, and group offsets need the ends of the partitions. */
-  async run(): Promise<this> {
+  /** `plan` is the pass that the operator confirmed. */
+  async run(plan?: CopyPass): Promise<this> {
+    // Partitions need the transaction outcomes, and group offsets need the ends of the partitions.
     const rank = ({ name }: Topic): number =>
       Number(name === offsetsTopic) - Number(name === transactionsTopic);
     for (const topic of [...this.#image.topics()].sort((a, b) => rank(a) - rank(b)))
@@ -51,7 +59,7 @@ export class CopyPass {
         const name = { topic: topic.id, partition: this.#image.slotPartition(slot) };
         this.#reportProgress();
         if (topic.name === transactionsTopic) await this.#readTransactions(slot, name);
-        else await this.#copy(topic, slot, name);
+        else await this.#copy(topic, slot, name, plan);
       }
     return this;
   }
@@ -81,18 +89,55 @@ export class CopyPass {
     this.logs.set(slot, { logStart: 0, intoBatch: 0, prefix: null, end: 0 });
   }
 
-  async #copy(topic: Topic, slot: Slot, name: PartitionName): Promise<void> {
+  /** Prefers the survivors to the bucket, whose objects may have been deleted since a backup. */
+  async #choosePrefix(
+    topic: Topic,
+    slot: Slot,
+    name: PartitionName,
+    files: readonly SurvivingChunk[],
+  ): Promise<Prefix | null> {
     const image = this.#image;
-    const { logStart, intoBatch, prefix, targetStart } = image.partitionStateOf(slot);
-    const { chunks } = image.prefixOf(slot);
-    const files = this.#survivors.chunksOf(name);
-    const intact = chunks.flatMap(
-      (chunk) => files.find((file) => compareIds(file.name, chunk) === 0) ?? [],
-    );
+    const { prefix } = image.partitionStateOf(slot);
+    const { chunks, isRemote } = image.prefixOf(slot);
+    const hasChunks = filesOf(chunks, files).length === chunks.length;
+    const remoteEnd = image.remoteEndOf(slot);
+    // Group offsets must be read here to be clamped, so they cannot come from the bucket.
+    const canUseBucket =
+      image.settings.remote !== undefined &&
+      topic.name !== offsetsTopic &&
+      remoteEnd > image.localStartOf(slot);
     // The chunk of a remote prefix has no records.
-    const keepsPrefix = intact.length === chunks.length || prefix?.isRemote === true;
-    const keptPrefix = prefix && { ...prefix, chunks: chunks.slice(0, intact.length) };
-    const start = keepsPrefix ? image.tailStartOf(slot) : logStart - intoBatch;
+    const hasPrefix = hasChunks || isRemote;
+    if (canUseBucket && !(hasPrefix && (await this.#hasTailUpTo(slot, name, remoteEnd)))) {
+      this.warnings.push(
+        `${topic.name}/${name.partition} is incomplete on the survivors, so offsets below ${remoteEnd} will be read from the bucket.`,
+      );
+      return restoredPrefix(remoteEnd);
+    }
+    return hasPrefix ? prefix && { ...prefix, chunks: hasChunks ? chunks : [] } : null;
+  }
+
+  async #hasTailUpTo(slot: Slot, name: PartitionName, end: number): Promise<boolean> {
+    const start = this.#image.tailStartOf(slot);
+    const log = new LogRebuilder(this.#image.epochsOf(slot), start, this.#committed, this.#wall);
+    for await (const { bytes } of this.#survivors.batchesOf(name, start, [])) {
+      if (log.end >= end) break;
+      log.add(bytes);
+      if (log.report.lostOffsets > 0) return false;
+      log.take();
+      this.#reportProgress();
+    }
+    return log.end >= end;
+  }
+
+  async #copy(topic: Topic, slot: Slot, name: PartitionName, plan?: CopyPass): Promise<void> {
+    const image = this.#image;
+    const { logStart, intoBatch, targetStart } = image.partitionStateOf(slot);
+    const tailStart = image.tailStartOf(slot);
+    const files = this.#survivors.chunksOf(name);
+    const planned = plan?.logs.get(slot);
+    const prefix = planned ? planned.prefix : await this.#choosePrefix(topic, slot, name, files);
+    const start = Math.max(logStart - intoBatch, prefix?.end ?? 0);
     const log = new LogRebuilder(image.epochsOf(slot), start, this.#committed, this.#wall);
     const offsets = topic.name === offsetsTopic ? new GroupOffsets() : null;
     const flush = async (): Promise<void> => {
@@ -105,19 +150,24 @@ export class CopyPass {
       this.#reportProgress();
     };
 
-    if (keepsPrefix) {
-      this.#copyChunks(intact, log, offsets);
-      log.report.bytes += totalBytes(chunks);
-    } else
+    const chunks = prefix?.chunks ?? [];
+    const intact = filesOf(chunks, files);
+    if (intact.length < chunks.length)
+      throw new FatalError(
+        ExitCode.diskFailed,
+        `a chunk of ${topic.name}/${name.partition} has become unreadable. Check the disk and run the command again.`,
+      );
+    this.#copyChunks(intact, log, offsets);
+    log.report.bytes += totalBytes(chunks);
+    if (start < tailStart)
       this.warnings.push(
-        `${topic.name}/${name.partition} lacks ${chunks.length - intact.length} of ${chunks.length} chunks. It is rebuilt from older data, so keys below offset ${image.tailStartOf(slot)} may be missing, outdated or no longer deleted.`,
+        `${topic.name}/${name.partition} lacks some of its chunks. It is rebuilt from older data, so keys below offset ${tailStart} may be missing, outdated or no longer deleted.`,
       );
     // In the compacted range, a missing offset does not mean that a record was lost.
-    const tailStart = image.tailStartOf(slot);
     for await (const { bytes, base, isCompacted } of this.#survivors.batchesOf(
       name,
       start,
-      keepsPrefix ? [] : files,
+      start < tailStart ? files : [],
     )) {
       log.skip(Math.min(base, tailStart));
       if (isCompacted) log.addCompacted(bytes);
@@ -142,7 +192,7 @@ export class CopyPass {
     this.logs.set(slot, {
       logStart,
       intoBatch,
-      prefix: keepsPrefix ? keptPrefix : null,
+      prefix,
       end: log.end,
     });
   }
@@ -172,4 +222,8 @@ export class CopyPass {
       );
     }
   }
+}
+
+function filesOf(chunks: readonly Chunk[], files: readonly SurvivingChunk[]): SurvivingChunk[] {
+  return chunks.flatMap((chunk) => files.find(({ name }) => compareIds(name, chunk) === 0) ?? []);
 }

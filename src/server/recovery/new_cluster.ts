@@ -1,18 +1,7 @@
 // Creates the data directory of a new single-node cluster from the metadata of a lost one.
-//
-// The new directory is built in a subdirectory of `server.data_dir`, which is often a mount point and
-// cannot be renamed. Until the final renames, an interruption leaves the old contents as they were.
+// It is built in a subdirectory, so an interruption leaves the old contents as they were.
 
-import {
-  closeSync,
-  existsSync,
-  fsyncSync,
-  mkdirSync,
-  openSync,
-  renameSync,
-  rmSync,
-  writeFileSync,
-} from "node:fs";
+import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { memberId, nodeId, noTopicId, partitionIndex, type Slot } from "../../base/ids.ts";
 import type { ClusterImage } from "../../core/metadata/metadata.ts";
@@ -23,22 +12,17 @@ import {
 } from "../../core/recovery/recovery.ts";
 import type { Config } from "../config/config.ts";
 import { ExitCode, FatalError } from "../lifecycle/exit.ts";
-import { interruptedRecoveryFile } from "../startup.ts";
-import { isDataDirectory, OfflineDirectory } from "./offline_directory.ts";
+import { install, type Installed, stagingName } from "./install.ts";
+import { OfflineDirectory } from "./offline_directory.ts";
 
-const directoryEntries = ["identity", "boot", "LOCK", "reserve", "log", "chunks", "meta"];
-
-/**
- * `fill` writes the partitions' data and describes every partition of `old`. Returns the new cluster
- * ID, and where the previous contents of `server.data_dir` now are, if it had any.
- */
+/** `fill` writes the partitions' data and describes every partition of `old`. */
 export async function createCluster(
   config: Config,
   old: ClusterImage,
   fill: (target: OfflineDirectory) => Promise<ReadonlyMap<Slot, RecoveredLog>>,
-): Promise<{ readonly clusterId: string; readonly previous: string | null }> {
+): Promise<Installed> {
   const { data_dir: dataDir, node_id } = config.server;
-  const staging = join(dataDir, "recovering");
+  const staging = join(dataDir, stagingName);
   rmSync(staging, { recursive: true, force: true });
   const target = new OfflineDirectory(config, staging);
   const { clusterId, diskId } = target.opened;
@@ -58,37 +42,5 @@ export async function createCluster(
       ExitCode.diskFailed,
       `${staging} could not be synced. Check the disk and run the command again.`,
     );
-  const previous = isDataDirectory(dataDir) ? join(dataDir, `before-recovery-${Date.now()}`) : null;
-  install(dataDir, staging, previous);
-  return { clusterId, previous };
-}
-
-function install(dataDir: string, staging: string, previous: string | null): void {
-  const marker = join(dataDir, interruptedRecoveryFile);
-  const steps = `For each entry that is still in ${staging}:
-1. If ${dataDir} has an entry of that name, move it to ${previous ?? "another directory"}.
-2. Move the entry to ${dataDir}.
-Then delete this file and start the node.
-`;
-  writeFileSync(marker, steps, { flush: true });
-  syncDirectory(dataDir);
-  if (previous !== null) moveEntries(dataDir, previous);
-  moveEntries(staging, dataDir);
-  rmSync(staging, { recursive: true });
-  rmSync(marker);
-  syncDirectory(dataDir);
-}
-
-function moveEntries(from: string, to: string): void {
-  mkdirSync(to, { recursive: true, mode: 0o750 });
-  for (const name of directoryEntries)
-    if (existsSync(join(from, name))) renameSync(join(from, name), join(to, name));
-  syncDirectory(to);
-  syncDirectory(from);
-}
-
-function syncDirectory(path: string): void {
-  const directory = openSync(path, "r");
-  fsyncSync(directory);
-  closeSync(directory);
+  return install(dataDir, clusterId);
 }

@@ -13,6 +13,7 @@ import type { StoredMetadata } from "../../core/recovery/recovery.ts";
 import { type Config, loadConfig } from "../config/config.ts";
 import { ExitCode, FatalError } from "../lifecycle/exit.ts";
 import { CopyPass } from "./copy_pass.ts";
+import { finishInstall, isInstallInterrupted } from "./install.ts";
 import { createCluster } from "./new_cluster.ts";
 import { isDataDirectory, OfflineDirectory } from "./offline_directory.ts";
 import { Survivors } from "./survivors.ts";
@@ -30,6 +31,13 @@ export async function recover(options: RecoveryOptions): Promise<RecoveryResult>
     readFile,
     warn: () => {},
   });
+  const dataDir = config.server.data_dir;
+  if (isInstallInterrupted(dataDir)) {
+    const message = `the recovery of ${dataDir} was interrupted. Run the command without --dry-run to finish it.`;
+    if (options.isDryRun) return { kind: "failed", message };
+    onProgress("finishing the recovery that was confirmed earlier");
+    return { kind: "recovered", ...finishInstall(dataDir) };
+  }
   const directories: OfflineDirectory[] = [];
   const closeAll = (): void => {
     for (const directory of directories.splice(0)) directory.close();
@@ -45,8 +53,8 @@ export async function recover(options: RecoveryOptions): Promise<RecoveryResult>
     if (!(await options.confirm(reportOf(metadata, directories, plan))))
       return { kind: "canceled" };
     const created = await createCluster(config, metadata.image, async (target) => {
-      requireSpace(config.server.data_dir, plan);
-      const { logs } = await new CopyPass(metadata.image, survivors, target, onProgress).run();
+      requireSpace(dataDir, plan);
+      const { logs } = await new CopyPass(metadata.image, survivors, target, onProgress).run(plan);
       closeAll();
       return logs;
     });
@@ -110,6 +118,13 @@ function reportOf(
   if (isTruncated)
     warnings.push(
       `The metadata log is corrupt after index ${image.index}. Topics created after that are lost.`,
+    );
+  if (
+    image.settings.remote === undefined &&
+    plan.logs.keys().some((slot) => image.remoteLogOf(slot).chunks.length > 0)
+  )
+    warnings.push(
+      "The cluster has records in a bucket, but storage.remote.url is not set. Set it to recover the uploaded records that the survivors lack.",
     );
   for (const topic of image.topics())
     if (!topic.internal && topic.minInsyncReplicas(1) > 1)

@@ -6,7 +6,7 @@
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import { elementAt } from "../../../base/arrays.ts";
 import { leaderEpoch, type NodeId, offset, partitionIndex, type Slot } from "../../../base/ids.ts";
-import { emptyPrefix } from "../../../base/prefix.ts";
+import { restoredPrefix } from "../../../base/prefix.ts";
 import type { Random } from "../../../base/random.ts";
 import { inheritRemoteLog, remoteChangesOf } from "../../../base/remote_log.ts";
 import { ConfigResource } from "../configs/configs.ts";
@@ -202,7 +202,7 @@ function restoredState(
     logStart,
     intoBatch: 0,
     isTransactional: source.isTransactional(slot),
-    prefix: end > logStart ? { ...emptyPrefix, end, isRemote: true, dirtyStart: 0 } : null,
+    prefix: end > logStart ? restoredPrefix(end) : null,
     placement,
     desired: placement,
     target: epoch,
