@@ -6,6 +6,7 @@ import type { Effects } from "../../src/base/node_contract.ts";
 import { DataNode } from "../../src/core/node/node.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
+import { fetchRequest } from "./data_requests.ts";
 
 const tickMs = 10;
 
@@ -43,19 +44,7 @@ function remove(node: ScriptedNode): void {
 function expectKept(node: ScriptedNode): void {
   const id = node.node.broker.image.topicByName("kept")?.id ?? "";
   expect(node.store.keys.toSorted()).toEqual([0, 1, 2].map((partition) => `${id}/${partition}`));
-  const partition = { partition: 0, fetchOffset: 0, partitionMaxBytes: 1000, logStartOffset: -1 };
-  const fetched = node.request<FetchResponse>("Fetch", 11, {
-    replicaId: -1,
-    maxWaitMs: 0,
-    minBytes: 0,
-    maxBytes: 1000,
-    isolationLevel: 0,
-    sessionId: 0,
-    sessionEpoch: -1,
-    topics: [{ topic: "kept", partitions: [{ ...partition, currentLeaderEpoch: -1 }] }],
-    forgottenTopicsData: [],
-    rackId: "",
-  });
+  const fetched = node.request<FetchResponse>("Fetch", 11, fetchRequest(0, { name: "kept" }));
   expect(fetched?.responses[0]?.partitions[0]?.records?.byteLength).toBeGreaterThan(0);
 }
 

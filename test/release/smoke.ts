@@ -83,7 +83,7 @@ async function smoke(target: Target): Promise<string> {
     const command = runner(target.name, executable);
     if (command === null) return "format is correct; cannot run on this machine";
     const versionText = await output([...command, "version"]);
-    if (versionText !== `unexpected version: "${versionText}"`)
+    if (versionText !== `pyralog ${version}\n`)
       throw new Error(`unexpected version: "${versionText}"`);
     await roundTrip(command, folder);
     return "produced, restarted and consumed";
