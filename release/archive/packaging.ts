@@ -43,7 +43,11 @@ const documents = [
   ...["LICENSE", "CHANGELOG.md", "SECURITY.md", "docs/kafka_compatibility.md"],
   ...["docs/consumer_groups.md", "docs/transactions.md", "docs/console.md", "docs/console"],
   ...["docs/operating", "docs/http.md", "docs/http_api.png", "docs/rpc.md", "proto/pyralog"],
+  "docs/schema_registry.md",
 ];
+
+/** A link to source code or an ADR. The archive has neither, so it keeps only the link's text. */
+const sourceLink = /\[([^\]]*)\]\((?:\.\.\/)*(?:src|test|adr|proto\/records)\/[^)]*\)/g;
 
 /** The README without links to files that the archive omits. */
 function readme(): string {
@@ -82,6 +86,8 @@ export async function addSupportFiles(folder: string, notice: string, date: Date
     if (!existsSync(join(root, path))) throw new Error(`${path} is missing`);
     cpSync(join(root, path), join(folder, path), { recursive: true });
   }
+  for (const path of new Bun.Glob("docs/**/*.md").scanSync(folder))
+    write(path, readFileSync(join(folder, path), "utf8").replace(sourceLink, "$1"));
   write("README.md", readme());
   write("NOTICE", notice);
   write("etc/node.toml", nodeConfiguration());

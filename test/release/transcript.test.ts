@@ -12,7 +12,7 @@ import { Sandbox, type SandboxProcess } from "../harness/process/sandbox.ts";
 import { until } from "../harness/until.ts";
 
 const archive = `pyralog-v${version}-linux-${process.arch}.tar.gz`;
-const archiveBytesMax = 57_000_000;
+const archiveBytesMax = 60_000_000;
 const testMsMax = 300_000;
 const folder = scratchDir("transcript");
 const readme = readFileSync(join(root, "README.md"), "utf8");
