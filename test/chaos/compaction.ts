@@ -38,8 +38,6 @@ const codecs = ["none", "zstd", "gzip"] as const;
 /** Throws if a check fails, and otherwise returns a summary. */
 export async function runCompactionScenario(options: Options): Promise<string> {
   const node = {
-    // A rebalance would move replicas away from the node that is being checked.
-    "kafka.pyralog_auto_rebalance_enable": false,
     "kafka.log_retention_check_interval_ms": 1000,
     "kafka.log_cleaner_backoff_ms": 200,
     // The map holds about half of a partition's keys, so passes also end early.

@@ -70,7 +70,10 @@ export async function runRemoteStorageScenario(
   };
   async function withCluster<T>(use: (scenario: Scenario) => Promise<T>): Promise<T> {
     // Striping needs more nodes than replicas.
-    const cluster = await Cluster.start(options.strategy === "per_partition" ? 3 : 4, { node });
+    const cluster = await Cluster.start(options.strategy === "per_partition" ? 3 : 4, {
+      node,
+      canRebalance: true,
+    });
     try {
       const bootstrap = [...cluster.servers.values()].map(({ address }) => address);
       await using client = new Client({ bootstrap, retryMs: deadlineMs });

@@ -21,7 +21,7 @@ export class Operator implements AsyncDisposable {
 
   static async start(nodes: number, settings: ClusterOptions["node"]): Promise<Operator> {
     const node = { "server.http_addr": "127.0.0.1:0", ...settings };
-    return new Operator(await Cluster.start(nodes, { node }));
+    return new Operator(await Cluster.start(nodes, { node, canRebalance: true }));
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

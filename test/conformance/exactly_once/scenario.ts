@@ -112,7 +112,9 @@ export async function runExactlyOnce(
     "kafka.offsets_topic_num_partitions": 1,
     "kafka.transaction_state_log_num_partitions": 1,
   };
-  const cluster = cleanup.adopt(await Cluster.start(nodes, { node }), (each) => each.dispose());
+  const cluster = cleanup.adopt(await Cluster.start(nodes, { node, canRebalance: true }), (each) =>
+    each.dispose(),
+  );
   const bootstrap = [...cluster.servers.values()].map(({ address }) => address);
   const client = cleanup.adopt(new Client({ bootstrap, retryMs: progressTimeoutMs }), (each) =>
     each.close(),

@@ -13,6 +13,11 @@ export interface ClusterOptions {
   readonly settingsOf?: (id: number) => ClusterOptions["node"];
   /** Puts each node in its own rack: "r1", "r2" and so on. */
   readonly hasRacks?: boolean;
+  /**
+   * Keeps the automatic rebalance that follows a node's start by 30 s. By default it is postponed for
+   * a day, so that the placement a test sees does not depend on the speed of the machine.
+   */
+  readonly canRebalance?: boolean;
   /** Hosts that the listeners bind to, with brackets for IPv6. Default: 127.0.0.1. */
   readonly kafkaHost?: string;
   readonly peerHost?: string;
@@ -111,6 +116,9 @@ export class Cluster {
       "raft.heartbeat_interval_ms": 500,
       "raft.election_timeout_ms": 2000,
       ...(this.#options.hasRacks === true && { "kafka.broker_rack": `r${id}` }),
+      ...(this.#options.canRebalance !== true && {
+        "kafka.pyralog_auto_rebalance_delay_ms": 86_400_000,
+      }),
       ...this.#options.node,
       ...this.#options.settingsOf?.(id),
     };
