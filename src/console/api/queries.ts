@@ -2,6 +2,7 @@
 
 import { QueryCache, QueryClient, useQuery } from "@tanstack/preact-query";
 import { useRef } from "preact/hooks";
+import { httpTopicPageMax } from "../../base/limits.ts";
 import {
   ApiError,
   hasStatus,
@@ -73,6 +74,11 @@ export function useList<R extends string>(
   intervalMs = 10_000,
 ): Query<ItemOf<R>[]> {
   return usePolled([route, input, "all"], (signal) => requestAll(route, input, signal), intervalMs);
+}
+
+/** All topics, including internal ones. */
+export function useTopics(): Query<ItemOf<"GET /v1/topics">[]> {
+  return useList("GET /v1/topics", { query: { internal: true, limit: httpTopicPageMax } }, 30_000);
 }
 
 export interface Sample<T> {

@@ -1,7 +1,7 @@
 // Jumps to a page, topic, group or subject by name.
 
 import { useState } from "preact/hooks";
-import { useApi, useList } from "../api/queries.ts";
+import { useApi, useList, useTopics } from "../api/queries.ts";
 import { contains } from "../ui/format.ts";
 import { Dialog, SearchBox } from "../ui/forms.tsx";
 import { href } from "../ui/location.ts";
@@ -23,7 +23,7 @@ export function Palette(props: {
   onClose: () => void;
 }) {
   const [search, setSearch] = useState("");
-  const topics = useList("GET /v1/topics", { query: { internal: true } }, 0).data ?? [];
+  const topics = useTopics().data ?? [];
   const groups = useList("GET /v1/groups", {}, 0).data ?? [];
   const subjects = useApi("GET /registry/subjects", {}, 0).data ?? [];
   const entry = (kind: string, label: string) => ({ kind, label, url: href(`${kind}s`, label) });

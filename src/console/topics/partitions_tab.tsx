@@ -27,7 +27,13 @@ function TrimForm({ topic, row }: { readonly topic: string; readonly row: Partit
   return (
     <Form verb="Delete records" isDestructive onSubmit={trim}>
       <Field label="Delete all records before offset" hint="This cannot be undone.">
-        <input name="before" type="number" required min={row.startOffset} max={row.endOffset} />
+        <input
+          name="before"
+          type="number"
+          required
+          min={row.startOffset ?? 0}
+          max={row.endOffset ?? undefined}
+        />
       </Field>
     </Form>
   );
@@ -81,7 +87,7 @@ export function PartitionsTab({ topic, partitionCount, partitions }: PartitionsP
                 title: "Leader",
                 width: 100,
                 cell: ({ leader }) =>
-                  leader === null ? <Badge tone="bad">none</Badge> : `Node ${leader}`,
+                  leader === null ? <Badge tone="bad">offline</Badge> : `Node ${leader}`,
               },
               { title: "Replicas", narrowWidth: 280, cell: replicas },
               column.optional(column.number("Leader epoch", (row) => row.leaderEpoch)),

@@ -86,8 +86,9 @@ export function TopicPage({ topic, tab = "records" }: { topic: string; tab?: str
       </Action>
     </>
   );
-  const offsetCount =
-    partitions.data && sum(partitions.data.items, (each) => each.endOffset - each.startOffset);
+  const offsetCount = partitions.data?.items.every(({ endOffset }) => endOffset !== null)
+    ? sum(partitions.data.items, (each) => (each.endOffset ?? 0) - (each.startOffset ?? 0))
+    : null;
   return (
     <Page key={topic} title={topic} parent={parent} actions={actions}>
       <Stats

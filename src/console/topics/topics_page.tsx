@@ -3,7 +3,7 @@
 import { Plus } from "lucide-preact";
 import { useLocation } from "preact-iso/router";
 import { useMemo, useState } from "preact/hooks";
-import { useList } from "../api/queries.ts";
+import { useTopics } from "../api/queries.ts";
 import { request } from "../api/request.ts";
 import { bytes, contains, plural, sum } from "../ui/format.ts";
 import {
@@ -91,7 +91,7 @@ function Size({ topic, tier }: { readonly topic: string; readonly tier: "local" 
 
 export function TopicsPage() {
   const [{ q, internal }, update] = useParams({ q: "", internal: "false" });
-  const topics = useList("GET /v1/topics", { query: { internal: true } });
+  const topics = useTopics();
   const rows = useMemo(
     () =>
       (topics.data ?? []).filter(

@@ -60,11 +60,12 @@ export async function startOf(
       topic,
       from === "earliest" ? earliest : latest,
       isolation,
+      partitions,
     );
     return (partition) => found[partition] ?? 0;
   }
   if (/^-\d{1,9}$/.test(from)) {
-    const ends = await offsetRanges(session, topic, isolation);
+    const ends = await offsetRanges(session, topic, isolation, partitions);
     return (partition) => {
       const { start = 0, end = 0 } = ends[partition] ?? {};
       return Math.max(start, end + Number(from));
@@ -73,8 +74,8 @@ export async function startOf(
   if (from.startsWith("time:")) {
     const ms = timeOf(from.slice("time:".length), "from");
     const [found, ends] = await Promise.all([
-      offsetsAt(session, topic, ms, isolation),
-      offsetsAt(session, topic, latest, isolation),
+      offsetsAt(session, topic, ms, isolation, partitions),
+      offsetsAt(session, topic, latest, isolation, partitions),
     ]);
     return (partition) => {
       const first = found[partition] ?? -1;
@@ -104,27 +105,33 @@ export async function startOf(
   return (partition) => explicit.get(partition) ?? 0;
 }
 
-/** Returns the log start offset and the high watermark, or last stable offset, of every partition. */
+/** Returns the log start offset and the high watermark, or last stable offset, like `offsetsAt`. */
 export async function offsetRanges(
   session: Session,
   topic: Topic,
   isolation?: Isolation,
+  selected?: readonly number[],
 ): Promise<readonly { readonly start: number; readonly end: number }[]> {
   const [starts, ends] = await Promise.all([
-    offsetsAt(session, topic, earliest),
-    offsetsAt(session, topic, latest, isolation),
+    offsetsAt(session, topic, earliest, "read_uncommitted", selected),
+    offsetsAt(session, topic, latest, isolation, selected),
   ]);
   return starts.map((start, i) => ({ start, end: ends[i] ?? start }));
 }
 
-/** Returns, by partition, the first offset at or after a timestamp, or -1 if there is none. */
+/**
+ * Returns, by partition, the first offset at or after a timestamp, or -1 if there is none.
+ * Fails if a selected partition is unavailable. The other partitions have no entry.
+ */
 export async function offsetsAt(
   session: Session,
   topic: Topic,
   timestamp: number,
   isolation: Isolation = "read_uncommitted",
+  selected: readonly number[] = [...topic.slots.keys()],
 ): Promise<readonly number[]> {
-  const partitions = Array.from(topic.slots, (_, i) => ({
+  if (selected.length === 0) return [];
+  const partitions = selected.map((i) => ({
     partitionIndex: partitionIndex(i),
     currentLeaderEpoch: none,
     timestamp,
@@ -135,7 +142,8 @@ export async function offsetsAt(
     timeoutMs: listOffsetsTimeoutMs,
     topics: [{ name: topic.name, partitions }],
   });
-  const offsets = partitions.map(() => -1);
+  const offsets: number[] = [];
+  for (const index of selected) offsets[index] = -1;
   for (const { errorCode, offset, partitionIndex: index } of partitionsIn(topics)) {
     if (errorCode !== ErrorCode.NONE)
       throw problemOf(errorCode, `partition ${index} of "${topic.name}" is unavailable`);

@@ -247,7 +247,7 @@ export function consumeRoutes(gateway: Gateway) {
       async ({ session, params, query }) => {
         const topic = session.topic(params.topic);
         const partitions = partitionsOf(topic, query.partition);
-        const offsets = await offsetRanges(session, topic);
+        const offsets = await offsetRanges(session, topic, "read_uncommitted", partitions);
         const ranges = partitions.map(
           (index) => `${index}:${offsets[index]?.start}-${offsets[index]?.end}`,
         );

@@ -3,7 +3,7 @@
 import { type Static, Type } from "@sinclair/typebox";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, noTopicId, offset, nodeId } from "../../../base/ids.ts";
-import { stringBytesMax, partitionsPerCommandMax } from "../../../base/limits.ts";
+import { httpTopicPageMax, stringBytesMax, partitionsPerCommandMax } from "../../../base/limits.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import { combineStorage } from "../../../wire/topic_storage.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
@@ -81,8 +81,8 @@ const partitionDescription = Type.Object({
   leaderEpoch: Type.Integer(),
   replicas: Type.Array(nodeSchema),
   inSync: Type.Array(nodeSchema),
-  startOffset: offsetSchema,
-  endOffset: offsetSchema,
+  startOffset: nullable(offsetSchema),
+  endOffset: nullable(offsetSchema),
 });
 const topicStorage = Type.Object({
   nodes: Type.Array(
@@ -138,7 +138,7 @@ const topicResponse = responseSchema(topicDescription, "The topic.");
 const configResponse = responseSchema(configEntry, "The config.");
 const partitionsResponse = responseSchema(
   Type.Object({ items: Type.Array(partitionDescription) }),
-  "All partitions.",
+  "All partitions. The offsets of a partition without a leader are null.",
 );
 const updateProblems = problems(...bodyErrors, 404, 504);
 
@@ -250,18 +250,18 @@ async function createTopic(session: Session, topic: Static<typeof newTopic>, val
 
 async function describePartitions(session: Session, name: string) {
   const topic = session.topic(name);
-  const [metadata, offsets] = await Promise.all([
-    fetchMetadata(session, name),
-    offsetRanges(session, topic),
-  ]);
+  const metadata = await fetchMetadata(session, name);
+  const online = metadata.partitions.filter(({ leaderId }) => leaderId !== none);
+  const indexes = online.map(({ partitionIndex }) => partitionIndex);
+  const offsets = await offsetRanges(session, topic, "read_uncommitted", indexes);
   const items = metadata.partitions.map((partition) => ({
     partition: partition.partitionIndex,
     leader: partition.leaderId === none ? null : partition.leaderId,
     leaderEpoch: partition.leaderEpoch,
     replicas: [...partition.replicaNodes],
     inSync: [...partition.isrNodes],
-    startOffset: offsets[partition.partitionIndex]?.start ?? 0,
-    endOffset: offsets[partition.partitionIndex]?.end ?? 0,
+    startOffset: offsets[partition.partitionIndex]?.start ?? null,
+    endOffset: offsets[partition.partitionIndex]?.end ?? null,
   }));
   return { items };
 }
@@ -311,6 +311,7 @@ export function topicRoutes(gateway: Gateway) {
         detail: { summary: "List topics" },
         query: strictObject({
           ...pageQuery.properties,
+          limit: { ...pageQuery.properties.limit, maximum: httpTopicPageMax },
           internal: Type.Optional(Type.Boolean({ description: "Include internal topics." })),
         }),
         response: {
