@@ -5,6 +5,7 @@ import { QueryClientProvider } from "@tanstack/preact-query";
 import { render } from "preact";
 import { LocationProvider, Route, Router, useLocation } from "preact-iso/router";
 import { useEffect, useErrorBoundary } from "preact/hooks";
+import { restoreCredentials } from "./api/credentials.ts";
 import { queryClient, useApi } from "./api/queries.ts";
 import { hasStatus } from "./api/request.ts";
 import { NodesPage } from "./cluster/nodes_page.tsx";
@@ -76,6 +77,7 @@ function Console() {
   );
 }
 
+restoreCredentials();
 applyTheme();
 render(
   <QueryClientProvider client={queryClient}>

@@ -32,16 +32,17 @@ export class ConsolePage {
   }
 
   static async open(browser: Browser, base: string, path = "/"): Promise<ConsolePage> {
-    const page = await browser.newPage({
+    const context = await browser.newContext({
       viewport: { width: 1366, height: 860 },
       reducedMotion: "reduce",
     });
+    const page = await context.newPage();
     const opened = new ConsolePage(page, base);
     await page.goto(base + path);
     return opened;
   }
 
-  /** Navigates without a reload, which would log the user out. */
+  /** Navigates without a reload. */
   async go(path: string): Promise<void> {
     await this.page.evaluate((url) => {
       history.pushState(null, "", url);

@@ -3,15 +3,17 @@
 import { afterAll, afterEach, beforeAll, expect, test } from "bun:test";
 import type { Browser } from "playwright-core";
 import { Client } from "../../src/client/client.ts";
+import { startIssuer } from "../harness/servers/oidc_issuer.ts";
 import { admin } from "../harness/servers/secured.ts";
 import { until } from "../harness/until.ts";
-import { get, send } from "../http/http.ts";
+import { get, jsonType, send } from "../http/http.ts";
 import { ConsolePage, launch } from "./browser.ts";
 import { startDemo } from "./demo.ts";
 import { startSecured } from "./secured.ts";
 
 let browser: Browser;
 let node: Awaited<ReturnType<typeof startSecured>>;
+let issuer: Awaited<ReturnType<typeof startIssuer>>;
 let ui: ConsolePage;
 
 const markup = '<img src=x onerror="document.title=1">';
@@ -23,13 +25,15 @@ const avro = (...extra: object[]) =>
   });
 
 beforeAll(async () => {
-  [browser, node] = await Promise.all([launch(), startSecured()]);
+  issuer = await startIssuer();
+  const settings = { ...issuer.settings, "security.authentication": "SCRAM-SHA-256,OAUTHBEARER" };
+  [browser, node] = await Promise.all([launch(), startSecured(settings)]);
   ui = await ConsolePage.open(browser, node.base);
 }, 600_000);
 
 afterEach(() => expect(ui.errors.splice(0)).toEqual([]));
 
-afterAll(() => Promise.all([browser.close(), node.server.dispose()]));
+afterAll(() => Promise.all([browser.close(), node.server.dispose(), issuer.stop()]));
 
 test("console: log in, create a topic and configure it", async () => {
   await ui.logIn({ ...admin, password: "wrong" });
@@ -68,7 +72,6 @@ test("console: produce Avro, find it by a 64-bit field, and export it", async ()
   await ui.go("/topics/orders");
   await ui.click("Produce");
   await ui.submit({
-    "Value format": "subject:orders-value",
     Value: '{"id":9007199254740993,"note":"needle"}',
   });
   const stored = await node.call(
@@ -82,7 +85,6 @@ test("console: produce Avro, find it by a 64-bit field, and export it", async ()
   await ui.page.keyboard.press("Enter");
   await ui.see("1 record · 1,000 scanned");
   await ui.page.reload();
-  await ui.logIn(admin);
   await ui.see("1 record · 1,000 scanned");
   await ui.see('{"id":9007199254740993,"note":"needle"}');
   const [file] = await Promise.all([ui.page.waitForEvent("download"), ui.click("Export NDJSON")]);
@@ -142,6 +144,13 @@ test("console: a group shows its members, and is reset to the previewed offsets"
   expect((await node.call("GET", `/v1${path}/lag`)).lag).toBe(0);
   await ui.submit();
   expect((await node.call("GET", `/v1${path}/lag`)).lag).toBe(40);
+  await ui.click("Reset offsets");
+  await ui.fill({ "Reset to": "time", "Local time": "2100-01-01T00:00" });
+  await ui.see(/Skips|No change/);
+  await ui.fill({ "Local time": "2020-01-01T00:00" });
+  await ui.see("Replays");
+  await ui.submit();
+  expect((await node.call("GET", `/v1${path}/lag`)).lag).toBe(1000);
 });
 
 test("console: abort a transaction, import a file, and delete a topic after typing its name", async () => {
@@ -193,8 +202,97 @@ test("console: a restricted user sees only what the ACLs allow", async () => {
     await ui.see(text);
   }
   await ui.click("Produce");
+  await ui.fill({ Value: '{"id":1,"note":""}' });
   await ui.click("Produce");
   await ui.see("Write", ui.page.getByRole("alert"));
+});
+
+test("console: tabs share a login and a logout, and a token logs in", async () => {
+  await ui.page.keyboard.press("Escape");
+  const tab = await ui.page.context().newPage();
+  await tab.goto(`${node.base}/console/groups`, { timeout: 60_000 });
+  await tab.getByText("Log out alice").click({ timeout: 60_000 });
+  await ui.click("Use an access token");
+  await tab.close();
+  expect(await ui.page.evaluate(() => sessionStorage.length)).toBe(0);
+  await ui.page.locator("textarea").fill(await issuer.token({ aud: "other" }));
+  await ui.click("Log in");
+  await ui.page.getByRole("alert").waitFor();
+  await ui.page.locator("textarea").fill(`Bearer ${await issuer.token()}\n`);
+  await ui.click("Log in");
+  await ui.see("Log out admin");
+});
+
+test("console: importing an export of Avro records restores their bytes", async () => {
+  await ui.go("/topics/orders?filter=needle");
+  await ui.see("1 record · 1,000 scanned");
+  const [file] = await Promise.all([ui.page.waitForEvent("download"), ui.click("Export NDJSON")]);
+  await ui.click("Produce");
+  await ui.fill({ Source: "file" });
+  await ui.scope.locator("[type=file]").setInputFiles(await file.path());
+  await ui.submit();
+  const read = (offset: number) =>
+    node.call("GET", `/v1/topics/orders/partitions/0/records/${offset}?valueFormat=base64`);
+  expect((await read(1000)).valueBase64).toBe((await read(0)).valueBase64);
+});
+
+test("console: trim, add partitions and set a compatibility level", async () => {
+  await ui.go("/topics/secret/partitions");
+  await ui.click("Trim");
+  await ui.submit({ "Delete all records before offset": "3" });
+  await ui.click("Add partitions");
+  await ui.submit({ "New total": "10" });
+  const { items } = await node.call("GET", "/v1/topics/secret/partitions");
+  expect([items.length, items[0].startOffset]).toEqual([10, 3]);
+  await ui.go("/schemas/orders-value");
+  await ui.see("BACKWARD");
+  await ui.click("Compatibility");
+  await ui.submit({ Level: "FULL" });
+  await ui.see("FULL", ui.page.locator(".stats"));
+});
+
+test("console: a filtered tail reports its lag, and catches up without skipping", async () => {
+  const [produced, shown] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  await ui.page.route(/records\?/, (route) => shown.promise.then(() => route.continue()));
+  // The second request for the end offsets is the first one of the tail.
+  const tailing = Promise.withResolvers<void>();
+  let requestCount = 0;
+  await ui.page.route(/offsets\?from=latest/, async (route) => {
+    if ((requestCount += 1) === 2) {
+      tailing.resolve();
+      await produced.promise;
+    }
+    await route.continue();
+  });
+  await ui.go("/topics/secret?from=live&filter=needle");
+  await tailing.promise;
+  const records = Array.from({ length: 5000 }, (_, i) => ({ value: i % 1000 ? "hay" : "needle" }));
+  await node.call("POST", "/v1/topics/secret/records?partition=1", { records });
+  produced.resolve();
+  await ui.see("5,000 records behind");
+  shown.resolve();
+  await ui.see("5 records · 5,000 scanned · 5,000 arrived");
+  await ui.see(/^Live$/);
+  await ui.page.unrouteAll({ behavior: "ignoreErrors" });
+});
+
+test("console: delete a group, a subject, a quota, an ACL and a user", async () => {
+  for (const [path, before, after] of [
+    [`/groups/${encodeURIComponent(`a/b?${markup}`)}`, "Total lag", "No groups found"],
+    ["/schemas/orders-value", "Compare with", "No subjects found"],
+    ["/security/quotas", "1 MiB", "No quotas"],
+    ["/security/acls", "User:alice", "No ACLs found"],
+  ] as const) {
+    await ui.go(path);
+    await ui.see(before);
+    await ui.click("Delete");
+    await ui.submit();
+    await ui.see(after);
+  }
+  await ui.go("/security");
+  await ui.click("Delete", ui.page.getByRole("row", { name: "alice" }));
+  await ui.submit();
+  expect((await node.call("GET", "/v1/users")).items).toMatchObject([{ name: "admin" }]);
 });
 
 test("console: the demo recovers from a killed, a partitioned and a paused node", async () => {
@@ -223,6 +321,15 @@ test("console: the demo recovers from a killed, a partitioned and a paused node"
     demo.base,
     `/console/topics/orders/placement?partition=${partition}`,
   );
+  const single = `${demo.base}/v1/topics/single`;
+  await send(
+    `${demo.base}/v1/topics`,
+    "POST",
+    { name: "single", partitions: 6, replicationFactor: 1 },
+    jsonType,
+  );
+  const records = Array.from({ length: 6 }, (_, i) => ({ partition: i, value: "readable" }));
+  await send(`${single}/records`, "POST", { records }, jsonType);
   const panel = (id: number) => ui.page.getByRole("group", { name: `Node ${id}` });
   await ui.click("Kill", panel(1));
   await ui.page
@@ -237,7 +344,22 @@ test("console: the demo recovers from a killed, a partitioned and a paused node"
     "the demo produces again",
     (row) => row.partition === partition && row.endOffset > end,
   );
+  // An offline partition does not hide the rest of its topic.
+  await ui.go("/topics/single/partitions");
+  await ui.see(/^offline$/);
+  rows = (await get(`${single}/partitions`)).body.items;
+  await ui.go(`/topics/single?partition=${rows.findIndex(({ leader }) => leader > 1)}`);
+  await ui.see("readable");
+  // A rebalance cannot finish while a node is fenced.
+  await send(`${demo.base}/v1/cluster/rebalance`, "POST");
+  await ui.go("/nodes");
+  await ui.see("node 1 to return");
+  await ui.click("Stop");
+  await ui.submit();
+  await ui.see("canceled");
   await ui.go("");
+  await ui.see("The cluster is unavailable");
+  await send(single, "DELETE");
   await ui.see("The cluster is degraded");
   await ui.click("Start");
   await ui.see("The cluster is healthy");

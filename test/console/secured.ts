@@ -4,9 +4,9 @@ import { Kafka, logLevel, Partitioners } from "kafkajs";
 import { admin, basic, saslSettings } from "../harness/servers/secured.ts";
 import { jsonType, send, startHttp } from "../http/http.ts";
 
-export async function startSecured() {
+export async function startSecured(settings: Readonly<Record<string, string>> = {}) {
   const started = await startHttp({
-    node: saslSettings,
+    node: { ...saslSettings, ...settings },
     kafka: { "offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1 },
   });
   const { server } = started;

@@ -24,7 +24,7 @@ export interface Input<R> {
 
 const timeoutMs = { read: 15_000, write: 120_000 };
 
-/** Credentials stay in memory, where other pages and later users of the browser cannot read them. */
+/** The page and each of its workers have their own instance. */
 export const connection: { authorization: string | null; isDev: boolean } = {
   authorization: null,
   isDev: false,
@@ -51,7 +51,8 @@ export async function send(url: string, init: RequestInit): Promise<Response> {
   const headers = new Headers(init.headers);
   // Suppresses the browser's own login dialog.
   headers.set("x-requested-with", "console");
-  if (connection.authorization !== null) headers.set("authorization", connection.authorization);
+  if (connection.authorization !== null && !headers.has("authorization"))
+    headers.set("authorization", connection.authorization);
   const timeout = AbortSignal.timeout(init.method === "GET" ? timeoutMs.read : timeoutMs.write);
   const signal = init.signal ? AbortSignal.any([init.signal, timeout]) : timeout;
   const response = await fetch(url, { ...init, headers, signal, cache: "no-store" }).catch(() => {

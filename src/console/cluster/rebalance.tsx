@@ -63,7 +63,7 @@ export function Rebalance() {
   const actions =
     status.data?.state === "running" ? (
       <Confirm verb="Stop" subject="the rebalance" onSubmit={cancel}>
-        No further moves start. Completed moves are kept.
+        Finished moves are kept, and unfinished ones are reverted.
       </Confirm>
     ) : (
       <Action label="Rebalance" class="primary" kind="wide">

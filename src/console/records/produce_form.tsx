@@ -1,5 +1,6 @@
 // Produces one record, or imports a file of records.
 
+import { parse, stringify } from "lossless-json";
 import { useState } from "preact/hooks";
 import { useApi } from "../api/queries.ts";
 import { request } from "../api/request.ts";
@@ -23,6 +24,18 @@ function member(name: "key" | "value", field: Fields): string {
   return `"${name}":${format === "json" ? JSON.stringify(text) : text}`;
 }
 
+/** The API encodes only a JSON list with a schema, and rejects the schema IDs of an export. */
+async function importBody(file: File, encodesKey: boolean, encodesValue: boolean): Promise<Blob> {
+  if (!encodesKey && !encodesValue) return new Blob([file], { type: "application/x-ndjson" });
+  const replaced = {
+    ...(encodesKey && { keySchemaId: undefined }),
+    ...(encodesValue && { valueSchemaId: undefined }),
+  };
+  const lines = (await file.text()).split("\n").filter((line) => line.trim() !== "");
+  const records = lines.map((line) => Object.assign({}, parse(line), replaced));
+  return new Blob([stringify({ records }) ?? ""], { type: "application/json" });
+}
+
 async function produce(topic: string, field: Fields, file: File | undefined): Promise<string> {
   const subjectOf = (name: string) => field(name).split(subjectPrefix).slice(1).join(subjectPrefix);
   const [keySubject, valueSubject] = [subjectOf("keyFormat"), subjectOf("valueFormat")];
@@ -35,7 +48,7 @@ async function produce(topic: string, field: Fields, file: File | undefined): Pr
     parsePairs(field("headers")).map(([key, value]) => ({ key, value })),
   );
   const body = file
-    ? new Blob([file], { type: "application/x-ndjson" })
+    ? await importBody(file, keySubject !== "", valueSubject !== "")
     : new Blob([`{${member("key", field)},${member("value", field)},"headers":${headers}}`], {
         type: "application/json",
       });
@@ -45,16 +58,24 @@ async function produce(topic: string, field: Fields, file: File | undefined): Pr
     body,
   });
   if ("offsets" in result) {
+    const failures = result.offsets.filter((each) => "problem" in each);
+    if (file) return summarize(result.offsets.length, failures.length, failures[0]?.problem.detail);
     const [first] = result.offsets;
     if (first === undefined || "problem" in first) throw new Error(first?.problem.detail);
     return `Produced to partition ${first.partition} at offset ${first.offset}`;
   }
   const [failure] = result.problems;
-  const imported = `Imported ${plural(result.lines - result.failed, "record")}`;
-  if (failure === undefined) return imported;
-  throw new Error(
-    `${imported}, but ${count(result.failed)} failed. Line ${failure.line}: ${failure.problem.detail}`,
+  return summarize(
+    result.lines,
+    result.failed,
+    `Line ${failure?.line}: ${failure?.problem.detail}`,
   );
+}
+
+function summarize(total: number, failed: number, reason = ""): string {
+  const imported = `Imported ${plural(total - failed, "record")}`;
+  if (failed === 0) return imported;
+  throw new Error(`${imported}, but ${count(failed)} failed. ${reason}`);
 }
 
 export function ProduceForm(props: {
@@ -63,17 +84,25 @@ export function ProduceForm(props: {
   onProduced: () => void;
 }) {
   const [source, setSource] = useState("form");
-  const subjects = useApi("GET /registry/subjects", {}, 0).data ?? [];
+  const registry = useApi("GET /registry/subjects", {}, 0);
+  const subjects = registry.data ?? [];
   const formats = [
-    ...Object.entries({ text: "Text", json: "JSON", base64: "Base64", null: "Null" }),
+    ...Object.entries(
+      source === "file"
+        ? { text: "As in the file" }
+        : { text: "Text", json: "JSON", base64: "Base64", null: "Null" },
+    ),
     ...subjects.map((subject) => [subjectPrefix + subject, `Schema: ${subject}`] as const),
   ];
+  // A record without the topic's schema would stop its consumers.
+  const defaultFormat = (part: string) =>
+    subjects.includes(`${props.topic}-${part}`) ? `${subjectPrefix}${props.topic}-${part}` : "text";
   const submit = (field: Fields, form: HTMLFormElement) => {
     const file = form.querySelector<HTMLInputElement>("[type=file]")?.files?.[0];
     return produce(props.topic, field, file).finally(props.onProduced);
   };
   return (
-    <Form verb="Produce" onSubmit={submit}>
+    <Form verb="Produce" isDisabled={!registry.data && !registry.error} onSubmit={submit}>
       <div class="columns">
         <Select
           label="Source"
@@ -89,16 +118,26 @@ export function ProduceForm(props: {
           options={[["", "By key"], ...partitionOptions(props.partitionCount)]}
         />
       </div>
+      <div class="columns">
+        <Select
+          label="Key format"
+          name="keyFormat"
+          options={formats}
+          value={defaultFormat("key")}
+        />
+        <Select
+          label="Value format"
+          name="valueFormat"
+          options={formats}
+          value={defaultFormat("value")}
+        />
+      </div>
       {source === "file" ? (
         <Field label="File" hint={'One record per line: {"key": "a", "value": {"n": 1}}'}>
           <input type="file" required />
         </Field>
       ) : (
         <>
-          <div class="columns">
-            <Select label="Key format" name="keyFormat" options={formats} />
-            <Select label="Value format" name="valueFormat" options={formats} />
-          </div>
           <Field label="Key">
             <input name="key" class="mono" />
           </Field>

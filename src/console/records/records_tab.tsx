@@ -234,6 +234,7 @@ export function RecordsTab(props: { topic: string; partitionCount: number; revis
   const { progress, stop } = useScan(request, props.revision + refreshCount);
   const { records, isDone, error } = progress;
   const isLive = view.from === "live";
+  const isBehind = !isDone && progress.behindCount > 0;
   const exportButton = (format: string, parts: () => string[]) => (
     <button
       type="button"
@@ -250,13 +251,19 @@ export function RecordsTab(props: { topic: string; partitionCount: number; revis
     <Card>
       <Controls partitionCount={props.partitionCount} />
       <div class="toolbar compact">
-        {!isDone && <Badge tone="good">{isLive ? "Live" : "Searching"}</Badge>}
+        {isBehind && <Badge tone="warn">{plural(progress.behindCount, "record")} behind</Badge>}
+        {!isDone && !isBehind && <Badge tone="good">{isLive ? "Live" : "Searching"}</Badge>}
         <span class="muted grow">
           {plural(records.length, "record")}
           {view.filter !== "" && ` · ${count(progress.scannedCount)} scanned`}
           {isLive && ` · ${count(progress.arrivedCount)} arrived`}
           {progress.isTruncated && " · limited to 32 MiB"}
         </span>
+        {isBehind && (
+          <button type="button" onClick={() => setRefreshCount(refreshCount + 1)}>
+            Skip to newest
+          </button>
+        )}
         {!isLive && (
           <button type="button" onClick={() => update({ from: "live", at: "" })}>
             <Play /> Live tail

@@ -4,6 +4,7 @@
 
 import { httpRecordsMax } from "../../base/limits.ts";
 import { ApiError, rawRequest, request } from "../api/request.ts";
+import { sum } from "../ui/format.ts";
 import { compileFilter } from "./filter.ts";
 import { type LogRecord, parseRecord } from "./record.ts";
 import { initialProgress, type ScanProgress, type ScanRequest } from "./scan_contract.ts";
@@ -11,6 +12,9 @@ import { initialProgress, type ScanProgress, type ScanRequest } from "./scan_con
 /** Total length of the retained records, in characters. */
 const retainedLengthMax = 32 * 1024 * 1024;
 const refreshMs = 400;
+const searchPageSize = httpRecordsMax / 5;
+/** Offsets that a filtered tail reads before it checks the end of the log again. */
+const roundSize = 20_000;
 /** Leaves some of the browser's six connections to the rest of the page. */
 const concurrency = 3;
 
@@ -62,24 +66,39 @@ export class Scan {
   }
 
   async #tail(positions: Offsets): Promise<never> {
+    const first = new Map(positions);
+    const progress = this.#progress;
     for (;;) {
       this.#flush();
-      await new Promise((resolve) => setTimeout(resolve, refreshMs));
+      if (progress.behindCount === 0 || progress.error !== null)
+        await new Promise((resolve) => setTimeout(resolve, refreshMs));
       try {
-        await forEachPartition(await this.#resolve("latest"), async (partition, end) => {
-          const start = positions.get(partition) ?? 0;
-          if (this.#request.filter === "") await this.#readBackward(partition, start, end);
-          else await this.#read(partition, start, end);
-          this.#progress.arrivedCount += Math.max(0, end - start);
-          positions.set(partition, end);
-        });
-        this.#progress.error = null;
+        const ends = await this.#resolve("latest");
+        progress.arrivedCount = sum(distances(first, ends), Number);
+        await this.#advance(positions, ends);
+        progress.error = null;
       } catch (error) {
         // The tail continues after a failover.
         if (error instanceof ApiError && error.status >= 400 && error.status < 429) throw error;
         this.#setError(error);
       }
     }
+  }
+
+  /** With a filter, a round is bounded, so that all partitions advance and the lag stays current. */
+  async #advance(positions: Offsets, ends: Offsets): Promise<void> {
+    const isFiltered = this.#request.filter !== "";
+    const step = isFiltered ? Math.max(searchPageSize, Math.ceil(roundSize / ends.size)) : Infinity;
+    const lags = distances(positions, ends);
+    this.#progress.behindCount = lags.some((lag) => lag > step) ? sum(lags, Number) : 0;
+    if (this.#progress.behindCount > 0) this.#flush();
+    await forEachPartition(ends, async (partition, logEnd) => {
+      const start = positions.get(partition) ?? 0;
+      const end = Math.min(logEnd, start + step);
+      if (isFiltered) await this.#read(partition, start, end);
+      else await this.#readBackward(partition, start, end);
+      positions.set(partition, end);
+    });
   }
 
   /** The log can only be read forward, so this reads growing windows from the end. */
@@ -100,7 +119,7 @@ export class Scan {
       const query = {
         ...{ partition, isolation, keyFormat: format, valueFormat: format, clamp: true },
         from: `offset:${at}`,
-        limit: Math.min(end - at, filter === "" ? limit : httpRecordsMax / 5),
+        limit: Math.min(end - at, filter === "" ? limit : searchPageSize),
       };
       const response = await rawRequest(
         "GET /v1/topics/:topic/records",
@@ -158,6 +177,10 @@ export class Scan {
       error instanceof ApiError ? error : { status: 0, title: "The search failed" };
     this.#progress.error = { status, title, detail: messageOf(error) };
   }
+}
+
+function distances(from: Offsets, to: Offsets): number[] {
+  return [...to].map(([partition, offset]) => Math.max(0, offset - (from.get(partition) ?? 0)));
 }
 
 function messageOf(error: unknown): string {

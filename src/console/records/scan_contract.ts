@@ -27,6 +27,8 @@ export interface ScanProgress {
   scannedCount: number;
   /** In a live tail, how far the end offsets have advanced. */
   arrivedCount: number;
+  /** Offsets that a filtered tail has yet to read, or 0 while it keeps up. */
+  behindCount: number;
   /** Records on which the filter expression failed, and the last reason. */
   failedCount: number;
   filterError: string;
@@ -34,7 +36,7 @@ export interface ScanProgress {
 }
 
 export function initialProgress(): ScanProgress {
-  const counts = { scannedCount: 0, arrivedCount: 0, failedCount: 0 };
+  const counts = { scannedCount: 0, arrivedCount: 0, behindCount: 0, failedCount: 0 };
   return {
     records: [],
     isDone: false,

@@ -1,25 +1,23 @@
 // The login form, for a password or an OIDC access token.
 
 import { useMutation } from "@tanstack/preact-query";
-import { useState } from "preact/hooks";
+import { useLayoutEffect, useState } from "preact/hooks";
+import { requestCredentials, setCredentials } from "../api/credentials.ts";
 import { queryClient } from "../api/queries.ts";
-import { connection, request } from "../api/request.ts";
+import { rawRequest } from "../api/request.ts";
 import { Field, type Fields, fieldsOf } from "../ui/forms.tsx";
 import { Failure } from "../ui/layout.tsx";
 import { Brand } from "./sidebar.tsx";
 
-async function logIn(field: Fields): Promise<void> {
+function authorizationOf(field: Fields): string {
   const pair = new TextEncoder().encode(`${field("user")}:${field("password")}`);
-  const token = field("token").trim();
-  connection.authorization = token
-    ? `Bearer ${token}`
-    : `Basic ${btoa(String.fromCharCode(...pair))}`;
-  try {
-    await request("GET /v1/whoami");
-  } catch (error) {
-    connection.authorization = null;
-    throw error;
-  }
+  const token = field("token").replace(/^\s*Bearer\s|\s/gi, "");
+  return token ? `Bearer ${token}` : `Basic ${btoa(String.fromCharCode(...pair))}`;
+}
+
+async function logIn(authorization: string): Promise<void> {
+  await rawRequest("GET /v1/whoami", {}, { headers: { authorization } });
+  setCredentials(authorization);
   // The cache may hold what the previous principal was allowed to see.
   await queryClient.resetQueries();
 }
@@ -27,6 +25,11 @@ async function logIn(field: Fields): Promise<void> {
 export function Login() {
   const [usesToken, setUsesToken] = useState(false);
   const login = useMutation({ mutationFn: logIn });
+  useLayoutEffect(() => {
+    // Resending rejected credentials would count toward the limit on failed logins.
+    setCredentials(null);
+    return requestCredentials(login.mutate);
+  }, []);
   return (
     <main class="login">
       <Brand />
@@ -34,7 +37,7 @@ export function Login() {
         class="card stack"
         onSubmit={(event) => {
           event.preventDefault();
-          login.mutate(fieldsOf(event.currentTarget));
+          login.mutate(authorizationOf(fieldsOf(event.currentTarget)));
         }}
       >
         <div>

@@ -16,6 +16,7 @@ import {
 } from "lucide-preact";
 import { useLocation } from "preact-iso/router";
 import { useEffect, useState } from "preact/hooks";
+import { logOut } from "../api/credentials.ts";
 import { connection } from "../api/request.ts";
 import { href } from "../ui/location.ts";
 import { Palette } from "./palette.tsx";
@@ -106,7 +107,7 @@ export function Sidebar({ principal }: { readonly principal: string }) {
             <SunMoon /> Switch theme
           </button>
           {connection.authorization !== null && (
-            <button type="button" onClick={() => location.assign(href())}>
+            <button type="button" onClick={logOut}>
               <LogOut /> Log out {principal.replace(/^User:/, "")}
             </button>
           )}
