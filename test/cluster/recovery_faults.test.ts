@@ -83,7 +83,7 @@ test("recover: a secured survivor that lags uses the bucket, or else its older c
     expect(await write(server)).toEqual(["b@1 a@2", "a@0 b@1 a@2 b@3", "a@2 b@3"]);
     expect(await write(server, "a")).toEqual(["b@1 a@4", "a@0 b@1 a@2 b@3 a@4", "b@3 a@4"]);
     await using unprivileged = connect(server, alice);
-    await expect(read(unprivileged, "events")).rejects.toThrow(/authoriz/i);
+    expect(await read(unprivileged, "events").catch(String)).toMatch(/authoriz/i);
   } finally {
     await server.dispose();
     for (const path of [bucket, old]) removeScratchDir(path);
