@@ -15,6 +15,7 @@ import { type NodeId, none, noTopicId, type Slot, type TopicId } from "../../../
 import type { Call } from "../../../base/node_contract.ts";
 import {
   isInternalTopic,
+  schemasTopic,
   type Node,
   ReplicaStates,
   type Topic,
@@ -68,6 +69,8 @@ function topicsToCreate(broker: Broker, call: MetadataCall): string[] {
   for (const { name, topicId } of call.request.topics ?? []) {
     if (name === null || topicId !== noTopicId || broker.image.topicByName(name) !== undefined)
       continue;
+    // The registry could not use a topic with the default configs.
+    if (name === schemasTopic) continue;
     if (validateTopicName(name) === null && !isInternalTopic(name)) names.add(name);
   }
   return [...names].filter((name) => broker.access.isVisible(call, "Topic", name));

@@ -16,6 +16,7 @@ import {
   partitionsMax,
   partitionsPerCommandMax,
 } from "../../../base/limits.ts";
+import { nodesetOf } from "../../../base/copyset.ts";
 import { ConfigResource } from "../metadata.ts";
 import { MetadataFixture } from "../fixture.ts";
 
@@ -208,6 +209,28 @@ describe("metadata: create topics", () => {
       createTopic(fixture, { name: "__consumer_offsets", internal: true, partitions: 50 })?.code,
     ).toBe(0);
     expect(fixture.image.topicByName("__consumer_offsets")?.internal).toBe(true);
+  });
+
+  test("_schemas is replicated like the offsets topic, and keeps its one partition", () => {
+    const fixture = new MetadataFixture({ "offsets.topic.replication.factor": "3" }, 3);
+    expect(["t", "_schemas"].map((name) => fixture.create(name)?.replicationFactor)).toEqual([
+      1, 3,
+    ]);
+    const topics = [{ name: "_schemas", count: 2, assignments: null }];
+    expect(fixture.run({ kind: "create-partitions", topics, validateOnly: false })).toMatchObject({
+      topics: [{ code: ErrorCode.INVALID_TOPIC_EXCEPTION }],
+    });
+  });
+
+  test("_schemas gains replicas when one node grows to three", () => {
+    const fixture = new MetadataFixture({ "offsets.topic.replication.factor": "3" });
+    const names = ["t", "_schemas"];
+    for (const name of names) createTopic(fixture, { name });
+    for (const node of [2, 3]) fixture.start(node);
+    const replicasOf = (name: string) =>
+      nodesetOf(fixture.image.placementOf(fixture.slot(name)).table);
+    expect(names.map(replicasOf)).toEqual([[nodeId(1)], [1, 2, 3].map(nodeId)]);
+    expect(fixture.image.reassignmentOf(fixture.slot("_schemas"))).not.toBeNull();
   });
 
   test("enforces the cluster-wide partition limit", () => {

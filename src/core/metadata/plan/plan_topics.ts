@@ -13,6 +13,7 @@ import { topicId, type TopicId } from "../../../base/ids.ts";
 import { partitionsMax, partitionsPerCommandMax } from "../../../base/limits.ts";
 import type { Random } from "../../../base/random.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
+import { internalTopicLayout } from "../configs/configs.ts";
 import type { ClusterImage } from "../image/image.ts";
 import {
   validateReplicaList,
@@ -26,6 +27,7 @@ import {
   canCollide,
   collisionKey,
   isInternalTopic,
+  schemasTopic,
   validateTopicName,
 } from "../image/topic_names.ts";
 import { type PlacementRules, rulesOf } from "../image/topics.ts";
@@ -103,6 +105,8 @@ function replicationFactorOf(image: ClusterImage, topic: TopicToCreate): number 
   const first = topic.assignments[0];
   if (first !== undefined) return first.nodes.length;
   if (topic.replicationFactor !== defaultCount) return topic.replicationFactor;
+  if (topic.name === schemasTopic)
+    return internalTopicLayout(image.configs, topic.name).replicationFactor;
   return image.configs.brokerNumber("default.replication.factor");
 }
 
@@ -324,7 +328,7 @@ function validateIncrease(image: ClusterImage, increase: PartitionIncrease): Com
     const message = `Topic ${increase.name} does not exist`;
     return { code: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, message };
   }
-  if (topic.internal) {
+  if (topic.internal || topic.name === schemasTopic) {
     const message = `Topic ${topic.name} is internal; its partition count cannot change`;
     return { code: ErrorCode.INVALID_TOPIC_EXCEPTION, message };
   }
