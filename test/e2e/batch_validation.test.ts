@@ -272,6 +272,32 @@ test("batch validation: HTTP reports a record with too many headers and how to s
   await errorOf(topic, zstd(encodeBatch([ordinary, { ...ordinary, headers }, ordinary])));
   const read = async (offset: number) => (await get(`${urlOf(topic)}?from=offset:${offset}`)).body;
   expect((await read(0)).records).toHaveLength(1);
-  expect((await read(1)).detail).toContain("from=offset:2");
+  expect((await read(1)).detail).toContain("from=0:2");
   expect((await read(2)).records).toHaveLength(1);
+});
+
+test("batch validation: skipping an undecodable record over HTTP skips no other record", async () => {
+  const topic = "undecodable";
+  await createTopic(connection, topic, { partitions: 2 });
+  const append = (partition: number, value: string) =>
+    send(urlOf(topic), "POST", { partition, value });
+  const headers = new Array(decodedHeadersMax + 1).fill(["", null]);
+  await append(0, "before");
+  await errorOf(topic, zstd(encodeBatch([{ key: null, value: null, timestamp: now, headers }])));
+  await append(0, "after");
+  expect((await get(urlOf(topic))).body.records).toMatchObject([{ value: "before" }]);
+  expect((await get(`${urlOf(topic)}?from=0:1,1:0`)).body.detail).toContain("from=0:2,1:0");
+
+  const group = `${node.base()}/v1/groups/skipping`;
+  const poll = async () =>
+    (await send(`${group}/poll`, "POST", { topic, waitMs: 30_000, leaseMs: 300_000 })).body;
+  const first = await poll();
+  expect(first.records).toMatchObject([{ value: "before" }]);
+  await send(`${group}/ack`, "POST", { lease: first.lease });
+  const problem = await poll();
+  expect(problem).toMatchObject({ status: 422, partition: 0, next: 2 });
+  await append(1, "other");
+  expect((await poll()).records).toMatchObject([{ value: "other" }]);
+  await send(`${group}/ack`, "POST", { lease: problem.skipLease });
+  expect((await poll()).records).toMatchObject([{ value: "after" }]);
 });

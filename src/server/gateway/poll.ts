@@ -118,7 +118,8 @@ export class Poll {
 
   /**
    * Passes up to `limit` records to `onRecord` and returns their count. Waits up to `waitMs` for
-   * the first record.
+   * the first record. Throws `UndecodableRecord` only if it has passed no record, so that skipping
+   * the undecodable one loses no other.
    */
   async next(
     limit: number,
@@ -128,7 +129,11 @@ export class Poll {
     const fetched = await this.#fetch(waitMs);
     const bytes = Math.max(this.#bytesMax, decodedBytesMax);
     const budget = { records: limit, bytes, headers: decodedHeadersMax };
-    for (const each of fetched) await this.#decode(each, budget, onRecord);
+    try {
+      for (const each of fetched) await this.#decode(each, budget, onRecord);
+    } catch (error) {
+      if (!(error instanceof UndecodableRecord) || budget.records === limit) throw error;
+    }
     this.firstPartition = (fetched.find(({ records }) => records.length > 0)?.partition ?? -1) + 1;
     return limit - budget.records;
   }
@@ -213,9 +218,11 @@ export class Poll {
           bytesMax: budget.bytes,
         } as const;
         const page = tryInline(task) ?? (await runOnWorker(task));
-        if (typeof page === "string") throw undecodable(page, partition, from, next);
+        if (typeof page === "string")
+          throw new UndecodableRecord(page, this.positions, partition, next);
         const records = readBatch(page.batch);
-        if (isRejected(records)) throw undecodable("malformed", partition, from, next);
+        if (isRejected(records))
+          throw new UndecodableRecord("malformed", this.positions, partition, next);
         budget.records -= records.length;
         budget.bytes -= page.decompressedBytes;
         for (const record of records) {
@@ -230,21 +237,38 @@ export class Poll {
   }
 }
 
-function undecodable(
-  error: "malformed" | "too-large",
-  partition: number,
-  at: number,
-  batchEnd: number,
-): Problem {
-  const [next, reason] =
-    error === "malformed"
-      ? [batchEnd, "is in a malformed batch"]
-      : [
-          at + 1,
-          `has more than ${decodedHeadersMax} headers and can only be read by a Kafka client`,
-        ];
-  const detail = `the record at offset ${at} of partition ${partition} ${reason}. Skip it with from=offset:${next}.`;
-  return new Problem("corrupt-batch", detail, { partition, next });
+/** The record at a partition's position is stored intact, but cannot be decoded. */
+export class UndecodableRecord extends Problem {
+  /** The message without its remedy. */
+  readonly summary: string;
+  readonly partition: PartitionIndex;
+  /** The offset at which reading can continue. */
+  readonly next: number;
+
+  constructor(
+    error: "malformed" | "too-large",
+    positions: Positions,
+    partition: PartitionIndex,
+    batchEnd: number,
+  ) {
+    const at = positions.get(partition) ?? 0;
+    const [next, reason] =
+      error === "malformed"
+        ? [batchEnd, "is in a malformed batch"]
+        : [
+            at + 1,
+            `has more than ${decodedHeadersMax} headers and can only be read by a Kafka client`,
+          ];
+    const summary = `the record at offset ${at} of partition ${partition} ${reason}`;
+    const from = formatPositions(new Map(positions).set(partition, next));
+    super("corrupt-batch", `${summary}. To skip it, continue at offset ${next} (from=${from}).`, {
+      partition,
+      next,
+    });
+    this.summary = summary;
+    this.partition = partition;
+    this.next = next;
+  }
 }
 
 /** Formats positions as `partition:offset,...`, as used by `from` and event IDs. */

@@ -15,11 +15,11 @@ import { isFenced, Membership } from "../../../membership/membership.ts";
 import type { Isolation } from "../../../wire/markers.ts";
 import type { StoredRecord } from "../../../wire/records.ts";
 import type { Stream } from "../gateway.ts";
-import { Poll } from "../poll.ts";
+import { Poll, UndecodableRecord } from "../poll.ts";
 import { earliest, latest, offsetsAt } from "../positions.ts";
 import { Problem, problemOf, shuttingDown } from "../problems.ts";
 import type { Session } from "../session.ts";
-import type { Lease } from "./lease.ts";
+import { encodeLease, type Lease } from "./lease.ts";
 import { checkResult, commitOffsets, fetchStableOffsets } from "./requests.ts";
 
 export interface PollOptions {
@@ -33,6 +33,13 @@ export interface PollOptions {
 export interface Delivery {
   readonly lease: Lease;
   readonly records: readonly (readonly [partition: number, record: StoredRecord])[];
+}
+
+interface ReadResult {
+  readonly records: Delivery["records"];
+  readonly positions: ReadonlyMap<number, number>;
+  /** If set, `positions` skip only this record. */
+  readonly undecodable?: UndecodableRecord;
 }
 
 /** The latest lease on a partition. */
@@ -137,7 +144,7 @@ export class LeaseMember implements Stream {
     const topic = this.#currentTopic(session);
     const seen = new Map(this.#grants);
     const starts = await this.#findFree(session, topic, seen);
-    const { records, positions } = await this.#read(session, topic, starts, options);
+    const { records, positions, undecodable } = await this.#read(session, topic, starts, options);
     const moved = [...positions]
       .map(([partition, offset]) => ({ partition, offset }))
       .filter(({ partition, offset }) => offset !== starts.get(partition));
@@ -146,7 +153,7 @@ export class LeaseMember implements Stream {
       return "retry";
 
     const member = { id: this.#membership.id, epoch: this.#membership.epoch };
-    if (records.length === 0) {
+    if (records.length === 0 && undecodable === undefined) {
       // The position passed only markers or aborted records, or was reset.
       const grants = this.#grant(moved, httpLeaseMsMax);
       const errorCode = await commitOffsets(session, this.#group, member, [[topic, moved]]).finally(
@@ -160,17 +167,21 @@ export class LeaseMember implements Stream {
     }
     this.#grant(moved, options.leaseMs);
     const expiresAt = Date.now() + options.leaseMs;
-    return {
-      records,
-      lease: {
-        group: this.#group,
-        topic: topic.name,
-        topicId: topic.id,
-        member,
-        expiresAt,
-        ends: moved,
-      },
+    const lease = {
+      group: this.#group,
+      topic: topic.name,
+      topicId: topic.id,
+      member,
+      expiresAt,
+      ends: moved,
     };
+    if (undecodable === undefined) return { records, lease };
+    // The record is leased like any other, so the next polls serve the remaining partitions.
+    throw new Problem(
+      undecodable.slug,
+      `${undecodable.summary}. To skip it, acknowledge the lease in "skipLease".`,
+      { ...undecodable.extra, skipLease: encodeLease(lease) },
+    );
   }
 
   #currentTopic(session: Session): Topic {
@@ -208,7 +219,7 @@ export class LeaseMember implements Stream {
     topic: Topic,
     starts: ReadonlyMap<number, number>,
     options: PollOptions,
-  ): Promise<{ records: Delivery["records"]; positions: ReadonlyMap<number, number> }> {
+  ): Promise<ReadResult> {
     if (starts.size === 0) {
       await Bun.sleep(options.waitMs);
       return { records: [], positions: starts };
@@ -234,9 +245,15 @@ export class LeaseMember implements Stream {
     const poll = new Poll(session, topic, positions, fetchBytes, true, options.isolation);
     const records: Delivery["records"][number][] = [];
     poll.firstPartition = this.#firstPartition;
-    await poll
-      .next(options.maxRecords, options.waitMs, (...record) => records.push(record))
-      .finally(() => poll.stop());
+    try {
+      await poll.next(options.maxRecords, options.waitMs, (...record) => records.push(record));
+    } catch (error) {
+      if (!(error instanceof UndecodableRecord)) throw error;
+      this.#firstPartition = error.partition + 1;
+      return { records, positions: new Map([[error.partition, error.next]]), undecodable: error };
+    } finally {
+      poll.stop();
+    }
     if (records.length > 0) this.#firstPartition = poll.firstPartition;
     const rewound = new Map(
       positions.entries().filter(([partition, offset]) => offset < (starts.get(partition) ?? 0)),
