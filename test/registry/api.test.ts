@@ -5,8 +5,11 @@ import { join } from "node:path";
 import { Client } from "../../src/client/client.ts";
 import { levels, schemaTypes } from "../../src/registry/contract.ts";
 import { frameWithSchemaId } from "../../src/wire/schema_ids.ts";
+import { metadata } from "../harness/kafka/apis.ts";
+import { Connection } from "../harness/kafka/connection.ts";
 import { cli } from "../harness/process/cli.ts";
 import { Server } from "../harness/servers/server.ts";
+import { until } from "../harness/until.ts";
 import { get, send } from "../http/http.ts";
 import { baseOf, bodyOf, call, register } from "./http.ts";
 import { debeziumEnvelope, debeziumEvent, record, source } from "./sources.ts";
@@ -65,6 +68,15 @@ test("registry: reads create no topic, and both ports serve the API", async () =
   expect((await get(`${baseOf(server)}/openapi.json`)).body.paths).toContainKey(
     "/registry/subjects/{subject}/versions",
   );
+});
+
+test("registry: a metadata request does not create _schemas with the default configs", async () => {
+  const connection = await Connection.open(server.address);
+  await metadata(connection, ["_schemas", "automatic"], true);
+  connection.close();
+  const names = async () => (await client.admin.cluster()).topics.map(({ name }) => name);
+  await until("the other topic exists", async () => (await names()).includes("automatic"));
+  expect(await names()).toEqual(["automatic"]);
 });
 
 test("registry: subjects share IDs, and deletion is soft before it is permanent", async () => {
@@ -234,6 +246,48 @@ test("registry: a Debezium envelope round-trips through HTTP and the CLI with ex
   );
 });
 
+test("registry: each transport applies a schema parameter or rejects it", async () => {
+  const url = `${baseOf(server)}/v1/topics/cdc/records`;
+  const rejections = [
+    await send(`${url}?valueSubject=cdc-value`, "POST", '{"value":1}', {
+      "content-type": "application/x-ndjson",
+    }),
+    await get(`${url}?valueFormat=schema`, { accept: "application/msgpack" }),
+    await get(`${url}?valueFormat=schema`, { accept: "application/octet-stream" }),
+  ];
+  for (const { body } of rejections)
+    expect(body).toMatchObject({ status: 422, detail: expect.stringContaining("not apply to") });
+
+  const socket = new WebSocket(`${baseOf(server).replace("http", "ws")}/v1/stream`);
+  const messages: string[] = [];
+  socket.onmessage = ({ data }) => messages.push(data);
+  await until("the socket is open", () => socket.readyState === WebSocket.OPEN);
+  for (const message of [
+    { op: "produce", record: { value: 1 }, valueSubject: "cdc-value" },
+    { op: "consume", from: "earliest", valueFormat: "schema" },
+  ])
+    socket.send(JSON.stringify({ id: 1, topic: "cdc", ...message }));
+  await until("all records arrive", () => messages.length === 5);
+  socket.close();
+  expect(messages[1]).toContain(`"value":${debeziumEvent}`);
+  expect(messages.map((text) => JSON.parse(text))).toMatchObject([
+    { problem: { status: 422, detail: expect.stringContaining("valueSubject") } },
+    ...[1, 2, 3, 4].map((offset) => ({ next: `0:${offset}` })),
+  ]);
+});
+
+test("registry: a cached decoding error ends when the schema arrives", async () => {
+  const { id } = await register(server, "early", avro("Early"));
+  const topic = `${baseOf(server)}/v1/topics/cdc`;
+  const valueBase64 = frameWithSchemaId(id + 1, new Uint8Array(0)).toBase64();
+  const { offsets } = (await send(`${topic}/records`, "POST", { valueBase64 })).body;
+  const url = `${topic}/partitions/0/records/${offsets[0].offset}?valueFormat=schema`;
+  const cached = { "if-none-match": (await get(url)).headers.get("etag") ?? "" };
+  expect((await get(url, cached)).status).toBe(304);
+  await register(server, "late", avro("Late"));
+  expect((await get(url, cached)).body.value).toEqual({});
+});
+
 test.each(["none", "zstd"] as const)(
   "registry: a validating topic rejects other schema IDs (%s)",
   async (compression) => {
@@ -289,11 +343,15 @@ test("registry: the schema commands", async () => {
 test("registry: an import copies all of the above, and can be repeated", async () => {
   const copy = await Server.start();
   try {
-    for (let i = 0; i < 2; i += 1) {
+    await call(server, "PUT /config/late", { compatibility: "NONE" });
+    for (const mode of ["READWRITE", "READONLY"]) {
+      await call(copy, "PUT /mode", { mode });
       expect(await run(copy, "schema", "import", `${baseOf(server)}/registry`)).toMatchObject({
         code: 0,
+        err: expect.stringContaining('"late" has level NONE'),
       });
-      for (const route of ["GET /schemas?deleted=true", "GET /config/JSON", "GET /mode"])
+      expect(await call(copy, "GET /mode")).toEqual({ mode });
+      for (const route of ["GET /schemas?deleted=true", "GET /config/JSON"])
         expect(await call(copy, route)).toEqual(await call(server, route));
     }
   } finally {

@@ -1,12 +1,13 @@
 // `pyralog schema import URL` copies another registry through the REST API: all versions with their
 // IDs, including soft-deleted ones, and the compatibility levels. It can be repeated to catch up.
 
+import { unescape } from "node:querystring";
 import type { VersionView } from "../../server/http/api.ts";
 import type { ClusterTarget } from "../cluster.ts";
 import { CommandError, CommandExit, usageError } from "../command_error.ts";
 import { count } from "../format.ts";
 import { progress } from "../progress.ts";
-import { printMessage } from "../terminal.ts";
+import { escapeControls, printMessage } from "../terminal.ts";
 import { type Call, connectRegistry, ignoreNotFound, pathOf } from "./connection.ts";
 
 const requestTimeoutMs = 30_000;
@@ -19,9 +20,7 @@ function connectSource(text: string): Read {
   if (url === null || !url.protocol.startsWith("http"))
     throw usageError("the registry's URL is invalid", "use http://HOST:8081");
   const base = url.origin + url.pathname.replace(/\/$/, "");
-  const credentials = Buffer.from(decodeURIComponent(`${url.username}:${url.password}`)).toString(
-    "base64",
-  );
+  const credentials = Buffer.from(unescape(`${url.username}:${url.password}`)).toString("base64");
   const headers = url.username === "" ? {} : { authorization: `Basic ${credentials}` };
   return async <T>(path: string) => {
     const fail = (code: CommandError["code"], reason: string): never => {
@@ -90,7 +89,7 @@ async function writeVersions(call: Call, versions: readonly VersionView[]): Prom
   await forEachWithProgress(versions, "importing version", (each) =>
     call("POST", pathOf("subjects", each.subject, "versions"), each).catch((error: Error) => {
       const next =
-        "resolve that and repeat the import; the registry stays in IMPORT mode until it completes";
+        'resolve that and repeat the import; clients cannot register schemas until it completes, or until you PUT {"mode":"READWRITE"} to /registry/mode';
       throw new CommandError(
         CommandExit.rejected,
         `cannot import version ${each.version} of "${each.subject}": ${error.message}`,
@@ -102,14 +101,8 @@ async function writeVersions(call: Call, versions: readonly VersionView[]): Prom
     if (deleted) await call("DELETE", pathOf("subjects", subject, "versions", version));
 }
 
-export async function importRegistry(target: ClusterTarget, url: string): Promise<void> {
-  const read = connectSource(url);
-  const call = await connectRegistry(target);
-  const subjects = await read<string[]>("/subjects?deleted=true");
-  const versions = await readVersions(read, subjects);
-  // Keeps clients from taking an ID that is still to be imported.
-  await call("PUT", "/mode?force=true", { mode: "IMPORT" });
-  await writeVersions(call, versions);
+async function copyLevels(read: Read, call: Call, subjects: readonly string[]): Promise<void> {
+  const unchecked: (string | undefined)[] = [];
   await forEachWithProgress([undefined, ...subjects], "copying level", async (subject) => {
     const path = pathOf("config", subject);
     const config = await ignoreNotFound(
@@ -118,7 +111,28 @@ export async function importRegistry(target: ClusterTarget, url: string): Promis
     const { compatibilityLevel: compatibility, normalize } = config ?? {};
     if ((compatibility ?? normalize) !== undefined)
       await call("PUT", path, { compatibility, normalize });
+    if (compatibility === "NONE") unchecked.push(subject);
   });
-  await call("PUT", "/mode", { mode: "READWRITE" });
+  // Apicurio reports NONE for a subject without its own rule, which here overrides the global level.
+  for (const subject of unchecked)
+    printMessage(
+      subject === undefined
+        ? "warning: the global compatibility level is now NONE, as in the source"
+        : `warning: "${escapeControls(subject, true)}" has level NONE; "pyralog schema level SUBJECT --unset" applies the global level`,
+    );
+}
+
+export async function importRegistry(target: ClusterTarget, url: string): Promise<void> {
+  const read = connectSource(url);
+  const call = await connectRegistry(target);
+  const subjects = await read<string[]>("/subjects?deleted=true");
+  const versions = await readVersions(read, subjects);
+  const { mode } = await call<{ mode: string }>("GET", "/mode");
+  // Keeps clients from taking an ID that is still to be imported.
+  await call("PUT", "/mode?force=true", { mode: "IMPORT" });
+  await writeVersions(call, versions);
+  await copyLevels(read, call, subjects);
+  // IMPORT is what an interrupted import leaves behind.
+  await call("PUT", "/mode", { mode: mode === "IMPORT" ? "READWRITE" : mode });
   printMessage(`imported ${count(versions.length)} versions of ${count(subjects.length)} subjects`);
 }

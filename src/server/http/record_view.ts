@@ -5,9 +5,10 @@
 
 import { type Static, Type } from "@sinclair/typebox";
 import { JsonScanner } from "../../base/json_scanner.ts";
-import { jsonDepthMax } from "../../base/limits.ts";
+import { httpRecordsMax, jsonDepthMax } from "../../base/limits.ts";
 import type { RecordHeader, StoredRecord } from "../../wire/records.ts";
 import type { RecordPart } from "../../wire/schema_ids.ts";
+import { formatPositions, type Poll } from "../gateway/poll.ts";
 import type { Session } from "../gateway/session.ts";
 import { type Decoded, decodeFramed } from "../registry/serde.ts";
 import { headerSchema } from "./record_json.ts";
@@ -70,6 +71,17 @@ export async function renderRecords(
   return page.map(([partition, record], i) =>
     renderRecord(partition, record, formats, keys[i], values[i]),
   );
+}
+
+/** Renders a stream's next records. `positions[i]` resumes the stream after `records[i]`. */
+export async function renderNext(session: Session, poll: Poll, waitMs: number, formats: Formats) {
+  const page: Page = [];
+  const positions: string[] = [];
+  await poll.next(httpRecordsMax, waitMs, (partition, record) => {
+    page.push([partition, record]);
+    positions.push(formatPositions(poll.positions));
+  });
+  return { records: await renderRecords(session, page, formats), positions };
 }
 
 /** Returns a single line of JSON that matches `recordViewSchema`. */

@@ -10,7 +10,13 @@ import { Problem } from "../../gateway/problems.ts";
 import { partitionOf, type Session } from "../../gateway/session.ts";
 import { MediaType, negotiate } from "../media_types.ts";
 import { encodeMsgpackPage } from "../msgpack.ts";
-import { formatQuery, type Page, recordViewSchema, renderRecords } from "../record_view.ts";
+import {
+  type Formats,
+  formatQuery,
+  type Page,
+  recordViewSchema,
+  renderRecords,
+} from "../record_view.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   emptyResponse,
@@ -102,6 +108,15 @@ export async function fetchPage(
   }
 }
 
+function checkFormats({ keyFormat, valueFormat }: Formats, mediaType: string): void {
+  if (keyFormat !== "schema" && valueFormat !== "schema") return;
+  if (mediaType === json || mediaType === ndjson || mediaType === events) return;
+  throw new Problem(
+    "validation",
+    `the schema format does not apply to ${mediaType}, which has the stored bytes. Accept ${json} instead.`,
+  );
+}
+
 async function renderPage(
   session: Session,
   page: Page,
@@ -150,17 +165,19 @@ async function getRecord(
   const topic = session.topic(params.topic);
   const partition = partitionOf(topic, params.partition);
   const mediaType = negotiate(request, recordMediaTypes);
+  checkFormats(formats, mediaType);
   const record = await fetchRecord(session, request, params, isolation);
-  const { keyFormat = "auto", valueFormat = "auto" } = formats;
-  const etag = `"${topic.id}-${partition}-${record.offset}-${mediaType === binary ? "bytes" : keyFormat + valueFormat}"`;
-  // Caches must revalidate, because the topic can be deleted and re-created under the same name.
-  const headers = { etag, "cache-control": "no-cache", vary: "accept" };
-  if (request.headers.get("if-none-match")?.split(/,\s*/).includes(etag) === true)
-    return new Response(null, { status: 304, headers });
   const body =
     mediaType === binary
       ? new Uint8Array(record.value ?? [])
       : (await renderRecords(session, [[partition, record]], formats)).join();
+  // A record's JSON changes when its schema is imported or deleted.
+  const variant = typeof body === "string" ? Bun.hash(body).toString(36) : "bytes";
+  const etag = `"${topic.id}-${partition}-${record.offset}-${variant}"`;
+  // Caches must revalidate, because the topic can be deleted and re-created under the same name.
+  const headers = { etag, "cache-control": "no-cache", vary: "accept" };
+  if (request.headers.get("if-none-match")?.split(/,\s*/).includes(etag) === true)
+    return new Response(null, { status: 304, headers });
   return new Response(body, { headers: { ...headers, "content-type": mediaType } });
 }
 
@@ -178,6 +195,7 @@ export function consumeRoutes(gateway: Gateway) {
         } = query;
         const topic = session.topic(params.topic);
         const mediaType = negotiate(request, pageMediaTypes);
+        checkFormats(query, mediaType);
         const isStream = mediaType === events;
         const from = isStream
           ? headers["last-event-id"] || (query.from ?? "latest")

@@ -1,13 +1,13 @@
 // Streams records as server-sent events (WHATWG HTML, 9.2). An event's id holds the next offset of every
 // partition, so a client that reconnects with Last-Event-ID sees no gaps and no duplicates.
 
-import { eventPingMs, httpRecordsMax, httpStreamsMax } from "../../../base/limits.ts";
+import { eventPingMs, httpStreamsMax } from "../../../base/limits.ts";
 import { type Poll, formatPositions } from "../../gateway/poll.ts";
 import { busy } from "../../gateway/problems.ts";
 import type { Session } from "../../gateway/session.ts";
 import { toProblem } from "../errors.ts";
 import { MediaType } from "../media_types.ts";
-import { type Formats, type Page, renderRecords } from "../record_view.ts";
+import { type Formats, renderNext } from "../record_view.ts";
 
 const encoder = new TextEncoder();
 
@@ -39,25 +39,15 @@ export function streamEvents(
       let text = "";
       try {
         if (isWholeTopic) poll.addNewPartitions();
-        const page: Page = [];
-        const ids: string[] = [];
-        try {
-          await poll.next(httpRecordsMax, eventPingMs, (partition, record) => {
-            page.push([partition, record]);
-            ids.push(formatPositions(poll.positions));
-          });
-        } finally {
-          // The records before a corrupt batch are still delivered.
-          const records = await renderRecords(session, page, formats);
-          text = records.map((record, i) => event("record", record, ids[i])).join("");
-        }
+        const { records, positions } = await renderNext(session, poll, eventPingMs, formats);
+        text = records.map((record, i) => event("record", record, positions[i])).join("");
       } catch (error) {
         close();
         const problem = toProblem(error, gateway.log);
         // A shutdown is not an error for the client, which reconnects with its last id.
         if (problem.slug !== "shutting-down")
           controller.enqueue(
-            encoder.encode(`${text}event: error\ndata: ${JSON.stringify(problem.body())}\n\n`),
+            encoder.encode(`event: error\ndata: ${JSON.stringify(problem.body())}\n\n`),
           );
         return controller.close();
       }

@@ -14,7 +14,6 @@ import { type Static, Type } from "@sinclair/typebox";
 import { type ElysiaWS, websocket } from "elysia/ws";
 import { JsonScanner } from "../../../base/json_scanner.ts";
 import {
-  httpRecordsMax,
   httpStreamsMax,
   httpWaitMsMax,
   jsonBytesMax,
@@ -22,7 +21,7 @@ import {
   socketSubscriptionsMax,
 } from "../../../base/limits.ts";
 import type { Gateway, Stream } from "../../gateway/gateway.ts";
-import { Poll, formatPositions } from "../../gateway/poll.ts";
+import { Poll } from "../../gateway/poll.ts";
 import { positionsFrom } from "../../gateway/positions.ts";
 import { busy, Problem, shuttingDown } from "../../gateway/problems.ts";
 import { type ProduceResults, sendRecords, RecordBatcher } from "../../gateway/record_batcher.ts";
@@ -30,7 +29,7 @@ import type { Session } from "../../gateway/session.ts";
 import { toProblem, validator } from "../errors.ts";
 import { parseJson } from "../json.ts";
 import { parseJsonRecord } from "../record_json.ts";
-import { renderRecord } from "../record_view.ts";
+import { formatQuery, renderNext } from "../record_view.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   emptyResponse,
@@ -48,6 +47,7 @@ const envelope = {
 };
 const consumeSchema = strictObject({
   ...envelope,
+  ...formatQuery.properties,
   topic: topicNameSchema,
   isolation: Type.Optional(isolationSchema),
   from: Type.Optional(Type.String()),
@@ -211,12 +211,13 @@ class Connection implements Stream {
           false,
           request.isolation,
         );
-        await subscription.poll.next(httpRecordsMax, httpWaitMsMax, (partition, record) => {
-          if (isActive())
-            this.#send(
-              `{"id":${id},"next":"${formatPositions(positions)}","record":${renderRecord(partition, record, {})}}`,
-            );
-        });
+        const page = await renderNext(this.#session, subscription.poll, httpWaitMsMax, request);
+        for (const [i, record] of page.records.entries()) {
+          // Decoding can make a page larger than the socket's buffer.
+          while (this.#drained !== null) await this.#drained.promise;
+          if (!isActive()) return;
+          this.#send(`{"id":${id},"next":"${page.positions[i]}","record":${record}}`);
+        }
         await this.#drained?.promise;
       }
     } catch (error) {
@@ -241,7 +242,7 @@ export function webSocketRoutes(gateway: Gateway) {
         detail: {
           summary: "Produce and consume over a WebSocket (HTTP/1.1)",
           description:
-            'Messages are JSON. {"op":"produce","id":1,"topic":"t","record":{"value":1}} returns {"id":1,"partition":0,"offset":0}. {"op":"consume","id":2,"topic":"t","from":"earliest"} returns {"id":2,"next":"0:1","record":{...}} for each record, until the client sends {"op":"stop","id":2}.',
+            'Messages are JSON. {"op":"produce","id":1,"topic":"t","record":{"value":1}} returns {"id":1,"partition":0,"offset":0}. {"op":"consume","id":2,"topic":"t","from":"earliest"} returns {"id":2,"next":"0:1","record":{...}} for each record, until the client sends {"op":"stop","id":2}. A consume message also accepts partition, isolation, keyFormat and valueFormat.',
         },
         response: { 101: emptyResponse("The WebSocket is open."), ...problems(426) },
       },
