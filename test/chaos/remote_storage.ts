@@ -2,8 +2,9 @@
 // everything back. Then all data directories are deleted, and a new cluster restores from the bucket.
 //
 //   bun test/chaos/remote_storage.ts [--backend s3|az|gs|file] [--strategy NAME] [--megabytes 5000]
-//       [--local-megabytes 256] [--kills 6] [--outage-seconds 0]
+//       [--local-megabytes 256] [--kills 6] [--outage-seconds 0] [--megabytes-per-second 20]
 //
+// The producers are paced, because disk use is bounded only while the uploads can keep up.
 // With --outage-seconds, a proxy also injects timeouts, 503s and truncated bodies throughout.
 
 import { deepStrictEqual, ok, strictEqual } from "node:assert";
@@ -28,6 +29,8 @@ interface Options {
   readonly localMegabytes: number;
   readonly kills: number;
   readonly outageSeconds: number;
+  /** The producers' total rate. Unlimited by default. */
+  readonly megabytesPerSecond?: number;
 }
 
 const deadlineMs = 600_000;
@@ -239,21 +242,34 @@ class Scenario {
       }),
     );
     let fault: Promise<void> | undefined;
+    const intervalMs = (1000 * partitions.length) / (this.#options.megabytesPerSecond ?? Infinity);
     for (let i = 0; i < count; i += 1, this.#written += 1) {
       if (i === Math.floor(count / 2)) fault = halfway?.();
+      const paced = Bun.sleep(intervalMs);
       if (i % 10 === 0) this.#diskMegabytes();
       for (const [partition, { stdin }] of producers.entries()) {
         await stdin.write(megabyteOf(partition, this.#written));
         await stdin.flush();
       }
+      await paced;
     }
     for (const { stdin } of producers) await stdin.end();
     for (const { exited } of producers) strictEqual(await exited, 0);
     await fault;
-    if (import.meta.main)
-      console.error(
-        `${this.#written * partitions.length} MB written, ${this.#diskMegabytes()} MB on a node`,
-      );
+    if (import.meta.main) await this.#logProgress();
+  }
+
+  /** Shows which stage lags: the upload, the offload, or freeing the segments. */
+  async #logProgress(): Promise<void> {
+    const { remote } = await this.#client.admin.storage("events");
+    let [backlog, local] = [0, 0];
+    for (const { backlogRecords, localStartOffset } of remote) {
+      backlog += Math.round(backlogRecords / recordsPerMegabyte);
+      local += Math.round(this.#written - localStartOffset / recordsPerMegabyte);
+    }
+    console.error(
+      `${Math.round(process.uptime())} s: ${this.#written * partitions.length} MB written, ${backlog} MB not uploaded, ${local} MB retained locally, ${this.#diskMegabytes()} MB on a node`,
+    );
   }
 
   async #leaderOf(partition: number): Promise<number> {
@@ -342,6 +358,7 @@ if (import.meta.main) {
       "local-megabytes": { type: "string", default: "256" },
       kills: { type: "string", default: "6" },
       "outage-seconds": { type: "string", default: "0" },
+      "megabytes-per-second": { type: "string", default: "20" },
     },
   });
   await using bucket = await TestBucket.start(values.backend as Backend);
@@ -351,6 +368,7 @@ if (import.meta.main) {
     localMegabytes: Number(values["local-megabytes"]),
     kills: Number(values.kills),
     outageSeconds: Number(values["outage-seconds"]),
+    megabytesPerSecond: Number(values["megabytes-per-second"]),
   });
   console.log(summary);
 }
