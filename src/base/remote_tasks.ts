@@ -65,7 +65,10 @@ export type RestoreStatus =
   | { readonly state: "completed"; readonly report: RestoreReport }
   | { readonly state: "failed"; readonly error: string };
 
-/** The host owns a task's buffers. `upload` identifies one of several concurrent uploads. */
+/**
+ * The host starts tasks in order, and copies the buffers that it needs after the call. `upload`
+ * identifies one of several concurrent uploads.
+ */
 export type RemoteTask =
   /** Adds batches to the chunk in memory. Without `isFirst`, fails if there is no such chunk. */
   | {

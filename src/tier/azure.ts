@@ -17,7 +17,7 @@ export async function openAzure(name: string, options: StoreOptions): Promise<Ob
   const container = await connect(name, options);
   return {
     async put(key, bytes, abortSignal) {
-      const md5 = md5Of(bytes);
+      const md5 = await md5Of(bytes);
       const body = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
       const { contentMD5 } = await container
         .getBlockBlobClient(key)

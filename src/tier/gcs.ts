@@ -41,7 +41,7 @@ export function openGcs(bucket: string, options: StoreOptions): ObjectStore {
   return {
     async put(key, bytes, signal) {
       const path = `upload/${objects}?uploadType=media&name=${encodeURIComponent(key)}`;
-      const md5 = md5Of(bytes).toString("base64");
+      const md5 = (await md5Of(bytes)).toString("base64");
       const { body, headers } = uploadOf(bytes, {
         "content-type": "application/octet-stream",
         "x-goog-hash": `md5=${md5}`,

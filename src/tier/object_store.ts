@@ -1,5 +1,7 @@
 // What each backend implements.
 
+import { setImmediate } from "node:timers/promises";
+
 const uploadPartBytes = 256 * 1024;
 
 export interface ObjectEntry {
@@ -60,8 +62,14 @@ export async function bodyOf(response: Response, allowed = 200): Promise<Uint8Ar
   throw new StoreError(response.status, `HTTP ${response.status} ${code}`);
 }
 
-export function md5Of(bytes: Uint8Array): Buffer {
-  return new Bun.CryptoHasher("md5").update(bytes).digest();
+/** Hashes in parts, because a whole chunk would hold up the thread's reads and other uploads. */
+export async function md5Of(bytes: Uint8Array): Promise<Buffer> {
+  const hasher = new Bun.CryptoHasher("md5");
+  for (let at = 0; at < bytes.length; at += uploadPartBytes) {
+    hasher.update(bytes.subarray(at, at + uploadPartBytes));
+    await setImmediate();
+  }
+  return hasher.digest();
 }
 
 /** A request with this body. Unlike a buffer, a stream is not copied whole by `fetch`. */

@@ -55,7 +55,7 @@ export function openS3(bucket: string, options: StoreOptions): ObjectStore {
       await bodyOf(
         await send("PUT", key, {
           signal,
-          ...uploadOf(body, { "content-md5": md5Of(body).toString("base64") }),
+          ...uploadOf(body, { "content-md5": (await md5Of(body)).toString("base64") }),
         }),
       );
     },

@@ -426,7 +426,7 @@ export const configKeys = {
         "Size in bytes of an object. A node buffers up to two in memory.",
       ),
       cache_size: integer(
-        33_554_432,
+        67_108_864,
         { min: 1_048_576, max: 68_719_476_736 },
         "Bytes of memory for remote reads. Up to half is used for read-ahead.",
       ),

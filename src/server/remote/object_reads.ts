@@ -1,6 +1,7 @@
 // Reads chunks from the bucket with ranged requests. `ChunkReader` is synchronous, so a query runs until
 // it needs a page that it does not have, and runs again once that page is loaded.
 
+import { ensureCapacity, noBytes } from "../../base/arrays.ts";
 import { objectKey, type RemoteObject, type RemoteTask } from "../../base/remote_tasks.ts";
 import type { Steps } from "../../base/steps.ts";
 import { ChunkFailure, ChunkReader } from "../cleaner/chunk_format.ts";
@@ -10,11 +11,11 @@ import { type LoadedPage, PageCache, type PageRange } from "./page_cache.ts";
 
 type ReadTask = Extract<RemoteTask, { kind: "read" }>;
 
-const pageBytesMax = 1024 * 1024;
+const pageBytesMax = 2 * 1024 * 1024;
 const cachedPagesMin = 16;
 /** The last page of an object is this many times smaller. It usually has the index and the state. */
-const trailerRatio = 16;
-const pagesPerReadMax = 4;
+const trailerRatio = 32;
+const pagesPerReadMax = 2;
 /** Consumers that time out leave their reads behind. */
 const readsMax = 1024;
 
@@ -40,6 +41,8 @@ export class ObjectReads {
   readonly #recent: string[] = [];
   readonly #recentMax: number;
   #readCount = 0;
+  /** Reused by all queries for batches. */
+  #buffer: Uint8Array = noBytes;
 
   constructor(bucket: Bucket, cacheBytes: number) {
     this.cache = new PageCache(bucket, cacheBytes);
@@ -47,7 +50,7 @@ export class ObjectReads {
     this.#recentMax = Math.floor(cacheBytes / this.#pageBytes / 2);
   }
 
-  /** Returns verified bytes in a new buffer. */
+  /** Returns verified bytes, which are valid until the next wait. */
   *read(task: ReadTask): Steps<Uint8Array> {
     if (this.#readCount === readsMax)
       throw new ChunkFailure("failed", `${readsMax} reads are waiting for storage.remote.url`);
@@ -83,7 +86,7 @@ export class ObjectReads {
     const files = {
       size: () => object.bytes,
       read: (_: string, start: number, size: number) =>
-        this.#copy(object, pages, start, start + size),
+        this.#copy(object, pages, start, start + size, query.kind === "batches"),
     };
     const load = <T>(read: () => T, onMiss?: (end: number) => void) =>
       this.#withPages(object, pages, read, onMiss);
@@ -132,13 +135,21 @@ export class ObjectReads {
     pages: Map<number, LoadedPage>,
     start: number,
     end: number,
+    reusesBuffer: boolean,
   ): Uint8Array {
     const parts = Array.from(this.#pagesOf(object, start, end), (range) => {
       const page = pages.get(range.start);
       if (page === undefined) throw new PageMiss(start, end);
       return page.bytes.subarray(Math.max(0, start - range.start), end - range.start);
     });
-    return new Uint8Array(Bun.concatArrayBuffers(parts));
+    if (!reusesBuffer) return new Uint8Array(Bun.concatArrayBuffers(parts));
+    this.#buffer = ensureCapacity(this.#buffer, end - start);
+    let size = 0;
+    for (const part of parts) {
+      this.#buffer.set(part, size);
+      size += part.length;
+    }
+    return this.#buffer.subarray(0, size);
   }
 
   #readAhead({ object, following }: ReadTask, position: number): void {

@@ -12,7 +12,6 @@ import { ObjectWriter } from "./object_format.ts";
 import { ObjectReads } from "./object_reads.ts";
 import { RestoreSource } from "./restore_source.ts";
 import { uploadSnapshot } from "./snapshots.ts";
-import { freeBuffer } from "../../base/arrays.ts";
 
 /** A chunk exceeds its target size by the last read and the index. */
 const bufferRatio = 1.1;
@@ -36,7 +35,7 @@ export class RemoteTasks {
     this.#settings = settings;
   }
 
-  /** Calls `done` once, possibly before it returns. */
+  /** Calls `done` once, possibly before it returns. The bytes of a read are valid only in `done`. */
   run(task: RemoteTask, done: (result: RemoteResult) => void): void {
     run(attempt(this.#execute(task)), (result) =>
       done(
@@ -53,7 +52,6 @@ export class RemoteTasks {
       case "append":
         if (task.isFirst) this.#uploads.set(task.upload, new ObjectWriter(this.#takeBuffer()));
         started(this.#uploads.get(task.upload)).append(task.batches);
-        freeBuffer(task.batches);
         break;
       case "put":
         return yield* this.#put(task);

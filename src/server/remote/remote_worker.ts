@@ -3,6 +3,7 @@
 // Encoding the metadata for each snapshot would stall the data thread. So a worker that needs the
 // metadata gets it once, and then applies the same batches as the data thread.
 
+import { noBytes } from "../../base/arrays.ts";
 import type { RemoteResult, RemoteTask } from "../../base/remote_tasks.ts";
 import type { Settings } from "../../base/settings.ts";
 import type { ClusterImage } from "../../core/metadata/metadata.ts";
@@ -11,7 +12,7 @@ import { libraryPath } from "../../storage/storage.ts";
 import { transferList } from "../cleaner/chunk_workers.ts";
 import type { StoreOptions } from "../../tier/tier.ts";
 import type { RequestCounts } from "./retrying_bucket.ts";
-import { freeBuffer } from "../../base/arrays.ts";
+import { type Payload, SharedBuffers } from "./shared_buffers.ts";
 
 /** From `[storage.remote]`. */
 type RemoteConfig = Omit<StoreOptions, "url"> & {
@@ -25,9 +26,16 @@ export type RemoteRequest =
       readonly libraryPath: string;
       readonly settings: Settings;
       readonly config: RemoteConfig;
+      readonly memory: SharedArrayBuffer;
     }
   | { readonly kind: "metadata"; readonly batches: Uint8Array }
-  | { readonly kind: "task"; readonly request: number; readonly task: RemoteTask };
+  /** `payload` replaces the batches of an append. */
+  | {
+      readonly kind: "task";
+      readonly request: number;
+      readonly task: RemoteTask;
+      readonly payload: Payload;
+    };
 
 export interface RemoteWorkerStats {
   readonly requests: Partial<RequestCounts>;
@@ -37,6 +45,8 @@ export interface RemoteWorkerStats {
 export interface RemoteResponse {
   readonly request: number;
   readonly result: RemoteResult;
+  /** Replaces the bytes of a read. */
+  readonly payload: Payload;
   readonly stats: RemoteWorkerStats;
 }
 
@@ -50,6 +60,8 @@ export class RemoteWorker {
   readonly #onResult: (request: number, result: RemoteResult) => void;
   readonly #pending = new Set<number>();
   #worker: Worker | null = null;
+  /** Replaced with the worker, which may not have released them. */
+  #buffers: SharedBuffers | null = null;
   #hasMetadata = false;
 
   constructor(
@@ -62,15 +74,21 @@ export class RemoteWorker {
     this.#onResult = onResult;
   }
 
-  /** Takes over the task's buffers. */
+  /** Copies the task's buffers. */
   run(request: number, task: RemoteTask): void {
-    if (this.#worker === null) this.#start();
+    this.#buffers ??= this.#start();
     if (!this.#hasMetadata && metadataTasks.includes(task.kind)) {
       this.#hasMetadata = true;
       this.onMetadata(snapshotBatches(this.#image, 0));
     }
     this.#pending.add(request);
-    this.#post({ kind: "task", request, task }, transferList(task));
+    if (task.kind !== "append")
+      return this.#post({ kind: "task", request, task, payload: noBytes });
+    const payload = this.#buffers.write(task.batches);
+    this.#post(
+      { kind: "task", request, task: { ...task, batches: noBytes }, payload },
+      transferList({ payload }),
+    );
   }
 
   /** Call after the data thread has applied the batches. */
@@ -82,6 +100,7 @@ export class RemoteWorker {
   close(): void {
     this.#worker?.terminate();
     this.#worker = null;
+    this.#buffers = null;
     this.#hasMetadata = false;
     this.#pending.clear();
   }
@@ -90,12 +109,18 @@ export class RemoteWorker {
     this.#worker?.postMessage(request, transfer);
   }
 
-  #start(): void {
+  #start(): SharedBuffers {
+    const buffers = new SharedBuffers();
     const worker = new Worker(new URL("../workers/remote.ts", import.meta.url).href);
     worker.onmessage = ({ data }: MessageEvent<RemoteResponse>) => {
       this.stats = data.stats;
-      if (this.#pending.delete(data.request)) this.#onResult(data.request, data.result);
-      if (data.result.kind === "read") freeBuffer(data.result.bytes);
+      const { request, result, payload } = data;
+      if (this.#pending.delete(request))
+        this.#onResult(
+          request,
+          result.kind === "read" ? { ...result, bytes: buffers.read(payload) } : result,
+        );
+      buffers.release(payload);
     };
     // The worker holds only uncommitted work, so its crash does not have to stop the node.
     worker.onerror = (event) => {
@@ -114,6 +139,8 @@ export class RemoteWorker {
       libraryPath: libraryPath(),
       settings: this.#image.settings,
       config: this.#config,
+      memory: buffers.memory,
     });
+    return buffers;
   }
 }

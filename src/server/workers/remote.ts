@@ -1,5 +1,6 @@
 // Entry point of the remote storage worker: makes all requests to the bucket.
 
+import { noBytes } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import { ClusterImage } from "../../core/metadata/metadata.ts";
 import { library } from "../../storage/storage.ts";
@@ -8,6 +9,7 @@ import { transferList } from "../cleaner/chunk_workers.ts";
 import { RemoteTasks } from "../remote/remote_tasks.ts";
 import type { RemoteRequest, RemoteResponse } from "../remote/remote_worker.ts";
 import { RetryingBucket } from "../remote/retrying_bucket.ts";
+import { SharedBuffers } from "../remote/shared_buffers.ts";
 
 declare const self: Worker;
 
@@ -21,6 +23,7 @@ self.onmessage = ({ data: start }: MessageEvent<RemoteRequest>) => {
   const image = new ClusterImage(settings);
   const bucket = new RetryingBucket({ ...config, url: config.url }, config.request_timeout_ms);
   const tasks = new RemoteTasks(bucket, image, settings.remote);
+  const buffers = new SharedBuffers(start.memory);
   const collectWhenIdle = setTimeout(() => {
     tasks.spareBuffers.length = 0;
     Bun.gc(true);
@@ -29,13 +32,24 @@ self.onmessage = ({ data: start }: MessageEvent<RemoteRequest>) => {
   self.onmessage = ({ data }: MessageEvent<Exclude<RemoteRequest, { kind: "start" }>>) => {
     if (data.kind === "metadata")
       return void readMetadata(data.batches, (record, index) => image.apply(record, index));
-    tasks.run(data.task, (result) => {
-      const stats = { requests: bucket.counts, cacheBytes: tasks.reads.cache.bytes };
-      self.postMessage(
-        { request: data.request, result, stats } satisfies RemoteResponse,
-        transferList(result),
-      );
-      collectWhenIdle.refresh();
-    });
+    const { request, task, payload } = data;
+    tasks.run(
+      task.kind === "append" ? { ...task, batches: buffers.read(payload) } : task,
+      (result) => {
+        const stats = { requests: bucket.counts, cacheBytes: tasks.reads.cache.bytes };
+        const response: RemoteResponse =
+          result.kind === "read"
+            ? {
+                request,
+                stats,
+                result: { ...result, bytes: noBytes },
+                payload: buffers.write(result.bytes),
+              }
+            : { request, stats, result, payload: noBytes };
+        self.postMessage(response, transferList(response));
+        collectWhenIdle.refresh();
+      },
+    );
+    buffers.release(payload);
   };
 };

@@ -291,12 +291,16 @@ export class DataThread implements Effects {
       this.image,
       this.settings.remote ?? fail("there is no bucket"),
     );
-    this.#remoteTasks.run(task, (result) =>
+    this.#remoteTasks.run(task, (borrowed) => {
+      const result =
+        borrowed.kind === "read"
+          ? { ...borrowed, bytes: new Uint8Array(borrowed.bytes) }
+          : borrowed;
       this.loop.schedule(0, () => {
         this.step({ kind: "remote-task-done", request, result });
         if (result.kind === "read") result.bytes.fill(0xdb);
-      }),
-    );
+      });
+    });
   }
 
   crc32c(bytes: Uint8Array): number {

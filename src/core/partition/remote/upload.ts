@@ -5,10 +5,10 @@ import { elementAt, noBytes, viewOf } from "../../../base/arrays.ts";
 import { Attribute } from "../../../base/batch_summary.ts";
 import type { AbortedRange, ChunkId } from "../../../base/chunk_tasks.ts";
 import { offset, type Slot } from "../../../base/ids.ts";
-import type { ReadOutcome } from "../../../base/node_contract.ts";
+import type { ReadOutcome, ReadPart } from "../../../base/node_contract.ts";
 import { compareIds } from "../../../base/prefix.ts";
 import type { RemoteChunk } from "../../../base/remote_log.ts";
-import { type Signal, type Steps, waitFor } from "../../../base/steps.ts";
+import { run, type Signal, type Steps, waitFor } from "../../../base/steps.ts";
 import {
   batchAttributes,
   batchBaseOffset,
@@ -32,6 +32,7 @@ export interface UploadHost {
   readonly logs: { readonly reads: Reads; readonly transactions: PartitionTransactions };
   readonly ticked: Signal;
   nextId(slot: Slot): ChunkId;
+  describe(slot: Slot): { readonly backlogBytes: number } | null;
 }
 
 /** Not a failure: the next attempt starts from the new state. */
@@ -39,11 +40,23 @@ export const interrupted = "the leader or the log changed";
 
 /**
  * Each read delays the data thread's requests, so reads are small. But a busy thread completes few of
- * them per second, so a partition whose backlog has grown uses large ones.
+ * them per second, and the store returns at most 1 MiB from disk. So a partition whose backlog has
+ * grown reads several parts at once, at estimated offsets.
  */
-const readBytes = { normal: 512 * 1024, catchUp: 4 * 1024 * 1024 };
-const catchUpBacklogChunks = 2;
+const readSizes = {
+  normal: { parts: 1, partBytes: 512 * 1024 },
+  catchUp: { parts: 8, partBytes: 1024 * 1024 },
+};
+/** The parts overlap, because everything after a gap must be read again. */
+const strideRatio = 0.8;
+const catchUpBacklogChunks = 1.5;
 const transactionsTimeoutMs = 10_000;
+
+/** Consecutive runs of whole batches. */
+interface Runs {
+  readonly runs: readonly Uint8Array[];
+  readonly nextOffset: number;
+}
 
 export class Upload {
   readonly id: number;
@@ -53,18 +66,17 @@ export class Upload {
   readonly #host: UploadHost;
   readonly #slot: Slot;
   readonly #chunkBytes: number;
-  readonly #readBytes: number;
   /** The size of the chunk in memory, and its runs of aborted batches. */
   #bytes = 0;
   readonly #aborted: number[] = [];
+  /** The estimated number of offsets between two parts of a read. */
+  #stride = 0;
 
-  constructor(host: UploadHost, slot: Slot, chunkBytes: number, backlogBytes: number) {
+  constructor(host: UploadHost, slot: Slot, chunkBytes: number) {
     this.id = host.nextId(slot).sequence;
     this.#host = host;
     this.#slot = slot;
     this.#chunkBytes = chunkBytes;
-    this.#readBytes =
-      backlogBytes > catchUpBacklogChunks * chunkBytes ? readBytes.catchUp : readBytes.normal;
   }
 
   /**
@@ -87,15 +99,16 @@ export class Upload {
       // Compaction may have removed a tombstone whose older value is already uploaded.
       if (next < env.image.tailStartOf(this.#slot)) return interrupted;
       if (typeof read === "string") return read;
-      this.#findAborted(read.records, stable.aborted);
-      for (const batch of batchesOf(read.records)) {
+      const batches = read.runs.flatMap((records) => [...batchesOf(records)]);
+      this.#findAborted(batches, stable.aborted);
+      for (const batch of batches) {
         const header = viewOf(batch);
         if (hasProducer(batch)) replayHeader(producers, header, env.wall);
         onBatch(batchEndOffset(header, 0), batch.byteLength);
       }
       next = read.nextOffset;
       producers.pruneAborted(next);
-      const error = yield* this.#append(read.records);
+      const error = yield* this.#append(read.runs);
       if (error !== null) return error;
     }
     producers.expire(env.wall - env.image.configs.brokerNumber("producer.id.expiration.ms"));
@@ -120,7 +133,7 @@ export class Upload {
       if (isReplaced()) return interrupted;
       if (typeof read === "string") return read;
       next = read.nextOffset;
-      let error = yield* this.#append(read.records);
+      let error = yield* this.#append(read.runs);
       if (next === end) error ??= yield* this.#put(next, producers);
       else if (this.#bytes >= this.#chunkBytes) error ??= yield* this.#put(next, noBytes);
       if (error !== null) return error;
@@ -159,10 +172,10 @@ export class Upload {
   }
 
   /** The marker may be in a later chunk, or never be uploaded, so each chunk records the outcomes. */
-  #findAborted(records: Uint8Array, transactions: readonly AbortedRange[]): void {
+  #findAborted(batches: readonly Uint8Array[], transactions: readonly AbortedRange[]): void {
     if (transactions.length === 0) return;
     const filter = new BatchFilter(transactions);
-    for (const batch of batchesOf(records)) {
+    for (const batch of batches) {
       const header = viewOf(batch);
       if (filter.accept(header, 0) || (batchAttributes(header, 0) & Attribute.control) !== 0)
         continue;
@@ -174,23 +187,51 @@ export class Upload {
   }
 
   /** Returns at least one batch, valid until the next wait, or an error message. */
-  *#read(from: number, limit: number): Steps<ReadOutcome | string> {
+  *#read(from: number, limit: number): Steps<Runs | string> {
     const { env, logs } = this.#host;
     if (from >= limit) return interrupted;
-    const bytesMax = Math.min(this.#readBytes, this.#chunkBytes);
-    const part = { slot: this.#slot, offset: offset(from), limit: offset(limit), bytesMax };
-    const read = yield* waitFor<ReadOutcome>((done) =>
-      logs.reads.read([part], bytesMax, (outcomes) => done(elementAt(outcomes, 0))),
+    const parts = this.#planRead(from, limit);
+    const bytesMax = parts.length * elementAt(parts, 0).bytesMax;
+    const outcomes = yield* waitFor<readonly ReadOutcome[]>((done) =>
+      logs.reads.read(parts, bytesMax, done),
     );
     if (from < env.image.logStartOf(this.#slot)) return interrupted;
-    return read.records.byteLength > 0 ? read : `offset ${from} cannot be read (${read.status})`;
+    const { records, status, nextOffset } = elementAt(outcomes, 0);
+    if (records.byteLength === 0) return `offset ${from} cannot be read (${status})`;
+    this.#stride = Math.ceil(strideRatio * (nextOffset - from));
+    return joinParts(outcomes);
   }
 
-  *#append(records: Uint8Array): Steps<string | null> {
-    const [batches, isFirst] = [new Uint8Array(records), this.#bytes === 0];
-    this.#bytes += records.byteLength;
-    const result = yield* this.#host.io.run({ kind: "append", upload: this.id, isFirst, batches });
-    return result.kind === "error" ? result.message : null;
+  #planRead(from: number, limit: number): ReadPart[] {
+    const slot = this.#slot;
+    const backlogBytes = this.#host.describe(slot)?.backlogBytes ?? 0;
+    // Compaction leaves gaps, so the parts of a prefix could not be joined.
+    const isTail = from >= this.#host.env.image.tailStartOf(slot);
+    const isBehind = backlogBytes > catchUpBacklogChunks * this.#chunkBytes;
+    const { parts, partBytes } =
+      isTail && isBehind && this.#stride > 0 ? readSizes.catchUp : readSizes.normal;
+    const bytesMax = Math.min(partBytes, Math.ceil(this.#chunkBytes / 4));
+    const length = Math.min(parts, Math.ceil((this.#chunkBytes - this.#bytes) / bytesMax));
+    return Array.from({ length }, (_, i) => from + i * this.#stride)
+      .filter((at) => at < limit)
+      .map((at) => ({ slot, offset: offset(at), limit: offset(limit), bytesMax }));
+  }
+
+  /** Starts all appends before it waits, while the runs are valid. */
+  #append(runs: readonly Uint8Array[]): Steps<string | null> {
+    return waitFor((done) => {
+      let pending = runs.length;
+      let error: string | null = null;
+      for (const batches of runs) {
+        const isFirst = this.#bytes === 0;
+        this.#bytes += batches.byteLength;
+        run(this.#host.io.run({ kind: "append", upload: this.id, isFirst, batches }), (result) => {
+          if (result.kind === "error") error ??= result.message;
+          pending -= 1;
+          if (pending === 0) done(error);
+        });
+      }
+    });
   }
 
   *#put(end: number, producers: Uint8Array): Steps<string | null> {
@@ -220,4 +261,20 @@ export class Upload {
     io.stats.uploadedBytes += bytes;
     return null;
   }
+}
+
+/** Returns the first part, and the batches of later parts that continue it without a gap. */
+export function joinParts(parts: readonly ReadOutcome[]): Runs {
+  const first = elementAt(parts, 0);
+  const runs = [first.records];
+  let { nextOffset } = first;
+  for (const part of parts.slice(1)) {
+    const batch = [...batchesOf(part.records)].find(
+      (each) => batchBaseOffset(viewOf(each), 0) === nextOffset,
+    );
+    if (batch === undefined) continue;
+    runs.push(part.records.subarray(batch.byteOffset - part.records.byteOffset));
+    nextOffset = part.nextOffset;
+  }
+  return { runs, nextOffset };
 }

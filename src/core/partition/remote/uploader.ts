@@ -117,7 +117,12 @@ export class Uploader implements UploadHost {
   }
 
   onCommitted(slot: Slot, bytes: number): void {
-    if (this.#led.size > 0) this.#led.get(slot)?.backlog.append(bytes, this.env.now);
+    const led = this.#led.size > 0 ? this.#led.get(slot) : undefined;
+    if (led === undefined) return;
+    const missingBytes = (this.env.settings.remote?.chunkBytes ?? 0) - led.backlog.countedBytes;
+    led.backlog.append(bytes, this.env.now);
+    // By the next round, a busy partition would be several chunks behind.
+    if (missingBytes > 0 && bytes >= missingBytes) this.#queue.add(led);
   }
 
   tick(settings: RemoteSettings): void {
@@ -162,7 +167,7 @@ export class Uploader implements UploadHost {
     } else if (offloadTo > 0) {
       this.#startJob(led, settings, this.#offload(slot, offloadTo));
     } else if (this.#isPrefixDue(led) || (limit > from && !this.#hasNewPrefix(slot))) {
-      const upload = new Upload(this, slot, chunkBytes, this.describe(slot)?.backlogBytes ?? 0);
+      const upload = new Upload(this, slot, chunkBytes);
       const isPrefix = this.#isPrefixDue(led);
       const bytes =
         isPrefix || from < backlog.countedFrom
