@@ -1,6 +1,9 @@
 // Tiered storage on MinIO, with 30 ms added to each request. A replay of one partition is compared
 // with plain parallel GETs of its objects. Produce latency and memory are compared with a node that
 // has no bucket, under the same writes and the same replay.
+//
+// A real object store shares neither the node's disk nor its CPUs. So MinIO stores its data in memory,
+// and it and the proxy get only idle CPU time.
 
 import { join } from "node:path";
 import { Client } from "../../src/client/client.ts";
@@ -17,6 +20,7 @@ import { publish, sideReport } from "../report/report.ts";
 import type { System } from "../systems/system.ts";
 
 const delayMs = 30;
+const idlePriority = ["chrt", "--idle", "0"];
 const records = { sizeBytes: 10_000, lingerMs: 5, batchRecords: 100 };
 /** 35 MB/s for two seconds, which is two chunks. */
 const steadyWrites = { rate: 3500, count: 7000 };
@@ -30,10 +34,7 @@ class RemoteSide implements Side {
   readonly #count: number;
   readonly #rate: number;
   /** Returns MB/s. */
-  download = async (): Promise<number> => {
-    const { bytes, seconds } = await this.#replay();
-    return bytes / 1e6 / seconds;
-  };
+  download = (): Promise<number> => this.#replay();
 
   constructor(name: string, system: System, count: number, rate: number) {
     this.name = name;
@@ -74,9 +75,13 @@ class RemoteSide implements Side {
       200,
     );
     try {
+      const downloadRate = await this.download();
+      const replay = this.#replay();
       return {
-        mb_per_s: await this.download(),
-        replaying_p99_us: await this.#p99During(this.#replay()),
+        mb_per_s: downloadRate,
+        replaying_p99_us: await this.#p99During(replay),
+        // On the plain side, this shows whether the consumer limits the rate.
+        probed_replay_mb_per_s: await replay,
         writing_p99_us: await this.#p99During(
           produce({ ...records, ...steadyWrites, address, topic: "steady" }),
         ),
@@ -87,13 +92,17 @@ class RemoteSide implements Side {
     }
   }
 
-  #replay() {
-    return consume({
+  /** Returns MB/s. */
+  async #replay(): Promise<number> {
+    const { bytes, seconds } = await consume({
       address: this.#system.address,
       topic: "history",
       partition: 0,
       count: this.#count,
+      // By default, librdkafka pauses for a second whenever its queue is full.
+      settings: ["fetch.queue.backoff.ms=1"],
     });
+    return bytes / 1e6 / seconds;
   }
 
   async #p99During(load: Promise<unknown>): Promise<number> {
@@ -132,11 +141,12 @@ async function plainDownload(bucket: TestBucket, port: number): Promise<() => Pr
 
 export async function benchRemote(options: Options, command: string): Promise<void> {
   const count = options.count ?? (options.quick ? 5000 : 40_000);
-  await using bucket = await TestBucket.start("s3");
+  await using bucket = await TestBucket.start("s3", { parent: "/dev/shm", wrapper: idlePriority });
   const port = freePort();
   // In its own process, so that it does not delay the latency probe.
   const proxy = new Child({
     command: [
+      ...idlePriority,
       process.execPath,
       join(root, "test/harness/servers/fault_proxy.ts"),
       ...[port, bucket.port, delayMs].map(String),

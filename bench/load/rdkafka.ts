@@ -58,6 +58,8 @@ export interface ConsumeLoad {
   readonly topic: string;
   readonly partition: number;
   readonly count: number;
+  /** More librdkafka settings, as KEY=VALUE. */
+  readonly settings?: readonly string[];
 }
 
 export interface LoadResult {
@@ -105,7 +107,11 @@ export async function produce(load: ProduceLoad): Promise<LoadResult> {
 
 /** Reads `count` records from the start of one partition. */
 export async function consume(load: ConsumeLoad): Promise<LoadResult> {
-  const settings = ["fetch.message.max.bytes=1048576", "queued.min.messages=1000000"];
+  const settings = [
+    "fetch.message.max.bytes=1048576",
+    "queued.min.messages=1000000",
+    ...(load.settings ?? []),
+  ];
   const text = await runLoad([
     ...["-C", "-t", load.topic, "-p", String(load.partition), "-o", "beginning"],
     ...["-b", load.address, "-q", "-B", "1000", "-c", String(load.count)],

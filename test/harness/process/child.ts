@@ -113,8 +113,8 @@ process.on("exit", () => {
 });
 
 /** Creates a temporary directory that is removed when this process exits. */
-export function scratchDir(name: string): string {
-  const folder = mkdtempSync(join(tmpdir(), `pyralog-${name}-`));
+export function scratchDir(name: string, parent = tmpdir()): string {
+  const folder = mkdtempSync(join(parent, `pyralog-${name}-`));
   scratchDirs.add(folder);
   return folder;
 }

@@ -115,22 +115,31 @@ const launchers: Readonly<Record<Exclude<Backend, "file">, Launch>> = {
 export class TestBucket {
   readonly backend: Backend;
   readonly port = freePort();
-  readonly #folder = scratchDir("bucket");
+  readonly #folder: string;
   #child: Child | undefined;
 
-  private constructor(backend: Backend) {
+  private constructor(backend: Backend, parent?: string) {
+    this.#folder = scratchDir("bucket", parent);
     this.backend = backend;
   }
 
-  /** Installs and starts the server, creates a bucket, and puts the credentials in the environment. */
-  static async start(backend: Backend): Promise<TestBucket> {
-    const started = new TestBucket(backend);
+  /**
+   * Installs and starts the server, creates a bucket, and puts the credentials in the environment.
+   * The data is stored below `parent`, and `wrapper` precedes the server's command.
+   */
+  static async start(
+    backend: Backend,
+    { parent, wrapper = [] }: { parent?: string; wrapper?: readonly string[] } = {},
+  ): Promise<TestBucket> {
+    const started = new TestBucket(backend, parent);
     if (backend === "file") return started;
     needSystemTier("an object store");
     Object.assign(process.env, environment);
     const cwd = started.#folder;
+    const { command, env } = launchers[backend](cwd, started.port);
     started.#child = new Child({
-      ...launchers[backend](cwd, started.port),
+      command: [...wrapper, ...command],
+      env,
       cwd,
       logPath: join(cwd, "log"),
     });
