@@ -234,6 +234,7 @@ export const commandTables = {
     }),
   },
   restore: { type: 71, table: singleVersion("Restore", { records: bytes }) },
+  "choose-bucket": { type: 72, table: singleVersion("ChooseBucket", { marker: string }) },
 } as const;
 
 const resultFields = { code: int16, message: string.nullable() };
@@ -300,6 +301,7 @@ export const outcomeTables = {
   "alter-users": { type: 40, table: singleVersion("UsersAltered", { changes: results }) },
   "commit-upload": { type: 70, table: singleVersion("UploadCommitted", noFields) },
   restore: { type: 71, table: singleVersion("Restored", noFields) },
+  "choose-bucket": { type: 72, table: singleVersion("BucketChosen", noFields) },
   rejected: { type: 100, table: singleVersion("Rejected", { result }) },
 } as const;
 

@@ -334,6 +334,9 @@ const RemoteLogRecord = record("RemoteLogRecord", {
   change: remoteLogChange,
 });
 
+/** Identifies the cluster's bucket by the key of an object in it. */
+const BucketRecord = record("BucketRecord", { marker: string });
+
 /** Begins each entry of a restore. */
 const RestoreRecord = record("RestoreRecord", {
   state: struct({ ancestors: array(string), snapshot: int64, step: int32, stepCount: int32 }),
@@ -416,6 +419,7 @@ export const metadataTables = {
   user: { type: 40, table: UserRecord },
   "remote-log": { type: 70, table: RemoteLogRecord },
   restore: { type: 71, table: RestoreRecord },
+  bucket: { type: 72, table: BucketRecord },
   snapshot: { type: 100, table: SnapshotRecord },
   node: { type: 101, table: NodeRecord },
   "partition-states": { type: 102, table: PartitionStatesRecord },

@@ -245,6 +245,8 @@ export type PlannedCommand =
       readonly prefix: Prefix;
       readonly acks: readonly ChunkAck[];
     })
+  /** Sets `ClusterImage.bucketMarker`, unless it is set. The proposer has stored that object. */
+  | { readonly kind: "choose-bucket"; readonly marker: string }
   /** Changes a remote log. Skipped unless its version is `parent` and the proposer is still the leader. */
   | (PartitionName & {
       readonly kind: "commit-upload";
@@ -349,6 +351,7 @@ export type Outcome =
   | { readonly kind: "resigns" }
   | { readonly kind: "trim" }
   | { readonly kind: "commit-prefix" }
+  | { readonly kind: "choose-bucket" }
   | { readonly kind: "commit-upload" }
   | { readonly kind: "restore" }
   | { readonly kind: "fence" }

@@ -10,8 +10,8 @@ export interface RemoteSettings {
   readonly snapshotIntervalMs: number;
   readonly snapshotRetentionMs: number;
   readonly cleanupIntervalMs: number;
-  /** The operator has declared that the clusters from which this one was restored are gone. */
-  readonly deletesInherited: boolean;
+  /** The IDs of the clusters that the operator has declared gone for good. */
+  readonly retiredClusters: readonly string[];
 }
 
 /** Identifies a chunk in the bucket. A name never gets other content. */
@@ -95,8 +95,9 @@ export type RemoteTask =
       readonly query: RemoteQuery;
       readonly skipsAborted: boolean;
     }
-  /** Checks that the bucket is reachable with this node's credentials. */
-  | { readonly kind: "probe" }
+  /** Checks that the bucket is reachable. "absent": `marker` is not empty, and is missing. */
+  | { readonly kind: "probe"; readonly marker: string }
+  | { readonly kind: "put-marker"; readonly marker: string }
   /** Uploads the metadata, or deletes old snapshots and garbage. `wall` is Unix ms. */
   | { readonly kind: "snapshot" | "cleanup"; readonly wall: number }
   /** A restore is one open-restore, check-restore until it is done, and one plan-restore. */
@@ -107,7 +108,7 @@ export type RemoteQuery = Exclude<ChunkQuery, { kind: "file" }>;
 
 export type RemoteResult =
   | ChunkError
-  | { readonly kind: "append" | "discard" | "probe" | "snapshot" | "cleanup" | "open-restore" }
+  | { readonly kind: "append" | "discard" | "probe" | "put-marker" | "snapshot" | "cleanup" | "open-restore" }
   | { readonly kind: "put"; readonly bytes: number; readonly maxTimestamp: number }
   /** `bytes` is valid only during the step. */
   | { readonly kind: "read"; readonly bytes: Uint8Array }

@@ -78,6 +78,6 @@ async function showReport(format: Format, report: RestoreReport, isDryRun: boole
     );
   if (!isDryRun)
     printMessage(
-      "  next: restart the clients; once the old cluster is gone for good, set storage.remote.delete_inherited = true",
+      `  next: restart the clients; once the old cluster is gone for good, add "${from}" to storage.remote.retired_clusters`,
     );
 }

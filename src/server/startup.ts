@@ -231,6 +231,6 @@ function remoteSettingsOf({ storage: { remote } }: Config): RemoteSettings {
     snapshotIntervalMs: remote.snapshot_interval_ms,
     snapshotRetentionMs: remote.snapshot_retention_ms,
     cleanupIntervalMs: remote.cleanup_interval_ms,
-    deletesInherited: remote.delete_inherited,
+    retiredClusters: remote.retired_clusters,
   };
 }

@@ -182,6 +182,7 @@ const samples: readonly MetadataRecord[] = [
       restoredEnds: [2],
     },
   },
+  { kind: "bucket", marker: "markers/a" },
   { kind: "restore", state: { ancestors: ["a"], snapshot: 7, step: 1, stepCount: 2 } },
   { kind: "prefix", topicId: id, partition: partitionIndex(1), prefix },
   {

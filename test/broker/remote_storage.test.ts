@@ -34,8 +34,8 @@ class Tiered {
   constructor(settings: Partial<RemoteSettings> = {}, nodes = 1, options: ScriptedOptions = {}) {
     clusterCount += 1;
     this.cluster = new ScriptedCluster(nodes, {
-      ...options,
       clusterId: `${clusterCount}`.padEnd(22, "A"),
+      ...options,
       remote: { ...remoteSettings, ...settings },
       kafka: { "log.cleaner.backoff.ms": "100", "offsets.topic.num.partitions": "1" },
     });
@@ -226,6 +226,35 @@ describe("tiered storage: uploads and retention", () => {
     });
 });
 
+describe("tiered storage: misconfiguration", () => {
+  test("nothing is uploaded to another bucket, or deleted because of it", () => {
+    const log = new Tiered().create(allRemote).write(1).wait();
+    const { bucket } = log.cluster;
+    const original = bucket.objects;
+    bucket.objects = new Map();
+    log.leader.powerCut();
+    expect([log.write(2).wait().offsets, bucket.keys("")]).toEqual([[0, 1, 1], []]);
+    expect(log.health.error).toContain("is not this cluster's bucket");
+    bucket.objects = original;
+    expect([log.wait(4000).offsets, log.read()]).toEqual([[0, 3, 3], [0, 1, 2]]);
+    expect(log.health.error).toBeNull();
+  });
+
+  test("only the first proposal chooses the bucket", () => {
+    const { cluster } = new Tiered();
+    for (const marker of ["markers/a", "markers/b"]) cluster.commit({ kind: "choose-bucket", marker });
+    expect(cluster.image.bucketMarker).toBe("markers/a");
+  });
+
+  test("a cluster that was rolled back keeps the objects that its lost snapshots lack", () => {
+    const lost = new Tiered().create().write(9).deleteTopics();
+    const log = new Tiered({}, 1, { clusterId: lost.cluster.image.clusterId });
+    log.cluster.bucket.objects = lost.cluster.bucket.objects;
+    expect(log.create(allRemote).write(2).wait().objects).toHaveLength(2);
+    expect(log.read(log.leader.powerCut())).toEqual([0, 1]);
+  });
+});
+
 describe("tiered storage: reads", () => {
   test("ListOffsets finds timestamps in the bucket, and the tiered offsets", () => {
     const log = new Tiered().create({ "retention.ms": "-1", "local.retention.bytes": "1000" });
@@ -357,13 +386,25 @@ describe("restore", () => {
 
   test("neither cluster deletes shared objects, until the old one is declared gone", () => {
     const old = new Tiered().create().write(2).wait();
-    const [drill, heir] = [old.successor(), old.successor({ deletesInherited: true })];
     const from = old.cluster.image.clusterId;
+    const [drill, heir] = [old.successor(), old.successor({ retiredClusters: [from] })];
     for (const next of [drill, heir]) expect(next.restore({ from })).toBe("completed");
     expect(old.wait().health.error).toContain("another cluster was restored");
+    expect(heir.wait().health.error).toContain(drill.cluster.image.clusterId);
     for (const log of [old, drill, heir]) expect(log.wait().deleteTopics().objects).toHaveLength(2);
     old.cluster.bucket.objects.delete(`holds/${from}/${drill.cluster.image.clusterId}`);
     expect([heir.wait().objects, heir.cluster.bucket.keys(`snapshots/${from}`)]).toEqual([[], []]);
+  });
+
+  test("a rehearsal with the settings of a restored cluster deletes none of its objects", () => {
+    const first = new Tiered().create().write(1).wait();
+    const settings = { retiredClusters: [first.cluster.image.clusterId] };
+    const live = first.successor(settings);
+    expect(live.restore()).toBe("completed");
+    const drill = live.write(1).wait().successor(settings);
+    expect(drill.restore()).toBe("completed");
+    live.write(1).wait();
+    expect(drill.deleteTopics().objects).toHaveLength(3);
   });
 
   test("a dry run and a rejected restore change nothing", () => {
@@ -373,6 +414,7 @@ describe("restore", () => {
     expect(next.restore()).toContain("--replication-factor 1");
     expect(next.restore({ ...options, snapshot: 1 })).toContain("has no snapshot 1;");
     expect(old.successor().create().restore(options)).toContain("topic t already exists");
+    expect(old.successor().create({}, "other").restore(options)).toContain("topic other already exists");
     expect(next.restore({ ...options, dryRun: true })).toBe("completed");
     expect(next.cluster.bucket.keys("holds/")).toEqual([]);
     old.cluster.bucket.objects.delete(elementAt(old.objects, 0));

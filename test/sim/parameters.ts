@@ -93,7 +93,7 @@ export const remoteSettings: RemoteSettings = {
   snapshotIntervalMs: 400,
   snapshotRetentionMs: 100,
   cleanupIntervalMs: 300,
-  deletesInherited: false,
+  retiredClusters: [],
 };
 
 /** Sizes and intervals are scaled down so that a few virtual seconds reach them. */

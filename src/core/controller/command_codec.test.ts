@@ -119,6 +119,7 @@ const commands: ByKind<Command> = {
   repaired: incarnation,
   "update-features": { level: 2, validateOnly: true },
   "caught-up": { ...incarnation, partitions: [{ ...partition, since: 2 ** 40 }] },
+  "choose-bucket": { marker: "markers/a" },
   "commit-upload": {
     ...partition,
     parent: { epoch: 1, sequence: 2 },
@@ -218,6 +219,7 @@ const outcomes: ByKind<Outcome> = {
   "update-features": { result },
   "caught-up": {},
   "commit-prefix": {},
+  "choose-bucket": {},
   "commit-upload": {},
   restore: {},
   drain: { result },

@@ -455,9 +455,9 @@ export const configKeys = {
         { min: 10, max: 3_600_000 },
         "Timeout of a request to the bucket, per 8 MiB.",
       ),
-      delete_inherited: boolean(
-        false,
-        "After a restore, also delete the old cluster's snapshots and expired objects. Set it only once that cluster is gone for good.",
+      retired_clusters: list(
+"IDs of clusters that are gone for good. A cluster that was restored or recovered from one deletes its snapshots and expired objects.",
+(text) => /^[\w-]{22}$/.test(text), "a list of cluster IDs",
       ),
     },
   },

@@ -15,7 +15,7 @@ import type { ObjectPage } from "../../tier/tier.ts";
 import { type Bucket, listAll } from "./bucket.ts";
 import { committedObjects, holdKey, listSnapshots, loadSnapshot } from "./snapshots.ts";
 
-/** Returns the keys of the holds that prevented the deletion of this cluster's objects. */
+/** Returns the keys of the holds that prevented a deletion. */
 export function* cleanUp(
   bucket: Bucket,
   image: ClusterImage,
@@ -43,26 +43,47 @@ export function* cleanUp(
   yield* deleteWhere(
     bucket,
     `chunks/${clusterId}/`,
-    (key) => !committed.has(key) && !canBeCommitted(oldest, key),
+    (key) => !committed.has(key) && !canBeCommitted(oldest, key) && !isInUse(image, key),
   );
 
-  const { ancestors } = oldest.restoreState;
-  for (const ancestor of settings.deletesInherited ? ancestors : []) {
-    const ownHolds = [...ancestors, clusterId].map((cluster) => holdKey(ancestor, cluster));
-    if (holdsOn(ancestor).some((key) => !ownHolds.includes(key))) continue;
+  const { retiredClusters } = settings;
+  const foreignHolds: string[] = [];
+  for (const ancestor of oldest.restoreState.ancestors) {
+    if (!retiredClusters.includes(ancestor)) continue;
+    const ignored = [...retiredClusters, clusterId].map((cluster) => holdKey(ancestor, cluster));
+    const foreign = holdsOn(ancestor).filter((key) => !ignored.includes(key));
+    foreignHolds.push(...foreign);
+    if (foreign.length > 0) continue;
     yield* deleteWhere(bucket, `snapshots/${ancestor}/`, () => true);
     yield* deleteWhere(bucket, `chunks/${ancestor}/`, (key) => !committed.has(key));
   }
-  return [];
+  return foreignHolds;
+}
+
+function parseChunkKey(image: ClusterImage, key: string) {
+  const match = /\/([\w-]{22})\/(\d+)\/(\d+)-(\d+)-(\d+)$/.exec(key);
+  if (match === null) return null;
+  return {
+    slot: image.topicById(topicId(elementAt(match, 1)))?.slotOf(Number(match[2])),
+    id: { epoch: Number(match[3]), sequence: Number(match[4]) },
+    metadataIndex: Number(match[5]),
+  };
+}
+
+/** After all nodes were rolled back to a backup, the snapshots describe another history. */
+function isInUse(image: ClusterImage, key: string): boolean {
+  if (image.isLoadingSnapshot || canBeCommitted(image, key)) return true;
+  const name = parseChunkKey(image, key);
+  if (name?.slot === undefined) return false;
+  return image.remoteLogOf(name.slot).chunks.some((chunk) => compareIds(chunk, name.id) === 0);
 }
 
 /** Mirrors the guards of plan_remote.ts. True for a key that is not a chunk's. */
 function canBeCommitted(snapshot: ClusterImage, key: string): boolean {
-  const match = /\/([\w-]{22})\/(\d+)\/(\d+)-(\d+)-(\d+)$/.exec(key);
-  if (match === null) return true;
-  const slot = snapshot.topicById(topicId(elementAt(match, 1)))?.slotOf(Number(match[2]));
-  const id = { epoch: Number(match[3]), sequence: Number(match[4]) };
-  const isNewerThanSnapshot = Number(match[5]) > snapshot.index;
+  const name = parseChunkKey(snapshot, key);
+  if (name === null) return true;
+  const { slot, id, metadataIndex } = name;
+  const isNewerThanSnapshot = metadataIndex > snapshot.index;
   if (slot === undefined) return isNewerThanSnapshot;
   return (
     id.epoch >= snapshot.leaderSinceOf(slot) &&

@@ -6,7 +6,7 @@ import { objectKey } from "../../base/remote_tasks.ts";
 import { run, type Steps } from "../../base/steps.ts";
 import type { ClusterImage } from "../../core/metadata/metadata.ts";
 import { ChunkFailure } from "../cleaner/chunk_format.ts";
-import { attempt, type Bucket } from "./bucket.ts";
+import { attempt, type Bucket, listAll } from "./bucket.ts";
 import { cleanUp } from "./cleanup.ts";
 import { ObjectWriter } from "./object_format.ts";
 import { ObjectReads } from "./object_reads.ts";
@@ -60,8 +60,13 @@ export class RemoteTasks {
         break;
       case "read":
         return { kind: "read", bytes: yield* this.reads.read(task) };
-      case "probe":
-        yield* bucket.list("holds/", null);
+      case "probe": {
+        const markers = yield* listAll(bucket, "markers/");
+        if (task.marker === "" || markers.some(({ key }) => key === task.marker)) break;
+        throw new ChunkFailure("absent", `storage.remote.url is not this cluster's bucket, because it lacks ${task.marker}; all nodes need the bucket that node ${task.marker.split("/").at(-1)} first uploaded to`);
+      }
+      case "put-marker":
+        yield* bucket.put(task.marker, Buffer.from("Identifies the bucket of a Pyralog cluster.\n"));
         break;
       case "snapshot":
         yield* uploadSnapshot(bucket, image, task.wall);
@@ -71,7 +76,7 @@ export class RemoteTasks {
         if (hold === undefined) break;
         throw new ChunkFailure(
           "failed",
-          `no objects are deleted because another cluster was restored from them; once it is gone, delete ${hold} from storage.remote.url`,
+          `expired objects are kept because another cluster was restored from them; once it is gone, delete ${hold} from storage.remote.url`,
         );
       }
       case "open-restore":

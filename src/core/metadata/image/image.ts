@@ -150,6 +150,7 @@ export class ClusterImage {
   #rebalance = noRebalance;
   #partitionCount = 0;
   #nextProducerId = 0;
+  #bucketMarker = "";
   #restoreState = neverRestored;
   /**
    * While a snapshot is loading: the number of records applied, and the existing topics and nodes
@@ -185,6 +186,10 @@ export class ClusterImage {
   }
   get nextProducerId(): number {
     return this.#nextProducerId;
+  }
+  /** The key of an object that only the cluster's bucket has. Empty until the first upload. */
+  get bucketMarker(): string {
+    return this.#bucketMarker;
   }
   get restoreState(): RestoreState {
     return this.#restoreState;
@@ -548,6 +553,9 @@ export class ClusterImage {
           );
           return true;
         });
+      case "bucket":
+ this.#bucketMarker = record.marker;
+ return true;
       case "restore":
         this.#restoreState = record.state;
         return true;

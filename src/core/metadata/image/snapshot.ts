@@ -22,6 +22,7 @@ export function snapshotRecords(image: ClusterImage, emit: (record: MetadataReco
   emit({ kind: "snapshot", index: image.index });
   count({ kind: "cluster", clusterId: image.clusterId });
   count({ kind: "feature-level", level: image.featureLevel });
+  if (image.bucketMarker !== "") count({ kind: "bucket", marker: image.bucketMarker });
   if (image.restoreCount > 0) count({ kind: "restore", state: image.restoreState });
   for (const node of image.nodes())
     count({ kind: "node", ...node, state: nodeStates.indexOf(node.state) });

@@ -29,7 +29,7 @@ import { planReplicationFactor } from "./plan_replication_factor.ts";
 import { planCreatePartitions, planCreateTopics, planDeleteTopics } from "./plan_topics.ts";
 import { success, type Plan } from "./plan_result.ts";
 import { planUsers } from "./plan_users.ts";
-import { planUpload } from "./plan_remote.ts";
+import { planBucket, planUpload } from "./plan_remote.ts";
 
 export function plan(image: ClusterImage, command: PlannedCommand, random: Random): Plan {
   switch (command.kind) {
@@ -87,6 +87,8 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
       return planReplicationFactor(image, command, random);
     case "trim":
       return planTrims(command);
+case "choose-bucket":
+ return planBucket(image, command.marker);
     case "commit-upload":
       return planUpload(image, command);
     case "commit-prefix":

@@ -10,6 +10,12 @@ import type { Plan } from "./plan_result.ts";
 
 type CommitUpload = Extract<Command, { kind: "commit-upload" }>;
 
+/** Nodes with different buckets may propose at the same time. The first one wins. */
+export function planBucket(image: ClusterImage, marker: string): Plan {
+  const records: MetadataRecord[] = image.bucketMarker === "" ? [{ kind: "bucket", marker }] : [];
+  return { records, outcome: { kind: "choose-bucket" } };
+}
+
 export function planUpload(image: ClusterImage, command: CommitUpload): Plan {
   const { kind, topic: topicId, partition, change } = command;
   const slot = image.topicById(topicId)?.slotOf(partition);

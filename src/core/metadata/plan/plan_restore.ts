@@ -60,6 +60,10 @@ export function validateRestore(
   target: ClusterImage,
   replicasMax: number,
 ): string | null {
+  // A restore must not add users, ACLs and configs to a cluster that is in use.
+  const used = [...target.topics()].find(({ internal }) => !internal);
+  if (used !== undefined && target.restoreCount === 0)
+    return `topic ${used.name} already exists; restore into a new cluster that no client has used`;
   for (const topic of restoredTopics(source)) {
     const { name, id, replicationFactor } = topic;
     const hasData = [...topic.partitionSlots()].some(
@@ -114,7 +118,7 @@ export function restoreEntries(
 function clusterRecords(source: ClusterImage): MetadataRecord[] {
   const records: MetadataRecord[] = [];
   snapshotRecords(source, (record) => {
-    if (record.kind === "user" || record.kind === "acls" || record.kind === "quotas")
+    if (["user", "acls", "quotas", "bucket"].includes(record.kind))
       records.push(record);
     if (record.kind === "producer-ids")
       records.push({ ...record, first: record.first + producerIdGap });

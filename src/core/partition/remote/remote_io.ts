@@ -35,6 +35,7 @@ export class RemoteIo {
   readonly unreadable = new WeakSet<RemoteChunk>();
   readonly #env: Environment;
   readonly #lease: ReadLease;
+  #foundMarker: string | null = null;
   #loggedAt = -Infinity;
 
   constructor(env: Environment, lease: ReadLease) {
@@ -47,6 +48,36 @@ export class RemoteIo {
       this.#env.effects.runRemoteTask(this.local.add(done), task),
     );
     return result as RemoteResultOf<T>; // proof: matched by request id
+  }
+
+  /** Until then, an upload could replace the replicas with an object that no other node can read. */
+  get isBucketVerified(): boolean {
+    return this.#foundMarker === this.#env.image.bucketMarker;
+  }
+
+  /** Checks that this node reaches the cluster's bucket. Returns an error message or null. */
+  *probe(): Steps<string | null> {
+    const marker = this.#env.image.bucketMarker;
+    const result = yield* this.run({ kind: "probe", marker });
+    if (result.kind !== "error") {
+      if (marker !== "") this.#foundMarker = marker;
+      return null;
+    }
+    if (result.status === "absent") this.#foundMarker = null;
+    return result.message;
+  }
+
+  /** Like `probe`, but first proposes this node's bucket if the cluster has none. */
+  *verifyBucket(): Steps<string | null> {
+    const { image, settings } = this.#env;
+    const hasBucket = (): boolean => image.bucketMarker !== "";
+    if (!hasBucket()) {
+      const marker = `markers/${image.clusterId}/${settings.nodeId}`;
+      const result = yield* this.run({ kind: "put-marker", marker });
+      if (result.kind === "error") return result.message;
+      yield* waitFor((done) => this.#env.propose({ kind: "choose-bucket", marker }, done));
+    }
+    return hasBucket() ? yield* this.probe() : "the controller is unavailable";
   }
 
   /** The committed chunk that covers an offset. */

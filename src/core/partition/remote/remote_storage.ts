@@ -12,11 +12,11 @@
 // Invariants: a consumer gets the same records wherever they are stored (S1); the newest snapshot
 // restores a committed prefix of every tiered partition (S2); garbage is eventually deleted (S3).
 
-import { run } from "../../../base/steps.ts";
+import { run, type Steps } from "../../../base/steps.ts";
 import { type Environment, isOnline } from "../environment.ts";
 import type { RemoteIo } from "./remote_io.ts";
 import { Restore } from "./restore.ts";
-import { type UploadedLogs, Uploader } from "./uploader.ts";
+import { type UploadedLogs, Uploader, urlNotSet } from "./uploader.ts";
 
 interface PeriodicTask {
   readonly kind: "probe" | "snapshot" | "cleanup";
@@ -49,6 +49,7 @@ export class RemoteStorage {
     { kind: "cleanup", dueAt: 0, error: null },
   ];
   #restoreCount = 0;
+  #bucketMarker = "";
 
   constructor(env: Environment, io: RemoteIo, logs: UploadedLogs) {
     this.#env = env;
@@ -62,10 +63,14 @@ export class RemoteStorage {
     let error = this.#tasks.find((task) => task.error !== null)?.error ?? null;
     if (lastUnreadable !== null && this.#env.now - lastUnreadable.at < unreadableReportMs)
       error ??= lastUnreadable.message;
+    // Even if this node leads nothing, it may be the one that should upload the snapshots.
+    const { image, settings } = this.#env;
+    if (settings.remote === undefined && image.bucketMarker !== "" && [...image.topics()].some(({ configs }) => configs.isTiered))
+      error ??= urlNotSet;
     const health = { error, backlogRecords: 0, backlogBytes: 0, backlogMs: 0 };
     for (const slot of this.uploader.slots()) {
       const status = this.uploader.describe(slot);
-      if (status === null || !this.#env.image.isUploading(slot)) continue;
+      if (status === null || !image.isUploading(slot)) continue;
       health.error ??= status.error;
       health.backlogRecords += status.backlogRecords;
       health.backlogBytes += status.backlogBytes;
@@ -79,12 +84,13 @@ export class RemoteStorage {
     const settings = this.#env.settings.remote;
     if (settings === undefined || image.isLoadingSnapshot || image.isRestoring) return;
     this.uploader.tick(settings);
-    // A restored cluster cannot itself be restored until it has a snapshot.
+    // A restored cluster cannot itself be restored until it has a snapshot. A new marker needs a probe.
     if (
-      image.restoreCount !== this.#restoreCount &&
+      (image.restoreCount !== this.#restoreCount || image.bucketMarker !== this.#bucketMarker) &&
       this.#tasks.every(({ dueAt }) => dueAt < Infinity)
     ) {
       this.#restoreCount = image.restoreCount;
+this.#bucketMarker = image.bucketMarker;
       for (const task of this.#tasks) task.dueAt = now;
     }
     for (const task of this.#tasks) {
@@ -106,11 +112,17 @@ export class RemoteStorage {
     );
   }
 
+  *#execute({ kind }: PeriodicTask): Steps<string | null> {
+    const error = kind === "probe" || !this.io.isBucketVerified ? yield* this.io.probe() : null;
+    if (kind === "probe" || error !== null) return error;
+    const result = yield* this.io.run({ kind, wall: Math.floor(this.#env.wall) });
+    return result.kind === "error" ? result.message : null;
+  }
+
   #run(task: PeriodicTask, intervalMs: number): void {
     const env = this.#env;
     task.dueAt = Infinity;
-    run(this.io.run({ kind: task.kind, wall: Math.floor(env.wall) }), (result) => {
-      const error = result.kind === "error" ? result.message : null;
+    run(this.#execute(task), (error) => {
       if (error !== null && task.error === null)
         env.effects.log("error", "remote-storage-failed", { task: task.kind, because: error });
       task.error = error;

@@ -48,6 +48,8 @@ interface Led {
   lastWritten: ChunkId | null;
 }
 
+export const urlNotSet = "storage.remote.url is not set on this node";
+
 const visitsPerTick = 256;
 const roundIntervalMsMax = 1_000;
 /** A failing partition backs off for up to 2^this rounds. */
@@ -94,8 +96,7 @@ export class Uploader implements UploadHost {
       backlogRecords: this.logs.highWatermarkOf(slot) - end,
       backlogBytes: countedBytes + Math.round(Math.max(0, countedFrom - end) * led.bytesPerOffset),
       backlogMs: Math.max(0, now - since),
-      error:
-        settings.remote === undefined ? "storage.remote.url is not set on this node" : led.error,
+      error: settings.remote === undefined ? urlNotSet : led.error,
     };
   }
 
@@ -156,7 +157,10 @@ export class Uploader implements UploadHost {
     const offloadTo = this.#applyRetention(led);
     const log = image.remoteLogOf(slot);
     const lostFrom = this.#lostFrom(slot);
-    if (lostFrom < from) {
+    const isUploadDue = this.#isPrefixDue(led) || (limit > from && !this.#hasNewPrefix(slot));
+    if (!this.io.isBucketVerified && (lostFrom < from || offloadTo > 0 || isUploadDue)) {
+      this.#startJob(led, settings, this.io.verifyBucket());
+    } else if (lostFrom < from) {
       const compactedTo = lostFrom < log.compactedTo ? 0 : log.compactedTo;
       this.#startJob(
         led,
@@ -166,7 +170,7 @@ export class Uploader implements UploadHost {
       backlog.dueTo = Math.max(backlog.dueTo, from);
     } else if (offloadTo > 0) {
       this.#startJob(led, settings, this.#offload(slot, offloadTo));
-    } else if (this.#isPrefixDue(led) || (limit > from && !this.#hasNewPrefix(slot))) {
+    } else if (isUploadDue) {
       const upload = new Upload(this, slot, chunkBytes);
       const isPrefix = this.#isPrefixDue(led);
       const bytes =
