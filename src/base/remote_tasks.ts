@@ -108,7 +108,16 @@ export type RemoteQuery = Exclude<ChunkQuery, { kind: "file" }>;
 
 export type RemoteResult =
   | ChunkError
-  | { readonly kind: "append" | "discard" | "probe" | "put-marker" | "snapshot" | "cleanup" | "open-restore" }
+  | {
+      readonly kind:
+        | "append"
+        | "discard"
+        | "probe"
+        | "put-marker"
+        | "snapshot"
+        | "cleanup"
+        | "open-restore";
+    }
   | { readonly kind: "put"; readonly bytes: number; readonly maxTimestamp: number }
   /** `bytes` is valid only during the step. */
   | { readonly kind: "read"; readonly bytes: Uint8Array }

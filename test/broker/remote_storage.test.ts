@@ -236,13 +236,17 @@ describe("tiered storage: misconfiguration", () => {
     expect([log.write(2).wait().offsets, bucket.keys("")]).toEqual([[0, 1, 1], []]);
     expect(log.health.error).toContain("is not this cluster's bucket");
     bucket.objects = original;
-    expect([log.wait(4000).offsets, log.read()]).toEqual([[0, 3, 3], [0, 1, 2]]);
+    expect([log.wait(4000).offsets, log.read()]).toEqual([
+      [0, 3, 3],
+      [0, 1, 2],
+    ]);
     expect(log.health.error).toBeNull();
   });
 
   test("only the first proposal chooses the bucket", () => {
     const { cluster } = new Tiered();
-    for (const marker of ["markers/a", "markers/b"]) cluster.commit({ kind: "choose-bucket", marker });
+    for (const marker of ["markers/a", "markers/b"])
+      cluster.commit({ kind: "choose-bucket", marker });
     expect(cluster.image.bucketMarker).toBe("markers/a");
   });
 
@@ -414,7 +418,9 @@ describe("restore", () => {
     expect(next.restore()).toContain("--replication-factor 1");
     expect(next.restore({ ...options, snapshot: 1 })).toContain("has no snapshot 1;");
     expect(old.successor().create().restore(options)).toContain("topic t already exists");
-    expect(old.successor().create({}, "other").restore(options)).toContain("topic other already exists");
+    expect(old.successor().create({}, "other").restore(options)).toContain(
+      "topic other already exists",
+    );
     expect(next.restore({ ...options, dryRun: true })).toBe("completed");
     expect(next.cluster.bucket.keys("holds/")).toEqual([]);
     old.cluster.bucket.objects.delete(elementAt(old.objects, 0));

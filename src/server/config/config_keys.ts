@@ -456,8 +456,9 @@ export const configKeys = {
         "Timeout of a request to the bucket, per 8 MiB.",
       ),
       retired_clusters: list(
-"IDs of clusters that are gone for good. A cluster that was restored or recovered from one deletes its snapshots and expired objects.",
-(text) => /^[\w-]{22}$/.test(text), "a list of cluster IDs",
+        "IDs of clusters that are gone for good. A cluster that was restored or recovered from one deletes its snapshots and expired objects.",
+        (text) => /^[\w-]{22}$/.test(text),
+        "a list of cluster IDs",
       ),
     },
   },

@@ -63,10 +63,16 @@ export class RemoteTasks {
       case "probe": {
         const markers = yield* listAll(bucket, "markers/");
         if (task.marker === "" || markers.some(({ key }) => key === task.marker)) break;
-        throw new ChunkFailure("absent", `storage.remote.url is not this cluster's bucket, because it lacks ${task.marker}; all nodes need the bucket that node ${task.marker.split("/").at(-1)} first uploaded to`);
+        throw new ChunkFailure(
+          "absent",
+          `storage.remote.url is not this cluster's bucket, because it lacks ${task.marker}; all nodes need the bucket that node ${task.marker.split("/").at(-1)} first uploaded to`,
+        );
       }
       case "put-marker":
-        yield* bucket.put(task.marker, Buffer.from("Identifies the bucket of a Pyralog cluster.\n"));
+        yield* bucket.put(
+          task.marker,
+          Buffer.from("Identifies the bucket of a Pyralog cluster.\n"),
+        );
         break;
       case "snapshot":
         yield* uploadSnapshot(bucket, image, task.wall);

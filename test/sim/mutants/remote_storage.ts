@@ -57,7 +57,10 @@ export const remoteStorageBugs: readonly PlantedBug[] = [
   {
     name: "cleanup-sweeps-new-topic",
     description: "a topic that is newer than the snapshot counts as deleted",
-    edits: [[cleanup, "return isNewerThanSnapshot;", "return false;"], [cleanup, "!isInUse(image, key)", "true"]],
+    edits: [
+      [cleanup, "return isNewerThanSnapshot;", "return false;"],
+      [cleanup, "!isInUse(image, key)", "true"],
+    ],
     violation: /S2: .* is missing|remote-read-failed/,
     overrides: { ...oneNode, workloads: "topicChurn" },
   },

@@ -554,8 +554,8 @@ export class ClusterImage {
           return true;
         });
       case "bucket":
- this.#bucketMarker = record.marker;
- return true;
+        this.#bucketMarker = record.marker;
+        return true;
       case "restore":
         this.#restoreState = record.state;
         return true;

@@ -87,8 +87,8 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
       return planReplicationFactor(image, command, random);
     case "trim":
       return planTrims(command);
-case "choose-bucket":
- return planBucket(image, command.marker);
+    case "choose-bucket":
+      return planBucket(image, command.marker);
     case "commit-upload":
       return planUpload(image, command);
     case "commit-prefix":

@@ -118,8 +118,7 @@ export function restoreEntries(
 function clusterRecords(source: ClusterImage): MetadataRecord[] {
   const records: MetadataRecord[] = [];
   snapshotRecords(source, (record) => {
-    if (["user", "acls", "quotas", "bucket"].includes(record.kind))
-      records.push(record);
+    if (["user", "acls", "quotas", "bucket"].includes(record.kind)) records.push(record);
     if (record.kind === "producer-ids")
       records.push({ ...record, first: record.first + producerIdGap });
     if (

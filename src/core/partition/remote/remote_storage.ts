@@ -65,7 +65,11 @@ export class RemoteStorage {
       error ??= lastUnreadable.message;
     // Even if this node leads nothing, it may be the one that should upload the snapshots.
     const { image, settings } = this.#env;
-    if (settings.remote === undefined && image.bucketMarker !== "" && [...image.topics()].some(({ configs }) => configs.isTiered))
+    if (
+      settings.remote === undefined &&
+      image.bucketMarker !== "" &&
+      [...image.topics()].some(({ configs }) => configs.isTiered)
+    )
       error ??= urlNotSet;
     const health = { error, backlogRecords: 0, backlogBytes: 0, backlogMs: 0 };
     for (const slot of this.uploader.slots()) {
@@ -90,7 +94,7 @@ export class RemoteStorage {
       this.#tasks.every(({ dueAt }) => dueAt < Infinity)
     ) {
       this.#restoreCount = image.restoreCount;
-this.#bucketMarker = image.bucketMarker;
+      this.#bucketMarker = image.bucketMarker;
       for (const task of this.#tasks) task.dueAt = now;
     }
     for (const task of this.#tasks) {
