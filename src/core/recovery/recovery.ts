@@ -1,5 +1,5 @@
 // Disaster recovery: the decisions that turn the data directories of a cluster without a quorum into
-// a new cluster of one node (ADR 46). server/recovery does the I/O.
+// a new cluster of one node (ADR 45). server/recovery does the I/O.
 //
 //   log_rebuilder.ts    surviving batches -> a log without gaps or open transactions
 //   internal_logs.ts    transaction outcomes and group offsets, read from the internal topics

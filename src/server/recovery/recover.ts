@@ -1,5 +1,5 @@
 // `pyralog recover`: reads the surviving data directories, reports what is lost, and copies the rest
-// into a new cluster (ADR 46). No record is removed from the survivors.
+// into a new cluster (ADR 45). No record is removed from the survivors.
 
 import { readFileSync, statfsSync } from "node:fs";
 import { resolve } from "node:path";

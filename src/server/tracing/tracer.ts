@@ -1,4 +1,4 @@
-// Records sampled requests as OpenTelemetry spans (ADR 48). A produce on three nodes:
+// Records sampled requests as OpenTelemetry spans (ADR 47). A produce on three nodes:
 //
 //   Produce           leader: from the complete request to its response
 //     fsync           leader: from staging the batch until it is durable

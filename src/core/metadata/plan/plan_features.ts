@@ -1,4 +1,4 @@
-// The cluster's feature level selects the formats and messages that nodes may write (KIP-584, ADR 47).
+// The cluster's feature level selects the formats and messages that nodes may write (KIP-584, ADR 46).
 // A new executable writes nothing new until an operator raises the level, so it can be rolled back.
 //
 //   1   the formats of release 0.2.0

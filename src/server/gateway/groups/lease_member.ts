@@ -1,6 +1,6 @@
 // This node's member in a consumer group, on behalf of the HTTP clients that poll one topic. It
 // leases each assigned partition to one poll at a time, starting at the committed offset. A lease
-// ends when the committed offset reaches its end or when it expires (ADR 56).
+// ends when the committed offset reaches its end or when it expires (ADR 53).
 //
 // Concurrent polls read the same partitions, and the first to finish gets the lease:
 //
