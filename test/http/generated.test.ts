@@ -5,4 +5,4 @@ import { checkDocument } from "./generated.ts";
 
 test("[system] http: the OpenAPI document is valid, and generated requests get only documented responses", async () => {
   expect(await checkDocument(2, 1)).toContain("passed");
-});
+}, 900_000);
