@@ -111,9 +111,7 @@ export async function runResize(
       const next = `leaders ${leaders.join("/")}, MB ${bytes.map((each) => (each / 1e6).toFixed(1)).join("/")}`;
       if (next !== line) report(next);
       line = next;
-      // A rebalance does not move the existing records of a striped topic.
-      const hasEvenBytes = strategy !== "per_partition" || isEven(bytes);
-      return isEven(leaders) && hasEvenBytes && (await operator.health()).status === "healthy";
+      return isEven(leaders) && isEven(bytes) && (await operator.health()).status === "healthy";
     });
     await awaitCommits();
   };

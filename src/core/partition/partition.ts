@@ -589,6 +589,8 @@ export class Partitions {
     }
     if (!this.#streams.isAssigned(slot))
       return this.#remove(slot, ErrorCode.NOT_LEADER_OR_FOLLOWER);
+    if ((this.#env.image.slotTopic(slot)?.retentionBytes ?? none) >= 0)
+      this.#configureRetention(slot);
     this.#applyEpochs(slot);
     this.cleaner.update(slot);
     this.remote.uploader.update(slot);
@@ -679,13 +681,16 @@ export class Partitions {
     for (const then of pending?.waiters ?? []) then(code);
   }
 
-  /** A node that stores a fraction of a striped partition gets that fraction of `retention.bytes`. */
+  /**
+   * A node that stores a fraction of a striped partition gets that fraction of `retention.bytes`. The
+   * narrowest placement counts, because its nodes would otherwise delete records too early.
+   */
   #configureRetention(slot: Slot): void {
     const { image, effects } = this.#env;
     const topic = image.slotTopic(slot);
     assert(topic !== undefined, "a stored partition has a topic");
     const { retentionMs, retentionBytes } = topic;
-    const share = storedFraction(image.placementOf(slot).table);
+    const share = Math.max(...image.placementsOf(slot).map(({ table }) => storedFraction(table)));
     effects.setRetention(
       slot,
       retentionMs,

@@ -10,14 +10,14 @@ const megabyte = 1_000_000;
 
 function planOf(
   { image }: MetadataFixture,
-  sizeOf: (slot: Slot) => number,
+  sizeOf: (slot: Slot, node: NodeId) => number,
   spareBytes = new Map<NodeId, number>(),
 ): BalancePlan {
   const slots = [...image.topics()].flatMap((topic) => [...topic.slots] as Slot[]);
   const partitions = new Map(
     slots.map((slot) => [
       slot,
-      new Map(nodesetOf(image.placementOf(slot).table).map((node) => [node, sizeOf(slot)])),
+      new Map(nodesetOf(image.placementOf(slot).table).map((node) => [node, sizeOf(slot, node)])),
     ]),
   );
   const planning = new Balancer(
@@ -85,6 +85,32 @@ test("balancer: racks take precedence over even bytes", () => {
   for (const { to } of moves) expect(to.map((node) => node % 3).sort()).toEqual([0, 1, 2]);
   expect(nodes.map(({ after }) => after.replicas)).toEqual([15, 15, 30, 15, 15]);
   expect(nodes.map(({ after }) => after.leaders)).toEqual([6, 6, 6, 6, 6]);
+});
+
+test("balancer: the new copyset of a striped partition spans the racks", () => {
+  const fixture = new MetadataFixture(
+    { ...replicated, "pyralog.copyset.strategy": "per_record_hybrid" },
+    0,
+  );
+  for (let node = 1; node <= 5; node += 1) fixture.start(node, { rack: `r${node % 3}` });
+  fixture.create("t", 30);
+  const { moves, nodes } = planOf(fixture, (_, node) => (node <= 3 ? megabyte : 0));
+  for (const { to } of moves) expect(to.map((node) => node % 3).sort()).toEqual([0, 1, 2]);
+  expect(nodes.map(({ after }) => after.bytes / megabyte)).toEqual([15, 15, 30, 15, 15]);
+});
+
+test.each([
+  [3, 5],
+  [5, 6],
+  [6, 12],
+])("balancer: evens out records striped over %d of %d nodes", (from, to) => {
+  const fixture = new MetadataFixture(
+    { ...replicated, "pyralog.copyset.strategy": "per_record_hybrid" },
+    to,
+  );
+  fixture.create("t", 60);
+  const plan = planOf(fixture, (_, node) => (node <= from ? megabyte : 0));
+  expect(skewOf(plan, "bytes")).toBeLessThan(0.1);
 });
 
 test("balancer: a node receives no more than it has space for", () => {

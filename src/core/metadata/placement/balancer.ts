@@ -1,7 +1,7 @@
 // Chooses the moves that even out leaders and bytes (ADR 42). It improves the current assignment one
 // move at a time, in this order:
 //
-//   1. leaders of striped partitions, which determine their copysets
+//   1. leaders of striped partitions, which determine their copysets, and then their bytes
 //   2. replicas that share a rack while another rack has none
 //   3. bytes, largest partitions first
 //   4. replica counts, smallest partitions first, as far as the bytes stay even
@@ -61,6 +61,8 @@ interface Partition {
   readonly isScattered: boolean;
   nodes: readonly NodeId[];
   leader: NodeId;
+  /** The partition is striped, and its existing records move to the single copyset `nodes`. */
+  isNarrowed: boolean;
 }
 
 /** An active node in the planned assignment. */
@@ -69,6 +71,8 @@ interface Candidate extends NodeLoad {
   readonly before: NodeLoad;
   readonly topicLeaders: Map<Topic, number>;
   readonly topicReplicas: Map<Topic, number>;
+  /** The part of `bytes` that belongs to striped partitions. */
+  stripedBytes: number;
   spareBytes: number;
 }
 
@@ -108,6 +112,7 @@ export class Balancer {
         before: { ...zero },
         topicLeaders: new Map(),
         topicReplicas: new Map(),
+        stripedBytes: 0,
         spareBytes,
       });
     }
@@ -118,6 +123,7 @@ export class Balancer {
     yield* this.#each(slots, (slot) => this.#add(slot));
     yield* this.#balanceLeaders(this.#striped, () => this.#nodes.keys());
     yield* this.#each(this.#striped, (partition) => this.#followLeader(partition));
+    yield* this.#balanceStripedBytes();
     yield* this.#moveReplicas(
       this.#plain,
       "replicas",
@@ -197,13 +203,14 @@ export class Balancer {
               nodesetOf(old.table).some((node) => !hasMember(table, node)),
           ),
       leader: isPlain && this.#nodes.has(preferred) ? preferred : fromLeader,
+      isNarrowed: false,
     };
     (isPlain ? this.#plain : this.#striped).push(partition);
     for (const node of this.#active([fromLeader])) node.before.leaders += 1;
     for (const node of this.#active(stored.keys())) {
       const bytes = stored.get(node.node) ?? 0;
       node.before.bytes += bytes;
-      if (!isPlain) node.bytes += bytes;
+      if (!isPlain) countStripedBytes(node, bytes);
     }
     for (const node of isPlain ? this.#active(nodes) : []) {
       node.before.replicas += 1;
@@ -268,16 +275,79 @@ export class Balancer {
       yield* this.#repeat(partitions, (each) => improve(each) || improvePair(each));
   }
 
-  /**
-   * Only new records of a striped partition follow its leader. Moving older ones would free no space,
-   * because a node that stays in the nodeset cannot delete single batches.
-   */
+  /** Only new records of a striped partition follow its leader. */
   #followLeader(partition: Partition): void {
     const { placement, leader, fromLeader } = partition;
     if (leader === fromLeader) return;
     partition.nodes = nodesetOf(
       placementForLeader(this.#image, placement, leader, this.#random).table,
     );
+  }
+
+  /**
+   * A node cannot delete single batches, so it frees space only by giving up a whole partition. Striped
+   * bytes are evened out separately: old records must not take the place of replicas that get traffic.
+   */
+  *#balanceStripedBytes(): Work {
+    const nodes = [...this.#nodes.values()];
+    const { mean, high } = this.#rangeOf("bytes");
+    const slack = high - mean;
+    if (nodes.every(({ bytes }) => Math.abs(bytes - mean) <= slack)) return;
+    const largestFirst = this.#striped.toSorted((a, b) => b.bytes - a.bytes);
+    yield* this.#repeat(dropNegligible(largestFirst, slack / 2), (partition) => {
+      const even = sum(nodes.map(({ stripedBytes }) => stripedBytes)) / nodes.length;
+      const isUneven = nodes.some(({ stripedBytes }) => Math.abs(stripedBytes - even) > slack);
+      return isUneven && !partition.isNarrowed && this.#narrow(partition);
+    });
+  }
+
+  /** Moves a striped partition's records to one copyset, if that lowers the sum of squares enough. */
+  #narrow(partition: Partition): boolean {
+    const copyset = this.#lightestCopyset(partition);
+    if (copyset.length < partition.placement.table.width) return false;
+    const changes = Array.from(this.#nodes.values(), (node) => ({
+      node,
+      delta: (copyset.includes(node.node) ? partition.bytes : 0) - storedOn(partition, node.node),
+    }));
+    const gain = -sum(changes.map(({ node, delta }) => delta * (2 * node.stripedBytes + delta)));
+    // For one whole replica, this equals the margin of #balanceBytes.
+    if (gain <= sum(changes.map(({ delta }) => delta ** 2)) / 4) return false;
+    for (const { node, delta } of changes) {
+      countStripedBytes(node, delta);
+      node.spareBytes -= Math.max(0, delta);
+    }
+    partition.nodes = copyset;
+    partition.isNarrowed = true;
+    return true;
+  }
+
+  /** Spans as many racks as possible. The result is incomplete if too few nodes have space. */
+  #lightestCopyset(partition: Partition): readonly NodeId[] {
+    const rackOf = (node: NodeId): string | null => this.#image.nodeOf(node)?.rack ?? null;
+    // The extra weight favors nodes that already have the records.
+    const loadOf = ({ node, stripedBytes }: Candidate): number =>
+      stripedBytes - 1.25 * storedOn(partition, node);
+    const remaining = [...this.#nodes.values()]
+      .filter(({ node, spareBytes }) => spareBytes >= bytesToCopy(partition, [node]))
+      .sort((a, b) => loadOf(a) - loadOf(b))
+      .map(({ node }) => node);
+    // A leader never deletes its replica, so leaving it out would free nothing.
+    const { leader } = partition;
+    if (storedOn(partition, leader) > 0) {
+      if (!remaining.includes(leader)) return [];
+      remaining.unshift(leader);
+    }
+    const unusedRacks = new Set(this.#nodes.keys().map(rackOf));
+    const copyset: NodeId[] = [];
+    while (copyset.length < partition.placement.table.width) {
+      const next = remaining.find((node) =>
+        unusedRacks.size > 0 ? unusedRacks.has(rackOf(node)) : !copyset.includes(node),
+      );
+      if (next === undefined) break;
+      unusedRacks.delete(rackOf(next));
+      copyset.push(next);
+    }
+    return copyset;
   }
 
   *#balanceBytes(largestFirst: readonly Partition[]): Work {
@@ -359,13 +429,32 @@ function moveOf(partition: Partition): PlannedMove | null {
     fromLeader,
     leader,
   };
+  if (partition.isNarrowed)
+    return { ...move, to: nodes, copiesData: true, bytes: bytesToCopy(partition, nodes) };
   if (placement.table.strategy !== "per_partition")
     return leader === fromLeader ? null : { ...move, to: nodes, copiesData: false, bytes: 0 };
   const to = nodes.toSorted((a, b) => Number(b === leader) - Number(a === leader));
   const receivers = to.filter((node) => partition.isScattered || !from.includes(node));
   if (receivers.length === 0 && leader === fromLeader && to[0] === from[0]) return null;
-  const bytes = sum(receivers.map((node) => partition.bytes - (partition.stored.get(node) ?? 0)));
-  return { ...move, to, copiesData: receivers.length > 0, bytes: Math.round(bytes) };
+  return {
+    ...move,
+    to,
+    copiesData: receivers.length > 0,
+    bytes: bytesToCopy(partition, receivers),
+  };
+}
+
+function storedOn({ stored }: Partition, node: NodeId): number {
+  return stored.get(node) ?? 0;
+}
+
+function bytesToCopy(partition: Partition, receivers: readonly NodeId[]): number {
+  return Math.round(sum(receivers.map((node) => partition.bytes - storedOn(partition, node))));
+}
+
+function countStripedBytes(node: Candidate, delta: number): void {
+  node.bytes += delta;
+  node.stripedBytes += delta;
 }
 
 /** Removes the smallest partitions, up to `bytes` in total. */

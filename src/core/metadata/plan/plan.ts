@@ -82,7 +82,7 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
     case "rebalance":
       return planRebalance(image, command, random);
     case "cancel-rebalance":
-      return planCancelRebalance(image, command);
+      return planCancelRebalance(image, command, random);
     case "set-replication-factor":
       return planReplicationFactor(image, command, random);
     case "trim":

@@ -1,13 +1,14 @@
 // Plans the steps of a rebalance. placement/balancer.ts chooses the moves.
 
 import type { Command, PartitionMove, PartitionName } from "../../../base/commands.ts";
-import { hasMember, nodesetOf, type Placement } from "../../../base/copyset.ts";
+import { copysetCount, hasMember, nodesetOf, type Placement } from "../../../base/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
 import type { Random } from "../../../base/random.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { hasRecords } from "../image/replica_states.ts";
 import { placementForLeader, placementOn } from "../placement/placement.ts";
+import { placementOf } from "../placement/placement_table.ts";
 import { PartitionChanges, startReassignments } from "./plan_partitions.ts";
 import { errorResult, type Plan, success } from "./plan_result.ts";
 
@@ -31,6 +32,7 @@ export function planRebalance(
     const placement = image.placementOf(slot);
     if (placement.table.strategy === "per_partition")
       moveTo(image, slot, move, placementOn(move.to, placement.writeQuorum), changes);
+    else if (move.copiesData) narrow(image, slot, move, changes);
     else if (move.leader !== image.leaderOf(slot))
       changes.assign(
         move,
@@ -41,6 +43,8 @@ export function planRebalance(
     if (move.copiesData) copied.push(move);
     started.add(slot);
   }
+  if (status.moving.length === 0)
+    for (const move of image.rebalance.moving) widen(image, move, random, changes);
   // Canceling must not revert a reassignment that the rebalance did not start.
   const moving = status.moving.filter(
     (each) => moves.length === 0 || started.has(slotOf(image, each)),
@@ -57,13 +61,51 @@ function slotOf(image: ClusterImage, { topic, partition }: PartitionName): Slot 
 }
 
 /** An operator's reassignment or a node failure takes precedence over the plan. */
-function isCurrent(image: ClusterImage, slot: Slot, { from, to, leader }: PartitionMove): boolean {
+function isCurrent(
+  image: ClusterImage,
+  slot: Slot,
+  { from, to, leader, copiesData }: PartitionMove,
+): boolean {
   if (image.reassignmentOf(slot) !== null) return false;
   const { table } = image.placementOf(slot);
   if (nodesetOf(table).join() !== from.join()) return false;
-  if (table.strategy === "per_partition" && to.length !== table.width) return false;
-  const added = to.filter((node) => !from.includes(node));
+  const isStriped = table.strategy !== "per_partition";
+  if ((copiesData || !isStriped) && to.length !== table.width) return false;
+  const added = isStriped && copiesData ? to : to.filter((node) => !from.includes(node));
   return [leader, ...added].every((node) => image.nodeOf(node)?.state === "active");
+}
+
+/**
+ * Restricts a striped partition to one copyset, so that the other nodes delete their replicas when the
+ * reassignment completes. The table keeps its strategy, from which `widen` regenerates it.
+ */
+function narrow(
+  image: ClusterImage,
+  slot: Slot,
+  move: PartitionMove,
+  changes: PartitionChanges,
+): void {
+  const { table, salt, shift, writeQuorum } = image.placementOf(slot);
+  const members = Int32Array.from(move.to);
+  const placement = placementOf({ ...table, id: 0, members }, salt, shift, writeQuorum);
+  if (move.leader === image.leaderOf(slot)) changes.place(move, placement);
+  else changes.assign(move, image.epochOf(slot), move.leader, placement);
+}
+
+/** Stripes new records over all nodes again. An unfinished reassignment gets the same target. */
+function widen(
+  image: ClusterImage,
+  name: PartitionName,
+  random: Random,
+  changes: PartitionChanges,
+): void {
+  const slot = slotOf(image, name);
+  if (slot === undefined) return;
+  const placement = image.placementOf(slot);
+  if (placement.table.strategy === "per_partition" || copysetCount(placement.table) > 1) return;
+  // A table with one copyset has no salt, and partitions should start at different copysets.
+  const salted = { ...placement, salt: name.partition };
+  changes.place(name, placementForLeader(image, salted, image.leaderOf(slot), random));
 }
 
 /** Sets a per-partition placement. The leader is a node that has the records, if there is one. */
@@ -88,12 +130,14 @@ function moveTo(
 export function planCancelRebalance(
   image: ClusterImage,
   { kind, at }: CommandOf<"cancel-rebalance">,
+  random: Random,
 ): Plan {
   const outcome = { kind, result: success };
   if (image.rebalance.state !== "running") return { records: [], outcome };
   let { movesDone, bytesDone } = image.rebalance;
   const changes = new PartitionChanges();
   for (const move of image.rebalance.moving) {
+    widen(image, move, random, changes);
     const slot = slotOf(image, move);
     if (slot === undefined || image.reassignmentOf(slot) === null) {
       movesDone += 1;

@@ -161,7 +161,8 @@ export function rebalanceRoutes(gateway: Gateway) {
     .delete("/v1/cluster/rebalance", async ({ session }) => alterRebalance(session, "cancel"), {
       detail: {
         summary: "Cancel the running rebalance",
-        description: "Finished moves stay. Unfinished ones are reverted.",
+        description:
+          "Finished moves stay. Unfinished ones are reverted, except those of striped partitions.",
       },
       query: noQuery,
       response: { 200: latest, ...problems(504) },
