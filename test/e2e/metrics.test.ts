@@ -12,7 +12,7 @@ let base: string;
 
 beforeAll(async () => {
   server = await Server.start({ node: { "observability.metrics_port": "0" } });
-  base = /Metrics\s+(http:\S+)\/metrics/.exec(server.logTail())?.[1] ?? "";
+  base = /Metrics\s+(http:\S+)\/metrics/.exec(server.log())?.[1] ?? "";
 });
 
 afterAll(() => server.dispose());

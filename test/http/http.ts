@@ -13,7 +13,7 @@ export interface HttpServer {
 
 export async function startHttp(options: ServerOptions = {}): Promise<HttpServer> {
   const server = await Server.start(options, node);
-  const base = () => /HTTP\s+(https?:\/\/\S+)/.exec(server.logTail())?.[1] ?? "";
+  const base = () => /HTTP\s+(https?:\/\/\S+)/.exec(server.log())?.[1] ?? "";
   return { server, base };
 }
 

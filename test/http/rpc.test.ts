@@ -59,8 +59,7 @@ async function runGrpcClient(address: string, more: readonly string[] = []): Pro
   );
 }
 
-const grpcAddress = ({ server }: HttpServer) =>
-  /gRPC\s+(\S+:\d+)/.exec(server.logTail())?.[1] ?? "";
+const grpcAddress = ({ server }: HttpServer) => /gRPC\s+(\S+:\d+)/.exec(server.log())?.[1] ?? "";
 
 test("[system] http: grpcio produces, streams records and receives error statuses", async () => {
   expect(await runGrpcClient(grpcAddress(node))).toEqual({

@@ -136,7 +136,7 @@ test("[system] server: SIGHUP replaces the certificates without dropping connect
   const [, status] = await curl(["--cacert", second.cert, `${node.base()}/healthz`]);
   expect(status).toBe("200");
   await kcat(node.server.address, [...trusting(second), "-L"]);
-  const grpc = /gRPC\s+(\S+:\d+)/.exec(node.server.logTail())?.[1] ?? "";
+  const grpc = /gRPC\s+(\S+:\d+)/.exec(node.server.log())?.[1] ?? "";
   expect(handshake(["-CAfile", second.cert], grpc)).toBe(0);
   expect(handshake(["-CAfile", first.cert], grpc)).not.toBe(0);
 
