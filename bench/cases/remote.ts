@@ -22,8 +22,11 @@ import type { System } from "../systems/system.ts";
 const delayMs = 30;
 const idlePriority = ["chrt", "--idle", "0"];
 const records = { sizeBytes: 10_000, lingerMs: 5, batchRecords: 100 };
-/** 35 MB/s for two seconds, which is two chunks. */
-const steadyWrites = { rate: 3500, count: 7000 };
+/**
+ * 35 MB/s for two seconds, which is two chunks. The records are large because rdkafka_performance
+ * spins through the last millisecond before each one.
+ */
+const steadyWrites = { sizeBytes: 350_000, rate: 100, count: 200 };
 /** The defaults of `aws s3 cp`. */
 const plainGets = { concurrency: 10, bytes: 8 * 1024 * 1024 };
 const tiering = { "remote.storage.enable": "true", "local.retention.bytes": "0" };
