@@ -213,6 +213,15 @@ describe("producer ids, epochs and deleted records", () => {
     });
   }
 
+  test("the log start survives a power loss before the store has synced the trim", () => {
+    const node = withTopics();
+    produce(node, "t", 0, 5);
+    node.trim = () => {};
+    deleteRecords(node, "t", { 0: 3 });
+    const [, logStart] = deleteRecords(node.powerCut(), "t", { 0: 0 }).flat();
+    expect(logStart).toBe(3);
+  });
+
   test("DeleteRecords rejects bad offsets, unknown partitions and compacted topics", () => {
     const node = withTopics();
     create(node, [{ name: "keys", configs: [{ name: "cleanup.policy", value: "compact" }] }]);

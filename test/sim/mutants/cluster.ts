@@ -117,24 +117,6 @@ export const clusterBugs: readonly PlantedBug[] = [
     overrides: { nodes: 1, faults: "", workloads: "fetchSessions" },
   },
   {
-    name: "log-start-from-disk",
-    description: "the log start offset comes from the local disk instead of the metadata",
-    edits: [
-      [
-        "src/core/partition/stream_states.ts",
-        "trim(slot: Slot, logStart: Offset): void {",
-        "stored(slot) { return this.#logStart[slot]; } trim(slot, logStart) {",
-      ],
-      [
-        "src/core/partition/partition.ts",
-        "return this.#env.image.logStartOf(slot);",
-        "return this.#streams.stored(slot);",
-      ],
-    ],
-    violation: /log start fell/,
-    overrides: { nodes: 1, durability: "fsync", faults: "powerCut", workloads: "deleteRecords" },
-  },
-  {
     name: "follower-forgets-rejected-batch",
     description: "a batch overtakes one that the node rejected before it became leader",
     edits: [

@@ -12,6 +12,25 @@ const order = "src/core/coordinator/transaction/message_order.ts";
 
 export const scriptedBugs: readonly ScriptedBug[] = [
   {
+    name: "log-start-from-disk",
+    description: "the log start offset comes from the local disk instead of the metadata",
+    edits: [
+      [
+        "src/core/partition/stream_states.ts",
+        "trim(slot: Slot, logStart: Offset): void {",
+        "stored(slot) { return this.#logStart[slot]; } trim(slot, logStart) {",
+      ],
+      [
+        "src/core/partition/partition.ts",
+        "return this.#env.image.logStartOf(slot);",
+        "return this.#streams.stored(slot);",
+      ],
+      ["src/core/replication/member.ts", "before?.logStart ?? 0", "before?.logStart ?? Infinity"],
+    ],
+    test: ["test/broker/epochs.test.ts", "the log start survives"],
+    violation: /Expected: 3\nReceived: 0/,
+  },
+  {
     name: "markers-before-prepare-commits",
     description: "the coordinator sends markers while its decision can still be lost",
     edits: [
