@@ -91,7 +91,13 @@ export const operationsBugs: readonly PlantedBug[] = [
   {
     name: "rebalance-leaves-data",
     description: "a rebalance moves new records but not the existing ones",
-    edits: [["src/core/metadata/plan/plan_rebalance.ts", "if (move.copiesData)", "if (false)"]],
+    edits: [
+      [
+        "src/core/metadata/plan/plan_rebalance.ts",
+        "if (move.copiesData) copied",
+        "if (false) copied",
+      ],
+    ],
     violation: /finds more to move/,
     overrides: growth,
   },
