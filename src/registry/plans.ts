@@ -56,9 +56,10 @@ function checkUnreferenced(
       .referrersOf(each, isPermanent)
       .find((other) => !versions.includes(other));
     if (referrer === undefined) continue;
+    // ACLs may hide the referrer's subject, so the message has only its ID.
     throw new RegistryError(
       RegistryCode.referenceExists,
-      `Version ${each.version} of subject '${each.subject}' is referenced by version ${referrer.version} of '${referrer.subject}'. Delete that first.`,
+      `Version ${each.version} of subject '${each.subject}' is referenced by schema ${referrer.id}. Delete its versions first; GET /schemas/ids/${referrer.id}/versions lists them.`,
     );
   }
 }

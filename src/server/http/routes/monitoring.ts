@@ -25,11 +25,14 @@ export const restartCheckSchema = Type.Object({
 export type RestartCheck = Static<typeof restartCheckSchema>;
 
 const restartPollMs = 500;
+/** The route needs no login, so further requests get the current result without waiting. */
+const restartWaitersMax = 64;
 
 const statusSchema = Type.Object({ status: Type.String() });
 const notReadySchema = Type.Object({ status: Type.String(), reasons: Type.Array(Type.String()) });
 
 export function monitoringRoutes(monitoring: Monitoring) {
+  let restartWaiters = 0;
   return new Elysia({ normalize: false, tags: ["Monitoring"] })
     .get("/healthz", () => ({ status: "alive" }), {
       detail: { summary: "Liveness probe" },
@@ -58,12 +61,15 @@ export function monitoringRoutes(monitoring: Monitoring) {
       "/restartz",
       async ({ query, request, server, status }) => {
         const deadline = performance.now() + 1000 * (query.waitSeconds ?? 0);
-        server?.timeout(request, 0);
         for (;;) {
           const check = monitoring.checkRestart();
           if (check.safe) return check;
           if (request.signal.aborted || performance.now() >= deadline) return status(503, check);
+          if (restartWaiters >= restartWaitersMax) return status(503, check);
+          server?.timeout(request, 0);
+          restartWaiters += 1;
           await Bun.sleep(restartPollMs);
+          restartWaiters -= 1;
         }
       },
       {
