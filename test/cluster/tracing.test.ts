@@ -202,7 +202,16 @@ test.each(["grpc", "http"] as const)(
       await screen.waitFor("Traces");
       await restartWith(0, `http://${host}:${ports[transport]}`);
       await produce(traceparent("a"));
-      for (const id of ids) await screen.waitFor(`node-${id}`);
+      for (const id of ids)
+        await until(`the receiver accepts the spans of node ${id}`, async () =>
+          Boolean((await cluster.metrics(id)).get('pyralog_trace_spans_total{result="exported"}')),
+        );
+      await until("the viewer lists every node", () => {
+        // A key forces a redraw. The viewer can miss spans that arrive while it is drawing.
+        screen.key("Down");
+        const text = screen.text();
+        return ids.every((id) => text.includes(`node-${id}`));
+      });
       screen.key("Enter");
       const timeline = await screen.waitFor(/Timeline[^]*replicate[^]*replicate/);
       expect(timeline).toMatch(/Produce[^]*(fsync[^]*){3}/);
