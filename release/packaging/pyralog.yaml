@@ -144,7 +144,7 @@ spec:
           # Holds a stopping pod while that would break a quorum, within the grace period.
           lifecycle:
             preStop:
-              httpGet: { path: "/restartz?waitSeconds=90", port: http }
+              httpGet: { path: "/restartz?waitSeconds=90", port: http, scheme: HTTPS }
           # A restarted pod is ready once its replicas are in sync, so a rolling update waits for that.
           readinessProbe:
             httpGet: { path: /readyz, port: http, scheme: HTTPS }

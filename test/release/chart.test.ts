@@ -100,7 +100,7 @@ test(
   "release: tls.secret mounts another certificate",
   () => {
     const text = JSON.stringify(render("--set", "tls.secret=certificate,replicas=5"));
-    expect(text.match(/"httpGet":\{[^}]*"scheme":"HTTPS"\}/g)).toHaveLength(3);
+    expect(text.match(/"httpGet":\{[^}]*"scheme":"HTTPS"\}/g)).toHaveLength(4);
     expect(text).toContain('"secretName":"certificate"');
     expect(text).toContain('cert = \\"/etc/pyralog-tls/tls.crt\\"');
     expect(text).toContain('"mountPath":"/etc/pyralog-tls"');
