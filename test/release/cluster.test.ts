@@ -39,7 +39,7 @@ async function expectCluster(
   });
   await until("the metadata lists all nodes", async () => {
     const { text } = await sandbox.run(`${client} health`, unpacked);
-    return addresses.every((address) => text.includes(address));
+    return addresses.every((address) => text.replace(/ +/g, " ").includes(address));
   });
   const creation = await sandbox.run(`${client} topic create tea --partitions 8`, unpacked);
   expect(creation).toMatchObject({ code: 0 });
@@ -66,7 +66,7 @@ test("release: the files of etc/cluster-3 form a cluster", async () => {
   const nodes = [1, 2, 3].map((node) =>
     sandbox.start(`exec ./pyralog --config etc/cluster-3/${node}.toml`, unpacked),
   );
-  const addresses = [1, 2, 3].map((node) => `${node} at 127.0.0.1:${9091 + node}`);
+  const addresses = [1, 2, 3].map((node) => `${node} active at 127.0.0.1:${9091 + node}`);
   await expectCluster(nodes, addresses, "./pyralog --bootstrap 127.0.0.1:9094");
   await stop(nodes);
 });
@@ -89,7 +89,7 @@ test("release: the containers of compose-cluster.yaml form a cluster", async () 
     const volume = `PYRALOG_SERVER_DATA_DIR=${folder}/volume-${i}`;
     return sandbox.start(`exec env -i ${image} ${envArgs(each)} ${volume} ./pyralog`, unpacked);
   });
-  const addresses = [1, 2, 3].map((node) => `${node} at localhost:${9091 + node}`);
+  const addresses = [1, 2, 3].map((node) => `${node} active at localhost:${9091 + node}`);
   for (const each of settings) {
     await until("the image's health check passes", async () => {
       for (const node of nodes) if (!node.running) throw new Error(node.text);
@@ -102,7 +102,7 @@ test("release: the containers of compose-cluster.yaml form a cluster", async () 
   const sibling = "./pyralog --bootstrap pyralog:29092";
   const commands = `mount --bind ../sibling-hosts /etc/hosts && ${sibling} health && ${sibling} consume tea --raw`;
   expect((await sandbox.run(`unshare --mount sh -c '${commands}'`, unpacked)).text).toMatch(
-    /3 at pyralog:29094.*green/s,
+    /3 +active at pyralog:29094.*green/s,
   );
   await stop(nodes);
 });
@@ -194,7 +194,7 @@ test("release: the pods of share/k8s/pyralog.yaml form a cluster", async () => {
     return sandbox.start(`exec ip netns exec ${i} unshare --uts sh -c "${inside}"`, unpacked);
   };
   const nodes = pods.map(start);
-  const addresses = pods.map(({ i, short }) => `${i} at ${short}.tea.svc:9092`);
+  const addresses = pods.map(({ i, short }) => `${i} active at ${short}.tea.svc:9092`);
   await expectCluster(
     nodes,
     addresses,
