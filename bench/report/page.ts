@@ -50,6 +50,7 @@ function table(head: readonly string[], rows: readonly (readonly string[])[]): s
 function machines(lines: readonly ResultLine[]): string {
   const commits = new Map<string, Set<string>>();
   for (const line of lines) {
+    if (textAt(line, "cpu") === "") continue;
     const names = ["cpu", "cpus", "memory_gb", "kernel", "fs", "bun", "zig"];
     const row = names.map((name) => textAt(line, name)).join(" | ");
     const known = commits.get(row) ?? new Set<string>();
