@@ -15,7 +15,7 @@ interface SuiteOptions {
   /** CPU-bound and independent of timing: runs at low priority while other tests wait on I/O. */
   readonly background?: true;
   /** Jobs that name the same lock never run at the same time. */
-  readonly lock?: "machine" | "cluster";
+  readonly lock?: "machine" | "cluster" | "dev-ports";
 }
 
 export type Suite = SuiteOptions &
@@ -53,6 +53,8 @@ const executable = { needs: ["build"] };
 const zigBuild = { needs: ["zig-build"], ...background };
 /** A new mount namespace copies the loop mounts of other tests and keeps them from unmounting. */
 const machine = { ...executable, lock: "machine" } as const;
+/** `pyralog dev` takes the first free ports, including those of another test's killed node. */
+const devPorts = { ...executable, lock: "dev-ports" } as const;
 const smallRun = "--megabytes 100 --local-megabytes 16 --kills 2";
 const prepare = "bun test/runner/prepare.ts";
 
@@ -110,8 +112,8 @@ export const suites: readonly Suite[] = [
   plain.files("http", "HTTP and RPC APIs", "test/http", executable),
   plain.files("registry", "schema registry", "test/registry", executable),
   plain.files("access", "ACLs, quotas and the audit log", "test/access", executable),
-  system.files("console", "the web console in Chromium", "test/console", executable),
-  plain.files("cli", "command line", "test/cli", executable),
+  system.files("console", "the web console in Chromium", "test/console", devPorts),
+  plain.files("cli", "command line", "test/cli", devPorts),
   plain.files("client", "client library", "test/client", executable),
   plain.files("fuzz", "malformed input", "test/fuzz", executable),
   plain.files(
