@@ -1,6 +1,8 @@
 // Schemas and records that try to run code, fetch URLs, or exhaust time and memory.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
+import { create, toBinary } from "@bufbuild/protobuf";
+import { FieldDescriptorProto_Type, FileDescriptorProtoSchema } from "@bufbuild/protobuf/wkt";
 import { Client } from "../../src/client/client.ts";
 import type { Source } from "../../src/registry/contract.ts";
 import { SchemaWorker } from "../../src/server/registry/schema_worker.ts";
@@ -59,10 +61,13 @@ const rejected: [string, Source][] = [
   ["10000 fields", source("JSON", { properties: many(20_000, () => ({ type: "string" })) })],
   ["never fetched", source("JSON", { $ref: url })],
   ["never fetched", source("JSON", { $id: url, items: { $ref: "file:///etc/passwd" } })],
+  // GHSA-2g4f-4pwh-qvx6: a pattern taken from the data.
+  ["must be string", source("JSON", { pattern: { $data: "1/a" } })],
   ["must be number", source("JSON", { maximum: { $data: "1/a" } })],
   ["exceeds", source("JSON", { title: "x".repeat(1_000_000) })],
   ["depth", proto(nest("message M {", "", "}", 50))],
   ["references", proto(`import "${url}a.proto";`)],
+  // CVE-2026-44291 needs a polluted prototype.
   ["__proto__", proto("message M { int32 __proto__ = 1; }")],
   ...[0, 19_000, 2 ** 29].map((n): [string, Source] => [
     "has the number",
@@ -91,6 +96,23 @@ test("registry: code in names is inert, and patterns match correctly without bac
   expect(
     (await encode(source("JSON", { pattern: "^(?:(?:a|a)*!|a*\\?)$" }), `"${letters}?"`)).status,
   ).toBe(200);
+});
+
+// A serialized descriptor can carry names that the text parser would reject.
+test.each([
+  ["CVE-2026-41242, a type name", `M(){};fetch('${url}');function N`, "a", ""],
+  ["CVE-2026-44294, a field name", "M", `\n${code}`, ""],
+  ["CVE-2026-44293, a bytes default", "M", "a", JSON.stringify(code).slice(1, -1)],
+])("registry: code in a descriptor does not run (%s)", async (_, typeName, name, defaultValue) => {
+  const field = [{ name, number: 1, type: FieldDescriptorProto_Type.BYTES, defaultValue }];
+  const file = create(FileDescriptorProtoSchema, {
+    name: "a.proto",
+    messageType: [{ name: typeName, field }],
+  });
+  const schema = source("PROTOBUF", toBinary(FileDescriptorProtoSchema, file).toBase64());
+  if (defaultValue === "")
+    expect(await register(server, "hostile", schema)).toMatchObject({ error_code: 42201 });
+  else expect((await encode(schema, "{}")).status).toBe(200);
 });
 
 test("registry: a small record cannot decode to a huge or deep value", async () => {
