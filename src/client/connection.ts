@@ -37,7 +37,7 @@ const sweepMs = 250;
 /** The part of a session's lifetime after which the client authenticates again (KIP-368). */
 const sessionUsedMax = 0.8;
 const softwareName = "pyralog-bun";
-const softwareVersion = "0.1.0";
+const softwareVersion = "0.2.0";
 
 interface PendingRequest {
   readonly api: AnyApi;
