@@ -1,8 +1,8 @@
 // Entry point of the CLI. `version` is handled here so that it does not load the argument parser.
 
-import type { CliDependencies } from "./program.ts";
+import type { CliDependencies } from "./program/options.ts";
 
-export type { CliDependencies } from "./program.ts";
+export type { CliDependencies } from "./program/options.ts";
 
 const versionWords = new Set(["version", "--version", "-v"]);
 

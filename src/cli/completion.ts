@@ -33,7 +33,7 @@ const hints: Readonly<Record<string, string>> = {
   fish: "# Needs pyralog on the PATH. Once:\n#   pyralog completion fish > ~/.config/fish/completions/pyralog.fish",
 };
 
-/** Completion sources, keyed by argument name in program.ts. */
+/** Completion sources, keyed by argument name in program/. */
 const sources: Readonly<Record<string, (client: Client) => Promise<readonly string[]>>> = {
   topic: topicNames,
   topics: topicNames,

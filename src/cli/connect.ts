@@ -5,7 +5,7 @@
 import { Client, KafkaError } from "../client/client.ts";
 import { nearest } from "../base/suggestion.ts";
 import type { NodeView } from "../base/dev_cluster.ts";
-import { findDevCluster, devDirectory } from "./dev_socket.ts";
+import { findDevCluster, devDirectory } from "./dev/socket.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { WaitNotice } from "./wait_notice.ts";
 import { type Profile, profileNamed, readProfiles } from "./profiles.ts";

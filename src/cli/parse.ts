@@ -4,7 +4,8 @@ import { isatty } from "node:tty";
 import { type Command, CommanderError } from "commander";
 import { nearest } from "../base/suggestion.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
-import { createServeProgram, type CliDependencies, createProgram } from "./program.ts";
+import type { CliDependencies } from "./program/options.ts";
+import { createServeProgram, createProgram } from "./program/program.ts";
 import { printMessage } from "./terminal.ts";
 
 /** Used when the output is not a terminal. */

@@ -1,14 +1,14 @@
 // Both ends of subcommands such as `pyralog dev kill 2`, which send requests to the running
 // `pyralog dev` over a Unix socket in the cluster's directory.
 
-import type { ControlResponse, NodeView } from "../base/dev_cluster.ts";
-import { type Client, KafkaError, UnreachableError } from "../client/client.ts";
-import { withClient } from "./connect.ts";
-import type { DevNodes } from "./dev_nodes.ts";
-import { sendControl, socketPath } from "./dev_socket.ts";
-import { CommandError, CommandExit, usageError } from "./command_error.ts";
-import { milliseconds } from "./format.ts";
-import { type Format, colorize, show, printMessage } from "./terminal.ts";
+import type { ControlResponse, NodeView } from "../../base/dev_cluster.ts";
+import { type Client, KafkaError, UnreachableError } from "../../client/client.ts";
+import { withClient } from "../connect.ts";
+import type { DevNodes } from "./nodes.ts";
+import { sendControl, socketPath } from "./socket.ts";
+import { CommandError, CommandExit, usageError } from "../command_error.ts";
+import { milliseconds } from "../format.ts";
+import { type Format, colorize, show, printMessage } from "../terminal.ts";
 
 const failoverMsMax = 15_000;
 const pollIntervalMs = 20;

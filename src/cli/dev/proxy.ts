@@ -1,9 +1,9 @@
 // The console port of `pyralog dev`. It forwards requests to a running node, so the console outlives
 // any node that the user kills. It also serves the fault controls at /dev, which nodes never do.
 
-import { devHeader, type NodeView } from "../base/dev_cluster.ts";
-import { handleControl } from "./dev_control.ts";
-import type { DevNodes } from "./dev_nodes.ts";
+import { devHeader, type NodeView } from "../../base/dev_cluster.ts";
+import { handleControl } from "./control.ts";
+import type { DevNodes } from "./nodes.ts";
 
 const preferredPort = 8090;
 const controlPath = /^\/dev\/(status|heal|(kill|start|pause|resume)\/\d|partition\/\d\/\d(,\d)*)$/;

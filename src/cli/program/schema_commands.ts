@@ -1,12 +1,27 @@
 // The `schema` commands of the command tree.
 
 import { type Command, Option } from "commander";
-import type { SchemaOptions } from "./commands.ts";
+import type { SchemaOptions } from "../schema/commands.ts";
+import { examples, http } from "./options.ts";
 
-const load = () => import("./commands.ts");
+const load = () => import("../schema/commands.ts");
 const optionsOf = (command: Command) => command.optsWithGlobals<SchemaOptions>();
 
-export function addSchemaCommands(parent: Command): void {
+export function addSchema(program: Command): void {
+  const parent = program
+    .command("schema")
+    .description("manage the schema registry")
+    .option(...http);
+  examples(
+    parent,
+    "pyralog schema create orders-value order.avsc",
+    "pyralog schema level orders-value --set FULL",
+    "pyralog schema import http://old-registry:8081",
+  );
+  addSubcommands(parent);
+}
+
+function addSubcommands(parent: Command): void {
   const list = parent
     .command("list")
     .alias("ls")
@@ -77,6 +92,6 @@ export function addSchemaCommands(parent: Command): void {
     .description("copy another registry, keeping its IDs and versions")
     .argument("<url>", "https://[USER:PASSWORD@]HOST[:PORT]");
   copy.action(async (url: string) =>
-    (await import("./import.ts")).importRegistry(optionsOf(copy), url),
+    (await import("../schema/import.ts")).importRegistry(optionsOf(copy), url),
   );
 }

@@ -12,8 +12,8 @@ import {
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
-import type { DevNodeState, NodeView } from "../base/dev_cluster.ts";
-import { CommandError, CommandExit } from "./command_error.ts";
+import type { DevNodeState, NodeView } from "../../base/dev_cluster.ts";
+import { CommandError, CommandExit } from "../command_error.ts";
 
 const host = "127.0.0.1";
 /** Consecutive ports to try. */

@@ -3,8 +3,8 @@
 
 import { existsSync } from "node:fs";
 import { join, relative, resolve } from "node:path";
-import type { ControlResponse, NodeView } from "../base/dev_cluster.ts";
-import { CommandError, CommandExit, usageError } from "./command_error.ts";
+import type { ControlResponse, NodeView } from "../../base/dev_cluster.ts";
+import { CommandError, CommandExit, usageError } from "../command_error.ts";
 
 /** The default data directory of `pyralog dev`. */
 export const devDirectory = "./pyralog-dev";

@@ -4,14 +4,14 @@
 import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Client } from "../client/client.ts";
-import { serveControl } from "./dev_control.ts";
-import { clean, DevNodes, nodesMax } from "./dev_nodes.ts";
-import { serveProxy } from "./dev_proxy.ts";
-import { sendControl, devDirectory, directoryError, socketPath } from "./dev_socket.ts";
-import { CommandError, CommandExit, usageError } from "./command_error.ts";
-import { milliseconds } from "./format.ts";
-import { confirm, colorize, printMessage } from "./terminal.ts";
+import { Client } from "../../client/client.ts";
+import { serveControl } from "./control.ts";
+import { clean, DevNodes, nodesMax } from "./nodes.ts";
+import { serveProxy } from "./proxy.ts";
+import { sendControl, devDirectory, directoryError, socketPath } from "./socket.ts";
+import { CommandError, CommandExit, usageError } from "../command_error.ts";
+import { milliseconds } from "../format.ts";
+import { confirm, colorize, printMessage } from "../terminal.ts";
 
 const readyTimeoutMs = 60_000;
 const pollIntervalMs = 10;
@@ -69,7 +69,7 @@ export async function dev(
     for (const node of unreadyNodes)
       printMessage(`  node ${node} has not joined: see ${nodes.directory}/node-${node}.log`);
     if (demo) {
-      const { runDemo } = await import("./dev_demo.ts");
+      const { runDemo } = await import("./demo.ts");
       printMessage("  the demo is running: open the console and kill a node");
       demoDone = runDemo(nodes.bootstrap.split(","), proxy.url.origin, shutdown.signal);
     }

@@ -2,8 +2,8 @@
 // clients keep retrying, so they show how the cluster recovers from any fault.
 
 import { setTimeout as sleep } from "node:timers/promises";
-import { Client, KafkaError, type NewTopic } from "../client/client.ts";
-import { printMessage } from "./terminal.ts";
+import { Client, KafkaError, type NewTopic } from "../../client/client.ts";
+import { printMessage } from "../terminal.ts";
 
 const tickMs = 200;
 const products = ["green tea", "espresso", "oat milk", "sourdough", "honey", "dark chocolate"];

@@ -1,0 +1,52 @@
+// The options and help formatting that commands share.
+
+import { type Command, Option } from "commander";
+import type { RecoveryOptions, RecoveryResult } from "../../base/recovery_report.ts";
+import type { ConfigService } from "../config.ts";
+import type { Target } from "../connect.ts";
+import { type Format, parseFormat } from "../terminal.ts";
+
+/** What the CLI needs from the rest of the executable. Supplied by main.ts. */
+export interface CliDependencies {
+  readonly version: string;
+  /** Runs a node, and exits the process when it stops. */
+  serve(options: {
+    readonly configFile: string | null;
+    readonly set: readonly string[];
+  }): Promise<void>;
+  configuration(): Promise<ConfigService>;
+  readonly recover: (options: RecoveryOptions) => Promise<RecoveryResult>;
+  /** The command line that runs this program, for spawning child processes. */
+  readonly command: readonly string[];
+}
+
+interface Global extends Target {
+  readonly output?: string;
+}
+
+function collect(value: string, before: readonly string[]): readonly string[] {
+  return [...before, value];
+}
+
+export function repeatable(flags: string, description: string): Option {
+  return new Option(flags, description).default([], "none").argParser(collect);
+}
+
+export function examples(command: Command, ...lines: readonly string[]): Command {
+  return command.addHelpText("before", `Examples:\n${lines.map((line) => `  ${line}\n`).join("")}`);
+}
+
+export function globals(command: Command): Global {
+  return command.optsWithGlobals<Global>();
+}
+
+export function format(command: Command): Format {
+  return parseFormat(globals(command).output);
+}
+
+export const http = [
+  "--http <url>",
+  "HTTP address of any node (PYRALOG_HTTP; default: port 8080 of the bootstrap host)",
+] as const;
+export const yes = ["-y, --yes", "skip the confirmation prompt"] as const;
+export const positionHelp = "earliest, latest, offset:N, last:N, -5m or 2026-01-31T10:00:00Z";

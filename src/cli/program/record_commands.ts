@@ -1,0 +1,133 @@
+// The commands that produce and consume records.
+
+import { type Command, Option } from "commander";
+import { examples, format, globals, http, positionHelp, repeatable } from "./options.ts";
+
+export function addProduce(program: Command): void {
+  const command = program
+    .command("produce")
+    .description("produce one record per argument or line of standard input")
+    .argument("<topic>")
+    .argument("[values...]", "record values (default: read standard input)")
+    .option("-k, --key <key>", "key for all records")
+    .option("-K, --delimiter <text>", "split each line into key and value at this delimiter")
+    .addOption(repeatable("-H, --header <name=value>", "add a header to all records (repeatable)"))
+    .option("-p, --partition <number>", "target partition (default: chosen by key)")
+    .option("--timestamp <ms>", "timestamp in epoch milliseconds (default: now)")
+    .option("--acks <level>", "all, leader or none", "all")
+    .option("-z, --compression <codec>", "none, gzip or zstd", "none")
+    .option("--schema <subject[:version]>", "encode JSON values with a registered schema")
+    .option("--key-schema <subject[:version]>", "encode JSON keys with a registered schema")
+    .option("--message <name>", "Protobuf message of the values (default: the first)")
+    .option(...http)
+    .option("-q, --quiet", "do not print the offsets");
+  command.action(async (name: string, values: readonly string[]) => {
+    const { produce: send } = await import("../produce.ts");
+    await send(globals(command), format(command), name, values, command.opts());
+  });
+  examples(
+    command,
+    "echo '{\"id\":1}' | pyralog produce orders -k c-42",
+    "pyralog produce orders hello world",
+    "pyralog produce orders -K : < lines-of-key:value",
+  );
+}
+
+export function addConsume(program: Command): void {
+  const command = program
+    .command("consume")
+    .description("print records up to the end of a topic")
+    .argument("<topics...>", "TOPIC or TOPIC/PARTITION")
+    .option("--from <position>", positionHelp, "earliest")
+    .option("-g, --group <name>", "join this consumer group and resume at its committed offsets")
+    .option("-f, --follow", "keep waiting for new records");
+  const tail = program
+    .command("tail")
+    .description("print the latest records and wait for new ones")
+    .argument("<topics...>")
+    .option("--from <position>", positionHelp, "last:10");
+  for (const each of [command, tail]) {
+    each
+      .option("-p, --partition <number>", "read only this partition")
+      .option("-n, --number <count>", "exit after this many records")
+      .option(
+        "--format <text>",
+        "%t topic, %p partition, %o offset, %k key, %s value, %T time, %h headers",
+      )
+      .addOption(
+        new Option(
+          "--isolation <level>",
+          "read_committed hides open and aborted transactions",
+        ).choices(["read_uncommitted", "read_committed"]),
+      )
+      .option("--decode", "decode keys and values that have a schema ID to JSON")
+      .option(...http)
+      .option("--raw", "print only the raw values, one per line");
+    each.action(async (topics: readonly string[]) => {
+      const { consume: read } = await import("../consume.ts");
+      const follow = each === tail ? { follow: true } : {};
+      await read(globals(each), format(each), topics, { ...each.opts(), ...follow });
+    });
+  }
+  examples(
+    command,
+    "pyralog consume orders --from -1h -o json",
+    "pyralog consume orders --raw -n 10",
+    "pyralog consume orders -g billing -f",
+  );
+  examples(tail, "pyralog tail orders", "pyralog tail orders clicks --from latest");
+}
+
+export function addTransfer(program: Command): void {
+  const exportCommand = program
+    .command("export")
+    .description("export a topic's committed records as NDJSON")
+    .argument("<topic>")
+    .option("--from <position>", positionHelp, "earliest")
+    .option("-p, --partition <number>", "export only this partition")
+    .option("--file <path>", "output file (default: standard output)");
+  exportCommand.action(async (name: string) => {
+    const { exportTopic } = await import("../transfer.ts");
+    await exportTopic(globals(exportCommand), name, exportCommand.opts());
+  });
+  examples(
+    exportCommand,
+    "pyralog export orders > orders.ndjson",
+    'output: {"topic":"orders","partition":1,"offset":0,"timestamp":1700000000123,"key":"k","value":"v"}',
+  );
+  const importCommand = program
+    .command("import")
+    .description("import NDJSON records written by export or the HTTP API")
+    .argument("<topic>")
+    .argument("[file]", "input file (default: standard input)")
+    .option("-z, --compression <codec>", "none, gzip or zstd", "none")
+    .option("--keep-partitions", "keep each record's partition instead of partitioning by key");
+  importCommand.action(async (name: string, file: string | undefined) => {
+    const { importTopic } = await import("../transfer.ts");
+    await importTopic(globals(importCommand), name, file, importCommand.opts());
+  });
+  examples(
+    importCommand,
+    "pyralog import orders orders.ndjson",
+    "zcat all.gz | pyralog import orders",
+  );
+}
+
+export function addBench(program: Command): void {
+  const command = program
+    .command("bench")
+    .description("measure produce throughput and latency")
+    .argument("[topic]", "topic to use (default: a temporary one)")
+    .option("--size <bytes>", "record size", "100B")
+    .option("-d, --duration <time>", "how long to run", "10s")
+    .option("-p, --partitions <count>", "partition count if the topic is created", "6")
+    .option("--acks <level>", "all, leader or none", "all")
+    .option("-z, --compression <codec>", "none, gzip or zstd", "none")
+    .option("--rate <count>", "records per second (default: unlimited)")
+    .option("--in-flight <count>", "maximum unacknowledged records", "10000")
+    .option("--keep", "keep the created topic");
+  command.action(async (name: string | undefined) =>
+    (await import("../bench.ts")).bench(globals(command), format(command), name, command.opts()),
+  );
+  examples(command, "pyralog bench --size 1KiB --duration 10s", "pyralog bench clicks --rate 1000");
+}

@@ -1,0 +1,186 @@
+// The commands that manage topics, consumer groups and transactions.
+
+import type { Command } from "commander";
+import { examples, format, globals, http, positionHelp, repeatable, yes } from "./options.ts";
+
+export function addTopic(program: Command): void {
+  const parent = program
+    .command("topic")
+    .description("manage topics, partitions and topic configs");
+  examples(
+    parent,
+    "pyralog topic create orders -p 3 -c retention.ms=86400000",
+    "pyralog topic describe orders",
+    "pyralog topic config orders --set cleanup.policy=compact",
+  );
+  const list = parent
+    .command("list")
+    .alias("ls")
+    .description("list topics")
+    .option("--internal", "include internal topics");
+  list.action(async () =>
+    (await import("../topic.ts")).list(globals(list), format(list), list.opts()),
+  );
+  const create = parent
+    .command("create")
+    .description("create topics")
+    .argument("<names...>")
+    .option("-p, --partitions <count>", "number of partitions (default: the cluster's)")
+    .option("-r, --replicas <count>", "replication factor (default: the cluster's)")
+    .addOption(repeatable("-c, --config <name=value>", "topic config (repeatable)"))
+    .option("--if-not-exists", "skip topics that already exist")
+    .option("--dry-run", "validate without creating");
+  create.action(async (names: readonly string[]) =>
+    (await import("../topic.ts")).create(globals(create), format(create), names, create.opts()),
+  );
+  const describe = parent
+    .command("describe")
+    .description("show a topic's partitions, leaders and offsets")
+    .argument("<topic>");
+  describe.action(async (name: string) =>
+    (await import("../topic.ts")).describe(globals(describe), format(describe), name),
+  );
+  const settings = parent
+    .command("config")
+    .description("show or alter a topic's configs")
+    .argument("<topic>")
+    .addOption(repeatable("--set <name=value>", "set a config (repeatable)"))
+    .addOption(repeatable("--unset <name>", "reset a config to its default (repeatable)"))
+    .option("--all", "after a change, show all configs");
+  settings.action(async (name: string) =>
+    (await import("../topic.ts")).config(
+      globals(settings),
+      format(settings),
+      name,
+      settings.opts(),
+    ),
+  );
+  addTopicDataCommands(parent);
+}
+
+/** The subcommands that add, move or delete data. */
+function addTopicDataCommands(parent: Command): void {
+  const grow = parent
+    .command("add-partitions")
+    .description("increase a topic's partition count")
+    .argument("<topic>")
+    .argument("<count>", "new total number of partitions");
+  grow.action(async (name: string, count: string) =>
+    (await import("../topic.ts")).addPartitions(globals(grow), name, count),
+  );
+  const move = parent
+    .command("move")
+    .description("reassign a partition to other nodes")
+    .argument("<topic/partition>")
+    .requiredOption("--to <nodes>", "comma-separated replica node ids, preferred leader first")
+    .option(...yes);
+  move.action(async (target: string) =>
+    (await import("../topic.ts")).move(globals(move), target, move.opts()),
+  );
+  examples(move, "pyralog topic move orders/0 --to 1,2,3");
+  const replicas = parent
+    .command("set-replicas")
+    .description("change a topic's replication factor")
+    .argument("<topic>")
+    .argument("<count>", "the new replication factor")
+    .option("--no-wait", "return before the records are copied")
+    .option(...http)
+    .option(...yes);
+  replicas.action(async (name: string, count: string) =>
+    (await import("../rebalance.ts")).setReplicas(globals(replicas), name, count, replicas.opts()),
+  );
+  const trim = parent
+    .command("trim")
+    .description("delete records before an offset")
+    .argument("<topic>")
+    .option("-p, --partition <number>", "trim only this partition")
+    .requiredOption("--before <offset>", 'first offset to keep, or "end"')
+    .option(...yes);
+  trim.action(async (name: string) =>
+    (await import("../topic.ts")).trim(globals(trim), format(trim), name, trim.opts()),
+  );
+  const remove = parent
+    .command("delete")
+    .alias("rm")
+    .description("delete topics and their records")
+    .argument("<topics...>")
+    .option("--if-exists", "skip topics that do not exist")
+    .option(...yes);
+  remove.action(async (names: readonly string[]) =>
+    (await import("../topic.ts")).remove(globals(remove), names, remove.opts()),
+  );
+}
+
+export function addGroup(program: Command): void {
+  const parent = program.command("group").description("manage consumer groups");
+  examples(parent, "pyralog group list", "pyralog group describe billing");
+  const list = parent.command("list").alias("ls").description("list groups with their lag");
+  list.action(async () => (await import("../group.ts")).list(globals(list), format(list)));
+  const describe = parent
+    .command("describe")
+    .alias("lag")
+    .description("show a group's members, offsets and lag")
+    .argument("<group>");
+  describe.action(async (name: string) =>
+    (await import("../group.ts")).describe(globals(describe), format(describe), name),
+  );
+  const reset = parent
+    .command("reset")
+    .description("reset the committed offsets of an empty group")
+    .argument("<group>")
+    .addOption(repeatable("--topic <topic>", "TOPIC or TOPIC/PARTITION (repeatable)"))
+    .requiredOption("--to <position>", positionHelp)
+    .option("--dry-run", "only show what would change");
+  reset.action(async (name: string) =>
+    (await import("../group.ts")).reset(globals(reset), format(reset), name, reset.opts()),
+  );
+  examples(
+    reset,
+    "pyralog group reset billing --topic orders --to earliest --dry-run",
+    "pyralog group reset billing --topic orders/0 --to offset:1234",
+  );
+  const remove = parent
+    .command("delete")
+    .alias("rm")
+    .description("delete empty groups")
+    .argument("<groups...>")
+    .option(...yes);
+  remove.action(async (names: readonly string[]) =>
+    (await import("../group.ts")).remove(globals(remove), names, remove.opts()),
+  );
+}
+
+export function addTxn(program: Command): void {
+  const parent = program.command("txn").description("inspect and abort transactions");
+  examples(
+    parent,
+    "pyralog txn list",
+    "pyralog txn describe billing-1",
+    "pyralog txn list --hanging",
+  );
+  const list = parent
+    .command("list")
+    .alias("ls")
+    .description("list transactional ids and their states")
+    .option("--hanging [topic]", "list open transactions that no coordinator will end");
+  list.action(async () =>
+    (await import("../txn.ts")).list(globals(list), format(list), list.opts()),
+  );
+  const describe = parent
+    .command("describe")
+    .description("show a transaction's producer, start time and partitions")
+    .argument("<id>", "transactional id");
+  describe.action(async (id: string) =>
+    (await import("../txn.ts")).describe(globals(describe), format(describe), id),
+  );
+  const abort = parent
+    .command("abort")
+    .description("abort an ongoing transaction and fence its producer")
+    .argument("[id]", "transactional id")
+    .option("--hanging <topic>", "abort the hanging transactions of TOPIC or TOPIC/PARTITION")
+    .option(...yes);
+  abort.action(async (id: string | undefined) =>
+    (await import("../txn.ts")).abort(globals(abort), id, abort.opts()),
+  );
+  examples(abort, "pyralog txn abort billing-1", "pyralog txn abort --hanging orders/0");
+}
