@@ -4,14 +4,7 @@
 import { expect, test } from "bun:test";
 import { apis } from "../src/wire/apis.ts";
 import { handlers, ranges } from "../src/core/broker/apis.ts";
-import {
-  configurationDocument,
-  configurationPath,
-  problemsDocument,
-  problemsPath,
-  supportTable,
-  tableIn,
-} from "../release/codegen/documents.ts";
+import { generatedDocuments } from "../release/codegen/documents.ts";
 import { plantedBugs } from "./sim/mutants/catalog.ts";
 import { checkDocument } from "./tidy/documents.ts";
 import { findCycles, submoduleOf } from "./tidy/cycles.ts";
@@ -90,7 +83,7 @@ test("tidy: Markdown has one title and no dead links, and ADRs have all sections
   expect(documents.flatMap((path) => checkDocument(path, files))).toEqual([]);
 });
 
-test("tidy: every test and planted bug that docs/traps.md cites exists", () => {
+test("tidy: every test and planted bug that docs/development/traps.md cites exists", () => {
   const named = plantedBugs.map(({ name }) => name);
   expect(checkTraps(files, new Set(named))).toEqual([]);
 });
@@ -112,9 +105,7 @@ test("tidy: every Kafka schema has a handler, a registry entry and an advertised
 });
 
 test("tidy: generated documentation is up to date (bun run docs)", () => {
-  expect(tableIn(files.read("README.md"))).toBe(supportTable());
-  expect(files.read(configurationPath)).toBe(configurationDocument());
-  expect(files.read(problemsPath)).toBe(problemsDocument());
+  for (const [path, render] of generatedDocuments) expect(files.read(path)).toBe(render());
 });
 
 test("tidy: the pinned Bun and Zig versions agree everywhere", () => {

@@ -38,25 +38,22 @@ function nodeConfiguration(): string {
   return `${line}\n${text.replace(schemaHint, "")}`;
 }
 
-/** The user documentation. Links between these files must resolve inside the archive. */
-const documents = [
-  ...["LICENSE", "CHANGELOG.md", "SECURITY.md", "docs/kafka_compatibility.md"],
-  ...["docs/consumer_groups.md", "docs/transactions.md", "docs/console.md", "docs/console"],
-  ...["docs/operating", "docs/http.md", "docs/http_api.png", "docs/rpc.md", "proto/pyralog"],
-  "docs/schema_registry.md",
-];
+const documents = ["README.md", "LICENSE", "CHANGELOG.md", "SECURITY.md", "docs", "proto/pyralog"];
+const contributorDocuments = ["docs/adr", "docs/development"].map((path) => join(root, path));
 
-/** A link to source code or an ADR. The archive has neither, so it keeps only the link's text. */
-const sourceLink = /\[([^\]]*)\]\((?:\.\.\/)*(?:src|test|adr|proto\/records)\/[^)]*\)/g;
-
-/** The README without links to files that the archive omits. */
-function readme(): string {
-  const text = readFileSync(join(root, "README.md"), "utf8");
-  const isShipped = (line: string): boolean => {
-    const link = /^- \[[^\]]*\]\(([^)]*)\)/.exec(line)?.[1];
-    return link === undefined || documents.some((each) => link.startsWith(each));
-  };
-  return text.split("\n").filter(isShipped).join("\n");
+/** Copies the user documentation. A link to a file that the archive omits keeps only its text. */
+function copyDocuments(folder: string): void {
+  const filter = (source: string) => !contributorDocuments.includes(source);
+  for (const path of documents)
+    cpSync(join(root, path), join(folder, path), { recursive: true, filter });
+  for (const path of new Bun.Glob("**/*.md").scanSync({ cwd: folder, absolute: true })) {
+    const text = readFileSync(path, "utf8")
+      .replace(/^ *<!--.*?-->\n/gms, "")
+      .replace(/\[([^\]]+)\]\(([\w./-]+)(?:#[^)]*)?\)/g, (link, label: string, target: string) =>
+        existsSync(join(dirname(path), target)) ? link : label,
+      );
+    writeFileSync(path, text);
+  }
 }
 
 /** Renders one node of etc/cluster-3. The ports must match the peer list in cluster.toml. */
@@ -82,13 +79,7 @@ export async function addSupportFiles(folder: string, notice: string, date: Date
     mkdirSync(dirname(join(folder, path)), { recursive: true });
     writeFileSync(join(folder, path), text);
   };
-  for (const path of documents) {
-    if (!existsSync(join(root, path))) throw new Error(`${path} is missing`);
-    cpSync(join(root, path), join(folder, path), { recursive: true });
-  }
-  for (const path of new Bun.Glob("docs/**/*.md").scanSync(folder))
-    write(path, readFileSync(join(folder, path), "utf8").replace(sourceLink, "$1"));
-  write("README.md", readme());
+  copyDocuments(folder);
   write("NOTICE", notice);
   write("etc/node.toml", nodeConfiguration());
   write("etc/node.schema.json", `${JSON.stringify(schema(), null, 2)}\n`);

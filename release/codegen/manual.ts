@@ -1,4 +1,4 @@
-// Generates the man page from the command definitions and docs/operating/exit_codes.md.
+// Generates the man page from the command definitions and docs/reference/exit_codes.md.
 
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -54,7 +54,7 @@ function argumentOf(argument: Command["registeredArguments"][number]): string {
 
 /** Renders each table of exit codes as a subsection. */
 function exitCodes(): string {
-  const text = readFileSync(join(root, "docs/operating/exit_codes.md"), "utf8");
+  const text = readFileSync(join(root, "docs/reference/exit_codes.md"), "utf8");
   const tables = text.split(/^## /m).slice(1);
   return tables
     .map((table) => {

@@ -1,5 +1,5 @@
 // The limits and timeouts of the TypeScript code, and the relations between them that it relies on.
-// docs/operating/known_limits.md compares the client-visible ones with Kafka's.
+// docs/reference/known_limits.md compares the client-visible ones with Kafka's.
 
 import { assert } from "./assert.ts";
 

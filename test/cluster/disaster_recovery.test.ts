@@ -1,4 +1,4 @@
-// The procedures of docs/operating/disaster_recovery.md and backup.md. The tests share one cluster and
+// The procedures of docs/operations/disaster_recovery.md and backup.md. The tests share one cluster and
 // run in order: it loses two of three disks, is recovered, and grows back.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";

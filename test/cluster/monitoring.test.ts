@@ -63,7 +63,7 @@ test("metrics: one node reports a group's lag over the partitions of all leaders
 });
 
 test("alerts: each has a runbook section and a test, and uses metrics that exist", async () => {
-  const runbook = readFileSync(join(root, "docs/operating/runbook.md"), "utf8");
+  const runbook = readFileSync(join(root, "docs/operations/runbook.md"), "utf8");
   expect([...(runbook.match(/(?<=^## )\w+/gm) ?? [])]).toEqual(alertNames);
   const tests = readFileSync(join(folder, "alerts_test.yaml"), "utf8");
   expect([...(tests.match(/(?<=labels: '{alertname=")\w+/g) ?? [])]).toEqual(alertNames);

@@ -1,4 +1,4 @@
-// The procedure of docs/operating/upgrades.md, between this version and a patched copy of its sources.
+// The procedure of docs/operations/upgrades.md, between this version and a patched copy of its sources.
 
 import { expect, test } from "bun:test";
 import { cpSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";

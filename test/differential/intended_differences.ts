@@ -1,5 +1,5 @@
 // Every intended difference from Apache Kafka. The differential test fails on any other difference,
-// and `bun run docs` publishes this list as docs/kafka_compatibility.md. Fix a difference rather than
+// and `bun run docs` publishes this list as docs/reference/kafka_compatibility.md. Fix a difference rather than
 // list it, and keep each matcher as narrow as its description.
 
 import { ErrorCode } from "../../src/base/error_code.ts";

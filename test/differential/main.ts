@@ -1,5 +1,5 @@
 // `bun run differential`: compares Pyralog with Apache Kafka on generated request sequences.
-// PYRALOG_BIN selects another Pyralog executable. See docs/kafka_compatibility.md.
+// PYRALOG_BIN selects another Pyralog executable. See docs/reference/kafka_compatibility.md.
 
 import { Command, InvalidArgumentError, Option } from "commander";
 import { exitOnSignals } from "../harness/process/child.ts";

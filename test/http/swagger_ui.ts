@@ -1,10 +1,7 @@
 // Drives /docs in a browser: enters a topic, clicks Execute and reads the response. All traffic
 // except to the node goes to an unreachable proxy.
-//
-// `bun test/http/swagger_ui.ts` regenerates the screenshot in docs/.
 
-import { join } from "node:path";
-import { needTool, root } from "../harness/tools/tools.ts";
+import { needTool } from "../harness/tools/tools.ts";
 import { until } from "../harness/until.ts";
 import { get, send, startHttp } from "./http.ts";
 
@@ -16,7 +13,6 @@ export interface BrowserResult {
   readonly status: string;
   /** Values of the topic afterward. */
   readonly stored: readonly unknown[];
-  readonly screenshot: Uint8Array;
 }
 
 /** Clicks by selector, not by coordinates, because the layout shifts while the page loads. */
@@ -51,20 +47,11 @@ export async function produceFromSwaggerUi(): Promise<BrowserResult> {
       status = String(await view.evaluate(text));
       return /\d/.test(status);
     });
-    await view.scrollTo(statusCell);
-    const screenshot = await view.screenshot({ encoding: "buffer" });
     const { body } = await get(`${base()}/v1/topics/orders/records`);
     const stored = body.records.map(({ value }: { readonly value: unknown }) => value);
-    return { status, stored, screenshot };
+    return { status, stored };
   } finally {
     view.close();
     await server.dispose();
   }
-}
-
-if (import.meta.main) {
-  const { status, screenshot } = await produceFromSwaggerUi();
-  await Bun.write(join(root, "docs/http_api.png"), screenshot);
-  console.error(`wrote docs/http_api.png (response status ${status})`);
-  process.exit(0);
 }

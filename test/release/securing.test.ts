@@ -1,4 +1,4 @@
-// Runs the commands of docs/operating/securing.md from the archive, and captures all traffic.
+// Runs the commands of docs/operations/securing.md from the archive, and captures all traffic.
 
 import { afterAll, expect, test } from "bun:test";
 import { readFileSync, statSync } from "node:fs";
@@ -36,7 +36,7 @@ test("release: six documented commands secure a cluster, which leaks no record o
   const capture = start("exec tcpdump -i lo -Z root -B 65536 -U -w - > capture.pcap");
   await until("the capture runs", () => capture.text.includes("listening on"));
 
-  const blocks = [...read("docs/operating/securing.md").matchAll(/```sh\n(.*?)\n```/gs)];
+  const blocks = [...read("docs/operations/securing.md").matchAll(/```sh\n(.*?)\n```/gs)];
   const [setup = [], usage = []] = blocks.map(([, block = ""]) => block.split("\n"));
   expect(setup.length).toBeWithin(1, 7);
   const nodes: ReturnType<typeof start>[] = [];

@@ -27,7 +27,7 @@ test("config: the README's example is valid", () => {
 });
 
 test("config: the cluster example is valid, and needs its [security] section", () => {
-  const toml = firstExample("docs/operating/cluster.md");
+  const toml = firstExample("docs/operations/cluster.md");
   const config = load(toml);
   expect(config.cluster.bootstrap_servers).toContain(config.server.peer_addr ?? "");
   expect(config.replication).toMatchObject({ replication_factor: 3, write_quorum: 2 });

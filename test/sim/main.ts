@@ -1,4 +1,4 @@
-// The simulator's command line: `bun run sim --help`. See docs/simulator.md.
+// The simulator's command line: `bun run sim --help`. See docs/development/simulator.md.
 
 import { Command, InvalidArgumentError, Option } from "commander";
 import { plantedBugs, recordSeed } from "./mutants/catalog.ts";

@@ -1,9 +1,9 @@
-// Checks that every row of docs/traps.md cites a planted bug or a test, and that it exists.
+// Checks that every row of docs/development/traps.md cites a planted bug or a test, and that it exists.
 
 import { posix } from "node:path";
 import type { Tree } from "./documents.ts";
 
-export const trapsPath = "docs/traps.md";
+export const trapsPath = "docs/development/traps.md";
 
 /** Matches a table row (trap, rule, evidence), but not the header row. */
 const row = /^\| (.+) \| .+ \| (.+) \|$(?!\n\|:)/gm;

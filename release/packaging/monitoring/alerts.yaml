@@ -8,120 +8,120 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} does not respond to scrapes"
-          runbook: docs/operating/runbook.md#pyralognodedown
+          runbook: docs/operations/runbook.md#pyralognodedown
       - alert: PyralogNoController
         expr: pyralog_has_controller == 0
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} cannot reach a controller"
-          runbook: docs/operating/runbook.md#pyralognocontroller
+          runbook: docs/operations/runbook.md#pyralognocontroller
       - alert: PyralogPartitionsUnavailable
         expr: max by (job, state) (pyralog_partitions{state=~"leaderless|unavailable|under_min_isr"}) > 0
         for: 2m
         labels: { severity: critical }
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.job }} are {{ $labels.state }}"
-          runbook: docs/operating/runbook.md#pyralogpartitionsunavailable
+          runbook: docs/operations/runbook.md#pyralogpartitionsunavailable
       - alert: PyralogUnderReplicated
         expr: max by (job) (pyralog_partitions{state="under_replicated"}) > 0
         for: 15m
         labels: { severity: warning }
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.job }} lack an in-sync replica"
-          runbook: docs/operating/runbook.md#pyralogunderreplicated
+          runbook: docs/operations/runbook.md#pyralogunderreplicated
       - alert: PyralogRepairStalled
         expr: pyralog_repair_partitions > 0 and rate(pyralog_repair_received_bytes_total[10m]) == 0
         for: 15m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has partitions to repair but receives no data"
-          runbook: docs/operating/runbook.md#pyralogrepairstalled
+          runbook: docs/operations/runbook.md#pyralogrepairstalled
       - alert: PyralogNodesFlapping
         expr: max by (job) (increase(pyralog_node_fencings_total[30m])) > 2 * max by (job) (pyralog_nodes{state="active"})
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "nodes of {{ $labels.job }} are fenced repeatedly"
-          runbook: docs/operating/runbook.md#pyralognodesflapping
+          runbook: docs/operations/runbook.md#pyralognodesflapping
       - alert: PyralogControllerUnstable
         expr: max by (job) (increase(pyralog_controller_elections_total[15m])) > 5
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "the controller of {{ $labels.job }} changes repeatedly"
-          runbook: docs/operating/runbook.md#pyralogcontrollerunstable
+          runbook: docs/operations/runbook.md#pyralogcontrollerunstable
       - alert: PyralogDiskLow
         expr: pyralog_disk_free_bytes / pyralog_disk_total_bytes < 0.15
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk free"
-          runbook: docs/operating/runbook.md#pyralogdisklow
+          runbook: docs/operations/runbook.md#pyralogdisklow
       - alert: PyralogDiskFull
         expr: pyralog_disk_writable == 0
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} rejects writes because its disk is full"
-          runbook: docs/operating/runbook.md#pyralogdiskfull
+          runbook: docs/operations/runbook.md#pyralogdiskfull
       - alert: PyralogCorruption
         expr: increase(pyralog_corrupt_frames_total[1h]) > 0 or increase(pyralog_scrub_corruptions_total[1h]) > 0
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} found corrupt data"
-          runbook: docs/operating/runbook.md#pyralogcorruption
+          runbook: docs/operations/runbook.md#pyralogcorruption
       - alert: PyralogProduceSlow
         expr: histogram_quantile(0.99, rate(pyralog_request_duration_seconds_bucket{api="Produce"}[5m])) > 0.5
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "p99 produce latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}"
-          runbook: docs/operating/runbook.md#pyralogproduceslow
+          runbook: docs/operations/runbook.md#pyralogproduceslow
       - alert: PyralogConsumerLagGrowing
         expr: max by (job, group, topic) (pyralog_consumer_group_lag) > 10000 and max by (job, group, topic) (deriv(pyralog_consumer_group_lag[15m])) > 0
         for: 15m
         labels: { severity: warning }
         annotations:
           summary: "group {{ $labels.group }} is {{ $value }} offsets behind on {{ $labels.topic }}"
-          runbook: docs/operating/runbook.md#pyralogconsumerlaggrowing
+          runbook: docs/operations/runbook.md#pyralogconsumerlaggrowing
       - alert: PyralogTransactionHanging
         expr: pyralog_open_transaction_age_seconds_max > 900
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "a transaction on {{ $labels.instance }} blocks read_committed consumers"
-          runbook: docs/operating/runbook.md#pyralogtransactionhanging
+          runbook: docs/operations/runbook.md#pyralogtransactionhanging
       - alert: PyralogCompactionFailing
         expr: pyralog_cleaner_uncleanable_partitions > 0
         for: 30m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot compact {{ $value }} partitions"
-          runbook: docs/operating/runbook.md#pyralogcompactionfailing
+          runbook: docs/operations/runbook.md#pyralogcompactionfailing
       - alert: PyralogBucketFailing
         expr: pyralog_remote_failing == 1
         for: 15m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot use the tiered storage bucket"
-          runbook: docs/operating/runbook.md#pyralogbucketfailing
+          runbook: docs/operations/runbook.md#pyralogbucketfailing
       - alert: PyralogUploadsBehind
         expr: pyralog_remote_backlog_seconds > 7200
         labels: { severity: warning }
         annotations:
           summary: "records on {{ $labels.instance }} have waited over two hours for their upload"
-          runbook: docs/operating/runbook.md#pyraloguploadsbehind
+          runbook: docs/operations/runbook.md#pyraloguploadsbehind
       - alert: PyralogCertificateExpiring
         expr: pyralog_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: { severity: warning }
         annotations:
           summary: "a certificate of {{ $labels.instance }} expires within 14 days"
-          runbook: docs/operating/runbook.md#pyralogcertificateexpiring
+          runbook: docs/operations/runbook.md#pyralogcertificateexpiring
       - alert: PyralogUpgradeNotFinalized
         expr: max by (job) (pyralog_feature_level{kind="supported"}) > max by (job) (pyralog_feature_level{kind="finalized"})
         for: 12h
         labels: { severity: info }
         annotations:
           summary: "an upgrade of {{ $labels.job }} is not finalized"
-          runbook: docs/operating/runbook.md#pyralogupgradenotfinalized
+          runbook: docs/operations/runbook.md#pyralogupgradenotfinalized
