@@ -2,6 +2,7 @@
 
 import { readFileSync } from "node:fs";
 import { type Browser, chromium, type Locator, type Page } from "playwright-core";
+import { recordBrowserHits } from "../coverage/hits.ts";
 import { needTool } from "../harness/tools/tools.ts";
 
 export function launch(): Promise<Browser> {
@@ -24,6 +25,7 @@ export class ConsolePage {
     page.setDefaultTimeout(60_000);
     page.on("pageerror", (error) => this.errors.push(String(error.stack)));
     page.on("console", (message) => {
+      recordBrowserHits(message.text());
       if (/Content.Security.Policy/i.test(message.text())) this.errors.push(message.text());
     });
     page.on("request", (request) => {
