@@ -31,10 +31,10 @@ async function enableRequestLog(id: number): Promise<void> {
   expect(responses[0]?.errorCode).toBe(0);
 }
 
-async function http(path: string, body?: object): Promise<unknown> {
+async function http(path: string, body?: object, method = "POST"): Promise<unknown> {
   const [, base = ""] = /HTTP\s+(http:\S+)/.exec(cluster.server(1).log()) ?? [];
   const post = {
-    method: "POST",
+    method,
     headers: { "content-type": "application/json" },
     body: JSON.stringify(body),
   };
@@ -80,4 +80,27 @@ test("cluster: a parked long poll returns a record from any leader", async () =>
     await http("/v1/topics/t/records", { partition, value: "new" });
     expect(await poll).toMatchObject({ records: [{ partition, value: "new" }] });
   }
+});
+
+test("cluster: lag and offsets do not wait for an offline partition", async () => {
+  await http("/v1/topics", { name: "single", partitions: ids.length, replicationFactor: 1 });
+  const partitions = [...ids.keys()];
+  await http("/v1/topics/single/records", {
+    records: partitions.map((partition) => ({ partition, value: 1 })),
+  });
+  const offsets = partitions.map((partition) => ({ topic: "single", partition, offset: 0 }));
+  await http("/v1/groups/g/offsets", { offsets }, "PUT");
+  await cluster.server(3).kill9();
+  // Requests can fail until the node is fenced and its group coordinators have moved.
+  const shows = (path: string, text: string) =>
+    until(`${path} has ${text}`, async () =>
+      JSON.stringify(await http(path).catch(() => null)).includes(text),
+    );
+  await shows("/v1/topics/single/partitions", '"leader":null');
+  await shows("/v1/topics/single/groups", '"partitions":3,"lag":null');
+  await shows("/v1/groups/g/lag", '"end":null,"lag":null');
+  await shows("/v1/groups/g/lag", '"end":1,"lag":1');
+  expect(await http("/v1/topics/single/offsets?skipOffline=true")).toMatchObject({
+    items: [{ offset: 1 }, { offset: 1 }],
+  });
 });

@@ -347,8 +347,8 @@ test("console: the demo recovers from a killed, a partitioned and a paused node"
   // An offline partition does not hide the rest of its topic.
   await ui.go("/topics/single/partitions");
   await ui.see(/^offline$/);
-  rows = (await get(`${single}/partitions`)).body.items;
-  await ui.go(`/topics/single?partition=${rows.findIndex(({ leader }) => leader > 1)}`);
+  await ui.go("/topics/single");
+  await ui.see(/partitions? offline/);
   await ui.see("readable");
   // A rebalance cannot finish while a node is fenced.
   await send(`${demo.base}/v1/cluster/rebalance`, "POST");

@@ -60,7 +60,7 @@ export class Scan {
 
   async #resolve(from: string): Promise<Offsets> {
     const { topic, partition, isolation } = this.#request;
-    const query = { from, isolation, ...(partition !== null && { partition }) };
+    const query = { from, isolation, skipOffline: true, ...(partition !== null && { partition }) };
     const { items } = await request("GET /v1/topics/:topic/offsets", { params: { topic }, query });
     return new Map(items.map((each) => [each.partition, each.offset]));
   }

@@ -8,9 +8,9 @@ import { hasStatus, request } from "../api/request.ts";
 import { PlacementTab } from "../placement/placement_tab.tsx";
 import { ProduceForm } from "../records/produce_form.tsx";
 import { RecordsTab } from "../records/records_tab.tsx";
-import { bytes, count, sum } from "../ui/format.ts";
+import { bytes, count, plural, sum } from "../ui/format.ts";
 import { Action, Confirm } from "../ui/forms.tsx";
-import { Card, Empty, Loaded, Page, Stats, Tabs } from "../ui/layout.tsx";
+import { Card, Empty, Loaded, Notice, Page, Stats, Tabs } from "../ui/layout.tsx";
 import { href } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
 import { ConfigTab } from "./config_tab.tsx";
@@ -86,6 +86,7 @@ export function TopicPage({ topic, tab = "records" }: { topic: string; tab?: str
       </Action>
     </>
   );
+  const offline = partitions.data?.items.filter(({ leader }) => leader === null) ?? [];
   const offsetCount = partitions.data?.items.every(({ endOffset }) => endOffset !== null)
     ? sum(partitions.data.items, (each) => (each.endOffset ?? 0) - (each.startOffset ?? 0))
     : null;
@@ -93,7 +94,7 @@ export function TopicPage({ topic, tab = "records" }: { topic: string; tab?: str
     <Page key={topic} title={topic} parent={parent} actions={actions}>
       <Stats
         values={{
-          [summary.compacted ? "Offsets" : "Records"]: count(offsetCount),
+          [summary.cleanupPolicy.includes("compact") ? "Offsets" : "Records"]: count(offsetCount),
           "Local size": bytes(size?.local),
           "Remote size": bytes(size?.remote),
           Partitions: count(summary.partitions),
@@ -101,6 +102,11 @@ export function TopicPage({ topic, tab = "records" }: { topic: string; tab?: str
           Strategy: strategyLabel(summary.strategy),
         }}
       />
+      {offline.length > 0 && (
+        <Notice tone="warn" title={`${plural(offline.length, "partition")} offline`}>
+          Searches skip offline partitions. The Partitions tab lists the nodes that store them.
+        </Notice>
+      )}
       <Tabs base={href("topics", topic)} names={tabs} current={tab} />
       {tab === "records" && <RecordsTab {...shared} revision={revision} />}
       {tab === "partitions" && <PartitionsTab {...shared} partitions={partitions} />}

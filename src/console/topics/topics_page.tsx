@@ -137,7 +137,7 @@ export function TopicsPage() {
                 column.link("Name", "topics", (row) => row.name),
                 column.optional(column.text("Strategy", (row) => strategyLabel(row.strategy), 140)),
                 column.optional(
-                  column.text("Cleanup", (row) => (row.compacted ? "compact" : "delete"), 100),
+                  column.text("Cleanup", (row) => row.cleanupPolicy.join() || "none", 128),
                 ),
                 column.optional(column.number("Partitions", (row) => row.partitions, 110)),
                 column.optional(column.number("Replicas", (row) => row.replicationFactor, 100)),

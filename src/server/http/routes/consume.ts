@@ -29,6 +29,7 @@ import {
   responseSchema,
   strictObject,
 } from "../schemas.ts";
+import { listOnlinePartitions } from "./topics.ts";
 import { streamEvents } from "./events.ts";
 
 const { json, ndjson, events, msgpack, msgpackAlias, binary } = MediaType;
@@ -238,10 +239,10 @@ export function consumeRoutes(gateway: Gateway) {
       async ({ session, params, query }) => {
         const { partition, from = "latest", isolation } = query;
         const topic = session.topic(params.topic);
-        const partitions =
-          partition === undefined
-            ? Array.from(topic.slots.keys())
-            : [partitionOf(topic, partition)];
+        const all = query.skipOffline
+          ? await listOnlinePartitions(session, topic)
+          : topic.slots.keys();
+        const partitions = partition === undefined ? [...all] : [partitionOf(topic, partition)];
         const offsetOf = await startOf(session, topic, partitions, from, isolation);
         return {
           items: partitions.map((index) => ({ partition: index, offset: offsetOf(index) })),
@@ -252,6 +253,11 @@ export function consumeRoutes(gateway: Gateway) {
         query: strictObject({
           partition: Type.Optional(partitionSchema),
           from: Type.Optional(Type.String({ description: "As for consuming. Default: latest." })),
+          skipOffline: Type.Optional(
+            Type.Boolean({
+              description: "Without `partition`, omit offline partitions instead of failing.",
+            }),
+          ),
           isolation: Type.Optional(isolationSchema),
         }),
         response: {

@@ -5,7 +5,6 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { none } from "../../../base/ids.ts";
 import { assignmentOf, describedPartitions } from "../../../wire/assignment.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
-import { latest, offsetsAt } from "../../gateway/positions.ts";
 import { Problem, problemOf } from "../../gateway/problems.ts";
 import { awaitCoordinator, checkResult, commitOffsets } from "../../gateway/groups/requests.ts";
 import type { Session } from "../../gateway/session.ts";
@@ -26,6 +25,7 @@ import {
   responseSchema,
   strictObject,
 } from "../schemas.ts";
+import { listEndOffsets } from "./topics.ts";
 
 const groupListing = Type.Object({
   group: Type.String(),
@@ -68,8 +68,11 @@ const partitionLag = Type.Object({
     Type.Integer(),
     "null if the partition is assigned but has no committed offset.",
   ),
-  end: offsetSchema,
-  lag: nullable(offsetSchema, "null if the partition has records but no committed offset."),
+  end: nullable(offsetSchema, "null while the partition is offline."),
+  lag: nullable(
+    offsetSchema,
+    "null if the partition is offline, or has records but no committed offset.",
+  ),
 });
 const groupLag = Type.Object({
   group: Type.String(),
@@ -159,11 +162,14 @@ async function computeLag(
       if (errorCode === ErrorCode.NONE && committedOffset >= 0)
         offsets.set(partitionIndex, committedOffset);
     if (offsets.size === 0) continue;
-    for (const [partition, end] of (await offsetsAt(session, topic, latest)).entries()) {
+    for (const [partition, end] of (await listEndOffsets(session, topic)).entries()) {
       const committed = offsets.get(partition);
       if (committed === undefined) continue;
       // A partition that never had a record has no lag, even without a committed offset.
-      const lag = committed === null && end > 0 ? null : Math.max(0, end - (committed ?? 0));
+      const lag =
+        end === null || (committed === null && end > 0)
+          ? null
+          : Math.max(0, end - (committed ?? 0));
       items.push({ topic: topic.name, partition, committed, end, lag });
     }
   }

@@ -4,12 +4,12 @@ import { type Static, Type } from "@sinclair/typebox";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, partitionIndex } from "../../../base/ids.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
-import { latest, offsetsAt } from "../../gateway/positions.ts";
 import { problemOf } from "../../gateway/problems.ts";
 import { partitionsIn } from "../../gateway/routing.ts";
 import type { Session } from "../../gateway/session.ts";
 import { routeGroup } from "../route_group.ts";
 import {
+  nullable,
   pageQuery,
   pageSchema,
   paginate,
@@ -17,12 +17,13 @@ import {
   problems,
   responseSchema,
 } from "../schemas.ts";
+import { listEndOffsets } from "./topics.ts";
 
 const topicGroup = Type.Object({
   group: Type.String(),
   state: Type.String(),
   partitions: Type.Integer({ description: "Partitions with a committed offset." }),
-  lag: Type.Integer({ description: "Total lag of those partitions." }),
+  lag: nullable(Type.Integer(), "Total lag of those partitions, or null if one is offline."),
 });
 
 async function listGroups(session: Session, name: string, query: Static<typeof pageQuery>) {
@@ -30,7 +31,7 @@ async function listGroups(session: Session, name: string, query: Static<typeof p
   const listing = await session.request("ListGroups", { statesFilter: [], typesFilter: [] });
   if (listing.errorCode !== ErrorCode.NONE) throw problemOf(listing.errorCode, "");
   const page = paginate(listing.groups, ({ groupId }) => groupId, query);
-  const ends = await offsetsAt(session, topic, latest);
+  const ends = await listEndOffsets(session, topic);
   const topics = [
     { name: "", topicId: topic.id, partitionIndexes: ends.map((_, i) => partitionIndex(i)) },
   ];
@@ -47,9 +48,12 @@ async function listGroups(session: Session, name: string, query: Static<typeof p
     if (code !== ErrorCode.NONE) throw problemOf(code, `group "${groupId}" is unavailable`);
     const lags = partitionsIn(groups[0]?.topics ?? [])
       .filter(({ committedOffset }) => committedOffset >= 0)
-      .map((each) => Math.max(0, (ends[each.partitionIndex] ?? 0) - each.committedOffset));
+      .map((each) => {
+        const end = ends[each.partitionIndex] ?? null;
+        return end === null ? null : Math.max(0, end - each.committedOffset);
+      });
     if (lags.length === 0) continue;
-    const lag = lags.reduce((a, b) => a + b);
+    const lag = lags.every((each) => each !== null) ? lags.reduce((a, b) => a + b) : null;
     items.push({ group: groupId, state: groupState, partitions: lags.length, lag });
   }
   return { ...page, items };

@@ -7,7 +7,7 @@ import { httpTopicPageMax, stringBytesMax, partitionsPerCommandMax } from "../..
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import { combineStorage } from "../../../wire/topic_storage.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
-import { offsetRanges } from "../../gateway/positions.ts";
+import { latest, offsetRanges, offsetsAt } from "../../gateway/positions.ts";
 import { Problem, problemOf } from "../../gateway/problems.ts";
 import { partitionOf, type Session } from "../../gateway/session.ts";
 import { jsonParser } from "../json.ts";
@@ -67,7 +67,7 @@ const topicSummary = Type.Object({
   ...topicListing.properties,
   replicationFactor: Type.Integer(),
   strategy: Type.String({ description: "The value of pyralog.copyset.strategy." }),
-  compacted: Type.Boolean(),
+  cleanupPolicy: Type.Array(Type.String(), { description: "The values of cleanup.policy." }),
 });
 const topicDescription = Type.Object({
   ...topicListing.properties,
@@ -160,6 +160,19 @@ export async function fetchMetadata(session: Session, topic: string) {
   return checkResult(topics[0]);
 }
 
+/** The partitions that have a leader. A request for any other one would wait and then fail. */
+export async function listOnlinePartitions(session: Session, topic: Topic): Promise<number[]> {
+  const { partitions } = await fetchMetadata(session, topic.name);
+  return partitions.filter(({ leaderId }) => leaderId !== none).map((each) => each.partitionIndex);
+}
+
+/** Returns the end offset of each partition, or null for one that is offline. */
+export async function listEndOffsets(session: Session, topic: Topic): Promise<(number | null)[]> {
+  const online = await listOnlinePartitions(session, topic);
+  const ends = await offsetsAt(session, topic, latest, "read_uncommitted", online);
+  return Array.from(topic.slots, (_, partition) => ends[partition] ?? null);
+}
+
 export async function describeConfigs(
   session: Session,
   topic: string,
@@ -221,8 +234,14 @@ function toListing(topic: Topic): Static<typeof topicListing> {
 }
 
 function toSummary(topic: Topic): Static<typeof topicSummary> {
-  const { replicationFactor, configs, compacts: compacted } = topic;
-  return { ...toListing(topic), replicationFactor, strategy: configs.copysetStrategy, compacted };
+  const { replicationFactor, configs, compacts, deletes } = topic;
+  const cleanupPolicy = [...(compacts ? ["compact"] : []), ...(deletes ? ["delete"] : [])];
+  return {
+    ...toListing(topic),
+    replicationFactor,
+    strategy: configs.copysetStrategy,
+    cleanupPolicy,
+  };
 }
 
 async function describeTopic(session: Session, name: string) {
