@@ -55,7 +55,7 @@ export const fetchWaitMsMax = 300_000;
 export const fetchSessionsMax = 10_000;
 /** Partitions in one fetch session. A client with more falls back to sessionless fetches. */
 export const fetchSessionPartitionsMax = 100_000;
-/** Partitions in all fetch sessions, at about 400 bytes each. */
+/** Partitions in all fetch sessions, at about 400 bytes each plus an index entry while idle. */
 export const fetchSessionsPartitionsMax = 250_000;
 assert(fetchSessionPartitionsMax <= fetchSessionsPartitionsMax, "the largest session must fit");
 /** A session that was idle this long may be evicted for a new one. */

@@ -27,6 +27,7 @@ export interface ScriptedOptions {
   readonly hasRacks?: boolean;
   readonly ringBytes?: number;
   readonly remote?: RemoteSettings;
+  readonly authorization?: NonNullable<Settings["authorization"]>;
   readonly clusterId?: string;
   readonly createNode?: (...args: ConstructorParameters<typeof ScriptedNode>) => ScriptedNode;
 }

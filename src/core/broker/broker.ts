@@ -194,6 +194,7 @@ export class Broker implements Environment, PartitionListener {
   }
 
   readonly #onMetadataChange = (change: MetadataChange): void => {
+    this.fetches.onMetadataChange(change);
     this.partitions.onMetadataChange(change);
     if (change.kind === "topic-deleted") {
       this.groups.onTopicDeleted(change.topic);

@@ -20,7 +20,7 @@ import type { MessageOf } from "../replication/replication.ts";
 import type { Environment } from "./environment.ts";
 import type { PeerChannel } from "./peer_channel.ts";
 
-/** Long-polling fetches. */
+/** Long-polling fetches and fetch sessions. */
 export interface FetchWaiters {
   hasWaiters(slot: Slot): boolean;
   /** Reports newly committed bytes. `Number.MAX_SAFE_INTEGER` makes every waiting fetch run again. */
@@ -70,15 +70,21 @@ export class FollowerFetch {
    * `seed` spreads consumers over equally good replicas.
    */
   preferredReplica(slot: Slot, rack: string, seed: number): NodeId | None {
-    const { image, settings } = this.#env;
-    if (image.nodeOf(settings.nodeId)?.rack === rack) return none;
-    // The Java client ignores a node that Metadata does not list as a replica.
-    const candidates = new ReplicaStates(image).of(slot).isrNodes.filter((id) => {
-      const node = image.nodeOf(id);
-      if (node?.rack !== rack || node.state !== "active") return false;
-      return !this.#partitions.isLagging(slot, id);
-    });
+    const candidates = this.nearerReplicas(slot, rack).filter(
+      (id) => !this.#partitions.isLagging(slot, id),
+    );
     return candidates[seed % candidates.length] ?? none;
+  }
+
+  /** The in-sync replicas in `rack`, unless this node is in that rack. Depends only on metadata. */
+  nearerReplicas(slot: Slot, rack: string): NodeId[] {
+    const { image, settings } = this.#env;
+    if (image.nodeOf(settings.nodeId)?.rack === rack) return [];
+    // The Java client ignores a node that Metadata does not list as a replica.
+    return new ReplicaStates(image).of(slot).isrNodes.filter((id) => {
+      const node = image.nodeOf(id);
+      return node?.rack === rack && node.state === "active";
+    });
   }
 
   /** On a follower: registers a caught-up consumer. Returns false if the leader is unreachable. */
@@ -119,10 +125,17 @@ export class FollowerFetch {
   onLeaderMessage(slot: Slot, bytes: number): void {
     const followed = this.#followed.get(slot);
     if (followed === undefined) return;
-    const { now, image } = this.#env;
-    followed.nextProbeAt = now + retryIntervalMs;
+    followed.nextProbeAt = this.#env.now + retryIntervalMs;
     followed.deadline = Infinity;
     followed.bytes += bytes;
+    this.wakeIfAdvanced(slot);
+  }
+
+  /** Call after each message that can raise a follower's high watermark. */
+  wakeIfAdvanced(slot: Slot): void {
+    const followed = this.#followed.get(slot);
+    if (followed === undefined) return;
+    const { image } = this.#env;
     const highWatermark = this.#partitions.highWatermarkOf(slot);
     if (highWatermark <= followed.highWatermark) return;
     followed.highWatermark = highWatermark;
@@ -153,7 +166,11 @@ export class FollowerFetch {
       if (fetches.hasWaiters(slot)) {
         this.#probe(slot, followed);
         if (now >= followed.deadline) fetches.wake(slot, Number.MAX_SAFE_INTEGER);
-      } else if (now - followed.readAt >= followerFetchIdleMs) this.#followed.delete(slot);
+      } else {
+        // Probing stops, so a session that resumes has to call `follow` again.
+        fetches.wake(slot, 0);
+        if (now - followed.readAt >= followerFetchIdleMs) this.#followed.delete(slot);
+      }
     }
   }
 }

@@ -431,6 +431,9 @@ export class Partitions {
       case "store":
         this.#replicator?.receive(from, message, this.#host);
         return this.followerFetch.onLeaderMessage(message.slot, message.batch.byteLength);
+      case "read":
+        this.#started.receive(from, message, this.#host);
+        return this.followerFetch.wakeIfAdvanced(message.slot);
       default:
         return this.#started.receive(from, message, this.#host);
     }

@@ -108,7 +108,7 @@ export const clusterBugs: readonly PlantedBug[] = [
     description: "a fetch session returns records only when the high watermark moves",
     edits: [
       [
-        "src/core/broker/fetch/fetches.ts",
+        "src/core/broker/fetch/fetch_partition.ts",
         "(part.records !== null && part.records.byteLength > 0) ||",
         "",
       ],

@@ -12,6 +12,20 @@ const order = "src/core/coordinator/transaction/message_order.ts";
 
 export const scriptedBugs: readonly ScriptedBug[] = [
   {
+    name: "idle-partition-misses-metadata",
+    description: "a fetch session does not report the new log start offset of an idle partition",
+    edits: [["src/core/broker/fetch/fetches.ts", "this.sessions.activate(change.slot)", "void 0"]],
+    test: ["test/broker/fetch_sessions.test.ts", "full evaluation .1 node"],
+    violation: /differs from a full evaluation/,
+  },
+  {
+    name: "idle-partition-misses-acl",
+    description: "a fetch session does not report that an idle partition is now denied",
+    edits: [["src/core/broker/fetch/fetches.ts", "this.#broker.image.authorizer.version,", ""]],
+    test: ["test/broker/fetch_sessions.test.ts", "full evaluation .1 node"],
+    violation: /differs from a full evaluation/,
+  },
+  {
     name: "log-start-from-disk",
     description: "the log start offset comes from the local disk instead of the metadata",
     edits: [

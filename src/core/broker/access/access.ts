@@ -47,7 +47,13 @@ export class Access {
   readonly #host: Environment;
   readonly #rules: RulesByKey;
   /** The last `check` of this step. Handlers repeat it for each partition of a topic. */
-  #last: { call: Call; type: GuardedType; name: string; denial: Denial | null } | null = null;
+  #last: {
+    call: Call;
+    type: GuardedType;
+    name: string;
+    version: number;
+    denial: Denial | null;
+  } | null = null;
 
   constructor(host: Environment, rules: RulesByKey) {
     this.#host = host;
@@ -72,12 +78,13 @@ export class Access {
 
   /** Checks one resource that the request names. Returns null if it is allowed. */
   check(call: Call, type: GuardedType, name = clusterResource): Denial | null {
-    if (!this.#host.image.authorizer.isEnabled) return null;
-    const last = this.#last;
+    const { isEnabled, version } = this.#host.image.authorizer;
+    if (!isEnabled) return null;
+    const last = this.#last?.version === version ? this.#last : null;
     if (last?.call === call && last.type === type && last.name === name) return last.denial;
     const action = this.#actionOf(call, type, name);
     const denial = this.isAllowed(call, action) ? null : this.deny(call, action);
-    this.#last = { call, type, name, denial };
+    this.#last = { call, type, name, version, denial };
     return denial;
   }
 

@@ -10,8 +10,9 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId } from "../../../base/ids.ts";
 import { topicNameMax } from "../../../base/limits.ts";
 import { type Broker, defineHandler } from "../broker.ts";
-import { FetchPartition, type FetchSession, partKey } from "../fetch/fetch_sessions.ts";
-import type { FetchCall } from "../fetch/fetches.ts";
+import { FetchPartition } from "../fetch/fetch_partition.ts";
+import { type FetchSession, partKey } from "../fetch/fetch_sessions.ts";
+import type { FetchCall } from "../fetch/fetch_job.ts";
 
 const topicIdsSince = 13;
 /** Special session epochs (KIP-227). */
@@ -43,7 +44,7 @@ function handle(broker: Broker, call: FetchCall): void {
     sessions.close(sessionId);
     return fetches.start(call, isThrottled ? [] : partsOf(call), null, false);
   }
-  fetches.start(call, isThrottled ? [] : [...session.parts.values()], session, true);
+  fetches.start(call, [], session, !isThrottled);
 }
 
 /** The request's partitions, without duplicates. */
@@ -90,16 +91,15 @@ function update(session: FetchSession, call: FetchCall): boolean {
       let part = session.parts.get(key);
       if (part === undefined) {
         part = new FetchPartition(topic.topic, id, source.partition);
-        session.parts.set(key, part);
-      }
+        session.add(part);
+      } else session.activate(part);
       updatePart(part, source);
     }
   }
   for (const topic of call.request.forgottenTopicsData) {
     if (topic.topic.length > topicNameMax) continue;
     const id = byId ? topic.topicId : noTopicId;
-    for (const partition of topic.partitions)
-      session.parts.delete(partKey(topic.topic, id, partition));
+    for (const partition of topic.partitions) session.forget(partKey(topic.topic, id, partition));
   }
   return true;
 }

@@ -1,10 +1,16 @@
 // Fetch sessions (KIP-227) cache a client's partitions so that its requests list only changes.
 //
 // As in Kafka, a session is independent of the connection that created it. The cache is bounded in
-// sessions and in partitions. When it is full, sessions idle for two minutes are evicted; if there
+// sessions and in partitions. When it is full, sessions unused for two minutes are evicted; if there
 // are none, the client fetches without a session.
+//
+// A session's partition is *idle* if its last evaluation found nothing to report, and *active*
+// otherwise. A fetch evaluates only active partitions (ADR 56).
+//
+// Invariant: evaluating an idle partition would find nothing to report. Every event that could
+// change this activates the partition first.
 
-import { noTopicId, type PartitionIndex, type TopicId } from "../../../base/ids.ts";
+import { noTopicId, type PartitionIndex, type Slot, type TopicId } from "../../../base/ids.ts";
 import {
   fetchSessionIdleMs,
   fetchSessionPartitionsMax,
@@ -12,65 +18,102 @@ import {
   topicNameMax,
 } from "../../../base/limits.ts";
 import type { Random } from "../../../base/random.ts";
-
-/**
- * One partition of a fetch or a session. Keep it to 16 fields: with more, construction takes over
- * twice as long, and there can be hundreds of thousands.
- */
-export class FetchPartition {
-  readonly name: string;
-  readonly id: TopicId;
-  readonly partition: PartitionIndex;
-  fetchOffset = 0;
-  bytesMax = 0;
-  currentLeaderEpoch = -1;
-  lastFetchedEpoch = -1;
-  /** -1 = unknown topic or partition. */
-  slot = -1;
-  code = 0;
-  highWatermark = -1;
-  logStart = -1;
-  divergingEpoch = -1;
-  divergingEnd = -1;
-  /** Valid only during the step that delivers the read. */
-  records: Uint8Array | null = null;
-  /** The values last sent in this session, or -2 before the first response. */
-  lastSentHighWatermark = -2;
-  lastSentLogStart = -2;
-
-  constructor(name: string, id: TopicId, partition: PartitionIndex) {
-    this.name = name;
-    this.id = id;
-    this.partition = partition;
-  }
-}
+import type { FetchPartition } from "./fetch_partition.ts";
 
 export function partKey(name: string, id: TopicId, partition: PartitionIndex): string {
   return id === noTopicId ? `${partition}/${name}` : `${partition}#${id}`;
 }
+
+/** The idle partitions of all sessions, by slot. */
+type IdleIndex = Map<Slot, Map<FetchPartition, FetchSession>>;
 
 export class FetchSession {
   readonly id: number;
   readonly principal: string;
   epoch = 1;
   lastUsed = 0;
-  /** A fetch is in flight and is using `parts`. */
-  isBusy = false;
-  readonly parts = new Map<string, FetchPartition>();
-  constructor(id: number, principal: string) {
+  /** Set while a fetch is in flight. Tells that fetch about each partition that becomes active. */
+  onActivated: ((part: FetchPartition) => void) | null = null;
+  readonly #parts = new Map<string, FetchPartition>();
+  readonly #active = new Set<FetchPartition>();
+  readonly #idle: IdleIndex;
+  #conditions: readonly unknown[] = [];
+  #nextRank = 0;
+  #isClosed = false;
+
+  constructor(id: number, principal: string, idle: IdleIndex) {
     this.principal = principal;
     this.id = id;
+    this.#idle = idle;
+  }
+
+  /** By `partKey`. */
+  get parts(): ReadonlyMap<string, FetchPartition> {
+    return this.#parts;
+  }
+
+  get active(): ReadonlySet<FetchPartition> {
+    return this.#active;
+  }
+
+  get isBusy(): boolean {
+    return this.onActivated !== null;
+  }
+
+  add(part: FetchPartition): void {
+    this.#parts.set(partKey(part.name, part.id, part.partition), part);
+    this.#active.add(part);
+    this.moveToEnd(part);
+  }
+
+  forget(key: string): void {
+    const part = this.#parts.get(key);
+    if (part === undefined) return;
+    this.activate(part);
+    this.#active.delete(part);
+    this.#parts.delete(key);
+  }
+
+  /** A partition that returned records is read last, so that max_bytes does not starve the rest. */
+  moveToEnd(part: FetchPartition): void {
+    part.rank = this.#nextRank++;
   }
 
   /**
-   * Moves partitions that returned records to the end, so that max_bytes does not starve the rest.
+   * Returns the partitions to evaluate, in reading order. `conditions` are the values that affect the
+   * result of every partition. If one differs from the previous call, all partitions become active.
    */
-  rotate(parts: readonly FetchPartition[]): void {
-    for (const part of parts) {
-      if (part.records === null || part.records.byteLength === 0) continue;
-      const key = partKey(part.name, part.id, part.partition);
-      if (this.parts.delete(key)) this.parts.set(key, part);
-    }
+  select(conditions: readonly unknown[]): FetchPartition[] {
+    if (conditions.some((value, i) => value !== this.#conditions[i])) this.#activateAll();
+    this.#conditions = conditions;
+    return [...this.#active].sort((a, b) => a.rank - b.rank);
+  }
+
+  markIdle(part: FetchPartition): void {
+    if (this.#isClosed) return;
+    const slot = part.slot as Slot; // proof: an unknown partition reports an error
+    this.#active.delete(part);
+    const idle = this.#idle.get(slot) ?? new Map<FetchPartition, FetchSession>();
+    this.#idle.set(slot, idle.set(part, this));
+  }
+
+  activate(part: FetchPartition): void {
+    const slot = part.slot as Slot; // proof: only used as a key
+    const idle = this.#idle.get(slot);
+    if (idle?.delete(part) !== true) return;
+    if (idle.size === 0) this.#idle.delete(slot);
+    this.#active.add(part);
+    this.onActivated?.(part);
+  }
+
+  /** Leaves the idle index for good. A fetch in flight continues with all partitions active. */
+  close(): void {
+    this.#isClosed = true;
+    this.#activateAll();
+  }
+
+  #activateAll(): void {
+    for (const part of this.#parts.values()) this.activate(part);
   }
 }
 
@@ -79,6 +122,7 @@ export class FetchSessions {
   readonly #slots: number;
   /** Least recently used first. */
   readonly #sessions = new Map<number, FetchSession>();
+  readonly #idle: IdleIndex = new Map();
   /** Total over all sessions. */
   #partitions = 0;
 
@@ -95,16 +139,28 @@ export class FetchSessions {
     return this.#sessions.get(id);
   }
 
+  /** Makes every session evaluate the partition again. */
+  activate(slot: Slot): void {
+    const idle = this.#idle.get(slot);
+    if (idle !== undefined) for (const [part, session] of idle) session.activate(part);
+  }
+
+  /** Whether the partition is idle in a session that is fetching now, or has been since `since`. */
+  isPolled(slot: Slot, since: number): boolean {
+    for (const session of this.#idle.get(slot)?.values() ?? [])
+      if (session.isBusy || session.lastUsed >= since) return true;
+    return false;
+  }
+
   /** Creates a session. Returns null if the cache has no space for it. */
   open(principal: string, parts: readonly FetchPartition[], now: number): FetchSession | null {
-    if (parts.length > fetchSessionPartitionsMax) return null;
     // Do not cache names that are too long to be topics.
     if (parts.some((part) => part.name.length > topicNameMax)) return null;
-    while (this.#isFull(parts.length)) if (!this.#evict(now)) return null;
+    if (!this.#makeSpace(parts.length, now)) return null;
     let id = 0;
     while (id === 0 || this.#sessions.has(id)) id = this.#random.below(0x7fffffff);
-    const session = new FetchSession(id, principal);
-    for (const part of parts) session.parts.set(partKey(part.name, part.id, part.partition), part);
+    const session = new FetchSession(id, principal, this.#idle);
+    for (const part of parts) session.add(part);
     session.lastUsed = now;
     this.#sessions.set(id, session);
     this.#partitions += parts.length;
@@ -120,11 +176,12 @@ export class FetchSessions {
     session.lastUsed = now;
     this.#sessions.delete(session.id);
     this.#partitions -= session.parts.size;
-    const count = change(session) ? session.parts.size : Number.MAX_SAFE_INTEGER;
-    if (count > fetchSessionPartitionsMax) return false;
-    while (this.#isFull(count)) if (!this.#evict(now)) return false;
+    if (!change(session) || !this.#makeSpace(session.parts.size, now)) {
+      session.close();
+      return false;
+    }
     this.#sessions.set(session.id, session);
-    this.#partitions += count;
+    this.#partitions += session.parts.size;
     return true;
   }
 
@@ -133,6 +190,13 @@ export class FetchSessions {
     if (session === undefined) return;
     this.#sessions.delete(id);
     this.#partitions -= session.parts.size;
+    session.close();
+  }
+
+  #makeSpace(partitions: number, now: number): boolean {
+    if (partitions > fetchSessionPartitionsMax) return false;
+    while (this.#isFull(partitions)) if (!this.#evict(now)) return false;
+    return true;
   }
 
   /** Whether another session with this many partitions would exceed a limit. */

@@ -1,34 +1,37 @@
 // In-flight fetches and parked long polls.
 //
-// A fetch reads all its partitions up to their high watermarks in one effect. It completes when
+// A fetch reads its partitions up to their high watermarks in one effect. It completes when
 // min_bytes are available, a partition fails or max_wait_ms expires. Otherwise it parks until a
 // high watermark advances. Records are valid only during the step that delivers them, so a parked
-// fetch holds none. A read_committed fetch stops at the last stable offset.
+// fetch holds none. A read_committed fetch stops at the last stable offset. An incremental fetch skips
+// the idle partitions of its session (fetch_sessions.ts).
 
 import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import {
-  type NodeId,
   none,
-  type None,
   noTopicId,
   type Offset,
   offset,
-  producerId,
   type Slot,
+  slot as slotOf,
   type TopicId,
 } from "../../../base/ids.ts";
 import { fetchBytesMax, fetchSessionsMax, fetchWaitMsMax } from "../../../base/limits.ts";
-import type { Call, ReadOutcome, ReadPart } from "../../../base/node_contract.ts";
-import type { FetchRequest, FetchResponse } from "../../../../proto/kafka/01_fetch.ts";
+import type { ReadOutcome, ReadPart } from "../../../base/node_contract.ts";
+import type { FetchResponse } from "../../../../proto/kafka/01_fetch.ts";
 import type { Random } from "../../../base/random.ts";
 import type { Environment, Partitions, StableRange } from "../../partition/partition.ts";
 import type { Access } from "../access/access.ts";
 import type { TopicCounts } from "../topic_counts.ts";
-import { endpointsOf, hintOf, noHint } from "../api/leader_hints.ts";
-import { type FetchPartition, type FetchSession, FetchSessions } from "./fetch_sessions.ts";
+import { endpointsOf } from "../api/leader_hints.ts";
+import type { MetadataChange } from "../../metadata/metadata.ts";
+import { type FetchCall, FetchJob } from "./fetch_job.ts";
+import { type FetchPartition, hasChanged } from "./fetch_partition.ts";
+import { type PartitionResponse, partitionResponse } from "./partition_response.ts";
+import { type FetchSession, FetchSessions } from "./fetch_sessions.ts";
 import { IsolationLevel } from "../../../wire/markers.ts";
 
 interface FetchHost extends Environment {
@@ -38,51 +41,8 @@ interface FetchHost extends Environment {
   readonly topicCounts: TopicCounts;
 }
 
-export type FetchCall = Call<FetchRequest, FetchResponse>;
-type PartitionResponse = FetchResponse["responses"][number]["partitions"][number];
-
-/** The state of one Fetch request. */
-export class FetchJob {
-  isDone = false;
-  readonly call: FetchCall;
-  readonly parts: readonly FetchPartition[];
-  readonly session: FetchSession | null;
-  /** The response lists only partitions that changed. */
-  readonly incremental: boolean;
-  readonly deadline: number;
-  /** The effective max_bytes and min_bytes. */
-  readonly bytesMax: number;
-  readonly bytesMin: number;
-  /** Bytes committed since the last read, and bytes available at that read. */
-  newBytes = 0;
-  availableBytes = 0;
-  isParked = false;
-  isWatching = false;
-  /** Has been parked at least once. */
-  hasWaited = false;
-  /** The preferred read replica of each partition that is redirected (KIP-392). */
-  preferred: Map<FetchPartition, NodeId> | null = null;
-  /** What may be read of each transactional partition. */
-  ranges: Map<FetchPartition, StableRange> | null = null;
-  constructor(
-    call: FetchCall,
-    parts: readonly FetchPartition[],
-    session: FetchSession | null,
-    incremental: boolean,
-    limits: { readonly deadline: number; readonly bytesMax: number },
-  ) {
-    this.call = call;
-    this.parts = parts;
-    this.session = session;
-    this.incremental = incremental;
-    this.deadline = limits.deadline;
-    this.bytesMax = limits.bytesMax;
-    // A larger min_bytes could never be satisfied.
-    this.bytesMin = Math.min(call.request.minBytes, limits.bytesMax);
-  }
-}
-
-const noRecords = new Uint8Array(0);
+/** A session that starts no fetch for this long no longer makes a follower probe the leader. */
+const pollIntervalMsMax = 2_000;
 
 export class Fetches {
   readonly #broker: FetchHost;
@@ -96,6 +56,8 @@ export class Fetches {
   followerBytes = 0;
   /** The broker's fetch.max.bytes. */
   readonly #bytesMax: number;
+  /** Increases when a node changes, which can change preferred read replicas. */
+  #nodesVersion = 0;
 
   constructor(broker: FetchHost) {
     this.#broker = broker;
@@ -126,7 +88,10 @@ export class Fetches {
       deadline: this.#broker.now + Math.min(Math.max(0, maxWaitMs), fetchWaitMsMax),
       bytesMax: Math.min(Math.max(0, maxBytes), this.#bytesMax, call.quotaBytes ?? Infinity),
     });
-    if (session !== null) session.isBusy = true;
+    if (session !== null)
+      session.onActivated = (part) => {
+        if (job.isWatching) this.#watchPartition(job, part);
+      };
     // Track it even when it is not parked, because the connection may close during a read.
     const jobs = this.#byConnection.get(call.connection);
     if (jobs === undefined) this.#byConnection.set(call.connection, [job]);
@@ -138,13 +103,23 @@ export class Fetches {
     this.#deadlines.advance(now, this.#onDeadline);
   }
 
-  /** Whether a long poll is watching the partition. */
+  /** Whether a long poll or a session in use relies on `wake` for the partition. */
   hasWaiters(slot: Slot): boolean {
-    return this.#waiters.has(slot);
+    return (
+      this.#waiters.has(slot) || this.sessions.isPolled(slot, this.#broker.now - pollIntervalMsMax)
+    );
+  }
+
+  /** Call before the partitions handle the change, because they may wake fetches. */
+  onMetadataChange(change: MetadataChange): void {
+    if (change.kind === "node-changed") this.#nodesVersion += 1;
+    else if ("slot" in change) this.sessions.activate(change.slot);
+    else for (const each of change.slots) this.sessions.activate(slotOf(each));
   }
 
   /** Reports newly committed bytes. Number.MAX_SAFE_INTEGER wakes every fetch of the partition. */
   wake(slot: Slot, bytes: number): void {
+    this.sessions.activate(slot);
     const waiting = this.#waiters.get(slot);
     if (waiting === undefined) return;
     // A fetch that parks again adds itself to the map, so iterate over a copy.
@@ -161,7 +136,7 @@ export class Fetches {
     this.#byConnection.delete(connection);
     for (const job of jobs) {
       job.isDone = true;
-      if (job.session !== null) job.session.isBusy = false;
+      if (job.session !== null) job.session.onActivated = null;
       this.#unpark(job);
     }
   }
@@ -185,7 +160,7 @@ export class Fetches {
       pending -= 1;
       if (pending === 0) then();
     };
-    for (const part of job.parts) {
+    for (const part of this.#select(job)) {
       this.#resolve(part, job.call);
       const slot = part.slot as Slot; // proof: set by resolve
       if (slot < 0 || broker.partitions.isOpen(slot) || this.#isRecovering(slot)) continue;
@@ -198,9 +173,9 @@ export class Fetches {
   /** Nodes do not replicate with Fetch, so a replica id changes only the required permission. */
   #isDenied(call: FetchCall, topic: string): boolean {
     const { access } = this.#broker;
-    const isReplica = call.request.replicaId >= 0 || call.request.replicaState.replicaId >= 0;
     return (
-      (isReplica ? access.check(call, "Cluster") : access.check(call, "Topic", topic)) !== null
+      (isFromReplica(call) ? access.check(call, "Cluster") : access.check(call, "Topic", topic)) !==
+      null
     );
   }
 
@@ -234,15 +209,17 @@ export class Fetches {
     const requested: FetchPartition[] = [];
     const reads: ReadPart[] = [];
     let failed = false;
+    job.parts = this.#select(job);
     for (const part of job.parts) {
       this.#validatePartition(part, job);
       if (part.slot >= 0 && this.#isRecovering(part.slot as Slot)) continue; // proof: these errors imply a known slot
       const isSent = job.preferred?.has(part) === true;
-      if (part.code !== ErrorCode.NONE || part.divergingEpoch >= 0 || isSent) {
+      if (part.code !== ErrorCode.NONE || part.divergence !== null || isSent) {
         failed = true;
         continue;
       }
       const limit = this.#limitOf(part, job);
+      if (part.fetchOffset >= limit && this.#isIdle(part, job)) job.session?.markIdle(part);
       if (part.fetchOffset >= limit) continue;
       requested.push(part);
       reads.push({
@@ -250,7 +227,7 @@ export class Fetches {
         offset: offset(part.fetchOffset),
         limit: offset(limit),
         bytesMax: part.bytesMax,
-        canDefer: job.parts.length > 1 && job.call.request.maxWaitMs > 0,
+        canDefer: job.partitionCount > 1 && job.call.request.maxWaitMs > 0,
         skipsAborted: job.call.request.isolationLevel === IsolationLevel.read_committed,
       });
     }
@@ -271,6 +248,32 @@ export class Fetches {
       this.#completeOrPark(job, failed);
     };
     broker.partitions.reads.read(reads, job.bytesMax, found, job.call.connection);
+  }
+
+  /** The partitions that the fetch has to evaluate now. */
+  #select({ call, session, incremental, parts }: FetchJob): readonly FetchPartition[] {
+    if (session === null || !incremental) return parts;
+    const { rackId, isolationLevel } = call.request;
+    return session.select([
+      this.#broker.image.authorizer.version,
+      call.clientAddress,
+      isFromReplica(call),
+      isolationLevel,
+      rackId,
+      rackId === "" ? 0 : this.#nodesVersion,
+    ]);
+  }
+
+  /** Whether a partition without readable records has nothing to report until it is activated. */
+  #isIdle(part: FetchPartition, job: FetchJob): boolean {
+    if (!job.incremental || hasChanged(part)) return false;
+    const { partitions } = this.#broker;
+    const slot = part.slot as Slot; // proof: a validated partition
+    // Below its high watermark a follower polls the leader for the LSO. Above it, the fetch times out.
+    if (!partitions.isOpen(slot)) return part.fetchOffset === part.highWatermark;
+    // No event reports that a lagging replica has caught up and is preferred again.
+    const { rackId } = job.call.request;
+    return rackId === "" || partitions.followerFetch.nearerReplicas(slot, rackId).length === 0;
   }
 
   /** The offset below which a valid partition may be read. */
@@ -351,8 +354,7 @@ export class Fetches {
     this.#resolve(part, job.call);
     part.highWatermark = -1;
     part.logStart = -1;
-    part.divergingEpoch = -1;
-    part.divergingEnd = -1;
+    part.divergence = null;
     if (part.slot < 0) return;
     const slot = part.slot as Slot; // proof: set by resolve
     if (this.#isRecovering(slot)) {
@@ -419,8 +421,7 @@ export class Fetches {
       part.code = ErrorCode.OFFSET_OUT_OF_RANGE;
       return true;
     }
-    part.divergingEpoch = last.epoch;
-    part.divergingEnd = last.end;
+    part.divergence = last;
     return true;
   }
 
@@ -429,7 +430,7 @@ export class Fetches {
     if (isLate)
       for (const part of job.parts)
         if (this.#isAhead(part)) part.code = ErrorCode.OFFSET_NOT_AVAILABLE;
-    if (failed || isLate || job.availableBytes >= job.bytesMin || job.parts.length === 0)
+    if (failed || isLate || job.availableBytes >= job.bytesMin || job.partitionCount === 0)
       this.#respond(job);
     else this.#park(job);
     for (const part of job.parts) part.records = null;
@@ -445,12 +446,14 @@ export class Fetches {
 
   #watch(job: FetchJob): void {
     job.isWatching = true;
-    for (const part of job.parts) {
-      const slot = part.slot as Slot; // proof: a fetch of an unknown partition completes at once
-      const capacity = Math.max(0, Math.max(1, part.bytesMax) - (part.records?.byteLength ?? 0));
-      const waiting = this.#waiters.get(slot) ?? new Map<FetchJob, number>();
-      this.#waiters.set(slot, waiting.set(job, capacity));
-    }
+    for (const part of job.watched) this.#watchPartition(job, part);
+  }
+
+  #watchPartition(job: FetchJob, part: FetchPartition): void {
+    const slot = part.slot as Slot; // proof: a fetch of an unknown partition completes at once
+    const capacity = Math.max(0, Math.max(1, part.bytesMax) - (part.records?.byteLength ?? 0));
+    const waiting = this.#waiters.get(slot) ?? new Map<FetchJob, number>();
+    this.#waiters.set(slot, waiting.set(job, capacity));
   }
 
   #unpark(job: FetchJob): void {
@@ -458,7 +461,7 @@ export class Fetches {
     job.isParked = false;
     job.isWatching = false;
     this.#deadlines.cancel(job);
-    for (const part of job.parts) {
+    for (const part of job.watched) {
       const slot = part.slot as Slot; // proof: watched above
       const waiting = this.#waiters.get(slot);
       if (waiting?.delete(job) === true && waiting.size === 0) this.#waiters.delete(slot);
@@ -493,11 +496,9 @@ export class Fetches {
       // After an error, the next incremental response includes the partition again.
       part.lastSentHighWatermark = part.code === ErrorCode.NONE ? part.highWatermark : -1;
       part.lastSentLogStart = part.logStart;
+      if ((part.records?.byteLength ?? 0) > 0) session.moveToEnd(part);
     }
-    if (session !== null) {
-      session.isBusy = false;
-      session.rotate(job.parts);
-    }
+    if (session !== null) session.onActivated = null;
     const hints = responses.flatMap(({ partitions }) =>
       partitions.flatMap(({ errorCode, currentLeader }) =>
         errorCode === 0 ? [] : [currentLeader],
@@ -541,75 +542,8 @@ function limitRecords(parts: readonly FetchPartition[], bytesMax: number): void 
   }
 }
 
-function hasChanged(part: FetchPartition): boolean {
-  return (
-    part.code !== ErrorCode.NONE ||
-    part.divergingEpoch >= 0 ||
-    (part.records !== null && part.records.byteLength > 0) ||
-    part.highWatermark !== part.lastSentHighWatermark ||
-    part.logStart !== part.lastSentLogStart
-  );
-}
-
-const noDivergence = { epoch: none, endOffset: none } as const;
-const noSnapshot = { endOffset: none, epoch: none } as const;
-
-const noAborts: PartitionResponse["abortedTransactions"] = [];
-
-function abortedOf(job: FetchJob, part: FetchPartition): PartitionResponse["abortedTransactions"] {
-  if (
-    job.call.request.isolationLevel !== IsolationLevel.read_committed ||
-    part.code !== ErrorCode.NONE ||
-    part.divergingEpoch >= 0
-  )
-    return null;
-  const aborted = part.records === null ? undefined : job.ranges?.get(part)?.aborted;
-  return (
-    aborted?.map((each) => ({
-      producerId: producerId(each.producerId),
-      firstOffset: offset(each.firstOffset),
-    })) ?? noAborts
-  );
-}
-
-function lastStableOf(job: FetchJob, part: FetchPartition, { image }: FetchHost): Offset | None {
-  const isTransactional = image.isTransactional(part.slot as Slot); // proof: false for -1
-  const lastStable =
-    job.ranges?.get(part)?.lastStable ?? (isTransactional ? -1 : part.highWatermark);
-  return lastStable < 0 ? none : offset(lastStable);
-}
-
-function partitionResponse(
-  job: FetchJob,
-  part: FetchPartition,
-  preferred: NodeId | None,
-  broker: FetchHost,
-): PartitionResponse {
-  const highWatermark = part.highWatermark < 0 ? none : offset(part.highWatermark);
-  return {
-    partitionIndex: part.partition,
-    errorCode: part.code,
-    highWatermark,
-    lastStableOffset: lastStableOf(job, part, broker),
-    logStartOffset: part.logStart < 0 ? none : offset(part.logStart),
-    divergingEpoch:
-      part.divergingEpoch < 0
-        ? noDivergence
-        : {
-            epoch: broker.image.asEpoch(part.divergingEpoch),
-            endOffset: offset(part.divergingEnd),
-          },
-    currentLeader: needsLeaderHint(part.code) ? hintOf(broker, part.slot as Slot) : noHint, // proof: these errors imply a known slot
-    snapshotId: noSnapshot,
-    abortedTransactions: abortedOf(job, part),
-    preferredReadReplica: preferred,
-    records: part.records ?? noRecords,
-  };
-}
-
-/** The errors for which Kafka includes the current leader (KIP-951). */
-function needsLeaderHint(code: number): boolean {
-  return code === ErrorCode.NOT_LEADER_OR_FOLLOWER || code === ErrorCode.FENCED_LEADER_EPOCH;
+function isFromReplica({ request }: FetchCall): boolean {
+  return request.replicaId >= 0 || request.replicaState.replicaId >= 0;
 }
 
 function removeFrom<K>(lists: Map<K, FetchJob[]>, key: K, job: FetchJob): void {

@@ -1,0 +1,61 @@
+// One Fetch request, from its arrival until its response.
+
+import type { FetchRequest, FetchResponse } from "../../../../proto/kafka/01_fetch.ts";
+import type { NodeId } from "../../../base/ids.ts";
+import type { Call } from "../../../base/node_contract.ts";
+import type { StableRange } from "../../partition/partition.ts";
+import type { FetchPartition } from "./fetch_partition.ts";
+import type { FetchSession } from "./fetch_sessions.ts";
+
+export type FetchCall = Call<FetchRequest, FetchResponse>;
+
+export class FetchJob {
+  isDone = false;
+  readonly call: FetchCall;
+  /** The partitions of the latest evaluation. An incremental fetch takes them from its session. */
+  parts: readonly FetchPartition[];
+  readonly session: FetchSession | null;
+  /** The response lists only partitions that changed. */
+  readonly incremental: boolean;
+  readonly deadline: number;
+  /** The effective max_bytes and min_bytes. */
+  readonly bytesMax: number;
+  readonly bytesMin: number;
+  /** Bytes committed since the last read, and bytes available at that read. */
+  newBytes = 0;
+  availableBytes = 0;
+  isParked = false;
+  isWatching = false;
+  /** Has been parked at least once. */
+  hasWaited = false;
+  /** The preferred read replica of each partition that is redirected (KIP-392). */
+  preferred: Map<FetchPartition, NodeId> | null = null;
+  /** What may be read of each transactional partition. */
+  ranges: Map<FetchPartition, StableRange> | null = null;
+  constructor(
+    call: FetchCall,
+    parts: readonly FetchPartition[],
+    session: FetchSession | null,
+    incremental: boolean,
+    limits: { readonly deadline: number; readonly bytesMax: number },
+  ) {
+    this.call = call;
+    this.parts = parts;
+    this.session = session;
+    this.incremental = incremental;
+    this.deadline = limits.deadline;
+    this.bytesMax = limits.bytesMax;
+    // A larger min_bytes could never be satisfied.
+    this.bytesMin = Math.min(call.request.minBytes, limits.bytesMax);
+  }
+
+  /** Includes idle partitions. */
+  get partitionCount(): number {
+    return this.incremental && this.session !== null ? this.session.parts.size : this.parts.length;
+  }
+
+  /** The partitions that a long poll watches itself. Its session reports changes to the others. */
+  get watched(): Iterable<FetchPartition> {
+    return this.session?.active ?? this.parts;
+  }
+}
