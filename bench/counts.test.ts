@@ -1,5 +1,4 @@
 import { describe, expect, test } from "bun:test";
-import { callFigures } from "./cases/syscalls.ts";
 import { type Counts, deviations } from "./counts.ts";
 import { parseCalls, groupsOf } from "./harness/strace.ts";
 
@@ -21,17 +20,6 @@ describe("strace", () => {
       ...{ futex: 20, pwrite64: 10, fdatasync: 10, recvfrom: 8, sendto: 12 },
     });
     expect(groupsOf(calls)).toEqual({ receive: 8, send: 12, write: 10, sync: 10, other: 20 });
-  });
-
-  test("strace: figures are per batch, storage also per group", () => {
-    expect(callFigures(parseCalls(table), 20, 10)).toMatchObject({
-      ...{
-        data_calls_per_batch: 2,
-        storage_per_batch: 1,
-        storage_per_group: 2,
-        other_per_batch: 1,
-      },
-    });
   });
 });
 

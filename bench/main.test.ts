@@ -11,16 +11,18 @@ describe("bench", () => {
   test.each([
     [[], "missing case name"],
     [["nothing"], "unknown case nothing"],
-    [["latency", "--vs", "floor"], "latency does not support --vs floor"],
+    [["latency", "--vs", "etcd"], "latency does not support --vs etcd"],
     [["--quick"], "missing case name"],
-    [["latency", "--shape", "S1"], "latency does not support shape S1; use S6"],
-    [["produce", "--shape", "S3"], "--vs none"],
-    [["startup", "--vs", "fdatasync"], "startup does not support --vs fdatasync"],
+    [["produce", "--workload", "tiny"], "use large-batches, 16k-batches, single-record"],
+    [["produce", "startup", "--nodes", "3"], "startup does not support --nodes 3"],
+    [["http", "--baseline", "old"], "http does not support --baseline"],
+    [["produce", "--count", "0"], "--count needs a number above 0"],
+    [["produce", "--color"], "--color"],
   ])("bench: %p prints the usage to stderr and exits with code 2", (args, message) => {
     const result = bench(...args);
     expect(result).toMatchObject({ code: 2, out: "" });
     expect(result.message).toContain(message);
-    expect(result.message).toContain("bun run bench CASE [options]");
+    expect(result.message).toContain("bun run bench CASE... [options]");
   });
 
   test("bench: --help names every case on stdout, exit code 0", () => {

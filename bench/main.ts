@@ -1,59 +1,51 @@
-// `bun run bench CASE [options]` prints one JSON line per shape on stdout and progress on stderr.
-// Full runs of Pyralog are appended to bench/results/<case>.jsonl, which `page` renders.
+// `bun run bench CASE... [options]` prints one JSON line per workload on stdout and progress on
+// stderr. Results are appended to bench/results/<case>.jsonl, which `page` renders.
 
-import { type Case, cases } from "./cases.ts";
 import { exitOnSignals } from "../test/harness/process/child.ts";
+import { cases } from "./cases.ts";
 import { benchCounts } from "./counts.ts";
 import { type Options, optionsUsage, parseOptions } from "./harness/options.ts";
-import { writePage } from "./report/page.ts";
+import { withServers } from "./harness/servers.ts";
 import { UsageError } from "./harness/usage_error.ts";
 
 function usage(): string {
-  const rows = Object.entries(cases).map(
-    ([name, { description }]) => `  ${name.padEnd(12)} ${description}`,
-  );
-  const tools = [
-    "  counts       instructions and system calls per batch against counts.json [--update]",
-    "  page         writes docs/performance.md from bench/results/*.jsonl",
-  ];
-  return ["bun run bench CASE [options]", ...rows, ...tools, "", optionsUsage, ""].join("\n");
+  const row = (name: string, text: string) => `  ${name.padEnd(18)} ${text}`;
+  return [
+    "bun run bench CASE... [options]",
+    ...Object.entries(cases).flatMap(([name, { description, workloads }]) => [
+      row(name, description),
+      ...(workloads ? [row("", `workloads: ${workloads.join(", ")}`)] : []),
+    ]),
+    row("counts", "instructions and system calls per batch against counts.json [--update]"),
+    row("page", "generate the performance documentation from bench/results"),
+    "",
+    optionsUsage,
+  ].join("\n");
 }
 
-/** Rejects options that the case does not support. */
-function check(options: Options, benchmark: Case): void {
-  const { caseName } = options;
-  const sides = [...options.systems, ...options.limits];
-  const unsupported = sides.find((name) => !benchmark.sides.includes(name));
-  if (unsupported !== undefined)
-    throw new UsageError(`${caseName} does not support --vs ${unsupported}`);
-  if (options.nodes > 1 && benchmark.nodes === undefined)
-    throw new UsageError(`${caseName} supports only one node`);
-  const shape = options.shapes.find((name) => !benchmark.shapes.includes(name));
-  if (shape === undefined) return;
-  throw new UsageError(
-    `${caseName} does not support shape ${shape}; use ${benchmark.shapes.join(", ")}`,
-  );
+/** Runs cases that need the same systems. They share clusters, because JVMs warm up slowly. */
+async function runGroup(group: readonly Options[]): Promise<void> {
+  const first = group.find(({ caseName }) => cases[caseName]?.runOn);
+  if (first !== undefined) {
+    await withServers(first, async (ours, others) => {
+      for (const options of group)
+        await cases[options.caseName]?.runOn?.([ours, ...others], options);
+    });
+  }
+  for (const options of group) await cases[options.caseName]?.run?.(options);
 }
 
 async function main(args: readonly string[]): Promise<number> {
-  const [caseName = "", ...rest] = args;
-  if (args.includes("--help")) {
-    process.stdout.write(usage());
-    return 0;
-  }
   try {
-    if (caseName === "" || caseName.startsWith("-")) throw new UsageError("missing case name");
-    if (caseName === "counts") return await benchCounts(rest.includes("--update"));
-    if (caseName === "page") {
-      console.error(writePage());
-      return 0;
+    if (args.includes("--help")) console.log(usage());
+    else if (args[0] === "counts") return await benchCounts(args.includes("--update"));
+    else if (args[0] === "page") (await import("./report/page.ts")).writePages();
+    else {
+      const groups = Map.groupBy(parseOptions(args, cases), ({ nodes, systems }) =>
+        [nodes, ...systems].join(),
+      );
+      for (const group of groups.values()) await runGroup(group);
     }
-    const benchmark = cases[caseName];
-    if (benchmark === undefined) throw new UsageError(`unknown case ${caseName}`);
-    const options = parseOptions(caseName, rest, benchmark);
-    check(options, benchmark);
-    const command = ["bun run bench", ...args].join(" ");
-    for (const shape of options.shapes) await benchmark.run({ ...options, shape }, command);
     return 0;
   } catch (error) {
     if (!(error instanceof UsageError)) throw error;

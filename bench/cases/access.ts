@@ -4,12 +4,10 @@ import type { Acl } from "../../src/base/acls.ts";
 import { anonymous } from "../../src/base/node_contract.ts";
 import { Client } from "../../src/client/client.ts";
 import type { Options } from "../harness/options.ts";
-import { runRounds, type Side } from "../harness/rounds.ts";
+import { compare, type Side } from "../harness/rounds.ts";
 import { replaceTopic, type Server, withServers } from "../harness/servers.ts";
-import { shapeFields, shapeOf } from "../harness/workloads.ts";
 import { consume, produce } from "../load/rdkafka.ts";
-import { publish, sideReport } from "../report/report.ts";
-import { produceSide, warmUp } from "./produce.ts";
+import { benchProduce } from "./produce.ts";
 
 const aclCount = 10_000;
 
@@ -31,8 +29,7 @@ function aclAt(index: number): Acl {
 }
 
 /** The baseline is the same build with authorization off. The producer is not a super user. */
-export async function benchAcls(options: Options, command: string): Promise<void> {
-  const shape = shapeOf(options);
+export async function benchAcls(options: Options): Promise<void> {
   const settings = [
     ...options.settings,
     "security.authorization=on",
@@ -40,21 +37,10 @@ export async function benchAcls(options: Options, command: string): Promise<void
   ];
   await withServers(options, ({ system }) =>
     withServers({ ...options, settings }, async (ours) => {
-      const baseline: Server = { name: "baseline", system };
+      const baseline: Server = { name: "plain", system };
       await using client = new Client({ bootstrap: [ours.system.address] });
       await client.admin.acls.create(Array.from({ length: aclCount }, (_, index) => aclAt(index)));
-      const sides = [ours, baseline].map((server) => produceSide(server, shape));
-      await warmUp(sides, shape.count, options.quick);
-      const runs = await runRounds(sides, options);
-      publish({
-        options,
-        folder: system.folder,
-        shape: { ...shapeFields(shape, options), acls: aclCount },
-        ours: sideReport(ours, runs),
-        others: [sideReport(baseline, runs)],
-        compared: { records_per_s: "rate", cpu_s_per_gb: "cost" },
-        command,
-      });
+      await benchProduce([ours, baseline], options);
     }),
   );
 }
@@ -63,7 +49,7 @@ const quotaBytes = 10_000_000;
 const sizeBytes = 1000;
 
 /** Reports throughput divided by the quota. A first transfer uses up the allowed burst. */
-export async function benchQuota(options: Options, command: string): Promise<void> {
+export async function benchQuota(options: Options): Promise<void> {
   const settings = [...options.settings, "kafka.quota_window_num=2"];
   const perSecond = quotaBytes / sizeBytes;
   const count = options.count ?? 5 * perSecond;
@@ -92,7 +78,6 @@ export async function benchQuota(options: Options, command: string): Promise<voi
     };
     const side: Side = {
       name: ours.name,
-      prepare: () => Promise.resolve(),
       async measure() {
         const [produced, fetched] = await Promise.all([
           shareOfQuota(produce),
@@ -101,15 +86,6 @@ export async function benchQuota(options: Options, command: string): Promise<voi
         return { produce_per_quota: produced, fetch_per_quota: fetched };
       },
     };
-    const runs = await runRounds([side], options);
-    publish({
-      options,
-      folder: ours.system.folder,
-      shape: { quota_bytes: quotaBytes, size: sizeBytes, count },
-      ours: sideReport(ours, runs),
-      others: [],
-      compared: {},
-      command,
-    });
+    await compare([side], options, { quota_bytes: quotaBytes, size: sizeBytes, count });
   });
 }

@@ -11,10 +11,9 @@ import { removeScratchDir, scratchDir } from "../../test/harness/process/child.t
 import { kcat } from "../../test/harness/tools/kcat.ts";
 import { until } from "../../test/harness/until.ts";
 import type { Options } from "../harness/options.ts";
-import { type Figures, runRounds, type Side } from "../harness/rounds.ts";
+import { type Figures, compare, type Side } from "../harness/rounds.ts";
 import { replaceTopic, type Server, withServers } from "../harness/servers.ts";
 import { type Latency, measureLatency, mergedPercentileMicros } from "../load/open_loop.ts";
-import { publish, sideReport } from "../report/report.ts";
 import type { System } from "../systems/system.ts";
 
 const Resource = { topic: 2, broker: 4 } as const;
@@ -26,7 +25,6 @@ const baselineWindows = 10;
 
 interface Load {
   readonly path: string;
-  readonly codec: string;
   /** Of the latency probe, in requests per second. */
   readonly rate: number;
 }
@@ -73,17 +71,7 @@ class CompactionSide implements Side {
         previous === undefined ? undefined : `${purpose}${previous}`,
       );
       await this.#configure(Resource.topic, topic, { "flush.messages": "1000000000" });
-      const flags = [
-        "-P",
-        "-t",
-        topic,
-        "-K:",
-        "-Z",
-        "-z",
-        this.#load.codec,
-        "-X",
-        "batch.size=16384",
-      ];
+      const flags = ["-P", "-t", topic, "-K:", "-Z", "-X", "batch.size=16384"];
       await kcat(this.#system.address, [...flags, "-l", this.#load.path]);
       // Kafka rolls the segment at the next append. One segment is replaced in one step.
       await this.#configure(Resource.topic, topic, { "segment.ms": "1" });
@@ -146,14 +134,13 @@ class CompactionSide implements Side {
   }
 }
 
-/** Megabytes count the uncompressed keys and values before compaction. */
-export async function benchCompaction(options: Options, command: string): Promise<void> {
-  const codec = options.shape === "C6" ? "zstd" : options.shape === "C5" ? "lz4" : "none";
+/** Megabytes count the keys and values before compaction. */
+export async function benchCompaction(options: Options): Promise<void> {
   const count = options.count ?? (options.quick ? 200_000 : 2_000_000);
   const folder = scratchDir("updates");
   const connections: Connection[] = [];
   try {
-    const load = { path: join(folder, "updates.txt"), codec, rate: options.rate };
+    const load = { path: join(folder, "updates.txt"), rate: options.rate };
     writeUpdates(load.path, count);
     await withServers(options, async (ours, others) => {
       const sides: Side[] = [];
@@ -166,16 +153,7 @@ export async function benchCompaction(options: Options, command: string): Promis
         await side.prepare(-1);
         await side.measure(-1);
       }
-      const runs = await runRounds(sides, options);
-      publish({
-        options,
-        folder: ours.system.folder,
-        shape: { name: options.shape, codec, count, rate: options.rate },
-        ours: sideReport(ours, runs),
-        others: others.map((other) => sideReport(other, runs)),
-        compared: { mb_per_cpu_s: "rate", cleaning_p99_us: "cost" },
-        command,
-      });
+      await compare(sides, options, { count, rate: options.rate });
     });
   } finally {
     for (const connection of connections) connection.close();

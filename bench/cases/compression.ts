@@ -1,4 +1,4 @@
-// Server CPU for producing JSON records, uncompressed and compressed. Both Pyralog and Kafka
+// Server CPU for producing compressed 1 MB batches of JSON records. Both Pyralog and Kafka
 // decompress and validate every batch. kcat is the client, because rdkafka_performance sends one
 // constant payload, which decompresses unrealistically fast.
 
@@ -7,26 +7,9 @@ import { join } from "node:path";
 import { removeScratchDir, scratchDir } from "../../test/harness/process/child.ts";
 import { kcat } from "../../test/harness/tools/kcat.ts";
 import type { Options } from "../harness/options.ts";
-import { runRounds, type Side } from "../harness/rounds.ts";
-import { replaceTopic, type Server, withServers } from "../harness/servers.ts";
-import { UsageError } from "../harness/usage_error.ts";
-import type { ShapeName } from "../harness/workloads.ts";
-import { publish, sideReport } from "../report/report.ts";
+import { compare, type Side, warmUp } from "../harness/rounds.ts";
+import { replaceTopic, type Server } from "../harness/servers.ts";
 
-interface Load {
-  readonly codec: string;
-  readonly batchBytes: number;
-}
-
-/** The batch sizes are the defaults of librdkafka and of the Java client. */
-const loads: Partial<Record<ShapeName, Load>> = {
-  C1: { codec: "none", batchBytes: 1_000_000 },
-  C2: { codec: "lz4", batchBytes: 1_000_000 },
-  C3: { codec: "zstd", batchBytes: 1_000_000 },
-  C4: { codec: "none", batchBytes: 16_384 },
-  C5: { codec: "lz4", batchBytes: 16_384 },
-  C6: { codec: "zstd", batchBytes: 16_384 },
-};
 /** Unmeasured runs, during which the JIT compilers of both servers finish. */
 const warmUpRuns = 4;
 
@@ -50,17 +33,17 @@ function writeEvents(path: string, count: number): void {
     appendFileSync(path, lines.slice(0, left).join(""));
 }
 
-function sideOf({ name, system }: Server, load: Load, path: string, count: number): Side {
+function sideOf({ name, system }: Server, codec: string, path: string, count: number): Side {
   const bytes = statSync(path).size - count;
   // The long linger fills every batch, so that all servers receive the same requests.
-  const settings = ["acks=all", "linger.ms=100", `batch.size=${load.batchBytes}`];
+  const settings = ["acks=all", "linger.ms=100"];
   let previous: string | undefined;
   return {
     name,
     fillsBytes: bytes * (system.replicationFactor ?? 1),
     async prepare(round) {
-      await replaceTopic(system, `events${round}`, 1, previous);
-      previous = `events${round}`;
+      await replaceTopic(system, `${codec}${round}`, 1, previous);
+      previous = `${codec}${round}`;
     },
     async measure(round) {
       const [startCpu, startMs] = [system.cpuSeconds(), performance.now()];
@@ -68,9 +51,9 @@ function sideOf({ name, system }: Server, load: Load, path: string, count: numbe
       await kcat(system.address, [
         "-P",
         "-t",
-        `events${round}`,
+        `${codec}${round}`,
         "-z",
-        load.codec,
+        codec,
         ...flags,
         "-l",
         path,
@@ -85,33 +68,20 @@ function sideOf({ name, system }: Server, load: Load, path: string, count: numbe
 }
 
 /** CPU is reported per gigabyte of uncompressed record values. */
-export async function benchCompression(options: Options, command: string): Promise<void> {
-  const load = loads[options.shape];
-  if (load === undefined) throw new UsageError("the compression case has the shapes C1 to C6");
+export async function benchCompression(
+  servers: readonly Server[],
+  options: Options,
+): Promise<void> {
   const count = options.count ?? (options.quick ? 200_000 : 2_000_000);
   const folder = scratchDir("events");
   try {
     const path = join(folder, "events.ndjson");
     writeEvents(path, count);
-    await withServers(options, async (ours, others) => {
-      const sides = [ours, ...others].map((server) => sideOf(server, load, path, count));
-      for (let round = options.quick ? -1 : -warmUpRuns; round < 0; round += 1) {
-        for (const side of sides) {
-          await side.prepare(round);
-          await side.measure(round);
-        }
-      }
-      const runs = await runRounds(sides, options);
-      publish({
-        options,
-        folder: ours.system.folder,
-        shape: { name: options.shape, codec: load.codec, batch_bytes: load.batchBytes, count },
-        ours: sideReport(ours, runs),
-        others: others.map((other) => sideReport(other, runs)),
-        compared: { records_per_s: "rate", cpu_s_per_gb: "cost" },
-        command,
-      });
-    });
+    for (const codec of options.workloads) {
+      const sides = servers.map((server) => sideOf(server, codec, path, count));
+      await warmUp(sides, options.quick ? 1 : warmUpRuns);
+      await compare(sides, options, { workload: codec, count });
+    }
   } finally {
     removeScratchDir(folder);
   }

@@ -7,7 +7,7 @@ import { treeRssBytes } from "../../test/harness/process/proc.ts";
 import { startHttp } from "../../test/http/http.ts";
 import { Kafka, logLevel } from "kafkajs";
 import type { Options } from "../harness/options.ts";
-import { saveResult } from "../report/report.ts";
+import { saveResult } from "../report/results.ts";
 
 const topicCount = 10_000;
 const recordsPerSecond = 50_000;
@@ -98,7 +98,7 @@ async function tail(ui: ConsolePage, address: string, query: string) {
   return { produced_per_s: await rate, status, stall_ms_max, heap_mb, renderer_rss_mb };
 }
 
-export async function benchConsole(options: Options, command: string): Promise<void> {
+export async function benchConsole(options: Options): Promise<void> {
   await using browser = await launch();
   const { server, base } = await startHttp();
   const url = base();
@@ -125,7 +125,7 @@ export async function benchConsole(options: Options, command: string): Promise<v
       list_ms,
       tail: plain,
       filtered_tail: filtered,
-      command,
+      command: options.command,
     });
     if (!options.quick) saveResult("console", line);
     console.log(line);

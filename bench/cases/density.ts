@@ -1,4 +1,4 @@
-// Writes and reads 100,000 partitions on one node (shape S8). Measures memory and file descriptors
+// Writes and reads 100,000 partitions on one node. Measures memory and file descriptors
 // per partition, produce latency compared with a single partition, and restart time. Ten topics are
 // added in turn, so the per-partition cost is a slope over ten points.
 
@@ -11,16 +11,13 @@ import type { Options } from "../harness/options.ts";
 import type { LaunchConfig } from "../systems/system.ts";
 import { prepareSystem, startSystem } from "../systems/systems.ts";
 import { descriptorCount, treeRssBytes } from "../../test/harness/process/proc.ts";
-import { publish, type SideReport, sideReport } from "../report/report.ts";
-import { runRounds, type Side } from "../harness/rounds.ts";
+import { publish, runRounds, type Side } from "../harness/rounds.ts";
 import { rounded, slope } from "../harness/stats.ts";
-import { UsageError } from "../harness/usage_error.ts";
-import { benchPartitionCapacity } from "./partition_capacity.ts";
 
 const topicPrefix = "density-";
 const topics = 10;
 const partitionsDefault = 100_000;
-const sizeDefaultBytes = 100;
+const sizeBytes = 100;
 /** The pause before sampling memory. */
 const pauseMs = 2_000;
 const secondsPerRun = 10;
@@ -34,7 +31,7 @@ interface Point {
 }
 
 /** Writes one record to every partition of one more topic and reads them all back. */
-async function addTopic(address: string, name: string, partitions: number, sizeBytes: number) {
+async function addTopic(address: string, name: string, partitions: number) {
   const client = await KafkaClient.connect(address);
   try {
     await client.createTopic(name, partitions);
@@ -47,15 +44,10 @@ async function addTopic(address: string, name: string, partitions: number, sizeB
   }
 }
 
-async function grow(
-  address: string,
-  pid: number,
-  perTopic: number,
-  sizeBytes: number,
-): Promise<readonly Point[]> {
+async function grow(address: string, pid: number, perTopic: number): Promise<readonly Point[]> {
   const points: Point[] = [];
   for (let index = 0; index < topics; index += 1) {
-    await addTopic(address, `${topicPrefix}${index}`, perTopic, sizeBytes);
+    await addTopic(address, `${topicPrefix}${index}`, perTopic);
     await Bun.sleep(pauseMs);
     const partitions = (index + 1) * perTopic;
     const rssBytes = treeRssBytes(pid);
@@ -71,14 +63,13 @@ function latencySide(
   options: Options,
   spread: { readonly topics: number; readonly partitions: number },
 ): Side {
-  const { rate: requestsPerSecond, sizeBytes = sizeDefaultBytes, quick } = options;
+  const { rate: requestsPerSecond, quick } = options;
   const warmupCount = requestsPerSecond * warmupSeconds;
   const seconds = quick ? quickSecondsPerRun : secondsPerRun;
-  const count = (options.count ?? requestsPerSecond * seconds) + warmupCount;
+  const count = requestsPerSecond * seconds + warmupCount;
   const topic = `${topicPrefix}0`;
   return {
     name,
-    prepare: () => Promise.resolve(),
     async measure() {
       const load = { address, topic, sizeBytes, requestsPerSecond, count, warmupCount, spread };
       return latencyFigures(await measureLatency(load));
@@ -102,44 +93,35 @@ async function restarts(launchConfig: LaunchConfig, stop: () => Promise<unknown>
   };
 }
 
-export async function benchDensity(options: Options, command: string): Promise<void> {
-  if (options.shape === "D1") return benchPartitionCapacity(options, command);
-  if (options.systems.length > 0)
-    throw new UsageError("S8 supports only Pyralog; use --shape D1 to compare systems");
-  const { durability, settings, sizeBytes = sizeDefaultBytes } = options;
-  const perTopic = Math.ceil((options.partitions ?? partitionsDefault) / topics);
-  const launchConfig = prepareSystem(options.subject, { durability, settings }, true);
+export async function benchDensity(options: Options): Promise<void> {
+  const { durability, settings } = options;
+  const perTopic = Math.ceil(
+    (options.count ?? (options.quick ? 1000 : partitionsDefault)) / topics,
+  );
+  const launchConfig = prepareSystem("pyralog", { durability, settings }, true);
   const { child, address } = await startUntilAcknowledged(launchConfig);
-  const one = await startSystem(options.subject, { durability, settings });
+  const one = await startSystem("pyralog", { durability, settings });
   try {
-    await addTopic(one.address, `${topicPrefix}0`, 1, sizeBytes);
-    const points = await grow(address, child.pid, perTopic, sizeBytes);
+    await addTopic(one.address, `${topicPrefix}0`, 1);
+    const points = await grow(address, child.pid, perTopic);
     const sides = [
       latencySide("pyralog", address, options, { topics, partitions: perTopic }),
       latencySide("one", one.address, options, { topics: 1, partitions: 1 }),
     ];
     for (const side of sides) await side.measure(-1);
     const runs = await runRounds(sides, options);
-    const single: SideReport = { ...sideReport({ name: "one", system: one }, runs), name: "one" };
     const rssSlope = slope(
       points.map((point) => point.partitions),
       points.map((point) => point.rssBytes),
     );
-    publish({
-      options,
-      folder: launchConfig.folder,
-      shape: { name: "S8", partitions: perTopic * topics, size: sizeBytes, rate: options.rate },
-      ours: sideReport({ name: "pyralog", system: launchConfig }, runs),
-      others: [single],
-      compared: { p50_us: "cost", p99_us: "cost" },
-      extra: {
-        rss_bytes_per_partition: rounded(rssSlope),
-        rss_mb: points.map((point) => rounded(point.rssBytes / 1e6)),
-        descriptors: points.map((point) => point.descriptors),
-        ...(await restarts(launchConfig, () => child.stop())),
-      },
-      command,
-    });
+    const figures = {
+      rss_bytes_per_partition: rssSlope,
+      rss_mb: (points.at(-1)?.rssBytes ?? Number.NaN) / 1e6,
+      descriptors: Math.max(...points.map((point) => point.descriptors)),
+      ...(await restarts(launchConfig, () => child.stop())),
+    };
+    const all = new Map(runs).set("node", [{ figures, quiet: true }]);
+    publish(all, options, { partitions: perTopic * topics, rate: options.rate });
   } finally {
     await child.stop();
     await one.stop();

@@ -1,16 +1,17 @@
-// Failover shape F5: produces to a healthy cluster while busy loops saturate every core. Any fenced
+// Produces to a healthy cluster while busy loops saturate every core. Any fenced
 // node or controller election is a false positive of the failure detector.
 
 import { availableParallelism } from "node:os";
 import { join } from "node:path";
 import { Child, removeScratchDir, scratchDir } from "../../test/harness/process/child.ts";
-import type { FreshClusterSide } from "../harness/fresh_clusters.ts";
+import { freshClusterSide } from "../harness/fresh_clusters.ts";
 import { KafkaClient } from "../../test/harness/kafka/client.ts";
 import { backgroundProducer } from "../load/rdkafka.ts";
 import type { Options } from "../harness/options.ts";
 import type { System } from "../systems/system.ts";
 import { steadyRate } from "../load/steady.ts";
-import type { Figures } from "../harness/rounds.ts";
+import { compare, type Figures } from "../harness/rounds.ts";
+import { startSystem } from "../systems/systems.ts";
 
 const topic = "load";
 /** Lets the cluster stabilize before measuring. */
@@ -28,9 +29,12 @@ function saturateCores(folder: string): readonly Child[] {
   });
 }
 
-export function falseAlarms(options: Options): Pick<FreshClusterSide, "setUp" | "measure"> {
-  const { minutes, nodes } = options;
-  return {
+export async function benchFalseAlarms(options: Options): Promise<void> {
+  const { nodes, quick } = options;
+  const minutes = quick ? 0.05 : 2;
+  const side = freshClusterSide({
+    name: "pyralog",
+    start: () => startSystem("pyralog", options),
     async setUp({ address, topicConfigs, replicationFactor }) {
       const client = await KafkaClient.connect(address);
       await client.createTopic(topic, nodes, topicConfigs, replicationFactor);
@@ -57,5 +61,6 @@ export function falseAlarms(options: Options): Pick<FreshClusterSide, "setUp" | 
         removeScratchDir(folder);
       }
     },
-  };
+  });
+  await compare([side], options);
 }

@@ -6,9 +6,8 @@ import { heartbeatTransport } from "../../src/client/group_consumer.ts";
 import { Membership } from "../../src/membership/membership.ts";
 import { openNetwork } from "../../test/harness/kafka/transactional_producer.ts";
 import type { Options } from "../harness/options.ts";
-import { type Figures, runRounds } from "../harness/rounds.ts";
-import { replaceTopic, withServers } from "../harness/servers.ts";
-import { publish, sideReport } from "../report/report.ts";
+import { type Figures, compare } from "../harness/rounds.ts";
+import { type Server, withTopic } from "../harness/servers.ts";
 import type { System } from "../systems/system.ts";
 import { elementAt } from "../../src/base/arrays.ts";
 
@@ -58,26 +57,13 @@ async function measure(system: System, groups: number, round: number): Promise<F
   return figures;
 }
 
-export async function benchGroups(options: Options, command: string): Promise<void> {
+export async function benchGroups(servers: readonly Server[], options: Options): Promise<void> {
   const count = options.count ?? (options.quick ? 200 : 2000);
-  await withServers(options, async (ours, others) => {
-    const servers = [ours, ...others];
-    for (const { system } of servers)
-      await replaceTopic(system, topic, shape.partitions, undefined);
-    const sides = servers.map(({ name, system }) => ({
-      name,
-      prepare: () => Promise.resolve(),
-      measure: (round: number) => measure(system, count, round),
-    }));
-    const runs = await runRounds(sides, options);
-    publish({
-      options,
-      folder: ours.system.folder,
-      shape: { ...shape, count, nodes: options.nodes, durability: options.durability },
-      ours: sideReport(ours, runs),
-      others: others.map((other) => sideReport(other, runs)),
-      compared: { stable_ms: "cost", cpu_s: "cost" },
-      command,
-    });
-  });
+  const sides = servers.map(({ name, system }) => ({
+    name,
+    measure: (round: number) => measure(system, count, round),
+  }));
+  await withTopic(servers, topic, shape.partitions, () =>
+    compare(sides, options, { ...shape, count }),
+  );
 }

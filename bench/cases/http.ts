@@ -1,5 +1,5 @@
-// Measures HTTP produce with native clients. H1 and H2 send one record per request with 128 in
-// flight, over HTTP/1.1 and HTTP/2. H3 streams one NDJSON upload that is acknowledged line by line.
+// Measures HTTP produce with native clients. `http1` and `http2` send one record per request with
+// 128 in flight. `ndjson` streams one upload that is acknowledged line by line.
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -11,12 +11,9 @@ import {
   waitUntil,
 } from "../../test/harness/process/child.ts";
 import type { Options } from "../harness/options.ts";
-import { publish, sideReport } from "../report/report.ts";
-import type { Figures, Side } from "../harness/rounds.ts";
-import { runRounds } from "../harness/rounds.ts";
+import { compare, type Figures, type Side } from "../harness/rounds.ts";
 import { replaceTopic, type Server, withServers } from "../harness/servers.ts";
 import { needTool } from "../../test/harness/tools/tools.ts";
-import { UsageError } from "../harness/usage_error.ts";
 
 const inFlight = 128;
 const topic = "http";
@@ -44,10 +41,10 @@ async function postRecords(address: string, http1: boolean, load: Load): Promise
   return rate;
 }
 
-async function uploadLines(address: string, path: string, load: Load): Promise<number> {
+async function uploadLines(address: string, load: Load): Promise<number> {
   const media = "application/x-ndjson";
   const headers = ["-H", `content-type: ${media}`, "-H", `accept: ${media}`, "-H", "expect:"];
-  const url = `http://${address}/v1/topics/${topic}/${path}`;
+  const url = `http://${address}/v1/topics/${topic}/records`;
   const responses = join(load.folder, "responses");
   const upload = ["-sS", "-N", "-X", "POST", "-T", join(load.folder, "lines"), "-o", responses];
   const start = performance.now();
@@ -59,19 +56,15 @@ async function uploadLines(address: string, path: string, load: Load): Promise<n
   return load.count / seconds;
 }
 
-function sideOf({ name, system }: Server, address: string, shape: string, load: Load): Side {
+function sideOf({ name, system }: Server, address: string, workload: string, load: Load): Side {
   return {
     name,
-    async prepare(round) {
-      if (name !== "bare" && round < 0) await replaceTopic(system, topic, 1, undefined);
-    },
     async measure(): Promise<Figures> {
       const start = system.cpuSeconds();
-      const path = name === "bare" ? "lines" : "records";
       const rate =
-        shape === "H3"
-          ? await uploadLines(address, path, load)
-          : await postRecords(address, shape === "H1", load);
+        workload === "ndjson"
+          ? await uploadLines(address, load)
+          : await postRecords(address, workload === "http1", load);
       return {
         records_per_s: rate,
         cpu_us_per_record: ((system.cpuSeconds() - start) * 1e6) / load.count,
@@ -81,45 +74,34 @@ function sideOf({ name, system }: Server, address: string, shape: string, load: 
   };
 }
 
-export async function benchHttp(options: Options, command: string): Promise<void> {
-  if (options.subject !== "pyralog") throw new UsageError("the http case supports only Pyralog");
+async function runWorkload(workload: string, options: Options): Promise<void> {
   const port = freePort();
-  const { shape, sizeBytes = 100, quick } = options;
-  const full = options.count ?? (shape === "H3" ? 1_000_000 : 200_000);
+  const { quick } = options;
+  const sizeBytes = 100;
+  const full = options.count ?? (workload === "ndjson" ? 1_000_000 : 200_000);
   const folder = scratchDir("http");
   const load = { folder, sizeBytes, count: quick ? Math.ceil(full / 10) : full };
   const line = `{"value":"${"x".repeat(Math.max(1, sizeBytes - lineExtra))}"}\n`;
   writeFileSync(join(folder, "record"), line);
-  if (shape === "H3") writeFileSync(join(folder, "lines"), line.repeat(load.count));
+  if (workload === "ndjson") writeFileSync(join(folder, "lines"), line.repeat(load.count));
   const settings = [...options.settings, `server.http_addr=127.0.0.1:${port}`];
   try {
-    await withServers({ ...options, settings }, async (ours, others) => {
+    await withServers({ ...options, settings }, async (ours) => {
       const address = `127.0.0.1:${port}`;
       await waitUntil("the HTTP listener is ready", undefined, readyDeadlineMs, async () => {
         const response = await fetch(`http://${address}/readyz`).catch(() => null);
         return response?.ok === true ? true : undefined;
       });
-      const sides = [
-        sideOf(ours, address, shape, load),
-        ...others.map((other) => sideOf(other, other.system.address, shape, load)),
-      ];
-      for (const side of sides) {
-        console.error(`warming up ${side.name} ...`);
-        await side.prepare(-1);
-        await side.measure(-1);
-      }
-      const runs = await runRounds(sides, options);
-      publish({
-        options,
-        folder: ours.system.folder,
-        shape: { name: shape, size: sizeBytes, partitions: 1, count: load.count, acks: -1 },
-        ours: sideReport(ours, runs),
-        others: others.map((other) => sideReport(other, runs)),
-        compared: { records_per_s: "rate", cpu_us_per_record: "cost" },
-        command,
-      });
+      await replaceTopic(ours.system, topic, 1, undefined);
+      const side = sideOf(ours, address, workload, load);
+      await side.measure(-1);
+      await compare([side], options, { workload, sizeBytes, count: load.count });
     });
   } finally {
     removeScratchDir(folder);
   }
+}
+
+export async function benchHttp(options: Options): Promise<void> {
+  for (const workload of options.workloads) await runWorkload(workload, options);
 }

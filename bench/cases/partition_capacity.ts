@@ -1,4 +1,4 @@
-// Finds how many partitions a three-node cluster supports (shape D1). Each step starts a new
+// Finds how many partitions a three-node cluster supports. Each step starts a new
 // cluster with 50% more partitions, writes to every partition, applies a steady load with half of
 // it on 1% of the partitions, and then kills a node. A step fails if latency, memory, file
 // descriptors or failover time exceed their limits.
@@ -6,23 +6,19 @@
 // A second result ignores the failover limit, so that systems with slow failover can be compared.
 
 import { readFileSync } from "node:fs";
-import { tmpdir } from "node:os";
 import { Client } from "../../src/client/client.ts";
 import type { Producer } from "../../src/client/producer.ts";
-import { FreshClusters } from "../harness/fresh_clusters.ts";
+import { freshClusterSide } from "../harness/fresh_clusters.ts";
 import { KafkaClient } from "../../test/harness/kafka/client.ts";
 import type { Options } from "../harness/options.ts";
 import type { System } from "../systems/system.ts";
 import { type SystemName, startSystem, strategies, type Strategy } from "../systems/systems.ts";
 import { descriptorCount, treeRssBytes } from "../../test/harness/process/proc.ts";
-import { publish } from "../report/report.ts";
-import { type Figures, runRounds, type Side } from "../harness/rounds.ts";
+import { type Figures, compare, type Side } from "../harness/rounds.ts";
 import { controllerOf } from "../harness/servers.ts";
 import { rounded, percentile } from "../harness/stats.ts";
 
-const subject: Strategy = "per_record_coordinator";
 const topic = "carried";
-const clusterNodes = 3;
 const partitionsFirst = 1_000;
 const partitionsMax = 60_000;
 const growth = 1.5;
@@ -140,45 +136,30 @@ async function findCapacity(max: number, measure: (count: number) => Promise<Fig
   return { ...last, partitions: within, partitions_without_failover: withoutFailover };
 }
 
-export async function benchPartitionCapacity(given: Options, command: string): Promise<void> {
-  const options = { ...given, nodes: clusterNodes, replicationFactor: clusterNodes };
-  const { durability, settings, nodes, replicationFactor, systems } = options;
-  const clusters = new FreshClusters();
+export async function benchPartitionCapacity(options: Options): Promise<void> {
   const side = (
     name: Strategy | SystemName,
     systemName: SystemName,
     strategy: Strategy | null,
   ): Side => {
     const own = strategy === null ? {} : { "pyralog.copyset.strategy": strategy };
-    const start = () => startSystem(systemName, { durability, settings, nodes, replicationFactor });
+    const start = () => startSystem(systemName, options);
     const measureCount = async (count: number): Promise<Figures> => {
       const measure = (system: System) =>
         measurePoint(system, count, { ...system.topicConfigs, ...own }, options);
-      const cluster = clusters.side({ name, start, measure });
-      await cluster.prepare(count);
+      const cluster = freshClusterSide({ name, start, measure });
+      await cluster.prepare?.(count);
       return cluster.measure(count);
     };
-    const max = options.partitions ?? partitionsMax;
+    const max = options.count ?? (options.quick ? partitionsFirst : partitionsMax);
     return {
       name,
-      prepare: () => Promise.resolve(),
       measure: () => findCapacity(max, measureCount),
     };
   };
-  const own = [subject, ...strategies.filter((name) => name !== subject)];
   const sides = [
-    ...own.map((name) => side(name, options.subject, name)),
-    ...systems.map((name) => side(name, name, null)),
+    ...strategies.map((name) => side(name, "pyralog", name)),
+    ...options.systems.map((name) => side(name, name, null)),
   ];
-  const runs = await runRounds(sides, options);
-  publish({
-    options,
-    folder: tmpdir(),
-    shape: { name: "D1", size: sizeBytes, rate: options.rate, strategy: subject },
-    ours: clusters.report(subject, runs),
-    others: [...own.slice(1), ...systems].map((name) => clusters.report(name, runs)),
-    compared: { partitions: "rate", partitions_without_failover: "rate" },
-    extra: { limits },
-    command,
-  });
+  await compare(sides, options, { size: sizeBytes, rate: options.rate, limits });
 }

@@ -12,16 +12,15 @@ import { freeBytes } from "../../test/harness/process/machine.ts";
 import type { Options } from "../harness/options.ts";
 import type { LaunchConfig } from "../systems/system.ts";
 import { prepareSystem } from "../systems/systems.ts";
-import { publish, sideReport } from "../report/report.ts";
-import { type Figures, type Run, runRounds, type Side } from "../harness/rounds.ts";
-import { median, rounded } from "../harness/stats.ts";
+import { type Figures, compare, type Side } from "../harness/rounds.ts";
+import { rounded } from "../harness/stats.ts";
 import { UsageError } from "../harness/usage_error.ts";
 
 const topic = "recovery";
 const gib = 2 ** 30;
 /** Bytes per run of the load generator, which has a timeout. */
 const fillBytes = gib / 2;
-const defaultSizeBytes = 1024;
+const sizeBytes = 1024;
 /** The node is killed after this many records, produced at this rate per second. */
 const loadRecords = 20_000;
 const loadRate = 20_000;
@@ -48,13 +47,11 @@ function dropPageCache(): boolean {
 class RecoverySide implements Side {
   readonly name = "pyralog";
   readonly #launchConfig: LaunchConfig;
-  readonly #sizeBytes: number;
   #node: Child;
 
-  constructor(launchConfig: LaunchConfig, node: Child, sizeBytes: number) {
+  constructor(launchConfig: LaunchConfig, node: Child) {
     this.#launchConfig = launchConfig;
     this.#node = node;
-    this.#sizeBytes = sizeBytes;
   }
 
   get #address(): string {
@@ -64,7 +61,7 @@ class RecoverySide implements Side {
   /** Kills the node while requests are in flight. */
   async prepare(): Promise<void> {
     const load = backgroundProducer({
-      ...{ address: this.#address, topic, sizeBytes: this.#sizeBytes, count: 2 ** 31 - 1 },
+      ...{ address: this.#address, topic, sizeBytes, count: 2 ** 31 - 1 },
       ...{ lingerMs: 5, batchRecords: 10_000, rate: loadRate },
     });
     try {
@@ -92,16 +89,11 @@ class RecoverySide implements Side {
   }
 }
 
-function medianOf(runs: readonly Run[], cold: number): number | null {
-  const millis = runs.filter((run) => run.figures["cold"] === cold);
-  if (millis.length === 0) return null;
-  return rounded(median(millis.map((run) => run.figures["restart_ms"] ?? Number.NaN)));
-}
-
-export async function benchRecovery(options: Options, command: string): Promise<void> {
-  const { durability, settings, sizeBytes = defaultSizeBytes } = options;
-  const launchConfig = prepareSystem(options.subject, { durability, settings }, true);
-  const requiredBytes = options.gib * gib + spareBytes;
+export async function benchRecovery(options: Options): Promise<void> {
+  const { durability, settings, quick } = options;
+  const bytes = (options.count ?? (quick ? 10_000 : 10 * 2 ** 20)) * sizeBytes;
+  const launchConfig = prepareSystem("pyralog", { durability, settings }, true);
+  const requiredBytes = bytes + spareBytes;
   if (freeBytes(launchConfig.folder) < requiredBytes) {
     throw new UsageError(
       `recovery needs ${requiredBytes / gib} GiB free in ${launchConfig.folder}`,
@@ -111,26 +103,14 @@ export async function benchRecovery(options: Options, command: string): Promise<
   const client = await KafkaClient.connect(address);
   await client.createTopic(topic, 1);
   client.close();
-  const bytes = options.gib * gib;
   for (let written = 0; written < bytes; written += fillBytes) {
-    console.error(`filling: ${rounded(written / gib)} of ${options.gib} GiB ...`);
+    console.error(`filling: ${rounded(written / gib)} of ${rounded(bytes / gib)} GiB ...`);
     const count = Math.ceil(Math.min(fillBytes, bytes - written) / sizeBytes);
     await produce({ address, topic, sizeBytes, count, lingerMs: 5, batchRecords: 10_000 });
   }
-  const side = new RecoverySide(launchConfig, child, sizeBytes);
+  const side = new RecoverySide(launchConfig, child);
   try {
-    const runs = await runRounds([side], options);
-    const ours = runs.get("pyralog") ?? [];
-    publish({
-      options,
-      folder: launchConfig.folder,
-      shape: { gib: options.gib, size: sizeBytes, partitions: 1, signal: "SIGKILL" },
-      ours: sideReport({ name: options.subject, system: launchConfig }, runs),
-      others: [],
-      compared: {},
-      extra: { warm_ms: medianOf(ours, 0), cold_ms: medianOf(ours, 1) },
-      command,
-    });
+    await compare([side], options, { gib: bytes / gib });
   } finally {
     await side.stop();
     removeScratchDir(launchConfig.folder);

@@ -1,5 +1,5 @@
-// Measures the schema registry with 20,000 schemas: lookups by ID with 128 in flight, against a bare
-// Elysia route with the same response, and the first lookup after a restart, which loads the registry.
+// Measures the schema registry with 20,000 schemas: lookups by ID with 128 in flight, and the first
+// lookup after a restart, which loads the registry.
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -9,11 +9,20 @@ import { freePort, output } from "../../test/harness/process/child.ts";
 import { needTool } from "../../test/harness/tools/tools.ts";
 import { type HttpServer, startHttp } from "../../test/http/http.ts";
 import type { Options } from "../harness/options.ts";
-import { runRounds, type Side } from "../harness/rounds.ts";
+import { compare, type Side } from "../harness/rounds.ts";
 import { type Server, withServers } from "../harness/servers.ts";
-import { UsageError } from "../harness/usage_error.ts";
-import { sampleSchema, schemaCount } from "../load/schemas.ts";
-import { publish, sideReport } from "../report/report.ts";
+
+const schemaCount = 20_000;
+
+/** An Avro record of about 1 KB. */
+function sampleSchema(id: number): string {
+  const fields = Array.from({ length: 16 }, (_, i) => ({
+    name: `field_${i}`,
+    type: ["null", "string"],
+    default: null,
+  }));
+  return JSON.stringify({ type: "record", name: `Event${id}`, fields });
+}
 
 const ids = Array.from({ length: schemaCount }, (_, i) => i + 1);
 
@@ -60,7 +69,7 @@ function sideOf(
   { name, system }: Server,
   address: string,
   count: number,
-  restarted: HttpServer | null,
+  restarted: HttpServer,
 ): Side {
   const urls = join(system.folder, "urls");
   writeFileSync(
@@ -72,7 +81,6 @@ function sideOf(
   );
   return {
     name,
-    async prepare() {},
     async measure() {
       const start = system.cpuSeconds();
       const text = await output([
@@ -90,45 +98,25 @@ function sideOf(
         lookups_per_s: Number(/, ([0-9.]+) req\/s/.exec(text)?.[1]),
         cpu_us_per_lookup: ((system.cpuSeconds() - start) * 1e6) / count,
         rss_mb: system.rssBytes() / 1e6,
-        ...(restarted !== null && { load_ms: await measureLoad(restarted) }),
+        load_ms: await measureLoad(restarted),
       };
     },
   };
 }
 
-export async function benchRegistry(options: Options, command: string): Promise<void> {
-  if (options.subject !== "pyralog")
-    throw new UsageError("the registry case supports only Pyralog");
+export async function benchRegistry(options: Options): Promise<void> {
   const address = `127.0.0.1:${freePort()}`;
   const count = options.count ?? (options.quick ? 10_000 : 100_000);
   const settings = [...options.settings, `server.http_addr=${address}`];
   const restarted = await startHttp();
   try {
-    await withServers({ ...options, settings }, async (ours, others) => {
+    await withServers({ ...options, settings }, async (ours) => {
       console.error(`writing ${schemaCount} schemas ...`);
       await Promise.all([fill(ours.system.address), fill(restarted.server.address)]);
       await restarted.server.stop();
-      const sides = [
-        sideOf(ours, address, count, restarted),
-        ...others.map((other) => sideOf(other, other.system.address, count, null)),
-      ];
-      for (const side of sides) await side.measure(-1);
-      const runs = await runRounds(sides, options);
-      publish({
-        options,
-        folder: ours.system.folder,
-        shape: {
-          name: options.shape,
-          size: sampleSchema(1).length,
-          partitions: 1,
-          count,
-          acks: -1,
-        },
-        ours: sideReport(ours, runs),
-        others: others.map((other) => sideReport(other, runs)),
-        compared: { lookups_per_s: "rate", cpu_us_per_lookup: "cost" },
-        command,
-      });
+      const side = sideOf(ours, address, count, restarted);
+      await side.measure(-1);
+      await compare([side], options, { schemaCount, count });
     });
   } finally {
     await restarted.server.dispose();

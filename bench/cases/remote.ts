@@ -12,11 +12,10 @@ import { TestBucket } from "../../test/harness/servers/object_stores.ts";
 import { root } from "../../test/harness/tools/tools.ts";
 import { until } from "../../test/harness/until.ts";
 import type { Options } from "../harness/options.ts";
-import { type Figures, runRounds, type Side } from "../harness/rounds.ts";
+import { type Figures, compare, type Side } from "../harness/rounds.ts";
 import { replaceTopic, withServers } from "../harness/servers.ts";
 import { type Latency, measureLatency, mergedPercentileMicros } from "../load/open_loop.ts";
 import { consume, produce } from "../load/rdkafka.ts";
-import { publish, sideReport } from "../report/report.ts";
 import type { System } from "../systems/system.ts";
 
 const delayMs = 30;
@@ -67,8 +66,6 @@ class RemoteSide implements Side {
       );
     });
   }
-
-  async prepare(): Promise<void> {}
 
   async measure(): Promise<Figures> {
     const { address } = this.#system;
@@ -142,7 +139,7 @@ async function plainDownload(bucket: TestBucket, port: number): Promise<() => Pr
   };
 }
 
-export async function benchRemote(options: Options, command: string): Promise<void> {
+export async function benchRemote(options: Options): Promise<void> {
   const count = options.count ?? (options.quick ? 5000 : 40_000);
   await using bucket = await TestBucket.start("s3", { parent: "/dev/shm", wrapper: idlePriority });
   const port = freePort();
@@ -170,20 +167,11 @@ export async function benchRemote(options: Options, command: string): Promise<vo
       await plain.fill(false);
       plain.download = await plainDownload(bucket, port);
       for (const side of [tiered, plain]) await side.download();
-      const runs = await runRounds([tiered, plain], options);
-      publish({
-        options,
-        folder: ours.system.folder,
-        shape: { count, size: records.sizeBytes, delay_ms: delayMs, rate: options.rate },
-        ours: sideReport(ours, runs),
-        others: [sideReport({ name: "plain", system }, runs)],
-        compared: {
-          mb_per_s: "rate",
-          replaying_p99_us: "cost",
-          writing_p99_us: "cost",
-          rss_mb: "cost",
-        },
-        command,
+      await compare([tiered, plain], options, {
+        count,
+        size: records.sizeBytes,
+        delay_ms: delayMs,
+        rate: options.rate,
       });
     }),
   );

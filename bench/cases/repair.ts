@@ -7,8 +7,7 @@ import { Connection } from "../../test/harness/kafka/connection.ts";
 import { kcat } from "../../test/harness/tools/kcat.ts";
 import { Operator } from "../../test/operations/operator.ts";
 import type { Options } from "../harness/options.ts";
-import { type Figures, runRounds } from "../harness/rounds.ts";
-import { publish } from "../report/report.ts";
+import { type Figures, compare } from "../harness/rounds.ts";
 
 const topic = "repair";
 const partitions = 12;
@@ -72,7 +71,7 @@ async function measure(operator: Operator, count: number): Promise<Figures> {
   };
 }
 
-export async function benchRepair(options: Options, command: string): Promise<void> {
+export async function benchRepair(options: Options): Promise<void> {
   const count =
     partitions * Math.ceil((options.count ?? (options.quick ? 12_000 : 144_000)) / partitions);
   await using operator = await Operator.start(3, {
@@ -91,19 +90,5 @@ export async function benchRepair(options: Options, command: string): Promise<vo
     await fill(operator, count);
   };
   const side = { name: "pyralog", prepare, measure: () => measure(operator, count) } as const;
-  const runs = await runRounds([side], options);
-  const version = (await operator.get<{ version: string }>("/v1/cluster")).version;
-  publish({
-    options,
-    folder: cluster.server(1).dataDir,
-    shape: { partitions, size, count },
-    ours: {
-      name: side.name,
-      description: { version, config: "3 nodes, default throttles" },
-      runs: runs.get(side.name) ?? [],
-    },
-    others: [],
-    compared: {},
-    command,
-  });
+  await compare([side], options, { partitions, size, count });
 }

@@ -6,9 +6,8 @@ import { singleRecordBatch } from "../../test/harness/kafka/batch.ts";
 import { Connection } from "../../test/harness/kafka/connection.ts";
 import { kcat } from "../../test/harness/tools/kcat.ts";
 import type { Options } from "../harness/options.ts";
-import { runRounds, type Side } from "../harness/rounds.ts";
-import { replaceTopic, type Server, withServers } from "../harness/servers.ts";
-import { publish, sideReport } from "../report/report.ts";
+import { compare, type Side } from "../harness/rounds.ts";
+import { replaceTopic, type Server } from "../harness/servers.ts";
 
 interface Input {
   readonly topic: string;
@@ -22,9 +21,7 @@ const backgroundMs = 45_000;
 
 async function fill({ system }: Server, { topic, partitions, size, count }: Input): Promise<void> {
   console.error(`filling ${system.name} with ${count} records ...`);
-  // A sync per batch would make filling Kafka take many minutes.
-  const topicConfigs = system.name === "kafka" ? { "flush.messages": "1000000000" } : {};
-  await replaceTopic({ ...system, topicConfigs }, topic, partitions, undefined);
+  await replaceTopic(system, topic, partitions, undefined);
   const connection = await Connection.open(system.address);
   const indexes = Array.from({ length: partitions }, (_, index) => index);
   const batch = singleRecordBatch(Buffer.alloc(size, "x"), Date.now());
@@ -41,7 +38,6 @@ function sideOf({ name, system }: Server, { topic, count }: Input, replays: numb
   const args = ["-C", "-q", "-t", topic, "-o", "beginning", "-c", String(count), "-f", ""];
   return {
     name,
-    prepare: () => Promise.resolve(),
     async measure() {
       const startCpu = system.cpuSeconds();
       const startMs = performance.now();
@@ -57,31 +53,18 @@ function sideOf({ name, system }: Server, { topic, count }: Input, replays: numb
   };
 }
 
-export async function benchReplay(options: Options, command: string): Promise<void> {
+export async function benchReplay(servers: readonly Server[], options: Options): Promise<void> {
   const { quick } = options;
   const input = { topic: "replay", partitions: 50, size: 200, count: quick ? 5000 : 200_000 };
   // Pushes the input out of the staging ring and the active segment.
   const filler = { topic: "filler", partitions: 1, size: 500_000, count: quick ? 2 : 600 };
-  await withServers(options, async (ours, others) => {
-    const servers = [ours, ...others];
-    for (const server of servers) {
-      await fill(server, input);
-      await fill(server, filler);
-    }
-    if (!quick) await Bun.sleep(backgroundMs);
-    // One replay takes only a few ticks of the CPU clock.
-    const sides = servers.map((server) => sideOf(server, input, quick ? 1 : 8));
-    for (const side of sides) await side.measure(-1);
-    const runs = await runRounds(sides, options);
-    const { partitions, size, count } = input;
-    publish({
-      options,
-      folder: ours.system.folder,
-      shape: { partitions, size, count, durability: options.durability },
-      ours: sideReport(ours, runs),
-      others: others.map((other) => sideReport(other, runs)),
-      compared: { records_per_s: "rate", cpu_us_per_record: "cost" },
-      command,
-    });
-  });
+  for (const server of servers) {
+    await fill(server, input);
+    await fill(server, filler);
+  }
+  if (!quick) await Bun.sleep(backgroundMs);
+  // One replay takes only a few ticks of the CPU clock.
+  const sides = servers.map((server) => sideOf(server, input, quick ? 1 : 8));
+  for (const side of sides) await side.measure(-1);
+  await compare(sides, options, input);
 }

@@ -8,15 +8,13 @@ import { freePorts, removeScratchDir, scratchDir } from "../../test/harness/proc
 import { Pki } from "../../test/harness/servers/pki.ts";
 import { kcat } from "../../test/harness/tools/kcat.ts";
 import type { Options } from "../harness/options.ts";
-import { runRounds, type Side } from "../harness/rounds.ts";
-import { type Server, withServers } from "../harness/servers.ts";
-import { UsageError } from "../harness/usage_error.ts";
-import { type Shape, shapeFields, shapeOf } from "../harness/workloads.ts";
-import { publish, sideReport } from "../report/report.ts";
+import { compare, type Side, warmUp } from "../harness/rounds.ts";
+import { type Server, withServers, withTopic } from "../harness/servers.ts";
+import { type Workload, workloadOf } from "../harness/workloads.ts";
 import type { NodeConfig } from "../systems/system.ts";
-import { produceSide, warmUp } from "./produce.ts";
+import { produceSide, replicationLagMs } from "./produce.ts";
 
-const runBytesMax = 200e6;
+const topic = "tls";
 
 function pyralogSettings(pki: Pki, address: string): readonly string[] {
   return Object.entries({
@@ -42,54 +40,62 @@ function kafkaSettings(pki: Pki, address: string, { id, port, peerPorts }: NodeC
     "ssl.keystore.location": pki.path("node.pem"),
     "ssl.truststore.type": "PEM",
     "ssl.truststore.location": pki.path("ca.crt"),
-    // Otherwise the last brokers wait for the controller quorum that the first one has broken.
-    "controlled.shutdown.enable": "false",
   };
 }
 
-function tlsSide(server: Server, address: string, shape: Shape, pki: Pki, file: string): Side {
+function tlsSide(
+  server: Server,
+  address: string,
+  workload: Workload,
+  pki: Pki,
+  file: string,
+): Side {
   const { system } = server;
   const settings = [
     "security.protocol=ssl",
     `ssl.ca.location=${pki.path("ca.crt")}`,
     `ssl.certificate.location=${pki.path("node.crt")}`,
     `ssl.key.location=${pki.path("node.key")}`,
-    `linger.ms=${shape.lingerMs}`,
-    `batch.size=${shape.batchBytes ?? 1_000_000}`,
+    `linger.ms=${workload.lingerMs}`,
+    `batch.size=${workload.batchBytes ?? 1_000_000}`,
     "acks=all",
   ].flatMap((setting) => ["-X", setting]);
   return {
-    ...produceSide(server, shape),
-    async measure(round) {
+    ...produceSide(server, topic, workload),
+    fillsBytes: 3 * workload.count * workload.sizeBytes,
+    async measure() {
       const [startCpu, startMs] = [system.cpuSeconds(), performance.now()];
-      await kcat(address, [...settings, "-P", "-t", `produce-${round}`, "-l", file]);
+      await kcat(address, [...settings, "-P", "-t", topic, "-l", file]);
       const seconds = (performance.now() - startMs) / 1000;
-      // Pyralog's third replica may still be writing after the last acknowledgment.
-      await Bun.sleep(200);
+      await Bun.sleep(replicationLagMs);
       return {
-        records_per_s: shape.count / seconds,
-        cpu_s_per_gb: (system.cpuSeconds() - startCpu) / ((shape.count * shape.sizeBytes) / 1e9),
+        records_per_s: workload.count / seconds,
+        cpu_s_per_gb:
+          (system.cpuSeconds() - startCpu) / ((workload.count * workload.sizeBytes) / 1e9),
       };
     },
   };
 }
 
-export async function benchTls(options: Options, command: string): Promise<void> {
+export async function benchTls(options: Options): Promise<void> {
   const { nodes } = options;
-  if (nodes === 1) throw new UsageError("tls measures a cluster: use --nodes 3");
-  const preset = shapeOf(options);
-  const count = options.count ?? Math.min(preset.count, Math.floor(runBytesMax / preset.sizeBytes));
-  const shape = { ...preset, count };
+  const count = options.count ?? (options.quick ? 5000 : 200_000);
+  const workload = {
+    ...workloadOf("large-batches", options),
+    partitions: 16,
+    sizeBytes: 1024,
+    count,
+  };
   const folder = scratchDir("tls");
   const pki = await Pki.create(folder);
   const file = join(folder, "records");
   writeFileSync(
     file,
-    Buffer.alloc(count * (shape.sizeBytes + 1), `${"x".repeat(shape.sizeBytes)}\n`),
+    Buffer.alloc(count * (workload.sizeBytes + 1), `${"x".repeat(workload.sizeBytes)}\n`),
   );
   const ports = freePorts(2 * nodes);
   const addressOf = (name: string, id: number) =>
-    `127.0.0.1:${ports[id - 1 + (name === "kafka" ? nodes : 0)]}`;
+    `127.0.0.1:${ports[id - 1 + (name === "pyralog" ? 0 : nodes)]}`;
   const secured = {
     ...options,
     memberSettings: ({ id }: NodeConfig) => pyralogSettings(pki, addressOf("pyralog", id)),
@@ -98,20 +104,11 @@ export async function benchTls(options: Options, command: string): Promise<void>
   };
   await withServers(secured, async (ours, others) => {
     const sides = [ours, ...others].map((each) =>
-      tlsSide(each, addressOf(each.name, 1), shape, pki, file),
+      tlsSide(each, addressOf(each.name, 1), workload, pki, file),
     );
-    await warmUp(sides, count, options.quick);
-    const runs = await runRounds(sides, options);
-    // The full settings name temporary files.
-    const config = [`durability=${options.durability}`, ...options.settings].join(" ");
-    publish({
-      options,
-      folder: ours.system.folder,
-      shape: { ...shapeFields(shape, options), tls: true },
-      ours: sideReport({ ...ours, system: { ...ours.system, config } }, runs),
-      others: others.map((other) => sideReport(other, runs)),
-      compared: { records_per_s: "rate", cpu_s_per_gb: "cost" },
-      command,
+    await withTopic([ours, ...others], topic, workload.partitions, async () => {
+      await warmUp(sides, options.quick ? 1 : 4);
+      await compare(sides, options, workload);
     });
   }).finally(() => removeScratchDir(folder));
 }

@@ -1,38 +1,62 @@
-// Measures what tracing at the default sample ratio costs a cluster. The cost is per request, so the
-// batches are small. The collector discards the spans, and its CPU is not counted.
+// Measures what tracing at the default sample ratio costs. The cost is per request, so each request
+// has one record. The collector discards the spans, and its CPU is not counted.
+//
+// Consecutive runs vary by far more than that cost. So three clusters receive the same fixed rate at
+// the same time: one with tracing and two without. The difference between the last two is the noise.
 
+import { startCpuMeter } from "../harness/cpu.ts";
 import type { Options } from "../harness/options.ts";
-import { runRounds } from "../harness/rounds.ts";
-import { type Server, withServers } from "../harness/servers.ts";
-import { shapeFields, shapeOf } from "../harness/workloads.ts";
-import { publish, sideReport } from "../report/report.ts";
-import { produceSide, warmUp } from "./produce.ts";
+import { compare } from "../harness/rounds.ts";
+import { leaderOf, replaceTopic } from "../harness/servers.ts";
+import { measureLatency } from "../load/open_loop.ts";
+import type { System } from "../systems/system.ts";
+import { startSystem } from "../systems/systems.ts";
 
-/** The baseline is the same build without a collector. */
-export async function benchTracing(options: Options, command: string): Promise<void> {
-  const count = options.count ?? (options.quick ? 100_000 : 500_000);
-  const shape = { ...shapeOf(options), count, batchRecords: 50 };
-  using collector = Bun.serve({
-    hostname: "127.0.0.1",
-    port: 0,
-    fetch: () => new Response(),
+const topic = "tracing";
+
+async function cpuMicrosPerRequest(
+  system: System,
+  requestsPerSecond: number,
+  count: number,
+): Promise<number> {
+  const { address } = await leaderOf(system, topic);
+  const meter = startCpuMeter(system);
+  await measureLatency({
+    address,
+    topic,
+    sizeBytes: 100,
+    requestsPerSecond,
+    count,
+    warmupCount: 0,
   });
-  const settings = [...options.settings, `observability.tracing_endpoint=${collector.url.href}`];
-  await withServers(options, ({ system }) =>
-    withServers({ ...options, settings }, async (ours) => {
-      const baseline: Server = { name: "baseline", system };
-      const sides = [ours, baseline].map((server) => produceSide(server, shape));
-      await warmUp(sides, count, options.quick);
-      const runs = await runRounds(sides, options);
-      publish({
-        options,
-        folder: system.folder,
-        shape: shapeFields(shape, options),
-        ours: sideReport(ours, runs),
-        others: [sideReport(baseline, runs)],
-        compared: { records_per_s: "rate", cpu_s_per_gb: "cost" },
-        command,
-      });
-    }),
-  );
+  return (meter().seconds * 1e6) / count;
+}
+
+export async function benchTracing(options: Options): Promise<void> {
+  const { rate, quick, count = quick ? 500 : 6 * rate } = options;
+  using collector = Bun.serve({ hostname: "127.0.0.1", port: 0, fetch: () => new Response() });
+  await using cleanup = new AsyncDisposableStack();
+  const start = async (...more: string[]) => {
+    const system = await startSystem("pyralog", {
+      ...options,
+      settings: [...options.settings, ...more],
+    });
+    cleanup.defer(() => system.stop());
+    await replaceTopic(system, topic, 1, undefined);
+    // Warms up the JIT.
+    await cpuMicrosPerRequest(system, 15 * rate, quick ? count : 10 * count);
+    return () => cpuMicrosPerRequest(system, rate, count);
+  };
+  const traced = await start(`observability.tracing_endpoint=${collector.url.href}`);
+  const [first, second] = [await start(), await start()];
+  const measure = async () => {
+    const [on, off, control] = await Promise.all([traced(), first(), second()]);
+    return {
+      cpu_us_per_request: on,
+      overhead_percent: 100 * ((2 * on) / (off + control) - 1),
+      noise_percent: 100 * (control / off - 1),
+    };
+  };
+  await measure();
+  await compare([{ name: "pyralog", measure }], options, { rate, count });
 }

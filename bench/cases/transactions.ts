@@ -1,17 +1,15 @@
 // Measures the commit rate and server CPU of concurrent producers whose transactions each write 100
-// records to 10 partitions. Pyralog always syncs transactions. `--durability os` compares that with
-// Kafka's default of not syncing. On a small machine its JVMs need minutes to warm up: `--count` sets
-// the warm-up in seconds.
+// records to 10 partitions. Pyralog syncs transactions, and Kafka by default does not.
 
 import {
   openNetwork,
   TransactionalProducer,
 } from "../../test/harness/kafka/transactional_producer.ts";
 import type { Options } from "../harness/options.ts";
-import { type Figures, runRounds } from "../harness/rounds.ts";
-import { replaceTopic, withServers } from "../harness/servers.ts";
-import { publish, sideReport } from "../report/report.ts";
+import { type Figures, compare, warmUpJit } from "../harness/rounds.ts";
+import { type Server, withTopic } from "../harness/servers.ts";
 import type { System } from "../systems/system.ts";
+import { startCpuMeter } from "../harness/cpu.ts";
 
 const topic = "transactions";
 const shape = { producers: 16, partitions: 10, records: 100, size: 100 };
@@ -24,7 +22,7 @@ async function measure(system: System, seconds: number): Promise<Figures> {
   });
   await Promise.all(producers.map((producer) => producer.init()));
   const value = Buffer.alloc(shape.size, "x");
-  const [startCpu, startMs] = [system.cpuSeconds(), performance.now()];
+  const [meter, startMs] = [startCpuMeter(system), performance.now()];
   let count = 0;
   await Promise.all(
     producers.map(async (producer) => {
@@ -35,42 +33,25 @@ async function measure(system: System, seconds: number): Promise<Figures> {
       }
     }),
   );
+  const cpu = meter();
   return {
     commits_per_s: (count * 1000) / (performance.now() - startMs),
-    cpu_us_per_commit: ((system.cpuSeconds() - startCpu) * 1e6) / count,
+    cpu_us_per_commit: (cpu.seconds * 1e6) / count,
+    jit_share: cpu.jitShare,
   };
 }
 
-export async function benchTransactions(options: Options, command: string): Promise<void> {
-  const warmUpSeconds = options.count ?? (options.quick ? 1 : 25);
+export async function benchTransactions(
+  servers: readonly Server[],
+  options: Options,
+): Promise<void> {
   const seconds = options.quick ? 1 : 3;
-  await withServers(options, async (ours, others) => {
-    const servers = [ours, ...others];
-    for (const { name, system } of servers) {
-      console.error(`warming up ${name} ...`);
-      await replaceTopic(system, topic, shape.partitions, undefined);
-      await measure(system, warmUpSeconds);
-    }
-    const sides = servers.map(({ name, system }) => ({
-      name,
-      prepare: () => Promise.resolve(),
-      measure: () => measure(system, seconds),
-    }));
-    const runs = await runRounds(sides, options);
-    publish({
-      options,
-      folder: ours.system.folder,
-      shape: {
-        ...shape,
-        seconds,
-        warm_up_s: warmUpSeconds,
-        nodes: options.nodes,
-        durability: options.durability,
-      },
-      ours: sideReport(ours, runs),
-      others: others.map((other) => sideReport(other, runs)),
-      compared: { commits_per_s: "rate", cpu_us_per_commit: "cost" },
-      command,
-    });
+  const sides = servers.map(({ name, system }) => ({
+    name,
+    measure: () => measure(system, seconds),
+  }));
+  await withTopic(servers, topic, shape.partitions, async () => {
+    await warmUpJit(sides, options, 25 * options.nodes);
+    await compare(sides, options, { ...shape, seconds });
   });
 }

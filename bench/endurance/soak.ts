@@ -23,7 +23,7 @@ import { start as startKafka } from "../systems/kafka.ts";
 import type { System } from "../systems/system.ts";
 import { start as startNode } from "../systems/pyralog.ts";
 import { descriptorCount } from "../../test/harness/process/proc.ts";
-import { saveResult } from "../report/report.ts";
+import { saveResult } from "../report/results.ts";
 import { median, rounded, slope } from "../harness/stats.ts";
 
 const partitions = 6;

@@ -1,178 +1,126 @@
 // The command line of `bun run bench`.
 
 import { resolve } from "node:path";
+import { parseArgs } from "node:util";
 import type { Durability } from "../systems/system.ts";
-import { type LimitName, limitNames, type SystemName, systemNames } from "../systems/systems.ts";
-import { type ShapeName, shapeNames } from "./workloads.ts";
+import type { SystemName } from "../systems/systems.ts";
 import { UsageError } from "./usage_error.ts";
 
+/** The options of one case on one cluster size. `optionsUsage` describes them. */
 export interface Options {
   readonly caseName: string;
-  /** Absolute path of another Pyralog executable to compare with. */
-  readonly baseline: string | undefined;
-  /** The system under test, normally Pyralog. */
-  readonly subject: SystemName;
-  /** The systems to compare with. */
-  readonly systems: readonly SystemName[];
-  /** The hardware limits to compare with. */
-  readonly limits: readonly LimitName[];
-  /** The shape of this run. `shapes` lists all requested shapes, which run one after another. */
-  readonly shape: ShapeName;
-  readonly shapes: readonly ShapeName[];
-  /** Defaults to the shape's record size. */
-  readonly sizeBytes: number | undefined;
-  readonly partitions: number | undefined;
-  /** Records per run. The default depends on the case and shape. */
-  readonly count: number | undefined;
-  /** Requests per second of the open-loop cases. */
-  readonly rate: number;
-  /** GiB of records, recovery only. */
-  readonly gib: number;
-  /** Minutes under load, F5 of failover only. */
-  readonly minutes: number;
-  /** The cluster size. */
+  /** The command line, which is saved with the result. */
+  readonly command: string;
+  readonly workloads: readonly string[];
   readonly nodes: number;
-  readonly replicationFactor: number;
+  /** The systems to compare Pyralog with. */
+  readonly systems: readonly SystemName[];
+  readonly baseline: string | undefined;
+  readonly pairs: number;
+  readonly count: number | undefined;
+  readonly rate: number;
+  readonly warmUpSeconds: number | undefined;
   readonly durability: Durability;
-  readonly pairs: number;
-  readonly idempotent: boolean;
-  /** How many times to check for a quiet machine before each run. */
+  readonly settings: readonly string[];
   readonly gateTries: number;
-  /** A smoke test: two pairs and a tenth of the records. */
   readonly quick: boolean;
-  readonly settings: readonly string[];
 }
 
-/** A case's defaults for options that the command line omits. */
-export interface Defaults {
-  readonly vs: string;
-  readonly defaultShapes: readonly ShapeName[];
-  readonly pairs: number;
-  /** The cluster size, or undefined if the case supports only one node. */
-  readonly nodes?: number;
+/** What a case supports. */
+export interface Choices {
+  /** All of them run by default. */
+  readonly workloads?: readonly string[];
+  /** Cluster sizes, all of which run by default. Omit for a single node. */
+  readonly nodes?: readonly number[];
+  /** Systems to compare with. The first is the default. */
+  readonly vs?: readonly SystemName[];
 }
 
-export const optionsUsage = `  --shape A,B          workloads to run, with one result line each
-                       produce: B1 (Kafka's best case), B2 (typical), S1 to S4
-                       fetch: B1, S5 (a 2 GiB backlog)
-                       http: H1 and H2 (single records over HTTP/1.1 and 2), H3 (NDJSON)
-                       failover: F1 (kill -9 a leader), F2 (the leader is also the controller),
-                       F3 and F4 (the same with SIGSTOP), F5 (false alarms under load)
-                       density: S8 (many partitions on one node), D1 (capacity of three nodes)
-  --size BYTES         override the shape's record size
-  --partitions N       override the shape's partition count
-  --count N            override the shape's records per run
-                       groups: the number of groups; transactions: seconds of warm-up (25)
-  --rate N             requests per second for latency and density (1000)
-  --gib N              log size in GiB for recovery (10)
-  --nodes N            cluster size for produce, durability, latency and scale (1)
-  --rf N               replication factor (the node count, at most 3)
-  --minutes N          duration of failover shape F5 (4)
-  --durability fsync|os    whether Pyralog and Kafka sync before acknowledging (fsync)
-  --vs A,B             what to compare with, or none
-                       kafka, nats (JetStream), etcd: other systems
-                       os: Pyralog with durability os
-                       null: a broker that only parses and acknowledges
-                       bare: the HTTP routes without a log
-                       floor: raw socket and file I/O; fdatasync, fio: raw synced writes
-  --baseline PATH      compare with another Pyralog executable; the result is not saved
-  --pairs N            interleaved rounds
-  --idempotent         an idempotent producer
-  --set KEY=VALUE      a Pyralog setting; may be repeated
-  --subject NAME       measure this system instead of Pyralog
-  --gate N             checks for a quiet machine before each run (10)
-  --quick              two rounds and a tenth of the records`;
+export const optionsUsage = `  --workload A,B     run only these workloads
+  --nodes A,B        run only these cluster sizes; the replication factor is at most 3
+  --vs A,B           none, kafka (its defaults), kafka-fsync (flush.messages=1), etcd,
+                     or os (Pyralog without fsync)
+  --baseline PATH    compare with another Pyralog executable; the result is not saved
+  --pairs N          rounds, in each of which every system runs once (5)
+  --count N          size of a run: records, requests, groups or partitions
+  --rate N           requests per second of latency probes (1000)
+  --warm-up N        longest JIT warm-up per system and workload, in seconds
+  --durability os    Pyralog acknowledges without fsync
+  --set KEY=VALUE    a Pyralog setting; may be repeated; the result is not saved
+  --gate N           checks for a quiet machine before each run (3)
+  --quick            a smoke test: one small round; the result is not saved`;
 
-const valueOptions = [
-  ...["shape", "size", "partitions", "count", "rate", "gib", "durability", "vs", "pairs"],
-  ...["nodes", "rf", "minutes"],
-  ...["subject", "gate", "baseline"],
-];
-const pairsWhenQuick = 2;
-const defaultReplicationFactorMax = 3;
-
-function number(text: string, name: string): number {
-  const value = Number(text);
-  if (Number.isSafeInteger(value) && value > 0) return value;
-  throw new UsageError(`${name} needs a number above 0, got ${text}`);
-}
-
-function choice<T extends string>(text: string, name: string, choices: readonly T[]): T {
-  const found = choices.find((each) => each === text);
-  if (found !== undefined) return found;
-  throw new UsageError(`${name} must be one of ${choices.join(", ")}, not ${text}`);
-}
-
-/** The unvalidated command line. */
-interface RawArguments {
-  readonly values: ReadonlyMap<string, string>;
-  readonly flags: ReadonlySet<string>;
-  readonly settings: readonly string[];
-}
-
-function splitArguments(args: readonly string[]): RawArguments {
-  const values = new Map<string, string>();
-  const settings: string[] = [];
-  const flags = new Set<string>();
-  for (let index = 0; index < args.length; index += 1) {
-    const name = (args[index] ?? "").replace(/^--/, "");
-    if (name === "quick" || name === "idempotent") {
-      flags.add(name);
-      continue;
-    }
-    index += 1;
-    const value = args[index];
-    if (value === undefined) throw new UsageError(`--${name} needs a value`);
-    if (name === "set") settings.push(value);
-    else if (valueOptions.includes(name)) values.set(name, value);
-    else throw new UsageError(`--${name} is unknown`);
+function parse(args: readonly string[]) {
+  const text = { type: "string" } as const;
+  try {
+    return parseArgs({
+      args,
+      allowPositionals: true,
+      options: {
+        workload: text,
+        nodes: text,
+        vs: text,
+        baseline: text,
+        pairs: text,
+        count: text,
+        rate: text,
+        "warm-up": text,
+        durability: text,
+        gate: text,
+        set: { type: "string", multiple: true },
+        quick: { type: "boolean" },
+      },
+    });
+  } catch (error) {
+    throw new UsageError(error instanceof Error ? error.message : String(error));
   }
-  return { values, flags, settings };
 }
 
+/** Returns the options of each requested case and cluster size. Throws UsageError. */
 export function parseOptions(
-  caseName: string,
   args: readonly string[],
-  defaults: Defaults,
-): Options {
-  const { values, flags, settings } = splitArguments(args);
-  const numeric = (name: string) => {
-    const text = values.get(name);
-    return text === undefined ? undefined : number(text, `--${name}`);
+  cases: Readonly<Record<string, Choices>>,
+): Options[] {
+  const { values, positionals } = parse(args);
+  const { baseline, quick = false } = values;
+  const number = (name: "pairs" | "count" | "rate" | "warm-up" | "gate") => {
+    const text = values[name];
+    if (text === undefined) return undefined;
+    if (/^[1-9]\d*$/.test(text)) return Number(text);
+    throw new UsageError(`--${name} needs a number above 0, got ${text}`);
   };
-  const quick = flags.has("quick");
-  const sides = (values.get("vs") ?? (values.has("baseline") ? "none" : defaults.vs))
-    .split(",")
-    .filter((each) => each !== "none")
-    .map((each) => choice(each, "--vs", [...systemNames, ...limitNames]));
-  const baseline = values.get("baseline");
-  if (baseline !== undefined) sides.push("baseline");
-  const shapeArgs = values.get("shape")?.split(",");
-  const shapes =
-    shapeArgs?.map((each) => choice(each, "--shape", shapeNames)) ?? defaults.defaultShapes;
-  const [shape = "B1"] = shapes;
-  const nodes = numeric("nodes") ?? defaults.nodes ?? 1;
-  return {
-    caseName,
-    baseline: baseline && resolve(baseline),
-    subject: choice(values.get("subject") ?? "pyralog", "--subject", systemNames),
-    systems: systemNames.filter((each) => sides.includes(each)),
-    limits: limitNames.filter((each) => sides.includes(each)),
-    shape,
-    shapes,
-    sizeBytes: numeric("size"),
-    partitions: numeric("partitions"),
-    count: numeric("count"),
-    rate: numeric("rate") ?? 1000,
-    gib: numeric("gib") ?? (quick ? 1 : 10),
-    minutes: numeric("minutes") ?? 4,
-    nodes,
-    replicationFactor: numeric("rf") ?? Math.min(nodes, defaultReplicationFactorMax),
-    durability: choice(values.get("durability") ?? "fsync", "--durability", ["fsync", "os"]),
-    pairs: numeric("pairs") ?? (quick ? pairsWhenQuick : defaults.pairs),
-    idempotent: flags.has("idempotent"),
-    gateTries: numeric("gate") ?? (quick ? 1 : 10),
-    quick,
-    settings,
-  };
+  if (positionals.length === 0) throw new UsageError("missing case name");
+  return positionals.flatMap((caseName) => {
+    if (!Object.hasOwn(cases, caseName)) throw new UsageError(`unknown case ${caseName}`);
+    const { workloads = ["default"], nodes = [1], vs = [] } = cases[caseName] ?? {};
+    const select = <T>(name: "workload" | "nodes" | "vs" | "durability", choices: readonly T[]) =>
+      values[name]?.split(",").map((text) => {
+        const found = choices.find((each) => String(each) === text);
+        if (found !== undefined) return found;
+        throw new UsageError(
+          `${caseName} does not support --${name} ${text}; use ${choices.join(", ")}`,
+        );
+      });
+    const systems = select("vs", [...vs, "none" as const]) ?? (baseline ? [] : vs.slice(0, 1));
+    if (baseline !== undefined) {
+      if (!vs.includes("baseline")) throw new UsageError(`${caseName} does not support --baseline`);
+      systems.push("baseline");
+    }
+    return (select("nodes", nodes) ?? nodes).map((size) => ({
+      caseName,
+      command: ["bun run bench", ...args].join(" "),
+      workloads: select("workload", workloads) ?? workloads,
+      nodes: size,
+      systems: systems.filter((name) => name !== "none"),
+      baseline: baseline && resolve(baseline),
+      pairs: number("pairs") ?? (quick ? 1 : 5),
+      count: number("count"),
+      rate: number("rate") ?? 1000,
+      warmUpSeconds: number("warm-up") ?? (quick ? 0 : undefined),
+      durability: select<Durability>("durability", ["fsync", "os"])?.[0] ?? "fsync",
+      settings: values.set ?? [],
+      gateTries: number("gate") ?? (quick ? 0 : 3),
+      quick,
+    }));
+  });
 }

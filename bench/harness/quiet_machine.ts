@@ -12,7 +12,7 @@ import {
 const pressureShareMax = 0.08;
 /** A run is contended if other processes used more than this many CPUs. */
 export const foreignShareMax = 0.12;
-const sampleMs = 800;
+const sampleMs = 250;
 
 export interface Gate {
   /** The most recent CPU pressure sample, from 0 to 1. */

@@ -2,23 +2,20 @@
 // B, B A, ...), so that slow drift affects all sides equally. No run is discarded.
 
 import { closeSync, openSync, writeSync } from "node:fs";
+import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { removeScratchDir, scratchDir } from "../../test/harness/process/child.ts";
-import {
-  sampleCpu,
-  waitForQuiet,
-  contentionBetween,
-  type Contention,
-  foreignShareMax,
-} from "./quiet_machine.ts";
-import { type Interval, medianInterval, median, pairRatios, rounded } from "./stats.ts";
+import { sampleCpu, waitForQuiet, contentionBetween, foreignShareMax } from "./quiet_machine.ts";
+import { rounded } from "./stats.ts";
+import { describeMachine } from "../../test/harness/process/machine.ts";
+import type { Options } from "./options.ts";
+import { ratioOf, type Result, saveResult } from "../report/results.ts";
 
 /** The measurements of one run. Each name ends with its unit. */
 export type Figures = Readonly<Record<string, number>>;
 
-export interface Run extends Contention {
+export interface Run {
   readonly figures: Figures;
-  readonly pressure: number;
   readonly quiet: boolean;
 }
 
@@ -28,7 +25,8 @@ export interface Side {
   /** The memory that a run touches, in the page cache and in client queues. */
   readonly fillsBytes?: number;
   /** Unmeasured setup, such as creating topics. Runs before waiting for a quiet machine. */
-  prepare(round: number): Promise<void>;
+  prepare?(round: number): Promise<void>;
+  /** `round` is negative during the warm-up. */
   measure(round: number): Promise<Figures>;
 }
 
@@ -46,7 +44,7 @@ export async function runRounds(
   for (let round = 0; round < options.pairs; round += 1) {
     const order = round % 2 === 0 ? sides : [...sides].reverse();
     for (const side of order) {
-      await side.prepare(round);
+      await side.prepare?.(round);
       // Flush the previous run's dirty pages so that this run does not pay for them.
       await Bun.spawn(["sync"]).exited;
       const gate = await waitForQuiet(options.gateTries);
@@ -55,10 +53,8 @@ export async function runRounds(
       const figures = await side.measure(round);
       const contention = contentionBetween(start, sampleCpu());
       const quiet = gate.quiet && contention.foreign <= foreignShareMax;
-      runs.get(side.name)?.push({ ...contention, figures, quiet, pressure: gate.pressure });
-      console.error(
-        `round ${round + 1} ${side.name.padEnd(8)} ${progress(figures, contention, quiet)}`,
-      );
+      runs.get(side.name)?.push({ figures, quiet });
+      logRun(`round ${round + 1}${quiet ? "" : " (contended)"}`, side, figures);
     }
   }
   return runs;
@@ -80,52 +76,93 @@ function warmMemory(bytes: number): void {
   removeScratchDir(folder);
 }
 
-function progress(figures: Figures, { foreign }: Contention, quiet: boolean): string {
-  const parts = Object.entries(figures).map(([name, value]) => `${name} ${rounded(value)}`);
-  return `${parts.join("  ")}  foreign ${rounded(foreign)}${quiet ? "" : "  contended"}`;
+function logRun(label: string, { name }: Side, figures: Figures): void {
+  const parts = Object.entries(figures).map(([figure, value]) => `${figure} ${rounded(value)}`);
+  console.error(`${label} ${name.padEnd(8)} ${parts.join("  ")}`);
 }
 
-export interface Ratio extends Interval {
-  /** The numerator and denominator, such as "ours/kafka". */
-  readonly of: string;
-  /** Median over the pairs in which both runs were quiet; null without such a pair. */
-  readonly quiet: number | null;
+async function warmUpRun(side: Side, run: number): Promise<Figures> {
+  await side.prepare?.(-run);
+  const figures = await side.measure(-run);
+  logRun(`warm-up ${run}`, side, figures);
+  return figures;
 }
 
-/** Higher is better for a rate, and lower is better for a cost. */
-export type Direction = "rate" | "cost";
+/** Performs unmeasured runs. */
+export async function warmUp(sides: readonly Side[], runs: number): Promise<void> {
+  for (const side of sides) for (let run = 1; run <= runs; run += 1) await warmUpRun(side, run);
+}
 
-/**
- * Returns the median of the paired ratios. Against a control it is always ours / control. Against a
- * competitor, costs are inverted so that a value above 1 always favors Pyralog.
- */
-export function ratio(
-  name: string,
-  direction: Direction,
-  isControl: boolean,
-  figure: string,
-  ours: readonly Run[],
-  theirs: readonly Run[],
-): Ratio {
-  const value = (run: Run) => run.figures[figure] ?? Number.NaN;
-  const isInverted = !isControl && direction === "cost";
-  const [upper, lower] = isInverted ? [theirs, ours] : [ours, theirs];
-  const ratios = pairRatios(upper.map(value), lower.map(value));
-  const quiet = ratios.filter((_, index) => ours[index]?.quiet && theirs[index]?.quiet);
-  const interval = medianInterval(ratios);
-  return {
-    of: isInverted ? `${name}/ours` : `ours/${name}`,
-    median: rounded(interval.median),
-    low: rounded(interval.low),
-    high: rounded(interval.high),
-    quiet: quiet.length === 0 ? null : rounded(median(quiet)),
-  };
+/** A server is warm once JIT compilation takes less than this share of its CPU. */
+export const warmJitShare = 0.1;
+
+/** Runs each side until its `jit_share` figure is low twice in a row, or until the time limit. */
+export async function warmUpJit(
+  sides: readonly Side[],
+  options: Pick<Options, "warmUpSeconds">,
+  defaultSeconds: number,
+): Promise<void> {
+  for (const side of sides) {
+    const endMs = performance.now() + 1000 * (options.warmUpSeconds ?? defaultSeconds);
+    for (let run = 1, warmRuns = 0; warmRuns < 2; run += 1) {
+      const { jit_share = 0 } = await warmUpRun(side, run);
+      // The first run may be too short to trigger compilation.
+      warmRuns = run > 1 && jit_share < warmJitShare ? warmRuns + 1 : 0;
+      if (performance.now() >= endMs) break;
+    }
+  }
 }
 
 /** One list per figure: `{ records_per_s: [..], cpu_s_per_gb: [..] }`, in the order of the rounds. */
-export function columns(runs: readonly Run[]): Record<string, number[]> {
+function columns(runs: readonly Run[]): Record<string, number[]> {
   const names = Object.keys(runs[0]?.figures ?? {});
   return Object.fromEntries(
     names.map((name) => [name, runs.map((run) => rounded(run.figures[name] ?? Number.NaN))]),
   );
+}
+
+type Parameters = Result["parameters"] & { readonly workload?: string };
+
+/** Prints the result, and saves it unless the run was a smoke test or an experiment. */
+export function publish(
+  runs: ReadonlyMap<string, readonly Run[]>,
+  options: Options,
+  { workload = "default", ...parameters }: Parameters = {},
+): void {
+  const { caseName, nodes, durability, command } = options;
+  const all = [...runs.values()];
+  const rounds = all[0] ?? [];
+  const result: Result = {
+    case: caseName,
+    workload,
+    nodes,
+    durability,
+    ...describeMachine(tmpdir()),
+    command,
+    parameters,
+    rounds: rounds.length,
+    quiet_rounds: rounds.filter((_, i) => all.every((side) => side[i]?.quiet ?? true)).length,
+    sides: Object.fromEntries([...runs].map(([name, side]) => [name, columns(side)])),
+  };
+  const [first = "", ...others] = runs.keys();
+  for (const other of others) {
+    for (const figure of Object.keys(rounds[0]?.figures ?? {})) {
+      const ratio = rounded(ratioOf(result, first, other, figure));
+      if (Number.isFinite(ratio))
+        console.error(`${caseName} ${workload}: ${figure} ${first}/${other} ${ratio}`);
+    }
+  }
+  const line = JSON.stringify(result);
+  if (!options.quick && options.baseline === undefined && options.settings.length === 0)
+    saveResult(caseName, line);
+  console.log(line);
+}
+
+/** Runs the rounds and publishes the result. */
+export async function compare(
+  sides: readonly Side[],
+  options: Options,
+  parameters?: Parameters,
+): Promise<void> {
+  publish(await runRounds(sides, options), options, parameters);
 }

@@ -3,25 +3,27 @@
 
 import { KafkaClient } from "../../test/harness/kafka/client.ts";
 import type { Options } from "./options.ts";
-import { streamLeader } from "../load/nats_client.ts";
 import type { Member, System } from "../systems/system.ts";
-import { type SystemName, type SystemOptions, startSystem } from "../systems/systems.ts";
+import { type SystemOptions, startSystem } from "../systems/systems.ts";
+import { apis } from "../../src/wire/apis.ts";
+import { none, partitionIndex } from "../../src/base/ids.ts";
+import { openNetwork } from "../../test/harness/kafka/transactional_producer.ts";
 
 export interface Server {
-  readonly name: SystemName;
+  readonly name: string;
   readonly system: System;
 }
 
 const logTailCharacters = 3_000;
 
-/** Starts the subject and the systems it is compared with, runs `body`, and always stops them. */
+/** Starts Pyralog and the systems it is compared with, runs `body`, and always stops them. */
 export async function withServers<T>(
   options: Options & SystemOptions,
   body: (ours: Server, others: readonly Server[]) => Promise<T>,
 ): Promise<T> {
   const started: Server[] = [];
   try {
-    for (const name of [options.subject, ...options.systems]) {
+    for (const name of ["pyralog" as const, ...options.systems]) {
       console.error(`starting ${name} ...`);
       started.push({ name, system: await startSystem(name, options) });
     }
@@ -58,14 +60,50 @@ export async function replaceTopic(
   await Bun.spawn(["sync"]).exited;
 }
 
-/** The member that leads the first partition of a topic, or the stream of that name. */
+/** Creates `topic` on every server, runs `body` and deletes the topic. */
+export async function withTopic(
+  servers: readonly Server[],
+  topic: string,
+  partitions: number,
+  body: () => Promise<void>,
+): Promise<void> {
+  for (const { system } of servers) await replaceTopic(system, topic, partitions, undefined);
+  await body();
+  for (const { system } of servers) {
+    const client = await KafkaClient.connect(system.address);
+    await client.deleteTopic(topic).finally(() => client.close());
+  }
+}
+
+/** Sends one request per leader, because Kafka delays each until its followers fetch again. */
+export async function deleteAllRecords({ address }: System, name: string): Promise<void> {
+  const client = await KafkaClient.connect(address);
+  const { leaders } = await client.leaders(name).finally(() => client.close());
+  await using cleanup = new AsyncDisposableStack();
+  const network = cleanup.adopt(openNetwork([address]), (each) => each.close());
+  const byLeader = Map.groupBy(leaders.keys(), (index) => leaders[index] ?? -1);
+  await Promise.all(
+    [...byLeader].map(async ([leader, indexes]) => {
+      const connection = await network.node(leader);
+      const partitions = indexes.map((index) => ({
+        partitionIndex: partitionIndex(index),
+        offset: none,
+      }));
+      const { topics } = await connection.request(apis.DeleteRecords, 2, {
+        topics: [{ name, partitions }],
+        timeoutMs: 30_000,
+      });
+      const failed = topics[0]?.partitions.find(({ errorCode }) => errorCode !== 0);
+      if (failed) throw new Error(`DeleteRecords ${name} returned error ${failed.errorCode}`);
+    }),
+  );
+}
+
+/** The member that leads the first partition of a topic. */
 export async function leaderOf(system: System, topic: string): Promise<Member> {
   const [only, ...others] = system.members;
   if (only !== undefined && others.length === 0) return only;
-  const leader =
-    system.name === "nats"
-      ? system.members[(await streamLeader(system.address, topic)) - 1]
-      : await partitionLeader(system, topic);
+  const leader = await partitionLeader(system, topic);
   if (leader === undefined) throw new Error(`${topic} has no leader among the members`);
   return leader;
 }

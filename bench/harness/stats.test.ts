@@ -1,6 +1,6 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
-import { median, medianInterval, pairRatios, rounded, slope } from "./stats.ts";
+import { median, pairRatios, rounded, slope } from "./stats.ts";
 
 const positive = fc.double({ min: 0.001, max: 1e6, noNaN: true });
 
@@ -21,32 +21,6 @@ describe("stats", () => {
         expect(above).toBeLessThanOrEqual(values.length / 2);
       }),
     );
-  });
-
-  test("stats: an interval contains the median and stays within the values", () => {
-    fc.assert(
-      fc.property(fc.array(positive, { minLength: 1, maxLength: 12 }), (values) => {
-        const { low, high, median: middle } = medianInterval(values);
-        expect(low).toBeGreaterThanOrEqual(Math.min(...values));
-        expect(high).toBeLessThanOrEqual(Math.max(...values));
-        expect(low).toBeLessThanOrEqual(middle);
-        expect(high).toBeGreaterThanOrEqual(middle);
-      }),
-      { numRuns: 30 },
-    );
-  });
-
-  test("stats: identical samples give a zero-width interval", () => {
-    expect(medianInterval([7])).toEqual({ median: 7, low: 7, high: 7 });
-    expect(medianInterval([2, 2, 2, 2])).toEqual({ median: 2, low: 2, high: 2 });
-  });
-
-  test("stats: the same samples give the same interval", () => {
-    const values = [1.2, 0.9, 1.1, 1.4, 1, 1.3, 0.8, 1.15, 1.05];
-    expect(medianInterval(values)).toEqual(medianInterval(values));
-    // nine pairs: a median below the second or above the eighth value is outside the 95% interval
-    expect(medianInterval(values).low).toBeGreaterThanOrEqual(0.9);
-    expect(medianInterval(values).high).toBeLessThanOrEqual(1.3);
   });
 
   test("stats: pairs are divided element by element and must have equal length", () => {

@@ -1,14 +1,4 @@
-// Medians, ratios of pairs and their uncertainty. Pure and deterministic: the resampling has a fixed
-// seed, so the same samples always give the same interval.
-
-export interface Interval {
-  readonly median: number;
-  /** Bounds of the 95 % bootstrap interval of the median. */
-  readonly low: number;
-  readonly high: number;
-}
-
-const resampleCount = 4_000;
+// Statistics of benchmark samples.
 
 /** Averages the two middle values of an even-sized list. Returns NaN for an empty list. */
 export function median(values: readonly number[]): number {
@@ -23,36 +13,6 @@ export function median(values: readonly number[]): number {
 export function pairRatios(ours: readonly number[], theirs: readonly number[]): number[] {
   if (ours.length !== theirs.length) throw new Error("pairs need two lists of equal length");
   return ours.map((value, index) => value / (theirs[index] ?? Number.NaN));
-}
-
-/**
- * Returns the median with its 95% percentile bootstrap interval (Efron). Few samples give a wide
- * interval.
- */
-export function medianInterval(values: readonly number[]): Interval {
-  const random = xorshift32(0x9e3779b9);
-  const medians: number[] = [];
-  for (let index = 0; index < resampleCount; index += 1) {
-    const drawn = values.map(() => values[random() % values.length] ?? Number.NaN);
-    medians.push(median(drawn));
-  }
-  medians.sort((left, right) => left - right);
-  return {
-    median: median(values),
-    low: medians[Math.floor(resampleCount * 0.025)] ?? Number.NaN,
-    high: medians[Math.ceil(resampleCount * 0.975) - 1] ?? Number.NaN,
-  };
-}
-
-/** Marsaglia's xorshift with the triple 13, 17, 5; unsigned 32-bit results, never 0. */
-function xorshift32(seed: number): () => number {
-  let state = seed | 0;
-  return () => {
-    state ^= state << 13;
-    state ^= state >>> 17;
-    state ^= state << 5;
-    return state >>> 0;
-  };
 }
 
 /**
@@ -79,8 +39,4 @@ export function rounded(value: number): number {
 export function percentile(values: readonly number[], quantile: number): number {
   const sorted = [...values].sort((left, right) => left - right);
   return sorted[Math.ceil(sorted.length * quantile) - 1] ?? Number.NaN;
-}
-
-export function p95(values: readonly number[]): number {
-  return percentile(values, 0.95);
 }

@@ -13,8 +13,6 @@ export interface LatencyOptions {
   readonly warmupCount: number;
   /** Spreads requests over several topics and partitions. `topic` names the first topic. */
   readonly spread?: { readonly topics: number; readonly partitions: number };
-  /** Publish to NATS JetStream, to the subject `topic`. */
-  readonly nats?: boolean;
 }
 
 export interface Latency {
@@ -40,11 +38,8 @@ export async function measureLatency(options: LatencyOptions): Promise<Latency> 
     options.count,
     options.warmupCount,
   ].map(String);
-  const { spread, nats } = options;
-  const flags = [
-    ...(spread === undefined ? [] : ["--spread", `${spread.topics}`, `${spread.partitions}`]),
-    ...(nats ? ["--nats"] : []),
-  ];
+  const { spread } = options;
+  const flags = spread ? ["--spread", `${spread.topics}`, `${spread.partitions}`] : [];
   const text = await output([program, options.address, options.topic, ...numbers, ...flags]);
   return JSON.parse(text) as Latency; // proof: open_loop.zig prints exactly these fields
 }

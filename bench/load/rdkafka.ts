@@ -47,6 +47,8 @@ export interface ProduceLoad {
   readonly batchRecords: number;
   /** The producer's batch.size. Defaults to librdkafka's 1,000,000 bytes. */
   readonly batchBytes?: number;
+  /** Requests in flight per connection. Unlimited by default. */
+  readonly inFlight?: number;
   readonly idempotent?: boolean;
   readonly codec?: string;
   /** Records per second. Unlimited by default. */
@@ -80,6 +82,7 @@ export function produceArguments(load: ProduceLoad): string[] {
     `batch.num.messages=${load.batchRecords}`,
     ...(load.batchBytes === undefined ? [] : [`batch.size=${load.batchBytes}`]),
     ...(load.idempotent ? ["enable.idempotence=true"] : []),
+    ...(load.inFlight === undefined ? [] : [`max.in.flight=${load.inFlight}`]),
     ...queueSettings,
   ];
   return [

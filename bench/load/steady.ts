@@ -1,6 +1,6 @@
 // Clients that write 1,000 records per second during a fault and report the longest gap between
-// acknowledgments. Kafka-compatible systems get unmodified librdkafka through Python. NATS and etcd
-// get raw requests to a surviving node, without rediscovery, which is their best case.
+// acknowledgments. Kafka-compatible systems get unmodified librdkafka through Python. etcd
+// gets raw requests to a surviving node, without rediscovery, which is their best case.
 
 import { join } from "node:path";
 import {
@@ -9,7 +9,6 @@ import {
   scratchDir,
   waitUntil,
 } from "../../test/harness/process/child.ts";
-import { parseAddress } from "../../test/harness/kafka/connection.ts";
 import { cached, needTool, run } from "../../test/harness/tools/tools.ts";
 
 export const steadyRate = 1000;
@@ -109,34 +108,6 @@ class SteadySender implements SteadyLoad {
     clearInterval(this.#timer);
     return this.#longestMs;
   }
-}
-
-/** Publishes to a JetStream subject. A reply with a sequence number is an acknowledgment. */
-export async function steadyNats(address: string, subject: string): Promise<SteadyLoad> {
-  const { hostname, port } = parseAddress(address);
-  let buffered = "";
-  let onAck = (): void => {};
-  const socket = await Bun.connect({
-    hostname,
-    port,
-    socket: {
-      data(self, chunk) {
-        const lines = (buffered + chunk.toString("latin1")).split("\r\n");
-        buffered = lines.pop() ?? "";
-        for (const line of lines) {
-          if (line === "PING") self.write("PONG\r\n");
-          else if (line.startsWith("{") && line.includes('"seq":')) onAck();
-        }
-      },
-    },
-  });
-  socket.write('CONNECT {"verbose":false}\r\nSUB steady 1\r\n');
-  const payload = "x".repeat(100);
-  const requests = new SteadySender(() => {
-    socket.write(`PUB ${subject} steady ${payload.length}\r\n${payload}\r\n`);
-  });
-  ({ onAck } = requests);
-  return requests.running();
 }
 
 const putsMax = 64;

@@ -2,12 +2,11 @@
 //! follow a fixed schedule regardless of responses. Latency counts from the intended send time,
 //! which avoids coordinated omission.
 //!
-//!   open_loop ADDRESS TOPIC SIZE_BYTES RATE_PER_S COUNT WARMUP_COUNT [--spread TOPICS PARTITIONS |
-//!     --nats]
+//!   open_loop ADDRESS TOPIC SIZE_BYTES RATE_PER_S COUNT WARMUP_COUNT [--spread TOPICS PARTITIONS]
 //!
 //! `--spread`: the last character of TOPIC runs from 0 to TOPICS - 1, each with PARTITIONS
 //! partitions. Four in five requests cycle through all partitions in scattered order, and the rest
-//! go to the hottest 1%. `--nats`: publishes to the JetStream subject TOPIC.
+//! go to the hottest 1%.
 //!
 //! One thread sends and receives. It sleeps in ppoll until 50 us before the next request is due and
 //! spins from there, because a sleeping thread wakes up that much late. One JSON line on stdout.
@@ -143,17 +142,6 @@ fn request_frame(buffer: []u8, topic: []const u8, size: usize) []u8 {
     return buffer[0..writer.size];
 }
 
-const inbox = "_INBOX.open_loop";
-
-/// Encodes one publish. Acknowledgments arrive at the inbox in publish order.
-fn publish_frame(buffer: []u8, subject: []const u8, size: usize) []u8 {
-    const head = std.fmt.bufPrint(buffer, "PUB {s} {s} {d}\r\n", .{ subject, inbox, size }) catch
-        fail("TOPIC is too long");
-    fill_value(buffer[head.len..][0..size]);
-    @memcpy(buffer[head.len + size ..][0..2], "\r\n");
-    return buffer[0 .. head.len + size + 2];
-}
-
 /// Where the requests go.
 const Spread = struct {
     topics: u64,
@@ -215,7 +203,6 @@ const Run = struct {
     warmup: u64,
     interval_ns: u64,
     spread: Spread,
-    nats: bool,
     sent: u64 = 0,
     completed: u64 = 0,
     start_ns: u64 = 0,
@@ -248,7 +235,7 @@ const Run = struct {
         const due = run.due_ns();
         intended_ns[run.sent % in_flight_max] = due;
         if (run.sent >= run.warmup) lateness.add(now - due);
-        if (!run.nats) run.address_request();
+        run.address_request();
         run.send_all(run.frame);
         run.sent += 1;
     }
@@ -280,7 +267,7 @@ const Run = struct {
         if (transferred < 0) return;
         const now = now_ns();
         run.input_size += @intCast(transferred);
-        const start = if (run.nats) run.read_messages(now) else run.read_responses(now);
+        const start = run.read_responses(now);
         std.mem.copyForwards(u8, &run.input, run.input[start..run.input_size]);
         run.input_size -= start;
     }
@@ -295,28 +282,6 @@ const Run = struct {
             start += 4 + size;
         }
         return start;
-    }
-
-    /// Consumes NATS protocol lines. `MSG subject sid size` is followed by a body and CRLF.
-    fn read_messages(run: *Run, now: u64) usize {
-        var start: usize = 0;
-        while (true) {
-            const rest = run.input[start..run.input_size];
-            const end = std.mem.indexOf(u8, rest, "\r\n") orelse return start;
-            const line = rest[0..end];
-            if (std.mem.startsWith(u8, line, "PING")) run.send_all("PONG\r\n");
-            if (std.mem.startsWith(u8, line, "-ERR")) fail("NATS returned an error");
-            start += end + 2;
-            if (!std.mem.startsWith(u8, line, "MSG ")) continue;
-            const space = std.mem.lastIndexOfScalar(u8, line, ' ') orelse unreachable;
-            const size = std.fmt.parseInt(usize, line[space + 1 ..], 10) catch
-                fail("nats sent no size");
-            if (rest.len < end + 2 + size + 2) return start - (end + 2);
-            const body = rest[end + 2 ..][0..size];
-            if (std.mem.indexOf(u8, body, "\"error\"") != null) fail("NATS rejected a publish");
-            start += size + 2;
-            run.record_latency(now);
-        }
     }
 
     /// Produce v7 response: correlation ID, one topic, one partition, error code, ...
@@ -373,7 +338,7 @@ var run_state: Run = undefined;
 var frame_buffer: [record_size_max + 1024]u8 = undefined;
 
 const usage = "ADDRESS TOPIC SIZE_BYTES RATE_PER_S COUNT WARMUP_COUNT " ++
-    "[--spread TOPICS PARTITIONS | --nats]";
+    "[--spread TOPICS PARTITIONS]";
 
 fn number_of(text: ?[]const u8) u64 {
     return std.fmt.parseInt(u64, text orelse fail(usage), 10) catch fail(usage);
@@ -391,7 +356,6 @@ pub fn main(init: std.process.Init.Minimal) void {
     if (size > record_size_max or rate == 0 or count <= warmup) fail(usage);
     if (topic.len == 0 or topic.len > 249) fail(usage);
     const choice = arguments.next() orelse "";
-    const nats = std.mem.eql(u8, choice, "--nats");
     var spread: Spread = .{ .topics = 1, .partitions = 1 };
     if (std.mem.eql(u8, choice, "--spread")) {
         spread = .{
@@ -399,21 +363,16 @@ pub fn main(init: std.process.Init.Minimal) void {
             .partitions = number_of(arguments.next()),
         };
         if (spread.topics == 0 or spread.topics > 10 or spread.partitions == 0) fail(usage);
-    } else if (choice.len > 0 and !nats) fail(usage);
+    } else if (choice.len > 0) fail(usage);
     run_state = .{
         .fd = connect_to(address),
-        .frame = if (nats)
-            publish_frame(&frame_buffer, topic, size)
-        else
-            request_frame(&frame_buffer, topic, size),
+        .frame = request_frame(&frame_buffer, topic, size),
         .topic_size = topic.len,
         .count = count,
         .warmup = warmup,
         .interval_ns = ns_per_s / rate,
         .spread = spread,
-        .nats = nats,
     };
-    if (nats) run_state.send_all("CONNECT {\"verbose\":false}\r\nSUB " ++ inbox ++ " 1\r\n");
     run_state.loop();
     print_result(&run_state, now_ns() - run_state.start_ns);
 }

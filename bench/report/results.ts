@@ -1,79 +1,69 @@
-// Reads the saved results. Their fields vary, so accessors assume only that a line is a JSON
-// object.
+// The saved results: one JSON line per measurement in bench/results/<case>.jsonl, oldest first.
 
-import { existsSync, readdirSync, readFileSync } from "node:fs";
+import { appendFileSync, existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import { root } from "../../test/harness/tools/tools.ts";
+import type { Machine } from "../../test/harness/process/machine.ts";
+import { median, pairRatios } from "../harness/stats.ts";
+import type { Durability } from "../systems/system.ts";
 
-export type ResultLine = Readonly<Record<string, unknown>>;
-
-export const resultsDir = join(root, "bench/results");
-
-function isObject(value: unknown): value is ResultLine {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
+export interface Result extends Machine {
+  readonly case: string;
+  readonly workload: string;
+  readonly nodes: number;
+  /** Pyralog's setting. */
+  readonly durability: Durability;
+  readonly command: string;
+  readonly parameters: Readonly<Record<string, unknown>>;
+  readonly rounds: number;
+  /** Rounds that no other process disturbed. */
+  readonly quiet_rounds: number;
+  /** One value per round, by side and figure: `sides.kafka.records_per_s[0]`. */
+  readonly sides: Readonly<Record<string, Readonly<Record<string, readonly number[]>>>>;
 }
 
-/** All lines of all cases, oldest first. */
-export function readResults(folder: string): readonly ResultLine[] {
-  if (!existsSync(folder)) return [];
-  const names = readdirSync(folder).filter((name) => name.endsWith(".jsonl"));
-  const lines = names
-    .sort()
-    .flatMap((name) => parseLines(readFileSync(join(folder, name), "utf8")));
-  return lines.sort((left, right) => textAt(left, "at").localeCompare(textAt(right, "at")));
+const pathOf = (caseName: string) => join(import.meta.dir, "../results", `${caseName}.jsonl`);
+
+export function saveResult(caseName: string, line: string): void {
+  appendFileSync(pathOf(caseName), `${line}\n`);
 }
 
-export function parseLines(text: string): ResultLine[] {
-  return text
+/** Returns the newest result that includes `side`, preferring those with the default durability. */
+export function latest(
+  caseName: string,
+  workload = "default",
+  nodes?: number,
+  side?: string,
+): Result | undefined {
+  if (!existsSync(pathOf(caseName))) return undefined;
+  const results = readFileSync(pathOf(caseName), "utf8")
+    .trimEnd()
     .split("\n")
-    .filter((line) => line !== "")
-    .map((line): unknown => JSON.parse(line))
-    .filter(isObject);
+    .map((line) => JSON.parse(line) as Result) // proof: `publish` writes these lines
+    .filter((each) => each.workload === workload && each.nodes === (nodes ?? each.nodes))
+    .filter((each) => side === undefined || side in each.sides);
+  return results.findLast(({ durability }) => durability === "fsync") ?? results.at(-1);
 }
 
-function at(line: ResultLine, ...path: readonly string[]): unknown {
-  let found: unknown = line;
-  for (const name of path) found = isObject(found) ? found[name] : undefined;
-  return found;
+export function samplesOf(
+  result: Result | undefined,
+  side: string,
+  figure: string,
+): readonly number[] {
+  return result?.sides[side]?.[figure] ?? [];
 }
 
-export function numberAt(line: ResultLine, ...path: readonly string[]): number | undefined {
-  const found = at(line, ...path);
-  return typeof found === "number" ? found : undefined;
+/** Returns NaN if the figure was not measured. */
+export function medianOf(result: Result | undefined, side: string, figure: string): number {
+  return median(samplesOf(result, side, figure));
 }
 
-/** Returns an empty string if the field is missing. */
-export function textAt(line: ResultLine, ...path: readonly string[]): string {
-  const found = at(line, ...path);
-  return typeof found === "string" || typeof found === "number" ? String(found) : "";
-}
-
-export function objectAt(line: ResultLine, ...path: readonly string[]): ResultLine {
-  const found = at(line, ...path);
-  return isObject(found) ? found : {};
-}
-
-/** The runs of one figure, in the order of the rounds. */
-export function samplesAt(line: ResultLine, ...path: readonly string[]): readonly number[] {
-  const found = at(line, ...path);
-  return Array.isArray(found) ? found.filter((each) => typeof each === "number") : [];
-}
-
-export function lineShape(line: ResultLine): ResultLine {
-  return objectAt(line, "shape");
-}
-
-/** Returns the newest result for each combination of case, shape and compared systems. */
-export function newestOf(lines: readonly ResultLine[]): readonly ResultLine[] {
-  const newest = new Map<string, ResultLine>();
-  for (const line of lines) {
-    const sides = [
-      ...Object.keys(objectAt(line, "control")),
-      ...Object.keys(objectAt(line, "competitor")),
-    ];
-    const identity = JSON.stringify([textAt(line, "case"), lineShape(line), sides]);
-    newest.delete(identity);
-    newest.set(identity, line);
-  }
-  return [...newest.values()];
+/** Returns the median over the rounds of `side / other`, or NaN if either was not measured. */
+export function ratioOf(
+  result: Result | undefined,
+  side: string,
+  other: string,
+  figure: string,
+): number {
+  const [upper, lower] = [samplesOf(result, side, figure), samplesOf(result, other, figure)];
+  return upper.length === lower.length ? median(pairRatios(upper, lower)) : Number.NaN;
 }

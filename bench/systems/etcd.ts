@@ -1,9 +1,9 @@
-// Runs Debian's etcd as a reference for Raft failover. The load uses its HTTP/JSON gateway.
+// Runs Debian's etcd as a reference for Raft throughput and failover.
 
 import { join } from "node:path";
 import { scratchDir } from "../../test/harness/process/child.ts";
 import { needTool, run } from "../../test/harness/tools/tools.ts";
-import type { LaunchConfig, NodeConfig } from "./system.ts";
+import type { LaunchConfig, Member, NodeConfig, System } from "./system.ts";
 
 function versionOf(server: string): string {
   const banner = Bun.spawnSync([server, "--version"]).stdout.toString();
@@ -50,4 +50,19 @@ async function isHealthy(address: string): Promise<true | undefined> {
   } catch {
     return undefined; // not listening yet: the caller has a deadline
   }
+}
+
+/** The revision grows by one with each applied write. */
+export async function etcdStatus(
+  address: string,
+): Promise<{ isLeader: boolean; revision: number }> {
+  const url = `http://${address}/v3/maintenance/status`;
+  const text = await (await fetch(url, { method: "POST", body: "{}" })).text();
+  const field = (name: string) => new RegExp(`"${name}":"(\\d+)"`).exec(text)?.[1];
+  return { isLeader: field("leader") === field("member_id"), revision: Number(field("revision")) };
+}
+
+export async function etcdLeader({ members }: System): Promise<Member> {
+  for (const member of members) if ((await etcdStatus(member.address)).isLeader) return member;
+  throw new Error("etcd has no leader");
 }

@@ -91,7 +91,7 @@ export function prepare(options: KafkaOptions = {}): LaunchConfig {
   writeFileSync(config, properties(options, dataDir, port));
   const classPath = ["-cp", `${libs}/*`];
   const format = ["kafka.tools.StorageTool", "format", "-t", clusterId, "-c", config];
-  run([java, "-Xmx256M", ...quiet, ...classPath, ...format], folder);
+  run([java, "-XX:TieredStopAtLevel=1", "-Xmx256M", ...quiet, ...classPath, ...format], folder);
   const heap = options.heap ?? "1G";
   const memory = [`-Xms${heap}`, `-Xmx${heap}`];
   const flush = options.flush ?? false;

@@ -14,14 +14,13 @@ import {
 export type Durability = "fsync" | "os";
 
 export interface Description {
-  /** Short name for the result line: "kafka", "null", "pyralog". */
+  /** A short name, such as "kafka". */
   readonly name: string;
   readonly version: string;
   /** The notable settings of this run, in the system's own syntax. */
   readonly config: string;
   /** The working directory, which holds the server's log and is removed afterward. */
   readonly folder: string;
-  /** Empty for a system that stores nothing. */
   readonly dataDir: string;
   /** The topic configs needed for the durability described in `config`. */
   readonly topicConfigs: Readonly<Record<string, string>>;

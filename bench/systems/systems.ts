@@ -1,11 +1,8 @@
 // The systems that `--vs` accepts.
 
 import { freePort, freePorts } from "../../test/harness/process/child.ts";
-import { prepare as prepareBare } from "./bare.ts";
 import { prepare as prepareEtcd } from "./etcd.ts";
 import { prepare as prepareKafka } from "./kafka.ts";
-import { prepare as prepareNats } from "./nats.ts";
-import { prepare as prepareNull } from "./null.ts";
 import {
   type Durability,
   type System,
@@ -16,38 +13,11 @@ import {
 import { prepare as prepareNode } from "./pyralog.ts";
 
 /** `os` is Pyralog with durability `os`, and `baseline` is another Pyralog executable. */
-export const systemNames = [
-  "pyralog",
-  "baseline",
-  "os",
-  "null",
-  "bare",
-  "kafka",
-  "nats",
-  "etcd",
-] as const;
-export type SystemName = (typeof systemNames)[number];
+export type SystemName = "pyralog" | "baseline" | "os" | "kafka" | "kafka-fsync" | "etcd";
 
-/** Hardware limits; see harness/limits.ts. */
-export const limitNames = ["floor", "fdatasync", "fio"] as const;
-export type LimitName = (typeof limitNames)[number];
 /** Pyralog's copyset strategies. */
 export const strategies = ["per_record_coordinator", "per_record_hybrid", "per_partition"] as const;
 export type Strategy = (typeof strategies)[number];
-
-/** The cluster sizes of the scale case. */
-export const clusterSizes = { three: 3, five: 5, ten: 10 } as const;
-export type ClusterSize = keyof typeof clusterSizes;
-
-/** `one` is Pyralog with a single partition, the control of the density case. */
-export type SideName = SystemName | LimitName | Strategy | ClusterSize | "one" | "plain";
-
-/** Controls are reported as `ours / control`. All other sides are competitors. */
-export const controlNames: readonly SideName[] = [
-  ...(["null", "bare", "baseline", "os", "one", "plain", "three", "five", "ten"] as const),
-  ...strategies,
-  ...limitNames,
-];
 
 export interface SystemOptions {
   /** The executable from the `baseline` system. */
@@ -58,15 +28,19 @@ export interface SystemOptions {
   /** Further settings of one cluster member, for Pyralog and for Kafka. */
   readonly memberSettings?: (node: NodeConfig) => readonly string[];
   readonly kafkaMemberSettings?: (node: NodeConfig) => Readonly<Record<string, string>>;
-  /** The cluster size and replication factor both default to 1. */
+  /** Defaults to 1. The replication factor is the same, up to 3. */
   readonly nodes?: number;
-  readonly replicationFactor?: number;
 }
 
 const readyDeadlineMs = 90_000;
 
-/** Kafka's own default leaves deleted files for a minute; here they would pile up between runs. */
-const kafkaExtra = { "log.segment.delete.delay.ms": "1000" };
+const kafkaExtra = {
+  // By default, deleted records stay on disk for minutes and would pile up between runs.
+  "log.retention.check.interval.ms": "500",
+  "log.segment.delete.delay.ms": "0",
+  // Otherwise the last brokers to stop wait for a controller quorum that is gone.
+  "controlled.shutdown.enable": "false",
+};
 
 /** With `fixedPort`, Pyralog's address is known before it starts. */
 export function prepareSystem(
@@ -101,14 +75,9 @@ function prepareMember(
         ...prepareNode({ durability: "os", settings, port, ...node }),
         name: "os",
       };
-    case "null":
-      return prepareNull();
-    case "bare":
-      return prepareBare();
     case "kafka":
-      return prepareKafka({ flush: durability === "fsync", extra, ...node });
-    case "nats":
-      return prepareNats({ flush: durability === "fsync", ...node });
+    case "kafka-fsync":
+      return prepareKafka({ flush: name === "kafka-fsync", extra, ...node });
     case "etcd":
       return prepareEtcd(
         config ?? { id: 1, port: freePort(), peerPorts: [freePort()], replicationFactor: 1 },
@@ -116,13 +85,10 @@ function prepareMember(
   }
 }
 
-/** These systems run as one process regardless of `--nodes`. */
-const singleProcess: readonly SystemName[] = ["null", "bare"];
-
 export function startSystem(name: SystemName, options: SystemOptions): Promise<System> {
-  const { nodes = 1, replicationFactor = 1 } = options;
-  if (nodes === 1 || singleProcess.includes(name))
-    return startCluster(prepareSystem(name, options), [], readyDeadlineMs);
+  const { nodes = 1 } = options;
+  const replicationFactor = Math.min(nodes, 3);
+  if (nodes === 1) return startCluster(prepareSystem(name, options), [], readyDeadlineMs);
   const ports = freePorts(2 * nodes);
   const peerPorts = ports.slice(nodes);
   const [first, ...others] = ports.slice(0, nodes).map((port, index) => {

@@ -1,0 +1,40 @@
+// Measures server CPU, with the JIT compiler threads counted separately.
+
+import { readdirSync, readFileSync } from "node:fs";
+import type { System } from "../systems/system.ts";
+
+/** The compiler threads of HotSpot and JavaScriptCore. */
+const jitThread = /^(C[12] Compiler|JITWorker)/;
+
+/** Returns the name and CPU seconds of each running thread of a process, by thread ID. */
+export function threadCpuSeconds(pid: number): Map<number, { name: string; seconds: number }> {
+  const threads = new Map<number, { name: string; seconds: number }>();
+  for (const id of readdirSync(`/proc/${pid}/task`)) {
+    const read = (file: string) => readFileSync(`/proc/${pid}/task/${id}/${file}`, "utf8");
+    try {
+      threads.set(Number(id), {
+        name: read("comm").trim(),
+        seconds: Number.parseInt(read("schedstat"), 10) / 1e9,
+      });
+    } catch {
+      // The thread has exited.
+    }
+  }
+  return threads;
+}
+
+/**
+ * Returns a function that reports the CPU used since this call. `seconds` excludes JIT compilation,
+ * which ends on a long-running server. `jitShare` is compilation's fraction of the total.
+ */
+export function startCpuMeter(system: System): () => { seconds: number; jitShare: number } {
+  const threads = () => new Map(system.members.flatMap(({ pid }) => [...threadCpuSeconds(pid)]));
+  const [before, start] = [threads(), system.cpuSeconds()];
+  return () => {
+    const total = system.cpuSeconds() - start;
+    let jit = 0;
+    for (const [id, { name, seconds }] of threads())
+      if (jitThread.test(name)) jit += seconds - (before.get(id)?.seconds ?? 0);
+    return { seconds: Math.max(0, total - jit), jitShare: total === 0 ? 0 : jit / total };
+  };
+}
