@@ -1,4 +1,5 @@
 import { expect, test } from "bun:test";
+import { OneMember } from "../../../test/sim/component/raft/one_member.ts";
 import { memberId, toLogPosition, type LogPosition } from "../../base/ids.ts";
 import type { Entry, Stored } from "../raft/raft.ts";
 import { isRejected } from "../../wire/rejection.ts";
@@ -108,3 +109,25 @@ test("journal: the initial membership survives a corrupt first record", () => {
   for (const batch of writeJournal([[1, 1]]).slice(1)) journal.replay(batch);
   expect(journal.origin).toEqual({ clusterId: "c", configuration });
 });
+
+test.each([
+  ["shorter", [1, 2]],
+  ["conflicting", [1, 2, 3, 4, 5, 6]],
+])(
+  "journal: entries acknowledged after an interrupted snapshot installation survive (%s log)",
+  (_, indexes) => {
+    // The snapshot is durable, but the node crashed before it wrote the reset.
+    const snapshot = { ...mark, index: 5, term: 2, bytes: 1 };
+    const records = writeJournal([[1, ...indexes], [2]]);
+    const append = (_offset: number, batch: Uint8Array) => toLogPosition(records.push(batch));
+    for (const index of [6, 7]) {
+      const journal = new Journal(1000);
+      for (const batch of records) expect(journal.replay(batch)).toBeNull();
+      journal.onProgress(toLogPosition(0), 1_000_000, append);
+      const member = new OneMember(journal.takeState(snapshot), {}, me);
+      member.append(other, 2, [index - 1, 2], [command(index, 2)]);
+      expect(member.takeSent("append-reply")).toMatchObject([{ accepted: true, index }]);
+      for (const write of member.writes) journal.write(write, append);
+    }
+  },
+);

@@ -24,6 +24,7 @@ test("raft: pending proposals are limited (requestsMax)", () => {
   const member = leader({ requestsMax: 2 });
   const requests = [member.propose(), member.propose(), member.propose()];
   expect(requests.map((request) => member.rejection(request))).toEqual([null, null, "busy"]);
+  expect(member.rejection(member.change([a, b]))).toBe("busy");
 });
 
 test("raft: uncommitted bytes are limited, but one entry always fits (uncommittedBytesMax)", () => {

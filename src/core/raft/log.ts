@@ -148,6 +148,15 @@ export class Log {
     this.baseTerm = term;
   }
 
+  /** Replaces the entries up to a received snapshot. Their terms and configurations may be lost. */
+  replacePrefix(snapshot: SnapshotMetadata): void {
+    if (this.termAt(snapshot.index) === unknownTerm) this.invalidate(snapshot.index + 1);
+    this.snapshot = snapshot;
+    this.compact(snapshot.index);
+    this.baseTerm = snapshot.term;
+    this.configurations[0] = snapshot;
+  }
+
   /** Discards all entries and restarts the log after the snapshot. */
   reset(snapshot: SnapshotMetadata): void {
     this.base = snapshot.index;
@@ -189,25 +198,31 @@ export class Log {
   }
 }
 
-/**
- * Builds the log at startup. After a crash between installing a snapshot and resetting the log, the
- * entries are discarded unless they match the snapshot's last entry.
- */
-export function logFrom(stored: Stored): Log {
-  const { snapshot, entries, reset } = stored;
+/** The first entry from `index` on whose term is known. No earlier entry has a higher term. */
+export function nextWithTerm(entries: readonly Entry[], index: Index): Entry | undefined {
+  for (let at = index - elementAt(entries, 0).index; at < entries.length; at += 1)
+    if (elementAt(entries, at).term !== unknownTerm) return entries[at];
+  return undefined;
+}
+
+/** Whether the entries include the snapshot's last one, or a corrupt entry that could be it. */
+export function mayMatchSnapshot(
+  entries: readonly Entry[],
+  { index, term }: SnapshotMetadata,
+): boolean {
+  const localTerm = entries.find((entry) => entry.index === index)?.term;
+  if (localTerm !== unknownTerm) return localTerm === term;
+  return (nextWithTerm(entries, index)?.term ?? term) >= term;
+}
+
+/** Builds the log at startup. Returns null if the stored entries do not continue the snapshot. */
+export function logFrom({ snapshot, entries, reset }: Stored): Log | null {
+  const startsAtSnapshot =
+    (reset?.index ?? 0) === snapshot.index || entries[0]?.index === snapshot.index + 1;
+  if (!startsAtSnapshot && !mayMatchSnapshot(entries, snapshot)) return null;
   const log = new Log(snapshot);
-  const first = entries[0]?.index ?? 0;
-  const resetIndex = reset?.index ?? 0;
-  const termAtSnapshot =
-    resetIndex === snapshot.index
-      ? (reset?.term ?? 0)
-      : entries.find((entry) => entry.index === snapshot.index)?.term;
-  const continuesSnapshot =
-    termAtSnapshot === snapshot.term ||
-    termAtSnapshot === unknownTerm ||
-    first === snapshot.index + 1;
-  if (!continuesSnapshot) return log;
   for (const entry of entries) if (entry.index > snapshot.index) log.append(entry);
-  if (termAtSnapshot === unknownTerm) log.invalidate(snapshot.index + 1);
+  if (entries.find(({ index }) => index === snapshot.index)?.term === unknownTerm)
+    log.invalidate(snapshot.index + 1);
   return log;
 }

@@ -16,7 +16,7 @@ import {
   unknownTerm,
 } from "./contract.ts";
 import { Journal } from "./journal.ts";
-import { entryBytes, type Log, logFrom } from "./log.ts";
+import { entryBytes, Log, logFrom } from "./log.ts";
 import { Progress } from "./progress.ts";
 import { isQuorum, membersOf, votersOf } from "./quorum.ts";
 
@@ -127,8 +127,11 @@ export class RaftState {
   constructor(settings: RaftSettings, stored: Stored) {
     this.settings = settings;
     this.random = new Random(settings.seed, randomStream);
-    this.log = logFrom(stored);
+    const log = logFrom(stored);
+    this.log = log ?? new Log(stored.snapshot);
     this.journal = new Journal(this.log.last);
+    // Without the reset, the next startup would find new entries after the discarded ones.
+    if (log === null) this.journal.markReset(stored.snapshot.index, stored.snapshot.term);
     this.term = stored.term;
     this.termAtStart = stored.term;
     this.vote = stored.vote;

@@ -1,4 +1,4 @@
-// Corruption repair and snapshot installation on a single member.
+// Corruption repair on a single member.
 
 import { describe, expect, test } from "bun:test";
 import {
@@ -6,11 +6,14 @@ import {
   b,
   c,
   command,
+  corrupt,
+  d,
   bootstrapped,
   heartbeatMs,
   OneMember,
   timeoutMs,
 } from "../../../test/sim/component/raft/one_member.ts";
+import { toLogPosition } from "../../base/ids.ts";
 import { type Entry, emptyConfiguration, unknownTerm } from "./raft.ts";
 
 function withCorruptEntry(index: number, term: number, commit = 0): OneMember {
@@ -156,79 +159,121 @@ describe("raft: corruption", () => {
   });
 });
 
-describe("raft: snapshots", () => {
-  const mark = {
-    index: 5,
-    term: 1,
-    configuration: { ...emptyConfiguration, voters: [a, b, c] },
-    bytes: 4,
-  };
-  const chunk = (text: string): Uint8Array => new TextEncoder().encode(text);
-
-  test("raft: chunks are accepted in order, and the log is reset once the snapshot is durable", () => {
-    const member = new OneMember(bootstrapped([a, b, c], { term: 1, entries: [command(1, 1)] }));
-    member.receive("heartbeat", b, 1, { commit: 0, round: 1 });
-    const receiveChunk = (position: number, text: string): void =>
-      member.receive("snapshot-chunk", b, 1, { snapshot: mark, position, chunk: chunk(text) });
-    for (const [position, text] of [
-      [0, "ab"],
-      [0, "ab"],
-      [3, "x"],
-      [2, "cd"],
-    ] as const)
-      receiveChunk(position, text);
-    expect(member.takeSent("snapshot-reply").map(({ position }) => position)).toEqual([2, 2, 2, 4]);
-    expect(member.receivedChunks).toHaveLength(2);
-    expect(member.raft.machine.log.last).toBe(1);
-    member.step({ kind: "snapshot-installed", index: 5 });
-    expect([member.raft.machine.log.base, member.raft.applied, member.restored]).toEqual([
-      5,
-      5,
-      [5],
-    ]);
-    expect(member.writes.at(-1)?.reset).toEqual({ index: 5, term: 1 });
-    expect(member.takeSent("append-reply").map(({ index }) => index)).toEqual([5]);
-  });
-
-  test("raft: a rejected snapshot is transferred again from the start", () => {
-    const member = new OneMember(bootstrapped([a, b, c]));
-    member.receive("snapshot-chunk", b, 1, { snapshot: mark, position: 0, chunk: chunk("abcd") });
-    member.step({ kind: "snapshot-rejected", index: 5 });
-    member.receive("snapshot-chunk", b, 1, { snapshot: mark, position: 4, chunk: chunk("") });
-    expect(member.takeSent("snapshot-reply").map(({ position }) => position)).toEqual([4, 0]);
-  });
-
-  test("raft: matching entries after an installed snapshot are retained", () => {
-    const entries = [1, 2, 3, 4, 5, 6, 7].map((at) => command(at, 1));
-    entries[2] = { kind: "corrupt", index: 3, term: 1 };
-    const member = new OneMember(bootstrapped([a, b, c], { term: 1, entries }));
-    member.receive("snapshot-chunk", b, 1, { snapshot: mark, position: 0, chunk: chunk("abcd") });
-    member.step({ kind: "snapshot-installed", index: 5 });
-    const { log } = member.raft.machine;
-    expect([log.base, log.last, log.corrupt]).toEqual([5, 7, []]);
-  });
-
-  test("raft: after a crash between snapshot and reset, only a matching log is retained", () => {
-    const entries = [4, 5, 6].map((at) => command(at, 1));
-    const other = [4, 5, 6].map((at) => command(at, 2));
-    const same = new OneMember(bootstrapped([a, b, c], { term: 2, snapshot: mark, entries }));
-    expect(same.raft.machine.log.last).toBe(6);
-    const conflicting = new OneMember(
-      bootstrapped([a, b, c], { term: 2, snapshot: mark, entries: other }),
+describe("raft: the leader repairs entries with lost terms", () => {
+  /** Appends entries of these terms from index 2 on. Returns the acknowledged index and the log's terms. */
+  function repair(terms: number[], commit = 0, last = corrupt(4, 2)) {
+    const entries = [command(1, 1), corrupt(2), corrupt(3), last];
+    const member = new OneMember(bootstrapped([a, b, c], { term: 2, commit, entries }));
+    member.append(
+      b,
+      3,
+      [1, 1],
+      terms.map((term, i) => command(2 + i, term)),
     );
-    expect(conflicting.raft.machine.log.last).toBe(5);
+    const log = member.raft.machine.log.entries.map(({ term }) =>
+      term === unknownTerm ? "?" : term,
+    );
+    return [member.takeSent("append-reply")[0]?.index, log.join(" ")];
+  }
+
+  test("an append must reach the next known term", () => {
+    expect(repair([1, 2])).toEqual([1, "1 ? ? 2"]);
+    expect(repair([1, 2, 2])).toEqual([4, "1 1 2 2"]);
+    expect(repair([1, 1, 1])).toEqual([4, "1 1 1 1"]);
   });
 
-  test("raft: a follower that needs compacted entries receives the snapshot", () => {
-    const stored = bootstrapped([a, b, c], { term: 1, snapshot: mark });
-    const member = new OneMember(stored).elect([b]);
-    const rejection = { accepted: false, index: 5, hintIndex: 2, hintTerm: 1 };
-    member.receive("append-reply", c, 2, rejection);
-    expect(member.chunks.map(({ to, position }) => [to, position])).toEqual([[c, 0]]);
-    expect(member.raft.isSendingSnapshot).toBe(true);
-    member.receive("snapshot-reply", c, 2, { index: 5, position: 2 });
-    expect(member.chunks.at(-1)?.position).toBe(2);
-    member.accept(c, 2, 5);
-    expect(member.raft.isSendingSnapshot).toBe(false);
+  test("committed entries need no verification", () => {
+    expect(repair([1, 2], 2)).toEqual([2, "1 1 ? 2"]);
+  });
+
+  test("a leader with a shorter log replaces them", () => {
+    expect(repair([3])).toEqual([2, "1 3"]);
+    expect(repair([1, 3])).toEqual([3, "1 1 3"]);
+  });
+
+  test("a log that ends without a known term is repaired too", () => {
+    expect(repair([1], 0, corrupt(4))).toEqual([2, "1 1 ? ?"]);
+    expect(repair([1, 3], 0, corrupt(4))).toEqual([3, "1 1 3"]);
+  });
+});
+
+describe("raft: repair messages", () => {
+  const reply = { index: 2, entryTerm: 1, prevTerm: 1, nextTerm: 0, committed: true };
+
+  test("the leader resends an entry and its successors, but only to a member", () => {
+    const member = new OneMember(
+      bootstrapped([a, b, c], { term: 1, entries: [command(1, 1)] }),
+    ).elect([b, c]);
+    for (const [from, index] of [
+      [b, 1],
+      [c, 3],
+      [d, 1],
+    ] as const)
+      member.receive("repair-request", from, 2, { index, entryTerm: 1 });
+    expect(member.sent).toMatchObject([
+      { to: b, prevIndex: 0, entries: [{ index: 1 }, { index: 2 }] },
+    ]);
+  });
+
+  test("a follower supplies intact entries, and never reports a corrupt one as absent", () => {
+    const member = withCorruptEntry(4, unknownTerm, 2);
+    for (const index of [2, 3, 4])
+      member.receive("repair-request", b, 1, { index, entryTerm: unknownTerm });
+    member.receive("repair-request", b, 1, { index: 4, entryTerm: 1 });
+    expect(member.sent).toMatchObject([
+      { entry: command(2, 1), prevTerm: 1, nextTerm: 2, committed: true },
+      { entry: command(3, 2), prevTerm: 1, nextTerm: 0, committed: false },
+    ]);
+  });
+
+  test("an entry that both sides know to be committed is repaired once", () => {
+    const member = withCorruptEntry(2, unknownTerm, 2);
+    for (const from of [b, c])
+      member.receive("repair-reply", from, 2, {
+        ...reply,
+        entryTerm: unknownTerm,
+        entry: command(2, 1),
+      });
+    expect(member.writes.flatMap(({ repaired }) => repaired)).toEqual([command(2, 1)]);
+  });
+
+  test("a repaired membership change takes its place before later ones", () => {
+    const change = (index: number, learners: (typeof d)[]): Entry => ({
+      kind: "configuration",
+      index,
+      term: 1,
+      configuration: { ...emptyConfiguration, voters: [a, b, c], learners },
+    });
+    const entries = [command(1, 1), corrupt(2, 1), change(3, [])];
+    const member = new OneMember(bootstrapped([a, b, c], { term: 1, commit: 2, entries }));
+    member.receive("repair-reply", b, 1, { ...reply, entry: change(2, [d]) });
+    expect([
+      member.raft.appliedMetadata.configuration.learners,
+      member.raft.configuration.learners,
+    ]).toEqual([[d], []]);
+  });
+
+  test("of two repairs in flight, each is applied after its own sync", () => {
+    const entries = [command(1, 1), corrupt(2, 1), corrupt(3, 1), command(4, 1)];
+    const member = new OneMember(bootstrapped([a, b, c], { term: 1, commit: 4, entries }));
+    member.autoSync = false;
+    for (const index of [2, 3])
+      member.receive("repair-reply", b, 1, { ...reply, index, entry: command(index, 1) });
+    for (const [position, applied] of [
+      [1, 2],
+      [1, 2],
+      [2, 4],
+    ] as const) {
+      member.step({ kind: "persisted", position: toLogPosition(position) });
+      expect(member.raft.applied).toBe(applied);
+    }
+  });
+
+  test("a member that does not know the voters yet truncates nothing", () => {
+    const member = new OneMember(
+      bootstrapped([], { term: 1, entries: [command(1, 1), corrupt(2, 1)] }),
+    );
+    member.receive("repair-reply", b, 2, { ...reply, entry: null, committed: false });
+    expect(member.raft.last).toBe(2);
   });
 });

@@ -8,8 +8,11 @@
 //
 // An entry that is known to be committed is never truncated.
 
+import { elementAt } from "../../base/arrays.ts";
+import { assert } from "../../base/assert.ts";
 import type { Entry, Index, RepairReply, RepairRequest, Term } from "./contract.ts";
 import { unknownTerm } from "./contract.ts";
+import { nextWithTerm } from "./log.ts";
 import type { RaftState } from "./machine.ts";
 import { isQuorum, membersOf } from "./quorum.ts";
 import { sendChunkAt } from "./snapshots.ts";
@@ -26,28 +29,33 @@ export function repairTick(raft: RaftState): void {
   }
 }
 
-/**
- * Replaces a corrupt entry with the leader's, and returns whether it did. If the local term is
- * lost, `entries` must include the next entry with a known term, so that the rest of the log is
- * verified.
- */
+/** Replaces a corrupt entry with the leader's, one of `entries`, and returns whether it did. */
 export function repairFromLeader(
   raft: RaftState,
   entry: Entry,
   entries: readonly Entry[],
 ): boolean {
-  const { log } = raft;
-  if (entry.index !== log.lastIntact + 1) return false;
-  const local = log.termAt(entry.index);
-  if (local !== entry.term) {
-    if (local !== unknownTerm) return false;
-    let proof = entry.index + 1;
-    while (log.termAt(proof) === unknownTerm) proof += 1;
-    if (proof > log.last) return false;
-    if (!entries.some((each) => each.index === proof)) return false;
-  }
-  replaceEntry(raft, entry);
-  return true;
+  assert(entry.index === raft.log.lastIntact + 1, "entries are repaired in order");
+  const term = raft.log.termAt(entry.index);
+  const canReplace =
+    term === unknownTerm ? canReplaceLostTerm(raft, entry.index, entries) : term === entry.term;
+  if (canReplace) replaceEntry(raft, entry);
+  return canReplace;
+}
+
+/**
+ * The leader's entry may differ from an uncommitted local one, and the rest of the log would then not
+ * follow from it. The same append must therefore confirm or truncate the next entry with a known term.
+ */
+function canReplaceLostTerm(
+  { log, commit }: RaftState,
+  index: Index,
+  entries: readonly Entry[],
+): boolean {
+  if (index <= commit) return true;
+  const next = nextWithTerm(log.entries, index);
+  const last = elementAt(entries, entries.length - 1);
+  return next === undefined || last.index >= next.index || last.term > next.term;
 }
 
 function replaceEntry(raft: RaftState, entry: Entry): void {
@@ -81,6 +89,11 @@ export function onRepairReply(raft: RaftState, reply: RepairReply): void {
   if (log.corrupt[0] !== index || log.termAt(index) !== entryTerm) return;
   if (entry !== null) {
     if (entry.index !== index || entry.kind === "corrupt" || !isSame(raft, entry, reply)) return;
+    if (index === log.base + 1 && index > raft.commit && reply.prevTerm !== log.baseTerm) {
+      // A snapshot replaced the predecessor. An entry that followed a different one cannot commit.
+      if (reply.prevTerm > 0) truncate(raft, index);
+      return;
+    }
     replaceEntry(raft, entry);
     return raft.applyCommitted();
   }

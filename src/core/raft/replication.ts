@@ -14,7 +14,7 @@ import {
   type Index,
   unknownTerm,
 } from "./contract.ts";
-import { entryBytes } from "./log.ts";
+import { entryBytes, nextWithTerm } from "./log.ts";
 import { type LeaderState, type RaftState, pendingCount } from "./machine.ts";
 import type { Progress } from "./progress.ts";
 import { reachedByQuorum } from "./quorum.ts";
@@ -130,7 +130,7 @@ function appendEntries(raft: RaftState, prevIndex: Index, entries: readonly Entr
   let matches = prevIndex;
   for (const entry of entries) {
     const { index } = entry;
-    if (index !== matches + 1) return matches;
+    assert(index === matches + 1, "the decoder accepts only contiguous entries");
     const local = log.at(index);
     if (local === undefined || isConflict(raft, local, entry)) {
       if (local !== undefined) log.truncateFrom(index);
@@ -146,10 +146,11 @@ function appendEntries(raft: RaftState, prevIndex: Index, entries: readonly Entr
   return matches;
 }
 
-/** A corrupt entry with a lost term is a conflict only if it is the last entry. */
-function isConflict({ log, commit }: RaftState, local: Entry, entry: Entry): boolean {
-  if (local.term === entry.term || local.index <= commit) return false;
-  return local.term !== unknownTerm || local.index === log.last;
+/** An entry with a lost term conflicts if it is the last one, or cannot have had the leader's term. */
+function isConflict(raft: RaftState, local: Entry, entry: Entry): boolean {
+  if (local.term === entry.term || local.index <= raft.commit) return false;
+  if (local.term !== unknownTerm || local.index === raft.log.last) return true;
+  return entry.term > (nextWithTerm(raft.log.entries, local.index)?.term ?? raft.termAtStart);
 }
 
 function accept(raft: RaftState, to: MemberId, index: Index): void {

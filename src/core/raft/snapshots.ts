@@ -1,17 +1,12 @@
 // Log compaction, chunked snapshot transfer to lagging followers, and snapshot installation.
 //
 // A snapshot is durable before the entries it covers are deleted, and before the log is reset for
-// it. After a crash in between, `logFrom` reconciles the two.
+// it. After a crash in between, startup writes the reset.
 
 import { assert } from "../../base/assert.ts";
 import type { MemberId } from "../../base/ids.ts";
-import {
-  type Index,
-  type SnapshotChunk,
-  type SnapshotMetadata,
-  type SnapshotReply,
-  unknownTerm,
-} from "./contract.ts";
+import type { Index, SnapshotChunk, SnapshotMetadata, SnapshotReply } from "./contract.ts";
+import { mayMatchSnapshot } from "./log.ts";
 import type { IncomingSnapshot, RaftState } from "./machine.ts";
 import type { Progress } from "./progress.ts";
 
@@ -148,13 +143,9 @@ export function onSnapshotRejected(raft: RaftState, index: Index): void {
 function restoreSnapshot(raft: RaftState, snapshot: SnapshotMetadata): void {
   const { log, journal } = raft;
   if (raft.role !== "follower") raft.becomeFollower(raft.term, null);
-  const localTerm = log.termAt(snapshot.index);
-  if (localTerm === snapshot.term || localTerm === unknownTerm) {
+  if (mayMatchSnapshot(log.entries, snapshot)) {
     // Later entries may have been acknowledged, so they are retained.
-    if (localTerm === unknownTerm) log.invalidate(snapshot.index + 1);
-    log.snapshot = snapshot;
-    log.compact(snapshot.index);
-    log.baseTerm = snapshot.term;
+    log.replacePrefix(snapshot);
     journal.markSnapshotted(snapshot.index);
   } else {
     log.reset(snapshot);

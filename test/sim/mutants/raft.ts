@@ -51,8 +51,8 @@ export const raftBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/raft/replication.ts",
-        "if (local.term === entry.term || local.index <= commit) return false;",
-        "if (local.index <= commit) return false;",
+        "if (local.term === entry.term || local.index <= raft.commit) return false;",
+        "if (local.index <= raft.commit) return false;",
       ],
     ],
     violation: /./,
@@ -313,8 +313,8 @@ export const raftBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/raft/snapshots.ts",
-        "if (localTerm === snapshot.term || localTerm === unknownTerm) {",
-        "if (localTerm === snapshot.term && snapshot.index < 0) {",
+        "if (mayMatchSnapshot(log.entries, snapshot)) {",
+        "if (snapshot.index < 0) {",
       ],
     ],
     violation: /./,

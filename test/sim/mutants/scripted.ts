@@ -12,6 +12,15 @@ const order = "src/core/coordinator/transaction/message_order.ts";
 
 export const scriptedBugs: readonly ScriptedBug[] = [
   {
+    name: "interrupted-reset-not-written",
+    description: "startup discards the log that a snapshot replaced, but leaves it in the journal",
+    edits: [
+      ["src/core/raft/machine.ts", "if (log === null) this.journal", "if (false) this.journal"],
+    ],
+    test: ["src/core/controller/journal.test.ts", "an interrupted snapshot installation"],
+    violation: /"accepted": false/,
+  },
+  {
     name: "idle-partition-misses-metadata",
     description: "a fetch session does not report the new log start offset of an idle partition",
     edits: [["src/core/broker/fetch/fetches.ts", "this.sessions.activate(change.slot)", "void 0"]],

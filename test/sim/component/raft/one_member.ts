@@ -21,6 +21,7 @@ import {
   type SnapshotChunk,
   type SnapshotMetadata,
   type Stored,
+  unknownTerm,
   type Write,
 } from "../../../../src/core/raft/raft.ts";
 
@@ -42,6 +43,10 @@ export type MessageBody<K extends Message["kind"]> = Omit<
 
 export function command(index: Index, term: number, text = `${term}.${index}`): Entry {
   return { kind: "command", index, term, payload: new TextEncoder().encode(text) };
+}
+
+export function corrupt(index: Index, term = unknownTerm): Entry {
+  return { kind: "corrupt", index, term };
 }
 
 export function bootstrapped(voters: readonly MemberId[], more: Partial<Stored> = {}): Stored {
@@ -114,6 +119,10 @@ export class OneMember implements RaftEffects {
   }
   accept(from: MemberId, term: number, index: Index): void {
     this.receive("append-reply", from, term, { accepted: true, index, hintIndex: 0, hintTerm: 0 });
+  }
+
+  reject(from: MemberId, term: number, index: Index, hintIndex = 0): void {
+    this.receive("append-reply", from, term, { accepted: false, index, hintIndex, hintTerm: term });
   }
 
   propose(bytes = 1): number {

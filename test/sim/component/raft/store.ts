@@ -56,6 +56,8 @@ class Image {
     const [head] = write.entries;
     if (head === undefined) return;
     if (this.entries.length === 0) this.first = head.index;
+    else if (head.index > this.last + 1)
+      throw new Violation(`the durable log has a gap before ${head.index}`);
     this.entries.length = Math.min(this.entries.length, head.index - this.first);
     this.entries.push(...write.entries);
   }
