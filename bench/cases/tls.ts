@@ -62,7 +62,6 @@ function tlsSide(
   ].flatMap((setting) => ["-X", setting]);
   return {
     ...produceSide(server, topic, workload),
-    fillsBytes: 3 * workload.count * workload.sizeBytes,
     async measure() {
       const [startCpu, startMs] = [system.cpuSeconds(), performance.now()];
       await kcat(address, [...settings, "-P", "-t", topic, "-l", file]);

@@ -22,7 +22,7 @@ export const workloads: Readonly<Record<string, Workload>> = {
     batchBytes: 16_384,
     partitions: 100,
     producers: 4,
-    count: 3_000_000,
+    count: 2_000_000,
   },
   "single-record": {
     sizeBytes: 100,
@@ -31,12 +31,13 @@ export const workloads: Readonly<Record<string, Workload>> = {
     inFlight: 5,
     partitions: 12,
     producers: 8,
-    count: 200_000,
+    count: 40_000,
   },
 };
 
-export function workloadOf(name: string, { count, quick }: Options): Workload {
+/** A cluster gets half the records, so that a run takes a few seconds on two cores. */
+export function workloadOf(name: string, { count, nodes, quick }: Options): Workload {
   const workload = workloads[name];
   if (workload === undefined) throw new Error(`unknown workload ${name}`);
-  return { ...workload, count: count ?? workload.count / (quick ? 100 : 1) };
+  return { ...workload, count: count ?? workload.count / (quick ? 100 : Math.min(nodes, 2)) };
 }
