@@ -47,8 +47,11 @@ export async function benchTracing(options: Options): Promise<void> {
     await cpuMicrosPerRequest(system, 15 * rate, quick ? count : 10 * count);
     return () => cpuMicrosPerRequest(system, rate, count);
   };
-  const traced = await start(`observability.tracing_endpoint=${collector.url.href}`);
-  const [first, second] = [await start(), await start()];
+  const [traced, first, second] = await Promise.all([
+    start(`observability.tracing_endpoint=${collector.url.href}`),
+    start(),
+    start(),
+  ]);
   const measure = async () => {
     const [on, off, control] = await Promise.all([traced(), first(), second()]);
     return {

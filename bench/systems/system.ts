@@ -80,8 +80,6 @@ export interface System extends Description {
   log(): string;
 }
 
-const stopDeadlineMs = 20_000;
-
 function launch({ command, env, folder }: LaunchConfig): Child {
   const logPath = join(folder, "server.log");
   return new Child({ command, logPath, cwd: folder, ...(env === undefined ? {} : { env }) });
@@ -121,9 +119,9 @@ export async function startCluster(
   const all = [first, ...others];
   const children = all.map(launch);
   const stop = async (): Promise<void> => {
-    // A process paused with SIGSTOP cannot handle SIGTERM.
-    for (const child of children) child.kill("SIGCONT");
-    await Promise.all(children.map((child) => child.stop(stopDeadlineMs)));
+    // The data is discarded, and a clean shutdown of Kafka takes many seconds.
+    for (const child of children) child.kill("SIGKILL");
+    await Promise.all(children.map((child) => child.exited));
     for (const { folder } of all) removeScratchDir(folder);
   };
   try {

@@ -32,14 +32,12 @@ export interface SystemOptions {
   readonly nodes?: number;
 }
 
-const readyDeadlineMs = 90_000;
+const readyDeadlineMs = 300_000;
 
 const kafkaExtra = {
   // By default, deleted records stay on disk for minutes and would pile up between runs.
   "log.retention.check.interval.ms": "500",
   "log.segment.delete.delay.ms": "0",
-  // Otherwise the last brokers to stop wait for a controller quorum that is gone.
-  "controlled.shutdown.enable": "false",
 };
 
 /** With `fixedPort`, Pyralog's address is known before it starts. */
