@@ -347,6 +347,28 @@ describe("compaction: faults", () => {
     expect(table.prefix.end).toBe(2);
   });
 
+  test.each(["before", "after"])(
+    "a failed read that a pull overtakes does not discard the new file (started %s the loss was known)",
+    (start) => {
+      const table = new Table({}, 3);
+      table.write("a=1 a=2");
+      table.wait();
+      const { leader } = table;
+      leader.machine.drive.chunks.files.clear();
+      if (start === "after") table.read();
+      leader.heldReads = [];
+      fetchPartition(leader, 0);
+      const lateFailure = elementAt(leader.heldReads, 0)();
+      leader.heldReads = null;
+      expect(filesOf(leader)).toHaveLength(0);
+      table.read();
+      table.wait();
+      expect(filesOf(leader)).toHaveLength(1);
+      leader.step(lateFailure);
+      expect(leader.logs.filter(({ event }) => event === "chunk-unreadable")).toHaveLength(1);
+    },
+  );
+
   test("passes that fail on full replicas are reported, and leave no files behind", () => {
     const table = new Table({}, 3);
     const { cleaner } = table.leader.node.broker.partitions;

@@ -30,26 +30,24 @@ interface RemoteRead {
   resendAfterMs: number;
 }
 
+/** Called before a local read. The result is called if the read finds the file corrupt or absent. */
+type LossReporter = (slot: Slot, chunk: ChunkId) => (because: string) => void;
+
 export class ChunkIo {
   /** Tasks on the host, completed by its inputs. */
   readonly local = new Callbacks<ChunkResult>();
   readonly #env: Environment;
   readonly #peers: PeerChannel;
-  readonly #onLost: (slot: Slot, chunk: ChunkId, because: string) => void;
+  readonly #lossReporter: LossReporter;
   readonly #remote = new Map<number, RemoteRead>();
   /** Peer requests being served, so that a retry starts no second read. */
   readonly #serving = new Set<string>();
   #requestCount = 0;
 
-  /** `onLost` is called when a local read finds the file corrupt or absent. */
-  constructor(
-    env: Environment,
-    peers: PeerChannel,
-    onLost: (slot: Slot, chunk: ChunkId, because: string) => void,
-  ) {
+  constructor(env: Environment, peers: PeerChannel, lossReporter: LossReporter) {
     this.#env = env;
     this.#peers = peers;
-    this.#onLost = onLost;
+    this.#lossReporter = lossReporter;
   }
 
   /** Returns null if the topic was deleted. */
@@ -85,9 +83,10 @@ export class ChunkIo {
   *#readLocal(slot: Slot, id: ChunkId, query: ChunkQuery): Steps<ChunkRead> {
     const chunk = this.nameOf(slot, id);
     if (chunk === null) return failedRead;
+    const reportLoss = this.#lossReporter(slot, id);
     const result = yield* this.run({ kind: "read", chunk, query });
     if (result.kind !== "error") return { status: "ok", bytes: result.bytes };
-    if (result.status !== "failed") this.#onLost(slot, id, result.message);
+    if (result.status !== "failed") reportLoss(result.message);
     else logPartition(this.#env, slot, "warn", "chunk-read-failed", { because: result.message });
     return { status: result.status, bytes: noBytes };
   }

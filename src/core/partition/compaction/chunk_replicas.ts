@@ -28,6 +28,8 @@ interface ChunkFile {
   state: "stored" | "busy" | "missing" | "lost";
   /** Monotonic time before which a failed pull or deletion is not repeated. */
   retryAt: number;
+  /** How many pulls and deletions of the file have started. */
+  generation: number;
 }
 
 /** Concurrent pulls and deletions. Repair leaves capacity for the chunks that leaders offer. */
@@ -69,7 +71,7 @@ export class ChunkReplicas {
     this.#lease = lease;
     this.#env = env;
     this.#peers = peers;
-    this.io = new ChunkIo(env, peers, (...lost) => this.#onLost(...lost));
+    this.io = new ChunkIo(env, peers, (slot, id) => this.#lossReporter(slot, id));
   }
 
   /** False until the files on disk are known. No chunk may be written before that. */
@@ -241,6 +243,7 @@ export class ChunkReplicas {
   #startJob(file: ChunkFile, job: Steps<ChunkFile["state"]>, done?: () => void): void {
     this.#jobCount += 1;
     file.state = "busy";
+    file.generation += 1;
     run(job, (state) => {
       this.#jobCount -= 1;
       file.state = state;
@@ -342,8 +345,9 @@ export class ChunkReplicas {
         for (const chunk of this.#env.image.prefixOf(slot).chunks) {
           const file = this.#find(slot, chunk);
           if (file?.state !== "stored") continue;
+          const reportLoss = this.#lossReporter(slot, chunk);
           const result = yield* this.io.run({ kind: "verify", chunk: file.name });
-          if (result.kind === "error") this.#onLost(slot, file.name, result.message);
+          if (result.kind === "error") reportLoss(result.message);
           this.scrubbedBytes += chunk.bytes;
           yield* this.#sleep((1000 * chunk.bytes) / scrubBytesPerSecond);
         }
@@ -355,12 +359,19 @@ export class ChunkReplicas {
     for (const end = this.#env.now + ms; this.#env.now < end; ) yield* this.#ticked.wait();
   }
 
-  /** A corrupt file stays until a pull replaces it, because parts of it may be readable. */
-  #onLost(slot: Slot, id: ChunkId, because: string): void {
+  /**
+   * Returns the function to call if a read that starts now fails. Reads and pulls run on different
+   * workers, so the failure can arrive after a pull has stored an intact file. It is then ignored.
+   */
+  #lossReporter(slot: Slot, id: ChunkId): (because: string) => void {
     const file = this.#find(slot, id);
-    if (file?.state !== "stored") return;
-    logPartition(this.#env, slot, "warn", "chunk-unreadable", { chunk: keyOf(id), because });
-    this.adopt(slot, file.name, false);
+    const generation = file?.state === "stored" ? file.generation : null;
+    return (because) => {
+      if (file?.state !== "stored" || file.generation !== generation) return;
+      logPartition(this.#env, slot, "warn", "chunk-unreadable", { chunk: keyOf(id), because });
+      // A corrupt file stays until a pull replaces it, because parts of it may be readable.
+      this.adopt(slot, file.name, false);
+    };
   }
 
   #isStored(slot: Slot, id: ChunkId): boolean {
@@ -372,7 +383,7 @@ export class ChunkReplicas {
   }
 
   #track(slot: Slot, name: ChunkName): ChunkFile {
-    const file = this.#find(slot, name) ?? { name, state: "missing", retryAt: 0 };
+    const file = this.#find(slot, name) ?? { name, state: "missing", retryAt: 0, generation: 0 };
     const files = this.#files.get(slot) ?? new Map<string, ChunkFile>();
     this.#files.set(slot, files.set(keyOf(name), file));
     return file;
