@@ -69,7 +69,7 @@ const members = await Members.start(
     "replication.copyset_strategy": values.strategy,
     "replication.durability": values.durability,
   },
-  values.secure,
+  { isSecure: values.secure },
 );
 const faults = new Faults(members, random);
 /** With durability `os`, unsynced records may be lost when all nodes lose power. */

@@ -28,7 +28,6 @@ export const faultDescriptions: Readonly<Record<FaultName, string>> = {
   roll: "rolling restart",
 };
 
-const durationMsMax = 2_500;
 /** Bit flips per `corrupt` fault. */
 const flips = 10;
 const drops: readonly LossMode[] = ["everything", "data-only"];
@@ -37,6 +36,7 @@ const linkFaults: readonly LinkFault[] = ["drop", "drop", "reset", "lose"];
 export class Faults {
   readonly #members: Members;
   readonly #random: Random;
+  readonly #durationMsMax: number;
   /**
    * The only node that gets bit flips in this round. Corrupting two could destroy a write quorum.
    */
@@ -44,7 +44,8 @@ export class Faults {
   /** Injections by fault. For `corrupt`, the number of flipped bits. */
   readonly counts = new Map<FaultName, number>();
 
-  constructor(members: Members, random: Random) {
+  constructor(members: Members, random: Random, durationMsMax = 2_500) {
+    this.#durationMsMax = durationMsMax;
     this.#members = members;
     this.#random = random;
     this.#corruptionTarget = this.#randomMember();
@@ -66,7 +67,7 @@ export class Faults {
   }
 
   async #hold(): Promise<void> {
-    await Bun.sleep(this.#random.below(durationMsMax));
+    await Bun.sleep(this.#random.below(this.#durationMsMax));
   }
 
   /** Injects a fault and heals it. */

@@ -13,10 +13,11 @@ import type { Endpoint } from "./network.ts";
 import type { ClientOptions } from "../../../src/client/client.ts";
 import { Security } from "./security.ts";
 
+type Settings = Readonly<Record<string, string | number>>;
+
 const firstUid = 20_000;
 const ports = { kafka: 9092, peer: 7070, data: 7071 } as const;
 const segmentBytes = 16 * 1024 * 1024;
-const volumeSize = "2G";
 const unprovenBytes = 1024 * 1024;
 
 /** Copies the executable to a folder that the nodes' users can read. */
@@ -39,7 +40,8 @@ function kindOf(executable: string, uid: number, bootId: string): ServerKind {
       const mounted = `mount --bind ${bootId} ${bootIdPath} && exec "$@"`;
       const as = [
         ...["unshare", "--mount", "--propagation", "slave", "sh", "-c", mounted, "sh"],
-        ...["setpriv", `--reuid=${uid}`, `--regid=${uid}`, "--clear-groups", executable],
+        ...["setpriv", `--reuid=${uid}`, `--regid=${uid}`, "--clear-groups"],
+        ...["--pdeathsig=keep", executable],
       ];
       return {
         ...prepared,
@@ -72,7 +74,8 @@ export class Member implements Endpoint {
   static async create(
     id: number,
     executable: string,
-    settings: Readonly<Record<string, string | number>>,
+    settings: Settings,
+    volumeSize: string,
   ): Promise<Member> {
     const volume = new Volume("ext4", volumeSize);
     const dataDir = join(volume.path, "data");
@@ -181,8 +184,8 @@ export class Members {
 
   static async start(
     count: number,
-    settings: Readonly<Record<string, string | number>>,
-    isSecure = false,
+    settings: Settings | ((host: string) => Settings),
+    { isSecure = false, volumeSize = "2G" } = {},
   ): Promise<Members> {
     const folder = scratchDir("cluster");
     chmodSync(folder, 0o755);
@@ -197,9 +200,9 @@ export class Members {
         const nodeSettings = {
           "cluster.bootstrap_servers": initialVoters.join(","),
           ...members.security?.settings,
-          ...settings,
+          ...(typeof settings === "function" ? settings(hostOf(id)) : settings),
         };
-        all.push(await Member.create(id, executable, nodeSettings));
+        all.push(await Member.create(id, executable, nodeSettings, volumeSize));
       }
       await members.startAll();
       await members.security?.addUser(members.addresses);

@@ -23,24 +23,31 @@ export interface Application {
 }
 
 /** connect-mirror is not published for 4.4.0. */
-const connectVersion = "4.3.1";
+export const connectVersion = "4.3.1";
 const flinkVersion = "2.2.0";
 
-function libsOf(...artifacts: [Artifact, ...Artifact[]]): string {
+export function libsOf(...artifacts: [Artifact, ...Artifact[]]): string {
   const [[, name, version]] = artifacts;
   return mavenLibs(`${name}-${version}`, [...artifacts, ["org.slf4j", "slf4j-simple", "1.7.36"]]);
 }
 
 export async function java(name: string, libs: string): Promise<string[]> {
   const classes = await compileJava(join(import.meta.dir, `apps/${name}.java`), libs);
+  return jvm(`${classes}:${libs}/*`, name);
+}
+
+/** Returns the command for a JVM that uses little CPU and logs only warnings. */
+export function jvm(classPath: string, mainClass: string): string[] {
   const flags = [
     "-Xmx512M",
     "-XX:TieredStopAtLevel=1",
     "-XX:+UseSerialGC",
     "-Djava.io.tmpdir=.",
+    "-Dorg.slf4j.simpleLogger.showDateTime=true",
+    "-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS",
     "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
   ];
-  return [needJava(17), ...flags, "-cp", `${classes}:${libs}/*`, name];
+  return [needJava(17), ...flags, "-cp", classPath, mainClass];
 }
 
 function node(home: string, name: string): string[] {

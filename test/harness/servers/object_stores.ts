@@ -29,32 +29,36 @@ const environment = {
   STORAGE_EMULATOR_HOST: "http://127.0.0.1:1",
 };
 
+/** Returns the installation prefix. */
+export function installMinio(): string {
+  return cached("minio-2025.01.20", (scratch) => {
+    const micromamba = Bun.which("micromamba");
+    if (micromamba === null) throw new Error("MinIO comes from conda-forge; install micromamba");
+    run(
+      [
+        micromamba,
+        "create",
+        "-qy",
+        "-p",
+        "./minio",
+        "-c",
+        "conda-forge",
+        "minio-server=2025.01.20",
+      ],
+      scratch,
+    );
+    return join(scratch, "minio");
+  });
+}
+
 type Launch = (folder: string, port: number) => { command: string[]; env: Record<string, string> };
 
 const launchers: Readonly<Record<Exclude<Backend, "file">, Launch>> = {
   s3(folder, port) {
-    const prefix = cached("minio-2025.01.20", (scratch) => {
-      const micromamba = Bun.which("micromamba");
-      if (micromamba === null) throw new Error("MinIO comes from conda-forge; install micromamba");
-      run(
-        [
-          micromamba,
-          "create",
-          "-qy",
-          "-p",
-          "./minio",
-          "-c",
-          "conda-forge",
-          "minio-server=2025.01.20",
-        ],
-        scratch,
-      );
-      return join(scratch, "minio");
-    });
     mkdirSync(join(folder, "data", bucket), { recursive: true });
     return {
       command: [
-        join(prefix, "bin/minio"),
+        join(installMinio(), "bin/minio"),
         "server",
         "data",
         "--address",

@@ -49,12 +49,13 @@ export class Server {
   readonly dataDir: string;
   /** Replaces the Pyralog executable from the next start on. */
   executable: readonly string[] | null = null;
+  /** The process of each start, oldest first. */
+  readonly runs: Child[] = [];
   readonly #kind: ServerKind;
   readonly #folder: string;
   readonly #launcher: Launcher;
   #child: Child | undefined;
   #port = 0;
-  #starts = 0;
 
   private constructor(kind: ServerKind, folder: string, dataDir: string, launcher: Launcher) {
     this.#kind = kind;
@@ -112,11 +113,12 @@ export class Server {
   /** Starts the process and does not wait for it. */
   async launch(): Promise<void> {
     if (this.running) throw new Error("the server is already running");
-    this.#starts += 1;
+    const logPath = join(this.#folder, `server-${this.runs.length + 1}.log`);
     this.#child = new Child({
       command: await this.#launcher.command(this.#port, this.executable),
-      logPath: join(this.#folder, `server-${this.#starts}.log`),
+      logPath,
     });
+    this.runs.push(this.#child);
   }
 
   async whenReady(): Promise<void> {

@@ -1,0 +1,71 @@
+// Consume-transform-produce: each order yields an invoice and a balance update, in one transaction.
+// billing.ts has the model of this output.
+
+import java.io.FileReader;
+import java.time.Duration;
+import java.util.HashSet;
+import java.util.Properties;
+import java.util.zip.CRC32;
+import org.apache.kafka.clients.consumer.CommitFailedException;
+import org.apache.kafka.clients.consumer.ConsumerRecord;
+import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.SubscriptionPattern;
+import org.apache.kafka.clients.producer.KafkaProducer;
+import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.serialization.ByteArrayDeserializer;
+import org.apache.kafka.common.serialization.StringDeserializer;
+import org.apache.kafka.common.serialization.StringSerializer;
+
+public class Billing {
+  public static void main(String[] args) throws Exception {
+    var config = new Properties();
+    config.load(new FileReader(args[0]));
+    var producer = new KafkaProducer<>(config, new StringSerializer(), new StringSerializer());
+    var consumer = new KafkaConsumer<>(config, new StringDeserializer(), new ByteArrayDeserializer());
+    producer.initTransactions();
+    consumer.subscribe(new SubscriptionPattern("orders\\..*"));
+    var seenTopics = new HashSet<String>();
+    for (long attempt = 1; ; attempt++) {
+      var orders = consumer.poll(Duration.ofSeconds(1));
+      if (orders.isEmpty()) continue;
+      boolean commits = attempt % 10 != 0;
+      // Even the shortest run has an aborted transaction in every topic.
+      for (var partition : orders.partitions()) if (seenTopics.add(partition.topic())) commits = false;
+      producer.beginTransaction();
+      for (var order : orders) bill(producer, order, commits);
+      try {
+        producer.sendOffsetsToTransaction(orders.nextOffsets(), consumer.groupMetadata());
+      } catch (CommitFailedException rebalanced) {
+        commits = false;
+      }
+      producer.flush();
+      // Keeps a transaction open most of the time, so that faults interrupt one.
+      Thread.sleep(1500);
+      if (commits) {
+        producer.commitTransaction();
+        continue;
+      }
+      producer.abortTransaction();
+      // Resuming from the group's offsets turns a wrong offset into a lost or duplicated invoice.
+      var committed = consumer.committed(consumer.assignment());
+      for (var partition : consumer.assignment()) {
+        var position = committed.get(partition);
+        consumer.seek(partition, position == null ? 0 : position.offset());
+      }
+    }
+  }
+
+  static void bill(
+      KafkaProducer<String, String> producer, ConsumerRecord<String, byte[]> order, boolean commits) {
+    var strategy = order.topic().substring("orders.".length());
+    var checksum = new CRC32();
+    checksum.update(order.value());
+    var invoice = commits ? Long.toString(checksum.getValue()) : "aborted";
+    producer.send(new ProducerRecord<>("invoices." + strategy, order.partition(), order.key(), invoice));
+
+    long number = Long.parseLong(order.key());
+    var account = order.partition() + "/" + (number % 97 < 2 ? "cold" + number / 97 : number % 100);
+    var balance = !commits ? "aborted" : number % 7 == 0 ? null : order.key();
+    producer.send(new ProducerRecord<>("balances." + strategy, order.partition(), account, balance));
+  }
+}

@@ -1,0 +1,66 @@
+// The scenario's Java processes. No supervisor restarts them, so an exit fails the run.
+
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { compileJava } from "../conformance/clients/java_driver.ts";
+import { connectVersion, jvm, libsOf } from "../conformance/exactly_once/applications.ts";
+import { Child } from "../harness/process/child.ts";
+import type { Fixture } from "./workload.ts";
+
+function installLibs(): string {
+  return libsOf(
+    ["io.debezium", "debezium-connector-postgres", "3.7.1.Final"],
+    ["org.apache.kafka", "connect-runtime", connectVersion],
+  );
+}
+
+export async function billingCommand(): Promise<string[]> {
+  const libs = installLibs();
+  const classes = await compileJava(join(import.meta.dir, "Billing.java"), libs);
+  return jvm(`${classes}:${libs}/*`, "Billing");
+}
+
+export function connectCommand(): string[] {
+  return jvm(`${installLibs()}/*`, "org.apache.kafka.connect.cli.ConnectDistributed");
+}
+
+export class Application {
+  readonly #launch: () => Child;
+  #child: Child | null;
+
+  /** Starts `command` with the path of a properties file as its argument. */
+  constructor(
+    { tasks, cleanup, logFolder }: Fixture,
+    name: string,
+    command: readonly string[],
+    properties: Readonly<Record<string, string | number | boolean>>,
+  ) {
+    const path = join(logFolder, `${name}.properties`);
+    writeFileSync(
+      path,
+      Object.entries(properties)
+        .map(([key, value]) => `${key}=${value}\n`)
+        .join(""),
+    );
+    const logPath = join(logFolder, `${name}.log`);
+    this.#launch = () => new Child({ command: [...command, path], cwd: logFolder, logPath });
+    this.#child = this.#launch();
+    cleanup.defer(() => this.#kill());
+    tasks.repeat(name, 500, () => {
+      if (this.#child?.running === false)
+        throw new Error(`it exited:\n${this.#child.log().slice(-4000)}`);
+    });
+  }
+
+  async killAndRestart(): Promise<void> {
+    await this.#kill();
+    this.#child = this.#launch();
+  }
+
+  async #kill(): Promise<void> {
+    const child = this.#child;
+    this.#child = null;
+    child?.kill("SIGKILL");
+    await child?.exited;
+  }
+}
