@@ -285,6 +285,8 @@ export const laggingMs = 500;
  */
 export const gapEpochMsMin = 1000;
 export const gapEpochMsMax = 3_600_000;
+/** A follower that has missed no batch for this long has recovered, and the epoch ends at once. */
+export const gapRecoveredMs = 5000;
 /** A tick later than this means that the node stalled. Stalls do not count against its peers. */
 export const tickLateMsMax = 10;
 /** Initial timeout before an unacknowledged batch is resent. */

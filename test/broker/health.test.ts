@@ -87,6 +87,23 @@ test("health: restarting the follower of an idle partition does not change the I
   expect([isInSync(victim), isReady(victim)]).toEqual([true, true]);
 });
 
+test("health: a follower that lagged for minutes rejoins the ISR within seconds of recovering", () => {
+  const { cluster, leader, victim, isInSync } = start();
+  const produceFor = (seconds: number): void => {
+    for (let i = 0; i < seconds; i += 1) {
+      cluster.fill(1);
+      cluster.tick(1000, 100);
+    }
+  };
+  cluster.partition(leader, victim);
+  produceFor(140);
+  expect(isInSync(victim)).toBe(false);
+  expect(cluster.partitions()[0]?.leaderEpoch).toBeLessThan(15);
+  cluster.heal();
+  produceFor(10);
+  expect(isInSync(victim)).toBe(true);
+});
+
 test("health: a follower that falls behind later leaves the ISR but stays ready", () => {
   const { cluster, leader, follower, victim, isInSync, isReady } = start();
   cluster.tick(2000);

@@ -62,8 +62,8 @@ export class Leader {
   bytesHeld = 0;
   /** Members too far behind to retain batches for. Any acknowledgment removes a member. */
   private readonly lagging = new Set<NodeId>();
-  /** Members that lack committed batches of this epoch that are no longer retained. */
-  private readonly missed = new Set<NodeId>();
+  /** Members that lack committed batches of this epoch, and when the leader dropped the latest one. */
+  private readonly missed = new Map<NodeId, number>();
   private openedAt: number;
   /** How long an epoch stays open although a member has a gap in it. */
   private gapEpochMs: number;
@@ -252,7 +252,7 @@ export class Leader {
           this.lagging.add(node);
           if (!this.missed.has(node))
             effects.reportGap(this.slot, { node, from: oldest.base, epoch: oldest.epoch });
-          if (oldest.epoch === this.epoch) this.missed.add(node);
+          if (oldest.epoch === this.epoch) this.missed.set(node, now);
         }
       }
       this.window.shift();
@@ -312,15 +312,20 @@ export class Leader {
 
   /** Whether an online member has missed batches. It can repair them only once the epoch is sealed. */
   hasGap(now: number, offline: ReadonlySet<NodeId>): boolean {
-    if (!this.isOpen || now - this.openedAt < this.gapEpochMs) return false;
-    for (const node of this.missed) if (!offline.has(node)) return true;
+    if (!this.isOpen) return false;
+    const isDue = now - this.openedAt >= this.gapEpochMs;
+    for (const [node, missedAt] of this.missed)
+      if (!offline.has(node) && (isDue || now - missedAt >= this.limits.gapRecoveredMs))
+        return true;
     return false;
   }
 
   closeGap(now: number, effects: ReplicationEffects): void {
     const { gapEpochMsMin, gapEpochMsMax } = this.limits;
-    const isSoon = now - this.openedAt < 2 * this.gapEpochMs;
-    this.gapEpochMs = isSoon ? Math.min(2 * this.gapEpochMs, gapEpochMsMax) : gapEpochMsMin;
+    const ageMs = now - this.openedAt;
+    if (ageMs >= 2 * this.gapEpochMs) this.gapEpochMs = gapEpochMsMin;
+    else if (ageMs >= this.gapEpochMs)
+      this.gapEpochMs = Math.min(2 * this.gapEpochMs, gapEpochMsMax);
     this.freeze(now, effects);
   }
 

@@ -11,6 +11,7 @@ export interface ReplicationLimits {
   readonly laggingMs: number;
   readonly gapEpochMsMin: number;
   readonly gapEpochMsMax: number;
+  readonly gapRecoveredMs: number;
   readonly resendMs: number;
   readonly highWatermarkDelayMs: number;
   readonly retryIntervalMs: number;
@@ -34,6 +35,7 @@ export const replicationLimits: ReplicationLimits = {
   laggingMs: limits.laggingMs,
   gapEpochMsMin: limits.gapEpochMsMin,
   gapEpochMsMax: limits.gapEpochMsMax,
+  gapRecoveredMs: limits.gapRecoveredMs,
   resendMs: limits.resendMs,
   highWatermarkDelayMs: limits.highWatermarkDelayMs,
   retryIntervalMs: limits.retryIntervalMs,
