@@ -1,6 +1,6 @@
 // Fetching from followers (KIP-392), with every copyset strategy.
 
-import { describe, expect, test } from "bun:test";
+import { describe, expect, spyOn, test } from "bun:test";
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import { type CopysetStrategy, copysetStrategies } from "../../src/base/copyset.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
@@ -86,6 +86,52 @@ describe("follower fetch", () => {
       expect(leader.node.broker.fetches.leaderBytes).toBe(0);
     },
   );
+
+  test.each([...copysetStrategies])(
+    "%s: a follower sees a commit to any copyset without a probe",
+    (strategy) => {
+      const fixture = setUp(strategy);
+      const { leader, follower, rackId } = fixture;
+      poll(fixture, follower, 0, rackId, 20);
+      for (let at = 0; at < 4 * 4096; at += 4096) {
+        produceBatch(leader, batchOf(Array.from({ length: 4096 }, () => "x")));
+        expect(baseOffsets(poll(fixture, follower, at, rackId, 10)?.records)).toEqual([at]);
+      }
+    },
+  );
+
+  test("idle partitions are probed in turn, and fail together without their leader", () => {
+    const cluster = new ScriptedCluster(3);
+    createTopic(cluster.node(1), "t", 150);
+    cluster.tick(100);
+    const follower = cluster.node(1);
+    const slots = [...(cluster.image.topicByName("t")?.slots ?? [])] as Slot[];
+    const partitions = slots.flatMap((slot, index) =>
+      cluster.image.leaderOf(slot) === 2 ? index : [],
+    );
+    const fetchAll = () =>
+      partitions.map((partition) => {
+        const request = fetchRequest(0, { rackId: "elsewhere", maxWaitMs: 0 });
+        const topics = request.topics.map((topic) => ({
+          ...topic,
+          partitions: topic.partitions.map((each) => ({ ...each, partition })),
+        }));
+        const response = follower.request<FetchResponse>("Fetch", 12, { ...request, topics });
+        return response?.responses[0]?.partitions[0]?.errorCode;
+      });
+    fetchAll();
+    cluster.tick(100);
+    const transmit = spyOn(follower, "transmit");
+    cluster.tick(1000);
+    expect(fetchAll()).toEqual(Array(50).fill(ErrorCode.NONE));
+    expect(transmit).toHaveBeenCalledTimes(10);
+    cluster.partition(1, 2);
+    cluster.tick(leaderContactTimeoutMs + 200);
+    expect(fetchAll()).toEqual(Array(50).fill(ErrorCode.OFFSET_NOT_AVAILABLE));
+    cluster.heal();
+    cluster.tick(100);
+    expect(fetchAll()).toEqual(Array(50).fill(ErrorCode.NONE));
+  });
 
   test("a long poll at a follower is woken when the leader commits", () => {
     const { cluster, leader, follower, rackId } = setUp();

@@ -4,6 +4,7 @@
 // A follower can claim "no new records" only while it is in contact with the leader. So while a
 // consumer is caught up, the follower probes the leader with a `release` message, and the leader
 // responds with its own. If the leader stays unreachable, the consumer gets an error and moves on.
+// The partitions of one leader are probed in turn, and all at once if a probe gets no response.
 
 import { storedFraction } from "../../base/copyset.ts";
 import {
@@ -15,6 +16,7 @@ import {
   type Slot,
 } from "../../base/ids.ts";
 import { retryIntervalMs, leaderContactTimeoutMs, followerFetchIdleMs } from "../../base/limits.ts";
+import { rotationRoundsMax } from "../../base/rotation.ts";
 import { ReplicaStates } from "../metadata/metadata.ts";
 import type { MessageOf } from "../replication/replication.ts";
 import type { Environment } from "./environment.ts";
@@ -37,6 +39,7 @@ interface PartitionView {
 
 /** A partition that consumers read here while another node leads it. */
 interface Followed {
+  readonly leader: NodeId;
   highWatermark: Offset;
   /** Bytes received since fetches were last woken. */
   bytes: number;
@@ -52,6 +55,11 @@ export class FollowerFetch {
   readonly #partitions: PartitionView;
   readonly #listener: { readonly fetches: FetchWaiters };
   readonly #followed = new Map<Slot, Followed>();
+  /** The same partitions by leader, in the order of their next turn. */
+  readonly #byLeader = new Map<NodeId, Map<Slot, Followed>>();
+  /** Those with an outstanding probe. */
+  readonly #probing = new Map<Slot, Followed>();
+  #nextRoundAt = 0;
 
   constructor(
     env: Environment,
@@ -93,11 +101,21 @@ export class FollowerFetch {
     let followed = this.#followed.get(slot);
     if (followed === undefined) {
       const highWatermark = this.#partitions.highWatermarkOf(slot);
-      followed = { highWatermark, bytes: 0, readAt: now, nextProbeAt: now, deadline: Infinity };
+      const leader = this.#env.image.leaderOf(slot);
+      followed = {
+        leader,
+        highWatermark,
+        bytes: 0,
+        readAt: now,
+        nextProbeAt: now,
+        deadline: Infinity,
+      };
       this.#followed.set(slot, followed);
+      const queue = this.#byLeader.get(leader) ?? new Map<Slot, Followed>();
+      this.#byLeader.set(leader, queue.set(slot, followed));
+      this.#probe(slot, followed);
     }
     followed.readAt = now;
-    this.#probe(slot, followed);
     return now < followed.deadline;
   }
 
@@ -106,6 +124,7 @@ export class FollowerFetch {
     if (now < followed.nextProbeAt) return;
     followed.nextProbeAt = now + retryIntervalMs;
     followed.deadline = Math.min(followed.deadline, now + leaderContactTimeoutMs);
+    this.#probing.set(slot, followed);
     const [epoch, highWatermark] = [image.epochOf(slot), followed.highWatermark];
     this.#peers.send(image.leaderOf(slot), { kind: "release", slot, epoch, highWatermark });
   }
@@ -127,6 +146,7 @@ export class FollowerFetch {
     if (followed === undefined) return;
     followed.nextProbeAt = this.#env.now + retryIntervalMs;
     followed.deadline = Infinity;
+    this.#probing.delete(slot);
     followed.bytes += bytes;
     this.wakeIfAdvanced(slot);
   }
@@ -156,20 +176,34 @@ export class FollowerFetch {
   }
 
   remove(slot: Slot): void {
-    if (this.#followed.delete(slot)) this.#listener.fetches.wake(slot, Number.MAX_SAFE_INTEGER);
+    const followed = this.#followed.get(slot);
+    if (followed === undefined) return;
+    this.#followed.delete(slot);
+    this.#probing.delete(slot);
+    this.#byLeader.get(followed.leader)?.delete(slot);
+    this.#listener.fetches.wake(slot, Number.MAX_SAFE_INTEGER);
   }
 
   tick(): void {
     const { now } = this.#env;
+    if (this.#followed.size === 0 || now < this.#nextRoundAt) return;
+    this.#nextRoundAt = now + retryIntervalMs;
     const { fetches } = this.#listener;
-    for (const [slot, followed] of this.#followed) {
-      if (fetches.hasWaiters(slot)) {
-        this.#probe(slot, followed);
-        if (now >= followed.deadline) fetches.wake(slot, Number.MAX_SAFE_INTEGER);
-      } else {
-        // Probing stops, so a session that resumes has to call `follow` again.
-        fetches.wake(slot, 0);
-        if (now - followed.readAt >= followerFetchIdleMs) this.#followed.delete(slot);
+    const unresponsive = new Set<NodeId>();
+    for (const [slot, { leader, nextProbeAt, deadline }] of this.#probing) {
+      if (now >= nextProbeAt) unresponsive.add(leader);
+      if (now >= deadline) fetches.wake(slot, Number.MAX_SAFE_INTEGER);
+    }
+    for (const [leader, queue] of this.#byLeader) {
+      const count = unresponsive.has(leader)
+        ? queue.size
+        : Math.ceil(queue.size / rotationRoundsMax);
+      for (const [slot, followed] of queue.entries().take(count).toArray()) {
+        queue.delete(slot);
+        queue.set(slot, followed);
+        if (fetches.hasWaiters(slot) || now - followed.readAt < followerFetchIdleMs)
+          this.#probe(slot, followed);
+        else this.remove(slot);
       }
     }
   }

@@ -425,7 +425,8 @@ export class Partitions {
       case "lookup-response":
         return this.timeLookups.onResponse(from, message);
       case "release":
-        if (this.followerFetch.respondToProbe(from, message)) return;
+        if (this.followerFetch.respondToProbe(from, message))
+          return this.#leaders.get(message.slot)?.addReader(from);
         this.#replicator?.receive(from, message, this.#host);
         return this.followerFetch.onLeaderMessage(message.slot, 0);
       case "store":

@@ -16,11 +16,14 @@ import { elementAt } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import {
   blockOf,
+  hasMember,
   isSoleMember,
   memberAt,
   nodesetOf,
   type Placement,
   positionOf,
+  copysetAt,
+  copysetCount,
   copysetIndex,
   samePlacement,
 } from "../../base/copyset.ts";
@@ -47,6 +50,8 @@ interface InFlight {
   firstSentAt: number;
   sentAt: number;
 }
+
+const noNodes: readonly NodeId[] = [];
 
 export class Leader {
   private readonly node: NodeId;
@@ -77,6 +82,8 @@ export class Leader {
   /** The high watermark in the last `release` message. */
   private releasedHighWatermark = -1;
   private releasedAt: number;
+  /** Members that serve consumers, and so need the high watermark of batches stored elsewhere. */
+  private readers: readonly NodeId[] = noNodes;
 
   constructor(
     node: NodeId,
@@ -333,10 +340,29 @@ export class Leader {
     const { slot, epoch, highWatermark } = this;
     if (highWatermark === this.releasedHighWatermark) return;
     if (now - this.releasedAt < this.limits.highWatermarkDelayMs) return;
+    const recipients = this.releaseRecipients();
     this.releasedHighWatermark = highWatermark;
     this.releasedAt = now;
-    for (const to of nodesetOf(this.placement.table))
-      effects.send(to, { kind: "release", slot, epoch, highWatermark });
+    for (const to of recipients) effects.send(to, { kind: "release", slot, epoch, highWatermark });
+  }
+
+  /** The readers and the copysets of newly committed offsets. A nodeset can be the whole cluster. */
+  private releaseRecipients(): Iterable<NodeId> {
+    const { placement, releasedHighWatermark, highWatermark } = this;
+    const { table, shift } = placement;
+    const nodeset = nodesetOf(table);
+    if (releasedHighWatermark < 0 || nodeset.length === table.width) return nodeset;
+    const last = blockOf(shift, highWatermark - 1);
+    const first = Math.max(blockOf(shift, releasedHighWatermark), last + 1 - copysetCount(table));
+    const recipients = new Set(this.readers);
+    for (let block = first; block <= last; block += 1)
+      for (const node of copysetAt(placement, block * 2 ** shift)) recipients.add(node);
+    return recipients;
+  }
+
+  /** Sends every later high watermark to the node, while it stays in the nodeset. */
+  addReader(node: NodeId): void {
+    if (!this.readers.includes(node)) this.readers = [...this.readers, node];
   }
 
   /** Stops appending, and proposes a soft bump once every uncommitted batch can be resent. */
@@ -366,6 +392,7 @@ export class Leader {
     this.placement = next.placement;
     this.state = "open";
     this.missed.clear();
+    this.readers = this.readers.filter((node) => hasMember(next.placement.table, node));
     this.openedAt = now;
     this.committedAt = now;
     this.releasedHighWatermark = -1;

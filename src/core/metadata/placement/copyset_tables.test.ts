@@ -43,6 +43,17 @@ describe("metadata: copyset tables", () => {
     expect(tableOf("per_partition", 9).members[0]).toBe(leader);
   });
 
+  test("hybrid leaders at the same offset write to different followers", () => {
+    const candidates = Array.from({ length: 50 }, (_, id) => ({ node: nodeId(id), rack: "" }));
+    const request = { strategy: "per_record_hybrid", width: 3, candidates, variant: 0 } as const;
+    const random = new Random([1, 2, 3, 4], 0);
+    const tables = candidates.map(({ node }) =>
+      generateTable({ ...request, leader: node }, random),
+    );
+    for (let i = 0; i < 49 * 3; i += 1)
+      expect(new Set(tables.map(({ members }) => members[i])).size).toBe(50);
+  });
+
   test("hybrid has the leader in every copyset and uses followers equally", () => {
     const table = tableOf("per_record_hybrid", 9);
     for (let copyset = 0; copyset < copysetCount(table); copyset += 1)

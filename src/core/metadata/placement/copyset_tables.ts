@@ -66,7 +66,10 @@ function singleCopyset({ leader, candidates, width, variant }: TableRequest): re
   return copyset;
 }
 
-/** One copyset per follower, each with the leader and a window of the follower ring. */
+/**
+ * One copyset per follower, each with the leader and a window of the follower ring. The first window
+ * depends on the leader, or evenly loaded partitions would all write to the same followers at once.
+ */
 function leaderWithRotatingFollowers({
   leader,
   candidates,
@@ -76,7 +79,8 @@ function leaderWithRotatingFollowers({
   const followers = interleaveRacks(candidates.filter(({ node }) => node !== leader));
   if (width === 1) return [isLeaderReplica ? leader : ringAt(followers, 0)];
   const copysets: NodeId[] = [];
-  for (let from = 0; from < followers.length; from += 1) {
+  const first = Math.max(0, interleaveRacks(candidates).indexOf(leader));
+  for (let from = first; from < first + followers.length; from += 1) {
     if (isLeaderReplica) copysets.push(leader);
     for (let i = 0; i < width - (isLeaderReplica ? 1 : 0); i += 1)
       copysets.push(ringAt(followers, from + i));
