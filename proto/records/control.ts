@@ -55,7 +55,7 @@ const CommandResponse = message("CommandResponse", {
   fields: { bootId: int64, request: int64, index: int64, outcome: bytes.nullable() },
 });
 
-/** Sent by every node to all voters, for failure detection. */
+/** Sent by every node to all voters or to its monitors, for failure detection. */
 const NodeHeartbeat = message("NodeHeartbeat", {
   ...flat,
   fields: {
@@ -66,6 +66,12 @@ const NodeHeartbeat = message("NodeHeartbeat", {
   },
 });
 
+/** A voter requests one NodeHeartbeat. Feature level 2. */
+const HeartbeatRequest = message("HeartbeatRequest", { ...flat, fields: {} });
+
+/** A monitor reports to the voters that a node's heartbeats are late. Feature level 2. */
+const HeartbeatLate = message("HeartbeatLate", { ...flat, fields: { node: int32.as<NodeId>() } });
+
 export const controlTables = {
   ...raftTables,
   greeting: { type: 32, table: Greeting },
@@ -74,6 +80,8 @@ export const controlTables = {
   "command-response": { type: 35, table: CommandResponse },
   "node-heartbeat": { type: 36, table: NodeHeartbeat },
   redirect: { type: 37, table: Redirect },
+  "heartbeat-request": { type: 38, table: HeartbeatRequest },
+  "heartbeat-late": { type: 39, table: HeartbeatLate },
 } as const;
 
 export type ControlFields = {

@@ -39,7 +39,6 @@ import {
   type Configuration,
   type Entry,
   type Index,
-  type Message,
   emptyConfiguration,
   Raft,
   type RaftEffects,
@@ -248,7 +247,7 @@ export class ControlNode {
         this.#members.set(input.node, input.member);
         this.#membership.onProcessStart(input.node);
         this.#greetAt = 0;
-        return;
+        return this.#stepRaft({ kind: "member-connected", member: input.member });
       case "peer-down":
         return this.#onPeerDown(input.node, input.isRejected);
       case "frame":
@@ -339,7 +338,7 @@ export class ControlNode {
     log: (level, event, fields) => this.#out.log(level, event, fields),
   };
 
-  #send(to: MemberId, message: Message): void {
+  #send(to: MemberId, message: ControlMessage): void {
     const node = this.#nodes.get(to);
     if (node !== undefined) this.#sendToNode(node, message);
   }
@@ -543,24 +542,45 @@ export class ControlNode {
     if (this.#controllerSeenAt === null || this.leader !== null) this.#controllerSeenAt = now;
     this.#proposals.expire(now);
     this.#membership.tick(now);
-    this.#stepRaft({ kind: "tick", now });
+    this.#stepRaft({ kind: "tick", now, rotatesHeartbeats: this.#membership.ring.isEnabled });
     this.#maintainMembership();
     if (this.#raft?.isSendingSnapshot === false) this.#snapshots.releaseOutgoing();
     this.#greet();
   }
 
-  /** Sends heartbeats to the voters. The controller also fences nodes and rebalances leaders. */
+  #sendHeartbeats(raft: Raft): void {
+    const { nodeId, bootId } = this.#settings;
+    const { voters } = raft.configuration;
+    const membership = this.#membership;
+    const { ring } = membership;
+    membership.updateRing(this.image, raft.configuration);
+    const dataAgeMs = membership.pollHeartbeat();
+    if (dataAgeMs !== null) {
+      const heartbeat = { kind: "node-heartbeat", bootId, dataAgeMs } as const;
+      const isRegistered = this.image.nodeOf(nodeId)?.bootId === bootId;
+      for (const monitor of ring.monitors) this.#sendToNode(monitor, heartbeat);
+      if (
+        ring.monitors.length === 0 ||
+        !isRegistered ||
+        this.leader === null ||
+        !membership.isSelfAlive
+      )
+        for (const voter of voters) this.#send(voter, heartbeat);
+    }
+    for (const node of membership.pollLateReports()) {
+      membership.onLateReport(node);
+      for (const voter of voters) this.#send(voter, { kind: "heartbeat-late", node });
+    }
+    if (ring.isEnabled && (this.#leaderTerm > 0 || voters.includes(this.#options.member)))
+      for (const node of membership.pollHeartbeatRequests(this.image, raft))
+        this.#sendToNode(node, { kind: "heartbeat-request" });
+  }
+
+  /** Sends heartbeats. The controller also fences nodes and rebalances leaders. */
   #maintainMembership(): void {
     const raft = this.#raft;
     if (raft === null) return;
-    const { bootId } = this.#settings;
-    const dataAgeMs = this.#membership.pollHeartbeat();
-    if (dataAgeMs !== null)
-      for (const voter of raft.configuration.voters) {
-        const node = this.#nodes.get(voter);
-        if (node !== undefined)
-          this.#sendToNode(node, { kind: "node-heartbeat", bootId, dataAgeMs });
-      }
+    this.#sendHeartbeats(raft);
     if (this.#leaderTerm === 0) return;
     for (const command of this.#membership.pollCommands(this.image)) {
       const { kind, node } = command;
@@ -621,6 +641,13 @@ export class ControlNode {
         if (this.image.nodeOf(from)?.bootId !== message.bootId)
           return this.#membership.onProcessStart(from);
         return this.#membership.onHeartbeat(from, message.dataAgeMs);
+      case "heartbeat-request": {
+        const dataAgeMs = Math.floor(this.#options.dataAgeMs());
+        const { bootId } = this.#settings;
+        return this.#sendToNode(from, { kind: "node-heartbeat", bootId, dataAgeMs });
+      }
+      case "heartbeat-late":
+        return this.#membership.onLateReport(message.node);
       case "command-request":
         return this.#handleCommandRequest(from, message);
       case "command-response": {
@@ -665,6 +692,7 @@ export class ControlNode {
     if (this.#bootstrap !== null) return this.#bootstrap.onGreeting(from, member, greeting);
     const raft = this.#raft;
     if (raft === null) return;
+    this.#stepRaft({ kind: "member-connected", member });
     const configuration = this.#journal.origin?.configuration ?? emptyConfiguration;
     const isInitialMember = [...configuration.voters, ...configuration.learners].includes(member);
     if (this.#leaderTerm > 0 && !isInitialMember) this.#admit(raft, member);

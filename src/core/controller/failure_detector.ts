@@ -1,6 +1,5 @@
-// Heartbeat-based failure detection. Every node sends heartbeats to all voters, so a newly elected
-// controller already knows how long each node has been unreachable. The controller proposes these
-// transitions:
+// Heartbeat-based failure detection. It runs on all voters, so a newly elected controller already
+// knows how long each node has been unreachable. The controller proposes these transitions:
 //
 //   active -> fenced   immediately if connections are refused; after `timeoutMs` without a
 //                      heartbeat; or if heartbeats report that the data thread is stalled
@@ -9,6 +8,9 @@
 //
 // A flapping node is always unfenced, because it may have the only remaining replicas. It regains
 // its leaderships only after an exponential backoff.
+//
+// A trusted node sends its heartbeats to monitors (heartbeat_ring.ts). Its timeout does not run
+// until it is suspected.
 //
 // Time during which this thread itself was paused does not count against other nodes.
 
@@ -26,6 +28,8 @@ interface Health {
   lastHeartbeatAt: number;
   /** The start of the current run of uninterrupted heartbeats. */
   stableSince: number;
+  /** The timeout starts no earlier than this. Infinite from `trust` until any other event. */
+  trustedUntil: number;
   /** A connection was refused, so the process has exited. */
   isDead: boolean;
   /** How long the data thread had been stalled at the last heartbeat. */
@@ -42,6 +46,8 @@ export class FailureDetector {
   readonly #hangMs: number;
   readonly #lostAfterMs: number;
   readonly #health = new Map<NodeId, Health>();
+  /** The nodes that are not trusted. Only they can need a command. */
+  readonly untrusted = new Set<NodeId>();
 
   constructor(timeoutMs: number, lostAfterMs: number) {
     this.#timeoutMs = timeoutMs;
@@ -55,6 +61,7 @@ export class FailureDetector {
       health = {
         lastHeartbeatAt: now,
         stableSince: now,
+        trustedUntil: now,
         isDead: false,
         dataAgeMs: 0,
         flaps: 0,
@@ -62,11 +69,29 @@ export class FailureDetector {
         isFenced: false,
       };
       this.#health.set(node, health);
+      this.untrusted.add(node);
     }
     return health;
   }
 
+  /** Stops the timeout of a node that is alive. */
+  trust(node: NodeId, now: number): void {
+    if (!this.isAlive(node, now)) return;
+    this.#healthOf(node, now).trustedUntil = Infinity;
+    this.untrusted.delete(node);
+  }
+
+  /** Ends the trust in a node as of `ageMs` ago. Returns whether it was still trusted. */
+  suspect(node: NodeId, ageMs: number, now: number): boolean {
+    const health = this.#healthOf(node, now);
+    const wasTrusted = health.trustedUntil === Infinity;
+    health.trustedUntil = Math.min(health.trustedUntil, now - ageMs);
+    this.untrusted.add(node);
+    return wasTrusted;
+  }
+
   onHeartbeat(node: NodeId, dataAgeMs: number, now: number): void {
+    this.suspect(node, 0, now);
     const health = this.#healthOf(node, now);
     if (!this.isAlive(node, now) || dataAgeMs > this.#hangMs) health.stableSince = now;
     health.lastHeartbeatAt = now;
@@ -81,12 +106,16 @@ export class FailureDetector {
   }
 
   onConnectionRefused(node: NodeId, now: number): void {
+    this.suspect(node, 0, now);
     this.#healthOf(node, now).isDead = true;
   }
 
   /** Discounts time during which this thread did not run and could not receive heartbeats. */
   onLocalPause(ms: number): void {
-    for (const health of this.#health.values()) health.lastHeartbeatAt += ms;
+    for (const health of this.#health.values()) {
+      health.lastHeartbeatAt += ms;
+      health.trustedUntil += ms;
+    }
   }
 
   /** Tracks committed state changes, so that every voter can count flaps. */
@@ -95,19 +124,22 @@ export class FailureDetector {
     const isFenced = isOffline(state);
     if (isFenced === health.isFenced) return;
     health.isFenced = isFenced;
+    // The controller has seen a failure that this voter has not.
+    if (this.suspect(node, 0, now)) health.stableSince = now;
     if (isFenced) health.flaps = now - health.unfencedAt < flapWindowMs ? health.flaps + 1 : 0;
     else health.unfencedAt = now;
   }
 
   forget(node: NodeId): void {
     this.#health.delete(node);
+    this.untrusted.delete(node);
   }
 
   isAlive(node: NodeId, now: number): boolean {
     const health = this.#healthOf(node, now);
     return (
       !health.isDead &&
-      now - health.lastHeartbeatAt < this.#timeoutMs &&
+      this.heartbeatAgeMs(node, now) < this.#timeoutMs &&
       health.dataAgeMs <= this.#hangMs
     );
   }
@@ -119,7 +151,8 @@ export class FailureDetector {
   }
 
   heartbeatAgeMs(node: NodeId, now: number): number {
-    return now - this.#healthOf(node, now).lastHeartbeatAt;
+    const { trustedUntil, lastHeartbeatAt } = this.#healthOf(node, now);
+    return Math.max(0, now - Math.max(lastHeartbeatAt, trustedUntil));
   }
 
   /** Returns the command that the controller should propose for the node, or null. */
@@ -130,8 +163,9 @@ export class FailureDetector {
   ): "fence" | "unfence" | "declare-lost" | null {
     const isAlive = this.isAlive(node, now);
     if (!isOffline(state)) return isAlive ? null : "fence";
-    const { lastHeartbeatAt, stableSince } = this.#healthOf(node, now);
-    if (state === "fenced" && now - lastHeartbeatAt >= this.#lostAfterMs) return "declare-lost";
+    const { stableSince } = this.#healthOf(node, now);
+    if (state === "fenced" && this.heartbeatAgeMs(node, now) >= this.#lostAfterMs)
+      return "declare-lost";
     return isAlive && now - stableSince >= rejoinHoldMs ? "unfence" : null;
   }
 

@@ -1,7 +1,7 @@
 // Cluster membership. On every node, schedules heartbeats and feeds the failure detector. On the
 // controller, also decides which nodes to fence, which leaderships to move and which members vote.
 
-import type { Command } from "../../base/commands.ts";
+import { type Command, isOffline } from "../../base/commands.ts";
 import type { MemberId, NodeId } from "../../base/ids.ts";
 import {
   leaderRebalancePartitionsMax,
@@ -10,10 +10,16 @@ import {
   proposalRetryMs,
   voterReplaceAfterMs,
 } from "../../base/limits.ts";
+import { dueInRound } from "../../base/rotation.ts";
 import { type ClusterImage, findLeaderTransfers, type Node } from "../metadata/metadata.ts";
-import type { Configuration } from "../raft/raft.ts";
+import type { Configuration, Raft } from "../raft/raft.ts";
 import { chooseMembers } from "./voters.ts";
 import { FailureDetector } from "./failure_detector.ts";
+import { HeartbeatRing } from "./heartbeat_ring.ts";
+
+/** Heartbeat intervals after which a node is late, and after which all learners are suspected. */
+const lateIntervals = 2;
+const overdueIntervals = 3;
 
 interface MembershipOptions {
   readonly heartbeatMs: number;
@@ -25,6 +31,7 @@ interface MembershipOptions {
 type LivenessCommand = Extract<Command, { kind: "fence" | "unfence" | "declare-lost" }>;
 
 export class Membership {
+  readonly ring: HeartbeatRing;
   readonly #self: NodeId;
   readonly #options: MembershipOptions;
   readonly #detector: FailureDetector;
@@ -34,11 +41,22 @@ export class Membership {
   readonly #memberIds = new Map<NodeId, MemberId>();
   /** When a command was last proposed for each node. */
   readonly #proposedAt = new Map<NodeId, number>();
+  /** What the ring was built from. Null after a node has changed. */
+  #ringInputs: { readonly configuration: Configuration; readonly level: number } | null = null;
+  /** The nodes that the next tick requests a heartbeat from. */
+  readonly #requests = new Set<NodeId>();
+  #nextRoundAt = 0;
+  #round = 0;
+  #wasOverdue = false;
+  /** The last Raft index in the previous round, and the last one checked for acknowledgments. */
+  #previousIndex = 0;
+  #checkedIndex = 0;
   #nextVoterCheckAt = 0;
   /** Null until this node first becomes the controller. */
   #nextLeaderCheckAt: number | null = null;
 
   constructor(self: NodeId, options: MembershipOptions) {
+    this.ring = new HeartbeatRing(self);
     this.#self = self;
     this.#options = options;
     this.#detector = new FailureDetector(
@@ -49,12 +67,92 @@ export class Membership {
 
   tick(now: number): void {
     const pausedMs = now - this.#now - this.#options.heartbeatMs;
-    if (pausedMs > 0 && this.#now > 0) this.#detector.onLocalPause(pausedMs);
+    if (pausedMs > 0 && this.#now > 0) {
+      this.#detector.onLocalPause(pausedMs);
+      this.ring.onLocalPause(pausedMs);
+    }
     this.#now = now;
   }
 
   onHeartbeat(node: NodeId, dataAgeMs: number): void {
     this.#detector.onHeartbeat(node, dataAgeMs, this.#now);
+    this.ring.onHeartbeat(node, this.#now);
+    if (this.ring.monitored.includes(node)) this.#detector.trust(node, this.#now);
+  }
+
+  /** A monitor has reported the node. */
+  onLateReport(node: NodeId): void {
+    if (this.ring.monitored.includes(node)) this.#suspect(node, this.#lateMs);
+  }
+
+  get #lateMs(): number {
+    return lateIntervals * this.#options.heartbeatMs;
+  }
+
+  /** False while this node's data thread is stalled. */
+  get isSelfAlive(): boolean {
+    return this.#detector.isAlive(this.#self, this.#now);
+  }
+
+  #suspect(node: NodeId, ageMs: number): void {
+    if (this.#detector.suspect(node, ageMs, this.#now)) this.#requests.add(node);
+  }
+
+  /** Rebuilds the ring if the nodes, the voters or the feature level have changed. */
+  updateRing(image: ClusterImage, configuration: Configuration): void {
+    const level = image.featureLevel;
+    if (this.#ringInputs?.configuration === configuration && this.#ringInputs.level === level)
+      return;
+    this.#ringInputs = { configuration, level };
+    this.ring.rebuild(image, configuration, this.#now);
+    const monitored = new Set(this.ring.monitored);
+    for (const { node } of image.nodes())
+      if (!monitored.has(node)) this.#detector.suspect(node, 0, this.#now);
+  }
+
+  /** Returns the nodes that this node, as their monitor, should report to the voters now. */
+  pollLateReports(): readonly NodeId[] {
+    return this.ring.pollLate(this.#now, this.#lateMs);
+  }
+
+  /** On a voter: returns the nodes to request a heartbeat from now. */
+  pollHeartbeatRequests(image: ClusterImage, raft: Raft): readonly NodeId[] {
+    const { heartbeatMs } = this.#options;
+    const isNewRound = this.#now >= this.#nextRoundAt;
+    let isOverdue = false;
+    for (const node of this.#detector.untrusted) {
+      const state = image.nodeOf(node)?.state;
+      if (state === undefined) continue;
+      const ageMs = this.#detector.heartbeatAgeMs(node, this.#now);
+      isOverdue ||= !isOffline(state) && ageMs >= overdueIntervals * heartbeatMs;
+      // A late node may not know yet that it was fenced or promoted and has left the ring.
+      if (isNewRound && (ageMs >= this.#lateMs || this.ring.monitored.includes(node)))
+        this.#requests.add(node);
+    }
+    if (isOverdue && !this.#wasOverdue)
+      for (const node of this.ring.monitored) this.#suspect(node, 0);
+    this.#wasOverdue = isOverdue;
+    if (isNewRound) {
+      this.#nextRoundAt = this.#now + heartbeatMs;
+      if (raft.role === "leader") this.#checkLinks(image, raft);
+    }
+    const requests = [...this.#requests];
+    this.#requests.clear();
+    return requests;
+  }
+
+  /**
+   * Monitors cannot see a broken link between a learner and the controller. So the controller
+   * suspects each learner in turn, and any that has not acknowledged new metadata within a round.
+   */
+  #checkLinks(image: ClusterImage, raft: Raft): void {
+    this.#round += 1;
+    for (const node of dueInRound(this.ring.monitored, this.#round)) this.#suspect(node, 0);
+    if (this.#checkedIndex !== this.#previousIndex)
+      for (const { node, memberId } of image.nodes())
+        if (raft.matchOf(memberId) < this.#previousIndex) this.#suspect(node, 0);
+    this.#checkedIndex = this.#previousIndex;
+    this.#previousIndex = raft.last;
   }
 
   onProcessStart(node: NodeId): void {
@@ -70,6 +168,7 @@ export class Membership {
   }
 
   onNodeChange(node: NodeId, record: Node | undefined): void {
+    this.#ringInputs = null;
     if (record === undefined) this.#detector.forget(node);
     else this.#detector.onStateChange(node, record.state, this.#now);
   }
@@ -86,7 +185,10 @@ export class Membership {
   /** Returns the commands that the controller should propose now. */
   pollCommands(image: ClusterImage): readonly LivenessCommand[] {
     const pollCommands: LivenessCommand[] = [];
-    for (const { node, state, incarnation } of image.nodes()) {
+    for (const node of this.#detector.untrusted) {
+      const record = image.nodeOf(node);
+      if (record === undefined) continue;
+      const { state, incarnation } = record;
       const kind = this.#detector.nextCommand(node, state, this.#now);
       if (kind === null) continue;
       // A single node is never fenced, because no other node could take over.

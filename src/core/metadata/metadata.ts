@@ -53,7 +53,7 @@ export {
 } from "./placement/balancer.ts";
 export { plan } from "./plan/plan.ts";
 export { findLeaderTransfers } from "./plan/plan_partitions.ts";
-export { featureLevelMax, featureName } from "./plan/plan_features.ts";
+export { featureLevelMax, featureName, heartbeatRingLevel } from "./plan/plan_features.ts";
 export { validateUnregister } from "./plan/plan_nodes.ts";
 export { hasRecords, ReplicaStates } from "./image/replica_states.ts";
 export { snapshotRecords } from "./image/snapshot.ts";

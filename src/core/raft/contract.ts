@@ -185,8 +185,11 @@ export type Message =
   | RepairReply;
 
 export type RaftInput =
-  /** Drives the timeouts. `now` is monotonic milliseconds. */
-  | { readonly kind: "tick"; readonly now: number }
+  /**
+   * Drives the timeouts. `now` is monotonic milliseconds. With `rotatesHeartbeats`, caught-up
+   * learners get heartbeats in turn, and wait correspondingly longer for them.
+   */
+  | { readonly kind: "tick"; readonly now: number; readonly rotatesHeartbeats?: boolean }
   | { readonly kind: "message"; readonly message: Message }
   /** Every write up to `position` is durable. */
   | { readonly kind: "persisted"; readonly position: LogPosition }
@@ -202,6 +205,8 @@ export type RaftInput =
     }
   /** A hint that a member's process has exited, to speed up an election. It may be wrong. */
   | { readonly kind: "member-exited"; readonly member: MemberId }
+  /** A hint that a member may have missed messages, and should not wait for its heartbeat. */
+  | { readonly kind: "member-connected"; readonly member: MemberId }
   /** Transfers leadership. Ignored unless this member is the leader and `to` is a voter. */
   | { readonly kind: "transfer"; readonly to: MemberId }
   /** The state as of `index` was written as a snapshot and is durable. */

@@ -200,7 +200,11 @@ export function checkQuorum(raft: RaftState): boolean {
   const hasQuorum = raft.hasQuorum(
     (member) => member === raft.self || leaderState.progress.get(member)?.isRecentlyActive === true,
   );
-  for (const each of leaderState.progress.values()) each.isRecentlyActive = false;
+  // A learner keeps the flag, because it may be promoted long after its last heartbeat.
+  for (const voter of votersOf(raft.log.configuration)) {
+    const progress = leaderState.progress.get(voter);
+    if (progress !== undefined) progress.isRecentlyActive = false;
+  }
   if (!hasQuorum) raft.becomeFollower(raft.term, null);
   return hasQuorum;
 }

@@ -4,6 +4,7 @@
 import { assert } from "../../base/assert.ts";
 import type { MemberId } from "../../base/ids.ts";
 import { Random } from "../../base/random.ts";
+import { rotationRounds } from "../../base/rotation.ts";
 import {
   type Entry,
   type Index,
@@ -18,7 +19,7 @@ import {
 import { Journal } from "./journal.ts";
 import { entryBytes, Log, logFrom } from "./log.ts";
 import { Progress } from "./progress.ts";
-import { isQuorum, membersOf, votersOf } from "./quorum.ts";
+import { isQuorum, isVoter, membersOf, votersOf } from "./quorum.ts";
 
 export interface RaftLimits {
   readonly votersMax: number;
@@ -55,6 +56,11 @@ export interface WaitingRead {
 /** State that exists only while this member is the leader. */
 export interface LeaderState {
   readonly progress: Map<MemberId, Progress>;
+  /**
+   * The followers that may need an append or a snapshot. A new entry adds all of them, and `sendAll`
+   * removes those that have caught up, so that an idle step does not visit every learner.
+   */
+  behind: Map<MemberId, Progress>;
   /** The term's first entry. The leader's commit index may be stale until this commits. */
   readonly firstIndex: Index;
   /** Pending request ids by entry index. */
@@ -107,6 +113,8 @@ export class RaftState {
   commit: Index;
   applied: Index;
   now = 0;
+  /** From the last tick. */
+  rotatesHeartbeats = false;
   electionAt = 0;
   /** The time of the last append or heartbeat from the current leader. */
   lastContactAt = 0;
@@ -166,8 +174,12 @@ export class RaftState {
   }
 
   resetElection(): void {
-    const { electionTimeoutMs } = this.settings;
+    const { electionTimeoutMs, heartbeatMs } = this.settings;
+    const { configuration } = this.log;
     this.electionAt = this.now + electionTimeoutMs + this.random.below(electionTimeoutMs);
+    // Two rotations, because late ticks stretch every round.
+    if (this.rotatesHeartbeats && !isVoter(configuration, this.self))
+      this.electionAt += 2 * rotationRounds(configuration.learners.length) * heartbeatMs;
   }
 
   /** True on the leader, and on a follower with leader contact within the election timeout. */
@@ -221,6 +233,7 @@ export class RaftState {
     const { heartbeatMs, electionTimeoutMs } = this.settings;
     this.leaderState = {
       progress: new Map(),
+      behind: new Map(),
       firstIndex: this.log.last + 1,
       requests: new Map(),
       change: null,
@@ -251,6 +264,7 @@ export class RaftState {
     for (const member of progress.keys()) if (!members.includes(member)) progress.delete(member);
     for (const member of members)
       if (!progress.has(member)) progress.set(member, new Progress(this.log.last + 1));
+    this.leaderState.behind = new Map(progress);
   }
 
   /** Appends a new entry on the leader. */
@@ -260,6 +274,7 @@ export class RaftState {
     this.log.append(entry);
     this.journal.markChanged(entry.index);
     this.leaderState.uncommittedBytes += entryBytes(entry);
+    this.leaderState.behind = new Map(this.leaderState.progress);
   }
 
   /** Advances the commit index and applies the newly committed entries. */
@@ -333,7 +348,7 @@ export class RaftState {
     assert(log.corrupt.length === 0, "a leader's log is not corrupt");
     assert(this.leaderState.uncommittedBytes >= 0, "uncommitted bytes are not negative");
     assert(pendingCount(this.leaderState) <= settings.limits.requestsMax, "requests are bounded");
-    for (const each of this.leaderState.progress.values()) {
+    for (const each of this.leaderState.behind.values()) {
       assert(each.match < each.next, "the next index is above the match index");
       assert(each.match <= log.last, "the match index is within the leader's log");
       assert(each.inFlight.length <= settings.limits.inflightMax, "the window is bounded");

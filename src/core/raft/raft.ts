@@ -72,6 +72,7 @@ import {
   propose,
   resend,
   sendAll,
+  sendHeartbeat,
 } from "./replication.ts";
 import {
   onSnapshotChunk,
@@ -157,7 +158,7 @@ export class Raft {
   }
   /** True during a snapshot transfer, which taking a new snapshot would restart. */
   get isSendingSnapshot(): boolean {
-    const progress = this.machine.leaderState?.progress.values() ?? [];
+    const progress = this.machine.leaderState?.behind.values() ?? [];
     return [...progress].some((each) => each.state === "snapshot");
   }
 
@@ -176,6 +177,7 @@ export class Raft {
 function dispatch(raft: RaftState, input: RaftInput): void {
   switch (input.kind) {
     case "tick":
+      raft.rotatesHeartbeats = input.rotatesHeartbeats ?? false;
       return tick(raft, input.now);
     case "message":
       return receive(raft, input.message);
@@ -192,6 +194,8 @@ function dispatch(raft: RaftState, input: RaftInput): void {
       return change(raft, input.request, input);
     case "member-exited":
       return onMemberExit(raft, input.member);
+    case "member-connected":
+      return raft.rotatesHeartbeats ? sendHeartbeat(raft, input.member) : undefined;
     case "transfer":
       return transfer(raft, input.to);
     case "snapshot-saved":

@@ -5,6 +5,7 @@
 
 import { assert } from "../../base/assert.ts";
 import type { MemberId } from "../../base/ids.ts";
+import { dueInRound } from "../../base/rotation.ts";
 import {
   type Append,
   type AppendReply,
@@ -17,7 +18,7 @@ import {
 import { entryBytes, nextWithTerm } from "./log.ts";
 import { type LeaderState, type RaftState, pendingCount } from "./machine.ts";
 import type { Progress } from "./progress.ts";
-import { reachedByQuorum } from "./quorum.ts";
+import { reachedByQuorum, votersOf } from "./quorum.ts";
 import { repairFromLeader } from "./repair.ts";
 import { continueSnapshot, startSnapshot } from "./snapshots.ts";
 
@@ -42,10 +43,11 @@ export function propose(raft: RaftState, request: number, payload: Uint8Array): 
 
 /** Fills each follower's window, and sends a new commit index to caught-up followers. */
 export function sendAll(raft: RaftState, leaderState: LeaderState): void {
-  for (const [member, progress] of leaderState.progress) {
+  for (const [member, progress] of leaderState.behind) {
     sendTo(raft, member, progress);
     const idle = progress.state === "replicate" && progress.match === raft.log.last;
     if (idle && progress.sentCommit < raft.commit) sendAppend(raft, member, progress, false);
+    if (idle && progress.sentCommit === raft.log.last) leaderState.behind.delete(member);
   }
 }
 
@@ -217,12 +219,26 @@ export function heartbeatAll(raft: RaftState): void {
   assert(leaderState !== null, "a leader sends heartbeats");
   leaderState.round += 1;
   leaderState.heartbeatAt = raft.now + raft.settings.heartbeatMs;
-  const { round } = leaderState;
-  for (const [to, progress] of leaderState.progress) {
-    const commit = Math.min(raft.commit, progress.match);
-    raft.send({ kind: "heartbeat", ...raft.header(to), commit, round });
-    if (progress.state === "snapshot") continueSnapshot(raft, to, progress);
-  }
+  const { round, progress, behind } = leaderState;
+  const { configuration } = raft.log;
+  const members = raft.rotatesHeartbeats
+    ? new Set([
+        ...votersOf(configuration),
+        ...behind.keys(),
+        ...dueInRound(configuration.learners, round),
+      ])
+    : progress.keys();
+  for (const to of members) sendHeartbeat(raft, to);
+}
+
+/** Does nothing unless this is the leader and `to` is one of its followers. */
+export function sendHeartbeat(raft: RaftState, to: MemberId): void {
+  const { leaderState } = raft;
+  const progress = leaderState?.progress.get(to);
+  if (leaderState === null || progress === undefined) return;
+  const commit = Math.min(raft.commit, progress.match);
+  raft.send({ kind: "heartbeat", ...raft.header(to), commit, round: leaderState.round });
+  if (progress.state === "snapshot") continueSnapshot(raft, to, progress);
 }
 
 export function onHeartbeat(raft: RaftState, message: Heartbeat): void {

@@ -36,6 +36,7 @@ function compactLog(raft: RaftState): void {
 
 export function startSnapshot(raft: RaftState, to: MemberId, progress: Progress): void {
   progress.becomeSnapshot(raft.log.snapshot.index);
+  raft.leaderState?.behind.set(to, progress);
   sendChunk(raft, to, progress);
 }
 

@@ -223,6 +223,7 @@ function restoreLeader(
     progress.set(id, each);
   }
   machine.leaderState = {
+    behind: new Map(progress),
     ...{ progress, firstIndex, requests: new Map(), change: null, uncommittedBytes: bytes },
     ...{ round: 1, reads: [], earlyReads: [], heartbeatAt: never, quorumCheckAt: never },
     transfer: null,

@@ -8,6 +8,7 @@ export interface ScriptedBug extends PlantedBug {
 }
 
 const coordinatorTests = "test/broker/transaction_coordinator.test.ts";
+const ringTests = "test/sim/scaling/failure_detection.test.ts";
 const order = "src/core/coordinator/transaction/message_order.ts";
 
 export const scriptedBugs: readonly ScriptedBug[] = [
@@ -19,6 +20,33 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     ],
     test: ["src/core/controller/journal.test.ts", "an interrupted snapshot installation"],
     violation: /"accepted": false/,
+  },
+  {
+    name: "failed-monitor-hides-failure",
+    description: "voters keep trusting the nodes whose monitors have failed",
+    edits: [["src/core/controller/membership.ts", "isOverdue && !this.#wasOverdue", "false"]],
+    test: [ringTests, "cut off together with their monitors"],
+    violation: /error: expect\(received\)/,
+  },
+  {
+    name: "late-report-fences",
+    description: "the report of a monitor fences a node that the controller can reach",
+    edits: [
+      [
+        "src/core/controller/controller.ts",
+        "this.#membership.onLateReport(message.node)",
+        "this.#membership.onPeerDown(message.node, undefined, true)",
+      ],
+    ],
+    test: [ringTests, "unreachable monitors do not fence"],
+    violation: /error: expect\(received\)/,
+  },
+  {
+    name: "reader-misses-high-watermark",
+    description: "a follower with consumers gets only the high watermarks of its own batches",
+    edits: [["src/core/replication/leader.ts", "new Set(this.readers)", "new Set()"]],
+    test: ["test/broker/follower_fetch.test.ts", "a commit to any copyset"],
+    violation: /error: expect\(received\)/,
   },
   {
     name: "idle-partition-misses-metadata",

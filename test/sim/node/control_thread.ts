@@ -99,7 +99,7 @@ export class ControlThread implements ControlEffects {
       dataPort: 7100 + id,
       rack: cluster.options.rackOf(id),
       version: "test",
-      featureLevelMax: 1,
+      featureLevelMax: this.#node.featureLevelMax,
       failedBoot: 0,
       lostCache: lostPageCache,
       bootId: this.#data.settings.bootId,

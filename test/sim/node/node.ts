@@ -1,6 +1,7 @@
 // One simulated machine: a drive, a clock, and a Pyralog process that can be killed and restarted.
 
 import type { NodeId } from "../../../src/base/ids.ts";
+import { featureLevelMax } from "../../../src/core/metadata/metadata.ts";
 import type { Cluster } from "../cluster.ts";
 import type { DiskLatency } from "../disk.ts";
 import { ChunkStore } from "./chunk_store.ts";
@@ -36,6 +37,8 @@ export class SimNode {
   readonly traffic = { client: new Traffic(), data: new Traffic(), control: new Traffic() };
   drive: Drive;
   process: { readonly control: ControlThread; readonly data: DataThread } | null = null;
+  /** What the next process registers. A lower level stands for an older release. */
+  featureLevelMax = featureLevelMax;
   hasPower = true;
   /** Whether the previous process ended in a power failure. */
   lostPageCache = false;

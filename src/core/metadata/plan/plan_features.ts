@@ -13,7 +13,9 @@ import { errorResult, type Plan, success } from "./plan_result.ts";
 /** The name of the level in ApiVersions and UpdateFeatures. */
 export const featureName = "pyralog.version";
 /** The highest feature level that this version can read and write. */
-export const featureLevelMax = 1;
+export const featureLevelMax = 2;
+/** From this level, large clusters use the heartbeat ring and its two messages (ADR 55). */
+export const heartbeatRingLevel = 2;
 
 export function planFeatures(
   image: ClusterImage,

@@ -1,0 +1,128 @@
+// Failure detection through the heartbeat ring. All times are virtual, and therefore exact.
+
+import { expect, test } from "bun:test";
+import type { SimNode } from "../node/node.ts";
+import { fail } from "../violation.ts";
+import { SteadyCluster } from "./steady_cluster.ts";
+
+/** Nodes 1 to 5 vote. The monitors of node 6 are nodes 7 and 12. */
+class RingCluster extends SteadyCluster {
+  readonly fenced: number[] = [];
+
+  constructor(nodeCount = 12) {
+    super(nodeCount);
+    this.observers.push({
+      onLog: (_node, _level, event, fields) => {
+        if (event === "node-fenced" && "node" in fields) this.fenced.push(Number(fields.node));
+      },
+    });
+  }
+
+  get controllerId(): number {
+    return this.controller?.id ?? fail("there is no controller");
+  }
+
+  msUntil(state: string, ...ids: number[]): number {
+    return this.runUntil(`nodes ${ids.join()} to be ${state}`, () =>
+      ids.every((id) => this.image.nodeOf(this.node(id).id)?.state === state),
+    );
+  }
+
+  controllerMessagesPerSecond(): number {
+    const { control } = this.node(this.controllerId).traffic;
+    const before = control.messagesIn + control.messagesOut;
+    this.runFor(1000);
+    return control.messagesIn + control.messagesOut - before;
+  }
+}
+
+test.each<[string, number, number, (node: SimNode) => void]>([
+  ["a kill", 0, 10, (node) => node.crash()],
+  ["a power failure", 190, 275, (node) => node.cutPower(1)],
+  ["a stalled data thread", 1990, 2075, (node) => node.process?.data.loop.pause()],
+])("heartbeat ring: fences a node after %s within %d to %d ms", (_, msMin, msMax, inject) => {
+  const cluster = new RingCluster().start();
+  const victims = [6, 12, 9, (cluster.controllerId % 5) + 1];
+  for (const id of victims) {
+    inject(cluster.node(id));
+    expect(cluster.msUntil("fenced", id)).toBeWithin(msMin, msMax);
+    cluster.runFor(317);
+  }
+  expect(cluster.fenced).toEqual(victims);
+});
+
+test("heartbeat ring: fences nodes that are cut off together with their monitors", () => {
+  const cluster = new RingCluster(25).start();
+  const ids = cluster.nodes.map(({ id }) => id);
+  const heal = cluster.network.partition(ids.slice(5), ids, "both");
+  expect(cluster.msUntil("fenced", ...ids.slice(5))).toBeLessThan(425);
+  heal();
+  expect(cluster.msUntil("active", ...ids)).toBeLessThan(1200);
+  cluster.runFor(500);
+  expect(cluster.fenced).toHaveLength(20);
+});
+
+test("heartbeat ring: a short pause or unreachable monitors do not fence a node", () => {
+  const cluster = new RingCluster().start();
+  for (const { process } of cluster.nodes) {
+    process?.control.loop.pause();
+    cluster.runFor(180);
+    process?.control.loop.resume();
+    cluster.runFor(27);
+  }
+  cluster.network.partition([6], [7, 12], "both");
+  cluster.runFor(1500);
+  expect(cluster.fenced).toEqual([]);
+  cluster.node(6).cutPower(1);
+  expect(cluster.msUntil("fenced", 6)).toBeLessThan(275);
+});
+
+test("heartbeat ring: fences a learner that cannot reach only the controller", () => {
+  const cluster = new RingCluster(25).start();
+  cluster.network.partition([6], [cluster.controllerId], "both");
+  expect(cluster.msUntil("fenced", 6)).toBeLessThan(20 * 50 + 275);
+  cluster.runFor(200);
+  // A learner that misses metadata does not wait for its turn.
+  cluster.network.partition([8, 15, 22], [cluster.controllerId], "both");
+  cluster.createTopic("events", 1);
+  expect(cluster.msUntil("fenced", 8, 15, 22)).toBeLessThan(375);
+});
+
+test("heartbeat ring: a new controller fences exactly the failed nodes at once", () => {
+  const cluster = new RingCluster().start();
+  const victims = [cluster.controllerId, 6, 7, 12];
+  for (const id of victims) cluster.node(id).cutPower(1);
+  cluster.runUntil("an election", () => cluster.controller !== undefined);
+  expect(cluster.msUntil("fenced", ...victims)).toBeLessThan(25);
+  cluster.runFor(1500);
+  expect(cluster.fenced.sort((a, b) => a - b)).toEqual(victims);
+});
+
+test("heartbeat ring: a restarted learner registers without waiting for its turn", () => {
+  const cluster = new RingCluster(25).start();
+  for (const node of [cluster.node(8), cluster.node(20), cluster.node(9)]) {
+    node.crash();
+    node.start();
+    expect(cluster.runUntil("registration", () => node.isReady)).toBeLessThan(50);
+    cluster.runFor(100);
+  }
+});
+
+test("heartbeat ring: starts when an upgrade is finalized, without fencing a node", () => {
+  const cluster = new RingCluster();
+  for (const node of cluster.nodes) node.featureLevelMax = 1;
+  for (const node of cluster.start().nodes) {
+    node.crash();
+    node.featureLevelMax = 2;
+    node.start();
+    cluster.runUntil("registration", () => node.isReady);
+  }
+  cluster.runFor(1200);
+  // Every 50 ms: a heartbeat from each node and to each voter, and a Raft exchange with each node.
+  expect(cluster.controllerMessagesPerSecond()).toBe(20 * (11 + 4 + 2 * 11));
+  cluster.fenced.length = 0;
+  cluster.commit({ kind: "update-features", level: 2, validateOnly: false });
+  cluster.runFor(1000);
+  expect(cluster.controllerMessagesPerSecond()).toBeLessThanOrEqual(440);
+  expect(cluster.fenced).toEqual([]);
+});
