@@ -29,9 +29,13 @@ const assertion = /^(return )?assert(Never)?\(|^throw new AssertionError\(/;
 
 /**
  * Probes every statement, every arrow function without braces, and every arm of `? :` that has its
- * own line. Throws on a syntax error.
+ * own line. `hitOf` returns the expression that a probe evaluates. Throws on a syntax error.
  */
-export function instrument(path: string, source: string): Instrumented {
+export function instrument(
+  path: string,
+  source: string,
+  hitOf = (index: number) => `$hits[${index}]||=1`,
+): Instrumented {
   const { program, errors } = parseSync(path, source);
   if (errors[0] !== undefined) throw new Error(`${path}: ${errors[0].message}`);
   const lineStarts = [0, ...source.matchAll(/\n/g).map(({ index }) => index + 1)];
@@ -41,7 +45,7 @@ export function instrument(path: string, source: string): Instrumented {
 
   // Outer nodes are visited first, so they open first and close last.
   const probe = ({ start, end }: Span, open: string, separator: string, close: string) => {
-    const hit = `${open}$hits[${probes.length}]||=1${separator}`;
+    const hit = `${open}${hitOf(probes.length)}${separator}`;
     probes.push({ line: lineOf(start), isAssertion: assertion.test(source.slice(start, end)) });
     insertions.set(start, (insertions.get(start) ?? "") + hit);
     insertions.set(end, close + (insertions.get(end) ?? ""));

@@ -137,7 +137,7 @@ interface Exchange {
   response: Uint8Array | null;
 }
 
-class Connection implements ClientConnection {
+export class Connection implements ClientConnection {
   readonly #server: DataThread;
   readonly #id: number;
   readonly #toServer: Pipe;
