@@ -10,7 +10,7 @@ import {
   parsePair,
   parseSize,
 } from "./format.ts";
-import { Latencies } from "./histogram.ts";
+import { Latencies } from "./bench/histogram.ts";
 
 describe("cli: numbers", () => {
   test("cli: sizes, counts and times are formatted readably", () => {

@@ -125,9 +125,28 @@ export function addBench(program: Command): void {
     .option("-z, --compression <codec>", "none, gzip or zstd", "none")
     .option("--rate <count>", "records per second (default: unlimited)")
     .option("--in-flight <count>", "maximum unacknowledged records", "10000")
-    .option("--keep", "keep the created topic");
-  command.action(async (name: string | undefined) =>
-    (await import("../bench.ts")).bench(globals(command), format(command), name, command.opts()),
+    .option("--keep", "keep the created topic")
+    .option("--start-at <time>", "wait until this RFC 3339 time; a named topic is kept");
+  command.addOption(
+    new Option("--merge <files...>", "combine the JSON results of simultaneous runs").conflicts(
+      command.options.map((option) => option.attributeName()),
+    ),
   );
-  examples(command, "pyralog bench --size 1KiB --duration 10s", "pyralog bench clicks --rate 1000");
+  command.action(async (name: string | undefined, { merge }: { merge?: string[] }) => {
+    if (merge === undefined)
+      return (await import("../bench/bench.ts")).bench(
+        globals(command),
+        format(command),
+        name,
+        command.opts(),
+      );
+    if (name !== undefined) command.error(`error: --merge takes no topic, got "${name}"`);
+    return (await import("../bench/merge.ts")).mergeResults(format(command), merge);
+  });
+  examples(
+    command,
+    "pyralog bench --size 1KiB --duration 10s",
+    "pyralog bench clicks --rate 1000",
+    "pyralog bench --merge a.json b.json",
+  );
 }

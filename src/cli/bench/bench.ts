@@ -1,13 +1,15 @@
 // `pyralog bench`: produces fixed-size records for a set time, and reports throughput and latency.
 
-import { type Client, KafkaError } from "../client/client.ts";
-import { deliveryTimeoutMs, type Target, withClient } from "./connect.ts";
-import { CommandError, CommandExit, usageError } from "./command_error.ts";
-import { bytes, count, milliseconds, parseCount, parseDuration, parseSize } from "./format.ts";
+import { type Client, KafkaError } from "../../client/client.ts";
+import { deliveryTimeoutMs, type Target, withClient } from "../connect.ts";
+import { CommandError, CommandExit, usageError } from "../command_error.ts";
+import { bytes, count, milliseconds, parseCount, parseDuration, parseSize } from "../format.ts";
 import { Latencies } from "./histogram.ts";
-import { parseAcks, parseCompression } from "./produce.ts";
-import { progress } from "./progress.ts";
-import { type Format, writeOutput, showOne, printMessage } from "./terminal.ts";
+import { type BenchResult, report } from "./result.ts";
+import { parseTime } from "../lines.ts";
+import { parseAcks, parseCompression } from "../produce.ts";
+import { progress } from "../progress.ts";
+import { type Format, printMessage } from "../terminal.ts";
 
 export interface BenchOptions {
   readonly size: string;
@@ -18,17 +20,10 @@ export interface BenchOptions {
   readonly rate?: string;
   readonly inFlight: string;
   readonly keep?: boolean;
+  readonly startAt?: string;
 }
 
 const redrawMs = 200;
-
-interface BenchResult {
-  readonly records: number;
-  readonly failed: number;
-  readonly seconds: number;
-  readonly latencies: Latencies;
-  readonly failure: Error | null;
-}
 
 export async function bench(
   target: Target,
@@ -46,22 +41,31 @@ export async function bench(
   const rate = options.rate === undefined ? null : parseCount(options.rate, "--rate", 1);
   parseAcks(options.acks);
   parseCompression(options.compression);
+  const startAtMs = options.startAt === undefined ? null : parseTime(options.startAt);
+  if (Number.isNaN(startAtMs))
+    throw usageError(
+      `--start-at needs a time such as 2030-01-31T12:00:00Z, got "${options.startAt}"`,
+    );
+  // Other processes with the same start time may still be writing to a named topic.
+  const isKept = options.keep === true || (startAtMs !== null && topicName !== undefined);
   await withClient(target, async (client, notice) => {
     const isCreated = await ensureTopic(client, topic, partitions);
     notice.pause();
     try {
-      const load = { topic, size, durationMs, inFlight, rate };
+      const load = { topic, size, durationMs, inFlight, rate, startAtMs };
       const result = await run(client, load, options);
-      await report(format, topic, size, result);
+      await report(format, result);
       if (result.failure !== null) throw result.failure;
     } finally {
-      if (isCreated && options.keep !== true) await client.admin.deleteTopic(topic);
+      if (isCreated && !isKept) await client.admin.deleteTopic(topic);
     }
   });
 }
 
 /** Returns true if the topic had to be created. */
 async function ensureTopic(client: Client, topic: string, partitions: number): Promise<boolean> {
+  // A user who may write to the topic does not need permission to create it.
+  if ((await client.admin.cluster()).topics.some(({ name }) => name === topic)) return false;
   try {
     await client.admin.createTopic({ name: topic, partitions });
     return true;
@@ -79,9 +83,26 @@ interface Load {
   readonly inFlight: number;
   /** Records per second, or null for no limit. */
   readonly rate: number | null;
+  /** Unix time, or null to start at once. */
+  readonly startAtMs: number | null;
 }
 
-async function run(client: Client, load: Load, options: BenchOptions): Promise<BenchResult> {
+async function waitForStart(startAtMs: number, isInterrupted: () => boolean): Promise<void> {
+  const seconds = (startAtMs - Date.now()) / 1000;
+  printMessage(
+    seconds >= 0
+      ? `starting in ${seconds.toFixed(1)} s`
+      : `--start-at passed ${(-seconds).toFixed(1)} s ago; starting now`,
+  );
+  while (Date.now() < startAtMs && !isInterrupted())
+    await Bun.sleep(Math.min(redrawMs, startAtMs - Date.now()));
+}
+
+async function run(
+  client: Client,
+  load: Load,
+  options: BenchOptions,
+): Promise<BenchResult & { readonly failure: Error | null }> {
   const producer = client.producer({
     acks: parseAcks(options.acks),
     compression: parseCompression(options.compression),
@@ -90,14 +111,10 @@ async function run(client: Client, load: Load, options: BenchOptions): Promise<B
   });
   const value = createPayload(load.size);
   const latencies = new Latencies();
-  const bar = progress(load.durationMs);
-  const startMs = performance.now();
-  const endMs = startMs + load.durationMs;
   let sent = 0;
   let done = 0;
   let failed = 0;
   let failure: Error | null = null;
-  let drawnMs = startMs;
   let wake: (() => void) | null = null;
   const stop = (): void => {
     failure ??= new CommandError(CommandExit.failed, "interrupted");
@@ -105,11 +122,19 @@ async function run(client: Client, load: Load, options: BenchOptions): Promise<B
   };
   process.once("SIGINT", stop);
   process.once("SIGTERM", stop);
+  if (load.startAtMs !== null) await waitForStart(load.startAtMs, () => failure !== null);
+  const startedAtMs = Date.now();
+  const bar = progress(load.durationMs);
+  const startMs = performance.now();
+  const endMs = startMs + load.durationMs;
+  let drawnMs = startMs;
   while (performance.now() < endMs && failure === null) {
     const allowed = Math.min(1000, load.inFlight - (sent - done), recordsDue(load, startMs, sent));
     const before = sent;
     while (sent - before < allowed && producer.hasCapacity) {
-      const sentMs = performance.now();
+      // At a fixed rate, a stall also counts against the records that it kept from being sent.
+      const sentMs =
+        load.rate === null ? performance.now() : startMs + ((sent + 1) / load.rate) * 1000;
       producer.enqueue({ topic: load.topic, value, timestamp: Date.now() }, (error) => {
         done += 1;
         if (error === null) latencies.add(performance.now() - sentMs);
@@ -141,7 +166,17 @@ async function run(client: Client, load: Load, options: BenchOptions): Promise<B
   process.off("SIGTERM", stop);
   bar.stop();
   const seconds = (performance.now() - startMs) / 1000;
-  return { records: done - failed, failed, seconds, latencies, failure };
+  const { topic, size: recordBytes } = load;
+  return {
+    topic,
+    recordBytes,
+    startedAtMs,
+    records: done - failed,
+    failed,
+    seconds,
+    latencies,
+    failure,
+  };
 }
 
 /** How many records the rate limit allows right now. */
@@ -168,45 +203,4 @@ function progressText(size: number, records: number, ms: number, latencies: Late
     `${(ms / 1000).toFixed(1)} s  ${count(perSecond)} rec/s  ${bytes(perSecond * size)}/s  ` +
     `p50 ${p50}  p99 ${p99}  p99.9 ${p999} ms`
   );
-}
-
-async function report(
-  format: Format,
-  topic: string,
-  size: number,
-  { records, failed, seconds, latencies }: BenchResult,
-): Promise<void> {
-  const perSecond = records / seconds;
-  const data = {
-    topic,
-    recordBytes: size,
-    records,
-    failed,
-    seconds,
-    recordsPerSecond: perSecond,
-    bytesPerSecond: perSecond * size,
-    latencyMs: {
-      mean: latencies.mean,
-      p50: latencies.percentile(50),
-      p90: latencies.percentile(90),
-      p99: latencies.percentile(99),
-      p999: latencies.percentile(99.9),
-      max: latencies.max,
-    },
-  };
-  const { latencyMs } = data;
-  await showOne(format, data, [
-    ["topic", topic],
-    ["records", `${count(records)} of ${bytes(size)} in ${seconds.toFixed(1)} s`],
-    ["rate", `${count(perSecond)} rec/s · ${bytes(perSecond * size)}/s`],
-    [
-      "latency",
-      `p50 ${milliseconds(latencyMs.p50)} · p90 ${milliseconds(latencyMs.p90)} · ` +
-        `p99 ${milliseconds(latencyMs.p99)} · p99.9 ${milliseconds(latencyMs.p999)} · ` +
-        `max ${milliseconds(latencyMs.max)} ms`,
-    ],
-  ]);
-  if (format !== "table" && format !== "wide") return;
-  if (latencies.count > 0) await writeOutput(`\n${latencies.chart().join("\n")}\n`);
-  if (failed > 0) printMessage(`${count(failed)} records were not acknowledged`);
 }

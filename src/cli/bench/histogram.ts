@@ -1,7 +1,12 @@
 // A latency histogram with three significant digits, and its text chart. Uses the JavaScript build
 // of hdr-histogram-js, because the WebAssembly build needs initialization.
 
-import { build, type Histogram } from "hdr-histogram-js";
+import {
+  build,
+  decodeFromCompressedBase64,
+  encodeIntoCompressedBase64,
+  type Histogram,
+} from "hdr-histogram-js";
 
 /** Larger values are clamped to this. */
 const microsecondsMax = 600_000_000;
@@ -10,7 +15,7 @@ const barWidth = 40;
 
 export class Latencies {
   readonly #histogram: Histogram = build({
-    bitBucketSize: 32,
+    bitBucketSize: 64,
     autoResize: false,
     lowestDiscernibleValue: 1,
     highestTrackableValue: microsecondsMax,
@@ -20,6 +25,16 @@ export class Latencies {
 
   add(ms: number): void {
     this.#histogram.recordValue(Math.max(1, Math.min(microsecondsMax, Math.round(ms * 1000))));
+  }
+
+  /** Returns HdrHistogram's compressed V2 format in base64. Values are microseconds. */
+  encode(): string {
+    return encodeIntoCompressedBase64(this.#histogram);
+  }
+
+  /** Adds the values of an encoded histogram. Throws if it is malformed. */
+  addEncoded(text: string): void {
+    this.#histogram.add(decodeFromCompressedBase64(text, 64));
   }
 
   /**
