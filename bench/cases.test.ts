@@ -30,3 +30,26 @@ test.each([
   },
   limitMs,
 );
+
+test(
+  "[system] bench: capacity attributes CPU to roles and threads",
+  () => {
+    // Slow heartbeats keep a busy machine from moving leaders.
+    const args =
+      "capacity --quick --set raft.heartbeat_interval_ms=1000 --set raft.election_timeout_ms=4000";
+    const done = Bun.spawnSync([
+      process.execPath,
+      join(import.meta.dir, "main.ts"),
+      ...args.split(" "),
+    ]);
+    expect(done.exitCode, done.stderr.toString()).toBe(0);
+    const result = JSON.parse(done.stdout.toString()) as Result;
+    for (const figure of [
+      "rf3.leader.byte.data",
+      "rf3.others.byte.storage",
+      "per_partition.control",
+    ])
+      expect(medianOf(result, "3-nodes", figure), figure).toBeGreaterThan(0);
+  },
+  limitMs,
+);

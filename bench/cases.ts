@@ -1,6 +1,7 @@
 // The benchmark cases.
 
 import { benchAcls, benchQuota } from "./cases/access.ts";
+import { benchCapacity } from "./cases/capacity.ts";
 import { benchCompaction } from "./cases/compaction.ts";
 import { benchCompression } from "./cases/compression.ts";
 import { benchConsensus } from "./cases/consensus.ts";
@@ -11,6 +12,7 @@ import { benchFailover } from "./cases/failover.ts";
 import { benchFalseAlarms } from "./cases/false_alarms.ts";
 import { benchGroups } from "./cases/groups.ts";
 import { benchHttp } from "./cases/http.ts";
+import { benchIdlePartitions } from "./cases/idle_partitions.ts";
 import { benchLatency } from "./cases/latency.ts";
 import { benchPartitionCapacity } from "./cases/partition_capacity.ts";
 import { benchProduce } from "./cases/produce.ts";
@@ -84,6 +86,15 @@ export const cases: Readonly<Record<string, Case>> = {
     run: benchConsensus,
     nodes: [3],
     vs: ["etcd"],
+  },
+  capacity: {
+    description: "CPU by thread and role on 3 nodes, and that model's error on 5 and 10",
+    run: benchCapacity,
+    nodes: [3],
+  },
+  "idle-partitions": {
+    description: "server CPU for a Java consumer of 2,000 mostly idle partitions, and of one",
+    run: benchIdlePartitions,
   },
   failover: {
     description: "the longest gap between acknowledgments when one of three nodes fails",

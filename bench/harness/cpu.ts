@@ -4,7 +4,7 @@ import { readdirSync, readFileSync } from "node:fs";
 import type { System } from "../systems/system.ts";
 
 /** The compiler threads of HotSpot and JavaScriptCore. */
-const jitThread = /^(C[12] Compiler|JITWorker)/;
+export const jitThread = /^(C[12] Compiler|JITWorker)/;
 
 /** Returns the name and CPU seconds of each running thread of a process, by thread ID. */
 export function threadCpuSeconds(pid: number): Map<number, { name: string; seconds: number }> {

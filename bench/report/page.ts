@@ -1,12 +1,15 @@
 // `bun run bench page` generates the documentation that depends on benchmark results.
 
-import { writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { root } from "../../test/harness/tools/tools.ts";
+import { updateCapacityPage } from "../capacity/page.ts";
 import { performanceFiles } from "./performance.ts";
 
 export function writePages(): void {
-  for (const [path, text] of Object.entries(performanceFiles())) {
+  const capacity = updateCapacityPage(readFileSync(join(root, "docs/capacity.md"), "utf8"));
+  const files = { ...performanceFiles(), "capacity.md": capacity };
+  for (const [path, text] of Object.entries(files)) {
     writeFileSync(join(root, "docs", path), text);
     console.error(`wrote docs/${path}`);
   }

@@ -48,7 +48,7 @@ test("[system] e2e: counters increase with traffic, and gauges reflect the node'
     'pyralog_loop_ticks_total{thread="control"}',
   ])
     expect([name, (after.get(name) ?? 0) > (before.get(name) ?? 0)]).toEqual([name, true]);
-  for (const thread of ["writer", "flusher", "maint", "reader"])
+  for (const thread of ["control", "writer", "flusher", "maint", "reader"])
     expect(after.has(`pyralog_thread_cpu_seconds_total{thread="pyralog-${thread}"}`)).toBe(true);
   expect(after.get("pyralog_disk_writable")).toBe(1);
   expect(after.get('pyralog_partitions{state="all"}')).toBeGreaterThan(0);

@@ -9,7 +9,9 @@ import type { Log } from "../observability/log.ts";
 import type { PeerCredentials } from "../config/security.ts";
 
 export class ControlThread implements ControlPort {
-  readonly #worker = new Worker(new URL("../workers/control.ts", import.meta.url).href);
+  readonly #worker = new Worker(new URL("../workers/control.ts", import.meta.url).href, {
+    name: "pyralog-control",
+  });
   /** Messages that arrive before `register`: the metadata replayed from disk. */
   #earlyMessages: FromControl[] = [];
   #onMessage = (received: FromControl): void => void this.#earlyMessages.push(received);

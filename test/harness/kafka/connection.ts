@@ -97,6 +97,14 @@ export class Connection {
     this.#send(key, version, body.done());
   }
 
+  /** Combines the requests that `send` makes into one socket write. */
+  inOneWrite<T>(send: () => T): T {
+    this.#socket.cork();
+    const result = send();
+    this.#socket.uncork();
+    return result;
+  }
+
   /** Sends raw bytes, for malformed requests. */
   raw(bytes: Uint8Array): void {
     this.#socket.write(bytes);

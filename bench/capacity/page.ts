@@ -1,0 +1,251 @@
+// Fills in the generated sections of docs/capacity.md from the saved results.
+
+import { latest, medianOf, ratioOf } from "../report/results.ts";
+import {
+  CapacityModel,
+  checkLoad,
+  clusterSizes,
+  type PerUnit,
+  ratesOf,
+  strategiesOn,
+  type Strategy,
+  sum,
+  type Thread,
+  threads,
+} from "./model.ts";
+
+/** Returns a figure of the `capacity` case on a cluster of `nodes`. */
+type Measured = (nodes: number, figure: string) => number;
+
+const strategyNames = { per_partition: "default", per_record_coordinator: "coordinator-only" };
+/** Scaling counts as linear if ten real nodes use at most this much more CPU than the model. */
+const linearErrorMax = 0.25;
+
+function format(value: number, digits = 2): string {
+  return Number.isFinite(value)
+    ? value.toLocaleString("en-US", { maximumSignificantDigits: digits })
+    : "n/a";
+}
+const percentOfCore = (cpu: number): string => `${format(cpu / 1e4)}%`;
+const signed = (error: number): string =>
+  error.toLocaleString("en-US", { style: "percent", signDisplay: "exceptZero" });
+
+function table(header: readonly string[], rows: readonly (readonly (string | number)[])[]): string {
+  return [header, header.map(() => ":--"), ...rows]
+    .map((row) => `| ${row.join(" | ")} |`)
+    .join("\n");
+}
+
+const modelOf = (measured: Measured) => new CapacityModel((figure) => measured(3, figure));
+
+export function costTable(measured: Measured): string {
+  const roles = [
+    ["leader", "Leader"],
+    ["follower", "Follower"],
+    ["coordinator", "Coordinator-only leader"],
+    ["consumer", "Serving one consumer"],
+  ] as const;
+  return table(
+    ["Role", "Thread", "µs per wakeup", "µs per batch", "ns per record", "ns per byte"],
+    roles.flatMap(([role, name]) =>
+      threads.map((thread) => {
+        const { wakeup, batch, record, byte } = modelOf(measured).costsOf(role, thread);
+        return [
+          name,
+          thread,
+          wakeup.toFixed(0),
+          batch.toFixed(1),
+          (record * 1000).toFixed(1),
+          (byte * 1000).toFixed(2),
+        ];
+      }),
+    ),
+  );
+}
+
+function idleTable(measured: Measured): string {
+  const figures = [
+    ...threads.map((thread) => `idle.${thread}`),
+    "idle.controller",
+    "per_partition.controller",
+  ];
+  return table(
+    ["Nodes", ...threads, "Controller, idle", "Controller, under load"],
+    clusterSizes.map((nodes) => [
+      nodes,
+      ...figures.map((figure) => percentOfCore(measured(nodes, figure))),
+    ]),
+  );
+}
+
+function check(measured: Measured, nodes: number, strategy: Strategy, of: readonly Thread[]) {
+  const predicted = sum(
+    of.map((thread) => modelOf(measured).nodeCpu(thread, strategy, ratesOf(checkLoad))),
+  );
+  const actual = sum(of.map((thread) => measured(nodes, `${strategy}.${thread}`)));
+  return { predicted, actual, error: actual / predicted - 1 };
+}
+
+export function accuracyTable(measured: Measured): string {
+  return table(
+    [
+      "Nodes",
+      "Strategy",
+      "Data thread: model",
+      "Measured",
+      "Error",
+      "All threads: model",
+      "Measured",
+      "Error",
+      "Busiest data thread",
+    ],
+    clusterSizes
+      .filter((nodes) => measured(nodes, "idle.data") >= 0)
+      .flatMap((nodes) =>
+        strategiesOn(nodes).map((strategy) => [
+          nodes,
+          strategyNames[strategy],
+          ...[["data"] as const, threads].flatMap((of) => {
+            const { predicted, actual, error } = check(measured, nodes, strategy, of);
+            return [percentOfCore(predicted), percentOfCore(actual), signed(error)];
+          }),
+          percentOfCore(measured(nodes, `${strategy}.busiest`)),
+        ]),
+      ),
+  );
+}
+
+function ceilingTable(model: CapacityModel): string {
+  const shapes = [
+    ["One 100 B record", 1, 100, 1],
+    ["One 100 B record", 1, 100, 32],
+    ["16 KiB of 100 B records", 148, 100, 1],
+    ["16 KiB of 100 B records", 148, 100, 4],
+    ["16 KiB of 1 KB records", 16, 1000, 4],
+    ["128 KiB of 100 B records", 1200, 100, 1],
+  ] as const;
+  return table(
+    [
+      "Batch",
+      "Batches per wakeup",
+      "Records/s",
+      "MB/s",
+      "Cores in use",
+      "Records/s with one consumer",
+      "Records/s, coordinator-only",
+    ],
+    shapes.map(([name, recordsPerBatch, recordBytes, batchesPerBurst]) => {
+      const at = (burstsPerSecond: number): PerUnit =>
+        ratesOf({ burstsPerSecond, batchesPerBurst, recordsPerBatch, recordBytes });
+      const full = at(model.ceiling("per_partition", at(1)) / at(1).record);
+      const cores =
+        sum(threads.map((thread) => model.nodeCpu(thread, "per_partition", full))) / 1e6;
+      const values = [
+        full.record,
+        full.byte / 1e6,
+        cores,
+        model.ceiling("per_partition", full, 1),
+        model.ceiling("per_record_coordinator", full),
+      ];
+      return [name, batchesPerBurst, ...values.map((value) => format(value))];
+    }),
+  );
+}
+
+function sizingExample(model: CapacityModel): string {
+  const ceiling = Number(model.ceiling("per_partition", ratesOf(checkLoad), 1).toPrecision(2));
+  const nodes = Math.max(3, Math.ceil(2e6 / (ceiling / 2)) + 1);
+  return `For example, take 2,000,000 records/s of 100 B in 16 KiB batches, four per wakeup, with one consumer group. The ceiling is ${format(ceiling)} records/s per node, so plan for ${format(ceiling / 2, 3)}. With the spare, that is ${nodes} nodes.`;
+}
+
+/** `margin` is at least 1 if the target is met, and NaN if there is no result. */
+export function verdict(margin: number, basis: "measured" | "modeled"): string {
+  if (Number.isNaN(margin)) return "not run";
+  return margin >= 1 ? `**${basis}**` : "**missed**";
+}
+
+function targetTable(measured: Measured): string {
+  const rate = medianOf(latest("produce", "large-batches", 3), "pyralog", "records_per_s");
+  const errorOf = (strategy: Strategy): number => check(measured, 10, strategy, ["data"]).error;
+  const error = Math.max(...strategiesOn(10).map(errorOf));
+  const tenNodes =
+    (10 * modelOf(measured).ceiling("per_record_coordinator", ratesOf(checkLoad))) /
+    (1 + Math.max(0, errorOf("per_record_coordinator")));
+  const p99Ms = (nodes: number): number =>
+    medianOf(latest("latency", "default", nodes), "pyralog", "p99_us") / 1000;
+  const overEtcd = (side: string): number =>
+    ratioOf(latest("consensus"), side, "etcd", "records_per_s");
+  const density = ratioOf(
+    latest("partition-capacity"),
+    "per_record_coordinator",
+    "per_partition",
+    "partitions",
+  );
+  return table(
+    ["Target", "Status", "Evidence"],
+    [
+      [
+        "1 million writes/s on 3 nodes",
+        verdict(rate / 1e6, "measured"),
+        `${format(rate)} records/s of 100 B in large batches.`,
+      ],
+      [
+        "5 million writes/s on 10 coordinator-only nodes",
+        verdict(tenNodes / 5e6, "modeled"),
+        `The model's CPU ceiling is ${format(tenNodes)} records/s of 100 B, in 16 KiB batches with four per wakeup, on ten machines.`,
+      ],
+      [
+        "Linear scaling to 50 nodes",
+        verdict((1 + linearErrorMax) / (1 + error), "modeled"),
+        `On 10 real nodes, data thread CPU is at worst ${signed(error)} from the linear model; we accept ${signed(linearErrorMax)}. Larger clusters are [only simulated](scaling.md).`,
+      ],
+      [
+        "p99 latency under 1 ms",
+        verdict(1 / Math.max(p99Ms(1), p99Ms(3)), "measured"),
+        `${format(p99Ms(1))} ms on one node and ${format(p99Ms(3))} ms on three.`,
+      ],
+      [
+        "100 times the throughput of consensus per record",
+        verdict(overEtcd("pyralog") / 100, "measured"),
+        `${format(overEtcd("pyralog"), 3)} times etcd with large batches, and ${format(overEtcd("single-record"))} times with one record per request.`,
+      ],
+      [
+        "20 to 50 times the partitions per node in coordinator-only mode",
+        verdict(density / 20, "measured"),
+        `${format(density)} times the default strategy.`,
+      ],
+    ],
+  );
+}
+
+function idlePartitions(): string {
+  const result = latest("idle-partitions");
+  const cores = (side: string): string => format(medianOf(result, side, "cores"));
+  const ratio = format(ratioOf(result, "many-partitions", "one-partition", "cores"));
+  return `With one Java consumer on ${format(Number(result?.parameters["partitions"]))} partitions and 200 records/s on one of them, a node uses ${cores("many-partitions")} cores. On a one-partition topic it uses ${cores("one-partition")}. The median ratio is ${ratio} (\`bun run bench idle-partitions\`).`;
+}
+
+/** Replaces the text between each `<!-- generated: NAME -->` and the next `<!-- end -->`. */
+export function updateCapacityPage(page: string): string {
+  const result = latest("capacity");
+  const measured: Measured = (nodes, figure) => medianOf(result, `${nodes}-nodes`, figure);
+  const sections = {
+    targets: targetTable(measured),
+    source: `Measured with \`${result?.command}\` at commit ${result?.commit}, on ${result?.cpus} cores (${result?.cpu}). Rounds: ${result?.rounds}, of which ${result?.quiet_rounds} had the machine to themselves.`,
+    costs: costTable(measured),
+    idle: idleTable(measured),
+    accuracy: accuracyTable(measured),
+    ceiling: ceilingTable(modelOf(measured)),
+    example: sizingExample(modelOf(measured)),
+    "idle-partitions": idlePartitions(),
+  };
+  return Object.entries(sections).reduce(
+    (text, [name, body]) =>
+      text.replace(
+        new RegExp(`(?<=<!-- generated: ${name} -->\n).*?(?=<!-- end -->)`, "s"),
+        () =>
+          `\n${result === undefined ? "No results yet. Run `bun run bench capacity`." : body}\n\n`,
+      ),
+    page,
+  );
+}
