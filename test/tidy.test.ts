@@ -10,7 +10,7 @@ import { checkDocument } from "./tidy/documents.ts";
 import { findCycles, submoduleOf } from "./tidy/cycles.ts";
 import { checkModule, importedPaths, modules } from "./tidy/modules.ts";
 import { checkCode, checkFileName, checkWording } from "./tidy/text.ts";
-import { checkTraps } from "./tidy/traps.ts";
+import { checkFailureModes } from "./tidy/failure_modes.ts";
 import { files, typescript } from "./tidy/tree.ts";
 import { checkVocabulary } from "./tidy/vocabulary.ts";
 
@@ -83,9 +83,9 @@ test("tidy: Markdown has one title and no dead links, and ADRs have all sections
   expect(documents.flatMap((path) => checkDocument(path, files))).toEqual([]);
 });
 
-test("tidy: every test and planted bug that docs/development/traps.md cites exists", () => {
+test("tidy: every test and planted bug that docs/development/failure_modes.md cites exists", () => {
   const named = plantedBugs.map(({ name }) => name);
-  expect(checkTraps(files, new Set(named))).toEqual([]);
+  expect(checkFailureModes(files, new Set(named))).toEqual([]);
 });
 
 test("tidy: every Kafka schema has a handler, a registry entry and an advertised range", () => {

@@ -1,9 +1,9 @@
-// `bun run client-package` writes dist/pyralog-client-VERSION.tgz, the client library for Bun: one
-// bundled module, its type declarations and the examples.
+// `bun run client-package [FOLDER]` writes pyralog-client-VERSION.tgz, by default to dist. It is the
+// client library for Bun: one bundled module, its type declarations and the examples.
 
 import { version, license, engines } from "../../package.json" with { type: "json" };
 import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import { runStep, root, logLine } from "../build/progress.ts";
 import { runMain } from "../build/toolchain.ts";
 
@@ -22,7 +22,7 @@ A Kafka client for Bun: idempotent producer, consumers with or without a group, 
     const producer = client.producer();
     await producer.send({ topic: "orders", key: "c-42", value: '{"id":1}' });
     for await (const { records } of client.consumer([{ topic: "orders" }], { untilEnd: true })) {
-      for (const { offset, value } of records) console.log(offset, value?.toString());
+      for (const { offset, value } of records) console.log(offset, value && new TextDecoder().decode(value));
     }
 
 See \`examples/\` for sample programs. The type declarations document every method.
@@ -97,9 +97,10 @@ await runMain(async () => {
         2,
       )}\n`,
     );
-    const pack = ["pm", "pack", "--quiet", "--destination", dist];
+    const [destination = "dist"] = process.argv.slice(2);
+    const pack = ["pm", "pack", "--quiet", "--destination", resolve(destination)];
     await runStep([process.execPath, `--cwd=${folder}`, ...pack], "packing the client");
-    logLine(`dist/${name}-${version}.tgz`);
+    logLine(`${destination}/${name}-${version}.tgz`);
   } finally {
     rmSync(folder, { recursive: true, force: true });
   }

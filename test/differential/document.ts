@@ -36,6 +36,7 @@ These differences are outside the range of the differential test:
 
 ## Dynamic broker configs and log levels
 
+<!-- setup: start_node -->
 \`\`\`sh
 kafka-configs.sh --bootstrap-server localhost:9092 --broker 1 --alter --add-config max.connections.per.ip=100
 kafka-configs.sh --bootstrap-server localhost:9092 --broker-logger 1 --alter --add-config kafka.request.logger=DEBUG
@@ -51,11 +52,7 @@ ${ignoredConfigRows().join("\n")}
 
 ## The differential test
 
-\`\`\`sh
-bun run differential --sequences 2000
-\`\`\`
-
-This needs Java 17 and Maven. It starts one Kafka broker and one Pyralog node, generates sequences of up to 40 commands with fast-check, sends each to both servers and compares the responses field by field. A difference that is not listed above fails the test, which prints a shrunk sequence and the command that replays it. \`bun run test:system\` runs a short version with a fixed seed.
+\`bun run differential\` needs Java 17 and Maven. It starts one Kafka broker and one Pyralog node, generates sequences of up to 40 commands with fast-check, sends each to both servers and compares the responses field by field. A difference that is not listed above fails the test, which prints a shrunk sequence and the command that replays it. \`bun run test:system\` runs a short version with a fixed seed.
 
 | family | covers |
 |:--|:--|

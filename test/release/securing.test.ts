@@ -4,6 +4,7 @@ import { afterAll, expect, test } from "bun:test";
 import { readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { version } from "../../package.json" with { type: "json" };
+import { stepsOf } from "../docs/markdown.ts";
 import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { Sandbox } from "../harness/process/sandbox.ts";
 import { needTool, root, run } from "../harness/tools/tools.ts";
@@ -36,8 +37,8 @@ test("release: six documented commands secure a cluster, which leaks no record o
   const capture = start("exec tcpdump -i lo -Z root -B 65536 -U -w - > capture.pcap");
   await until("the capture runs", () => capture.text.includes("listening on"));
 
-  const blocks = [...read("docs/operations/securing.md").matchAll(/```sh\n(.*?)\n```/gs)];
-  const [setup = [], usage = []] = blocks.map(([, block = ""]) => block.split("\n"));
+  const blocks = Map.groupBy(stepsOf(read("docs/operations/securing.md")), ({ line }) => line);
+  const [setup = [], usage = []] = blocks.values().map((steps) => steps.map(({ text }) => text));
   expect(setup.length).toBeWithin(1, 7);
   const nodes: ReturnType<typeof start>[] = [];
   let output = "";

@@ -80,7 +80,11 @@ export const suites: readonly Suite[] = [
     "bun node_modules/knip/bin/knip-bun.js",
   ),
   plain.command("zig-format", "zig fmt", "zig fmt --check zig build.zig"),
-  plain.files("tidy", "imports, purity and wording", "test/tidy.test.ts test/tidy"),
+  plain.files(
+    "tidy",
+    "imports, purity and wording",
+    "test/tidy.test.ts test/tidy test/docs/pages.test.ts",
+  ),
   plain.command("rpc", "generated RPC code is current", "bun run rpc --check"),
 
   plain.command("zig", "Zig unit tests", "zig build test --summary all", zigBuild),
@@ -129,6 +133,10 @@ export const suites: readonly Suite[] = [
     executable,
   ),
   plain.files("server", "startup, shutdown, reload and TLS", "test/server", executable),
+  system.files("docs", "the examples in the README and the guides", "test/docs/examples.test.ts", {
+    ...machine,
+    needs: ["library", "archive", "kafka-jars"],
+  }),
   system.files("release", "archive and packaging", "test/release", {
     ...machine,
     needs: ["archive"],

@@ -4,7 +4,7 @@ import { describe, expect, test } from "bun:test";
 import { checkDocument, type Tree } from "./documents.ts";
 import { findCycles, submoduleOf } from "./cycles.ts";
 import { checkModule } from "./modules.ts";
-import { checkTraps, trapsPath } from "./traps.ts";
+import { checkFailureModes, failureModesPath } from "./failure_modes.ts";
 import { checkCode, codeOf, checkFileName, checkWording } from "./text.ts";
 
 const node = "src/core/node/sample.ts";
@@ -222,20 +222,20 @@ test("tidy: import cycles are found between files and between server folders", (
   expect(findCycles(sources)).toHaveLength(1);
 });
 
-test("tidy: each trap must cite an existing planted bug or test", () => {
+test("tidy: each failure mode must cite an existing planted bug or test", () => {
   const check = (proof: string): string => {
     const texts: Readonly<Record<string, string>> = {
-      [trapsPath]: `# Traps\n\n| trap | rule | held by |\n|:--|:--|:--|\n| It. | No. | ${proof} |\n`,
+      [failureModesPath]: `# Failure modes\n\n| failure | rule | held by |\n|:--|:--|:--|\n| It. | No. | ${proof} |\n`,
       "test/a.test.ts": '// a: comment\ntest("a: sentence (1 seed)", () => {});\n',
     };
     const tree: Tree = { paths: new Set(Object.keys(texts)), read: (path) => texts[path] ?? "" };
-    return checkTraps(tree, new Set(["planted"])).join();
+    return checkFailureModes(tree, new Set(["planted"])).join();
   };
-  expect(check('`planted`; [a](../test/a.test.ts) "a: sentence"')).toBe("");
+  expect(check('`planted`; [a](../../test/a.test.ts) "a: sentence"')).toBe("");
   expect(check("nothing")).toContain("Neither a bug nor a test");
   expect(check("`seeded`")).toContain("No bug is named seeded");
-  expect(check('[a](../test/a.test.ts) "a: comment"')).toContain('no test "a: comment"');
-  expect(check('[b](../test/b.test.ts) "a: sentence"')).toContain("test/b.test.ts has no test");
+  expect(check('[a](../../test/a.test.ts) "a: comment"')).toContain('no test "a: comment"');
+  expect(check('[b](../../test/b.test.ts) "a: sentence"')).toContain("test/b.test.ts has no test");
 });
 
 describe("tidy: documents", () => {

@@ -1,8 +1,10 @@
 // A sandbox with one writable folder and a private loopback network. It proves that a program
 // writes nowhere else, and lets it use its default ports.
 
+import { readdirSync, readlinkSync } from "node:fs";
 import { needRoot } from "../tier.ts";
 import { needTool } from "../tools/tools.ts";
+import { until } from "../until.ts";
 import { cleanEnvironment } from "./cli.ts";
 
 /** $1 is the writable folder. The script fails if any other mount cannot be made read-only. */
@@ -105,6 +107,26 @@ export class Sandbox {
 
   run(line: string, folder = this.folder): Promise<SandboxResult> {
     return this.start(line, folder).end();
+  }
+
+  /** Like `close`, but also kills the daemons that commands left behind, and waits for them. */
+  async killAll(): Promise<void> {
+    // The init process goes last, because the kernel reuses the ID of an empty namespace.
+    const namespace = readlinkSync(`/proc/${this.#init.pid}/ns/net`);
+    const killIfInside = (pid: number): boolean => {
+      try {
+        return readlinkSync(`/proc/${pid}/ns/net`) === namespace && process.kill(pid, "SIGKILL");
+      } catch {
+        return false; // The process has exited.
+      }
+    };
+    await until("the sandbox is empty", () => {
+      const pids = readdirSync("/proc")
+        .map(Number)
+        .filter((pid) => pid > 0 && pid !== this.#init.pid);
+      return pids.filter(killIfInside).length === 0;
+    });
+    this.#init.kill("SIGKILL");
   }
 
   close(): void {

@@ -51,6 +51,11 @@ export function installMinio(): string {
   });
 }
 
+/** Returns the path of the MinIO server. */
+export function needMinio(): string {
+  return join(installMinio(), "bin/minio");
+}
+
 type Launch = (folder: string, port: number) => { command: string[]; env: Record<string, string> };
 
 const launchers: Readonly<Record<Exclude<Backend, "file">, Launch>> = {
@@ -58,7 +63,7 @@ const launchers: Readonly<Record<Exclude<Backend, "file">, Launch>> = {
     mkdirSync(join(folder, "data", bucket), { recursive: true });
     return {
       command: [
-        join(installMinio(), "bin/minio"),
+        needMinio(),
         "server",
         "data",
         "--address",

@@ -50,7 +50,7 @@ const consumeQuery = strictObject({
     Type.Integer({
       minimum: 1,
       maximum: httpRecordsMax,
-      description: "Maximum number of records.",
+      description: "Maximum number of records. It does not end an event stream.",
     }),
   ),
   maxBytes: Type.Optional(

@@ -1,11 +1,11 @@
-// Checks that every row of docs/development/traps.md cites a planted bug or a test, and that it exists.
+// Checks that every row of docs/development/failure_modes.md cites a planted bug or a test, and that it exists.
 
 import { posix } from "node:path";
 import type { Tree } from "./documents.ts";
 
-export const trapsPath = "docs/development/traps.md";
+export const failureModesPath = "docs/development/failure_modes.md";
 
-/** Matches a table row (trap, rule, evidence), but not the header row. */
+/** Matches a table row (failure, rule, evidence), but not the header row. */
 const row = /^\| (.+) \| .+ \| (.+) \|$(?!\n\|:)/gm;
 const bugNamed = /`([^`]+)`/g;
 /** A link followed by a quoted test name. */
@@ -16,19 +16,19 @@ function occursInCode(text: string, message: string): boolean {
   return text.split("\n").some((line) => line.includes(message) && !/^\s*\/\//.test(line));
 }
 
-export function checkTraps(tree: Tree, bugs: ReadonlySet<string>): readonly string[] {
+export function checkFailureModes(tree: Tree, bugs: ReadonlySet<string>): readonly string[] {
   const violations: string[] = [];
-  for (const [, trap = "", proof = ""] of tree.read(trapsPath).matchAll(row)) {
+  for (const [, failure = "", proof = ""] of tree.read(failureModesPath).matchAll(row)) {
     const names = [...proof.matchAll(bugNamed)].map(([, name = ""]) => name);
     const tests = [...proof.matchAll(testNamed)];
     if (names.length + tests.length === 0)
-      violations.push(`${trap} Neither a bug nor a test covers it`);
+      violations.push(`${failure} Neither a bug nor a test covers it`);
     for (const name of names)
-      if (!bugs.has(name)) violations.push(`${trap} No bug is named ${name}`);
+      if (!bugs.has(name)) violations.push(`${failure} No bug is named ${name}`);
     for (const [, link = "", message = ""] of tests) {
-      const path = posix.join(posix.dirname(trapsPath), link);
+      const path = posix.join(posix.dirname(failureModesPath), link);
       if (!tree.paths.has(path) || !occursInCode(tree.read(path), message))
-        violations.push(`${trap} ${path} has no test "${message}"`);
+        violations.push(`${failure} ${path} has no test "${message}"`);
     }
   }
   return violations;
