@@ -6,20 +6,23 @@
  */
 export const deterministicTests = /\/(src|test\/broker|test\/sim\/explore)\/.*\.test\.ts$/;
 
-/** Arguments for the test runner, one list for each run. */
+function filesIn(folder: string, names: string): readonly string[] {
+  return names.split(" ").map((name) => `test/${folder}/${name}.test.ts`);
+}
+
+/**
+ * Arguments for the test runner, one list for each run. To save time, this leaves out most tests of
+ * real clusters. Tests that read, type-check or edit the sources cannot run on instrumented code.
+ */
 export const defaultRuns: readonly (readonly string[])[] = [
+  ["--tier=system", "console", ...filesIn("cli", "dev"), ...filesIn("cluster", "object_stores")],
   [
-    "unit",
-    "broker",
-    "wire",
-    "e2e",
-    "http",
-    "registry",
-    "access",
-    "cli",
-    "client",
-    "authentication",
-    "server",
+    ...["src", "broker", "test/sim/explore", "http", "cli", "server"],
+    ...filesIn("access", "audit cluster routes"),
+    ...filesIn("authentication", "config http sasl"),
+    ...filesIn("client", "admin_retries client faults hanging_transactions"),
+    ...filesIn("cluster", "disaster_recovery group_consumers operations tracing"),
+    ...filesIn("e2e", "executable kafka_listener metrics shutdown"),
+    ...filesIn("registry", "access api formats hostile restore store"),
   ],
-  ["--tier", "system", "console"],
 ];

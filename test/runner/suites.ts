@@ -150,7 +150,12 @@ export const suites: readonly Suite[] = [
   system.command("counts", "instruction and system call counts", "bun run bench counts", {
     needs: ["build", "zig-build"],
   }),
-  plain.files("unit", "tests next to the code", "src proto test/runner test/harness", library),
+  plain.files(
+    "unit",
+    "tests next to the code",
+    "src proto test/runner test/harness test/coverage",
+    library,
+  ),
 
   long.command("long-sim", "2,000 simulator seeds", "bun run sim --seeds 2000", {
     ...library,
@@ -186,6 +191,7 @@ export const suites: readonly Suite[] = [
     machine,
   ),
   long.command("long-console", "every console page", "bun test/console/screenshots.ts", executable),
+  long.command("long-coverage", "line coverage", "bun run coverage", devPorts),
   long.command("long-flips", "2,000 bit flips", "bun test/chaos/flips.ts", library),
   long.command(
     "long-powercut-reclaim",
