@@ -167,9 +167,9 @@ export interface HeadersOutcome {
 
 /** The stored batches of one epoch. */
 export interface DigestOutcome {
-  /** Base offset, record count and checksum of each batch, in offset order. */
-  readonly digest: Float64Array;
-  /** False if corruption or an I/O error may have hidden batches. */
+  /** Base offset, record count and checksum of each batch, in offset order. Null if a read failed. */
+  readonly digest: Float64Array | null;
+  /** False if a read failed, or if corruption may have hidden batches. */
   readonly isConclusive: boolean;
 }
 

@@ -116,9 +116,19 @@ test("health: a follower that falls behind later leaves the ISR but stays ready"
   expect(cluster.storedBatches(victim)).toBe(3);
 });
 
-test("health: a rebuild that waits for an offline node does not block readiness", () => {
-  const { cluster, follower, victim, isInSync, isReady, stop } = start();
+test("health: a rebuild from a complete replica does not wait for an offline node", () => {
+  const { cluster, follower, victim, isInSync, stop } = start();
   cluster.fill(3);
+  stop(follower);
+  cluster.restart(victim, { losesDisk: true });
+  cluster.tickUntil(() => isInSync(victim));
+  expect(cluster.storedBatches(victim)).toBe(3);
+});
+
+test("health: a rebuild that waits for an offline node does not block readiness", () => {
+  const { cluster, leader, follower, victim, isInSync, isReady, stop } = start();
+  cluster.fill(3);
+  cluster.node(leader).store.failsDigests = true;
   stop(follower);
   cluster.restart(victim, { losesDisk: true });
   expect(isReady(victim)).toBe(false);

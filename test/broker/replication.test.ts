@@ -222,6 +222,48 @@ describe("replication", () => {
     },
   );
 
+  test("a reassignment waits while its source cannot read its disk", () => {
+    const cluster = new ScriptedCluster(3, { replicationFactor: 1, writeQuorum: 1 });
+    createTopic(cluster.node(1), "t", 1);
+    const source = leaderOf(cluster);
+    for (const value of ["a", "b"]) produceBatch(source, batchOf([value]));
+    source.store.failsDigests = true;
+    const topic = cluster.image.topicByName("t")?.id ?? noTopicId;
+    const nodes = [(source.settings.nodeId % 3) + 1];
+    cluster.commit({
+      kind: "reassign",
+      partitions: [{ topic, partition: partitionIndex(0), nodes }],
+    });
+    cluster.tick(2000);
+    expect(source.store.keys, "the only replica").toHaveLength(1);
+    source.store.failsDigests = false;
+    cluster.tick(3000);
+    expect(source.store.keys).toHaveLength(0);
+    expect(readAll(cluster)).toEqual([0, 1]);
+  });
+
+  test("a replica that missed records gets them after another one is removed by force", () => {
+    const cluster = withTopic(3);
+    const leader = leaderOf(cluster);
+    const [behind = 0, removed = 0] = others(cluster, leader).map(
+      ({ settings }) => settings.nodeId,
+    );
+    for (const peer of [leader.settings.nodeId, removed]) cluster.partition(peer, behind);
+    produceBatch(leader, batchOf(["a"]));
+    cluster.tick(15_000, 100);
+    cluster.kill(removed);
+    cluster.fence(removed);
+    cluster.commit({ kind: "unregister", node: nodeId(removed), force: true });
+    cluster.nodes.delete(nodeId(removed));
+    cluster.tick(1000);
+    const stored = () =>
+      [...cluster.node(behind).store.streams.values()].flatMap(({ batches }) => batches);
+    expect(stored()).toHaveLength(0);
+    cluster.heal();
+    cluster.tick(5000, 100);
+    expect(stored(), "the missed batch").toHaveLength(1);
+  });
+
   test("a long poll completes when its node loses leadership", () => {
     const cluster = withTopic(3);
     const leader = leaderOf(cluster);

@@ -1,112 +1,187 @@
-// How a member handles messages that arrive before their epoch is known or after their partition is
-// removed.
+// A member's responses when the metadata, the fence or the disk changes during a request.
 
 import { expect, test } from "bun:test";
-import type { Placement } from "../../base/copyset.ts";
-import type { PartitionEpochs } from "../../base/epochs.ts";
-import {
-  leaderEpoch,
-  nodeId,
-  offset,
-  type Slot,
-  slot as slotOf,
-  type LogPosition,
-} from "../../base/ids.ts";
-import type { ReplicationEffects } from "./effects.ts";
-import { Member } from "./member.ts";
-import { replicationLimits } from "./settings.ts";
+import { offset, type Slot, slot as slotOf } from "../../base/ids.ts";
+import { transferBytesPerMs } from "../../base/limits.ts";
+import { batchAt, digestOf, e1, e2, e3, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
 
-const [self, leader] = [nodeId(0), nodeId(1)];
-const members = Int32Array.from([self, leader]);
-const table = { id: 1, strategy: "per_partition", width: 2, members } as const;
-const placement: Placement = { table, salt: 0, shift: 0, writeQuorum: 1 };
-const position = 5 as LogPosition; // proof: an arbitrary position
-
-function open(epoch: number): PartitionEpochs {
-  const current = leaderEpoch(epoch);
-  const shared = { leader, leaderIncarnation: 1, placement, lossPossible: false };
-  const record = { ...shared, epoch: current, state: "open", start: offset(0), end: -1 } as const;
-  const rest = { logStart: offset(0), durability: "fsync", placement, reassignment: null } as const;
-  return { ...rest, current, epochs: [record] };
-}
-
-/** Creates a member with custom limits, and records its appends and digest reads. */
-function memberWith(limits: Partial<typeof replicationLimits>) {
-  const member = new Member(self, 1, { ...replicationLimits, ...limits });
-  const stored: string[] = [];
-  let digestReads = 0;
-  const noop = (): void => {};
-  const effects: ReplicationEffects = {
-    ...{ readBatch: noop, readBatches: noop, truncate: noop, trim: noop, send: noop },
-    ...{
-      propose: noop,
-      reportGap: () => {},
-      splitBatches: (run) => [run],
-      pullMetadata: noop,
-      fence: () => position,
-    },
-    readDigest: () => {
-      digestReads += 1;
-    },
-    append: (slot, _epoch, _highWatermark, { base }) => {
-      stored.push(`${slot}@${base}`);
-      return position;
-    },
-  };
-  const store = (slot: Slot, base: number, bytes: number): void => {
-    const replica = { base: offset(base), count: 1, checksum: 1, batch: new Uint8Array(bytes) };
-    const [epoch, highWatermark] = [leaderEpoch(1), offset(0)];
-    member.receive(leader, { kind: "store", slot, epoch, highWatermark, ...replica }, effects);
-  };
-  return { member, effects, stored, store, digestReads: () => digestReads };
-}
+const store = { kind: "store", slot, epoch: e1, highWatermark: offset(0), ...batchAt(0) } as const;
+const seal = { kind: "seal", slot, by: e2, target: e1 } as const;
+const recoveryStore = { ...seal, kind: "recovery-store", ...batchAt(0) } as const;
+const batchRequest = {
+  kind: "batch-request",
+  slot,
+  epoch: e1,
+  base: offset(0),
+  end: offset(1),
+  by: e2,
+} as const;
+const read = {
+  kind: "read",
+  slot,
+  request: 1,
+  offset: offset(2),
+  bytesMax: 1,
+  highWatermarkEpoch: e1,
+  highWatermark: offset(5),
+} as const;
 
 test("replication: early messages are buffered per partition, up to a count and byte limit", () => {
-  const { member, effects, stored, store } = memberWith({
-    earlyMessagesMax: 3,
-    earlyBytesMax: 100,
-  });
-  const [one, two] = [slotOf(1), slotOf(2)];
-  store(one, 0, 60);
-  store(two, 0, 60); // exceeds the byte limit
-  store(two, 1, 40);
-  member.applyEpochs(two, open(1), effects);
-  expect(stored).toEqual(["2@1"]);
-  store(one, 1, 10);
-  store(one, 2, 10);
-  store(one, 3, 10); // exceeds the count limit
-  member.applyEpochs(one, open(1), effects);
-  expect(stored).toEqual(["2@1", "1@0", "1@1", "1@2"]);
-  const three = slotOf(3);
-  store(three, 0, 100);
-  member.remove(three);
-  member.applyEpochs(three, open(1), effects);
-  expect(stored).toHaveLength(4);
+  const node = new Fixture(null, { earlyMessagesMax: 3, earlyBytesMax: 100 });
+  const send = (to: Slot, base: number, bytes: number) =>
+    node.receive(1, { ...store, slot: to, ...batchAt(base, bytes) });
+  const [one, two, three] = [slotOf(1), slotOf(2), slotOf(3)];
+  send(one, 10, 60);
+  send(two, 20, 60); // exceeds the byte limit
+  send(two, 21, 40);
+  node.apply(epochsOf(), two);
+  expect(node.appended).toEqual([21]);
+  send(one, 11, 10);
+  send(one, 12, 10);
+  send(one, 13, 10); // exceeds the count limit
+  node.apply(epochsOf(), one);
+  expect(node.appended).toEqual([21, 10, 11, 12]);
+  send(three, 30, 100);
+  node.replicator.remove(three);
+  node.apply(epochsOf(), three);
+  expect(node.appended).toHaveLength(4);
 });
 
 test("replication: removing a partition cancels its pending seal", () => {
-  const { member, effects, digestReads } = memberWith({});
-  const seal = (slot: Slot): void => {
-    member.applyEpochs(slot, open(1), effects);
-    const [by, target] = [leaderEpoch(2), leaderEpoch(1)];
-    member.receive(leader, { kind: "seal", slot, by, target }, effects);
+  const node = new Fixture(null);
+  for (const each of [slot, slotOf(1)]) {
+    node.apply(epochsOf(), each);
+    node.receive(1, { ...seal, slot: each });
+  }
+  node.replicator.remove(slot);
+  node.sync();
+  expect(node.reads).toHaveLength(1);
+});
+
+test("member: below the fence, only a committed batch is stored, as a backfill", () => {
+  const node = new Fixture(epochsOf({ ends: [1] }));
+  node.receive(1, { ...store, ...batchAt(1) });
+  node.receive(1, { ...store, highWatermark: offset(1) });
+  node.sync();
+  expect(node.appended).toEqual([0]);
+  expect(node.takeSent()).toMatchObject([{ kind: "fenced-off" }, { kind: "backfilled", base: 0 }]);
+});
+
+test("member: an epoch in limbo gets no more acknowledgments", () => {
+  const node = new Fixture(epochsOf());
+  node.replicator.member.enterLimbo(slot, e1);
+  node.receive(1, store);
+  node.sync();
+  expect(node.takeSent()).toMatchObject([{ kind: "in-limbo", epoch: 1 }]);
+});
+
+test.each([
+  [store.kind, "fenced-off", store],
+  [recoveryStore.kind, "preempted", recoveryStore],
+])("member: a %s that is fenced before its sync gets %s", (_, kind, message) => {
+  const node = new Fixture(epochsOf());
+  node.receive(1, message);
+  node.receive(2, { ...seal, by: e3 });
+  node.sync();
+  expect(node.takeSent()).toMatchObject([{ node: 1, kind, fence: 3 }]);
+});
+
+test("member: a later seal preempts every request of an earlier recovery", () => {
+  const node = new Fixture(epochsOf());
+  node.receive(1, seal);
+  node.sync();
+  node.receive(2, { ...seal, by: e3 });
+  node.finishDigest(digestOf());
+  for (const message of [seal, recoveryStore, batchRequest]) node.receive(1, message);
+  expect(node.takeSent()).toMatchObject(Array(4).fill({ node: 1, kind: "preempted", fence: 3 }));
+  expect([node.appended, node.reads]).toEqual([[], []]);
+});
+
+test("member: a recovery's batch is not stored after the epoch is sealed", () => {
+  const node = new Fixture(epochsOf({ ends: [0] }));
+  node.receive(1, recoveryStore);
+  expect(node.appended).toEqual([]);
+});
+
+test("member: recovery gets no response until the disk has space for the fence", () => {
+  const node = new Fixture(epochsOf());
+  const request = () => {
+    for (const message of [seal, recoveryStore]) node.receive(1, message);
+    node.sync();
   };
-  seal(slotOf(0));
-  seal(slotOf(1));
-  member.remove(slotOf(0));
-  member.onDiskProgress(position, position, effects);
-  expect(digestReads()).toBe(1);
+  node.isDiskFull = true;
+  request();
+  expect([node.takeSent(), node.reads]).toEqual([[], []]);
+  node.isDiskFull = false;
+  request();
+  node.finishDigest(digestOf(0));
+  expect(node.takeSent()).toMatchObject([{ kind: "recovery-stored" }, { kind: "sealed" }]);
+});
+
+test("member: repeated seals share one digest, which is read again only if it failed", () => {
+  const node = new Fixture(epochsOf());
+  node.receive(1, seal);
+  node.receive(1, seal);
+  node.sync();
+  node.receive(1, seal);
+  expect(node.reads).toHaveLength(1);
+  node.finishDigest(null);
+  expect(node.takeSent()).toEqual([]);
+  node.receive(1, seal);
+  node.finishDigest(digestOf(0));
+  expect(node.takeSent()).toMatchObject([{ kind: "sealed", limbo: false, digest: digestOf(0) }]);
+});
+
+test("recovery: a member ignores retries while it reads and sends the batch", () => {
+  const node = new Fixture(null);
+  const transferMs = 800;
+  const readsAfter = (ms: number): number => {
+    node.tick(ms);
+    node.receive(1, batchRequest);
+    return node.reads.length;
+  };
+  expect([readsAfter(0), readsAfter(transferMs)]).toEqual([1, 1]);
+  node.finishBatch({ kind: "ok", replica: batchAt(0, transferMs * transferBytesPerMs) });
+  expect([readsAfter(transferMs - 1), readsAfter(1)]).toEqual([0, 1]);
 });
 
 test("replication: a read stops at the requester's high watermark", () => {
-  const { member, effects } = memberWith({});
-  const slot = slotOf(0);
-  member.applyEpochs(slot, open(1), effects);
-  const epoch = leaderEpoch(1);
-  member.receive(leader, { kind: "release", slot, epoch, highWatermark: offset(9) }, effects);
-  const limits: number[] = [];
-  effects.readBatches = (_request, _slot, _at, limit) => void limits.push(limit);
-  const sent = { slot, request: 1, offset: offset(2), bytesMax: 1, highWatermarkEpoch: epoch };
-  member.receive(leader, { kind: "read", ...sent, highWatermark: offset(5) }, effects);
-  expect(limits).toEqual([5]);
+  const node = new Fixture(epochsOf());
+  node.receive(1, { kind: "release", slot, epoch: e1, highWatermark: offset(9) });
+  node.receive(1, read);
+  expect(node.reads).toMatchObject([{ from: 2, to: 5 }]);
+});
+
+test.each([
+  ["an unknown partition", null, read, { kind: "behind" }],
+  ["an uncommitted offset", epochsOf(), { ...read, offset: offset(5) }, { kind: "behind" }],
+  ["an unknown epoch", epochsOf(), { ...read, highWatermarkEpoch: e2 }, { kind: "behind" }],
+  ["a trimmed offset", epochsOf({ logStart: 3 }), read, { kind: "trimmed", logStart: 3 }],
+])("member: a read of %s does not reach the disk", (_, epochs, message, result) => {
+  const node = new Fixture(epochs);
+  node.receive(1, message);
+  expect(node.takeSent()).toMatchObject([{ result }]);
+  expect(node.reads).toEqual([]);
+});
+
+test.each<[string, string, (node: Fixture) => void]>([
+  ["absent", "nothing changed", () => {}],
+  ["unknown", "the replica was removed", (node) => node.replicator.remove(slot)],
+  ["unknown", "it may be lost", (node) => node.replicator.member.enterLimbo(slot, e1)],
+  [
+    "trimmed",
+    "the log start passed it",
+    (node) => node.apply(epochsOf({ ends: [5], logStart: 3 })),
+  ],
+  [
+    "elsewhere",
+    "it was reassigned",
+    (node) => node.apply(epochsOf({ ends: [5], placement: placementOf([[1, 2, 3]]) })),
+  ],
+])("member: a batch that a read does not find is %s if %s", (kind, _, change) => {
+  const node = new Fixture(epochsOf({ ends: [5] }));
+  node.receive(1, read);
+  change(node);
+  node.finishBatch({ kind: "absent" });
+  expect(node.takeSent()).toMatchObject([{ result: { kind } }]);
 });

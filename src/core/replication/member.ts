@@ -192,8 +192,8 @@ export class Member {
     this.takeEarly(slot);
   }
 
-  slots(): IterableIterator<Slot> {
-    return this.metadata.keys();
+  get partitions(): ReadonlyMap<Slot, PartitionEpochs> {
+    return this.metadata;
   }
 
   /** Applies a partition's metadata, in metadata log order. */
@@ -361,19 +361,22 @@ export class Member {
     );
   }
 
-  /** `isConclusive` is false if any batch in the range is corrupt or unreadable. */
+  /**
+   * `isConclusive` is false if any batch in the range is corrupt. `digest` is null if the read
+   * failed. The requester then gets no response and retries: it would take even an inconclusive
+   * digest for everything that this member still has.
+   */
   onDigest(
     request: number,
-    digest: Float64Array,
+    digest: Float64Array | null,
     isConclusive: boolean,
     effects: ReplicationEffects,
   ): void {
-    const pending = this.pending.get(request);
-    if (pending === undefined) return;
-    this.pending.delete(request);
+    const pending = this.finishRead(request);
     if (pending.kind === "digest-request") {
       const { slot, epoch, from, to } = pending.message;
       if (!this.metadata.has(slot)) return; // The replica was removed during the read.
+      if (digest === null) return;
       const limbo = !isConclusive || this.limboEpochOf(slot) >= epoch;
       effects.send(pending.from, { kind: "digest-response", slot, epoch, from, to, limbo, digest });
       return;
@@ -382,7 +385,8 @@ export class Member {
     const { slot, by } = pending.message;
     if (this.sealDigests.get(slot) === by) this.sealDigests.delete(slot);
     if (this.rejectIfFenced(pending.from, slot, by, effects)) return;
-    this.sendSealed(pending.from, pending.message, digest, isConclusive, effects);
+    if (digest !== null)
+      this.sendSealed(pending.from, pending.message, digest, isConclusive, effects);
   }
 
   private sendSealed(
@@ -502,9 +506,7 @@ export class Member {
   }
 
   onBatchRead(request: number, outcome: BatchOutcome, effects: ReplicationEffects): void {
-    const pending = this.pending.get(request);
-    if (pending === undefined) return;
-    this.pending.delete(request);
+    const pending = this.finishRead(request);
     const replica = outcome.kind === "ok" ? outcome.replica : null;
     if (pending.kind === "batch-request") {
       const { slot, epoch, base, by } = pending.message;
@@ -540,7 +542,7 @@ export class Member {
   /** A non-member may still have the offset, if its batch starts in the previous block. */
   private isInCopyset(epochs: PartitionEpochs, at: Offset): boolean {
     const placement = ownerOf(epochs, at)?.placement;
-    if (placement === undefined) return false;
+    assert(placement !== undefined, "an offset keeps an owner until it is trimmed");
     return positionOf(placement.table, copysetIndex(placement, at), this.node) >= 0;
   }
 
@@ -648,6 +650,13 @@ export class Member {
     this.lastRequestId = this.pending.size === 0 ? 1 : this.lastRequestId + 1;
     this.pending.set(this.lastRequestId, read);
     return this.lastRequestId;
+  }
+
+  private finishRead(request: number): PendingRead {
+    const pending = this.pending.get(request);
+    assert(pending !== undefined, "a disk read completes once");
+    this.pending.delete(request);
+    return pending;
   }
 
   assertInvariants(slot: Slot): void {

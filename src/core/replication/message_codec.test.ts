@@ -172,3 +172,43 @@ test("replication: corrupt or truncated bytes never make the decoder throw", () 
     { numRuns: 2000 },
   );
 });
+
+const ids = { slot, request: 1, epoch: leaderEpoch(1), by: leaderEpoch(2), base: offset(0) };
+const range = { from: offset(0), to: offset(1), limit: offset(1), highWatermark: offset(1) };
+const batch = { base: ids.base, count: 1, checksum: 7, batch: Uint8Array.of(1) };
+const listing = { ...ids, ...range, limbo: false, digest: Float64Array.of(0, 1, 7) };
+const store: AnyMessage = { kind: "store", ...ids, ...range, ...batch };
+const readResponse: AnyMessage = {
+  kind: "read-response",
+  ...ids,
+  result: { kind: "present", epoch: ids.epoch, replica: batch },
+};
+
+test.each<AnyMessage>([
+  store,
+  readResponse,
+  { kind: "batch-response", ...ids, replica: batch },
+  { kind: "sealed", ...listing, target: ids.epoch, incarnation: 1 },
+  { kind: "digest-response", ...listing },
+  { kind: "lookup-request", ...ids, ...range, by: "timestamp", value: 1 },
+  { kind: "stable-response", slot, ...range, lastStable: 0, aborted: [] },
+  {
+    kind: "chunk-request",
+    ...ids,
+    chunk: { epoch: ids.epoch, sequence: 1 },
+    query: { kind: "timestamp", from: range.from, value: 1 },
+  },
+])("replication: a $kind without its last byte or its header is rejected", (message) => {
+  const frame = encoded(message);
+  expect(decodeMessage(frame, slot)?.kind).toBe(message.kind);
+  for (const end of [-1, messageHeaderBytes - 1])
+    expect(decodeMessage(frame.subarray(0, end), slot)).toBeNull();
+});
+
+test.each([
+  ["a negative epoch", { ...store, epoch: -1 }],
+  ["a fractional offset", { ...store, base: 0.5 }],
+  ["an unknown read result", { ...readResponse, result: { kind: "future" } }],
+])("replication: a message with %s is rejected", (_, message) => {
+  expect(decodeMessage(encoded(message as AnyMessage), slot)).toBeNull();
+});

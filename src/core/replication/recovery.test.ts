@@ -1,118 +1,134 @@
-// Recovery of a batch whose transfer takes many retry intervals.
+// Node 0 recovers epoch 1 while members are slow, lose data or follow a later recovery.
 
 import { expect, test } from "bun:test";
-import type { EpochRecord, PartitionEpochs } from "../../base/epochs.ts";
-import { leaderEpoch, nodeId, offset, slot as slotOf } from "../../base/ids.ts";
+import { offset, slot as slotOf } from "../../base/ids.ts";
 import { transferBytesPerMs } from "../../base/limits.ts";
-import type { ReplicationEffects } from "./effects.ts";
-import { Member } from "./member.ts";
-import { noDigest } from "./messages.ts";
-import { Recovery } from "./recovery.ts";
+import { batchAt, digestOf, e1, e2, e3, epochsOf, Fixture, slot } from "./fixture.ts";
 import { replicationLimits } from "./settings.ts";
 
-const [slot, base, epoch, by] = [slotOf(0), offset(0), leaderEpoch(1), leaderEpoch(2)];
-const [oldLeader, follower, newLeader] = [nodeId(0), nodeId(1), nodeId(2)];
-const members = Int32Array.of(oldLeader, follower, newLeader);
-const table = { id: 1, strategy: "per_partition", width: 3, members } as const;
-const placement = { table, salt: 0, shift: 0, writeQuorum: 2 };
-const target: EpochRecord = {
-  epoch,
-  leader: oldLeader,
-  leaderIncarnation: 1,
-  state: "open",
-  start: base,
-  end: -1,
-  placement,
-  lossPossible: false,
-};
-const epochs: PartitionEpochs = {
-  current: by,
-  logStart: base,
-  durability: "fsync",
-  placement,
-  reassignment: null,
-  epochs: [target],
-};
-const { retryIntervalMs } = replicationLimits;
-const transferMs = 8 * retryIntervalMs;
-const replica = {
-  base,
-  count: 1,
-  checksum: 7,
-  batch: new Uint8Array(transferMs * transferBytesPerMs),
-};
+const recovering = epochsOf({ recoveredBy: 0 });
+const response = { slot, by: e2, target: e1, incarnation: 1 };
+const stored = { ...response, kind: "recovery-stored", base: offset(0) } as const;
+const batchResponse = {
+  kind: "batch-response",
+  slot,
+  epoch: e1,
+  base: offset(0),
+  by: e2,
+  replica: batchAt(0),
+} as const;
 
-function effectsWith(overrides: Partial<ReplicationEffects>): ReplicationEffects {
-  const noop = (): void => {};
-  return {
-    send: noop,
-    readDigest: noop,
-    readBatch: noop,
-    readBatches: noop,
-    truncate: noop,
-    trim: noop,
-    propose: noop,
-    reportGap: () => {},
-    splitBatches: (run) => [run],
-    pullMetadata: noop,
-    append: () => null,
-    fence: () => null,
-    ...overrides,
-  };
+function sealed(...bases: number[]) {
+  const digest = digestOf(...bases);
+  return { ...response, kind: "sealed", highWatermark: offset(0), limbo: false, digest } as const;
+}
+
+/** Only node 2 has offset 0, and the recovery has requested it from there. */
+function repairing(): Fixture {
+  const node = new Fixture(recovering);
+  node.receive(0, sealed());
+  node.receive(2, sealed(0));
+  expect(node.takeSent("batch-request")).toMatchObject([{ node: 2, base: 0 }]);
+  return node;
 }
 
 test("recovery: a batch that arrives late is kept and replicated once", () => {
-  const received: string[] = [];
-  const effects = effectsWith({
-    send: (to, { kind }) => {
-      if (to === newLeader) received.push(kind);
-    },
-  });
-  const recovery = new Recovery(slot, by, target, epochs, replicationLimits);
-  let now = 0;
-  const advance = (ms: number): void => {
-    for (const end = now + ms; now < end; now += retryIntervalMs) recovery.tick(now, effects);
+  const node = repairing();
+  const transferTicks = 8;
+  const sentAfter = (ticks: number) => {
+    for (let tick = 0; tick < ticks; tick += 1) node.tick();
+    return node.takeSent().flatMap((message) => (message.node === 0 ? [message.kind] : []));
   };
-  const sealed = {
-    kind: "sealed",
-    slot,
-    by,
-    target: epoch,
-    highWatermark: base,
-    limbo: false,
-    incarnation: 1,
-    digest: Float64Array.of(base, replica.count, replica.checksum),
-  } as const;
-  recovery.receive(newLeader, { ...sealed, digest: noDigest }, effects);
-  recovery.receive(follower, sealed, effects);
-
-  // Recovery seals the follower again. That response is queued after the batch.
-  advance(transferMs);
-  recovery.receive(follower, { kind: "batch-response", slot, epoch, base, by, replica }, effects);
-  recovery.receive(follower, sealed, effects);
-  advance(transferMs);
-  expect(received).toEqual(["recovery-store"]);
-  advance(retryIntervalMs);
-  expect(received).toEqual(["recovery-store", "recovery-store"]);
+  // Recovery seals node 2 again. That response is queued after the batch.
+  expect(sentAfter(transferTicks)).toEqual([]);
+  const bytes = transferTicks * replicationLimits.retryIntervalMs * transferBytesPerMs;
+  node.receive(2, { ...batchResponse, replica: batchAt(0, bytes) });
+  node.receive(2, sealed(0));
+  node.receive(2, batchResponse);
+  expect(sentAfter(transferTicks)).toEqual(["recovery-store"]);
+  expect(sentAfter(1)).toEqual(["recovery-store"]);
 });
 
-test("recovery: a member ignores retries while it reads and sends the batch", () => {
-  const reads: number[] = [];
-  const effects = effectsWith({ readBatch: (id) => void reads.push(id) });
-  const member = new Member(follower, 1, replicationLimits);
-  const requestAfter = (ms: number): void => {
-    member.tick(ms);
-    member.receive(
-      newLeader,
-      { kind: "batch-request", slot, epoch, base, end: offset(base + 1), by },
-      effects,
-    );
+test("recovery: only the copyset's current processes count toward the tail's write quorum", () => {
+  const node = repairing();
+  node.receive(2, batchResponse);
+  node.register(1, 2);
+  node.receive(1, stored);
+  node.receive(5, stored);
+  node.receive(0, { ...stored, by: e3 });
+  expect(node.proposals).toEqual([]);
+  node.receive(0, stored);
+  expect(node.proposals).toMatchObject([{ kind: "commit-seal", end: 1, lossPossible: false }]);
+});
+
+test("recovery: the proposed end is repeated unchanged until the metadata has it", () => {
+  const node = new Fixture(recovering);
+  for (const member of [0, 2]) node.receive(member, sealed());
+  node.receive(1, sealed(0));
+  node.receive(1, stored);
+  node.register(2, 2);
+  node.tick();
+  expect(node.proposals).toMatchObject(Array(2).fill({ kind: "commit-seal", end: 0 }));
+  expect(node.replicator.recoveryOf(slot)?.epoch).toBe(2);
+  node.apply(epochsOf({ leader: 0, ends: [0] }));
+  expect(node.replicator.recoveryOf(slot)).toBeUndefined();
+});
+
+test.each<[string, (node: Fixture) => void]>([
+  ["cannot read the batch", (node) => node.receive(2, { ...batchResponse, replica: null })],
+  ["restarts", (node) => node.register(2, 2)],
+])("recovery: a member that %s is sealed again", (_, lose) => {
+  const node = repairing();
+  lose(node);
+  expect(node.takeSent("seal")).toMatchObject([{ node: 1 }, { node: 2 }]);
+  expect(node.proposals).toEqual([]);
+  node.receive(1, sealed());
+  expect(node.proposals).toMatchObject([{ kind: "commit-seal", end: 0, lossPossible: false }]);
+});
+
+test.each([
+  ["os", [{ kind: "commit-seal", end: 0, lossPossible: true }]],
+  ["fsync", []],
+] as const)(
+  "recovery: only unsynced batches are abandoned, after all responses (%s)",
+  (durability, proposals) => {
+    const node = new Fixture({ ...recovering, durability });
+    for (const member of [0, 1, 2]) {
+      expect(node.proposals).toEqual([]);
+      node.receive(member, { ...sealed(), limbo: true });
+    }
+    expect(node.proposals).toMatchObject(proposals);
+  },
+);
+
+test("recovery: a preempted recovery stops sealing and repeats its resignation", () => {
+  const node = new Fixture(recovering);
+  node.takeSent();
+  node.receive(1, { kind: "preempted", slot, by: e2, fence: e3 });
+  node.tick();
+  expect(node.proposals).toMatchObject(Array(2).fill({ kind: "resign", epoch: 2 }));
+  expect(node.takeSent()).toEqual([]);
+});
+
+test("recovery: a long tail is requested a few batches at a time", () => {
+  const node = new Fixture(recovering, { repairsInFlightMax: 2 });
+  node.receive(0, sealed());
+  node.receive(2, sealed(0, 1, 2, 3));
+  node.receive(1, sealed());
+  expect(node.takeSent("batch-request")).toMatchObject([{ base: 0 }, { base: 1 }]);
+  node.receive(2, batchResponse);
+  node.receive(0, stored);
+  expect(node.takeSent("batch-request").at(-1)).toMatchObject({ base: 2 });
+});
+
+test("recovery: a tick retries 256 partitions, and the next starts with the others", () => {
+  const node = new Fixture(null);
+  for (let index = 0; index < 300; index += 1) node.apply(recovering, slotOf(index));
+  const retried = (): number[] => {
+    node.takeSent();
+    node.tick();
+    return [...new Set(node.takeSent("seal").map((message) => message.slot))];
   };
-  requestAfter(0);
-  requestAfter(transferMs);
-  for (const id of reads) member.onBatchRead(id, { kind: "ok", replica }, effects);
-  requestAfter(transferMs - 1);
-  expect(reads).toHaveLength(1);
-  requestAfter(1);
-  expect(reads).toHaveLength(2);
+  expect(retried()).toHaveLength(256);
+  expect(retried()[0]).toBe(256);
 });

@@ -64,7 +64,6 @@ export class Recovery {
   private tail: TailBatch[] = [];
   private end = -1;
   private lossPossible = false;
-  private lossAccepted = false;
   private isResigning = false;
   private state: "sealing" | "repairing" | "committing" = "sealing";
   private sentAt = -Infinity;
@@ -93,14 +92,6 @@ export class Recovery {
   }
   get targetEpoch(): number {
     return this.target.epoch;
-  }
-
-  /**
-   * Stops waiting for unresponsive members, because an operator has declared them permanently lost.
-   */
-  acceptLoss(effects: ReplicationEffects): void {
-    this.lossAccepted = true;
-    this.decide(effects);
   }
 
   /** Returns true if it sent or repeated its requests. */
@@ -203,8 +194,8 @@ export class Recovery {
       }
       if (absent >= negativeQuorum(placement)) return { kind: "end", end: at, lossPossible: false };
       // If every member has responded and none has the batch, waiting cannot help.
-      const isWaiting = responded < placement.table.width && !this.lossAccepted;
-      const canAcceptLoss = this.durability === "os" || this.lossAccepted;
+      const isWaiting = responded < placement.table.width;
+      const canAcceptLoss = this.durability === "os";
       if (isWaiting || !canAcceptLoss) return { kind: "undecided" };
       return { kind: "end", end: at, lossPossible: true };
     }
@@ -332,8 +323,7 @@ export class Recovery {
     assert(this.end >= this.target.start, "an epoch does not end before its start");
     const last = this.tail.at(-1);
     assert(last === undefined || last.base + last.count === this.end, "the tail reaches the end");
-    const canLose = this.durability === "os" || this.lossAccepted;
-    assert(canLose || !this.lossPossible, "synced batches are abandoned only by an operator");
+    assert(this.durability === "os" || !this.lossPossible, "synced batches are never abandoned");
   }
 
   private propose(effects: ReplicationEffects): void {

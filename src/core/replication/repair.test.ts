@@ -1,84 +1,176 @@
-// The requests that repair sends for a sealed epoch.
+// Node 0 repairs sealed epoch 1, which nodes 1 and 2 also store.
 
 import { expect, test } from "bun:test";
-import type { Placement } from "../../base/copyset.ts";
-import type { EpochRecord, PartitionEpochs } from "../../base/epochs.ts";
 import { leaderEpoch, nodeId, offset, slot as slotOf } from "../../base/ids.ts";
-import type { ReplicationEffects } from "./effects.ts";
-import { Member } from "./member.ts";
-import type { PeerMessage } from "./messages.ts";
-import { Repair } from "./repair.ts";
-import { replicationLimits } from "./settings.ts";
+import { batchAt, digestOf, e1, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
 
-const slot = slotOf(0);
-const [self, one, two] = [nodeId(0), nodeId(1), nodeId(2)];
-const members = Int32Array.from([self, one, two]);
-const table = { id: 1, strategy: "per_partition", width: 3, members } as const;
-const placement: Placement = { table, salt: 0, shift: 0, writeQuorum: 2 };
+function digestResponse(to: number, digest: Float64Array, limbo = false) {
+  const window = { from: offset(0), to: offset(to) };
+  return { kind: "digest-response", slot, epoch: e1, ...window, limbo, digest } as const;
+}
 
-/** Epoch 1 has the offsets 0 to 2, epoch 2 is open. */
-function epochsFrom(logStart: number): PartitionEpochs {
-  const shared = { leader: one, leaderIncarnation: 1, placement, lossPossible: false };
-  const epochs: readonly EpochRecord[] = [
-    { ...shared, epoch: leaderEpoch(1), state: "sealed", start: offset(0), end: offset(3) },
-    { ...shared, epoch: leaderEpoch(2), state: "open", start: offset(3), end: -1 },
-  ];
-  const [current, durability] = [leaderEpoch(2), "fsync"] as const;
-  const next = { placement, reassignment: null };
-  return { current, logStart: offset(logStart), durability, ...next, epochs };
+function batchResponse(base: number) {
+  const replica = batchAt(base);
+  return {
+    kind: "batch-response",
+    slot,
+    epoch: e1,
+    base: replica.base,
+    by: leaderEpoch(0),
+    replica,
+  } as const;
+}
+
+/** Node 0 has found that it lacks the whole epoch, and has requested node 1's digest. */
+function comparing(end: number): Fixture {
+  const node = new Fixture(epochsOf({ ends: [end] }));
+  node.tick();
+  node.finishDigest(digestOf());
+  expect(node.takeSent()).toMatchObject([{ node: 1, kind: "digest-request", from: 0, to: end }]);
+  return node;
 }
 
 test("replication: repair stops requesting batches once they are trimmed", () => {
-  const member = new Member(self, 1, replicationLimits);
-  const repair = new Repair(self, replicationLimits, member);
-  let sent: PeerMessage[] = [];
-  const noop = (): void => {};
-  const effects: ReplicationEffects = {
-    ...{ readDigest: noop, readBatch: noop, readBatches: noop, truncate: noop, trim: noop },
-    ...{
-      propose: noop,
-      reportGap: () => {},
-      splitBatches: (run) => [run],
-      pullMetadata: noop,
-      append: () => null,
-      fence: () => null,
-    },
-    send: (_, message) => void sent.push(message),
-  };
-  const requestedBatches = (): number[] =>
-    sent.flatMap((message) =>
-      message.kind === "batch-request" ? [message.base, message.end] : [],
-    );
-  const apply = (logStart: number): void => {
-    member.applyEpochs(slot, epochsFrom(logStart), effects);
-    repair.applyEpochs(slot, epochsFrom(logStart));
-  };
-  let now = 0;
-  const tick = (): void => {
-    now += replicationLimits.retryIntervalMs;
-    sent = [];
-    repair.tick(now, new Set(), effects);
-  };
+  const node = comparing(3);
+  for (const peer of [1, 2]) node.receive(peer, digestResponse(3, digestOf(0, 1, 2)));
+  expect(node.takeSent()).toMatchObject([{ kind: "batch-request", base: 0, end: 3 }]);
+  node.apply(epochsOf({ ends: [3], logStart: 2 }));
+  node.tick();
+  expect(node.takeSent()).toMatchObject([{ kind: "batch-request", base: 2, end: 3 }]);
+  node.apply(epochsOf({ ends: [3], logStart: 3 }));
+  node.tick();
+  expect(node.takeSent()).toEqual([]);
+  expect(node.replicator.repair.pendingCount).toBe(0);
+});
 
-  apply(0);
-  tick();
-  repair.setRegistered(one, true);
-  repair.setRegistered(two, true);
-  repair.onDigest(-1, new Float64Array(0), true, effects);
-  const digest = Float64Array.from([0, 1, 7, 1, 1, 7, 2, 1, 7]);
-  const window = { from: offset(0), to: offset(3) };
-  for (const from of [one, two])
-    repair.onDigestResponse(
-      from,
-      { kind: "digest-response", slot, epoch: leaderEpoch(1), ...window, limbo: false, digest },
-      effects,
-    );
-  expect(requestedBatches()).toEqual([0, 3]);
-  apply(2);
-  tick();
-  expect(requestedBatches()).toEqual([2, 3]);
-  apply(3);
-  tick();
-  expect(requestedBatches()).toEqual([]);
-  expect(repair.pendingCount).toBe(0);
+test("repair: a gap that starts below the log start is compared from the log start", () => {
+  const node = new Fixture(epochsOf({ ends: [4] }));
+  node.apply(epochsOf({ ends: [4], logStart: 3 }));
+  node.replicator.repair.prioritize(slot, 2);
+  node.tick();
+  expect(node.reads).toMatchObject([{ from: 3, to: 4 }]);
+  node.finishDigest(digestOf(3));
+  expect(node.replicator.repair.pendingCount).toBe(0);
+});
+
+test("repair: a complete replica queries no peer, even if a batch spans windows", () => {
+  const node = new Fixture(epochsOf({ ends: [6] }), { repairOffsetsMax: 2 });
+  node.tick();
+  for (const [index, digest] of [Float64Array.of(0, 5, 7), digestOf(), digestOf(5)].entries()) {
+    expect(node.reads).toMatchObject([{ from: 2 * index, to: 2 * index + 2 }]);
+    node.finishDigest(digest);
+  }
+  expect(node.takeSent()).toEqual([]);
+  expect(node.replicator.repair.pendingCount).toBe(0);
+});
+
+test("repair: the digest of another window is ignored, and an uncertain one is not enough", () => {
+  const node = comparing(2);
+  node.receive(1, digestResponse(1, digestOf(0)));
+  node.receive(1, digestResponse(2, digestOf(0), true));
+  expect(node.takeSent()).toMatchObject([{ node: 2, kind: "digest-request" }]);
+  node.receive(2, digestResponse(2, digestOf(0, 1)));
+  expect(node.takeSent()).toMatchObject([{ kind: "batch-request", base: 0, end: 2 }]);
+});
+
+test("repair: a batch that its source has lost is pulled from another replica", () => {
+  const node = comparing(1);
+  node.receive(1, digestResponse(1, digestOf(0)));
+  node.receive(1, { ...batchResponse(0), replica: null });
+  node.tick();
+  expect(node.takeSent("digest-request")).toMatchObject([{ node: 1 }, { node: 2 }]);
+  node.receive(2, digestResponse(1, digestOf(0)));
+  expect(node.takeSent()).toMatchObject([{ node: 2, kind: "batch-request", base: 0 }]);
+});
+
+test.each([
+  ["has another checksum", 8, false],
+  ["does not fit on the disk", 7, true],
+])("repair: a batch that %s is requested again after the timeout", (_, checksum, isDiskFull) => {
+  const node = comparing(1);
+  node.receive(1, digestResponse(1, digestOf(0)));
+  node.takeSent();
+  node.isDiskFull = isDiskFull;
+  node.receive(1, { ...batchResponse(0), replica: { ...batchAt(0), checksum } });
+  expect([node.appended, node.takeSent()]).toEqual([[], []]);
+  node.isDiskFull = false;
+  node.tick();
+  expect(node.takeSent()).toMatchObject([{ kind: "batch-request", base: 0 }]);
+  node.receive(1, batchResponse(0));
+  node.receive(1, batchResponse(0));
+  expect(node.appended).toEqual([0]);
+});
+
+test("repair: a partition that waits for a sync does not delay the next one", () => {
+  const node = new Fixture(null);
+  const slots = [0, 1, 2].map(slotOf);
+  for (const each of slots) node.apply({ ...epochsOf({ ends: [1] }), durability: "os" }, each);
+  node.tick();
+  for (const each of slots) {
+    node.finishDigest(digestOf());
+    node.receive(1, { ...digestResponse(1, digestOf(0)), slot: each });
+    node.receive(1, { ...batchResponse(0), slot: each });
+  }
+  expect(node.replicator.repair.pendingCount).toBe(3);
+  node.sync();
+  expect(node.replicator.repair.pendingCount).toBe(0);
+});
+
+test.each([1, 2])("repair: a removed replica does not replace a digest (node %d)", (removed) => {
+  const node = new Fixture(epochsOf({ ends: [1] }));
+  node.replicator.removeNode(nodeId(removed));
+  node.tick();
+  node.finishDigest(digestOf());
+  expect(node.takeSent()).toMatchObject([{ node: 3 - removed, kind: "digest-request" }]);
+});
+
+test("repair: a reassignment away from a removed node compares both remaining replicas", () => {
+  const node = new Fixture({
+    ...epochsOf({ ends: [2], placement: placementOf([[1, 2, 3]]) }),
+    placement: placementOf([[0, 1, 2]]),
+    reassignment: { since: 1, caughtUp: [] },
+  });
+  node.replicator.removeNode(nodeId(3));
+  node.tick();
+  node.finishDigest(digestOf());
+  node.receive(1, digestResponse(2, digestOf(0)));
+  node.receive(2, digestResponse(2, digestOf(1)));
+  node.receive(1, batchResponse(0));
+  expect(node.takeSent("batch-request")).toMatchObject([
+    { node: 1, base: 0 },
+    { node: 2, base: 1 },
+  ]);
+});
+
+test.each([
+  ["corrupt", digestOf(0), 1],
+  ["unreadable", null, 0],
+])(
+  "repair: a verified epoch that turns out %s is pulled from the first complete replica",
+  (_, digest, base) => {
+    const node = new Fixture(epochsOf({ ends: [2] }));
+    node.tick();
+    node.finishDigest(digestOf(0, 1));
+    node.replicator.onCorruption(slotOf(1));
+    expect(node.replicator.repair.pendingCount).toBe(0);
+    node.replicator.onCorruption(slot);
+    node.tick();
+    node.finishDigest(digest, false);
+    expect(node.takeSent("digest-request")).toMatchObject([{ node: 1 }, { node: 2 }]);
+    node.receive(2, digestResponse(2, digestOf(0, 1)));
+    expect(node.takeSent()).toMatchObject([{ node: 2, kind: "batch-request", base, end: 2 }]);
+  },
+);
+
+test("repair: after corruption, a striped replica waits for its whole copyset and pulls its share", () => {
+  const placement = placementOf([
+    [0, 1, 2],
+    [1, 2, 3],
+  ]);
+  const node = new Fixture(epochsOf({ ends: [2], placement }));
+  node.tick();
+  node.finishDigest(digestOf(), false);
+  node.receive(1, digestResponse(2, digestOf(1)));
+  node.receive(2, digestResponse(2, digestOf(0, 1)));
+  expect(node.takeSent("batch-request")).toMatchObject([{ node: 2, base: 0, end: 1 }]);
 });

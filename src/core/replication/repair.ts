@@ -7,8 +7,8 @@
 //
 // Invariants: only sealed epochs are compared, so a pulled batch is never an orphan; a range is
 // complete only when the digests cover every committed batch and all pulled batches are durable; a
-// node that may have lost data needs a digest from every other member of its copysets; each queue has
-// at most one local disk read in flight, which never times out.
+// node that may have lost data gives up on an offset only with a digest from every other member of
+// its copyset; each queue has at most one local disk read in flight, which never times out.
 
 import { elementAt } from "../../base/arrays.ts";
 import {
@@ -25,10 +25,11 @@ import { leaderEpoch, type LeaderEpoch, type NodeId, offset, type Slot } from ".
 import type { LogPosition } from "../../base/ids.ts";
 import type { ReplicationEffects } from "./effects.ts";
 import type { Member } from "./member.ts";
-import type { MessageOf } from "./messages.ts";
+import { type MessageOf, noDigest } from "./messages.ts";
 import {
   addSource,
   findMissing,
+  hasCompleteSource,
   isContiguous,
   type Job,
   type MissingBatch,
@@ -83,6 +84,8 @@ export class Repair {
   private readonly routine = newQueue("routine");
   /** The unfinished jobs of each partition that has any. */
   private readonly jobs = new Map<Slot, readonly Job[]>();
+  /** Jobs that wait only for a sync. They leave their queue, so that one sync finishes many. */
+  private readonly unsynced = new Set<Job>();
   private readonly coverage = new Map<Slot, Map<number, Coverage>>();
   /** Possibly still open epochs of which this node may have lost batches. */
   private readonly suspects = new Map<Slot, LeaderEpoch>();
@@ -190,6 +193,7 @@ export class Repair {
 
   private finish(job: Job): void {
     job.priority = null;
+    this.unsynced.delete(job);
     const rest = this.jobsOf(job.slot).filter((each) => each !== job);
     if (rest.length === 0) this.jobs.delete(job.slot);
     else this.jobs.set(job.slot, rest);
@@ -259,19 +263,21 @@ export class Repair {
     for (let job = queue.jobs[0]; job !== undefined; job = queue.jobs[0]) {
       if (job.priority === queue.priority) {
         if (!this.runJob(job, queue, effects)) return;
-        this.finish(job);
+        if (job.logPosition > this.durable) this.unsynced.add(job);
+        else this.finish(job);
       }
       queue.jobs.shift();
     }
   }
 
+  /** Returns true once every missing batch is staged. */
   private runJob(job: Job, queue: Queue, effects: ReplicationEffects): boolean {
     const logStart = this.member.epochsOf(job.slot)?.logStart;
     if (logStart === undefined || job.end <= logStart) return true;
     const from = Math.max(job.from, logStart);
     if (job.to <= from) openWindow(job, from, this.limits.repairOffsetsMax);
     while (this.compare(job, queue, effects) && this.pull(job, logStart, effects)) {
-      if (job.to === job.end) return job.logPosition <= this.durable;
+      if (job.to === job.end) return true;
       openWindow(job, job.to, this.limits.repairOffsetsMax);
     }
     return false;
@@ -289,7 +295,7 @@ export class Repair {
       return false;
     }
     const isLimbo = job.isCorrupt || this.member.limboEpochOf(slot) >= epoch;
-    if (!this.hasQuorum(job, isLimbo)) {
+    if (!this.hasQuorum(job, isLimbo) && !hasCompleteSource(job)) {
       if (job.queried.size === 0)
         this.requestDigests(job, isLimbo ? this.peersOf(job) : this.quorumOf(job), effects);
       return false;
@@ -359,7 +365,7 @@ export class Repair {
   /** Returns false if the request id is not one of repair's. */
   onDigest(
     request: number,
-    digest: Float64Array,
+    digest: Float64Array | null,
     isConclusive: boolean,
     effects: ReplicationEffects,
   ): boolean {
@@ -371,9 +377,10 @@ export class Repair {
         this.now + Math.min(restRatio[queue.priority] * (this.now - startedAt), restMsMax);
       queue.progressAt = this.now;
       if (job.from === from && job.localDigest === null) {
-        job.localDigest = digest;
+        // After a failed read, every batch of the window counts as possibly lost.
+        job.localDigest = digest ?? noDigest;
         job.isCorrupt = !isConclusive;
-        job.isCompared = isConclusive && isContiguous(job, digest);
+        job.isCompared = isConclusive && isContiguous(job, job.localDigest);
       }
       this.advance(queue, effects);
     }
@@ -440,10 +447,10 @@ export class Repair {
     this.advance(this.queueOf(job), effects);
   }
 
-  onDiskProgress(durable: LogPosition, effects: ReplicationEffects): void {
+  onDiskProgress(durable: LogPosition): void {
     this.durable = durable;
-    const job = this.urgent.jobs[0];
-    if (job?.isCompared === true && job.missing.size === 0) this.advance(this.urgent, effects);
+    if (this.unsynced.size === 0) return;
+    for (const job of this.unsynced) if (job.logPosition <= durable) this.finish(job);
   }
 
   isPending(slot: Slot): boolean {
@@ -498,8 +505,9 @@ export class Repair {
       for (let step = 0; step < width; step += 1) {
         // Each node starts at a different member, to spread the load.
         const node = memberAt(table, copyset, (copyset + this.node + step) % width);
-        if (node === this.node || this.unresponsive.has(node)) continue;
-        if (nodes.has(node) || !this.registered.has(node)) missing -= 1;
+        if (node === this.node || this.unresponsive.has(node) || !this.registered.has(node))
+          continue;
+        if (nodes.has(node)) missing -= 1;
         else candidates.push(node);
       }
       for (const node of candidates.slice(0, Math.max(0, missing))) nodes.add(node);
@@ -511,7 +519,8 @@ export class Repair {
    * Whether the digests cover every committed batch, given that each is on W members of its
    * copyset. A member that never had the batch needs width - W digests, a non-member one more, and
    * a member that may have lost it needs all. Uncertain digests suffice only once every member has
-   * responded.
+   * responded. A removed member is not awaited, but is no evidence either: it may have been one of
+   * the W.
    */
   private hasQuorum({ source, target, digests }: Job, isLimbo: boolean): boolean {
     const { table, writeQuorum } = source;
@@ -527,7 +536,7 @@ export class Repair {
         const response = digests.get(node);
         const isGone = !this.registered.has(node);
         if (isGone || response !== undefined) responded += 1;
-        if (isGone || response?.limbo === false) trusted += 1;
+        if (response?.limbo === false) trusted += 1;
       }
       const peerCount = isMember ? width - 1 : width;
       const needed = responsesNeeded(isMember, width, writeQuorum);

@@ -1,7 +1,13 @@
 // The state of one repair job: a range of a sealed epoch, compared one window of offsets at a time.
 
 import { f64At } from "../../base/arrays.ts";
-import { copysetIndex, type Placement, positionOf } from "../../base/copyset.ts";
+import {
+  copysetCount,
+  copysetIndex,
+  hasMember,
+  type Placement,
+  positionOf,
+} from "../../base/copyset.ts";
 import type { LeaderEpoch, NodeId, Slot } from "../../base/ids.ts";
 import { digestStride } from "./messages.ts";
 
@@ -78,6 +84,7 @@ export function openWindow(job: Job, from: number, offsetsMax: number): void {
     job.nextBase,
     from,
     job.localDigest === null ? 0 : endOf(job.localDigest),
+    ...job.digests.values().map(({ digest }) => endOf(digest)),
   );
   job.from = from;
   job.to = Math.min(job.end, from + offsetsMax);
@@ -102,6 +109,17 @@ export function isContiguous(job: Job, digest: Float64Array): boolean {
     next += f64At(digest, at + 1);
   }
   return next >= job.to;
+}
+
+/**
+ * Whether one replica has every batch of the window, so that further digests could add nothing. This
+ * lets repair proceed while another replica is offline or cannot read its disk.
+ */
+export function hasCompleteSource(job: Job): boolean {
+  if (copysetCount(job.source.table) > 1) return false;
+  return job.digests
+    .entries()
+    .some(([node, { digest }]) => hasMember(job.source.table, node) && isContiguous(job, digest));
 }
 
 /** Returns the batches of the window that `self` should store and that only other nodes list. */

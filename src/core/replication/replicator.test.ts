@@ -2,51 +2,15 @@
 
 import { describe, expect, test } from "bun:test";
 import { ModelStore } from "../../../test/sim/component/replication/store.ts";
-import type { CopysetTable, Placement } from "../../base/copyset.ts";
-import type { EpochRecord, PartitionEpochs } from "../../base/epochs.ts";
-import {
-  leaderEpoch,
-  metadataIndex,
-  nodeId,
-  type NodeId,
-  type Offset,
-  offset,
-  slot as slotOf,
-  toLogPosition,
-} from "../../base/ids.ts";
+import type { Placement } from "../../base/copyset.ts";
+import { metadataIndex, nodeId, type NodeId, type Offset, toLogPosition } from "../../base/ids.ts";
 import type { Proposal, ReplicationEffects } from "./effects.ts";
+import { epochsOf, placementOf, slot } from "./fixture.ts";
 import type { PeerMessage } from "./messages.ts";
 import { Replicator } from "./replicator.ts";
 import { replicationLimits } from "./settings.ts";
 
-const slot = slotOf(0);
 const bytes = new Uint8Array(100);
-
-function placementOf(copysets: readonly (readonly number[])[], writeQuorum: number): Placement {
-  const [width, members] = [copysets[0]?.length ?? 0, Int32Array.from(copysets.flat())];
-  const table: CopysetTable = {
-    ...{ id: 1, strategy: "per_record_coordinator", width, members },
-  };
-  return { table, salt: 0, shift: 0, writeQuorum };
-}
-
-function epochsOf(placement: Placement): PartitionEpochs {
-  const record: EpochRecord = {
-    epoch: leaderEpoch(1),
-    leader: nodeId(0),
-    leaderIncarnation: 1,
-    state: "open",
-    start: offset(0),
-    end: -1,
-    placement,
-    lossPossible: false,
-  };
-  const [current, logStart] = [record.epoch, offset(0)];
-  return {
-    ...{ current, logStart, durability: "fsync", placement, reassignment: null },
-    epochs: [record],
-  };
-}
 
 /** Nodes whose messages are queued until `deliver` is called. */
 class Cluster {
@@ -79,7 +43,7 @@ class Cluster {
           { node: nodeId(other), incarnation: 1, state: "active", isLimbo: false },
           sink,
         );
-      replicator.applyRegistration(slot, epochsOf(placement), sink);
+      replicator.applyRegistration(slot, epochsOf({ placement, leader: 0 }), sink);
     });
   }
 

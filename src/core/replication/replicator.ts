@@ -358,9 +358,7 @@ export class Replicator {
 
   private proposeRepaired(effects: ReplicationEffects): void {
     if (!this.isLimbo || this.now - this.repairedAt < this.limits.retryIntervalMs) return;
-    for (const slot of this.member.slots()) {
-      const epochs = this.member.epochsOf(slot);
-      if (epochs === undefined) continue;
+    for (const [slot, epochs] of this.member.partitions) {
       if (!this.repair.isComplete(slot, this.member.limboEpochOf(slot), epochs)) return;
     }
     this.repairedAt = this.now;
@@ -386,13 +384,13 @@ export class Replicator {
   }
 
   onDiskProgress(written: LogPosition, durable: LogPosition, effects: ReplicationEffects): void {
-    this.repair.onDiskProgress(durable, effects);
+    this.repair.onDiskProgress(durable);
     this.member.onDiskProgress(written, durable, effects);
   }
 
   onDigest(
     request: number,
-    digest: Float64Array,
+    digest: Float64Array | null,
     isConclusive: boolean,
     effects: ReplicationEffects,
   ): void {

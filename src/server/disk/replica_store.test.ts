@@ -1,7 +1,7 @@
 // Appends, reads, digests and truncation of replica batches on a real store, including restarts.
 
 import { afterAll, afterEach, beforeEach, expect, test } from "bun:test";
-import { mkdtempSync, rmSync } from "node:fs";
+import { mkdtempSync, renameSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import {
@@ -30,6 +30,7 @@ const e3 = leaderEpoch(3);
 interface Digest {
   readonly digest: readonly number[];
   readonly isConclusive: boolean;
+  readonly isFailed: boolean;
 }
 
 let directory: Directory;
@@ -68,8 +69,14 @@ function start(): void {
       if (input.kind === "appended") ({ durable } = input);
       if (input.kind === "opened") stored = input.partition;
       if (input.kind === "batch-read") outcomes.set(input.request, input.outcome);
-      if (input.kind === "digest-read")
-        digests.set(input.request, { ...input.outcome, digest: [...input.outcome.digest] });
+      if (input.kind !== "digest-read") return;
+      const { digest, isConclusive } = input.outcome;
+      digests.set(input.request, {
+        digest: [...(digest ?? [])],
+        isConclusive,
+        isFailed: digest === null,
+      });
+      onProgress();
     },
     onWritableChange: () => {},
     isStepping: () => true,
@@ -132,7 +139,7 @@ async function digestOf(epoch: LeaderEpoch, from = 0, to = 1000): Promise<Digest
   const id = request;
   replicas.readDigest(id, slot, epoch, offset(from), offset(to), "fsync");
   await until(() => digests.has(id));
-  return digests.get(id) ?? { digest: [], isConclusive: false };
+  return digests.get(id) ?? { digest: [], isConclusive: false, isFailed: false };
 }
 
 async function basesOf(epoch: LeaderEpoch): Promise<readonly number[]> {
@@ -271,3 +278,19 @@ test("replica store: a digest that spans several pages is complete", async () =>
   expect(digest.length).toBe((count + 1) * 3);
   for (let at = 0; at <= count; at += 1) if (digest[at * 3] !== at) throw new Error(`${at}`);
 }, 60_000);
+
+test("replica store: a digest fails instead of omitting the batches of an unreadable segment", async () => {
+  const bases = [0, 1, 2, 3, 4, 5, 6, 7];
+  for (const base of bases) {
+    const position = store(e1, base, 1, batchOf("x".repeat(200_000), 1));
+    await until(() => durable >= position);
+  }
+  directory.close(true);
+  start();
+  const log = join(folder, `${testCount}`, "log");
+  const [oldest = ""] = [...new Bun.Glob("*.seg").scanSync(log)].sort();
+  renameSync(join(log, oldest), join(folder, oldest));
+  expect(await digestOf(e1)).toMatchObject({ isFailed: true });
+  renameSync(join(folder, oldest), join(log, oldest));
+  expect(await basesOf(e1)).toEqual(bases);
+});

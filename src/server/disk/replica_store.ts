@@ -181,14 +181,12 @@ export class ReplicaStore {
   }
 
   #addDigestPage(query: DigestQuery, page: Uint8Array | null, completion: Completion): void {
-    if (page === null) query.isConclusive = false;
-    else {
-      const numbers = new Float64Array(page.buffer, page.byteOffset, page.byteLength / 8);
-      if (numbers[0] !== 1) query.isConclusive = false;
-      if (numbers.length > 1) query.pages.push(numbers.subarray(1));
-      query.from = offset(completion.nextOffset);
-      if (query.from < query.to) return this.#enqueue(query);
-    }
+    if (page === null) return this.#fail(query);
+    const numbers = new Float64Array(page.buffer, page.byteOffset, page.byteLength / 8);
+    if (numbers[0] !== 1) query.isConclusive = false;
+    if (numbers.length > 1) query.pages.push(numbers.subarray(1));
+    query.from = offset(completion.nextOffset);
+    if (query.from < query.to) return this.#enqueue(query);
     this.#input({
       kind: "digest-read",
       request: query.request,
@@ -225,8 +223,8 @@ export class ReplicaStore {
   }
 
   /**
-   * Fails the query asynchronously: the partition is gone, the store is closing or the queue is
-   * full.
+   * Fails the query asynchronously: the partition is gone, the store is closing, the queue is full
+   * or the disk returned an error.
    */
   #fail(query: Query): void {
     setImmediate(() => {
@@ -234,7 +232,7 @@ export class ReplicaStore {
         this.#input({
           kind: "digest-read",
           request: query.request,
-          outcome: { digest: noDigest, isConclusive: false },
+          outcome: { digest: null, isConclusive: false },
         });
       else this.#input({ kind: "batch-read", request: query.request, outcome: { kind: "failed" } });
     });

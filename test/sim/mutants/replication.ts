@@ -393,8 +393,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/recovery.ts",
-        'canAcceptLoss = this.durability === "os" || this.lossAccepted',
-        "canAcceptLoss = this.lossAccepted",
+        'canAcceptLoss = this.durability === "os"',
+        "canAcceptLoss = false",
       ],
     ],
     violation: /I20/,
@@ -712,11 +712,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     name: "reassigned-before-durable",
     description: "a new replica reports a reassignment complete before syncing",
     edits: [
-      [
-        "src/core/replication/repair.ts",
-        "return job.logPosition <= this.durable;",
-        "return job.logPosition >= 0;",
-      ],
+      ["src/core/replication/repair.ts", "if (job.logPosition > this.durable)", "if (false)"],
     ],
     violation: /I14|I2|I20/,
   },

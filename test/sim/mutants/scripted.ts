@@ -82,6 +82,24 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     violation: /Expected: 3\nReceived: 0/,
   },
   {
+    name: "failed-digest-is-empty",
+    description: "a replica that cannot read its disk reports that it has no batches",
+    edits: [
+      ["src/core/replication/member.ts", "if (digest === null) return;", "digest ??= noDigest;"],
+    ],
+    test: ["test/broker/replication.test.ts", "its source cannot read its disk"],
+    violation: /error: the only replica/,
+  },
+  {
+    name: "removed-node-counts-as-digest",
+    description: "repair counts a removed node toward the digests that it needs",
+    edits: [
+      ["src/core/replication/repair.ts", "if (response?.limbo", "if (isGone || response?.limbo"],
+    ],
+    test: ["test/broker/replication.test.ts", "another one is removed by force"],
+    violation: /error: the missed batch/,
+  },
+  {
     name: "markers-before-prepare-commits",
     description: "the coordinator sends markers while its decision can still be lost",
     edits: [

@@ -65,6 +65,7 @@ export class LogStore extends Store {
   // Injected faults.
   failsOpens = false;
   failsDeletes = false;
+  failsDigests = false;
   /** Every partition reports corruption when it is opened. */
   isCorrupt = false;
   producerSnapshotStatus: ReadStatus = "ok";
@@ -217,14 +218,15 @@ export class LogStore extends Store {
     level: "os" | "fsync",
   ): DigestOutcome {
     const stream = this.#open.get(slot);
+    if (stream === undefined || this.failsDigests) return { digest: null, isConclusive: false };
     const limit = level === "os" ? this.written : this.durable;
-    const digest = (stream?.batches ?? [])
+    const digest = stream.batches
       .filter(
         (each) =>
           each.epoch === epoch && each.base >= from && each.base < to && each.position <= limit,
       )
       .flatMap(({ base, end, view }) => [base, end - base, batchCrc(view, 0)]);
-    return { digest: Float64Array.from(digest), isConclusive: stream !== undefined };
+    return { digest: Float64Array.from(digest), isConclusive: true };
   }
 
   readBatch(slot: Slot, epoch: LeaderEpoch, base: Offset): BatchOutcome {

@@ -110,9 +110,9 @@ pub fn CursorType(comptime Store: type) type {
             cursor.next_offset = cursor.query.offset;
         }
 
-        /// Resumes after an unreadable range and returns the new offset.
+        /// Resumes after a corrupt range and returns the new offset.
         pub fn skip_corruption(cursor: *Cursor) i64 {
-            assert(cursor.outcome == .corrupt or cursor.outcome == .io_error);
+            assert(cursor.outcome == .corrupt);
             const next_offset = @max(cursor.corruption.end, cursor.next_offset + 1);
             cursor.release_chunk();
             cursor.outcome = .running;

@@ -29,7 +29,8 @@ pub fn DigestType(comptime Store: type) type {
         }
 
         /// Writes one page: an f64 that is 1 if the page is conclusive and 0 if batches may be missing
-        /// from it, then an `Entry` for each stored batch that starts in the range.
+        /// from it, then an `Entry` for each stored batch that starts in the range. Fails with
+        /// `io` if a file cannot be read.
         pub fn serve_digest(
             cursor: *Store.Reader.Cursor,
             level: Level,
@@ -49,7 +50,9 @@ pub fn DigestType(comptime Store: type) type {
             result.first = query.offset;
             while (rest.len >= @sizeOf(Entry) and scanned_bytes < limits.headers_page_bytes) {
                 const found = cursor.next() orelse switch (cursor.outcome) {
-                    .corrupt, .io_error => {
+                    // The batches may be intact. If the page skipped them, a reassignment would too.
+                    .io_error => return .io,
+                    .corrupt => {
                         is_conclusive = false;
                         result.next = cursor.skip_corruption();
                         if (result.next < store.end_of(query.stream)) continue;

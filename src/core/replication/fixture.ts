@@ -1,0 +1,151 @@
+// One replicator whose effects are recorded. The test acts as its peers, disk and metadata.
+
+import { elementAt } from "../../base/arrays.ts";
+import type { Placement } from "../../base/copyset.ts";
+import type { EpochRecord, PartitionEpochs } from "../../base/epochs.ts";
+import {
+  leaderEpoch,
+  type NodeId,
+  nodeId,
+  offset,
+  type Slot,
+  slot as slotOf,
+  toLogPosition,
+} from "../../base/ids.ts";
+import type { BatchOutcome, ReplicaBatch } from "../../base/replica_batch.ts";
+import type { Proposal, ReplicationEffects } from "./effects.ts";
+import type { PeerMessage } from "./messages.ts";
+import { Replicator } from "./replicator.ts";
+import { type ReplicationLimits, replicationLimits } from "./settings.ts";
+
+export const slot = slotOf(0);
+export const [e1, e2, e3] = [leaderEpoch(1), leaderEpoch(2), leaderEpoch(3)];
+
+/** With several copysets, consecutive offsets go to consecutive copysets. */
+export function placementOf(copysets: readonly (readonly number[])[], writeQuorum = 2): Placement {
+  const [width, members] = [elementAt(copysets, 0).length, Int32Array.from(copysets.flat())];
+  const id = Number(members.join(""));
+  const table = { id, strategy: "per_record_coordinator", width, members } as const;
+  return { table, salt: 0, shift: 0, writeQuorum };
+}
+
+interface EpochsOptions {
+  /** The end offsets of the sealed epochs. An open epoch follows them. */
+  readonly ends?: readonly number[];
+  readonly placement?: Placement;
+  readonly leader?: number;
+  readonly logStart?: number;
+  /** Adds a last epoch, in which this node recovers the open one. */
+  readonly recoveredBy?: number;
+}
+
+export function epochsOf(options: EpochsOptions = {}): PartitionEpochs {
+  const { ends = [], placement = placementOf([[0, 1, 2]]), leader = 1, recoveredBy } = options;
+  const shared = { leader: nodeId(leader), leaderIncarnation: 1, placement, lossPossible: false };
+  const epochs = [0, ...ends].map((start, index): EpochRecord => {
+    const record = { ...shared, epoch: leaderEpoch(index + 1), start: offset(start) };
+    if (index === ends.length) return { ...record, state: "open", end: -1 };
+    return { ...record, state: "sealed", end: offset(elementAt(ends, index)) };
+  });
+  if (recoveredBy !== undefined) {
+    const record = {
+      ...shared,
+      epoch: leaderEpoch(epochs.length + 1),
+      leader: nodeId(recoveredBy),
+    };
+    epochs.push({ ...record, state: "recovering", start: -1, end: -1 });
+  }
+  const [current, logStart] = [leaderEpoch(epochs.length), offset(options.logStart ?? 0)];
+  return { current, logStart, durability: "fsync", placement, reassignment: null, epochs };
+}
+
+/** A batch of one record. */
+export function batchAt(base: number, bytes = 10): ReplicaBatch {
+  return { base: offset(base), count: 1, checksum: 7, batch: new Uint8Array(bytes) };
+}
+
+/** Lists `batchAt(base)` for each base offset. */
+export function digestOf(...bases: number[]): Float64Array {
+  return Float64Array.from(bases.flatMap((base) => [base, 1, 7]));
+}
+
+/** Node 0 of a cluster of six. */
+export class Fixture {
+  readonly replicator: Replicator;
+  readonly proposals: Proposal[] = [];
+  /** The base offset of each staged batch. */
+  readonly appended: number[] = [];
+  /** Disk reads in flight, oldest first. */
+  readonly reads: { readonly request: number; readonly from: number; readonly to: number }[] = [];
+  isDiskFull = false;
+  metadataPulls = 0;
+  readonly #sent: (PeerMessage & { readonly node: NodeId })[] = [];
+  #staged = 0;
+  #now = 0;
+
+  readonly effects: ReplicationEffects = {
+    send: (node, message) => this.#sent.push({ ...message, node }),
+    append: (_slot, _epoch, _highWatermark, { base }) => {
+      if (this.isDiskFull) return null;
+      this.appended.push(base);
+      return toLogPosition(++this.#staged);
+    },
+    fence: () => (this.isDiskFull ? null : toLogPosition(++this.#staged)),
+    readDigest: (request, _slot, _epoch, from, to) => this.reads.push({ request, from, to }),
+    readBatch: (request, _slot, _epoch, from) => this.reads.push({ request, from, to: from + 1 }),
+    readBatches: (request, _slot, from, to) => this.reads.push({ request, from, to }),
+    splitBatches: (run) => [run],
+    truncate: () => {},
+    trim: () => {},
+    propose: (proposal) => this.proposals.push(proposal),
+    reportGap: () => {},
+    pullMetadata: () => (this.metadataPulls += 1),
+  };
+
+  constructor(epochs: PartitionEpochs | null, limits: Partial<ReplicationLimits> = {}) {
+    const self = { node: nodeId(0), incarnation: 1, state: "active", isLimbo: false } as const;
+    this.replicator = new Replicator(self, { ...replicationLimits, ...limits }, []);
+    for (let node = 0; node < 6; node += 1) this.register(node, 1);
+    if (epochs !== null) this.apply(epochs);
+  }
+
+  register(node: number, incarnation: number): void {
+    const record = { node: nodeId(node), incarnation, state: "active", isLimbo: false } as const;
+    this.replicator.applyNode(record, this.effects);
+  }
+
+  apply(epochs: PartitionEpochs, to: Slot = slot): void {
+    this.replicator.applyEpochs(to, epochs, this.effects);
+  }
+
+  receive(from: number, message: PeerMessage): void {
+    this.replicator.receive(nodeId(from), message, this.effects);
+  }
+
+  tick(ms = replicationLimits.retryIntervalMs): void {
+    this.#now += ms;
+    this.replicator.tick(this.#now, this.effects);
+  }
+
+  sync(): void {
+    const position = toLogPosition(this.#staged);
+    this.replicator.onDiskProgress(position, position, this.effects);
+  }
+
+  /** Completes the oldest disk read. */
+  finishDigest(digest: Float64Array | null, isConclusive = digest !== null): void {
+    const { request } = elementAt(this.reads.splice(0, 1), 0);
+    this.replicator.onDigest(request, digest, isConclusive, this.effects);
+  }
+
+  /** Completes the oldest disk read. */
+  finishBatch(outcome: BatchOutcome): void {
+    const { request } = elementAt(this.reads.splice(0, 1), 0);
+    this.replicator.onBatchRead(request, outcome, this.effects);
+  }
+
+  /** Returns the messages sent since the last call, each with the `node` that it went to. */
+  takeSent(kind?: PeerMessage["kind"]) {
+    return this.#sent.splice(0).filter((message) => kind === undefined || message.kind === kind);
+  }
+}

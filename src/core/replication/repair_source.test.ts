@@ -1,0 +1,68 @@
+// Node 0 serves the repair of other nodes.
+
+import { expect, test } from "bun:test";
+import { leaderEpoch, offset } from "../../base/ids.ts";
+import { transferBytesPerMs } from "../../base/limits.ts";
+import { batchAt, digestOf, e1, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
+
+const digestRequest = {
+  kind: "digest-request",
+  slot,
+  epoch: e1,
+  from: offset(0),
+  to: offset(2),
+} as const;
+const batchRequest = {
+  kind: "batch-request",
+  slot,
+  epoch: e1,
+  base: offset(0),
+  end: offset(2),
+  by: leaderEpoch(0),
+} as const;
+/** As the sole replica, node 0 reads nothing for its own repair. */
+const sealed = epochsOf({ ends: [2], placement: placementOf([[0]], 1) });
+
+test("repair source: an epoch is not served until this node knows its end", () => {
+  const node = new Fixture(epochsOf());
+  node.receive(1, digestRequest);
+  node.receive(1, batchRequest);
+  expect(node.takeSent()).toMatchObject([{ kind: "batch-response", replica: null }]);
+  expect([node.reads, node.metadataPulls]).toEqual([[], 1]);
+});
+
+test("repair source: a digest that failed, or whose replica was removed, is not sent", () => {
+  const node = new Fixture(sealed);
+  node.receive(1, digestRequest);
+  node.finishDigest(null);
+  node.receive(1, digestRequest);
+  node.replicator.remove(slot);
+  node.finishDigest(digestOf());
+  expect(node.takeSent()).toEqual([]);
+});
+
+test("repair source: a slow digest delays other digests until they expire, but no batches", () => {
+  const node = new Fixture(sealed);
+  for (const peer of [1, 1, 2]) node.receive(peer, digestRequest);
+  node.receive(3, batchRequest);
+  node.reads.reverse();
+  node.finishBatch({ kind: "ok", replica: batchAt(0) });
+  expect(node.takeSent()).toMatchObject([{ node: 3, kind: "batch-response" }]);
+  node.tick(3000);
+  node.receive(4, digestRequest);
+  expect(node.reads).toHaveLength(1);
+  while (node.reads.length > 0) node.finishDigest(digestOf(0, 1));
+  expect(node.takeSent()).toMatchObject([{ node: 1 }, { node: 4 }]);
+});
+
+test("repair source: a retry does not read a large batch again while it is being sent", () => {
+  const node = new Fixture(sealed, { repairBytesPerMs: 100 * transferBytesPerMs });
+  const readsAfter = (ms: number): number => {
+    node.tick(ms);
+    node.receive(1, batchRequest);
+    return node.reads.length;
+  };
+  expect(readsAfter(0)).toBe(1);
+  node.finishBatch({ kind: "ok", replica: batchAt(0, 10 * transferBytesPerMs) });
+  expect([readsAfter(9), readsAfter(1)]).toEqual([0, 1]);
+});
