@@ -227,13 +227,15 @@ describe("replication", () => {
     createTopic(cluster.node(1), "t", 1);
     const source = leaderOf(cluster);
     for (const value of ["a", "b"]) produceBatch(source, batchOf([value]));
-    source.store.failsDigests = true;
     const topic = cluster.image.topicByName("t")?.id ?? noTopicId;
     const nodes = [(source.settings.nodeId % 3) + 1];
     cluster.commit({
       kind: "reassign",
       partitions: [{ topic, partition: partitionIndex(0), nodes }],
     });
+    // The new leader seals the epoch at once, and starts copying it in the next tick.
+    cluster.runUntilIdle();
+    source.store.failsDigests = true;
     cluster.tick(2000);
     expect(source.store.keys, "the only replica").toHaveLength(1);
     source.store.failsDigests = false;

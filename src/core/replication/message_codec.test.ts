@@ -54,6 +54,14 @@ const messages: fc.Arbitrary<AnyMessage> = fc.oneof(
   fc.record({ ...kind("chunk-offer"), chunk, bytes: unsigned }),
   fc.record({ ...kind("chunk-stored"), chunk, incarnation: unsigned }),
   fc.record({ ...kind("producer-snapshot"), epoch, at, state: bytes }),
+  fc.record({ ...kind("sizes-request"), request: unsigned, cursor: fc.nat() }),
+  fc.record({
+    ...kind("sizes-response"),
+    request: unsigned,
+    cursor: fc.nat(),
+    spareBytes: unsigned,
+    sizes: bytes,
+  }),
   fc.record({ ...kind("stable-request"), from: at }),
   fc.record({
     ...kind("stable-response"),

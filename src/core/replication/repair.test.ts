@@ -174,3 +174,43 @@ test("repair: after corruption, a striped replica waits for its whole copyset an
   node.receive(2, digestResponse(2, digestOf(0, 1)));
   expect(node.takeSent("batch-request")).toMatchObject([{ node: 2, base: 0, end: 1 }]);
 });
+
+test("repair: a pulled batch that extends into the next window is no hole in it", () => {
+  const node = new Fixture(epochsOf({ ends: [4] }), { repairOffsetsMax: 2 });
+  node.tick();
+  node.finishDigest(digestOf());
+  node.receive(1, digestResponse(2, Float64Array.of(0, 3, 7)));
+  node.receive(1, { ...batchResponse(0), replica: { ...batchAt(0), count: 3 } });
+  node.finishDigest(digestOf(3));
+  node.sync();
+  expect(node.takeSent("digest-request")).toHaveLength(1);
+  expect(node.replicator.repair.pendingCount).toBe(0);
+});
+
+test("repair: one peer can serve several copysets, but only with batches that are placed on it", () => {
+  const placement = placementOf([
+    [0, 1, 2],
+    [0, 1, 3],
+    [0, 4, 5],
+    [3, 4, 5],
+  ]);
+  const node = new Fixture(epochsOf({ ends: [4], placement }));
+  node.tick();
+  node.finishDigest(digestOf(0, 1));
+  expect(node.takeSent()).toMatchObject([{ node: 1 }, { node: 5 }]);
+  node.receive(1, digestResponse(4, digestOf(0, 1, 2)));
+  node.receive(5, digestResponse(4, digestOf(2, 3)));
+  expect(node.takeSent()).toMatchObject([{ node: 5, kind: "batch-request", base: 2, end: 3 }]);
+});
+
+test("repair: a job whose source stops responding looks for another, and lets the next job run", () => {
+  const node = comparing(1);
+  node.apply(epochsOf({ ends: [2] }), slotOf(1));
+  node.receive(1, digestResponse(1, digestOf(0)));
+  for (let retry = 0; retry < 4; retry += 1) {
+    expect(node.reads).toEqual([]);
+    node.tick(1000);
+  }
+  expect(node.takeSent("digest-request")).toMatchObject([{ node: 2, slot }]);
+  expect(node.reads).toMatchObject([{ from: 0, to: 2 }]);
+});
