@@ -2,7 +2,7 @@
 
 import type { Probe } from "./instrument.ts";
 
-export const percentMin = 80;
+const percentMin = 80;
 
 /** In these modules, every line must be covered or be an assertion. */
 export function isStrict(path: string): boolean {

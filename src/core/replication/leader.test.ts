@@ -3,9 +3,9 @@
 import { expect, test } from "bun:test";
 import { offset } from "../../base/ids.ts";
 import { e1, e2, epochsOf, Fixture, slot } from "./fixture.ts";
-import { replicationLimits } from "./settings.ts";
+import type { ReplicationLimits } from "./settings.ts";
 
-function leading(limits: Partial<typeof replicationLimits> = {}) {
+function leading(limits: Partial<ReplicationLimits> = {}) {
   const node = new Fixture(epochsOf({ leader: 0 }), limits);
   const outcomes: (number | "failed")[] = [];
   const waiter = {
