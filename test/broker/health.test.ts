@@ -2,7 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { copysetStrategies } from "../../src/base/copyset.ts";
-import { nodeId, type Slot } from "../../src/base/ids.ts";
+import { nodeId, partitionIndex, type Slot } from "../../src/base/ids.ts";
 import type { ScriptedOptions } from "../sim/scripted.ts";
 import { batchOf, fetchPartition, produceBatch } from "./data_requests.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
@@ -237,4 +237,54 @@ test("health: the last online replica of two is not safe to restart", () => {
   cluster.fence(follower);
   cluster.tick(1000);
   expect(check().reasons.join()).toContain("1 partitions would have fewer in-sync replicas");
+});
+
+test.each([
+  [3, 2],
+  [5, 3],
+])(
+  "health: after a hybrid failover, the leader is listed as a replica (%d nodes, %d replicas)",
+  (nodes, replicationFactor) => {
+    const cluster = new OperatedCluster(nodes, {
+      strategy: "per_record_hybrid",
+      replicationFactor,
+      writeQuorum: replicationFactor,
+    });
+    cluster.createTopic("t", nodes * nodes);
+    cluster.fill(1);
+    const before = cluster.partitions();
+    const victim = cluster.leader(1).machine.id;
+    cluster.kill(victim);
+    cluster.fence(victim);
+    cluster.tick(500, 100);
+    const moved = cluster.partitions().filter((_, index) => before[index]?.leaderId === victim);
+    expect(moved).toHaveLength(nodes);
+    for (const { leaderId, replicaNodes, isrNodes, offlineReplicas } of moved) {
+      expect(replicaNodes).toContain(nodeId(leaderId));
+      expect([replicaNodes.length, isrNodes.length, offlineReplicas]).toEqual([
+        replicationFactor,
+        replicationFactor - 1,
+        [victim],
+      ]);
+      expect(isrNodes).toContain(nodeId(leaderId));
+    }
+  },
+);
+
+test("health: a hybrid leader is listed outside the ISR if older records have no replica in sync", () => {
+  const { cluster, leader, stop } = start({
+    strategy: "per_record_hybrid",
+    replicationFactor: 1,
+    writeQuorum: 1,
+  });
+  cluster.fill(1);
+  const next = nodeId((leader % 3) + 1);
+  cluster.commit({
+    kind: "transfer",
+    partitions: [{ topic: cluster.topic.id, partition: partitionIndex(0), leader: next }],
+  });
+  stop(leader);
+  expect(cluster.partitions()).toMatchObject([
+    { leaderId: next, replicaNodes: [next, leader], isrNodes: [], offlineReplicas: [leader] },
+  ]);
 });

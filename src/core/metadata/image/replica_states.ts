@@ -66,7 +66,8 @@ export class ReplicaStates {
 
   of(slot: Slot): Replicas {
     const reassignment = this.#image.reassignmentOf(slot);
-    if (reassignment === null) return this.#weakest(slot, this.#image.placementsOf(slot));
+    if (reassignment === null)
+      return this.#withLeader(slot, this.#weakest(slot, this.#image.placementsOf(slot)));
     const { from, to } = this.moveOf(slot);
     const replicaNodes = [...new Set([...to, ...from])];
     const hasData = (node: NodeId): boolean =>
@@ -114,6 +115,28 @@ export class ReplicaStates {
       underReplicated: states.some(({ deficit }) => deficit > 0),
       underMinIsr: isMisconfigured || states.some(({ isUnderMinIsr }) => isUnderMinIsr),
       reassigning: image.reassignmentOf(slot) !== null,
+    };
+  }
+
+  /**
+   * A copyset of an older epoch may not contain the leader, but Kafka's tools expect it in the list. It
+   * takes the place of a member that is equally in sync, so the counts stay the same. If there is none,
+   * it is added outside the ISR.
+   */
+  #withLeader(slot: Slot, replicas: Replicas): Replicas {
+    const leader = this.#image.leaderOf(slot);
+    if (replicas.replicaNodes.includes(leader)) return replicas;
+    const { table } = this.#image.placementOf(slot);
+    if (table.strategy === "per_record_coordinator" || !hasMember(table, leader)) return replicas;
+    const isInSync = this.#isInSync(slot, leader);
+    const replaced = replicas.replicaNodes.findLast(
+      (node) => this.#isInSync(slot, node) === isInSync,
+    );
+    const replicaNodes = [leader, ...replicas.replicaNodes.filter((node) => node !== replaced)];
+    return {
+      replicaNodes,
+      isrNodes: replicas.isrNodes.map((node) => (node === replaced ? leader : node)),
+      offlineReplicas: replicaNodes.filter((node) => !this.isOnline(node)),
     };
   }
 
