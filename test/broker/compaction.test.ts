@@ -369,6 +369,37 @@ describe("compaction: faults", () => {
     },
   );
 
+  test("a replica keeps replaced data until it has the new chunk, unless it cannot write that", () => {
+    const table = new Table({}, 3);
+    const follower = elementAt(table.followers, 0);
+    const { id, drive } = follower.machine;
+    const stored = () => ({
+      chunks: filesOf(follower).length,
+      batches: follower.store.streamOf(slot).batches.length,
+    });
+    table.write("a=1");
+    table.wait();
+    // The second round shows that a successful write restores the protection.
+    for (const round of [1, 2]) {
+      table.write("a=2");
+      for (const peer of table.cluster.nodes.keys()) table.cluster.partition(id, peer);
+      table.wait(15_000);
+      expect([table.prefix.end, stored()]).toEqual([round + 1, { chunks: 1, batches: 1 }]);
+
+      drive.chunks.isFull = true;
+      table.cluster.heal();
+      table.wait(15_000);
+      expect(stored()).toEqual({ chunks: 0, batches: 0 });
+      expect(table.cluster.image.gaps.find(slot, id)).toBeDefined();
+      expect(table.read(follower)).toBe(`${round}:a`);
+
+      drive.chunks.isFull = false;
+      table.wait(5000);
+      expect(filesOf(follower)).toEqual(filesOf(table.leader));
+      expect(table.cluster.image.gaps.find(slot, id)).toBeUndefined();
+    }
+  });
+
   test("passes that fail on full replicas are reported, and leave no files behind", () => {
     const table = new Table({}, 3);
     const { cleaner } = table.leader.node.broker.partitions;
