@@ -2,88 +2,18 @@
 // the rest with Kafka.
 
 import { expect, setDefaultTimeout, test } from "bun:test";
-import type {
-  ConsumerGroupHeartbeatRequest,
-  ConsumerGroupHeartbeatResponse,
-} from "../../proto/kafka/68_consumer_group_heartbeat.ts";
-import type { ConsumerGroupDescribeResponse } from "../../proto/kafka/69_consumer_group_describe.ts";
 import { ConsumerProtocolSubscription } from "../../proto/records/consumer_protocol.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { partitionIndex } from "../../src/base/ids.ts";
 import { encodeVersioned } from "../../src/wire/codec.ts";
+import { SimRandom } from "../sim/random.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
 import { create } from "./admin_requests.ts";
-import {
-  commitRequest,
-  idOf,
-  joinRequest,
-  longMs,
-  noRebalanceDelay,
-  send,
-  roundTrip,
-  startCoordinator,
-  sync,
-} from "./group_requests.ts";
-import { SimRandom } from "../sim/random.ts";
+import { describe, heartbeat, joinClassic, memberIds, start } from "./consumer_group_requests.ts";
+import { commitRequest, idOf, joinRequest, longMs, roundTrip, send } from "./group_requests.ts";
 import { begin, groupOffset, startCluster, TestProducer } from "./transaction_requests.ts";
 
 setDefaultTimeout(longMs);
-
-function start(kafka: Record<string, string> = {}): ScriptedNode {
-  const node = startCoordinator(
-    {
-      ...noRebalanceDelay,
-      "offsets.topic.num.partitions": "1",
-      "group.consumer.assignment.interval.ms": "0",
-      ...kafka,
-    },
-    [],
-  );
-  create(node, [{ name: "t", numPartitions: 2 }]);
-  return node;
-}
-
-function describe(node: ScriptedNode) {
-  const request = { groupIds: ["g"], includeAuthorizedOperations: false };
-  return roundTrip<ConsumerGroupDescribeResponse>(node, "ConsumerGroupDescribe", 1, request)
-    .groups[0];
-}
-
-const memberIds = (node: ScriptedNode) => describe(node)?.members.map(({ memberId }) => memberId);
-
-/** Joins, or heartbeats with the member's current epoch and without confirming a revocation. */
-function heartbeat(
-  node: ScriptedNode,
-  memberId: string,
-  fields: Partial<ConsumerGroupHeartbeatRequest> = {},
-) {
-  const memberEpoch =
-    describe(node)?.members.find((member) => member.memberId === memberId)?.memberEpoch ?? 0;
-  return roundTrip<ConsumerGroupHeartbeatResponse>(node, "ConsumerGroupHeartbeat", 1, {
-    groupId: "g",
-    memberId,
-    memberEpoch,
-    instanceId: null,
-    rackId: null,
-    rebalanceTimeoutMs: 10_000,
-    subscribedTopicNames: memberEpoch === 0 ? ["t"] : null,
-    subscribedTopicRegex: null,
-    serverAssignor: null,
-    topicPartitions: memberEpoch === 0 ? [] : null,
-    ...fields,
-  });
-}
-
-function joinClassic(node: ScriptedNode, fields: object = {}) {
-  const { memberId, generationId } = roundTrip<{ memberId: string; generationId: number }>(
-    node,
-    "JoinGroup",
-    3,
-    joinRequest(fields),
-  );
-  sync(node, memberId, generationId, []);
-  return { groupId: "g", memberId, generationId, groupInstanceId: null };
-}
 
 function configure(node: ScriptedNode, name: string, value: number): number | undefined {
   const resources = [

@@ -20,6 +20,7 @@ import {
   listOffset,
   produceBatch,
 } from "./data_requests.ts";
+import { deleteTopic } from "./coordinator_faults.ts";
 import { commit, committedOffset, findCoordinator } from "./group_requests.ts";
 
 const slot = 0 as Slot;
@@ -345,6 +346,20 @@ describe("restore", () => {
     expect([third.read(), committedOffset(third.leader)]).toEqual([[0, 1, 2, 3, 4], 2]);
     commit(third.write(1).leader, 9, 6);
     expect(committedOffset(third.wait().leader.powerCut())).toBe(6);
+  });
+
+  test("an offset below the restored end is kept, and one of a deleted topic stays deleted", () => {
+    const first = new Tiered().create().write(2);
+    first.cluster.createTopic("gone", 1);
+    findCoordinator(first.leader);
+    for (const topic of ["t", "gone"])
+      expect(commit(first.leader, 9, 1, { topic })).toBe(ErrorCode.NONE);
+    deleteTopic(first.cluster, "gone");
+    const second = first.wait().successor();
+    expect(second.restore()).toBe("completed");
+    expect(["t", "gone"].map((topic) => committedOffset(second.leader, "g", topic))).toEqual([
+      1, -1,
+    ]);
   });
 
   test("users, ACLs and quotas return, but an existing user keeps their password", () => {

@@ -4,12 +4,12 @@
 import { describe, expect, test } from "bun:test";
 import { assert } from "../../src/base/assert.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { noTopicId, partitionIndex, producerId, slot } from "../../src/base/ids.ts";
+import { noTopicId, partitionIndex, producerId } from "../../src/base/ids.ts";
 import { transactionBytesMax, transactionMemoryReserveBytes } from "../../src/base/limits.ts";
 import { ShardOperation } from "../../src/core/coordinator/runtime/state_machine.ts";
 import { TransactionShard } from "../../src/core/coordinator/transaction/shard.ts";
-import { decodeMessage } from "../../src/core/replication/replication.ts";
-import type { ScriptedCluster, ScriptedNode } from "../sim/scripted.ts";
+import type { ScriptedCluster } from "../sim/scripted.ts";
+import { delayMessages, failOver, startRemote } from "./coordinator_faults.ts";
 import {
   begin,
   groupOffset,
@@ -21,38 +21,6 @@ import {
 } from "./transaction_requests.ts";
 
 const unstable = `error ${ErrorCode.UNSTABLE_OFFSET_COMMIT}`;
-
-/** Holds back the transaction messages that `node` sends during `action`, and returns their delivery. */
-function delayMessages(node: ScriptedNode, action: () => unknown): () => void {
-  const transmit = node.transmit.bind(node);
-  const held: Parameters<typeof transmit>[] = [];
-  node.transmit = (to, head, payload) => {
-    if (decodeMessage(head, slot(0))?.kind === "transaction")
-      held.push([to, head.slice(), payload.slice()]);
-    else transmit(to, head, payload);
-  };
-  action();
-  node.transmit = transmit;
-  expect(held).not.toBeEmpty();
-  return () => {
-    for (const message of held) transmit(...message);
-    node.runUntilIdle();
-  };
-}
-
-/** Starts three nodes, and picks a partition that the coordinator does not lead. */
-function startRemote(protocol: 1 | 2) {
-  const cluster = startCluster(3);
-  const producer = new TestProducer(cluster, protocol);
-  const partition = [0, 1, 2].findIndex((i) => leaderOf(cluster, "t", i) !== producer.coordinator);
-  return { cluster, producer, partition };
-}
-
-function failOver({ cluster, settings }: ScriptedNode): void {
-  cluster.kill(settings.nodeId);
-  cluster.fence(settings.nodeId);
-  cluster.tick(500, 50);
-}
 
 function commitDirectly(cluster: ScriptedCluster, committedOffset: number): void {
   begin(cluster.node(1), "OffsetCommit", 8, {

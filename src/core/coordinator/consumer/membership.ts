@@ -1,5 +1,6 @@
 // Adding, updating and removing the members of a consumer group, whichever protocol they use.
 
+import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Operation } from "../group/operation.ts";
 import type { ShardState } from "../group/state.ts";
@@ -94,7 +95,7 @@ export function onMemberTimeout(
   { kind, groupId, member }: MemberTimer,
 ): void {
   const writer = GroupWriter.open(state, operation, groupId);
-  if (writer === null) return;
+  assert(writer !== null, "deleting a group cancels the timers of its members");
   writer.log("member-expired", `${member.id} exceeded its ${kind} timeout`);
   removeMembers(writer, [member]);
 }

@@ -131,9 +131,7 @@ export class Member {
   }
 
   metadata(protocol: string | null): Uint8Array {
-    for (const candidate of this.protocols)
-      if (candidate.name === protocol) return candidate.metadata;
-    return noBytes;
+    return this.protocols.find(({ name }) => name === protocol)?.metadata ?? noBytes;
   }
 
   /** Same protocols in the same order with the same bytes. */
@@ -150,10 +148,10 @@ export class Member {
   }
 
   /** Returns this member's preferred protocol among the candidates. */
-  vote(candidates: ReadonlySet<string>): string | null {
-    for (const candidate of this.protocols)
-      if (candidates.has(candidate.name)) return candidate.name;
-    return null;
+  vote(candidates: ReadonlySet<string>): string {
+    const preferred = this.protocols.find(({ name }) => candidates.has(name));
+    assert(preferred !== undefined, "members have a protocol in common");
+    return preferred.name;
   }
 }
 
@@ -348,7 +346,7 @@ export class Group {
     const votes = new Map<string, number>();
     for (const member of this.members.values()) {
       const vote = member.vote(candidates);
-      if (vote !== null) votes.set(vote, (votes.get(vote) ?? 0) + 1);
+      votes.set(vote, (votes.get(vote) ?? 0) + 1);
     }
     let winner: string | null = null;
     let winningVotes = 0;
@@ -357,7 +355,7 @@ export class Group {
       winner = name;
       winningVotes = count;
     }
-    assert(winner !== null, "members have a protocol in common");
+    assert(winner !== null, "the group has members");
     return winner;
   }
 

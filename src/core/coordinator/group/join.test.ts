@@ -457,3 +457,27 @@ test("coordinator: a static rejoin that makes the group too large rebalances ins
   expect([rejoin?.generation, fixture.log.length]).toEqual([2, 1]);
   expect(fixture.sync(rejoin?.memberId ?? "", 2).result?.code).toBe(ErrorCode.NONE);
 });
+
+test("join: the protocol with the most votes wins, whatever the last member prefers", () => {
+  const fixture = new ShardFixture();
+  const members = [
+    ["range", "sticky"],
+    ["range", "sticky"],
+    ["sticky", "range"],
+  ].map((names) =>
+    fixture.member({ protocols: names.map((name) => ({ name, metadata: subscription("t") })) }),
+  );
+  fixture.advance(10_000);
+  expect(members.map(({ pending }) => pending.result?.protocol)).toEqual([
+    "range",
+    "range",
+    "range",
+  ]);
+});
+
+test("join: a follower's new subscription of the same length starts a rebalance", () => {
+  const fixture = new ShardFixture();
+  const [, memberId = ""] = fixture.stable(2).ids;
+  fixture.join({ memberId, protocols: [{ name: "range", metadata: subscription("u") }] });
+  expect(fixture.state()).toBe("PreparingRebalance");
+});

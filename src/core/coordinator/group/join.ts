@@ -210,6 +210,7 @@ function joinExistingMember(
   const code = memberError(group, request.memberId, request.instanceId);
   if (code !== ErrorCode.NONE) return reject(code);
   const member = memberOf(group, request.memberId);
+  assert(group.state !== "Empty", "a group with a member is not empty");
   switch (group.state) {
     case "PreparingRebalance":
       return updateMember(state, operation, waiter, group, member, request);
@@ -224,8 +225,6 @@ function joinExistingMember(
         return updateMember(state, operation, waiter, group, member, request);
       }
       return operation.reply(waiter, joinResult(group, member.id));
-    case "Empty":
-      return reject(ErrorCode.UNKNOWN_MEMBER_ID);
   }
 }
 

@@ -379,3 +379,11 @@ test("coordinator: only a stable group reports its protocol and subscriptions", 
   expect(fixture.shard.describe("g")).toMatchObject({ state: "PreparingRebalance", protocol: "" });
   expect(fixture.shard.describe("unknown")).toBeNull();
 });
+
+test("offsets: a commit whose records are too large stores nothing", () => {
+  const fixture = new ShardFixture({ recordBytesMax: 1000 });
+  expect(fixture.commit(1, { groupId: "g".repeat(1000) })).toBe(
+    ErrorCode.INVALID_COMMIT_OFFSET_SIZE,
+  );
+  expect(fixture.log).toEqual([]);
+});

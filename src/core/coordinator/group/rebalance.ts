@@ -145,7 +145,7 @@ export function maybeCompleteJoin(state: ShardState, operation: Operation, group
 }
 
 function onJoinTimeout(state: ShardState, operation: Operation, group: Group): void {
-  if (group.state !== "PreparingRebalance") return;
+  assert(group.state === "PreparingRebalance", "the join timer runs only during the join phase");
   if (group.previous === "Empty" && group.delayMs > 0)
     return onInitialDelayElapsed(state, operation, group);
   completeJoin(state, operation, group);
@@ -221,8 +221,7 @@ export function dropAssignments(
 
 /** Removes the members, static or dynamic, that did not send SyncGroup in time. */
 function onSyncTimeout(state: ShardState, operation: Operation, group: Group): void {
-  if (group.state !== "CompletingRebalance" && group.state !== "Stable") return;
-  if (group.unsynced.size === 0) return;
+  assert(group.unsynced.size > 0, "the last SyncGroup or a new rebalance cancels the sync timer");
   for (const memberId of [...group.unsynced]) {
     const member = group.members.get(memberId);
     assert(member !== undefined, "only members can have a pending sync");
@@ -243,7 +242,7 @@ function onSessionTimeout(
   group: Group,
   member: Member,
 ): void {
-  if (group.members.get(member.id) !== member) return;
+  assert(group.members.get(member.id) === member, "a removed member has no timer");
   // A waiting request counts as a heartbeat, except during a member's first join.
   if (!member.isNew && (member.joinWaiter !== null || member.syncWaiter !== null)) return;
   logEvent(operation, "member-expired", group, `session of ${member.id} timed out`);
@@ -261,15 +260,15 @@ function onPendingMemberTimeout(
   group: Group,
   memberId: string,
 ): void {
-  if (!group.pending.delete(memberId)) return;
+  assert(group.pending.delete(memberId), "only a pending member id has this timer");
   if (group.state === "PreparingRebalance" && group.allJoined())
     completeJoin(state, operation, group);
 }
 
-/** Handles an expired timer. Does nothing if its group has been removed. */
+/** Handles an expired timer. */
 export function onTimer(state: ShardState, operation: Operation, timer: GroupTimer): void {
   const group = timer.group;
-  if (state.groups.get(group.id) !== group) return;
+  assert(state.groups.get(group.id) === group, "a removed group has no timers");
   switch (timer.kind) {
     case "session":
       onSessionTimeout(state, operation, group, timer.member);
@@ -293,8 +292,6 @@ export function onTimer(state: ShardState, operation: Operation, timer: GroupTim
 export function subscribedTopicsOf(state: ShardState, group: Group): ReadonlySet<string> | null {
   if (group.protocolType !== consumerProtocolType) return null;
   const topics = new Set<string>();
-  if (group.members.size === 0) return topics;
-  if (group.protocol === null) return null;
   for (const member of group.members.values()) {
     const subscription = state.subscribedTopics(member.metadata(group.protocol));
     if (subscription === null) return null;

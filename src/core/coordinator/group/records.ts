@@ -2,7 +2,7 @@
 // Kafka's format, where a tombstone deletes its key.
 
 import type { LeaderEpoch, None, Offset, PartitionIndex, TopicId } from "../../../base/ids.ts";
-import { type ConsumerRecord, sizeOf } from "../consumer/records.ts";
+import type { ConsumerRecord } from "../consumer/records.ts";
 
 /** One committed offset of one group and partition. */
 export interface CommittedOffset {
@@ -64,18 +64,14 @@ export type GroupRecord =
   | { readonly kind: "group-tombstone"; readonly group: string };
 
 /** An upper bound on the encoded size of a record: a UTF-16 code unit takes at most 3 bytes. */
-export function recordBytes(record: GroupRecord): number {
+export function recordBytes(
+  record: Extract<GroupRecord, { kind: "offset-commit" | "group-metadata" }>,
+): number {
   const fieldsBytes = (...strings: (string | null)[]): number =>
     strings.reduce((bytes, text) => bytes + 3 * (text?.length ?? 0), 64);
   switch (record.kind) {
     case "offset-commit":
       return fieldsBytes(record.group, record.topic, record.value.metadata);
-    case "offset-tombstone":
-      return fieldsBytes(record.group, record.topic);
-    case "consumer":
-      return sizeOf(record);
-    case "group-tombstone":
-      return fieldsBytes(record.group);
     case "group-metadata": {
       const { protocolType, protocol, leader, members } = record.value;
       let bytes = fieldsBytes(record.group, protocolType, protocol, leader);

@@ -91,8 +91,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   readonly #spec: CoordinatorSpec<S, R>;
 
   #state: "closed" | "loading" | "loaded" = "closed";
-  /** Incremented by each load and unload. Callbacks from an older value are ignored. */
-  #loadId = 0;
+  #unloadCount = 0;
   #shard: S | null = null;
   /** Requests that arrived during the load. */
   #parked: Parked<S, R, E>[] = [];
@@ -185,7 +184,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   }
 
   tick(): void {
-    if (this.#state === "loading" && this.#awaitsCommit) this.#readWhenCommitted(this.#loadId);
+    if (this.#state === "loading" && this.#awaitsCommit) this.#readWhenCommitted();
     if (this.#shard === null || this.#state !== "loaded") return;
     this.#execute(this.#shard, (shard, operation) => shard.tick(operation));
     // Any operation may unload the shard. Expiry runs separately, so that a full disk
@@ -275,7 +274,6 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
 
   /** Appends as many queued batches as the partition accepts. */
   #stage(): void {
-    const loadId = this.#loadId;
     while (this.#staged < this.#appends.length) {
       const next = this.#appends[this.#staged];
       assert(next !== undefined, "an unstaged batch is queued");
@@ -283,8 +281,8 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
       if (partitions.checkAppend(this.slot, next.batch.byteLength) !== ErrorCode.NONE)
         return this.#onBlocked();
       const waiter = {
-        committed: () => this.#onCommitted(loadId, ErrorCode.NONE),
-        failed: () => this.#onCommitted(loadId, ErrorCode.NOT_LEADER_OR_FOLLOWER),
+        committed: this.#untilUnloaded(() => this.#onCommitted()),
+        failed: this.#untilUnloaded(() => this.resign()),
       };
       if (next.isTransactional)
         partitions.transactions.append(this.slot, next.batch, next.count, waiter);
@@ -302,9 +300,15 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
       this.#unload(ErrorCode.REQUEST_TIMED_OUT);
   }
 
-  #onCommitted(loadId: number, code: number): void {
-    if (loadId !== this.#loadId) return;
-    if (code !== ErrorCode.NONE) return this.#unload(code);
+  /** Wraps a callback so that it does nothing if the shard is unloaded first. */
+  #untilUnloaded<A extends unknown[]>(callback: (...args: A) => void): (...args: A) => void {
+    const unloadCount = this.#unloadCount;
+    return (...args) => {
+      if (unloadCount === this.#unloadCount) callback(...args);
+    };
+  }
+
+  #onCommitted(): void {
     const done = this.#appends.shift();
     assert(done !== undefined, "a committed batch was queued");
     this.#staged -= 1;
@@ -316,7 +320,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     // Losing leadership is routine.
     if (code !== ErrorCode.NOT_LEADER_OR_FOLLOWER)
       logPartition(this.#host, this.slot, "warn", "coordinator-unloaded", { code });
-    this.#loadId += 1;
+    this.#unloadCount += 1;
     this.#state = "closed";
     this.#shard = null;
     this.#appends = [];
@@ -332,27 +336,25 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
 
   #load(): void {
     this.#state = "loading";
-    this.#loadId += 1;
-    const loadId = this.#loadId;
-    this.#host.partitions.whenOpen(this.slot, (code) => {
-      if (loadId !== this.#loadId) return;
+    const onOpen = this.#untilUnloaded((code: number) => {
       if (code !== ErrorCode.NONE) return this.#unload(code);
-      this.#readWhenCommitted(loadId);
+      this.#readWhenCommitted();
     });
+    this.#host.partitions.whenOpen(this.slot, onOpen);
   }
 
   /** Batches appended before the last unload may still be in flight, and must be loaded too. */
-  #readWhenCommitted(loadId: number): void {
+  #readWhenCommitted(): void {
     const partitions = this.#host.partitions;
     this.#end = partitions.endOf(this.slot);
     this.#awaitsCommit = partitions.highWatermarkOf(this.slot) < this.#end;
     if (this.#awaitsCommit) return;
     this.#position = partitions.logStartOf(this.slot);
     this.#tailStart = this.#host.image.tailStartOf(this.slot);
-    this.#readNext(loadId, this.#spec.createShard(this.slot));
+    this.#readNext(this.#spec.createShard(this.slot));
   }
 
-  #readNext(loadId: number, shard: S): void {
+  #readNext(shard: S): void {
     if (this.#position >= this.#end) return this.#finishLoad(shard);
     const part = {
       slot: this.slot,
@@ -360,23 +362,23 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
       limit: this.#end,
       bytesMax: coordinatorLoadBytes,
     };
-    this.#host.partitions.reads.read([part], coordinatorLoadBytes, ([outcome]) => {
-      if (loadId !== this.#loadId) return;
+    const onRead = this.#untilUnloaded(([outcome]: readonly ReadOutcome[]) => {
       assert(outcome !== undefined, "a read returns an outcome for each part");
-      this.#onRead(loadId, shard, outcome);
+      this.#onRead(shard, outcome);
     });
+    this.#host.partitions.reads.read([part], coordinatorLoadBytes, onRead);
   }
 
-  #onRead(loadId: number, shard: S, outcome: ReadOutcome): void {
+  #onRead(shard: S, outcome: ReadOutcome): void {
     // Compaction may have removed the tombstone or marker for a record that is already applied.
     if (this.#host.image.tailStartOf(this.slot) !== this.#tailStart)
-      return this.#readWhenCommitted(loadId);
+      return this.#readWhenCommitted();
     switch (outcome.status) {
       case "ok":
         if (!this.#replay(shard, outcome.records)) return this.#failLoad();
         // An empty read means that nothing more is stored below the limit.
         this.#position = outcome.nextOffset > this.#position ? outcome.nextOffset : this.#end;
-        return this.#readNext(loadId, shard);
+        return this.#readNext(shard);
       case "out-of-range":
       case "absent":
       case "corrupt":

@@ -1,0 +1,208 @@
+// Regex resolution and assignment when limits, ACLs or the log change while they are pending.
+
+import { expect, test } from "bun:test";
+import type { ConsumerGroupHeartbeatRequest } from "../../proto/kafka/68_consumer_group_heartbeat.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { groupsPerShardMax } from "../../src/base/limits.ts";
+import type { GroupSettings } from "../../src/core/coordinator/coordinator.ts";
+import { ShardFixture } from "../../src/core/coordinator/group/fixture.ts";
+import type { Job } from "../../src/core/coordinator/runtime/background_work.ts";
+import { startNode } from "../sim/scripted.ts";
+import { create } from "./admin_requests.ts";
+import { heartbeatRequest, start } from "./consumer_group_requests.ts";
+import { deleteTopic } from "./coordinator_faults.ts";
+import { longMs, subscription } from "./group_requests.ts";
+
+const byRegex = (subscribedTopicRegex: string) => ({
+  subscribedTopicNames: [],
+  subscribedTopicRegex,
+});
+
+/** A shard on a node's metadata. The test sets its memory and decides when its jobs run. */
+class JobShard {
+  readonly node = start();
+  readonly jobs: Job[] = [];
+  readonly fixture: ShardFixture;
+  freeBytes = Infinity;
+
+  constructor(settings: Partial<GroupSettings> = {}) {
+    this.fixture = new ShardFixture({
+      cluster: this.node.image,
+      freeBytes: () => this.freeBytes,
+      startJob: (job) => void this.jobs.push(job),
+      execute: (plan) => this.fixture.run(plan),
+      ...settings,
+    });
+  }
+
+  get group() {
+    return this.fixture.shard.describeConsumerGroup("g");
+  }
+
+  /** Sends a heartbeat for member "a" and returns the error code. */
+  beat(fields: Partial<ConsumerGroupHeartbeatRequest> = {}): number {
+    const caller = { principal: "User:alice", clientAddress: "127.0.0.1" };
+    const request = {
+      ...heartbeatRequest("a", this.group?.members[0]?.memberEpoch ?? 0),
+      ...fields,
+      caller,
+      clientId: "",
+      clientHost: "",
+    };
+    return this.fixture.run((operation) => this.fixture.shard.consumerHeartbeat(operation, request))
+      .errorCode;
+  }
+
+  runJobs(): void {
+    for (const job of this.jobs.splice(0)) Array.from(job);
+  }
+
+  /** Returns the topics in the member's target after the pending work. */
+  settle(): string[] | undefined {
+    this.beat();
+    this.runJobs();
+    this.beat();
+    return this.group?.members[0]?.targetAssignment.topicPartitions.map(
+      ({ topicName }) => topicName,
+    );
+  }
+}
+
+test("consumer jobs: without memory, members keep their sessions, and the group resumes afterward", () => {
+  const shard = new JobShard();
+  shard.beat(byRegex("t"));
+  shard.freeBytes = 0;
+  const classic = {
+    requiresMemberId: false,
+    protocols: [{ name: "range", metadata: subscription }],
+  };
+  for (const code of [
+    shard.beat(heartbeatRequest("b", 0)),
+    shard.fixture.join(classic).result?.code,
+  ])
+    expect(code).toBe(ErrorCode.COORDINATOR_NOT_AVAILABLE);
+  expect([shard.beat(), shard.settle()]).toEqual([0, []]);
+  shard.freeBytes = Infinity;
+  expect(shard.settle()).toEqual(["t"]);
+});
+
+test("consumer jobs: an assignment is not stored if memory ran out while it was computed", () => {
+  const shard = new JobShard();
+  create(shard.node, [{ name: "wide", numPartitions: 6000 }]);
+  shard.beat({ subscribedTopicNames: ["wide"] });
+  shard.freeBytes = 0;
+  expect(shard.settle()).toEqual([]);
+  shard.freeBytes = Infinity;
+  expect(shard.settle()).toEqual(["wide"]);
+});
+
+test("consumer jobs: a group keeps its assignment if the next one would not fit in a record", () => {
+  const shard = new JobShard({ recordBytesMax: 1000 });
+  create(shard.node, [{ name: "wide", numPartitions: 200 }]);
+  shard.beat();
+  shard.beat({ subscribedTopicNames: ["t", "wide"] });
+  expect([shard.settle(), shard.group?.groupState]).toEqual([["t"], "Assigning"]);
+});
+
+test("consumer jobs: a topic that is deleted while the assignor runs stays unassigned", () => {
+  const shard = new JobShard();
+  for (const name of ["wide1", "wide2"]) shard.node.cluster.createTopic(name, 6000);
+  shard.beat(byRegex("t|wide."));
+  expect(shard.settle()).toEqual([]);
+  for (const name of ["wide1", "wide2"]) deleteTopic(shard.node.cluster, name);
+  expect(shard.settle()).toEqual(["t"]);
+});
+
+test("consumer jobs: the matches of a regex that was dropped meanwhile are not stored", () => {
+  const shard = new JobShard();
+  shard.beat(byRegex("t"));
+  shard.jobs[0]?.next();
+  shard.beat(byRegex(""));
+  const { length } = shard.fixture.log;
+  shard.runJobs();
+  expect(shard.fixture.log).toHaveLength(length);
+});
+
+test("consumer jobs: a stored regex that this version rejects matches nothing", () => {
+  const shard = new JobShard();
+  shard.beat(byRegex("t"));
+  shard.jobs.length = 0;
+  shard.fixture.log = shard.fixture.log.map((record) =>
+    record.kind === "consumer" && record.type === "member" && record.value !== null
+      ? { ...record, value: { ...record.value, subscribedTopicRegex: `t|${"x".repeat(5000)}` } }
+      : record,
+  );
+  shard.fixture.reload();
+  expect([shard.settle(), shard.group?.groupState]).toEqual([[], "Stable"]);
+});
+
+test("consumer jobs: a regex matches what its member may describe, so a new coordinator waits for that member", () => {
+  const authorization = { mode: "on", superUsers: [], allowsUnprotected: true } as const;
+  const { cluster, image } = startNode(
+    { "group.consumer.assignment.interval.ms": "0" },
+    { authorization },
+  );
+  for (const name of ["public", "secret"]) cluster.createTopic(name, 1);
+  const acl = {
+    resourceType: "Topic",
+    resourceName: "secret",
+    patternType: "Literal",
+    principal: "User:bob",
+    host: "*",
+    operation: "Read",
+    permission: "Allow",
+  } as const;
+  cluster.commit({ kind: "create-acls", acls: [acl] });
+  const shard = new JobShard({ cluster: image });
+  shard.beat(byRegex(".*"));
+  shard.jobs.length = 0;
+  shard.fixture.reload();
+  shard.beat(heartbeatRequest("b", 0));
+  shard.runJobs();
+  expect(shard.group?.groupState).not.toBe("Assigning");
+  expect(shard.settle()).toEqual(["public"]);
+});
+
+test("consumer jobs: the offsets of a topic that a regex matches cannot be deleted", () => {
+  const shard = new JobShard();
+  shard.beat(byRegex("t"));
+  shard.settle();
+  const topics = ["t", "u"].map((name) => ({ name, partitions: [] }));
+  const { codes } = shard.fixture.run((operation) =>
+    shard.fixture.shard.deleteOffsets(operation, { groupId: "g", topics }),
+  );
+  expect(codes).toEqual([ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC, 0]);
+});
+
+test("consumer jobs: deleting a group also deletes a regex that a failover left behind", () => {
+  const shard = new JobShard();
+  const { fixture } = shard;
+  shard.beat(byRegex("t"));
+  shard.settle();
+  shard.beat({ memberEpoch: -1 });
+  fixture.log.length = fixture.log.findLastIndex(
+    (record) => record.kind === "consumer" && record.type === "regex",
+  );
+  fixture.reload();
+  expect(fixture.run((operation) => fixture.shard.delete(operation, "g"))).toBe(0);
+  // Compaction keeps the last record of each key.
+  const byKey = new Map(
+    fixture.log.map((record) => [JSON.stringify({ ...record, value: null }), record]),
+  );
+  fixture.log = [...byKey.values()];
+  expect([...fixture.reload().groupIds()]).toEqual([]);
+});
+
+test(
+  "consumer jobs: a shard with too many groups admits members only to existing ones",
+  () => {
+    const shard = new JobShard();
+    shard.fixture.checked = false;
+    for (let i = 0; i < groupsPerShardMax; i += 1) shard.fixture.commit(0, { groupId: `${i}` });
+    expect([shard.beat(), shard.beat({ groupId: "0" })]).toEqual([
+      ErrorCode.COORDINATOR_NOT_AVAILABLE,
+      0,
+    ]);
+  },
+  longMs,
+);

@@ -1,0 +1,161 @@
+// How coordinators and leaders validate a transactional producer (KIP-360 and KIP-890).
+
+import { expect, spyOn, test } from "bun:test";
+import { Attribute } from "../../src/base/batch_summary.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { type ScriptedNode, startNode } from "../sim/scripted.ts";
+import { heartbeatRequest } from "./consumer_group_requests.ts";
+import { delayMessages, deleteTopic, startRemote } from "./coordinator_faults.ts";
+import { batchOf } from "./data_requests.ts";
+import { joinRequest, noRebalanceDelay } from "./group_requests.ts";
+import {
+  begin,
+  groupOffset,
+  leaderOf,
+  logOf,
+  slotOf,
+  startCluster,
+  TestProducer,
+} from "./transaction_requests.ts";
+
+/** Sends the producer's first batch to each partition, and returns the error codes. */
+function produceTo(node: ScriptedNode, identity: TestProducer["identity"], ...indexes: number[]) {
+  const records = batchOf(["v"], {
+    ...identity,
+    baseSequence: 0,
+    attributes: Attribute.transactional,
+  });
+  const topics = [{ name: "t", partitions: indexes.map((index) => ({ index, records })) }];
+  const response = begin(node, "Produce", 11, {
+    ...identity,
+    acks: -1,
+    timeoutMs: 30_000,
+    topics,
+  })();
+  return response.topics[0]?.partitions.map(({ errorCode }) => errorCode);
+}
+
+test("verification: each partition of a Produce request gets its own result", () => {
+  const producer = new TestProducer(startCluster(), 1);
+  for (const partition of [0, 1, 2]) producer.add(partition);
+  producer.end("abort");
+  producer.add(1);
+  expect(produceTo(producer.coordinator, producer.identity, 0, 1, 2)).toEqual([
+    ErrorCode.TRANSACTION_ABORTABLE,
+    0,
+    ErrorCode.TRANSACTION_ABORTABLE,
+  ]);
+});
+
+test("verification: it times out with a retriable error, and a late response appends nothing", () => {
+  const { cluster, producer, partition } = startRemote(2);
+  const deliver = delayMessages(producer.coordinator, () =>
+    expect(producer.produce(partition)).toBe(ErrorCode.NOT_ENOUGH_REPLICAS),
+  );
+  deliver();
+  expect([logOf(cluster, partition), producer.produce(partition)]).toEqual(["", 0]);
+});
+
+test("verification: it adds nothing and is not retried if the topic is deleted", () => {
+  const { cluster, producer, partition } = startRemote(2);
+  let response = (): number | undefined => undefined;
+  const deliver = delayMessages(
+    leaderOf(cluster, "t", partition),
+    () => (response = producer.beginProduce(partition)),
+  );
+  deleteTopic(cluster);
+  deliver();
+  expect([response(), producer.state]).toEqual([ErrorCode.NOT_LEADER_OR_FOLLOWER, "Empty"]);
+  const { transactions } = producer.coordinator.node.broker;
+  const receive = spyOn(transactions, "receive");
+  cluster.tick(2000, 100);
+  expect(receive).not.toHaveBeenCalled();
+});
+
+test("verification: requests get retriable errors until the coordinators' topics exist", () => {
+  const node = startNode();
+  node.cluster.createTopic("t", 1);
+  const identity = { transactionalId: "tx", producerId: 0, producerEpoch: 0 };
+  expect(produceTo(node, identity, 0)).toEqual([ErrorCode.NOT_ENOUGH_REPLICAS]);
+  expect(begin(node, "EndTxn", 5, identity)().errorCode).toBe(ErrorCode.NOT_COORDINATOR);
+  const { topics } = begin(node, "TxnOffsetCommit", 5, {
+    ...identity,
+    groupId: "g",
+    topics: [{ name: "t", partitions: [{}] }],
+  })();
+  expect(topics[0]?.partitions[0]?.errorCode).toBe(ErrorCode.NOT_COORDINATOR);
+});
+
+test("verification: an offset commit is rejected if its shard was unloaded meanwhile", () => {
+  const cluster = startCluster();
+  const producer = new TestProducer(cluster, 2);
+  producer.commitOffset(1);
+  producer.end("commit");
+  const node = cluster.node(1);
+  node.autoSync = false;
+  const response = begin(node, "TxnOffsetCommit", 5, {
+    ...producer.identity,
+    groupId: "g",
+    topics: [{ name: "t", partitions: [{}] }],
+  });
+  node.step({ kind: "disk-state", isWritable: false });
+  begin(node, "ConsumerGroupHeartbeat", 1, heartbeatRequest("a", 0))();
+  node.step({ kind: "disk-state", isWritable: true });
+  node.autoSync = true;
+  node.runUntilIdle();
+  expect([response().topics[0]?.partitions[0]?.errorCode, groupOffset(cluster)]).toEqual([
+    ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+    1,
+  ]);
+});
+
+test("verification: a classic member may commit in a transaction before SyncGroup (KIP-447)", () => {
+  const producer = new TestProducer(startCluster(1, noRebalanceDelay), 2);
+  const { memberId, generationId } = begin(producer.coordinator, "JoinGroup", 3, joinRequest())();
+  const codes = [generationId - 1, generationId].map((generationIdOrMemberEpoch) =>
+    producer.commitOffset(1, { memberId, generationIdOrMemberEpoch }),
+  );
+  expect(codes).toEqual([ErrorCode.ILLEGAL_GENERATION, 0]);
+});
+
+test("verification: between transactions, only the current producer is accepted, and it cannot commit", () => {
+  const cluster = startCluster();
+  const [old, current] = [new TestProducer(cluster, 2), new TestProducer(cluster, 2)];
+  for (const code of [old.init(), old.end("abort")]) expect(code).toBe(ErrorCode.PRODUCER_FENCED);
+  for (const [fields, code] of [
+    [{ transactionalId: "" }, ErrorCode.INVALID_REQUEST],
+    [{ transactionalId: "unknown" }, ErrorCode.INVALID_PRODUCER_ID_MAPPING],
+    [{ producerId: 99 }, ErrorCode.INVALID_PRODUCER_ID_MAPPING],
+    [{}, ErrorCode.INVALID_TXN_STATE],
+  ] as const)
+    expect(current.end("commit", { ...current.identity, ...fields })).toBe(code);
+});
+
+test("verification: InitProducerId can be retried after the controller fails to allocate ids", () => {
+  const node = startCluster().node(1);
+  const init = () =>
+    begin(node, "InitProducerId", 5, { transactionalId: "tx", transactionTimeoutMs: 1000 })()
+      .errorCode;
+  node.cluster.tick(20);
+  const propose = node.propose.bind(node);
+  const result = { code: ErrorCode.REQUEST_TIMED_OUT, message: "no controller" };
+  node.propose = (request) =>
+    node.post({ kind: "proposed", request, outcome: { kind: "rejected", result } });
+  expect(init()).toBe(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
+  node.propose = propose;
+  expect(init()).toBe(0);
+});
+
+test("verification: a malformed peer message is logged and dropped", () => {
+  const cluster = startCluster();
+  const node = cluster.node(1);
+  const { broker } = node.node;
+  broker.begin(node);
+  broker.onTransactionMessage(
+    node.machine.id,
+    slotOf(cluster, "__transaction_state"),
+    Uint8Array.of(99),
+  );
+  broker.end();
+  expect(node.logs.at(-1)).toEqual({ level: "error", event: "peer-message-malformed" });
+});
