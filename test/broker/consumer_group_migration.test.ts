@@ -30,6 +30,9 @@ test("migration: a classic member is asked to rejoin only once its partitions ar
     assignedPartitions: [{ topic: "t", partitions: [1] }],
   });
   expect([beat(node, classic), describe(node)?.groupState]).toEqual([ErrorCode.NONE, "Stable"]);
+  expect(begin(node, "ListGroups", 5, {})().groups).toEqual([
+    { groupId: "g", groupType: "consumer", protocolType: "consumer", groupState: "Stable" },
+  ]);
 });
 
 test("migration: heartbeats extend a classic member's session, but not its rebalance timeout", () => {

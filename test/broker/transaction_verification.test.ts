@@ -1,6 +1,6 @@
 // How coordinators and leaders validate a transactional producer (KIP-360 and KIP-890).
 
-import { expect, spyOn, test } from "bun:test";
+import { expect, test } from "bun:test";
 import { Attribute } from "../../src/base/batch_summary.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
@@ -56,20 +56,41 @@ test("verification: it times out with a retriable error, and a late response app
   expect([logOf(cluster, partition), producer.produce(partition)]).toEqual(["", 0]);
 });
 
-test("verification: it adds nothing and is not retried if the topic is deleted", () => {
+test("verification: deleting one topic fails the whole request at once, with retriable errors", () => {
   const { cluster, producer, partition } = startRemote(2);
-  let response = (): number | undefined => undefined;
-  const deliver = delayMessages(
-    leaderOf(cluster, "t", partition),
-    () => (response = producer.beginProduce(partition)),
-  );
+  const { identity } = producer;
+  const leader = leaderOf(cluster, "t", partition);
+  cluster.createTopic("u", 3);
+  const indexes = {
+    t: partition,
+    u: [0, 1, 2].findIndex((i) => leaderOf(cluster, "u", i) === leader),
+  };
+  const produce = () => {
+    const records = batchOf(["v"], {
+      ...identity,
+      baseSequence: 0,
+      attributes: Attribute.transactional,
+    });
+    const topics = Object.entries(indexes).map(([name, index]) => ({
+      name,
+      partitions: [{ index, records }],
+    }));
+    return begin(leader, "Produce", 12, { ...identity, acks: -1, timeoutMs: 30_000, topics });
+  };
+  // After their first transaction, both partitions are ready and share one verification.
+  let response = produce();
+  response();
+  producer.end("commit");
+  const deliver = delayMessages(leader, () => (response = produce()));
+  const { wall } = cluster;
   deleteTopic(cluster);
   deliver();
-  expect([response(), producer.state]).toEqual([ErrorCode.NOT_LEADER_OR_FOLLOWER, "Empty"]);
-  const { transactions } = producer.coordinator.node.broker;
-  const receive = spyOn(transactions, "receive");
-  cluster.tick(2000, 100);
-  expect(receive).not.toHaveBeenCalled();
+  expect(response().topics.map(({ partitions }) => partitions[0]?.errorCode)).toEqual([
+    ErrorCode.NOT_LEADER_OR_FOLLOWER,
+    ErrorCode.NOT_ENOUGH_REPLICAS,
+  ]);
+  expect(cluster.wall - wall).toBeLessThan(1000);
+  expect(producer.state).toBe("CompleteCommit");
 });
 
 test("verification: requests get retriable errors until the coordinators' topics exist", () => {

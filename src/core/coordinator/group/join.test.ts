@@ -475,9 +475,15 @@ test("join: the protocol with the most votes wins, whatever the last member pref
   ]);
 });
 
-test("join: a follower's new subscription of the same length starts a rebalance", () => {
+test.each([
+  ["another topic", ["range"], "u"],
+  ["an additional assignor", ["range", "sticky"], "t"],
+])("join: a follower that rejoins with %s starts a rebalance", (_, names, topic) => {
   const fixture = new ShardFixture();
   const [, memberId = ""] = fixture.stable(2).ids;
-  fixture.join({ memberId, protocols: [{ name: "range", metadata: subscription("u") }] });
+  fixture.join({
+    memberId,
+    protocols: names.map((name) => ({ name, metadata: subscription(topic) })),
+  });
   expect(fixture.state()).toBe("PreparingRebalance");
 });
