@@ -25,6 +25,7 @@ import { BurstProducer } from "../load/bursts.ts";
 import type { System } from "../systems/system.ts";
 
 const partitionsPerNode = 3;
+const attemptsMax = 10;
 /** Enough requests for the JIT compiler to optimize the data path. */
 const warmUpLoad: Load = {
   burstsPerSecond: 2_000,
@@ -36,6 +37,29 @@ const warmUpLoad: Load = {
 type NodeCpu = Record<Thread, number> & { readonly address: string };
 /** One part of a round. */
 type Step = () => Promise<Figures>;
+
+/** A stall of the shared machine can move leaders. This moves them back and repeats the work. */
+async function withStableLeaders<T>(producer: BurstProducer, work: () => Promise<T>): Promise<T> {
+  for (let attempt = 1; ; attempt += 1) {
+    try {
+      return await work();
+    } catch (error) {
+      if (attempt === attemptsMax) throw error;
+      console.error(`${String(error)}; electing preferred leaders and repeating`);
+      await producer.restoreLeaders();
+    }
+  }
+}
+
+/** Runs in short pieces, so that a repeat is cheap. */
+async function warmUp(
+  producer: BurstProducer,
+  seconds: number,
+  run: (load: Load, seconds: number) => Promise<void>,
+): Promise<void> {
+  for (let piece = 0; piece < seconds * 10; piece += 1)
+    await withStableLeaders(producer, () => run(warmUpLoad, 0.1));
+}
 
 function classify(name: string): Thread {
   if (name === "pyralog-control") return "control";
@@ -108,13 +132,15 @@ async function probeSteps(
   const steps: Step[] = [];
   for (const [layout, { replicas, strategy, hasConsumer }] of Object.entries(layouts)) {
     const producer = cleanup.use(await createTopic(system, layout, 1, replicas, strategy));
-    const run = (load: Load) =>
-      hasConsumer ? producer.runWithConsumer(load, seconds) : producer.run(load, seconds);
+    const run = (load: Load, duration = seconds) =>
+      hasConsumer ? producer.runWithConsumer(load, duration) : producer.run(load, duration);
     const isLeader = ({ address }: NodeCpu): boolean => producer.leaders.includes(address);
-    await run(warmUpLoad);
+    await warmUp(producer, seconds, run);
     for (const [probe, load] of Object.entries(probes))
       steps.push(async () => {
-        const nodes = await measureCpu(system, seconds, () => run(load));
+        const nodes = await withStableLeaders(producer, () =>
+          measureCpu(system, seconds, () => run(load)),
+        );
         return {
           ...meanOf(`${layout}.leader.${probe}`, nodes.filter(isLeader)),
           ...(layout === "rf3" &&
@@ -138,11 +164,11 @@ async function measureCluster(system: System, options: Options) {
     const producer = cleanup.use(
       await createTopic(system, strategy, nodes * partitionsPerNode, 3, strategy),
     );
-    await producer.run(warmUpLoad, (2 * seconds) / strategies.length);
-    await producer.run(checkLoad, seconds);
-    steps.push(
-      clusterStep(system, strategy, 2 * seconds, () => producer.run(checkLoad, 2 * seconds)),
-    );
+    const run = (load: Load, duration: number) => producer.run(load, duration, nodes);
+    await warmUp(producer, (2 * seconds) / strategies.length, run);
+    await withStableLeaders(producer, () => run(checkLoad, seconds));
+    const step = clusterStep(system, strategy, 2 * seconds, () => run(checkLoad, 2 * seconds));
+    steps.push(() => withStableLeaders(producer, step));
   }
   if (nodes === 3) steps.push(...(await probeSteps(system, seconds, cleanup)));
   const measure = async (): Promise<Figures> => {
@@ -161,13 +187,9 @@ export async function benchCapacity(options: Options): Promise<void> {
   // A rebalance would move leaders away from the generator's connections.
   const settings = [...options.settings, "kafka.pyralog_auto_rebalance_delay_ms=86400000"];
   for (const nodes of options.quick ? [3] : clusterSizes) {
-    const measure = () =>
-      withServers({ ...options, nodes, settings }, ({ system }) => measureCluster(system, options));
-    // A stall of the shared machine can fence a node, which changes the roles being measured.
-    const sides = await measure().catch((error) => {
-      console.error(`${error}; repeating on a new cluster of ${nodes} nodes`);
-      return measure();
-    });
+    const sides = await withServers({ ...options, nodes, settings }, ({ system }) =>
+      measureCluster(system, options),
+    );
     for (const [name, side] of sides) runs.set(name, side);
   }
   publish(runs, options, { probes, checkLoad });

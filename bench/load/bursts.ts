@@ -10,6 +10,8 @@ import type { Load } from "../capacity/model.ts";
 
 /** A slow cluster delays the schedule instead of building a backlog. */
 const burstsInFlightMax = 16;
+/** Time for a fenced node to return, or for metadata to reach all nodes. */
+const settleMs = 1_000;
 
 /** Encoding a large batch on every run would add the nodes' idle time to the measurement. */
 const batches = new WeakMap<Load, Uint8Array>();
@@ -28,9 +30,9 @@ function batchOf(load: Load): Uint8Array {
 
 export class BurstProducer implements Disposable {
   /** The leader's address, by partition. */
-  readonly leaders: readonly string[];
+  leaders: readonly string[];
   readonly #topic: string;
-  readonly #connections: readonly Connection[];
+  #connections: readonly Connection[];
 
   private constructor(topic: string, leaders: string[], connections: Connection[]) {
     this.#topic = topic;
@@ -42,7 +44,7 @@ export class BurstProducer implements Disposable {
   static async connect(address: string, topic: string, partitions: number): Promise<BurstProducer> {
     const client = await KafkaClient.connect(address);
     const { nodes, leaders } = await client.leaders(topic).finally(() => client.close());
-    const addresses = leaders.slice(0, partitions).map((id) => nodes.get(id) ?? "");
+    const addresses = leaders.slice(0, partitions).map((id) => nodes.get(id) ?? address);
     return new BurstProducer(
       topic,
       addresses,
@@ -50,10 +52,29 @@ export class BurstProducer implements Disposable {
     );
   }
 
-  /** Offers `load` to every leader, with acks=all. Throws if a batch is rejected. */
-  async run(load: Load, seconds: number): Promise<void> {
+  /** Elects the preferred leaders, and reconnects to the resulting ones. */
+  async restoreLeaders(): Promise<void> {
+    await Bun.sleep(settleMs);
+    await Promise.all(
+      this.#connections.map((connection, index) =>
+        api.electPreferred(connection, this.#topic, index),
+      ),
+    );
+    await Bun.sleep(settleMs);
+    const next = await BurstProducer.connect(
+      elementAt(this.leaders, 0),
+      this.#topic,
+      this.leaders.length,
+    );
+    this[Symbol.dispose]();
+    this.leaders = next.leaders;
+    this.#connections = next.#connections;
+  }
+
+  /** Offers `load` once for each of `nodes`, spread over the partitions, with acks=all. Throws if a batch is rejected. */
+  async run(load: Load, seconds: number, nodes = 1): Promise<void> {
     const batch = batchOf(load);
-    const rate = load.burstsPerSecond * new Set(this.leaders).size;
+    const rate = load.burstsPerSecond * nodes;
     const inFlight: Promise<unknown>[] = [];
     const errors: unknown[] = [];
     const startMs = performance.now();
