@@ -43,7 +43,8 @@ export const cases: Readonly<Record<string, Case>> = {
   produce: {
     description: "records/s and server CPU",
     runOn: benchProduce,
-    workloads: Object.keys(workloads),
+    // The workload with the most requests goes first, because it warms up the JVMs fastest.
+    workloads: Object.keys(workloads).toReversed(),
     nodes: [1, 3],
     vs: brokers,
   },

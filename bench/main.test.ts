@@ -13,7 +13,7 @@ describe("bench", () => {
     [["nothing"], "unknown case nothing"],
     [["latency", "--vs", "etcd"], "latency does not support --vs etcd"],
     [["--quick"], "missing case name"],
-    [["produce", "--workload", "tiny"], "use large-batches, 16k-batches, single-record"],
+    [["produce", "--workload", "tiny"], "use single-record, 16k-batches, large-batches"],
     [["produce", "startup", "--nodes", "3"], "startup does not support --nodes 3"],
     [["http", "--baseline", "old"], "http does not support --baseline"],
     [["produce", "--count", "0"], "--count needs a number above 0"],

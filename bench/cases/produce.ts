@@ -59,7 +59,7 @@ export async function benchProduce(servers: readonly Server[], options: Options)
     const [workload, topic] = [workloadOf(name, options), `produce-${name}`];
     await withTopic(servers, topic, workload.partitions, async () => {
       const sides = servers.map((server) => produceSide(server, topic, workload));
-      await warmUpJit(sides, options, 15 * options.nodes);
+      await warmUpJit(sides, options, 10 * options.nodes);
       await compare(sides, options, { workload: name, ...workload });
     });
   }

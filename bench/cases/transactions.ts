@@ -51,7 +51,7 @@ export async function benchTransactions(
     measure: () => measure(system, seconds),
   }));
   await withTopic(servers, topic, shape.partitions, async () => {
-    await warmUpJit(sides, options, 25 * options.nodes);
+    await warmUpJit(sides, options, 45 * options.nodes);
     await compare(sides, options, { ...shape, seconds });
   });
 }

@@ -71,7 +71,11 @@ export function drawChart(panels: readonly Panel[]): string {
     `<rect x="${x}" y="17" width="12" height="12" fill="${color}"/><text x="${x + 18}" y="28">${text}</text>`;
   const sources = new Set(
     rows.flatMap(({ result }) =>
-      result ? [`${result.commit.slice(0, 8)} on ${result.cpus} cores`] : [],
+      result
+        ? [
+            `${result.commit.slice(0, 8)} on ${result.cpus}${result.quiet_rounds === 0 ? " busy" : ""} cores`,
+          ]
+        : [],
     ),
   );
   return `<svg xmlns="http://www.w3.org/2000/svg" width="${width}" height="${height}" viewBox="0 0 ${width} ${height}" role="img" font-family="Helvetica, Arial, sans-serif" font-size="13" color="${colors.text}" fill="currentColor">

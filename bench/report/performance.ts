@@ -80,9 +80,15 @@ ${consumed}`;
 function operations(tables: Tables): string {
   const [startup, density] = [latest("startup"), latest("density")];
   const gap = (label: string, workload: string) =>
-    rowOf(label, latest("failover", workload), "gap_ms");
+    rowOf(label, latest("failover", workload), "gap_ms", "");
+  const compared = (side: string) => latest("failover", "kill-leader", 3, side);
   const failures = tables.render(
     [
+      rowOf(
+        "Leader killed, last comparison with Kafka",
+        compared("kafka") ?? compared("kafka-fsync"),
+        "gap_ms",
+      ),
       gap("Leader killed", "kill-leader"),
       gap("Leader killed that is also the controller", "kill-controller"),
       gap("Leader frozen", "freeze-leader"),
@@ -126,7 +132,10 @@ ${footprint}`;
 }
 
 function features(tables: Tables): string {
-  const [transactions, remote] = [latest("transactions"), latest("remote")];
+  const [transactions, remote] = [
+    latest("transactions", "default", undefined, "kafka"),
+    latest("remote"),
+  ];
   const size = transactions?.nodes === 1 ? "1 node" : "3 nodes";
   const againstKafka = tables.render(
     [

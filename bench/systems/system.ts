@@ -3,12 +3,7 @@
 import { join } from "node:path";
 import { Child, removeScratchDir, waitUntil } from "../../test/harness/process/child.ts";
 import { probeBroker } from "../../test/harness/kafka/client.ts";
-import {
-  treeCpuSeconds,
-  type TreeIo,
-  treeIo,
-  treeRssBytes,
-} from "../../test/harness/process/proc.ts";
+import { treeCpuSeconds, treeRssBytes } from "../../test/harness/process/proc.ts";
 
 /** Whether a system acknowledges after syncing or after writing to the page cache. */
 export type Durability = "fsync" | "os";
@@ -58,7 +53,6 @@ export interface Member {
   readonly pid: number;
   kill(signal: NodeJS.Signals): void;
   cpuSeconds(): number;
-  io(): TreeIo;
   /** Returns its stdout and stderr. */
   log(): string;
 }
@@ -74,8 +68,6 @@ export interface System extends Description {
   /** User + system seconds of the servers and their descendants so far. */
   cpuSeconds(): number;
   rssBytes(): number;
-  /** Cumulative I/O of the servers and their descendants. */
-  io(): TreeIo;
   /** Returns the stdout and stderr of all members. */
   log(): string;
 }
@@ -105,7 +97,6 @@ async function whenReady(
     pid: child.pid,
     kill: (signal) => child.kill(signal),
     cpuSeconds: () => treeCpuSeconds(child.pid),
-    io: () => treeIo(child.pid),
     log: () => child.log(),
   };
 }
@@ -140,11 +131,6 @@ export async function startCluster(
       stop,
       cpuSeconds: () => sum((member) => member.cpuSeconds()),
       rssBytes: () => sum((member) => treeRssBytes(member.pid)),
-      io: () => ({
-        fileReadBytes: sum((member) => member.io().fileReadBytes),
-        diskReadBytes: sum((member) => member.io().diskReadBytes),
-        diskWrittenBytes: sum((member) => member.io().diskWrittenBytes),
-      }),
       log: () => members.map((member) => member.log()).join("\n"),
     };
   } catch (error) {

@@ -1,6 +1,6 @@
-// Reads the CPU time, memory, I/O and file descriptors of a process tree from /proc. Linux only.
+// Reads the CPU time, memory and file descriptors of a process tree from /proc. Linux only.
 
-import { readdirSync, readFileSync, readlinkSync, statSync } from "node:fs";
+import { readdirSync, readFileSync, readlinkSync } from "node:fs";
 
 /** USER_HZ: the unit of every CPU time in /proc. The kernel fixes it at 100 for user space. */
 const ticksPerSecond = 100;
@@ -63,49 +63,6 @@ export function treeRssBytes(pid: number): number {
     pages += Number((readProc(`/proc/${member}/statm`) ?? "0 0").split(" ")[1] ?? 0);
   }
   return pages * pageBytes;
-}
-
-export interface TreeIo {
-  /** Bytes read from files, whether cached or not. Excludes sockets. */
-  readonly fileReadBytes: number;
-  /** Bytes that came from the disk. */
-  readonly diskReadBytes: number;
-  /** Counted when a page becomes dirty, not when it is written back. */
-  readonly diskWrittenBytes: number;
-}
-
-export function treeIo(pid: number): TreeIo {
-  const sum = { fileReadBytes: 0, diskReadBytes: 0, diskWrittenBytes: 0 };
-  for (const member of treeOf(pid)) {
-    const io = parseIo(readProc(`/proc/${member}/io`) ?? "");
-    sum.fileReadBytes += io.fileReadBytes;
-    sum.diskReadBytes += io.diskReadBytes;
-    sum.diskWrittenBytes += io.diskWrittenBytes;
-  }
-  return sum;
-}
-
-/** Lines `name: number` of /proc/PID/io. */
-export function parseIo(text: string): TreeIo {
-  const field = (name: string) => Number(new RegExp(`^${name}: (\\d+)$`, "m").exec(text)?.[1] ?? 0);
-  return {
-    fileReadBytes: field("rchar"),
-    diskReadBytes: field("read_bytes"),
-    diskWrittenBytes: field("write_bytes"),
-  };
-}
-
-const sectorBytes = 512;
-
-/**
- * Returns the bytes that all processes have written to the device holding `folder`. This is more
- * exact than the per-process count, which charges a whole large page for a partial write.
- */
-export function deviceWrittenBytes(folder: string): number {
-  const { dev } = statSync(folder);
-  const [major, minor] = [(dev >> 8) & 0xfff, (dev & 0xff) | ((dev >> 12) & 0xfff00)];
-  const fields = readFileSync(`/sys/dev/block/${major}:${minor}/stat`, "utf8").trim().split(/\s+/);
-  return Number(fields[6]) * sectorBytes;
 }
 
 /** Open descriptors of one process. */
