@@ -40,7 +40,7 @@ public class Billing {
       }
       producer.flush();
       // Keeps a transaction open most of the time, so that faults interrupt one.
-      Thread.sleep(1500);
+      Thread.sleep(1000);
       if (commits) {
         producer.commitTransaction();
         continue;

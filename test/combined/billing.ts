@@ -18,7 +18,7 @@ const partitions = 2;
 const batchRecords = 50;
 const batchIntervalMs = 1000;
 /** The producer waits for a backlog this large, so the load adapts to a slow machine. */
-const unbilledOrdersMax = 12 * batchRecords;
+const unbilledOrdersMax = 20 * batchRecords;
 
 /** The topics of one strategy. */
 class Pipeline {

@@ -38,6 +38,11 @@ function workerProperties({ access }: Fixture): Record<string, string | number |
     "fetch.max.wait.ms": 1500,
     "offset.storage.partitions": 1,
     "status.storage.partitions": 1,
+    // A task that starts during an outage fails for good once one of these expires. The first is
+    // only three seconds by default.
+    "worker.sync.timeout.ms": deadlineMs,
+    "default.api.timeout.ms": deadlineMs,
+    "admin.default.api.timeout.ms": deadlineMs,
     "producer.transaction.timeout.ms": deadlineMs,
   };
   for (const store of ["config", "offset", "status"])
