@@ -104,6 +104,12 @@ export const suites: readonly Suite[] = [
     "test/chaos/node test/chaos/{cluster,volume}.test.ts",
     machine,
   ),
+  system.command(
+    "combined",
+    "all features at once under four faults",
+    "bun run combined --minutes 0 --seed 26",
+    machine,
+  ),
   system.files("differential", "generated requests against Apache Kafka", "test/differential", {
     needs: ["build", "kafka-jars"],
   }),
@@ -223,6 +229,7 @@ export const suites: readonly Suite[] = [
       machine,
     ),
   ),
+  long.command("long-combined", "all features at once for 45 minutes", "bun run combined", machine),
   long.command("long-soak", "15 minutes of steady load", "bun bench/endurance/soak.ts", machine),
   long.command(
     "long-disk-use",
