@@ -88,12 +88,12 @@ describe("follower fetch", () => {
   );
 
   test.each([...copysetStrategies])(
-    "%s: a follower sees a commit to any copyset without a probe",
+    "%s: a follower sees a commit to any copyset within a tick",
     (strategy) => {
       const fixture = setUp(strategy);
       const { leader, follower, rackId } = fixture;
-      poll(fixture, follower, 0, rackId, 20);
       for (let at = 0; at < 4 * 4096; at += 4096) {
+        poll(fixture, follower, at, rackId, 10);
         produceBatch(leader, batchOf(Array.from({ length: 4096 }, () => "x")));
         expect(baseOffsets(poll(fixture, follower, at, rackId, 10)?.records)).toEqual([at]);
       }
@@ -109,28 +109,37 @@ describe("follower fetch", () => {
     const partitions = slots.flatMap((slot, index) =>
       cluster.image.leaderOf(slot) === 2 ? index : [],
     );
-    const fetchAll = () =>
-      partitions.map((partition) => {
-        const request = fetchRequest(0, { rackId: "elsewhere", maxWaitMs: 0 });
-        const topics = request.topics.map((topic) => ({
-          ...topic,
-          partitions: topic.partitions.map((each) => ({ ...each, partition })),
-        }));
-        const response = follower.request<FetchResponse>("Fetch", 12, { ...request, topics });
-        return response?.responses[0]?.partitions[0]?.errorCode;
-      });
-    fetchAll();
-    cluster.tick(100);
+    const calls = partitions.map((partition) => {
+      const request = fetchRequest(0, { rackId: "elsewhere", maxWaitMs: 2000 });
+      const topics = request.topics.map((topic) => ({
+        ...topic,
+        partitions: topic.partitions.map((each) => ({ ...each, partition })),
+      }));
+      return follower.send("Fetch", 12, { ...request, topics }, partition + 1);
+    });
+    cluster.tick(200);
     const transmit = spyOn(follower, "transmit");
     cluster.tick(1000);
-    expect(fetchAll()).toEqual(Array(50).fill(ErrorCode.NONE));
     expect(transmit).toHaveBeenCalledTimes(10);
     cluster.partition(1, 2);
-    cluster.tick(leaderContactTimeoutMs + 200);
-    expect(fetchAll()).toEqual(Array(50).fill(ErrorCode.OFFSET_NOT_AVAILABLE));
-    cluster.heal();
-    cluster.tick(100);
-    expect(fetchAll()).toEqual(Array(50).fill(ErrorCode.NONE));
+    cluster.tick(leaderContactTimeoutMs + 400);
+    const responses = calls.map((call) => follower.responseTo<FetchResponse>(call));
+    expect(responses.map((each) => each?.responses[0]?.partitions[0]?.errorCode)).toEqual(
+      Array(50).fill(ErrorCode.OFFSET_NOT_AVAILABLE),
+    );
+  });
+
+  test("followers whose consumers have left cost the leader nothing", () => {
+    const fixture = setUp("per_record_hybrid");
+    const { cluster, leader } = fixture;
+    for (const node of cluster.nodes.values()) poll(fixture, node, 0, "elsewhere", 10);
+    produceBatch(leader, batchOf(["a"]));
+    cluster.tick(200);
+    const transmit = spyOn(leader, "transmit");
+    produceBatch(leader, batchOf(["b"]));
+    cluster.tick(1000);
+    // The batch and its high watermark, to two followers.
+    expect(transmit).toHaveBeenCalledTimes(4);
   });
 
   test("a long poll at a follower is woken when the leader commits", () => {

@@ -5,8 +5,9 @@
 // consumer is caught up, the follower probes the leader with a `release` message, and the leader
 // responds with its own. If the leader stays unreachable, the consumer gets an error and moves on.
 // The partitions of one leader are probed in turn, and all at once if a probe gets no response.
+// A probe also requests the next high watermark, which otherwise goes only to the batch's copyset.
 
-import { storedFraction } from "../../base/copyset.ts";
+import { copysetAt, storedFraction } from "../../base/copyset.ts";
 import {
   type LeaderEpoch,
   type NodeId,
@@ -45,6 +46,8 @@ interface Followed {
   bytes: number;
   readAt: number;
   nextProbeAt: number;
+  /** The next caught-up consumer cannot wait for the partition's turn. */
+  needsProbe: boolean;
   /** When the oldest outstanding probe times out; infinite if there is none. */
   deadline: number;
 }
@@ -108,11 +111,16 @@ export class FollowerFetch {
         bytes: 0,
         readAt: now,
         nextProbeAt: now,
+        needsProbe: true,
         deadline: Infinity,
       };
       this.#followed.set(slot, followed);
       const queue = this.#byLeader.get(leader) ?? new Map<Slot, Followed>();
       this.#byLeader.set(leader, queue.set(slot, followed));
+    }
+    if (followed.needsProbe) {
+      followed.needsProbe = false;
+      followed.nextProbeAt = now;
       this.#probe(slot, followed);
     }
     followed.readAt = now;
@@ -155,12 +163,14 @@ export class FollowerFetch {
   wakeIfAdvanced(slot: Slot): void {
     const followed = this.#followed.get(slot);
     if (followed === undefined) return;
-    const { image } = this.#env;
+    const { image, settings } = this.#env;
     const highWatermark = this.#partitions.highWatermarkOf(slot);
     if (highWatermark <= followed.highWatermark) return;
     followed.highWatermark = highWatermark;
+    const placement = image.placementOf(slot);
+    followed.needsProbe ||= !copysetAt(placement, highWatermark).includes(settings.nodeId);
     // This node receives only its share of a striped partition.
-    const estimate = Math.ceil(followed.bytes / storedFraction(image.placementOf(slot).table));
+    const estimate = Math.ceil(followed.bytes / storedFraction(placement.table));
     followed.bytes = 0;
     // A marker makes more bytes readable than its own.
     this.#listener.fetches.wake(
@@ -201,10 +211,18 @@ export class FollowerFetch {
       for (const [slot, followed] of queue.entries().take(count).toArray()) {
         queue.delete(slot);
         queue.set(slot, followed);
-        if (fetches.hasWaiters(slot) || now - followed.readAt < followerFetchIdleMs)
-          this.#probe(slot, followed);
-        else this.remove(slot);
+        this.#takeTurn(slot, followed);
       }
     }
+  }
+
+  #takeTurn(slot: Slot, followed: Followed): void {
+    const { fetches } = this.#listener;
+    if (fetches.hasWaiters(slot)) return this.#probe(slot, followed);
+    if (this.#env.now - followed.readAt >= followerFetchIdleMs) return this.remove(slot);
+    // Probing stops, so a session that resumes has to call `follow` again.
+    this.#probing.delete(slot);
+    followed.needsProbe = true;
+    fetches.wake(slot, 0);
   }
 }

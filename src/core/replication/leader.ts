@@ -16,7 +16,6 @@ import { elementAt } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import {
   blockOf,
-  hasMember,
   isSoleMember,
   memberAt,
   nodesetOf,
@@ -51,8 +50,6 @@ interface InFlight {
   sentAt: number;
 }
 
-const noNodes: readonly NodeId[] = [];
-
 export class Leader {
   private readonly node: NodeId;
   private readonly incarnation: number;
@@ -82,8 +79,8 @@ export class Leader {
   /** The high watermark in the last `release` message. */
   private releasedHighWatermark = -1;
   private releasedAt: number;
-  /** Members that serve consumers, and so need the high watermark of batches stored elsewhere. */
-  private readers: readonly NodeId[] = noNodes;
+  /** Members whose consumers wait, with the high watermark at their probe. Null until the first. */
+  private readers: Map<NodeId, Offset> | null = null;
 
   constructor(
     node: NodeId,
@@ -340,29 +337,34 @@ export class Leader {
     const { slot, epoch, highWatermark } = this;
     if (highWatermark === this.releasedHighWatermark) return;
     if (now - this.releasedAt < this.limits.highWatermarkDelayMs) return;
-    const recipients = this.releaseRecipients();
+    const recipients = this.takeReleaseRecipients();
     this.releasedHighWatermark = highWatermark;
     this.releasedAt = now;
     for (const to of recipients) effects.send(to, { kind: "release", slot, epoch, highWatermark });
   }
 
   /** The readers and the copysets of newly committed offsets. A nodeset can be the whole cluster. */
-  private releaseRecipients(): Iterable<NodeId> {
+  private takeReleaseRecipients(): Iterable<NodeId> {
     const { placement, releasedHighWatermark, highWatermark } = this;
     const { table, shift } = placement;
     const nodeset = nodesetOf(table);
     if (releasedHighWatermark < 0 || nodeset.length === table.width) return nodeset;
     const last = blockOf(shift, highWatermark - 1);
     const first = Math.max(blockOf(shift, releasedHighWatermark), last + 1 - copysetCount(table));
-    const recipients = new Set(this.readers);
+    const recipients = new Set<NodeId>();
+    for (const [reader, known] of this.readers ?? []) {
+      if (known === highWatermark) continue;
+      recipients.add(reader);
+      this.readers?.delete(reader);
+    }
     for (let block = first; block <= last; block += 1)
       for (const node of copysetAt(placement, block * 2 ** shift)) recipients.add(node);
     return recipients;
   }
 
-  /** Sends every later high watermark to the node, while it stays in the nodeset. */
+  /** Sends the next high watermark to the node, even if it does not store the new batches. */
   addReader(node: NodeId): void {
-    if (!this.readers.includes(node)) this.readers = [...this.readers, node];
+    (this.readers ??= new Map()).set(node, this.highWatermark);
   }
 
   /** Stops appending, and proposes a soft bump once every uncommitted batch can be resent. */
@@ -392,7 +394,6 @@ export class Leader {
     this.placement = next.placement;
     this.state = "open";
     this.missed.clear();
-    this.readers = this.readers.filter((node) => hasMember(next.placement.table, node));
     this.openedAt = now;
     this.committedAt = now;
     this.releasedHighWatermark = -1;

@@ -44,7 +44,7 @@ export const scriptedBugs: readonly ScriptedBug[] = [
   {
     name: "reader-misses-high-watermark",
     description: "a follower with consumers gets only the high watermarks of its own batches",
-    edits: [["src/core/replication/leader.ts", "new Set(this.readers)", "new Set()"]],
+    edits: [["src/core/replication/leader.ts", "recipients.add(reader);", ""]],
     test: ["test/broker/follower_fetch.test.ts", "a commit to any copyset"],
     violation: /error: expect\(received\)/,
   },
