@@ -107,7 +107,7 @@ export const suites: readonly Suite[] = [
   system.command(
     "combined",
     "all features at once under four faults",
-    "bun run combined --minutes 0 --seed 26",
+    "bun run combined --minutes 0 --seed 1",
     machine,
   ),
   system.files("differential", "generated requests against Apache Kafka", "test/differential", {
