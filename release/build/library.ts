@@ -8,7 +8,8 @@ import { join } from "node:path";
 import { Glob } from "bun";
 import { runStep, root, logLine, seconds } from "./progress.ts";
 
-const libraryName = process.platform === "darwin" ? "libpyralog.dylib" : "libpyralog.so";
+/** `#native` in package.json imports this name on every platform. macOS ignores the extension. */
+const libraryName = "libpyralog.so";
 
 /** The flags of build.zig's `lib` step, without the cache and output paths. */
 export function libraryFlags(source = "zig/lib.zig"): readonly string[] {

@@ -396,7 +396,7 @@ pub const Real = struct {
         comptime callback: fn (@TypeOf(context), [:0]const u8) void,
     ) Error!void {
         const dir = while (true) {
-            if (c.opendir(path)) |dir| break dir;
+            if (opendir(path)) |dir| break dir;
             try io.check(-1);
         };
         defer _ = c.closedir(dir);
@@ -575,7 +575,15 @@ const libc = struct {
     extern "c" fn statvfs(path: [*:0]const u8, out: *Statvfs) c_int;
     extern "c" fn statfs(path: [*:0]const u8, out: *DarwinStatfs) c_int;
     extern "c" fn @"statfs$INODE64"(path: [*:0]const u8, out: *DarwinStatfs) c_int;
+    extern "c" fn @"opendir$INODE64"(path: [*:0]const u8) ?*c.DIR;
 };
+
+/// On Intel macOS, `c.readdir` expects entries with 64-bit inodes, but `c.opendir` is the legacy
+/// function, which fills the buffer in another layout. Mixing them garbles the file names.
+const opendir = if (builtin.os.tag.isDarwin() and builtin.cpu.arch == .x86_64)
+    libc.@"opendir$INODE64"
+else
+    c.opendir;
 
 const darwin_statfs = if (builtin.cpu.arch == .x86_64) libc.@"statfs$INODE64" else libc.statfs;
 
