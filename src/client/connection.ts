@@ -1,6 +1,7 @@
 // A connection to one node. Requests are pipelined and responses arrive in request order, so one
 // timeout closes the whole connection. `open` negotiates API versions first.
 
+import { version as softwareVersion } from "../../package.json" with { type: "json" };
 import { assert } from "../base/assert.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { responseBytesMax } from "../base/limits.ts";
@@ -37,7 +38,6 @@ const sweepMs = 250;
 /** The part of a session's lifetime after which the client authenticates again (KIP-368). */
 const sessionUsedMax = 0.8;
 const softwareName = "pyralog-bun";
-const softwareVersion = "0.2.0";
 
 interface PendingRequest {
   readonly api: AnyApi;
