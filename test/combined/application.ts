@@ -3,7 +3,8 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { compileJava } from "../conformance/clients/java_driver.ts";
-import { connectVersion, jvm, libsOf } from "../conformance/exactly_once/applications.ts";
+import { jvm, libsOf } from "../conformance/exactly_once/applications.ts";
+import { connectVersion } from "../harness/tools/kafka_jars.ts";
 import { Child } from "../harness/process/child.ts";
 import type { Fixture } from "./workload.ts";
 

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { Command } from "commander";
 import { enterNamespace } from "../chaos/cluster/network.ts";
 import { exitOnSignals } from "../harness/process/child.ts";
-import { installMinio } from "../harness/servers/object_stores.ts";
+import { needMinio } from "../harness/servers/object_stores.ts";
 import { cacheDir, needTool, run } from "../harness/tools/tools.ts";
 import { billingCommand } from "./application.ts";
 import { installPostgres } from "./postgres.ts";
@@ -20,7 +20,7 @@ if (!(minutes >= 0 && Number.isInteger(seed)))
   command.error("--minutes must be at least 0, and --seed must be an integer");
 
 // The namespace has no network access, so install everything first.
-installMinio();
+needMinio();
 installPostgres();
 needTool("ip", "iproute2");
 needTool("mkfs.ext4", "e2fsprogs");

@@ -7,6 +7,7 @@ import {
   kafkaLibs,
   kafkaVersion,
   mavenLibs,
+  mirrorMakerLibs,
 } from "../../harness/tools/kafka_jars.ts";
 import { needJava, needTool, root, transpileForNode } from "../../harness/tools/tools.ts";
 import { compileJava } from "../clients/java_driver.ts";
@@ -22,8 +23,6 @@ export interface Application {
   readonly mustStayUp?: true;
 }
 
-/** connect-mirror is not published for 4.4.0. */
-export const connectVersion = "4.3.1";
 const flinkVersion = "2.2.0";
 
 export function libsOf(...artifacts: [Artifact, ...Artifact[]]): string {
@@ -77,16 +76,7 @@ export const applications = {
     instances: 2,
     emitsSums: true,
   },
-  connect: {
-    command: () =>
-      java(
-        "ConnectApp",
-        libsOf(
-          ["org.apache.kafka", "connect-mirror", connectVersion],
-          ["org.apache.kafka", "connect-runtime", connectVersion],
-        ),
-      ),
-  },
+  connect: { command: () => java("ConnectApp", mirrorMakerLibs()) },
   flink: {
     command: () =>
       java(

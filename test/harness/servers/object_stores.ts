@@ -10,7 +10,7 @@ import {
 } from "../../../src/tier/tier.ts";
 import { Child, freePort, removeScratchDir, scratchDir, waitUntil } from "../process/child.ts";
 import { needSystemTier } from "../tier.ts";
-import { cached, needTool, run } from "../tools/tools.ts";
+import { cached, needCondaTool, needTool, run } from "../tools/tools.ts";
 
 export const backends = ["s3", "az", "gs", "file"] as const;
 export type Backend = (typeof backends)[number];
@@ -29,31 +29,9 @@ const environment = {
   STORAGE_EMULATOR_HOST: "http://127.0.0.1:1",
 };
 
-/** Returns the installation prefix. */
-export function installMinio(): string {
-  return cached("minio-2025.01.20", (scratch) => {
-    const micromamba = Bun.which("micromamba");
-    if (micromamba === null) throw new Error("MinIO comes from conda-forge; install micromamba");
-    run(
-      [
-        micromamba,
-        "create",
-        "-qy",
-        "-p",
-        "./minio",
-        "-c",
-        "conda-forge",
-        "minio-server=2025.01.20",
-      ],
-      scratch,
-    );
-    return join(scratch, "minio");
-  });
-}
-
 /** Returns the path of the MinIO server. */
 export function needMinio(): string {
-  return join(installMinio(), "bin/minio");
+  return needCondaTool("minio", "minio-server=2025.01.20");
 }
 
 type Launch = (folder: string, port: number) => { command: string[]; env: Record<string, string> };

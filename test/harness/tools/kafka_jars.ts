@@ -5,6 +5,8 @@ import { join } from "node:path";
 import { cached, needJava, needTool, run } from "./tools.ts";
 
 export const kafkaVersion = "4.4.0";
+/** connect-mirror is not published for 4.4.0. */
+export const connectVersion = "4.3.1";
 
 /** kafka-tools provides the command line tools. The logging backend matches Kafka's slf4j 1.7. */
 const kafkaArtifacts = [
@@ -16,6 +18,15 @@ const kafkaArtifacts = [
 /** Folder with the jars of the broker, its tools and the Java client. Fetched once. */
 export function kafkaLibs(): string {
   return mavenLibs(`kafka-${kafkaVersion}`, kafkaArtifacts);
+}
+
+/** Folder with the jars of Kafka Connect and MirrorMaker 2. */
+export function mirrorMakerLibs(): string {
+  return mavenLibs(`connect-mirror-${connectVersion}`, [
+    ["org.apache.kafka", "connect-mirror", connectVersion],
+    ["org.apache.kafka", "connect-runtime", connectVersion],
+    ["org.slf4j", "slf4j-simple", "1.7.36"],
+  ]);
 }
 
 export type Artifact = readonly [group: string, artifact: string, version: string];

@@ -2,7 +2,7 @@
 
 import { join } from "node:path";
 import { needSystemTier } from "../tier.ts";
-import { cached, cacheDir, run } from "./tools.ts";
+import { cached, cacheDir, needCondaTool, run } from "./tools.ts";
 
 /** Returns the path of a program in Debian's prometheus package. */
 export function needPrometheus(program: "prometheus" | "promtool"): string {
@@ -26,24 +26,5 @@ export function needPrometheus(program: "prometheus" | "promtool"): string {
 
 /** otel-tui is a terminal trace viewer that embeds the OpenTelemetry Collector's OTLP receiver. */
 export function needOtelTui(): string {
-  needSystemTier("otel-tui");
-  const version = "0.7.1";
-  return cached(`otel-tui-${version}`, (scratch) => {
-    if (Bun.which("micromamba") === null)
-      throw new Error("otel-tui comes from conda-forge; install micromamba");
-    run(
-      [
-        "micromamba",
-        "create",
-        "-y",
-        "-p",
-        join(scratch, "env"),
-        "-c",
-        "conda-forge",
-        `otel-tui=${version}`,
-      ],
-      scratch,
-    );
-    return join(scratch, "env/bin/otel-tui");
-  });
+  return needCondaTool("otel-tui", "otel-tui=0.7.1");
 }

@@ -74,6 +74,17 @@ export function cached(name: string, make: (scratch: string) => string): string 
   }
 }
 
+/** Returns the path of a self-contained `program` from conda-forge. `spec` is `PACKAGE=VERSION`. */
+export function needCondaTool(program: string, spec: string): string {
+  needSystemTier(program);
+  return cached(spec.replace("=", "-"), (scratch) => {
+    if (Bun.which("micromamba") === null)
+      throw new Error(`${program} comes from conda-forge; install micromamba`);
+    run(["micromamba", "create", "-qy", "-p", "./env", "-c", "conda-forge", spec], scratch);
+    return join(scratch, "env/bin", program);
+  });
+}
+
 /** Transpiles one file for Node versions without TypeScript support, and returns the new path. */
 export function transpileForNode(path: string): string {
   const source = readFileSync(path, "utf8");
