@@ -6,7 +6,8 @@ import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import { dependencies, version } from "../../package.json" with { type: "json" };
 import { output, removeScratchDir, scratchDir } from "../harness/process/child.ts";
-import { cached, needTool, root, run } from "../harness/tools/tools.ts";
+import { needTool, root, run } from "../harness/tools/tools.ts";
+import { needLinters } from "./linters.ts";
 
 const folder = scratchDir("packaging");
 const release = join(root, "dist/release");
@@ -16,13 +17,7 @@ const installMsMax = 300_000;
 let tools = "";
 
 beforeAll(async () => {
-  const list = readFileSync(join(import.meta.dir, "linters.txt"));
-  tools = cached(`linters-${Bun.hash(list).toString(16)}`, (scratch) => {
-    const pip = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check"];
-    const what = ["--target", scratch, "-r", join(import.meta.dir, "linters.txt")];
-    run([needTool("python3", "python3"), ...pip, ...what], root);
-    return scratch;
-  });
+  tools = needLinters();
   const archive = join(release, `pyralog-v${version}-${platform}.tar.gz`);
   run(["tar", "xzf", archive], folder);
 }, installMsMax);

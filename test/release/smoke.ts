@@ -1,23 +1,14 @@
-// `bun test/release/smoke.ts [TARGET...]` checks that each archive in dist/release has the right
-// executable format and embeds its target's native library. It also runs the glibc Linux builds
-// (arm64 under QEMU) through a produce, restart and consume.
+// `bun test/release/smoke.ts [TARGET...]` runs release/smoke.sh on the Linux archives in dist/release,
+// with QEMU and musl where this machine needs them. For macOS it can only inspect the executables.
 
 import { openSync, readFileSync, readSync } from "node:fs";
 import { join } from "node:path";
 import { version } from "../../package.json" with { type: "json" };
-import {
-  Child,
-  output,
-  removeScratchDir,
-  scratchDir,
-  waitUntil,
-} from "../harness/process/child.ts";
-import { needTool, root, run } from "../harness/tools/tools.ts";
 import { type Target, targets } from "../../release/archive/targets.ts";
-
-const startMsMax = 120_000;
-/** Where Debian installs the arm64 C library for cross-compilation. */
-const arm64 = "/usr/aarch64-linux-gnu";
+import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
+import { Sandbox } from "../harness/process/sandbox.ts";
+import { needTool, root, run } from "../harness/tools/tools.ts";
+import { emulatorFor } from "./emulators.ts";
 
 /** Checks the ELF or Mach-O magic number and CPU type. */
 const formats: Readonly<Record<string, (head: Buffer) => boolean>> = {
@@ -39,55 +30,29 @@ function checkBinary({ name, library }: Target, executable: string): void {
   if (!readFileSync(executable).includes(libraryBytes)) {
     throw new Error(`the storage library for ${name} is not in the executable`);
   }
-}
-
-/** Returns the command that runs the executable on this machine, or null if none can. */
-function runner(name: string, executable: string): readonly string[] | null {
-  if (name === `linux-${process.arch}`) return [executable];
-  if (name !== "linux-arm64") return null;
-  needTool(join(arm64, "lib/ld-linux-aarch64.so.1"), "libc6-arm64-cross");
-  return [needTool("qemu-aarch64-static", "qemu-user-static"), "-L", arm64, executable];
-}
-
-async function roundTrip(command: readonly string[], folder: string): Promise<void> {
-  const settings = ["server.bind_addr=127.0.0.1:0", "server.http_addr=127.0.0.1:0"];
-  const node = [...command, ...settings.flatMap((each) => ["--set", each])];
-  const record = '{"id":1}';
-  for (const start of ["first", "second"]) {
-    const logPath = join(folder, `${start}.log`);
-    const child = new Child({ command: node, logPath, cwd: folder });
-    const address = await waitUntil("the node is ready", child, startMsMax, () => {
-      const log = child.log();
-      return log.includes("ready in") ? /Kafka\s+(\S+:\d+)/.exec(log)?.[1] : undefined;
-    });
-    const cli = (...args: string[]) => output([...command, ...args, "-b", address]);
-    if (start === "first") {
-      await cli("topic", "create", "orders");
-      await cli("produce", "orders", record);
-    }
-    const read = await cli("consume", "orders", "--raw");
-    if (read !== `${record}\n`)
-      throw new Error(`unexpected records after the ${start} start: "${read}"`);
-    const exitCode = await child.stop();
-    if (exitCode !== 0) throw new Error(`the node exited with ${exitCode}`);
-  }
+  // Without the suffix, these functions use the structures of 32-bit inodes.
+  const legacy = /\0_(opendir|readdir|f?stat|statfs)\0/.exec(libraryBytes.toString("latin1"));
+  if (name === "darwin-x64" && legacy !== null)
+    throw new Error(`the storage library imports ${legacy[1]} without $INODE64`);
 }
 
 async function smoke(target: Target): Promise<string> {
   const folder = scratchDir("smoke");
+  const sandbox = await Sandbox.open(folder);
   try {
     const name = `pyralog-v${version}-${target.name}`;
-    run(["tar", "xzf", join(root, "dist/release", `${name}.tar.gz`)], folder);
-    const executable = join(folder, name, "pyralog");
-    checkBinary(target, executable);
-    const command = runner(target.name, executable);
-    if (command === null) return "format is correct; cannot run on this machine";
-    const versionText = await output([...command, "version"]);
-    if (versionText !== `pyralog ${version}\n`)
-      throw new Error(`unexpected version: "${versionText}"`);
-    await roundTrip(command, folder);
-    return "produced, restarted and consumed";
+    const archive = join(root, "dist/release", `${name}.tar.gz`);
+    run(["tar", "xzf", archive], folder);
+    checkBinary(target, join(folder, name, "pyralog"));
+    if (target.name.startsWith("darwin")) return "format is correct; cannot run on this machine";
+    // The static BusyBox prefers its own tools to those on the PATH, so the script gets Alpine's.
+    const shell = target.name.endsWith("musl") ? [needTool("busybox", "busybox-static"), "sh"] : [];
+    const command = [...shell, join(root, "release/smoke.sh"), archive, ...emulatorFor(target)];
+    const { code, text } = await sandbox.run(`TMPDIR=${folder} ${command.join(" ")}`);
+    if (code !== 0) throw new Error(`smoke.sh exited with ${code}\n${text}`);
+    return "smoke.sh passed";
   } finally {
+    sandbox.close();
     removeScratchDir(folder);
   }
 }

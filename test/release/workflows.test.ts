@@ -1,0 +1,56 @@
+// Checks the GitHub Actions workflows as far as that is possible without GitHub.
+
+import { afterAll, expect, test } from "bun:test";
+import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { version } from "../../package.json" with { type: "json" };
+import { targets } from "../../release/archive/targets.ts";
+import { output, removeScratchDir, scratchDir } from "../harness/process/child.ts";
+import { needCondaTool, needTool, root } from "../harness/tools/tools.ts";
+import { needLinters } from "./linters.ts";
+
+const folder = scratchDir("workflows");
+afterAll(() => removeScratchDir(folder));
+
+const read = (name: string) => readFileSync(join(root, ".github/workflows", name), "utf8");
+
+test("workflows: actionlint and shellcheck accept them, and reject mistakes", async () => {
+  const actionlint = needCondaTool("actionlint", "actionlint=1.7.12");
+  const shellcheck = join(needLinters(), "bin/shellcheck");
+  const lint = (...paths: string[]) =>
+    output([actionlint, "-shellcheck", shellcheck, ...paths], { cwd: root, codes: [0, 1] });
+  expect(await lint(".github/workflows/ci.yml", ".github/workflows/release.yml")).toBe("");
+  expect(await output([shellcheck, "release/smoke.sh", ".ci/run"], { cwd: root })).toBe("");
+
+  const copy = join(folder, "ci.yml");
+  writeFileSync(
+    copy,
+    read("ci.yml").replace("matrix.runner", "matrix.os").replace('"$TARGET"', "$TARGET"),
+  );
+  expect(await lint(copy)).toMatch(/property "os" is not defined.*SC2086/s);
+}, 600_000);
+
+test("workflows: every release target has a smoke test", () => {
+  const include = targets.map(({ name }) => ({ target: name }));
+  expect(Bun.YAML.parse(read("ci.yml"))).toMatchObject({
+    jobs: { smoke: { strategy: { matrix: { include } } } },
+  });
+});
+
+test("workflows: a release gets its section of the changelog, and needs the right tag", async () => {
+  needTool("jq", "jq");
+  const { jobs } = Bun.YAML.parse(read("release.yml")) as {
+    jobs: { publish: { steps: { id?: string; run: string }[] } };
+  };
+  const script = jobs.publish.steps.find(({ id }) => id === "notes")?.run ?? "";
+  const runStep = (tag: string) =>
+    output(["bash", "-ec", script], {
+      cwd: root,
+      env: { GITHUB_REF_NAME: tag, GITHUB_REPOSITORY: "owner/name", RUNNER_TEMP: folder },
+    });
+  expect(await runStep("v0.0.1").catch(String)).toContain("the tag is v0.0.1");
+  await runStep(`v${version}`);
+  const notes = readFileSync(join(folder, "notes.md"), "utf8");
+  expect(notes).toContain(`](/owner/name/blob/v${version}/docs/`);
+  expect(notes).not.toMatch(/^##? /m);
+});
