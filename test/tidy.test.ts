@@ -69,7 +69,8 @@ test("tidy: no unfinished work, machine-specific paths or tracker references", (
 });
 
 test("tidy: text, identifiers and file names use standard terms", () => {
-  const exempt = /^(LICENSE|bun\.lock|release\/licenses\/|test\/tidy\/vocabulary\.)|\.(png|bin)$/;
+  const exempt =
+    /^(LICENSE|bun\.lock|release\/licenses\/|test\/tidy\/vocabulary\.)|\.(png|zst|bin)$/;
   const texts = files.list.filter((path) => !exempt.test(path));
   expect(texts.flatMap((path) => checkVocabulary(path, files.read(path)))).toEqual([]);
 });

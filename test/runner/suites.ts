@@ -120,6 +120,7 @@ export const suites: readonly Suite[] = [
   plain.files("bench", "benchmark harness", "bench", executable),
   plain.files("e2e", "Kafka protocol against the executable", "test/e2e", executable),
   plain.files("http", "HTTP and RPC APIs", "test/http", executable),
+  plain.files("golden", "data written by each release", "test/golden", executable),
   plain.files("registry", "schema registry", "test/registry", executable),
   plain.files("access", "ACLs, quotas and the audit log", "test/access", executable),
   system.files("console", "the web console in Chromium", "test/console", devPorts),
@@ -144,6 +145,10 @@ export const suites: readonly Suite[] = [
     needs: ["library", "archive", "kafka-jars"],
   }),
   system.files("release", "archive and packaging", "test/release", {
+    ...machine,
+    needs: ["archive"],
+  }),
+  system.command("smoke", "release/smoke.sh", `bun test/release/smoke.ts linux-${process.arch}`, {
     ...machine,
     needs: ["archive"],
   }),

@@ -1,0 +1,101 @@
+// Opens the data directories and the bucket that each release has written (see record.ts). A failure
+// means that users cannot upgrade: fix the code, and leave the files as they are.
+
+import { afterAll, expect, test } from "bun:test";
+import { readdirSync, readFileSync } from "node:fs";
+import { join } from "node:path";
+import { version } from "../../package.json" with { type: "json" };
+import { producerId } from "../../src/base/ids.ts";
+import { Client } from "../../src/client/client.ts";
+import { check } from "../../src/client/responses.ts";
+import { apis } from "../../src/wire/apis.ts";
+import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
+import { cli } from "../harness/process/cli.ts";
+import { until } from "../harness/until.ts";
+import { digestOf, type Expected, GoldenCluster, user } from "./golden_cluster.ts";
+
+const archives = readdirSync(import.meta.dir).filter((name) => name.endsWith(".tar.zst"));
+const scratch = scratchDir("golden");
+const testMsMax = 300_000;
+afterAll(() => removeScratchDir(scratch));
+
+async function unpack(archive: string, ...members: string[]): Promise<[string, Expected]> {
+  const folder = scratchDir("copy", scratch);
+  const tar = Bun.zstdDecompressSync(readFileSync(join(import.meta.dir, archive)));
+  await Bun.$`tar -x -C ${folder} ${members} < ${tar}`;
+  return [folder, await Bun.file(join(folder, "expected.json")).json()];
+}
+
+async function expectOpenTransactionToCommit(cluster: GoldenCluster): Promise<void> {
+  const values = async () => (await cluster.read("transactions")).map((line) => line.split(" ")[3]);
+  expect(await values()).toEqual(["commit", "commit"]);
+  const open = await cluster.client.admin.transactions.describe("open");
+  const request = { ...open, producerId: producerId(open.producerId), committed: true };
+  await cluster.network.atCoordinator(
+    "open",
+    async (connection) => check((await connection.request(apis.EndTxn, 5, request)).errorCode, ""),
+    "transaction",
+  );
+  await until("the transaction is complete", async () => (await values()).length > 2);
+  expect(await values()).toEqual(["commit", "commit", "open", "open"]);
+}
+
+async function expectLogins({ saslAddress }: GoldenCluster): Promise<void> {
+  for (const mechanism of ["SCRAM-SHA-256", "SCRAM-SHA-512"] as const) {
+    await using client = new Client({ bootstrap: [saslAddress], sasl: { mechanism, ...user } });
+    const visible = (await client.admin.cluster()).topics.map(({ name }) => name).sort();
+    expect(visible).toEqual(["per_partition", "per_record_coordinator", "per_record_hybrid"]);
+  }
+}
+
+test("golden: `bun run golden` has been run for this version", () => {
+  expect(archives).toContain(`${version}.tar.zst`);
+});
+
+test.each(archives)(
+  "golden: a cluster resumes from the data directories in %s",
+  async (archive) => {
+    const [folder, expected] = await unpack(archive);
+    await using cluster = await GoldenCluster.start(folder);
+    expect(await cluster.describe()).toMatchObject(expected.state);
+    await expectLogins(cluster);
+    await expectOpenTransactionToCommit(cluster);
+
+    // Retries of writes that the old version acknowledged are not stored again.
+    expect(await cluster.produceAs(expected.producerId, 0, "trimmed")).toBe(0);
+    await cluster.produceOverHttp();
+    expect(await cluster.read("http")).toHaveLength(1);
+
+    const producer = cluster.client.producer();
+    for (const topic of Object.keys(expected.state.topics)) {
+      const { partition, offset } = await producer.send({
+        topic,
+        key: "k",
+        value: "v",
+        timestamp: 1,
+      });
+      expect(await cluster.read(topic)).toContain(`${partition}@${offset} 1 k v `);
+    }
+    // Falling back to the log or to another replica would not fail the checks above.
+    for (const server of cluster.nodes.servers.values())
+      expect(server.log()).not.toMatch(/"event":"[^"]*(corrupt|unreadable)/);
+  },
+  testMsMax,
+);
+
+test.each(archives)(
+  "golden: a new cluster restores from the bucket in %s",
+  async (archive) => {
+    const [folder, { state }] = await unpack(archive, "./bucket", "./expected.json");
+    await using cluster = await GoldenCluster.start(folder);
+    expect(await cli(["restore", "--http", cluster.httpUrl])).toMatchObject({ code: 0 });
+    for (const { address } of cluster.nodes.servers.values()) {
+      await using client = new Client({ bootstrap: [address] });
+      await client.admin.waitForTopic("tiered");
+    }
+    expect(state.topics["tiered"]?.committed).toBe(digestOf(await cluster.read("tiered")));
+    expect(await cluster.http("GET", "/registry/subjects")).toEqual(state.subjects);
+    await expectLogins(cluster);
+  },
+  testMsMax,
+);
