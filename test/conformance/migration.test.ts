@@ -1,0 +1,237 @@
+// Runs the commands of docs/migrating_from_kafka.md in order, from Apache Kafka to three secured
+// nodes and back. Between them, the test acts as the applications.
+
+import { expect, test } from "bun:test";
+import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { Client } from "../../src/client/client.ts";
+import { openNetwork, TransactionalProducer } from "../harness/kafka/transactional_producer.ts";
+import {
+  Child,
+  output,
+  removeScratchDir,
+  scratchDir,
+  waitUntil,
+} from "../harness/process/child.ts";
+import { broker } from "../harness/servers/apache_kafka.ts";
+import { Cluster } from "../harness/servers/cluster.ts";
+import { node, nodeCommand } from "../harness/servers/pyralog.ts";
+import { Server } from "../harness/servers/server.ts";
+import { mirrorMakerLibs } from "../harness/tools/kafka_jars.ts";
+import { needJava, needTool, root } from "../harness/tools/tools.ts";
+
+const topics = ["orders", "payments", "accounts"];
+const password = "password-of-shop";
+const retryMs = 120_000;
+const copyMsMax = 300_000;
+
+/** The code blocks of the guide, and the shell that runs them. */
+class Guide {
+  readonly folder = scratchDir("migration");
+  readonly blocks = [
+    ...readFileSync(join(root, "docs/migrating_from_kafka.md"), "utf8").matchAll(
+      /```sh\n(.*?)```/gs,
+    ),
+  ].map(([, text = ""]) => text);
+  variables = "";
+
+  constructor() {
+    for (const tool of ["jq", "curl"]) needTool(tool, tool);
+    const java = `${needJava(17)} -Xmx512M -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Dorg.slf4j.simpleLogger.defaultLogLevel=warn`;
+    const programs = {
+      pyralog: nodeCommand().join(" "),
+      "connect-mirror-maker.sh": `${java} -cp '${mirrorMakerLibs()}/*' org.apache.kafka.connect.mirror.MirrorMaker`,
+    };
+    for (const [name, command] of Object.entries(programs))
+      writeFileSync(join(this.folder, name), `#!/bin/sh\nexec ${command} "$@"\n`, { mode: 0o755 });
+  }
+
+  /** Removes and returns the next block, which must contain `text`. */
+  next(text: string): string {
+    expect(this.blocks[0]).toContain(text);
+    return this.blocks.shift() ?? "";
+  }
+
+  command(script: string): string[] {
+    const setup = `cd ${this.folder}; export XDG_CONFIG_HOME=$PWD/config PATH=$PWD:$PATH`;
+    return ["bash", "-euo", "pipefail", "-c", [setup, this.variables, script].join("\n")];
+  }
+
+  run(script: string): Promise<string> {
+    return output(this.command(script));
+  }
+}
+
+function httpUrl(server: Server): string {
+  return /HTTP\s+(http\S+)/.exec(server.log())?.[1] ?? "";
+}
+
+/** Writes binary values and headers. Partition 3 of `orders` stays empty. */
+async function produce(client: Client, first: number, count: number): Promise<void> {
+  const producer = client.producer({ compression: "gzip" });
+  const records = Array.from({ length: count }, (_, i) => first + i).flatMap((id) => [
+    { topic: "orders", partition: id % 3, key: `${id}`, value: Uint8Array.of(0, 255, id) },
+    { topic: "accounts", key: `${id % 20}`, value: id % 7 === 0 ? null : `${id}` },
+  ]);
+  await Promise.all(records.map((each) => producer.send({ ...each, headers: [["trace", "1"]] })));
+}
+
+/** Returns the records of each partition, without offsets and timestamps. */
+async function read(client: Client, topic: string): Promise<unknown[][]> {
+  const partitions: unknown[][] = [];
+  const options = { untilEnd: true, isolation: "read_committed" } as const;
+  for await (const { partition, records } of client.consumer([{ topic }], options))
+    for (const { key, value, headers } of records)
+      (partitions[partition] ??= []).push([key?.toBase64(), value?.toBase64(), headers.length]);
+  return partitions;
+}
+
+async function fillKafka(guide: Guide, kafka: Client, address: string): Promise<void> {
+  await guide.run(`
+    export PYRALOG_BOOTSTRAP=$KAFKA
+    pyralog topic create orders -p 4 -c retention.ms=123456789 -c message.timestamp.type=LogAppendTime
+    pyralog topic create payments -p 2
+    pyralog topic create accounts -p 2 -c cleanup.policy=compact
+    echo ${password} | tee shop.password | pyralog user create shop --password-stdin
+    pyralog acl add shop --producer --consumer --topic 'ord*' --topic accounts --group billing
+    pyralog acl add '*' --deny --operation delete --topic orders --host 10.0.0.1
+    pyralog quota set user=shop --produce 10MiB
+    pyralog quota set 'client-id=*' --fetch 100MiB
+    echo '"string"' > order.avsc
+    pyralog schema create orders-value order.avsc --http "\${OLD_REGISTRY%/registry}"`);
+  await produce(kafka, 0, 600);
+  await kafka.admin.deleteRecords("orders", 0, 50);
+  await kafka.admin.groups.commit("audit", [{ topic: "orders", partition: 0, offset: 150 }]);
+  const network = openNetwork([address]);
+  for (const [id, outcome] of (["commit", "abort", "commit", "abort"] as const).entries()) {
+    const producer = new TransactionalProducer(network, `payments-${id}`);
+    await producer.init();
+    await producer.write("payments", Buffer.from(outcome), 5);
+    await producer.end(outcome);
+  }
+  await network.close();
+}
+
+async function startServers(guide: Guide, stack: AsyncDisposableStack) {
+  const own = <T extends Server | Cluster>(each: T) => stack.adopt(each, () => each.dispose());
+  const kafkaOptions = {
+    authorization: { superUser: "User:ANONYMOUS", allowsUnprotected: false },
+    broker: { "offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1 },
+  };
+  const source = own(await Server.start(kafkaOptions, broker));
+  const registry = own(await Server.start({}, node));
+  await guide.run("pyralog init --tls --nodes 3");
+  const file = (name: string) => join(guide.folder, "pyralog-cluster/node-1", name);
+  const settings = {
+    "server.http_addr": "127.0.0.1:0",
+    "security.tls.cert": file("tls.crt"),
+    "security.tls.key": file("tls.key"),
+    "security.authentication": "SCRAM-SHA-256",
+    "security.super_users": "User:admin",
+    "security.bootstrap_password_file": file("admin.password"),
+  };
+  const cluster = own(await Cluster.start(3, { node: settings }));
+  const bootstrap = [...cluster.servers.values()].map(({ address }) => address);
+  guide.variables = guide
+    .next("KAFKA=")
+    .replace("kafka-1:9092", source.address)
+    .replace("http://registry:8081", `${httpUrl(registry)}/registry`)
+    .replace("pyralog-1:9092", bootstrap.join())
+    .replace("https://pyralog-1:8080", httpUrl(cluster.server(1)));
+  const logIn = (username: string, secret: string) => {
+    const sasl = { mechanism: "SCRAM-SHA-256", username, password: secret } as const;
+    return stack.use(
+      new Client({ bootstrap, retryMs, sasl, tls: { ca: readFileSync(file("ca.crt")) } }),
+    );
+  };
+  const kafka = stack.use(new Client({ bootstrap: [source.address], retryMs }));
+  await fillKafka(guide, kafka, source.address);
+  const pyralog = logIn("admin", readFileSync(file("admin.password"), "utf8").trim());
+  return { cluster, kafka, pyralog, shop: logIn("shop", password) };
+}
+
+test("migration: the guide moves records, groups, ACLs and schemas from Kafka, and rolls back", async () => {
+  await using stack = new AsyncDisposableStack();
+  const guide = stack.adopt(new Guide(), ({ folder }) => removeScratchDir(folder));
+  const { cluster, kafka, pyralog, shop } = await startServers(guide, stack);
+  const lagOf = async ({ admin }: Client) =>
+    (await admin.groups.lag("billing")).map(({ lag }) => lag);
+
+  for (const text of [
+    "profile create",
+    "user create",
+    "/v1/acls",
+    "schema import",
+    "mm2.properties",
+  ])
+    await guide.run(guide.next(text));
+  expect(new Set(await pyralog.admin.acls.list())).toEqual(new Set(await kafka.admin.acls.list()));
+  expect(new Set(await pyralog.admin.quotas.list())).toEqual(
+    new Set(await kafka.admin.quotas.list()),
+  );
+  expect(await guide.run("pyralog schema get orders-value")).toContain('"string"');
+
+  const mirror = new Child({
+    command: guide.command(`exec ${guide.next("connect-mirror-maker.sh")}`),
+    logPath: join(guide.folder, "mirror.log"),
+  });
+  stack.defer(() => mirror.kill("SIGKILL"));
+  const until = (what: string, condition: () => Promise<boolean>) =>
+    waitUntil(
+      what,
+      mirror,
+      copyMsMax,
+      async () => (await condition()) || void (await Bun.sleep(500)),
+    );
+  const untilCopied = async () => {
+    for (const topic of topics) {
+      const records = await read(kafka, topic);
+      const isCopied = async () =>
+        Bun.deepEquals(await read(pyralog, topic).catch(String), records);
+      await until(`${topic} is copied`, isCopied);
+    }
+  };
+  await untilCopied();
+  // Node 1 stays up, because a restart would change its HTTP port.
+  const { partitions } = await pyralog.admin.topic("orders");
+  const leader = cluster.server(Math.max(...partitions.slice(0, 3).map((each) => each.leader)));
+  for (let first = 600; first < 1200; first += 60) {
+    await produce(kafka, first, 60);
+    if (first === 900) await leader.kill9();
+  }
+  await leader.start();
+  await guide.run(
+    "pyralog --profile kafka group reset billing --topic orders --topic payments --to latest",
+  );
+
+  await untilCopied();
+  const verify = guide.next("cmp ");
+  await guide.run(verify);
+  // 1,150 orders, 20 committed payments, and the 17 accounts whose last record is not a tombstone.
+  expect(await guide.run("wc -l < new.ndjson")).toBe("1187\n");
+  expect(await guide.run("pyralog topic config orders")).toContain("123456789");
+  expect(await guide.run("pyralog topic config accounts")).toMatch(/cleanup.policy +compact/);
+  await until("billing is at the end", async () => (await lagOf(pyralog)).join() === "0,0,0,0,0");
+  await until(
+    "audit has an offset",
+    async () => (await pyralog.admin.groups.offsets("audit")).length > 0,
+  );
+  // Kafka's offset 150 is offset 100 here.
+  expect((await pyralog.admin.groups.offsets("audit"))[0]?.offset).toBeLessThanOrEqual(100);
+  expect(await guide.run(guide.next("group list"))).toMatch(/billing +Empty +0/);
+  await mirror.stop();
+  const kafkaTopics = (await kafka.admin.cluster()).topics.filter(({ internal }) => !internal);
+  expect(kafkaTopics.map(({ name }) => name).sort()).toEqual(topics.toSorted());
+  for (const text of [".cutover", "group reset"]) await guide.run(guide.next(text));
+
+  await produce(shop, 1200, 30);
+  const consume =
+    "pyralog consume orders -g billing --format '%k\\n' --username shop --password-file shop.password";
+  expect(await guide.run(`${consume} | sort`)).toBe(await guide.run("seq 1200 1229"));
+  expect(await guide.run(verify).catch(String)).toContain("kafka.ndjson new.ndjson differ");
+
+  await guide.run(guide.next(".rollback"));
+  for (const topic of topics) expect(await read(kafka, topic)).toEqual(await read(pyralog, topic));
+  expect(await lagOf(kafka)).toEqual([0, 0, 0, 0, 0, 0]);
+  expect(guide.blocks).toEqual([]);
+}, 900_000);
