@@ -101,7 +101,8 @@ async function fillKafka(guide: Guide, kafka: Client, address: string): Promise<
     pyralog schema create orders-value order.avsc --http "\${OLD_REGISTRY%/registry}"`);
   await produce(kafka, 0, 600);
   await kafka.admin.deleteRecords("orders", 0, 50);
-  await kafka.admin.groups.commit("audit", [{ topic: "orders", partition: 0, offset: 150 }]);
+  for (const group of ["audit", "billing"])
+    await kafka.admin.groups.commit(group, [{ topic: "orders", partition: 0, offset: 200 }]);
   const network = openNetwork([address]);
   for (const [id, outcome] of (["commit", "abort", "commit", "abort"] as const).entries()) {
     const producer = new TransactionalProducer(network, `payments-${id}`);
@@ -192,14 +193,15 @@ test("migration: the guide moves records, groups, ACLs and schemas from Kafka, a
     }
   };
   await untilCopied();
+  // Kafka has deleted 50 records, so its offset 200 is 150 here.
+  await until("audit is translated", async () => (await pyralog.admin.groups.offsets("audit"))[0]?.offset === 150);
   // Node 1 stays up, because a restart would change its HTTP port.
-  const { partitions } = await pyralog.admin.topic("orders");
-  const leader = cluster.server(Math.max(...partitions.slice(0, 3).map((each) => each.leader)));
+  const victim = cluster.server(cluster.controller === 3 ? 2 : 3);
   for (let first = 600; first < 1200; first += 60) {
     await produce(kafka, first, 60);
-    if (first === 900) await leader.kill9();
+    if (first === 900) await victim.kill9();
   }
-  await leader.start();
+  await victim.start();
   await guide.run(
     "pyralog --profile kafka group reset billing --topic orders --topic payments --to latest",
   );
@@ -212,12 +214,7 @@ test("migration: the guide moves records, groups, ACLs and schemas from Kafka, a
   expect(await guide.run("pyralog topic config orders")).toContain("123456789");
   expect(await guide.run("pyralog topic config accounts")).toMatch(/cleanup.policy +compact/);
   await until("billing is at the end", async () => (await lagOf(pyralog)).join() === "0,0,0,0,0");
-  await until(
-    "audit has an offset",
-    async () => (await pyralog.admin.groups.offsets("audit")).length > 0,
-  );
-  // Kafka's offset 150 is offset 100 here.
-  expect((await pyralog.admin.groups.offsets("audit"))[0]?.offset).toBeLessThanOrEqual(100);
+  expect(await pyralog.admin.groups.lag("audit")).toMatchObject([{ offset: 150, lag: 200 }]);
   expect(await guide.run(guide.next("group list"))).toMatch(/billing +Empty +0/);
   await mirror.stop();
   const kafkaTopics = (await kafka.admin.cluster()).topics.filter(({ internal }) => !internal);
