@@ -194,7 +194,10 @@ test("migration: the guide moves records, groups, ACLs and schemas from Kafka, a
   };
   await untilCopied();
   // Kafka has deleted 50 records, so its offset 200 is 150 here.
-  await until("audit is translated", async () => (await pyralog.admin.groups.offsets("audit"))[0]?.offset === 150);
+  await until(
+    "audit is translated",
+    async () => (await pyralog.admin.groups.offsets("audit"))[0]?.offset === 150,
+  );
   // Node 1 stays up, because a restart would change its HTTP port.
   const victim = cluster.server(cluster.controller === 3 ? 2 : 3);
   for (let first = 600; first < 1200; first += 60) {

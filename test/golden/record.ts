@@ -29,7 +29,8 @@ async function writeCluster(folder: string): Promise<Expected> {
       "kafka.group_initial_rebalance_delay_ms": 0,
     },
   });
-  assert(cluster.nodes.hasLogged(`Pyralog ${version} `), "the nodes run this version");
+  const isCurrent = cluster.nodes.hasLogged(`Pyralog ${version} `);
+  assert(isCurrent, "the nodes run this version");
   console.log("writing records, chunks and schemas");
   await workload.createTopics(cluster);
   await workload.writeRecords(cluster);
