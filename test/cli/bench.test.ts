@@ -4,6 +4,7 @@ import { afterAll, expect, test } from "bun:test";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { Latencies } from "../../src/cli/bench/histogram.ts";
+import { createPayloads } from "../../src/cli/bench/payloads.ts";
 import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { cli } from "../harness/process/cli.ts";
 import { Pki } from "../harness/servers/pki.ts";
@@ -69,6 +70,17 @@ test("cli: bench --merge weights percentiles by records, and warns about runs th
   expect(err).toContain("overlap for only 60%");
   expect((await merge("fast", saveResult("empty", 0, 1))).err).toBe("");
 });
+
+test.each([10, 1024, 300_000])(
+  "cli: a batch of bench's %d-byte values barely compresses",
+  (size) => {
+    const payloadOf = createPayloads(size);
+    const values = Array.from({ length: 1_000_000 / size }, (_, i) => payloadOf(12_345 + i));
+    expect(Bun.zstdCompressSync(Buffer.concat(values)).length).toBeGreaterThan(
+      0.75 * size * values.length,
+    );
+  },
+);
 
 test.each([
   ["--merge good good", 2, "are the same run"],

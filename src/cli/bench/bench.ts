@@ -5,6 +5,7 @@ import { deliveryTimeoutMs, type Target, withClient } from "../connect.ts";
 import { CommandError, CommandExit, usageError } from "../command_error.ts";
 import { bytes, count, milliseconds, parseCount, parseDuration, parseSize } from "../format.ts";
 import { Latencies } from "./histogram.ts";
+import { createPayloads } from "./payloads.ts";
 import { type BenchResult, report } from "./result.ts";
 import { parseTime } from "../lines.ts";
 import { parseAcks, parseCompression } from "../produce.ts";
@@ -109,7 +110,7 @@ async function run(
     lingerMs: 1,
     deliveryTimeoutMs,
   });
-  const value = createPayload(load.size);
+  const payloadOf = createPayloads(load.size);
   const latencies = new Latencies();
   let sent = 0;
   let done = 0;
@@ -135,6 +136,7 @@ async function run(
       // At a fixed rate, a stall also counts against the records that it kept from being sent.
       const sentMs =
         load.rate === null ? performance.now() : startMs + ((sent + 1) / load.rate) * 1000;
+      const value = payloadOf(sent);
       producer.enqueue({ topic: load.topic, value, timestamp: Date.now() }, (error) => {
         done += 1;
         if (error === null) latencies.add(performance.now() - sentMs);
@@ -183,17 +185,6 @@ async function run(
 function recordsDue({ rate }: Load, startMs: number, sent: number): number {
   if (rate === null) return Number.POSITIVE_INFINITY;
   return Math.floor(((performance.now() - startMs) / 1000) * rate) - sent;
-}
-
-/** Deterministic pseudorandom text that does not compress well. */
-function createPayload(size: number): Uint8Array {
-  const value = new Uint8Array(size);
-  let state = 0x2545f491;
-  for (let i = 0; i < size; i += 1) {
-    state = Math.imul(state ^ (state >>> 15), 0x2c1b3c6d) ^ i;
-    value[i] = 32 + ((state >>> 8) % 95);
-  }
-  return value;
 }
 
 function progressText(size: number, records: number, ms: number, latencies: Latencies): string {
