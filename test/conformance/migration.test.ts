@@ -101,7 +101,7 @@ async function fillKafka(guide: Guide, kafka: Client, address: string): Promise<
     pyralog schema create orders-value order.avsc --http "\${OLD_REGISTRY%/registry}"`);
   await produce(kafka, 0, 600);
   await kafka.admin.deleteRecords("orders", 0, 50);
-  for (const group of ["audit", "billing"])
+  for (const group of ["connect-audit", "billing"])
     await kafka.admin.groups.commit(group, [{ topic: "orders", partition: 0, offset: 200 }]);
   const network = openNetwork([address]);
   for (const [id, outcome] of (["commit", "abort", "commit", "abort"] as const).entries()) {
@@ -196,7 +196,7 @@ test("migration: the guide moves records, groups, ACLs and schemas from Kafka, a
   // Kafka has deleted 50 records, so its offset 200 is 150 here.
   await until(
     "audit is translated",
-    async () => (await pyralog.admin.groups.offsets("audit"))[0]?.offset === 150,
+    async () => (await pyralog.admin.groups.offsets("connect-audit"))[0]?.offset === 150,
   );
   // Node 1 stays up, because a restart would change its HTTP port.
   const victim = cluster.server(cluster.controller === 3 ? 2 : 3);
@@ -217,7 +217,9 @@ test("migration: the guide moves records, groups, ACLs and schemas from Kafka, a
   expect(await guide.run("pyralog topic config orders")).toContain("123456789");
   expect(await guide.run("pyralog topic config accounts")).toMatch(/cleanup.policy +compact/);
   await until("billing is at the end", async () => (await lagOf(pyralog)).join() === "0,0,0,0,0");
-  expect(await pyralog.admin.groups.lag("audit")).toMatchObject([{ offset: 150, lag: 200 }]);
+  expect(await pyralog.admin.groups.lag("connect-audit")).toMatchObject([
+    { offset: 150, lag: 200 },
+  ]);
   expect(await guide.run(guide.next("group list"))).toMatch(/billing +Empty +0/);
   await mirror.stop();
   const kafkaTopics = (await kafka.admin.cluster()).topics.filter(({ internal }) => !internal);
