@@ -37,6 +37,8 @@ function logicalLines(text: string): string[] {
 }
 
 function commandsOf(language: string, body: string): (readonly [text: string, output: string])[] {
+  // A shell can wait only for its own jobs.
+  if (language === "sh" && /^wait\b/m.test(body)) return [[body, ""]];
   if (language === "sh")
     return logicalLines(body).flatMap((text) => (/^\s*(#|$)/.test(text) ? [] : [[text, ""]]));
   if (language !== "console" || !body.startsWith("$ "))
