@@ -80,9 +80,9 @@ esac
 
 echo "$name: replication, recompression and tiering"
 start_nodes
-awk 'BEGIN { for (i = 0; i < 500; i++) { for (j = 0; j < 400; j++) printf "%d ", i * j; print "" } }' > lines
+awk 'BEGIN { for (i = 0; i < 500; i++) { for (j = 0; j < 400; j++) printf "%d ", i * j; print "" } }' > input.txt
 pyralog topic create lines -c compression.type=lz4 -c remote.storage.enable=true
-pyralog produce lines -z zstd < lines > /dev/null
+pyralog produce lines -z zstd < input.txt > /dev/null
 wait_until has_file './bucket/chunks/*'
 
 echo "$name: HTTP, schemas and compaction"
@@ -99,7 +99,7 @@ wait_until is_compacted
 echo "$name: recovery after kill -9, and shutdown"
 kill_nodes
 start_nodes
-pyralog consume lines --raw | cmp - lines || fail "the records changed after a restart"
+pyralog consume lines --raw | cmp - input.txt || fail "the records changed after a restart"
 is_compacted || fail "the compacted records changed after a restart"
 for pid in $pids; do kill -TERM "$pid"; done
 for pid in $pids; do wait "$pid" || fail "a node exited with code $? on SIGTERM"; done
