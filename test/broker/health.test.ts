@@ -190,6 +190,17 @@ test("health: reports a partition that cannot be written although every node sen
   cluster.tickUntil(() => cluster.reasons().length === 0);
 });
 
+test("health: explains a failover that min.insync.replicas=1 blocks", () => {
+  const { cluster, leader, stop } = start({ writeQuorum: 1 });
+  cluster.fill(1);
+  stop(leader);
+  cluster.tickUntil(() => cluster.reasons().includes("writes-blocked"));
+  const [reason] = cluster.leader().node.broker.health.reasons();
+  expect(reason?.message).toEndWith("with min.insync.replicas=1, that takes 3 of 3 replicas");
+  cluster.restart(leader);
+  cluster.tickUntil(() => cluster.reasons().length === 0);
+});
+
 test("health: reports records that no replica can serve", () => {
   const { cluster } = start();
   cluster.fill(2);

@@ -2,6 +2,7 @@
 // second it samples the work in flight, so the cost does not depend on the number of idle partitions.
 
 import { isOffline } from "../../../base/commands.ts";
+import { negativeQuorum } from "../../../base/copyset.ts";
 import type { HealthReason } from "../../../base/health.ts";
 import type { Slot } from "../../../base/ids.ts";
 import { totalBytes } from "../../../base/prefix.ts";
@@ -108,6 +109,19 @@ export class NodeHealth {
     return `${activity} ${outOfSyncReplicas} partitions: ${Math.round(repairedBytes / 1e6)} MB copied, ${repairRemainingOffsets} offsets to go`;
   }
 
+  #explainBlocked(slot: Slot): readonly [problem: string, remedy: string] {
+    const { image } = this.#host;
+    const check = "check the disks of their replicas, and the replication port between the nodes";
+    const epochs = image.slotTopic(slot) === undefined ? [] : image.epochsOf(slot).epochs;
+    const placement = epochs.find(({ state }) => state === "open")?.placement;
+    if (placement === undefined || image.epochStateOf(slot) === "open")
+      return ["cannot reach a write quorum", check];
+    return [
+      `cannot fail over: with min.insync.replicas=${placement.writeQuorum}, that takes ${negativeQuorum(placement)} of ${placement.table.width} replicas`,
+      `start any offline nodes; ${check}`,
+    ];
+  }
+
   *reasons(): Iterable<HealthReason> {
     const { image, settings, partitions, hasController } = this.#host;
     const { disk, reads, chunks } = partitions;
@@ -154,13 +168,11 @@ export class NodeHealth {
       );
     }
     const blocked = [...this.#blocked].filter(([, samples]) => samples >= stallSamples);
-    if (blocked[0] !== undefined)
-      yield reason(
-        "writes-blocked",
-        "unavailable",
-        `${blocked.length} partitions (such as ${nameOf(image, blocked[0][0])}) cannot reach a write quorum`,
-        "check the disks of their replicas, and the replication port between the nodes",
-      );
+    if (blocked[0] !== undefined) {
+      const [problem, remedy] = this.#explainBlocked(blocked[0][0]);
+      const subject = `${blocked.length} partitions (such as ${nameOf(image, blocked[0][0])})`;
+      yield reason("writes-blocked", "unavailable", `${subject} ${problem}`, remedy);
+    }
     const failing = [...reads.failures].filter(
       ([, { firstAt, lastAt }]) => lastAt - firstAt >= sampleMs,
     );
