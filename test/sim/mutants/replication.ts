@@ -478,19 +478,6 @@ export const replicationBugs: readonly PlantedBug[] = [
     overrides: { diskLoss: 40, delay: 80, metadataDelay: 1, metadataStall: 0 },
   },
   {
-    name: "acks-outlive-registration",
-    description: "earlier acknowledgments still count after their sender lost data",
-    edits: [
-      [
-        "src/core/replication/leader.ts",
-        "if (position >= 0) entry.acks &= ~(1 << position);",
-        "void position;",
-      ],
-    ],
-    violation: /I4|I2|I13/,
-    overrides: { diskLoss: 40, drop: 200, delay: 80, metadataDelay: 1, slowSync: 100 },
-  },
-  {
     name: "trim-splits-batch",
     description: "replication uses a log start offset that is inside a batch",
     edits: [
@@ -663,18 +650,6 @@ export const replicationBugs: readonly PlantedBug[] = [
       ],
     ],
     violation: /I14|I20/,
-  },
-  {
-    name: "removed-replica-reports-absent",
-    description: "a replica that is removed during a read reports the batch as absent",
-    edits: [
-      [
-        "src/core/replication/member.ts",
-        'if (epochs === undefined) return { kind: "unknown" };',
-        'if (epochs === undefined) return { kind: outcome.kind === "ok" ? "unknown" : "absent" };',
-      ],
-    ],
-    violation: /I6|I10/,
   },
   {
     name: "corruption-is-no-loss",

@@ -1,5 +1,5 @@
-// Planted bugs that need an exact order of events. Each names the test that scripts that order on
-// the simulated cluster, so it needs no seed.
+// Planted bugs that need an exact order of events. Each names the test that scripts that order,
+// so it needs no seed.
 
 import type { PlantedBug } from "./plant.ts";
 
@@ -12,6 +12,32 @@ const ringTests = "test/sim/scaling/failure_detection.test.ts";
 const order = "src/core/coordinator/transaction/message_order.ts";
 
 export const scriptedBugs: readonly ScriptedBug[] = [
+  {
+    name: "removed-replica-reports-absent",
+    description: "a replica that is removed during a read reports the batch as absent",
+    edits: [
+      [
+        "src/core/replication/member.ts",
+        'if (epochs === undefined) return { kind: "unknown" };',
+        'if (epochs === undefined) return { kind: outcome.kind === "ok" ? "unknown" : "absent" };',
+      ],
+    ],
+    test: ["src/core/replication/member.test.ts", "unknown if the replica was removed"],
+    violation: /\+ +"kind": "absent"/,
+  },
+  {
+    name: "acks-outlive-registration",
+    description: "earlier acknowledgments still count after their sender lost data",
+    edits: [
+      [
+        "src/core/replication/leader.ts",
+        "if (position >= 0) entry.acks &= ~(1 << position);",
+        "void position;",
+      ],
+    ],
+    test: ["src/core/replication/leader.test.ts", "from before a member's restart"],
+    violation: /error: expect\(received\)/,
+  },
   {
     name: "interrupted-reset-not-written",
     description: "startup discards the log that a snapshot replaced, but leaves it in the journal",
