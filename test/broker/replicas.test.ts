@@ -11,6 +11,7 @@ import type { UnregisterBrokerResponse } from "../../proto/kafka/64_unregister_b
 import type { DescribeTopicPartitionsResponse } from "../../proto/kafka/75_describe_topic_partitions.ts";
 import type { Command } from "../../src/base/commands.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
+import { featureLevelMax } from "../../src/core/metadata/plan/plan_features.ts";
 import { nodeId, noTopicId, type Slot } from "../../src/base/ids.ts";
 import { decodeMessage } from "../../src/core/replication/replication.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
@@ -44,7 +45,7 @@ function cluster(): ScriptedNode {
         peerPort: 9192,
         dataPort: 9193,
         version: "test",
-        featureLevelMax: 1,
+        featureLevelMax,
         failedBoot: 0,
         lostCache: false,
       },
