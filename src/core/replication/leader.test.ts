@@ -1,12 +1,12 @@
 // Which acknowledgments a leader counts, and what it repeats.
 
 import { expect, test } from "bun:test";
-import { offset } from "../../base/ids.ts";
-import { e1, e2, epochsOf, Fixture, slot } from "./fixture.ts";
+import { nodeId, offset } from "../../base/ids.ts";
+import { e1, e2, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
 import type { ReplicationLimits } from "./settings.ts";
 
-function leading(limits: Partial<ReplicationLimits> = {}) {
-  const node = new Fixture(epochsOf({ leader: 0 }), limits);
+function leading(limits: Partial<ReplicationLimits> = {}, placement = placementOf([[0, 1, 2]])) {
+  const node = new Fixture(epochsOf({ leader: 0, placement }), limits);
   const outcomes: (number | "failed")[] = [];
   const waiter = {
     committed: (_: unknown, base: number) => outcomes.push(base),
@@ -96,4 +96,24 @@ test("leader: another node's epoch is not mistaken for the proposed bump", () =>
   node.apply(epochsOf({ leader: 1, ends: [0] }));
   expect(outcomes).toEqual(["failed", "failed"]);
   expect(produce()).toBe("not-leader");
+});
+
+test("leader: a reader outside the copyset gets the first high watermark that is new to it", () => {
+  const placement = placementOf([
+    [0, 1],
+    [0, 1],
+    [0, 1],
+    [0, 2],
+  ]);
+  const { node, produce, acknowledge } = leading({}, placement);
+  node.tick();
+  node.takeSent();
+  for (const base of [0, 1, 2]) {
+    produce();
+    acknowledge(base, [0, 1]);
+    if (base === 0) node.replicator.leaderOf(slot)?.addReader(nodeId(2));
+    node.tick();
+  }
+  const toReader = node.takeSent("release").filter((message) => message.node === 2);
+  expect(toReader).toMatchObject([{ highWatermark: 2 }]);
 });
