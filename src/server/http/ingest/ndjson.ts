@@ -85,7 +85,8 @@ class ProduceStream implements Stream {
   #wakeWriter: () => void = () => {};
   #wakeReader: () => void = () => {};
   /** When the client last sent or read data, in monotonic ms. */
-  lastActive: number;
+  #lastActive: number;
+  #isAppending = false;
 
   constructor(
     gateway: Gateway,
@@ -97,7 +98,7 @@ class ProduceStream implements Stream {
     this.#batcher = batcher;
     this.#defaultPartition = defaultPartition;
     this.#body = new BodyReader(gateway.bodies, request);
-    this.lastActive = gateway.now();
+    this.#lastActive = gateway.now();
     gateway.streams.add(this);
     this.#readBody().then(
       () => this.end("complete"),
@@ -168,11 +169,16 @@ class ProduceStream implements Stream {
     return { done: false, ...this.#counts, problem: this.#outcome.body() };
   }
 
+  /** A client that waits for an acknowledgment is not idle. */
+  get lastActive(): number {
+    return this.#isAppending ? this.#gateway.now() : this.#lastActive;
+  }
+
   async #readBody(): Promise<void> {
     const splitter = new LineSplitter();
     for (;;) {
       const chunk = await this.#body.read();
-      this.lastActive = this.#gateway.now();
+      this.#lastActive = this.#gateway.now();
       // The last line may lack its newline.
       for (const line of splitter.split(chunk ?? Uint8Array.of(newline))) {
         if (this.#outcome !== null) return;
@@ -233,8 +239,9 @@ class ProduceStream implements Stream {
       this.#gateway.streams.delete(this);
       return null;
     }
-    await Promise.all(group.appends);
-    this.lastActive = this.#gateway.now();
+    this.#isAppending = true;
+    await Promise.all(group.appends).finally(() => (this.#isAppending = false));
+    this.#lastActive = this.#gateway.now();
     this.#linesInFlight -= group.lines.length;
     this.#counts.lines += group.lines.length;
     this.#counts.failed += group.results.problems.size;
