@@ -6,6 +6,7 @@ import { apis } from "../src/wire/apis.ts";
 import { handlers, ranges } from "../src/core/broker/apis.ts";
 import { generatedDocuments } from "../release/codegen/documents.ts";
 import { plantedBugs } from "./sim/mutants/catalog.ts";
+import { scriptedBugs } from "./sim/mutants/scripted.ts";
 import { checkDocument } from "./tidy/documents.ts";
 import { findCycles, submoduleOf } from "./tidy/cycles.ts";
 import { checkModule, importedPaths, modules } from "./tidy/modules.ts";
@@ -85,7 +86,7 @@ test("tidy: Markdown has one title and no dead links, and ADRs have all sections
 });
 
 test("tidy: every test and planted bug that docs/development/failure_modes.md cites exists", () => {
-  const named = plantedBugs.map(({ name }) => name);
+  const named = [...plantedBugs, ...scriptedBugs].map(({ name }) => name);
   expect(checkFailureModes(files, new Set(named))).toEqual([]);
 });
 
