@@ -1,7 +1,9 @@
 // The Bun client, the CLI and HTTP polls as members of consumer groups, on three nodes.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
+import { nodeId, partitionIndex } from "../../src/base/ids.ts";
 import { Client, type ConsumedBatch, type GroupConsumerOptions } from "../../src/client/client.ts";
+import { apis } from "../../src/wire/apis.ts";
 import { openNetwork, TransactionalProducer } from "../harness/kafka/transactional_producer.ts";
 import { cleanEnvironment, cli } from "../harness/process/cli.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
@@ -52,6 +54,26 @@ async function produce(topic: string, values: readonly number[]): Promise<void> 
 /** Each test uses one name for its topic and its group. */
 async function create(name: string, partitions: number, records: number): Promise<void> {
   await client.admin.createTopic({ name, partitions });
+  await fill(name, records);
+}
+
+/** Two partitions with one record each. A poll of two leaders could return only the faster one. */
+async function createOnOneLeader(name: string): Promise<void> {
+  const network = openNetwork([cluster.server(1).address]);
+  const assignments = [0, 1].map((index) => ({
+    partitionIndex: partitionIndex(index),
+    brokerIds: nodes.map(nodeId),
+  }));
+  await (await network.any()).request(apis.CreateTopics, 7, {
+    topics: [{ name, numPartitions: -1, replicationFactor: -1, assignments, configs: [] }],
+    timeoutMs: 30_000,
+    validateOnly: false,
+  });
+  await network.close();
+  await fill(name, 2);
+}
+
+async function fill(name: string, records: number): Promise<void> {
   for (const node of nodes)
     await until(
       "every node has the topic",
@@ -227,7 +249,7 @@ test("http poll: a lease excludes other polls until it expires or any node ackno
 });
 
 test("http poll: from=latest loses nothing to an expired lease, and partitions take turns", async () => {
-  await create("latest", 2, 2);
+  await createOnOneLeader("latest");
   const options = { from: "latest", leaseMs: 1, maxRecords: 1 };
   expect((await poll(2, "latest", { ...options, waitMs: 0 })).values).toEqual([]);
   await produce("latest", [2, 3]);
@@ -238,7 +260,7 @@ test("http poll: from=latest loses nothing to an expired lease, and partitions t
 });
 
 test("http poll: a leased partition moves to another member only after the acknowledgment", async () => {
-  await create("handover", 2, 2);
+  await createOnOneLeader("handover");
   const { lease, values: seen } = await poll(1, "handover");
   const member = startMember("handover", seen);
   await until("the member has joined", async () => (await membersOf("handover")).length === 2);
