@@ -104,12 +104,18 @@ export const suites: readonly Suite[] = [
     "test/chaos/node test/chaos/{cluster,volume}.test.ts",
     machine,
   ),
-  system.command(
-    "combined",
-    "all features at once under four faults",
-    "bun run combined --minutes 0 --seed 1",
-    machine,
-  ),
+  system.files("docs", "the examples in the README and the guides", "test/docs/examples.test.ts", {
+    ...machine,
+    needs: ["library", "archive", "kafka-jars"],
+  }),
+  system.files("release", "archive and packaging", "test/release", {
+    ...machine,
+    needs: ["archive"],
+  }),
+  system.command("smoke", "release/smoke.sh", `bun test/release/smoke.ts linux-${process.arch}`, {
+    ...machine,
+    needs: ["archive"],
+  }),
   system.files("differential", "generated requests against Apache Kafka", "test/differential", {
     needs: ["build", "kafka-jars"],
   }),
@@ -121,6 +127,13 @@ export const suites: readonly Suite[] = [
   plain.files("e2e", "Kafka protocol against the executable", "test/e2e", executable),
   plain.files("http", "HTTP and RPC APIs", "test/http", executable),
   plain.files("golden", "data written by each release", "test/golden", executable),
+  // This needs a whole core, so it starts after the background suites have finished.
+  system.command(
+    "combined",
+    "all features at once under four faults",
+    "bun run combined --minutes 0 --seed 1",
+    machine,
+  ),
   plain.files("registry", "schema registry", "test/registry", executable),
   plain.files("access", "ACLs, quotas and the audit log", "test/access", executable),
   system.files("console", "the web console in Chromium", "test/console", devPorts),
@@ -140,18 +153,6 @@ export const suites: readonly Suite[] = [
     executable,
   ),
   plain.files("server", "startup, shutdown, reload and TLS", "test/server", executable),
-  system.files("docs", "the examples in the README and the guides", "test/docs/examples.test.ts", {
-    ...machine,
-    needs: ["library", "archive", "kafka-jars"],
-  }),
-  system.files("release", "archive and packaging", "test/release", {
-    ...machine,
-    needs: ["archive"],
-  }),
-  system.command("smoke", "release/smoke.sh", `bun test/release/smoke.ts linux-${process.arch}`, {
-    ...machine,
-    needs: ["archive"],
-  }),
   system.command(
     "disk-use",
     "30 seconds of mixed retention",
