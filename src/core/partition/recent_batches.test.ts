@@ -62,6 +62,23 @@ describe("partition: recent batches", () => {
     expect(heapStats().extraMemorySize - before).toBeLessThan(20 * megabyte);
   });
 
+  test("a cache that never fills forgets dropped partitions and keeps its eviction order", () => {
+    const recent = new RecentBatches(bytesMax);
+    const [kept, dropped] = [1 as Slot, 2 as Slot];
+    for (let at = 0; at < 3; at += 1) recent.add(kept, at, at + 1, new Uint8Array(40 + at));
+    const [batch, cycles] = [new Uint8Array(1), 20_000];
+    Bun.gc(true);
+    const before = heapStats().objectCount;
+    for (let at = 0; at < cycles; at += 1) {
+      recent.add(dropped, at, at + 1, batch);
+      recent.drop(dropped);
+    }
+    Bun.gc(true);
+    expect(heapStats().objectCount - before).toBeLessThan(cycles);
+    recent.add(dropped, 0, 1, new Uint8Array(30));
+    expect(recent.bytes).toBe(42 + 30);
+  });
+
   test("reads exclude dropped batches and those above the limit", () => {
     const recent = new RecentBatches(bytesMax);
     const slot = 1 as Slot;

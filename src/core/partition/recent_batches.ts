@@ -27,6 +27,7 @@ export class RecentBatches {
   #order: Tail[] = [];
   #oldest = 0;
   #bytes = 0;
+  #batchCount = 0;
 
   constructor(bytesMax: number) {
     this.#bytesMax = bytesMax;
@@ -47,6 +48,7 @@ export class RecentBatches {
     tail.batches.push(batch);
     tail.end = end;
     this.#order.push(tail);
+    this.#batchCount += 1;
     this.#bytes += batch.byteLength;
     while (this.#bytes > this.#bytesMax) this.#evict();
   }
@@ -67,6 +69,7 @@ export class RecentBatches {
     this.#bytes -= elementAt(tail.batches, tail.head).byteLength;
     tail.batches[tail.head] = noBytes;
     tail.head += 1;
+    this.#batchCount -= 1;
     if (tail.head === tail.batches.length) this.#tails.delete(tail.slot);
     if (tail.head <= evictedEntriesMax) return;
     tail.bases.splice(0, tail.head);
@@ -78,8 +81,15 @@ export class RecentBatches {
     const tail = this.#tails.get(slot);
     if (tail === undefined) return;
     for (const batch of tail.batches.slice(tail.head)) this.#bytes -= batch.byteLength;
+    this.#batchCount -= tail.batches.length - tail.head;
     tail.batches.length = 0;
     this.#tails.delete(slot);
+    // Eviction also removes the dropped entries, but a cache that never fills never evicts.
+    if (this.#order.length <= 2 * this.#batchCount + evictedEntriesMax) return;
+    this.#order = this.#order
+      .slice(this.#oldest)
+      .filter((each) => this.#tails.get(each.slot) === each);
+    this.#oldest = 0;
   }
 
   /**
