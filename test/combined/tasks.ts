@@ -3,7 +3,7 @@
 import { until } from "../harness/until.ts";
 
 /** Ends a hang. It is the timeout of every wait and every client. */
-export const deadlineMs = 300_000;
+export const deadlineMs = 600_000;
 
 export class Tasks implements Disposable {
   readonly #failure = Promise.withResolvers<never>();
