@@ -77,7 +77,7 @@ export function cached(name: string, make: (scratch: string) => string): string 
 /** Returns the path of a self-contained `program` from conda-forge. `spec` is `PACKAGE=VERSION`. */
 export function needCondaTool(program: string, spec: string): string {
   needSystemTier(program);
-  return cached(spec.replace("=", "-"), (scratch) => {
+  return cached(join("conda", spec.replace("=", "-"), program), (scratch) => {
     if (Bun.which("micromamba") === null)
       throw new Error(`${program} comes from conda-forge; install micromamba`);
     run(["micromamba", "create", "-qy", "-p", "./env", "-c", "conda-forge", spec], scratch);
