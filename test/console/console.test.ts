@@ -359,7 +359,9 @@ test("console: the demo recovers from a killed, a partitioned and a paused node"
   await ui.see("canceled");
   await ui.go("");
   await ui.see("The cluster is unavailable");
-  await send(single, "DELETE");
+  // `clicks` has two replicas, so a write in flight can make it wait for node 1.
+  for (const topic of ["single", "clicks"])
+    await send(`${demo.base}/v1/topics/${topic}`, "DELETE");
   await ui.see("The cluster is degraded");
   await ui.click("Start");
   await ui.see("The cluster is healthy");

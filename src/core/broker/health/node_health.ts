@@ -116,8 +116,9 @@ export class NodeHealth {
     const placement = epochs.find(({ state }) => state === "open")?.placement;
     if (placement === undefined || image.epochStateOf(slot) === "open")
       return ["cannot reach a write quorum", check];
+    const needed = Math.max(placement.writeQuorum, negativeQuorum(placement));
     return [
-      `cannot fail over: with min.insync.replicas=${placement.writeQuorum}, that takes ${negativeQuorum(placement)} of ${placement.table.width} replicas`,
+      `cannot fail over: with min.insync.replicas=${placement.writeQuorum}, that takes ${needed} of ${placement.table.width} replicas`,
       `start any offline nodes; ${check}`,
     ];
   }
