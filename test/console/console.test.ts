@@ -360,8 +360,7 @@ test("console: the demo recovers from a killed, a partitioned and a paused node"
   await ui.go("");
   await ui.see("The cluster is unavailable");
   // `clicks` has two replicas, so a write in flight can make it wait for node 1.
-  for (const topic of ["single", "clicks"])
-    await send(`${demo.base}/v1/topics/${topic}`, "DELETE");
+  for (const topic of ["single", "clicks"]) await send(`${demo.base}/v1/topics/${topic}`, "DELETE");
   await ui.see("The cluster is degraded");
   await ui.click("Start");
   await ui.see("The cluster is healthy");
