@@ -2,7 +2,9 @@
 
 import * as Plot from "@observablehq/plot";
 import { parseHTML } from "linkedom";
+import { warmJitShare } from "../harness/rounds.ts";
 import { median } from "../harness/stats.ts";
+import { medianOf } from "./results.ts";
 import { formatNumber, type Row } from "./rows.ts";
 
 export interface Panel {
@@ -71,20 +73,18 @@ export function drawChart(panels: readonly Panel[]): string {
     `<rect x="${x}" y="17" width="12" height="12" fill="${color}"/><text x="${x + 18}" y="28">${text}</text>`;
   const sources = new Set(
     rows.flatMap(({ result }) =>
-      result
-        ? [
-            `${result.commit.slice(0, 8)} on ${result.cpus}${result.quiet_rounds === 0 ? " busy" : ""} cores`,
-          ]
-        : [],
+      result ? [`${result.commit.slice(0, 8)} on ${result.cpus} shared cores`] : [],
     ),
   );
+  const isCold = rows.some(({ result }) => medianOf(result, "kafka", "jit_share") >= warmJitShare);
+  const warning = isCold ? " In some rows, the JVM was still warming up." : "";
   return `<svg xmlns="http://www.w3.org/2000/svg" width="${width}" height="${height}" viewBox="0 0 ${width} ${height}" role="img" font-family="Helvetica, Arial, sans-serif" font-size="13" color="${colors.text}" fill="currentColor">
 <title>${panels.map(({ title }) => title).join("; ")}</title>
 <rect width="${width}" height="${height}" rx="8" fill="${colors.background}"/>
 ${key(labelWidth, colors.ours, "Pyralog, default settings (fsync)")}
 ${key(labelWidth + panelWidth, colors.theirs, "Apache Kafka, default settings (no fsync)")}
 ${panels.map((panel, index) => drawPanel(panel, index, plotHeight)).join("\n")}
-<text x="${width / 2}" y="${height - 12}" font-size="11" text-anchor="middle">Medians and ranges; each row has its own scale. Commit ${[...sources].join(", ")}.</text>
+<text x="${width / 2}" y="${height - 12}" font-size="11" text-anchor="middle">Medians and ranges; each row has its own scale. Commit ${[...sources].join(", ")}.${warning}</text>
 </svg>
 `;
 }

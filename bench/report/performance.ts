@@ -62,6 +62,8 @@ ${produced}
 
 librdkafka sends one batch per request. The Java client combines partitions in a request, which should narrow the gap for small batches.
 
+With large batches on three nodes, Pyralog has no advantage. A profile puts over 40% of its CPU in the kernel, where zeroing new pages and copying cost the most. No single function takes 10%.
+
 ## How long does a write take?
 
 One connection sends single records on a fixed schedule: 1,000 per second to one node, and 250 to three. Latency counts from the scheduled time.
