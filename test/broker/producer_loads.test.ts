@@ -1,5 +1,5 @@
 // What keeps working when new leaders cannot load producer state because the nodes with the older
-// records are offline.
+// records are offline or stalled.
 
 import { beforeEach, describe, expect, test } from "bun:test";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
@@ -72,6 +72,8 @@ beforeEach(() => {
   moveAll("t", after, 4);
   expect(new Set(produceAll("t", partitions, fromProducer(1))())).toEqual(new Set([0]));
   cluster.heal();
+  // Node 3 stays online, so the loads keep waiting for its disk.
+  cluster.node(3).heldReads = [];
   for (const gone of [1, 2, 4]) {
     cluster.kill(gone);
     cluster.fence(gone);

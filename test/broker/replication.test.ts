@@ -1,6 +1,6 @@
 // An in-memory cluster, driven by Kafka requests: replication, failover and client-visible errors.
 
-import { describe, expect, test } from "bun:test";
+import { describe, expect, spyOn, test } from "bun:test";
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import type { DeleteRecordsResponse } from "../../proto/kafka/21_delete_records.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
@@ -165,8 +165,15 @@ describe("replication", () => {
     const batch = (baseSequence: number, producerId = 7) =>
       batchOf(["x"], { producerId, producerEpoch: 0, baseSequence });
     expect(produceBatch(first, batch(0))?.errorCode).toBe(ErrorCode.NONE);
-    // Snapshot reads fail on every node, so the next leader's load never completes.
-    for (const { store } of cluster.nodes.values()) store.producerSnapshotStatus = "failed";
+    // Snapshot reads hang on every node, so the next leader's load does not complete.
+    const resumes = Array.from(cluster.nodes.values(), (node) => {
+      const read = spyOn(node, "readProducerSnapshot").mockReturnValue();
+      return () => {
+        const calls = [...read.mock.calls];
+        read.mockRestore();
+        for (const [slot] of calls) node.readProducerSnapshot(slot);
+      };
+    });
     cluster.kill(first.settings.nodeId);
     cluster.fence(first.settings.nodeId);
     cluster.tick(300);
@@ -177,7 +184,7 @@ describe("replication", () => {
     cluster.tick(300);
     const rejected = { errorCode: ErrorCode.NOT_LEADER_OR_FOLLOWER };
     expect(second.responseTo(call)).toMatchObject({ topics: [{ partitions: [rejected] }] });
-    for (const { store } of cluster.nodes.values()) store.producerSnapshotStatus = "ok";
+    for (const resume of resumes) resume();
     const { nodeId: node } = second.settings;
     cluster.restart(first.settings.nodeId);
     cluster.commit({

@@ -4,6 +4,7 @@
 // valid snapshot from a read quorum and then replays the headers of all later batches. A snapshot is
 // valid only up to the sealed end of its epoch. Without a readable one, all headers are replayed.
 // Compacted batches are never replayed: the last chunk has the state at the end of the prefix.
+// Headers that cover every offset need no quorum, because no other replica could add one (ADR 60).
 
 import { noBytes, viewOf } from "../../base/arrays.ts";
 import { Attribute } from "../../base/batch_summary.ts";
@@ -23,6 +24,7 @@ import {
   batchBaseOffset,
   batchBaseSequence,
   batchBytes,
+  batchEndOffset,
   batchHeaderBytes,
   batchLastOffsetDelta,
   batchMaxTimestamp,
@@ -34,7 +36,7 @@ import type { PrefixReads } from "./compaction/prefix_reads.ts";
 import { run } from "../../base/steps.ts";
 import { epochsBetween, isCovered, isOrphan, membersOf } from "./coverage.ts";
 import type { DiskCredit } from "./disk_credit.ts";
-import { type Environment, logPartition } from "./environment.ts";
+import { type Environment, isOnline, logPartition } from "./environment.ts";
 import type { PeerChannel } from "./peer_channel.ts";
 import { ProducerTable } from "./producers.ts";
 import { readMarker } from "../../wire/markers.ts";
@@ -62,6 +64,8 @@ interface Load {
   /** The state after all batches below `replayedTo`. */
   table: ProducerTable;
   replayedTo: number;
+  /** The snapshot and the received headers cover every retained offset below this one. */
+  contiguousTo: number;
   readonly replicas: Map<NodeId, Progress>;
   /** Headers at or above `replayedTo`, by base offset. */
   readonly headers: Map<number, DataView>;
@@ -98,8 +102,8 @@ export class ProducerLoader {
 
   /**
    * Loads the state after all batches below `limit`. Unless the load is canceled, `done` runs in a
-   * later step, with null if I/O errors prevent a read quorum or a marker may be missing.
-   * Waits for unreachable replicas.
+   * later step, with null if I/O errors or offline replicas prevent a read quorum, or if a marker may
+   * be missing. Waits for an unreachable replica until it is fenced.
    */
   load(slot: Slot, limit: Offset, done: (table: ProducerTable | null) => void): void {
     this.#start(slot, limit, true, (load) => done(load?.table ?? null));
@@ -131,6 +135,7 @@ export class ProducerLoader {
       snapshot: null,
       table: new ProducerTable(),
       replayedTo: 0,
+      contiguousTo: 0,
       replicas: new Map(),
       headers: new Map(),
       sentAt: 0,
@@ -291,6 +296,7 @@ export class ProducerLoader {
         };
         load.table = table;
         load.replayedTo = at;
+        load.contiguousTo = at;
       }
     }
     load.replicas.set(from, { next: load.limit, isConclusive, hasFailed: false });
@@ -329,6 +335,7 @@ export class ProducerLoader {
     if (load.phase === "prefix") return [];
     const isTransactional = image.isTransactional(slot);
     if (isTransactional && load.phase === "headers") this.#skipTrimmed(load);
+    if (load.phase === "headers") this.#replayContiguous(load);
     const epochs = epochsBetween(image.epochsOf(slot), load.replayedTo, limit);
     const members = membersOf(epochs);
     const nexts =
@@ -338,24 +345,29 @@ export class ProducerLoader {
       epochs,
       (node) => isDone(node) && replicas.get(node)?.isConclusive === true,
     );
-    const isDecided = hasQuorum || members.every(isDone);
+    const isExhausted = members.every(
+      (node) => isDone(node) || replicas.get(node)?.hasFailed || !isOnline(this.#env, node),
+    );
     if (load.phase === "snapshot") {
-      // The local snapshot counts even if every batch has been trimmed.
-      if (!isDecided || !isDone(settings.nodeId))
+      // A snapshot is a cache, so an older one will do. The local one counts even if every batch has
+      // been trimmed.
+      if (!(hasQuorum || isExhausted) || !isDone(settings.nodeId))
         return [...new Set([settings.nodeId, ...members])];
       load.phase = "headers";
       replicas.clear();
       if (load.needsHeaders) this.#sendRequests(load);
       else this.#finish(load, true);
-    } else if (isDecided) {
+    } else if (load.contiguousTo >= limit) this.#finish(load, true);
+    else if (hasQuorum || members.every(isDone)) {
       // No replica can add anything, and rejecting all idempotent batches would not restore the data.
       const because = "batches are corrupt or lost on too many replicas";
       if (!hasQuorum) logPartition(this.#env, slot, "error", "producers-incomplete", { because });
       this.#replay(load, limit);
       // Without one of the markers, aborted records would be served as committed.
       this.#finish(load, hasQuorum || !isTransactional);
-    } else if (members.every((node) => isDone(node) || replicas.get(node)?.hasFailed === true)) {
-      logPartition(this.#env, slot, "error", "producers-not-loaded", { because: "I/O error" });
+    } else if (isExhausted) {
+      const because = `nodes ${members.filter((node) => !isDone(node)).join(", ")} are offline or have I/O errors`;
+      logPartition(this.#env, slot, "error", "producers-not-loaded", { because });
       this.#finish(load, false);
     } else {
       if (
@@ -383,6 +395,7 @@ export class ProducerLoader {
         logPartition(this.#env, slot, "error", "producers-incomplete", { because });
       load.table = table ?? new ProducerTable();
       load.replayedTo = end;
+      load.contiguousTo = end;
       load.replicas.clear();
       load.headers.clear();
       this.#sendRequests(load);
@@ -399,6 +412,15 @@ export class ProducerLoader {
     this.#replay(load, start);
     load.table.transactions.open.clear();
     for (const progress of load.replicas.values()) if (progress.next < start) progress.next = start;
+  }
+
+  /** Stops at a batch without a producer id, because replicas do not send its header. */
+  #replayContiguous(load: Load): void {
+    let next = Math.max(load.contiguousTo, this.#env.image.tailStartOf(load.slot));
+    for (let header = load.headers.get(next); header !== undefined; header = load.headers.get(next))
+      next = batchEndOffset(header, 0);
+    load.contiguousTo = Math.min(next, load.limit);
+    this.#replay(load, load.contiguousTo);
   }
 
   /** Applies buffered headers below `to`, in offset order. */

@@ -35,6 +35,8 @@ interface Waiter {
 
 /** Kafka's default for producer.id.expiration.check.interval.ms. */
 const expiryIntervalMs = 600_000;
+/** A failed load counts as blocking until clients have had this long to retry. */
+const clientBackoffMsMax = 3000;
 
 export class ProducerStates {
   /** A snapshot is due after `bytes` of appends, and `times` its own size. Simulations lower both. */
@@ -96,6 +98,13 @@ export class ProducerStates {
     if (this.#env.now < (this.#retryAt.get(slot) ?? 0)) return false;
     this.#load(slot);
     return true;
+  }
+
+  /** The partitions whose state is being loaded, or has just failed to load. */
+  *blockedSlots(): Iterable<Slot> {
+    yield* this.#loads.keys();
+    for (const [slot, retryAt] of this.#retryAt)
+      if (this.#env.now < retryAt + clientBackoffMsMax) yield slot;
   }
 
   /** The partitions that have a table. */

@@ -3,7 +3,8 @@
 //
 // Members of the offset's copyset are tried first, those in this node's rack before the others. The
 // rest of the nodeset follows, because the batch that contains the offset may start in the previous
-// block. A batch is "absent" only if every replica says so: a timeout or an I/O error proves nothing.
+// block. Offline nodes come last. A batch is "absent" only if every replica says so:
+// a timeout or an I/O error proves nothing.
 
 import { elementAt, noBytes, viewOf } from "../../base/arrays.ts";
 import { Callbacks } from "../../base/callbacks.ts";
@@ -17,7 +18,7 @@ import { buildEmptyBatch } from "../../wire/records.ts";
 import type { MessageOf } from "../replication/replication.ts";
 import type { PrefixReads } from "./compaction/prefix_reads.ts";
 import { run, type Steps, waitFor } from "../../base/steps.ts";
-import { type Environment, isSynced, logPartition } from "./environment.ts";
+import { type Environment, isOnline, isSynced, logPartition } from "./environment.ts";
 import type { PeerChannel } from "./peer_channel.ts";
 import { RecentBatches } from "./recent_batches.ts";
 import type { TimeLookups } from "./time_lookups.ts";
@@ -238,12 +239,9 @@ export class Reads {
     const rotated = [...copyset.slice(first), ...copyset.slice(0, first)];
     const rack = image.nodeOf(settings.nodeId)?.rack;
     const sameRack = rotated.filter((node) => image.nodeOf(node)?.rack === rack);
-    const order = new Set([
-      settings.nodeId,
-      ...sameRack,
-      ...rotated,
-      ...nodesetOf(placement.table),
-    ]);
+    const candidates = [...sameRack, ...rotated, ...nodesetOf(placement.table)];
+    const online = candidates.filter((node) => isOnline(this.#env, node));
+    const order = new Set([settings.nodeId, ...online, ...candidates]);
     this.#lastId += 1;
     const read = {
       id: this.#lastId,
@@ -310,7 +308,7 @@ export class Reads {
       if (this.#env.now - read.sentAt < (current === undefined ? remoteReadMsMax : retryIntervalMs))
         continue;
       if (current === undefined) read.slow.clear();
-      else if (this.#env.image.nodeOf(current)?.state !== "fenced") read.slow.add(current);
+      else if (isOnline(this.#env, current)) read.slow.add(current);
       read.status = "failed";
       this.#tryNextReplica(read);
     }

@@ -27,6 +27,8 @@ interface Lookup {
 export class TimeLookups {
   /** Lookups in the local store, completed by its inputs. */
   readonly local = new Callbacks<ReadOutcome>();
+  /** When each partition's latest lookup timed out without a read quorum, if it did. */
+  readonly timedOutAt = new Map<Slot, number>();
   readonly #env: Environment;
   readonly #peers: PeerChannel;
   readonly #prefix: PrefixReads;
@@ -115,6 +117,7 @@ export class TimeLookups {
   }
 
   cancel(slot: Slot): void {
+    this.timedOutAt.delete(slot);
     for (const lookup of this.#lookups.values())
       if (lookup.message.slot === slot) this.#finish(lookup, "failed");
   }
@@ -164,7 +167,10 @@ export class TimeLookups {
     lookup.sentAt = now;
     for (const to of this.#advance(lookup)) {
       if (lookup.replicas.get(to) === "reading") continue;
-      if (now - lookup.startedAt >= lookupWaitMsMax) return this.#finish(lookup, "failed");
+      if (now - lookup.startedAt >= lookupWaitMsMax) {
+        this.timedOutAt.set(lookup.message.slot, now);
+        return this.#finish(lookup, "failed");
+      }
       if (to === settings.nodeId) lookup.replicas.set(to, "reading");
       this.#peers.send(to, lookup.message);
     }
@@ -184,6 +190,7 @@ export class TimeLookups {
 
   #finish({ message, done, best }: Lookup, status: "ok" | "failed"): void {
     this.#lookups.delete(message.request);
+    if (status === "ok") this.timedOutAt.delete(message.slot);
     done({ status, records: status === "ok" ? best : noBytes, nextOffset: message.from });
   }
 }

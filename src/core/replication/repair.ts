@@ -29,8 +29,7 @@ import { type MessageOf, noDigest } from "./messages.ts";
 import {
   addSource,
   findMissing,
-  hasCompleteSource,
-  isContiguous,
+  isFullyListed,
   type Job,
   type MissingBatch,
   newJob,
@@ -295,7 +294,7 @@ export class Repair {
       return false;
     }
     const isLimbo = job.isCorrupt || this.member.limboEpochOf(slot) >= epoch;
-    if (!this.hasQuorum(job, isLimbo) && !hasCompleteSource(job)) {
+    if (!this.hasQuorum(job, isLimbo) && !isFullyListed(job, job.localDigest)) {
       if (job.queried.size === 0)
         this.requestDigests(job, isLimbo ? this.peersOf(job) : this.quorumOf(job), effects);
       return false;
@@ -380,7 +379,8 @@ export class Repair {
         // After a failed read, every batch of the window counts as possibly lost.
         job.localDigest = digest ?? noDigest;
         job.isCorrupt = !isConclusive;
-        job.isCompared = isConclusive && isContiguous(job, job.localDigest);
+        job.isCompared =
+          isConclusive && job.digests.size === 0 && isFullyListed(job, job.localDigest);
       }
       this.advance(queue, effects);
     }

@@ -1,13 +1,7 @@
 // The state of one repair job: a range of a sealed epoch, compared one window of offsets at a time.
 
 import { f64At } from "../../base/arrays.ts";
-import {
-  copysetCount,
-  copysetIndex,
-  hasMember,
-  type Placement,
-  positionOf,
-} from "../../base/copyset.ts";
+import { copysetIndex, type Placement, positionOf } from "../../base/copyset.ts";
 import type { LeaderEpoch, NodeId, Slot } from "../../base/ids.ts";
 import { digestStride } from "./messages.ts";
 
@@ -101,32 +95,38 @@ function endOf(digest: Float64Array): number {
   return last < 0 ? 0 : f64At(digest, last) + f64At(digest, last + 1);
 }
 
-/** Whether the digest lists a batch for every offset of the window. */
-export function isContiguous(job: Job, digest: Float64Array): boolean {
-  let next = job.nextBase;
-  for (let at = 0; at < digest.length; at += digestStride) {
-    if (digest[at] !== next) return false;
-    next += f64At(digest, at + 1);
+/**
+ * Whether the digests together list a batch for every offset of the window, so that further ones could
+ * add nothing. This lets repair proceed without a read quorum (ADR 60).
+ */
+export function isFullyListed(job: Job, localDigest: Float64Array): boolean {
+  const cursors = Array.from(job.digests, ([node, { digest }]) => ({ node, digest, at: 0 }));
+  const local = { digest: localDigest, at: 0 };
+  for (let next = job.nextBase; next < job.to; ) {
+    const found = seek(local, next)
+      ? local
+      : cursors.find((each) => seek(each, next) && isPlacedOn(each.node, job.source, next));
+    if (found === undefined) return false;
+    next += f64At(found.digest, found.at + 1);
   }
-  return next >= job.to;
+  return true;
 }
 
-/**
- * Whether one replica has every batch of the window, so that further digests could add nothing. This
- * lets repair proceed while another replica is offline or cannot read its disk.
- */
-export function hasCompleteSource(job: Job): boolean {
-  if (copysetCount(job.source.table) > 1) return false;
-  return job.digests
-    .entries()
-    .some(([node, { digest }]) => hasMember(job.source.table, node) && isContiguous(job, digest));
+/** Advances the cursor, and returns whether the digest has a batch that starts at `base`. */
+function seek(cursor: { readonly digest: Float64Array; at: number }, base: number): boolean {
+  while ((cursor.digest[cursor.at] ?? base) < base) cursor.at += digestStride;
+  return cursor.digest[cursor.at] === base;
+}
+
+function isPlacedOn(node: NodeId, placement: Placement | null, base: number): boolean {
+  return (
+    placement !== null && positionOf(placement.table, copysetIndex(placement, base), node) >= 0
+  );
 }
 
 /** Returns the batches of the window that `self` should store and that only other nodes list. */
 export function findMissing(job: Job, localDigest: Float64Array, self: NodeId): Job["missing"] {
   const { source, target } = job;
-  const isPlacedOn = (node: NodeId, placement: Placement | null, base: number): boolean =>
-    placement !== null && positionOf(placement.table, copysetIndex(placement, base), node) >= 0;
   const stored = new Set<number>();
   for (let at = 0; at < localDigest.length; at += digestStride) stored.add(f64At(localDigest, at));
   const missing = new Map<number, MissingBatch>();

@@ -159,4 +159,30 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     test: ["test/broker/read_committed.test.ts", "a snapshot does not reopen a transaction"],
     violation: /error: expect\(received\)/,
   },
+  {
+    name: "producer-replay-skips-gap",
+    description: "headers count as contiguous although a batch is missing",
+    edits: [
+      [
+        "src/core/partition/producer_loader.ts",
+        "next = batchEndOffset(header, 0);",
+        "next = load.limit;",
+      ],
+    ],
+    test: ["test/broker/second_failure.test.ts", "a batch that only offline nodes have"],
+    violation: /error: expect\(received\)/,
+  },
+  {
+    name: "repair-skips-gap",
+    description: "digests count as complete although an offset is not listed",
+    edits: [
+      [
+        "src/core/replication/repair_job.ts",
+        "if (found === undefined) return false;",
+        "if (found === undefined) return next > job.nextBase;",
+      ],
+    ],
+    test: ["test/broker/second_failure.test.ts", "a batch that only offline nodes have"],
+    violation: /error: expect\(received\)/,
+  },
 ];

@@ -22,6 +22,21 @@ interface Host extends Environment {
   readonly partitions: Partitions;
 }
 
+/** The partitions that appear in `stallSamples` consecutive samples. */
+class StalledSlots {
+  #samples = new Map<Slot, number>();
+
+  sample(slots: Iterable<Slot>): void {
+    this.#samples = new Map(
+      Array.from(slots, (slot) => [slot, (this.#samples.get(slot) ?? 0) + 1]),
+    );
+  }
+
+  list(): Slot[] {
+    return [...this.#samples].flatMap(([slot, samples]) => (samples >= stallSamples ? slot : []));
+  }
+}
+
 export class NodeHealth {
   readonly #host: Host;
   #sampledAt = 0;
@@ -29,7 +44,8 @@ export class NodeHealth {
   #read = { id: 0, samples: 0 };
   #appends = { isDone: (): boolean => true, samples: 0 };
   #repair = { progress: "", samples: 0 };
-  #blocked = new Map<Slot, number>();
+  readonly #blockedWrites = new StalledSlots();
+  readonly #blockedProducers = new StalledSlots();
   /** All replicas have been in sync at some point since this process started. */
   #hasCaughtUp = false;
 
@@ -39,7 +55,7 @@ export class NodeHealth {
 
   tick(): void {
     const { now, partitions } = this.#host;
-    const { reads, replication } = partitions;
+    const { reads, replication, producers, timeLookups } = partitions;
     if (replication === null) this.#sampledAt = now;
     if (replication === null || now - this.#sampledAt < sampleMs) return;
     this.#sampledAt = now;
@@ -47,10 +63,10 @@ export class NodeHealth {
     this.#read = { id, samples: id !== 0 && id === this.#read.id ? this.#read.samples + 1 : 0 };
     if (this.#appends.isDone()) this.#appends = { isDone: partitions.watchAppends(), samples: 0 };
     else this.#appends.samples += 1;
-    const blocked = this.#blocked;
-    this.#blocked = new Map();
-    for (const slot of replication.blockedSlots())
-      this.#blocked.set(slot, (blocked.get(slot) ?? 0) + 1);
+    this.#blockedWrites.sample(replication.blockedSlots());
+    this.#blockedProducers.sample(producers.blockedSlots());
+    for (const [slot, at] of timeLookups.timedOutAt)
+      if (now - at > readFailureMs) timeLookups.timedOutAt.delete(slot);
     for (const [slot, { lastAt }] of reads.failures)
       if (now - lastAt > readFailureMs) reads.failures.delete(slot);
     this.#hasCaughtUp ||= !this.#isCatchingUp;
@@ -168,12 +184,29 @@ export class NodeHealth {
         "check the disk's load and dmesg",
       );
     }
-    const blocked = [...this.#blocked].filter(([, samples]) => samples >= stallSamples);
+    const blocked = this.#blockedWrites.list();
     if (blocked[0] !== undefined) {
-      const [problem, remedy] = this.#explainBlocked(blocked[0][0]);
-      const subject = `${blocked.length} partitions (such as ${nameOf(image, blocked[0][0])})`;
+      const [problem, remedy] = this.#explainBlocked(blocked[0]);
+      const subject = `${blocked.length} partitions (such as ${nameOf(image, blocked[0])})`;
       yield reason("writes-blocked", "unavailable", `${subject} ${problem}`, remedy);
     }
+    const restoreQuorum = "start any offline nodes, or wait until their replicas are rebuilt";
+    const loading = this.#blockedProducers.list();
+    if (loading[0] !== undefined)
+      yield reason(
+        "producers-blocked",
+        "unavailable",
+        `${loading.length} partitions (such as ${nameOf(image, loading[0])}) cannot serve idempotent or transactional clients until their producer state is loaded`,
+        `${restoreQuorum}; search the log for "producers-"`,
+      );
+    const timedOut = [...partitions.timeLookups.timedOutAt.keys()];
+    if (timedOut[0] !== undefined)
+      yield reason(
+        "lookups-failing",
+        "unavailable",
+        `timestamp lookups in ${timedOut.length} partitions (such as ${nameOf(image, timedOut[0])}) cannot reach a read quorum`,
+        restoreQuorum,
+      );
     const failing = [...reads.failures].filter(
       ([, { firstAt, lastAt }]) => lastAt - firstAt >= sampleMs,
     );

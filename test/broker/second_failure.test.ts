@@ -1,0 +1,96 @@
+// A second node fails before the replicas of the first are rebuilt, so old epochs have no read quorum.
+
+import { expect, test } from "bun:test";
+import { fail } from "node:assert";
+import { type CopysetStrategy, copysetStrategies } from "../../src/base/copyset.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { nodeId, type Slot } from "../../src/base/ids.ts";
+import { batchOf, listOffset, produceBatch } from "./data_requests.ts";
+import { OperatedCluster } from "./operations_fixture.ts";
+
+const count = 40;
+
+/** With `hasGap`, one batch is stored only on the two nodes that fail. */
+function failTwice(strategy: CopysetStrategy, { hasGap = false, isMixed = false } = {}) {
+  const cluster = new OperatedCluster(5, { strategy });
+  cluster.createTopic("t", 1);
+  cluster.runUntilIdle();
+  const produce = (baseSequence: number) =>
+    produceBatch(
+      cluster.leader(),
+      batchOf(["x".repeat(20_000)], { producerId: 7, producerEpoch: 0, baseSequence }),
+    );
+  const second = cluster.leader().machine.id;
+  const [first = 0, survivor = 0] =
+    cluster.partitions()[0]?.replicaNodes.filter((id) => id !== second) ?? [];
+  const throttle = (rate: number) =>
+    cluster.configure("broker", "follower.replication.throttled.rate", `${rate}`);
+  const lose = (id: number): void => {
+    cluster.kill(id);
+    cluster.fence(id);
+    const { node, incarnation } =
+      cluster.image.nodeOf(nodeId(id)) ?? fail("the node is registered");
+    cluster.commit({ kind: "declare-lost", node, incarnation });
+    cluster.tick(2000, 50);
+  };
+  throttle(1);
+  cluster.tick(1000);
+  if (isMixed) cluster.fill(1);
+  for (let i = 0; i < count; i += 1) expect(produce(i)?.errorCode).toBe(0);
+  lose(first);
+  if (hasGap) {
+    for (const { batches } of cluster.node(survivor).store.streams.values())
+      batches.splice(count - 2, 1);
+  }
+  expect(produce(count)?.errorCode).toBe(0);
+  lose(second);
+  const isRebuilt = () => cluster.image.reassignmentOf(cluster.topic.slots[0] as Slot) === null;
+  expect(isRebuilt()).toBe(false);
+  return { cluster, produce, second, throttle, isRebuilt };
+}
+
+test.each([...copysetStrategies])(
+  "second failure: survivors that have every batch serve producers and rebuild (%s)",
+  (strategy) => {
+    const { cluster, produce, throttle, isRebuilt } = failTwice(strategy);
+    expect(produce(count - 2)).toMatchObject({ errorCode: 0, baseOffset: count - 2 });
+    expect(produce(count + 1)).toMatchObject({ errorCode: 0, baseOffset: count + 1 });
+    // No time passes, so no read may wait for an offline replica.
+    expect(cluster.readAll()).toEqual([count + 2]);
+    throttle(1e9);
+    cluster.tickUntil(isRebuilt);
+    expect(cluster.readAll()).toEqual([count + 2]);
+    expect(cluster.reasons()).toEqual(["node-offline", "node-offline"]);
+  },
+);
+
+test("second failure: a batch that only offline nodes have blocks producers and the rebuild", () => {
+  const { cluster, produce, second, throttle, isRebuilt } = failTwice("per_partition", {
+    hasGap: true,
+  });
+  throttle(1e9);
+  for (let i = 0; i < 20; i += 1) {
+    expect(produce(count - 2)?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
+    cluster.tick(500, 50);
+  }
+  expect(cluster.reasons()).toContain("producers-blocked");
+  expect(isRebuilt()).toBe(false);
+  cluster.restart(second);
+  cluster.tickUntil(() => isRebuilt() && !cluster.reasons().includes("producers-blocked"));
+  expect(produce(count - 2)).toMatchObject({ errorCode: 0, baseOffset: count - 2 });
+});
+
+test("second failure: requests that need a read quorum are reported until the rebuild ends", () => {
+  const { cluster, produce, throttle, isRebuilt } = failTwice("per_partition", { isMixed: true });
+  for (let i = 0; i < 20; i += 1) {
+    produce(count + 1);
+    listOffset(cluster.leader(), 1);
+    cluster.tick(500, 50);
+  }
+  expect(cluster.reasons()).toContainValues(["producers-blocked", "lookups-failing"]);
+  throttle(1e9);
+  cluster.tickUntil(() => isRebuilt() && produce(count + 1)?.errorCode === 0);
+  expect(listOffset(cluster.leader(), 1)).toMatchObject({ errorCode: 0, offset: 0 });
+  cluster.tick(1000);
+  expect(cluster.reasons()).toEqual(["node-offline", "node-offline"]);
+});
