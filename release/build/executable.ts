@@ -19,13 +19,12 @@ const entries = [
  *   directory.
  * - `__dirname` and `__filename` are blanked because packages embed them, which would make builds
  *   depend on the checkout path.
- * - `--bytecode-depth=1` precompiles top-level functions and methods, but not the closures in them.
- *   That saves 4 MB in the archive and 3 MB of resident memory.
+ * - `--bytecode` covers nested functions too, which trades archive size for startup time (ADR 61).
  * - `--splitting` keeps `pyralog version` from loading the server.
  * - Chunks go in the workers' folder because the server resolves worker files relative to itself.
  */
 const flags = [
-  ...["--compile", "--minify", "--bytecode", "--bytecode-depth=1", "--format=esm", "--splitting"],
+  ...["--compile", "--minify", "--bytecode", "--format=esm", "--splitting"],
   ...["--no-compile-autoload-bunfig", "--no-compile-autoload-dotenv"],
   ...["--define", '__dirname=""', "--define", '__filename=""'],
   ...["--root=./src", "--chunk-naming=server/workers/[name]-[hash].[ext]"],

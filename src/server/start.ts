@@ -4,11 +4,13 @@
 
 import { ControlThread } from "./control/control_thread.ts";
 import { exitOnBug, FatalError } from "./lifecycle/exit.ts";
+import { deferJit } from "./lifecycle/jit.ts";
 import type { StartOptions } from "./startup.ts";
 
 /** Runs a node until it is stopped and returns the exit code. */
 export async function start(options: StartOptions): Promise<number> {
   const started = Bun.nanoseconds();
+  deferJit();
   // While the entry point awaits the node, Bun would print these and keep running.
   process.on("uncaughtException", exitOnBug);
   process.on("unhandledRejection", exitOnBug);

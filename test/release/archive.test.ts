@@ -10,7 +10,8 @@ import { root } from "../harness/tools/tools.ts";
 import { Sandbox } from "../harness/process/sandbox.ts";
 
 const archive = `pyralog-v${version}-linux-${process.arch}.tar.gz`;
-const archiveBytesMax = 60_000_000;
+/** See ADR 61. */
+const archiveBytesMax = 64_000_000;
 const folder = scratchDir("archive");
 let sandbox: Sandbox;
 

@@ -91,7 +91,7 @@ export function createApi(
     .use(rpcRoutes(gateway))
     .use(metricsGuard(gateway).use(monitoringRoutes(monitoring)))
     .use(consoleRoutes())
-    .use(documentationRoutes(gateway.version));
+    .use(documentationRoutes(gateway.version, (): Elysia["routes"] => httpRoutes));
 
   // Elysia responds with 404 when only the method is wrong. RFC 9110, 15.5.6 calls for 405.
   const httpRoutes = app.routes.filter(({ method }) => method !== "WS");

@@ -1,6 +1,8 @@
 // Forces a periodic full garbage collection. Otherwise JavaScriptCore collects mostly young
 // objects, and resident memory grows by a few percent per hour under steady load.
 
+import { heapSize } from "bun:jsc";
+
 const intervalMs = 60_000;
 /** A large heap produces more garbage and is collected without a pause. */
 const largeIntervalMs = 10_000;
@@ -21,7 +23,7 @@ export class PeriodicGc {
   /** `clock` returns monotonic ms. */
   constructor(
     collect = (isSync: boolean) => void Bun.gc(isSync),
-    heapBytes = () => process.memoryUsage().heapUsed,
+    heapBytes = heapSize,
     clock = () => performance.now(),
   ) {
     this.#collect = collect;

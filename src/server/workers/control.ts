@@ -37,6 +37,7 @@ import type {
   ToControl,
 } from "../control/control_messages.ts";
 import { corruptionFields } from "../disk/corruption.ts";
+import { deferJit } from "../lifecycle/jit.ts";
 import { PeriodicGc } from "../lifecycle/periodic_gc.ts";
 import type { Log } from "../observability/log.ts";
 import { StallDetector } from "../lifecycle/stall_detector.ts";
@@ -468,6 +469,8 @@ class AdvertisedPeerAddress {
       : { host: hostname(), port };
   }
 }
+
+deferJit();
 
 let server: ControlServer | null = null;
 

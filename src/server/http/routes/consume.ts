@@ -9,7 +9,6 @@ import { offsetRanges, partitionsOf, positionsFrom, startOf } from "../../gatewa
 import { Problem } from "../../gateway/problems.ts";
 import { partitionOf, type Session } from "../../gateway/session.ts";
 import { MediaType, negotiate } from "../media_types.ts";
-import { encodeMsgpackPage } from "../msgpack.ts";
 import {
   type Formats,
   formatQuery,
@@ -125,7 +124,8 @@ async function renderPage(
   mediaType: string,
   query: Static<typeof consumeQuery>,
 ): Promise<BodyInit> {
-  if (mediaType === msgpack || mediaType === msgpackAlias) return encodeMsgpackPage(page, next);
+  if (mediaType === msgpack || mediaType === msgpackAlias)
+    return (await import("../msgpack.ts")).encodeMsgpackPage(page, next);
   if (mediaType === binary) {
     const delimiter = Buffer.from(query.delimiter ?? "\n");
     return Buffer.concat(page.flatMap(([, { value }]) => [value ?? new Uint8Array(0), delimiter]));

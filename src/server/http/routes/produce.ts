@@ -21,7 +21,6 @@ import { withBody } from "../body.ts";
 import { Coalescer } from "../ingest/coalescer.ts";
 import { produceNdjson } from "../ingest/ndjson.ts";
 import { MediaType, requireContentType } from "../media_types.ts";
-import { parseMsgpackRecords } from "../msgpack.ts";
 import {
   type IncomingRecord,
   parseJsonRecords,
@@ -185,9 +184,10 @@ async function produceDocument(
   coalescer: Coalescer,
 ): Promise<Response> {
   const { session, topic, mediaType } = produce;
+  const parse =
+    mediaType === json ? parseJsonRecords : (await import("../msgpack.ts")).parseMsgpackRecords;
   const nowMs = session.gateway.wallMs();
-  const records =
-    mediaType === json ? parseJsonRecords(body, nowMs) : parseMsgpackRecords(body, nowMs);
+  const records = parse(body, nowMs);
   const [record] = records;
   // An out-of-range timestamp would fail the other requests in a shared batch.
   if (records.length > 1 || record?.timestamp !== nowMs || !canCoalesce(produce))
