@@ -92,3 +92,9 @@ describe("partition: recent batches", () => {
     expect(recent.bytes).toBe(0);
   });
 });
+
+test("recent batches: tiny batches are limited by their number", () => {
+  const recent = new RecentBatches(1e9);
+  for (let i = 0; i < 40_000; i += 1) recent.add(0 as Slot, i, i + 1, new Uint8Array(1));
+  expect(recent.bytes).toBe(32_768);
+});

@@ -18,6 +18,9 @@ interface Tail {
 /** Arrays are compacted once they have this many evicted entries. */
 const evictedEntriesMax = 1024;
 
+/** Each entry costs several hundred bytes of heap, which is more than a small batch itself. */
+const batchCountMax = 32_768;
+
 const noBytes = new Uint8Array(0);
 
 export class RecentBatches {
@@ -50,7 +53,7 @@ export class RecentBatches {
     this.#order.push(tail);
     this.#batchCount += 1;
     this.#bytes += batch.byteLength;
-    while (this.#bytes > this.#bytesMax) this.#evict();
+    while (this.#bytes > this.#bytesMax || this.#batchCount > batchCountMax) this.#evict();
   }
 
   #evict(): void {
