@@ -14,8 +14,13 @@ import { runCombined } from "./scenario.ts";
 const command = new Command("bun run combined")
   .option("--minutes <count>", "how long to inject faults; 0 runs only the first four", Number, 45)
   .option("--seed <number>", "selects the faults and the data", Number, Date.now() % 1e6)
+  .option("--no-restarts", "restart no node after the first four faults, to look for memory leaks")
   .parse();
-const { minutes, seed } = command.opts<{ minutes: number; seed: number }>();
+const { minutes, restarts, seed } = command.opts<{
+  minutes: number;
+  restarts: boolean;
+  seed: number;
+}>();
 if (!(minutes >= 0 && Number.isInteger(seed)))
   command.error("--minutes must be at least 0, and --seed must be an integer");
 
@@ -39,9 +44,11 @@ const logFolder = join(cacheDir, "combined", String(seed));
 rmSync(logFolder, { recursive: true, force: true });
 mkdirSync(logFolder, { recursive: true });
 console.log(`--minutes ${minutes} --seed ${seed}; logs are in ${logFolder}`);
-const hasPassed = await runCombined({ minutes, seed, logFolder }).catch((error: unknown) => {
-  console.error(error);
-  return false;
-});
+const hasPassed = await runCombined({ minutes, restarts, seed, logFolder }).catch(
+  (error: unknown) => {
+    console.error(error);
+    return false;
+  },
+);
 console.log(hasPassed ? "passed" : `FAILED; logs are in ${logFolder}`);
 process.exit(hasPassed ? 0 : 1);

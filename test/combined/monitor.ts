@@ -87,13 +87,21 @@ export class Monitor {
 
   /** Call while all nodes run, and before each fault, because a restart resets the counters. */
   async scrape(): Promise<void> {
-    const { access } = this.#fixture;
+    const { access, logFolder } = this.#fixture;
     for (const member of access.members.all) {
       const text = await access.http("admin", "GET /metrics", { member });
       const values = counters.map((name) =>
         Number(new RegExp(`^pyralog_${name} (.+)`, "m").exec(text)?.[1]),
       );
       this.#counters.set(member.server.runs.at(-1), values);
+      const heap = /^pyralog_heap_bytes\{thread="data"\} (.+)/m.exec(text)?.[1];
+      const sample = {
+        at: new Date(),
+        node: member.id,
+        rss: treeRssBytes(member.server.pid),
+        heap: Number(heap),
+      };
+      appendFileSync(join(logFolder, "memory.jsonl"), `${JSON.stringify(sample)}\n`);
     }
   }
 

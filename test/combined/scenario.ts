@@ -18,6 +18,7 @@ import type { Fixture, Workload } from "./workload.ts";
 
 interface Options {
   readonly minutes: number;
+  readonly restarts: boolean;
   readonly seed: number;
   readonly logFolder: string;
 }
@@ -62,6 +63,9 @@ const settings = {
   "storage.remote.snapshot_interval_ms": 20_000,
   "storage.remote.snapshot_retention_ms": 40_000,
   "storage.remote.cleanup_interval_ms": 60_000,
+  // These fill within minutes, so that they cannot hide a memory leak.
+  "storage.cache.max_size": 32 * 1024 ** 2,
+  "storage.remote.cache_size": 8 * 1024 ** 2,
   // A paused node must not report a bucket failure.
   "storage.remote.request_timeout_ms": 60_000,
   // The nodes share their cores. Most faults still outlast these timeouts.
@@ -74,7 +78,12 @@ function report(line: string): void {
 }
 
 /** Prints its progress, and returns whether all checks passed. The caller must then exit. */
-export async function runCombined({ minutes, seed, logFolder }: Options): Promise<boolean> {
+export async function runCombined({
+  minutes,
+  restarts,
+  seed,
+  logFolder,
+}: Options): Promise<boolean> {
   await using cleanup = new AsyncDisposableStack();
   const bucket = cleanup.use(await TestBucket.start("s3"));
   const settingsOf = (host: string) => ({
@@ -89,7 +98,7 @@ export async function runCombined({ minutes, seed, logFolder }: Options): Promis
   using tasks = new Tasks();
   try {
     const fixture = { seed, logFolder, tasks, cleanup, access: new Access(members) };
-    await tasks.guard(new Scenario(fixture).run(minutes));
+    await tasks.guard(new Scenario(fixture).run(minutes, restarts));
     return true;
   } catch (error) {
     members.printLogs();
@@ -118,7 +127,7 @@ class Scenario {
     this.#monitor = new Monitor(fixture);
   }
 
-  async run(minutes: number): Promise<void> {
+  async run(minutes: number, restarts: boolean): Promise<void> {
     const fixture = this.#fixture;
     report("the cluster is up; starting the workloads");
     await fixture.access.createUsers();
@@ -132,7 +141,8 @@ class Scenario {
       const isMiddleThird = Math.floor((3 * elapsedMinutes()) / minutes) === 1;
       await this.#runRound(
         round,
-        firstFaults[round] ?? this.#pick(isMiddleThird ? faultsWithoutRestart : allFaults),
+        firstFaults[round] ??
+          this.#pick(isMiddleThird || !restarts ? faultsWithoutRestart : allFaults),
       );
       if ((round + 1) % roundsPerComparison > 0) continue;
       await Promise.all(this.#workloads.map((each) => each.compareTables()));
