@@ -73,4 +73,4 @@ export function handshakeKeys({ secrets, tls }: PeerSelf, socket: Socket<unknown
 }
 
 export const tlsRemedy =
-  "set security.tls.peer_ca on all nodes, and give each a certificate from that CA for the host of its peer address";
+  "if the peer did not just restart or disconnect, set security.tls.peer_ca on all nodes, and give each a certificate from that CA for the host of its peer address";
