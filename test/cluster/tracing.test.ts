@@ -216,6 +216,7 @@ test.each(["grpc", "http"] as const)(
       const timeline = await screen.waitFor(/Timeline[^]*replicate[^]*replicate/);
       expect(timeline).toMatch(/Produce[^]*(fsync[^]*){3}/);
     } finally {
+      screen.key("C-c"); // The viewer ignores SIGHUP.
       screen.close();
       removeScratchDir(folder);
     }
