@@ -47,10 +47,14 @@ export function viewOf(bytes: Uint8Array): DataView {
   return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }
 
+/** For a smaller buffer, garbage collection is cheaper. */
+const freedBytesMin = 16 * 1024;
+
 /**
  * Frees the whole buffer behind `bytes` now, which empties every view of it. The garbage collector
  * would let hundreds of megabytes of large buffers pile up first.
  */
 export function freeBuffer({ buffer, byteLength }: Uint8Array): void {
-  if (byteLength > 0 && buffer instanceof ArrayBuffer) buffer.transfer(0);
+  if (byteLength > 0 && buffer.byteLength >= freedBytesMin && buffer instanceof ArrayBuffer)
+    buffer.transfer(0);
 }

@@ -14,7 +14,7 @@
 // Invariants: log start offset <= high watermark <= log end offset; only an open partition accepts
 // appends; each append commits or fails exactly once, in offset order.
 
-import { viewOf } from "../../base/arrays.ts";
+import { freeBuffer, noBytes, viewOf } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import { hasMember, isSoleMember, storedFraction } from "../../base/copyset.ts";
 import { type Gap, type PartitionEpochs, unsealedEpoch } from "../../base/epochs.ts";
@@ -255,9 +255,15 @@ export class Partitions {
     const outcome: AppendWaiter = {
       committed: (_, base, end) => {
         assert(base === assigned, "the replicator assigns the same offsets");
-        this.#commit(slot, base, end, bytes, copy, waiter);
+        if (copy !== null && this.#remote.has(slot)) {
+          stampBatch(viewOf(copy), 0, base, this.epochOf(slot));
+          this.reads.recent.add(slot, base, end, copy);
+          copy = null; // The cache owns it now.
+        }
+        this.#commit(slot, base, end, bytes, waiter);
       },
       failed: () => waiter.failed(slot),
+      replicated: () => freeBuffer(copy ?? noBytes),
     };
     if (!replicator.produceInPlace(slot, count, copy ?? batch, outcome, this.#host)) {
       copy ??= new Uint8Array(batch);
@@ -284,21 +290,10 @@ export class Partitions {
     else waiters.splice(waiters.findLastIndex((each) => each.end <= end) + 1, 0, { end, waiter });
   }
 
-  #commit(
-    slot: Slot,
-    base: Offset,
-    end: Offset,
-    bytes: number,
-    copy: Uint8Array | null,
-    waiter: CommitWaiter,
-  ): void {
+  #commit(slot: Slot, base: Offset, end: Offset, bytes: number, waiter: CommitWaiter): void {
     this.#offsets.commit(slot, base, end);
     this.cleaner.onCommitted(slot, bytes);
     this.remote.uploader.onCommitted(slot, bytes);
-    if (copy !== null && this.#remote.has(slot)) {
-      stampBatch(viewOf(copy), 0, base, this.epochOf(slot));
-      this.reads.recent.add(slot, base, end, copy);
-    }
     this.#listener.fetches.wake(slot, bytes);
     waiter.committed();
     const waiters = this.#commitWaiters.get(slot);

@@ -11,6 +11,8 @@ export interface AppendWaiter {
   committed(slot: Slot, base: Offset, end: Offset): void;
   /** The outcome is unknown: the next leader may still recover the batch. */
   failed(slot: Slot): void;
+  /** Every member has stored the committed batch, so its buffer may be freed. */
+  replicated?(): void;
 }
 
 /**

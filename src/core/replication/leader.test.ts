@@ -1,6 +1,6 @@
 // Which acknowledgments a leader counts, and what it repeats.
 
-import { expect, test } from "bun:test";
+import { expect, mock, test } from "bun:test";
 import { nodeId, offset } from "../../base/ids.ts";
 import { e1, e2, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
 import type { ReplicationLimits } from "./settings.ts";
@@ -116,4 +116,26 @@ test("leader: a reader outside the copyset gets the first high watermark that is
   }
   const toReader = node.takeSent("release").filter((message) => message.node === 2);
   expect(toReader).toMatchObject([{ highWatermark: 2 }]);
+});
+
+test("leader: a batch is not resent while earlier ones can explain the delay", () => {
+  const { node } = leading({ resendMs: 100, bytesInFlightMax: 1e7, blocksInFlightMax: 9 });
+  for (let i = 0; i < 3; i += 1)
+    node.replicator.produce(slot, 1, 7, new Uint8Array(1e6), null, node.effects);
+  node.takeSent();
+  node.tick(100);
+  for (const base of [0, 1, 2]) {
+    node.tick(20);
+    expect(node.takeSent("store")).toMatchObject([{ base }, { base }, { base }]);
+  }
+});
+
+test("leader: a batch's buffer is released only when no member can need it again", () => {
+  const { node, acknowledge } = leading();
+  const waiter = { committed: mock(), failed: mock(), replicated: mock() };
+  node.replicator.produce(slot, 1, 7, new Uint8Array(10), waiter, node.effects);
+  acknowledge(0, [0, 1]);
+  expect(waiter.replicated).not.toHaveBeenCalled();
+  acknowledge(0, [2, 2]);
+  expect(waiter.replicated).toHaveBeenCalledTimes(1);
 });

@@ -41,7 +41,9 @@ interface InFlight {
   /** Null if this node is the sole replica and has already staged the batch. */
   readonly batch: Uint8Array | null;
   readonly bytes: number;
-  waiter: AppendWaiter | null;
+  /** The time to send this batch and those that were in flight before it, on a slow network. */
+  readonly queueMs: number;
+  readonly waiter: AppendWaiter | null;
   epoch: LeaderEpoch;
   placement: Placement;
   /** One bit per copyset position; set by `stored`, cleared when that member registers again. */
@@ -169,6 +171,7 @@ export class Leader {
       checksum,
       batch,
       bytes,
+      queueMs: this.transferMs(this.bytesInFlight + bytes),
       waiter,
       epoch,
       placement,
@@ -238,7 +241,6 @@ export class Leader {
       this.bytesHeld += bytes;
       // No other member needs the high watermark, so batches staged in place cause no work in ticks.
       if (entry.batch === null) this.releasedHighWatermark = end;
-      entry.waiter = null;
       waiter?.committed(this.slot, base, end);
     }
   }
@@ -250,7 +252,9 @@ export class Leader {
       const oldest = elementAt(this.window, 0);
       if (bitCount(oldest.acks) < oldest.placement.table.width) {
         const nodes = unacknowledgedBy(oldest);
-        const isOverdue = now - oldest.firstSentAt >= laggingMs || this.bytesHeld > laggingBytesMax;
+        const isOverdue =
+          now - oldest.firstSentAt >= laggingMs + oldest.queueMs ||
+          this.bytesHeld > laggingBytesMax;
         if (!isOverdue && nodes.some((node) => !this.lagging.has(node))) return;
         for (const node of nodes) {
           this.lagging.add(node);
@@ -258,7 +262,7 @@ export class Leader {
             effects.reportGap(this.slot, { node, from: oldest.base, epoch: oldest.epoch });
           if (oldest.epoch === this.epoch) this.missed.set(node, now);
         }
-      }
+      } else oldest.waiter?.replicated?.();
       this.window.shift();
       this.committedCount -= 1;
       this.bytesHeld -= oldest.bytes;
@@ -288,7 +292,7 @@ export class Leader {
     for (const entry of this.window) {
       // Back off exponentially: the member may only be slow.
       const backoffMs = Math.max(
-        this.limits.resendMs + this.transferMs(entry),
+        this.limits.resendMs + entry.queueMs,
         entry.sentAt - entry.firstSentAt,
       );
       if (now - entry.sentAt >= backoffMs) this.transmit(entry, now, effects);
@@ -306,11 +310,12 @@ export class Leader {
   isBelowQuorum(now: number): boolean {
     if (this.next === this.highWatermark || !this.isOpen || this.isSoleReplica) return false;
     // Allow for sending the batch, the resend timeout, and sending it again.
-    const transfersMs = 3 * this.transferMs(elementAt(this.window, this.committedCount));
+    const { bytes, queueMs } = elementAt(this.window, this.committedCount);
+    const transfersMs = 2 * this.transferMs(bytes) + queueMs;
     return now - this.committedAt >= this.limits.leaderResignAfterMs + transfersMs;
   }
 
-  private transferMs({ bytes }: InFlight): number {
+  private transferMs(bytes: number): number {
     return this.isSoleReplica ? 0 : Math.floor(bytes / transferBytesPerMs);
   }
 

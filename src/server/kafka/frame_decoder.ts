@@ -3,6 +3,7 @@
 // they are consumed, so a stream of large frames reuses the same memory. Leaving them to the
 // garbage collector costs a page fault for every 4 KiB received.
 
+import { freeBuffer } from "../../base/arrays.ts";
 import { requestBytesMax } from "../../base/limits.ts";
 
 /** Buffers for frames that span chunks, shared by all connections of a listener. */
@@ -37,7 +38,6 @@ const pooledBytesMax = 32 * 1024 * 1024;
 const pooledBuffersMax = 64;
 /** Smaller buffers are not pooled, because thousands of clients may each send one byte and wait. */
 const pooledBytesMin = 64 * 1024;
-const freedChunkBytesMin = 16 * 1024;
 /** The smallest frame that is read directly from the socket, and the most read in one event. */
 const pulledFrameBytesMin = 128 * 1024;
 const pulledBytesMax = 4 * 1024 * 1024;
@@ -162,7 +162,7 @@ export class FrameDecoder {
     let at = this.#assembly === null ? 0 : this.#fill(chunk);
     while (!this.#isPaused && at < chunk.byteLength) at = this.#consumeFrame(chunk, at);
     if (at < chunk.byteLength) this.#backlog.unshift(chunk.subarray(at));
-    else freeChunk(chunk);
+    else freeBuffer(chunk);
   }
 
   /** Consumes the complete or partial frame at `at` and returns the position after it. */
@@ -264,13 +264,6 @@ export class FrameDecoder {
     );
     this.#filled += count;
   }
-}
-
-/** Frees a chunk immediately. For a small one, garbage collection is cheaper. */
-function freeChunk(chunk: Uint8Array): void {
-  const { buffer } = chunk;
-  if (buffer.byteLength < freedChunkBytesMin || !(buffer instanceof ArrayBuffer)) return;
-  buffer.transfer(0);
 }
 
 function lengthAt(bytes: Uint8Array, at: number): number {

@@ -16,6 +16,8 @@ const empty = new Uint8Array(0);
 
 export class Outbox {
   #bytes = new Uint8Array(bytesMin);
+  /** The last large buffer, which serves the next burst unless it has been collected. */
+  #spare: WeakRef<Uint8Array<ArrayBuffer>> | null = null;
   #start = 0;
   #end = 0;
   readonly #isPlaintext: boolean;
@@ -74,7 +76,9 @@ export class Outbox {
     if (this.#start < this.#end) return;
     this.#start = 0;
     this.#end = 0;
-    if (this.#bytes.byteLength > retainedBytesMax) this.#bytes = new Uint8Array(bytesMin);
+    if (this.#bytes.byteLength <= retainedBytesMax) return;
+    this.#spare = new WeakRef(this.#bytes);
+    this.#bytes = new Uint8Array(bytesMin);
   }
 
   /** Compacts the buffer if it would be at most half full, and grows it otherwise. */
@@ -85,7 +89,8 @@ export class Outbox {
     if (pending + count > old.byteLength / 2) {
       let size = old.byteLength;
       while (size < 2 * (pending + count)) size *= 2;
-      this.#bytes = new Uint8Array(size);
+      const spare = this.#spare?.deref();
+      this.#bytes = spare !== undefined && spare.byteLength >= size ? spare : new Uint8Array(size);
     }
     this.#bytes.set(old.subarray(this.#start, this.#end), 0);
     this.#start = 0;
