@@ -288,7 +288,8 @@ export class Store {
   );
   readonly #completionView = new DataView(this.#completions.buffer);
   #wake: JSCallback | null = null;
-  #slotMemory: Uint8Array | null = null;
+  /** Created on first use: the collector counts a view as heap, and tolerates that much more garbage. */
+  readonly #slotViews: Uint8Array[] = [];
 
   constructor(lib: Library, handle: number) {
     this.#library = lib;
@@ -680,8 +681,11 @@ export class Store {
 
   /** A zero-copy view of a completion's data, valid until `takeSlot`. */
   slotBytes({ fileOffset, bytes }: Completion): Uint8Array {
-    this.#slotMemory ??= this.#mapSlots();
-    return this.#slotMemory.subarray(fileOffset, fileOffset + bytes);
+    if (bytes === 0) return noBytes;
+    const index = Math.floor(fileOffset / readSlotBytes);
+    if (index >= readSlots) return this.#mapSlots(fileOffset, bytes);
+    const view = (this.#slotViews[index] ??= this.#mapSlots(index * readSlotBytes, readSlotBytes));
+    return new Uint8Array(view.buffer, fileOffset % readSlotBytes, bytes);
   }
 
   /** Whether the data is in the only buffer for oversized batches, which other reads may be waiting for. */
@@ -689,12 +693,13 @@ export class Store {
     return fileOffset >= readSlots * readSlotBytes;
   }
 
-  #mapSlots(): Uint8Array {
+  #mapSlots(start: number, bytes: number): Uint8Array {
     const status = this.#library.pyralog_slot_memory(this.handle, this.#out);
     this.#check(status, "failed to map the read slots");
     const at = layouts.SlotMemory;
     const address = this.#view.getFloat64(at.address, true) as Pointer; // proof: the engine returned it
-    return new Uint8Array(toArrayBuffer(address, 0, this.#view.getFloat64(at.bytes, true)));
+    assert(start + bytes <= this.#view.getFloat64(at.bytes, true), "the view is within the slots");
+    return new Uint8Array(toArrayBuffer(address, start, bytes));
   }
 
   /** Copies a completion's data and frees its read slot. */
