@@ -367,7 +367,8 @@ export class ProducerLoader {
       this.#finish(load, hasQuorum || !isTransactional);
     } else if (isExhausted) {
       const because = `nodes ${members.filter((node) => !isDone(node)).join(", ")} are offline or have I/O errors`;
-      logPartition(this.#env, slot, "error", "producers-not-loaded", { because });
+      const level = replicas.values().some(({ hasFailed }) => hasFailed) ? "error" : "warn";
+      logPartition(this.#env, slot, level, "producers-not-loaded", { because });
       this.#finish(load, false);
     } else {
       if (
