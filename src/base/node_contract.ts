@@ -159,7 +159,7 @@ export interface ProducerSnapshotOutcome {
 /** A page of batch headers. */
 export interface HeadersOutcome {
   readonly status: ReadStatus;
-  /** Of the batches with a producer id, in offset order: 61 bytes each, or a whole marker. */
+  /** In offset order: 61 bytes each, or a whole marker. */
   readonly headers: Uint8Array;
   /** Where the next page starts. Equals the limit after the last page. */
   readonly nextOffset: Offset;
@@ -307,7 +307,7 @@ export interface Effects {
   /** Completed by `producer-snapshot-read`. At most one per partition may be in flight. */
   readProducerSnapshot(slot: Slot): void;
   /**
-   * Reads one page of headers of idempotent batches, starting at `from`. Completed by
+   * Reads one page of batch headers, starting at `from`. Completed by
    * `headers-read`. At most one per partition may be in flight.
    */
   readHeaders(slot: Slot, from: Offset, limit: Offset): void;

@@ -626,7 +626,7 @@ export class Store {
     return this.#library.pyralog_producer_snapshot_async(this.handle, u32(request), u32(stream));
   }
 
-  /** Reads one page of the headers of batches that have a producer id. */
+  /** Reads one page of batch headers. */
   headersAsync(request: number, stream: number, from: Offset, limit: Offset): number {
     return this.#library.pyralog_headers_async(
       this.handle,

@@ -85,7 +85,7 @@ describe("producer state after a restart", () => {
     expect(produce(node, batchOf(7, 6))).toBe(6);
     expect(produce(node, batchOf(7, 9))).toBe(-ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER);
     expect(produce(node, batchOf(7, 7))).toBe(8);
-    expect(node.store.headersRead).toEqual([0, 1, 2, 3, 4, 5, 6]);
+    expect(node.store.headersRead).toEqual([0, 1, 2, 3, 4, 5, 6, 7]);
   });
 
   test("batches covered by a snapshot are not read", () => {
@@ -109,7 +109,7 @@ describe("producer state after a restart", () => {
     expect(produce(node, batchOf(8, 0))).toBe(10);
     expect(produce(node, batchOf(7, 0, 10, 1))).toBe(12);
     expect(produce(node, batchOf(7, 10))).toBe(-ErrorCode.INVALID_PRODUCER_EPOCH);
-    expect(node.store.headersRead).toEqual([10, 11, 12]);
+    expect(node.store.headersRead).toEqual([9, 10, 11, 12]);
   });
 
   for (const fault of ["newer", "gone", "corrupt", "failed"] as const) {

@@ -20,9 +20,6 @@ function failTwice(strategy: CopysetStrategy, { hasGap = false, isMixed = false 
       cluster.leader(),
       batchOf(["x".repeat(20_000)], { producerId: 7, producerEpoch: 0, baseSequence }),
     );
-  const second = cluster.leader().machine.id;
-  const [first = 0, survivor = 0] =
-    cluster.partitions()[0]?.replicaNodes.filter((id) => id !== second) ?? [];
   const throttle = (rate: number) =>
     cluster.configure("broker", "follower.replication.throttled.rate", `${rate}`);
   const lose = (id: number): void => {
@@ -37,6 +34,16 @@ function failTwice(strategy: CopysetStrategy, { hasGap = false, isMixed = false 
   cluster.tick(1000);
   if (isMixed) cluster.fill(1);
   for (let i = 0; i < count; i += 1) expect(produce(i)?.errorCode).toBe(0);
+  const replicas = [1, 2, 3, 4, 5].filter((id) =>
+    cluster
+      .node(id)
+      .store.streams.values()
+      .some(({ batches }) => batches.length >= count),
+  );
+  expect(replicas).toHaveLength(3);
+  const leader = cluster.leader().machine.id;
+  // A coordinator is not a replica.
+  const [first = 0, survivor = 0, second = leader] = replicas.filter((id) => id !== leader);
   lose(first);
   if (hasGap) {
     for (const { batches } of cluster.node(survivor).store.streams.values())
@@ -44,6 +51,11 @@ function failTwice(strategy: CopysetStrategy, { hasGap = false, isMixed = false 
   }
   expect(produce(count)?.errorCode).toBe(0);
   lose(second);
+  if (second !== leader) {
+    // Only a new leader loads producer state.
+    cluster.restart(leader);
+    cluster.tick(2000, 50);
+  }
   const isRebuilt = () => cluster.image.reassignmentOf(cluster.topic.slots[0] as Slot) === null;
   expect(isRebuilt()).toBe(false);
   return { cluster, produce, second, throttle, isRebuilt };
@@ -80,16 +92,21 @@ test("second failure: a batch that only offline nodes have blocks producers and 
   expect(produce(count - 2)).toMatchObject({ errorCode: 0, baseOffset: count - 2 });
 });
 
-test("second failure: requests that need a read quorum are reported until the rebuild ends", () => {
-  const { cluster, produce, throttle, isRebuilt } = failTwice("per_partition", { isMixed: true });
+test("second failure: a batch without a producer id is not a gap", () => {
+  const { produce } = failTwice("per_partition", { isMixed: true });
+  expect(produce(count - 2)).toMatchObject({ errorCode: 0, baseOffset: count - 1 });
+  expect(produce(count + 1)).toMatchObject({ errorCode: 0, baseOffset: count + 2 });
+});
+
+test("second failure: failing timestamp lookups are reported until the rebuild ends", () => {
+  const { cluster, throttle, isRebuilt } = failTwice("per_partition");
   for (let i = 0; i < 20; i += 1) {
-    produce(count + 1);
     listOffset(cluster.leader(), 1);
     cluster.tick(500, 50);
   }
-  expect(cluster.reasons()).toContainValues(["producers-blocked", "lookups-failing"]);
+  expect(cluster.reasons()).toContain("lookups-failing");
   throttle(1e9);
-  cluster.tickUntil(() => isRebuilt() && produce(count + 1)?.errorCode === 0);
+  cluster.tickUntil(isRebuilt);
   expect(listOffset(cluster.leader(), 1)).toMatchObject({ errorCode: 0, offset: 0 });
   cluster.tick(1000);
   expect(cluster.reasons()).toEqual(["node-offline", "node-offline"]);

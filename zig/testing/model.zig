@@ -948,7 +948,7 @@ pub const Model = struct {
         return expected;
     }
 
-    /// Checks one page of a header scan: the header of every idempotent batch and marker that
+    /// Checks one page of a header scan: the header of every batch and marker that
     /// starts at or after `from`, and the offset of the next page.
     fn check_headers(model: *Model, stream: *Stream, from: i64) !void {
         var bytes: [20 << 10]u8 = undefined;
@@ -963,14 +963,15 @@ pub const Model = struct {
         if (model.allow_read_errors and (status == .io or status == .corrupt)) return;
         try testing.expectEqual(.ok, status);
         const next: i64 = @trunc(completion.next_offset);
-        if (!model.allow_read_errors) try testing.expectEqual(stream.end, next);
+        const is_full = completion.bytes + 78 > bytes.len;
+        if (!model.allow_read_errors and !is_full) try testing.expectEqual(stream.end, next);
         var at: usize = 0;
         var offset = from;
         while (model.expected_frame(stream, offset)) |frame| {
             if (frame.op.base >= next) break;
             offset = frame.op.base + frame.op.count;
             // A batch that straddles `from` is not included.
-            if (frame.op.base < from or frame.op.producer_id < 0) continue;
+            if (frame.op.base < from) continue;
             var buffer: [16 << 10]u8 = undefined;
             const expected = bytes_of(frame, &buffer);
             const size: usize = if (frame.op.control) @min(expected.len, 78) else 61;

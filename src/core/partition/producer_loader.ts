@@ -66,8 +66,10 @@ interface Load {
   replayedTo: number;
   /** The snapshot and the received headers cover every retained offset below this one. */
   contiguousTo: number;
+  /** The offsets of received headers that `contiguousTo` has not reached. Ranges may overlap. */
+  ranges: { readonly base: number; end: number }[];
   readonly replicas: Map<NodeId, Progress>;
-  /** Headers at or above `replayedTo`, by base offset. */
+  /** Headers with a producer id at or above `replayedTo`, by base offset. */
   readonly headers: Map<number, DataView>;
   sentAt: number;
 }
@@ -136,6 +138,7 @@ export class ProducerLoader {
       table: new ProducerTable(),
       replayedTo: 0,
       contiguousTo: 0,
+      ranges: [],
       replicas: new Map(),
       headers: new Map(),
       sentAt: 0,
@@ -312,7 +315,12 @@ export class ProducerLoader {
       const isMarker = (batchAttributes(header, 0) & Attribute.control) !== 0;
       at += Math.max(batchHeaderBytes, isMarker ? batchBytes(header, 0) : 0);
       const base = batchBaseOffset(header, 0);
-      if (base >= load.replayedTo && !isOrphan(epochs, header, 0)) load.headers.set(base, header);
+      if (base < load.replayedTo || isOrphan(epochs, header, 0)) continue;
+      if (batchProducerId(header, 0) >= 0) load.headers.set(base, header);
+      const last = load.ranges.at(-1);
+      const end = batchEndOffset(header, 0);
+      if (last?.end === base) last.end = end;
+      else load.ranges.push({ base, end });
     }
     const progress = this.#progressOf(load, from);
     progress.hasFailed = message.next === 0;
@@ -399,6 +407,7 @@ export class ProducerLoader {
       load.contiguousTo = end;
       load.replicas.clear();
       load.headers.clear();
+      load.ranges = [];
       this.#sendRequests(load);
     });
   }
@@ -415,11 +424,12 @@ export class ProducerLoader {
     for (const progress of load.replicas.values()) if (progress.next < start) progress.next = start;
   }
 
-  /** Stops at a batch without a producer id, because replicas do not send its header. */
+  /** Replays up to the first offset for which no replica has sent a header. */
   #replayContiguous(load: Load): void {
     let next = Math.max(load.contiguousTo, this.#env.image.tailStartOf(load.slot));
-    for (let header = load.headers.get(next); header !== undefined; header = load.headers.get(next))
-      next = batchEndOffset(header, 0);
+    for (const { base, end } of load.ranges.toSorted((a, b) => a.base - b.base))
+      if (base <= next) next = Math.max(next, end);
+    load.ranges = load.ranges.filter(({ end }) => end > Math.max(next, load.replayedTo));
     load.contiguousTo = Math.min(next, load.limit);
     this.#replay(load, load.contiguousTo);
   }

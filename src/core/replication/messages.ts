@@ -173,7 +173,7 @@ type ProducerMessage =
       readonly at: Offset;
       readonly state: Uint8Array;
     }
-  /** Requests the headers of idempotent batches with base offsets in [from, limit). */
+  /** Requests the headers of the batches with base offsets in [from, limit). */
   | {
       readonly kind: "headers-request";
       readonly slot: Slot;

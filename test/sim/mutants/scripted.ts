@@ -162,13 +162,7 @@ export const scriptedBugs: readonly ScriptedBug[] = [
   {
     name: "producer-replay-skips-gap",
     description: "headers count as contiguous although a batch is missing",
-    edits: [
-      [
-        "src/core/partition/producer_loader.ts",
-        "next = batchEndOffset(header, 0);",
-        "next = load.limit;",
-      ],
-    ],
+    edits: [["src/core/partition/producer_loader.ts", "if (base <= next) next =", "next ="]],
     test: ["test/broker/second_failure.test.ts", "a batch that only offline nodes have"],
     violation: /error: expect\(received\)/,
   },

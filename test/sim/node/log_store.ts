@@ -26,7 +26,6 @@ import {
   batchCrc,
   batchHeaderBytes,
   batchMaxTimestamp,
-  batchProducerId,
   stampBatch,
 } from "../../../src/wire/batch.ts";
 import { Store } from "./store.ts";
@@ -293,10 +292,7 @@ export class LogStore extends Store {
     if (from < stream.logStart)
       return { status: "out-of-range", headers: noBytes, nextOffset: from };
     const page = stream.batches
-      .filter(
-        ({ base, end, view }) => base >= from && end <= limit && batchProducerId(view, 0) >= 0,
-      )
-
+      .filter(({ base, end }) => base >= from && end <= limit)
       .slice(0, headersPerPage);
     this.headersRead.push(...page.map(({ base }) => base));
     const headers = this.#buffer(

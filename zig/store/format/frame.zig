@@ -322,11 +322,6 @@ pub const Batch = struct {
         return std.mem.readInt(i64, bytes[35..43], .big);
     }
 
-    /// Whether the batch has a producer id.
-    pub fn is_idempotent(bytes: []const u8) bool {
-        return std.mem.readInt(i64, bytes[43..51], .big) >= 0;
-    }
-
     /// Size of a transaction marker, the only control batch that a partition contains.
     pub const marker_bytes = 78;
 

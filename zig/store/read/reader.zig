@@ -360,8 +360,8 @@ pub fn ReaderType(comptime Store: type) type {
             result.next = found.header.end();
         }
 
-        /// Writes one page of the headers of idempotent batches. Sets `next` to the start of the
-        /// next page, or to the limit after the last page.
+        /// Writes one page of batch headers. Sets `next` to the start of the next page, or to
+        /// the limit after the last page.
         fn serve_headers(cursor: *Cursor, target: []u8, result: *Result) Status {
             var rest = target;
             var scanned_bytes: u64 = 0;
@@ -378,7 +378,6 @@ pub fn ReaderType(comptime Store: type) type {
                 result.next = found.header.end();
                 // A batch that starts before the offset was already covered.
                 if (found.header.base < cursor.query.offset) continue;
-                if (!frame.Batch.is_idempotent(found.payload)) continue;
                 const prefix = frame.Batch.producer_prefix(found.payload);
                 rest = stdx.copy_prefix(rest, prefix);
                 add_batch(result, found, @intCast(prefix.len));

@@ -37,6 +37,7 @@ const Node = struct {
     dir: *DataDir,
     id: u32 = 0,
     end: i64 = 0,
+    open_options: abi.OpenOptions = options,
 
     fn init(node: *Node) !void {
         node.* = .{
@@ -57,7 +58,7 @@ const Node = struct {
         node.dir.threads = false;
         node.dir.wall_ms = null;
         var opened: abi.OpenResult = .{};
-        try testing.expectEqual(.ok, node.dir.open("/data", &options, &opened));
+        try testing.expectEqual(.ok, node.dir.open("/data", &node.open_options, &opened));
         try testing.expectEqual(0, opened.corrupt_ranges);
         var entry: abi.StreamEntry = undefined;
         try testing.expectEqual(.ok, Store.Append.open_stream(node.log(), &@splat(1), 0, &entry));
@@ -325,7 +326,7 @@ test "producer snapshot: is accepted within the write credit and rejected if ove
     }, &appended));
 }
 
-test "producer snapshot: a header scan returns only idempotent batches, in bounded pages" {
+test "producer snapshot: a header scan returns every batch, in bounded pages" {
     var node: Node = undefined;
     try node.init();
     defer node.deinit();
@@ -340,23 +341,25 @@ test "producer snapshot: a header scan returns only idempotent batches, in bound
         try testing.expectEqual(0, page.status);
         for (0..page.batches) |nth| {
             const header = bytes[nth * 61 ..][0..61];
-            try testing.expect(frame.Batch.is_idempotent(header));
-            try testing.expectEqual(count * 2, frame.Batch.base_offset(header));
+            try testing.expectEqual(count, frame.Batch.base_offset(header));
             count += 1;
         }
         try testing.expect(@as(i64, @trunc(page.next_offset)) > from);
         from = @trunc(page.next_offset);
     }
-    try testing.expectEqual(100, count);
-    try testing.expectEqual(2, pages);
-    // A long scan without matches returns early, so that it does not hog the reader thread.
+    try testing.expectEqual(200, count);
+    try testing.expectEqual(4, pages);
+    // A long scan returns early, so that it does not hog the reader thread.
+    var large: [128 << 10]u8 = undefined;
+    node.run_background();
+    node.open_options.read_slot_bytes = large.len;
+    try node.kill();
     while (node.end < 1500) try node.append(-1, 14 << 10, true);
-    const page = try node.read_async(.headers, from, &bytes);
+    const page = try node.read_async(.headers, from, &large);
     try testing.expectEqual(0, page.status);
-    try testing.expectEqual(0, page.bytes);
     const next: i64 = @trunc(page.next_offset);
     try testing.expect(next > from and next < node.end);
-    const last = try node.read_async(.headers, next, &bytes);
+    const last = try node.read_async(.headers, next, &large);
     try testing.expectEqual(@as(f64, @floatFromInt(node.end)), last.next_offset);
 }
 
