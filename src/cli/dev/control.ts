@@ -174,8 +174,10 @@ async function runAndAwaitFailover(
       left = await countLedPartitions(client, node);
     }
     const ms = milliseconds(performance.now() - startMs);
-    const progress = `${led - left} partitions have new leaders`;
-    const message = left > 0 ? `${progress}, ${left} do not` : `${progress} after ${ms} ms`;
+    const moved = led - left;
+    const progress =
+      moved === 1 ? "1 partition has a new leader" : `${moved} partitions have new leaders`;
+    const message = left > 0 ? `${progress}, ${left} still waiting` : `${progress} after ${ms} ms`;
     printMessage(`node ${node} is ${done}. ${led > 0 ? message : "It led no partition"}${next}`);
   });
 }
