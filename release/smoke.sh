@@ -87,7 +87,8 @@ wait_until has_file './bucket/chunks/*'
 
 echo "$name: HTTP, schemas and compaction"
 echo '{"type":"record","name":"Account","fields":[{"name":"balance","type":"long"}]}' > account.avsc
-pyralog schema create accounts-value account.avsc
+# Under emulation, the first registry request can time out. Registering again changes nothing.
+wait_until pyralog schema create accounts-value account.avsc
 pyralog topic create accounts -c cleanup.policy=compact -c max.compaction.lag.ms=1
 pyralog produce accounts --schema accounts-value -k alice '{"balance":1}' '{"balance":2}'
 is_compacted() {
@@ -100,6 +101,7 @@ echo "$name: recovery after kill -9, and shutdown"
 kill_nodes
 start_nodes
 pyralog consume lines --raw | cmp - input.txt || fail "the records changed after a restart"
+wait_until pyralog schema list
 is_compacted || fail "the compacted records changed after a restart"
 for pid in $pids; do kill -TERM "$pid"; done
 for pid in $pids; do wait "$pid" || fail "a node exited with code $? on SIGTERM"; done
