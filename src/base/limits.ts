@@ -276,8 +276,7 @@ export const blocksInFlightMax = 4;
 /** Uncommitted batches and bytes in flight per partition. */
 export const replicationBatchesMax = 2048;
 export const replicationBytesMax = 32 * 1024 * 1024;
-/** The leader stops resending to a follower that lags by this much. Repair catches it up later. */
-export const laggingBytesMax = replicationBytesMax;
+/** The leader stops resending to a follower that lags for this long. Repair catches it up later. */
 export const laggingMs = 500;
 /**
  * A lagging follower repairs its gap only after the epoch ends, so the leader ends the epoch after

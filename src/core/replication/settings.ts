@@ -31,7 +31,8 @@ export const replicationLimits: ReplicationLimits = {
   blocksInFlightMax: limits.blocksInFlightMax,
   batchesInFlightMax: limits.replicationBatchesMax,
   bytesInFlightMax: limits.replicationBytesMax,
-  laggingBytesMax: limits.laggingBytesMax,
+  // A smaller limit would make a follower lag that is only working through a full window.
+  laggingBytesMax: limits.replicationBytesMax,
   laggingMs: limits.laggingMs,
   gapEpochMsMin: limits.gapEpochMsMin,
   gapEpochMsMax: limits.gapEpochMsMax,
