@@ -76,9 +76,7 @@ class Scenario {
   async run(): Promise<string> {
     const { kills, strategies: topics } = this.#options;
     for (const topic of topics) await this.#createTopic(topic);
-    const nodes = [...this.#cluster.servers.keys()];
-    const offline = elementAt(nodes, this.#draw("offline", nodeCount));
-    const others = nodes.filter((id) => id !== offline);
+    const { offline, others } = await this.#chooseOfflineNode();
     const offlineRound = Math.floor(kills / 3);
     let staleKeys: string[] = [];
     for (let round = 0; round < kills; round += 1) {
@@ -86,9 +84,9 @@ class Scenario {
         await this.#cluster.server(offline).kill9();
         staleKeys = [...this.#liveRecords().keys()];
       }
-      // A copyset with two fenced members gets spares (ADR 27). Killing the same node from here on
-      // leaves the offline node assigned to some partitions, with its stale data.
-      const victim = elementAt(others, Math.min(round, offlineRound - 1) % others.length);
+      // A copyset with two fenced members gets spares (ADR 27). Killing only the first of the others
+      // from here on leaves the offline node assigned to some partitions, with its stale data.
+      const victim = elementAt(others, Math.max(offlineRound - 1 - round, 0) % others.length);
       await this.#produceAndKill(round, victim);
       if (import.meta.main) console.error(`${this.#sent} records, ${round + 1} kills`);
     }
@@ -98,8 +96,10 @@ class Scenario {
     for (const topic of topics) await this.#waitUntilClean(topic, live.size);
 
     await this.#cluster.server(offline).start();
-    for (const id of [offline, ...others])
-      for (const topic of topics) await this.#checkNode(id, topic);
+    let staleCount = 0;
+    for (const topic of topics) staleCount += await this.#checkNode(offline, topic);
+    ok(staleCount > 0, `node ${offline} lost all its replicas while it was offline`);
+    for (const id of others) for (const topic of topics) await this.#checkNode(id, topic);
     const liveBytes =
       topics.length *
       replicas *
@@ -110,7 +110,21 @@ class Scenario {
       deadlineMs,
     );
     const ratio = ((await this.#storedBytes()) / liveBytes).toFixed(2);
-    return `${this.#sent} records compacted to the ${live.size} live ones, stored in ${ratio} times their size; node ${offline} missed ${missedDeletes} deletes`;
+    return `${this.#sent} records compacted to the ${live.size} live ones, stored in ${ratio} times their size; node ${offline} missed ${missedDeletes} deletes in ${staleCount} replicas`;
+  }
+
+  /**
+   * Placement is random and skips fenced nodes, so this draws a node that has replicas. The other
+   * nodes are sorted by the number of partitions that they share with it.
+   */
+  async #chooseOfflineNode(): Promise<{ offline: number; others: number[] }> {
+    const { topics } = await this.#client.admin.cluster(this.#options.strategies);
+    const copysets = topics.flatMap((topic) => topic.partitions.map((each) => each.replicas));
+    const offline = elementAt(copysets.flat(), this.#draw("offline", copysets.flat().length));
+    const sharedWith = (id: number): number =>
+      copysets.filter((nodes) => nodes.includes(id) && nodes.includes(offline)).length;
+    const others = [...this.#cluster.servers.keys()].filter((id) => id !== offline);
+    return { offline, others: others.sort((a, b) => sharedWith(a) - sharedWith(b)) };
   }
 
   #draw(purpose: string, range: number): number {
@@ -196,12 +210,14 @@ class Scenario {
     await until(`${topic} has no tombstones or superseded records`, isClean, deadlineMs);
   }
 
-  /** Fetches from the node itself, whether it is the leader or a follower. */
-  async #checkNode(id: number, topic: string): Promise<void> {
+  /**
+   * Fetches from the node itself, whether it is the leader or a follower, and returns the number of
+   * partitions read. That can be 0, because Metadata lists only one copyset of a striped partition.
+   */
+  async #checkNode(id: number, topic: string): Promise<number> {
     const assigned = (await this.#client.admin.topic(topic)).partitions.filter((each) =>
       each.replicas.includes(id),
     );
-    ok(assigned.length > 0, `node ${id} has no replica of ${topic}`);
     const connection = await Connection.open(this.#cluster.server(id).address);
     try {
       for (const { partition } of assigned) {
@@ -218,6 +234,7 @@ class Scenario {
     } finally {
       connection.close();
     }
+    return assigned.length;
   }
 
   /** The reported size of all replicas, or the size of the chunk files if that is larger. */
