@@ -11,6 +11,8 @@ import { type Job, namePatternOf } from "./jobs.ts";
 import { schedule } from "./scheduler.ts";
 
 const failureLinesMax = 150;
+const causeLinesMax = 6;
+const causePattern = /^(\w*error\b|\(fail\))/i;
 const minuteMs = 60_000;
 /** The binary itself, because the package's wrapper script needs Node. */
 const tsgolint = `node_modules/@oxlint-tsgolint/${process.platform}-${process.arch}/tsgolint`;
@@ -106,8 +108,10 @@ export async function runJobs(
     const line = `${seconds(startMs).padStart(8)} ${`${passed}`.padStart(4)} passed  ${labelOf(job)}`;
     if (failed === 0) return logLine(`ok   ${line}`);
     const failure = `FAIL ${line}: ${note ?? `${failed} failed`} (${log})`;
-    failures.set(job, failure);
     const details = output.split("\n").filter((text) => text !== "" && !text.startsWith("(pass)"));
+    // A CI system may keep only the end of the output, so the summary repeats the causes.
+    const causes = details.filter((text) => causePattern.test(text)).slice(0, causeLinesMax);
+    failures.set(job, [failure, ...causes.map((text) => `  ${text.slice(0, 300)}`)].join("\n"));
     logLine([...details.slice(-failureLinesMax), failure].join("\n"));
   });
   stopHeartbeat();
