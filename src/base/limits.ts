@@ -409,6 +409,8 @@ export const proposalRetryMs = 500;
 export const voterReplaceAfterMs = 60_000;
 /** How often a node without a controller announces itself to its peers. */
 export const announceIntervalMs = 100;
+/** A node that keeps announcing itself to the controller for this long cannot receive from it. */
+export const announcingMsMax = 1000;
 /** Largest frame accepted from a peer before the handshake completes. */
 export const peerHelloBytesMax = 256;
 /** The old and the new secret, during a rotation. */

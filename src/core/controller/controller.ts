@@ -684,6 +684,8 @@ export class ControlNode {
   }
 
   #handleGreeting(from: NodeId, greeting: Greeting): void {
+    if (this.#leaderTerm > 0 && this.image.nodeOf(from) !== undefined)
+      this.#membership.onAnnouncement(from);
     const member = this.#members.get(from);
     if (member === undefined) {
       // A response needs an outbound connection, so open one first.

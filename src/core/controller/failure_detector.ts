@@ -2,7 +2,8 @@
 // knows how long each node has been unreachable. The controller proposes these transitions:
 //
 //   active -> fenced   immediately if connections are refused; after `timeoutMs` without a
-//                      heartbeat; or if heartbeats report that the data thread is stalled
+//                      heartbeat; if heartbeats report that the data thread is stalled; or if
+//                      the node can send to the controller but receives nothing from it
 //   fenced -> active   after uninterrupted heartbeats from the registered process
 //   fenced -> lost     after `lostAfterMs` without a heartbeat; its replicas are rebuilt
 //
@@ -17,6 +18,8 @@
 import { isOffline, type NodeState } from "../../base/commands.ts";
 import type { NodeId } from "../../base/ids.ts";
 import {
+  announceIntervalMs,
+  announcingMsMax,
   dataThreadHangMs,
   flapWindowMs,
   leadershipBackoffMsMax,
@@ -34,6 +37,9 @@ interface Health {
   isDead: boolean;
   /** How long the data thread had been stalled at the last heartbeat. */
   dataAgeMs: number;
+  /** The first and last of an uninterrupted run of announcements that the node has no controller. */
+  announcingSince: number;
+  lastAnnouncedAt: number;
   /** Consecutive times that the node was fenced soon after being unfenced. */
   flaps: number;
   unfencedAt: number;
@@ -44,6 +50,7 @@ export class FailureDetector {
   readonly #timeoutMs: number;
   /** The data thread may pause for at least as long as the whole process. */
   readonly #hangMs: number;
+  readonly #announcementGapMs: number;
   readonly #lostAfterMs: number;
   readonly #health = new Map<NodeId, Health>();
   /** The nodes that are not trusted. Only they can need a command. */
@@ -52,6 +59,7 @@ export class FailureDetector {
   constructor(timeoutMs: number, lostAfterMs: number) {
     this.#timeoutMs = timeoutMs;
     this.#hangMs = Math.max(timeoutMs, dataThreadHangMs);
+    this.#announcementGapMs = timeoutMs + announceIntervalMs;
     this.#lostAfterMs = lostAfterMs;
   }
 
@@ -64,6 +72,8 @@ export class FailureDetector {
         trustedUntil: now,
         isDead: false,
         dataAgeMs: 0,
+        announcingSince: Number.NEGATIVE_INFINITY,
+        lastAnnouncedAt: Number.NEGATIVE_INFINITY,
         flaps: 0,
         unfencedAt: Number.NEGATIVE_INFINITY,
         isFenced: false,
@@ -105,6 +115,21 @@ export class FailureDetector {
     this.#healthOf(node, now).stableSince = now;
   }
 
+  /** Called on the controller when the node announces that it knows of none. */
+  onAnnouncement(node: NodeId, now: number): void {
+    const health = this.#healthOf(node, now);
+    if (now - health.lastAnnouncedAt >= this.#announcementGapMs) health.announcingSince = now;
+    health.lastAnnouncedAt = now;
+  }
+
+  /** For example, a firewall blocks connections to the node, but not those that it opens. */
+  #isInboundBlocked({ announcingSince, lastAnnouncedAt }: Health, now: number): boolean {
+    return (
+      now - lastAnnouncedAt < this.#announcementGapMs &&
+      lastAnnouncedAt - announcingSince >= Math.max(this.#timeoutMs, announcingMsMax)
+    );
+  }
+
   onConnectionRefused(node: NodeId, now: number): void {
     this.suspect(node, 0, now);
     this.#healthOf(node, now).isDead = true;
@@ -140,14 +165,16 @@ export class FailureDetector {
     return (
       !health.isDead &&
       this.heartbeatAgeMs(node, now) < this.#timeoutMs &&
-      health.dataAgeMs <= this.#hangMs
+      health.dataAgeMs <= this.#hangMs &&
+      !this.#isInboundBlocked(health, now)
     );
   }
 
-  failureReason(node: NodeId): string {
-    const health = this.#health.get(node);
-    if (health?.isDead === true) return "connection refused";
-    return (health?.dataAgeMs ?? 0) > this.#hangMs ? "data thread stalled" : "heartbeat timeout";
+  failureReason(node: NodeId, now: number): string {
+    const health = this.#healthOf(node, now);
+    if (health.isDead) return "connection refused";
+    if (this.#isInboundBlocked(health, now)) return "inbound connections blocked";
+    return health.dataAgeMs > this.#hangMs ? "data thread stalled" : "heartbeat timeout";
   }
 
   heartbeatAgeMs(node: NodeId, now: number): number {

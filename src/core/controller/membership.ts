@@ -80,6 +80,11 @@ export class Membership {
     if (this.ring.monitored.includes(node)) this.#detector.trust(node, this.#now);
   }
 
+  /** On the controller: the node has announced that it knows of none. */
+  onAnnouncement(node: NodeId): void {
+    this.#detector.onAnnouncement(node, this.#now);
+  }
+
   /** A monitor has reported the node. */
   onLateReport(node: NodeId): void {
     if (this.ring.monitored.includes(node)) this.#suspect(node, this.#lateMs);
@@ -214,7 +219,7 @@ export class Membership {
   /** Returns log fields that explain why the node is considered failed. */
   describeFailure(node: NodeId): { readonly reason: string; readonly heartbeatAgeMs: number } {
     return {
-      reason: this.#detector.failureReason(node),
+      reason: this.#detector.failureReason(node, this.#now),
       heartbeatAgeMs: this.#detector.heartbeatAgeMs(node, this.#now),
     };
   }

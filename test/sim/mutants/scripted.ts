@@ -167,6 +167,15 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     violation: /error: expect\(received\)/,
   },
   {
+    name: "announcing-node-stays-active",
+    description: "a node that sends heartbeats stays active although it receives nothing",
+    edits: [
+      ["src/core/controller/membership.ts", "this.#detector.onAnnouncement(node, this.#now);", ""],
+    ],
+    test: ["test/sim/scaling/failure_detection.test.ts", "can send but not receive .3 nodes"],
+    violation: /nodes \d to be fenced/,
+  },
+  {
     name: "repair-skips-gap",
     description: "digests count as complete although an offset is not listed",
     edits: [

@@ -88,6 +88,20 @@ test("heartbeat ring: fences a learner that cannot reach only the controller", (
   expect(cluster.msUntil("fenced", 8, 15, 22)).toBeLessThan(375);
 });
 
+test.each([3, 12])("fences a node that can send but not receive (%d nodes)", (nodeCount) => {
+  const cluster = new RingCluster(nodeCount).start();
+  const ids = cluster.nodes.map(({ id }) => id);
+  const victim = cluster.controllerId === nodeCount ? 1 : nodeCount;
+  const heal = cluster.network.partition([victim], ids, "inbound");
+  // A learner in the ring takes two more rotations to notice that it has no controller.
+  expect(cluster.msUntil("fenced", victim)).toBeLessThan(nodeCount === 3 ? 2000 : 2700);
+  cluster.runFor(5000);
+  expect(cluster.image.nodeOf(cluster.node(victim).id)?.state).toBe("fenced");
+  heal();
+  expect(cluster.msUntil("active", victim)).toBeLessThan(2000);
+  expect(cluster.fenced).toEqual([victim]);
+});
+
 test("heartbeat ring: a new controller fences exactly the failed nodes at once", () => {
   const cluster = new RingCluster().start();
   const victims = [cluster.controllerId, 6, 7, 12];
