@@ -51,8 +51,8 @@ export function viewOf(bytes: Uint8Array): DataView {
 const freedBytesMin = 16 * 1024;
 
 /**
- * Frees the whole buffer behind `bytes` now, which empties every view of it. The garbage collector
- * would let hundreds of megabytes of large buffers pile up first.
+ * Frees the whole buffer behind `bytes` now if it is large, so no view of it may be used afterward.
+ * The garbage collector would let hundreds of megabytes of large buffers pile up first.
  */
 export function freeBuffer({ buffer, byteLength }: Uint8Array): void {
   if (byteLength > 0 && buffer.byteLength >= freedBytesMin && buffer instanceof ArrayBuffer)
