@@ -10,6 +10,8 @@ import { printMessage } from "./terminal.ts";
 
 /** Used when the output is not a terminal. */
 const helpWidth = 100;
+/** The options of a command that also apply to its subcommands. Global options always do. */
+const inheritedOptions = new Set(["--http", "--dir"]);
 
 export async function parse(
   argv: readonly string[],
@@ -17,6 +19,7 @@ export async function parse(
 ): Promise<number> {
   const program = startsNode(argv) ? createServeProgram(dependencies) : createProgram(dependencies);
   configureErrors(program);
+  program.hook("preAction", (_, command) => rejectIgnoredOptions(command));
   try {
     if (argv[0] === "complete") {
       const { complete } = await import("./completion.ts");
@@ -69,6 +72,19 @@ function requireKnownCommand(parent: Command, word: string | undefined): void {
     `unknown command "${fullName}"${hint}`,
     `list the commands: ${parentPath} --help`,
   );
+}
+
+/** Commander accepts a parent's options anywhere, so `rebalance cancel --dry-run` would cancel. */
+function rejectIgnoredOptions(command: Command): void {
+  for (let parent = command.parent; parent?.parent; parent = parent.parent)
+    for (const option of parent.options) {
+      const isGiven = parent.getOptionValueSource(option.attributeName()) === "cli";
+      if (isGiven && !inheritedOptions.has(option.long ?? ""))
+        throw usageError(
+          `${option.long} applies to "${path(parent)}", not to "${path(command)}"`,
+          `${path(command)} --help`,
+        );
+    }
 }
 
 /** Makes Commander throw instead of exiting, and formats its errors like ours. */

@@ -165,6 +165,18 @@ const cases: readonly FailureCase[] = [
     messages: ['unknown argument "--intern"', "--internal", "pyralog topic list --help"],
   },
   {
+    name: "a parent's option before a subcommand that ignores it",
+    args: () => ["cluster", "rebalance", "--dry-run", "cancel", ...bootstrap()],
+    code: 2,
+    messages: ['--dry-run applies to "pyralog cluster rebalance", not to', "cancel --help"],
+  },
+  {
+    name: "a parent's option after a subcommand that ignores it",
+    args: () => ["dev", "start", "1", "--fresh", "--dir", file("dev")],
+    code: 2,
+    messages: ['--fresh applies to "pyralog dev", not to "pyralog dev start"'],
+  },
+  {
     name: "a missing argument",
     args: () => ["produce"],
     code: 2,
