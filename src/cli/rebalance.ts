@@ -45,14 +45,20 @@ export async function start(
     throw new CommandError(CommandExit.failed, "the rebalance was canceled");
 }
 
-/** GET shows the status, and DELETE cancels the rebalance first. */
-export async function status(
-  target: ClusterTarget,
-  format: Format,
-  method: "GET" | "DELETE",
-): Promise<void> {
+export async function status(target: ClusterTarget, format: Format): Promise<void> {
   const address = await findHttpAddress(target);
-  await showStatus(format, await callApi<RebalanceDescription>(target, address, path, { method }));
+  await showStatus(format, await callApi<RebalanceDescription>(target, address, path));
+}
+
+export async function cancel(target: ClusterTarget, format: Format): Promise<void> {
+  const address = await findHttpAddress(target);
+  const before = await callApi<RebalanceDescription>(target, address, path);
+  // Sent even if nothing seems to be running, because the node's metadata may be stale.
+  const after = await callApi<RebalanceDescription>(target, address, path, { method: "DELETE" });
+  if (after.state === "canceled" && after.finishedAt !== before.finishedAt)
+    return showStatus(format, after);
+  printMessage("nothing to cancel: no rebalance was running");
+  if (format === "json" || format === "yaml") await showStatus(format, after);
 }
 
 function formatProgress({

@@ -88,13 +88,13 @@ function addRebalance(cluster: Command): void {
   parent.action(async () =>
     (await import("../rebalance.ts")).start(globals(parent), format(parent), parent.opts()),
   );
-  for (const [name, method, description] of [
-    ["status", "GET", "show the progress of the latest rebalance"],
-    ["cancel", "DELETE", "stop the rebalance and revert unfinished moves"],
+  for (const [name, description] of [
+    ["status", "show the progress of the latest rebalance"],
+    ["cancel", "stop the rebalance and revert unfinished moves"],
   ] as const) {
     const command = parent.command(name).description(description);
     command.action(async () =>
-      (await import("../rebalance.ts")).status(globals(command), format(command), method),
+      (await import("../rebalance.ts"))[name](globals(command), format(command)),
     );
   }
 }
