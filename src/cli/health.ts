@@ -3,6 +3,7 @@
 
 import { lookup } from "node:dns/promises";
 import { accessSync, constants, readFileSync, statfsSync } from "node:fs";
+import { plural } from "../base/plural.ts";
 import {
   Client,
   type HealthReport,
@@ -180,7 +181,7 @@ async function checkReachable(
     const startMs = performance.now();
     const { nodes } = await client.admin.cluster([]);
     const ms = milliseconds(performance.now() - startMs);
-    return ok(check, `${nodes.length} node${nodes.length === 1 ? "" : "s"}, responded in ${ms} ms`);
+    return ok(check, `${plural(nodes.length, "node")}, responded in ${ms} ms`);
   } catch (error) {
     const failure = toCommandError(error);
     if (failure === null) throw error;

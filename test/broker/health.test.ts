@@ -196,7 +196,9 @@ test("health: explains a failover that min.insync.replicas=1 blocks", () => {
   stop(leader);
   cluster.tickUntil(() => cluster.reasons().includes("writes-blocked"));
   const [reason] = cluster.leader().node.broker.health.reasons();
-  expect(reason?.message).toEndWith("with min.insync.replicas=1, that takes 3 of 3 replicas");
+  expect(reason?.message).toEndWith(
+    ": 1 partition (t/0) cannot fail over: with min.insync.replicas=1, that takes 3 of 3 replicas",
+  );
   cluster.restart(leader);
   cluster.tickUntil(() => cluster.reasons().length === 0);
 });
@@ -247,7 +249,7 @@ test("health: the last online replica of two is not safe to restart", () => {
   cluster.kill(follower);
   cluster.fence(follower);
   cluster.tick(1000);
-  expect(check().reasons.join()).toContain("1 partitions would have fewer in-sync replicas");
+  expect(check().reasons.join()).toContain("1 partition would have fewer in-sync replicas");
 });
 
 test.each([

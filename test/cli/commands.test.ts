@@ -316,11 +316,11 @@ test("cli: health and doctor report min.insync.replicas above the replication fa
   const health = await runCli(["health", "-o", "json"]);
   expect(health.code).toBe(1);
   expect(JSON.parse(health.out)).toMatchObject({ healthy: false, underMinIsr: ["never/0"] });
-  expect(health.err).toContain("(such as never/0) are under min.insync.replicas");
+  expect(health.err).toContain("(never/0) is under min.insync.replicas");
   const doctor = await runCli(["doctor", "--data-dir", server.dataDir]);
   expect([doctor.code, doctor.out]).toEqual([
     1,
-    expect.stringContaining("never/0) are under min.insync"),
+    expect.stringContaining("never/0) is under min.insync"),
   ]);
   await runOk(["topic", "delete", "never", "--yes"]);
 });

@@ -45,7 +45,7 @@ export async function runCatchUp(bytes: number, report: (line: string) => void):
   await cluster.server(3).start();
   await operator.until("node 3 is out of sync", async () => (await probe(3, "/readyz")) === 503);
   const { out, err } = await operator.run("health", 1);
-  match(err, /node 3: catching up on \d partitions/);
+  match(err, /node 3: catching up on \d partitions?/);
   report(`${out}${err}`);
   match((await operator.run("cluster restart-check 2", 1)).err, /fewer in-sync replicas/);
   equal((await fetch(`${operator.url()}/v1/nodes/2/shutdown`, { method: "POST" })).status, 409);

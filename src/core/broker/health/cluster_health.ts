@@ -6,6 +6,7 @@ import { hasMember } from "../../../base/copyset.ts";
 import type { HealthReason, PartitionCounts } from "../../../base/health.ts";
 import { type NodeId, none, type Slot, slot as slotOf } from "../../../base/ids.ts";
 import type { QuorumState } from "../../../base/node_contract.ts";
+import { plural, pluralWithExample } from "../../../base/plural.ts";
 import { type ClusterImage, ReplicaStates } from "../../metadata/metadata.ts";
 import type { Environment } from "../../partition/partition.ts";
 
@@ -127,8 +128,9 @@ export class ClusterHealth {
     const { image, hasController } = this.#env;
     if (!hasController) return;
     const { counts, names } = this.census();
-    const partitions = (category: (typeof categories)[number]): string =>
-      `${counts[category]} of ${counts.total} partitions (such as ${names[category][0]})`;
+    const partitions = (count: number, example = ""): string =>
+      `${count} of ${plural(counts.total, "partition")} (${count === 1 ? "" : "such as "}${example})`;
+    const are = (count: number): string => (count === 1 ? "is" : "are");
     for (const { node, state } of image.nodes())
       if (isOffline(state))
         yield {
@@ -143,7 +145,7 @@ export class ClusterHealth {
         code: "partitions-unavailable",
         severity: "unavailable",
         node: none,
-        message: `${partitions("unavailable")} cannot be read or written`,
+        message: `${partitions(counts.unavailable, names.unavailable[0])} cannot be read or written`,
         remedy: "start the offline nodes",
       };
     if (counts.underMinIsr > 0)
@@ -151,7 +153,7 @@ export class ClusterHealth {
         code: "under-min-isr",
         severity: "degraded",
         node: none,
-        message: `${partitions("underMinIsr")} are under min.insync.replicas; they accept writes if enough replicas are online`,
+        message: `${partitions(counts.underMinIsr, names.underMinIsr[0])} ${are(counts.underMinIsr)} under min.insync.replicas; writes succeed if enough replicas are online`,
         remedy:
           "start any offline nodes, or lower the minimum: pyralog topic config NAME --set min.insync.replicas=N",
       };
@@ -160,7 +162,7 @@ export class ClusterHealth {
         code: "under-replicated",
         severity: "degraded",
         node: none,
-        message: `${partitions("underReplicated")} are under-replicated`,
+        message: `${partitions(counts.underReplicated, names.underReplicated[0])} ${are(counts.underReplicated)} under-replicated`,
         remedy: "start any offline nodes and wait for them to catch up",
       };
     const pending = [...image.topics()].filter(
@@ -171,7 +173,7 @@ export class ClusterHealth {
         code: "recovery-incomplete",
         severity: "degraded",
         node: none,
-        message: `${pending.length} topics (such as ${pending[0].name}) have had only one replica since pyralog recover`,
+        message: `${pluralWithExample(pending.length, "topic", pending[0].name)} ${pending.length === 1 ? "has" : "have"} had only one replica since pyralog recover`,
         remedy: `start nodes with empty data directories until ${pending[0].pendingReplicationFactor} are active`,
       };
   }
@@ -194,10 +196,12 @@ export class ClusterHealth {
     const { atRisk, notRedundant } = this.#impactOf(node);
     if (atRisk > 0)
       reasons.push(
-        `${atRisk} partitions would have fewer in-sync replicas than min.insync.replicas`,
+        `${plural(atRisk, "partition")} would have fewer in-sync replicas than min.insync.replicas`,
       );
     if (notRedundant > 0)
-      warnings.push(`${notRedundant} partitions need all of their replicas and may be unavailable`);
+      warnings.push(
+        `${plural(notRedundant, "partition")} ${notRedundant === 1 ? "needs all of its" : "need all of their"} replicas and may be unavailable`,
+      );
     return { safe: reasons.length === 0, reasons, warnings };
   }
 

@@ -5,6 +5,7 @@ import { isOffline } from "../../../base/commands.ts";
 import { negativeQuorum } from "../../../base/copyset.ts";
 import type { HealthReason } from "../../../base/health.ts";
 import type { Slot } from "../../../base/ids.ts";
+import { plural, pluralWithExample } from "../../../base/plural.ts";
 import { totalBytes } from "../../../base/prefix.ts";
 import type { Environment, Partitions } from "../../partition/partition.ts";
 import { nameOf } from "./cluster_health.ts";
@@ -122,12 +123,12 @@ export class NodeHealth {
   #describeCatchUp(): string {
     const { outOfSyncReplicas, repairRemainingOffsets, repairedBytes } = this.repairProgress();
     const activity = this.#isLimbo ? "rebuilding" : "catching up on";
-    return `${activity} ${outOfSyncReplicas} partitions: ${Math.round(repairedBytes / 1e6)} MB copied, ${repairRemainingOffsets} offsets to go`;
+    return `${activity} ${plural(outOfSyncReplicas, "partition")}: ${Math.round(repairedBytes / 1e6)} MB copied, ${plural(repairRemainingOffsets, "offset")} to go`;
   }
 
   #explainBlocked(slot: Slot): readonly [problem: string, remedy: string] {
     const { image } = this.#host;
-    const check = "check the disks of their replicas, and the replication port between the nodes";
+    const check = "check the disks of the replicas, and the replication port between the nodes";
     const epochs = image.slotTopic(slot) === undefined ? [] : image.epochsOf(slot).epochs;
     const placement = epochs.find(({ state }) => state === "open")?.placement;
     if (placement === undefined || image.epochStateOf(slot) === "open")
@@ -149,6 +150,8 @@ export class NodeHealth {
       message: string,
       remedy: string,
     ): HealthReason => ({ code, severity, node, message: `node ${node}: ${message}`, remedy });
+    const subject = (count: number, example: Slot, noun = "partition"): string =>
+      pluralWithExample(count, noun, nameOf(image, example));
     if (!hasController)
       yield reason(
         "no-controller",
@@ -187,8 +190,8 @@ export class NodeHealth {
     const blocked = this.#blockedWrites.list();
     if (blocked[0] !== undefined) {
       const [problem, remedy] = this.#explainBlocked(blocked[0]);
-      const subject = `${blocked.length} partitions (such as ${nameOf(image, blocked[0])})`;
-      yield reason("writes-blocked", "unavailable", `${subject} ${problem}`, remedy);
+      const message = `${subject(blocked.length, blocked[0])} ${problem}`;
+      yield reason("writes-blocked", "unavailable", message, remedy);
     }
     const restoreQuorum = "start any offline nodes, or wait until their replicas are rebuilt";
     const loading = this.#blockedProducers.list();
@@ -196,7 +199,7 @@ export class NodeHealth {
       yield reason(
         "producers-blocked",
         "unavailable",
-        `${loading.length} partitions (such as ${nameOf(image, loading[0])}) cannot serve idempotent or transactional clients until their producer state is loaded`,
+        `${subject(loading.length, loading[0])} cannot serve idempotent or transactional clients until the producer state is loaded`,
         `${restoreQuorum}; search the log for "producers-"`,
       );
     const timedOut = [...partitions.timeLookups.timedOutAt.keys()];
@@ -204,7 +207,7 @@ export class NodeHealth {
       yield reason(
         "lookups-failing",
         "unavailable",
-        `timestamp lookups in ${timedOut.length} partitions (such as ${nameOf(image, timedOut[0])}) cannot reach a read quorum`,
+        `timestamp lookups in ${subject(timedOut.length, timedOut[0])} cannot reach a read quorum`,
         restoreQuorum,
       );
     const failing = [...reads.failures].filter(
@@ -215,7 +218,7 @@ export class NodeHealth {
       yield reason(
         "reads-failing",
         "unavailable",
-        `reads of ${failing.length} partitions fail, such as ${nameOf(image, slot)} at offset ${offset}`,
+        `reads of ${plural(failing.length, "partition")} fail, such as ${nameOf(image, slot)} at offset ${offset}`,
         'start any offline replicas, and search the logs for "corruption" and "records-missing"',
       );
     }
@@ -224,7 +227,7 @@ export class NodeHealth {
       yield reason(
         "chunks-lost",
         "unavailable",
-        `${lost.length} compacted partitions (such as ${nameOf(image, lost[0])}) have a chunk that no replica stores`,
+        `${subject(lost.length, lost[0], "compacted partition")} ${lost.length === 1 ? "has" : "have"} a chunk that no replica stores`,
         "restore a backup, or delete the affected records: pyralog topic trim",
       );
     const { error } = partitions.remote.health();

@@ -1,0 +1,11 @@
+// Counts in messages.
+
+/** Returns "1 partition" or "2 partitions". */
+export function plural(count: number, noun: string): string {
+  return `${count} ${noun}${count === 1 ? "" : "s"}`;
+}
+
+/** Returns "1 topic (orders)" or "2 topics (such as orders)". */
+export function pluralWithExample(count: number, noun: string, example: string): string {
+  return `${plural(count, noun)} (${count === 1 ? "" : "such as "}${example})`;
+}
