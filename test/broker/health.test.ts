@@ -213,6 +213,29 @@ test("health: reports records that no replica can serve", () => {
   });
 });
 
+test("health: reports a listener that some online nodes lack", () => {
+  const { cluster, stop } = start();
+  const restartWithListener = (id: number): void => {
+    stop(id);
+    cluster.node(id).machine.listeners = [{ name: "external", host: "example.com", port: id }];
+    cluster.restart(id);
+    cluster.tick(2000);
+  };
+  const messages = () =>
+    [...cluster.node(1).node.broker.clusterHealth.reasons()]
+      .filter(({ code }) => code === "listener-missing")
+      .map(({ message }) => message.split(":")[0]);
+  restartWithListener(1);
+  expect(messages()).toEqual(['listener "external" is missing on nodes 2, 3']);
+  restartWithListener(2);
+  expect(messages()).toEqual(['listener "external" is missing on node 3']);
+  stop(3);
+  expect(messages()).toEqual([]);
+  cluster.restart(3);
+  restartWithListener(3);
+  expect(cluster.reasons()).toEqual([]);
+});
+
 test("health: a partition without a write quorum is unavailable", () => {
   const { cluster, follower, victim, stop } = start();
   stop(follower);

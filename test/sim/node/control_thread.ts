@@ -92,7 +92,7 @@ export class ControlThread implements ControlEffects {
       node: id,
       host: "127.0.0.1",
       port: this.#node.port,
-      listeners: [],
+      listeners: this.#node.listeners,
       bootstrapUsers: [],
       peerHost: this.core.address.host,
       peerPort: this.core.address.port,

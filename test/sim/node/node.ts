@@ -1,5 +1,6 @@
 // One simulated machine: a drive, a clock, and a Pyralog process that can be killed and restarted.
 
+import type { NamedAddress } from "../../../src/base/address.ts";
 import type { NodeId } from "../../../src/base/ids.ts";
 import { featureLevelMax } from "../../../src/core/metadata/metadata.ts";
 import type { Cluster } from "../cluster.ts";
@@ -50,6 +51,8 @@ export class SimNode {
   reportDelayMs = 0;
   chunkWorkerDelayMs = 0;
   failsSnapshots = false;
+  /** The named listeners that the node registers when it next starts. */
+  listeners: readonly NamedAddress[] = [];
   bitFlipsPerMille = 0;
   failedAppendsPerMille = 0;
 

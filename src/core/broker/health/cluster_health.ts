@@ -140,6 +140,7 @@ export class ClusterHealth {
           message: `node ${node} is offline`,
           remedy: `restart node ${node}, or drain and remove it; pyralog cluster lists all nodes`,
         };
+    yield* missingListeners(image);
     if (counts.unavailable > 0)
       yield {
         code: "partitions-unavailable",
@@ -223,6 +224,28 @@ export class ClusterHealth {
       else if (affected.length > 0) this.#impact.notRedundant += 1;
     }
     return this.#impact;
+  }
+}
+
+/** Offline nodes do not count: they serve no clients, and may return with other listeners. */
+function* missingListeners(image: ClusterImage): Iterable<HealthReason> {
+  const online = [...image.nodes()].filter(({ state }) => !isOffline(state));
+  for (const name of new Set(
+    online.flatMap(({ listeners }) => listeners.map((each) => each.name)),
+  )) {
+    const lacking = online
+      .filter(({ listeners }) => !listeners.some((each) => each.name === name))
+      .map(({ node }) => node)
+      .sort((a, b) => a - b);
+    if (lacking.length === 0) continue;
+    const nodes = `${lacking.length === 1 ? "node" : "nodes"} ${lacking.join(", ")}`;
+    yield {
+      code: "listener-missing",
+      severity: "degraded",
+      node: none,
+      message: `listener "${name}" is missing on ${nodes}: its clients cannot reach the partition leaders and coordinators there`,
+      remedy: `add [listeners.${name}] to the configuration and restart ${nodes}, or remove it from all nodes`,
+    };
   }
 }
 

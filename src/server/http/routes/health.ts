@@ -26,7 +26,8 @@ const measurement = (description: string) => nullable(Type.Integer(), descriptio
 
 const healthSchema = Type.Object({
   status: Type.Union([Type.Literal("healthy"), ...severities], {
-    description: "degraded: redundancy is reduced. unavailable: some requests fail.",
+    description:
+      "degraded: redundancy is reduced, or a configuration needs fixing. unavailable: some requests fail.",
   }),
   controller: nullable(nodeSchema, "The Raft leader. If null, `partitions` may be stale."),
   reasons: Type.Array(
