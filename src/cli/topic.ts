@@ -129,7 +129,7 @@ function largestBytes(replicas: readonly PartitionSize[] = []): number {
   return Math.max(0, ...replicas.map((replica) => replica.bytes));
 }
 
-/** Warns about configs that are accepted but have no effect. */
+/** Warns about configs that are accepted but do not work as in Kafka. */
 async function warnIneffective(
   client: Client,
   settings: Readonly<Record<string, string | null>>,

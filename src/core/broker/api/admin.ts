@@ -42,7 +42,7 @@ export function checkConfigAccess(
   return access.check(call, "Cluster");
 }
 
-/** Warns about configs that are stored but have no effect. */
+/** Warns about configs that are stored but do not work as in Kafka. */
 export function warnAboutConfig(
   broker: Environment,
   topic: string,
