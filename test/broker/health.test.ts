@@ -241,6 +241,7 @@ test("health: a partition without a write quorum is unavailable", () => {
   stop(follower);
   stop(victim);
   expect(cluster.reasons()).toContain("partitions-unavailable");
+  expect(cluster.reasons()).toContain("under-min-isr");
 });
 
 test.each([...copysetStrategies])(

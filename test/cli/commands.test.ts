@@ -316,12 +316,16 @@ test("cli: health and doctor report min.insync.replicas above the replication fa
   const health = await runCli(["health", "-o", "json"]);
   expect(health.code).toBe(1);
   expect(JSON.parse(health.out)).toMatchObject({ healthy: false, underMinIsr: ["never/0"] });
-  expect(health.err).toContain("(never/0) is under min.insync.replicas");
+  expect(JSON.parse(health.out).reasons).toMatchObject([{ code: "min-isr-too-high" }]);
+  expect(health.err).toContain("(never/0): every produce with acks=all is rejected");
+  expect(health.err).toContain("next: pyralog topic config never --unset min.insync.replicas");
   const doctor = await runCli(["doctor", "--data-dir", server.dataDir]);
   expect([doctor.code, doctor.out]).toEqual([
     1,
-    expect.stringContaining("never/0) is under min.insync"),
+    expect.stringContaining("min.insync.replicas exceeds the replication factor"),
   ]);
+  await runOk(["topic", "config", "never", "--unset", "min.insync.replicas"]);
+  await runOk(["health"]);
   await runOk(["topic", "delete", "never", "--yes"]);
 });
 

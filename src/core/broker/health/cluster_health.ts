@@ -31,6 +31,8 @@ interface Census {
   readonly index: number;
   readonly counts: PartitionCounts;
   readonly names: Record<(typeof categories)[number], string[]>;
+  /** The partitions that `counts.underMinIsr` counts, by cause. */
+  readonly minIsr: { readonly tooHigh: Slot[]; readonly outOfSync: Slot[] };
   /** The partitions that this node leads. */
   readonly leaderCount: number;
 }
@@ -89,10 +91,13 @@ export class ClusterHealth {
       underMinIsr: [],
       reassigning: [],
     };
+    const minIsr: Census["minIsr"] = { tooHigh: [], outOfSync: [] };
     let leaderCount = 0;
     for (const slot of slotsOf(image)) {
       if (image.isLedBy(slot, settings.nodeId)) leaderCount += 1;
       const isIn = states.classify(slot);
+      if (isIn.underMinIsr)
+        minIsr[states.isMinIsrTooHigh(slot) ? "tooHigh" : "outOfSync"].push(slot);
       for (const category of categories) {
         if (!isIn[category]) continue;
         counts[category] += 1;
@@ -104,6 +109,7 @@ export class ClusterHealth {
       index: image.isLoadingSnapshot ? -1 : image.index,
       counts,
       names,
+      minIsr,
       leaderCount,
     };
     return this.#census;
@@ -127,7 +133,7 @@ export class ClusterHealth {
   *reasons(): Iterable<HealthReason> {
     const { image, hasController } = this.#env;
     if (!hasController) return;
-    const { counts, names } = this.census();
+    const { counts, names, minIsr } = this.census();
     const partitions = (count: number, example = ""): string =>
       `${count} of ${plural(counts.total, "partition")} (${count === 1 ? "" : "such as "}${example})`;
     const are = (count: number): string => (count === 1 ? "is" : "are");
@@ -149,12 +155,24 @@ export class ClusterHealth {
         message: `${partitions(counts.unavailable, names.unavailable[0])} cannot be read or written`,
         remedy: "start the offline nodes",
       };
-    if (counts.underMinIsr > 0)
+    const { tooHigh, outOfSync } = minIsr;
+    if (tooHigh[0] !== undefined) {
+      const topic = image.slotTopic(tooHigh[0]);
+      const { width } = image.placementOf(tooHigh[0]).table;
+      yield {
+        code: "min-isr-too-high",
+        severity: "degraded",
+        node: none,
+        message: `min.insync.replicas exceeds the replication factor of ${partitions(tooHigh.length, nameOf(image, tooHigh[0]))}: every produce with acks=all is rejected`,
+        remedy: `pyralog topic config ${topic?.name} --unset min.insync.replicas, or add replicas: pyralog topic set-replicas ${topic?.name} ${topic?.minInsyncReplicas(width)}`,
+      };
+    }
+    if (outOfSync[0] !== undefined)
       yield {
         code: "under-min-isr",
         severity: "degraded",
         node: none,
-        message: `${partitions(counts.underMinIsr, names.underMinIsr[0])} ${are(counts.underMinIsr)} under min.insync.replicas; writes succeed if enough replicas are online`,
+        message: `${partitions(outOfSync.length, nameOf(image, outOfSync[0]))} ${are(outOfSync.length)} under min.insync.replicas; writes succeed if enough replicas are online`,
         remedy:
           "start any offline nodes, or lower the minimum: pyralog topic config NAME --set min.insync.replicas=N",
       };

@@ -93,6 +93,12 @@ export class ReplicaStates {
     return this.#stateOf(slot, placement).isUnderMinIsr;
   }
 
+  /** Whether the topic's min.insync.replicas exceeds the replication factor, so acks=all fails. */
+  isMinIsrTooHigh(slot: Slot): boolean {
+    const { width } = this.#image.placementOf(slot).table;
+    return (this.#image.slotTopic(slot)?.minInsyncReplicas(width) ?? 0) > width;
+  }
+
   /** The most members that any copyset has outside the ISR. */
   deficitOf(slot: Slot, placement: Placement): number {
     return this.#stateOf(slot, placement).deficit;
@@ -102,10 +108,8 @@ export class ReplicaStates {
   classify(slot: Slot): Record<Exclude<keyof PartitionCounts, "total">, boolean> {
     const image = this.#image;
     const desired = image.placementOf(slot);
-    const { width } = desired.table;
     const leaderless = !this.isOnline(image.leaderOf(slot));
     const states = image.placementsOf(slot).map((placement) => this.#stateOf(slot, placement));
-    const isMisconfigured = (image.slotTopic(slot)?.minInsyncReplicas(width) ?? 0) > width;
     return {
       leaderless,
       unavailable:
@@ -113,7 +117,7 @@ export class ReplicaStates {
         !this.#stateOf(slot, desired).isWritable ||
         states.some(({ isReadable }) => !isReadable),
       underReplicated: states.some(({ deficit }) => deficit > 0),
-      underMinIsr: isMisconfigured || states.some(({ isUnderMinIsr }) => isUnderMinIsr),
+      underMinIsr: this.isMinIsrTooHigh(slot) || states.some(({ isUnderMinIsr }) => isUnderMinIsr),
       reassigning: image.reassignmentOf(slot) !== null,
     };
   }
