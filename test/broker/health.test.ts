@@ -1,10 +1,10 @@
 // The ISR, health reasons, readiness and the restart check while replicas fail and catch up.
 
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { copysetStrategies } from "../../src/base/copyset.ts";
-import { nodeId, partitionIndex, type Slot } from "../../src/base/ids.ts";
+import { nodeId, offset, partitionIndex, type Slot } from "../../src/base/ids.ts";
 import type { ScriptedOptions } from "../sim/scripted.ts";
-import { batchOf, fetchPartition, produceBatch } from "./data_requests.ts";
+import { batchOf, fetchPartition, listOffset, produceBatch } from "./data_requests.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
 
 function start(options: ScriptedOptions = {}) {
@@ -211,6 +211,25 @@ test("health: reports records that no replica can serve", () => {
     fetchPartition(cluster.leader(), 0);
     return cluster.reasons().includes("reads-failing");
   });
+});
+
+test("health: reports lookups that fail with I/O errors, until one succeeds or 15 s pass", () => {
+  const cluster = new OperatedCluster(1);
+  cluster.createTopic("t", 1);
+  cluster.fill(1);
+  const node = cluster.node(1);
+  const failLookup = (): void => {
+    const lookup = spyOn(node.store, "lookup");
+    lookup.mockReturnValue({ status: "failed", records: new Uint8Array(0), nextOffset: offset(0) });
+    listOffset(node, 1);
+    lookup.mockRestore();
+    expect(cluster.reasons()).toEqual(["lookups-failing"]);
+  };
+  failLookup();
+  listOffset(node, 1);
+  expect(cluster.reasons()).toEqual([]);
+  failLookup();
+  expect(cluster.tickUntil(() => cluster.reasons().length === 0)).toBeGreaterThan(14_000);
 });
 
 test("health: reports a listener that some online nodes lack", () => {

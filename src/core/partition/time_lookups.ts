@@ -27,8 +27,11 @@ interface Lookup {
 export class TimeLookups {
   /** Lookups in the local store, completed by its inputs. */
   readonly local = new Callbacks<ReadOutcome>();
-  /** When each partition's latest lookup timed out without a read quorum, if it did. */
-  readonly timedOutAt = new Map<Slot, number>();
+  /**
+   * When a lookup in each partition last failed to get a read quorum, because replicas timed out or
+   * reported errors. A successful lookup removes the entry, and `NodeHealth` expires it.
+   */
+  readonly failedAt = new Map<Slot, number>();
   readonly #env: Environment;
   readonly #peers: PeerChannel;
   readonly #prefix: PrefixReads;
@@ -55,9 +58,10 @@ export class TimeLookups {
     limit: Offset,
     done: Lookup["done"],
   ): void {
-    run(this.#search(slot, by, value, from, limit), (best) =>
-      done({ status: best === null ? "failed" : "ok", records: best ?? noBytes, nextOffset: from }),
-    );
+    run(this.#search(slot, by, value, from, limit), (best) => {
+      if (best !== null) this.failedAt.delete(slot);
+      done({ status: best === null ? "failed" : "ok", records: best ?? noBytes, nextOffset: from });
+    });
   }
 
   /** Searches the chunks and then the tail, and starts over if a pass moves the boundary. */
@@ -117,7 +121,7 @@ export class TimeLookups {
   }
 
   cancel(slot: Slot): void {
-    this.timedOutAt.delete(slot);
+    this.failedAt.delete(slot);
     for (const lookup of this.#lookups.values())
       if (lookup.message.slot === slot) this.#finish(lookup, "failed");
   }
@@ -167,10 +171,7 @@ export class TimeLookups {
     lookup.sentAt = now;
     for (const to of this.#advance(lookup)) {
       if (lookup.replicas.get(to) === "reading") continue;
-      if (now - lookup.startedAt >= lookupWaitMsMax) {
-        this.timedOutAt.set(lookup.message.slot, now);
-        return this.#finish(lookup, "failed");
-      }
+      if (now - lookup.startedAt >= lookupWaitMsMax) return this.#fail(lookup);
       if (to === settings.nodeId) lookup.replicas.set(to, "reading");
       this.#peers.send(to, lookup.message);
     }
@@ -182,15 +183,18 @@ export class TimeLookups {
     const epochs = epochsBetween(this.#env.image.epochsOf(slot), from, limit);
     const missing = membersOf(epochs).filter((node) => lookup.replicas.get(node) !== "ok");
     if (isCovered(epochs, (node) => !missing.includes(node))) this.#finish(lookup, "ok");
-    else if (missing.every((node) => lookup.replicas.get(node) === "failed"))
-      this.#finish(lookup, "failed");
+    else if (missing.every((node) => lookup.replicas.get(node) === "failed")) this.#fail(lookup);
     else return missing;
     return [];
   }
 
+  #fail(lookup: Lookup): void {
+    this.failedAt.set(lookup.message.slot, this.#env.now);
+    this.#finish(lookup, "failed");
+  }
+
   #finish({ message, done, best }: Lookup, status: "ok" | "failed"): void {
     this.#lookups.delete(message.request);
-    if (status === "ok") this.timedOutAt.delete(message.slot);
     done({ status, records: status === "ok" ? best : noBytes, nextOffset: message.from });
   }
 }

@@ -13,7 +13,7 @@ import { nameOf } from "./cluster_health.ts";
 const sampleMs = 1000;
 /** Work that is stuck for this many samples is reported. A failover takes about one. */
 const stallSamples = 5;
-/** A failed read is forgotten if no consumer has repeated it for this long. */
+/** A failed read or lookup is forgotten if no client has repeated it for this long. */
 const readFailureMs = 15_000;
 /** The disk is low if less than both of these is free. */
 const lowDisk = { ratio: 0.05, bytes: 2 * 1024 ** 3 };
@@ -66,8 +66,8 @@ export class NodeHealth {
     else this.#appends.samples += 1;
     this.#blockedWrites.sample(replication.blockedSlots());
     this.#blockedProducers.sample(producers.blockedSlots());
-    for (const [slot, at] of timeLookups.timedOutAt)
-      if (now - at > readFailureMs) timeLookups.timedOutAt.delete(slot);
+    for (const [slot, at] of timeLookups.failedAt)
+      if (now - at > readFailureMs) timeLookups.failedAt.delete(slot);
     for (const [slot, { lastAt }] of reads.failures)
       if (now - lastAt > readFailureMs) reads.failures.delete(slot);
     this.#hasCaughtUp ||= !this.#isCatchingUp;
@@ -202,13 +202,13 @@ export class NodeHealth {
         `${subject(loading.length, loading[0])} cannot serve idempotent or transactional clients until the producer state is loaded`,
         `${restoreQuorum}; search the log for "producers-"`,
       );
-    const timedOut = [...partitions.timeLookups.timedOutAt.keys()];
-    if (timedOut[0] !== undefined)
+    const failedLookups = [...partitions.timeLookups.failedAt.keys()];
+    if (failedLookups[0] !== undefined)
       yield reason(
         "lookups-failing",
         "unavailable",
-        `timestamp lookups in ${subject(timedOut.length, timedOut[0])} cannot reach a read quorum`,
-        restoreQuorum,
+        `timestamp lookups in ${subject(failedLookups.length, failedLookups[0])} fail: too few replicas are reachable and readable`,
+        `${restoreQuorum}; check the disks of the replicas for I/O errors`,
       );
     const failing = [...reads.failures].filter(
       ([, { firstAt, lastAt }]) => lastAt - firstAt >= sampleMs,
