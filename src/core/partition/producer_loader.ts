@@ -353,13 +353,14 @@ export class ProducerLoader {
       epochs,
       (node) => isDone(node) && replicas.get(node)?.isConclusive === true,
     );
-    const isExhausted = members.every(
+    // Every replica has finished, failed or gone offline, so waiting cannot add anything.
+    const hasNoPendingReplica = members.every(
       (node) => isDone(node) || replicas.get(node)?.hasFailed || !isOnline(this.#env, node),
     );
     if (load.phase === "snapshot") {
       // A snapshot is a cache, so an older one will do. The local one counts even if every batch has
       // been trimmed.
-      if (!(hasQuorum || isExhausted) || !isDone(settings.nodeId))
+      if (!(hasQuorum || hasNoPendingReplica) || !isDone(settings.nodeId))
         return [...new Set([settings.nodeId, ...members])];
       load.phase = "headers";
       replicas.clear();
@@ -373,7 +374,7 @@ export class ProducerLoader {
       this.#replay(load, limit);
       // Without one of the markers, aborted records would be served as committed.
       this.#finish(load, hasQuorum || !isTransactional);
-    } else if (isExhausted) {
+    } else if (hasNoPendingReplica) {
       const because = `nodes ${members.filter((node) => !isDone(node)).join(", ")} are offline or have I/O errors`;
       const level = replicas.values().some(({ hasFailed }) => hasFailed) ? "error" : "warn";
       logPartition(this.#env, slot, level, "producers-not-loaded", { because });
