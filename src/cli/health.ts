@@ -7,6 +7,7 @@ import { plural } from "../base/plural.ts";
 import {
   Client,
   type HealthReport,
+  KafkaError,
   LoginRequiredError,
   TlsMismatchError,
 } from "../client/client.ts";
@@ -185,7 +186,16 @@ async function checkReachable(
   } catch (error) {
     const failure = toCommandError(error);
     if (failure === null) throw error;
-    return { check, status: "bad", result: failure.message, next };
+    // A node that rejects the TLS settings or the login is running, so `next` does not apply.
+    const isRunning = [TlsMismatchError, LoginRequiredError, KafkaError].some(
+      (type) => error instanceof type,
+    );
+    return {
+      check,
+      status: "bad",
+      result: failure.message,
+      next: isRunning ? (failure.next ?? next) : next,
+    };
   } finally {
     await client.close();
   }

@@ -329,6 +329,13 @@ test("cli: health and doctor report min.insync.replicas above the replication fa
   await runOk(["topic", "delete", "never", "--yes"]);
 });
 
+test("cli: doctor suggests starting a node only if none responds", async () => {
+  const mismatch = await runCli(["doctor", "--tls"]);
+  expect(mismatch.out).toContain("remove --tls and --tls-ca");
+  expect(mismatch.out).not.toContain("start a node");
+  expect((await cli(["doctor", "-b", "127.0.0.1:1"])).out).toContain("start a node");
+});
+
 test("cli: bench counts its records and deletes its temporary topic", async () => {
   const args = ["bench", "--size", "1KiB", "-d", "300ms", "--rate", "500", "-o", "json"];
   const report = JSON.parse((await runOk(args)).out);
