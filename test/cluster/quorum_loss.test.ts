@@ -61,6 +61,7 @@ test("cluster: a node without a quorum is unready, reports why, and recovers wit
   expect(bad.code).toBe(1);
   expect(bad.err).toContain("no active controller");
   expect(bad.err).toContain("start a majority of the nodes");
+  expect(bad.err).toContain("connect to this node's peer ports");
   expect(bad.out.match(/ unknown$/gm)).toHaveLength(3);
   const unknown = { leaderless: null, underReplicated: null, underMinIsr: null };
   expect(JSON.parse((await cli([...health, "-o", "json"])).out)).toMatchObject(unknown);

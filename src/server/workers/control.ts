@@ -62,7 +62,7 @@ const replayBytes = 1024 * 1024;
 const registerRemedy =
   "start a majority of the nodes; a removed node must rejoin with an empty data directory; if most disks are lost, see pyralog recover --help";
 const controllerRemedy =
-  "start a majority of the nodes, or check this node's network connection to them";
+  "start a majority of the nodes, or check that this node can connect to their peer ports, and they to this node's";
 /** How long shutdown waits for pending proposals, which never complete without a quorum. */
 const proposalDrainMsMax = 1000;
 /** A node that is not registered after this long logs a warning. */

@@ -157,7 +157,7 @@ export class NodeHealth {
         "no-controller",
         "unavailable",
         "no active controller: topics cannot be changed and partitions cannot fail over",
-        "start a majority of the nodes, or restore the network between them; pyralog doctor shows which are reachable",
+        "start a majority of the nodes, or restore the network between them: the other nodes must also be able to connect to this node's peer ports; pyralog doctor shows which are reachable",
       );
     const freeSpace = "delete topics or records, reduce retention, or add disk space";
     if (!disk.isWritable)
