@@ -8,6 +8,7 @@ import java.util.Properties;
 import java.util.zip.CRC32;
 import org.apache.kafka.clients.consumer.CommitFailedException;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
+import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.SubscriptionPattern;
 import org.apache.kafka.clients.producer.KafkaProducer;
@@ -26,7 +27,7 @@ public class Billing {
     consumer.subscribe(new SubscriptionPattern("orders\\..*"));
     var seenTopics = new HashSet<String>();
     for (long attempt = 1; ; attempt++) {
-      var orders = consumer.poll(Duration.ofSeconds(1));
+      var orders = poll(consumer);
       if (orders.isEmpty()) continue;
       boolean commits = attempt % 10 != 0;
       // Even the shortest run has an aborted transaction in every topic.
@@ -46,12 +47,29 @@ public class Billing {
         continue;
       }
       producer.abortTransaction();
-      // Resuming from the group's offsets turns a wrong offset into a lost or duplicated invoice.
-      var committed = consumer.committed(consumer.assignment());
-      for (var partition : consumer.assignment()) {
-        var position = committed.get(partition);
-        consumer.seek(partition, position == null ? 0 : position.offset());
-      }
+      rewind(consumer);
+    }
+  }
+
+  // After a leader change, the consumer's network thread can invalidate a position while poll() is
+  // advancing it. That poll drops the records that it has collected, so they must be read again.
+  static ConsumerRecords<String, byte[]> poll(KafkaConsumer<String, byte[]> consumer) {
+    try {
+      return consumer.poll(Duration.ofSeconds(1));
+    } catch (IllegalStateException error) {
+      if (!String.valueOf(error.getMessage()).startsWith("Cannot set a new position")) throw error;
+      error.printStackTrace();
+      rewind(consumer);
+      return ConsumerRecords.empty();
+    }
+  }
+
+  // Resuming from the group's offsets turns a wrong offset into a lost or duplicated invoice.
+  static void rewind(KafkaConsumer<String, byte[]> consumer) {
+    var committed = consumer.committed(consumer.assignment());
+    for (var partition : consumer.assignment()) {
+      var position = committed.get(partition);
+      consumer.seek(partition, position == null ? 0 : position.offset());
     }
   }
 
