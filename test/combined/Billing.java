@@ -13,18 +13,21 @@ import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.SubscriptionPattern;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.errors.UnknownMemberIdException;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
 public class Billing {
+  static final SubscriptionPattern orderTopics = new SubscriptionPattern("orders\\..*");
+
   public static void main(String[] args) throws Exception {
     var config = new Properties();
     config.load(new FileReader(args[0]));
     var producer = new KafkaProducer<>(config, new StringSerializer(), new StringSerializer());
     var consumer = new KafkaConsumer<>(config, new StringDeserializer(), new ByteArrayDeserializer());
     producer.initTransactions();
-    consumer.subscribe(new SubscriptionPattern("orders\\..*"));
+    consumer.subscribe(orderTopics);
     var seenTopics = new HashSet<String>();
     for (long attempt = 1; ; attempt++) {
       var orders = poll(consumer);
@@ -66,10 +69,16 @@ public class Billing {
 
   // Resuming from the group's offsets turns a wrong offset into a lost or duplicated invoice.
   static void rewind(KafkaConsumer<String, byte[]> consumer) {
-    var committed = consumer.committed(consumer.assignment());
-    for (var partition : consumer.assignment()) {
-      var position = committed.get(partition);
-      consumer.seek(partition, position == null ? 0 : position.offset());
+    try {
+      var committed = consumer.committed(consumer.assignment());
+      for (var partition : consumer.assignment()) {
+        var position = committed.get(partition);
+        consumer.seek(partition, position == null ? 0 : position.offset());
+      }
+    } catch (UnknownMemberIdException expired) {
+      // A fault outlasted the session. A new member starts at the group's offsets.
+      consumer.unsubscribe();
+      consumer.subscribe(orderTopics);
     }
   }
 
