@@ -5,7 +5,8 @@ import { copysetStrategies } from "../../src/base/copyset.ts";
 import { faults } from "./faults.ts";
 import { simulate } from "./simulation.ts";
 
-setDefaultTimeout(300_000);
+// Only ends a hang. These tests run at low priority, so a busy machine slows them severalfold.
+setDefaultTimeout(600_000);
 
 test("cluster: 60 seeds pass, and cover every strategy, durability mode, fault and workload", () => {
   const covered = new Set<string>();
