@@ -41,6 +41,11 @@ test("cluster: 60 seeds pass, and cover every strategy, durability mode, fault a
   expect(expected.filter((name) => !covered.has(name))).toEqual([]);
 });
 
+test("cluster: a node that loses power while it joins finds the next controller", () => {
+  // In this run, the controller's first append reaches node 5 before any redirect does.
+  expect(simulate(7114).traffic).toHaveLength(5);
+});
+
 test("cluster: 50 nodes survive crashes and partitions", () => {
   const overrides = {
     nodes: 50,

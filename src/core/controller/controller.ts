@@ -603,7 +603,9 @@ export class ControlNode {
   #greet(): void {
     // A node that is the only bootstrap server has no peer to wait for.
     if (this.#now < this.#greetAt || (this.#members.size === 0 && this.#bootstrap === null)) return;
-    if (this.#raft !== null && this.#raft.leader !== null) return;
+    // A node without metadata can receive from the controller before it knows where to respond.
+    const leader = this.#raft?.leader ?? null;
+    if (leader !== null && (this.image.nodeCount > 0 || this.#nodes.has(leader))) return;
     this.#greetAt = this.#now + announceIntervalMs;
     const { clusterId, seen } = this.#bootstrap?.greeting() ?? { clusterId: "", seen: [] };
     const greeting: Greeting = { kind: "greeting", ...this.address, clusterId, seen };
