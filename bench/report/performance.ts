@@ -62,7 +62,7 @@ ${produced}
 
 librdkafka sends one batch per request. The Java client combines partitions in a request, which should narrow the gap for small batches.
 
-With large batches on three nodes, Pyralog has no advantage. A profile puts over 40% of its CPU in the kernel, where zeroing new pages and copying cost the most. No single function takes 10%.
+With large batches, Pyralog only matches Kafka's throughput, and it misses its target of 0.6 of Kafka's CPU. A profile on three nodes puts over 40% of its CPU in the kernel, where copying costs the most. No single function takes 10%.
 
 ## How long does a write take?
 
@@ -130,7 +130,9 @@ ${failures}
 
 ## What does a node need?
 
-${footprint}`;
+${footprint}
+
+The startup target is 150 ms. An earlier measurement of the same startup code gave 140 ms ([ADR 61](adr/0061-startup-time-before-archive-size.md)).`;
 }
 
 function features(tables: Tables): string {
