@@ -6,7 +6,7 @@ import { faults } from "./faults.ts";
 import { simulate } from "./simulation.ts";
 
 // Only ends a hang. These tests run at low priority, so a busy machine slows them severalfold.
-setDefaultTimeout(600_000);
+setDefaultTimeout(1_200_000);
 
 test("cluster: 60 seeds pass, and cover every strategy, durability mode, fault and workload", () => {
   const covered = new Set<string>();
