@@ -13,6 +13,7 @@ process.exitCode = await run(process.argv.slice(2), {
   },
   // When run from source, Bun needs the script path. A compiled executable does not.
   command: Bun.main.startsWith("/$bunfs/") ? [process.execPath] : [process.execPath, Bun.main],
-  recover: async (options) => (await import("./server/recovery/recover.ts")).recover(options),
+  recover: async (options) =>
+    (await import("./server/disaster_recovery/recover.ts")).recover(options),
   configuration: () => import("./server/config/config_report.ts"),
 });

@@ -1,8 +1,8 @@
 // DescribeHealth (1002): one node's own health, and optionally its view of the cluster. A Pyralog
-// extension, like DescribeCopysets. Flexible from v0. src/base/health.ts documents the shared fields.
+// extension, like DescribeCopysets. Flexible from v0. src/contracts/operations/health.ts documents the shared fields.
 
-import type { NodeState } from "../../src/base/commands.ts";
-import type { HealthReason } from "../../src/base/health.ts";
+import type { NodeState } from "../../src/contracts/host/commands.ts";
+import type { HealthReason } from "../../src/contracts/operations/health.ts";
 import {
   type RequestOf,
   type ResponseOf,

@@ -11,7 +11,7 @@ import {
   string,
 } from "../schema.ts";
 
-/** Null and the code 1 match any value. src/base/acls.ts lists the other codes. */
+/** Null and the code 1 match any value. src/contracts/access/acls.ts lists the other codes. */
 export const aclFilter = {
   resourceTypeFilter: int8,
   resourceNameFilter: string.nullable(),

@@ -1,8 +1,8 @@
 // Wire format of the commands that nodes forward to the controller, and of their outcomes.
-// src/base/commands.ts documents the fields.
+// src/contracts/host/commands.ts documents the fields.
 
-import type { AclFilter } from "../../src/base/acls.ts";
-import type { ConfigChange } from "../../src/base/commands.ts";
+import type { AclFilter } from "../../src/contracts/access/acls.ts";
+import type { ConfigChange } from "../../src/contracts/host/commands.ts";
 import type { LeaderEpoch, MemberId, NodeId, Offset } from "../../src/base/ids.ts";
 import { quotaChanges } from "../kafka/49_alter_client_quotas.ts";
 import {

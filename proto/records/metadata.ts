@@ -10,8 +10,8 @@
 // when they are applied. Records that change placements list them in full, because placement
 // numbers are local to each image.
 
-import type { Acl } from "../../src/base/acls.ts";
-import type { RebalanceStatus } from "../../src/base/commands.ts";
+import type { Acl } from "../../src/contracts/access/acls.ts";
+import type { RebalanceStatus } from "../../src/contracts/host/commands.ts";
 import type { LeaderEpoch, MemberId, NodeId, Offset, LogPosition } from "../../src/base/ids.ts";
 import { quotaChanges } from "../kafka/49_alter_client_quotas.ts";
 import {
@@ -60,7 +60,7 @@ export const chunkId = { epoch: int32, sequence: int64 };
 
 const chunk = { ...chunkId, end: int64, bytes: int64, maxTimestamp: int64 };
 
-/** The compacted part of a partition. src/base/prefix.ts documents the fields. */
+/** The compacted part of a partition. src/contracts/log/prefix.ts documents the fields. */
 export const prefix = struct({
   version: struct(chunkId),
   end: int64,
@@ -71,7 +71,7 @@ export const prefix = struct({
   dirtyStart: int64,
 });
 
-/** src/base/remote_log.ts documents the fields. */
+/** src/contracts/log/remote_log.ts documents the fields. */
 export const remoteLogChange = struct({
   version: struct(chunkId),
   from: int64,
@@ -84,7 +84,7 @@ export const remoteLogChange = struct({
 /** The Kafka listeners of a node other than the default one. */
 export const listeners = array({ name: string, host: string, port: int32 }).tag(5);
 
-/** src/base/sasl.ts documents the fields. */
+/** src/contracts/access/sasl.ts documents the fields. */
 export const scramUser = {
   name: string,
   credentials: array({
@@ -298,7 +298,7 @@ const InSyncRecord = record("InSyncRecord", {
   topics: array({ topicId: uuid, partitions: array({ partition: partitionIndex }) }),
 });
 
-/** src/base/commands.ts documents the fields. */
+/** src/contracts/host/commands.ts documents the fields. */
 export const rebalanceStatus = struct({
   id: int64,
   version: int64,

@@ -1,4 +1,4 @@
-// `bun run rpc` lints proto/pyralog/v1/pyralog.proto and generates src/server/rpc/pyralog.gen.ts.
+// `bun run rpc` lints proto/pyralog/v1/pyralog.proto and generates src/server/listeners/rpc/pyralog.gen.ts.
 // With `--check`, it fails if the committed file is stale.
 
 import { mkdtempSync, rmSync } from "node:fs";
@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { runStep, root, SetupError, logLine } from "../build/progress.ts";
 import { runMain } from "../build/toolchain.ts";
 
-const committed = "src/server/rpc/pyralog.gen.ts";
+const committed = "src/server/listeners/rpc/pyralog.gen.ts";
 const buf = [process.execPath, join(root, "node_modules/@bufbuild/buf/bin/buf")];
 /** Runs under Bun, because Node may not be installed. */
 const plugin = [

@@ -7,8 +7,8 @@ import {
   aclOperations,
   clusterResource,
   type GuardedType,
-} from "../base/acls.ts";
-import { rangeBits } from "../base/ip_bits.ts";
+} from "../contracts/access/acls.ts";
+import { rangeBits } from "../contracts/access/ip_bits.ts";
 import type { Client } from "../client/client.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { type Target, withClient } from "./connect.ts";

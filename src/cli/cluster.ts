@@ -2,7 +2,7 @@
 // stored. No Kafka API covers these, so they use the HTTP API.
 
 import { formatAddress } from "../base/address.ts";
-import type { NodeDescription, RecordPlacement } from "../server/http/api.ts";
+import type { NodeDescription, RecordPlacement } from "../server/listeners/http/api.ts";
 import {
   type Target,
   credentialsOf,

@@ -3,8 +3,8 @@
 // cluster in the working directory, and localhost.
 
 import { Client, KafkaError } from "../client/client.ts";
-import { nearest } from "../base/suggestion.ts";
-import type { NodeView } from "../base/dev_cluster.ts";
+import { nearest } from "../text/suggestion.ts";
+import type { NodeView } from "../contracts/operations/dev_cluster.ts";
 import { findDevCluster, devDirectory } from "./dev/socket.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { WaitNotice } from "./wait_notice.ts";

@@ -3,7 +3,7 @@
 
 import { lookup } from "node:dns/promises";
 import { accessSync, constants, readFileSync, statfsSync } from "node:fs";
-import { plural } from "../base/plural.ts";
+import { plural } from "../text/plural.ts";
 import {
   Client,
   type HealthReport,

@@ -4,7 +4,7 @@
 
 import { setImmediate } from "node:timers/promises";
 import type { Bytes, ConsumedRecord } from "../client/client.ts";
-import { JsonScanner } from "../base/json_scanner.ts";
+import { JsonScanner } from "../text/json_scanner.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 
 const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });

@@ -2,7 +2,7 @@
 
 import { isatty } from "node:tty";
 import { type Command, CommanderError } from "commander";
-import { nearest } from "../base/suggestion.ts";
+import { nearest } from "../text/suggestion.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import type { CliDependencies } from "./program/options.ts";
 import { createServeProgram, createProgram } from "./program/program.ts";

@@ -4,7 +4,7 @@
 import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { homedir } from "node:os";
 import { dirname, join, resolve } from "node:path";
-import { nearest } from "../base/suggestion.ts";
+import { nearest } from "../text/suggestion.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { type Format, writeOutput, show, printMessage } from "./terminal.ts";
 import type { CredentialOptions } from "./credentials.ts";

@@ -1,6 +1,6 @@
 // `pyralog quota ...`: set, list and delete client quotas.
 
-import { componentsOf, entityOf, type QuotaEntity, quotaKeys } from "../base/quotas.ts";
+import { componentsOf, entityOf, type QuotaEntity, quotaKeys } from "../contracts/access/quotas.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { type Target, withClient } from "./connect.ts";
 import { bytes, parseCount, parseSize } from "./format.ts";

@@ -5,7 +5,7 @@ import type {
   RecoveryOptions,
   RecoveryReport,
   RecoveryResult,
-} from "../base/recovery_report.ts";
+} from "../contracts/operations/recovery_report.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { bytes, count } from "./format.ts";
 import { confirm, escapeControls, type Format, printMessage, show } from "./terminal.ts";

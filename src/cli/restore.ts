@@ -1,6 +1,6 @@
 // `pyralog restore`: has a new cluster adopt the topics in its bucket, and reports how far they reach.
 
-import type { RestoreReport, RestoreStatus } from "../base/remote_tasks.ts";
+import type { RestoreReport, RestoreStatus } from "../contracts/host/remote_tasks.ts";
 import { callApi, type ClusterTarget, findHttpAddress } from "./cluster.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { bytes, count, parseCount } from "./format.ts";

@@ -10,8 +10,8 @@ import {
   type TopicMetadata,
   type TopicStorage,
 } from "../client/client.ts";
-import { topicConfigWarning } from "../base/ineffective_configs.ts";
-import { nearest } from "../base/suggestion.ts";
+import { topicConfigWarning } from "../contracts/operations/ineffective_configs.ts";
+import { nearest } from "../text/suggestion.ts";
 import { type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { bytes, parseCount, parsePair } from "./format.ts";

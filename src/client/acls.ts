@@ -1,7 +1,7 @@
 // ACL administration (KIP-140). All methods throw a KafkaError with SECURITY_DISABLED if the cluster
 // does not enforce ACLs, or CLUSTER_AUTHORIZATION_FAILED.
 
-import type { Acl, AclFilter } from "../base/acls.ts";
+import type { Acl, AclFilter } from "../contracts/access/acls.ts";
 import { deletedAcls, describedAcls, encodeAcl, encodeFilter } from "../wire/acls.ts";
 import { apis } from "../wire/apis.ts";
 import type { Network } from "./network.ts";

@@ -65,8 +65,8 @@ export {
 } from "./offsets.ts";
 export type { GroupConsumer, GroupConsumerOptions } from "./group_consumer.ts";
 export type { CommittedOffset } from "./group_offsets.ts";
-export type { Acl, AclFilter } from "../base/acls.ts";
-export type { QuotaEntity } from "../base/quotas.ts";
+export type { Acl, AclFilter } from "../contracts/access/acls.ts";
+export type { QuotaEntity } from "../contracts/access/quotas.ts";
 export type { Acls } from "./acls.ts";
 export type { EntityQuotas, Quotas } from "./quotas.ts";
 export { murmur2, partitionOfKey } from "../wire/murmur2.ts";

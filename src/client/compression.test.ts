@@ -1,5 +1,5 @@
 import { describe, expect, test } from "bun:test";
-import { Codec } from "../base/batch_summary.ts";
+import { Codec } from "../contracts/log/batch_summary.ts";
 import { batchAttributes, batchHeaderBytes, checkBatch } from "../wire/batch.ts";
 import { buildBatch } from "../wire/records.ts";
 import { compressBatch, CorruptBatchError, decompressSection } from "./compression.ts";

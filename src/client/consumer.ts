@@ -8,7 +8,7 @@
 
 import { elementAt } from "../base/arrays.ts";
 import { ErrorCode } from "../base/error_code.ts";
-import { Attribute } from "../base/batch_summary.ts";
+import { Attribute } from "../contracts/log/batch_summary.ts";
 import { leaderEpoch, noTopicId, none, offset as offsetId, partitionIndex } from "../base/ids.ts";
 import type { ResponseOf } from "../../proto/schema.ts";
 import { apis } from "../wire/apis.ts";

@@ -12,7 +12,7 @@ import {
   copysetIndex,
   type CopysetList,
   copysetCount,
-} from "../base/copyset.ts";
+} from "../contracts/log/copyset.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { none } from "../base/ids.ts";
 import type { ResponseOf } from "../../proto/schema.ts";

@@ -1,6 +1,6 @@
 // Collects the health reports of all nodes. Kafka brokers do not support this.
 
-import { isOffline } from "../base/commands.ts";
+import { isOffline } from "../contracts/host/commands.ts";
 import { apis } from "../wire/apis.ts";
 import { combineHealth } from "../wire/cluster_health.ts";
 import type { Connection } from "./connection.ts";

@@ -1,6 +1,11 @@
 // Client quota administration (KIP-546).
 
-import { entityOf, quotaChangeOf, type QuotaEntity, type QuotaKey } from "../base/quotas.ts";
+import {
+  entityOf,
+  quotaChangeOf,
+  type QuotaEntity,
+  type QuotaKey,
+} from "../contracts/access/quotas.ts";
 import { apis } from "../wire/apis.ts";
 import type { Network } from "./network.ts";
 import { check } from "./responses.ts";

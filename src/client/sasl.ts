@@ -3,7 +3,11 @@
 import { createHash, createHmac, pbkdf2, randomBytes } from "node:crypto";
 import { promisify } from "node:util";
 import { ErrorCode } from "../base/error_code.ts";
-import { findScramMechanism, type ScramMechanism, scramIterations } from "../base/sasl.ts";
+import {
+  findScramMechanism,
+  type ScramMechanism,
+  scramIterations,
+} from "../contracts/access/sasl.ts";
 import { KafkaError } from "./errors.ts";
 
 interface PasswordOptions {

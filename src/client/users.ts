@@ -6,7 +6,7 @@ import {
   scramIterations,
   scramMechanisms,
   scramSaltBytes,
-} from "../base/sasl.ts";
+} from "../contracts/access/sasl.ts";
 import { apis } from "../wire/apis.ts";
 import { KafkaError } from "./errors.ts";
 import type { Network } from "./network.ts";

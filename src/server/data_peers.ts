@@ -2,10 +2,10 @@
 // requests.
 
 import type { NodeId } from "../base/ids.ts";
-import type { PeerNetwork, Host } from "./host.ts";
+import type { PeerNetwork, Host } from "./host/host.ts";
 import type { Log } from "./observability/log.ts";
-import { isOffline } from "../base/commands.ts";
-import { traceparentLength } from "./tracing/trace_frame.ts";
+import { isOffline } from "../contracts/host/commands.ts";
+import { traceparentLength } from "./observability/tracing/trace_frame.ts";
 import { PeerRequests } from "./requests/peer_requests.ts";
 import { PeerTransport, type PeerSelf, type PeerSink } from "./peers/peers.ts";
 import type { PeerCredentials } from "./config/security.ts";

@@ -5,12 +5,12 @@ import { closeSync, openSync, statfsSync } from "node:fs";
 import { resolve } from "node:path";
 import { parseAddress } from "../base/address.ts";
 import { noBytes } from "../base/arrays.ts";
-import type { ChunkTask } from "../base/chunk_tasks.ts";
+import type { ChunkTask } from "../contracts/host/chunk_tasks.ts";
 import { nodeId, type NodeId, type Slot } from "../base/ids.ts";
 import { featureLevelMax } from "../core/metadata/metadata.ts";
 import type { Completion, Directory } from "../storage/storage.ts";
-import { ChunkWorkers } from "./cleaner/chunk_workers.ts";
-import { newUser } from "./auth/scram.ts";
+import { ChunkWorkers } from "./background/chunks/chunk_workers.ts";
+import { newUser } from "./access/auth/scram.ts";
 import { describeCertificate } from "./config/certificates.ts";
 import {
   advertisedAddress,
@@ -18,26 +18,26 @@ import {
   replicationAddress,
   advertisedAddressOf,
 } from "./config/config.ts";
-import type { ControlThread } from "./control/control_thread.ts";
+import type { ControlThread } from "./host/control/control_thread.ts";
 import { DataPeers } from "./data_peers.ts";
-import { corruptionFields } from "./disk/corruption.ts";
-import { Disk } from "./disk/disk.ts";
-import { ExitCode, FatalError } from "./lifecycle/exit.ts";
-import { attachSupervisor } from "./lifecycle/supervisor.ts";
-import { PeriodicGc } from "./lifecycle/periodic_gc.ts";
+import { corruptionFields } from "./host/disk/corruption.ts";
+import { Disk } from "./host/disk/disk.ts";
+import { ExitCode, FatalError } from "./process/exit.ts";
+import { attachSupervisor } from "./process/supervisor.ts";
+import { PeriodicGc } from "./process/periodic_gc.ts";
 import { Dispatcher } from "./requests/dispatcher.ts";
 import type { PeerRequests } from "./requests/peer_requests.ts";
-import { Host } from "./host.ts";
+import { Host } from "./host/host.ts";
 import { createLog, type NodeLog, type Log } from "./observability/log.ts";
-import type { Monitoring } from "./http/routes/monitoring.ts";
+import type { Monitoring } from "./listeners/http/routes/monitoring.ts";
 import type { Registry } from "prom-client";
 import type { Startup } from "./startup.ts";
-import { Activity, countActivity } from "./lifecycle/stall_detector.ts";
-import { Ticker } from "./lifecycle/ticker.ts";
-import { bindFailure } from "./lifecycle/ports.ts";
+import { Activity, countActivity } from "./process/stall_detector.ts";
+import { Ticker } from "./process/ticker.ts";
+import { bindFailure } from "./process/ports.ts";
 import { EventLoopMonitor } from "./observability/event_loop_monitor.ts";
 import { planReload } from "./config/reload.ts";
-import { Listeners } from "./listeners.ts";
+import { Listeners } from "./listeners/listeners.ts";
 import type { Gateway } from "./gateway/gateway.ts";
 import { loadedRegistry, loadRegistry } from "./registry/loader.ts";
 
@@ -136,7 +136,7 @@ class Node {
     const host = new Host(settings, disk, { runChunkTask }, control, log);
     host.node.broker.image.configs.loggers = log.loggers;
     if (settings.remote !== undefined) {
-      const { RemoteWorker } = await import("./remote/remote_worker.ts");
+      const { RemoteWorker } = await import("./background/tiered_storage/remote_worker.ts");
       host.remote = new RemoteWorker(
         config.storage.remote,
         host.node.broker.image,
@@ -159,7 +159,7 @@ class Node {
     });
     const dataPeers = listenForPeers(config, host, opened.diskId, log);
     // Preload while the control thread is busy. An import error surfaces at the real import.
-    if (config.server.http_addr !== null) import("./http/listener.ts").catch(() => {});
+    if (config.server.http_addr !== null) import("./listeners/http/listener.ts").catch(() => {});
     await control.register(
       {
         node: settings.nodeId,
@@ -449,7 +449,7 @@ async function startTracer(
   log: Log,
 ): Promise<Host["tracer"]> {
   if (observability.tracing_endpoint === null) return null;
-  const { Tracer } = await import("./tracing/tracer.ts");
+  const { Tracer } = await import("./observability/tracing/tracer.ts");
   return Tracer.start({
     endpoint: observability.tracing_endpoint,
     protocol: observability.tracing_protocol,

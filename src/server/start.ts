@@ -2,9 +2,9 @@
 // opens the data directory, and replays the metadata while this one imports the rest of the server.
 // That is why this file has almost no static imports.
 
-import { ControlThread } from "./control/control_thread.ts";
-import { exitOnBug, FatalError } from "./lifecycle/exit.ts";
-import { deferJit } from "./lifecycle/jit.ts";
+import { ControlThread } from "./host/control/control_thread.ts";
+import { exitOnBug, FatalError } from "./process/exit.ts";
+import { deferJit } from "./process/jit.ts";
 import type { StartOptions } from "./startup.ts";
 
 /** Runs a node until it is stopped and returns the exit code. */

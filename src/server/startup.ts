@@ -3,19 +3,19 @@
 
 import { existsSync, mkdirSync, readFileSync } from "node:fs";
 import { resolve } from "node:path";
-import { newActivityCounters } from "./lifecycle/stall_detector.ts";
+import { newActivityCounters } from "./process/stall_detector.ts";
 import { parseAddress } from "../base/address.ts";
 import { nodeId } from "../base/ids.ts";
-import type { Settings } from "../base/settings.ts";
+import type { Settings } from "../contracts/host/settings.ts";
 import { Directory, type Opened, type OpenFailure, resolveLibrary } from "../storage/storage.ts";
 import { type Config, loadConfig } from "./config/config.ts";
-import type { PeerConfig } from "./control/control_messages.ts";
-import type { ControlThread } from "./control/control_thread.ts";
-import { ExitCode, FatalError } from "./lifecycle/exit.ts";
-import { probePorts } from "./lifecycle/ports.ts";
+import type { PeerConfig } from "./host/control/control_messages.ts";
+import type { ControlThread } from "./host/control/control_thread.ts";
+import { ExitCode, FatalError } from "./process/exit.ts";
+import { probePorts } from "./process/ports.ts";
 import { createLoopStats } from "./observability/event_loop_monitor.ts";
 import { ConfigError } from "./config/config_error.ts";
-import type { RemoteSettings } from "../base/remote_tasks.ts";
+import type { RemoteSettings } from "../contracts/host/remote_tasks.ts";
 
 /** Exists while `pyralog recover` replaces the contents of a data directory. */
 export const interruptedRecoveryFile = "RECOVERY_INTERRUPTED";

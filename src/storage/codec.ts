@@ -2,7 +2,7 @@
 // may call them once it has loaded the library.
 
 import { assert } from "../base/assert.ts";
-import { summaryStride } from "../base/batch_summary.ts";
+import { summaryStride } from "../contracts/log/batch_summary.ts";
 import { layouts, Status } from "./abi.gen.ts";
 import { library } from "./library.ts";
 

@@ -13,7 +13,7 @@ import {
   patternTypes,
   permissions,
   resourceTypes,
-} from "../base/acls.ts";
+} from "../contracts/access/acls.ts";
 
 type WireAcl = CreateAclsRequest["creations"][number];
 

@@ -1,6 +1,11 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
-import { Attribute, BatchSummary, summaryStride, BatchError } from "../base/batch_summary.ts";
+import {
+  Attribute,
+  BatchSummary,
+  summaryStride,
+  BatchError,
+} from "../contracts/log/batch_summary.ts";
 import {
   batchAttributes,
   batchBaseOffset,

@@ -16,7 +16,12 @@
 // validation keeps such batches out of the log.
 
 import { assert } from "../base/assert.ts";
-import { Attribute, BatchSummary, BatchError, summaryStride } from "../base/batch_summary.ts";
+import {
+  Attribute,
+  BatchSummary,
+  BatchError,
+  summaryStride,
+} from "../contracts/log/batch_summary.ts";
 import { crc32c } from "./crc32c.ts";
 import { Varints } from "./varints.ts";
 

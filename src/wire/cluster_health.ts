@@ -1,8 +1,8 @@
 // Combines the DescribeHealth responses of all nodes, for the client and for the HTTP API.
 
 import type { DescribeHealthResponse } from "../../proto/kafka/1002_describe_health.ts";
-import { isOffline } from "../base/commands.ts";
-import { type HealthReason, statusOf } from "../base/health.ts";
+import { isOffline } from "../contracts/host/commands.ts";
+import { type HealthReason, statusOf } from "../contracts/operations/health.ts";
 
 export type ClusterHealth = ReturnType<typeof combineHealth>;
 

@@ -4,7 +4,7 @@
 //   value  version int16 (0), coordinator epoch int32
 
 import { viewOf } from "../base/arrays.ts";
-import { Attribute } from "../base/batch_summary.ts";
+import { Attribute } from "../contracts/log/batch_summary.ts";
 import { batchAttributes, batchEndOffset, batchProducerEpoch, batchProducerId } from "./batch.ts";
 import { buildBatch, readBatch } from "./records.ts";
 import { isRejected } from "./rejection.ts";

@@ -17,7 +17,7 @@ import {
 import { stampCrc } from "./batch.ts";
 import { encodeMetadata, readMetadata } from "./metadata_records.ts";
 import { buildBatch } from "./records.ts";
-import { noRebalance } from "../base/commands.ts";
+import { noRebalance } from "../contracts/host/commands.ts";
 
 const id = topicId("AAAAAAAAAAAAAAAAAAAABA");
 const registration = {

@@ -8,7 +8,7 @@ import {
   Codec,
   BatchSummary,
   BatchError,
-} from "../base/batch_summary.ts";
+} from "../contracts/log/batch_summary.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { recordErrorsMax } from "../base/limits.ts";
 import { batchCodec, RecordCursor } from "./batch.ts";

@@ -2,7 +2,7 @@
 // and RPC APIs. Kafka Produce and Fetch requests never create an object per record.
 
 import { assert } from "../base/assert.ts";
-import { Attribute, Codec, BatchSummary, summaryStride } from "../base/batch_summary.ts";
+import { Attribute, Codec, BatchSummary, summaryStride } from "../contracts/log/batch_summary.ts";
 import {
   batchBytes,
   batchPrefixBytes,

@@ -2,7 +2,7 @@
 // needs, and as a user who has only those.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { type Acl, denialCodes } from "../../src/base/acls.ts";
+import { type Acl, denialCodes } from "../../src/contracts/access/acls.ts";
 import { encodeAcl, encodeFilter } from "../../src/wire/acls.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { Session } from "../differential/session.ts";

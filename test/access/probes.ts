@@ -1,7 +1,12 @@
 // One request for each Kafka API, and the ACLs that it needs. The matrix test holds Pyralog to this
 // table, and the differential test sends the same requests to Apache Kafka.
 
-import { type Acl, type AclOperation, denialCodes, type GuardedType } from "../../src/base/acls.ts";
+import {
+  type Acl,
+  type AclOperation,
+  denialCodes,
+  type GuardedType,
+} from "../../src/contracts/access/acls.ts";
 import { encodeAcl, encodeFilter } from "../../src/wire/acls.ts";
 import type { ApiName } from "../../src/wire/apis.ts";
 import { poll, type Request, type Session } from "../differential/session.ts";

@@ -2,8 +2,12 @@
 // user who has only those.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import type { Acl } from "../../src/base/acls.ts";
-import { perResource, routeRules, unrestricted } from "../../src/server/http/route_rules.ts";
+import type { Acl } from "../../src/contracts/access/acls.ts";
+import {
+  perResource,
+  routeRules,
+  unrestricted,
+} from "../../src/server/listeners/http/route_rules.ts";
 import { Session } from "../differential/session.ts";
 import { admin, basic, createUser, saslSettings, type User } from "../harness/servers/secured.ts";
 import { type HttpServer, jsonType, send, startHttp } from "../http/http.ts";

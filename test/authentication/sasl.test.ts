@@ -8,7 +8,7 @@ import {
   unauthenticatedConnectionsMax,
   unauthenticatedRequestBytesMax,
 } from "../../src/base/limits.ts";
-import { saslMechanisms } from "../../src/base/sasl.ts";
+import { saslMechanisms } from "../../src/contracts/access/sasl.ts";
 import { Client, type ClientOptions, type SaslOptions } from "../../src/client/client.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { apiVersions, clusterMetadata } from "../harness/kafka/apis.ts";

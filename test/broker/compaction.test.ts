@@ -2,7 +2,7 @@
 
 import { describe, expect, test } from "bun:test";
 import { elementAt } from "../../src/base/arrays.ts";
-import { copysetStrategies } from "../../src/base/copyset.ts";
+import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { offset, type Slot } from "../../src/base/ids.ts";
 import { batchesOf } from "../../src/wire/batch.ts";

@@ -2,7 +2,7 @@
 
 import { expect } from "bun:test";
 import { slot } from "../../src/base/ids.ts";
-import type { Input } from "../../src/base/node_contract.ts";
+import type { Input } from "../../src/contracts/host/node_contract.ts";
 import { decodeMessage } from "../../src/core/replication/replication.ts";
 import type { ScriptedCluster, ScriptedNode } from "../sim/scripted.ts";
 import { idOf } from "./group_requests.ts";

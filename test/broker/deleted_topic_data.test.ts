@@ -2,7 +2,7 @@
 
 import { expect, test } from "bun:test";
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
-import type { Effects } from "../../src/base/node_contract.ts";
+import type { Effects } from "../../src/contracts/host/node_contract.ts";
 import { DataNode } from "../../src/core/node/node.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";

@@ -2,11 +2,11 @@
 
 import { expect, spyOn, test } from "bun:test";
 import type { FetchRequest, FetchResponse } from "../../proto/kafka/01_fetch.ts";
-import type { Acl } from "../../src/base/acls.ts";
+import type { Acl } from "../../src/contracts/access/acls.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { noTopicId } from "../../src/base/ids.ts";
 import { followerFetchIdleMs, leaderContactTimeoutMs } from "../../src/base/limits.ts";
-import type { Call } from "../../src/base/node_contract.ts";
+import type { Call } from "../../src/contracts/host/node_contract.ts";
 import { SimRandom } from "../sim/random.ts";
 import { ScriptedCluster, type ScriptedNode, type ScriptedOptions } from "../sim/scripted.ts";
 import { baseOffsets, batchOf, fetchRequest, produceBatch } from "./data_requests.ts";

@@ -2,7 +2,7 @@
 
 import { describe, expect, spyOn, test } from "bun:test";
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
-import { type CopysetStrategy, copysetStrategies } from "../../src/base/copyset.ts";
+import { type CopysetStrategy, copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { leaderContactTimeoutMs } from "../../src/base/limits.ts";
 import type { Slot } from "../../src/base/ids.ts";

@@ -13,7 +13,7 @@ import {
   groupMetadataBytesMax,
   coordinatorRequestsParkedMax,
 } from "../../src/base/limits.ts";
-import type { Call } from "../../src/base/node_contract.ts";
+import type { Call } from "../../src/contracts/host/node_contract.ts";
 import { shardOf } from "../../src/core/coordinator/coordinator.ts";
 import { startNode } from "../sim/scripted.ts";
 import {

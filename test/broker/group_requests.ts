@@ -8,7 +8,7 @@ import type { OffsetCommitResponse } from "../../proto/kafka/08_offset_commit.ts
 import type { OffsetFetchResponse } from "../../proto/kafka/09_offset_fetch.ts";
 import type { SyncGroupResponse } from "../../proto/kafka/14_sync_group.ts";
 import { noTopicId, type Slot, type TopicId } from "../../src/base/ids.ts";
-import type { Call } from "../../src/base/node_contract.ts";
+import type { Call } from "../../src/contracts/host/node_contract.ts";
 import { type AnyApi, type ApiName, apis } from "../../src/wire/apis.ts";
 import {
   decodeRequest,

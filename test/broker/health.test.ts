@@ -1,7 +1,7 @@
 // The ISR, health reasons, readiness and the restart check while replicas fail and catch up.
 
 import { expect, spyOn, test } from "bun:test";
-import { copysetStrategies } from "../../src/base/copyset.ts";
+import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { nodeId, offset, partitionIndex, type Slot } from "../../src/base/ids.ts";
 import type { ScriptedOptions } from "../sim/scripted.ts";
 import { batchOf, fetchPartition, listOffset, produceBatch } from "./data_requests.ts";

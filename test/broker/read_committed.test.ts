@@ -2,7 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { elementAt, viewOf } from "../../src/base/arrays.ts";
-import { Attribute } from "../../src/base/batch_summary.ts";
+import { Attribute } from "../../src/contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { abortedPerPartitionMax } from "../../src/base/limits.ts";
 import { ProducerTable } from "../../src/core/partition/producers.ts";

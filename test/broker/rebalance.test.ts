@@ -1,7 +1,11 @@
 // Rebalances, changes of the replication factor, and the leadership handover.
 
 import { expect, spyOn, test } from "bun:test";
-import { copysetStrategies, type CopysetStrategy, nodesetOf } from "../../src/base/copyset.ts";
+import {
+  copysetStrategies,
+  type CopysetStrategy,
+  nodesetOf,
+} from "../../src/contracts/log/copyset.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import type { Slot } from "../../src/base/ids.ts";
 import { DataThread } from "../sim/node/data_thread.ts";

@@ -3,11 +3,11 @@
 import { describe, expect, test } from "bun:test";
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import { elementAt } from "../../src/base/arrays.ts";
-import { copysetStrategies } from "../../src/base/copyset.ts";
+import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { offset, type Slot } from "../../src/base/ids.ts";
-import { quotaChangeOf } from "../../src/base/quotas.ts";
-import type { RemoteSettings, RestoreOptions } from "../../src/base/remote_tasks.ts";
+import { quotaChangeOf } from "../../src/contracts/access/quotas.ts";
+import type { RemoteSettings, RestoreOptions } from "../../src/contracts/host/remote_tasks.ts";
 import { snapshotOf } from "../../src/core/metadata/fixture.ts";
 import { remoteSettings } from "../sim/parameters.ts";
 import { ScriptedCluster, type ScriptedNode, type ScriptedOptions } from "../sim/scripted.ts";

@@ -9,7 +9,7 @@ import type { DescribeQuorumResponse } from "../../proto/kafka/55_describe_quoru
 import type { DescribeClusterResponse } from "../../proto/kafka/60_describe_cluster.ts";
 import type { UnregisterBrokerResponse } from "../../proto/kafka/64_unregister_broker.ts";
 import type { DescribeTopicPartitionsResponse } from "../../proto/kafka/75_describe_topic_partitions.ts";
-import type { Command } from "../../src/base/commands.ts";
+import type { Command } from "../../src/contracts/host/commands.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { featureLevelMax } from "../../src/core/metadata/plan/plan_features.ts";
 import { nodeId, noTopicId, type Slot } from "../../src/base/ids.ts";

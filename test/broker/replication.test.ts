@@ -4,7 +4,7 @@ import { describe, expect, spyOn, test } from "bun:test";
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import type { DeleteRecordsResponse } from "../../proto/kafka/21_delete_records.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { type CopysetStrategy, copysetStrategies } from "../../src/base/copyset.ts";
+import { type CopysetStrategy, copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { nodeId, noTopicId, offset, partitionIndex, type Slot } from "../../src/base/ids.ts";
 import { lookupWaitMsMax } from "../../src/base/limits.ts";
 import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";

@@ -2,7 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { fail } from "node:assert";
-import { type CopysetStrategy, copysetStrategies } from "../../src/base/copyset.ts";
+import { type CopysetStrategy, copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { nodeId, type Slot } from "../../src/base/ids.ts";
 import { batchOf, listOffset, produceBatch } from "./data_requests.ts";

@@ -2,7 +2,7 @@
 
 import { elementAt } from "../../src/base/arrays.ts";
 import { assert } from "../../src/base/assert.ts";
-import { Attribute } from "../../src/base/batch_summary.ts";
+import { Attribute } from "../../src/contracts/log/batch_summary.ts";
 import type { Slot } from "../../src/base/ids.ts";
 import { type ApiName, apis } from "../../src/wire/apis.ts";
 import { batchesOf } from "../../src/wire/batch.ts";

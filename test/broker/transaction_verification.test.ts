@@ -1,7 +1,7 @@
 // How coordinators and leaders validate a transactional producer (KIP-360 and KIP-890).
 
 import { expect, test } from "bun:test";
-import { Attribute } from "../../src/base/batch_summary.ts";
+import { Attribute } from "../../src/contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
 import { heartbeatRequest } from "./consumer_group_requests.ts";

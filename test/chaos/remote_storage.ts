@@ -13,7 +13,7 @@ import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { Kafka, logLevel } from "kafkajs";
 import { elementAt } from "../../src/base/arrays.ts";
-import type { RestoreReport } from "../../src/base/remote_tasks.ts";
+import type { RestoreReport } from "../../src/contracts/host/remote_tasks.ts";
 import { Client } from "../../src/client/client.ts";
 import { exitOnSignals, freePort } from "../harness/process/child.ts";
 import { cli } from "../harness/process/cli.ts";

@@ -4,7 +4,7 @@
 
 import { ok } from "node:assert";
 import { Command } from "commander";
-import { copysetStrategies } from "../../src/base/copyset.ts";
+import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { Client, KafkaError, UnreachableError } from "../../src/client/client.ts";
 import { openNetwork, TransactionalProducer } from "../harness/kafka/transactional_producer.ts";
 import { exitOnSignals } from "../harness/process/child.ts";

@@ -4,7 +4,7 @@
 
 import { describe, expect, test } from "bun:test";
 import { Client } from "../../src/client/client.ts";
-import { Codec } from "../../src/base/batch_summary.ts";
+import { Codec } from "../../src/contracts/log/batch_summary.ts";
 import { Random } from "../../src/base/random.ts";
 import { replaceRecords } from "../../src/wire/batch.ts";
 import { DecodeRejection } from "../../src/wire/rejection.ts";

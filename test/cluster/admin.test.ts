@@ -6,7 +6,7 @@ import { join } from "node:path";
 import type { Api, Fields, Struct } from "../../proto/schema.ts";
 import { Client } from "../../src/client/client.ts";
 import { Connection } from "../../src/client/connection.ts";
-import { copysetStrategies } from "../../src/base/copyset.ts";
+import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { nodeId, type PartitionIndex } from "../../src/base/ids.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { cli } from "../harness/process/cli.ts";

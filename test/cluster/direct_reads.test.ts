@@ -2,7 +2,7 @@
 // proxies nothing.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { type CopysetStrategy, copysetStrategies } from "../../src/base/copyset.ts";
+import { type CopysetStrategy, copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { Client } from "../../src/client/client.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
 import { kcat } from "../harness/tools/kcat.ts";

@@ -2,7 +2,7 @@
 // when that follower or the leader dies.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { copysetStrategies } from "../../src/base/copyset.ts";
+import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { Client } from "../../src/client/client.ts";
 import { javaSession } from "../conformance/clients/java_driver.ts";
 import { Cluster } from "../harness/servers/cluster.ts";

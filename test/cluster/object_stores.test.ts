@@ -3,9 +3,9 @@
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { run, type Steps } from "../../src/base/steps.ts";
 import { Client } from "../../src/client/client.ts";
-import { attempt, listAll } from "../../src/server/remote/bucket.ts";
-import { RetryingBucket } from "../../src/server/remote/retrying_bucket.ts";
-import { openStore, type StoreOptions } from "../../src/tier/tier.ts";
+import { attempt, listAll } from "../../src/server/background/tiered_storage/bucket.ts";
+import { RetryingBucket } from "../../src/server/background/tiered_storage/retrying_bucket.ts";
+import { openStore, type StoreOptions } from "../../src/object_store/object_store.ts";
 import { runRemoteStorageScenario } from "../chaos/remote_storage.ts";
 import { cli } from "../harness/process/cli.ts";
 import { backends, secret, TestBucket } from "../harness/servers/object_stores.ts";

@@ -1,7 +1,7 @@
 // Replication, failover under load and restart, on three real processes.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { copysetStrategies } from "../../src/base/copyset.ts";
+import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { Client } from "../../src/client/client.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
 import { until } from "../harness/until.ts";

@@ -2,7 +2,7 @@
 // new node joins.
 
 import { afterEach, beforeEach, test } from "bun:test";
-import { copysetStrategies } from "../../src/base/copyset.ts";
+import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { until } from "../harness/until.ts";
 import { valueOf, ClusterFixture } from "../harness/servers/cluster_fixture.ts";
 

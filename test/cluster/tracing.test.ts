@@ -5,7 +5,7 @@ import { BinaryReader, WireType } from "@bufbuild/protobuf/wire";
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { Client } from "../../src/client/client.ts";
-import { PyralogService } from "../../src/server/rpc/pyralog.gen.ts";
+import { PyralogService } from "../../src/server/listeners/rpc/pyralog.gen.ts";
 import { freePort, removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { Screen } from "../harness/process/screen.ts";
 import { Cluster } from "../harness/servers/cluster.ts";

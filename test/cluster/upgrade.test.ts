@@ -5,7 +5,7 @@ import { cpSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { Client } from "../../src/client/client.ts";
 import { featureLevelMax as level } from "../../src/core/metadata/metadata.ts";
-import { ExitCode } from "../../src/server/lifecycle/exit.ts";
+import { ExitCode } from "../../src/server/process/exit.ts";
 import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { cli } from "../harness/process/cli.ts";
 import { Cluster } from "../harness/servers/cluster.ts";

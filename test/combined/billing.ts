@@ -5,7 +5,7 @@
 
 import { fail, ok, rejects } from "node:assert/strict";
 import { elementAt } from "../../src/base/arrays.ts";
-import { copysetStrategies } from "../../src/base/copyset.ts";
+import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import type { ConsumedRecord, Producer } from "../../src/client/client.ts";
 import { Random } from "../chaos/payload.ts";
 import { Application, billingCommand } from "./application.ts";

@@ -4,7 +4,7 @@
 
 import { ok } from "node:assert/strict";
 import { elementAt } from "../../src/base/arrays.ts";
-import type { NodeDescription, RebalanceDescription } from "../../src/server/http/api.ts";
+import type { NodeDescription, RebalanceDescription } from "../../src/server/listeners/http/api.ts";
 import { type FaultName, Faults } from "../chaos/cluster/faults.ts";
 import { Members } from "../chaos/cluster/members.ts";
 import { Random } from "../chaos/payload.ts";

@@ -1,6 +1,6 @@
 // Generates docs/reference/kafka_compatibility.md for `bun run docs`.
 
-import { ignoredReason } from "../../src/base/ineffective_configs.ts";
+import { ignoredReason } from "../../src/contracts/operations/ineffective_configs.ts";
 import { brokerConfigs, topicConfigs } from "../../src/core/metadata/metadata.ts";
 import { families } from "./families.ts";
 import { intendedDifferences } from "./intended_differences.ts";

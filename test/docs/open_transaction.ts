@@ -1,7 +1,7 @@
 // Leaves a transaction open in `orders`, for the guide to stuck consumers. With `--hanging`, no
 // coordinator knows it, so the node must have partition verification disabled.
 
-import { Attribute } from "../../src/base/batch_summary.ts";
+import { Attribute } from "../../src/contracts/log/batch_summary.ts";
 import { noTopicId, partitionIndex, producerId } from "../../src/base/ids.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { buildBatch } from "../../src/wire/records.ts";

@@ -10,10 +10,10 @@ import {
   snappyCompress,
   snappyDecompress,
 } from "@platformatic/wasm-utils";
-import { Codec } from "../../src/base/batch_summary.ts";
+import { Codec } from "../../src/contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { decodedHeadersMax, decompressedBatchBytesMax } from "../../src/base/limits.ts";
-import { PyralogService } from "../../src/server/rpc/pyralog.gen.ts";
+import { PyralogService } from "../../src/server/listeners/rpc/pyralog.gen.ts";
 import { batchHeaderBytes, replaceRecords } from "../../src/wire/batch.ts";
 import {
   createTopic,

@@ -3,13 +3,13 @@
 // synchronously, so a run is reproducible.
 
 import { requestBytesMax } from "../../src/base/limits.ts";
-import type { Input } from "../../src/base/node_contract.ts";
+import type { Input } from "../../src/contracts/host/node_contract.ts";
 import { decompressedBatchBytesMax } from "../../src/base/limits.ts";
 import { executeTask } from "../../src/server/validation/batch_tasks.ts";
-import { Host, type HostDisk } from "../../src/server/host.ts";
-import { KafkaConnection, type KafkaSocket } from "../../src/server/kafka/connection.ts";
-import { AssemblyPool } from "../../src/server/kafka/frame_decoder.ts";
-import { RequestBudget } from "../../src/server/kafka/request_budget.ts";
+import { Host, type HostDisk } from "../../src/server/host/host.ts";
+import { KafkaConnection, type KafkaSocket } from "../../src/server/listeners/kafka/connection.ts";
+import { AssemblyPool } from "../../src/server/sockets/frame_decoder.ts";
+import { RequestBudget } from "../../src/server/listeners/kafka/request_budget.ts";
 import { library } from "../../src/storage/library.ts";
 import { resolveLibrary } from "../../src/storage/storage.ts";
 import { ScriptedNode, startNode } from "../sim/scripted.ts";

@@ -1,6 +1,6 @@
 // Applies fuzz steps to one fresh in-process node over a few connections, and checks each step.
 
-import type { KafkaConnection } from "../../src/server/kafka/connection.ts";
+import type { KafkaConnection } from "../../src/server/listeners/kafka/connection.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { encodeRequestFrame } from "../../src/wire/frame.ts";
 import { Writer } from "../../src/wire/writer.ts";

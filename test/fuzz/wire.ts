@@ -10,7 +10,7 @@
 
 import { isDeepStrictEqual } from "node:util";
 import fc from "fast-check";
-import { summaryStride } from "../../src/base/batch_summary.ts";
+import { summaryStride } from "../../src/contracts/log/batch_summary.ts";
 import { batchHeaderBytes, checkBatch, stampCrc } from "../../src/wire/batch.ts";
 import { decodeMessage, encodeMessage } from "../../src/wire/codec.ts";
 import { decodeRequestHeader } from "../../src/wire/frame.ts";

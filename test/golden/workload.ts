@@ -1,6 +1,6 @@
 // Makes a cluster write each of its persistent formats. When you add a format, use it here.
 
-import { copysetStrategies } from "../../src/base/copyset.ts";
+import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { blockShift } from "../../src/base/limits.ts";
 import type { Acl } from "../../src/client/client.ts";
 import { check } from "../../src/client/responses.ts";

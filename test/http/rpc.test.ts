@@ -8,7 +8,7 @@ import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { createConnectTransport, createGrpcWebTransport } from "@connectrpc/connect-node";
 import { output, removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { cached, needTool, root, run } from "../harness/tools/tools.ts";
-import { ProblemSchema, PyralogService } from "../../src/server/rpc/pyralog.gen.ts";
+import { ProblemSchema, PyralogService } from "../../src/server/listeners/rpc/pyralog.gen.ts";
 import { createCertificate } from "../harness/tools/certificates.ts";
 import { rejectionOf } from "../harness/rejection.ts";
 import { curl, type HttpServer, jsonType, send, startHttp } from "./http.ts";

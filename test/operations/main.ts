@@ -1,7 +1,7 @@
 // `bun run operations`: the scenarios of this folder at full size.
 
 import { Command, Option } from "commander";
-import { copysetStrategies } from "../../src/base/copyset.ts";
+import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { exitOnSignals } from "../harness/process/child.ts";
 import { runCatchUp } from "./catch_up.ts";
 import { runResize } from "./resize.ts";

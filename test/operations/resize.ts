@@ -3,7 +3,7 @@
 
 import { equal, ok } from "node:assert/strict";
 import { Kafka, logLevel, Partitioners } from "kafkajs";
-import type { NodeDescription, RebalanceDescription } from "../../src/server/http/api.ts";
+import type { NodeDescription, RebalanceDescription } from "../../src/server/listeners/http/api.ts";
 import { Operator } from "./operator.ts";
 
 export interface Options {

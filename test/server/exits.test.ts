@@ -6,7 +6,7 @@ import { chmodSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync 
 import { join } from "node:path";
 import { Child, removeScratchDir, scratchDir, waitUntil } from "../harness/process/child.ts";
 import { needTool, root } from "../harness/tools/tools.ts";
-import { ExitCode } from "../../src/server/lifecycle/exit.ts";
+import { ExitCode } from "../../src/server/process/exit.ts";
 import { crc32c } from "../../src/wire/crc32c.ts";
 import { createTopic, fetchPartition, produce } from "../harness/kafka/apis.ts";
 import { encodeBatch } from "../harness/kafka/batch.ts";

@@ -3,11 +3,11 @@
 import { beforeEach, expect, test } from "bun:test";
 import { zstdCompressSync } from "node:zlib";
 import embedded from "#native" with { type: "file" };
-import { Codec } from "../../src/base/batch_summary.ts";
+import { Codec } from "../../src/contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { noTopicId, partitionIndex } from "../../src/base/ids.ts";
 import { deferredProduceBytesMax, inlineBatchBytesMax } from "../../src/base/limits.ts";
-import type { Call } from "../../src/base/node_contract.ts";
+import type { Call } from "../../src/contracts/host/node_contract.ts";
 import { MetadataFixture } from "../../src/core/metadata/fixture.ts";
 import { library } from "../../src/storage/storage.ts";
 import { batchHeaderBytes, replaceRecords } from "../../src/wire/batch.ts";

@@ -1,8 +1,8 @@
 // An object store in memory. The production cache, object format, cleanup and restore run on top of it.
 
 import type { Steps } from "../../src/base/steps.ts";
-import { ChunkFailure } from "../../src/server/cleaner/chunk_format.ts";
-import { type Bucket, waitOrThrow } from "../../src/server/remote/bucket.ts";
+import { ChunkFailure } from "../../src/server/background/chunks/chunk_format.ts";
+import { type Bucket, waitOrThrow } from "../../src/server/background/tiered_storage/bucket.ts";
 import type { Clock } from "./clock.ts";
 import type { SimRandom } from "./random.ts";
 import { fail } from "./violation.ts";

@@ -4,7 +4,7 @@
 import type { FieldSpec, RequestOf, ResponseOf } from "../../proto/schema.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { partitionIndex } from "../../src/base/ids.ts";
-import type { Call } from "../../src/base/node_contract.ts";
+import type { Call } from "../../src/contracts/host/node_contract.ts";
 import type { ClusterImage } from "../../src/core/metadata/metadata.ts";
 import { type AnyApi, type ApiName, apis } from "../../src/wire/apis.ts";
 import { decodeMessage, encodeMessage } from "../../src/wire/codec.ts";

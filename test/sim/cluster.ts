@@ -1,9 +1,9 @@
 // A cluster of complete nodes on a simulated network, disks and clock. It has no workload and no
 // faults of its own: simulation.ts adds random ones, and the broker tests script them.
 
-import type { Outcome } from "../../src/base/commands.ts";
+import type { Outcome } from "../../src/contracts/host/commands.ts";
 import { type NodeId, type Slot, nodeId } from "../../src/base/ids.ts";
-import type { Settings } from "../../src/base/settings.ts";
+import type { Settings } from "../../src/contracts/host/settings.ts";
 import { ClusterImage } from "../../src/core/metadata/metadata.ts";
 import { controlLimits } from "../../src/core/node/node.ts";
 import { readMetadata } from "../../src/wire/metadata_records.ts";

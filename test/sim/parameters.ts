@@ -1,12 +1,12 @@
 // The parameters of one cluster simulation. The seed chooses each one unless `--set` fixes it.
 
-import { copysetStrategies } from "../../src/base/copyset.ts";
+import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { controlLimits } from "../../src/core/node/node.ts";
 import type { ClusterOptions } from "./cluster.ts";
 import { DataThread } from "./node/data_thread.ts";
 import type { SimRandom } from "./random.ts";
 import type { Overrides } from "./simulators.ts";
-import type { RemoteSettings } from "../../src/base/remote_tasks.ts";
+import type { RemoteSettings } from "../../src/contracts/host/remote_tasks.ts";
 
 export type RunParameters = ReturnType<typeof drawParameters>;
 

@@ -2,10 +2,10 @@
 // and use Raft, but there is no latency, data threads see time pass only in `tick`, and the test
 // decides when the failure detector notices a node.
 
-import { type Command, isOffline, type Outcome } from "../../src/base/commands.ts";
+import { type Command, isOffline, type Outcome } from "../../src/contracts/host/commands.ts";
 import { type NodeId, nodeId } from "../../src/base/ids.ts";
-import type { Call, Input } from "../../src/base/node_contract.ts";
-import type { Settings } from "../../src/base/settings.ts";
+import type { Call, Input } from "../../src/contracts/host/node_contract.ts";
+import type { Settings } from "../../src/contracts/host/settings.ts";
 import type { ClusterImage } from "../../src/core/metadata/metadata.ts";
 import type { ApiName } from "../../src/wire/apis.ts";
 import { Cluster } from "./cluster.ts";
@@ -14,7 +14,7 @@ import { tickMs } from "./node/event_loop.ts";
 import { type SimNode, wallClockStartMs } from "./node/node.ts";
 import { addressOf } from "./node/transport.ts";
 import { SimRandom } from "./random.ts";
-import type { RemoteSettings } from "../../src/base/remote_tasks.ts";
+import type { RemoteSettings } from "../../src/contracts/host/remote_tasks.ts";
 import type { SimBucket } from "./bucket.ts";
 
 export interface ScriptedOptions {

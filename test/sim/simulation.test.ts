@@ -1,7 +1,7 @@
 // The cluster simulator on fixed seeds. `bun run test:long` runs many more.
 
 import { expect, setDefaultTimeout, test } from "bun:test";
-import { copysetStrategies } from "../../src/base/copyset.ts";
+import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { faults } from "./faults.ts";
 import { simulate } from "./simulation.ts";
 

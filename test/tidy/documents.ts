@@ -33,6 +33,7 @@ function checkLink(path: string, link: string, tree: Tree): string | null {
   return anchorsOf(tree.read(target)).has(anchor) ? null : `link '${link}' names no heading`;
 }
 
+const adrIndex = "docs/adr/README.md";
 const adrParts = ["## Status", "## Context", "## Decision", "## Consequences"];
 
 function checkAdr(path: string, text: string, tree: Tree): readonly string[] {
@@ -44,8 +45,8 @@ function checkAdr(path: string, text: string, tree: Tree): readonly string[] {
   for (const part of adrParts) {
     if (!lines.includes(part)) violations.push(`the ADR has no '${part}' section`);
   }
-  const map = tree.paths.has("ARCHITECTURE.md") ? tree.read("ARCHITECTURE.md") : "";
-  if (!map.includes(`(docs/adr/${name})`)) violations.push("link the ADR from ARCHITECTURE.md");
+  const map = tree.paths.has(adrIndex) ? tree.read(adrIndex) : "";
+  if (!map.includes(`(${name})`)) violations.push(`link the ADR from ${adrIndex}`);
   return violations;
 }
 
@@ -57,6 +58,7 @@ export function checkDocument(path: string, tree: Tree): readonly string[] {
     const violation = checkLink(path, match[1] ?? "", tree);
     if (violation !== null) violations.push(violation);
   }
-  if (path.startsWith("docs/adr/")) violations.push(...checkAdr(path, text, tree));
+  if (path.startsWith("docs/adr/") && path !== adrIndex)
+    violations.push(...checkAdr(path, text, tree));
   return violations.map((message) => `${path}: ${message}`);
 }

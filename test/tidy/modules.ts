@@ -1,38 +1,43 @@
 // The modules of src/, the imports allowed between them, and the definition of purity. Changing the
 // table changes the architecture; keep ARCHITECTURE.md in step.
 
+const shared = ["base", "text", "contracts"];
+
 /** Maps each module to the modules it may import. A module may list only modules above it. */
 export const modules: Readonly<Record<string, readonly string[]>> = {
   base: [],
+  text: ["base"],
+  contracts: ["base"],
   proto: [],
-  wire: ["base", "proto"],
-  raft: ["base"],
-  metadata: ["base"],
-  replication: ["base"],
-  partition: ["base", "wire", "metadata", "replication"],
-  coordinator: ["base", "wire", "metadata", "partition"],
-  broker: ["base", "wire", "metadata", "partition", "coordinator"],
-  controller: ["base", "wire", "raft", "metadata"],
-  node: ["base", "broker", "controller"],
-  recovery: ["base", "wire", "metadata", "partition", "coordinator", "controller"],
-  storage: ["base"],
-  membership: ["base"],
-  client: ["base", "wire", "membership"],
-  registry: ["base"],
-  tier: ["base"],
+  wire: [...shared, "proto"],
+  raft: shared,
+  metadata: shared,
+  replication: shared,
+  partition: [...shared, "wire", "metadata", "replication"],
+  coordinator: [...shared, "wire", "metadata", "partition"],
+  broker: [...shared, "wire", "metadata", "partition", "coordinator"],
+  controller: [...shared, "wire", "raft", "metadata"],
+  node: [...shared, "broker", "controller"],
+  disaster_recovery: [...shared, "wire", "metadata", "partition", "coordinator", "controller"],
+  storage: shared,
+  membership: shared,
+  client: [...shared, "wire", "membership"],
+  registry: shared,
+  object_store: shared,
   // metadata declares the `[kafka]` settings that the server's configuration validates.
   server: [
-    ...["base", "wire", "metadata", "broker", "node", "membership", "recovery"],
-    ...["storage", "registry", "tier"],
+    ...shared,
+    ...["wire", "metadata", "broker", "node", "membership", "disaster_recovery"],
+    ...["storage", "registry", "object_store"],
   ],
-  cli: ["base", "client"],
-  console: ["base"],
-  main: ["base", "server", "cli", "console"],
+  cli: [...shared, "client"],
+  console: shared,
+  main: [...shared, "server", "cli", "console"],
 };
 
 const core = [
   "controller",
-  "base",
+  ...shared,
   "raft",
   "metadata",
   "replication",
@@ -40,11 +45,11 @@ const core = [
   "coordinator",
   "broker",
   "node",
-  "recovery",
+  "disaster_recovery",
 ];
 const pure = new Set([...core, "proto", "wire"]);
 /** Modules without an entry file. Their files are imported directly. */
-const withoutEntryFile = new Set(["base", "proto", "wire"]);
+const withoutEntryFile = new Set([...shared, "proto", "wire"]);
 /**
  * Files that other modules may import besides the entry file. Going through the entry file would
  * create a cycle or load code that the importer does not need.
@@ -57,7 +62,7 @@ const extraEntryFiles = new Set([
   "src/registry/contract.ts",
   "src/registry/formats/tasks.ts",
   "src/server/config/config_report.ts",
-  "src/server/recovery/recover.ts",
+  "src/server/disaster_recovery/recover.ts",
   "src/server/start.ts",
 ]);
 /** Modules that encode and decode the internal records declared in proto/records. */
@@ -78,13 +83,15 @@ export function moduleOf(path: string): string {
  * and of the HTTP API's types in its clients.
  */
 function typeOnly(module: string, target: string): boolean {
-  if (module === "proto") return target.startsWith("src/base/");
-  if (target.startsWith("proto/")) return module !== "base";
-  return target === "src/server/http/api.ts" && (module === "cli" || module === "console");
+  if (module === "proto") return /^src\/(base|contracts)\//.test(target);
+  if (target.startsWith("proto/")) return !shared.includes(module);
+  return (
+    target === "src/server/listeners/http/api.ts" && (module === "cli" || module === "console")
+  );
 }
 
 /** Loaded only with `import()`, so it costs nothing at startup or on an idle node. */
-const onDemand = "src/server/rpc/";
+const onDemand = "src/server/listeners/rpc/";
 
 interface Import {
   readonly spec: string;
@@ -128,7 +135,7 @@ function checkImport(
   if (!spec.startsWith(".")) {
     if (spec === "bun:ffi" && module !== "storage") return "bun:ffi belongs to storage/";
     // The regex engine is itself pure.
-    if (spec === "re2js" && path === "src/base/regex.ts") return null;
+    if (spec === "re2js" && path === "src/text/regex.ts") return null;
     const foreign = pure.has(module) && !isTest;
     return foreign ? `a pure module imports package '${spec}'; move it to server/` : null;
   }
@@ -151,7 +158,7 @@ function checkImport(
   if (other === module || (isTypeOnly && typeOnly(module, target))) return null;
   if (target.startsWith("proto/records/") && recordModules.has(module)) return null;
   if (!modules[module]?.includes(other)) {
-    return `${module} may not import ${other}; emit an effect or move the type to base/`;
+    return `${module} may not import ${other}; emit an effect or move the type to contracts/`;
   }
   const isExempt = withoutEntryFile.has(other) || extraEntryFiles.has(target);
   return isExempt || target.endsWith(`/${other}/${other}.ts`)

@@ -44,7 +44,7 @@ describe("tidy: modules", () => {
     [node, 'import { a } from "node:fs";', "imports package 'node:fs'"],
     ["src/server/a.ts", 'import { dlopen } from "bun:ffi";', "bun:ffi belongs to storage/"],
     ["src/server/a.ts", 'import { a } from "./b";', "with its extension"],
-    ["src/server/a.ts", 'import { Rpc } from "./rpc/rpc.ts";', "is loaded on demand"],
+    ["src/server/a.ts", 'import { Rpc } from "./listeners/rpc/rpc.ts";', "is loaded on demand"],
     ["src/server/a.ts", 'import { a } from "../../test/b.ts";', "which never ships"],
     ["src/utils/a.ts", "", "unknown module 'utils'"],
     ["proto/kafka/a.ts", 'import { x } from "../../src/base/ids.ts";', "proto may not import base"],
@@ -64,7 +64,7 @@ describe("tidy: modules", () => {
     ["src/core/node/data.ts", 'import { entries } from "../broker/apis.ts";'],
     ["src/storage/a.ts", 'import { dlopen } from "bun:ffi";'],
     ["src/server/a.ts", 'import pino from "pino";'],
-    ["src/cli/a.ts", 'import type { Api } from "../server/http/api.ts";'],
+    ["src/cli/a.ts", 'import type { Api } from "../server/listeners/http/api.ts";'],
     ["src/main.ts", 'const { start } = await import("./server/start.ts");'],
     ["proto/kafka/a.ts", 'import type { Offset } from "../../src/base/ids.ts";'],
   ];
@@ -266,13 +266,13 @@ describe("tidy: documents", () => {
     expect(check("d/a.md", texts)).toBe("");
   });
 
-  test("tidy: an ADR needs its sections, a numbered name and a link from ARCHITECTURE.md", () => {
-    const map = "# Map\n[1](docs/adr/0001-a.md)\n";
+  test("tidy: an ADR needs its sections, a numbered name and a link from the index", () => {
+    const map = "# Map\n[1](0001-a.md)\n";
     const path = "docs/adr/0001-a.md";
-    expect(check(path, { [path]: adr, "ARCHITECTURE.md": map })).toBe("");
-    expect(check(path, { [path]: adr, "ARCHITECTURE.md": "# Map\n" })).toContain("link the ADR");
+    expect(check(path, { [path]: adr, "docs/adr/README.md": map })).toBe("");
+    expect(check(path, { [path]: adr, "docs/adr/README.md": "# Map\n" })).toContain("link the ADR");
     const cut = adr.replace("## Decision\n", "");
-    expect(check(path, { [path]: cut, "ARCHITECTURE.md": map })).toContain("'## Decision'");
+    expect(check(path, { [path]: cut, "docs/adr/README.md": map })).toContain("'## Decision'");
     expect(check("docs/adr/a.md", { "docs/adr/a.md": adr })).toContain("name the ADR");
   });
 });

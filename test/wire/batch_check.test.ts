@@ -9,7 +9,7 @@ import {
   BatchSummary,
   BatchError,
   summaryStride,
-} from "../../src/base/batch_summary.ts";
+} from "../../src/contracts/log/batch_summary.ts";
 import { library, summarizeBatch } from "../../src/storage/storage.ts";
 import { batchBytes, batchHeaderBytes, checkBatch, stampCrc } from "../../src/wire/batch.ts";
 import { crc32c } from "../../src/wire/crc32c.ts";

@@ -5,7 +5,7 @@ import { expect, test } from "bun:test";
 import { compressionsAlgorithms } from "@platformatic/kafka";
 import fc from "fast-check";
 import embedded from "#native" with { type: "file" };
-import { Codec } from "../../src/base/batch_summary.ts";
+import { Codec } from "../../src/contracts/log/batch_summary.ts";
 import { library, nativeCompress, nativeDecompress } from "../../src/storage/storage.ts";
 
 library(embedded);

@@ -1,7 +1,7 @@
 // Both ends of subcommands such as `pyralog dev kill 2`, which send requests to the running
 // `pyralog dev` over a Unix socket in the cluster's directory.
 
-import type { ControlResponse, NodeView } from "../../base/dev_cluster.ts";
+import type { ControlResponse, NodeView } from "../../contracts/operations/dev_cluster.ts";
 import { type Client, KafkaError, UnreachableError } from "../../client/client.ts";
 import { withClient } from "../connect.ts";
 import type { DevNodes } from "./nodes.ts";

@@ -12,7 +12,7 @@ import {
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
-import type { DevNodeState, NodeView } from "../../base/dev_cluster.ts";
+import type { DevNodeState, NodeView } from "../../contracts/operations/dev_cluster.ts";
 import { CommandError, CommandExit } from "../command_error.ts";
 
 const host = "127.0.0.1";

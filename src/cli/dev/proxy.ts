@@ -1,7 +1,7 @@
 // The console port of `pyralog dev`. It forwards requests to a running node, so the console outlives
 // any node that the user kills. It also serves the fault controls at /dev, which nodes never do.
 
-import { devHeader, type NodeView } from "../../base/dev_cluster.ts";
+import { devHeader, type NodeView } from "../../contracts/operations/dev_cluster.ts";
 import { handleControl } from "./control.ts";
 import type { DevNodes } from "./nodes.ts";
 

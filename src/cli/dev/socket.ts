@@ -3,7 +3,7 @@
 
 import { existsSync } from "node:fs";
 import { join, relative, resolve } from "node:path";
-import type { ControlResponse, NodeView } from "../../base/dev_cluster.ts";
+import type { ControlResponse, NodeView } from "../../contracts/operations/dev_cluster.ts";
 import { CommandError, CommandExit, usageError } from "../command_error.ts";
 
 /** The default data directory of `pyralog dev`. */

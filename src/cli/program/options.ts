@@ -1,7 +1,10 @@
 // The options and help formatting that commands share.
 
 import { type Command, Option } from "commander";
-import type { RecoveryOptions, RecoveryResult } from "../../base/recovery_report.ts";
+import type {
+  RecoveryOptions,
+  RecoveryResult,
+} from "../../contracts/operations/recovery_report.ts";
 import type { ConfigService } from "../config.ts";
 import type { Target } from "../connect.ts";
 import { type Format, parseFormat } from "../terminal.ts";

@@ -2,7 +2,7 @@
 // IDs, including soft-deleted ones, and the compatibility levels. It can be repeated to catch up.
 
 import { unescape } from "node:querystring";
-import type { VersionView } from "../../server/http/api.ts";
+import type { VersionView } from "../../server/listeners/http/api.ts";
 import type { ClusterTarget } from "../cluster.ts";
 import { CommandError, CommandExit, usageError } from "../command_error.ts";
 import { count } from "../format.ts";

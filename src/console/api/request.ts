@@ -1,9 +1,9 @@
 // Typed requests to the HTTP API. A route is written as in the server, such as "GET /v1/topics/:topic",
 // and its types are looked up in `HttpApi`, so an API change that breaks the console fails to compile.
 
-import { devHeader } from "../../base/dev_cluster.ts";
+import { devHeader } from "../../contracts/operations/dev_cluster.ts";
 import { httpPageMax } from "../../base/limits.ts";
-import type { HttpApi } from "../../server/http/api.ts";
+import type { HttpApi } from "../../server/listeners/http/api.ts";
 
 type At<T, K> = K extends keyof T ? T[K] : never;
 type Walk<T, P> = P extends `${infer Head}/${infer Rest}` ? Walk<At<T, Head>, Rest> : At<T, P>;

@@ -2,7 +2,7 @@
 
 import { Cable, Pause, Play, Unplug, Zap } from "lucide-preact";
 import type { ComponentChildren } from "preact";
-import type { ControlResponse, NodeView } from "../../base/dev_cluster.ts";
+import type { ControlResponse, NodeView } from "../../contracts/operations/dev_cluster.ts";
 import { useApi, usePolled } from "../api/queries.ts";
 import { connection, send } from "../api/request.ts";
 import { plural } from "../ui/format.ts";

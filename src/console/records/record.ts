@@ -1,6 +1,6 @@
 // A consumed record. Keys and values stay source text, because JSON.parse rounds 64-bit numbers.
 
-import { JsonScanner } from "../../base/json_scanner.ts";
+import { JsonScanner } from "../../text/json_scanner.ts";
 import type { Output } from "../api/request.ts";
 
 type RecordView = Output<"GET /v1/topics/:topic/partitions/:partition/records/:offset">;

@@ -1,6 +1,6 @@
 // Names and explanations of the copyset strategies.
 
-import type { CopysetStrategy } from "../../base/copyset.ts";
+import type { CopysetStrategy } from "../../contracts/log/copyset.ts";
 
 export const strategies = new Map(
   Object.entries({

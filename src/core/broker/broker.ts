@@ -4,11 +4,11 @@
 
 import { assert } from "../../base/assert.ts";
 import { Callbacks } from "../../base/callbacks.ts";
-import type { Command, Outcome, OutcomeOf } from "../../base/commands.ts";
+import type { Command, Outcome, OutcomeOf } from "../../contracts/host/commands.ts";
 import { type NodeId, none, type Slot } from "../../base/ids.ts";
-import type { Call, Effects, Input } from "../../base/node_contract.ts";
+import type { Call, Effects, Input } from "../../contracts/host/node_contract.ts";
 import { Random } from "../../base/random.ts";
-import type { Settings } from "../../base/settings.ts";
+import type { Settings } from "../../contracts/host/settings.ts";
 import type { ApiName } from "../../wire/apis.ts";
 import { readMetadata } from "../../wire/metadata_records.ts";
 import { Groups } from "../coordinator/groups.ts";

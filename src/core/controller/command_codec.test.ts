@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import { type Command, noRebalance, type Outcome } from "../../base/commands.ts";
+import { type Command, noRebalance, type Outcome } from "../../contracts/host/commands.ts";
 import { leaderEpoch, memberId, nodeId, offset, partitionIndex, topicId } from "../../base/ids.ts";
 import { decodeCommand, decodeOutcome, encodeCommand, encodeOutcome } from "./command_codec.ts";
 

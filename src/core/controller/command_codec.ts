@@ -1,6 +1,6 @@
 // Encodes and decodes the commands and outcomes that nodes exchange with the controller.
 
-import type { Command, Outcome, CommandResult } from "../../base/commands.ts";
+import type { Command, Outcome, CommandResult } from "../../contracts/host/commands.ts";
 import { truncateMessage } from "../../base/error_code.ts";
 import { none, noTopicId } from "../../base/ids.ts";
 import {

@@ -1,6 +1,6 @@
 // The inputs and effects of `ControlNode`, implemented by the control Worker and by the simulator.
 
-import type { Command, Outcome } from "../../base/commands.ts";
+import type { Command, Outcome } from "../../contracts/host/commands.ts";
 import type { MemberId, NodeId, LogPosition } from "../../base/ids.ts";
 import { snapshotAfterBytes } from "../../base/limits.ts";
 import { type Index, type RaftLimits, raftLimits } from "../raft/raft.ts";

@@ -1,6 +1,6 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
-import type { Command, Outcome, TopicToCreate } from "../../base/commands.ts";
+import type { Command, Outcome, TopicToCreate } from "../../contracts/host/commands.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import {
   memberId,
@@ -19,7 +19,7 @@ import {
   rejoinHoldMs,
   snapshotAfterBytes,
 } from "../../base/limits.ts";
-import type { Settings } from "../../base/settings.ts";
+import type { Settings } from "../../contracts/host/settings.ts";
 import { ClusterImage } from "../metadata/metadata.ts";
 import { readMetadata } from "../../wire/metadata_records.ts";
 import { isRejected } from "../../wire/rejection.ts";

@@ -10,7 +10,7 @@
 // durable on a majority of voters; a command is planned only when the store can accept it.
 
 import { assert } from "../../base/assert.ts";
-import type { Command, Outcome, QuorumMember } from "../../base/commands.ts";
+import type { Command, Outcome, QuorumMember } from "../../contracts/host/commands.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import {
   type MemberId,
@@ -25,9 +25,9 @@ import {
   leaderlessTimeoutsMax,
   metadataEntryBytesMax,
 } from "../../base/limits.ts";
-import type { QuorumState } from "../../base/node_contract.ts";
+import type { QuorumState } from "../../contracts/host/node_contract.ts";
 import { Random } from "../../base/random.ts";
-import type { Settings } from "../../base/settings.ts";
+import type { Settings } from "../../contracts/host/settings.ts";
 import {
   type ClusterImage,
   type MetadataChange,

@@ -15,7 +15,7 @@
 //
 // Time during which this thread itself was paused does not count against other nodes.
 
-import { isOffline, type NodeState } from "../../base/commands.ts";
+import { isOffline, type NodeState } from "../../contracts/host/commands.ts";
 import type { NodeId } from "../../base/ids.ts";
 import {
   announceIntervalMs,

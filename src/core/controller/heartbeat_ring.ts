@@ -11,7 +11,7 @@
 // Invariant: any set of failed nodes contains a voter or has a monitor outside the set.
 
 import { elementAt } from "../../base/arrays.ts";
-import { isOffline } from "../../base/commands.ts";
+import { isOffline } from "../../contracts/host/commands.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { type ClusterImage, heartbeatRingLevel } from "../metadata/metadata.ts";
 import type { Configuration } from "../raft/raft.ts";

@@ -1,9 +1,9 @@
 import { expect, test } from "bun:test";
-import type { PlannedCommand } from "../../base/commands.ts";
+import type { PlannedCommand } from "../../contracts/host/commands.ts";
 import { nodeId } from "../../base/ids.ts";
 import { leaderRebalanceIntervalMs } from "../../base/limits.ts";
 import { Random } from "../../base/random.ts";
-import type { Settings } from "../../base/settings.ts";
+import type { Settings } from "../../contracts/host/settings.ts";
 import { ClusterImage, plan } from "../metadata/metadata.ts";
 import { Membership } from "./membership.ts";
 

@@ -1,7 +1,7 @@
 // Cluster membership. On every node, schedules heartbeats and feeds the failure detector. On the
 // controller, also decides which nodes to fence, which leaderships to move and which members vote.
 
-import { type Command, isOffline } from "../../base/commands.ts";
+import { type Command, isOffline } from "../../contracts/host/commands.ts";
 import type { MemberId, NodeId } from "../../base/ids.ts";
 import {
   leaderRebalancePartitionsMax,

@@ -5,7 +5,7 @@
 // entry, the image is rebuilt from the durable snapshot and the log.
 
 import { assert } from "../../base/assert.ts";
-import type { Settings } from "../../base/settings.ts";
+import type { Settings } from "../../contracts/host/settings.ts";
 import {
   ClusterImage,
   featureLevelMax,

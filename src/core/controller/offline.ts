@@ -1,7 +1,7 @@
 // Reads and creates the contents of a metadata store without running Raft, for disaster recovery.
 
 import { type MemberId, toLogPosition } from "../../base/ids.ts";
-import type { Settings } from "../../base/settings.ts";
+import type { Settings } from "../../contracts/host/settings.ts";
 import { readMetadata } from "../../wire/metadata_records.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import { ClusterImage, featureLevelMax } from "../metadata/metadata.ts";

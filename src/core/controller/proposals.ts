@@ -5,7 +5,7 @@
 // that it depends on is applied locally; an unknown outcome is reported as a retriable error.
 
 import { assert } from "../../base/assert.ts";
-import type { Command, Outcome } from "../../base/commands.ts";
+import type { Command, Outcome } from "../../contracts/host/commands.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { proposalsMax, proposalWaitMs } from "../../base/limits.ts";

@@ -1,7 +1,7 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
-import { nodesetOf } from "../../base/copyset.ts";
-import { ownerOf, type PartitionEpochs } from "../../base/epochs.ts";
+import { nodesetOf } from "../../contracts/log/copyset.ts";
+import { ownerOf, type PartitionEpochs } from "../../contracts/log/epochs.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { leaderEpoch, noTopicId, nodeId, offset, partitionIndex } from "../../base/ids.ts";
 import { placementsKeptMin } from "../../base/limits.ts";

@@ -1,10 +1,10 @@
 // Test fixture: an image with an in-memory metadata log. Commands are planned and applied
 // synchronously.
 
-import type { OutcomeOf, PlannedCommand } from "../../base/commands.ts";
+import type { OutcomeOf, PlannedCommand } from "../../contracts/host/commands.ts";
 import { nodeId, type Slot } from "../../base/ids.ts";
 import { Random } from "../../base/random.ts";
-import type { Settings } from "../../base/settings.ts";
+import type { Settings } from "../../contracts/host/settings.ts";
 import type { MetadataRecord } from "../../../proto/records/metadata.ts";
 import { ClusterImage, type MetadataChange, plan, snapshotRecords } from "./metadata.ts";
 

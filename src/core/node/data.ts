@@ -2,8 +2,8 @@
 // and the simulator run the same code.
 
 import { assert } from "../../base/assert.ts";
-import type { Effects, Input, Call } from "../../base/node_contract.ts";
-import type { Settings } from "../../base/settings.ts";
+import type { Effects, Input, Call } from "../../contracts/host/node_contract.ts";
+import type { Settings } from "../../contracts/host/settings.ts";
 import { Broker } from "../broker/broker.ts";
 import { handlerByKey, handleGatewayApi, ranges, rulesByKey } from "../broker/apis.ts";
 

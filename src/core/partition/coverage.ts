@@ -1,8 +1,8 @@
 // Read quorums. A committed batch is on W members of its copyset, so if fewer than W nodes of each
 // epoch's nodeset have not responded, at least one response covers every committed batch.
 
-import { nodesetOf } from "../../base/copyset.ts";
-import { type EpochRecord, ownerOf, type PartitionEpochs } from "../../base/epochs.ts";
+import { nodesetOf } from "../../contracts/log/copyset.ts";
+import { type EpochRecord, ownerOf, type PartitionEpochs } from "../../contracts/log/epochs.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { batchBaseOffset, batchLeaderEpoch } from "../../wire/batch.ts";
 

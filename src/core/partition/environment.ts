@@ -1,9 +1,9 @@
 // The part of the data node that every component may use: metadata, time and effects.
 
-import { type Command, isOffline, type OutcomeOf } from "../../base/commands.ts";
+import { type Command, isOffline, type OutcomeOf } from "../../contracts/host/commands.ts";
 import type { NodeId, Slot } from "../../base/ids.ts";
-import type { Effects } from "../../base/node_contract.ts";
-import type { Settings } from "../../base/settings.ts";
+import type { Effects } from "../../contracts/host/node_contract.ts";
+import type { Settings } from "../../contracts/host/settings.ts";
 import type { ClusterImage } from "../metadata/metadata.ts";
 
 export interface Environment {

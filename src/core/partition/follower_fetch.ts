@@ -7,7 +7,7 @@
 // The partitions of one leader are probed in turn, and all at once if a probe gets no response.
 // A probe also requests the next high watermark, which otherwise goes only to the batch's copyset.
 
-import { copysetAt, storedFraction } from "../../base/copyset.ts";
+import { copysetAt, storedFraction } from "../../contracts/log/copyset.ts";
 import {
   type LeaderEpoch,
   type NodeId,

@@ -1,8 +1,8 @@
 // Keeps the ISR in the metadata current (ADR 40). It reports the gaps that this node finds, as a leader
 // or in its own replicas, and reports its own gaps closed once repair has finished.
 
-import type { PartitionName } from "../../base/commands.ts";
-import { type Gap, mergeGaps } from "../../base/epochs.ts";
+import type { PartitionName } from "../../contracts/host/commands.ts";
+import { type Gap, mergeGaps } from "../../contracts/log/epochs.ts";
 import type { Slot } from "../../base/ids.ts";
 import { retryIntervalMs } from "../../base/limits.ts";
 import type { Environment } from "./environment.ts";

@@ -5,7 +5,7 @@
 //   append   offsets -> replicator -> write quorum -> high watermark -> `CommitWaiter`
 //   read     local store -> recent batches -> other replicas (reads.ts)
 //   compact  tail -> chunk files -> metadata -> every replica (compaction/cleaner.ts)
-//   tier     tail -> bucket -> metadata (remote/remote_storage.ts)
+//   tier     tail -> bucket -> metadata (tiered_storage/remote_storage.ts)
 //   trim     retention or DeleteRecords -> metadata -> every replica
 //
 // A partition is *open* while this node leads it and has sealed the previous epoch. It is *local* if
@@ -16,8 +16,8 @@
 
 import { freeBuffer, noBytes, viewOf } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
-import { hasMember, isSoleMember, storedFraction } from "../../base/copyset.ts";
-import { type Gap, type PartitionEpochs, unsealedEpoch } from "../../base/epochs.ts";
+import { hasMember, isSoleMember, storedFraction } from "../../contracts/log/copyset.ts";
+import { type Gap, type PartitionEpochs, unsealedEpoch } from "../../contracts/log/epochs.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import {
   type LeaderEpoch,
@@ -32,7 +32,7 @@ import {
   type TopicId,
 } from "../../base/ids.ts";
 import { openWaitMsMax, repairBytesPerMs } from "../../base/limits.ts";
-import type { OpenedPartition, PartitionInput } from "../../base/node_contract.ts";
+import type { OpenedPartition, PartitionInput } from "../../contracts/host/node_contract.ts";
 import { batchCrc, stampAppendTime, stampBatch } from "../../wire/batch.ts";
 import type { MetadataChange } from "../metadata/metadata.ts";
 import {
@@ -61,8 +61,8 @@ import { ReplicationHost } from "./replication_host.ts";
 import { StreamStates } from "./stream_states.ts";
 import { TimeLookups } from "./time_lookups.ts";
 import { PartitionTransactions } from "./transactions/transactions.ts";
-import { RemoteIo } from "./remote/remote_io.ts";
-import { RemoteStorage } from "./remote/remote_storage.ts";
+import { RemoteIo } from "./tiered_storage/remote_io.ts";
+import { RemoteStorage } from "./tiered_storage/remote_storage.ts";
 
 export { type Environment, logPartition } from "./environment.ts";
 export { ProducerTable } from "./producers.ts";

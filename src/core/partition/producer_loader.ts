@@ -7,8 +7,8 @@
 // Headers that cover every offset need no quorum, because no other replica could add one (ADR 60).
 
 import { noBytes, viewOf } from "../../base/arrays.ts";
-import { Attribute } from "../../base/batch_summary.ts";
-import { copysetAt } from "../../base/copyset.ts";
+import { Attribute } from "../../contracts/log/batch_summary.ts";
+import { copysetAt } from "../../contracts/log/copyset.ts";
 import {
   leaderEpoch,
   type LeaderEpoch,
@@ -18,7 +18,7 @@ import {
   type Slot,
 } from "../../base/ids.ts";
 import { retryIntervalMs, producerSnapshotHeaderBytes } from "../../base/limits.ts";
-import type { Input } from "../../base/node_contract.ts";
+import type { Input } from "../../contracts/host/node_contract.ts";
 import {
   batchAttributes,
   batchBaseOffset,

@@ -8,11 +8,11 @@
 
 import { elementAt, noBytes, viewOf } from "../../base/arrays.ts";
 import { Callbacks } from "../../base/callbacks.ts";
-import { copysetAt, nodesetOf } from "../../base/copyset.ts";
-import { ownerOf } from "../../base/epochs.ts";
+import { copysetAt, nodesetOf } from "../../contracts/log/copyset.ts";
+import { ownerOf } from "../../contracts/log/epochs.ts";
 import { type LeaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
 import { retryIntervalMs, recentBytesMax, remoteReadMsMax } from "../../base/limits.ts";
-import type { ReadOutcome, ReadPart, ReadStatus } from "../../base/node_contract.ts";
+import type { ReadOutcome, ReadPart, ReadStatus } from "../../contracts/host/node_contract.ts";
 import { batchBaseOffset, batchEndOffset, batchesOf } from "../../wire/batch.ts";
 import { buildEmptyBatch } from "../../wire/records.ts";
 import type { MessageOf } from "../replication/replication.ts";

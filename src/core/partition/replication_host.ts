@@ -1,7 +1,7 @@
 // Performs the replicator's effects: storage calls, peer messages and metadata proposals.
 
 import { viewOf } from "../../base/arrays.ts";
-import type { Gap } from "../../base/epochs.ts";
+import type { Gap } from "../../contracts/log/epochs.ts";
 import {
   type LeaderEpoch,
   type NodeId,
@@ -12,8 +12,8 @@ import {
 } from "../../base/ids.ts";
 import { creditRequiredMax } from "../../base/limits.ts";
 import { sealsPerCommandMax } from "../../base/limits.ts";
-import type { Command } from "../../base/commands.ts";
-import type { ReplicaBatch } from "../../base/replica_batch.ts";
+import type { Command } from "../../contracts/host/commands.ts";
+import type { ReplicaBatch } from "../../contracts/log/replica_batch.ts";
 import {
   batchBaseOffset,
   batchCrc,

@@ -6,9 +6,9 @@
 
 import { f64At, ensureCapacity, u8At } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
-import { isAssignedTo } from "../../base/epochs.ts";
+import { isAssignedTo } from "../../contracts/log/epochs.ts";
 import { type Offset, type Slot, slot as slotOf } from "../../base/ids.ts";
-import type { OpenedPartition } from "../../base/node_contract.ts";
+import type { OpenedPartition } from "../../contracts/host/node_contract.ts";
 import type { Environment } from "./environment.ts";
 
 const State = { closed: 0, opening: 1, open: 2 } as const;

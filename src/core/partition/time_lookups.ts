@@ -5,7 +5,7 @@ import { noBytes, viewOf } from "../../base/arrays.ts";
 import { Callbacks } from "../../base/callbacks.ts";
 import { type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
 import { retryIntervalMs, lookupWaitMsMax } from "../../base/limits.ts";
-import type { LookupBy, ReadOutcome } from "../../base/node_contract.ts";
+import type { LookupBy, ReadOutcome } from "../../contracts/host/node_contract.ts";
 import { batchBaseOffset, batchMaxTimestamp } from "../../wire/batch.ts";
 import type { MessageOf } from "../replication/replication.ts";
 import type { PrefixReads } from "./compaction/prefix_reads.ts";

@@ -1,8 +1,8 @@
 // The effects and metadata proposals of the replicator. The host performs or queues them, and never
 // calls back during the same step.
 
-import type { Gap } from "../../base/epochs.ts";
-import type { ReplicaBatch } from "../../base/replica_batch.ts";
+import type { Gap } from "../../contracts/log/epochs.ts";
+import type { ReplicaBatch } from "../../contracts/log/replica_batch.ts";
 import type { LeaderEpoch, NodeId, Offset, Slot, LogPosition } from "../../base/ids.ts";
 import type { PeerMessage } from "./messages.ts";
 

@@ -1,8 +1,8 @@
 // One replicator whose effects are recorded. The test acts as its peers, disk and metadata.
 
 import { elementAt } from "../../base/arrays.ts";
-import type { Placement } from "../../base/copyset.ts";
-import type { EpochRecord, PartitionEpochs } from "../../base/epochs.ts";
+import type { Placement } from "../../contracts/log/copyset.ts";
+import type { EpochRecord, PartitionEpochs } from "../../contracts/log/epochs.ts";
 import {
   leaderEpoch,
   type NodeId,
@@ -12,7 +12,7 @@ import {
   slot as slotOf,
   toLogPosition,
 } from "../../base/ids.ts";
-import type { BatchOutcome, ReplicaBatch } from "../../base/replica_batch.ts";
+import type { BatchOutcome, ReplicaBatch } from "../../contracts/log/replica_batch.ts";
 import type { Proposal, ReplicationEffects } from "./effects.ts";
 import type { PeerMessage } from "./messages.ts";
 import { Replicator } from "./replicator.ts";

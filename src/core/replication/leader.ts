@@ -25,8 +25,8 @@ import {
   copysetCount,
   copysetIndex,
   samePlacement,
-} from "../../base/copyset.ts";
-import { type EpochRecord, epochRecord, type PartitionEpochs } from "../../base/epochs.ts";
+} from "../../contracts/log/copyset.ts";
+import { type EpochRecord, epochRecord, type PartitionEpochs } from "../../contracts/log/epochs.ts";
 import { type LeaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
 import { transferBytesPerMs } from "../../base/limits.ts";
 import type { AppendWaiter, ReplicationEffects } from "./effects.ts";

@@ -7,10 +7,15 @@
 // adopted only after all earlier epochs are known.
 
 import { elementAt, f64At, ensureCapacity, i32At } from "../../base/arrays.ts";
-import type { BatchOutcome } from "../../base/replica_batch.ts";
+import type { BatchOutcome } from "../../contracts/log/replica_batch.ts";
 import { assert } from "../../base/assert.ts";
-import { isSoleMember, positionOf, copysetIndex } from "../../base/copyset.ts";
-import { epochRecord, ownerOf, type PartitionEpochs, unsealedEpoch } from "../../base/epochs.ts";
+import { isSoleMember, positionOf, copysetIndex } from "../../contracts/log/copyset.ts";
+import {
+  epochRecord,
+  ownerOf,
+  type PartitionEpochs,
+  unsealedEpoch,
+} from "../../contracts/log/epochs.ts";
 import {
   leaderEpoch,
   type LeaderEpoch,

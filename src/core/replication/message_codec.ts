@@ -8,9 +8,9 @@
 // In recovery messages `epoch` is the recovering epoch and `other` the one being sealed. `id` is an
 // incarnation or a request id. Chunk messages have the chunk's sequence in place of the high watermark.
 
-import type { ReplicaBatch } from "../../base/replica_batch.ts";
+import type { ReplicaBatch } from "../../contracts/log/replica_batch.ts";
 import { assert } from "../../base/assert.ts";
-import type { ChunkId, ChunkQuery } from "../../base/chunk_tasks.ts";
+import type { ChunkId, ChunkQuery } from "../../contracts/host/chunk_tasks.ts";
 import type { LeaderEpoch, Offset, Slot } from "../../base/ids.ts";
 import { digestStride, noDigest, type ReadResult, type AnyMessage } from "./messages.ts";
 import { f64At } from "../../base/arrays.ts";

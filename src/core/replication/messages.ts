@@ -3,10 +3,15 @@
 //
 // `slot` is local to a process. On the wire a partition is its topic id and index.
 
-import type { AbortedRange, ChunkError, ChunkId, ChunkQuery } from "../../base/chunk_tasks.ts";
-import type { ReplicaBatch } from "../../base/replica_batch.ts";
+import type {
+  AbortedRange,
+  ChunkError,
+  ChunkId,
+  ChunkQuery,
+} from "../../contracts/host/chunk_tasks.ts";
+import type { ReplicaBatch } from "../../contracts/log/replica_batch.ts";
 import type { LeaderEpoch, Offset, Slot } from "../../base/ids.ts";
-import type { LookupBy } from "../../base/node_contract.ts";
+import type { LookupBy } from "../../contracts/host/node_contract.ts";
 
 /** Numbers per batch in a digest: base offset, count, checksum. */
 export const digestStride = 3;

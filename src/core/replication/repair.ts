@@ -19,8 +19,8 @@ import {
   positionOf,
   copysetCount,
   samePlacement,
-} from "../../base/copyset.ts";
-import { epochRecord, type Gap, type PartitionEpochs } from "../../base/epochs.ts";
+} from "../../contracts/log/copyset.ts";
+import { epochRecord, type Gap, type PartitionEpochs } from "../../contracts/log/epochs.ts";
 import { leaderEpoch, type LeaderEpoch, type NodeId, offset, type Slot } from "../../base/ids.ts";
 import type { LogPosition } from "../../base/ids.ts";
 import type { ReplicationEffects } from "./effects.ts";

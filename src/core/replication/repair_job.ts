@@ -1,7 +1,7 @@
 // The state of one repair job: a range of a sealed epoch, compared one window of offsets at a time.
 
 import { f64At } from "../../base/arrays.ts";
-import { copysetIndex, type Placement, positionOf } from "../../base/copyset.ts";
+import { copysetIndex, type Placement, positionOf } from "../../contracts/log/copyset.ts";
 import type { LeaderEpoch, NodeId, Slot } from "../../base/ids.ts";
 import { digestStride } from "./messages.ts";
 

@@ -5,18 +5,18 @@
 // offset twice in one epoch; every produced batch commits or fails exactly once; responses from a
 // node's earlier incarnation are ignored.
 
-import type { BatchOutcome } from "../../base/replica_batch.ts";
+import type { BatchOutcome } from "../../contracts/log/replica_batch.ts";
 import { assert } from "../../base/assert.ts";
-import { isOffline, type NodeState } from "../../base/commands.ts";
-import { hasMember, nodesetOf, samePlacement } from "../../base/copyset.ts";
-import { epochRecord, type PartitionEpochs, unsealedEpoch } from "../../base/epochs.ts";
+import { isOffline, type NodeState } from "../../contracts/host/commands.ts";
+import { hasMember, nodesetOf, samePlacement } from "../../contracts/log/copyset.ts";
+import { epochRecord, type PartitionEpochs, unsealedEpoch } from "../../contracts/log/epochs.ts";
 import { type NodeId, type Slot, type LogPosition } from "../../base/ids.ts";
 import { tickLateMsMax } from "../../base/limits.ts";
 import type { AppendWaiter, ReplicationEffects } from "./effects.ts";
 import { Leader } from "./leader.ts";
 import { Member, type StoredStream } from "./member.ts";
 import type { PeerMessage } from "./messages.ts";
-import { Recovery } from "./recovery.ts";
+import { Recovery } from "./epoch_recovery.ts";
 import { Repair } from "./repair.ts";
 import { RepairSource } from "./repair_source.ts";
 import type { ReplicationLimits } from "./settings.ts";

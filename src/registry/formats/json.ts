@@ -1,6 +1,6 @@
 // JSON with a depth limit and without rounding of 64-bit integers.
 
-import { JsonScanner } from "../../base/json_scanner.ts";
+import { JsonScanner } from "../../text/json_scanner.ts";
 import { checkDepth } from "./format.ts";
 
 declare global {

@@ -29,8 +29,8 @@ import {
   validateListeners,
 } from "./listeners.ts";
 import { readSecurity, type SecurityConfig } from "./security.ts";
-import { nearest } from "../../base/suggestion.ts";
-import { configWarning } from "../../base/ineffective_configs.ts";
+import { nearest } from "../../text/suggestion.ts";
+import { configWarning } from "../../contracts/operations/ineffective_configs.ts";
 
 /** The `[kafka]` settings that the server applies. The core applies the rest. */
 const serverKafkaNames = [

@@ -3,9 +3,9 @@
 // settings are declared in core/metadata.
 
 import { isWildcard, parseAddress } from "../../base/address.ts";
-import { copysetStrategies, type CopysetStrategy } from "../../base/copyset.ts";
+import { copysetStrategies, type CopysetStrategy } from "../../contracts/log/copyset.ts";
 import { stagingBytesMin, segmentBytesMin, stagingBytes } from "../../base/limits.ts";
-import { saslMechanisms } from "../../base/sasl.ts";
+import { saslMechanisms } from "../../contracts/access/sasl.ts";
 
 /** The result of validating one value. */
 export type Parsed<T> =

@@ -2,7 +2,7 @@
 // a listener beyond loopback needs both unless security.insecure_listeners names it.
 
 import { formatAddress, isLoopback, parseAddress } from "../../base/address.ts";
-import { type SaslMechanism, saslMechanisms } from "../../base/sasl.ts";
+import { type SaslMechanism, saslMechanisms } from "../../contracts/access/sasl.ts";
 import { ConfigError } from "./config_error.ts";
 import type { ListenerSection, Sections } from "./config_keys.ts";
 

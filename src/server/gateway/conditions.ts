@@ -8,7 +8,7 @@
 // `keyedProducersPerPartitionMax` other keys.
 
 import { keyedProducerIdMin, type Offset, offset } from "../../base/ids.ts";
-import type { Caller } from "../../base/node_contract.ts";
+import type { Caller } from "../../contracts/host/node_contract.ts";
 import { Problem } from "./problems.ts";
 import type { Conditions, Idempotency } from "./record_batcher.ts";
 

@@ -2,12 +2,12 @@
 // requests share: routing, memory budgets and open streams. Each request runs in a `Session`.
 
 import { httpProduceBytesMax, httpRequestsMax } from "../../base/limits.ts";
-import type { Caller } from "../../base/node_contract.ts";
+import type { Caller } from "../../contracts/host/node_contract.ts";
 import type { Topic, Authorizer } from "../../core/metadata/metadata.ts";
-import type { Host } from "../host.ts";
+import type { Host } from "../host/host.ts";
 import type { AuditLog } from "../observability/audit_log.ts";
 import type { Log } from "../observability/log.ts";
-import type { ClientQuotas } from "../quotas/client_quotas.ts";
+import type { ClientQuotas } from "../access/quotas/client_quotas.ts";
 import type { Dispatcher } from "../requests/dispatcher.ts";
 import type { PeerRequests } from "../requests/peer_requests.ts";
 import { BodyBudget } from "./bodies.ts";

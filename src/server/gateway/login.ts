@@ -2,8 +2,8 @@
 
 import { unmapAddress } from "../../base/address.ts";
 import { loginFailureDelayMs } from "../../base/limits.ts";
-import type { Identity, Login } from "../auth/identity.ts";
-import type { SaslOptions } from "../auth/sasl_session.ts";
+import type { Identity, Login } from "../access/auth/identity.ts";
+import type { SaslOptions } from "../access/auth/sasl_session.ts";
 import { Problem } from "./problems.ts";
 
 /** Any password mechanism of the listener enables Basic, and OAUTHBEARER enables Bearer. */

@@ -1,7 +1,7 @@
 // Errors of the HTTP and RPC APIs, as RFC 9457 problem details. One table defines the status and
 // title of each problem type, and another maps Kafka error codes to them.
 
-import { denialCodes } from "../../base/acls.ts";
+import { denialCodes } from "../../contracts/access/acls.ts";
 import { diskFullMessage, ErrorCode } from "../../base/error_code.ts";
 
 export const problems = {

@@ -8,7 +8,7 @@ import {
   clusterResource,
   Denial,
   type GuardedType,
-} from "../../base/acls.ts";
+} from "../../contracts/access/acls.ts";
 import { unmapAddress } from "../../base/address.ts";
 import { assert, AssertionError } from "../../base/assert.ts";
 import { ErrorCode } from "../../base/error_code.ts";
@@ -20,13 +20,13 @@ import {
   type PartitionIndex,
   partitionIndex,
 } from "../../base/ids.ts";
-import type { Caller } from "../../base/node_contract.ts";
+import type { Caller } from "../../contracts/host/node_contract.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import { type AnyApi, type ApiName, apis } from "../../wire/apis.ts";
 import { batchHeaderBytes, batchProducerId } from "../../wire/batch.ts";
 import { encodeRequest } from "../../wire/codec.ts";
 import { Writer } from "../../wire/writer.ts";
-import { recordBytesOf } from "../quotas/record_bytes.ts";
+import { recordBytesOf } from "../access/quotas/record_bytes.ts";
 import {
   type ApiRequest,
   isKafkaApi,
@@ -34,12 +34,12 @@ import {
   type RequestName,
   type ResponseBody,
 } from "../requests/request.ts";
-import { traceparentLength } from "../tracing/trace_frame.ts";
+import { traceparentLength } from "../observability/tracing/trace_frame.ts";
 import type { Gateway } from "./gateway.ts";
 import { Problem, problemOf, unknownOutcome } from "./problems.ts";
 import { ProduceQueue } from "./produce_queue.ts";
 import { SessionThrottle } from "./session_throttle.ts";
-import { anonymousIdentity, type Identity } from "../auth/identity.ts";
+import { anonymousIdentity, type Identity } from "../access/auth/identity.ts";
 
 export type AppendResult = ResponseBody<"Produce">["topics"][number]["partitions"][number];
 

@@ -1,9 +1,9 @@
 // Applies quotas to one HTTP or RPC request, on the node that received it. A new request over its
 // quota gets 429, and a stream that is already open is slowed down.
 
-import type { Call, Caller } from "../../base/node_contract.ts";
-import type { QuotaKey } from "../../base/quotas.ts";
-import type { ClientQuotas } from "../quotas/client_quotas.ts";
+import type { Call, Caller } from "../../contracts/host/node_contract.ts";
+import type { QuotaKey } from "../../contracts/access/quotas.ts";
+import type { ClientQuotas } from "../access/quotas/client_quotas.ts";
 import { gatewayClientId } from "../requests/request.ts";
 import { Problem } from "./problems.ts";
 

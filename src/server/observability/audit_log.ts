@@ -3,13 +3,13 @@
 // type, or from one source, does not hide the rest. Suppressed events are counted and reported.
 
 import type { OffsetCommitRequest } from "../../../proto/kafka/08_offset_commit.ts";
-import { denialCodes } from "../../base/acls.ts";
+import { denialCodes } from "../../contracts/access/acls.ts";
 import { ErrorCode } from "../../base/error_code.ts";
-import { loggerNames } from "../../base/loggers.ts";
-import type { AuditEvent, Call, Caller } from "../../base/node_contract.ts";
+import { loggerNames } from "../../contracts/operations/loggers.ts";
+import type { AuditEvent, Call, Caller } from "../../contracts/host/node_contract.ts";
 import { brokerConfigByName, ConfigResource, specsOf } from "../../core/metadata/metadata.ts";
 import { apis } from "../../wire/apis.ts";
-import { RateLimiter } from "../quotas/rate_limiter.ts";
+import { RateLimiter } from "../access/quotas/rate_limiter.ts";
 import type { Fields, Log } from "./log.ts";
 
 /** Lines per second. */

@@ -8,7 +8,7 @@ import type {
 } from "../../../proto/kafka/02_list_offsets.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { type NodeId, none, type Slot } from "../../base/ids.ts";
-import { type Caller, internalCaller } from "../../base/node_contract.ts";
+import { type Caller, internalCaller } from "../../contracts/host/node_contract.ts";
 import type { Broker } from "../../core/broker/broker.ts";
 import type { ClusterImage } from "../../core/metadata/metadata.ts";
 import { IsolationLevel } from "../../wire/markers.ts";

@@ -5,7 +5,7 @@
 // executable lacks.
 
 import pino from "pino";
-import { Loggers } from "../../base/loggers.ts";
+import { Loggers } from "../../contracts/operations/loggers.ts";
 
 export type LogLevel = "debug" | "info" | "warn" | "error";
 export type Fields = Readonly<Record<string, string | number>>;

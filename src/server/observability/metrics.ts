@@ -3,11 +3,10 @@
 
 import { readdirSync, readFileSync } from "node:fs";
 import { Counter, Gauge, type Histogram, Registry } from "prom-client";
-import { nodeStates } from "../../base/commands.ts";
-import { healthStatuses, statusOf } from "../../base/health.ts";
+import { nodeStates } from "../../contracts/host/commands.ts";
+import { healthStatuses, statusOf } from "../../contracts/operations/health.ts";
 import type { Slot } from "../../base/ids.ts";
 import type { Broker } from "../../core/broker/broker.ts";
-import type { ClientQuotas } from "../quotas/client_quotas.ts";
 import type { AuditLog } from "./audit_log.ts";
 import { featureLevelMax } from "../../core/metadata/metadata.ts";
 import { consumerLagMetrics, type ListOffsetsAt } from "./consumer_lag.ts";
@@ -21,7 +20,7 @@ export interface MetricSources {
   readonly version: string;
   readonly broker: Broker;
   readonly audit: AuditLog;
-  readonly quotas: ClientQuotas;
+  readonly quotas: { readonly violations: ReadonlyMap<string, number> };
   readonly counters: {
     readonly requests: number;
     readonly bytesIn: number;

@@ -2,7 +2,7 @@
 // only prom-client's Histogram: the package's entry point also loads node:cluster and node:https.
 
 import Histogram from "prom-client/lib/histogram.js";
-import type { LatencyHistogram } from "../../base/node_contract.ts";
+import type { LatencyHistogram } from "../../contracts/host/node_contract.ts";
 
 /** In seconds, from a read served from memory up to a stalled disk. */
 const buckets = [

@@ -4,7 +4,7 @@ import type { Socket } from "bun";
 import { isLoopback } from "../../base/address.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Log } from "../observability/log.ts";
-import type { AssemblyPool } from "../kafka/frame_decoder.ts";
+import type { AssemblyPool } from "../sockets/frame_decoder.ts";
 import type { Channel, HandshakeKeys, Identity } from "./handshake.ts";
 import type { PeerCredentials } from "../config/security.ts";
 

@@ -5,8 +5,8 @@ import type { Socket } from "bun";
 import type { NodeId } from "../../base/ids.ts";
 import { peerFrameBytesMax, peerHandshakeMs, peerHelloBytesMax } from "../../base/limits.ts";
 import { receiveFrom } from "../../storage/storage.ts";
-import { descriptorOf } from "../kafka/descriptor.ts";
-import { FrameDecoder, type FrameSink } from "../kafka/frame_decoder.ts";
+import { descriptorOf } from "../sockets/descriptor.ts";
+import { FrameDecoder, type FrameSink } from "../sockets/frame_decoder.ts";
 import { handshakeKeys, type TransportShared, isTrusted, tlsRemedy } from "./contract.ts";
 import {
   ServerHandshake,

@@ -3,7 +3,7 @@
 import type { Socket } from "bun";
 import { peerIdleMsMax, peerWriteTimeoutMs } from "../../base/limits.ts";
 import { setUserTimeout } from "../../storage/storage.ts";
-import { descriptorOf } from "../kafka/descriptor.ts";
+import { descriptorOf } from "../sockets/descriptor.ts";
 
 /** Enables TCP keep-alive, and closes the connection if data or probes stay unacknowledged. */
 export function keepAlive<T>(socket: Socket<T>): void {

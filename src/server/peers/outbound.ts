@@ -13,7 +13,7 @@ import {
   peerReconnectMsMax,
   peerReconnectMsMin,
 } from "../../base/limits.ts";
-import { FrameDecoder, type FrameSink } from "../kafka/frame_decoder.ts";
+import { FrameDecoder, type FrameSink } from "../sockets/frame_decoder.ts";
 import {
   type TransportShared,
   type DisconnectReason,

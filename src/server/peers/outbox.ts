@@ -5,7 +5,7 @@ import type { Socket } from "bun";
 import { assert } from "../../base/assert.ts";
 import { peerBacklogBytesMax, peerFrameBytesMax } from "../../base/limits.ts";
 import { sendTo } from "../../storage/storage.ts";
-import { descriptorOf } from "../kafka/descriptor.ts";
+import { descriptorOf } from "../sockets/descriptor.ts";
 
 const bytesMin = 16 * 1024;
 /** A larger buffer is released once it is empty. */

@@ -9,7 +9,7 @@ import type { TCPSocketListener } from "bun";
 import type { NodeId } from "../../base/ids.ts";
 import { peerUnauthenticatedMax } from "../../base/limits.ts";
 import type { Log } from "../observability/log.ts";
-import { AssemblyPool } from "../kafka/frame_decoder.ts";
+import { AssemblyPool } from "../sockets/frame_decoder.ts";
 import type { DisconnectReason, PeerAddress, PeerOptions, PeerSelf, PeerSink } from "./contract.ts";
 import { appendChecksum, stripChecksum } from "./checksum.ts";
 import { InboundConnection, type InboundOwner, type InboundSocket } from "./inbound.ts";

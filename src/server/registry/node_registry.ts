@@ -1,6 +1,6 @@
 // The registry of a running node: connects it to `_schemas` and to the schema worker.
 
-import { internalCaller } from "../../base/node_contract.ts";
+import { internalCaller } from "../../contracts/host/node_contract.ts";
 import { SchemaRegistry } from "../../registry/registry.ts";
 import type { Gateway } from "../gateway/gateway.ts";
 import { Session } from "../gateway/session.ts";

@@ -3,6 +3,7 @@
 
 import { RegistryCode, RegistryError } from "../../registry/contract.ts";
 import type { Outcome, RunTask, Tasks } from "../../registry/formats/tasks.ts";
+import { workerUrl } from "../process/worker_url.ts";
 
 export interface SchemaTask {
   readonly name: keyof Tasks;
@@ -54,7 +55,7 @@ export class SchemaWorker {
 
   async #execute(task: SchemaTask): Promise<Outcome<unknown>> {
     if (this.#worker === null) {
-      this.#worker = new Worker(new URL("../workers/schema.ts", import.meta.url).href, {
+      this.#worker = new Worker(workerUrl("schema"), {
         smol: true,
       });
       const started = await this.#receive(this.#worker, startupLimits);

@@ -4,11 +4,11 @@ import type { Address } from "../../base/address.ts";
 import { assert } from "../../base/assert.ts";
 import { none } from "../../base/ids.ts";
 import { frameOverheadBytes, httpRequestsMax, httpWaitingBytesMax } from "../../base/limits.ts";
-import type { Call } from "../../base/node_contract.ts";
+import type { Call } from "../../contracts/host/node_contract.ts";
 import { gatewayApiKeys } from "../../core/node/node.ts";
 import { apis } from "../../wire/apis.ts";
-import type { ClientConnection, Host } from "../host.ts";
-import { recordBytesOf } from "../quotas/record_bytes.ts";
+import type { ClientConnection, Host } from "../host/host.ts";
+import { recordBytesOf } from "../access/quotas/record_bytes.ts";
 import {
   type ApiRequest,
   type FailureReason,

@@ -1,10 +1,10 @@
 // The operations that need the decompressed records of a batch. Tasks and results are plain data, so
 // the same code runs on the data thread and on a worker, and each returns only what its caller needs.
 
-import { type BatchRejection, Codec, BatchSummary } from "../../base/batch_summary.ts";
+import { type BatchRejection, Codec, BatchSummary } from "../../contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { decodedHeadersMax } from "../../base/limits.ts";
-import type { LookupBy } from "../../base/node_contract.ts";
+import type { LookupBy } from "../../contracts/host/node_contract.ts";
 import { nativeCrc32c, summarizeRecords } from "../../storage/storage.ts";
 import { batchCodec, batchHeaderBytes, RecordCursor, replaceRecords } from "../../wire/batch.ts";
 import { type RecordRules, validateRecords } from "../../wire/record_validation.ts";

@@ -2,7 +2,7 @@
 // LZ4 and Snappy from the native library. All calls block, so large inputs belong on a worker.
 
 import { constants, gunzipSync, gzipSync, zstdCompressSync, zstdDecompressSync } from "node:zlib";
-import { Codec } from "../../base/batch_summary.ts";
+import { Codec } from "../../contracts/log/batch_summary.ts";
 import { inlineBatchBytesMax } from "../../base/limits.ts";
 import { nativeCompress, nativeDecompress } from "../../storage/storage.ts";
 import { batchCodec, batchHeaderBytes } from "../../wire/batch.ts";

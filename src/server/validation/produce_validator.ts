@@ -13,7 +13,7 @@ import {
   Codec,
   BatchSummary,
   summaryStride,
-} from "../../base/batch_summary.ts";
+} from "../../contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { noTopicId } from "../../base/ids.ts";
 import {
@@ -22,7 +22,7 @@ import {
   deferredProduceBytesMax,
   requestBytesMax,
 } from "../../base/limits.ts";
-import type { Call } from "../../base/node_contract.ts";
+import type { Call } from "../../contracts/host/node_contract.ts";
 import type { ClusterImage, Topic } from "../../core/metadata/metadata.ts";
 import { nativeCrc32c, summarizeBatch } from "../../storage/storage.ts";
 import { batchCodec, stampMaxTimestamp } from "../../wire/batch.ts";

@@ -1,7 +1,7 @@
 // Applies confluent.key.schema.validation and confluent.value.schema.validation: the schema ID of each
 // key or value must be registered under TOPIC-key or TOPIC-value. Payloads are not decoded.
 
-import type { BatchRejection } from "../../base/batch_summary.ts";
+import type { BatchRejection } from "../../contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import { noSchemaId, type SchemaIds, schemaIdsMax } from "../../wire/schema_ids.ts";

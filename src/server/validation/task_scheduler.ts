@@ -3,12 +3,13 @@
 // to workers, which start on first use and run one task each, first come first served.
 
 import { availableParallelism } from "node:os";
-import { Codec } from "../../base/batch_summary.ts";
+import { Codec } from "../../contracts/log/batch_summary.ts";
 import { batchWorkersMax, inlineBatchBytesMax, inlineBytesPerTurnMax } from "../../base/limits.ts";
 import { libraryPath } from "../../storage/storage.ts";
 import { batchCodec } from "../../wire/batch.ts";
-import { ExitCode } from "../lifecycle/exit.ts";
+import { ExitCode } from "../process/exit.ts";
 import { type BatchTask, executeTask, type TaskResult } from "./batch_tasks.ts";
+import { workerUrl } from "../process/worker_url.ts";
 
 export interface WorkerRequest {
   readonly libraryPath: string;
@@ -65,7 +66,7 @@ function acquireWorker(): Worker | Promise<Worker> {
     return new Promise((resolve) => waiters.push(resolve));
   }
   workerCount += 1;
-  const worker = new Worker(new URL("../workers/batch.ts", import.meta.url).href);
+  const worker = new Worker(workerUrl("batch"));
   worker.onerror = (event) => {
     process.stderr.write(`pyralog: bug in a batch worker: ${event.message}\n`);
     process.exit(ExitCode.bug);

@@ -1,9 +1,9 @@
 // Entry point of a chunk worker: runs the cleaner and the I/O on chunk files.
 
 import { library } from "../../storage/storage.ts";
-import { ChunkDirectory } from "../cleaner/chunk_files.ts";
-import { ChunkTasks } from "../cleaner/chunk_tasks.ts";
-import { type ChunkRequest, transferList } from "../cleaner/chunk_workers.ts";
+import { ChunkDirectory } from "../background/chunks/chunk_files.ts";
+import { ChunkTasks } from "../background/chunks/chunk_tasks.ts";
+import { type ChunkRequest, transferList } from "../background/chunks/chunk_workers.ts";
 
 declare const self: Worker;
 

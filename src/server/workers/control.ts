@@ -14,7 +14,7 @@ import {
   toLogPosition,
   type LogPosition,
 } from "../../base/ids.ts";
-import type { Outcome } from "../../base/commands.ts";
+import type { Outcome } from "../../contracts/host/commands.ts";
 import { featureLevelMax } from "../../core/metadata/metadata.ts";
 import {
   type ControlEffects,
@@ -35,13 +35,13 @@ import type {
   PeerConfig,
   Registration,
   ToControl,
-} from "../control/control_messages.ts";
-import { corruptionFields } from "../disk/corruption.ts";
-import { deferJit } from "../lifecycle/jit.ts";
-import { PeriodicGc } from "../lifecycle/periodic_gc.ts";
+} from "../host/control/control_messages.ts";
+import { corruptionFields } from "../host/disk/corruption.ts";
+import { deferJit } from "../process/jit.ts";
+import { PeriodicGc } from "../process/periodic_gc.ts";
 import type { Log } from "../observability/log.ts";
-import { StallDetector } from "../lifecycle/stall_detector.ts";
-import { Ticker } from "../lifecycle/ticker.ts";
+import { StallDetector } from "../process/stall_detector.ts";
+import { Ticker } from "../process/ticker.ts";
 import {
   type DisconnectReason,
   type PeerAddress,

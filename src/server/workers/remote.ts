@@ -5,11 +5,11 @@ import { assert } from "../../base/assert.ts";
 import { ClusterImage } from "../../core/metadata/metadata.ts";
 import { library } from "../../storage/storage.ts";
 import { readMetadata } from "../../wire/metadata_records.ts";
-import { transferList } from "../cleaner/chunk_workers.ts";
-import { RemoteTasks } from "../remote/remote_tasks.ts";
-import type { RemoteRequest, RemoteResponse } from "../remote/remote_worker.ts";
-import { RetryingBucket } from "../remote/retrying_bucket.ts";
-import { SharedBuffers } from "../remote/shared_buffers.ts";
+import { transferList } from "../background/chunks/chunk_workers.ts";
+import { RemoteTasks } from "../background/tiered_storage/remote_tasks.ts";
+import type { RemoteRequest, RemoteResponse } from "../background/tiered_storage/remote_worker.ts";
+import { RetryingBucket } from "../background/tiered_storage/retrying_bucket.ts";
+import { SharedBuffers } from "../background/tiered_storage/shared_buffers.ts";
 
 declare const self: Worker;
 

@@ -3,7 +3,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { saslMechanisms } from "../../../src/base/sasl.ts";
+import { saslMechanisms } from "../../../src/contracts/access/sasl.ts";
 import { type SecuredNode, startSecuredNode } from "../../authentication/node.ts";
 import { Connection } from "../../harness/kafka/connection.ts";
 import { output } from "../../harness/process/child.ts";

@@ -1,7 +1,7 @@
 // `bun run exactly-once`: runs transactional applications under kills; see scenario.ts.
 
 import { Command, Option } from "commander";
-import { copysetStrategies as strategies } from "../../../src/base/copyset.ts";
+import { copysetStrategies as strategies } from "../../../src/contracts/log/copyset.ts";
 import { exitOnSignals } from "../../harness/process/child.ts";
 import { applications } from "./applications.ts";
 import { type Options, runExactlyOnce } from "./scenario.ts";

@@ -3,8 +3,8 @@
 
 import { pbkdf2Sync } from "node:crypto";
 import fc from "fast-check";
-import { type Acl, aclOperations } from "../../../src/base/acls.ts";
-import { componentsOf, entityOf, quotaKeys } from "../../../src/base/quotas.ts";
+import { type Acl, aclOperations } from "../../../src/contracts/access/acls.ts";
+import { componentsOf, entityOf, quotaKeys } from "../../../src/contracts/access/quotas.ts";
 import { deletedAcls, describedAcls, encodeAcl, encodeFilter } from "../../../src/wire/acls.ts";
 import { type ApiName, apis } from "../../../src/wire/apis.ts";
 import { accessOf, createResources, probes } from "../../access/probes.ts";

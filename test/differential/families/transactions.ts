@@ -4,7 +4,7 @@
 // coordinator has completed it.
 
 import fc from "fast-check";
-import { Attribute } from "../../../src/base/batch_summary.ts";
+import { Attribute } from "../../../src/contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { buildBatch } from "../../../src/wire/records.ts";
 import { command, type Family, mostly, versionOf, weighted } from "../family.ts";

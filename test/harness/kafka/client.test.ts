@@ -1,6 +1,6 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
-import { BatchSummary, summaryStride } from "../../../src/base/batch_summary.ts";
+import { BatchSummary, summaryStride } from "../../../src/contracts/log/batch_summary.ts";
 import { checkBatch } from "../../../src/wire/batch.ts";
 import { crc32c as productCrc32c } from "../../../src/wire/crc32c.ts";
 import { readBatch, type StoredRecord } from "../../../src/wire/records.ts";

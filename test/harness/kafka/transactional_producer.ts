@@ -1,7 +1,7 @@
 // A transactional producer for load generation. It sends what the Java client sends with
 // transaction version 2 (KIP-890): one Produce request per leader, then EndTxn.
 
-import { Attribute } from "../../../src/base/batch_summary.ts";
+import { Attribute } from "../../../src/contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import {
   type None,

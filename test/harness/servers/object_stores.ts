@@ -7,7 +7,7 @@ import {
   type ObjectStore,
   openStore,
   type StoreOptions,
-} from "../../../src/tier/tier.ts";
+} from "../../../src/object_store/object_store.ts";
 import { Child, freePort, removeScratchDir, scratchDir, waitUntil } from "../process/child.ts";
 import { needSystemTier } from "../tier.ts";
 import { cached, needCondaTool, needTool, run } from "../tools/tools.ts";

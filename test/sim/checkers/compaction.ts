@@ -1,7 +1,7 @@
 // Invariants of compaction: what readers of a compacted partition may see, and where its chunks are.
 
-import { copysetAt } from "../../../src/base/copyset.ts";
-import { ownerOf } from "../../../src/base/epochs.ts";
+import { copysetAt } from "../../../src/contracts/log/copyset.ts";
+import { ownerOf } from "../../../src/contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../src/base/ids.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Scenario } from "../scenario.ts";

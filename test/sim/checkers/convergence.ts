@@ -1,6 +1,6 @@
 // Liveness: after the faults end, the cluster must return to full health by itself.
 
-import { isOffline } from "../../../src/base/commands.ts";
+import { isOffline } from "../../../src/contracts/host/commands.ts";
 import type { Slot } from "../../../src/base/ids.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Scenario, Task } from "../scenario.ts";

@@ -1,8 +1,8 @@
 // The ISR tells the truth: a replica that misses a committed batch leaves it promptly, and returns only
 // once the batch is on its disk.
 
-import { copysetAt } from "../../../src/base/copyset.ts";
-import { type Gap, ownerOf } from "../../../src/base/epochs.ts";
+import { copysetAt } from "../../../src/contracts/log/copyset.ts";
+import { type Gap, ownerOf } from "../../../src/contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../src/base/ids.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Scenario } from "../scenario.ts";

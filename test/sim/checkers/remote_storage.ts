@@ -6,7 +6,7 @@
 
 import type { Slot } from "../../../src/base/ids.ts";
 import { ClusterImage } from "../../../src/core/metadata/metadata.ts";
-import { committedObjects } from "../../../src/server/remote/snapshots.ts";
+import { committedObjects } from "../../../src/server/background/tiered_storage/snapshots.ts";
 import { IsolationLevel } from "../../../src/wire/markers.ts";
 import { readMetadata } from "../../../src/wire/metadata_records.ts";
 import { Client } from "../client.ts";

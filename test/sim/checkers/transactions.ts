@@ -8,8 +8,8 @@
 
 import type { FetchResponse } from "../../../proto/kafka/01_fetch.ts";
 import { viewOf } from "../../../src/base/arrays.ts";
-import { Attribute } from "../../../src/base/batch_summary.ts";
-import { ownerOf } from "../../../src/base/epochs.ts";
+import { Attribute } from "../../../src/contracts/log/batch_summary.ts";
+import { ownerOf } from "../../../src/contracts/log/epochs.ts";
 import type { Slot } from "../../../src/base/ids.ts";
 import {
   batchAttributes,

@@ -10,15 +10,15 @@
 // node's step depends only on its state and input, so steps are memoized and a cluster state is a
 // short list of interned ids.
 
-import type { ReplicaBatch } from "../../../src/base/replica_batch.ts";
+import type { ReplicaBatch } from "../../../src/contracts/log/replica_batch.ts";
 import { parseArgs } from "node:util";
-import { memberAt, type Placement, copysetIndex } from "../../../src/base/copyset.ts";
+import { memberAt, type Placement, copysetIndex } from "../../../src/contracts/log/copyset.ts";
 import {
   type EpochRecord,
   epochRecord,
   ownerOf,
   type PartitionEpochs,
-} from "../../../src/base/epochs.ts";
+} from "../../../src/contracts/log/epochs.ts";
 import type { LeaderEpoch, NodeId, Offset, Slot } from "../../../src/base/ids.ts";
 import { Random } from "../../../src/base/random.ts";
 import type { Proposal } from "../../../src/core/replication/effects.ts";

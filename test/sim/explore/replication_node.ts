@@ -1,6 +1,6 @@
 // One node in the replication explorer: the production replicator and a disk with no read latency.
 
-import type { ReplicaBatch, BatchOutcome } from "../../../src/base/replica_batch.ts";
+import type { ReplicaBatch, BatchOutcome } from "../../../src/contracts/log/replica_batch.ts";
 import type { LeaderEpoch, NodeId, Offset, Slot, LogPosition } from "../../../src/base/ids.ts";
 import type { Proposal, ReplicationEffects } from "../../../src/core/replication/effects.ts";
 import type { PeerMessage } from "../../../src/core/replication/messages.ts";

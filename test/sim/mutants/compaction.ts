@@ -102,7 +102,7 @@ export const compactionBugs: readonly PlantedBug[] = [
   {
     name: "chunk-committed-without-quorum",
     description: "one replica of a chunk is enough",
-    edits: [["src/base/prefix.ts", ".length >= quorum", ".length >= 1"]],
+    edits: [["src/contracts/log/prefix.ts", ".length >= quorum", ".length >= 1"]],
     violation: /under-replicated/,
     overrides: { ...threeNodes, faults: "diskFull,partition" },
   },
@@ -142,7 +142,7 @@ export const compactionBugs: readonly PlantedBug[] = [
     name: "pass-ignores-reassignment",
     description: "new chunks are not sent to the targets of a reassignment",
     edits: [
-      ["src/base/prefix.ts", "&& targets.every(isStoredOn)", ""],
+      ["src/contracts/log/prefix.ts", "&& targets.every(isStoredOn)", ""],
       [pass, "replicasOf(epochs, chunk)", "replicasOf({ ...epochs, reassignment: null }, chunk)"],
     ],
     violation: /under-replicated/,

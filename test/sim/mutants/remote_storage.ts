@@ -2,8 +2,8 @@
 
 import type { PlantedBug } from "./plant.ts";
 
-const upload = "src/core/partition/remote/upload.ts";
-const cleanup = "src/server/remote/cleanup.ts";
+const upload = "src/core/partition/tiered_storage/upload.ts";
+const cleanup = "src/server/background/tiered_storage/cleanup.ts";
 
 const oneNode = {
   nodes: 1,
@@ -39,7 +39,7 @@ export const remoteStorageBugs: readonly PlantedBug[] = [
     description: "a chunk is committed before its PUT has succeeded",
     edits: [
       [
-        "src/server/remote/remote_tasks.ts",
+        "src/server/background/tiered_storage/remote_tasks.ts",
         "const isReusable = yield* this.#bucket.put(",
         "const isReusable = ((...args) => run(attempt(this.#bucket.put(...args)), () => {}))(",
       ],

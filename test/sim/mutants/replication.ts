@@ -15,9 +15,9 @@ export const replicationBugs: readonly PlantedBug[] = [
     name: "truncate-at-high-watermark",
     description: "recovery truncates at the replicas' high watermark (KIP-101)",
     edits: [
-      ["src/core/replication/recovery.ts", "this.end = decision.end;", "this.end = from;"],
+      ["src/core/replication/epoch_recovery.ts", "this.end = decision.end;", "this.end = from;"],
       [
-        "src/core/replication/recovery.ts",
+        "src/core/replication/epoch_recovery.ts",
         "this.tailFrom(from, decision.end)",
         "this.tailFrom(from, from)",
       ],
@@ -29,7 +29,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     description: "recovery ends the epoch at the highest offset that any replica stores",
     edits: [
       [
-        "src/core/replication/recovery.ts",
+        "src/core/replication/epoch_recovery.ts",
         "const from = this.committedEnd();",
         `let from = this.committedEnd();
     for (const { digest } of this.responses.values())
@@ -135,7 +135,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     description: "recovery seals the epoch before its tail has W replicas",
     edits: [
       [
-        "src/core/replication/recovery.ts",
+        "src/core/replication/epoch_recovery.ts",
         "if (batch.storedOn.size >= this.target.placement.writeQuorum) continue;",
         "if (batch.storedOn.size >= 1) continue;",
       ],
@@ -146,7 +146,11 @@ export const replicationBugs: readonly PlantedBug[] = [
     name: "one-absent-response",
     description: "recovery takes a single absent response as proof of a hole",
     edits: [
-      ["src/core/replication/recovery.ts", "absent >= negativeQuorum(placement)", "absent >= 1"],
+      [
+        "src/core/replication/epoch_recovery.ts",
+        "absent >= negativeQuorum(placement)",
+        "absent >= 1",
+      ],
     ],
     violation: /I2|I6/,
   },
@@ -238,7 +242,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     description: "recovery looks for replicas in the newest copyset table",
     edits: [
       [
-        "src/core/replication/recovery.ts",
+        "src/core/replication/epoch_recovery.ts",
         "this.target = target;",
         "this.target = { ...target, placement: epochs.placement };",
       ],
@@ -379,7 +383,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     description: "recovery discards lost batches without flagging the loss",
     edits: [
       [
-        "src/core/replication/recovery.ts",
+        "src/core/replication/epoch_recovery.ts",
         "lossPossible: this.lossPossible,",
         "lossPossible: false,",
       ],
@@ -392,7 +396,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     description: "recovery waits forever for batches that a cluster-wide power failure destroyed",
     edits: [
       [
-        "src/core/replication/recovery.ts",
+        "src/core/replication/epoch_recovery.ts",
         'canAcceptLoss = this.durability === "os"',
         "canAcceptLoss = false",
       ],
@@ -405,7 +409,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     description: "a recovery that is fenced by a lossy restart stops without resigning",
     edits: [
       [
-        "src/core/replication/recovery.ts",
+        "src/core/replication/epoch_recovery.ts",
         `this.isResigning = true;
         effects.propose({ kind: "resign", slot: this.slot, epoch: leaderEpoch(this.by) });`,
         "return;",
@@ -419,7 +423,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     description: "recovery waits for the only replica of an uncommitted batch",
     edits: [
       [
-        "src/core/replication/recovery.ts",
+        "src/core/replication/epoch_recovery.ts",
         "replica === null && attempts >= attemptsMax",
         "replica === null && attempts < 0",
       ],
@@ -431,7 +435,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     description: "recovery waits for every replica (BookKeeper #1067)",
     edits: [
       [
-        "src/core/replication/recovery.ts",
+        "src/core/replication/epoch_recovery.ts",
         "const decision = this.findEnd(from);",
         `if (this.responses.size < nodesetOf(this.target.placement.table).length) return;
     const decision = this.findEnd(from);`,
@@ -496,7 +500,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       skipMemberAssertions,
       [
-        "src/core/replication/recovery.ts",
+        "src/core/replication/epoch_recovery.ts",
         "let from = Math.max(this.target.start, this.logStart);",
         "let from: number = this.target.start;",
       ],
@@ -618,7 +622,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       ["src/core/replication/replicator.ts", "recovery?.assertInvariants();", ""],
       [
-        "src/core/replication/recovery.ts",
+        "src/core/replication/epoch_recovery.ts",
         "let from = Math.max(this.target.start, this.logStart);",
         "let from = this.logStart;",
       ],

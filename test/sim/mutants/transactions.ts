@@ -157,7 +157,7 @@ export const transactionBugs: readonly PlantedBug[] = [
     description: "the cleaner maps aborted records, and so drops the committed value",
     edits: [
       [
-        "src/server/cleaner/record_filter.ts",
+        "src/server/background/chunks/record_filter.ts",
         "isControl(header) || this.#isAborted(header)",
         "isControl(header)",
       ],

@@ -1,8 +1,8 @@
 // A node's chunk directory in memory. The production cleaner and file format run on top of it.
 
-import type { ChunkName } from "../../../src/base/chunk_tasks.ts";
-import type { ChunkFiles } from "../../../src/server/cleaner/chunk_files.ts";
-import { chunkFileName } from "../../../src/server/cleaner/chunk_format.ts";
+import type { ChunkName } from "../../../src/contracts/host/chunk_tasks.ts";
+import type { ChunkFiles } from "../../../src/server/background/chunks/chunk_files.ts";
+import { chunkFileName } from "../../../src/server/background/chunks/chunk_format.ts";
 import { library, resolveLibrary } from "../../../src/storage/storage.ts";
 
 // The cleaner uses the native CRC-32C.

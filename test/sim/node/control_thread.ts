@@ -1,9 +1,9 @@
 // Runs the production ControlNode (Raft, controller and failure detector) on the simulated network
 // and disk. It performs the I/O that src/server/workers/control.ts performs in production.
 
-import type { Command, Outcome } from "../../../src/base/commands.ts";
+import type { Command, Outcome } from "../../../src/contracts/host/commands.ts";
 import { memberId, type NodeId, type LogPosition } from "../../../src/base/ids.ts";
-import type { Settings } from "../../../src/base/settings.ts";
+import type { Settings } from "../../../src/contracts/host/settings.ts";
 import {
   type ControlEffects,
   type ControlInput,

@@ -1,9 +1,9 @@
 // Runs the production DataNode (broker, replication and coordinators) on the simulated network and
-// disk. It performs the effects that src/server/host.ts performs in production.
+// disk. It performs the effects that src/server/host/host.ts performs in production.
 
-import { summaryStride } from "../../../src/base/batch_summary.ts";
-import type { ChunkTask } from "../../../src/base/chunk_tasks.ts";
-import type { Command } from "../../../src/base/commands.ts";
+import { summaryStride } from "../../../src/contracts/log/batch_summary.ts";
+import type { ChunkTask } from "../../../src/contracts/host/chunk_tasks.ts";
+import type { Command } from "../../../src/contracts/host/commands.ts";
 import {
   type NodeId,
   type PartitionIndex,
@@ -21,11 +21,11 @@ import {
   type ReadPart,
   type SegmentUsage,
   type Caller,
-} from "../../../src/base/node_contract.ts";
-import type { Settings } from "../../../src/base/settings.ts";
+} from "../../../src/contracts/host/node_contract.ts";
+import type { Settings } from "../../../src/contracts/host/settings.ts";
 import type { ClusterImage } from "../../../src/core/metadata/metadata.ts";
 import { DataNode } from "../../../src/core/node/node.ts";
-import { ChunkTasks } from "../../../src/server/cleaner/chunk_tasks.ts";
+import { ChunkTasks } from "../../../src/server/background/chunks/chunk_tasks.ts";
 import { type ApiName, apis } from "../../../src/wire/apis.ts";
 import { checkBatch } from "../../../src/wire/batch.ts";
 import { crc32c } from "../../../src/wire/crc32c.ts";
@@ -36,9 +36,9 @@ import { EventLoop, tickMs } from "./event_loop.ts";
 import type { LogStore } from "./log_store.ts";
 import type { SimNode } from "./node.ts";
 import { Transport } from "./transport.ts";
-import { scramKeys } from "../../../src/server/auth/scram.ts";
-import type { RemoteTask, RestoreOptions } from "../../../src/base/remote_tasks.ts";
-import { RemoteTasks } from "../../../src/server/remote/remote_tasks.ts";
+import { scramKeys } from "../../../src/server/access/auth/scram.ts";
+import type { RemoteTask, RestoreOptions } from "../../../src/contracts/host/remote_tasks.ts";
+import { RemoteTasks } from "../../../src/server/background/tiered_storage/remote_tasks.ts";
 
 /** How often data is synced when no topic asks for it. */
 const backgroundSyncMs = 500;

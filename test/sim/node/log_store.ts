@@ -1,7 +1,7 @@
 // An in-memory model of the storage engine, as the data thread uses it.
 
 import { assert } from "../../../src/base/assert.ts";
-import { Attribute } from "../../../src/base/batch_summary.ts";
+import { Attribute } from "../../../src/contracts/log/batch_summary.ts";
 import {
   type LeaderEpoch,
   type Offset,
@@ -18,8 +18,8 @@ import type {
   ReadStatus,
   ProducerSnapshotOutcome,
   DigestOutcome,
-} from "../../../src/base/node_contract.ts";
-import type { BatchOutcome } from "../../../src/base/replica_batch.ts";
+} from "../../../src/contracts/host/node_contract.ts";
+import type { BatchOutcome } from "../../../src/contracts/log/replica_batch.ts";
 import {
   batchAttributes,
   batchBaseOffset,

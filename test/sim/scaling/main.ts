@@ -18,7 +18,7 @@ if (!sizes.every((size) => Number.isInteger(size) && size > 0))
 
 // The core must not load before this call.
 countStatements();
-const { copysetStrategies } = await import("../../../src/base/copyset.ts");
+const { copysetStrategies } = await import("../../../src/contracts/log/copyset.ts");
 const { measure } = await import("./measure.ts");
 
 const shapes = [

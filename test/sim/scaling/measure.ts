@@ -1,6 +1,6 @@
 // Counts the work of every node of one simulated cluster, first idle and then under load.
 
-import type { CopysetStrategy } from "../../../src/base/copyset.ts";
+import type { CopysetStrategy } from "../../../src/contracts/log/copyset.ts";
 import type { SimNode } from "../node/node.ts";
 import { fail } from "../violation.ts";
 import { batchIntervalMs, NodeLoad, recordsPerBatch, topic } from "./load.ts";

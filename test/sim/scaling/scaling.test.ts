@@ -2,7 +2,7 @@
 
 import { beforeAll, describe, expect, test } from "bun:test";
 import { join } from "node:path";
-import { copysetStrategies } from "../../../src/base/copyset.ts";
+import { copysetStrategies } from "../../../src/contracts/log/copyset.ts";
 import { fail } from "../violation.ts";
 import type { Measurement, Work } from "./measure.ts";
 

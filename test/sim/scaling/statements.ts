@@ -6,13 +6,13 @@ import { instrument } from "../../coverage/instrument.ts";
 
 export const statements = { count: 0 };
 
-/** Instruments the modules in src/core and src/base that are loaded from now on. */
+/** Instruments the modules in src/core, src/base and src/contracts that are loaded from now on. */
 export function countStatements(): void {
   const header = `import { statements as $statements } from ${JSON.stringify(import.meta.path)};`;
   Bun.plugin({
     name: "count-statements",
     setup(build) {
-      build.onLoad({ filter: /\/src\/(core|base)\/.*\.ts$/ }, ({ path }) => {
+      build.onLoad({ filter: /\/src\/(core|base|contracts)\/.*\.ts$/ }, ({ path }) => {
         const { code } = instrument(path, readFileSync(path, "utf8"), () => "$statements.count++");
         return { contents: header + code, loader: "ts" };
       });

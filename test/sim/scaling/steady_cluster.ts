@@ -1,8 +1,8 @@
 // A simulated cluster with production limits and intervals, steady latency and no faults.
 
-import type { Command } from "../../../src/base/commands.ts";
+import type { Command } from "../../../src/contracts/host/commands.ts";
 import type { Slot } from "../../../src/base/ids.ts";
-import type { Settings } from "../../../src/base/settings.ts";
+import type { Settings } from "../../../src/contracts/host/settings.ts";
 import { Cluster } from "../cluster.ts";
 import { SimRandom } from "../random.ts";
 import { fail } from "../violation.ts";

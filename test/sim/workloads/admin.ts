@@ -1,8 +1,8 @@
 // An operator who moves leaders and replicas, drains nodes and changes the copyset strategy. The
 // cluster may reject any of these. The other workloads check that none of them harms clients.
 
-import { type Command, isLeaving } from "../../../src/base/commands.ts";
-import { copysetStrategies } from "../../../src/base/copyset.ts";
+import { type Command, isLeaving } from "../../../src/contracts/host/commands.ts";
+import { copysetStrategies } from "../../../src/contracts/log/copyset.ts";
 import { partitionIndex } from "../../../src/base/ids.ts";
 import { Client } from "../client.ts";
 import type { Scenario, Task } from "../scenario.ts";

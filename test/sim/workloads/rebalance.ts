@@ -1,8 +1,8 @@
 // An operator who starts and cancels rebalances, changes replication factors and has nodes hand over
 // their leaderships. After the faults, a rebalance must complete and leave the cluster balanced.
 
-import { type Command, noRebalance } from "../../../src/base/commands.ts";
-import { nodesetOf } from "../../../src/base/copyset.ts";
+import { type Command, noRebalance } from "../../../src/contracts/host/commands.ts";
+import { nodesetOf } from "../../../src/contracts/log/copyset.ts";
 import type { Slot } from "../../../src/base/ids.ts";
 import { awaitConvergence } from "../checkers/convergence.ts";
 import type { Cluster } from "../cluster.ts";

@@ -1,7 +1,7 @@
 // One transactional id, in either protocol version. Each transaction writes to a few partitions, may
 // commit its own number as a group offset, and then commits, aborts or is abandoned.
 
-import { Attribute } from "../../../src/base/batch_summary.ts";
+import { Attribute } from "../../../src/contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { buildBatch } from "../../../src/wire/records.ts";
 import { type TransactionalLog, TransactionModel } from "../checkers/transactions.ts";

@@ -7,9 +7,9 @@ import {
   clusterResource,
   Denial,
   type GuardedType,
-} from "../../../base/acls.ts";
+} from "../../../contracts/access/acls.ts";
 import { assert } from "../../../base/assert.ts";
-import type { Call, Caller } from "../../../base/node_contract.ts";
+import type { Call, Caller } from "../../../contracts/host/node_contract.ts";
 import { codeOf } from "../../../wire/acls.ts";
 import { apiOf } from "../../../wire/apis.ts";
 import { defaultOf, isPresent, membersOf } from "../../../wire/layout.ts";

@@ -3,7 +3,7 @@
 // Source: "Operations and Resources on Protocols" in Kafka's security documentation.
 
 import type { RequestOf, ResponseOf } from "../../../../proto/schema.ts";
-import { type AclOperation, type Action, clusterResource } from "../../../base/acls.ts";
+import { type AclOperation, type Action, clusterResource } from "../../../contracts/access/acls.ts";
 import { none } from "../../../base/ids.ts";
 import type { ApiName, apis } from "../../../wire/apis.ts";
 import type { GatewayApis } from "../api/gateway_apis.ts";

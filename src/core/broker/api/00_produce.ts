@@ -12,7 +12,7 @@ import {
   BatchSummary,
   summaryStride,
   BatchError,
-} from "../../../base/batch_summary.ts";
+} from "../../../contracts/log/batch_summary.ts";
 import { diskFullMessage, ErrorCode } from "../../../base/error_code.ts";
 import {
   type None,
@@ -22,7 +22,7 @@ import {
   type PartitionIndex,
   type Slot,
 } from "../../../base/ids.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import type { CommitWaiter } from "../../partition/partition.ts";
 import {

@@ -23,7 +23,7 @@ import {
   type PartitionIndex,
   type Slot,
 } from "../../../base/ids.ts";
-import type { Call, ReadOutcome } from "../../../base/node_contract.ts";
+import type { Call, ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import {
   batchBaseOffset,
   batchLastOffsetDelta,

@@ -9,10 +9,10 @@
 // CreateTopics.
 
 import type { MetadataRequest, MetadataResponse } from "../../../../proto/kafka/03_metadata.ts";
-import type { Outcome, TopicToCreate } from "../../../base/commands.ts";
+import type { Outcome, TopicToCreate } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, none, noTopicId, type Slot, type TopicId } from "../../../base/ids.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import {
   isInternalTopic,
   schemasTopic,

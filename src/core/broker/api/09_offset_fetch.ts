@@ -14,7 +14,7 @@ import type {
 } from "../../../../proto/kafka/09_offset_fetch.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, noTopicId, type PartitionIndex, type TopicId } from "../../../base/ids.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { CommittedOffset, Shard } from "../../coordinator/coordinator.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { countdown } from "../../coordinator/groups.ts";

@@ -8,12 +8,12 @@ import type {
   DescribeCopysetsRequest,
   DescribeCopysetsResponse,
 } from "../../../../proto/kafka/1000_describe_copysets.ts";
-import { type CopysetTable, samePlacement } from "../../../base/copyset.ts";
-import type { EpochRecord, PartitionEpochs } from "../../../base/epochs.ts";
+import { type CopysetTable, samePlacement } from "../../../contracts/log/copyset.ts";
+import type { EpochRecord, PartitionEpochs } from "../../../contracts/log/epochs.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, offset, type Slot } from "../../../base/ids.ts";
 import { responseEntriesMax } from "../../../base/limits.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 type Topic = DescribeCopysetsResponse["topics"][number];

@@ -10,8 +10,8 @@ import type {
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
 import { responseEntriesMax } from "../../../base/limits.ts";
-import type { Call } from "../../../base/node_contract.ts";
-import { totalBytes } from "../../../base/prefix.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
+import { totalBytes } from "../../../contracts/log/prefix.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 function handle(broker: Broker, call: Call<DescribeStorageRequest, DescribeStorageResponse>): void {

@@ -6,7 +6,7 @@ import type {
   DescribeHealthResponse,
 } from "../../../../proto/kafka/1002_describe_health.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 function handle(broker: Broker, call: Call<DescribeHealthRequest, DescribeHealthResponse>): void {

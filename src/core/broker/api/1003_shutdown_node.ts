@@ -8,7 +8,7 @@ import type {
   ShutdownNodeResponse,
 } from "../../../../proto/kafka/1003_shutdown_node.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 function handle(broker: Broker, call: Call<ShutdownNodeRequest, ShutdownNodeResponse>): void {

@@ -10,7 +10,7 @@ import type {
 } from "../../../../proto/kafka/10_find_coordinator.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, nodeId, type NodeId, type None, type Slot } from "../../../base/ids.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { addressOf } from "./admin.ts";
 

@@ -9,7 +9,7 @@
 
 import type { JoinGroupRequest, JoinGroupResponse } from "../../../../proto/kafka/11_join_group.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import {
   type JoinResult,
   type JoinRequest,

@@ -4,7 +4,7 @@
 // REBALANCE_IN_PROGRESS, FENCED_INSTANCE_ID.
 
 import type { HeartbeatRequest, HeartbeatResponse } from "../../../../proto/kafka/12_heartbeat.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 function handle(broker: Broker, call: Call<HeartbeatRequest, HeartbeatResponse>): void {

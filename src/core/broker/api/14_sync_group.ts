@@ -7,7 +7,7 @@
 
 import type { SyncGroupRequest, SyncGroupResponse } from "../../../../proto/kafka/14_sync_group.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type SyncResult, type SyncRequest, Waiter } from "../../coordinator/coordinator.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 

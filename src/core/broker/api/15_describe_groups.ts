@@ -9,7 +9,7 @@ import type {
   DescribeGroupsResponse,
 } from "../../../../proto/kafka/15_describe_groups.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { DescribedGroup } from "../../coordinator/coordinator.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { countdown, truncateGroupId } from "../../coordinator/groups.ts";

@@ -8,7 +8,7 @@ import type {
   ListGroupsRequest,
   ListGroupsResponse,
 } from "../../../../proto/kafka/16_list_groups.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 function handle(broker: Broker, call: Call<ListGroupsRequest, ListGroupsResponse>): void {

@@ -1,4 +1,4 @@
-// SaslHandshake (17), v0-1. A SASL listener handles this API itself (server/auth/sasl_session.ts),
+// SaslHandshake (17), v0-1. A SASL listener handles this API itself (server/access/auth/sasl_session.ts),
 // so a request that reaches the broker came from a listener without SASL.
 //
 // Errors: ILLEGAL_SASL_STATE.

@@ -10,7 +10,7 @@ import type {
 } from "../../../../proto/kafka/18_api_versions.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none } from "../../../base/ids.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { featureLevelMax, featureName } from "../../metadata/metadata.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 

@@ -10,10 +10,14 @@ import type {
   CreateTopicsRequest,
   CreateTopicsResponse,
 } from "../../../../proto/kafka/19_create_topics.ts";
-import type { CreatedTopic, TopicToCreate, CommandResult } from "../../../base/commands.ts";
+import type {
+  CreatedTopic,
+  TopicToCreate,
+  CommandResult,
+} from "../../../contracts/host/commands.ts";
 import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId } from "../../../base/ids.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { duplicatesOf, warnAboutConfig } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { allEntries, topicEntries } from "./config_entries.ts";

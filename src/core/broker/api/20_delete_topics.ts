@@ -9,10 +9,10 @@ import type {
   DeleteTopicsRequest,
   DeleteTopicsResponse,
 } from "../../../../proto/kafka/20_delete_topics.ts";
-import type { CommandResult } from "../../../base/commands.ts";
+import type { CommandResult } from "../../../contracts/host/commands.ts";
 import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId, type TopicId } from "../../../base/ids.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { duplicatesOf, mergeResults } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 

@@ -15,7 +15,7 @@ import type {
 } from "../../../../proto/kafka/21_delete_records.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, offset, type Offset, type Slot } from "../../../base/ids.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { batchBaseOffset } from "../../../wire/batch.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 

@@ -11,7 +11,7 @@ import type {
 } from "../../../../proto/kafka/23_offset_for_leader_epoch.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type LeaderEpoch, none, type None, type Offset } from "../../../base/ids.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 type RequestPartition = OffsetForLeaderEpochRequest["topics"][number]["partitions"][number];

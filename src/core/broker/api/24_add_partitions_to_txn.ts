@@ -11,7 +11,7 @@ import type {
   AddPartitionsToTxnResponse,
 } from "../../../../proto/kafka/24_add_partitions_to_txn.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { elementAt } from "../../../base/arrays.ts";
 import { countdown } from "../../coordinator/groups.ts";
 import { type Broker, defineHandler } from "../broker.ts";

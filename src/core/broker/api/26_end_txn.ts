@@ -5,7 +5,7 @@
 // INVALID_TXN_STATE (there is no transaction, or it had the opposite outcome).
 
 import type { EndTxnRequest, EndTxnResponse } from "../../../../proto/kafka/26_end_txn.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { none } from "../../../base/ids.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { downgradeFenced } from "./producer_fenced.ts";

@@ -10,7 +10,7 @@ import type {
   WriteTxnMarkersResponse,
 } from "../../../../proto/kafka/27_write_txn_markers.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { keyedProducerIdMin, type PartitionIndex } from "../../../base/ids.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 

@@ -9,7 +9,7 @@ import type {
   TxnOffsetCommitResponse,
 } from "../../../../proto/kafka/28_txn_offset_commit.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { keyedProducerIdMin } from "../../../base/ids.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { commitExisting } from "./08_offset_commit.ts";

@@ -7,9 +7,9 @@ import type {
   DescribeAclsResponse,
 } from "../../../../proto/kafka/29_describe_acls.ts";
 import { elementAt } from "../../../base/arrays.ts";
-import type { CommandResult } from "../../../base/commands.ts";
+import type { CommandResult } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { decodeFilter, encodeAcl } from "../../../wire/acls.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { invalidCode, securityDisabled } from "./acl_errors.ts";

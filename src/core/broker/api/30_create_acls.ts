@@ -6,8 +6,8 @@ import type {
   CreateAclsRequest,
   CreateAclsResponse,
 } from "../../../../proto/kafka/30_create_acls.ts";
-import type { CommandResult } from "../../../base/commands.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { CommandResult } from "../../../contracts/host/commands.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { decodeAcl } from "../../../wire/acls.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { invalidCode, securityDisabled } from "./acl_errors.ts";

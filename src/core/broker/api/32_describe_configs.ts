@@ -10,10 +10,10 @@ import type {
   DescribeConfigsRequest,
   DescribeConfigsResponse,
 } from "../../../../proto/kafka/32_describe_configs.ts";
-import type { CommandResult } from "../../../base/commands.ts";
+import type { CommandResult } from "../../../contracts/host/commands.ts";
 import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
 import { responseEntriesMax } from "../../../base/limits.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { ConfigResource, validateTopicName } from "../../metadata/metadata.ts";
 import { ResourceType, checkConfigAccess } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";

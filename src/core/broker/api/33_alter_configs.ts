@@ -5,7 +5,7 @@ import type {
   AlterConfigsRequest,
   AlterConfigsResponse,
 } from "../../../../proto/kafka/33_alter_configs.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { alter } from "./alter.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 

@@ -1,5 +1,5 @@
 // SaslAuthenticate (36), v0-2. The listener handles this API during a SASL exchange
-// (server/auth/sasl_session.ts), so a request that reaches the broker is out of place.
+// (server/access/auth/sasl_session.ts), so a request that reaches the broker is out of place.
 //
 // Errors: ILLEGAL_SASL_STATE.
 

@@ -9,9 +9,9 @@ import type {
   CreatePartitionsRequest,
   CreatePartitionsResponse,
 } from "../../../../proto/kafka/37_create_partitions.ts";
-import type { CommandResult } from "../../../base/commands.ts";
+import type { CommandResult } from "../../../contracts/host/commands.ts";
 import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { duplicatesOf, mergeResults } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 

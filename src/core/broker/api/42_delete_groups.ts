@@ -8,7 +8,7 @@ import type {
   DeleteGroupsResponse,
 } from "../../../../proto/kafka/42_delete_groups.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { countdown, truncateGroupId } from "../../coordinator/groups.ts";
 

@@ -9,10 +9,10 @@ import type {
   ElectLeadersRequest,
   ElectLeadersResponse,
 } from "../../../../proto/kafka/43_elect_leaders.ts";
-import type { CommandResult } from "../../../base/commands.ts";
+import type { CommandResult } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { type RequestedPartition, byTopic, proposeFor } from "./partition_commands.ts";
 

@@ -5,7 +5,7 @@ import type {
   IncrementalAlterConfigsRequest,
   IncrementalAlterConfigsResponse,
 } from "../../../../proto/kafka/44_incremental_alter_configs.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { alter } from "./alter.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 

@@ -10,7 +10,7 @@ import type {
   AlterPartitionReassignmentsResponse,
 } from "../../../../proto/kafka/45_alter_partition_reassignments.ts";
 import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { type RequestedPartition, byTopic, proposeFor } from "./partition_commands.ts";
 

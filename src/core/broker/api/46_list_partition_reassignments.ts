@@ -7,7 +7,7 @@ import type {
 } from "../../../../proto/kafka/46_list_partition_reassignments.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { ReplicaStates } from "../../metadata/metadata.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 

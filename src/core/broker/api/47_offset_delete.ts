@@ -10,7 +10,7 @@ import type {
 } from "../../../../proto/kafka/47_offset_delete.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { PartitionIndex } from "../../../base/ids.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { PartitionSet } from "./partition_set.ts";
 

@@ -7,8 +7,8 @@ import type {
   DescribeClientQuotasResponse as Response,
 } from "../../../../proto/kafka/48_describe_client_quotas.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import type { Call } from "../../../base/node_contract.ts";
-import { type EntityComponents, entityFields } from "../../../base/quotas.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
+import { type EntityComponents, entityFields } from "../../../contracts/access/quotas.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 const MatchType = { exact: 0, default: 1, any: 2 } as const;

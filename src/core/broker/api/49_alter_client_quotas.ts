@@ -8,7 +8,7 @@ import type {
 } from "../../../../proto/kafka/49_alter_client_quotas.ts";
 import { elementAt } from "../../../base/arrays.ts";
 import { truncateMessage } from "../../../base/error_code.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 function handle(broker: Broker, call: Call<Request, Response>): void {

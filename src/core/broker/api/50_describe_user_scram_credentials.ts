@@ -8,7 +8,7 @@ import type {
   DescribeUserScramCredentialsResponse as Response,
 } from "../../../../proto/kafka/50_describe_user_scram_credentials.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { duplicatesOf } from "./admin.ts";
 

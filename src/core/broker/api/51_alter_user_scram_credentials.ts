@@ -9,11 +9,15 @@ import type {
   AlterUserScramCredentialsResponse as Response,
 } from "../../../../proto/kafka/51_alter_user_scram_credentials.ts";
 import { elementAt } from "../../../base/arrays.ts";
-import type { CommandResult, UserChange } from "../../../base/commands.ts";
+import type { CommandResult, UserChange } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { scramSaltBytesMax, userNameCharsMax, usersPerRequestMax } from "../../../base/limits.ts";
-import type { Call } from "../../../base/node_contract.ts";
-import { findScramMechanism, type ScramCredential, scramIterations } from "../../../base/sasl.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
+import {
+  findScramMechanism,
+  type ScramCredential,
+  scramIterations,
+} from "../../../contracts/access/sasl.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { duplicatesOf, mergeResults } from "./admin.ts";
 

@@ -8,10 +8,10 @@ import type {
   DescribeQuorumRequest,
   DescribeQuorumResponse,
 } from "../../../../proto/kafka/55_describe_quorum.ts";
-import type { OutcomeOf, QuorumMember } from "../../../base/commands.ts";
+import type { OutcomeOf, QuorumMember } from "../../../contracts/host/commands.ts";
 import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
 import { leaderEpoch, none, topicId } from "../../../base/ids.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 /** Kafka's name for the metadata log. */

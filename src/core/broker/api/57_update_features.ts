@@ -8,7 +8,7 @@ import type {
   UpdateFeaturesResponse,
 } from "../../../../proto/kafka/57_update_features.ts";
 import { ErrorCode, truncateMessage } from "../../../base/error_code.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { featureName } from "../../metadata/metadata.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { fixedFeatures } from "./18_api_versions.ts";

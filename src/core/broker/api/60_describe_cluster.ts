@@ -6,10 +6,10 @@ import type {
   DescribeClusterRequest,
   DescribeClusterResponse,
 } from "../../../../proto/kafka/60_describe_cluster.ts";
-import { isOffline } from "../../../base/commands.ts";
+import { isOffline } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none } from "../../../base/ids.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { addressOf, operationsNotRequested, liveNodes } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 

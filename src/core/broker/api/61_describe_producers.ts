@@ -8,7 +8,7 @@ import type {
   DescribeProducersResponse,
 } from "../../../../proto/kafka/61_describe_producers.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { PartitionSet } from "./partition_set.ts";
 

@@ -9,7 +9,7 @@ import type {
 } from "../../../../proto/kafka/64_unregister_broker.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { nodeId } from "../../../base/ids.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 function handle(

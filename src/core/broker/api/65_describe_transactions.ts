@@ -8,7 +8,7 @@ import type {
   DescribeTransactionsResponse,
 } from "../../../../proto/kafka/65_describe_transactions.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { producerId } from "../../../base/ids.ts";
 import { countdown } from "../../coordinator/groups.ts";
 import type { Transaction } from "../../coordinator/transactions.ts";

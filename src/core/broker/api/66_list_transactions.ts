@@ -9,8 +9,8 @@ import type {
   ListTransactionsResponse,
 } from "../../../../proto/kafka/66_list_transactions.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import type { Call } from "../../../base/node_contract.ts";
-import { compileRegex, type Regex } from "../../../base/regex.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
+import { compileRegex, type Regex } from "../../../text/regex.ts";
 import { type Job, runSlice, transactionStates } from "../../coordinator/transactions.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 

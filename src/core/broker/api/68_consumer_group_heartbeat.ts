@@ -10,7 +10,7 @@ import type {
   ConsumerGroupHeartbeatResponse as Response,
 } from "../../../../proto/kafka/68_consumer_group_heartbeat.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { assignorNames, Epoch, heartbeatError } from "../../coordinator/coordinator.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 

@@ -9,7 +9,7 @@ import type {
   ConsumerGroupDescribeResponse as Response,
 } from "../../../../proto/kafka/69_consumer_group_describe.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { countdown, truncateGroupId } from "../../coordinator/groups.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { operationsNotRequested } from "./admin.ts";

@@ -8,7 +8,7 @@ import type {
   ListConfigResourcesResponse,
 } from "../../../../proto/kafka/74_list_config_resources.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { ConfigResource } from "../../metadata/metadata.ts";
 import { ResourceType } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";

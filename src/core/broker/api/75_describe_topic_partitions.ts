@@ -11,7 +11,7 @@ import type {
 } from "../../../../proto/kafka/75_describe_topic_partitions.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId, partitionIndex, type Slot } from "../../../base/ids.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import {
   isInternalTopic,
   ReplicaStates,

@@ -1,6 +1,6 @@
 // Errors that the three ACL APIs share.
 
-import type { CommandResult } from "../../../base/commands.ts";
+import type { CommandResult } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 
 export const securityDisabled: CommandResult = {

@@ -1,12 +1,12 @@
 // Shared by the admin APIs: authorized operations, resource types, broker addresses and replica
 // states.
 
-import type { Denial } from "../../../base/acls.ts";
-import { isOffline, type CommandResult } from "../../../base/commands.ts";
+import type { Denial } from "../../../contracts/access/acls.ts";
+import { isOffline, type CommandResult } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, type None, none, type Slot } from "../../../base/ids.ts";
-import { topicConfigWarning } from "../../../base/ineffective_configs.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import { topicConfigWarning } from "../../../contracts/operations/ineffective_configs.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { Node, ReplicaStates } from "../../metadata/metadata.ts";
 import type { Environment } from "../../partition/partition.ts";
 import type { Access } from "../access/access.ts";

@@ -5,11 +5,11 @@
 // POLICY_VIOLATION (too many configs), INVALID_CONFIG, and INVALID_REQUEST (duplicate resource or
 // key, null value, bad resource or operation, invalid or read-only broker config).
 
-import type { ConfigChange, CommandResult } from "../../../base/commands.ts";
+import type { ConfigChange, CommandResult } from "../../../contracts/host/commands.ts";
 import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
-import { configWarning } from "../../../base/ineffective_configs.ts";
-import { loggerLevels, loggerNames } from "../../../base/loggers.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import { configWarning } from "../../../contracts/operations/ineffective_configs.ts";
+import { loggerLevels, loggerNames } from "../../../contracts/operations/loggers.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { brokerConfigByName } from "../../metadata/metadata.ts";
 import {
   changeResources,

@@ -2,7 +2,7 @@
 // source and its synonyms.
 
 import type { DescribeConfigsResponse } from "../../../../proto/kafka/32_describe_configs.ts";
-import { loggerNames } from "../../../base/loggers.ts";
+import { loggerNames } from "../../../contracts/operations/loggers.ts";
 import {
   brokerConfigByName,
   brokerConfigs,

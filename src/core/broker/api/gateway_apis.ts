@@ -3,14 +3,23 @@
 // have no wire format.
 
 import { assert } from "../../../base/assert.ts";
-import type { Command, NodeState, CommandResult, RebalanceStatus } from "../../../base/commands.ts";
-import { nodesetOf } from "../../../base/copyset.ts";
-import { type EpochRecord, ownerOf, type PartitionEpochs } from "../../../base/epochs.ts";
+import type {
+  Command,
+  NodeState,
+  CommandResult,
+  RebalanceStatus,
+} from "../../../contracts/host/commands.ts";
+import { nodesetOf } from "../../../contracts/log/copyset.ts";
+import { type EpochRecord, ownerOf, type PartitionEpochs } from "../../../contracts/log/epochs.ts";
 import type { NodeId, TopicId } from "../../../base/ids.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { BalancePlan, ClusterImage, Node, Topic } from "../../metadata/metadata.ts";
 import type { Broker } from "../broker.ts";
-import { objectKey, type RestoreOptions, type RestoreStatus } from "../../../base/remote_tasks.ts";
+import {
+  objectKey,
+  type RestoreOptions,
+  type RestoreStatus,
+} from "../../../contracts/host/remote_tasks.ts";
 import type { RestartCheck } from "../health/cluster_health.ts";
 
 interface NodeStatus {

@@ -2,7 +2,7 @@
 // without a Metadata request.
 
 import { type LeaderEpoch, type NodeId, none, type None, type Slot } from "../../../base/ids.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Address, addressOf } from "./admin.ts";
 import type { Environment } from "../../partition/partition.ts";
 

@@ -1,7 +1,7 @@
 // Turns a request about individual partitions into one controller command for those that exist, and
 // returns a result for every requested partition.
 
-import type { Command, PartitionName, CommandResult } from "../../../base/commands.ts";
+import type { Command, PartitionName, CommandResult } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { PartitionIndex } from "../../../base/ids.ts";
 import { mergeResults } from "./admin.ts";

@@ -2,7 +2,7 @@
 
 import type { FetchRequest, FetchResponse } from "../../../../proto/kafka/01_fetch.ts";
 import type { NodeId } from "../../../base/ids.ts";
-import type { Call } from "../../../base/node_contract.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { StableRange } from "../../partition/partition.ts";
 import type { FetchPartition } from "./fetch_partition.ts";
 import type { FetchSession } from "./fetch_sessions.ts";

@@ -20,7 +20,7 @@ import {
   type TopicId,
 } from "../../../base/ids.ts";
 import { fetchBytesMax, fetchSessionsMax, fetchWaitMsMax } from "../../../base/limits.ts";
-import type { ReadOutcome, ReadPart } from "../../../base/node_contract.ts";
+import type { ReadOutcome, ReadPart } from "../../../contracts/host/node_contract.ts";
 import type { FetchResponse } from "../../../../proto/kafka/01_fetch.ts";
 import type { Random } from "../../../base/random.ts";
 import type { Environment, Partitions, StableRange } from "../../partition/partition.ts";

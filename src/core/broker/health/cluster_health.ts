@@ -1,12 +1,12 @@
 // The health of the cluster as far as the metadata shows it, and whether a node is safe to restart.
 // Both visit every partition, so they run on request and are cached until the metadata changes.
 
-import { isOffline } from "../../../base/commands.ts";
-import { hasMember } from "../../../base/copyset.ts";
-import type { HealthReason, PartitionCounts } from "../../../base/health.ts";
+import { isOffline } from "../../../contracts/host/commands.ts";
+import { hasMember } from "../../../contracts/log/copyset.ts";
+import type { HealthReason, PartitionCounts } from "../../../contracts/operations/health.ts";
 import { type NodeId, none, type Slot, slot as slotOf } from "../../../base/ids.ts";
-import type { QuorumState } from "../../../base/node_contract.ts";
-import { plural, pluralWithExample } from "../../../base/plural.ts";
+import type { QuorumState } from "../../../contracts/host/node_contract.ts";
+import { plural, pluralWithExample } from "../../../text/plural.ts";
 import { type ClusterImage, ReplicaStates } from "../../metadata/metadata.ts";
 import type { Environment } from "../../partition/partition.ts";
 

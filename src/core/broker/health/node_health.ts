@@ -1,12 +1,12 @@
 // The problems that only this node can see: its disk, its reads and writes, and its repairs. Once a
 // second it samples the work in flight, so the cost does not depend on the number of idle partitions.
 
-import { isOffline } from "../../../base/commands.ts";
-import { negativeQuorum } from "../../../base/copyset.ts";
-import type { HealthReason } from "../../../base/health.ts";
+import { isOffline } from "../../../contracts/host/commands.ts";
+import { negativeQuorum } from "../../../contracts/log/copyset.ts";
+import type { HealthReason } from "../../../contracts/operations/health.ts";
 import type { Slot } from "../../../base/ids.ts";
-import { plural, pluralWithExample } from "../../../base/plural.ts";
-import { totalBytes } from "../../../base/prefix.ts";
+import { plural, pluralWithExample } from "../../../text/plural.ts";
+import { totalBytes } from "../../../contracts/log/prefix.ts";
 import type { Environment, Partitions } from "../../partition/partition.ts";
 import { nameOf } from "./cluster_health.ts";
 

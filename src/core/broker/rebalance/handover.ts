@@ -1,7 +1,7 @@
 // Transfers this node's partitions to other leaders before it stops, like Kafka's controlled shutdown.
 // The node still takes part in sealing their epochs, and no client waits for the failure detector.
 
-import { nodesetOf } from "../../../base/copyset.ts";
+import { nodesetOf } from "../../../contracts/log/copyset.ts";
 import { type NodeId, type Slot, slot as slotOf } from "../../../base/ids.ts";
 import { hasRecords } from "../../metadata/metadata.ts";
 import type { Environment } from "../../partition/partition.ts";

@@ -10,8 +10,8 @@ import {
   type PartitionMove,
   type PartitionName,
   type RebalanceStatus,
-} from "../../../base/commands.ts";
-import { memberAt } from "../../../base/copyset.ts";
+} from "../../../contracts/host/commands.ts";
+import { memberAt } from "../../../contracts/log/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
 import { retryIntervalMs } from "../../../base/limits.ts";

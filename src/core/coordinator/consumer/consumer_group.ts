@@ -12,7 +12,7 @@
 
 import { assertNever } from "../../../base/assert.ts";
 import type { TopicId } from "../../../base/ids.ts";
-import type { Caller } from "../../../base/node_contract.ts";
+import type { Caller } from "../../../contracts/host/node_contract.ts";
 import { Assignment } from "./assignment.ts";
 import { type Change, sizeOf, type ValueOf } from "./records.ts";
 

@@ -6,8 +6,8 @@ import type {
 } from "../../../../proto/kafka/68_consumer_group_heartbeat.ts";
 import { ErrorCode, truncateMessage } from "../../../base/error_code.ts";
 import { groupsPerShardMax } from "../../../base/limits.ts";
-import type { Caller } from "../../../base/node_contract.ts";
-import { compileRegex } from "../../../base/regex.ts";
+import type { Caller } from "../../../contracts/host/node_contract.ts";
+import { compileRegex } from "../../../text/regex.ts";
 import { uuid } from "../group/join.ts";
 import type { Operation } from "../group/operation.ts";
 import { canGrow, createGroup, type ShardState } from "../group/state.ts";

@@ -1,7 +1,7 @@
 // Matches regex subscriptions against the cluster's topic names, a slice per tick, so that neither
 // a large cluster nor an expensive pattern holds up the data thread.
 
-import { compileRegex } from "../../../base/regex.ts";
+import { compileRegex } from "../../../text/regex.ts";
 import type { Job } from "../runtime/background_work.ts";
 import type { ClusterView } from "./cluster_view.ts";
 import type { ConsumerGroup } from "./consumer_group.ts";

@@ -9,7 +9,7 @@
 import { buildBatch, type NewRecord, readBatch } from "../../../wire/records.ts";
 import { batchAttributes, batchBytes, batchProducerId } from "../../../wire/batch.ts";
 import { type Marker, readMarker } from "../../../wire/markers.ts";
-import { Attribute } from "../../../base/batch_summary.ts";
+import { Attribute } from "../../../contracts/log/batch_summary.ts";
 import { isRejected } from "../../../wire/rejection.ts";
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
@@ -20,7 +20,7 @@ import {
   coordinatorLoadBytes,
   coordinatorRequestsParkedMax,
 } from "../../../base/limits.ts";
-import type { ReadOutcome } from "../../../base/node_contract.ts";
+import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import { type Environment, logPartition, type Partitions } from "../../partition/partition.ts";
 import {
   type CoordinatorSpec,

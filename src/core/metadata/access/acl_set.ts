@@ -1,7 +1,7 @@
 // The cluster's ACLs, indexed by resource pattern and then by principal, so that the cost of a
 // decision does not depend on the ACLs of other resources and principals.
 
-import type { Acl, AclFilter } from "../../../base/acls.ts";
+import type { Acl, AclFilter } from "../../../contracts/access/acls.ts";
 import { topicNameMax } from "../../../base/limits.ts";
 
 /** The ACLs of one resource pattern, by principal. Never empty. */

@@ -1,8 +1,8 @@
 import { expect, test } from "bun:test";
-import type { Acl } from "../../../base/acls.ts";
+import type { Acl } from "../../../contracts/access/acls.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { aclsMax, aclsPerCommandMax } from "../../../base/limits.ts";
-import { quotaChangeOf } from "../../../base/quotas.ts";
+import { quotaChangeOf } from "../../../contracts/access/quotas.ts";
 import { buildImage, fixtureSettings, MetadataFixture, snapshotOf } from "../fixture.ts";
 import { Authorizer } from "./authorizer.ts";
 

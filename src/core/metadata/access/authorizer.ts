@@ -2,10 +2,10 @@
 // (KIP-801): a super user may do anything, a matching Deny beats any Allow, and the default is to
 // deny. Decisions are not cached, so a change applies to the next request.
 
-import type { Acl, AclOperation, GuardedType } from "../../../base/acls.ts";
-import { addressBits, rangeBits } from "../../../base/ip_bits.ts";
-import { type Caller, internalCaller } from "../../../base/node_contract.ts";
-import type { Settings } from "../../../base/settings.ts";
+import type { Acl, AclOperation, GuardedType } from "../../../contracts/access/acls.ts";
+import { addressBits, rangeBits } from "../../../contracts/access/ip_bits.ts";
+import { type Caller, internalCaller } from "../../../contracts/host/node_contract.ts";
+import type { Settings } from "../../../contracts/host/settings.ts";
 import { schemasTopic } from "../image/topic_names.ts";
 import { AclSet } from "./acl_set.ts";
 

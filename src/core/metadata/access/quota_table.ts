@@ -1,13 +1,13 @@
 // The configured client quotas, and which of them applies to a client. The server enforces them.
 
-import { addressBits } from "../../../base/ip_bits.ts";
+import { addressBits } from "../../../contracts/access/ip_bits.ts";
 import {
   type EntityComponents,
   entityOf,
   type QuotaChange,
   type QuotaEntity,
   type QuotaKey,
-} from "../../../base/quotas.ts";
+} from "../../../contracts/access/quotas.ts";
 
 interface QuotaEntry {
   readonly entity: EntityComponents;

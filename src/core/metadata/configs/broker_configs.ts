@@ -310,7 +310,7 @@ function dynamic(
   return { ...readOnly(name, type, value, rule, documentation), update: "cluster-wide" };
 }
 
-/** Those without documentation have no effect; base/ineffective_configs.ts has the reasons. */
+/** Those without documentation have no effect; contracts/operations/ineffective_configs.ts has the reasons. */
 const dynamicConfigs: readonly ConfigSpec[] = [
   dynamic(
     "max.connections",

@@ -2,7 +2,7 @@
 // are stored as strings because DescribeConfigs must return 64-bit values exactly. They are parsed,
 // and clamped to a safe integer, only where they are used.
 
-import { ignoredReason } from "../../../base/ineffective_configs.ts";
+import { ignoredReason } from "../../../contracts/operations/ineffective_configs.ts";
 import { fitsInString, stringBytesMax } from "../../../base/limits.ts";
 
 export type ConfigType =

@@ -1,6 +1,6 @@
 import { describe, expect, test } from "bun:test";
 import { stringBytesMax } from "../../../base/limits.ts";
-import type { Settings } from "../../../base/settings.ts";
+import type { Settings } from "../../../contracts/host/settings.ts";
 import { brokerConfigByName, brokerConfigs } from "./broker_configs.ts";
 import { documentationOf, formatValue, validateValue } from "./config_spec.ts";
 import { ConfigResource, Configs, ConfigSource, validateStaticBrokerConfig } from "./configs.ts";

@@ -5,11 +5,11 @@
 // Precedence, as in Kafka: topic override, dynamic per-broker config, dynamic cluster-wide default,
 // static config from node.toml, built-in default.
 
-import { Codec } from "../../../base/batch_summary.ts";
-import { copysetStrategies, type CopysetStrategy } from "../../../base/copyset.ts";
+import { Codec } from "../../../contracts/log/batch_summary.ts";
+import { copysetStrategies, type CopysetStrategy } from "../../../contracts/log/copyset.ts";
 import { batchBytesMax, fitsInString } from "../../../base/limits.ts";
-import { Loggers } from "../../../base/loggers.ts";
-import type { Settings } from "../../../base/settings.ts";
+import { Loggers } from "../../../contracts/operations/loggers.ts";
+import type { Settings } from "../../../contracts/host/settings.ts";
 import { brokerConfigByName, brokerConfigs } from "./broker_configs.ts";
 import {
   booleanOf,

@@ -1,8 +1,8 @@
 // The topic configs of Kafka 4.4, plus the `pyralog.*` ones. Configs that have no effect here (see
-// base/ineffective_configs.ts) are still stored and described, because tools read all configs of a
+// contracts/operations/ineffective_configs.ts) are still stored and described, because tools read all configs of a
 // topic and write them back.
 
-import { copysetStrategies } from "../../../base/copyset.ts";
+import { copysetStrategies } from "../../../contracts/log/copyset.ts";
 import {
   any,
   atLeast,

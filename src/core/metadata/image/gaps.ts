@@ -1,7 +1,7 @@
 // The replicas that are out of sync (ADR 40). Storing these instead of the ISR means that a healthy or
 // idle partition takes no memory and no records, even when a node restarts.
 
-import { type Gap, mergeGaps } from "../../../base/epochs.ts";
+import { type Gap, mergeGaps } from "../../../contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
 
 export interface RecordedGap extends Gap {

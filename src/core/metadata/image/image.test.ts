@@ -1,8 +1,8 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
-import type { PlannedCommand } from "../../../base/commands.ts";
-import { copysetStrategies } from "../../../base/copyset.ts";
-import type { PartitionEpochs } from "../../../base/epochs.ts";
+import type { PlannedCommand } from "../../../contracts/host/commands.ts";
+import { copysetStrategies } from "../../../contracts/log/copyset.ts";
+import type { PartitionEpochs } from "../../../contracts/log/epochs.ts";
 import {
   type LeaderEpoch,
   nodeId,

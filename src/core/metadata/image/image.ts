@@ -12,9 +12,9 @@ import {
   nodeStates,
   noRebalance,
   type RebalanceStatus,
-} from "../../../base/commands.ts";
-import { isSoleMember, nodesetOf, type Placement } from "../../../base/copyset.ts";
-import type { Reassignment, PartitionEpochs } from "../../../base/epochs.ts";
+} from "../../../contracts/host/commands.ts";
+import { isSoleMember, nodesetOf, type Placement } from "../../../contracts/log/copyset.ts";
+import type { Reassignment, PartitionEpochs } from "../../../contracts/log/epochs.ts";
 import {
   type LeaderEpoch,
   leaderEpoch,
@@ -29,8 +29,8 @@ import {
   type LogPosition,
   type TopicId,
 } from "../../../base/ids.ts";
-import type { Prefix } from "../../../base/prefix.ts";
-import type { Settings } from "../../../base/settings.ts";
+import type { Prefix } from "../../../contracts/log/prefix.ts";
+import type { Settings } from "../../../contracts/host/settings.ts";
 import type { MetadataRecord, MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 import { Authorizer } from "../access/authorizer.ts";
 import { QuotaTable } from "../access/quota_table.ts";
@@ -58,8 +58,8 @@ import {
   type RemoteChunk,
   type RemoteLog,
   type RestoreState,
-} from "../../../base/remote_log.ts";
-import type { RemoteObject } from "../../../base/remote_tasks.ts";
+} from "../../../contracts/log/remote_log.ts";
+import type { RemoteObject } from "../../../contracts/host/remote_tasks.ts";
 
 export interface Node {
   readonly node: NodeId;

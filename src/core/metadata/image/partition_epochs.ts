@@ -5,7 +5,7 @@ import type {
   EpochRecord,
   Reassignment,
   PartitionEpochs,
-} from "../../../base/epochs.ts";
+} from "../../../contracts/log/epochs.ts";
 import { none, offset } from "../../../base/ids.ts";
 import type { PartitionState } from "./partition_table.ts";
 import type { Placements } from "../placement/placement_table.ts";

@@ -30,8 +30,8 @@ import {
   type Slot,
   slot,
 } from "../../../base/ids.ts";
-import { emptyPrefix, type Prefix } from "../../../base/prefix.ts";
-import { chunkIndexAt, emptyRemoteLog, type RemoteLog } from "../../../base/remote_log.ts";
+import { emptyPrefix, type Prefix } from "../../../contracts/log/prefix.ts";
+import { chunkIndexAt, emptyRemoteLog, type RemoteLog } from "../../../contracts/log/remote_log.ts";
 
 export interface EpochStart {
   readonly epoch: LeaderEpoch;

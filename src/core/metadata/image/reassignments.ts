@@ -5,7 +5,7 @@
 // Invariants: a report counts only for the incarnation that sent it and the placement that it was
 // about; the placement of an open epoch never changes.
 
-import type { Reassignment } from "../../../base/epochs.ts";
+import type { Reassignment } from "../../../contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
 import type { PartitionTable } from "./partition_table.ts";
 

@@ -4,7 +4,7 @@
 // list is the copyset with the fewest in-sync members, so that Kafka's tools compute the right
 // replication factor, under-replicated partitions and partitions under min.insync.replicas.
 
-import { isOffline } from "../../../base/commands.ts";
+import { isOffline } from "../../../contracts/host/commands.ts";
 import {
   copysetCount,
   hasMember,
@@ -13,8 +13,8 @@ import {
   negativeQuorum,
   nodesetOf,
   type Placement,
-} from "../../../base/copyset.ts";
-import type { PartitionCounts } from "../../../base/health.ts";
+} from "../../../contracts/log/copyset.ts";
+import type { PartitionCounts } from "../../../contracts/operations/health.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
 import type { ClusterImage } from "./image.ts";
 

@@ -1,13 +1,13 @@
 // Serializes an image as the records that rebuild it. Equal images produce equal snapshots.
 
-import { nodeStates } from "../../../base/commands.ts";
+import { nodeStates } from "../../../contracts/host/commands.ts";
 import { partitionIndex, slot as slotOf } from "../../../base/ids.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import { ConfigResource } from "../configs/configs.ts";
 import type { ClusterImage } from "./image.ts";
 import { PlacementListBuilder } from "../placement/placement_table.ts";
 import type { Topic } from "./topics.ts";
-import { emptyRemoteLog, remoteChangesOf } from "../../../base/remote_log.ts";
+import { emptyRemoteLog, remoteChangesOf } from "../../../contracts/log/remote_log.ts";
 
 /** Bounds the size of one record. */
 const partitionsPerRecord = 1024;

@@ -1,7 +1,7 @@
 // A topic in the metadata image.
 
-import { Codec } from "../../../base/batch_summary.ts";
-import type { CopysetStrategy } from "../../../base/copyset.ts";
+import { Codec } from "../../../contracts/log/batch_summary.ts";
+import type { CopysetStrategy } from "../../../contracts/log/copyset.ts";
 import type { Slot, TopicId } from "../../../base/ids.ts";
 import type { TopicConfigs } from "../configs/configs.ts";
 

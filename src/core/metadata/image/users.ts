@@ -1,6 +1,6 @@
 // The SCRAM users in the metadata image. A user exists while it has at least one credential.
 
-import type { ScramCredential, ScramUser } from "../../../base/sasl.ts";
+import type { ScramCredential, ScramUser } from "../../../contracts/access/sasl.ts";
 
 export class Users {
   readonly #byName = new Map<string, ScramUser>();

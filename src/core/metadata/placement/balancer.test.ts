@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { nodesetOf } from "../../../base/copyset.ts";
+import { nodesetOf } from "../../../contracts/log/copyset.ts";
 import { type NodeId, nodeId, type Slot } from "../../../base/ids.ts";
 import { Random } from "../../../base/random.ts";
 import { MetadataFixture } from "../fixture.ts";

@@ -11,8 +11,8 @@
 // nodes receive anything; a balanced cluster needs no moves.
 
 import { elementAt } from "../../../base/arrays.ts";
-import type { PartitionMove } from "../../../base/commands.ts";
-import { hasMember, nodesetOf, type Placement } from "../../../base/copyset.ts";
+import type { PartitionMove } from "../../../contracts/host/commands.ts";
+import { hasMember, nodesetOf, type Placement } from "../../../contracts/log/copyset.ts";
 import { type NodeId, type PartitionIndex, type Slot, slot as slotOf } from "../../../base/ids.ts";
 import type { Random } from "../../../base/random.ts";
 import type { ClusterImage } from "../image/image.ts";

@@ -5,7 +5,7 @@ import {
   positionOf,
   copysetIndex,
   copysetCount,
-} from "../../../base/copyset.ts";
+} from "../../../contracts/log/copyset.ts";
 import { nodeId } from "../../../base/ids.ts";
 import { Random } from "../../../base/random.ts";
 import { generateTable } from "./copyset_tables.ts";

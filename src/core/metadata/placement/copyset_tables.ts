@@ -5,7 +5,7 @@
 // same number of copysets, except for the leader of a hybrid table, which is in all of them.
 
 import { assert } from "../../../base/assert.ts";
-import type { CopysetStrategy, CopysetTable } from "../../../base/copyset.ts";
+import type { CopysetStrategy, CopysetTable } from "../../../contracts/log/copyset.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { replicationFactorMax } from "../../../base/limits.ts";
 import type { Random } from "../../../base/random.ts";

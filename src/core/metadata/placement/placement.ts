@@ -6,8 +6,8 @@
 
 import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
-import type { CommandResult } from "../../../base/commands.ts";
-import { type CopysetTable, type Placement, copysetCount } from "../../../base/copyset.ts";
+import type { CommandResult } from "../../../contracts/host/commands.ts";
+import { type CopysetTable, type Placement, copysetCount } from "../../../contracts/log/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, nodeId } from "../../../base/ids.ts";
 import { blockShift, replicationFactorMax } from "../../../base/limits.ts";

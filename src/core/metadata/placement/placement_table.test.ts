@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { type CopysetTable, copysetIndex } from "../../../base/copyset.ts";
+import { type CopysetTable, copysetIndex } from "../../../contracts/log/copyset.ts";
 import { blockShift } from "../../../base/limits.ts";
 import { placementOf } from "./placement_table.ts";
 

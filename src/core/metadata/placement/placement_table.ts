@@ -8,7 +8,7 @@ import {
   copysetStrategies,
   type Placement,
   copysetCount,
-} from "../../../base/copyset.ts";
+} from "../../../contracts/log/copyset.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { blockShift, placementsKeptMin } from "../../../base/limits.ts";
 import type { MetadataRecordOf } from "../../../../proto/records/metadata.ts";

@@ -12,8 +12,8 @@
 // never changes; a per-partition copyset keeps its healthy members.
 
 import { assert } from "../../../base/assert.ts";
-import { isOffline } from "../../../base/commands.ts";
-import { type CopysetTable, nodesetOf, type Placement } from "../../../base/copyset.ts";
+import { isOffline } from "../../../contracts/host/commands.ts";
+import { type CopysetTable, nodesetOf, type Placement } from "../../../contracts/log/copyset.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { reassignmentsPerRecordMax } from "../../../base/limits.ts";
 import type { Random } from "../../../base/random.ts";

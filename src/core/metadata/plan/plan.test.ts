@@ -1,5 +1,5 @@
 import { describe, expect, test } from "bun:test";
-import type { Command, ConfigChange, TopicToCreate } from "../../../base/commands.ts";
+import type { Command, ConfigChange, TopicToCreate } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import {
   keyedProducerIdMin,
@@ -16,7 +16,7 @@ import {
   partitionsMax,
   partitionsPerCommandMax,
 } from "../../../base/limits.ts";
-import { nodesetOf } from "../../../base/copyset.ts";
+import { nodesetOf } from "../../../contracts/log/copyset.ts";
 import { ConfigResource } from "../metadata.ts";
 import { MetadataFixture } from "../fixture.ts";
 

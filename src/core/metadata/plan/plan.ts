@@ -3,7 +3,7 @@
 // waiting for the disk.
 
 import { assert, assertNever } from "../../../base/assert.ts";
-import type { OutcomeOf, PlannedCommand } from "../../../base/commands.ts";
+import type { OutcomeOf, PlannedCommand } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { keyedProducerIdMin } from "../../../base/ids.ts";
 import type { Random } from "../../../base/random.ts";

@@ -1,8 +1,8 @@
 // Plans the creation and deletion of ACLs. Each command is one record, so it applies atomically.
 
-import { type Acl, type AclFilter, clusterResource } from "../../../base/acls.ts";
+import { type Acl, type AclFilter, clusterResource } from "../../../contracts/access/acls.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { rangeBits } from "../../../base/ip_bits.ts";
+import { rangeBits } from "../../../contracts/access/ip_bits.ts";
 import { aclNameCharsMax, aclsMax, aclsPerCommandMax } from "../../../base/limits.ts";
 import { type AclSet, isExact } from "../access/acl_set.ts";
 import { errorResult, type Plan, success } from "./plan_result.ts";

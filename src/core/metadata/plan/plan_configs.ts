@@ -1,7 +1,12 @@
 // Plans config changes. AlterConfigs replaces all configs of a resource; IncrementalAlterConfigs
 // changes individual ones. Each resource changes atomically and has its own result.
 
-import type { Command, ConfigChange, OutcomeOf, CommandResult } from "../../../base/commands.ts";
+import type {
+  Command,
+  ConfigChange,
+  OutcomeOf,
+  CommandResult,
+} from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { configsPerResourceMax, configuredResourcesMax } from "../../../base/limits.ts";
 import type { Random } from "../../../base/random.ts";

@@ -2,10 +2,12 @@
 // A new executable writes nothing new until an operator raises the level, so it can be rolled back.
 //
 //   1   the formats of release 0.2.0
+//   2   the heartbeat ring
+//   3   the formats and messages of release 0.3.0
 //
 // Invariants: the level never decreases, and every registered node supports it.
 
-import type { Command } from "../../../base/commands.ts";
+import type { Command } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { errorResult, type Plan, success } from "./plan_result.ts";
@@ -13,7 +15,7 @@ import { errorResult, type Plan, success } from "./plan_result.ts";
 /** The name of the level in ApiVersions and UpdateFeatures. */
 export const featureName = "pyralog.version";
 /** The highest feature level that this version can read and write. */
-export const featureLevelMax = 2;
+export const featureLevelMax = 3;
 /** From this level, large clusters use the heartbeat ring and its two messages (ADR 55). */
 export const heartbeatRingLevel = 2;
 

@@ -1,7 +1,7 @@
 // Plans changes to the ISR.
 
-import type { Command, PartitionName } from "../../../base/commands.ts";
-import type { Gap } from "../../../base/epochs.ts";
+import type { Command, PartitionName } from "../../../contracts/host/commands.ts";
+import type { Gap } from "../../../contracts/log/epochs.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { groupByTopic } from "./plan_partitions.ts";

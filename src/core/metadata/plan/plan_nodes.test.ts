@@ -1,6 +1,10 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
-import { type CopysetStrategy, copysetStrategies, nodesetOf } from "../../../base/copyset.ts";
+import {
+  type CopysetStrategy,
+  copysetStrategies,
+  nodesetOf,
+} from "../../../contracts/log/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import {
   leaderEpoch,

@@ -9,7 +9,7 @@ import {
   nodeStates,
   type OutcomeOf,
   type CommandResult,
-} from "../../../base/commands.ts";
+} from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { memberId, type NodeId, toLogPosition } from "../../../base/ids.ts";
 import type { Random } from "../../../base/random.ts";

@@ -8,8 +8,8 @@ import type {
   OutcomeOf,
   PartitionName,
   CommandResult,
-} from "../../../base/commands.ts";
-import { memberAt, nodesetOf, type Placement } from "../../../base/copyset.ts";
+} from "../../../contracts/host/commands.ts";
+import { memberAt, nodesetOf, type Placement } from "../../../contracts/log/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import {
   type LeaderEpoch,

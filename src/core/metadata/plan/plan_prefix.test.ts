@@ -1,7 +1,7 @@
 import { expect, test } from "bun:test";
 import { elementAt } from "../../../base/arrays.ts";
 import { nodeId, noTopicId, partitionIndex } from "../../../base/ids.ts";
-import { emptyPrefix } from "../../../base/prefix.ts";
+import { emptyPrefix } from "../../../contracts/log/prefix.ts";
 import { buildImage, MetadataFixture, snapshotOf } from "../fixture.ts";
 
 /** A partition on nodes 1 to 3 of four, and a finished pass whose chunk nodes 1 and 2 store. */

@@ -1,9 +1,9 @@
 // Plans the commit of a compaction pass or an offload. The leader sees the result only in the metadata.
 
-import type { Command } from "../../../base/commands.ts";
-import { chunksOnly } from "../../../base/epochs.ts";
+import type { Command } from "../../../contracts/host/commands.ts";
+import { chunksOnly } from "../../../contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
-import { compareIds, isReplicated, replicasOf } from "../../../base/prefix.ts";
+import { compareIds, isReplicated, replicasOf } from "../../../contracts/log/prefix.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { recordGaps } from "./plan_isr.ts";
 import type { Plan } from "./plan_result.ts";

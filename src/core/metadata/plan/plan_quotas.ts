@@ -1,7 +1,7 @@
 // Plans changes to client quotas. Entities succeed or fail independently.
 
 import { ErrorCode } from "../../../base/error_code.ts";
-import { addressBits } from "../../../base/ip_bits.ts";
+import { addressBits } from "../../../contracts/access/ip_bits.ts";
 import { aclNameCharsMax, quotaEntitiesMax } from "../../../base/limits.ts";
 import {
   type EntityComponents,
@@ -9,7 +9,7 @@ import {
   entityOf,
   type QuotaChange,
   quotaKeys,
-} from "../../../base/quotas.ts";
+} from "../../../contracts/access/quotas.ts";
 import { entityKey, type QuotaTable } from "../access/quota_table.ts";
 import { errorResult, type Plan, success } from "./plan_result.ts";
 

@@ -1,7 +1,12 @@
 // Plans the steps of a rebalance. placement/balancer.ts chooses the moves.
 
-import type { Command, PartitionMove, PartitionName } from "../../../base/commands.ts";
-import { copysetCount, hasMember, nodesetOf, type Placement } from "../../../base/copyset.ts";
+import type { Command, PartitionMove, PartitionName } from "../../../contracts/host/commands.ts";
+import {
+  copysetCount,
+  hasMember,
+  nodesetOf,
+  type Placement,
+} from "../../../contracts/log/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
 import type { Random } from "../../../base/random.ts";

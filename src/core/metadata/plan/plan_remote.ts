@@ -1,9 +1,9 @@
 // Plans changes to remote logs. The proposer sees the result only in the metadata.
 
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
-import type { Command } from "../../../base/commands.ts";
+import type { Command } from "../../../contracts/host/commands.ts";
 import { offset, type Slot } from "../../../base/ids.ts";
-import { compareIds } from "../../../base/prefix.ts";
+import { compareIds } from "../../../contracts/log/prefix.ts";
 import type { ClusterImage } from "../image/image.ts";
 import type { Topic } from "../image/topics.ts";
 import type { Plan } from "./plan_result.ts";

@@ -1,8 +1,8 @@
 // Plans a change of a topic's replication factor, as one reassignment per partition. Leaders and as
 // many replicas as possible stay where they are.
 
-import type { Command, CommandResult, PartitionName } from "../../../base/commands.ts";
-import { nodesetOf } from "../../../base/copyset.ts";
+import type { Command, CommandResult, PartitionName } from "../../../contracts/host/commands.ts";
+import { nodesetOf } from "../../../contracts/log/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, type Slot, slot as slotOf } from "../../../base/ids.ts";
 import type { Random } from "../../../base/random.ts";

@@ -6,9 +6,9 @@
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import { elementAt } from "../../../base/arrays.ts";
 import { leaderEpoch, type NodeId, offset, partitionIndex, type Slot } from "../../../base/ids.ts";
-import { restoredPrefix } from "../../../base/prefix.ts";
+import { restoredPrefix } from "../../../contracts/log/prefix.ts";
 import type { Random } from "../../../base/random.ts";
-import { inheritRemoteLog, remoteChangesOf } from "../../../base/remote_log.ts";
+import { inheritRemoteLog, remoteChangesOf } from "../../../contracts/log/remote_log.ts";
 import { ConfigResource } from "../configs/configs.ts";
 import type { ClusterImage } from "../image/image.ts";
 import type { PartitionState } from "../image/partition_table.ts";

@@ -1,6 +1,6 @@
 // The result of planning a command.
 
-import type { Outcome, CommandResult } from "../../../base/commands.ts";
+import type { Outcome, CommandResult } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 

@@ -7,7 +7,7 @@ import type {
   OutcomeOf,
   TopicToCreate,
   CommandResult,
-} from "../../../base/commands.ts";
+} from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { topicId, type TopicId } from "../../../base/ids.ts";
 import { partitionsMax, partitionsPerCommandMax } from "../../../base/limits.ts";

@@ -1,7 +1,7 @@
 // Plans changes to SCRAM credentials. The changes to one user succeed or fail together.
 
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
-import type { Command } from "../../../base/commands.ts";
+import type { Command } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { errorResult, type Plan, success } from "./plan_result.ts";

@@ -9,7 +9,7 @@ import type {
   ChunkResult,
   ChunkResultOf,
   ChunkTask,
-} from "../../../base/chunk_tasks.ts";
+} from "../../../contracts/host/chunk_tasks.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
 import { remoteReadMsMax, retryIntervalMs } from "../../../base/limits.ts";
 import type { MessageOf } from "../../replication/replication.ts";

@@ -5,10 +5,10 @@
 // version and its writer is still the leader. Neither becomes true again, so stale metadata can only
 // delay a deletion.
 
-import type { ChunkId, ChunkName } from "../../../base/chunk_tasks.ts";
-import { chunksOnly } from "../../../base/epochs.ts";
+import type { ChunkId, ChunkName } from "../../../contracts/host/chunk_tasks.ts";
+import { chunksOnly } from "../../../contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
-import { type Chunk, compareIds, replicasOf, totalBytes } from "../../../base/prefix.ts";
+import { type Chunk, compareIds, replicasOf, totalBytes } from "../../../contracts/log/prefix.ts";
 import type { MessageOf, Throttle } from "../../replication/replication.ts";
 import { type Environment, isOnline, logPartition } from "../environment.ts";
 import type { IsrReporter } from "../isr_reporter.ts";

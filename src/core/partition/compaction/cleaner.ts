@@ -13,11 +13,16 @@
 // commit that removed the key's older records.
 
 import { elementAt, viewOf } from "../../../base/arrays.ts";
-import type { ChunkId } from "../../../base/chunk_tasks.ts";
-import type { ChunkAck } from "../../../base/commands.ts";
+import type { ChunkId } from "../../../contracts/host/chunk_tasks.ts";
+import type { ChunkAck } from "../../../contracts/host/commands.ts";
 import { type NodeId, type Offset, offset, type Slot } from "../../../base/ids.ts";
-import type { ReadOutcome } from "../../../base/node_contract.ts";
-import { compareIds, type Prefix, type TombstoneAge, totalBytes } from "../../../base/prefix.ts";
+import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
+import {
+  compareIds,
+  type Prefix,
+  type TombstoneAge,
+  totalBytes,
+} from "../../../contracts/log/prefix.ts";
 import { batchBaseOffset, batchMaxTimestamp } from "../../../wire/batch.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import type { MessageOf } from "../../replication/replication.ts";

@@ -9,17 +9,17 @@
 
 import { elementAt, viewOf } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
-import { Codec } from "../../../base/batch_summary.ts";
+import { Codec } from "../../../contracts/log/batch_summary.ts";
 import type {
   AbortedRange,
   ChunkId,
   ChunkResult,
   ChunkResultOf,
-} from "../../../base/chunk_tasks.ts";
-import type { ChunkAck } from "../../../base/commands.ts";
+} from "../../../contracts/host/chunk_tasks.ts";
+import type { ChunkAck } from "../../../contracts/host/commands.ts";
 import { type NodeId, offset, type Slot } from "../../../base/ids.ts";
 import { retryIntervalMs } from "../../../base/limits.ts";
-import type { ReadOutcome } from "../../../base/node_contract.ts";
+import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import {
   type Chunk,
   compareIds,
@@ -27,7 +27,7 @@ import {
   type Prefix,
   replicasOf,
   totalBytes,
-} from "../../../base/prefix.ts";
+} from "../../../contracts/log/prefix.ts";
 import { batchBaseOffset, batchesOf, hasProducer } from "../../../wire/batch.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import type { MessageOf } from "../../replication/replication.ts";

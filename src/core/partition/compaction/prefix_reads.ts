@@ -4,10 +4,10 @@
 // current metadata before each attempt.
 
 import { noBytes, viewOf } from "../../../base/arrays.ts";
-import type { ChunkQuery } from "../../../base/chunk_tasks.ts";
+import type { ChunkQuery } from "../../../contracts/host/chunk_tasks.ts";
 import type { Slot } from "../../../base/ids.ts";
-import type { LookupBy, ReadPart } from "../../../base/node_contract.ts";
-import { type Chunk, compareIds } from "../../../base/prefix.ts";
+import type { LookupBy, ReadPart } from "../../../contracts/host/node_contract.ts";
+import { type Chunk, compareIds } from "../../../contracts/log/prefix.ts";
 import { batchBaseOffset, batchMaxTimestamp } from "../../../wire/batch.ts";
 import type { Environment } from "../environment.ts";
 import { type ChunkRead, failedRead } from "./chunk_io.ts";
@@ -15,8 +15,8 @@ import type { ChunkReplicas } from "./chunk_replicas.ts";
 import type { ReadLease } from "./read_lease.ts";
 import type { Steps } from "../../../base/steps.ts";
 import { ProducerTable } from "../producers.ts";
-import type { RemoteIo } from "../remote/remote_io.ts";
-import type { RemoteQuery } from "../../../base/remote_tasks.ts";
+import type { RemoteIo } from "../tiered_storage/remote_io.ts";
+import type { RemoteQuery } from "../../../contracts/host/remote_tasks.ts";
 
 /** `searchedTo` is the offset at which the caller continues if there was no match. */
 type Search = ChunkRead & { readonly searchedTo: number };

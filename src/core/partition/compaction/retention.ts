@@ -3,7 +3,7 @@
 
 import { viewOf } from "../../../base/arrays.ts";
 import { type Offset, offset, type Slot } from "../../../base/ids.ts";
-import { totalBytes } from "../../../base/prefix.ts";
+import { totalBytes } from "../../../contracts/log/prefix.ts";
 import { batchEndOffset, batchesOf, batchMaxTimestamp } from "../../../wire/batch.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import type { Environment } from "../environment.ts";

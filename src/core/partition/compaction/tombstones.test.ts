@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import type { TombstoneAge } from "../../../base/prefix.ts";
+import type { TombstoneAge } from "../../../contracts/log/prefix.ts";
 import { addTombstones, expiredBelow } from "./tombstones.ts";
 
 test("tombstones: with many passes, ages stay bounded and expiry is never early or far behind", () => {

@@ -2,7 +2,7 @@
 // clock jump cannot expire a tombstone. A restart loses the time since the last commit.
 
 import { elementAt } from "../../../base/arrays.ts";
-import type { TombstoneAge } from "../../../base/prefix.ts";
+import type { TombstoneAge } from "../../../contracts/log/prefix.ts";
 
 /** Bounds the metadata of a partition. */
 const agesMax = 32;

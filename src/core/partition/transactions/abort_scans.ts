@@ -5,10 +5,10 @@
 // their markers, and the consumer continues with a new scan.
 
 import { elementAt, viewOf } from "../../../base/arrays.ts";
-import { Attribute } from "../../../base/batch_summary.ts";
+import { Attribute } from "../../../contracts/log/batch_summary.ts";
 import { type Offset, offset, type Slot } from "../../../base/ids.ts";
 import { abortedPerPartitionMax, abortScansMax } from "../../../base/limits.ts";
-import type { ReadOutcome } from "../../../base/node_contract.ts";
+import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import {
   batchAttributes,
   batchBaseOffset,

@@ -4,7 +4,7 @@
 // three lists, then three numbers per open transaction, last marker and aborted transaction.
 
 import { f64At } from "../../../base/arrays.ts";
-import type { AbortedRange } from "../../../base/chunk_tasks.ts";
+import type { AbortedRange } from "../../../contracts/host/chunk_tasks.ts";
 import type { Marker } from "../../../wire/markers.ts";
 
 /** Offsets [from, to) contain only transactions that have ended. Once true, that never changes. */

@@ -1,9 +1,9 @@
 // Checks the replication invariants against a model of what was acknowledged. The checker sees
 // every effect of every node, and draws no random numbers so that it cannot influence a run.
 
-import { memberAt, positionOf, copysetIndex } from "../../../../src/base/copyset.ts";
-import { type EpochRecord, ownerOf } from "../../../../src/base/epochs.ts";
-import type { PartitionEpochs } from "../../../../src/base/epochs.ts";
+import { memberAt, positionOf, copysetIndex } from "../../../../src/contracts/log/copyset.ts";
+import { type EpochRecord, ownerOf } from "../../../../src/contracts/log/epochs.ts";
+import type { PartitionEpochs } from "../../../../src/contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../../src/base/ids.ts";
 import type { PeerMessage, ReadResult } from "../../../../src/core/replication/messages.ts";
 import { Violation } from "../../violation.ts";

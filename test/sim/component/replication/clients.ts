@@ -1,7 +1,7 @@
 // Clients of the replication simulation. They produce to any node that considers itself the leader,
 // read from the replicas, and report every response to the checker.
 
-import type { PartitionEpochs } from "../../../../src/base/epochs.ts";
+import type { PartitionEpochs } from "../../../../src/contracts/log/epochs.ts";
 import type { NodeId, Offset, Slot } from "../../../../src/base/ids.ts";
 import type { PeerMessage } from "../../../../src/core/replication/messages.ts";
 import { copysetReader, type CopysetReader } from "./copyset_reader.ts";

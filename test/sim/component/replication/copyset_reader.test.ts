@@ -1,8 +1,8 @@
 // How many members of a copyset must respond to a read.
 
 import { expect, test } from "bun:test";
-import type { Placement } from "../../../../src/base/copyset.ts";
-import type { EpochRecord } from "../../../../src/base/epochs.ts";
+import type { Placement } from "../../../../src/contracts/log/copyset.ts";
+import type { EpochRecord } from "../../../../src/contracts/log/epochs.ts";
 import { leaderEpoch, nodeId, offset } from "../../../../src/base/ids.ts";
 import type { ReadResult } from "../../../../src/core/replication/messages.ts";
 import { CopysetReader } from "./copyset_reader.ts";

@@ -4,10 +4,14 @@
 // "unknown" response proves nothing. If every member reports it absent, that is data loss and never
 // the end of the log.
 
-import type { ReplicaBatch } from "../../../../src/base/replica_batch.ts";
+import type { ReplicaBatch } from "../../../../src/contracts/log/replica_batch.ts";
 import { assert } from "../../../../src/base/assert.ts";
-import { memberAt, copysetIndex } from "../../../../src/base/copyset.ts";
-import { type EpochRecord, ownerOf, type PartitionEpochs } from "../../../../src/base/epochs.ts";
+import { memberAt, copysetIndex } from "../../../../src/contracts/log/copyset.ts";
+import {
+  type EpochRecord,
+  ownerOf,
+  type PartitionEpochs,
+} from "../../../../src/contracts/log/epochs.ts";
 import type { NodeId, Offset } from "../../../../src/base/ids.ts";
 import type { ReadResult } from "../../../../src/core/replication/messages.ts";
 

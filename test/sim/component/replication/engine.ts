@@ -3,8 +3,8 @@
 // model, and every engine response is compared with it.
 
 import { dlopen } from "bun:ffi";
-import type { ReplicaBatch, BatchOutcome } from "../../../../src/base/replica_batch.ts";
-import type { Durability } from "../../../../src/base/epochs.ts";
+import type { ReplicaBatch, BatchOutcome } from "../../../../src/contracts/log/replica_batch.ts";
+import type { Durability } from "../../../../src/contracts/log/epochs.ts";
 import { type NodeId, offset, type Slot, type LogPosition } from "../../../../src/base/ids.ts";
 import type { Random } from "../../../../src/base/random.ts";
 import type { StoredStream } from "../../../../src/core/replication/member.ts";

@@ -1,20 +1,20 @@
 // The metadata log of the replication component test: a linearizable object that uses the
 // production planner and image. Nodes apply its changes in order, with arbitrary delay.
 
-import type { PartitionName, PlannedCommand } from "../../../../src/base/commands.ts";
+import type { PartitionName, PlannedCommand } from "../../../../src/contracts/host/commands.ts";
 import {
   type CopysetStrategy,
   nodesetOf,
   type Placement,
   samePlacement,
-} from "../../../../src/base/copyset.ts";
+} from "../../../../src/contracts/log/copyset.ts";
 import {
   type Durability,
   type EpochRecord,
   epochRecord,
   type PartitionEpochs,
   unsealedEpoch,
-} from "../../../../src/base/epochs.ts";
+} from "../../../../src/contracts/log/epochs.ts";
 import { type NodeId, type Offset, partitionIndex, type Slot } from "../../../../src/base/ids.ts";
 import type { Random } from "../../../../src/base/random.ts";
 import { ClusterImage, type MetadataChange, plan } from "../../../../src/core/metadata/metadata.ts";

@@ -1,8 +1,8 @@
 // One node of the replication simulation: the production replicator on a simulated disk and
 // network. After a crash, the next process starts when its registration is applied.
 
-import type { ReplicaBatch, BatchOutcome } from "../../../../src/base/replica_batch.ts";
-import { isAssignedTo, type PartitionEpochs } from "../../../../src/base/epochs.ts";
+import type { ReplicaBatch, BatchOutcome } from "../../../../src/contracts/log/replica_batch.ts";
+import { isAssignedTo, type PartitionEpochs } from "../../../../src/contracts/log/epochs.ts";
 import type { LeaderEpoch, NodeId, Offset, Slot, LogPosition } from "../../../../src/base/ids.ts";
 import type { Proposal, ReplicationEffects } from "../../../../src/core/replication/effects.ts";
 import type { StoredStream } from "../../../../src/core/replication/member.ts";

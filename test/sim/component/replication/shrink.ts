@@ -1,7 +1,7 @@
 // Shrinks a failing run to fewer faults, a more reliable network and a shorter duration, as long as
 // it violates the same invariant.
 
-import type { CopysetStrategy } from "../../../../src/base/copyset.ts";
+import type { CopysetStrategy } from "../../../../src/contracts/log/copyset.ts";
 import type { Fault } from "./faults.ts";
 
 export interface SavedRun {

@@ -5,9 +5,9 @@
 // Safety invariants are checked throughout. After the faults stop, every partition must accept
 // writes and become fully replicated again. Each seed draws its own fault rates.
 
-import { isOffline } from "../../../../src/base/commands.ts";
-import { type CopysetStrategy } from "../../../../src/base/copyset.ts";
-import type { Durability } from "../../../../src/base/epochs.ts";
+import { isOffline } from "../../../../src/contracts/host/commands.ts";
+import { type CopysetStrategy } from "../../../../src/contracts/log/copyset.ts";
+import type { Durability } from "../../../../src/contracts/log/epochs.ts";
 import { type NodeId, offset, type Slot } from "../../../../src/base/ids.ts";
 import type { Proposal } from "../../../../src/core/replication/effects.ts";
 import type { PeerMessage } from "../../../../src/core/replication/messages.ts";

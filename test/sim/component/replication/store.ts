@@ -3,9 +3,9 @@
 // a disk replacement loses everything. Fields are `private`, not `#`, so the explorer can clone
 // them.
 
-import type { ReplicaBatch, BatchOutcome } from "../../../../src/base/replica_batch.ts";
+import type { ReplicaBatch, BatchOutcome } from "../../../../src/contracts/log/replica_batch.ts";
 import type { Random } from "../../../../src/base/random.ts";
-import type { Durability } from "../../../../src/base/epochs.ts";
+import type { Durability } from "../../../../src/contracts/log/epochs.ts";
 import type { Slot, LogPosition } from "../../../../src/base/ids.ts";
 import type { StoredStream } from "../../../../src/core/replication/member.ts";
 import { digestStride } from "../../../../src/core/replication/messages.ts";

@@ -1,0 +1,108 @@
+// The work on chunk files that the core delegates to its host. A chunk is an immutable, checksummed
+// file with the compacted batches of one offset range. Its format is private to the host.
+
+import type { PartitionIndex, TopicId } from "../../base/ids.ts";
+
+/** The writer's leader epoch and a counter. Within a partition, an id never gets other content. */
+export interface ChunkId {
+  readonly epoch: number;
+  readonly sequence: number;
+}
+
+export interface ChunkName extends ChunkId {
+  readonly topic: TopicId;
+  readonly partition: PartitionIndex;
+}
+
+/** Reads that a node also serves to its peers. Each returns bytes, which may be empty. */
+export type ChunkQuery =
+  /** Whole batches from the first that ends after `from`: at most `bytesMax`, but at least one. */
+  | { readonly kind: "batches"; readonly from: number; readonly bytesMax: number }
+  /** Like `Effects.lookup`: an uncompressed batch with the matching record at or above `from`. */
+  | { readonly kind: "timestamp" | "max-timestamp"; readonly from: number; readonly value: number }
+  /** The producer snapshot that `finish-chunk` stored. */
+  | { readonly kind: "producers" }
+  /** Unverified file contents from byte position `from`, for an `import` on another node. */
+  | { readonly kind: "file"; readonly from: number; readonly bytesMax: number };
+
+/** The producer's transactional batches in [firstOffset, lastOffset] are aborted. */
+export interface AbortedRange {
+  readonly producerId: number;
+  readonly firstOffset: number;
+  readonly lastOffset: number;
+}
+
+/** The host owns a task's buffers, and may transfer them to another thread. */
+export type ChunkTask =
+  /** Lists the complete chunks, all durable, and removes temporary files. Precedes every write. */
+  | { readonly kind: "list" }
+  | { readonly kind: "read"; readonly chunk: ChunkName; readonly query: ChunkQuery }
+  /** Checks every byte of the file. */
+  | { readonly kind: "verify"; readonly chunk: ChunkName }
+  /**
+   * Writes the next part of a copy; position 0 starts over. The last part verifies the file, syncs
+   * it and atomically replaces any existing one. Different chunks may be imported concurrently.
+   */
+  | {
+      readonly kind: "import";
+      readonly chunk: ChunkName;
+      readonly position: number;
+      readonly bytes: Uint8Array;
+      readonly isLast: boolean;
+    }
+  /** Removes the chunk and any partial import of it. Succeeds if there is neither. */
+  | { readonly kind: "delete"; readonly chunk: ChunkName }
+  | CleanerTask;
+
+/** One pass, one task at a time: begin-pass, map*, (filter*, finish-chunk)*, end-pass. */
+export type CleanerTask =
+  | {
+      readonly kind: "begin-pass";
+      /** Memory for the key map (log.cleaner.dedupe.buffer.size). */
+      readonly mapBytesMax: number;
+      /** Upper bound on the number of records that will be mapped. */
+      readonly recordsMax: number;
+      /** Tombstones and control batches below this offset are removed. */
+      readonly expiredBelow: number;
+      /** These batches are neither mapped nor retained. */
+      readonly aborted: readonly AbortedRange[];
+      /** Indexed by `Codec`. */
+      readonly compressionLevels: readonly number[];
+    }
+  /** Maps each key to its highest offset. A batch is mapped completely or not at all. */
+  | { readonly kind: "map"; readonly batches: Uint8Array }
+  /** Appends the surviving records to the chunk being written. Batches arrive in offset order. */
+  | { readonly kind: "filter"; readonly batches: Uint8Array }
+  /** Makes the chunk being written, which may have no batches, durable under this name. */
+  | { readonly kind: "finish-chunk"; readonly chunk: ChunkName; readonly producers: Uint8Array }
+  /** Frees the key map and discards an unfinished chunk. */
+  | { readonly kind: "end-pass" };
+
+/** "absent" means that the file does not exist. An I/O error or a full disk is "failed". */
+export interface ChunkError {
+  readonly kind: "error";
+  readonly status: "absent" | "corrupt" | "failed";
+  readonly message: string;
+}
+
+/** The core owns a result's buffers. */
+export type ChunkResult =
+  | ChunkError
+  | { readonly kind: "list"; readonly chunks: readonly ChunkName[] }
+  | { readonly kind: "read"; readonly bytes: Uint8Array }
+  | { readonly kind: "verify" | "import" | "delete" | "begin-pass" | "end-pass" }
+  /** Fewer bytes than were passed mean that the map is full. A pass's first batch always fits. */
+  | { readonly kind: "map"; readonly mappedBytes: number }
+  | {
+      readonly kind: "filter";
+      /** Size of the batches that this task appended. */
+      readonly retainedBytes: number;
+      /** Highest offset of a tombstone or control batch among them, or -1. */
+      readonly lastTombstone: number;
+      /** Base offsets of undecodable batches. They are retained, as are all later tombstones. */
+      readonly unreadable: readonly number[];
+    }
+  /** The file's size, and its highest record timestamp or -1. */
+  | { readonly kind: "finish-chunk"; readonly bytes: number; readonly maxTimestamp: number };
+
+export type ChunkResultOf<T extends ChunkTask> = (ChunkResult & Pick<T, "kind">) | ChunkError;

@@ -1,0 +1,370 @@
+// The inputs and effects of the data node: the contract between the pure core and its host, which
+// is the server or the simulator.
+//
+// Effects are method calls rather than objects, which avoids an allocation for each. The host
+// performs or queues them, and never calls back into the node during a step.
+
+import type { BatchRejection } from "../log/batch_summary.ts";
+import type { ChunkResult, ChunkTask } from "./chunk_tasks.ts";
+import type { Command, Outcome } from "./commands.ts";
+import type { BatchOutcome } from "../log/replica_batch.ts";
+import type {
+  LeaderEpoch,
+  MemberId,
+  NodeId,
+  None,
+  Offset,
+  PartitionIndex,
+  Slot,
+  LogPosition,
+  TopicId,
+} from "../../base/ids.ts";
+import type { ScramKeys, ScramMechanism } from "../access/sasl.ts";
+import type { RemoteResult, RemoteTask } from "./remote_tasks.ts";
+
+/** Kafka's principal for a client that has not authenticated. */
+export const anonymous = "User:ANONYMOUS";
+
+/** The client behind a request. A forwarded request keeps its original caller. */
+export interface Caller {
+  /** In Kafka's `type:name` form. */
+  readonly principal: string;
+  /** IP address, without brackets or port. */
+  readonly clientAddress: string;
+  /** The W3C trace context of the request, if it has one. Not validated. */
+  readonly traceparent?: string | null;
+}
+
+/** Follows produced batches through replication. It never influences the core. */
+export interface BatchTracer {
+  /** The leader is about to append a batch of this request at `base`. */
+  onAppend(call: Call, slot: Slot, base: Offset): void;
+  /** The next message to this follower is that batch. */
+  onSend(to: NodeId, slot: Slot, base: Offset): void;
+  onAcknowledged(from: NodeId, slot: Slot, base: Offset): void;
+}
+
+/** The server itself: a super user without quotas. A client's principal starts with "User:". */
+export const internalCaller: Caller = { principal: "Node:internal", clientAddress: "" };
+
+export type AuditEvent =
+  | "authentication-failed"
+  | "authorization-denied"
+  | "admin-change"
+  | "admin-change-failed"
+  | "offsets-reset";
+
+/** One client request, from any listener. Immutable. */
+export interface Call<Q = unknown, R = unknown> extends Caller {
+  /** Connection id, unique within the process. */
+  readonly connection: number;
+  /** Sequence number on the connection. Responses are sent in this order. */
+  readonly order: number;
+  readonly apiKey: number;
+  readonly version: number;
+  readonly correlationId: number;
+  readonly clientId: string | null;
+  /** This node's address as Metadata should advertise it to the client. */
+  readonly host: string;
+  readonly port: number;
+  /** The named listener that the client uses. Undefined for the default Kafka listener and HTTP. */
+  readonly listener?: string | undefined;
+  readonly request: Q;
+  /**
+   * Summaries of a Produce request's batches, in wire order (see batch_summary.ts); empty for other
+   * APIs. Valid only during the step.
+   */
+  readonly summaries: Float64Array;
+  /**
+   * Results for the batches whose records the host validated, keyed by the start of their summary;
+   * null means valid. The core cannot decompress, so it rejects a compressed batch without one.
+   */
+  readonly validationResults?: ReadonlyMap<number, BatchRejection | null>;
+  /**
+   * Produce only: fail with OFFSET_OUT_OF_RANGE unless this is the log end offset. -1 disables it.
+   */
+  readonly expectedEnd?: Offset | None;
+  /**
+   * Produce only. Kafka returns NOT_LEADER_OR_FOLLOWER even for a batch that was appended and may
+   * still commit. With this flag such a batch gets REQUEST_TIMED_OUT instead, so the caller can
+   * resend after NOT_LEADER_OR_FOLLOWER without creating duplicates.
+   */
+  readonly atMostOnce?: boolean;
+  /** Fetch only: the most that the client's quota allows. With 0, the response is empty. */
+  readonly quotaBytes?: number;
+  /** Never set; ties the call to the type of its response. */
+  readonly response?: R;
+}
+
+/** Finds the first batch at or after a timestamp, or the first batch with the highest timestamp. */
+export type LookupBy = "timestamp" | "max-timestamp";
+
+export interface ReadPart {
+  readonly slot: Slot;
+  /** The batch that contains this offset is returned whole. */
+  readonly offset: Offset;
+  /** Exclusive: no batch at or above it is returned (the high watermark, or the LSO). */
+  readonly limit: Offset;
+  readonly bytesMax: number;
+  /** For read_committed: batches from the bucket come without the aborted ones. */
+  readonly skipsAborted?: boolean;
+  /** A slow read from the bucket may return nothing, because the fetch has other partitions. */
+  readonly canDefer?: boolean;
+}
+
+export type ReadStatus =
+  | "ok"
+  /** Nothing is stored between offset and limit. */
+  | "absent"
+  | "out-of-range"
+  /** The stored bytes fail their checksum. Never to be treated as missing data. */
+  | "corrupt"
+  /** An I/O error or overload; retriable. */
+  | "failed";
+
+export interface ReadOutcome {
+  readonly status: ReadStatus;
+  /** Whole, consecutive batches. Valid only during the step. */
+  readonly records: Uint8Array;
+  /** Where the next read starts. Equals the requested offset if `records` is empty. */
+  readonly nextOffset: Offset;
+}
+
+/** The stored state of a partition when its stream opens. */
+export interface OpenedPartition {
+  readonly logStart: Offset;
+  /** Log end offset. */
+  readonly end: Offset;
+  /** Highest epoch among the stored frames; -1 when there are none. */
+  readonly epoch: number;
+  /** The highest stored fence epoch, or 0 if there is none. */
+  readonly fence: number;
+  /** Highest high watermark stored with a batch; 0 when there is none. */
+  readonly highWatermark: Offset;
+  /** Some of its frames, batches or fences, are unreadable. */
+  readonly isCorrupt: boolean;
+  readonly maxTimestamp: number;
+}
+
+/**
+ * The newest producer snapshot of a partition. Without one, state is rebuilt from batch headers.
+ */
+export interface ProducerSnapshotOutcome {
+  readonly status: ReadStatus;
+  /** The snapshot covers the batches below this offset. Valid only with status "ok". */
+  readonly at: Offset;
+  readonly state: Uint8Array;
+}
+
+/** A page of batch headers. */
+export interface HeadersOutcome {
+  readonly status: ReadStatus;
+  /** In offset order: 61 bytes each, or a whole marker. */
+  readonly headers: Uint8Array;
+  /** Where the next page starts. Equals the limit after the last page. */
+  readonly nextOffset: Offset;
+}
+
+/** The stored batches of one epoch. */
+export interface DigestOutcome {
+  /** Base offset, record count and checksum of each batch, in offset order. Null if a read failed. */
+  readonly digest: Float64Array | null;
+  /** False if a read failed, or if corruption may have hidden batches. */
+  readonly isConclusive: boolean;
+}
+
+/** Space in the node's segments: retained data, and what a merge can free. */
+export interface SegmentUsage {
+  readonly liveBytes: number;
+  readonly reclaimableBytes: number;
+}
+
+/** The metadata quorum, as this node's control thread sees it. */
+export interface QuorumState {
+  /** Null during an election. */
+  readonly controller: NodeId | null;
+  readonly term: number;
+  readonly voters: readonly MemberId[];
+}
+
+export type Input =
+  /**
+   * About every 10 ms. `now` is monotonic ms; `wall` is Unix ms, used only for timestamps and expiry.
+   * `intervalMs` is the scheduled time since the last tick, and lets the node detect its own pauses.
+   */
+  | {
+      readonly kind: "tick";
+      readonly now: number;
+      readonly wall: number;
+      readonly intervalMs?: number;
+    }
+  | { readonly kind: "request"; readonly call: Call }
+  /** The client connection has closed. */
+  | { readonly kind: "closed"; readonly connection: number }
+  /**
+   * Whether there is an active controller. False once none was reachable for longer than an
+   * election.
+   */
+  | { readonly kind: "controller-state"; readonly hasController: boolean }
+  | { readonly kind: "quorum-state"; readonly quorum: QuorumState }
+  /** The node is about to stop, and transfers its partitions to other leaders. */
+  | { readonly kind: "hand-over" }
+  /** Reloaded broker configs, by Kafka name. Null restores the default. */
+  | { readonly kind: "configured"; readonly configs: ReadonlyMap<string, string | null> }
+  /** The outcome of a proposal, delivered after this node has applied its metadata entry. */
+  | { readonly kind: "proposed"; readonly request: number; readonly outcome: Outcome }
+  /** Committed metadata, to be applied in order: one Kafka record batch per index range. */
+  | { readonly kind: "metadata"; readonly batches: Uint8Array }
+  | PartitionInput;
+
+/** Inputs from the local store and from peers. */
+export type PartitionInput =
+  /**
+   * Disk progress: the log positions that are written and synced, and the bytes that can be staged.
+   */
+  | {
+      readonly kind: "appended";
+      readonly written: LogPosition;
+      readonly durable: LogPosition;
+      readonly credit: number;
+    }
+  | { readonly kind: "opened"; readonly slot: Slot; readonly partition: OpenedPartition | null }
+  | { readonly kind: "read-done"; readonly request: number; readonly parts: readonly ReadOutcome[] }
+  | { readonly kind: "looked-up"; readonly request: number; readonly outcome: ReadOutcome }
+  | {
+      readonly kind: "producer-snapshot-read";
+      readonly slot: Slot;
+      readonly outcome: ProducerSnapshotOutcome;
+    }
+  | { readonly kind: "headers-read"; readonly slot: Slot; readonly outcome: HeadersOutcome }
+  /** The disk has filled up, or has space again. */
+  | { readonly kind: "disk-state"; readonly isWritable: boolean }
+  /** The size and free space of the file system, every few seconds; -1 if unknown. */
+  | { readonly kind: "disk-space"; readonly totalBytes: number; readonly freeBytes: number }
+  /** The store has found corruption in the partition. */
+  | { readonly kind: "corrupt"; readonly slot: Slot }
+  /** Everything below `offset` has passed its retention limit. */
+  | { readonly kind: "trim-due"; readonly slot: Slot; readonly offset: Offset }
+  /** A message from another node, in send order. The bytes are valid only during the step. */
+  | { readonly kind: "peer"; readonly from: NodeId; readonly message: Uint8Array }
+  | { readonly kind: "chunk-task-done"; readonly request: number; readonly result: ChunkResult }
+  | { readonly kind: "remote-task-done"; readonly request: number; readonly result: RemoteResult }
+  | { readonly kind: "digest-read"; readonly request: number; readonly outcome: DigestOutcome }
+  | { readonly kind: "batch-read"; readonly request: number; readonly outcome: BatchOutcome };
+
+export interface Effects {
+  readonly tracer?: BatchTracer | null;
+  /**
+   * Stages the producer state after all batches below `at`. Uses disk credit but no offset, and
+   * does not trigger a sync.
+   */
+  appendProducerSnapshot(slot: Slot, at: Offset, state: Uint8Array): void;
+  /**
+   * Copies a batch into the log, stamps `base` and `epoch` into it, and returns the log position
+   * after it. A batch that is already stored returns its existing position. Returns null if there
+   * is no space.
+   */
+  append(
+    slot: Slot,
+    epoch: LeaderEpoch,
+    base: Offset,
+    count: number,
+    highWatermark: Offset,
+    sync: boolean,
+    batch: Uint8Array,
+  ): LogPosition | null;
+  /** Computes a CRC-32C, with hardware support where the host has it. */
+  crc32c(bytes: Uint8Array): number;
+  /** Derives the keys that are stored for a password (RFC 5802, section 3). */
+  scramKeys(mechanism: ScramMechanism, saltedPassword: Uint8Array): ScramKeys;
+  /** Stages a fence against epochs below `epoch`. Returns null if there is no space. */
+  fence(slot: Slot, epoch: LeaderEpoch): LogPosition | null;
+  /**
+   * Lists the epoch's batches with base offsets in [from, to) that are written ("os") or synced
+   * ("fsync"). Completed by `digest-read`.
+   */
+  readDigest(
+    request: number,
+    slot: Slot,
+    epoch: LeaderEpoch,
+    from: Offset,
+    to: Offset,
+    level: "os" | "fsync",
+  ): void;
+  /** Reads one batch. Completed by `batch-read`. */
+  readBatch(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void;
+  /**
+   * Reads consecutive batches from the one containing `at` up to `limit`: about `bytesMax`, and at
+   * least one. Completed by `batch-read`.
+   */
+  readBatches(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void;
+  /** Permanently discards batches at or above `from` that belong to `epoch` or an older one. */
+  truncate(slot: Slot, epoch: LeaderEpoch, from: Offset): void;
+  /** Sends a message to another node, best effort. Both buffers are copied during the call. */
+  transmit(to: NodeId, head: Uint8Array, payload: Uint8Array): void;
+  /** Opens or creates the partition's stream, in constant time. Completed by `opened`. */
+  open(slot: Slot, topic: TopicId, partition: PartitionIndex): void;
+  /** Completed by `producer-snapshot-read`. At most one per partition may be in flight. */
+  readProducerSnapshot(slot: Slot): void;
+  /**
+   * Reads one page of batch headers, starting at `from`. Completed by
+   * `headers-read`. At most one per partition may be in flight.
+   */
+  readHeaders(slot: Slot, from: Offset, limit: Offset): void;
+  /**
+   * Reads whole batches. Completed by one `read-done` with the parts in the same order.
+   * `connection` is the client that will receive them, or 0.
+   */
+  read(request: number, parts: readonly ReadPart[], bytesMax: number, connection: number): void;
+  /** Finds one batch in offsets [from, limit); see `LookupBy`. Completed by `looked-up`. */
+  lookup(
+    request: number,
+    slot: Slot,
+    by: "timestamp" | "max-timestamp",
+    value: number,
+    from: Offset,
+    limit: Offset,
+  ): void;
+  /** Deletes everything below `offset`. */
+  trim(slot: Slot, offset: Offset): void;
+  /** Sets the partition's retention limits; -1 means unlimited. */
+  setRetention(slot: Slot, retentionMs: number, retentionBytes: number): void;
+  /** Deletes the local replica. */
+  remove(slot: Slot): void;
+  /**
+   * Checks a bounded number of stored partitions and deletes those for which `owns` is false. This
+   * finishes deletions that a full disk or a crash interrupted.
+   */
+  sweep(owns: (topic: TopicId, partition: PartitionIndex) => boolean): void;
+  segmentUsage(): SegmentUsage;
+  /** Disk usage of an open stream, in bytes. Reflects a trim after a delay. */
+  bytesOf(slot: Slot): number;
+  /** Completed by `chunk-task-done`. */
+  runChunkTask(request: number, task: ChunkTask): void;
+  /** Completed by `remote-task-done`. */
+  runRemoteTask(request: number, task: RemoteTask): void;
+  /** Sends a command to the control thread. Completed by `proposed`. */
+  propose(request: number, command: Command): void;
+  /** `waited` marks a long poll, which is excluded from latency metrics. */
+  reply(call: Call, response: unknown, waited?: boolean): void;
+  /** Starts a graceful shutdown of this node. */
+  shutDown(): void;
+  /** The durations of all Produce requests since startup. */
+  produceLatency(): LatencyHistogram;
+  /** Closes the connection without a response. */
+  close(connection: number, reason: string): void;
+  /** Writes to the audit log, which limits its own rate. */
+  recordAudit(event: AuditEvent, caller: Caller, fields: Readonly<Record<string, string>>): void;
+  /** `event` is a literal; fields are flat. */
+  log(
+    level: "debug" | "info" | "warn" | "error",
+    event: string,
+    fields: Readonly<Record<string, string | number>>,
+  ): void;
+}
+
+export interface LatencyHistogram {
+  readonly count: number;
+  /** Cumulative and ascending: `count` requests took at most `ms`. */
+  readonly buckets: readonly { readonly ms: number; readonly count: number }[];
+}

@@ -1,0 +1,45 @@
+// The validated configuration that the core uses. Kafka broker configs stay strings, because
+// DescribeConfigs must return int64 values exactly.
+
+import type { CopysetStrategy } from "../log/copyset.ts";
+import type { NodeId } from "../../base/ids.ts";
+import type { RemoteSettings } from "./remote_tasks.ts";
+
+export interface Settings {
+  readonly nodeId: NodeId;
+  /** Kafka's cluster id: 22 characters of base64url. */
+  readonly clusterId: string;
+  readonly version: string;
+  /**
+   * A random id for this run of the process. The boot count is not unique: a wiped disk resets it.
+   */
+  readonly bootId: number;
+  /** Whether any client listener authenticates. */
+  readonly isAuthenticationEnabled?: boolean;
+  readonly authorization?: {
+    /** "auto" enforces ACLs if authentication is enabled. */
+    readonly mode: "auto" | "on" | "off";
+    readonly superUsers: readonly string[];
+    /** Kafka's allow.everyone.if.no.acl.found. */
+    readonly allowsUnprotected: boolean;
+  };
+  /** Size of a segment of the node's log. */
+  readonly segmentBytes: number;
+  /** The pace of chunk scrubbing, which is off without a rate. */
+  readonly scrubBytesPerSecond?: number;
+  readonly scrubIntervalMs?: number;
+  /** Durability of topics that do not set their own. */
+  readonly durability: "fsync" | "os";
+  readonly replicationFactor: number;
+  readonly writeQuorum: number;
+  /** Copyset strategy of topics that do not set their own. */
+  readonly copysetStrategy: CopysetStrategy;
+  /** Overrides the `blockShift` limit, so that short simulated logs span several copysets. */
+  readonly blockShift?: number;
+  /** The `[kafka]` section, keyed by Kafka's config names ("num.partitions"). */
+  readonly kafka: ReadonlyMap<string, string>;
+  /** Undefined unless storage.remote.url is set. */
+  readonly remote?: RemoteSettings;
+  /** 128 bits for the pseudo-random source. */
+  readonly seed: readonly [number, number, number, number];
+}

@@ -1,0 +1,113 @@
+// An immutable view of one partition's leader epochs in the metadata.
+//
+// Invariants: epochs increase; an end offset is set once; an epoch starts where the previous one
+// ends; at most one epoch has a start and no end.
+
+import { hasMember, type Placement } from "./copyset.ts";
+import type { LeaderEpoch, NodeId, None, Offset } from "../../base/ids.ts";
+
+/** A `recovering` epoch has no start offset yet, and a `sealed` one has its end offset. */
+export type EpochState = "recovering" | "open" | "sealed";
+
+export interface EpochRecord {
+  readonly epoch: LeaderEpoch;
+  readonly leader: NodeId;
+  /**
+   * Metadata index of the leader's registration, which identifies its process. 0 for past epochs.
+   */
+  readonly leaderIncarnation: number;
+  readonly state: EpochState;
+  /** -1 = not known yet. */
+  readonly start: Offset | None;
+  /** Exclusive; -1 = not decided yet. */
+  readonly end: Offset | None;
+  readonly placement: Placement;
+  /** Recovery could not prove that no committed records followed `end`. */
+  readonly lossPossible: boolean;
+}
+
+/** When a batch counts as stored: in the page cache ("os") or synced to disk ("fsync"). */
+export type Durability = "os" | "fsync";
+
+/**
+ * Sealed epochs are being copied to the partition's target placement. They keep their old placement
+ * until every target node has its batches.
+ */
+export interface Reassignment {
+  /** Metadata index at which the target placement was set. */
+  readonly since: number;
+  /** Target nodes that have finished. */
+  readonly caughtUp: readonly NodeId[];
+}
+
+/** A replica may lack committed records from offset `from` on, so it is not in the ISR. */
+export interface Gap {
+  readonly node: NodeId;
+  readonly from: number;
+  /** The replica cannot repair the gap before this epoch is sealed. 0 if it need not wait. */
+  readonly epoch: number;
+}
+
+/** The `from` of a replica that lacks only chunk files. */
+export const chunksOnly = Number.MAX_SAFE_INTEGER;
+
+/** Returns a gap that includes both. They must be of the same replica. */
+export function mergeGaps(a: Gap, b: Gap = a): Gap {
+  return { node: a.node, from: Math.min(a.from, b.from), epoch: Math.max(a.epoch, b.epoch) };
+}
+
+export interface PartitionEpochs {
+  /** The newest epoch. */
+  readonly current: LeaderEpoch;
+  /**
+   * Base offset of the oldest batch in the replicated log. The client-visible log start may be inside
+   * that batch, or below it if the partition is compacted.
+   */
+  readonly logStart: Offset;
+  readonly durability: Durability;
+  /** New batches are synced even at durability "os", which still applies to older ones. */
+  readonly isTransactional?: boolean;
+  /** The target placement. A leader whose epoch has a different one bumps the epoch. */
+  readonly placement: Placement;
+  readonly reassignment: Reassignment | null;
+  /** In ascending order, without empty sealed epochs. A batch of an unlisted epoch is an orphan. */
+  readonly epochs: readonly EpochRecord[];
+}
+
+/** Whether the node is the leader, or a replica in any retained or planned epoch. */
+export function isAssignedTo(partition: PartitionEpochs, node: NodeId): boolean {
+  const has = ({ table }: Placement): boolean => hasMember(table, node);
+  return (
+    epochRecord(partition, partition.current)?.leader === node ||
+    has(partition.placement) ||
+    partition.epochs.some(({ placement }) => has(placement))
+  );
+}
+
+export function epochRecord(partition: PartitionEpochs, epoch: number): EpochRecord | undefined {
+  for (let at = partition.epochs.length - 1; at >= 0; at -= 1) {
+    const record = partition.epochs[at];
+    if (record === undefined || record.epoch < epoch) return undefined;
+    if (record.epoch === epoch) return record;
+  }
+  return undefined;
+}
+
+/** Returns the epoch whose range contains the offset. */
+export function ownerOf(partition: PartitionEpochs, offset: number): EpochRecord | undefined {
+  for (let at = partition.epochs.length - 1; at >= 0; at -= 1) {
+    const record = partition.epochs[at];
+    if (record === undefined || record.start < 0 || record.start > offset) continue;
+    return record.end < 0 || offset < record.end ? record : undefined;
+  }
+  return undefined;
+}
+
+/** Returns the epoch that has a start and no end, which is the one that recovery seals. */
+export function unsealedEpoch(partition: PartitionEpochs): EpochRecord | undefined {
+  for (let at = partition.epochs.length - 1; at >= 0; at -= 1) {
+    const record = partition.epochs[at];
+    if (record !== undefined && record.start >= 0) return record.end < 0 ? record : undefined;
+  }
+  return undefined;
+}

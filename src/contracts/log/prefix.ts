@@ -1,0 +1,103 @@
+// The compacted part of a partition, as the metadata describes it. Offsets below `end` are stored in
+// chunk files, and the rest (the tail) in the replicated log. Replication never sees a gap.
+//
+//   log start                                  end                     high watermark
+//       | chunk         | chunk      | chunk    | tail                  |
+
+import { assert } from "../../base/assert.ts";
+import type { ChunkId } from "../host/chunk_tasks.ts";
+import { copysetAt } from "./copyset.ts";
+import { ownerOf, type PartitionEpochs } from "./epochs.ts";
+import type { NodeId } from "../../base/ids.ts";
+
+/** Covers the offsets from the previous chunk's end. A missing offset was removed on purpose. */
+export interface Chunk extends ChunkId {
+  readonly end: number;
+  /** Size of the file. */
+  readonly bytes: number;
+  /** Unix ms, or -1 if no record has a timestamp. */
+  readonly maxTimestamp: number;
+}
+
+/** When the prefix was committed, tombstones below `end` had been in it for at least `ageMs`. */
+export interface TombstoneAge {
+  readonly end: number;
+  readonly ageMs: number;
+}
+
+export interface Prefix {
+  /** Increases with each commit. No chunk with a lower id can be added afterward. */
+  readonly version: ChunkId;
+  /** A batch boundary at or below the last stable offset. Never decreases. */
+  readonly end: number;
+  /** In offset order, without those below the log start. The last has the producer state at `end`. */
+  readonly chunks: readonly Chunk[];
+  /** In offset order, and so oldest first. */
+  readonly tombstones: readonly TombstoneAge[];
+  /** When the last pass finished, in Unix ms; 0 before the first. */
+  readonly cleanedAt: number;
+  /**
+   * The batches are only in the bucket; see remote_log.ts. The single chunk then holds nothing but the
+   * producer state, and after a restore there is none.
+   */
+  readonly isRemote: boolean;
+  /** The first offset that came from the bucket and is not compacted yet, or -1. */
+  readonly dirtyStart: number;
+}
+
+export const emptyPrefix: Prefix = {
+  version: { epoch: 0, sequence: 0 },
+  end: 0,
+  chunks: [],
+  tombstones: [],
+  cleanedAt: 0,
+  isRemote: false,
+  dirtyStart: -1,
+};
+
+/** The prefix of a new cluster whose offsets below `end` are only in the bucket. */
+export function restoredPrefix(end: number): Prefix {
+  return { ...emptyPrefix, end, isRemote: true, dirtyStart: 0 };
+}
+
+export function compareIds(a: ChunkId, b: ChunkId): number {
+  return a.epoch - b.epoch || a.sequence - b.sequence;
+}
+
+export function totalBytes(chunks: readonly Chunk[]): number {
+  return chunks.reduce((sum, { bytes }) => sum + bytes, 0);
+}
+
+/**
+ * A chunk is stored on the copyset of its last offset, so it moves together with that offset's epoch.
+ * `targets` is its copyset after the reassignment in progress, and empty if there is none.
+ */
+function placeChunk(epochs: PartitionEpochs, { end }: Chunk) {
+  // The epochs of offsets that were once remote are gone.
+  const placement = (ownerOf(epochs, end - 1) ?? epochs.epochs[0])?.placement;
+  assert(placement !== undefined, "a partition has an epoch");
+  return {
+    copyset: copysetAt(placement, end - 1),
+    quorum: Math.max(placement.writeQuorum, Math.floor(placement.table.width / 2) + 1),
+    targets: epochs.reassignment === null ? [] : copysetAt(epochs.placement, end - 1),
+  };
+}
+
+/** The nodes that should store a chunk, which must end above the log start offset. */
+export function replicasOf(epochs: PartitionEpochs, chunk: Chunk): readonly NodeId[] {
+  const { copyset, targets } = placeChunk(epochs, chunk);
+  return [...new Set([...copyset, ...targets])];
+}
+
+/**
+ * Whether a new chunk may be committed: a write quorum and a majority store it. So must every target
+ * of a reassignment, because a target may already have reported that it caught up.
+ */
+export function isReplicated(
+  epochs: PartitionEpochs,
+  chunk: Chunk,
+  isStoredOn: (node: NodeId) => boolean,
+): boolean {
+  const { copyset, quorum, targets } = placeChunk(epochs, chunk);
+  return copyset.filter(isStoredOn).length >= quorum && targets.every(isStoredOn);
+}

@@ -1,0 +1,148 @@
+// Derives the metadata of a new cluster from that of a lost one. Every partition moves to one node.
+// Records that do not refer to nodes, such as configs, are kept as they are.
+
+import type { MetadataRecord, MetadataRecordOf } from "../../../proto/records/metadata.ts";
+import { elementAt } from "../../base/arrays.ts";
+import { assert } from "../../base/assert.ts";
+import { nodeStates } from "../../contracts/host/commands.ts";
+import {
+  leaderEpoch,
+  type MemberId,
+  type NodeId,
+  offset,
+  type Slot,
+  toLogPosition,
+} from "../../base/ids.ts";
+import type { Prefix } from "../../contracts/log/prefix.ts";
+import { assignManually, ClusterImage, snapshotRecords } from "../metadata/metadata.ts";
+import { chunkIndexAt, inheritRemoteLog } from "../../contracts/log/remote_log.ts";
+
+/** A partition of the new cluster. Its store has every offset from the prefix's end to `end`. */
+export interface RecoveredLog {
+  readonly logStart: number;
+  /** The number of deleted records in the batch that contains `logStart`. */
+  readonly intoBatch: number;
+  readonly prefix: Prefix | null;
+  readonly end: number;
+}
+
+interface Identity {
+  readonly clusterId: string;
+  readonly node: NodeId;
+  readonly memberId: MemberId;
+}
+
+/** The lost nodes may have issued epochs and producer IDs that the surviving metadata lacks. */
+const skippedEpochs = 1000;
+const skippedProducerIds = 2 ** 32;
+
+type PartitionState = MetadataRecordOf<"partition-states">["partitions"][number];
+
+/** `logs` has an entry for every partition of `old`. */
+export function newClusterImage(
+  old: ClusterImage,
+  logs: ReadonlyMap<Slot, RecoveredLog>,
+  { clusterId, node, memberId }: Identity,
+): ClusterImage {
+  const image = new ClusterImage(old.settings);
+  const { assignments, ...placementList } = assignManually([[node]], 1);
+  const template = old.nodeOf(node) ?? elementAt([...old.nodes()], 0);
+  const newDisk = { bootCount: 0, logPosition: toLogPosition(0), isLimbo: false };
+  const hasRemoteData = old.restoreCount > 0 || logs.keys().some((slot) => old.isTiered(slot));
+  let count = 0;
+  const rewrite = (record: MetadataRecord): MetadataRecord | null => {
+    switch (record.kind) {
+      case "cluster":
+        return { ...record, clusterId };
+      case "node":
+        if (record.node !== template.node) return null;
+        return { ...record, ...newDisk, node, memberId, state: nodeStates.indexOf("active") };
+      case "topic": {
+        const pendingReplicationFactor =
+          record.pendingReplicationFactor || record.replicationFactor;
+        return { ...record, ...placementList, assignments, pendingReplicationFactor };
+      }
+      case "partition-states": {
+        const partitions = record.partitions.map((state, i) => {
+          const slot = old.topicById(record.topicId)?.slotOf(record.first + i);
+          const log = slot === undefined ? undefined : logs.get(slot);
+          assert(log !== undefined, "every partition is recovered");
+          return moveTo(node, state, log);
+        });
+        return { ...record, ...placementList, partitions };
+      }
+      case "remote-log": {
+        const slot = old.topicById(record.topicId)?.slotOf(record.partition);
+        assert(slot !== undefined, "a remote log belongs to a partition");
+        // The local range is uploaded again as recovered. Group offsets are already clamped.
+        const log = inheritRemoteLog(record.change, old.restoreCount + 1, 0);
+        const prefix = logs.get(slot)?.prefix;
+        const chunks = log.chunks.slice(
+          0,
+          chunkIndexAt(log.chunks, prefix?.isRemote ? prefix.end : 0),
+        );
+        return { ...record, change: { ...record.change, ...log, chunks } };
+      }
+      case "out-of-sync":
+      case "restore":
+      case "rebalance":
+      case "reassignments":
+        return null;
+      case "producer-ids":
+        return { ...record, first: record.first + skippedProducerIds };
+      case "snapshot-end":
+        return { ...record, records: count - 1 };
+      default:
+        return record;
+    }
+  };
+  snapshotRecords(old, (record) => {
+    const rewritten = rewrite(record);
+    if (rewritten === null) return;
+    if (record.kind === "cluster" && hasRemoteData) {
+      const ancestors = [...old.restoreState.ancestors, old.clusterId];
+      image.apply(
+        { kind: "restore", state: { ancestors, snapshot: old.index, step: 1, stepCount: 1 } },
+        0,
+      );
+      count += 1;
+    }
+    image.apply(rewritten, 0);
+    count += 1;
+  });
+  return image;
+}
+
+/** Seals the old epochs at the log's end, and opens a new one there. */
+function moveTo(leader: NodeId, state: PartitionState, log: RecoveredLog): PartitionState {
+  const epoch = leaderEpoch(state.epoch + skippedEpochs);
+  const sealed: PartitionState["sealed"][number][] = [];
+  let { end } = log;
+  for (const each of [{ epoch: state.target, start: state.targetStart }, ...state.sealed]) {
+    if (each.start >= end || end <= log.logStart) continue;
+    sealed.push({
+      epoch: each.epoch,
+      start: each.start,
+      leader,
+      placement: 0,
+      lossPossible: false,
+    });
+    end = each.start;
+  }
+  return {
+    ...state,
+    leader,
+    epoch,
+    since: epoch,
+    logStart: offset(log.logStart),
+    intoBatch: log.intoBatch,
+    prefix: log.prefix,
+    placement: 0,
+    desired: 0,
+    target: epoch,
+    targetStart: offset(log.end),
+    targetLeader: leader,
+    targetPlacement: 0,
+    sealed,
+  };
+}

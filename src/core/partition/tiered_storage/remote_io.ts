@@ -1,0 +1,129 @@
+// Runs remote tasks on this node's host.
+
+import { elementAt, noBytes } from "../../../base/arrays.ts";
+import { Callbacks } from "../../../base/callbacks.ts";
+import type { Slot } from "../../../base/ids.ts";
+import { compareIds } from "../../../contracts/log/prefix.ts";
+import { chunkIndexAt, type RemoteChunk } from "../../../contracts/log/remote_log.ts";
+import type {
+  RemoteQuery,
+  RemoteResult,
+  RemoteResultOf,
+  RemoteTask,
+} from "../../../contracts/host/remote_tasks.ts";
+import { type Steps, waitFor } from "../../../base/steps.ts";
+import { type ChunkRead, failedRead } from "../compaction/chunk_io.ts";
+import type { ReadLease } from "../compaction/read_lease.ts";
+import { type Environment, logPartition } from "../environment.ts";
+
+/** `message` is the error of a request to the bucket. */
+export type RemoteRead = ChunkRead & { readonly message?: string };
+
+/** Lets read-ahead span many small chunks. */
+const followingMax = 8;
+/** Consumers repeat a failed fetch at once. */
+const logIntervalMs = 10_000;
+
+export class RemoteIo {
+  /** Tasks on the host, completed by its inputs. */
+  readonly local = new Callbacks<RemoteResult>();
+  /** Totals since this process started. */
+  readonly stats = { uploadedBytes: 0, failedUploads: 0, readBytes: 0, failedReads: 0 };
+  /** The last read that found an object missing or corrupt, in monotonic ms. */
+  lastUnreadable: { readonly at: number; readonly message: string } | null = null;
+  /** The chunks that a read has found missing or corrupt. */
+  readonly unreadable = new WeakSet<RemoteChunk>();
+  readonly #env: Environment;
+  readonly #lease: ReadLease;
+  #foundMarker: string | null = null;
+  #loggedAt = -Infinity;
+
+  constructor(env: Environment, lease: ReadLease) {
+    this.#env = env;
+    this.#lease = lease;
+  }
+
+  *run<T extends RemoteTask>(task: T): Steps<RemoteResultOf<T>> {
+    const result = yield* waitFor<RemoteResult>((done) =>
+      this.#env.effects.runRemoteTask(this.local.add(done), task),
+    );
+    return result as RemoteResultOf<T>; // proof: matched by request id
+  }
+
+  /** Until then, an upload could replace the replicas with an object that no other node can read. */
+  get isBucketVerified(): boolean {
+    return this.#foundMarker === this.#env.image.bucketMarker;
+  }
+
+  /** Checks that this node reaches the cluster's bucket. Returns an error message or null. */
+  *probe(): Steps<string | null> {
+    const marker = this.#env.image.bucketMarker;
+    const result = yield* this.run({ kind: "probe", marker });
+    if (result.kind !== "error") {
+      if (marker !== "") this.#foundMarker = marker;
+      return null;
+    }
+    if (result.status === "absent") this.#foundMarker = null;
+    return result.message;
+  }
+
+  /** Like `probe`, but first proposes this node's bucket if the cluster has none. */
+  *verifyBucket(): Steps<string | null> {
+    const { image, settings } = this.#env;
+    const hasBucket = (): boolean => image.bucketMarker !== "";
+    if (!hasBucket()) {
+      const marker = `markers/${image.clusterId}/${settings.nodeId}`;
+      const result = yield* this.run({ kind: "put-marker", marker });
+      if (result.kind === "error") return result.message;
+      yield* waitFor((done) => this.#env.propose({ kind: "choose-bucket", marker }, done));
+    }
+    return hasBucket() ? yield* this.probe() : "the controller is unavailable";
+  }
+
+  /** The committed chunk that covers an offset. */
+  chunkAt(slot: Slot, offset: number): RemoteChunk | undefined {
+    const { chunks } = this.#env.image.remoteLogOf(slot);
+    return chunks[chunkIndexAt(chunks, offset)];
+  }
+
+  /** Queries the chunk that covers `offset`. "absent" and "corrupt" mean that data is lost. */
+  *read(slot: Slot, offset: number, query: RemoteQuery, skipsAborted = false): Steps<RemoteRead> {
+    const { image } = this.#env;
+    const { chunks } = image.remoteLogOf(slot);
+    const index = chunkIndexAt(chunks, offset);
+    const [object, ...following] = chunks
+      .slice(index, index + 1 + followingMax)
+      .map((chunk) => image.objectOf(slot, chunk));
+    // A restore in progress has not listed the chunk yet.
+    if (object === undefined) return failedRead;
+    const result = yield* this.run({ kind: "read", object, following, query, skipsAborted });
+    if (result.kind !== "error") {
+      this.stats.readBytes += result.bytes.byteLength;
+      return { status: "ok", bytes: result.bytes };
+    }
+    const { status, message } = result;
+    // In newer metadata, the object may be garbage.
+    if (status === "absent" && !(yield* this.#isStillCommitted(slot, elementAt(chunks, index))))
+      return failedRead;
+    const { now } = this.#env;
+    this.stats.failedReads += 1;
+    if (status !== "failed") {
+      this.lastUnreadable = { at: now, message };
+      this.unreadable.add(elementAt(chunks, index));
+    }
+    if (now - this.#loggedAt >= logIntervalMs) {
+      this.#loggedAt = now;
+      logPartition(this.#env, slot, status === "failed" ? "warn" : "error", "remote-read-failed", {
+        offset,
+        because: message,
+      });
+    }
+    return { status, message, bytes: noBytes };
+  }
+
+  *#isStillCommitted(slot: Slot, chunk: RemoteChunk): Steps<boolean> {
+    if (!(yield* this.#lease.confirm())) return false;
+    const current = this.chunkAt(slot, chunk.end - 1);
+    return current !== undefined && compareIds(current, chunk) === 0;
+  }
+}

@@ -1,0 +1,42 @@
+// Applies retention to remote chunks. Like a segment in Kafka, a chunk expires as a whole, and by size
+// only if the rest still reaches the limit. Records that are not uploaded never expire.
+
+import { totalBytes } from "../../../contracts/log/prefix.ts";
+import type { RemoteChunk } from "../../../contracts/log/remote_log.ts";
+
+interface Retention {
+  /** Negative means no limit. */
+  readonly ms: number;
+  readonly bytes: number;
+}
+
+/**
+ * Returns the end of the last expired chunk, or 0. `laterBytes` is the size of the log after `chunks`,
+ * and `timeOf` is the Unix ms from which a chunk ages.
+ */
+export function expiredTo(
+  chunks: readonly RemoteChunk[],
+  laterBytes: number,
+  { ms, bytes }: Retention,
+  wall: number,
+  timeOf: (chunk: RemoteChunk) => number,
+): number {
+  let rest = bytes < 0 ? 0 : totalBytes(chunks) + laterBytes;
+  let end = 0;
+  for (const chunk of chunks) {
+    rest -= chunk.bytes;
+    if (!(bytes >= 0 && rest >= bytes) && !(ms >= 0 && wall - timeOf(chunk) > ms)) break;
+    end = chunk.end;
+  }
+  return end;
+}
+
+/** Data without a timestamp is as old as its object. */
+export function recordTime({ maxTimestamp, uploadedAt }: RemoteChunk): number {
+  return maxTimestamp < 0 ? uploadedAt : maxTimestamp;
+}
+
+/** A timestamp in the future must not keep a chunk on the local disks. */
+export function localTime(chunk: RemoteChunk): number {
+  return Math.min(recordTime(chunk), chunk.uploadedAt);
+}

@@ -1,0 +1,280 @@
+// One upload of one partition, on its leader. It reads through the ordinary read path, so it works in
+// every copyset strategy. The objects are garbage unless the uploader commits the result.
+
+import { elementAt, noBytes, viewOf } from "../../../base/arrays.ts";
+import { Attribute } from "../../../contracts/log/batch_summary.ts";
+import type { AbortedRange, ChunkId } from "../../../contracts/host/chunk_tasks.ts";
+import { offset, type Slot } from "../../../base/ids.ts";
+import type { ReadOutcome, ReadPart } from "../../../contracts/host/node_contract.ts";
+import { compareIds } from "../../../contracts/log/prefix.ts";
+import type { RemoteChunk } from "../../../contracts/log/remote_log.ts";
+import { run, type Signal, type Steps, waitFor } from "../../../base/steps.ts";
+import {
+  batchAttributes,
+  batchBaseOffset,
+  batchEndOffset,
+  batchesOf,
+  hasProducer,
+} from "../../../wire/batch.ts";
+import { BatchFilter } from "../../../wire/markers.ts";
+import type { Environment } from "../environment.ts";
+import { replayHeader } from "../producer_loader.ts";
+import { ProducerTable } from "../producers.ts";
+import type { Reads } from "../reads.ts";
+import type { StableRange } from "../transactions/transaction_index.ts";
+import type { PartitionTransactions } from "../transactions/transactions.ts";
+import type { RemoteIo, RemoteRead } from "./remote_io.ts";
+
+/** What all uploads of a node share. */
+export interface UploadHost {
+  readonly env: Environment;
+  readonly io: RemoteIo;
+  readonly logs: { readonly reads: Reads; readonly transactions: PartitionTransactions };
+  readonly ticked: Signal;
+  nextId(slot: Slot): ChunkId;
+  describe(slot: Slot): { readonly backlogBytes: number } | null;
+}
+
+/** Not a failure: the next attempt starts from the new state. */
+export const interrupted = "the leader or the log changed";
+
+/**
+ * Each read delays the data thread's requests, so reads are small. But a busy thread completes few of
+ * them per second, and the store returns at most 1 MiB from disk. So a partition whose backlog has
+ * grown reads several parts at once, at estimated offsets.
+ */
+const readSizes = {
+  normal: { parts: 1, partBytes: 512 * 1024 },
+  catchUp: { parts: 8, partBytes: 1024 * 1024 },
+};
+/** The parts overlap, because everything after a gap must be read again. */
+const strideRatio = 0.8;
+const catchUpBacklogChunks = 1.5;
+const transactionsTimeoutMs = 10_000;
+
+/** Consecutive runs of whole batches. */
+interface Runs {
+  readonly runs: readonly Uint8Array[];
+  readonly nextOffset: number;
+}
+
+export class Upload {
+  readonly id: number;
+  readonly chunks: RemoteChunk[] = [];
+  /** The last chunk that may exist in the bucket. */
+  lastWritten: ChunkId | null = null;
+  readonly #host: UploadHost;
+  readonly #slot: Slot;
+  readonly #chunkBytes: number;
+  /** The size of the chunk in memory, and its runs of aborted batches. */
+  #bytes = 0;
+  readonly #aborted: number[] = [];
+  /** The estimated number of offsets between two parts of a read. */
+  #stride = 0;
+
+  constructor(host: UploadHost, slot: Slot, chunkBytes: number) {
+    this.id = host.nextId(slot).sequence;
+    this.#host = host;
+    this.#slot = slot;
+    this.#chunkBytes = chunkBytes;
+  }
+
+  /**
+   * Uploads one chunk of the tail, from the remote end toward `limit`, which is at or below the last
+   * stable offset. Returns an error message or null.
+   */
+  *copyTail(
+    from: number,
+    limit: number,
+    onBatch: (end: number, bytes: number) => void,
+  ): Steps<string | null> {
+    const { env } = this.#host;
+    const producers = yield* this.#loadProducers(from);
+    if (typeof producers === "string") return producers;
+    let next = from;
+    while (next < limit && this.#bytes < this.#chunkBytes) {
+      const stable = yield* this.#stableRange(next);
+      if (stable === null) return `the outcome of the transactions at offset ${next} is not known`;
+      const read = yield* this.#read(next, Math.min(limit, stable.to));
+      // Compaction may have removed a tombstone whose older value is already uploaded.
+      if (next < env.image.tailStartOf(this.#slot)) return interrupted;
+      if (typeof read === "string") return read;
+      const batches = read.runs.flatMap((records) => [...batchesOf(records)]);
+      this.#findAborted(batches, stable.aborted);
+      for (const batch of batches) {
+        const header = viewOf(batch);
+        if (hasProducer(batch)) replayHeader(producers, header, env.wall);
+        onBatch(batchEndOffset(header, 0), batch.byteLength);
+      }
+      next = read.nextOffset;
+      producers.pruneAborted(next);
+      const error = yield* this.#append(read.runs);
+      if (error !== null) return error;
+    }
+    producers.expire(env.wall - env.image.configs.brokerNumber("producer.id.expiration.ms"));
+    return yield* this.#put(next, producers.snapshot());
+  }
+
+  /** Uploads the whole result of the last compaction pass. Returns an error message or null. */
+  *copyPrefix(): Steps<string | null> {
+    const { env, logs } = this.#host;
+    const slot = this.#slot;
+    const { end, chunks } = env.image.prefixOf(slot);
+    const isReplaced = (): boolean => {
+      const last = env.image.prefixOf(slot).chunks.at(-1);
+      return last === undefined || compareIds(last, elementAt(chunks, chunks.length - 1)) !== 0;
+    };
+    const state = yield* logs.reads.prefix.readProducers(slot);
+    if (isReplaced()) return interrupted;
+    if (state.status !== "ok") return `the producer snapshot cannot be read (${state.status})`;
+    const producers = new Uint8Array(state.bytes);
+    for (let next = 0; next < end; ) {
+      const read = yield* this.#read(Math.max(next, env.image.logStartOf(slot)), end);
+      if (isReplaced()) return interrupted;
+      if (typeof read === "string") return read;
+      next = read.nextOffset;
+      let error = yield* this.#append(read.runs);
+      if (next === end) error ??= yield* this.#put(next, producers);
+      else if (this.#bytes >= this.#chunkBytes) error ??= yield* this.#put(next, noBytes);
+      if (error !== null) return error;
+    }
+    return null;
+  }
+
+  /** Returns the producer state at offset `at`, or an error message. */
+  *#loadProducers(at: number): Steps<ProducerTable | string> {
+    const { env, io, logs } = this.#host;
+    const slot = this.#slot;
+    if (at === env.image.logStartOf(slot)) return new ProducerTable();
+    const { status, bytes, message }: RemoteRead =
+      at === env.image.prefixOf(slot).end
+        ? yield* logs.reads.prefix.readProducers(slot)
+        : yield* io.read(slot, at - 1, { kind: "producers" });
+    // Like the leader itself, continue without a snapshot that every replica has lost.
+    if (message === undefined && (status === "absent" || status === "corrupt"))
+      return new ProducerTable();
+    return (
+      ProducerTable.fromSnapshot(bytes, at) ?? message ?? "the producer snapshot cannot be read"
+    );
+  }
+
+  *#stableRange(from: number): Steps<StableRange | null> {
+    const { env, logs, ticked } = this.#host;
+    for (
+      const deadline = env.now + transactionsTimeoutMs;
+      env.now < deadline;
+      yield* ticked.wait()
+    ) {
+      const range = logs.transactions.stableRange(this.#slot, from);
+      if (range !== null) return range;
+    }
+    return null;
+  }
+
+  /** The marker may be in a later chunk, or never be uploaded, so each chunk records the outcomes. */
+  #findAborted(batches: readonly Uint8Array[], transactions: readonly AbortedRange[]): void {
+    if (transactions.length === 0) return;
+    const filter = new BatchFilter(transactions);
+    for (const batch of batches) {
+      const header = viewOf(batch);
+      if (filter.accept(header, 0) || (batchAttributes(header, 0) & Attribute.control) !== 0)
+        continue;
+      const base = batchBaseOffset(header, 0);
+      if (this.#aborted.at(-1) === base) this.#aborted.pop();
+      else this.#aborted.push(base);
+      this.#aborted.push(batchEndOffset(header, 0));
+    }
+  }
+
+  /** Returns at least one batch, valid until the next wait, or an error message. */
+  *#read(from: number, limit: number): Steps<Runs | string> {
+    const { env, logs } = this.#host;
+    if (from >= limit) return interrupted;
+    const parts = this.#planRead(from, limit);
+    const bytesMax = parts.length * elementAt(parts, 0).bytesMax;
+    const outcomes = yield* waitFor<readonly ReadOutcome[]>((done) =>
+      logs.reads.read(parts, bytesMax, done),
+    );
+    if (from < env.image.logStartOf(this.#slot)) return interrupted;
+    const { records, status, nextOffset } = elementAt(outcomes, 0);
+    if (records.byteLength === 0) return `offset ${from} cannot be read (${status})`;
+    this.#stride = Math.ceil(strideRatio * (nextOffset - from));
+    return joinParts(outcomes);
+  }
+
+  #planRead(from: number, limit: number): ReadPart[] {
+    const slot = this.#slot;
+    const backlogBytes = this.#host.describe(slot)?.backlogBytes ?? 0;
+    // Compaction leaves gaps, so the parts of a prefix could not be joined.
+    const isTail = from >= this.#host.env.image.tailStartOf(slot);
+    const isBehind = backlogBytes > catchUpBacklogChunks * this.#chunkBytes;
+    const { parts, partBytes } =
+      isTail && isBehind && this.#stride > 0 ? readSizes.catchUp : readSizes.normal;
+    const bytesMax = Math.min(partBytes, Math.ceil(this.#chunkBytes / 4));
+    const length = Math.min(parts, Math.ceil((this.#chunkBytes - this.#bytes) / bytesMax));
+    return Array.from({ length }, (_, i) => from + i * this.#stride)
+      .filter((at) => at < limit)
+      .map((at) => ({ slot, offset: offset(at), limit: offset(limit), bytesMax }));
+  }
+
+  /** Starts all appends before it waits, while the runs are valid. */
+  #append(runs: readonly Uint8Array[]): Steps<string | null> {
+    return waitFor((done) => {
+      let pending = runs.length;
+      let error: string | null = null;
+      for (const batches of runs) {
+        const isFirst = this.#bytes === 0;
+        this.#bytes += batches.byteLength;
+        run(this.#host.io.run({ kind: "append", upload: this.id, isFirst, batches }), (result) => {
+          if (result.kind === "error") error ??= result.message;
+          pending -= 1;
+          if (pending === 0) done(error);
+        });
+      }
+    });
+  }
+
+  *#put(end: number, producers: Uint8Array): Steps<string | null> {
+    const { env, io } = this.#host;
+    const id = this.#host.nextId(this.#slot);
+    this.lastWritten = id;
+    const draft = {
+      ...id,
+      end,
+      bytes: 0,
+      maxTimestamp: -1,
+      origin: 0,
+      metadataIndex: env.image.index,
+    };
+    const name = env.image.objectOf(this.#slot, draft);
+    const result = yield* io.run({
+      kind: "put",
+      upload: this.id,
+      name,
+      producers,
+      aborted: this.#aborted,
+    });
+    if (result.kind === "error") return result.message;
+    const { bytes, maxTimestamp } = result;
+    this.chunks.push({ ...draft, bytes, maxTimestamp, uploadedAt: Math.floor(env.wall) });
+    this.#bytes = 0;
+    io.stats.uploadedBytes += bytes;
+    return null;
+  }
+}
+
+/** Returns the first part, and the batches of later parts that continue it without a gap. */
+export function joinParts(parts: readonly ReadOutcome[]): Runs {
+  const first = elementAt(parts, 0);
+  const runs = [first.records];
+  let { nextOffset } = first;
+  for (const part of parts.slice(1)) {
+    const batch = [...batchesOf(part.records)].find(
+      (each) => batchBaseOffset(viewOf(each), 0) === nextOffset,
+    );
+    if (batch === undefined) continue;
+    runs.push(part.records.subarray(batch.byteOffset - part.records.byteOffset));
+    nextOffset = part.nextOffset;
+  }
+  return { runs, nextOffset };
+}

@@ -1,0 +1,350 @@
+// Seals the previous leader's epoch: fences its members, finds its end offset, brings every batch
+// below that to W replicas, and commits the end to the metadata. Only then does the next epoch
+// open.
+//
+// States: sealing (waiting for digests) -> repairing (some batches have fewer than W replicas) ->
+// committing (end proposed). If a member loses a batch that it reported, recovery returns to
+// sealing.
+//
+// Invariants: the end is the first offset that so many members of its copyset report absent that
+// fewer than W remain; a member in limbo never counts as absent; nothing below any member's high
+// watermark is truncated; the end is proposed only when every batch below it has W durable
+// replicas.
+
+import { f64At } from "../../base/arrays.ts";
+import type { ReplicaBatch } from "../../contracts/log/replica_batch.ts";
+import { assert } from "../../base/assert.ts";
+import {
+  memberAt,
+  negativeQuorum,
+  nodesetOf,
+  positionOf,
+  copysetIndex,
+} from "../../contracts/log/copyset.ts";
+import {
+  type Durability,
+  type EpochRecord,
+  type PartitionEpochs,
+} from "../../contracts/log/epochs.ts";
+import { leaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
+import { transferBytesPerMs } from "../../base/limits.ts";
+import type { ReplicationEffects } from "./effects.ts";
+import { digestStride, type MessageOf } from "./messages.ts";
+import type { ReplicationLimits } from "./settings.ts";
+
+type Sealed = MessageOf<"sealed">;
+type Response = MessageOf<"sealed" | "recovery-stored" | "batch-response" | "preempted">;
+
+/** A batch at or above the best known high watermark. */
+interface TailBatch {
+  readonly base: Offset;
+  readonly count: number;
+  /** Members that store the batch durably. */
+  readonly storedOn: Set<NodeId>;
+  replica: ReplicaBatch | null;
+  /** Requests for the batch that got no response. */
+  attempts: number;
+}
+
+/** After this many requests, a member's seal response is discarded. */
+const attemptsMax = 5;
+
+/**
+ * With `lossPossible`, no member has the next batch but too few can prove that it was never
+ * committed.
+ */
+type Decision =
+  | { readonly kind: "undecided" }
+  | { readonly kind: "end"; readonly end: number; readonly lossPossible: boolean };
+
+export class Recovery {
+  private readonly slot: Slot;
+  private readonly by: number;
+  private readonly target: EpochRecord;
+  private readonly durability: Durability;
+  private readonly logStart: number;
+  private readonly limits: ReplicationLimits;
+  private readonly responses = new Map<NodeId, Sealed>();
+  private tail: TailBatch[] = [];
+  private end = -1;
+  private lossPossible = false;
+  private isResigning = false;
+  private state: "sealing" | "repairing" | "committing" = "sealing";
+  private sentAt = -Infinity;
+  /** The largest batch sent since `sentAt`. The next retry waits for its transfer. */
+  private sentBytes = 0;
+
+  constructor(
+    slot: Slot,
+    by: number,
+    target: EpochRecord,
+    epochs: PartitionEpochs,
+    limits: ReplicationLimits,
+  ) {
+    assert(target.start >= 0 && target.end < 0, "recovery targets the unsealed epoch");
+    assert(target.epoch < by, "an epoch is sealed by a later one");
+    this.slot = slot;
+    this.by = by;
+    this.target = target;
+    this.durability = epochs.durability;
+    this.logStart = epochs.logStart;
+    this.limits = limits;
+  }
+
+  get epoch(): number {
+    return this.by;
+  }
+  get targetEpoch(): number {
+    return this.target.epoch;
+  }
+
+  /** Returns true if it sent or repeated its requests. */
+  tick(now: number, effects: ReplicationEffects): boolean {
+    const transferMs = Math.floor(this.sentBytes / transferBytesPerMs);
+    if (now - this.sentAt < this.limits.retryIntervalMs + transferMs) return false;
+    this.sentAt = now;
+    this.sentBytes = 0;
+    if (this.isResigning) {
+      effects.propose({ kind: "resign", slot: this.slot, epoch: leaderEpoch(this.by) });
+      return true;
+    }
+    if (this.state === "sealing") this.sendSeals(effects);
+    if (this.state === "repairing" && !this.dropUnreachable(effects)) this.repair(effects);
+    if (this.state === "committing") this.propose(effects);
+    return true;
+  }
+
+  private sendSeals(effects: ReplicationEffects): void {
+    const request = { kind: "seal", slot: this.slot } as const;
+    const [by, target] = [leaderEpoch(this.by), this.target.epoch];
+    for (const to of nodesetOf(this.target.placement.table))
+      if (!this.responses.has(to)) effects.send(to, { ...request, by, target });
+  }
+
+  receive(from: NodeId, message: Response, effects: ReplicationEffects): void {
+    if (message.by !== this.by) return;
+    switch (message.kind) {
+      case "sealed":
+        if (message.target !== this.target.epoch || this.state === "committing") return;
+        this.responses.set(from, message);
+        return this.decide(effects);
+      case "recovery-stored":
+        return this.onStored(from, message.base, effects);
+      case "batch-response":
+        return this.onBatch(from, message.base, message.replica, effects);
+      case "preempted":
+        // A later recovery or a restart with data loss raised the fence. This epoch cannot finish
+        // either way, so the controller has to assign a new one.
+        this.isResigning = true;
+        effects.propose({ kind: "resign", slot: this.slot, epoch: leaderEpoch(this.by) });
+    }
+  }
+
+  /** Discards the responses of a node that has restarted and may have lost data. */
+  discardResponses(node: NodeId, effects: ReplicationEffects): void {
+    if (this.state === "committing") return;
+    const hadResponded = this.responses.delete(node);
+    for (const batch of this.tail) batch.storedOn.delete(node);
+    if (hadResponded && this.state === "repairing") this.reseal(effects);
+  }
+
+  private reseal(effects: ReplicationEffects): void {
+    this.state = "sealing";
+    this.sendSeals(effects);
+    this.decide(effects);
+  }
+
+  private decide(effects: ReplicationEffects): void {
+    if (this.state !== "sealing") return;
+    const from = this.committedEnd();
+    const decision = this.findEnd(from);
+    if (decision.kind === "undecided") return;
+    this.end = decision.end;
+    this.lossPossible = decision.lossPossible;
+    this.tail = this.tailFrom(from, decision.end);
+    this.state = "repairing";
+    this.repair(effects);
+  }
+
+  /** Every offset below the result is known to be committed. */
+  private committedEnd(): number {
+    let from = Math.max(this.target.start, this.logStart);
+    for (const { highWatermark } of this.responses.values()) from = Math.max(from, highWatermark);
+    return from;
+  }
+
+  /**
+   * Walks up the offsets, checking each against its copyset's digests. A stale leader may still
+   * reach other copysets, but it commits in order, so the first proven hole stops it.
+   */
+  private findEnd(from: number): Decision {
+    const { placement } = this.target;
+    for (let at = from; ; ) {
+      const copyset = copysetIndex(placement, at);
+      let records = 0;
+      let absent = 0;
+      let responded = 0;
+      for (let position = 0; position < placement.table.width; position += 1) {
+        const response = this.responses.get(memberAt(placement.table, copyset, position));
+        if (response === undefined) continue;
+        responded += 1;
+        const count = countAt(response.digest, at);
+        if (count > 0) records = count;
+        else if (!response.limbo) absent += 1;
+      }
+      if (records > 0) {
+        at += records;
+        continue;
+      }
+      if (absent >= negativeQuorum(placement)) return { kind: "end", end: at, lossPossible: false };
+      // If every member has responded and none has the batch, waiting cannot help.
+      const isWaiting = responded < placement.table.width;
+      const canAcceptLoss = this.durability === "os";
+      if (isWaiting || !canAcceptLoss) return { kind: "undecided" };
+      return { kind: "end", end: at, lossPossible: true };
+    }
+  }
+
+  private tailFrom(from: number, end: number): TailBatch[] {
+    const { placement } = this.target;
+    const previous = new Map(this.tail.map((batch) => [batch.base, batch]));
+    const tail: TailBatch[] = [];
+    for (let at = from; at < end; ) {
+      const copyset = copysetIndex(placement, at);
+      const storedOn = new Set(previous.get(offset(at))?.storedOn);
+      let count = 0;
+      for (const [node, { digest }] of this.responses) {
+        if (positionOf(placement.table, copyset, node) < 0) continue;
+        const records = countAt(digest, at);
+        if (records === 0) continue;
+        storedOn.add(node);
+        count = records;
+      }
+      assert(count > 0, "the tail has no hole below its end");
+      const replica = previous.get(offset(at))?.replica ?? null;
+      tail.push({ base: offset(at), count, storedOn, replica, attempts: 0 });
+      at += count;
+    }
+    return tail;
+  }
+
+  /**
+   * Returns true after discarding the responses of members that became unreachable before sending a
+   * batch that only they have. It is truncated if the rest of its copyset reports it absent.
+   */
+  private dropUnreachable(effects: ReplicationEffects): boolean {
+    const lost = this.tail.find(
+      ({ replica, attempts }) => replica === null && attempts >= attemptsMax,
+    );
+    if (lost === undefined) return false;
+    for (const node of lost.storedOn) this.responses.delete(node);
+    lost.storedOn.clear();
+    this.reseal(effects);
+    return true;
+  }
+
+  private repair(effects: ReplicationEffects): void {
+    let isDone = true;
+    let requested = 0;
+    for (const batch of this.tail) {
+      if (batch.storedOn.size >= this.target.placement.writeQuorum) continue;
+      isDone = false;
+      if (requested === this.limits.repairsInFlightMax) break;
+      requested += 1;
+      if (batch.replica === null) this.requestBatch(batch, effects);
+      else this.replicate(batch, batch.replica, effects);
+    }
+    if (!isDone) return;
+    this.state = "committing";
+    this.propose(effects);
+  }
+
+  private requestBatch(batch: TailBatch, effects: ReplicationEffects): void {
+    const { base, storedOn } = batch;
+    const end = offset(base + batch.count);
+    batch.attempts += 1;
+    const { slot, by } = this;
+    const { epoch } = this.target;
+    for (const to of storedOn)
+      effects.send(to, { kind: "batch-request", slot, epoch, base, end, by: leaderEpoch(by) });
+  }
+
+  private replicate(
+    { base, storedOn }: TailBatch,
+    replica: ReplicaBatch,
+    effects: ReplicationEffects,
+  ): void {
+    this.sentBytes = Math.max(this.sentBytes, replica.batch.byteLength);
+    const { table } = this.target.placement;
+    const copyset = copysetIndex(this.target.placement, base);
+    for (let position = 0; position < table.width; position += 1) {
+      const to = memberAt(table, copyset, position);
+      if (storedOn.has(to)) continue;
+      effects.send(to, {
+        kind: "recovery-store",
+        slot: this.slot,
+        by: leaderEpoch(this.by),
+        target: this.target.epoch,
+        base,
+        count: replica.count,
+        checksum: replica.checksum,
+        batch: replica.batch,
+      });
+    }
+  }
+
+  private onBatch(
+    from: NodeId,
+    base: Offset,
+    replica: ReplicaBatch | null,
+    effects: ReplicationEffects,
+  ): void {
+    const batch = this.tail.find((each) => each.base === base);
+    if (batch === undefined || batch.replica !== null) return;
+    // Keep a late batch: one that takes longer than `attemptsMax` retries to transfer always arrives
+    // while sealing. The message's bytes are valid only during this step.
+    if (replica !== null) batch.replica = { ...replica, batch: new Uint8Array(replica.batch) };
+    if (this.state !== "repairing") return;
+    if (batch.replica !== null) return this.replicate(batch, batch.replica, effects);
+    // The member has lost a batch that it listed, so its digest is no longer valid.
+    batch.storedOn.delete(from);
+    this.responses.delete(from);
+    this.reseal(effects);
+  }
+
+  private onStored(from: NodeId, base: Offset, effects: ReplicationEffects): void {
+    const batch =
+      this.state === "repairing" ? this.tail.find((each) => each.base === base) : undefined;
+    if (batch === undefined) return;
+    const copyset = copysetIndex(this.target.placement, base);
+    if (positionOf(this.target.placement.table, copyset, from) < 0) return;
+    batch.storedOn.add(from);
+    if (batch.storedOn.size >= this.target.placement.writeQuorum) this.repair(effects);
+  }
+
+  assertInvariants(): void {
+    if (this.state === "sealing") return;
+    assert(this.end >= this.target.start, "an epoch does not end before its start");
+    const last = this.tail.at(-1);
+    assert(last === undefined || last.base + last.count === this.end, "the tail reaches the end");
+    assert(this.durability === "os" || !this.lossPossible, "synced batches are never abandoned");
+  }
+
+  private propose(effects: ReplicationEffects): void {
+    effects.propose({
+      kind: "commit-seal",
+      slot: this.slot,
+      target: this.target.epoch,
+      by: leaderEpoch(this.by),
+      end: offset(this.end),
+      lossPossible: this.lossPossible,
+    });
+  }
+}
+
+/** Returns the record count of the digest's batch at this base offset, or 0 if there is none. */
+function countAt(digest: Float64Array, base: number): number {
+  for (let at = 0; at < digest.length; at += digestStride)
+    if (digest[at] === base) return f64At(digest, at + 1);
+  return 0;
+}

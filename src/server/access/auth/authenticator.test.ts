@@ -1,0 +1,106 @@
+import { afterEach, expect, jest, spyOn, test } from "bun:test";
+import { X509Certificate } from "node:crypto";
+import { createAuthority, issueCertificate } from "../../../../test/harness/servers/pki.ts";
+import {
+  loginFailureKeysMax,
+  loginFailuresPerAddress,
+  loginFailuresPerUser,
+  loginsPendingMax,
+} from "../../../base/limits.ts";
+import { Users } from "../../../core/metadata/metadata.ts";
+import { Authenticator, invalidCredentials } from "./authenticator.ts";
+import { certificatePrincipal } from "./certificate_principal.ts";
+import { FailureLimiter } from "./failure_limiter.ts";
+import { newUser } from "./scram.ts";
+
+const users = new Users();
+users.set(await newUser("alice", "right"));
+const alice = { clientAddress: "10.0.0.1", mechanism: "PLAIN", user: "alice" };
+
+function create(issuer = ""): Authenticator {
+  const oidc = { issuer, audience: "a", jwksUrl: null, principalClaim: "sub" };
+  return new Authenticator({ users, oidc, decoySecret: "s", log: { warn() {} }, onLogin() {} });
+}
+
+afterEach(() => jest.restoreAllMocks());
+
+test("auth: parallel guesses beyond the limit reveal nothing, even if one is right", async () => {
+  const clock = spyOn(performance, "now").mockReturnValue(0);
+  const authenticator = create();
+  const wrong = Array.from({ length: loginFailuresPerUser.burst }, (_, i) => `wrong ${i}`);
+  const logins = await Promise.all(
+    [...wrong, "right"].map((each) => authenticator.checkPassword(alice, each)),
+  );
+  expect(logins.map(({ kind }) => kind)).toEqual([
+    ...wrong.map(() => "rejected" as const),
+    "throttled",
+  ]);
+  expect(
+    (await authenticator.checkPassword({ ...alice, clientAddress: "10.0.0.2" }, "right")).kind,
+  ).toBe("accepted");
+  expect((await authenticator.checkPassword(alice, "right")).kind).toBe("throttled");
+  clock.mockReturnValue(1000 / loginFailuresPerUser.perSecond);
+  expect((await authenticator.checkPassword(alice, "right")).kind).toBe("accepted");
+});
+
+test("auth: trying many user names throttles the address, but one failing user does not", async () => {
+  spyOn(performance, "now").mockReturnValue(0);
+  const authenticator = create();
+  for (const [nameOf, expected] of [
+    [() => "bob", "accepted"],
+    [String, "throttled"],
+  ] as const) {
+    for (let i = 0; i < loginFailuresPerAddress.burst; i += 1)
+      authenticator.conclude({ ...alice, user: nameOf(i) }, invalidCredentials);
+    expect((await authenticator.checkPassword(alice, "right")).kind).toBe(expected);
+  }
+});
+
+test("auth: the failure table is bounded", () => {
+  const limiter = new FailureLimiter({ burst: 1, perSecond: 1 });
+  for (let i = 0; i <= loginFailureKeysMax; i += 1) limiter.add(`${i}`, 0);
+  expect([limiter.isThrottled("0", 0), limiter.isThrottled("1", 0)]).toEqual([false, true]);
+});
+
+test("auth: a flood of tokens costs a failing issuer one request, whose redirect is not followed", async () => {
+  spyOn(performance, "now").mockReturnValue(0);
+  let requests = 0;
+  using issuer = Bun.serve({
+    hostname: "127.0.0.1",
+    port: 0,
+    fetch: () => Response.redirect(`/${(requests += 1)}`),
+  });
+  const authenticator = create(issuer.url.href);
+  const check = (i: number) =>
+    authenticator.checkToken({ ...alice, user: "" }, `${btoa('{"alg":"RS256"}')}.e30.${1000 + i}`);
+  const logins = await Promise.all(
+    Array.from({ length: loginsPendingMax + 1 }, (_, i) => check(i)),
+  );
+  expect(logins.at(-1)).toEqual({ kind: "unavailable", reason: "too many logins are in progress" });
+  expect(await check(0)).toEqual({ kind: "unavailable", reason: "the OIDC issuer is unreachable" });
+  expect(requests).toBe(1);
+});
+
+test.each([
+  ["O=Acme\\, Inc, OU=a, OU=b, CN=alice", "User:CN=alice,OU=b,OU=a,O=Acme\\, Inc", "User:alice"],
+  ["CN=eve, CN=admin", "User:CN=admin,CN=eve", null],
+  ["O=x\\0ACN=admin", "User:O=x\\0ACN=admin", null],
+])("auth: the principal of the certificate %s", async (name, bySubject, byCommonName) => {
+  const { subject } = new X509Certificate(
+    (await issueCertificate(await createAuthority(), name, ["h"])).cert,
+  );
+  expect(certificatePrincipal(subject, "subject")).toBe(bySubject);
+  expect(certificatePrincipal(subject, "common_name")).toBe(byCommonName);
+});
+
+test("auth: a session survives a password change, but not a deletion and a new user of that name", async () => {
+  users.set(await newUser("bob", "stolen"));
+  const login = await create().checkPassword({ ...alice, user: "bob" }, "stolen");
+  const isValid = () => login.kind === "accepted" && login.identity.isValid();
+  const replacement = await newUser("bob", "new");
+  users.set(replacement);
+  expect(isValid()).toBe(true);
+  users.set({ name: "bob", credentials: [] });
+  users.set(replacement);
+  expect(isValid()).toBe(false);
+});

@@ -1,0 +1,189 @@
+// Checks passwords and tokens for all listeners, and limits what a client can cost before it has
+// logged in. Every attempt ends in `conclude`, which applies the failure limits.
+
+import { createHmac, randomBytes } from "node:crypto";
+import { assert } from "../../../base/assert.ts";
+import {
+  loginFailuresPerAddress,
+  loginFailuresPerUser,
+  loginsCachedMax,
+  loginsPendingMax,
+  userNameCharsMax,
+} from "../../../base/limits.ts";
+import {
+  findScramMechanism,
+  type ScramCredential,
+  type ScramMechanism,
+  scramMechanisms,
+} from "../../../contracts/access/sasl.ts";
+import type { ClusterImage } from "../../../core/metadata/metadata.ts";
+import type { OidcConfig } from "../../config/security.ts";
+import type { Log } from "../../observability/log.ts";
+import { FailureLimiter } from "./failure_limiter.ts";
+import type { Login, LoginFailure } from "./identity.ts";
+import type { TokenVerifier } from "./oidc.ts";
+import { decoyCredential, isPasswordValid } from "./scram.ts";
+
+export interface LoginAttempt {
+  readonly clientAddress: string;
+  readonly mechanism: string;
+  /** The name that the client claims, or "" if it is not known. */
+  readonly user: string;
+}
+
+export interface AuthenticatorOptions {
+  readonly users: Pick<ClusterImage["users"], "get" | "incarnationOf">;
+  readonly oidc: OidcConfig | null;
+  /** Determines the salts of unknown users, so it should be the same on all nodes. */
+  readonly decoySecret: string;
+  readonly log: Pick<Log, "warn">;
+  readonly onLogin: (attempt: LoginAttempt, login: Login) => void;
+}
+
+export const invalidCredentials: LoginFailure = {
+  kind: "rejected",
+  reason: "invalid user name or password",
+};
+const throttled: LoginFailure = { kind: "throttled", reason: "too many failed logins" };
+const overloaded: LoginFailure = { kind: "unavailable", reason: "too many logins are in progress" };
+/** Bounds how long a token works after the issuer has withdrawn its signing key. */
+const cacheMs = 60_000;
+
+interface CachedLogin {
+  readonly login: Promise<Login>;
+  /** The user's state when the check began. A new password invalidates the entry. */
+  readonly user: unknown;
+  readonly until: number;
+}
+
+export class Authenticator {
+  readonly #options: AuthenticatorOptions;
+  readonly #byAddress = new FailureLimiter(loginFailuresPerAddress);
+  /** By address and user, so that one misconfigured client does not lock out its whole host. */
+  readonly #byUser = new FailureLimiter(loginFailuresPerUser);
+  /** Pending and successful checks by keyed hash, because HTTP repeats them with every request. */
+  readonly #cache = new Map<string, CachedLogin>();
+  readonly #cacheKey = randomBytes(32);
+  #pendingCount = 0;
+  /** Passwords are hashed one at a time, so a flood of logins occupies at most one core. */
+  #lastHash: Promise<unknown> = Promise.resolve();
+  #tokens: Promise<TokenVerifier> | null = null;
+
+  constructor(options: AuthenticatorOptions) {
+    this.#options = options;
+  }
+
+  /** Returns a decoy that matches no password if the user has no such credential. */
+  credentialOf(name: string, mechanism: ScramMechanism): ScramCredential {
+    const { users, decoySecret } = this.#options;
+    const decoy = decoyCredential(mechanism, name, decoySecret);
+    return users.get(name)?.credentials.find((each) => each.mechanism === mechanism.code) ?? decoy;
+  }
+
+  /** The login of a user that has proved its password. Pass it to `conclude`. */
+  loginOf({ user, mechanism }: LoginAttempt): Login {
+    const { users } = this.#options;
+    const incarnation = users.incarnationOf(user);
+    const isValid = (): boolean =>
+      incarnation !== undefined && users.incarnationOf(user) === incarnation;
+    const expiresAt = Number.POSITIVE_INFINITY;
+    return {
+      kind: "accepted",
+      identity: { principal: `User:${user}`, mechanism, expiresAt, isValid },
+    };
+  }
+
+  /** Checks a plain password against the user's SCRAM credential. */
+  checkPassword(attempt: LoginAttempt, password: string): Promise<Login> {
+    return this.#check(attempt, password, () => {
+      const login = this.#lastHash.then(async () => {
+        const [first] = this.#options.users.get(attempt.user)?.credentials ?? [];
+        const mechanism = findScramMechanism(first?.mechanism ?? "") ?? scramMechanisms[0];
+        const credential = this.credentialOf(attempt.user, mechanism);
+        // The user may be replaced while the password is being hashed.
+        const accepted = this.loginOf(attempt);
+        const isValid = await isPasswordValid(mechanism, credential, password);
+        return isValid ? accepted : invalidCredentials;
+      });
+      this.#lastHash = login;
+      return login;
+    });
+  }
+
+  /** Checks a JWT. If the attempt names a user, the token must belong to that user. */
+  checkToken(attempt: LoginAttempt, token: string): Promise<Login> {
+    return this.#check(attempt, token, async () => {
+      const { oidc, log } = this.#options;
+      assert(oidc !== null, "OAUTHBEARER requires an issuer");
+      this.#tokens ??= import("./oidc.ts").then(
+        ({ TokenVerifier }) =>
+          new TokenVerifier(oidc, (error) => log.warn("oidc-issuer-unreachable", { error })),
+      );
+      const result = await (await this.#tokens).verify(token);
+      if (result.kind !== "verified") return result;
+      const { user, expiresAt } = result;
+      if (attempt.user !== "" && attempt.user !== user)
+        return { kind: "rejected", reason: "the token belongs to another user" };
+      const isValid = (): boolean => Date.now() < expiresAt;
+      const { mechanism } = attempt;
+      return {
+        kind: "accepted",
+        identity: { principal: `User:${user}`, mechanism, expiresAt, isValid },
+      };
+    });
+  }
+
+  async #check(
+    attempt: LoginAttempt,
+    secret: string,
+    verify: () => Promise<Login>,
+  ): Promise<Login> {
+    const key = createHmac("sha256", this.#cacheKey)
+      .update(JSON.stringify([attempt.mechanism, attempt.user, secret]))
+      .digest("base64");
+    // A token has no claimed user. Its failures count against the token, not against other tokens.
+    const subject = attempt.user || key;
+    if (this.#isThrottled(attempt, subject)) return this.conclude(attempt, throttled);
+    const user = this.#options.users.get(attempt.user);
+    let entry = this.#cache.get(key);
+    if (entry === undefined || entry.user !== user || entry.until < performance.now()) {
+      if (this.#pendingCount >= loginsPendingMax) return this.conclude(attempt, overloaded);
+      if (this.#cache.size >= loginsCachedMax) this.#cache.clear();
+      this.#pendingCount += 1;
+      const login = verify().finally(() => (this.#pendingCount -= 1));
+      entry = { login, user, until: performance.now() + cacheMs };
+      this.#cache.set(key, entry);
+    }
+    let login = await entry.login;
+    if (login.kind === "accepted" && !login.identity.isValid())
+      login = { kind: "rejected", reason: "the credentials have expired" };
+    if (login.kind !== "accepted") this.#cache.delete(key);
+    return this.conclude(attempt, login, subject);
+  }
+
+  /**
+   * Records an attempt and returns what the client may learn about it. The limits apply after the
+   * check as well as before it, or a client could evade them by guessing in parallel.
+   */
+  conclude(attempt: LoginAttempt, checked: Login, subject = attempt.user): Login {
+    const login = this.#isThrottled(attempt, subject) ? throttled : checked;
+    if (login.kind === "rejected") {
+      this.#byAddress.add(attempt.clientAddress, performance.now());
+      this.#byUser.add(userKey(attempt, subject), performance.now());
+    }
+    this.#options.onLogin({ ...attempt, user: attempt.user.slice(0, userNameCharsMax) }, login);
+    return login;
+  }
+
+  #isThrottled(attempt: LoginAttempt, subject: string): boolean {
+    const now = performance.now();
+    return (
+      this.#byAddress.isThrottled(attempt.clientAddress, now) ||
+      this.#byUser.isThrottled(userKey(attempt, subject), now)
+    );
+  }
+}
+
+function userKey({ clientAddress }: LoginAttempt, subject: string): string {
+  return `${clientAddress} ${subject.slice(0, userNameCharsMax)}`;
+}

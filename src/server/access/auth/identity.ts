@@ -1,0 +1,34 @@
+// The result of authenticating a client.
+
+import { anonymous } from "../../../contracts/host/node_contract.ts";
+
+export interface Identity {
+  /** In Kafka's `User:name` form. */
+  readonly principal: string;
+  /** A SASL mechanism or an HTTP scheme. Null if the client did not log in. */
+  readonly mechanism: string | null;
+  /** Unix ms at which the token expires; infinite for a password. */
+  readonly expiresAt: number;
+  /** False once the token has expired or the user has been deleted. */
+  isValid(): boolean;
+}
+
+export const anonymousIdentity: Identity = {
+  principal: anonymous,
+  mechanism: null,
+  expiresAt: Number.POSITIVE_INFINITY,
+  isValid: () => true,
+};
+
+export interface LoginFailure {
+  /**
+   * - `rejected`: the credentials are wrong.
+   * - `throttled`: the client has failed too often, whether or not these credentials are right.
+   * - `unavailable`: the credentials cannot be checked at the moment.
+   */
+  readonly kind: "rejected" | "throttled" | "unavailable";
+  /** Safe to send to the client and to log. */
+  readonly reason: string;
+}
+
+export type Login = { readonly kind: "accepted"; readonly identity: Identity } | LoginFailure;

@@ -1,0 +1,97 @@
+// Verifies JWT access tokens against the configured OpenID Connect issuer. Keys come only from that
+// issuer; URLs and keys inside a token are ignored, and redirects are not followed.
+
+import { createRemoteJWKSet, customFetch, errors, type JWTVerifyGetKey, jwtVerify } from "jose";
+import { userNameCharsMax } from "../../../base/limits.ts";
+import { isTrustedUrl, type OidcConfig } from "../../config/security.ts";
+import type { LoginFailure } from "./identity.ts";
+
+export type VerifiedToken =
+  | { readonly kind: "verified"; readonly user: string; readonly expiresAt: number }
+  | LoginFailure;
+
+const requestTimeoutMs = 5000;
+/** Clients cannot make the node contact the issuer more often than this. */
+const cooldownMs = 5000;
+/** For `nbf`; Kafka's sasl.oauthbearer.clock.skew.seconds. */
+const clockToleranceSeconds = 30;
+
+export class TokenVerifier {
+  readonly #config: OidcConfig;
+  readonly #onIssuerError: (error: string) => void;
+  #keys: JWTVerifyGetKey | null = null;
+  /** The last request to each URL. Its result, even a failure, is reused during the cooldown. */
+  readonly #requests = new Map<string, { at: number; document: Promise<unknown> }>();
+
+  constructor(config: OidcConfig, onIssuerError: (error: string) => void) {
+    this.#config = config;
+    this.#onIssuerError = onIssuerError;
+  }
+
+  async verify(token: string): Promise<VerifiedToken> {
+    const { issuer, audience, principalClaim } = this.#config;
+    try {
+      const { payload } = await jwtVerify(token, this.#findKey, {
+        issuer,
+        audience,
+        requiredClaims: ["exp"],
+        clockTolerance: clockToleranceSeconds,
+      });
+      const user = payload[principalClaim];
+      const expiresAt = Math.floor((payload.exp ?? 0) * 1000);
+      if (expiresAt <= Date.now()) return invalid("it has expired");
+      if (typeof user !== "string" || user === "" || user.length > userNameCharsMax)
+        return invalid(`the "${principalClaim}" claim is not a user name`);
+      return { kind: "verified", user, expiresAt };
+    } catch (error) {
+      if (error instanceof IssuerError) return { kind: "unavailable", reason: error.message };
+      if (error instanceof errors.JWTExpired) return invalid("it has expired");
+      if (error instanceof errors.JWTClaimValidationFailed) return invalid(error.message);
+      return invalid("it is not a JWT signed by the issuer");
+    }
+  }
+
+  readonly #findKey: JWTVerifyGetKey = async (header, token) => {
+    if (this.#keys === null) {
+      const url = new URL(this.#config.jwksUrl ?? (await this.#discover()));
+      this.#keys ??= createRemoteJWKSet(url, {
+        cooldownDuration: cooldownMs,
+        [customFetch]: async () => Response.json(await this.#get(url.href)),
+      });
+    }
+    return this.#keys(header, token);
+  };
+
+  /** Source: OpenID Connect Discovery 1.0, section 4. */
+  async #discover(): Promise<string> {
+    const base = this.#config.issuer.replace(/\/$/, "");
+    const document = await this.#get(`${base}/.well-known/openid-configuration`);
+    const url = document instanceof Object && "jwks_uri" in document ? document.jwks_uri : null;
+    if (typeof url === "string" && isTrustedUrl(url)) return url;
+    throw new IssuerError("the OIDC issuer has no HTTPS jwks_uri; set security.oidc.jwks_url");
+  }
+
+  #get(url: string): Promise<unknown> {
+    const last = this.#requests.get(url);
+    if (last !== undefined && performance.now() < last.at + cooldownMs) return last.document;
+    const document = download(url).catch((error: unknown) => {
+      this.#onIssuerError(`${url}: ${String(error)}`);
+      throw new IssuerError("the OIDC issuer is unreachable");
+    });
+    this.#requests.set(url, { at: performance.now(), document });
+    return document;
+  }
+}
+
+class IssuerError extends Error {}
+
+async function download(url: string): Promise<unknown> {
+  const signal = AbortSignal.timeout(requestTimeoutMs);
+  const response = await fetch(url, { redirect: "error", signal });
+  if (!response.ok) throw new Error(`status ${response.status}`);
+  return response.json();
+}
+
+function invalid(cause: string): LoginFailure {
+  return { kind: "rejected", reason: `invalid token: ${cause}` };
+}

@@ -1,0 +1,91 @@
+import { expect, test } from "bun:test";
+import { nodeId } from "../../../base/ids.ts";
+import { internalCaller } from "../../../contracts/host/node_contract.ts";
+import { quotaChangeOf } from "../../../contracts/access/quotas.ts";
+import type { Settings } from "../../../contracts/host/settings.ts";
+import { ClusterImage } from "../../../core/metadata/metadata.ts";
+import { ClientQuotas } from "./client_quotas.ts";
+import { bucketsMax, RateLimiter } from "./rate_limiter.ts";
+
+const alice = { principal: "User:alice", clientId: "app" };
+const key = "producer_byte_rate";
+
+function setUp(kafka: Record<string, string> = {}) {
+  const settings: Partial<Settings> = { nodeId: nodeId(1), kafka: new Map(Object.entries(kafka)) };
+  const image = new ClusterImage(settings as Settings);
+  const clock = { now: 0 };
+  const set = (...change: Parameters<typeof quotaChangeOf>) =>
+    image.quotas.apply(quotaChangeOf(...change));
+  return { clock, set, quotas: new ClientQuotas(image, () => clock.now) };
+}
+
+test("quotas: a client gets a ten-second burst and then its rate", () => {
+  const { clock, set, quotas } = setUp();
+  set({ user: "alice" }, { [key]: 1000 });
+  for (let sent = 0; sent < 70_000; sent += 700) {
+    quotas.chargeBytes(alice, key, 700);
+    clock.now += quotas.throttleMs(alice, key);
+  }
+  expect(clock.now).toBe(60_000);
+  clock.now += 3_600_000;
+  quotas.chargeBytes(alice, key, 12_000);
+  expect(quotas.throttleMs(alice, key)).toBe(2000);
+});
+
+test("quotas: the most specific entity applies, in Kafka's order", () => {
+  const { set, quotas } = setUp();
+  const leastSpecificFirst = [
+    { clientId: null },
+    { clientId: "app" },
+    { user: null },
+    { user: null, clientId: null },
+    { user: null, clientId: "app" },
+    { user: "alice" },
+    { user: "alice", clientId: null },
+    { user: "alice", clientId: "app" },
+  ];
+  for (const [i, entity] of leastSpecificFirst.entries()) {
+    set(entity, { consumer_byte_rate: i + 1 });
+    expect(quotas.fetchBytesMax(alice)).toBe(10 * (i + 1));
+  }
+  expect(quotas.fetchBytesMax({ ...alice, ...internalCaller })).toBe(Infinity);
+});
+
+test.each([
+  [{ user: null }, [true, false]],
+  [{ clientId: null }, [false, true]],
+  [{ user: null, clientId: null }, [false, false]],
+])("quotas: %j is shared with [another client id, another user]: %j", (entity, expected) => {
+  const { set, quotas } = setUp();
+  set(entity, { request_percentage: 1 });
+  quotas.chargeTime(alice, 110);
+  const others = [
+    { ...alice, clientId: "other" },
+    { ...alice, principal: "User:bob" },
+  ];
+  expect(others.map((other) => quotas.throttleMs(other, "request_percentage") === 1000)).toEqual([
+    ...expected,
+  ]);
+});
+
+test("quotas: connections over a rate are delayed, and then closed", () => {
+  const { set, quotas } = setUp({ "quota.window.num": "2", "max.connection.creation.rate": "5" });
+  set({ ip: "0:0:0:0:0:0:0:1" }, { connection_creation_rate: 2 });
+  expect(Array.from({ length: 6 }, () => quotas.admitConnection("::1"))).toEqual([
+    0,
+    0,
+    500,
+    1000,
+    1500,
+    null,
+  ]);
+  expect(quotas.admitConnection("::2")).toBe(200);
+});
+
+test("quotas: a flood of keys evicts idle buckets and keeps active ones", () => {
+  const limiter = new RateLimiter(0, () => 0);
+  limiter.charge("idle", 1, 1);
+  for (let i = 0; i < bucketsMax; i += 1)
+    for (const name of ["active", `${i}`]) limiter.charge(name, 1, 1000);
+  expect([limiter.delayMs("idle"), limiter.delayMs("active")]).toEqual([0, bucketsMax]);
+});

@@ -1,0 +1,104 @@
+// Measures clients against their quotas on this node, and computes how long they must wait. It is
+// outside the core because the request quota needs a real clock.
+
+import { type Call, internalCaller } from "../../../contracts/host/node_contract.ts";
+import { type QuotaKey, quotaKeys } from "../../../contracts/access/quotas.ts";
+import type { ClusterImage, Quota } from "../../../core/metadata/metadata.ts";
+import { RateLimiter } from "./rate_limiter.ts";
+
+type Client = Pick<Call, "principal" | "clientId">;
+
+/** `throttle_time_ms` is an int32. */
+const throttleMsMax = 2 ** 31 - 1;
+/** A connection that would wait longer for its address's quota is closed (KIP-612). */
+const addressDelayMsMax = 1000;
+/** The same for max.connection.creation.rate. By then a Java client has given up. */
+const nodeDelayMsMax = 30_000;
+
+export class ClientQuotas {
+  /** Requests and connections that exceeded a quota. */
+  readonly violations = new Map<QuotaKey, number>(quotaKeys.map((key) => [key, 0]));
+  readonly #image: ClusterImage;
+  readonly #burstSeconds: number;
+  readonly #limiter: RateLimiter;
+
+  constructor(image: ClusterImage, now = () => performance.now()) {
+    const windows = Math.max(1, image.configs.brokerNumber("quota.window.num") - 1);
+    this.#image = image;
+    this.#burstSeconds = windows * image.configs.brokerNumber("quota.window.size.seconds");
+    this.#limiter = new RateLimiter(1000 * this.#burstSeconds, now);
+  }
+
+  /** False if the cluster has no quotas, so that nothing needs to be measured. */
+  get isActive(): boolean {
+    return this.#image.quotas.entries.size > 0;
+  }
+
+  chargeBytes(
+    client: Client,
+    key: "producer_byte_rate" | "consumer_byte_rate",
+    bytes: number,
+  ): void {
+    this.#charge(key, this.#quotaOf(client, key), bytes);
+  }
+
+  /** `ms` is time on the data thread. A quota of 1% is 10 ms per second. */
+  chargeTime(client: Client, ms: number): void {
+    this.#charge("request_percentage", this.#quotaOf(client, "request_percentage"), ms / 10);
+  }
+
+  /** Whole milliseconds until the client is within its quota, or 0. */
+  throttleMs(client: Client, key: QuotaKey): number {
+    return this.#delayMs(key, this.#quotaOf(client, key));
+  }
+
+  /** The largest fetch that the quota allows at once, or Infinity. */
+  fetchBytesMax(client: Client): number {
+    return (this.#quotaOf(client, "consumer_byte_rate")?.limit ?? Infinity) * this.#burstSeconds;
+  }
+
+  /** Returns the ms by which a new connection's first request is delayed, or null to close it. */
+  admitConnection(address: string): number | null {
+    const key = "connection_creation_rate";
+    const ofAddress = this.isActive ? this.#image.quotas.ofAddress(address) : null;
+    const ofNode = {
+      group: "node",
+      limit: Math.max(1, this.#image.configs.brokerNumber("max.connection.creation.rate")),
+    };
+    if (
+      this.#delayMs(key, ofAddress) > addressDelayMsMax ||
+      this.#delayMs(key, ofNode) > nodeDelayMsMax
+    )
+      return null;
+    return Math.max(this.#charge(key, ofAddress, 1), this.#charge(key, ofNode, 1));
+  }
+
+  #quotaOf({ principal, clientId }: Client, key: QuotaKey): Quota | null {
+    if (!this.isActive || principal === internalCaller.principal) return null;
+    return this.#image.quotas.ofClient(
+      key,
+      principal.slice(principal.indexOf(":") + 1),
+      clientId ?? "",
+    );
+  }
+
+  /** Returns the resulting delay. */
+  #charge(key: QuotaKey, quota: Quota | null, amount: number): number {
+    if (quota === null) return 0;
+    this.#limiter.charge(bucketOf(key, quota), amount, quota.limit);
+    const delayMs = this.#delayMs(key, quota);
+    if (delayMs > 0) this.violations.set(key, (this.violations.get(key) ?? 0) + 1);
+    return delayMs;
+  }
+
+  #delayMs(key: QuotaKey, quota: Quota | null): number {
+    return quota === null
+      ? 0
+      : Math.min(throttleMsMax, Math.floor(this.#limiter.delayMs(bucketOf(key, quota))));
+  }
+}
+
+/** Includes the limit, so that correcting a quota also clears the debt that it caused. */
+function bucketOf(key: QuotaKey, { limit, group }: Quota): string {
+  return `${key} ${limit} ${group}`;
+}

@@ -1,0 +1,86 @@
+// Applies quotas to one Kafka connection (KIP-219). The response that exceeds a quota is sent at
+// once with a throttle time, and the connection is muted for that long in case the client ignores it.
+
+import type { ProduceRequest } from "../../../../proto/kafka/00_produce.ts";
+import type { FetchResponse } from "../../../../proto/kafka/01_fetch.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
+import { apiOf, apis } from "../../../wire/apis.ts";
+import { isPresent } from "../../../wire/layout.ts";
+import type { ClientQuotas } from "./client_quotas.ts";
+import { recordBytesOf } from "./record_bytes.ts";
+
+type Request = Omit<Call, "summaries">;
+
+/** As in Kafka, so that one slow request does not cost a consumer its group membership. */
+const requestThrottleMsMax = 1000;
+
+export class ConnectionThrottle {
+  readonly #quotas: ClientQuotas;
+  readonly #onUnmute: () => void;
+  #timer: Timer | undefined;
+
+  constructor(quotas: ClientQuotas, onUnmute: () => void) {
+    this.#quotas = quotas;
+    this.#onUnmute = onUnmute;
+  }
+
+  /** While true, the connection must not start a request. */
+  get isMuted(): boolean {
+    return this.#timer !== undefined;
+  }
+
+  mute(ms: number): void {
+    if (ms === 0) return;
+    this.cancel();
+    this.#timer = setTimeout(() => {
+      this.#timer = undefined;
+      this.#onUnmute();
+    }, ms);
+  }
+
+  cancel(): void {
+    clearTimeout(this.#timer);
+  }
+
+  /** Returns the call to submit. */
+  onRequest<C extends Request>(call: C): C {
+    const quotas = this.#quotas;
+    if (!quotas.isActive) return call;
+    if (call.apiKey === apis.Produce.key) {
+      const { topics } = call.request as ProduceRequest; // proof: the API key
+      quotas.chargeBytes(call, "producer_byte_rate", recordBytesOf(topics));
+      // Waiting for the response would let all pipelined requests through.
+      this.mute(this.#throttleMs(call));
+    }
+    if (call.apiKey !== apis.Fetch.key) return call;
+    // A throttled consumer gets no records on a new connection either.
+    const isThrottled = quotas.throttleMs(call, "consumer_byte_rate") > 0;
+    return { ...call, quotaBytes: isThrottled ? 0 : quotas.fetchBytesMax(call) };
+  }
+
+  /** Returns the response to send. */
+  onResponse(call: Call, response: unknown): unknown {
+    if (!this.#quotas.isActive || response === null) return response;
+    if (call.apiKey === apis.Fetch.key) {
+      const { responses } = response as FetchResponse; // proof: the API key
+      this.#quotas.chargeBytes(call, "consumer_byte_rate", recordBytesOf(responses));
+    }
+    // The Java client accepts an empty Fetch response only with a throttle time.
+    const throttleTimeMs = Math.max(this.#throttleMs(call), call.quotaBytes === 0 ? 1 : 0);
+    if (throttleTimeMs === 0) return response;
+    this.mute(throttleTimeMs);
+    const field = apiOf(call.apiKey)?.response.root.spec.fields?.["throttleTimeMs"];
+    return field !== undefined && isPresent(field, call.version)
+      ? { ...response, throttleTimeMs }
+      : response;
+  }
+
+  #throttleMs(call: Request): number {
+    const quotas = this.#quotas;
+    return Math.max(
+      Math.min(requestThrottleMsMax, quotas.throttleMs(call, "request_percentage")),
+      call.apiKey === apis.Produce.key ? quotas.throttleMs(call, "producer_byte_rate") : 0,
+      call.apiKey === apis.Fetch.key ? quotas.throttleMs(call, "consumer_byte_rate") : 0,
+    );
+  }
+}

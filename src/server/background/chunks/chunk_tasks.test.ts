@@ -1,0 +1,334 @@
+import { afterEach, beforeEach, expect, test } from "bun:test";
+import { mkdtempSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import fc from "fast-check";
+import { elementAt, noBytes, u8At, viewOf } from "../../../base/arrays.ts";
+import { Attribute, Codec } from "../../../contracts/log/batch_summary.ts";
+import type { ChunkQuery, ChunkResult, ChunkTask } from "../../../contracts/host/chunk_tasks.ts";
+import { noTopicId, partitionIndex } from "../../../base/ids.ts";
+import { library, resolveLibrary } from "../../../storage/storage.ts";
+import {
+  batchBaseOffset,
+  batchCodec,
+  batchesOf,
+  batchHeaderBytes,
+  batchLastOffsetDelta,
+  batchMaxTimestamp,
+  hasValidCrc,
+  replaceRecords,
+} from "../../../wire/batch.ts";
+import { crc32c } from "../../../wire/crc32c.ts";
+import {
+  type BatchOptions,
+  buildBatch,
+  type NewRecord,
+  readRecords,
+  type StoredRecord,
+} from "../../../wire/records.ts";
+import { compressRecords, decompressRecords } from "../../validation/compression.ts";
+import { ChunkDirectory } from "./chunk_files.ts";
+import { chunkFileName } from "./chunk_format.ts";
+import { ChunkTasks } from "./chunk_tasks.ts";
+import { ChunkWorkers } from "./chunk_workers.ts";
+
+const resolved = resolveLibrary(".");
+if (resolved.kind === "found") library(resolved.path);
+
+const chunk = { topic: noTopicId, partition: partitionIndex(3), epoch: 1, sequence: 2 };
+const producers = Uint8Array.of(1, 2, 3);
+const beginPass: Extract<ChunkTask, { kind: "begin-pass" }> = {
+  kind: "begin-pass",
+  mapBytesMax: 1e6,
+  recordsMax: 1e4,
+  expiredBelow: 0,
+  aborted: [],
+  compressionLevels: [0, -1, 0, 9, 3],
+};
+let directory: string;
+let tasks: ChunkTasks;
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), "pyralog-chunks-"));
+  tasks = new ChunkTasks(new ChunkDirectory(directory));
+});
+afterEach(() => rmSync(directory, { recursive: true }));
+
+function run<T extends ChunkTask>(task: T): ChunkResult & Pick<T, "kind"> {
+  const result = tasks.run(task);
+  if (result.kind === "error") throw new Error(`${result.status}: ${result.message}`);
+  return result;
+}
+
+const read = (query: ChunkQuery): Uint8Array => run({ kind: "read", chunk, query }).bytes;
+const concat = (parts: Uint8Array[]): Uint8Array => new Uint8Array(Buffer.concat(parts));
+const baseOffsets = (bytes: Uint8Array): number[] =>
+  [...batchesOf(bytes)].map((batch) => batchBaseOffset(viewOf(batch), 0));
+
+function clean(log: Uint8Array[], options: Partial<typeof beginPass> = {}) {
+  const batches = concat(log);
+  run({ ...beginPass, ...options });
+  const { mappedBytes } = run({ kind: "map", batches });
+  const filtered = run({ kind: "filter", batches: batches.subarray(0, mappedBytes) });
+  const finished = run({ kind: "finish-chunk", chunk, producers });
+  run({ kind: "end-pass" });
+  const output = read({ kind: "batches", from: 0, bytesMax: 1e9 });
+  return { ...filtered, ...finished, input: batches.subarray(0, mappedBytes), output };
+}
+
+function decode(bytes: Uint8Array): StoredRecord[] {
+  return [...batchesOf(bytes)].flatMap(
+    (batch) =>
+      readRecords(
+        batch,
+        new Uint8Array(decompressRecords(batch, 1e8) as Uint8Array),
+      ) as StoredRecord[],
+  );
+}
+
+function record(key: string, value: string | null, timestamp = 1): NewRecord {
+  return { key: Buffer.from(key), value: value === null ? null : Buffer.from(value), timestamp };
+}
+
+function single(
+  baseOffset: number,
+  key: string,
+  value: string | null,
+  options: BatchOptions = {},
+): Uint8Array {
+  return buildBatch([record(key, value)], { baseOffset, ...options });
+}
+
+const anyRecord = fc.record({
+  key: fc.option(fc.nat(40).map((size) => new Uint8Array(size))),
+  value: fc.option(fc.uint8Array()),
+  timestamp: fc.integer({ min: -1, max: 1e9 }),
+  headers: fc.array(fc.record({ key: fc.string(), value: fc.option(fc.uint8Array()) }), {
+    maxLength: 2,
+  }),
+});
+const anyLog = fc.array(fc.tuple(fc.nat(4), fc.array(anyRecord, { minLength: 1 })), {
+  minLength: 1,
+});
+
+test("cleaner: keeps exactly the latest record of each key, in every codec and with any map size", () => {
+  const first = 2 ** 40;
+  const property = fc.property(anyLog, fc.nat(1500), fc.nat(100), (shape, mapBytesMax, expired) => {
+    const log = shape.map(([codec, records], i) => {
+      const batch = buildBatch(records, {
+        baseOffset: first + 20 * i,
+        leaderEpoch: i,
+        producerId: i,
+        baseSequence: i,
+      });
+      return replaceRecords(
+        batch,
+        compressRecords(batch.subarray(batchHeaderBytes), codec, 1),
+        codec,
+      );
+    });
+    const result = clean(log, { mapBytesMax, expiredBelow: first + expired });
+    const input = decode(result.input);
+    const latest = new Map(input.map(({ key, offset }) => [key?.length, offset]));
+    const expected = input.filter(
+      ({ key, value, offset }) =>
+        key === null ||
+        (latest.get(key.length) === offset && (value !== null || offset >= first + expired)),
+    );
+    expect(input).not.toBeEmpty();
+    expect(decode(result.output)).toEqual(expected);
+    expect(result).toMatchObject({
+      retainedBytes: result.output.length,
+      lastTombstone:
+        expected.findLast(({ key, value }) => key !== null && value === null)?.offset ?? -1,
+      maxTimestamp: Math.max(-1, ...expected.map(({ timestamp }) => timestamp)),
+    });
+    for (const batch of batchesOf(result.output)) {
+      const [header, records] = [viewOf(batch), decode(batch)];
+      const base = batchBaseOffset(header, 0);
+      const original = elementAt(log, (base - first) / 20);
+      expect(hasValidCrc(batch, header, crc32c)).toBe(true);
+      expect(batchCodec(batch)).toBe(batchCodec(original));
+      expect([batch.subarray(12, 16), batch.subarray(43, 57)]).toEqual([
+        original.subarray(12, 16),
+        original.subarray(43, 57),
+      ]);
+      expect(records.at(-1)?.offset).toBe(base + batchLastOffsetDelta(header, 0));
+      expect(batchMaxTimestamp(header, 0)).toBe(
+        Math.max(...records.map(({ timestamp }) => timestamp)),
+      );
+    }
+  });
+  fc.assert(property, { numRuns: 60 });
+});
+
+test("cleaner: the key map takes 30 bytes per key, and a full map ends the pass", () => {
+  const log = Array.from({ length: 500 }, (_, i) => single(i, `${i}`.repeat(50), "v"));
+  expect(decode(clean(log, { mapBytesMax: 3000 }).input)).toHaveLength(99);
+});
+
+test("cleaner: dirty records supersede clean ones, while the map grows and across a large gap", () => {
+  const update = (baseOffset: number, from: number, to: number) =>
+    buildBatch(
+      Array.from({ length: to - from }, (_, i) => record(`${from + i}`, "v")),
+      { baseOffset },
+    );
+  const far = 2 ** 32 + 3000;
+  const dirty = [
+    update(3000, 1, 10),
+    update(3009, 10, 100),
+    update(3099, 99, 2000),
+    update(far, 1, 3),
+    update(far + 2, 2, 3),
+  ];
+  const batches = concat([update(0, 0, 2001), ...dirty]);
+  run(beginPass);
+  run({ kind: "map", batches: concat(dirty) });
+  run({ kind: "filter", batches });
+  run({ kind: "finish-chunk", chunk, producers });
+  const latest = new Map(decode(batches).map(({ key, offset }) => [String(key), offset]));
+  const output = decode(read({ kind: "batches", from: 0, bytesMax: 1e9 }));
+  expect(output.map(({ offset }) => offset)).toEqual([...latest.values()].sort((a, b) => a - b));
+});
+
+test("cleaner: aborted records are removed and supersede nothing, and markers expire", () => {
+  const data = { attributes: Attribute.transactional, producerId: 7 };
+  const marker = { ...data, attributes: Attribute.transactional | Attribute.control };
+  const log = [
+    single(0, "a", "committed", data),
+    single(1, "m", "commit", marker),
+    single(2, "a", "aborted", data),
+    single(3, "m", "another producer", { ...data, producerId: 8 }),
+    single(4, "m", "abort", marker),
+    single(5, "b", "committed", data),
+    single(6, "m", "commit", marker),
+    single(7, "b", null, data),
+    single(8, "m", "abort", marker),
+  ];
+  const aborted = [
+    { producerId: 7, firstOffset: 7, lastOffset: 8 },
+    { producerId: 7, firstOffset: 2, lastOffset: 4 },
+  ];
+  const { output, lastTombstone } = clean(log, { aborted, expiredBelow: 4 });
+  expect(baseOffsets(output)).toEqual([0, 3, 4, 5, 6, 8]);
+  expect(lastTombstone).toBe(8);
+});
+
+test.each(Object.entries(Codec))(
+  "cleaner: an unreadable batch stays, and so do later tombstones (%s)",
+  (_, codec) => {
+    const valid = buildBatch([record("a", "new"), record("b", "hidden")], { baseOffset: 2 });
+    const broken = replaceRecords(valid, valid.subarray(batchHeaderBytes, -1), codec);
+    const log = [single(0, "a", "old"), single(1, "c", null), broken, single(4, "b", null)];
+    const { output, unreadable } = clean(log, { expiredBelow: 5 });
+    expect(output).toEqual(concat(log.toSpliced(1, 1)));
+    expect(unreadable).toEqual([2]);
+  },
+);
+
+test("cleaner: a batch with a wrong CRC fails the pass and leaves no file", () => {
+  run(beginPass);
+  const batches = concat([single(0, "a", "v".repeat(1e5)), single(1, "b", "value").fill(0, -3)]);
+  expect(() => run({ kind: "filter", batches })).toThrow("corrupt: the batch at offset 1");
+  expect(() => run({ kind: "finish-chunk", chunk, producers })).toThrow("failed");
+  run({ kind: "end-pass" });
+  expect(readdirSync(directory)).toEqual([]);
+});
+
+test("chunks: reads and timestamp lookups agree with a scan, from every offset", () => {
+  const log = Array.from({ length: 40 }, (_, i) =>
+    buildBatch(
+      [0, 1].map((j) => record(`${i}/${j}`, "v".repeat(4000), (i * 37 + j * 11) % (60 - i))),
+      { baseOffset: 3 * i + 2 },
+    ),
+  );
+  const all = decode(clean(log).output);
+  const offsetOf = (query: ChunkQuery) => decode(read(query))[0]?.offset;
+  for (let from = 0; from < 125; from += 1) {
+    const bases = baseOffsets(concat(log)).filter((base) => base + 2 > from);
+    expect(baseOffsets(read({ kind: "batches", from, bytesMax: 0 }))).toEqual(bases.slice(0, 1));
+    expect(baseOffsets(read({ kind: "batches", from, bytesMax: 1e5 }))).toEqual(bases.slice(0, 12));
+    const rest = all.filter(({ offset }) => offset >= from);
+    const firstAt = (time: number) => rest.find(({ timestamp }) => timestamp >= time)?.offset;
+    expect(offsetOf({ kind: "timestamp", from, value: from % 61 })).toBe(firstAt(from % 61));
+    expect(offsetOf({ kind: "max-timestamp", from, value: 0 })).toBe(
+      firstAt(Math.max(...rest.map(({ timestamp }) => timestamp))),
+    );
+  }
+});
+
+test("chunks: every changed byte, every truncation and a wrong name are detected", () => {
+  clean([single(5, "a", "v")]);
+  const path = join(directory, chunkFileName(chunk));
+  const intact = readFileSync(path);
+  for (let at = 0; at < intact.length; at += 1) {
+    for (const bytes of [
+      intact.subarray(0, at),
+      intact.with(at, u8At(intact, at) ^ (1 << (at % 7))),
+    ]) {
+      rmSync(path);
+      writeFileSync(path, bytes);
+      expect(() => run({ kind: "verify", chunk })).toThrow("corrupt");
+      expect(() => [
+        read({ kind: "batches", from: 0, bytesMax: 1 }),
+        read({ kind: "producers" }),
+      ]).toThrow("corrupt");
+    }
+  }
+  const other = { ...chunk, sequence: 3 };
+  writeFileSync(path, intact);
+  renameSync(path, join(directory, chunkFileName(other)));
+  expect(() => run({ kind: "verify", chunk: other })).toThrow("corrupt");
+  expect(() => run({ kind: "verify", chunk })).toThrow("absent");
+});
+
+test("chunks: an import becomes visible only when it is complete and intact", () => {
+  const { bytes: size } = clean([single(5, "a", "v")]);
+  const file = read({ kind: "file", from: 0, bytesMax: 1e4 });
+  expect(file).toHaveLength(size);
+  const head = {
+    kind: "import",
+    chunk,
+    position: 0,
+    bytes: file.slice(0, 50),
+    isLast: false,
+  } as const;
+  const rest = { ...head, position: 50, bytes: file.slice(50), isLast: true };
+  run({ kind: "delete", chunk });
+  run(head);
+  expect(run({ kind: "list" }).chunks).toEqual([]);
+  expect(readdirSync(directory)).toEqual([]);
+  run(head);
+  run(rest);
+  run({ ...head, bytes: new Uint8Array(50) });
+  expect(() => run(rest)).toThrow("corrupt");
+  run({ kind: "verify", chunk });
+  expect(run({ kind: "list" }).chunks).toEqual([chunk]);
+  expect(read({ kind: "producers" })).toEqual(producers);
+});
+
+test("chunk workers: a crash fails the tasks in flight, and the next pass succeeds", async () => {
+  const workers = new ChunkWorkers(directory);
+  const submit = (task: ChunkTask) =>
+    new Promise<ChunkResult>((resolve) => workers.run(task, resolve));
+  const pass = async (offsets: number[]) => {
+    const batches = concat(offsets.map((offset) => single(offset, "a", "v")));
+    await submit(beginPass);
+    const results = await Promise.all([
+      submit({ kind: "filter", batches }),
+      submit({ kind: "finish-chunk", chunk, producers: noBytes }),
+    ]);
+    return results.map(({ kind }) => kind);
+  };
+  try {
+    expect(await submit({ kind: "list" })).toEqual({ kind: "list", chunks: [] });
+    expect(readdirSync(directory)).toEqual([]);
+    // Batches that are out of order fail an assertion.
+    expect(await pass([2, 1])).toEqual(["error", "error"]);
+    expect(await pass([1, 2])).toEqual(["filter", "finish-chunk"]);
+    expect(
+      await submit({ kind: "read", chunk, query: { kind: "batches", from: 2, bytesMax: 1 } }),
+    ).toEqual({ kind: "read", bytes: single(2, "a", "v") });
+  } finally {
+    workers.close();
+  }
+});

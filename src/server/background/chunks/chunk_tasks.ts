@@ -1,0 +1,155 @@
+// Runs the chunk tasks of contracts/host/chunk_tasks.ts. The code is synchronous and its output is
+// deterministic: the server runs it on workers, and the simulator on in-memory files.
+
+import { viewOf } from "../../../base/arrays.ts";
+import type {
+  ChunkName,
+  ChunkQuery,
+  ChunkResult,
+  ChunkTask,
+} from "../../../contracts/host/chunk_tasks.ts";
+import { batchBaseOffset, batchesOf } from "../../../wire/batch.ts";
+import type { ChunkFiles } from "./chunk_files.ts";
+import {
+  ChunkFailure,
+  chunkFileName,
+  ChunkReader,
+  ChunkWriter,
+  parseChunkFileName,
+} from "./chunk_format.ts";
+import { RecordFilter } from "./record_filter.ts";
+
+const temporarySuffix = ".tmp";
+const outputFile = `cleaner${temporarySuffix}`;
+
+interface Pass {
+  readonly records: RecordFilter;
+  writer: ChunkWriter;
+}
+
+export class ChunkTasks {
+  readonly #files: ChunkFiles;
+  #pass: Pass | null = null;
+
+  constructor(files: ChunkFiles) {
+    this.#files = files;
+  }
+
+  /** Returns I/O errors and corruption as results. Throws only because of a bug. */
+  run(task: ChunkTask): ChunkResult {
+    try {
+      return this.#execute(task);
+    } catch (error) {
+      if (error instanceof ChunkFailure)
+        return { kind: "error", status: error.status, message: error.message };
+      if (!(error instanceof Error && "code" in error)) throw error;
+      const isAbsent = error.code === "ENOENT" && (task.kind === "read" || task.kind === "verify");
+      return { kind: "error", status: isAbsent ? "absent" : "failed", message: error.message };
+    }
+  }
+
+  #execute(task: ChunkTask): ChunkResult {
+    const files = this.#files;
+    switch (task.kind) {
+      case "list":
+        return { kind: "list", chunks: this.#list() };
+      case "read":
+        return { kind: "read", bytes: this.#read(task.chunk, task.query) };
+      case "verify":
+        new ChunkReader(files, task.chunk).verify();
+        break;
+      case "import":
+        this.#import(task);
+        break;
+      case "delete":
+        files.remove(chunkFileName(task.chunk));
+        files.remove(chunkFileName(task.chunk) + temporarySuffix);
+        break;
+      case "begin-pass":
+        this.#pass = {
+          records: new RecordFilter(task),
+          writer: new ChunkWriter(files, outputFile),
+        };
+        break;
+      case "map":
+        return this.#continuePass((pass) => mapBatches(pass, task.batches));
+      case "filter":
+        return this.#continuePass((pass) => filterBatches(pass, task.batches));
+      case "finish-chunk":
+        return this.#continuePass((pass) => {
+          const summary = pass.writer.finish(task.chunk, task.producers);
+          pass.writer = new ChunkWriter(files, outputFile);
+          return { kind: "finish-chunk", ...summary };
+        });
+      case "end-pass":
+        this.#pass = null;
+        files.remove(outputFile);
+        break;
+    }
+    return { kind: task.kind };
+  }
+
+  /** A step that throws ends the pass, so that a chunk with missing batches is never finished. */
+  #continuePass(step: (pass: Pass) => ChunkResult): ChunkResult {
+    const pass = this.#pass;
+    if (pass === null)
+      throw new ChunkFailure("failed", "the pass was interrupted by an earlier error");
+    this.#pass = null;
+    const result = step(pass);
+    this.#pass = pass;
+    return result;
+  }
+
+  #list(): ChunkName[] {
+    const names = this.#files.list().toSorted();
+    for (const name of names) if (name.endsWith(temporarySuffix)) this.#files.remove(name);
+    return names.flatMap((name) => parseChunkFileName(name) ?? []);
+  }
+
+  #read(chunk: ChunkName, query: ChunkQuery): Uint8Array {
+    if (query.kind === "file")
+      return this.#files.read(chunkFileName(chunk), query.from, query.bytesMax);
+    const reader = new ChunkReader(this.#files, chunk);
+    if (query.kind === "producers") return reader.producers();
+    if (query.kind === "batches") return reader.batches(query.from, query.bytesMax);
+    return reader.lookUp(query.kind, query.value, query.from);
+  }
+
+  #import({ chunk, position, bytes, isLast }: Extract<ChunkTask, { kind: "import" }>): void {
+    const temporary = chunkFileName(chunk) + temporarySuffix;
+    try {
+      this.#files.write(temporary, position, bytes);
+      if (!isLast) return;
+      new ChunkReader(this.#files, chunk, temporary).verify();
+      this.#files.commit(temporary, chunkFileName(chunk));
+    } catch (error) {
+      // After a failed sync the page cache may differ from the disk, so the copy must start over.
+      this.#files.remove(temporary);
+      throw error;
+    }
+  }
+}
+
+function mapBatches({ records }: Pass, batches: Uint8Array): ChunkResult {
+  let mappedBytes = 0;
+  for (const batch of batchesOf(batches)) {
+    if (!records.map(batch)) break;
+    mappedBytes += batch.length;
+  }
+  return { kind: "map", mappedBytes };
+}
+
+function filterBatches({ records, writer }: Pass, batches: Uint8Array): ChunkResult {
+  let retainedBytes = 0;
+  let lastTombstone = -1;
+  const unreadable: number[] = [];
+  for (const batch of batchesOf(batches)) {
+    const retained = records.filter(batch);
+    if (retained === null) continue;
+    writer.append(retained.batch);
+    retainedBytes += retained.batch.length;
+    lastTombstone = Math.max(lastTombstone, retained.lastTombstone);
+    if (!retained.isReadable) unreadable.push(batchBaseOffset(viewOf(batch), 0));
+  }
+  return { kind: "filter", retainedBytes, lastTombstone, unreadable };
+}

@@ -1,0 +1,225 @@
+// Decides which records survive one compaction pass. `map` first finds the latest offset of each key
+// in the dirty range, and `filter` then removes the records that those offsets supersede.
+//
+// A surviving record is copied byte for byte, so it keeps its offset, timestamp and headers. Only a
+// batch that loses some of its records is compressed again, with its own codec.
+
+import { elementAt, ensureCapacity, i32At, u8At, viewOf } from "../../../base/arrays.ts";
+import { Attribute, Codec } from "../../../contracts/log/batch_summary.ts";
+import type { AbortedRange, CleanerTask } from "../../../contracts/host/chunk_tasks.ts";
+import { decompressedBatchBytesMax } from "../../../base/limits.ts";
+import { nativeCrc32c } from "../../../storage/storage.ts";
+import {
+  batchAttributes,
+  batchBaseOffset,
+  batchCodec,
+  batchEndOffset,
+  batchLastOffsetDelta,
+  batchProducerId,
+  hasValidCrc,
+  RecordCursor,
+  replaceRecords,
+} from "../../../wire/batch.ts";
+import { compressRecords, decompressRecords } from "../../validation/compression.ts";
+import { ChunkFailure } from "./chunk_format.ts";
+import { KeyMap, keyMapCapacity } from "./key_map.ts";
+
+type PassOptions = Extract<CleanerTask, { kind: "begin-pass" }>;
+
+interface RetainedBatch {
+  readonly batch: Uint8Array;
+  /** Highest offset of a tombstone or control record in it, or -1. */
+  readonly lastTombstone: number;
+  readonly isReadable: boolean;
+}
+
+/** Takes 4 MiB. The keys at later offsets are looked up in the map. */
+const supersededOffsetsMax = 2 ** 25;
+
+export class RecordFilter {
+  readonly #options: PassOptions;
+  /** By producer id, in offset order. One producer's transactions do not overlap. */
+  readonly #aborted: ReadonlyMap<number, readonly AbortedRange[]>;
+  #expiredBelow: number;
+  #keys: KeyMap | null = null;
+  /** Offsets that `map` saw being superseded. `filter` removes them without hashing their keys again. */
+  #superseded: OffsetSet | null = null;
+  /** Start, end and offset delta of each key in the batch being mapped. */
+  #batchKeys = new Int32Array(0);
+  #survivors = new Uint8Array(0);
+
+  constructor(options: PassOptions) {
+    this.#options = options;
+    this.#expiredBelow = options.expiredBelow;
+    const aborted = options.aborted.toSorted((a, b) => a.firstOffset - b.firstOffset);
+    this.#aborted = Map.groupBy(aborted, (range) => range.producerId);
+  }
+
+  /** Maps the keys of the next batch. Returns false, and maps none, if they might not all fit. */
+  map(batch: Uint8Array): boolean {
+    const header = verifiedHeader(batch);
+    if (isControl(header) || this.#isAborted(header)) return true;
+    const records = decompressRecords(batch, decompressedBatchBytesMax);
+    if (typeof records === "string") return true;
+    const count = this.#collectKeys(new RecordCursor(batch, records), header);
+    // The first batch always fits. Otherwise the partition could never be cleaned beyond it.
+    const { recordsMax, mapBytesMax } = this.#options;
+    this.#keys ??= new KeyMap(Math.max(count, Math.min(recordsMax, keyMapCapacity(mapBytesMax))));
+    if (!this.#keys.reserve(count)) return false;
+    const base = batchBaseOffset(header, 0);
+    this.#superseded ??= new OffsetSet(base, Math.min(recordsMax, supersededOffsetsMax));
+    const found = this.#batchKeys;
+    for (let at = 0; at < 3 * count; at += 3) {
+      const offset = base + i32At(found, at + 2);
+      this.#superseded.add(this.#keys.set(records, i32At(found, at), i32At(found, at + 1), offset));
+    }
+    return true;
+  }
+
+  /** Returns the number of keys. A malformed batch has none, because it must supersede nothing. */
+  #collectKeys(cursor: RecordCursor, header: DataView): number {
+    const deltaMax = batchLastOffsetDelta(header, 0);
+    let at = 0;
+    for (let previous = -1; cursor.next(); previous = cursor.offsetDelta) {
+      if (cursor.offsetDelta <= previous || cursor.offsetDelta > deltaMax) return 0;
+      if (!cursor.hasKey) continue;
+      if (at + 3 > this.#batchKeys.length)
+        this.#batchKeys = ensureCapacity(this.#batchKeys, at + 3);
+      this.#batchKeys[at] = cursor.keyStart;
+      this.#batchKeys[at + 1] = cursor.keyEnd;
+      this.#batchKeys[at + 2] = cursor.offsetDelta;
+      at += 3;
+    }
+    return cursor.isMalformed ? 0 : at / 3;
+  }
+
+  /** Returns what remains of the next batch, or null if nothing does. */
+  filter(batch: Uint8Array): RetainedBatch | null {
+    const header = verifiedHeader(batch);
+    const base = batchBaseOffset(header, 0);
+    if (isControl(header))
+      return base < this.#expiredBelow ? null : { batch, lastTombstone: base, isReadable: true };
+    if (this.#isAborted(header)) return null;
+    if (this.#superseded?.hasAll(base, batchEndOffset(header, 0))) return null;
+    const records = decompressRecords(batch, decompressedBatchBytesMax);
+    const retained =
+      typeof records === "string" ? records : this.#filterRecords(batch, header, records);
+    if (typeof retained !== "string") return retained;
+    // The batch may hold a value that a later tombstone deletes.
+    this.#expiredBelow = Math.min(this.#expiredBelow, base);
+    return { batch, lastTombstone: -1, isReadable: false };
+  }
+
+  #filterRecords(
+    batch: Uint8Array,
+    header: DataView,
+    records: Uint8Array,
+  ): RetainedBatch | null | "malformed" {
+    const base = batchBaseOffset(header, 0);
+    const deltaMax = batchLastOffsetDelta(header, 0);
+    const cursor = new RecordCursor(batch, records);
+    const fields = { count: 0, lastOffsetDelta: 0, maxTimestamp: -1 };
+    let lastTombstone = -1;
+    // Survivors move to the front of a copy, which needs no view per record.
+    this.#survivors = ensureCapacity(this.#survivors, records.length);
+    this.#survivors.set(records);
+    let size = 0;
+    for (let start = 0, previous = -1; cursor.next(); start = cursor.end) {
+      if (cursor.offsetDelta <= previous || cursor.offsetDelta > deltaMax) return "malformed";
+      previous = cursor.offsetDelta;
+      const offset = base + cursor.offsetDelta;
+      if (this.#superseded?.has(offset)) continue;
+      if (cursor.hasKey) {
+        const latest = this.#keys?.get(records, cursor.keyStart, cursor.keyEnd) ?? -1;
+        if (latest > offset || (!cursor.hasValue && offset < this.#expiredBelow)) continue;
+        if (!cursor.hasValue) lastTombstone = offset;
+      }
+      if (size < start) this.#survivors.copyWithin(size, start, cursor.end);
+      size += cursor.end - start;
+      fields.count += 1;
+      fields.lastOffsetDelta = cursor.offsetDelta;
+      fields.maxTimestamp = Math.max(fields.maxTimestamp, cursor.timestamp);
+    }
+    if (cursor.isMalformed || !Number.isSafeInteger(fields.maxTimestamp)) return "malformed";
+    if (fields.count === 0) return null;
+    if (fields.count === cursor.count) return { batch, lastTombstone, isReadable: true };
+    const survivors = this.#survivors.subarray(0, size);
+    const codec = batchCodec(batch);
+    const section = compressRecords(
+      survivors,
+      codec,
+      elementAt(this.#options.compressionLevels, codec),
+    );
+    const rebuilt = replaceRecords(batch, section, codec, { ...fields, checksum: nativeCrc32c });
+    if (codec !== Codec.none) verifyRoundTrip(rebuilt, survivors);
+    return { batch: rebuilt, lastTombstone, isReadable: true };
+  }
+
+  #isAborted(header: DataView): boolean {
+    if ((batchAttributes(header, 0) & Attribute.transactional) === 0) return false;
+    const ranges = this.#aborted.get(batchProducerId(header, 0)) ?? [];
+    const base = batchBaseOffset(header, 0);
+    let [low, high] = [0, ranges.length];
+    while (low < high) {
+      const middle = (low + high) >>> 1;
+      const { firstOffset, lastOffset } = elementAt(ranges, middle);
+      if (base < firstOffset) high = middle;
+      else if (base > lastOffset) low = middle + 1;
+      else return true;
+    }
+    return false;
+  }
+}
+
+/** A bitmap of `count` offsets from `start`. It ignores all others. */
+class OffsetSet {
+  readonly #start: number;
+  readonly #count: number;
+  readonly #bits: Uint8Array;
+
+  constructor(start: number, count: number) {
+    this.#start = start;
+    this.#count = count;
+    this.#bits = new Uint8Array(Math.ceil(count / 8));
+  }
+
+  add(offset: number): void {
+    const bit = offset - this.#start;
+    if (bit >= 0 && bit < this.#count)
+      this.#bits[bit >> 3] = u8At(this.#bits, bit >> 3) | (1 << (bit & 7));
+  }
+
+  has(offset: number): boolean {
+    const bit = offset - this.#start;
+    return bit >= 0 && bit < this.#count && (u8At(this.#bits, bit >> 3) & (1 << (bit & 7))) !== 0;
+  }
+
+  hasAll(start: number, end: number): boolean {
+    for (let offset = start; offset < end; offset += 1) if (!this.has(offset)) return false;
+    return true;
+  }
+}
+
+function isControl(header: DataView): boolean {
+  return (batchAttributes(header, 0) & Attribute.control) !== 0;
+}
+
+/** Rewriting a corrupt batch would give it a valid CRC and replace the intact replicas. */
+function verifiedHeader(batch: Uint8Array): DataView {
+  const header = viewOf(batch);
+  if (hasValidCrc(batch, header, nativeCrc32c)) return header;
+  throw new ChunkFailure(
+    "corrupt",
+    `the batch at offset ${batchBaseOffset(header, 0)} fails its CRC`,
+  );
+}
+
+/** The output replaces the input on every replica, so a compressor bug would be unrecoverable. */
+function verifyRoundTrip(batch: Uint8Array, records: Uint8Array): void {
+  const restored = decompressRecords(batch, decompressedBatchBytesMax);
+  if (typeof restored === "string" || Buffer.compare(restored, records) !== 0)
+    throw new ChunkFailure(
+      "failed",
+      "a compressed batch does not match its input; report this bug",
+    );
+}

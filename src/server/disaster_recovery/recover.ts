@@ -1,0 +1,151 @@
+// `pyralog recover`: reads the surviving data directories, reports what is lost, and copies the rest
+// into a new cluster (ADR 45). No record is removed from the survivors.
+
+import { readFileSync, statfsSync } from "node:fs";
+import { resolve } from "node:path";
+import { elementAt } from "../../base/arrays.ts";
+import type {
+  RecoveryOptions,
+  RecoveryReport,
+  RecoveryResult,
+} from "../../contracts/operations/recovery_report.ts";
+import type { StoredMetadata } from "../../core/disaster_recovery/disaster_recovery.ts";
+import { type Config, loadConfig } from "../config/config.ts";
+import { ExitCode, FatalError } from "../process/exit.ts";
+import { CopyPass } from "./copy_pass.ts";
+import { finishInstall, isInstallInterrupted } from "./install.ts";
+import { createCluster } from "./new_cluster.ts";
+import { isDataDirectory, OfflineDirectory } from "./offline_directory.ts";
+import { Survivors } from "./survivors.ts";
+
+/** The storage engine opens 16 directories per process, and one is the new directory. */
+const survivorsMax = 15;
+
+export async function recover(options: RecoveryOptions): Promise<RecoveryResult> {
+  const onProgress = (message: string): void => options.onProgress(message);
+  const readFile = (path: string): string => readFileSync(path, "utf8");
+  const config = loadConfig({
+    file: options.configFile,
+    set: options.set,
+    env: process.env,
+    readFile,
+    warn: () => {},
+  });
+  const dataDir = config.server.data_dir;
+  if (isInstallInterrupted(dataDir)) {
+    const message = `the recovery of ${dataDir} was interrupted. Run the command without --dry-run to finish it.`;
+    if (options.isDryRun) return { kind: "failed", message };
+    onProgress("finishing the recovery that was confirmed earlier");
+    return { kind: "recovered", ...finishInstall(dataDir) };
+  }
+  const directories: OfflineDirectory[] = [];
+  const closeAll = (): void => {
+    for (const directory of directories.splice(0)) directory.close();
+  };
+  try {
+    for (const path of survivorPaths(config, options.from)) {
+      onProgress(`opening ${path}`);
+      directories.push(new OfflineDirectory(config, path));
+    }
+    const metadata = await newestMetadata(directories);
+    const survivors = new Survivors(directories);
+    const plan = await new CopyPass(metadata.image, survivors, null, onProgress).run();
+    if (!(await options.confirm(reportOf(metadata, directories, plan))))
+      return { kind: "canceled" };
+    const created = await createCluster(config, metadata.image, async (target) => {
+      requireSpace(dataDir, plan);
+      const { logs } = await new CopyPass(metadata.image, survivors, target, onProgress).run(plan);
+      closeAll();
+      return logs;
+    });
+    return { kind: "recovered", ...created };
+  } catch (error) {
+    if (error instanceof FatalError) return { kind: "failed", message: error.message };
+    throw error;
+  } finally {
+    closeAll();
+  }
+}
+
+function survivorPaths({ server }: Config, from: readonly string[]): readonly string[] {
+  const own = from.length === 0 || isDataDirectory(server.data_dir) ? [server.data_dir] : [];
+  const paths = [...new Set([...own, ...from].map((path) => resolve(path)))];
+  const invalid = paths.find((path) => !isDataDirectory(path));
+  if (invalid !== undefined)
+    throw new FatalError(
+      ExitCode.usage,
+      `${invalid} is not a data directory: it has no "identity" file. Use --config for a surviving node, or --from for a backup.`,
+    );
+  if (paths.length > survivorsMax)
+    throw new FatalError(
+      ExitCode.usage,
+      `recovery reads at most ${survivorsMax} data directories, not ${paths.length}. Use --dry-run to find those that lose the least.`,
+    );
+  return paths;
+}
+
+/** Compares the logs as a Raft election does. */
+async function newestMetadata(directories: readonly OfflineDirectory[]): Promise<StoredMetadata> {
+  const all = await Array.fromAsync(directories, (directory) => directory.readMetadata());
+  if (new Set(all.map(({ image }) => image.clusterId)).size > 1) {
+    const list = directories.map(({ path }, i) => `${path} (${elementAt(all, i).image.clusterId})`);
+    throw new FatalError(
+      ExitCode.usage,
+      `the directories belong to different clusters: ${list.join(", ")}. Use only those of one cluster.`,
+    );
+  }
+  return elementAt(
+    all.sort(({ last: a }, { last: b }) => b.term - a.term || b.index - a.index),
+    0,
+  );
+}
+
+function reportOf(
+  { image, isTruncated }: StoredMetadata,
+  directories: readonly OfflineDirectory[],
+  plan: CopyPass,
+): RecoveryReport {
+  const nodes = [...image.nodes()];
+  const survivors = directories.map(({ path, opened }) => ({
+    path,
+    node: nodes.find(({ memberId }) => memberId === opened.diskId)?.node ?? null,
+  }));
+  const lostNodes = nodes
+    .map(({ node }) => node)
+    .filter((id) => !survivors.some(({ node }) => node === id))
+    .sort((a, b) => a - b);
+  const warnings = [...plan.warnings];
+  if (isTruncated)
+    warnings.push(
+      `The metadata log is corrupt after index ${image.index}. Topics created after that are lost.`,
+    );
+  if (
+    image.settings.remote === undefined &&
+    plan.logs.keys().some((slot) => image.remoteLogOf(slot).chunks.length > 0)
+  )
+    warnings.push(
+      "The cluster has records in a bucket, but storage.remote.url is not set. Set it to recover the uploaded records that the survivors lack.",
+    );
+  for (const topic of image.topics())
+    if (!topic.internal && topic.minInsyncReplicas(1) > 1)
+      warnings.push(
+        `Topic ${topic.name} sets min.insync.replicas, so it rejects acks=all until ${topic.replicationFactor} nodes run or you lower that config.`,
+      );
+  return {
+    clusterId: image.clusterId,
+    survivors,
+    lostNodes,
+    partitions: plan.partitions,
+    warnings,
+  };
+}
+
+function requireSpace(path: string, { partitions }: CopyPass): void {
+  const needed = partitions.reduce((sum, { bytes }) => sum + bytes, 0);
+  const { bavail, bsize } = statfsSync(path);
+  if (needed < bavail * bsize) return;
+  throw new FatalError(
+    ExitCode.diskFull,
+    `the copy needs ${Math.ceil(needed / 1e6)} MB, but ${path} has ${Math.floor((bavail * bsize) / 1e6)} MB free. Set server.data_dir to a larger disk, and pass the survivor with --from.`,
+  );
+}

@@ -1,0 +1,179 @@
+// Reads and lookups on a real store, including overload and concurrent deletion.
+
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { gzipSync } from "node:zlib";
+import { Codec } from "../../../contracts/log/batch_summary.ts";
+import {
+  leaderEpoch,
+  offset,
+  type PartitionIndex,
+  type Slot,
+  type TopicId,
+} from "../../../base/ids.ts";
+import { diskRequestsQueuedMax } from "../../../base/limits.ts";
+import type { Input } from "../../../contracts/host/node_contract.ts";
+import { Directory, resolveLibrary } from "../../../storage/storage.ts";
+import { batchHeaderBytes, replaceRecords } from "../../../wire/batch.ts";
+import { buildBatch, readBatch } from "../../../wire/records.ts";
+import { Disk } from "./disk.ts";
+
+const folder = mkdtempSync(join(tmpdir(), "pyralog-disk-"));
+let directory: Directory;
+let disk: Disk;
+let inputs: Input[] = [];
+let isStepping = true;
+let onProgress: () => void = () => {};
+
+beforeAll(() => {
+  const library = resolveLibrary(folder);
+  if (library.kind !== "found") throw new Error(library.tried.join("\n"));
+  const opened = Directory.open(library.path, folder, {
+    segmentBytes: 16 * 1024 * 1024,
+    spareSegmentsMax: 8,
+    ringBytes: 32 * 1024 * 1024,
+    indexInterval: 4096,
+    enableMmap: false,
+    direct: false,
+    flushIntervalMs: 1000,
+    retentionCheckMs: 300_000,
+    scrubBytesPerSecond: 0,
+    scrubIntervalMs: 0,
+    mergeBytesPerSecond: 0,
+  });
+  if (!(opened instanceof Directory)) throw new Error(opened.reason);
+  directory = opened;
+  disk = new Disk(directory.log);
+  disk.attach({
+    input: (input) => inputs.push(isStepping ? input : consume(input)),
+    onWritableChange: () => {},
+    isStepping: () => isStepping,
+    onProgress: () => onProgress(),
+    onFailure: (number) => {
+      throw new Error(`the disk failed: ${number}`);
+    },
+    onCorruption: () => {
+      throw new Error("unexpected corruption");
+    },
+  });
+});
+
+afterAll(() => {
+  directory.close(true);
+  rmSync(folder, { recursive: true, force: true });
+});
+
+/** Outside a step, the records of a read are valid only during the call. */
+function consume(input: Input): Input {
+  if (input.kind !== "read-done") return input;
+  return {
+    ...input,
+    parts: input.parts.map((part) => ({ ...part, records: part.records.slice() })),
+  };
+}
+
+function openPartition(slot: number): Slot {
+  const opened = slot as Slot; // proof: the test assigns the slots
+  // proof: 22 characters of base64url; the first partition
+  disk.open(opened, "AAAAAAAAAAAAAAAAAAAABQ" as TopicId, slot as PartitionIndex);
+  expect(inputs.some((input) => input.kind === "opened" && input.partition !== null)).toBe(true);
+  return opened;
+}
+
+function countOutcomes(status: string): number {
+  return inputs.filter((input) => input.kind === "looked-up" && input.outcome.status === status)
+    .length;
+}
+
+test("server: lookups beyond the queue limit fail immediately, and the rest complete", async () => {
+  const slot = openPartition(0);
+  inputs = [];
+  const lookupCount = diskRequestsQueuedMax + 1000;
+  for (let request = 1; request <= lookupCount; request += 1)
+    disk.lookup(request, slot, "timestamp", 5, offset(0), offset(0));
+  const failedCount = countOutcomes("failed");
+  expect(failedCount).toBeGreaterThan(0);
+  expect(failedCount).toBeLessThan(1000);
+  await new Promise<void>((resolve) => {
+    onProgress = () => {
+      if (inputs.length >= lookupCount && countOutcomes("ok") + failedCount === lookupCount)
+        resolve();
+    };
+    onProgress();
+  });
+  expect(countOutcomes("failed")).toBe(failedCount);
+}, 60_000);
+
+test("server: a lookup returns only the matching record of a compressed batch", async () => {
+  const slot = openPartition(3);
+  const records = Array.from({ length: 100 }, (_, at) => ({
+    key: null,
+    value: null,
+    timestamp: at,
+  }));
+  const compressed = gzipBatch(buildBatch(records));
+  disk.replicas.append(slot, leaderEpoch(0), offset(0), 100, offset(0), false, compressed);
+  inputs = [];
+  const lookupCount = 40;
+  for (let request = 1; request <= lookupCount; request += 1)
+    disk.lookup(request, slot, "timestamp", 5, offset(0), offset(100));
+  while (countOutcomes("ok") < lookupCount) await new Promise((resolve) => setImmediate(resolve));
+  const found = inputs.flatMap((input) => (input.kind === "looked-up" ? [input] : []));
+  expect(new Set(found.map((input) => input.request)).size).toBe(lookupCount);
+  for (const { outcome } of found)
+    expect(readBatch(outcome.records)).toMatchObject([{ offset: 5, timestamp: 5 }]);
+});
+
+function gzipBatch(batch: Uint8Array): Uint8Array {
+  return replaceRecords(batch, gzipSync(batch.subarray(batchHeaderBytes)), Codec.gzip);
+}
+
+test("server: a read fails for a just-deleted partition and succeeds for the others", () => {
+  const deleted = openPartition(1);
+  const remaining = openPartition(2);
+  disk.remove(deleted);
+  inputs = [];
+  const part = { offset: offset(0), limit: offset(0), bytesMax: 100 };
+  disk.read(
+    9,
+    [
+      { ...part, slot: deleted },
+      { ...part, slot: remaining },
+    ],
+    100,
+  );
+  const [done] = inputs;
+  if (done?.kind !== "read-done") throw new Error("the read did not complete");
+  expect(done.parts.map((each) => each.status)).toEqual(["failed", "ok"]);
+});
+
+test("server: cold reads with more parts than read slots complete, with oversized batches too", async () => {
+  const slot = openPartition(4);
+  // The batches after the first 100 push those out of the staging ring.
+  const batches = Array.from({ length: 140 }, (_, at) => {
+    const value = new Uint8Array(at === 0 || at >= 100 ? 1_200_000 : 100).fill(at);
+    return buildBatch([{ key: null, value, timestamp: at }]);
+  });
+  for (const [at, batch] of batches.entries())
+    while (
+      disk.replicas.append(slot, leaderEpoch(0), offset(at), 1, offset(0), false, batch) === null
+    )
+      await Bun.sleep(1);
+  const parts = batches
+    .slice(0, 100)
+    .map((_, at) => ({ slot, offset: offset(at), limit: offset(at + 1), bytesMax: 1000 }));
+  const expected = batches.slice(0, 100).map((batch) => Bun.hash(batch.subarray(batchHeaderBytes)));
+  const reads = () => inputs.filter((input) => input.kind === "read-done");
+  for (isStepping of [false, true]) {
+    inputs = [];
+    for (const request of [1, 2, 3]) disk.read(request, parts, 10_000_000);
+    expect(reads()).toEqual([]);
+    while (reads().length < 3) await Bun.sleep(1);
+    for (const read of reads())
+      expect(read.parts.map(({ records }) => Bun.hash(records.subarray(batchHeaderBytes)))).toEqual(
+        expected,
+      );
+  }
+}, 60_000);

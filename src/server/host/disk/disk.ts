@@ -1,0 +1,530 @@
+// Performs the data thread's storage effects on the Zig store, and turns the store's completions
+// into inputs. Data that is still in the staging ring is read synchronously. All other reads go to
+// the reader threads and complete in a later `poll`.
+
+import { assert } from "../../../base/assert.ts";
+import {
+  offset,
+  type Offset,
+  type PartitionIndex,
+  type Slot,
+  type TopicId,
+} from "../../../base/ids.ts";
+import { diskRequestsQueuedMax, concurrentLookupsMax } from "../../../base/limits.ts";
+import type {
+  Input,
+  ReadOutcome,
+  ReadPart,
+  ReadStatus,
+  SegmentUsage,
+} from "../../../contracts/host/node_contract.ts";
+import {
+  type Completion,
+  CompletionKind,
+  type ReadResult,
+  readSlots,
+  Status,
+  type Store,
+} from "../../../storage/storage.ts";
+import { ReplicaStore } from "./replica_store.ts";
+import type { LookupTask } from "../../validation/batch_tasks.ts";
+import { runOnWorker, tryInline } from "../../validation/task_scheduler.ts";
+import { Streams } from "./streams.ts";
+
+const noBytes = new Uint8Array(0);
+const firstStream = 1;
+/** Initial size of the buffer that ring reads are copied into. */
+const readBufferBytes = 2 * 1024 * 1024;
+/** The other slots are released at once, so that a read with many parts always makes progress. */
+const heldSlotsMax = readSlots - 12;
+
+/** Collects the parts of one `read` effect. */
+class ReadJob {
+  readonly request: number;
+  readonly outcomes: (ReadOutcome | null)[];
+  /** The read slots that `outcomes` point into. */
+  readonly heldSlots: number[] = [];
+  pendingParts = 0;
+  constructor(request: number, count: number) {
+    this.request = request;
+    this.outcomes = new Array<ReadOutcome | null>(count).fill(null);
+  }
+}
+
+type PendingRequest =
+  | { readonly kind: "read"; readonly job: ReadJob; readonly at: number; readonly offset: Offset }
+  | PendingLookup
+  | { readonly kind: "producer-snapshot" | "headers"; readonly slot: Slot };
+
+/** A request waiting for a free reader slot or for the lookup limit. */
+interface QueuedRequest {
+  readonly pending: PendingRequest;
+  readonly submit: (request: number) => number;
+}
+
+type PendingLookup = Omit<LookupTask, "batch"> & { readonly request: number };
+
+export interface DiskSink {
+  /** Unless a step is running, the input is fully processed before this returns. */
+  input(input: Input): void;
+  isStepping(): boolean;
+  /** The disk became full, or writable again. */
+  onWritableChange(isWritable: boolean): void;
+  /** Called after a round of completions has been delivered. */
+  onProgress(): void;
+  /** A write or sync failed with this errno. The process must not acknowledge anything more. */
+  onFailure(errno: number): void;
+  /** Called once per corrupt location. `slot` is null if the partition is not open. */
+  onCorruption(completion: Completion, slot: Slot | null): void;
+}
+
+/** Corrupt locations that are reported, and remembered so that each is reported once. */
+const reportedLocationsMax = 4096;
+
+export class Disk {
+  readonly #store: Store;
+  #sink: DiskSink | null = null;
+  readonly #streams = new Streams();
+  /** The replication interface to the same store. */
+  readonly replicas: ReplicaStore;
+  readonly #pending = new Map<number, PendingRequest>();
+  #queued: QueuedRequest[] = [];
+  readonly #reportedLocations = new Set<string>();
+  /** Lookups have their own queue, so that they cannot delay reads. */
+  #queuedLookups: QueuedRequest[] = [];
+  #lookupsInFlight = 0;
+  #heldSlotCount = 0;
+  /** Trims that the store had no space to log. They are retried here, because they free space. */
+  readonly #pendingTrims = new Map<Slot, Offset>();
+  /** The next stream to sweep, or 0 if no sweep is running. */
+  #sweepFrom = 0;
+  /** The store may contain streams of deleted partitions. Always true at startup. */
+  #needsSweep = true;
+  #nextRequest = 1;
+  #buffer = new Uint8Array(readBufferBytes);
+  #isWritable = true;
+
+  constructor(store: Store) {
+    this.#store = store;
+    this.replicas = new ReplicaStore(store, this.#streams, (input) => this.#input(input));
+  }
+
+  /** Starts delivering completions to `sink`. */
+  attach(sink: DiskSink): void {
+    this.#sink = sink;
+    this.#store.attach(() => this.poll());
+    this.poll();
+  }
+
+  /** Delivers everything that the storage threads have completed since the last call. */
+  poll(): void {
+    const sink = this.#sink;
+    if (sink === null) return;
+    for (let more = true; more; ) {
+      const progress = this.#store.poll();
+      more = progress.more;
+      if (progress.failure !== 0) return sink.onFailure(progress.failure);
+      const isWritable = progress.diskState === 0;
+      if (isWritable !== this.#isWritable) {
+        this.#isWritable = isWritable;
+        sink.input({ kind: "disk-state", isWritable });
+        sink.onWritableChange(isWritable);
+      }
+      sink.input({
+        kind: "appended",
+        written: progress.written,
+        durable: progress.durable,
+        credit: progress.credit,
+      });
+      for (const completion of progress.completions) this.#complete(completion, sink);
+    }
+    this.#retryQueued();
+    this.replicas.retry();
+    this.#retryTrims();
+    sink.onProgress();
+  }
+
+  open(slot: Slot, topic: TopicId, partition: PartitionIndex): void {
+    const entry = this.#store.openStream(topic, partition);
+    if (entry === null) {
+      this.#input({ kind: "opened", slot, partition: null });
+      return;
+    }
+    this.#streams.bind(slot, entry.stream);
+    const { epoch, fence, maxTimestamp } = entry;
+    this.#input({
+      kind: "opened",
+      slot,
+      partition: {
+        logStart: offset(entry.logStart),
+        end: offset(entry.end),
+        epoch,
+        fence,
+        highWatermark: offset(entry.highWatermark),
+        isCorrupt: entry.isCorrupt,
+        maxTimestamp,
+      },
+    });
+  }
+
+  appendProducerSnapshot(slot: Slot, at: Offset, state: Uint8Array): void {
+    this.#store.writeProducerSnapshot(this.#streams.of(slot), at, state);
+  }
+
+  readProducerSnapshot(slot: Slot): void {
+    const stream = this.#streams.of(slot);
+    this.#submit({ kind: "producer-snapshot", slot }, (id) =>
+      this.#store.producerSnapshotAsync(id, stream),
+    );
+  }
+
+  readHeaders(slot: Slot, from: Offset, limit: Offset): void {
+    const stream = this.#streams.of(slot);
+    this.#submit({ kind: "headers", slot }, (id) =>
+      this.#store.headersAsync(id, stream, from, limit),
+    );
+  }
+
+  read(request: number, parts: readonly ReadPart[], bytesMax: number): void {
+    const job = new ReadJob(request, parts.length);
+    let left = bytesMax;
+    let filled = 0;
+    job.pendingParts = 1;
+    for (const [at, part] of parts.entries()) {
+      if (this.#streams.find(part.slot) === null || this.replicas.hasPendingTruncation(part.slot)) {
+        // The partition was just deleted, or has a truncation pending.
+        job.outcomes[at] = { status: "failed", records: noBytes, nextOffset: part.offset };
+        continue;
+      }
+      const first = at === 0;
+      const limit = Math.min(part.bytesMax, left);
+      if (limit <= 0 && !first) {
+        job.outcomes[at] = { status: "ok", records: noBytes, nextOffset: part.offset };
+        continue;
+      }
+      const result = this.#readRing(part, Math.max(limit, 0), first, filled);
+      if (result.status === Status.cold) {
+        this.#submitRead(job, at, part, Math.max(limit, 1), first);
+        left -= limit;
+        continue;
+      }
+      job.outcomes[at] = this.#outcome(part, result, filled);
+      filled += result.bytes;
+      left -= result.bytes;
+    }
+    if (job.pendingParts > 1) this.#copyParts(job);
+    this.#completePart(job);
+  }
+
+  lookup(
+    request: number,
+    slot: Slot,
+    by: "timestamp" | "max-timestamp",
+    value: number,
+    from: Offset,
+    limit: Offset,
+  ): void {
+    const stream = this.#streams.of(slot);
+    this.#submit({ kind: "lookup", request, by, value, from }, (id) =>
+      this.#store.lookupAsync(id, stream, by === "timestamp" ? 0 : 1, value, from, limit),
+    );
+  }
+
+  trim(slot: Slot, at: Offset): void {
+    if (!this.#store.trim(this.#streams.of(slot), at)) this.#pendingTrims.set(slot, at);
+  }
+
+  #retryTrims(): void {
+    for (const [slot, at] of this.#pendingTrims) {
+      const stream = this.#streams.find(slot);
+      if (stream !== null && !this.#store.trim(stream, at)) return;
+      this.#pendingTrims.delete(slot);
+    }
+  }
+
+  setRetention(slot: Slot, retentionMs: number, retentionBytes: number): void {
+    this.#store.configureStream(this.#streams.of(slot), retentionMs, retentionBytes);
+  }
+
+  remove(slot: Slot): void {
+    const stream = this.#streams.find(slot);
+    if (stream !== null) {
+      this.#streams.unbind(slot);
+      if (this.#store.deleteStream(stream)) return;
+    }
+    this.#needsSweep = true;
+  }
+
+  sweep(isOwned: (topic: TopicId, partition: PartitionIndex) => boolean): void {
+    if (this.#sweepFrom === 0) {
+      if (!this.#needsSweep) return;
+      this.#needsSweep = false;
+      this.#sweepFrom = firstStream;
+    }
+    const page = this.#store.listStreams(this.#sweepFrom);
+    for (const { stream, topic, partition } of page.streams) {
+      // The disk is too full to log the deletion, so retry this page later.
+      if (!isOwned(topic, partition) && !this.#store.deleteStream(stream)) return;
+    }
+    this.#sweepFrom = page.next;
+  }
+
+  segmentUsage(): SegmentUsage {
+    const stats = this.#store.stats();
+    return {
+      liveBytes: stats["live_bytes"] ?? 0,
+      reclaimableBytes: stats["reclaimable_bytes"] ?? 0,
+    };
+  }
+
+  bytesOf(slot: Slot): number {
+    return this.#store.streamBytes(this.#streams.of(slot));
+  }
+
+  #readRing(part: ReadPart, bytesMax: number, first: boolean, filled: number): ReadResult {
+    const stream = this.#streams.of(part.slot);
+    let result = this.#store.read(
+      stream,
+      part.offset,
+      part.limit,
+      bytesMax,
+      first,
+      this.#buffer,
+      filled,
+    );
+    if (
+      result.status === Status.too_small ||
+      (result.status === Status.ok && result.bytes > this.#buffer.byteLength - filled)
+    ) {
+      this.#growBuffer(filled, result.bytes);
+      result = this.#store.read(
+        stream,
+        part.offset,
+        part.limit,
+        bytesMax,
+        first,
+        this.#buffer,
+        filled,
+      );
+    }
+    return result;
+  }
+
+  #growBuffer(filled: number, more: number): void {
+    let size = this.#buffer.byteLength;
+    while (size < filled + more) size *= 2;
+    const larger = new Uint8Array(size);
+    larger.set(this.#buffer.subarray(0, filled));
+    this.#buffer = larger;
+  }
+
+  #outcome(part: ReadPart, result: ReadResult, filled: number): ReadOutcome {
+    const status = readStatus(result.status);
+    if (status !== "ok") return { status, records: noBytes, nextOffset: part.offset };
+    return {
+      status,
+      records: result.bytes === 0 ? noBytes : this.#buffer.subarray(filled, filled + result.bytes),
+      nextOffset: result.bytes === 0 ? part.offset : offset(result.nextOffset),
+    };
+  }
+
+  #submitRead(job: ReadJob, at: number, part: ReadPart, bytesMax: number, first: boolean): void {
+    job.pendingParts += 1;
+    const stream = this.#streams.of(part.slot);
+    this.#submit({ kind: "read", job, at, offset: part.offset }, (id) =>
+      this.#store.readAsync(id, stream, part.offset, part.limit, bytesMax, first),
+    );
+  }
+
+  /** Lets the outcomes outlive the ring buffer or the read slots that they point into. */
+  #copyParts(job: ReadJob): void {
+    for (const [at, outcome] of job.outcomes.entries()) {
+      if (outcome === null || outcome.records.byteLength === 0) continue;
+      job.outcomes[at] = { ...outcome, records: outcome.records.slice() };
+    }
+  }
+
+  #completePart(job: ReadJob): void {
+    job.pendingParts -= 1;
+    if (job.pendingParts > 0) return;
+    // During a step, the input is queued and consumed after the slots are released.
+    if (job.heldSlots.length > 0 && this.#isStepping) this.#copyParts(job);
+    const parts = job.outcomes.map((outcome) => {
+      assert(outcome !== null, "every part of a read has an outcome");
+      return outcome;
+    });
+    this.#input({ kind: "read-done", request: job.request, parts });
+    for (const slot of job.heldSlots) this.#store.takeSlot(slot, 0);
+    this.#heldSlotCount -= job.heldSlots.length;
+  }
+
+  #submit(pending: PendingRequest, submit: (request: number) => number): void {
+    const queued = pending.kind === "lookup" ? this.#queuedLookups : this.#queued;
+    if (queued.length === 0 && this.#trySubmit(pending, submit)) return;
+    // Producer state loads are already limited in number, so they are always queued.
+    const isClientRequest = pending.kind === "read" || pending.kind === "lookup";
+    if (isClientRequest && queued.length >= diskRequestsQueuedMax)
+      return this.#finish(pending, "failed", noBytes, null);
+    queued.push({ pending, submit });
+  }
+
+  /** Returns false if all reader slots are busy or the lookup limit is reached. */
+  #trySubmit(pending: PendingRequest, submit: (request: number) => number): boolean {
+    const isLookup = pending.kind === "lookup";
+    if (isLookup && this.#lookupsInFlight >= concurrentLookupsMax) return false;
+    const id = this.#nextRequest;
+    const status = submit(id);
+    if (status === Status.busy) return false;
+    this.#nextRequest = id === 0xffffffff ? 1 : id + 1;
+    if (status !== Status.ok) this.#finish(pending, readStatus(status), noBytes, null);
+    else {
+      this.#pending.set(id, pending);
+      if (isLookup) this.#lookupsInFlight += 1;
+    }
+    return true;
+  }
+
+  #retryQueued(): void {
+    this.#queued = this.#resubmit(this.#queued);
+    this.#queuedLookups = this.#resubmit(this.#queuedLookups);
+  }
+
+  /** Submits as many requests as possible, in order, and returns the rest. */
+  #resubmit(queued: QueuedRequest[]): QueuedRequest[] {
+    let done = 0;
+    for (const next of queued) {
+      if (!this.#trySubmit(next.pending, next.submit)) break;
+      done += 1;
+    }
+    return done === 0 ? queued : queued.slice(done);
+  }
+
+  #complete(completion: Completion, sink: DiskSink): void {
+    switch (completion.kind) {
+      case CompletionKind.trim_due: {
+        const slot = this.#streams.slotOf(completion.stream);
+        if (slot !== null)
+          sink.input({ kind: "trim-due", slot, offset: offset(completion.nextOffset) });
+        return;
+      }
+      case CompletionKind.corruption:
+        return this.#reportCorruption(completion, sink);
+      case CompletionKind.read:
+      case CompletionKind.lookup:
+      case CompletionKind.headers:
+      case CompletionKind.producer_snapshot:
+        return this.#completeRequest(completion);
+      case CompletionKind.replica_read:
+      case CompletionKind.digest:
+        return this.replicas.complete(completion);
+      default:
+        return;
+    }
+  }
+
+  #reportCorruption(completion: Completion, sink: DiskSink): void {
+    const { stream, segment, file, fileOffset } = completion;
+    const location = `${stream} ${segment} ${file} ${fileOffset}`;
+    if (
+      this.#reportedLocations.has(location) ||
+      this.#reportedLocations.size >= reportedLocationsMax
+    )
+      return;
+    this.#reportedLocations.add(location);
+    sink.onCorruption(completion, this.#streams.slotOf(completion.stream));
+  }
+
+  #completeRequest(completion: Completion): void {
+    const pending = this.#pending.get(completion.request);
+    assert(pending !== undefined, "every completion has a pending request");
+    this.#pending.delete(completion.request);
+    const status = readStatus(completion.status);
+    // Records stay in their slot until the whole read is consumed, which saves a copy.
+    const canHold = this.#heldSlotCount < heldSlotsMax && !this.#store.isOversized(completion);
+    if (pending.kind === "read" && status === "ok" && (canHold || pending.job.pendingParts === 1)) {
+      pending.job.heldSlots.push(completion.slot);
+      this.#heldSlotCount += 1;
+      return this.#finish(pending, status, this.#store.slotBytes(completion), completion);
+    }
+    const data = this.#store.takeSlot(completion.slot, completion.bytes);
+    const bytes = status === "ok" ? data : noBytes;
+    if (pending.kind === "lookup") {
+      if (bytes.byteLength > 0) return void this.#searchBatch(pending, bytes);
+      this.#lookupsInFlight -= 1;
+    }
+    this.#finish(pending, status, bytes, completion);
+  }
+
+  /** Finishes a lookup with only the matching record, since the batch may decompress to megabytes. */
+  async #searchBatch(lookup: PendingLookup, batch: Uint8Array): Promise<void> {
+    const task = { ...lookup, batch };
+    const result = await (tryInline(task) ?? runOnWorker(task));
+    this.#lookupsInFlight -= 1;
+    if (typeof result === "string") this.#finish(lookup, "corrupt", noBytes, null);
+    else this.#finish(lookup, "ok", result.batch, null);
+    this.#retryQueued();
+    this.#sink?.onProgress();
+  }
+
+  #finish(
+    pending: PendingRequest,
+    status: ReadStatus,
+    bytes: Uint8Array,
+    completion: Completion | null,
+  ): void {
+    switch (pending.kind) {
+      case "read": {
+        const next =
+          bytes.byteLength > 0 && completion !== null
+            ? offset(completion.nextOffset)
+            : pending.offset;
+        pending.job.outcomes[pending.at] = { status, records: bytes, nextOffset: next };
+        return this.#completePart(pending.job);
+      }
+      case "lookup": {
+        const outcome: ReadOutcome = { status, records: bytes, nextOffset: offset(0) };
+        return this.#input({ kind: "looked-up", request: pending.request, outcome });
+      }
+      case "producer-snapshot": {
+        const { slot } = pending;
+        const at = offset(completion?.firstOffset ?? 0);
+        return this.#input({
+          kind: "producer-snapshot-read",
+          slot,
+          outcome: { status, at, state: bytes },
+        });
+      }
+      case "headers": {
+        const { slot } = pending;
+        const nextOffset = offset(completion?.nextOffset ?? 0);
+        const outcome = { status, headers: bytes, nextOffset };
+        return this.#input({ kind: "headers-read", slot, outcome });
+      }
+    }
+  }
+
+  get #isStepping(): boolean {
+    return this.#sink?.isStepping() ?? true;
+  }
+
+  #input(input: Input): void {
+    assert(this.#sink !== null, "the disk has a sink");
+    this.#sink.input(input);
+  }
+}
+
+/** An I/O error is never "no data". */
+function readStatus(status: number): ReadStatus {
+  switch (status) {
+    case Status.ok:
+      return "ok";
+    case Status.absent:
+      return "absent";
+    case Status.out_of_range:
+      return "out-of-range";
+    case Status.corrupt:
+      return "corrupt";
+    default:
+      return "failed";
+  }
+}

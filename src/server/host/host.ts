@@ -1,0 +1,526 @@
+// Runs the pure DataNode on the data thread: feeds it inputs, performs its effects and delivers its
+// responses.
+//
+// Effects run during a step and never re-enter it. An immediate result is queued as the next input.
+// Responses are encoded immediately and written at the end of the event.
+
+import { Activity, countActivity, newActivityCounters } from "../process/stall_detector.ts";
+import { nativeCrc32c } from "../../storage/storage.ts";
+import type { ChunkTask } from "../../contracts/host/chunk_tasks.ts";
+import type { Command, Outcome } from "../../contracts/host/commands.ts";
+import {
+  type LeaderEpoch,
+  type NodeId,
+  type Offset,
+  type PartitionIndex,
+  type Slot,
+  type LogPosition,
+  type TopicId,
+} from "../../base/ids.ts";
+import {
+  connectionOutputBytesMax,
+  frameOverheadBytes,
+  outputBytesMax,
+  readBytesMin,
+  creditRequiredMax,
+} from "../../base/limits.ts";
+import type {
+  Call,
+  Effects,
+  Input,
+  LatencyHistogram,
+  ReadPart,
+  SegmentUsage,
+  AuditEvent,
+  Caller,
+} from "../../contracts/host/node_contract.ts";
+import { DataNode } from "../../core/node/node.ts";
+import type { Settings } from "../../contracts/host/settings.ts";
+import type { ReplicaStore } from "./disk/replica_store.ts";
+import { AuditLog } from "../observability/audit_log.ts";
+import { ResponseErrors } from "../observability/response_errors.ts";
+import type { Disk } from "./disk/disk.ts";
+import { exitOnBug } from "../process/exit.ts";
+import { createRequestDuration, latencyOf } from "../observability/request_duration.ts";
+import { apiOf } from "../../wire/apis.ts";
+import type { Log, Fields } from "../observability/log.ts";
+import type { ProduceRequest } from "../../../proto/kafka/00_produce.ts";
+import { ClientQuotas } from "../access/quotas/client_quotas.ts";
+import type { Tracer } from "../observability/tracing/tracer.ts";
+import { ProduceValidator } from "../validation/produce_validator.ts";
+import { scramKeys } from "../access/auth/scram.ts";
+import type { RemoteTask } from "../../contracts/host/remote_tasks.ts";
+import type { RemoteWorker } from "../background/tiered_storage/remote_worker.ts";
+
+const produceKey = 0;
+const noSummaries = new Float64Array(0);
+
+/** A Call with its arrival time. */
+export interface ReceivedCall extends Call {
+  /** `performance.now()` when the complete request had arrived. */
+  readonly receivedMs: number;
+}
+
+/** Receives responses: a Kafka connection or the request dispatcher. */
+export interface ClientConnection {
+  respond(call: Call, response: unknown): void;
+  flush(): void;
+  close(reason: string): void;
+  /** Called after `waitForDisk` when the disk has made progress. */
+  resume(): void;
+  /** The response size in bytes that the client has shown it can consume. Default 0. */
+  readonly sendBudget?: number;
+}
+
+/** Carries commands to the control thread. */
+export interface ControlPort {
+  propose(request: number, command: Command): void;
+}
+
+/** The data thread's connections to other nodes. */
+export interface PeerNetwork {
+  /** Copies both parts. The message is dropped if the node is unreachable. */
+  send(to: NodeId, head: Uint8Array, payload: Uint8Array): void;
+  flush(): void;
+  /** Updates the peer list after a metadata change. */
+  refresh(): void;
+  isolate(nodes: ReadonlySet<NodeId>): void;
+  close(): void;
+}
+
+/** The disk operations that effects use. Tests provide an in-memory implementation. */
+export type HostDisk = Pick<
+  Disk,
+  | "bytesOf"
+  | "lookup"
+  | "open"
+  | "read"
+  | "readHeaders"
+  | "readProducerSnapshot"
+  | "remove"
+  | "segmentUsage"
+  | "setRetention"
+  | "appendProducerSnapshot"
+  | "sweep"
+  | "trim"
+> & {
+  readonly replicas: Pick<
+    ReplicaStore,
+    "append" | "truncate" | "fence" | "readBatch" | "readBatches" | "readDigest"
+  >;
+};
+
+interface QueuedRead {
+  readonly request: number;
+  readonly parts: readonly ReadPart[];
+  readonly bytesMax: number;
+}
+
+/** Counters that are read when metrics are scraped. */
+class Counters {
+  requests = 0;
+  bytesIn = 0;
+  steps = 0;
+  readonly rejections = new Map<string, number>();
+  /** By result: accepted, rejected, throttled or unavailable. */
+  readonly logins = new Map<string, number>();
+  /** Error codes in responses, counted per partition. */
+  readonly errors = new ResponseErrors();
+  /** Excludes long polls, whose duration depends on producers. */
+  readonly requestDuration = createRequestDuration();
+}
+
+export class Host implements Effects {
+  readonly node: DataNode;
+  readonly validator: ProduceValidator;
+  readonly audit: AuditLog;
+  readonly quotas: ClientQuotas;
+  readonly counters = new Counters();
+  readonly scramKeys = scramKeys;
+  /** The server replaces these with the counters that its control thread watches. */
+  activity = newActivityCounters();
+  /** Called before an external event is processed, so that an idle node ticks first. */
+  wake: () => void = () => {};
+  /** The server replaces it. */
+  shutDown: () => void = () => {};
+  /** Runs a callback on the next event loop iteration, or after `delayMs`. Tests replace it. */
+  defer: (run: () => void, delayMs: number) => void = (run, delayMs) =>
+    void (delayMs === 0 ? setImmediate(run) : setTimeout(run, delayMs));
+  /** Response bytes that have not been written to their sockets. */
+  readonly unsent = { bytes: 0 };
+  /** Null if the node has no peer listener. */
+  peers: PeerNetwork | null = null;
+  /** Null unless storage.remote.url is set. */
+  remote: RemoteWorker | null = null;
+  /** Null unless traces are exported. */
+  tracer: Tracer | null = null;
+  readonly #disk: HostDisk;
+  readonly #chunks: Pick<Effects, "runChunkTask">;
+  readonly #control: ControlPort;
+  readonly #log: Log;
+  readonly #onBug: (message: string) => never;
+  readonly #connections = new Map<number, ClientConnection>();
+  #nextConnection = 1;
+  readonly #queue: Input[] = [];
+  /** Reads requested by steps and not yet started. */
+  readonly #reads: QueuedRead[] = [];
+  #isStepping = false;
+  #dirty: ClientConnection[] = [];
+  #waiting: Pick<ClientConnection, "resume">[] = [];
+
+  constructor(
+    settings: Settings,
+    disk: HostDisk,
+    chunks: Pick<Effects, "runChunkTask">,
+    control: ControlPort,
+    log: Log,
+    onBug: (message: string) => never = exitOnBug,
+  ) {
+    this.node = new DataNode(settings);
+    this.validator = new ProduceValidator({
+      broker: this.node.broker,
+      submit: (call) => this.input({ kind: "request", call }),
+      whenWritable: (bytes, submit) => this.#whenWritable(bytes, submit),
+    });
+    this.audit = new AuditLog(log);
+    this.quotas = new ClientQuotas(this.node.broker.image);
+    this.#disk = disk;
+    this.#chunks = chunks;
+    this.#control = control;
+    this.#log = log;
+    this.#onBug = onBug;
+  }
+
+  /** Monotonic ms at the last tick, which is precise enough for idle timeouts. */
+  now(): number {
+    return this.node.broker.now;
+  }
+
+  addConnection(client: ClientConnection): number {
+    this.wake();
+    const id = this.#nextConnection;
+    this.#nextConnection += 1;
+    this.#connections.set(id, client);
+    return id;
+  }
+
+  removeConnection(client: ClientConnection & { readonly id: number }): void {
+    this.#connections.delete(client.id);
+    this.input({ kind: "closed", connection: client.id });
+  }
+
+  /** True during a step, when new inputs are queued. */
+  get isStepping(): boolean {
+    return this.#isStepping;
+  }
+
+  /** Processes an input and all inputs that its effects queue. The caller must flush afterward. */
+  input(input: Input): void {
+    this.tracer?.onInput(input);
+    this.#queue.push(input);
+    if (this.#isStepping) return;
+    this.#isStepping = true;
+    try {
+      do {
+        for (let next = this.#queue.shift(); next !== undefined; next = this.#queue.shift()) {
+          countActivity(this.activity, Activity.work);
+          this.counters.steps += 1;
+          this.node.step(next, this);
+          if (next.kind === "metadata") this.remote?.onMetadata(next.batches);
+        }
+      } while (this.#readNext());
+    } catch (error) {
+      // Otherwise Bun would pass it to a socket's `error` handler and continue with a partial step.
+      this.#onBug(error instanceof Error ? (error.stack ?? error.message) : String(error));
+    } finally {
+      this.#isStepping = false;
+    }
+  }
+
+  /**
+   * Starts one read, and only when no input is queued. Reads share a buffer, so the node must
+   * consume each result before the next read starts.
+   */
+  #readNext(): boolean {
+    const next = this.#reads.shift();
+    if (next === undefined) return false;
+    this.#disk.read(next.request, next.parts, next.bytesMax);
+    return true;
+  }
+
+  /** The entry point for all listeners. A Produce request may reach the broker in a later turn. */
+  request(received: Omit<ReceivedCall, "summaries">): void {
+    const call = this.tracer?.onRequest(received) ?? received;
+    if (!this.quotas.isActive) return this.#submit(call);
+    const start = performance.now();
+    this.#submit(call);
+    this.quotas.chargeTime(call, performance.now() - start);
+  }
+
+  #submit(call: Omit<ReceivedCall, "summaries">): void {
+    if (call.apiKey !== produceKey)
+      return this.input({ kind: "request", call: { ...call, summaries: noSummaries } });
+    this.validator.validate(call as Omit<Call<ProduceRequest>, "summaries">); // proof: the API key
+  }
+
+  #whenWritable(bytes: number, submit: () => void): void {
+    if (!this.#hasCredit(2 * bytes + frameOverheadBytes)) {
+      return this.waitForDisk({ resume: () => this.#whenWritable(bytes, submit) });
+    }
+    this.wake();
+    submit();
+    this.onDiskProgress();
+  }
+
+  /**
+   * Writes all pending responses and peer messages. Does nothing during a step, because a flush can
+   * resume a connection whose queued requests would outlive their buffers. The caller that started
+   * the step flushes after it.
+   */
+  flush(): void {
+    if (this.#isStepping) return;
+    while (this.#dirty.length > 0) {
+      const clients = this.#dirty;
+      this.#dirty = [];
+      for (const client of clients) client.flush();
+    }
+    this.peers?.flush();
+  }
+
+  markDirty(client: ClientConnection): void {
+    if (this.#dirty[this.#dirty.length - 1] !== client) this.#dirty.push(client);
+  }
+
+  /**
+   * Returns false while a produce of this size must wait. A full disk returns true, so that the
+   * request is rejected instead. The required credit is capped at what an idle disk can grant.
+   */
+  canAppend(bytes: number): boolean {
+    return !this.validator.isFull && this.#hasCredit(bytes);
+  }
+
+  #hasCredit(bytes: number): boolean {
+    const { disk } = this.node.broker.partitions;
+    return !disk.isWritable || disk.credit >= Math.min(bytes, creditRequiredMax);
+  }
+
+  waitForDisk(client: Pick<ClientConnection, "resume">): void {
+    this.#waiting.push(client);
+  }
+
+  /** Resumes the connections that were waiting for disk credit. */
+  onDiskProgress(): void {
+    if (this.#waiting.length > 0) {
+      const clients = this.#waiting;
+      this.#waiting = [];
+      for (const client of clients) client.resume();
+    }
+    this.flush();
+  }
+
+  /** Counts a connection that a listener rejected or closed. */
+  countRejection(reason: string, peer: string): void {
+    this.counters.rejections.set(reason, (this.counters.rejections.get(reason) ?? 0) + 1);
+    this.#log.debug("connection-closed", { reason, peer });
+  }
+
+  crc32c(bytes: Uint8Array): number {
+    return nativeCrc32c(bytes, 0, bytes.byteLength);
+  }
+
+  append(
+    slot: Slot,
+    epoch: LeaderEpoch,
+    base: Offset,
+    count: number,
+    highWatermark: Offset,
+    sync: boolean,
+    batch: Uint8Array,
+  ): LogPosition | null {
+    const position = this.#disk.replicas.append(
+      slot,
+      epoch,
+      base,
+      count,
+      highWatermark,
+      sync,
+      batch,
+    );
+    if (position !== null) this.tracer?.onStaged(slot, base, position, sync);
+    return position;
+  }
+
+  fence(slot: Slot, epoch: LeaderEpoch): LogPosition | null {
+    return this.#disk.replicas.fence(slot, epoch);
+  }
+
+  readDigest(
+    request: number,
+    slot: Slot,
+    epoch: LeaderEpoch,
+    from: Offset,
+    to: Offset,
+    level: "os" | "fsync",
+  ): void {
+    this.#disk.replicas.readDigest(request, slot, epoch, from, to, level);
+  }
+
+  readBatch(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void {
+    this.#disk.replicas.readBatch(request, slot, epoch, base);
+  }
+
+  readBatches(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void {
+    this.#disk.replicas.readBatches(request, slot, at, limit, bytesMax);
+  }
+
+  truncate(slot: Slot, epoch: LeaderEpoch, from: Offset): void {
+    countActivity(this.activity, Activity.work);
+    this.#disk.replicas.truncate(slot, epoch, from);
+  }
+
+  transmit(to: NodeId, head: Uint8Array, payload: Uint8Array): void {
+    countActivity(this.activity, Activity.work);
+    this.peers?.send(to, head, payload);
+  }
+
+  appendProducerSnapshot(slot: Slot, at: Offset, state: Uint8Array): void {
+    this.#disk.appendProducerSnapshot(slot, at, state);
+  }
+
+  open(slot: Slot, topic: TopicId, partition: PartitionIndex): void {
+    countActivity(this.activity, Activity.work);
+    this.#disk.open(slot, topic, partition);
+  }
+
+  readProducerSnapshot(slot: Slot): void {
+    this.#disk.readProducerSnapshot(slot);
+  }
+
+  readHeaders(slot: Slot, from: Offset, limit: Offset): void {
+    this.#disk.readHeaders(slot, from, limit);
+  }
+
+  read(request: number, parts: readonly ReadPart[], bytesMax: number, connection: number): void {
+    const limit = this.#readBytesMax(this.#connections.get(connection));
+    this.#reads.push({ request, parts, bytesMax: Math.min(bytesMax, limit) });
+  }
+
+  /** Unsent bytes above which a connection's next request waits; 0 under memory pressure. */
+  get outputMax(): number {
+    return this.unsent.bytes * 2 > outputBytesMax ? 0 : connectionOutputBytesMax;
+  }
+
+  /**
+   * Limits a read to half of the remaining output memory, so that many responses fit at once.
+   * Clients that keep up retain their send budget until twice the memory limit is in use.
+   */
+  #readBytesMax(client: ClientConnection | undefined): number {
+    const { bytes } = this.unsent;
+    const budget = bytes < 2 * outputBytesMax ? (client?.sendBudget ?? 0) : 0;
+    return Math.max(readBytesMin, budget, Math.floor((outputBytesMax - bytes) / 2));
+  }
+
+  lookup(
+    request: number,
+    slot: Slot,
+    by: "timestamp" | "max-timestamp",
+    value: number,
+    from: Offset,
+    limit: Offset,
+  ): void {
+    this.#disk.lookup(request, slot, by, value, from, limit);
+  }
+
+  trim(slot: Slot, offset: Offset): void {
+    this.#disk.trim(slot, offset);
+  }
+
+  setRetention(slot: Slot, retentionMs: number, retentionBytes: number): void {
+    this.#disk.setRetention(slot, retentionMs, retentionBytes);
+  }
+
+  remove(slot: Slot): void {
+    this.#disk.remove(slot);
+  }
+
+  sweep(owns: (topic: TopicId, partition: PartitionIndex) => boolean): void {
+    this.#disk.sweep(owns);
+  }
+
+  produceLatency(): LatencyHistogram {
+    return latencyOf(this.counters.requestDuration, "Produce");
+  }
+
+  segmentUsage(): SegmentUsage {
+    return this.#disk.segmentUsage();
+  }
+
+  bytesOf(slot: Slot): number {
+    return this.#disk.bytesOf(slot);
+  }
+
+  runChunkTask(request: number, task: ChunkTask): void {
+    this.#chunks.runChunkTask(request, task);
+  }
+
+  runRemoteTask(request: number, task: RemoteTask): void {
+    if (this.remote !== null) return this.remote.run(request, task);
+    const message = "storage.remote.url is not set on this node";
+    this.input({
+      kind: "remote-task-done",
+      request,
+      result: { kind: "error", status: "failed", message },
+    });
+  }
+
+  propose(request: number, command: Command): void {
+    this.#control.propose(request, command);
+  }
+
+  completeProposal(request: number, outcome: Outcome): void {
+    this.input({ kind: "proposed", request, outcome });
+  }
+
+  reply(call: Call, response: unknown, waited = false): void {
+    this.tracer?.onResponse(call, response);
+    this.#connections.get(call.connection)?.respond(call, response);
+    if (this.node.broker.image.configs.loggers.logsRequests) {
+      const { apiKey, version, correlationId, principal, clientAddress } = call;
+      const fields = {
+        apiKey,
+        version,
+        correlationId,
+        principal,
+        clientAddress,
+        clientId: call.clientId ?? "",
+      };
+      this.#log.debug("request-completed", { logger: "kafka.request.logger", ...fields });
+    }
+    const rule = this.node.broker.access.ruleOf(call);
+    if (rule.isAudited) this.audit.recordChange(call, rule.api, call.request, response);
+    else if (rule.api === "OffsetCommit") this.audit.recordCommit(call, response);
+    if (call.apiKey < 0) return; // Request metrics cover Kafka APIs only.
+    this.counters.errors.add(call.apiKey, response);
+    if (waited) return;
+    const { receivedMs } = call as ReceivedCall; // proof: every Call enters through `request`
+    const api = apiOf(call.apiKey)?.name;
+    if (api !== undefined)
+      this.counters.requestDuration.observe({ api }, (performance.now() - receivedMs) / 1000);
+  }
+
+  recordAudit(event: AuditEvent, caller: Caller, fields: Fields): void {
+    this.audit.record(event, caller, fields);
+  }
+
+  close(connection: number, reason: string): void {
+    this.#connections.get(connection)?.close(reason);
+  }
+
+  log(
+    level: "debug" | "info" | "warn" | "error",
+    event: string,
+    fields: Readonly<Record<string, string | number>>,
+  ): void {
+    this.#log[level](event, fields);
+  }
+}

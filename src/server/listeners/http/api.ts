@@ -1,0 +1,123 @@
+// The HTTP API as one Elysia application. Each file in routes/ is a plugin. Handlers throw a
+// `Problem`, and the error hook here turns it into an RFC 9457 response.
+
+import { Elysia } from "elysia";
+import type { Gateway } from "../../gateway/gateway.ts";
+import { Problem } from "../../gateway/problems.ts";
+import { consoleRoutes } from "./console/routes.ts";
+import { toProblem } from "./errors.ts";
+import { documentationRoutes } from "./openapi/routes.ts";
+import { metricsGuard } from "./route_group.ts";
+import type { EveryRouteHasRule } from "./route_rules.ts";
+import { aclRoutes } from "./routes/acls.ts";
+import { clusterRoutes } from "./routes/cluster.ts";
+import { consumeRoutes } from "./routes/consume.ts";
+import { groupPollRoutes } from "./routes/group_poll.ts";
+import { epochRoutes } from "./routes/epochs.ts";
+import { groupRoutes } from "./routes/groups.ts";
+import { healthRoutes } from "./routes/health.ts";
+import { type Monitoring, monitoringRoutes } from "./routes/monitoring.ts";
+import { placementRoutes } from "./routes/placement.ts";
+import { produceRoutes } from "./routes/produce.ts";
+import { quotaRoutes } from "./routes/quotas.ts";
+import { registryErrorResponse, registryPrefix } from "./routes/registry/protocol.ts";
+import { registryRoutes } from "./routes/registry/registry.ts";
+import { rebalanceRoutes } from "./routes/rebalance.ts";
+import { restProxyRoutes } from "./routes/rest_proxy.ts";
+import { restoreRoutes } from "./routes/restore.ts";
+import { rpcRoutes } from "./routes/rpc.ts";
+import { serdeRoutes } from "./routes/serde.ts";
+import { topicGroupRoutes } from "./routes/topic_groups.ts";
+import { topicRoutes } from "./routes/topics.ts";
+import { trafficRoutes } from "./routes/traffic.ts";
+import { transactionRoutes } from "./routes/transactions.ts";
+import { upgradeRoutes } from "./routes/upgrade.ts";
+import { userRoutes } from "./routes/users.ts";
+import { webSocketRoutes } from "./routes/websocket.ts";
+import type { SaslOptions } from "../../access/auth/sasl_session.ts";
+import { authentication } from "./authentication.ts";
+
+export type { NodeDescription } from "./routes/cluster.ts";
+export type { UpgradeStatus } from "./routes/upgrade.ts";
+export type { VersionView } from "./routes/registry/protocol.ts";
+export type { RestartCheck } from "./routes/monitoring.ts";
+export type { RebalanceDescription } from "./routes/rebalance.ts";
+export type { RecordPlacement } from "./routes/placement.ts";
+
+/** Gives a typed client with Eden: `treaty<HttpApi>(url)`. */
+export type HttpApi = ReturnType<typeof createApi>;
+
+/** `admit` runs before routing and rejects a request by throwing a `Problem`. */
+export function createApi(
+  gateway: Gateway,
+  monitoring: Monitoring,
+  admit: (request: Request) => void,
+  sasl: SaslOptions | null = null,
+) {
+  const respond = (error: unknown, path: string): Response =>
+    path.startsWith(registryPrefix)
+      ? registryErrorResponse(error, gateway.log)
+      : toProblem(error, gateway.log).response(path);
+  // With `normalize`, Elysia would silently drop a misspelled field instead of rejecting it.
+  const app = new Elysia({ normalize: false })
+    .onRequest(({ request }) => {
+      admit(request);
+    })
+    .use(authentication(sasl, respond))
+    // Registered before the error hook, because the REST Proxy API has its own error format.
+    .use(restProxyRoutes(gateway))
+    .onError(({ error, path }) => respond(error, path))
+    .use(produceRoutes(gateway))
+    .use(consumeRoutes(gateway))
+    .use(placementRoutes(gateway))
+    .use(epochRoutes(gateway))
+    .use(trafficRoutes(gateway))
+    .use(topicGroupRoutes(gateway))
+    .use(webSocketRoutes(gateway))
+    .use(topicRoutes(gateway))
+    .use(groupRoutes(gateway))
+    .use(groupPollRoutes(gateway))
+    .use(transactionRoutes(gateway))
+    .use(aclRoutes(gateway))
+    .use(quotaRoutes(gateway))
+    .use(upgradeRoutes(gateway))
+    .use(userRoutes(gateway))
+    .use(clusterRoutes(gateway))
+    .use(restoreRoutes(gateway))
+    .use(registryRoutes(gateway, registryPrefix))
+    .use(serdeRoutes(gateway))
+    .use(healthRoutes(gateway))
+    .use(rebalanceRoutes(gateway))
+    .use(rpcRoutes(gateway))
+    .use(metricsGuard(gateway).use(monitoringRoutes(monitoring)))
+    .use(consoleRoutes())
+    .use(documentationRoutes(gateway.version, (): Elysia["routes"] => httpRoutes));
+
+  // Elysia responds with 404 when only the method is wrong. RFC 9110, 15.5.6 calls for 405.
+  const httpRoutes = app.routes.filter(({ method }) => method !== "WS");
+  for (const [path, routes] of Map.groupBy(httpRoutes, (route) => route.path)) {
+    const allow = routes.map(({ method }) => method).join(", ");
+    const detail = `this path does not support the request method. Use ${allow}.`;
+    const reject = (): never => {
+      throw new Problem("method-not-allowed", detail, {}, { allow });
+    };
+    app.all(path, reject, { parse: "none", detail: { hide: true } });
+  }
+  return app satisfies EveryRouteHasRule<(typeof app)["~Routes"]>;
+}
+
+/** Only the schema registry, at the root path, for `server.registry_addr`. */
+export function createRegistryApi(
+  gateway: Gateway,
+  admit: (request: Request) => void,
+  sasl: SaslOptions | null,
+) {
+  const respond = (error: unknown): Response => registryErrorResponse(error, gateway.log);
+  return new Elysia({ normalize: false })
+    .onRequest(({ request }) => {
+      admit(request);
+    })
+    .use(authentication(sasl, respond, () => false))
+    .onError(({ error }) => respond(error))
+    .use(registryRoutes(gateway, ""));
+}

@@ -1,0 +1,53 @@
+// Requires a login for every path of the HTTP and metrics listeners, except the public ones.
+
+import { Elysia } from "elysia";
+import { anonymousIdentity, type Identity } from "../../access/auth/identity.ts";
+import type { SaslOptions } from "../../access/auth/sasl_session.ts";
+import { authenticate } from "../../gateway/login.ts";
+import { Problem } from "../../gateway/problems.ts";
+
+/** Probes and static content. */
+const publicPaths = new Set([
+  "/",
+  "/healthz",
+  "/readyz",
+  "/restartz",
+  "/docs",
+  "/openapi.json",
+  "/console",
+]);
+const publicPrefixes = ["/docs/", "/problems/", "/console/"];
+
+function isPublicPath(path: string): boolean {
+  return publicPaths.has(path) || publicPrefixes.some((prefix) => path.startsWith(prefix));
+}
+
+/** Null marks a request for a public path on a listener that authenticates. */
+const identities = new WeakMap<Request, Identity | null>();
+
+/** Throws if the request was admitted as public, in case the router read its path differently. */
+export function identityOf(request: Request): Identity {
+  const identity = identities.get(request);
+  if (identity !== null) return identity ?? anonymousIdentity;
+  throw new Problem("not-found", "no route matches this path. See /docs for the API reference.");
+}
+
+/**
+ * A plugin that authenticates every request before it is routed or its body is read. `respond` formats
+ * a rejection.
+ */
+export function authentication(
+  options: SaslOptions | null,
+  respond = (problem: Problem, path: string): Response => problem.response(path),
+  isPublic = isPublicPath,
+) {
+  const plugin = new Elysia();
+  if (options === null) return plugin;
+  return plugin.onRequest(async ({ request, server }) => {
+    const path = URL.parse(request.url, "http://localhost")?.pathname ?? "";
+    if (isPublic(path)) return void identities.set(request, null);
+    const address = server?.requestIP(request)?.address ?? "";
+    const result = await authenticate(options, request.headers, address);
+    return result instanceof Problem ? respond(result, path) : void identities.set(request, result);
+  });
+}

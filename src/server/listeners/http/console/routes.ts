@@ -1,0 +1,73 @@
+// Serves the web console's static files. They contain no cluster data and need no credentials.
+
+import { Elysia } from "elysia";
+import { Problem } from "../../../gateway/problems.ts";
+import type { Bundle } from "./bundle.ts";
+
+const icon = `<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 24 24'><path fill='%23f06424' d='M12 2l4 7H8zM7 11h10l2.3 4H4.7zM3.6 17h16.8l2.3 4H1.3z'/></svg>`;
+const page = `<!doctype html>
+<html lang="en">
+<head>
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<title>Pyralog</title>
+<link rel="icon" href="data:image/svg+xml,${icon}">
+<link rel="stylesheet" href="/console/assets/console.css">
+<script type="module" src="/console/assets/console.js"></script>
+</head>
+<body><noscript>The Pyralog console needs JavaScript.</noscript></body>
+</html>
+`;
+const sharedHeaders = {
+  "content-security-policy":
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src data:; font-src data:; connect-src 'self'; form-action 'none'; frame-ancestors 'none'; base-uri 'none'",
+  "x-content-type-options": "nosniff",
+  "referrer-policy": "same-origin",
+  // Browsers revalidate, so an upgrade takes effect on the next load.
+  "cache-control": "no-cache",
+};
+
+let files: Promise<Bundle["files"]> | undefined;
+
+/** A node that runs from source bundles on first use, off the data thread. */
+async function loadFiles(): Promise<Bundle["files"]> {
+  if (Bun.main.startsWith("/$bunfs/")) return (await import("./embedded.ts")).files;
+  const { bundle } = await import("./bundle.ts");
+  return (await bundle()).files;
+}
+
+async function serveAsset(request: Request, name: string): Promise<Response> {
+  files ??= loadFiles();
+  const file = new Map(Object.entries(await files)).get(name);
+  if (file === undefined)
+    throw new Problem("not-found", "the console has no such file. Reload the page.");
+  const etag = `W/"${Bun.hash(file.body).toString(36)}"`;
+  const headers = { ...sharedHeaders, etag, "content-type": file.type, vary: "accept-encoding" };
+  if (request.headers.get("if-none-match") === etag)
+    return new Response(null, { status: 304, headers });
+  const body = Buffer.from(file.body, "base64");
+  if (request.headers.get("accept-encoding")?.includes("gzip"))
+    return new Response(body, { headers: { ...headers, "content-encoding": "gzip" } });
+  return new Response(Bun.gunzipSync(body), { headers });
+}
+
+function servePage(): Response {
+  return new Response(page, {
+    headers: { ...sharedHeaders, "content-type": "text/html; charset=utf-8" },
+  });
+}
+
+export function consoleRoutes() {
+  return new Elysia({ detail: { hide: true } })
+    .get("/", ({ request }) => {
+      if (request.headers.get("accept")?.includes("text/html"))
+        return new Response(null, { status: 302, headers: { location: "/console" } });
+      throw new Problem(
+        "not-found",
+        "the API is at /v1. See /docs, or open /console in a browser.",
+      );
+    })
+    .get("/console", () => servePage())
+    .get("/console/assets/:file", async ({ request, params }) => serveAsset(request, params.file))
+    .get("/console/*", () => servePage());
+}

@@ -1,0 +1,85 @@
+// Converts Elysia's errors and schema violations into problems (RFC 9457).
+
+import { KindGuard, type Static, type TSchema } from "@sinclair/typebox";
+import {
+  type TypeCheck,
+  TypeCompiler,
+  type ValueError,
+  ValueErrorType,
+} from "@sinclair/typebox/compiler";
+import { NotFoundError, ParseError, ValidationError } from "elysia";
+import { nearest } from "../../../text/suggestion.ts";
+import { RegistryError } from "../../../registry/contract.ts";
+import { Problem } from "../../gateway/problems.ts";
+import type { Log } from "../../observability/log.ts";
+
+/** A body can contain an error every few bytes, so only the first ones are examined. */
+const errorsExaminedMax = 100;
+
+/** Anything that the client did not cause is a bug: it is logged and becomes a 500. */
+export function toProblem(error: unknown, log: Log): Problem {
+  if (error instanceof Problem) return error;
+  if (error instanceof ParseError) return toProblem(error.cause, log);
+  if (error instanceof RegistryError) {
+    if (error.status >= 500) return new Problem("busy", error.message);
+    const remedy = "GET /registry/schemas lists the registered schemas.";
+    return new Problem(
+      error.status === 404 ? "not-found" : "validation",
+      `${error.message.replace(/\.$/, "")}. ${remedy}`,
+    );
+  }
+  if (error instanceof NotFoundError)
+    return new Problem("not-found", "no route matches this path. See /docs for the API reference.");
+  if (error instanceof ValidationError && error.type !== "response") {
+    const errors = error.all as ValueError[]; // proof: all our schemas are TypeBox schemas
+    if (error.type !== "params") return validationProblem(errors, `the ${error.type}`);
+    return new Problem("not-found", validationProblem(errors, "the path").message);
+  }
+  if (error instanceof Error && error.name === "AbortError")
+    return new Problem(
+      "bad-parameter",
+      "the connection closed before the body was complete. Retry the request.",
+    );
+  log.error("http-internal-error", {
+    error: (error instanceof Error && error.stack) || String(error),
+  });
+  return new Problem(
+    "internal-error",
+    "unexpected server error. Please report it with the stack trace from the node's log.",
+  );
+}
+
+/**
+ * Returns a validator for values that Elysia does not parse, such as the lines of a stream. It returns
+ * the value or throws a `validation` problem that refers to it as `subject`.
+ */
+export function validator<T extends TSchema>(schema: T) {
+  let compiled: TypeCheck<T> | undefined;
+  return (value: unknown, subject: string): Static<T> => {
+    compiled ??= TypeCompiler.Compile(schema);
+    if (compiled.Check(value)) return value;
+    throw validationProblem(compiled.Errors(value), subject);
+  };
+}
+
+function validationProblem(all: Iterable<ValueError>, subject: string): Problem {
+  const errors = Iterator.from(all).take(errorsExaminedMax).toArray();
+  // A misspelled field usually explains the other errors.
+  const error =
+    errors.find(({ type }) => type === ValueErrorType.ObjectAdditionalProperties) ?? errors[0];
+  if (error === undefined) return new Problem("validation", `${subject} is invalid. See /docs.`);
+  return new Problem("validation", describeError(error, subject), { pointer: error.path });
+}
+
+function describeError({ type, path, schema, message }: ValueError, subject: string): string {
+  const names = path.split("/").slice(1);
+  const field = path === "" ? subject : `"${names.join(".")}" in ${subject}`;
+  if (type === ValueErrorType.ObjectRequiredProperty) return `${field} is required. See /docs.`;
+  if (type === ValueErrorType.Union)
+    return `${field} is invalid. ${schema.description ?? "See /docs."}`;
+  if (type !== ValueErrorType.ObjectAdditionalProperties) return `${field} is invalid. ${message}.`;
+  const allowed = KindGuard.IsObject(schema) ? Object.keys(schema.properties) : [];
+  const suggestion = nearest(names.at(-1) ?? "", allowed);
+  if (suggestion !== null) return `unknown field ${field}. Did you mean "${suggestion}"?`;
+  return `unknown field ${field}. Allowed fields: ${allowed.join(", ") || "none"}.`;
+}

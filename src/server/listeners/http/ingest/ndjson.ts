@@ -1,0 +1,276 @@
+// Streaming produce: one record per NDJSON line, acknowledged in order while the upload continues. Lines
+// that arrive together form a group, with one batch per partition. Reading pauses while too much is in
+// flight, which includes acknowledgments that the client has not read yet.
+
+import { isJsonWhitespace } from "../../../../text/json_scanner.ts";
+import {
+  httpStreamsMax,
+  jsonBytesMax,
+  streamBytesInFlightMax,
+  streamLinesInFlightMax,
+} from "../../../../base/limits.ts";
+import type { Gateway, Stream } from "../../../gateway/gateway.ts";
+import { busy, Problem, shuttingDown } from "../../../gateway/problems.ts";
+import { ProduceResults, type RecordBatcher } from "../../../gateway/record_batcher.ts";
+import { BodyReader } from "../body.ts";
+import { toProblem } from "../errors.ts";
+import { MediaType, negotiate } from "../media_types.ts";
+import { parseJsonRecord } from "../record_json.ts";
+
+const newline = 0x0a;
+const encoder = new TextEncoder();
+/** Failed lines listed in a summary response. */
+const summaryProblemsMax = 100;
+/** Lines parsed before yielding to the event loop. */
+const linesPerTurnMax = 2048;
+
+class LineGroup {
+  /** The 1-based number of each non-blank line. */
+  readonly lines: number[] = [];
+  readonly results = new ProduceResults();
+  readonly appends: Promise<void>[] = [];
+}
+
+/** Splits chunks into lines, buffering at most `jsonBytesMax` of an incomplete one. */
+class LineSplitter {
+  #buffer = new Uint8Array(0);
+  /** Length of the incomplete line, including any part that was too long to buffer. */
+  #length = 0;
+
+  /** Yields each completed line, valid until the next one, or null for a line that is too long. */
+  *split(source: Uint8Array): Generator<Uint8Array | null> {
+    // `subarray` is much slower on a Buffer than on a plain Uint8Array.
+    const chunk = new Uint8Array(source.buffer, source.byteOffset, source.byteLength);
+    let start = 0;
+    for (let end = chunk.indexOf(newline); end >= 0; end = chunk.indexOf(newline, start)) {
+      let line = chunk.subarray(start, end);
+      const length = this.#length + line.length;
+      if (this.#length > 0) {
+        this.#append(line);
+        line = this.#buffer.subarray(0, length);
+        this.#length = 0;
+      }
+      yield length > jsonBytesMax ? null : line;
+      start = end + 1;
+    }
+    this.#append(chunk.subarray(start));
+  }
+
+  #append(part: Uint8Array): void {
+    this.#length += part.length;
+    if (this.#length > jsonBytesMax) return;
+    if (this.#length > this.#buffer.length) {
+      const larger = new Uint8Array(Math.min(jsonBytesMax, this.#length * 2));
+      larger.set(this.#buffer);
+      this.#buffer = larger;
+    }
+    this.#buffer.set(part, this.#length - part.length);
+  }
+}
+
+class ProduceStream implements Stream {
+  readonly #gateway: Gateway;
+  readonly #batcher: RecordBatcher;
+  readonly #body: BodyReader;
+  readonly #defaultPartition: number | null;
+  #group = new LineGroup();
+  /** Groups that were sent to the broker but not yet acknowledged to the client, oldest first. */
+  readonly #inFlight: LineGroup[] = [];
+  #lineNumber = 0;
+  #linesInFlight = 0;
+  readonly #counts = { lines: 0, failed: 0 };
+  /** Why reading stopped. Null while it continues. */
+  #outcome: Problem | "complete" | null = null;
+  #response: ReadableStreamDefaultController | undefined;
+  #wakeWriter: () => void = () => {};
+  #wakeReader: () => void = () => {};
+  /** When the client last sent or read data, in monotonic ms. */
+  #lastActive: number;
+  #isAppending = false;
+
+  constructor(
+    gateway: Gateway,
+    request: Request,
+    batcher: RecordBatcher,
+    defaultPartition: number | null,
+  ) {
+    this.#gateway = gateway;
+    this.#batcher = batcher;
+    this.#defaultPartition = defaultPartition;
+    this.#body = new BodyReader(gateway.bodies, request);
+    this.#lastActive = gateway.now();
+    gateway.streams.add(this);
+    this.#readBody().then(
+      () => this.end("complete"),
+      (error: unknown) => this.end(toProblem(error, gateway.log)),
+    );
+  }
+
+  /** Stops reading. Lines already sent to the broker are still acknowledged. */
+  end(outcome: Problem | "complete" = shuttingDown()): void {
+    this.#outcome ??= outcome;
+    this.#body.close();
+    this.#wakeReader();
+    this.#wakeWriter();
+  }
+
+  expire(): void {
+    const problem = new Problem(
+      "timed-out",
+      "the stream was idle for longer than connections.max.idle.ms. Resend the unacknowledged lines.",
+    );
+    this.end(problem);
+    this.#gateway.streams.delete(this);
+    this.#response?.error(problem);
+  }
+
+  /** Responds with one line per record, then a line with the totals. */
+  respondPerLine(): Response {
+    const body = new ReadableStream({
+      start: (controller) => {
+        this.#response = controller;
+      },
+      pull: async (controller) => {
+        const group = await this.#nextCompleted();
+        const text = group === null ? `${JSON.stringify(this.#totals())}\n` : renderAcks(group);
+        controller.enqueue(encoder.encode(text));
+        if (group === null) controller.close();
+      },
+      cancel: () => {
+        this.end();
+        this.#gateway.streams.delete(this);
+      },
+    });
+    return new Response(body, { headers: { "content-type": MediaType.ndjson } });
+  }
+
+  /** Responds once, after the whole body has been processed. */
+  async respondWithSummary(): Promise<Response> {
+    const problems: object[] = [];
+    for (
+      let group = await this.#nextCompleted();
+      group !== null;
+      group = await this.#nextCompleted()
+    ) {
+      for (const [i, problem] of group.results.problems
+        .entries()
+        .take(summaryProblemsMax - problems.length))
+        problems.push({ line: group.lines[i], problem: problem.body() });
+    }
+    if (this.#outcome instanceof Problem) throw this.#outcome;
+    return Response.json(
+      { ...this.#totals(), problems },
+      { status: problems.length > 0 ? 207 : 200 },
+    );
+  }
+
+  #totals(): object {
+    if (!(this.#outcome instanceof Problem)) return { done: true, ...this.#counts };
+    return { done: false, ...this.#counts, problem: this.#outcome.body() };
+  }
+
+  /** A client that waits for an acknowledgment is not idle. */
+  get lastActive(): number {
+    return this.#isAppending ? this.#gateway.now() : this.#lastActive;
+  }
+
+  async #readBody(): Promise<void> {
+    const splitter = new LineSplitter();
+    for (;;) {
+      const chunk = await this.#body.read();
+      this.#lastActive = this.#gateway.now();
+      // The last line may lack its newline.
+      for (const line of splitter.split(chunk ?? Uint8Array.of(newline))) {
+        if (this.#outcome !== null) return;
+        this.#addLine(line);
+        if (this.#lineNumber % linesPerTurnMax !== 0) continue;
+        await this.#flush();
+        await new Promise((resolve) => setImmediate(resolve));
+      }
+      await this.#flush();
+      if (chunk === null) return;
+    }
+  }
+
+  #addLine(line: Uint8Array | null): void {
+    this.#lineNumber += 1;
+    if (line?.every(isJsonWhitespace)) return;
+    const { lines, results, appends } = this.#group;
+    lines.push(this.#lineNumber);
+    try {
+      if (line === null) {
+        const detail = `the line exceeds ${jsonBytesMax} bytes. Send the record as application/octet-stream.`;
+        throw new Problem("body-too-large", detail, { bytesMax: jsonBytesMax });
+      }
+      const record = parseJsonRecord(line, this.#gateway.wallMs());
+      const partition = this.#batcher.partitionFor({
+        key: record.key,
+        partition: record.partition ?? this.#defaultPartition,
+      });
+      this.#batcher.add(record, partition, results, appends);
+    } catch (error) {
+      results.addFailure(toProblem(error, this.#gateway.log));
+    }
+  }
+
+  /** Sends the current group, then waits until more may be in flight. */
+  async #flush(): Promise<void> {
+    const group = this.#group;
+    if (group.lines.length === 0) return;
+    this.#group = new LineGroup();
+    this.#batcher.flush(group.results, group.appends);
+    this.#inFlight.push(group);
+    this.#linesInFlight += group.lines.length;
+    this.#wakeWriter();
+    while (
+      this.#outcome === null &&
+      (this.#linesInFlight > streamLinesInFlightMax ||
+        this.#batcher.bytesInFlight > streamBytesInFlightMax)
+    )
+      await new Promise<void>((resolve) => (this.#wakeReader = resolve));
+  }
+
+  /** Waits for the results of the oldest group. Returns null after the last one. */
+  async #nextCompleted(): Promise<LineGroup | null> {
+    while (this.#inFlight.length === 0 && this.#outcome === null)
+      await new Promise<void>((resolve) => (this.#wakeWriter = resolve));
+    const group = this.#inFlight.shift();
+    if (group === undefined) {
+      this.#gateway.streams.delete(this);
+      return null;
+    }
+    this.#isAppending = true;
+    await Promise.all(group.appends).finally(() => (this.#isAppending = false));
+    this.#lastActive = this.#gateway.now();
+    this.#linesInFlight -= group.lines.length;
+    this.#counts.lines += group.lines.length;
+    this.#counts.failed += group.results.problems.size;
+    this.#wakeReader();
+    return group;
+  }
+}
+
+function renderAcks({ lines, results: { offsets, partitions, problems } }: LineGroup): string {
+  let text = "";
+  for (let i = 0; i < lines.length; i += 1) {
+    const problem = problems.get(i);
+    text +=
+      problem === undefined
+        ? `{"line":${lines[i]},"partition":${partitions[i]},"offset":${offsets[i]}}\n`
+        : `${JSON.stringify({ line: lines[i], problem: problem.body() })}\n`;
+  }
+  return text;
+}
+
+/** Acknowledges each line if the client prefers NDJSON, and otherwise responds with a JSON summary. */
+export async function produceNdjson(
+  gateway: Gateway,
+  request: Request,
+  batcher: RecordBatcher,
+  defaultPartition: number | null,
+): Promise<Response> {
+  const mediaType = negotiate(request, [MediaType.json, MediaType.ndjson]);
+  if (gateway.streams.size >= httpStreamsMax) throw busy();
+  const stream = new ProduceStream(gateway, request, batcher, defaultPartition);
+  return mediaType === MediaType.json ? stream.respondWithSummary() : stream.respondPerLine();
+}

@@ -1,0 +1,55 @@
+// Parses JSON from clients within limits on size and nesting.
+
+import { JsonScanner } from "../../../text/json_scanner.ts";
+import { jsonBytesMax, jsonDepthMax, jsonValuesMax } from "../../../base/limits.ts";
+import type { BodyBudget } from "../../gateway/bodies.ts";
+import { Problem } from "../../gateway/problems.ts";
+import { withBody } from "./body.ts";
+import { MediaType, requireContentType } from "./media_types.ts";
+
+const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+const scanner = new JsonScanner();
+
+/**
+ * Throws a problem for invalid UTF-8, invalid JSON or deep nesting. A caller that has already scanned
+ * the text passes its `depth`.
+ */
+export function parseJson(bytes: Uint8Array, depth = scanner.reset(bytes).measureDepth()): unknown {
+  if (depth > jsonDepthMax) {
+    const detail = `the JSON is nested deeper than ${jsonDepthMax} levels. To store it without parsing, send it as application/octet-stream.`;
+    throw new Problem("validation", detail, { depthMax: jsonDepthMax });
+  }
+  try {
+    return JSON.parse(decoder.decode(bytes));
+  } catch (error) {
+    const reason =
+      error instanceof SyntaxError
+        ? error.message.replace("JSON Parse error: ", "")
+        : "invalid UTF-8";
+    throw new Problem("malformed-json", `malformed JSON: ${reason}. Send valid JSON in UTF-8.`);
+  }
+}
+
+/** The `parse` hook for routes with a JSON body. Elysia's own parser has no limits. */
+export function jsonParser(
+  bodies: BodyBudget,
+  mediaTypes: readonly string[] = [MediaType.json],
+  bytesMax = jsonBytesMax,
+) {
+  return async ({ request }: { readonly request: Request }): Promise<unknown> => {
+    requireContentType(request, mediaTypes);
+    const body = await withBody(bodies, request, bytesMax, (bytes) => parseJson(bytes));
+    // Elysia pretty-prints an invalid body into its error, on the data thread.
+    if (countValues(body) <= jsonValuesMax) return body;
+    throw new Problem(
+      "body-too-large",
+      `the body has more than ${jsonValuesMax} JSON values. Split it into several requests.`,
+    );
+  };
+}
+
+function countValues(value: unknown): number {
+  if (typeof value !== "object" || value === null) return 1;
+  const children: readonly unknown[] = Array.isArray(value) ? value : Object.values(value);
+  return children.reduce((sum: number, child) => sum + countValues(child), 1);
+}

@@ -1,0 +1,113 @@
+// The HTTP listener: serves the API over HTTP/1.1 and HTTP/2 on one port, reloads certificates, and
+// drains requests on shutdown.
+
+import type { Elysia } from "elysia";
+import { formatAddress } from "../../../base/address.ts";
+import type { ServerTls } from "../../config/certificates.ts";
+import type { Gateway } from "../../gateway/gateway.ts";
+import { shuttingDown } from "../../gateway/problems.ts";
+import { createApi, createRegistryApi } from "./api.ts";
+import { OriginCheck } from "./origin_check.ts";
+import type { Monitoring } from "./routes/monitoring.ts";
+import { rawMessages } from "./routes/websocket.ts";
+import type { SaslOptions } from "../../access/auth/sasl_session.ts";
+
+export interface HttpListenerOptions {
+  readonly hostname: string;
+  readonly port: number;
+  /** Host names accepted besides `localhost` and IP addresses. Null accepts any name. */
+  readonly allowedHosts: readonly string[] | null;
+  readonly http2: boolean;
+  readonly isRegistry: boolean;
+  readonly gateway: Gateway;
+  /** A streaming produce is closed after this long without client activity. */
+  readonly idleMsMax: number;
+  readonly monitoring: Monitoring;
+  /** Null for plaintext. */
+  readonly tls: ServerTls | null;
+  /** Null if clients need no credentials. */
+  readonly sasl: SaslOptions | null;
+}
+
+/** Long polls and streams disable this timeout for their request. */
+const idleTimeoutSeconds = 60;
+
+type Server = NonNullable<Elysia["server"]>;
+
+export class HttpListener {
+  readonly #options: HttpListenerOptions;
+  #server: Server;
+  /** The current server, plus replaced ones that are still finishing requests. */
+  readonly #servers = new Set<Server>();
+  #isDraining = false;
+  /** Changes when the configuration is reloaded. */
+  idleMsMax: number;
+
+  constructor(options: HttpListenerOptions) {
+    this.#options = options;
+    this.idleMsMax = options.idleMsMax;
+    this.#server = this.#listen(options.port, options.tls);
+  }
+
+  #listen(port: number, tls: ServerTls | null): Server {
+    const { gateway, monitoring, hostname, http2, allowedHosts } = this.#options;
+    const origins = new OriginCheck(allowedHosts);
+    const admit = (request: Request): void => {
+      if (this.#isDraining) throw shuttingDown();
+      origins.check(request);
+    };
+    const { isRegistry, sasl } = this.#options;
+    const app = isRegistry
+      ? createRegistryApi(gateway, admit, sasl)
+      : createApi(gateway, monitoring, admit, sasl);
+    const { server } = app.listen({
+      hostname,
+      port,
+      http2,
+      idleTimeout: idleTimeoutSeconds,
+      // Each route limits its own body, and NDJSON streams have no limit.
+      maxRequestBodySize: Number.MAX_SAFE_INTEGER,
+      // A certificate reload binds the port a second time. Without TLS, reuse stays off so that two
+      // nodes cannot silently share a port; with TLS, the port probe at startup detects that.
+      reusePort: tls !== null,
+      websocket: rawMessages,
+      ...(tls !== null && { tls }),
+    });
+    if (server === null) throw new Error("the HTTP server did not start");
+    this.#servers.add(server);
+    return server;
+  }
+
+  /** Uses these certificates for new connections. Existing requests and WebSockets continue. */
+  renew(tls: ServerTls): void {
+    const old = this.#server;
+    this.#server = this.#listen(old.port ?? 0, tls);
+    void old.stop(false).then(() => this.#servers.delete(old));
+  }
+
+  get address(): string {
+    return formatAddress({ host: this.#options.hostname, port: this.#server.port ?? 0 });
+  }
+
+  /** Times out slow bodies and idle streams. Called about once a second. */
+  sweep(now: number): void {
+    this.#options.gateway.sweep(now, this.idleMsMax);
+  }
+
+  /** Rejects new requests with 503, and ends long polls and streams. */
+  stopAccepting(): void {
+    this.#isDraining = true;
+    this.#options.gateway.endStreams();
+  }
+
+  /** Returns true once every accepted request has received its response. */
+  finish(): boolean {
+    const isIdle = this.#servers.values().every((server) => server.pendingRequests === 0);
+    return isIdle && this.#options.gateway.isIdle;
+  }
+
+  closeAll(): void {
+    this.#options.gateway.stop();
+    for (const server of this.#servers) void server.stop(true);
+  }
+}

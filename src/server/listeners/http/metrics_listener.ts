@@ -1,0 +1,54 @@
+// Serves the monitoring routes without the API, on `observability.metrics_port`.
+
+import { Elysia } from "elysia";
+import { type Address, formatAddress } from "../../../base/address.ts";
+import type { SaslOptions } from "../../access/auth/sasl_session.ts";
+import type { ServerTls } from "../../config/certificates.ts";
+import type { Gateway } from "../../gateway/gateway.ts";
+import { Problem } from "../../gateway/problems.ts";
+import { authentication } from "./authentication.ts";
+import { metricsGuard } from "./route_group.ts";
+import { type Monitoring, monitoringRoutes } from "./routes/monitoring.ts";
+
+export interface MetricsListener {
+  readonly address: string;
+  renew(tls: ServerTls): void;
+  stop(): void;
+}
+
+/** With `access`, /metrics needs the same login and ACL as on the HTTP port. */
+export function startMetricsListener(
+  monitoring: Monitoring,
+  address: Address,
+  initialTls: ServerTls | null,
+  access: { readonly sasl: SaslOptions; readonly gateway: Gateway } | null,
+): MetricsListener {
+  const listen = (port: number, tls: ServerTls | null) => {
+    const routes = monitoringRoutes(monitoring);
+    // Elysia enables reusePort by default, which would let two nodes silently share the port. Only
+    // a certificate reload needs it.
+    const { server } = new Elysia()
+      .use(authentication(access?.sasl ?? null))
+      .onError(({ error, path }) => (error instanceof Problem ? error.response(path) : undefined))
+      .use(access === null ? routes : metricsGuard(access.gateway).use(routes))
+      .listen({
+        hostname: address.host,
+        port,
+        reusePort: tls !== null,
+        ...(tls !== null && { tls }),
+      });
+    if (server === null) throw new Error("the metrics server did not start");
+    return server;
+  };
+  let current = listen(address.port, initialTls);
+  const port = current.port ?? 0;
+  return {
+    address: formatAddress({ ...address, port }),
+    renew(tls) {
+      const old = current;
+      current = listen(port, tls);
+      void old.stop(false);
+    },
+    stop: () => void current.stop(true),
+  };
+}

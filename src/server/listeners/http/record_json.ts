@@ -1,0 +1,169 @@
+// Parses records from JSON: `{ key, value, headers, partition, timestamp }`. A string is stored as UTF-8
+// without its quotes. Any other JSON value is stored exactly as the client wrote it, so numbers keep all
+// their digits. Binary data goes in `keyBase64` and `valueBase64`. The output of the consume route and
+// of `pyralog export` is valid input.
+
+import { type Static, type TSchema, Type } from "@sinclair/typebox";
+import { JsonScanner } from "../../../text/json_scanner.ts";
+import { jsonHeadersMax, jsonRecordsMax } from "../../../base/limits.ts";
+import type { NewRecord, RecordHeader } from "../../../wire/records.ts";
+import type { RecordPart } from "../../../wire/schema_ids.ts";
+import { timeOf } from "../../gateway/positions.ts";
+import { Problem } from "../../gateway/problems.ts";
+import { validator } from "./errors.ts";
+import { parseJson } from "./json.ts";
+import { nullable, partitionSchema, strictObject, timeMsMax, timeSchema } from "./schemas.ts";
+
+const anyJson = "A string is stored as UTF-8, any other JSON value exactly as written.";
+const ignored = "Ignored. Accepted so that consumed records can be produced unchanged.";
+const base64 = Type.String({ pattern: "^[A-Za-z0-9+/]*={0,2}$" });
+
+export const headerSchema = strictObject({
+  key: Type.String(),
+  value: Type.Optional(nullable(Type.String())),
+  valueBase64: Type.Optional(base64),
+});
+
+const incomingHeaderSchema = strictObject({
+  ...headerSchema.properties,
+  key: Type.Optional(Type.String()),
+  name: Type.Optional(Type.String({ description: "Alias for key." })),
+});
+
+export const recordSchema = strictObject({
+  key: Type.Optional(Type.Unknown({ description: `${anyJson} null or absent means no key.` })),
+  keyBase64: Type.Optional(base64),
+  value: Type.Optional(Type.Unknown({ description: `${anyJson} null is a tombstone.` })),
+  valueBase64: Type.Optional(base64),
+  headers: Type.Optional(Type.Array(incomingHeaderSchema, { maxItems: jsonHeadersMax })),
+  partition: Type.Optional(partitionSchema),
+  timestamp: Type.Optional(
+    Type.Union([timeSchema, Type.Integer({ minimum: -1, maximum: timeMsMax }), Type.Null()], {
+      description: "Use RFC 3339 or epoch milliseconds; null, -1 or absent means the current time.",
+    }),
+  ),
+  topic: Type.Optional(Type.String({ description: ignored })),
+  offset: Type.Optional(Type.Integer({ minimum: 0, description: ignored })),
+});
+
+export function recordListSchema<T extends TSchema>(record: T) {
+  return strictObject({
+    records: Type.Array(record, { minItems: 1, maxItems: jsonRecordsMax }),
+    next: Type.Optional(Type.String({ description: ignored })),
+  });
+}
+
+/** Reports two common mistakes more helpfully than schema validation would. */
+export function checkRecordList(body: unknown): void {
+  if (Array.isArray(body))
+    throw new Problem("validation", 'the body is an array. Wrap it as {"records": [...]}.');
+  const records = typeof body === "object" && body !== null && "records" in body && body.records;
+  if (!Array.isArray(records) || records.length <= jsonRecordsMax) return;
+  throw new Problem(
+    "body-too-large",
+    `the body has more than ${jsonRecordsMax} records. Split it, or send application/x-ndjson.`,
+  );
+}
+
+export interface IncomingRecord extends NewRecord {
+  /** Null lets the partitioner choose. */
+  readonly partition: number | null;
+}
+
+type JsonRecord = Static<typeof recordSchema>;
+
+const validateRecord = validator(recordSchema);
+const validateList = validator(recordListSchema(Type.Unknown()));
+const recordScanner = new JsonScanner(["key", "value"]);
+const listScanner = new JsonScanner(["records"]);
+const encoder = new TextEncoder();
+const noParts: readonly RecordPart[] = [];
+const backslash = 0x5c;
+
+/** Parses one record or `{ records }`, and throws a problem if any record is invalid. */
+export function parseJsonRecords(
+  body: Uint8Array,
+  nowMs: number,
+  quoted = noParts,
+): readonly IncomingRecord[] {
+  const fields = listScanner.reset(body).readFields();
+  const list = fields?.[0];
+  if (fields !== null && list === undefined)
+    return [parseJsonRecord(body, nowMs, undefined, quoted)];
+  const parsed = parseJson(body);
+  checkRecordList(parsed);
+  validateList(parsed, "the body");
+  const elements = listScanner.reset(list ?? body).readElements();
+  return elements.map((bytes, i) => parseJsonRecord(bytes, nowMs, `record ${i}`, quoted));
+}
+
+/**
+ * The returned key and value may be views of `bytes`. `nowMs` is the default timestamp, and `subject`
+ * names the record in error messages. A string keeps its quotes in the `quoted` parts.
+ */
+export function parseJsonRecord(
+  bytes: Uint8Array,
+  nowMs: number,
+  subject = "the record",
+  quoted = noParts,
+): IncomingRecord {
+  const raw = recordScanner.reset(bytes).readFields();
+  const record = validateRecord(
+    parseJson(bytes, raw === null ? undefined : recordScanner.depth),
+    subject,
+  );
+  const { key, keyBase64, value, valueBase64 } = record;
+  if ((value === undefined) === (valueBase64 === undefined)) {
+    const detail = `${subject} needs exactly one of value and valueBase64. Send "value": null for a tombstone.`;
+    throw new Problem("validation", detail, { pointer: "/value" });
+  }
+  if (key !== undefined && keyBase64 !== undefined) {
+    const detail = `${subject} has both key and keyBase64. Remove one of them.`;
+    throw new Problem("validation", detail, { pointer: "/key" });
+  }
+  return {
+    key: toBytes(key, keyBase64, raw?.[0], quoted.includes("key")),
+    value: toBytes(value, valueBase64, raw?.[1], quoted.includes("value")),
+    headers: parseHeaders(record, subject),
+    timestamp: parseTimestamp(record.timestamp, subject) ?? nowMs,
+    partition: record.partition ?? null,
+  };
+}
+
+/** `raw` is the JSON source text of `value`. */
+function toBytes(
+  value: unknown,
+  base64?: string,
+  raw?: Uint8Array,
+  isQuoted = false,
+): Uint8Array | null {
+  if (value === undefined || value === null)
+    return base64 === undefined ? null : Buffer.from(base64, "base64");
+  if (typeof value !== "string" || isQuoted) return raw ?? null;
+  if (raw !== undefined && !raw.includes(backslash)) return raw.subarray(1, -1);
+  return encoder.encode(checkWellFormed(value));
+}
+
+function checkWellFormed(text: string): string {
+  if (text.isWellFormed()) return text;
+  throw new Problem(
+    "validation",
+    "a string contains a lone surrogate, which UTF-8 cannot encode. Send the bytes as base64.",
+  );
+}
+
+function parseHeaders({ headers = [] }: JsonRecord, subject: string): readonly RecordHeader[] {
+  return headers.map(({ key, name, value, valueBase64 }, i) => {
+    if ((key === undefined) === (name === undefined)) {
+      const detail = `header ${i} of ${subject} needs exactly one key. Send either "key" or "name".`;
+      throw new Problem("validation", detail, { pointer: `/headers/${i}/key` });
+    }
+    return { key: checkWellFormed(key ?? name ?? ""), value: toBytes(value, valueBase64) };
+  });
+}
+
+/** Returns epoch milliseconds, or null if the record sets no timestamp. */
+export function parseTimestamp(time: JsonRecord["timestamp"], subject: string): number | null {
+  if (typeof time === "string") return timeOf(time, subject);
+  return time === undefined || time === -1 ? null : time;
+}

@@ -1,0 +1,303 @@
+// Routes for reading records: a page, a stream of server-sent events, or one record by offset.
+
+import { type Static, Type } from "@sinclair/typebox";
+import { batchBytesMax, httpRecordsMax, httpWaitMsMax } from "../../../../base/limits.ts";
+import type { StoredRecord } from "../../../../wire/records.ts";
+import type { Gateway } from "../../../gateway/gateway.ts";
+import { Poll, formatPositions } from "../../../gateway/poll.ts";
+import { offsetRanges, partitionsOf, positionsFrom, startOf } from "../../../gateway/positions.ts";
+import { Problem } from "../../../gateway/problems.ts";
+import { partitionOf, type Session } from "../../../gateway/session.ts";
+import { MediaType, negotiate } from "../media_types.ts";
+import {
+  type Formats,
+  formatQuery,
+  type Page,
+  recordViewSchema,
+  renderRecords,
+} from "../record_view.ts";
+import { routeGroup } from "../route_group.ts";
+import {
+  emptyResponse,
+  isolationSchema,
+  parseIntegers,
+  offsetSchema,
+  partitionSchema,
+  problems,
+  recordParams,
+  responseSchema,
+  strictObject,
+} from "../schemas.ts";
+import { listOnlinePartitions } from "./topics.ts";
+import { streamEvents } from "./events.ts";
+
+const { json, ndjson, events, msgpack, msgpackAlias, binary } = MediaType;
+const pageMediaTypes = [json, ndjson, events, msgpack, msgpackAlias, binary];
+const recordMediaTypes = [json, binary];
+const limitDefault = 100;
+const maxBytesDefault = 1024 * 1024;
+
+const consumeQuery = strictObject({
+  partition: Type.Optional(partitionSchema),
+  from: Type.Optional(
+    Type.String({
+      description:
+        "Where to start: earliest (default), latest (default for server-sent events), offset:42, time:2026-01-02T03:04:05Z, -10 (the last 10 records of each partition), or `next` from a previous response.",
+    }),
+  ),
+  limit: Type.Optional(
+    Type.Integer({
+      minimum: 1,
+      maximum: httpRecordsMax,
+      description: "Maximum number of records. It does not end an event stream.",
+    }),
+  ),
+  maxBytes: Type.Optional(
+    Type.Integer({ minimum: 1, maximum: batchBytesMax, description: "Maximum bytes to fetch." }),
+  ),
+  wait: Type.Optional(
+    Type.String({
+      pattern: "^[0-9]{1,5}(ms|s)$",
+      description: "How long to wait for the first record, such as 500ms or 10s. At most 60s.",
+    }),
+  ),
+  clamp: Type.Optional(
+    Type.Boolean({
+      description: "Move an out-of-range offset into range instead of failing with 416.",
+    }),
+  ),
+  isolation: Type.Optional(isolationSchema),
+  delimiter: Type.Optional(
+    Type.String({ description: "Follows each value in application/octet-stream." }),
+  ),
+  ...formatQuery.properties,
+});
+
+const recordQuery = strictObject({
+  ...formatQuery.properties,
+  isolation: Type.Optional(isolationSchema),
+});
+
+const recordPageSchema = Type.Object({
+  records: Type.Array(recordViewSchema),
+  next: Type.String({ description: "Pass this as `from` to continue." }),
+});
+
+const offsetsSchema = Type.Object({
+  items: Type.Array(Type.Object({ partition: partitionSchema, offset: offsetSchema })),
+});
+
+/** Polls once and then stops the poll. A client disconnect cancels the wait. */
+export async function fetchPage(
+  poll: Poll,
+  { signal }: Request,
+  limit: number,
+  waitMs: number,
+): Promise<Page> {
+  const page: Page = [];
+  const stop = (): void => poll.stop();
+  signal.addEventListener("abort", stop);
+  try {
+    await poll.next(limit, Math.min(waitMs, httpWaitMsMax), (partition, record) =>
+      page.push([partition, record]),
+    );
+    return page;
+  } finally {
+    signal.removeEventListener("abort", stop);
+    stop();
+  }
+}
+
+function checkFormats({ keyFormat, valueFormat }: Formats, mediaType: string): void {
+  if (keyFormat !== "schema" && valueFormat !== "schema") return;
+  if (mediaType === json || mediaType === ndjson || mediaType === events) return;
+  throw new Problem(
+    "validation",
+    `the schema format does not apply to ${mediaType}, which has the stored bytes. Accept ${json} instead.`,
+  );
+}
+
+async function renderPage(
+  session: Session,
+  page: Page,
+  next: string,
+  mediaType: string,
+  query: Static<typeof consumeQuery>,
+): Promise<BodyInit> {
+  if (mediaType === msgpack || mediaType === msgpackAlias)
+    return (await import("../msgpack.ts")).encodeMsgpackPage(page, next);
+  if (mediaType === binary) {
+    const delimiter = Buffer.from(query.delimiter ?? "\n");
+    return Buffer.concat(page.flatMap(([, { value }]) => [value ?? new Uint8Array(0), delimiter]));
+  }
+  const records = await renderRecords(session, page, query);
+  if (mediaType === ndjson) return records.map((record) => `${record}\n`).join("");
+  return `{"records":[${records.join(",")}],"next":"${next}"}`;
+}
+
+export function recordNotFound({ topic, partition, offset }: Static<typeof recordParams>): Problem {
+  return new Problem(
+    "not-found",
+    `${topic}/${partition} has no record at offset ${offset}. GET /v1/topics/${topic}/partitions shows the start and end offsets.`,
+  );
+}
+
+/** Throws `not-found` unless a record has exactly this offset. */
+export async function fetchRecord(
+  session: Session,
+  request: Request,
+  params: Static<typeof recordParams>,
+  isolation?: Static<typeof isolationSchema>,
+): Promise<StoredRecord> {
+  const topic = session.topic(params.topic);
+  const partition = partitionOf(topic, params.partition);
+  const poll = new Poll(session, topic, new Map([[partition, params.offset]]), 1, true, isolation);
+  const record = (await fetchPage(poll, request, 1, 0))[0]?.[1];
+  if (record?.offset !== params.offset) throw recordNotFound(params);
+  return record;
+}
+
+async function getRecord(
+  session: Session,
+  request: Request,
+  params: Static<typeof recordParams>,
+  { isolation, ...formats }: Static<typeof recordQuery>,
+): Promise<Response> {
+  const topic = session.topic(params.topic);
+  const partition = partitionOf(topic, params.partition);
+  const mediaType = negotiate(request, recordMediaTypes);
+  checkFormats(formats, mediaType);
+  const record = await fetchRecord(session, request, params, isolation);
+  const body =
+    mediaType === binary
+      ? new Uint8Array(record.value ?? [])
+      : (await renderRecords(session, [[partition, record]], formats)).join();
+  // A record's JSON changes when its schema is imported or deleted.
+  const variant = typeof body === "string" ? Bun.hash(body).toString(36) : "bytes";
+  const etag = `"${topic.id}-${partition}-${record.offset}-${variant}"`;
+  // Caches must revalidate, because the topic can be deleted and re-created under the same name.
+  const headers = { etag, "cache-control": "no-cache", vary: "accept" };
+  if (request.headers.get("if-none-match")?.split(/,\s*/).includes(etag) === true)
+    return new Response(null, { status: 304, headers });
+  return new Response(body, { headers: { ...headers, "content-type": mediaType } });
+}
+
+export function consumeRoutes(gateway: Gateway) {
+  return routeGroup(gateway, { tags: ["Records"] })
+    .onTransform(parseIntegers("partition", "offset", "limit", "maxBytes"))
+    .get(
+      "/v1/topics/:topic/records",
+      async ({ session, request, params, query, headers, disableTimeout }) => {
+        const {
+          limit = limitDefault,
+          maxBytes = maxBytesDefault,
+          clamp = false,
+          wait = "0s",
+        } = query;
+        const topic = session.topic(params.topic);
+        const mediaType = negotiate(request, pageMediaTypes);
+        checkFormats(query, mediaType);
+        const isStream = mediaType === events;
+        const from = isStream
+          ? headers["last-event-id"] || (query.from ?? "latest")
+          : (query.from ?? "earliest");
+        const positions = await positionsFrom(
+          session,
+          topic,
+          query.partition,
+          from,
+          query.isolation,
+        );
+        const poll = new Poll(session, topic, positions, maxBytes, clamp, query.isolation);
+        const waitMs = Number.parseInt(wait, 10) * (wait.endsWith("ms") ? 1 : 1000);
+        if (isStream || waitMs > 0) disableTimeout();
+        if (isStream) return streamEvents(session, poll, query, query.partition === undefined);
+        const page = await fetchPage(poll, request, limit, waitMs);
+        const next = formatPositions(positions);
+        return new Response(await renderPage(session, page, next, mediaType, query), {
+          headers: { "pyralog-next": next, "content-type": mediaType, vary: "accept" },
+        });
+      },
+      {
+        detail: {
+          summary: "Consume records",
+          description:
+            "The Accept header selects JSON, NDJSON, MessagePack, raw values or server-sent events.",
+        },
+        query: consumeQuery,
+        headers: Type.Object({
+          "last-event-id": Type.Optional(Type.String({ description: "Resume after this event." })),
+        }),
+        response: {
+          200: responseSchema(recordPageSchema, "The records.", pageMediaTypes),
+          ...problems(404, 406, 416),
+        },
+      },
+    )
+    .get(
+      "/v1/topics/:topic/offsets",
+      async ({ session, params, query }) => {
+        const { partition, from = "latest", isolation } = query;
+        const topic = session.topic(params.topic);
+        const all = query.skipOffline
+          ? await listOnlinePartitions(session, topic)
+          : topic.slots.keys();
+        const partitions = partition === undefined ? [...all] : [partitionOf(topic, partition)];
+        const offsetOf = await startOf(session, topic, partitions, from, isolation);
+        return {
+          items: partitions.map((index) => ({ partition: index, offset: offsetOf(index) })),
+        };
+      },
+      {
+        detail: { summary: "Resolve a position, such as a time, to offsets" },
+        query: strictObject({
+          partition: Type.Optional(partitionSchema),
+          from: Type.Optional(Type.String({ description: "As for consuming. Default: latest." })),
+          skipOffline: Type.Optional(
+            Type.Boolean({
+              description: "Without `partition`, omit offline partitions instead of failing.",
+            }),
+          ),
+          isolation: Type.Optional(isolationSchema),
+        }),
+        response: {
+          200: responseSchema(offsetsSchema, "One offset per partition."),
+          ...problems(404),
+        },
+      },
+    )
+    .head(
+      "/v1/topics/:topic/records",
+      async ({ session, params, query }) => {
+        const topic = session.topic(params.topic);
+        const partitions = partitionsOf(topic, query.partition);
+        const offsets = await offsetRanges(session, topic, "read_uncommitted", partitions);
+        const ranges = partitions.map(
+          (index) => `${index}:${offsets[index]?.start}-${offsets[index]?.end}`,
+        );
+        return new Response(null, { headers: { "pyralog-offsets": ranges.join(",") } });
+      },
+      {
+        detail: { summary: "Get the start and end offset of each partition" },
+        query: strictObject({ partition: Type.Optional(partitionSchema) }),
+        response: {
+          200: emptyResponse("The Pyralog-Offsets header lists partition:start-end."),
+          ...problems(404),
+        },
+      },
+    )
+    .get(
+      "/v1/topics/:topic/partitions/:partition/records/:offset",
+      async ({ session, request, params, query }) => getRecord(session, request, params, query),
+      {
+        detail: { summary: "Get one record" },
+        params: recordParams,
+        query: recordQuery,
+        response: {
+          200: responseSchema(recordViewSchema, "The record.", recordMediaTypes),
+          304: emptyResponse("The record matches If-None-Match."),
+          ...problems(404, 406),
+        },
+      },
+    );
+}

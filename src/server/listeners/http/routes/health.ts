@@ -1,0 +1,149 @@
+// Routes for the health of the cluster, and for stopping a node safely.
+
+import { Type } from "@sinclair/typebox";
+import { isOffline } from "../../../../contracts/host/commands.ts";
+import { ErrorCode } from "../../../../base/error_code.ts";
+import { nodeId } from "../../../../base/ids.ts";
+import { type ClusterHealth, combineHealth } from "../../../../wire/cluster_health.ts";
+import type { Gateway } from "../../../gateway/gateway.ts";
+import { Problem, problemOf } from "../../../gateway/problems.ts";
+import type { Session } from "../../../gateway/session.ts";
+import { routeGroup } from "../route_group.ts";
+import {
+  nodeSchema,
+  noQuery,
+  nullable,
+  parseIntegers,
+  problems,
+  responseSchema,
+  strictObject,
+} from "../schemas.ts";
+import { describeCluster, unknownNode } from "./cluster.ts";
+import { type RestartCheck, restartCheckSchema } from "./monitoring.ts";
+
+const severities = [Type.Literal("degraded"), Type.Literal("unavailable")] as const;
+const measurement = (description: string) => nullable(Type.Integer(), description);
+
+const healthSchema = Type.Object({
+  status: Type.Union([Type.Literal("healthy"), ...severities], {
+    description:
+      "degraded: redundancy is reduced, or a configuration needs fixing. unavailable: some requests fail.",
+  }),
+  controller: nullable(nodeSchema, "The Raft leader. If null, `partitions` may be stale."),
+  reasons: Type.Array(
+    Type.Object({
+      code: Type.String({ examples: ["under-replicated"] }),
+      severity: Type.Union([...severities]),
+      node: nullable(nodeSchema),
+      message: Type.String(),
+      remedy: Type.String(),
+    }),
+    { description: "Everything that is wrong, the most severe first." },
+  ),
+  partitions: Type.Object({
+    total: Type.Integer(),
+    leaderless: Type.Integer(),
+    unavailable: Type.Integer({ description: "Too few replicas are online to read or write." }),
+    underReplicated: Type.Integer(),
+    underMinIsr: Type.Integer(),
+    reassigning: Type.Integer(),
+  }),
+  nodes: Type.Array(
+    Type.Object({
+      node: nodeSchema,
+      state: Type.String({ description: "As in GET /v1/nodes." }),
+      reachable: Type.Boolean({ description: "If false, the following fields are null." }),
+      diskTotalBytes: measurement("Size of the data directory's file system."),
+      diskFreeBytes: measurement("Free space on it."),
+      outOfSyncReplicas: measurement("Partitions whose ISR excludes the node."),
+      repairPartitions: measurement("Partitions that it is repairing or receiving."),
+      repairRemainingOffsets: measurement("Offsets that it has yet to compare or copy."),
+      repairRemainingChunkBytes: measurement("Compacted data that it has yet to copy."),
+      repairedBytes: measurement("Copied since the node started."),
+    }),
+  ),
+});
+
+async function describeHealth(session: Session): Promise<ClusterHealth> {
+  const local = await session.request("DescribeHealth", { includeCluster: true });
+  if (local.cluster === null) throw problemOf(local.errorCode, "the health report is unavailable");
+  const peers = local.cluster.nodes.filter(
+    ({ node, state }) => node !== local.nodeId && !isOffline(state),
+  );
+  const results = await Promise.allSettled(
+    peers.map(({ node }) =>
+      session.requestAt(nodeId(node), "DescribeHealth", { includeCluster: false }),
+    ),
+  );
+  const responses = results
+    .filter((result) => result.status === "fulfilled")
+    .map(({ value }) => value);
+  return combineHealth(local.cluster, [local, ...responses]);
+}
+
+async function checkRestart(session: Session, node: number): Promise<RestartCheck> {
+  const check = await session.request("CheckRestart", { node: nodeId(node) });
+  if (check === null) throw unknownNode(node);
+  return check;
+}
+
+async function shutDown(session: Session, node: number, force: boolean): Promise<RestartCheck> {
+  const check = await checkRestart(session, node);
+  const { clusterId } = await describeCluster(session);
+  const { errorCode, errorMessage } = await session.requestAt(nodeId(node), "ShutdownNode", {
+    clusterId,
+    nodeId: node,
+    force,
+  });
+  if (errorCode === ErrorCode.NONE) return check;
+  if (errorCode !== ErrorCode.NOT_ENOUGH_REPLICAS) throw problemOf(errorCode, errorMessage ?? "");
+  const remedy = "Wait for the other nodes to catch up, or add ?force=true.";
+  throw new Problem("restart-unsafe", `${errorMessage}. ${remedy}`);
+}
+
+export function healthRoutes(gateway: Gateway) {
+  const nodeRoute = { transform: parseIntegers("node"), params: Type.Object({ node: nodeSchema }) };
+  return routeGroup(gateway, { tags: ["Cluster"] })
+    .get("/v1/cluster/health", async ({ session }) => describeHealth(session), {
+      detail: {
+        summary: "Check the cluster's health",
+        description: "Queries every node. The HTTP status is 200 even if the cluster is unhealthy.",
+      },
+      query: noQuery,
+      response: { 200: responseSchema(healthSchema, "The health report."), ...problems() },
+    })
+    .get(
+      "/v1/nodes/:node/restart-check",
+      async ({ session, params }) => checkRestart(session, params.node),
+      {
+        ...nodeRoute,
+        detail: { summary: "Check whether a node is safe to restart" },
+        query: noQuery,
+        response: { 200: responseSchema(restartCheckSchema, "The result."), ...problems(404) },
+      },
+    )
+    .post(
+      "/v1/nodes/:node/shutdown",
+      async ({ session, params, query, status }) =>
+        status(202, await shutDown(session, params.node, query.force === true)),
+      {
+        ...nodeRoute,
+        detail: {
+          summary: "Shut a node down gracefully",
+          description:
+            "The node completes its requests, transfers its leaderships and exits with code 0.",
+        },
+        query: strictObject({
+          force: Type.Optional(
+            Type.Boolean({
+              description: "Proceed even if the restart check has reasons or warnings.",
+            }),
+          ),
+        }),
+        response: {
+          202: responseSchema(restartCheckSchema, "The node is shutting down."),
+          ...problems(404, 409),
+        },
+      },
+    );
+}

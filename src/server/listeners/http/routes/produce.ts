@@ -1,0 +1,301 @@
+// The produce route. Content-Type selects the body format: JSON or MessagePack with one or many records,
+// NDJSON with one record per line, raw bytes as a single value, or a Kafka record batch. The route reads
+// the body itself, because JSON values are stored byte for byte and NDJSON is streamed.
+
+import { type Static, Type } from "@sinclair/typebox";
+import { jsonBytesMax } from "../../../../base/limits.ts";
+import type { Topic } from "../../../../core/metadata/metadata.ts";
+import {
+  conditionsOf,
+  expectedHeader,
+  keyHeader,
+  rejectConditions,
+} from "../../../gateway/conditions.ts";
+import type { Gateway } from "../../../gateway/gateway.ts";
+import { timeOf } from "../../../gateway/positions.ts";
+import { Problem } from "../../../gateway/problems.ts";
+import {
+  type ProduceResults,
+  sendRecords,
+  RecordBatcher,
+} from "../../../gateway/record_batcher.ts";
+import { partitionOf, type Session } from "../../../gateway/session.ts";
+import { encodeFramed } from "../../../registry/serde.ts";
+import { withBody } from "../body.ts";
+import { Coalescer } from "../ingest/coalescer.ts";
+import { produceNdjson } from "../ingest/ndjson.ts";
+import { MediaType, requireContentType } from "../media_types.ts";
+import {
+  type IncomingRecord,
+  parseJsonRecords,
+  recordListSchema,
+  recordSchema,
+} from "../record_json.ts";
+import { routeGroup } from "../route_group.ts";
+import {
+  bodyErrors,
+  isoTime,
+  nullable,
+  offsetSchema,
+  parseIntegers,
+  partitionSchema,
+  problems,
+  problemSchema,
+  responseSchema,
+  strictObject,
+  timeSchema,
+} from "../schemas.ts";
+
+const { json, ndjson, binary, text, msgpack, msgpackAlias, batch } = MediaType;
+const mediaTypes = [json, ndjson, binary, text, msgpack, msgpackAlias, batch];
+const recordHeaderPrefix = "x-record-header-";
+/** With `none`, the broker still responds to us; we just do not wait for it. */
+const kafkaAcks = { all: -1, leader: 1, none: 1 } as const;
+
+const produceQuery = strictObject({
+  acks: Type.Optional(
+    Type.Union([Type.Literal("all"), Type.Literal("leader"), Type.Literal("none")], {
+      description:
+        "Use all (default) or leader to wait for the topic's durability, or none to respond immediately.",
+    }),
+  ),
+  key: Type.Optional(Type.String({ description: "The record key, if the body is a raw value." })),
+  keySubject: Type.Optional(
+    Type.String({ description: "Encode keys with this subject's latest schema." }),
+  ),
+  valueSubject: Type.Optional(
+    Type.String({ description: "Encode values with this subject's latest schema." }),
+  ),
+  partition: Type.Optional(partitionSchema),
+  timestamp: Type.Optional(
+    Type.String({ description: "The RFC 3339 timestamp, if the body is a raw value." }),
+  ),
+});
+const produceHeaders = Type.Object({
+  [keyHeader]: Type.Optional(
+    Type.String({
+      description:
+        "A retry with the same key returns the original offsets and stores nothing. Each partition remembers its last 10,000 keys.",
+    }),
+  ),
+  [expectedHeader]: Type.Optional(
+    Type.String({ description: "Fail with 409 unless the first record would get this offset." }),
+  ),
+});
+
+const recordMetadata = Type.Object({
+  partition: partitionSchema,
+  offset: offsetSchema,
+  timestamp: nullable(timeSchema),
+});
+const resultSchema = Type.Union([
+  Type.Object({
+    offsets: Type.Array(Type.Union([recordMetadata, Type.Object({ problem: problemSchema })])),
+  }),
+  Type.Object(
+    {
+      done: Type.Boolean(),
+      lines: Type.Integer(),
+      failed: Type.Integer(),
+      problems: Type.Array(Type.Object({ line: Type.Integer(), problem: problemSchema })),
+    },
+    { description: "The summary of an NDJSON upload." },
+  ),
+]);
+const jsonBody: object = Type.Union([recordSchema, recordListSchema(recordSchema)]);
+
+interface Produce {
+  readonly session: Session;
+  readonly request: Request;
+  readonly topic: Topic;
+  readonly query: Static<typeof produceQuery>;
+  readonly mediaType: string;
+  readonly acks: number;
+}
+
+export function produceRoutes(gateway: Gateway) {
+  const coalescer = new Coalescer();
+  return routeGroup(gateway, { tags: ["Records"] }).post(
+    "/v1/topics/:topic/records",
+    async ({ session, request, params, query, disableTimeout }) => {
+      const mediaType = requireContentType(request, mediaTypes);
+      const topic = session.topic(params.topic);
+      const acks = kafkaAcks[query.acks ?? "all"];
+      const produce = { session, request, topic, query, mediaType, acks };
+      const hasSubject = (query.keySubject ?? query.valueSubject) !== undefined;
+      if (hasSubject && mediaType !== json)
+        throw new Problem(
+          "validation",
+          `keySubject and valueSubject do not apply to ${mediaType}. Send ${json}.`,
+        );
+      if (mediaType === binary || mediaType === text)
+        return withBody(gateway.bodies, request, topic.maxMessageBytes, (bytes) =>
+          produceValue(produce, bytes),
+        );
+      if (query.key !== undefined || query.timestamp !== undefined)
+        throw new Problem(
+          "validation",
+          "the key and timestamp parameters apply only to a raw value. Set them in the record instead.",
+        );
+      if (mediaType !== ndjson && mediaType !== batch)
+        return withBody(gateway.bodies, request, jsonBytesMax, (bytes) =>
+          hasSubject ? produceEncoded(produce, bytes) : produceDocument(produce, bytes, coalescer),
+        );
+      rejectConditions(request, `${mediaType} bodies`);
+      if (mediaType === batch)
+        return withBody(gateway.bodies, request, topic.maxMessageBytes, (bytes) =>
+          produceBatch(produce, bytes),
+        );
+      disableTimeout();
+      return produceNdjson(
+        gateway,
+        request,
+        new RecordBatcher(session, topic, acks),
+        query.partition ?? null,
+      );
+    },
+    {
+      detail: {
+        summary: "Produce records",
+        description:
+          "An NDJSON upload is acknowledged line by line if the client accepts application/x-ndjson. MessagePack has the same fields as JSON, with keys and values as bytes. For a raw value, each X-Record-Header-NAME header becomes a record header. Any body can be compressed with Content-Encoding gzip or deflate.",
+        requestBody: {
+          required: true,
+          content: {
+            ...Object.fromEntries(mediaTypes.map((type) => [type, { schema: { type: "string" } }])),
+            [json]: { schema: jsonBody, example: { key: "user-1", value: { amount: 12.5 } } },
+          },
+        },
+      },
+      parse: "none",
+      transform: parseIntegers("partition"),
+      query: produceQuery,
+      headers: produceHeaders,
+      response: {
+        200: responseSchema(resultSchema, "All records were stored.", [json, ndjson]),
+        202: responseSchema(resultSchema, "Accepted with acks=none."),
+        207: responseSchema(resultSchema, "Some records failed."),
+        ...problems(...bodyErrors, 404, 406, 409, 504, 507),
+      },
+    },
+  );
+}
+
+/** A JSON or MessagePack body. */
+async function produceDocument(
+  produce: Produce,
+  body: Uint8Array,
+  coalescer: Coalescer,
+): Promise<Response> {
+  const { session, topic, mediaType } = produce;
+  const parse =
+    mediaType === json ? parseJsonRecords : (await import("../msgpack.ts")).parseMsgpackRecords;
+  const nowMs = session.gateway.wallMs();
+  const records = parse(body, nowMs);
+  const [record] = records;
+  // An out-of-range timestamp would fail the other requests in a shared batch.
+  if (records.length > 1 || record?.timestamp !== nowMs || !canCoalesce(produce))
+    return produceRecords(produce, records, [body]);
+  const { results, index, done } = coalescer.add(session, topic, record);
+  await done;
+  const problem = results.problems.get(index);
+  if (problem !== undefined) throw problem;
+  return offsetsResponse([metadataAt(results, index)]);
+}
+
+/** A JSON body whose keys or values are encoded with a registered schema. */
+async function produceEncoded(produce: Produce, body: Uint8Array): Promise<Response> {
+  const { session, query } = produce;
+  const parts = (["key", "value"] as const).filter((part) => query[`${part}Subject`] !== undefined);
+  let records = parseJsonRecords(body, session.gateway.wallMs(), parts);
+  for (const part of parts) {
+    const texts = records.map(({ [part]: bytes }) => bytes && Buffer.from(bytes).toString());
+    const { values } = await encodeFramed(
+      session,
+      { subject: query[`${part}Subject`] ?? "" },
+      texts,
+    );
+    records = records.map((record, i) => ({ ...record, [part]: values[i] }));
+  }
+  return produceRecords(produce, records, [body, query.keySubject ?? "", query.valueSubject ?? ""]);
+}
+
+/** Conditions apply to a whole batch, and one missing key or schema ID rejects a whole batch. */
+function canCoalesce({ topic, query, request: { headers } }: Produce): boolean {
+  if (topic.configs.validatesKeySchema || topic.configs.validatesValueSchema) return false;
+  if (topic.compacts || query.acks !== undefined || query.partition !== undefined) return false;
+  return !headers.has(keyHeader) && !headers.has(expectedHeader);
+}
+
+/** The whole body is the value of one record. */
+function produceValue(produce: Produce, value: Uint8Array): Promise<Response> {
+  const { session, request, query } = produce;
+  const headers = [...request.headers]
+    .filter(([name]) => name.startsWith(recordHeaderPrefix))
+    .map(([name, content]) => ({
+      key: name.slice(recordHeaderPrefix.length),
+      value: Buffer.from(content),
+    }));
+  const key = query.key === undefined ? null : Buffer.from(query.key);
+  const timestamp =
+    query.timestamp === undefined ? session.gateway.wallMs() : timeOf(query.timestamp, "the query");
+  const payload = [value, ...headers.flatMap((header) => [header.key, header.value])];
+  return produceRecords(produce, [{ key, value, headers, timestamp, partition: null }], payload);
+}
+
+/** The broker validates the batch exactly like one from a Kafka client. */
+async function produceBatch(
+  { session, topic, query, acks }: Produce,
+  body: Uint8Array,
+): Promise<Response> {
+  if (query.partition === undefined)
+    throw new Problem("validation", "a record batch needs a partition. Add ?partition=N.", {
+      pointer: "/partition",
+    });
+  const partition = partitionOf(topic, query.partition);
+  const append = session.produce(topic, partition, body, acks);
+  if (query.acks === "none") {
+    append.catch(() => {}); // the client opted out of the result
+    return offsetsResponse([], 202);
+  }
+  const { baseOffset, logAppendTimeMs } = await append;
+  return offsetsResponse([{ partition, offset: baseOffset, timestamp: isoTime(logAppendTimeMs) }]);
+}
+
+/** `payload` and the query distinguish a retry from another request with the same Idempotency-Key. */
+async function produceRecords(
+  { session, request, topic, query, mediaType, acks }: Produce,
+  records: readonly IncomingRecord[],
+  payload: readonly (string | Uint8Array)[],
+): Promise<Response> {
+  const parameters = [mediaType, query.key, query.partition, query.timestamp].map((value) =>
+    String(value ?? ""),
+  );
+  const conditions = conditionsOf(session.caller, request, () => [...parameters, ...payload]);
+  const pending = sendRecords(
+    new RecordBatcher(session, topic, acks, conditions),
+    records,
+    query.partition,
+  );
+  if (query.acks === "none") return offsetsResponse([], 202);
+  const results = await pending;
+  const [firstProblem] = results.problems.values();
+  if (firstProblem !== undefined && results.problems.size === records.length) throw firstProblem;
+  // For a deduplicated retry the original timestamp is unknown, and both responses must be equal.
+  const override = request.headers.has(keyHeader) ? { timestamp: null } : {};
+  const offsets = records.map((_, i) => {
+    const problem = results.problems.get(i);
+    return problem === undefined
+      ? { ...metadataAt(results, i), ...override }
+      : { problem: problem.body() };
+  });
+  return offsetsResponse(offsets, firstProblem === undefined ? 200 : 207);
+}
+
+function metadataAt({ partitions, offsets, timestamps }: ProduceResults, i: number) {
+  return { partition: partitions[i], offset: offsets[i], timestamp: isoTime(timestamps[i] ?? -1) };
+}
+
+function offsetsResponse(offsets: readonly object[], status = 200): Response {
+  return Response.json({ offsets }, { status });
+}

@@ -1,0 +1,87 @@
+// Routes for listing and changing client quotas.
+
+import { type TSchema, Type } from "@sinclair/typebox";
+import { entityOf, quotaChangeOf } from "../../../../contracts/access/quotas.ts";
+import type { Gateway } from "../../../gateway/gateway.ts";
+import { jsonParser } from "../json.ts";
+import { routeGroup } from "../route_group.ts";
+import {
+  bodyErrors,
+  emptyResponse,
+  noQuery,
+  nullable,
+  problems,
+  responseSchema,
+  strictObject,
+} from "../schemas.ts";
+import { checkResult } from "./topics.ts";
+
+const name = Type.Optional(nullable(Type.String(), "Use a name, or null for the default."));
+const entitySchema = strictObject({ user: name, clientId: name, ip: name });
+
+function valuesSchema<T extends TSchema>(value: T) {
+  const optional = Type.Optional(value);
+  return strictObject({
+    producer_byte_rate: optional,
+    consumer_byte_rate: optional,
+    request_percentage: optional,
+    connection_creation_rate: optional,
+  });
+}
+
+const quotaList = Type.Object({
+  items: Type.Array(Type.Object({ entity: entitySchema, values: valuesSchema(Type.Number()) })),
+});
+
+export function quotaRoutes(gateway: Gateway) {
+  return routeGroup(gateway, { tags: ["Security"] })
+    .get(
+      "/v1/quotas",
+      async ({ session }) => {
+        const response = await session.request("DescribeClientQuotas", {
+          components: [],
+          strict: false,
+        });
+        const items = (checkResult(response).entries ?? []).map(({ entity, values }) => ({
+          entity: entityOf(entity),
+          values: Object.fromEntries(values.map(({ key, value }) => [key, value])),
+        }));
+        return { items };
+      },
+      {
+        detail: { summary: "List client quotas" },
+        query: noQuery,
+        response: { 200: responseSchema(quotaList, "All quotas."), ...problems() },
+      },
+    )
+    .patch(
+      "/v1/quotas",
+      async ({ session, body, status }) => {
+        const { entries } = await session.request("AlterClientQuotas", {
+          entries: [quotaChangeOf(body.entity, body.values)],
+          validateOnly: false,
+        });
+        checkResult(entries[0]);
+        return status(204, undefined);
+      },
+      {
+        detail: {
+          summary: "Set or remove the quotas of an entity",
+          description:
+            "Rates are per second and per node. An ip has only connection_creation_rate. A user, a clientId or both have the other quotas.",
+        },
+        query: noQuery,
+        parse: jsonParser(gateway.bodies),
+        body: strictObject({
+          entity: entitySchema,
+          values: valuesSchema(
+            nullable(Type.Number(), "Use a number, or null to remove the quota."),
+          ),
+        }),
+        response: {
+          204: emptyResponse("The quotas were changed."),
+          ...problems(...bodyErrors, 504),
+        },
+      },
+    );
+}

@@ -1,0 +1,199 @@
+// What the registry's routes share: media types, errors, parameters and bodies. Confluent's clients
+// differ in what they send, so unknown parameters and fields are ignored and null means absent.
+
+import { type Static, type TProperties, type TSchema, Type } from "@sinclair/typebox";
+import {
+  latestVersion,
+  RegistryCode,
+  RegistryError,
+  registryLimits,
+  schemaFields,
+  schemaTypes,
+  type SchemaVersion,
+} from "../../../../../registry/contract.ts";
+import type { RegistryState, SchemaRequest } from "../../../../../registry/registry.ts";
+import type { Session } from "../../../../gateway/session.ts";
+import type { Log } from "../../../../observability/log.ts";
+import { loadRegistry } from "../../../../registry/loader.ts";
+import { toProblem } from "../../errors.ts";
+import { MediaType } from "../../media_types.ts";
+import { nullable, responseSchema } from "../../schemas.ts";
+
+export const registryPrefix = "/registry";
+export const v1 = "application/vnd.schemaregistry.v1+json";
+export const mediaTypes = [
+  v1,
+  "application/vnd.schemaregistry+json",
+  MediaType.json,
+  MediaType.binary,
+];
+
+/** Converts any error to Confluent's `{ error_code, message }`. */
+export function registryErrorResponse(error: unknown, log: Log): Response {
+  const failure = error instanceof RegistryError ? error : toProblem(error, log);
+  const { status, message } = failure;
+  const [code, headers] =
+    failure instanceof RegistryError
+      ? [failure.errorCode, {}]
+      : [status === 403 ? 40301 : status, failure.headers];
+  return Response.json(
+    { error_code: code, message },
+    { status, headers: { ...headers, "content-type": v1 } },
+  );
+}
+
+export function openObject<P extends TProperties>(properties: P) {
+  return Type.Object(properties, { additionalProperties: true });
+}
+
+export function optional<T extends TSchema>(schema: T) {
+  return Type.Optional(nullable(schema));
+}
+
+const errorResponse = responseSchema(
+  Type.Object({ error_code: Type.Integer(), message: Type.String() }),
+  "An error with Confluent's code.",
+  [v1],
+);
+
+/** The options that every route has. */
+export function documented<T extends TSchema>(summary: string, result: T) {
+  const e = errorResponse;
+  const errors = { 400: e, 403: e, 404: e, 406: e, 409: e, 413: e, 415: e, 422: e, 500: e, 503: e };
+  return {
+    detail: { summary },
+    response: { 200: responseSchema(result, "Success.", [v1]), ...errors },
+  };
+}
+
+export function parameter(description: string) {
+  return Type.Optional(Type.String({ description }));
+}
+
+/** Python's client sends "True". */
+export function isTrue(flag: string | undefined): boolean {
+  return flag?.toLowerCase() === "true";
+}
+
+export const deleted = parameter("true includes what is soft-deleted.");
+export const format = parameter(
+  "serialized returns a Protobuf schema as a FileDescriptorProto in base64.",
+);
+export const subjectPrefix = parameter("Only subjects that start with this.");
+export const paging = {
+  offset: parameter("Results to skip."),
+  limit: parameter("Most results to return."),
+};
+
+export function page<T>(rows: readonly T[], query: { offset?: string; limit?: string }): T[] {
+  const [start, limit] = [Math.max(0, Number(query.offset) || 0), Number(query.limit)];
+  return rows.slice(start, limit > 0 ? start + limit : undefined);
+}
+
+export function parseVersion(text: string): number {
+  if (text === "latest" || text === "-1") return latestVersion;
+  if (/^[1-9]\d{0,9}$/.test(text) && Number(text) <= registryLimits.idMax) return Number(text);
+  throw new RegistryError(
+    RegistryCode.invalidVersion,
+    `The version '${text}' is invalid. Use 1 to ${registryLimits.idMax}, or "latest".`,
+  );
+}
+
+export function parseChoice<T extends string>(
+  text: string,
+  choices: readonly T[],
+  code: number,
+  what: string,
+): T {
+  const found = choices.find((choice) => choice === text.toUpperCase());
+  if (found !== undefined) return found;
+  throw new RegistryError(code, `Invalid ${what}. Use one of ${choices.join(", ")}.`);
+}
+
+const references = Type.Array(
+  openObject({ name: Type.String(), subject: Type.String(), version: Type.Integer() }),
+);
+const schemaType = Type.String({ description: "AVRO (the default), JSON or PROTOBUF." });
+const contract = Type.Optional(
+  Type.Unknown({ description: "Stored for clients and not interpreted." }),
+);
+
+export const schemaBody = openObject({
+  schema: optional(Type.String({ examples: ['{"type":"string"}'] })),
+  schemaType: optional(schemaType),
+  references: optional(references),
+  metadata: optional(openObject({})),
+  ruleSet: optional(openObject({})),
+  id: optional(Type.Integer({ description: "Only in IMPORT mode." })),
+  version: optional(Type.Integer()),
+});
+export const schemaView = Type.Object({
+  schemaType: Type.Optional(schemaType),
+  references: Type.Optional(references),
+  metadata: contract,
+  ruleSet: contract,
+  schema: Type.String(),
+});
+export const versionView = Type.Object({
+  subject: Type.String(),
+  version: Type.Integer(),
+  id: Type.Integer(),
+  ...schemaView.properties,
+  deleted: Type.Optional(Type.Boolean()),
+});
+export type VersionView = Static<typeof versionView>;
+
+export function toRequest(
+  session: Session,
+  subject: string,
+  body: Static<typeof schemaBody>,
+  normalize: string | undefined,
+): SchemaRequest {
+  if (!body.schema?.trim())
+    throw new RegistryError(RegistryCode.invalidSchema, 'Invalid schema: "schema" is empty.');
+  // A reference would otherwise reveal a schema that the caller may not read.
+  for (const each of body.references ?? []) session.authorize("Describe", "Subject", each.subject);
+  const ifPositive = (value?: number | null) =>
+    typeof value === "number" && value > 0 ? value : null;
+  return {
+    subject,
+    schema: body.schema,
+    schemaType: parseChoice(
+      body.schemaType || "AVRO",
+      schemaTypes,
+      RegistryCode.invalidSchema,
+      "schema type",
+    ),
+    references: body.references ?? [],
+    metadata: body.metadata ?? undefined,
+    ruleSet: body.ruleSet ?? undefined,
+    id: ifPositive(body.id),
+    version: ifPositive(body.version),
+    normalize: isTrue(normalize),
+  };
+}
+
+export async function currentState({ gateway }: Session): Promise<RegistryState> {
+  return (await loadRegistry(gateway)).current();
+}
+
+export function viewOf(stored: SchemaVersion): VersionView {
+  const { subject, version, id } = stored;
+  return {
+    subject,
+    version,
+    id,
+    ...schemaFields(stored),
+    ...(stored.deleted && { deleted: true }),
+  };
+}
+
+/** Applies the `format` parameter. */
+export async function formatted(
+  { gateway }: Session,
+  stored: SchemaVersion,
+  query: { format?: string },
+): Promise<SchemaVersion> {
+  if (query.format !== "serialized" || stored.schemaType !== "PROTOBUF") return stored;
+  return { ...stored, schema: await (await loadRegistry(gateway)).serialize(stored) };
+}

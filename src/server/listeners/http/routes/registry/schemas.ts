@@ -1,0 +1,169 @@
+// Schemas by ID, and the list of all schemas.
+
+import { Type } from "@sinclair/typebox";
+import { Elysia } from "elysia";
+import {
+  RegistryCode,
+  RegistryError,
+  schemaFields,
+  schemaTypes,
+  type SchemaVersion,
+} from "../../../../../registry/contract.ts";
+import type { RegistryState } from "../../../../../registry/registry.ts";
+import type { Gateway } from "../../../../gateway/gateway.ts";
+import type { Session } from "../../../../gateway/session.ts";
+import { canRead, findReadable } from "../../../../registry/access.ts";
+import { loadedRegistry } from "../../../../registry/loader.ts";
+import { identityOf } from "../../authentication.ts";
+import { sessionOf } from "../../route_group.ts";
+import { checkRoute } from "../../route_rules.ts";
+import { registryGroup, responseTypeOf, tags } from "./group.ts";
+import {
+  currentState,
+  deleted,
+  documented,
+  format,
+  formatted,
+  isTrue,
+  openObject,
+  page,
+  paging,
+  parameter,
+  registryPrefix,
+  schemaView,
+  subjectPrefix,
+  v1,
+  versionView,
+  viewOf,
+} from "./protocol.ts";
+
+const formatQuery = openObject({ format });
+const usesQuery = openObject({ deleted, ...paging });
+
+function requireSchema(session: Session, state: RegistryState, id: string): SchemaVersion {
+  const found = findReadable(session, state, Number(id));
+  if (found !== undefined) return found;
+  const [hidden] = state.versionsWithId(Number(id));
+  if (hidden !== undefined)
+    session.authorize("Describe", "Subject", hidden.subject, `<topic of schema ${hidden.id}>`);
+  throw new RegistryError(RegistryCode.schemaNotFound, `Schema ${id} not found.`);
+}
+
+/** An ID never changes its schema, so a known ID needs neither the log nor a quorum. */
+function findLoaded(session: Session, id: string): SchemaVersion | undefined {
+  const state = loadedRegistry(session.gateway)?.store.state;
+  return state && findReadable(session, state, Number(id));
+}
+
+async function readSchema(
+  session: Session,
+  id: string,
+  query: { format?: string },
+): Promise<SchemaVersion> {
+  const found = findLoaded(session, id) ?? requireSchema(session, await currentState(session), id);
+  return formatted(session, found, query);
+}
+
+/**
+ * Every consumer requests this route. It serializes each schema only once, and creates no session for
+ * a loaded schema unless ACLs or quotas apply.
+ */
+export function lookupRoute(gateway: Gateway) {
+  const path = "/schemas/ids/:id";
+  const bodies = new WeakMap<SchemaVersion, Blob>();
+  const findUnrestricted = (request: Request, id: string): SchemaVersion | undefined => {
+    if (gateway.authorizer.isEnabled || gateway.quotas.isActive) return undefined;
+    // Throws if the request bypassed authentication.
+    identityOf(request);
+    return loadedRegistry(gateway)?.store.state.versionsWithId(Number(id)).values().next().value;
+  };
+  return new Elysia({ detail: { tags } }).get(
+    path,
+    async ({ request, server, params, query }) => {
+      const type = responseTypeOf(request);
+      let version = query.format === undefined ? findUnrestricted(request, params.id) : undefined;
+      if (version === undefined) {
+        const session = sessionOf(gateway, request, server?.requestIP(request)?.address ?? "");
+        checkRoute(session, request.method, registryPrefix + path);
+        version = await readSchema(session, params.id, query);
+      }
+      let body = bodies.get(version);
+      if (body === undefined) {
+        body = new Blob([JSON.stringify(schemaFields(version))], { type: v1 });
+        bodies.set(version, body);
+      }
+      return type === v1
+        ? new Response(body)
+        : new Response(body, { headers: { "content-type": type } });
+    },
+    { ...documented("Get a schema by ID", schemaView), query: formatQuery },
+  );
+}
+
+async function listUses(session: Session, id: string, query: { deleted?: string }) {
+  const state = await currentState(session);
+  return [...state.versionsWithId(requireSchema(session, state, id).id)]
+    .filter((each) => (!each.deleted || isTrue(query.deleted)) && canRead(session, each.subject))
+    .map(({ subject, version }) => ({ subject, version }))
+    .sort((a, b) => a.subject.localeCompare(b.subject) || a.version - b.version);
+}
+
+export function schemaRoutes(gateway: Gateway) {
+  return registryGroup(gateway)
+    .get(
+      "/schemas/types",
+      () => [...schemaTypes],
+      documented("List the schema formats", Type.Array(Type.String())),
+    )
+    .get(
+      "/schemas",
+      async ({ session, query }) => {
+        const state = await currentState(session);
+        const versions = state
+          .subjects(query.subjectPrefix)
+          .filter((subject) => canRead(session, subject))
+          .flatMap((subject) =>
+            state
+              .versionsOf(subject, isTrue(query.deleted))
+              .slice(isTrue(query.latestOnly) ? -1 : 0),
+          );
+        return page(versions, query).map(viewOf);
+      },
+      {
+        ...documented("List schemas", Type.Array(versionView)),
+        query: openObject({
+          subjectPrefix,
+          deleted,
+          latestOnly: parameter("true lists one version per subject."),
+          ...paging,
+        }),
+      },
+    )
+    .get(
+      "/schemas/ids/:id/schema",
+      async ({ session, params, query }) => (await readSchema(session, params.id, query)).schema,
+      { ...documented("Get only the text of a schema", Type.Unknown()), query: formatQuery },
+    )
+    .get(
+      "/schemas/ids/:id/subjects",
+      async ({ session, params, query }) => {
+        const uses = await listUses(session, params.id, query);
+        return page([...new Set(uses.map(({ subject }) => subject))], query);
+      },
+      {
+        ...documented("List the subjects that have a schema", Type.Array(Type.String())),
+        query: usesQuery,
+      },
+    )
+    .get(
+      "/schemas/ids/:id/versions",
+      async ({ session, params, query }) => page(await listUses(session, params.id, query), query),
+      {
+        ...documented(
+          "List the versions that have a schema",
+          Type.Array(Type.Object({ subject: Type.String(), version: Type.Integer() })),
+        ),
+        query: usesQuery,
+      },
+    );
+}

@@ -1,0 +1,175 @@
+// Compatibility levels and modes, for the whole registry (a null subject) or for one subject.
+
+import { type Static, Type } from "@sinclair/typebox";
+import {
+  levels,
+  modes,
+  RegistryCode,
+  RegistryError,
+  type SubjectConfig,
+} from "../../../../../registry/contract.ts";
+import type { Gateway } from "../../../../gateway/gateway.ts";
+import type { Session } from "../../../../gateway/session.ts";
+import { loadRegistry } from "../../../../registry/loader.ts";
+import { registryGroup, registryParser } from "./group.ts";
+import {
+  currentState,
+  documented,
+  isTrue,
+  openObject,
+  optional,
+  parameter,
+  parseChoice,
+} from "./protocol.ts";
+
+const level = Type.String({ description: levels.join(", "), examples: ["FULL"] });
+const configBody = openObject({
+  compatibility: optional(level),
+  normalize: optional(Type.Boolean()),
+});
+const configView = openObject({
+  compatibilityLevel: level,
+  normalize: Type.Optional(Type.Boolean()),
+});
+const modeBody = openObject({
+  mode: Type.String({ description: modes.join(", "), examples: ["READWRITE"] }),
+});
+const fallbackQuery = openObject({
+  defaultToGlobal: parameter("true falls back to the global setting."),
+});
+const forceQuery = openObject({
+  force: parameter("true allows IMPORT mode although schemas exist."),
+});
+
+async function getConfig(session: Session, subject: string | null, canFallBack: boolean) {
+  const state = await currentState(session);
+  if (canFallBack || state.configs.has(subject)) return state.configOf(subject);
+  throw new RegistryError(
+    RegistryCode.noSubjectConfig,
+    `Subject '${subject}' does not have subject-level compatibility configured.`,
+  );
+}
+
+async function setConfig(session: Session, subject: string | null, config: SubjectConfig | null) {
+  const previous = await (await loadRegistry(session.gateway)).setConfig(subject, config);
+  session.audit("AlterSchemaConfig", { subject, config });
+  return previous;
+}
+
+async function putConfig(
+  session: Session,
+  subject: string | null,
+  body: Static<typeof configBody>,
+) {
+  const { compatibility = null, normalize = null, ...rest } = body;
+  const [unsupported] = Object.entries(rest).find(([, value]) => Boolean(value)) ?? [];
+  if (unsupported !== undefined || (compatibility ?? normalize) === null)
+    throw new RegistryError(
+      RegistryCode.invalidLevel,
+      `Set "compatibility" or "normalize"${unsupported === undefined ? "" : `; "${unsupported}" is not supported`}.`,
+    );
+  await setConfig(session, subject, {
+    ...(compatibility !== null && {
+      compatibilityLevel: parseChoice(
+        compatibility,
+        levels,
+        RegistryCode.invalidLevel,
+        "compatibility level",
+      ),
+    }),
+    ...(normalize !== null && { normalize }),
+  });
+  return body;
+}
+
+async function getMode(session: Session, subject: string | null, canFallBack: boolean) {
+  const state = await currentState(session);
+  if (canFallBack || state.modes.has(subject)) return { mode: state.modeOf(subject) };
+  throw new RegistryError(
+    RegistryCode.noSubjectMode,
+    `Subject '${subject}' does not have subject-level mode configured.`,
+  );
+}
+
+/** A deletion responds with the previous mode. */
+async function setMode(
+  session: Session,
+  subject: string | null,
+  text: string | null,
+  force?: string,
+) {
+  const mode = text === null ? null : parseChoice(text, modes, RegistryCode.invalidMode, "mode");
+  const previous = await (await loadRegistry(session.gateway)).setMode(
+    subject,
+    mode,
+    isTrue(force),
+  );
+  session.audit("AlterSchemaMode", { subject, mode });
+  return { mode: mode ?? previous };
+}
+
+export function settingRoutes(gateway: Gateway) {
+  const parse = registryParser(gateway);
+  return registryGroup(gateway)
+    .get(
+      "/config",
+      async ({ session }) => getConfig(session, null, true),
+      documented("Get the global compatibility level", configView),
+    )
+    .put("/config", async ({ session, body }) => putConfig(session, null, body), {
+      ...documented("Set the global compatibility level", configBody),
+      parse,
+      body: configBody,
+    })
+    .delete("/config", async ({ session }) => setConfig(session, null, null), {
+      ...documented("Reset the global compatibility level", configView),
+      parse: "none",
+    })
+    .get(
+      "/config/:subject",
+      async ({ session, params, query }) =>
+        getConfig(session, params.subject, isTrue(query.defaultToGlobal)),
+      { ...documented("Get a subject's compatibility level", configView), query: fallbackQuery },
+    )
+    .put(
+      "/config/:subject",
+      async ({ session, params, body }) => putConfig(session, params.subject, body),
+      { ...documented("Set a subject's compatibility level", configBody), parse, body: configBody },
+    )
+    .delete(
+      "/config/:subject",
+      async ({ session, params }) => setConfig(session, params.subject, null),
+      { ...documented("Reset a subject's compatibility level", configView), parse: "none" },
+    )
+    .get(
+      "/mode",
+      async ({ session }) => getMode(session, null, true),
+      documented("Get the global mode", modeBody),
+    )
+    .put(
+      "/mode",
+      async ({ session, body, query }) => setMode(session, null, body.mode, query.force),
+      { ...documented("Set the global mode", modeBody), parse, body: modeBody, query: forceQuery },
+    )
+    .delete("/mode", async ({ session }) => setMode(session, null, null), {
+      ...documented("Reset the global mode", modeBody),
+      parse: "none",
+    })
+    .get(
+      "/mode/:subject",
+      async ({ session, params, query }) =>
+        getMode(session, params.subject, isTrue(query.defaultToGlobal)),
+      { ...documented("Get a subject's mode", modeBody), query: fallbackQuery },
+    )
+    .put(
+      "/mode/:subject",
+      async ({ session, params, body, query }) =>
+        setMode(session, params.subject, body.mode, query.force),
+      { ...documented("Set a subject's mode", modeBody), parse, body: modeBody, query: forceQuery },
+    )
+    .delete(
+      "/mode/:subject",
+      async ({ session, params }) => setMode(session, params.subject, null),
+      { ...documented("Reset a subject's mode", modeBody), parse: "none" },
+    );
+}

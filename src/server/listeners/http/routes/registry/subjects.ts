@@ -1,0 +1,213 @@
+// Subjects, their versions, and compatibility checks.
+
+import { type Static, Type } from "@sinclair/typebox";
+import type { Gateway } from "../../../../gateway/gateway.ts";
+import type { Session } from "../../../../gateway/session.ts";
+import { canRead } from "../../../../registry/access.ts";
+import { loadRegistry } from "../../../../registry/loader.ts";
+import { registryGroup, registryParser } from "./group.ts";
+import {
+  currentState,
+  deleted,
+  documented,
+  format,
+  formatted,
+  isTrue,
+  openObject,
+  page,
+  paging,
+  parameter,
+  parseVersion,
+  schemaBody,
+  subjectPrefix,
+  toRequest,
+  versionView,
+  viewOf,
+} from "./protocol.ts";
+
+const integers = Type.Array(Type.Integer());
+const deletedOnly = parameter("true lists only what is soft-deleted.");
+const normalize = parameter("true normalizes the schema first.");
+const deleteQuery = openObject({
+  permanent: parameter("true removes what is already soft-deleted."),
+});
+const readQuery = openObject({ deleted, format });
+const checkQuery = openObject({
+  normalize,
+  verbose: parameter("true lists the incompatibilities."),
+});
+const verdict = Type.Object({
+  is_compatible: Type.Boolean(),
+  messages: Type.Optional(Type.Array(Type.String())),
+});
+
+function isListed(isDeleted: boolean, query: { deleted?: string; deletedOnly?: string }): boolean {
+  return isTrue(query.deletedOnly) ? isDeleted : !isDeleted || isTrue(query.deleted);
+}
+
+async function readVersion(
+  session: Session,
+  params: { subject: string; version: string },
+  query: Static<typeof readQuery>,
+) {
+  const version = parseVersion(params.version);
+  const state = await currentState(session);
+  return formatted(
+    session,
+    state.requireVersion(params.subject, version, isTrue(query.deleted)),
+    query,
+  );
+}
+
+async function check(
+  session: Session,
+  params: { subject: string; version?: string },
+  body: Static<typeof schemaBody>,
+  query: Static<typeof checkQuery>,
+) {
+  const version = params.version === undefined ? null : parseVersion(params.version);
+  const registry = await loadRegistry(session.gateway);
+  const messages = await registry.check(
+    toRequest(session, params.subject, body, query.normalize),
+    version,
+  );
+  return { is_compatible: messages.length === 0, ...(isTrue(query.verbose) && { messages }) };
+}
+
+export function subjectRoutes(gateway: Gateway) {
+  const withSchema = { parse: registryParser(gateway), body: schemaBody };
+  return registryGroup(gateway)
+    .get(
+      "/subjects",
+      async ({ session, query }) => {
+        const state = await currentState(session);
+        const subjects = state
+          .subjects(query.subjectPrefix)
+          .filter(
+            (subject) => isListed(!state.isLive(subject), query) && canRead(session, subject),
+          );
+        return page(subjects, query);
+      },
+      {
+        ...documented("List subjects", Type.Array(Type.String())),
+        query: openObject({ subjectPrefix, deleted, deletedOnly, ...paging }),
+      },
+    )
+    .post(
+      "/subjects/:subject",
+      async ({ session, params, body, query }) => {
+        const request = toRequest(session, params.subject, body, query.normalize);
+        const found = await (await loadRegistry(gateway)).lookUp(request, isTrue(query.deleted));
+        return viewOf(await formatted(session, found, query));
+      },
+      {
+        ...documented("Find the version that has a schema", versionView),
+        ...withSchema,
+        query: openObject({ normalize, deleted, format }),
+      },
+    )
+    .delete(
+      "/subjects/:subject",
+      async ({ session, params: { subject }, query }) => {
+        const permanent = isTrue(query.permanent);
+        const versions = await (await loadRegistry(gateway)).deleteSubject(subject, permanent);
+        session.audit("DeleteSubject", { subject, permanent });
+        return versions;
+      },
+      { ...documented("Delete a subject", integers), parse: "none", query: deleteQuery },
+    )
+    .get(
+      "/subjects/:subject/versions",
+      async ({ session, params, query }) => {
+        const versions = (await currentState(session)).requireSubject(
+          params.subject,
+          isListed(true, query),
+        );
+        return page(
+          versions.filter((each) => isListed(each.deleted, query)),
+          query,
+        ).map(({ version }) => version);
+      },
+      {
+        ...documented("List the versions of a subject", integers),
+        query: openObject({ deleted, deletedOnly, ...paging }),
+      },
+    )
+    .post(
+      "/subjects/:subject/versions",
+      async ({ session, params: { subject }, body, query }) => {
+        const request = toRequest(session, subject, body, query.normalize);
+        // IDs are global, and one very high ID would use up all the rest.
+        if (request.id !== null) session.authorize("AlterConfigs", "Cluster");
+        const stored = await (await loadRegistry(gateway)).register(request);
+        session.audit("RegisterSchema", { subject, version: stored.version, id: stored.id });
+        // Clients cache a schema in this response as theirs, so it is sent only if it adds something.
+        const hasContract = stored.metadata !== undefined || stored.ruleSet !== undefined;
+        return hasContract ? viewOf(await formatted(session, stored, query)) : { id: stored.id };
+      },
+      {
+        ...documented("Register a schema", openObject({ id: Type.Integer() })),
+        ...withSchema,
+        query: openObject({ normalize, format }),
+      },
+    )
+    .get(
+      "/subjects/:subject/versions/:version",
+      async ({ session, params, query }) => viewOf(await readVersion(session, params, query)),
+      { ...documented("Get a version, or the latest", versionView), query: readQuery },
+    )
+    .get(
+      "/subjects/:subject/versions/:version/schema",
+      async ({ session, params, query }) => (await readVersion(session, params, query)).schema,
+      { ...documented("Get only the schema text of a version", Type.Unknown()), query: readQuery },
+    )
+    .get(
+      "/subjects/:subject/versions/:version/referencedby",
+      async ({ session, params, query }) => {
+        const state = await currentState(session);
+        const referrers = state.referrersOf(
+          state.requireVersion(params.subject, parseVersion(params.version), true),
+        );
+        return page(
+          [...new Set(referrers.map(({ id }) => id))].sort((a, b) => a - b),
+          query,
+        );
+      },
+      {
+        ...documented("List the IDs of the schemas that reference a version", integers),
+        query: openObject(paging),
+      },
+    )
+    .delete(
+      "/subjects/:subject/versions/:version",
+      async ({ session, params: { subject, version: text }, query }) => {
+        const permanent = isTrue(query.permanent);
+        const version = await (await loadRegistry(gateway)).deleteVersion(
+          subject,
+          parseVersion(text),
+          permanent,
+        );
+        session.audit("DeleteSchemaVersion", { subject, version, permanent });
+        return version;
+      },
+      { ...documented("Delete a version", Type.Integer()), parse: "none", query: deleteQuery },
+    )
+    .post(
+      "/compatibility/subjects/:subject/versions",
+      async ({ session, params, body, query }) => check(session, params, body, query),
+      {
+        ...documented("Check whether a schema can be registered", verdict),
+        ...withSchema,
+        query: checkQuery,
+      },
+    )
+    .post(
+      "/compatibility/subjects/:subject/versions/:version",
+      async ({ session, params, body, query }) => check(session, params, body, query),
+      {
+        ...documented("Check a schema against one version", verdict),
+        ...withSchema,
+        query: checkQuery,
+      },
+    );
+}

@@ -1,0 +1,92 @@
+// Converts keys and values between Confluent's framing and JSON, for clients without schema libraries.
+// JSON travels as text, so that no parser in between rounds a 64-bit integer.
+
+import { Type } from "@sinclair/typebox";
+import { jsonRecordsMax } from "../../../../base/limits.ts";
+import type { Gateway } from "../../../gateway/gateway.ts";
+import { decodeFramed, encodeFramed } from "../../../registry/serde.ts";
+import { jsonParser } from "../json.ts";
+import { MediaType } from "../media_types.ts";
+import { routeGroup } from "../route_group.ts";
+import {
+  bodyErrors,
+  noQuery,
+  nullable,
+  problems,
+  responseSchema,
+  strictObject,
+} from "../schemas.ts";
+
+/** Holds a record of several megabytes in base64. */
+const bodyBytesMax = 8 * 1024 * 1024;
+
+function values(description: string) {
+  return Type.Array(Type.String(), { description, maxItems: jsonRecordsMax });
+}
+
+const framedValues = values("Framed keys or values in base64.");
+const decodedSchema = nullable(
+  Type.Object({
+    id: Type.Integer(),
+    json: Type.Optional(Type.String()),
+    error: Type.Optional(Type.String()),
+  }),
+  "null if the bytes are not framed.",
+);
+
+export function serdeRoutes(gateway: Gateway) {
+  const parse = jsonParser(gateway.bodies, [MediaType.json], bodyBytesMax);
+  return routeGroup(gateway, { tags: ["Schema registry"] })
+    .post(
+      "/v1/schemas/decode",
+      async ({ session, body }) => ({
+        values: await decodeFramed(
+          session,
+          body.values.map((value) => Buffer.from(value, "base64")),
+        ),
+      }),
+      {
+        detail: { summary: "Decode framed bytes to JSON" },
+        parse,
+        query: noQuery,
+        body: strictObject({ values: framedValues }),
+        response: {
+          200: responseSchema(
+            Type.Object({ values: Type.Array(decodedSchema) }),
+            "One result per value.",
+          ),
+          ...problems(...bodyErrors),
+        },
+      },
+    )
+    .post(
+      "/v1/schemas/encode",
+      async ({ session, body }) => {
+        const encoded = await encodeFramed(session, body, body.values);
+        return {
+          ...encoded,
+          values: encoded.values.map((bytes) => Buffer.from(bytes ?? []).toString("base64")),
+        };
+      },
+      {
+        detail: { summary: "Encode JSON with a subject's schema" },
+        parse,
+        query: noQuery,
+        body: strictObject({
+          subject: Type.String(),
+          version: Type.Optional(Type.Integer({ minimum: 1, description: "Default: the latest." })),
+          message: Type.Optional(
+            Type.String({ description: "The Protobuf message. Default: the first." }),
+          ),
+          values: values("JSON texts."),
+        }),
+        response: {
+          200: responseSchema(
+            Type.Object({ id: Type.Integer(), version: Type.Integer(), values: framedValues }),
+            "The encoded values.",
+          ),
+          ...problems(...bodyErrors, 404),
+        },
+      },
+    );
+}

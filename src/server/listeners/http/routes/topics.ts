@@ -1,0 +1,500 @@
+// Routes for managing topics, their configs and their partitions.
+
+import { type Static, Type } from "@sinclair/typebox";
+import { ErrorCode } from "../../../../base/error_code.ts";
+import { none, noTopicId, offset, nodeId } from "../../../../base/ids.ts";
+import {
+  httpTopicPageMax,
+  stringBytesMax,
+  partitionsPerCommandMax,
+} from "../../../../base/limits.ts";
+import type { Topic } from "../../../../core/metadata/metadata.ts";
+import { combineStorage } from "../../../../wire/topic_storage.ts";
+import type { Gateway } from "../../../gateway/gateway.ts";
+import { latest, offsetRanges, offsetsAt } from "../../../gateway/positions.ts";
+import { Problem, problemOf } from "../../../gateway/problems.ts";
+import { partitionOf, type Session } from "../../../gateway/session.ts";
+import { jsonParser } from "../json.ts";
+import { routeGroup } from "../route_group.ts";
+import {
+  bodyErrors,
+  emptyResponse,
+  nodeSchema,
+  noQuery,
+  nullable,
+  offsetSchema,
+  pageQuery,
+  pageSchema,
+  paginate,
+  parseIntegers,
+  partitionSchema,
+  problems,
+  responseSchema,
+  strictObject,
+  topicNameSchema,
+} from "../schemas.ts";
+import { describeCluster } from "./cluster.ts";
+
+const topicResource = 2;
+const ConfigOperation = { set: 0, delete: 1 } as const;
+/** Indexed by Kafka's ConfigSource. */
+const configSources = ["unknown", "topic", "node", "cluster", "file", "default"];
+const timeoutMs = 30_000;
+
+const dryRunQuery = strictObject({
+  dryRun: Type.Optional(Type.Boolean({ description: "Validate the request without applying it." })),
+});
+const configValue = Type.Union([
+  Type.String({ maxLength: stringBytesMax }),
+  Type.Number(),
+  Type.Boolean(),
+]);
+const configChanges = Type.Record(Type.String(), nullable(configValue), {
+  description: "Configs to change. null resets a config to its default.",
+  additionalProperties: false,
+});
+const newTopic = strictObject({
+  name: topicNameSchema,
+  partitions: Type.Optional(
+    Type.Integer({ minimum: 1, maximum: partitionsPerCommandMax, examples: [3] }),
+  ),
+  replicationFactor: Type.Optional(Type.Integer({ minimum: 1, maximum: 32_767, examples: [1] })),
+  config: Type.Optional(Type.Record(Type.String(), configValue, { additionalProperties: false })),
+});
+const topicListing = Type.Object({
+  name: Type.String(),
+  id: Type.String(),
+  partitions: Type.Integer(),
+  internal: Type.Boolean(),
+});
+const topicSummary = Type.Object({
+  ...topicListing.properties,
+  replicationFactor: Type.Integer(),
+  strategy: Type.String({ description: "The value of pyralog.copyset.strategy." }),
+  cleanupPolicy: Type.Array(Type.String(), { description: "The values of cleanup.policy." }),
+});
+const topicDescription = Type.Object({
+  ...topicListing.properties,
+  config: Type.Record(Type.String(), nullable(Type.String()), {
+    description: "Topic-level config overrides.",
+  }),
+});
+const partitionDescription = Type.Object({
+  partition: partitionSchema,
+  leader: nullable(nodeSchema),
+  leaderEpoch: Type.Integer(),
+  replicas: Type.Array(nodeSchema),
+  inSync: Type.Array(nodeSchema),
+  startOffset: nullable(offsetSchema),
+  endOffset: nullable(offsetSchema),
+});
+const topicStorage = Type.Object({
+  nodes: Type.Array(
+    Type.Object({
+      node: nodeSchema,
+      topicBytes: Type.Integer({ description: "The topic's retained data on the node." }),
+      liveBytes: Type.Integer({
+        description: "Retained data of all topics in the node's segments.",
+      }),
+      reclaimableBytes: Type.Integer({
+        description: "Space in those segments that a merge can free.",
+      }),
+    }),
+  ),
+  remote: Type.Array(
+    Type.Object({
+      partition: partitionSchema,
+      logStartOffset: offsetSchema,
+      localStartOffset: Type.Integer({
+        description: "Offsets below this one are only in the bucket.",
+      }),
+      remoteEndOffset: Type.Integer({ description: "Offsets below this one are uploaded." }),
+      remoteBytes: Type.Integer(),
+      objects: Type.Integer(),
+      backlogRecords: Type.Integer({ description: "Committed offsets that are not uploaded." }),
+      backlogBytes: Type.Integer({ description: "Their estimated size." }),
+      error: nullable(Type.String({ description: "Why the last upload failed." })),
+    }),
+    { description: "Empty unless the topic is tiered." },
+  ),
+  compaction: Type.Array(
+    Type.Object({
+      partition: partitionSchema,
+      firstDirtyOffset: offsetSchema,
+      cleanBytes: Type.Integer({ description: "Size of the compacted records." }),
+      dirtyBytes: Type.Integer({ description: "Estimated size of the remaining records." }),
+      cleanedAt: nullable(Type.Integer({ description: "End of the last pass, in Unix ms." })),
+      progressPercent: nullable(Type.Integer({ description: "Progress of the running pass." })),
+      error: nullable(Type.String({ description: "Why the last pass failed." })),
+    }),
+    { description: "Empty unless the topic is compacted." },
+  ),
+});
+const configEntry = Type.Object({
+  name: Type.String(),
+  value: nullable(Type.String()),
+  source: Type.String(),
+  readOnly: Type.Boolean(),
+  documentation: nullable(Type.String()),
+});
+
+const topicResponse = responseSchema(topicDescription, "The topic.");
+const configResponse = responseSchema(configEntry, "The config.");
+const partitionsResponse = responseSchema(
+  Type.Object({ items: Type.Array(partitionDescription) }),
+  "All partitions. The offsets of a partition without a leader are null.",
+);
+const updateProblems = problems(...bodyErrors, 404, 504);
+
+/** Returns a successful result, or throws the problem for its error code. */
+export function checkResult<T extends { errorCode: number; errorMessage?: string | null }>(
+  result: T | undefined,
+): T {
+  if (result?.errorCode === ErrorCode.NONE) return result;
+  throw problemOf(result?.errorCode ?? ErrorCode.UNKNOWN_SERVER_ERROR, result?.errorMessage ?? "");
+}
+
+export async function fetchMetadata(session: Session, topic: string) {
+  const { topics } = await session.request("Metadata", {
+    topics: [{ topicId: noTopicId, name: session.topic(topic).name }],
+    allowAutoTopicCreation: false,
+    includeClusterAuthorizedOperations: false,
+    includeTopicAuthorizedOperations: false,
+  });
+  return checkResult(topics[0]);
+}
+
+/** The partitions that have a leader. A request for any other one would wait and then fail. */
+export async function listOnlinePartitions(session: Session, topic: Topic): Promise<number[]> {
+  const { partitions } = await fetchMetadata(session, topic.name);
+  return partitions.filter(({ leaderId }) => leaderId !== none).map((each) => each.partitionIndex);
+}
+
+/** Returns the end offset of each partition, or null for one that is offline. */
+export async function listEndOffsets(session: Session, topic: Topic): Promise<(number | null)[]> {
+  const online = await listOnlinePartitions(session, topic);
+  const ends = await offsetsAt(session, topic, latest, "read_uncommitted", online);
+  return Array.from(topic.slots, (_, partition) => ends[partition] ?? null);
+}
+
+export async function describeConfigs(
+  session: Session,
+  topic: string,
+): Promise<Static<typeof configEntry>[]> {
+  const resourceName = session.topic(topic).name;
+  const { results } = await session.request("DescribeConfigs", {
+    resources: [{ resourceType: topicResource, resourceName, configurationKeys: null }],
+    includeSynonyms: false,
+    includeDocumentation: true,
+  });
+  return checkResult(results[0]).configs.map((config) => {
+    const { name, value, configSource, readOnly, documentation } = config;
+    return {
+      name,
+      value,
+      source: configSources[configSource] ?? "unknown",
+      readOnly,
+      documentation,
+    };
+  });
+}
+
+async function describeConfig(session: Session, topic: string, name: string) {
+  const config = (await describeConfigs(session, topic)).find((entry) => entry.name === name);
+  if (config !== undefined) return config;
+  throw new Problem(
+    "unknown-setting",
+    `unknown topic config "${name}". GET /v1/topics/${topic}/config lists the configs.`,
+  );
+}
+
+async function alterConfigs(
+  session: Session,
+  topic: string,
+  changes: Static<typeof configChanges>,
+  validateOnly = false,
+): Promise<void> {
+  const resourceName = session.topic(topic).name;
+  const configs = Object.entries(changes).map(([name, value]) => ({
+    name,
+    configOperation: value === null ? ConfigOperation.delete : ConfigOperation.set,
+    value: value === null ? null : String(value),
+  }));
+  if (configs.length === 0) return;
+  const { responses } = await session.request("IncrementalAlterConfigs", {
+    resources: [{ resourceType: topicResource, resourceName, configs }],
+    validateOnly,
+  });
+  checkResult(responses[0]);
+}
+
+function toListing(topic: Topic): Static<typeof topicListing> {
+  return {
+    name: topic.name,
+    id: topic.id,
+    partitions: topic.slots.length,
+    internal: topic.internal,
+  };
+}
+
+function toSummary(topic: Topic): Static<typeof topicSummary> {
+  const { replicationFactor, configs, compacts, deletes } = topic;
+  const cleanupPolicy = [...(compacts ? ["compact"] : []), ...(deletes ? ["delete"] : [])];
+  return {
+    ...toListing(topic),
+    replicationFactor,
+    strategy: configs.copysetStrategy,
+    cleanupPolicy,
+  };
+}
+
+async function describeTopic(session: Session, name: string) {
+  const overrides = (await describeConfigs(session, name)).filter(
+    ({ source }) => source === "topic",
+  );
+  const config = Object.fromEntries(overrides.map((entry) => [entry.name, entry.value]));
+  return { ...toListing(session.topic(name)), config };
+}
+
+async function createTopic(session: Session, topic: Static<typeof newTopic>, validateOnly = false) {
+  const { name, partitions = -1, replicationFactor = -1, config = {} } = topic;
+  const configs = Object.entries(config).map(([key, value]) => ({
+    name: key,
+    value: String(value),
+  }));
+  const { topics } = await session.request("CreateTopics", {
+    topics: [{ name, numPartitions: partitions, replicationFactor, assignments: [], configs }],
+    timeoutMs,
+    validateOnly,
+  });
+  const { topicId, numPartitions } = checkResult(topics[0]);
+  return { name, id: String(topicId), partitions: numPartitions, internal: false };
+}
+
+async function describePartitions(session: Session, name: string) {
+  const topic = session.topic(name);
+  const metadata = await fetchMetadata(session, name);
+  const online = metadata.partitions.filter(({ leaderId }) => leaderId !== none);
+  const indexes = online.map(({ partitionIndex }) => partitionIndex);
+  const offsets = await offsetRanges(session, topic, "read_uncommitted", indexes);
+  const items = metadata.partitions.map((partition) => ({
+    partition: partition.partitionIndex,
+    leader: partition.leaderId === none ? null : partition.leaderId,
+    leaderEpoch: partition.leaderEpoch,
+    replicas: [...partition.replicaNodes],
+    inSync: [...partition.isrNodes],
+    startOffset: offsets[partition.partitionIndex]?.start ?? null,
+    endOffset: offsets[partition.partitionIndex]?.end ?? null,
+  }));
+  return { items };
+}
+
+async function describeStorage(session: Session, name: string) {
+  const topic = session.topic(name).name;
+  const { brokers } = await describeCluster(session);
+  const responses = await Promise.allSettled(
+    brokers
+      .filter(({ isFenced }) => !isFenced)
+      .map(({ brokerId }) => nodeId(brokerId))
+      .map(async (node) => ({
+        node,
+        ...(await session.requestAt(node, "DescribeStorage", { topic })),
+      })),
+  );
+  return combineStorage(
+    responses.flatMap((each) => (each.status === "fulfilled" ? [each.value] : [])),
+  );
+}
+
+async function deleteRecords(session: Session, name: string, partition: number, before: number) {
+  const partitionIndex = partitionOf(session.topic(name), partition);
+  const { topics } = await session.request("DeleteRecords", {
+    topics: [{ name, partitions: [{ partitionIndex, offset: offset(before) }] }],
+    timeoutMs,
+  });
+  const result = topics[0]?.partitions[0];
+  if (result?.errorCode === ErrorCode.OFFSET_OUT_OF_RANGE)
+    throw problemOf(result.errorCode, `offset ${before} is beyond the end of ${name}/${partition}`);
+  return { partition, startOffset: checkResult(result).lowWatermark };
+}
+
+export function topicRoutes(gateway: Gateway) {
+  const parse = jsonParser(gateway.bodies);
+  return routeGroup(gateway, { tags: ["Topics"] })
+    .onTransform(parseIntegers("limit", "partition", "before"))
+    .get(
+      "/v1/topics",
+      async ({ session, query }) => {
+        const topics = await session.request("ListTopics", {});
+        const visible = topics.filter((topic) => query.internal === true || !topic.internal);
+        const page = paginate(visible, (topic) => topic.name, query);
+        return { ...page, items: page.items.map(toSummary) };
+      },
+      {
+        detail: { summary: "List topics" },
+        query: strictObject({
+          ...pageQuery.properties,
+          limit: { ...pageQuery.properties.limit, maximum: httpTopicPageMax },
+          internal: Type.Optional(Type.Boolean({ description: "Include internal topics." })),
+        }),
+        response: {
+          200: responseSchema(pageSchema(topicSummary), "A page of topics."),
+          ...problems(),
+        },
+      },
+    )
+    .post(
+      "/v1/topics",
+      async ({ session, query, body, set, status }) => {
+        const topic = await createTopic(session, body, query.dryRun);
+        if (query.dryRun === true) return topic;
+        set.headers["location"] = `/v1/topics/${topic.name}`;
+        return status(201, topic);
+      },
+      {
+        detail: { summary: "Create a topic" },
+        query: dryRunQuery,
+        parse,
+        body: newTopic,
+        response: {
+          200: responseSchema(topicListing, "The dry run succeeded."),
+          201: responseSchema(topicListing, "The topic was created."),
+          ...problems(...bodyErrors, 409, 504),
+        },
+      },
+    )
+    .get("/v1/topics/:topic", async ({ session, params }) => describeTopic(session, params.topic), {
+      detail: { summary: "Describe a topic" },
+      query: noQuery,
+      response: { 200: topicResponse, ...problems(404) },
+    })
+    .patch(
+      "/v1/topics/:topic",
+      async ({ session, params, query, body }) => {
+        await alterConfigs(session, params.topic, body.config, query.dryRun);
+        return describeTopic(session, params.topic);
+      },
+      {
+        detail: { summary: "Alter a topic's configs" },
+        query: dryRunQuery,
+        parse,
+        body: strictObject({ config: configChanges }),
+        response: { 200: topicResponse, ...updateProblems },
+      },
+    )
+    .delete(
+      "/v1/topics/:topic",
+      async ({ session, params, status }) => {
+        const topics = [{ name: session.topic(params.topic).name, topicId: noTopicId }];
+        const { responses } = await session.request("DeleteTopics", {
+          topics,
+          topicNames: [],
+          timeoutMs,
+        });
+        checkResult(responses[0]);
+        return status(204, undefined);
+      },
+      {
+        detail: { summary: "Delete a topic and its records" },
+        query: noQuery,
+        response: { 204: emptyResponse("The topic was deleted."), ...problems(404, 504) },
+      },
+    )
+    .get(
+      "/v1/topics/:topic/config",
+      async ({ session, params, query }) =>
+        paginate(await describeConfigs(session, params.topic), ({ name }) => name, query),
+      {
+        detail: { summary: "List a topic's configs" },
+        query: pageQuery,
+        response: {
+          200: responseSchema(pageSchema(configEntry), "A page of configs."),
+          ...problems(404),
+        },
+      },
+    )
+    .get(
+      "/v1/topics/:topic/config/:setting",
+      async ({ session, params }) => describeConfig(session, params.topic, params.setting),
+      {
+        detail: { summary: "Get one config" },
+        query: noQuery,
+        response: { 200: configResponse, ...problems(404) },
+      },
+    )
+    .put(
+      "/v1/topics/:topic/config/:setting",
+      async ({ session, params, query, body }) => {
+        await alterConfigs(session, params.topic, { [params.setting]: body.value }, query.dryRun);
+        return describeConfig(session, params.topic, params.setting);
+      },
+      {
+        detail: { summary: "Set one config" },
+        query: dryRunQuery,
+        parse,
+        body: strictObject({ value: configValue }),
+        response: { 200: configResponse, ...updateProblems },
+      },
+    )
+    .get(
+      "/v1/topics/:topic/storage",
+      async ({ session, params }) => describeStorage(session, params.topic),
+      {
+        detail: {
+          summary: "Show a topic's disk usage, compaction and upload state",
+          description: "Unreachable nodes and the partitions that they lead are omitted.",
+        },
+        query: noQuery,
+        response: {
+          200: responseSchema(topicStorage, "The state of each node and partition."),
+          ...problems(404),
+        },
+      },
+    )
+    .get(
+      "/v1/topics/:topic/partitions",
+      async ({ session, params }) => describePartitions(session, params.topic),
+      {
+        detail: { summary: "List a topic's partitions" },
+        query: noQuery,
+        response: { 200: partitionsResponse, ...problems(404) },
+      },
+    )
+    .post(
+      "/v1/topics/:topic/partitions",
+      async ({ session, params, query, body }) => {
+        const { results } = await session.request("CreatePartitions", {
+          topics: [
+            { name: session.topic(params.topic).name, count: body.count, assignments: null },
+          ],
+          timeoutMs,
+          validateOnly: query.dryRun === true,
+        });
+        checkResult(results[0]);
+        return describePartitions(session, params.topic);
+      },
+      {
+        detail: { summary: "Add partitions to a topic", description: "`count` is the new total." },
+        query: dryRunQuery,
+        parse,
+        body: strictObject({ count: Type.Integer({ minimum: 1, maximum: 1_000_000 }) }),
+        response: { 200: partitionsResponse, ...updateProblems },
+      },
+    )
+    .delete(
+      "/v1/topics/:topic/records",
+      async ({ session, params, query }) =>
+        deleteRecords(session, params.topic, query.partition, query.before),
+      {
+        detail: { summary: "Delete a partition's records before an offset" },
+        query: strictObject({ partition: partitionSchema, before: offsetSchema }),
+        response: {
+          200: responseSchema(
+            Type.Object({ partition: partitionSchema, startOffset: offsetSchema }),
+            "The new log start offset.",
+          ),
+          ...problems(404, 416, 504),
+        },
+      },
+    );
+}

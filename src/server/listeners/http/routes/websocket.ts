@@ -1,0 +1,266 @@
+// Produce and consume over one WebSocket (HTTP/1.1 only). Each message is a JSON object:
+//
+//   -> { "op": "produce", "id": 1, "topic": "t", "record": { "value": ... } }
+//   <- { "id": 1, "partition": 0, "offset": 12 }
+//   -> { "op": "consume", "id": 2, "topic": "t", "from": "earliest", "partition": 0 }
+//   <- { "id": 2, "next": "0:13", "record": { ... } }      for each record, until
+//   -> { "op": "stop", "id": 2 }
+//   <- { "id": 1, "problem": { ... } }                     if a request fails
+//
+// The client chooses the ids. A subscription's records arrive in order, and produce acknowledgments
+// arrive as they complete. Subscriptions pause while the client is not reading.
+
+import { type Static, Type } from "@sinclair/typebox";
+import { type ElysiaWS, websocket } from "elysia/ws";
+import { JsonScanner } from "../../../../text/json_scanner.ts";
+import {
+  httpStreamsMax,
+  httpWaitMsMax,
+  jsonBytesMax,
+  socketProducesMax,
+  socketSubscriptionsMax,
+} from "../../../../base/limits.ts";
+import type { Gateway, Stream } from "../../../gateway/gateway.ts";
+import { Poll } from "../../../gateway/poll.ts";
+import { positionsFrom } from "../../../gateway/positions.ts";
+import { busy, Problem, shuttingDown } from "../../../gateway/problems.ts";
+import {
+  type ProduceResults,
+  sendRecords,
+  RecordBatcher,
+} from "../../../gateway/record_batcher.ts";
+import type { Session } from "../../../gateway/session.ts";
+import { toProblem, validator } from "../errors.ts";
+import { parseJson } from "../json.ts";
+import { parseJsonRecord } from "../record_json.ts";
+import { formatQuery, renderNext } from "../record_view.ts";
+import { routeGroup } from "../route_group.ts";
+import {
+  emptyResponse,
+  isolationSchema,
+  noQuery,
+  partitionSchema,
+  problems,
+  strictObject,
+  topicNameSchema,
+} from "../schemas.ts";
+
+const envelope = {
+  op: Type.Union([Type.Literal("produce"), Type.Literal("consume"), Type.Literal("stop")]),
+  id: Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }),
+};
+const consumeSchema = strictObject({
+  ...envelope,
+  ...formatQuery.properties,
+  topic: topicNameSchema,
+  isolation: Type.Optional(isolationSchema),
+  from: Type.Optional(Type.String()),
+  partition: Type.Optional(partitionSchema),
+});
+const validateEnvelope = validator(Type.Object(envelope));
+const validateProduce = validator(
+  strictObject({ ...envelope, topic: topicNameSchema, record: Type.Unknown() }),
+);
+const validateConsume = validator(consumeSchema);
+const validateStop = validator(strictObject(envelope));
+const scanner = new JsonScanner(["record"]);
+
+/** Source: RFC 6455, 7.4, and the IANA close code registry. */
+const CloseCode = { goingAway: 1001, tryAgainLater: 1013 } as const;
+
+/**
+ * Server options that hand every message to Elysia as bytes. It would run a text message through
+ * JSON.parse before any hook, which loses the source text of record values.
+ */
+export const rawMessages: Bun.WebSocketHandler<unknown> = {
+  message: (socket, message) => websocket.message(socket as never, Buffer.from(message)), // proof: Elysia redeclares the same socket type
+};
+
+type Socket = Pick<ElysiaWS, "sendText" | "close">;
+
+/** `poll` is null until the start offsets have been looked up. */
+interface Subscription {
+  poll: Poll | null;
+}
+
+class Connection implements Stream {
+  /** No idle timeout: Bun pings the client and closes the socket if it does not respond. */
+  readonly lastActive = null;
+  readonly #session: Session;
+  readonly #subscriptions = new Map<number, Subscription>();
+  #socket: Socket | null = null;
+  #producesInFlight = 0;
+  #isEnding = false;
+  /** Set while the socket applies backpressure. */
+  #drained: PromiseWithResolvers<void> | null = null;
+
+  constructor(session: Session) {
+    this.#session = session;
+  }
+
+  onOpen(socket: Socket): void {
+    this.#socket = socket;
+    this.#session.gateway.streams.add(this);
+  }
+
+  onMessage(bytes: Uint8Array): void {
+    let id: number | null = null;
+    try {
+      if (bytes.byteLength > jsonBytesMax)
+        throw new Problem(
+          "body-too-large",
+          `the message exceeds ${jsonBytesMax} bytes. POST the record as application/octet-stream instead.`,
+        );
+      const message = validateEnvelope(parseJson(bytes), "the message");
+      id = message.id;
+      if (this.#isEnding) throw shuttingDown();
+      if (message.op === "produce")
+        this.#produce(id, validateProduce(message, "the message").topic, bytes);
+      else if (message.op === "consume") this.#subscribe(validateConsume(message, "the message"));
+      else this.#unsubscribe(validateStop(message, "the message").id);
+    } catch (error) {
+      this.#sendError(id, error);
+    }
+  }
+
+  onDrain(): void {
+    this.#drained?.resolve();
+    this.#drained = null;
+  }
+
+  onClose(): void {
+    this.#socket = null;
+    this.#session.gateway.streams.delete(this);
+    this.end();
+    this.onDrain();
+  }
+
+  /** Closes the socket once the produces in flight have been acknowledged. */
+  end(): void {
+    this.#isEnding = true;
+    for (const id of this.#subscriptions.keys()) this.#unsubscribe(id);
+    if (this.#producesInFlight === 0)
+      this.#socket?.close(CloseCode.goingAway, "the node is shutting down");
+  }
+
+  expire(): void {
+    this.end();
+  }
+
+  #send(text: string): void {
+    const result = this.#socket?.sendText(text);
+    // 0 means that Bun dropped the message. Closing makes the client resume instead of missing it.
+    if (result === 0)
+      this.#socket?.close(CloseCode.tryAgainLater, "the client is reading too slowly");
+    if (result === -1) this.#drained ??= Promise.withResolvers();
+  }
+
+  #sendError(id: number | null, error: unknown): void {
+    this.#send(JSON.stringify({ id, problem: toProblem(error, this.#session.gateway.log).body() }));
+  }
+
+  #produce(id: number, topic: string, message: Uint8Array): void {
+    if (this.#producesInFlight >= socketProducesMax) throw busy();
+    const batcher = new RecordBatcher(this.#session, this.#session.topic(topic), -1);
+    const [source = message] = scanner.reset(message).readFields() ?? [];
+    const record = parseJsonRecord(source, this.#session.gateway.wallMs());
+    void sendRecords(batcher, [record]).then((results) => this.#acknowledge(id, results));
+    this.#producesInFlight += 1;
+  }
+
+  #acknowledge(id: number, results: ProduceResults): void {
+    this.#producesInFlight -= 1;
+    if (results.problems.has(0)) this.#sendError(id, results.problems.get(0));
+    else
+      this.#send(
+        JSON.stringify({ id, partition: results.partitions[0], offset: results.offsets[0] }),
+      );
+    if (this.#isEnding) this.end();
+  }
+
+  #subscribe(request: Static<typeof consumeSchema>): void {
+    if (this.#subscriptions.has(request.id))
+      throw new Problem(
+        "validation",
+        `subscription ${request.id} already exists. Stop it first, or use another id.`,
+      );
+    if (this.#subscriptions.size >= socketSubscriptionsMax) throw busy();
+    void this.#consume(request);
+  }
+
+  #unsubscribe(id: number): void {
+    this.#subscriptions.get(id)?.poll?.stop();
+    this.#subscriptions.delete(id);
+  }
+
+  async #consume({ id, from = "latest", ...request }: Static<typeof consumeSchema>): Promise<void> {
+    const subscription: Subscription = { poll: null };
+    this.#subscriptions.set(id, subscription);
+    const isActive = () => this.#subscriptions.get(id) === subscription;
+    try {
+      const topic = this.#session.topic(request.topic);
+      const positions = await positionsFrom(
+        this.#session,
+        topic,
+        request.partition,
+        from,
+        request.isolation,
+      );
+      while (isActive()) {
+        subscription.poll ??= new Poll(
+          this.#session,
+          topic,
+          positions,
+          jsonBytesMax,
+          false,
+          request.isolation,
+        );
+        const page = await renderNext(this.#session, subscription.poll, httpWaitMsMax, request);
+        for (const [i, record] of page.records.entries()) {
+          // Decoding can make a page larger than the socket's buffer.
+          while (this.#drained !== null) await this.#drained.promise;
+          if (!isActive()) return;
+          this.#send(`{"id":${id},"next":"${page.positions[i]}","record":${record}}`);
+        }
+        await this.#drained?.promise;
+      }
+    } catch (error) {
+      // Stopping a subscription fails its pending poll, which is not an error for the client.
+      if (!isActive()) return;
+      this.#unsubscribe(id);
+      this.#sendError(id, error);
+    }
+  }
+}
+
+export function webSocketRoutes(gateway: Gateway) {
+  return routeGroup(gateway, { tags: ["Records"] })
+    .get(
+      "/v1/stream",
+      () => {
+        const detail =
+          "this endpoint requires a WebSocket. Connect with ws:// over HTTP/1.1, or use /v1/topics/{topic}/records.";
+        throw new Problem("upgrade-required", detail, {}, { upgrade: "websocket" });
+      },
+      {
+        detail: {
+          summary: "Produce and consume over a WebSocket (HTTP/1.1)",
+          description:
+            'Messages are JSON. {"op":"produce","id":1,"topic":"t","record":{"value":1}} returns {"id":1,"partition":0,"offset":0}. {"op":"consume","id":2,"topic":"t","from":"earliest"} returns {"id":2,"next":"0:1","record":{...}} for each record, until the client sends {"op":"stop","id":2}. A consume message also accepts partition, isolation, keyFormat and valueFormat.',
+        },
+        response: { 101: emptyResponse("The WebSocket is open."), ...problems(426) },
+      },
+    )
+    .resolve(({ session }) => {
+      if (gateway.streams.size >= httpStreamsMax) throw busy();
+      return { connection: new Connection(session) };
+    })
+    .ws("/v1/stream", {
+      query: noQuery,
+      body: Type.Uint8Array(),
+      open: (socket) => socket.data.connection.onOpen(socket),
+      message: (socket, bytes) => socket.data.connection.onMessage(bytes),
+      drain: (socket) => socket.data.connection.onDrain(),
+      close: (socket) => socket.data.connection.onClose(),
+    });
+}

@@ -1,0 +1,130 @@
+// Schemas shared by several routes. Elysia validates requests and responses against them, and the
+// OpenAPI document is generated from them.
+
+import { type Static, type TProperties, type TSchema, Type } from "@sinclair/typebox";
+import { httpPageMax } from "../../../base/limits.ts";
+import { MediaType } from "./media_types.ts";
+
+/** An object schema that rejects unknown fields. */
+export function strictObject<P extends TProperties>(properties: P) {
+  return Type.Object(properties, { additionalProperties: false });
+}
+
+export function nullable<T extends TSchema>(schema: T, description?: string) {
+  return Type.Union([schema, Type.Null()], description === undefined ? {} : { description });
+}
+
+export const noQuery = strictObject({});
+export const offsetSchema = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
+export const partitionSchema = Type.Integer({ minimum: 0, maximum: 2_147_483_647 });
+export const nodeSchema = Type.Integer({ minimum: 0, maximum: 2_147_483_647 });
+export const timeSchema = Type.String({
+  description: "RFC 3339, with milliseconds.",
+  examples: ["2026-01-02T03:04:05.678Z"],
+});
+export const topicNameSchema = Type.String({ minLength: 1, maxLength: 249, examples: ["orders"] });
+export const isolationSchema = Type.Union(
+  [Type.Literal("read_uncommitted"), Type.Literal("read_committed")],
+  {
+    description:
+      "Use read_committed to hide open and aborted transactions, or read_uncommitted (default).",
+  },
+);
+export const recordParams = Type.Object({
+  topic: Type.String(),
+  partition: partitionSchema,
+  offset: offsetSchema,
+});
+
+/** A documented response. The schema describes the first media type; the others are opaque. */
+export function responseSchema<T extends TSchema>(
+  schema: T,
+  description: string,
+  mediaTypes: readonly string[] = [MediaType.json],
+): T {
+  return { ...schema, description, mediaTypes };
+}
+
+export function emptyResponse(description: string) {
+  return responseSchema(Type.Void(), description, []);
+}
+
+export const problemSchema = Type.Object(
+  {
+    type: Type.String(),
+    title: Type.String(),
+    status: Type.Integer(),
+    detail: Type.String({ description: "What went wrong and what to do next." }),
+    instance: Type.Optional(Type.String()),
+    kafkaCode: Type.Optional(Type.Integer({ description: "The equivalent Kafka error code." })),
+    retryable: Type.Optional(Type.Boolean()),
+  },
+  { additionalProperties: true },
+);
+const problemResponse = responseSchema(problemSchema, "Problem details (RFC 9457).", [
+  "application/problem+json",
+]);
+
+/** Statuses with which reading a request body can fail. */
+export const bodyErrors = [400, 408, 413, 415] as const;
+
+/** Error responses for a route: the given statuses, plus those that every route can return. */
+export function problems<const S extends number = never>(...statuses: S[]) {
+  const entries = [401, 403, 422, 429, 503, ...statuses].map((status) => [status, problemResponse]);
+  type Status = S | 401 | 403 | 422 | 429 | 503;
+  return Object.fromEntries(entries) as Record<Status, typeof problemResponse>; // proof: the keys are listed above
+}
+
+/**
+ * A `transform` hook that converts the named path and query parameters to numbers before validation.
+ * Elysia's `t.Integer` is no substitute: it recognizes range errors by class name, so the minified
+ * executable would let them pass.
+ */
+export function parseIntegers(...names: string[]) {
+  type Values = Record<string, unknown>;
+  return ({ params, query }: { readonly params?: Values; readonly query: Values }): void => {
+    for (const values of [params ?? {}, query]) {
+      for (const name of names) {
+        const text = values[name];
+        if (typeof text === "string" && /^-?\d{1,16}$/.test(text)) values[name] = Number(text);
+      }
+    }
+  };
+}
+
+export const pageQuery = strictObject({
+  limit: Type.Optional(
+    Type.Integer({
+      minimum: 1,
+      maximum: httpPageMax,
+      description: "Maximum items per page (default 100).",
+    }),
+  ),
+  cursor: Type.Optional(Type.String({ description: "nextCursor from the previous page." })),
+  prefix: Type.Optional(Type.String({ description: "Only list names with this prefix." })),
+});
+
+export function pageSchema<T extends TSchema>(element: T) {
+  return Type.Object({ items: Type.Array(element), nextCursor: nullable(Type.String()) });
+}
+
+/** Returns the page after the cursor, sorted by name. */
+export function paginate<T>(
+  rows: readonly T[],
+  nameOf: (row: T) => string,
+  { limit = 100, cursor = "", prefix = "" }: Static<typeof pageQuery>,
+) {
+  const sorted = rows
+    .filter((row) => nameOf(row).startsWith(prefix) && nameOf(row) > cursor)
+    .sort((a, b) => (nameOf(a) < nameOf(b) ? -1 : 1));
+  const last = sorted.length > limit ? sorted[limit - 1] : undefined;
+  return { items: sorted.slice(0, limit), nextCursor: last === undefined ? null : nameOf(last) };
+}
+
+/** The largest time that a Date can represent. */
+export const timeMsMax = 8.64e15;
+
+/** Formats epoch milliseconds as RFC 3339. Null if the timestamp is unset or out of range. */
+export function isoTime(ms: number): string | null {
+  return ms >= 0 && ms <= timeMsMax ? new Date(ms).toISOString() : null;
+}

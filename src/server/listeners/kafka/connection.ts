@@ -1,0 +1,450 @@
+// One Kafka connection: decodes requests, submits them to the node and writes the responses in
+// request order.
+//
+// As in Kafka, a request starts only after the previous one has completed, so it sees that
+// request's effects. The exception is Produce, which may be pipelined after other Produce requests.
+//
+// At most one other request starts per event loop turn, so a pipelining client cannot starve the
+// rest. A client that keeps it up is throttled to one request per millisecond.
+//
+// Reading pauses while the next request has to wait, the connection is at its in-flight limit, the
+// client is not reading responses, the disk is behind, or the request budget is exhausted.
+
+import type { Socket } from "bun";
+import { type Address, unmapAddress } from "../../../base/address.ts";
+import { assert } from "../../../base/assert.ts";
+import {
+  connectionBytesInFlightMax,
+  connectionRequestsMax,
+  pipelinedRequestsPerSecondMax,
+  frameOverheadBytes,
+  responseBytesMax,
+  smallRequestBytesMax,
+  unauthenticatedRequestBytesMax,
+} from "../../../base/limits.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { anonymous, type Call } from "../../../contracts/host/node_contract.ts";
+import { type AnyApi, apiOf } from "../../../wire/apis.ts";
+import { decodeRequest } from "../../../wire/codec.ts";
+import { decodeRequestHeader, encodeResponseFrame } from "../../../wire/frame.ts";
+import { isRejected } from "../../../wire/rejection.ts";
+import { Writer } from "../../../wire/writer.ts";
+import type { ClientConnection, Host } from "../../host/host.ts";
+import { receiveFrom } from "../../../storage/storage.ts";
+import { ConnectionThrottle } from "../../access/quotas/connection_throttle.ts";
+import { descriptorOf } from "../../sockets/descriptor.ts";
+import { type AssemblyPool, FrameDecoder, type FrameSink } from "../../sockets/frame_decoder.ts";
+import { Output } from "./output.ts";
+import type { RequestBudget } from "./request_budget.ts";
+import type { SaslSession } from "../../access/auth/sasl_session.ts";
+import type { SaslHandshakeRequest } from "../../../../proto/kafka/17_sasl_handshake.ts";
+import type {
+  SaslAuthenticateRequest,
+  SaslAuthenticateResponse,
+} from "../../../../proto/kafka/36_sasl_authenticate.ts";
+
+/** `data` is undefined until the connection is accepted. */
+export type KafkaSocket = Socket<KafkaConnection | undefined>;
+
+const produceKey = 0;
+const fetchKey = 1;
+const apiVersionsKey = 18;
+const throttleWindowMs = 1000;
+
+export interface ConnectionOptions {
+  /** See `Call.listener`. */
+  readonly listener: string | undefined;
+  /** Null advertises the address that the client connected to. */
+  readonly advertised: Address | null;
+  /** Largest request. */
+  readonly bytesMax: number;
+  /** False with TLS, where the socket cannot be read or written directly. */
+  readonly isPlaintext: boolean;
+  /** Null if the listener does not use SASL. */
+  readonly sasl: SaslSession | null;
+}
+
+export class KafkaConnection implements FrameSink, ClientConnection {
+  readonly id: number;
+  readonly throttle: ConnectionThrottle;
+  readonly #host: Host;
+  readonly #socket: KafkaSocket;
+  readonly #isPlaintext: boolean;
+  readonly #decoder: FrameDecoder;
+  readonly #budget: RequestBudget;
+  readonly #output: Output;
+  readonly #advertised: { readonly host: string; readonly port: number };
+  readonly #listener: string | undefined;
+  readonly #sasl: SaslSession | null;
+  readonly #bytesMax: number;
+  readonly peer: string;
+  /** From the client's certificate. A SASL login takes precedence. */
+  certificatePrincipal = anonymous;
+  /** Sequence numbers of the next request and the next response. */
+  #nextRequest = 0;
+  #nextResponse = 0;
+  /** The last request was not a Produce, so no request may start until it completes. */
+  #isExclusive = false;
+  /** A request other than Produce has started in this event loop turn. */
+  #hasStartedThisTurn = false;
+  #isYielding = false;
+  /** Yields in the current throttling window, and the window's start in monotonic ms. */
+  #yieldCount = 0;
+  #windowStart = 0;
+  /** Encoded responses that are waiting for an earlier one. */
+  readonly #outOfOrder = new Map<number, Uint8Array>();
+  #bytesInFlight = 0;
+  /** When the next request began to wait for the disk, or 0 if it has not waited. */
+  #diskWaitStart = 0;
+  readonly #frameBytes = new Map<number, number>();
+  #isPaused = false;
+  #isClosed = false;
+  #isFinishing = false;
+  /** When the last byte arrived or the last response was encoded, in monotonic ms. */
+  lastActive: number;
+  isHandshaking = false;
+  /** Since when the connection has held budgeted memory without getting a response, or -1. */
+  holdingSince = -1;
+  /** `sentBytes` at the last stall check, and when it last changed. */
+  #lastSentBytes = 0;
+  #lastSentAt: number;
+
+  constructor(
+    host: Host,
+    socket: KafkaSocket,
+    pool: AssemblyPool,
+    budget: RequestBudget,
+    { listener, advertised, bytesMax, isPlaintext, sasl }: ConnectionOptions,
+  ) {
+    this.#listener = listener;
+    this.#sasl = sasl;
+    this.#bytesMax = bytesMax;
+    this.#host = host;
+    this.#socket = socket;
+    this.throttle = new ConnectionThrottle(host.quotas, () => {
+      host.wake();
+      this.resume();
+      host.flush();
+    });
+    this.#budget = budget;
+    this.#isPlaintext = isPlaintext && descriptorOf(socket) >= 0;
+    this.#decoder = new FrameDecoder(
+      this,
+      pool,
+      sasl === null ? bytesMax : unauthenticatedRequestBytesMax,
+    );
+    this.#output = new Output(socket, host.unsent, this.#isPlaintext);
+    this.#advertised = advertised ?? {
+      host: unmapAddress(socket.localAddress),
+      port: socket.localPort,
+    };
+    this.peer = unmapAddress(socket.remoteAddress);
+    this.id = host.addConnection(this);
+    this.lastActive = host.now();
+    this.#lastSentAt = this.lastActive;
+  }
+
+  readonly #read = (target: Uint8Array, start: number, end: number): number => {
+    const count = receiveFrom(descriptorOf(this.#socket), target.subarray(start, end));
+    this.#host.counters.bytesIn += count;
+    return count;
+  };
+
+  get closed(): boolean {
+    return this.#isClosed;
+  }
+
+  /** Whether the client has completed the TLS and SASL handshakes that its listener requires. */
+  get isEstablished(): boolean {
+    return !this.isHandshaking && this.#sasl?.identity !== null;
+  }
+
+  get sendBudget(): number {
+    return this.#output.sendBudget;
+  }
+
+  /** How long the client has read none of its pending output. Must be called periodically. */
+  stalledMs(now: number): number {
+    if (this.#output.pendingBytes === 0 || this.#output.sentBytes !== this.#lastSentBytes) {
+      this.#lastSentBytes = this.#output.sentBytes;
+      this.#lastSentAt = now;
+    }
+    return now - this.#lastSentAt;
+  }
+
+  /** Stops starting requests, for shutdown. */
+  finish(): void {
+    this.#isFinishing = true;
+  }
+
+  /** Whether a Produce is in flight or a response is unsent. */
+  get hasPendingWork(): boolean {
+    if (this.#isClosed) return false;
+    return (
+      this.#output.pendingBytes > 0 ||
+      (this.#nextRequest > this.#nextResponse && !this.#isExclusive)
+    );
+  }
+
+  onData(chunk: Uint8Array): void {
+    this.#host.wake();
+    this.lastActive = this.#host.now();
+    this.#host.counters.bytesIn += chunk.byteLength;
+    this.#hasStartedThisTurn = this.#isYielding;
+    // Convert to a plain Uint8Array, because `slice` on a Buffer does not copy.
+    this.#decoder.push(new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.byteLength));
+    if (
+      this.#isPlaintext &&
+      this.#decoder.hasPartialFrame &&
+      !this.#isClosed &&
+      !this.#budget.isExhausted
+    )
+      this.#decoder.pull(this.#read);
+    this.updateReading();
+  }
+
+  /** Called when the socket is writable again. */
+  onDrain(): void {
+    this.#output.flush();
+    this.resume();
+  }
+
+  /** Retries the request that had to wait, if there is one. */
+  resume(): void {
+    if (this.#isClosed) return;
+    if (this.#decoder.isPaused) this.#decoder.resume();
+    this.updateReading();
+  }
+
+  /** Defers the next request until the other connections have been served. */
+  #yieldTurn(): void {
+    if (this.#isYielding) return;
+    this.#isYielding = true;
+    const now = this.#host.now();
+    if (now - this.#windowStart >= throttleWindowMs) {
+      this.#windowStart = now;
+      this.#yieldCount = 0;
+    }
+    this.#yieldCount += 1;
+    const delayMs = this.#yieldCount > pipelinedRequestsPerSecondMax ? 1 : 0;
+    this.#host.defer(() => {
+      this.#hasStartedThisTurn = false;
+      this.#isYielding = false;
+      this.resume();
+      this.#host.flush();
+    }, delayMs);
+  }
+
+  onClose(): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    this.throttle.cancel();
+    this.#decoder.release();
+    this.#budget.update(this, 0);
+    this.#outOfOrder.clear();
+    this.#output.release();
+    this.#host.removeConnection(this);
+  }
+
+  /** Closes the connection. `reason` is logged and used as a metric label. */
+  close(reason: string): void {
+    if (this.#isClosed) return;
+    this.#host.countRejection(reason, this.peer);
+    this.#output.flush();
+    this.#socket.end();
+    this.onClose();
+  }
+
+  admit(bytes: Uint8Array, start: number, end: number): boolean {
+    if (this.#isClosed || this.#isFinishing || this.throttle.isMuted) return false;
+    const isProduce = bytes[start] === 0 && bytes[start + 1] === produceKey;
+    const inFlight = this.#nextRequest - this.#nextResponse;
+    if (inFlight > 0 && (this.#isExclusive || !isProduce)) return false;
+    if (this.#hasStartedThisTurn && !isProduce) {
+      this.#yieldTurn();
+      return false;
+    }
+    if (inFlight >= connectionRequestsMax) return false;
+    if (this.#bytesInFlight > 0 && this.#bytesInFlight + (end - start) > connectionBytesInFlightMax)
+      return false;
+    if (this.#output.pendingBytes > this.#host.outputMax) return false;
+    // For the smallest batches, frame headers double the space needed in the log.
+    if (isProduce && !this.#host.canAppend(2 * (end - start) + frameOverheadBytes)) {
+      if (this.#diskWaitStart === 0) this.#diskWaitStart = performance.now();
+      this.#host.waitForDisk(this);
+      return false;
+    }
+    return true;
+  }
+
+  onInvalidLength(length: number): void {
+    // A TLS handshake record, version 3.x (RFC 8446, section 5.1).
+    if (length >>> 16 === 0x1603) return this.close("TLS handshake on a plaintext listener");
+    this.close(length > 0 ? "request larger than the limit" : "request length below 1");
+  }
+
+  onFrame(bytes: Uint8Array, start: number, end: number): void {
+    if (this.#isClosed) return;
+    const receivedMs = this.#diskWaitStart === 0 ? performance.now() : this.#diskWaitStart;
+    this.#diskWaitStart = 0;
+    const sasl = this.#sasl;
+    if (sasl?.expectsBareMessage) return this.#onBareSaslMessage(sasl, bytes.slice(start, end));
+    const header = decodeRequestHeader(bytes, start, end);
+    if (isRejected(header)) return this.close("malformed request header");
+    const { api } = header;
+    if (api === null) return this.close("unknown API key");
+    const violation = sasl?.admit(api.name);
+    if (violation) return this.close(violation);
+    const isNewerVersion = api.key === apiVersionsKey && header.apiVersion > api.versions[1];
+    if (!header.versionKnown && !isNewerVersion) return this.close("unsupported API version");
+    let body = bytes;
+    let from = header.bodyStart;
+    let to = end;
+    if (api.key !== produceKey) {
+      // The receive buffer is reused, and only Produce is finished with it when the step returns.
+      body = bytes.slice(from, to);
+      from = 0;
+      to = body.byteLength;
+    }
+    // ApiVersions in an unknown version gets a response without its body being decoded.
+    const version = header.versionKnown ? header.apiVersion : 0;
+    const request = decodeRequest(api, version, body, from, header.versionKnown ? to : from);
+    if (isRejected(request)) return this.close(`malformed ${api.name} request: ${request.reason}`);
+    const order = this.#startRequest(api.key !== produceKey, end - start);
+    const call = {
+      connection: this.id,
+      order,
+      apiKey: api.key,
+      version: header.apiVersion,
+      correlationId: header.correlationId,
+      clientId: header.clientId,
+      host: this.#advertised.host,
+      port: this.#advertised.port,
+      listener: this.#listener,
+      principal: sasl?.identity?.principal ?? this.certificatePrincipal,
+      clientAddress: this.peer,
+      request,
+      receivedMs,
+    };
+    if (sasl !== null && (sasl.isExchanging || api.name === "SaslHandshake"))
+      return this.#onSaslRequest(sasl, { ...call, summaries: new Float64Array(0) });
+    this.#host.request(this.throttle.onRequest(call));
+  }
+
+  /** Returns the request's sequence number. */
+  #startRequest(isExclusive: boolean, bytes: number): number {
+    const order = this.#nextRequest;
+    this.#nextRequest += 1;
+    this.#isExclusive = isExclusive;
+    if (isExclusive) this.#hasStartedThisTurn = true;
+    this.#bytesInFlight += bytes;
+    this.#frameBytes.set(order, bytes);
+    this.#host.counters.requests += 1;
+    return order;
+  }
+
+  #onSaslRequest(sasl: SaslSession, call: Call): void {
+    if (sasl.isExchanging) {
+      const { authBytes } = call.request as SaslAuthenticateRequest; // proof: `admit` allows no other
+      return void this.#authenticate(sasl, authBytes, (response) => this.respond(call, response));
+    }
+    const { mechanism } = call.request as SaslHandshakeRequest; // proof: the caller checked the API
+    const response = sasl.handshake(mechanism, call.version);
+    this.#decoder.bytesMax = unauthenticatedRequestBytesMax;
+    this.respond(call, response);
+    if (response.errorCode !== ErrorCode.NONE) this.close("unsupported SASL mechanism");
+  }
+
+  /** This format has no error response, so a failure only closes the connection. */
+  #onBareSaslMessage(sasl: SaslSession, message: Uint8Array): void {
+    const order = this.#startRequest(true, message.byteLength);
+    void this.#authenticate(sasl, message, ({ errorCode, authBytes }) => {
+      if (errorCode !== ErrorCode.NONE) return;
+      const prefix = Buffer.alloc(4);
+      prefix.writeInt32BE(authBytes.byteLength);
+      this.#output.append(Buffer.concat([prefix, authBytes]));
+      this.#completeRequest(order);
+      this.#host.markDirty(this);
+    });
+  }
+
+  async #authenticate(
+    sasl: SaslSession,
+    message: Uint8Array,
+    send: (response: SaslAuthenticateResponse) => void,
+  ): Promise<void> {
+    const response = await sasl.authenticate(message);
+    if (this.#isClosed) return;
+    if (response !== null) send(response);
+    if (response?.errorCode !== ErrorCode.NONE) this.close("authentication failed");
+    else if (!sasl.isExchanging) this.#decoder.bytesMax = this.#bytesMax;
+    this.#host.flush();
+  }
+
+  /** Encodes a response. A null response (acks=0) sends nothing but still completes the request. */
+  respond(call: Call, response: unknown): void {
+    if (this.#isClosed) return;
+    const api = apiOf(call.apiKey);
+    assert(api !== undefined, "the API has a schema");
+    const isNext = call.order === this.#nextResponse;
+    const writer = isNext ? this.#output.writer() : new Writer(1024);
+    if (isNext && api.key === fetchKey) writer.holes = [];
+    if (response !== null && !encode(writer, api, call, this.throttle.onResponse(call, response)))
+      return this.close("response larger than the limit");
+    if (isNext) {
+      this.#output.fillHoles();
+      this.#completeRequest(call.order);
+      this.#releaseOutOfOrder();
+    } else {
+      this.#outOfOrder.set(call.order, writer.written());
+    }
+    this.#host.markDirty(this);
+  }
+
+  /** Writes the encoded responses to the socket. Called once at the end of each event. */
+  flush(): void {
+    if (this.#isClosed) return;
+    this.#output.flush();
+    this.resume();
+  }
+
+  #completeRequest(order: number): void {
+    this.#nextResponse += 1;
+    this.lastActive = this.#host.now();
+    this.holdingSince = -1;
+    this.#bytesInFlight -= this.#frameBytes.get(order) ?? 0;
+    this.#frameBytes.delete(order);
+  }
+
+  #releaseOutOfOrder(): void {
+    while (this.#outOfOrder.size > 0) {
+      const next = this.#outOfOrder.get(this.#nextResponse);
+      if (next === undefined) return;
+      this.#outOfOrder.delete(this.#nextResponse);
+      if (next.byteLength > 0) this.#output.append(next);
+      this.#completeRequest(this.#nextResponse);
+    }
+  }
+
+  /** Pauses or resumes the socket. */
+  updateReading(): void {
+    if (this.#isClosed) return;
+    const bytes = this.#decoder.bufferedBytes + this.#bytesInFlight;
+    if (bytes <= smallRequestBytesMax) this.holdingSince = -1;
+    else if (this.holdingSince < 0) this.holdingSince = this.#host.now();
+    this.#budget.update(this, bytes);
+    const mustPause = this.#decoder.isPaused || !this.#budget.admit(this);
+    if (mustPause === this.#isPaused) return;
+    this.#isPaused = mustPause;
+    if (this.#isPaused) this.#socket.pause();
+    else this.#socket.resume();
+  }
+}
+
+/** Returns false if the response exceeds `responseBytesMax`. */
+function encode(writer: Writer, api: AnyApi, call: Call, response: unknown): boolean {
+  // An unknown ApiVersions version gets a v0 response.
+  const version = call.version > api.versions[1] ? 0 : call.version;
+  const value = response as Readonly<Record<string, unknown>>; // proof: built by this API's handler
+  return encodeResponseFrame(api, version, call.correlationId, writer, value, responseBytesMax);
+}

@@ -1,0 +1,258 @@
+// Accepts connections on all Kafka listeners, and closes those that are idle or too slow. The
+// listeners share the connection limits and the request memory.
+
+import type { TCPSocketListener } from "bun";
+import { type Address, formatAddress, unmapAddress } from "../../../base/address.ts";
+import {
+  receiveTimeoutMs,
+  outputBytesMax,
+  outputStallMs,
+  unauthenticatedConnectionsMax,
+} from "../../../base/limits.ts";
+import {
+  certificatePrincipal,
+  type PrincipalSource,
+} from "../../access/auth/certificate_principal.ts";
+import type { SaslSession } from "../../access/auth/sasl_session.ts";
+import type { ServerTls } from "../../config/certificates.ts";
+import type { Host } from "../../host/host.ts";
+import { KafkaConnection, type KafkaSocket } from "./connection.ts";
+import { AssemblyPool } from "../../sockets/frame_decoder.ts";
+import { RequestBudget } from "./request_budget.ts";
+
+/** Dynamic configs. Changes to the last two affect only new connections. */
+export interface KafkaLimits {
+  readonly idleMsMax: number;
+  readonly connectionsMax: (nodeCount: number) => number;
+  /** Largest request. */
+  readonly bytesMax: number;
+}
+
+/** One named listener. */
+export interface KafkaEndpoint extends Address {
+  /** See `Call.listener`. */
+  readonly name: string | undefined;
+  /** Null advertises the address that the client connected to. */
+  readonly advertised: Address | null;
+  readonly principalSource: PrincipalSource;
+  readonly onCertificateRejected: (clientAddress: string, reason: string) => void;
+  /** Returns null if the listener does not use SASL. */
+  readonly startSasl: (clientAddress: string) => SaslSession | null;
+}
+
+export interface BoundEndpoint {
+  readonly address: string;
+  /** Uses these certificates for new connections and keeps the existing connections. */
+  renew(tls: ServerTls): void;
+}
+
+type ListenSocket = TCPSocketListener<KafkaConnection | undefined>;
+
+export class KafkaListener {
+  readonly #host: Host;
+  readonly #pool = new AssemblyPool();
+  readonly #budget = new RequestBudget();
+  readonly #connections = new Set<KafkaConnection>();
+  /** Connections that were not established at the last sweep, with their opening times. */
+  readonly #unauthenticated = new Map<KafkaConnection, number>();
+  limits: KafkaLimits;
+  /** Connections rejected since the last sweep, which logs them in one line. */
+  #rejectedCount = 0;
+  /** By endpoint: one socket per address family. */
+  readonly #listeners: ListenSocket[][] = [];
+
+  constructor(host: Host, limits: KafkaLimits) {
+    this.#host = host;
+    this.limits = limits;
+  }
+
+  /** `tls` is null for plaintext. Throws the system's error if the address cannot be bound. */
+  bind(endpoint: KafkaEndpoint, tls: ServerTls | null): BoundEndpoint {
+    const first = this.#listen(endpoint, tls);
+    const { port } = first;
+    const sockets = [first];
+    this.#listeners.push(sockets);
+    try {
+      // A client may resolve `localhost` to ::1, so listen on both loopback addresses.
+      if (endpoint.host === "127.0.0.1")
+        sockets.push(this.#listen({ ...endpoint, host: "::1", port }, tls));
+    } catch (error) {
+      this.#host.log("debug", "loopback-ipv6", {
+        because: error instanceof Error ? error.message : String(error),
+      });
+    }
+    // Bun cannot update a listener's certificates, so a new one briefly shares the port with the old.
+    const renew = (renewed: ServerTls): void => {
+      for (const [i, old] of sockets.entries()) {
+        sockets[i] = this.#listen({ ...endpoint, host: old.hostname, port }, renewed);
+        old.stop(false);
+      }
+    };
+    return { address: formatAddress({ host: endpoint.host, port }), renew };
+  }
+
+  #listen(endpoint: KafkaEndpoint, tls: ServerTls | null): ListenSocket {
+    const host = this.#host;
+    return Bun.listen<KafkaConnection | undefined>({
+      hostname: endpoint.host,
+      port: endpoint.port,
+      ...(tls !== null && { tls, reusePort: true }),
+      socket: {
+        open: (socket) => this.#accept(socket, endpoint, tls === null),
+        // With this handler, Bun calls `open` before the handshake, so the limits apply to it too.
+        ...(tls !== null && {
+          handshake: (socket: KafkaSocket, success: boolean, problem: Error | null) => {
+            const connection = socket.data;
+            if (connection === undefined) return;
+            if (tls.requestCert === true) {
+              // Bun reports success even for an untrusted certificate.
+              const isTrusted = success && problem === null && socket.authorized;
+              const subject = isTrusted ? socket.getPeerX509Certificate()?.subject : undefined;
+              const principal = certificatePrincipal(subject ?? "", endpoint.principalSource);
+              if (principal === null) {
+                endpoint.onCertificateRejected(
+                  connection.peer,
+                  problem?.message ?? "no usable client certificate",
+                );
+                return connection.close("TLS handshake failed");
+              }
+              connection.certificatePrincipal = principal;
+            }
+            if (success) connection.isHandshaking = false;
+            else connection.close("TLS handshake failed");
+          },
+        }),
+        data: (socket, chunk) => {
+          const connection = socket.data;
+          if (connection === undefined) return;
+          connection.onData(chunk);
+          host.flush();
+        },
+        drain: (socket) => {
+          socket.data?.onDrain();
+          host.flush();
+        },
+        close: (socket) => this.#onClose(socket.data),
+        error: (socket, error) => {
+          // The reason is a metric label, so use the error code rather than the message.
+          const code = "code" in error ? String(error.code) : error.name;
+          host.countRejection(`socket error: ${code}`, socket.remoteAddress);
+          socket.end();
+          this.#onClose(socket.data);
+        },
+      },
+    });
+  }
+
+  #accept(socket: KafkaSocket, endpoint: KafkaEndpoint, isPlaintext: boolean): void {
+    const host = this.#host;
+    const address = unmapAddress(socket.remoteAddress);
+    if (!this.#canAccept(address)) {
+      this.#rejectedCount += 1;
+      host.countRejection("too many connections", address);
+      socket.end();
+      return;
+    }
+    const delayMs = host.quotas.admitConnection(address);
+    if (delayMs === null) {
+      host.countRejection("connection rate exceeded", address);
+      socket.end();
+      return;
+    }
+    socket.setNoDelay(true);
+    socket.setKeepAlive(true, 60_000);
+    const connection = new KafkaConnection(host, socket, this.#pool, this.#budget, {
+      listener: endpoint.name,
+      advertised: endpoint.advertised,
+      bytesMax: this.limits.bytesMax,
+      isPlaintext,
+      sasl: endpoint.startSasl(address),
+    });
+    connection.throttle.mute(delayMs);
+    socket.data = connection;
+    this.#connections.add(connection);
+    connection.isHandshaking = !isPlaintext;
+    if (connection.isEstablished) return;
+    this.#unauthenticated.set(connection, host.now());
+    const [oldest] = this.#unauthenticated.keys();
+    if (oldest === undefined || this.#unauthenticated.size <= unauthenticatedConnectionsMax) return;
+    this.#unauthenticated.delete(oldest);
+    if (!oldest.isEstablished) oldest.close("too many unauthenticated connections");
+  }
+
+  get #connectionsMax(): number {
+    const { configs, nodeCount } = this.#host.node.broker.image;
+    return Math.min(this.limits.connectionsMax(nodeCount), configs.brokerNumber("max.connections"));
+  }
+
+  /** The limits are dynamic broker configs. Lowering one does not close existing connections. */
+  #canAccept(address: string): boolean {
+    if (this.#connections.size >= this.#connectionsMax) return false;
+    let remaining = this.#host.node.broker.image.configs.connectionLimitOf(address);
+    if (remaining > this.#connections.size) return true;
+    for (const { peer } of this.#connections) if (peer === address) remaining -= 1;
+    return remaining > 0;
+  }
+
+  get connectionCount(): number {
+    return this.#connections.size;
+  }
+
+  /** Called about once a second. */
+  sweep(now: number): void {
+    if (this.#rejectedCount > 0) {
+      this.#host.log("warn", "connections-rejected", {
+        count: this.#rejectedCount,
+        max: this.#connectionsMax,
+      });
+      this.#rejectedCount = 0;
+    }
+    for (const [connection, openedAt] of this.#unauthenticated) {
+      if (connection.isEstablished || connection.closed) this.#unauthenticated.delete(connection);
+      else if (now - openedAt > receiveTimeoutMs)
+        connection.close(`${connection.isHandshaking ? "TLS" : "SASL"} handshake timed out`);
+    }
+    for (const connection of this.#connections) {
+      const { holdingSince, lastActive } = connection;
+      // Kafka has no time limit for receiving a request, so ours applies only when memory is short.
+      if (this.#budget.isExhausted && holdingSince >= 0 && now - holdingSince > receiveTimeoutMs)
+        connection.close("request memory exhausted");
+      else if (now - lastActive > this.limits.idleMsMax) connection.close("idle");
+      // Slow consumers are tolerated as long as there is memory for their responses.
+      else if (
+        connection.stalledMs(now) > outputStallMs &&
+        this.#host.unsent.bytes > outputBytesMax
+      )
+        connection.close("response not read in time");
+      if (connection.closed) this.#connections.delete(connection);
+    }
+  }
+
+  /** Stops accepting connections. Existing ones stay open until `closeAll`. */
+  stopAccepting(): void {
+    for (const listener of this.#listeners.flat()) listener.stop(false);
+  }
+
+  /** Stops starting requests. Returns true once every accepted Produce has its response. */
+  finish(): boolean {
+    let hasPendingWork = false;
+    for (const connection of this.#connections) {
+      connection.finish();
+      hasPendingWork ||= connection.hasPendingWork;
+    }
+    return !hasPendingWork;
+  }
+
+  closeAll(): void {
+    for (const connection of this.#connections) connection.close("shutting down");
+    this.#connections.clear();
+  }
+
+  #onClose(connection: KafkaConnection | undefined): void {
+    if (connection === undefined) return;
+    connection.onClose();
+    this.#unauthenticated.delete(connection);
+    this.#connections.delete(connection);
+    this.#host.flush();
+  }
+}

@@ -1,0 +1,103 @@
+// Over real sockets, a slow reader receives exactly what was encoded, with and without direct
+// writes.
+
+import { afterAll, expect, test } from "bun:test";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import type { Socket } from "bun";
+import { resolveLibrary, Store } from "../../../storage/storage.ts";
+import { Output } from "./output.ts";
+
+const folder = mkdtempSync(join(tmpdir(), "pyralog-output-"));
+const library = resolveLibrary(folder);
+if (library.kind !== "found") throw new Error(library.tried.join("\n"));
+Store.of(library.path, 0); // Loads the native library.
+afterAll(() => rmSync(folder, { recursive: true, force: true }));
+
+/** Writes responses with records of these sizes. Returns whether a late reader gets them intact. */
+async function isDeliveredIntact(sizes: readonly number[], plain: boolean): Promise<boolean> {
+  const expected: Uint8Array[] = [];
+  const chunks: Uint8Array[] = [];
+  let output: Output | undefined;
+  const { promise, resolve } = Promise.withResolvers<void>();
+  const listener = Bun.listen({
+    hostname: "127.0.0.1",
+    port: 0,
+    socket: {
+      open(socket: Socket<undefined>) {
+        output = new Output(socket, { bytes: 0 }, plain);
+        for (const [i, size] of sizes.entries()) {
+          const records = new Uint8Array(size).fill(i + 1);
+          const writer = output.writer();
+          writer.holes = [];
+          writer.position = writer.sizedRecords(writer.position, records);
+          writer.position = writer.sizedBytes(writer.position, Uint8Array.of(i));
+          const length = new DataView(new ArrayBuffer(4));
+          length.setInt32(0, size);
+          expected.push(
+            new Uint8Array(length.buffer),
+            records.slice(),
+            Uint8Array.of(0, 0, 0, 1, i),
+          );
+          output.fillHoles();
+          // The caller may reuse this memory now.
+          records.fill(0xee);
+        }
+        output.flush();
+      },
+      drain: () => output?.flush(),
+      data() {},
+    },
+  });
+  const total = sizes.reduce((sum, size) => sum + size + 9, 0);
+  let count = 0;
+  const client = await Bun.connect({
+    hostname: "127.0.0.1",
+    port: listener.port,
+    socket: {
+      data(_socket, chunk) {
+        chunks.push(new Uint8Array(chunk));
+        count += chunk.byteLength;
+        if (count >= total) resolve();
+      },
+    },
+  });
+  await promise;
+  client.end();
+  listener.stop(true);
+  expect(output?.pendingBytes).toBe(0);
+  expect(output?.sentBytes).toBe(total);
+  return Buffer.concat(chunks).equals(Buffer.concat(expected));
+}
+
+test("output: large and small records arrive intact at a slow reader", async () => {
+  const large = 3_000_000;
+  for (const plain of [true, false]) {
+    for (const sizes of [[100_000], [10, 40_000, 10], [large, large, 5, large, large]])
+      expect(await isDeliveredIntact(sizes, plain)).toBe(true);
+  }
+});
+
+test("server: a large buffer is reused, but a slow client holds only what its response needs", () => {
+  const memory = { bytes: 0 };
+  const outputOf = (accepted: number): Output => {
+    const socket = { write: () => accepted } as unknown as Socket<unknown>; // proof: flush only writes
+    return new Output(socket, memory, false);
+  };
+  const [fast, slow] = [outputOf(30e6), outputOf(0)];
+  fast.append(new Uint8Array(30e6));
+  const { bytes } = fast.writer();
+  fast.flush();
+  slow.append(new Uint8Array(3e6).fill(7));
+  expect(slow.writer().bytes === bytes).toBe(true);
+  slow.flush();
+  bytes.fill(0);
+  expect(memory.bytes).toBe(3e6);
+  expect(
+    slow
+      .writer()
+      .written()
+      .every((byte) => byte === 7),
+  ).toBe(true);
+});

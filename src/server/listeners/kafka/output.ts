@@ -1,0 +1,146 @@
+// The unsent responses of one connection. They are encoded into a pooled writer and sent with one
+// write per event. An idle connection holds no buffer.
+
+import type { Socket } from "bun";
+import { connectionOutputBytesMax } from "../../../base/limits.ts";
+import { sendTo } from "../../../storage/storage.ts";
+import { Writer } from "../../../wire/writer.ts";
+import { descriptorOf } from "../../sockets/descriptor.ts";
+
+const writerBytesMin = 16 * 1024;
+/** Larger writers are not returned to the pool. */
+const pooledBytesMax = 2 * 1024 * 1024;
+const poolMax = 64;
+const pool: Writer[] = [];
+const noBytes = new Uint8Array(0);
+
+/**
+ * The last buffer that was too large for the pool. A replaying consumer needs one per fetch, and the
+ * page faults of a new one cost more than all other work on the response. The reference is weak, so
+ * that an idle node gives the memory back.
+ */
+let spare: WeakRef<Uint8Array> | null = null;
+
+function allocate(sizeMin: number, sizeMax: number): Uint8Array {
+  const bytes = sizeMin > pooledBytesMax ? spare?.deref() : undefined;
+  if (bytes === undefined || bytes.length < sizeMin || bytes.length > sizeMax)
+    return new Uint8Array(sizeMin);
+  spare = null;
+  return bytes;
+}
+
+/** Memory held by the unsent responses of all connections. */
+export interface OutputMemory {
+  bytes: number;
+}
+
+export class Output {
+  readonly #socket: Socket<unknown>;
+  readonly #memory: OutputMemory;
+  readonly #isPlaintext: boolean;
+  #writer: Writer | null = null;
+  /** Bytes of the current writer that have been sent. */
+  #sent = 0;
+  /** This connection's part of the total. */
+  #heldBytes = 0;
+  /** Bytes sent since the connection opened. */
+  sentBytes = 0;
+  /** Response size that this client is expected to drain: twice its largest so far, up to a cap. */
+  sendBudget = 0;
+
+  constructor(socket: Socket<unknown>, memory: OutputMemory, isPlaintext: boolean) {
+    this.#isPlaintext = isPlaintext;
+    this.#socket = socket;
+    this.#memory = memory;
+  }
+
+  /** Unsent bytes. */
+  get pendingBytes(): number {
+    return this.#writer === null ? 0 : this.#writer.position - this.#sent;
+  }
+
+  /** Returns the writer for the next response. */
+  writer(): Writer {
+    if (this.#writer === null) {
+      this.#writer = pool.pop() ?? new Writer(writerBytesMin, allocate);
+      this.#writer.reset();
+      this.#sent = 0;
+    }
+    return this.#writer;
+  }
+
+  /**
+   * Completes the response just encoded, which left holes for large records. Their memory is valid
+   * only during this call, so they are sent directly, and whatever the socket does not accept is
+   * copied into the holes.
+   */
+  fillHoles(): void {
+    const writer = this.writer();
+    const { holes } = writer;
+    if (holes === null) return;
+    writer.holes = null;
+    let isWritable = this.#isPlaintext;
+    for (const [i, { position, source }] of holes.entries()) {
+      const end = position + source.byteLength;
+      if (isWritable) {
+        const before = writer.bytes.subarray(this.#sent, position);
+        const isLast = i === holes.length - 1;
+        const after = isLast ? writer.bytes.subarray(end, writer.position) : noBytes;
+        const count = sendTo(descriptorOf(this.#socket), before, source, after);
+        this.#sent += count;
+        this.sentBytes += count;
+        isWritable = this.#sent >= end;
+        if (isWritable) continue;
+      }
+      const done = Math.max(0, this.#sent - position);
+      writer.bytes.set(done === 0 ? source : source.subarray(done), position + done);
+    }
+  }
+
+  append(bytes: Uint8Array): void {
+    const writer = this.writer();
+    writer.reserve(writer.position, bytes.byteLength);
+    writer.bytes.set(bytes, writer.position);
+    writer.position += bytes.byteLength;
+  }
+
+  flush(): void {
+    const writer = this.#writer;
+    if (writer === null) return;
+    const left = writer.position - this.#sent;
+    if (left > 0) {
+      const count = this.#socket.write(writer.bytes, this.#sent, left);
+      if (count > 0) {
+        this.#sent += count;
+        this.sentBytes += count;
+      }
+    }
+    if (this.#sent < writer.position) return this.#hold(writer);
+    if (this.#sent * 2 > this.sendBudget)
+      this.sendBudget = Math.min(this.#sent * 2, connectionOutputBytesMax);
+    this.#setHeldBytes(0);
+    this.#writer = null;
+    if (writer.bytes.byteLength > pooledBytesMax) spare = new WeakRef(writer.bytes);
+    else if (pool.length < poolMax) pool.push(writer);
+  }
+
+  /** Keeps unsent output. A slow client must not pin a spare buffer that is much larger than its response. */
+  #hold(writer: Writer): void {
+    if (writer.bytes.length > Math.max(pooledBytesMax, 4 * writer.position)) {
+      spare = new WeakRef(writer.bytes);
+      writer.shrink();
+    }
+    this.#setHeldBytes(writer.bytes.byteLength);
+  }
+
+  /** Discards unsent output after the connection has closed. */
+  release(): void {
+    this.#setHeldBytes(0);
+    this.#writer = null;
+  }
+
+  #setHeldBytes(bytes: number): void {
+    this.#memory.bytes += bytes - this.#heldBytes;
+    this.#heldBytes = bytes;
+  }
+}

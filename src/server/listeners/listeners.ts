@@ -1,0 +1,227 @@
+// The node's client listeners: starts them with their TLS and authentication, renews their
+// certificates, and drains them at shutdown. Optional parts are imported lazily to keep startup fast.
+
+import { isLoopback, parseAddress } from "../../base/address.ts";
+import { connectionsMax } from "../../base/limits.ts";
+import { anonymous } from "../../contracts/host/node_contract.ts";
+import { Authenticator, type LoginAttempt } from "../access/auth/authenticator.ts";
+import type { Login } from "../access/auth/identity.ts";
+import { type SaslOptions, SaslSession } from "../access/auth/sasl_session.ts";
+import { tlsOptions } from "../config/certificates.ts";
+import type { Config } from "../config/config.ts";
+import { type ListenerConfig, securityProtocolOf } from "../config/listeners.ts";
+import type { Gateway } from "../gateway/gateway.ts";
+import type { Host } from "../host/host.ts";
+import type { HttpListener } from "./http/listener.ts";
+import type { MetricsListener } from "./http/metrics_listener.ts";
+import type { Monitoring } from "./http/routes/monitoring.ts";
+import { type BoundEndpoint, type KafkaLimits, KafkaListener } from "./kafka/listener.ts";
+import { connectionLimit, reserveForPeers } from "../process/fd_limit.ts";
+import { bindFailure, portSetting } from "../process/ports.ts";
+import type { Log } from "../observability/log.ts";
+import type { GrpcListener } from "./rpc/grpc_listener.ts";
+
+export class Listeners {
+  readonly kafka: KafkaListener;
+  readonly #config: Config;
+  readonly #host: Host;
+  readonly #authenticator: Authenticator;
+  readonly #bound = new Map<ListenerConfig, BoundEndpoint>();
+  readonly #http: HttpListener[] = [];
+  readonly #grpc: GrpcListener[] = [];
+  #metrics: MetricsListener | null = null;
+
+  constructor(config: Config, host: Host, diskId: string, log: Log) {
+    this.#config = config;
+    this.#host = host;
+    this.kafka = new KafkaListener(host, limitsOf(config));
+    this.#authenticator = new Authenticator({
+      users: host.node.broker.image.users,
+      oidc: config.oidc,
+      decoySecret: config.peerCredentials.secrets[0] ?? diskId,
+      log,
+      onLogin: (attempt, login) => this.#recordLogin(attempt, login),
+    });
+  }
+
+  #recordLogin({ clientAddress, mechanism, user }: LoginAttempt, login: Login): void {
+    const { logins } = this.#host.counters;
+    logins.set(login.kind, (logins.get(login.kind) ?? 0) + 1);
+    if (login.kind === "accepted") return;
+    const caller = { principal: user === "" ? anonymous : `User:${user}`, clientAddress };
+    this.#host.audit.record("authentication-failed", caller, { mechanism, reason: login.reason });
+  }
+
+  #saslOf({ mechanisms }: ListenerConfig): SaslOptions | null {
+    if (mechanisms.length === 0) return null;
+    const sessionMsMax = this.#host.node.broker.image.configs.brokerNumber(
+      "connections.max.reauth.ms",
+    );
+    return { authenticator: this.#authenticator, mechanisms, sessionMsMax };
+  }
+
+  async #bindAll(
+    protocol: ListenerConfig["protocol"],
+    bind: (listener: ListenerConfig) => Promise<BoundEndpoint>,
+  ): Promise<void> {
+    for (const listener of this.#config.clientListeners) {
+      if (listener.protocol !== protocol) continue;
+      try {
+        this.#bound.set(listener, await bind(listener));
+      } catch (error) {
+        throw bindFailure(listener.address, error, portSetting(listener));
+      }
+    }
+  }
+
+  startKafka(): Promise<void> {
+    const { certificates, security } = this.#config;
+    return this.#bindAll("kafka", async (listener) => {
+      const { name, address, advertised } = listener;
+      const sasl = this.#saslOf(listener);
+      return this.kafka.bind(
+        {
+          ...parseAddress(address),
+          name: name === "kafka" ? undefined : name,
+          advertised: advertised === null ? null : parseAddress(advertised),
+          principalSource: security.tls.principal,
+          startSasl: (clientAddress) => sasl && new SaslSession(sasl, clientAddress),
+          onCertificateRejected: (clientAddress, reason) =>
+            void this.#authenticator.conclude(
+              { clientAddress, mechanism: "mTLS", user: "" },
+              { kind: "rejected", reason },
+            ),
+        },
+        tlsOptions(certificates, listener.tls),
+      );
+    });
+  }
+
+  /** Starts the HTTP and gRPC listeners. */
+  async startGateway(gateway: Gateway, monitoring: Monitoring): Promise<void> {
+    const { server, kafka, certificates, clientListeners } = this.#config;
+    const optionsOf = (listener: ListenerConfig) => ({
+      hostname: parseAddress(listener.address).host,
+      port: parseAddress(listener.address).port,
+      gateway,
+      idleMsMax: kafka.connections_max_idle_ms,
+      tls: tlsOptions(certificates, listener.tls),
+      sasl: this.#saslOf(listener),
+    });
+    const names = clientListeners.flatMap(({ advertised }) =>
+      advertised === null ? [] : parseAddress(advertised).host.toLowerCase(),
+    );
+    await this.#bindAll("http", async (listener) => {
+      const { HttpListener } = await import("./http/listener.ts");
+      const options = optionsOf(listener);
+      const allowedHosts = isLoopback(options.hostname) ? names : null;
+      const http = new HttpListener({
+        ...options,
+        allowedHosts,
+        http2: server.http2,
+        monitoring,
+        isRegistry: listener.name === "registry",
+      });
+      this.#http.push(http);
+      return http;
+    });
+    await this.#bindAll("grpc", async (listener) => {
+      const { GrpcListener } = await import("./rpc/grpc_listener.ts");
+      const grpc = await GrpcListener.listen(optionsOf(listener));
+      this.#grpc.push(grpc);
+      return grpc;
+    });
+  }
+
+  startMetrics(monitoring: Monitoring, loadGateway: () => Promise<Gateway>): Promise<void> {
+    return this.#bindAll("metrics", async (listener) => {
+      const { startMetricsListener } = await import("./http/metrics_listener.ts");
+      const tls = tlsOptions(this.#config.certificates, listener.tls);
+      const sasl = this.#saslOf(listener);
+      this.#metrics = startMetricsListener(
+        monitoring,
+        parseAddress(listener.address),
+        tls,
+        sasl && { sasl, gateway: await loadGateway() },
+      );
+      return this.#metrics;
+    });
+  }
+
+  /** The bound address of the default Kafka listener. */
+  get address(): string {
+    const [first] = this.#bound.values();
+    return first?.address ?? "";
+  }
+
+  /** One line per listener, for the startup banner. */
+  describe(): string {
+    return [...this.#bound]
+      .map(([listener, { address }]) => `  ${describe(listener, address)}\n`)
+      .join("");
+  }
+
+  renewCertificates({ certificates }: Config): void {
+    for (const [listener, bound] of this.#bound) {
+      const tls = tlsOptions(certificates, listener.tls);
+      if (tls !== null) bound.renew(tls);
+    }
+  }
+
+  setLimits(config: Config): void {
+    this.kafka.limits = limitsOf(config);
+    for (const http of this.#http) http.idleMsMax = config.kafka.connections_max_idle_ms;
+  }
+
+  /** Closes idle and slow connections. Call about once a second. */
+  sweep(now: number): void {
+    for (const each of [this.kafka, ...this.#http]) each.sweep(now);
+  }
+
+  get #apiListeners() {
+    return [this.kafka, ...this.#http, ...this.#grpc];
+  }
+
+  stopAccepting(): void {
+    for (const each of this.#apiListeners) each.stopAccepting();
+  }
+
+  /** Stops starting requests. Returns true once the accepted ones have their responses. */
+  finish(): boolean {
+    return !this.#apiListeners.map((each) => each.finish()).includes(false);
+  }
+
+  closeAll(): void {
+    for (const each of this.#apiListeners) each.closeAll();
+    this.#metrics?.stop();
+  }
+}
+
+function limitsOf({ kafka }: Config): KafkaLimits {
+  const limit = connectionLimit();
+  return {
+    idleMsMax: kafka.connections_max_idle_ms,
+    connectionsMax: (nodeCount) => Math.min(connectionsMax, reserveForPeers(limit, nodeCount)),
+    bytesMax: kafka.socket_request_max_bytes,
+  };
+}
+
+function describe(listener: ListenerConfig, address: string): string {
+  const { name, protocol, tls, mechanisms } = listener;
+  const url = `${tls === "off" ? "http" : "https"}://${address}`;
+  switch (protocol) {
+    case "http":
+      if (name === "registry") return `Registry  ${url}`;
+      return `HTTP      ${url}   /console and /docs`;
+    case "grpc":
+      return `gRPC      ${address}`;
+    case "metrics":
+      return `Metrics   ${url}/metrics`;
+    case "kafka": {
+      const security = securityProtocolOf(listener);
+      const methods = [...(tls === "mutual" ? ["client certificate required"] : []), ...mechanisms];
+      const clients = security === "PLAINTEXT" ? "any Kafka client" : security;
+      return `Kafka     ${address}        ${name === "kafka" ? "" : `${name}: `}${clients}, ${methods.join(", ") || "no auth"}`;
+    }
+  }
+}

@@ -1,0 +1,168 @@
+// The gRPC listener. gRPC needs HTTP/2 trailers, which Bun's server cannot send, so it uses
+// node:http2 on a separate port. Loaded only if server.grpc_addr is set.
+
+import {
+  createSecureServer,
+  createServer,
+  type Http2SecureServer,
+  type Http2Server,
+  type Http2ServerRequest,
+  type Http2ServerResponse,
+  type ServerHttp2Session,
+} from "node:http2";
+import { Code, ConnectError } from "@connectrpc/connect";
+import {
+  universalRequestFromNodeRequest,
+  universalResponseToNodeResponse,
+} from "@connectrpc/connect-node";
+import { formatAddress } from "../../../base/address.ts";
+import { receiveTimeoutMs, grpcCallsMax, grpcConnectionsMax } from "../../../base/limits.ts";
+import type { ServerTls } from "../../config/certificates.ts";
+import type { Gateway } from "../../gateway/gateway.ts";
+import { Session } from "../../gateway/session.ts";
+import { Rpc } from "./rpc.ts";
+import type { SaslOptions } from "../../access/auth/sasl_session.ts";
+import { anonymousIdentity } from "../../access/auth/identity.ts";
+import { Problem } from "../../gateway/problems.ts";
+import { authenticate } from "../../gateway/login.ts";
+import { errorOf } from "./errors.ts";
+
+export interface GrpcListenerOptions {
+  readonly hostname: string;
+  readonly port: number;
+  readonly gateway: Gateway;
+  /** Idle connections are closed after this many ms. */
+  readonly idleMsMax: number;
+  /** Null for plaintext. */
+  readonly tls: ServerTls | null;
+  /** Null if clients need no credentials. */
+  readonly sasl: SaslOptions | null;
+}
+
+export class GrpcListener {
+  readonly #hostname: string;
+  readonly #server: Http2Server | Http2SecureServer;
+  readonly #gateway: Gateway;
+  readonly #rpc: Rpc;
+  readonly #sasl: SaslOptions | null;
+  readonly #sessions = new Set<ServerHttp2Session>();
+  /** Calls whose response has not ended. */
+  #active = 0;
+
+  private constructor({ hostname, gateway, idleMsMax, tls, sasl }: GrpcListenerOptions) {
+    this.#sasl = sasl;
+    this.#hostname = hostname;
+    this.#gateway = gateway;
+    this.#rpc = new Rpc(gateway, true);
+    const settings = { maxConcurrentStreams: grpcCallsMax };
+    const handler = (request: Http2ServerRequest, response: Http2ServerResponse): void =>
+      void this.#handle(request, response);
+    this.#server =
+      tls === null
+        ? createServer({ settings }, handler)
+        : createSecureServer({ settings, handshakeTimeout: receiveTimeoutMs, ...tls }, handler);
+    this.#server.on("session", (session: ServerHttp2Session) => {
+      if (this.#sessions.size >= grpcConnectionsMax) {
+        gateway.countRejection("too many gRPC connections", session.socket.remoteAddress ?? "");
+        session.destroy();
+        return;
+      }
+      this.#sessions.add(session);
+      session.setTimeout(idleMsMax, () => session.destroy());
+      session.on("close", () => this.#sessions.delete(session));
+    });
+    this.#server.on("sessionError", (error: Error) =>
+      gateway.countRejection(`gRPC connection error: ${error.name}`, ""),
+    );
+  }
+
+  /** Resolves once listening. Rejects with the system's error, such as EADDRINUSE. */
+  static listen(options: GrpcListenerOptions): Promise<GrpcListener> {
+    const listener = new GrpcListener(options);
+    const { promise, resolve, reject } = Promise.withResolvers<GrpcListener>();
+    const server = listener.#server;
+    server.once("error", reject);
+    server.listen(options.port, options.hostname, () => resolve(listener));
+    return promise;
+  }
+
+  get address(): string {
+    const address = this.#server.address();
+    const port = typeof address === "object" && address !== null ? address.port : 0;
+    return formatAddress({ host: this.#hostname, port });
+  }
+
+  /** Uses these certificates for new connections. */
+  renew(tls: ServerTls): void {
+    if ("setSecureContext" in this.#server) this.#server.setSecureContext(tls);
+  }
+
+  /** Rejects new connections and calls, and ends streams. */
+  stopAccepting(): void {
+    this.#server.close();
+    for (const session of this.#sessions) session.close();
+    this.#gateway.endStreams();
+  }
+
+  /** Returns true once all accepted calls have completed. */
+  finish(): boolean {
+    return this.#active === 0 && this.#gateway.isIdle;
+  }
+
+  closeAll(): void {
+    this.#gateway.stop();
+    for (const session of this.#sessions) session.destroy();
+  }
+
+  async #handle(request: Http2ServerRequest, response: Http2ServerResponse): Promise<void> {
+    this.#active += 1;
+    // Bun does not emit the event that Connect's write promise waits for.
+    response.once("close", () => {
+      this.#active -= 1;
+    });
+    try {
+      const call = universalRequestFromNodeRequest(request, response, undefined, undefined);
+      const address = request.socket.remoteAddress ?? "";
+      const identity =
+        this.#sasl === null
+          ? anonymousIdentity
+          : await authenticate(this.#sasl, call.header, address);
+      if (identity instanceof Problem) return rejectCall(request, response, identity);
+      const session = new Session(
+        this.#gateway,
+        { principal: identity.principal, clientAddress: address },
+        identity,
+      );
+      const result = this.#rpc.call(call, { session, disableTimeout() {} });
+      if (result === null) {
+        response.writeHead(404);
+        response.end();
+        return;
+      }
+      await universalResponseToNodeResponse(await result, response);
+    } catch (error) {
+      // The client disconnected.
+      if (ConnectError.from(error).code === Code.Aborted) return;
+      const stack = error instanceof Error ? (error.stack ?? error.message) : String(error);
+      this.#gateway.log.error("grpc-bug", { path: request.url, stack });
+    }
+  }
+}
+
+/** Responds without reading the message. gRPC calls this a Trailers-Only response. */
+function rejectCall(
+  request: Http2ServerRequest,
+  response: Http2ServerResponse,
+  problem: Problem,
+): void {
+  if (response.stream.destroyed) return;
+  const type = request.headers["content-type"] ?? "";
+  const grpcHeaders = {
+    "content-type": type,
+    "grpc-status": ConnectError.from(errorOf(problem)).code,
+    "grpc-message": encodeURIComponent(problem.message),
+  };
+  const headers = type.startsWith("application/grpc") ? grpcHeaders : { ":status": problem.status };
+  response.stream.respond(headers, { endStream: true });
+  response.stream.close();
+}

@@ -1,0 +1,155 @@
+// Serves proto/pyralog/v1/pyralog.proto over Connect, gRPC-Web and gRPC. The Connect library
+// implements the protocols; this file limits a message before it is decoded.
+
+import { BinaryReader, WireType } from "@bufbuild/protobuf/wire";
+import { Code, ConnectError, createConnectRouter, createContextValues } from "@connectrpc/connect";
+import {
+  type UniversalHandler,
+  type UniversalServerRequest,
+  type UniversalServerResponse,
+  universalServerRequestFromFetch,
+  universalServerResponseToFetch,
+} from "@connectrpc/connect/protocol";
+import {
+  receiveTimeoutMs,
+  jsonDepthMax,
+  rpcBytesMax,
+  rpcElementsMax,
+} from "../../../base/limits.ts";
+import type { BodyBudget } from "../../gateway/bodies.ts";
+import type { Session } from "../../gateway/session.ts";
+import type { Gateway } from "../../gateway/gateway.ts";
+import { JsonScanner } from "../../../text/json_scanner.ts";
+import { errorOf } from "./errors.ts";
+import { PyralogService } from "./pyralog.gen.ts";
+import { clientKey, type RpcClient, service } from "./service.ts";
+
+export class Rpc {
+  readonly #bodies: BodyBudget;
+  readonly #handlers: ReadonlyMap<string, UniversalHandler>;
+
+  /** Enable `grpc` only on a server that can send trailers. */
+  constructor(gateway: Gateway, grpc: boolean) {
+    const router = createConnectRouter({
+      grpc,
+      readMaxBytes: rpcBytesMax,
+      // Retaining unknown fields would allocate an object for each.
+      binaryOptions: { readUnknownFields: false },
+      // As in the HTTP API, a misspelled field is an error.
+      jsonOptions: { ignoreUnknownFields: false },
+    }).service(PyralogService, service);
+    this.#handlers = new Map(router.handlers.map((handler) => [handler.requestPath, handler]));
+    this.#bodies = gateway.bodies;
+  }
+
+  /** Returns null for an unknown method. */
+  call(
+    request: UniversalServerRequest,
+    client: RpcClient,
+  ): Promise<UniversalServerResponse> | null {
+    const handler = this.#handlers.get(new URL(request.url).pathname);
+    if (handler === undefined) return null;
+    const { body } = request;
+    if (!isStream(body)) throw new Error("an RPC body must be a byte stream");
+    client.session.continueTrace({ headers: request.header });
+    const contextValues = createContextValues().set(clientKey, client);
+    return handler({ ...request, contextValues, body: this.#readBounded(body, request.header) });
+  }
+
+  /** Like `call`, for the Fetch API. */
+  async fetch(
+    request: Request,
+    session: Session,
+    disableTimeout: () => void,
+  ): Promise<Response | null> {
+    const response = this.call(universalServerRequestFromFetch(request, {}), {
+      session,
+      disableTimeout,
+    });
+    return response === null ? null : universalServerResponseToFetch(await response);
+  }
+
+  /** Yields the complete body after checking its size, nesting and element count. */
+  async *#readBounded(
+    body: AsyncIterable<Uint8Array>,
+    header: Headers,
+  ): AsyncGenerator<Uint8Array> {
+    const chunks: Uint8Array[] = [];
+    const deadline = performance.now() + receiveTimeoutMs;
+    let length = 0;
+    try {
+      for await (const chunk of body) {
+        if (length + chunk.byteLength > rpcBytesMax) throw limitExceeded(`${rpcBytesMax} bytes`);
+        if (performance.now() > deadline)
+          throw new ConnectError("the request message timed out. Send it faster.", Code.Aborted);
+        this.#bodies.reserve(chunk.byteLength);
+        length += chunk.byteLength;
+        chunks.push(chunk);
+      }
+      const bytes = Buffer.concat(chunks);
+      checkLimits(bytes, header.get("content-type") ?? "");
+      yield bytes;
+    } catch (error) {
+      throw errorOf(error);
+    } finally {
+      this.#bodies.release(length);
+    }
+  }
+}
+
+/** Some Connect adapters pass a parsed body. The ones used here never do. */
+function isStream(body: UniversalServerRequest["body"]): body is AsyncIterable<Uint8Array> {
+  return typeof body === "object" && body !== null && Symbol.asyncIterator in body;
+}
+
+function limitExceeded(limit: string): ConnectError {
+  const message = `a message has more than ${limit}. Send the records in several calls.`;
+  return new ConnectError(message, Code.ResourceExhausted);
+}
+
+/** The flags and length that precede a message, except in a unary Connect call. */
+const envelopeBytes = 5;
+
+function checkLimits(body: Uint8Array, media: string): void {
+  const isEnveloped = media.startsWith("application/grpc") || media.includes("connect+");
+  const message = isEnveloped ? body.subarray(envelopeBytes) : body;
+  if (media.includes("json")) {
+    if (new JsonScanner().reset(message).measureDepth() > jsonDepthMax)
+      throw new ConnectError("the JSON text is nested too deeply.", Code.InvalidArgument);
+    if (bracesIn(message) > rpcElementsMax)
+      throw limitExceeded(`${rpcElementsMax} records and headers`);
+  } else if (elementsIn(message, 1) > rpcElementsMax) {
+    throw limitExceeded(`${rpcElementsMax} records and headers`);
+  }
+}
+
+function bracesIn(text: Uint8Array): number {
+  let count = 0;
+  for (const byte of text) if (byte === 0x7b) count += 1;
+  return count;
+}
+
+/** The field number of both ProduceRequest.records and Record.headers. */
+const elementsField = 3;
+
+/**
+ * Counts elements down to `levels` of nesting. Malformed input is left for the decoder to report.
+ */
+function elementsIn(message: Uint8Array, levels: number): number {
+  const reader = new BinaryReader(message);
+  let count = 0;
+  try {
+    while (reader.pos < reader.len && count <= rpcElementsMax) {
+      const [field, type] = reader.tag();
+      if (field !== elementsField || type !== WireType.LengthDelimited) {
+        reader.skip(type, field);
+        continue;
+      }
+      const element = reader.bytes();
+      count += 1 + (levels > 0 ? elementsIn(element, levels - 1) : 0);
+    }
+  } catch {
+    return count;
+  }
+  return count;
+}

@@ -1,0 +1,227 @@
+// The RPC methods. They use the same Session, limits and problem types as the HTTP API.
+
+import { create, toBinary } from "@bufbuild/protobuf";
+import { type Timestamp, timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
+import { createContextKey, type HandlerContext, type ServiceImpl } from "@connectrpc/connect";
+import { assert } from "../../../base/assert.ts";
+import { noTopicId } from "../../../base/ids.ts";
+import { eventPingMs, httpRecordsMax, httpStreamsMax } from "../../../base/limits.ts";
+import type { NewRecord, StoredRecord } from "../../../wire/records.ts";
+import type { Session } from "../../gateway/session.ts";
+import { conditionsOf } from "../../gateway/conditions.ts";
+import { Poll, formatPositions } from "../../gateway/poll.ts";
+import { positionsFrom } from "../../gateway/positions.ts";
+import { busy, Problem, problemOf } from "../../gateway/problems.ts";
+import { type ProduceResults, sendRecords, RecordBatcher } from "../../gateway/record_batcher.ts";
+import { errorOf, messageOf } from "./errors.ts";
+import {
+  Acks,
+  type ConsumeRequest,
+  type ConsumeResponse,
+  ConsumeResponseSchema,
+  type GetMetadataRequest,
+  type GetMetadataResponse,
+  GetMetadataResponseSchema,
+  type ProduceRequest,
+  ProduceRequestSchema,
+  type ProduceResponse,
+  ProduceResponseSchema,
+  type PyralogService,
+  type Record,
+  StoredRecordSchema,
+  StoredSchema,
+} from "./pyralog.gen.ts";
+
+/** Maximum bytes of stored batches per streamed response. */
+const responseBytesMax = 1024 * 1024;
+
+export interface RpcClient {
+  readonly session: Session;
+  /** Turns off the listener's idle timeout once a stream has started. */
+  readonly disableTimeout: () => void;
+}
+
+export const clientKey = createContextKey<RpcClient | null>(null);
+
+function clientOf(context: HandlerContext): RpcClient {
+  const client = context.values.get(clientKey);
+  assert(client !== null, "every RPC call has a client");
+  return client;
+}
+
+function rethrow(error: unknown): never {
+  throw errorOf(error);
+}
+
+export const service: ServiceImpl<typeof PyralogService> = {
+  produce: (request, context) =>
+    produce(clientOf(context).session, request, context).catch(rethrow),
+  async *consume(request, context) {
+    try {
+      yield* consume(clientOf(context).session, request, context);
+    } catch (error) {
+      rethrow(error);
+    }
+  },
+  getMetadata: (request, context) => metadata(clientOf(context).session, request).catch(rethrow),
+};
+
+async function produce(
+  session: Session,
+  request: ProduceRequest,
+  context: HandlerContext,
+): Promise<ProduceResponse> {
+  const topic = session.topic(request.topic);
+  // With acks=none, the result of the append is not reported.
+  session.authorize("Write", "Topic", topic.name);
+  session.throttle.admit("producer_byte_rate");
+  if (request.records.length === 0)
+    throw new Problem("validation", "the request has no records. Send at least one.");
+  const isAcksAll = request.acks === Acks.ALL || request.acks === Acks.UNSPECIFIED;
+  const payload = (): readonly Uint8Array[] => [toBinary(ProduceRequestSchema, request)];
+  const conditions = conditionsOf(session.caller, { headers: context.requestHeader }, payload);
+  const batcher = new RecordBatcher(session, topic, isAcksAll ? -1 : 1, conditions);
+  const records = request.records.map((each) => recordOf(each, session.gateway.wallMs()));
+  const results = sendRecords(batcher, records, request.partition ?? null);
+  // The records were copied into batches. Release them while waiting for the acknowledgment.
+  request.records.length = 0;
+  records.length = 0;
+  if (request.acks === Acks.NONE) return create(ProduceResponseSchema);
+  return responseOf(await results, conditions.idempotency !== undefined);
+}
+
+function recordOf({ key, value, headers, timestamp }: Record, wall: number): NewRecord {
+  return {
+    key: key ?? null,
+    value: value ?? null,
+    headers: headers.map((header) => ({ key: header.key, value: header.value ?? null })),
+    timestamp: timestamp === undefined ? wall : msOf(timestamp),
+  };
+}
+
+function msOf(timestamp: Timestamp): number {
+  const ms = timestampMs(timestamp);
+  if (Number.isSafeInteger(ms) && ms >= 0) return ms;
+  throw new Problem("validation", "a timestamp is before 1970. Omit it, or send a later one.");
+}
+
+/** With an Idempotency-Key, timestamps are omitted: a retry does not know the original ones. */
+function responseOf(results: ProduceResults, isKeyed: boolean): ProduceResponse {
+  const { problems } = results;
+  const first = problems.values().next().value;
+  if (first !== undefined && problems.size === results.count) throw first;
+  const stored = results.offsets.map((offset, i) => {
+    const partition = results.partitions[i] ?? 0;
+    const problem = problems.get(i);
+    if (problem !== undefined)
+      return create(StoredSchema, { partition, offset: -1n, problem: messageOf(problem) });
+    const timestamp = isKeyed ? undefined : timeOf(results.timestamps[i] ?? -1);
+    return create(StoredSchema, { partition, offset: BigInt(offset), timestamp });
+  });
+  return create(ProduceResponseSchema, { stored });
+}
+
+function timeOf(ms: number): Timestamp | undefined {
+  return ms < 0 ? undefined : timestampFromMs(ms);
+}
+
+async function* consume(
+  session: Session,
+  request: ConsumeRequest,
+  context: HandlerContext,
+): AsyncGenerator<ConsumeResponse> {
+  const topic = session.topic(request.topic);
+  session.throttle.admit("consumer_byte_rate");
+  if (request.limit < 0n)
+    throw new Problem("validation", "limit is negative. Omit it for no limit.");
+  const { from, partition } = request;
+  const isolation = request.readCommitted ? "read_committed" : "read_uncommitted";
+  const positions = await positionsFrom(
+    session,
+    topic,
+    partition,
+    from === "" ? "earliest" : from,
+    isolation,
+  );
+  if (context.signal.aborted) return;
+  if (session.gateway.streams.size >= httpStreamsMax) throw busy();
+  const poll = new Poll(session, topic, positions, responseBytesMax, false, isolation);
+  // Empty responses act as keep-alives and detect a dead client.
+  const stream = { end: () => poll.stop(), lastActive: null, expire: () => poll.stop() };
+  session.gateway.streams.add(stream);
+  context.signal.addEventListener("abort", stream.end);
+  clientOf(context).disableTimeout();
+  let next = "";
+  let remaining = request.limit === 0n ? Number.POSITIVE_INFINITY : Number(request.limit);
+  try {
+    while (remaining > 0) {
+      if (partition === undefined) poll.addNewPartitions();
+      const response = create(ConsumeResponseSchema);
+      const waitMs = request.untilEnd ? 0 : eventPingMs;
+      const count = await poll.next(Math.min(remaining, httpRecordsMax), waitMs, (at, record) =>
+        response.records.push(viewOf(at, record)),
+      );
+      response.next = formatPositions(positions);
+      if (request.untilEnd && response.next === next) return;
+      next = response.next;
+      remaining -= count;
+      yield response;
+    }
+  } finally {
+    context.signal.removeEventListener("abort", stream.end);
+    session.gateway.streams.delete(stream);
+    poll.stop();
+  }
+}
+
+function viewOf(partition: number, record: StoredRecord) {
+  const { key, value, headers, timestamp } = record;
+  return create(StoredRecordSchema, {
+    partition,
+    offset: BigInt(record.offset),
+    timestamp: timeOf(timestamp),
+    ...(key !== null && { key }),
+    ...(value !== null && { value }),
+    headers: headers.map((header) => ({
+      key: header.key,
+      ...(header.value !== null && { value: header.value }),
+    })),
+  });
+}
+
+async function metadata(
+  session: Session,
+  { topics }: GetMetadataRequest,
+): Promise<GetMetadataResponse> {
+  session.throttle.admit("request_percentage");
+  const response = await session.request("Metadata", {
+    topics: topics.length === 0 ? null : topics.map((name) => ({ topicId: noTopicId, name })),
+    allowAutoTopicCreation: false,
+    includeClusterAuthorizedOperations: false,
+    includeTopicAuthorizedOperations: false,
+  });
+  const failed = response.topics.find(({ errorCode }) => errorCode !== 0);
+  if (failed !== undefined)
+    throw problemOf(
+      failed.errorCode,
+      failed.errorCode === 3 ? `topic "${failed.name}" does not exist` : "",
+    );
+  return create(GetMetadataResponseSchema, {
+    clusterId: response.clusterId ?? "",
+    controller: response.controllerId,
+    nodes: response.brokers.map(({ nodeId, host, port, rack }) => ({
+      ...{ node: nodeId, host, port },
+      rack: rack ?? "",
+    })),
+    topics: response.topics.map(({ name, partitions }) => ({
+      name: name ?? "",
+      partitions: partitions.map((each) => ({
+        partition: each.partitionIndex,
+        leader: each.leaderId,
+        leaderEpoch: each.leaderEpoch,
+        replicas: [...each.replicaNodes],
+        inSync: [...each.isrNodes],
+      })),
+    })),
+  });
+}
