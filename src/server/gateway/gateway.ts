@@ -5,7 +5,7 @@ import { httpProduceBytesMax, httpRequestsMax } from "../../base/limits.ts";
 import type { Caller } from "../../contracts/host/node_contract.ts";
 import type { Topic, Authorizer } from "../../core/metadata/metadata.ts";
 import type { Host } from "../host/host.ts";
-import type { AuditLog } from "../observability/audit_log.ts";
+import type { AuditLog } from "../access/audit_log.ts";
 import type { Log } from "../observability/log.ts";
 import type { ClientQuotas } from "../access/quotas/client_quotas.ts";
 import type { Dispatcher } from "../requests/dispatcher.ts";

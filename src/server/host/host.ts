@@ -37,7 +37,7 @@ import type {
 import { DataNode } from "../../core/node/node.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import type { ReplicaStore } from "./disk/replica_store.ts";
-import { AuditLog } from "../observability/audit_log.ts";
+import { AuditLog } from "../access/audit_log.ts";
 import { ResponseErrors } from "../observability/response_errors.ts";
 import type { Disk } from "./disk/disk.ts";
 import { exitOnBug } from "../process/exit.ts";

@@ -7,7 +7,6 @@ import { nodeStates } from "../../contracts/host/commands.ts";
 import { healthStatuses, statusOf } from "../../contracts/operations/health.ts";
 import type { Slot } from "../../base/ids.ts";
 import type { Broker } from "../../core/broker/broker.ts";
-import type { AuditLog } from "./audit_log.ts";
 import { featureLevelMax } from "../../core/metadata/metadata.ts";
 import { consumerLagMetrics, type ListOffsetsAt } from "./consumer_lag.ts";
 import { LoopStat } from "./event_loop_monitor.ts";
@@ -19,7 +18,10 @@ type NodeRegistry = SchemaRegistry & { readonly worker: { readonly terminations:
 export interface MetricSources {
   readonly version: string;
   readonly broker: Broker;
-  readonly audit: AuditLog;
+  readonly audit: {
+    readonly counts: ReadonlyMap<string, number>;
+    readonly suppressedCount: number;
+  };
   readonly quotas: { readonly violations: ReadonlyMap<string, number> };
   readonly counters: {
     readonly requests: number;

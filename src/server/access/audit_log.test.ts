@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { AuditLog } from "./audit_log.ts";
-import { createLog } from "./log.ts";
+import { createLog } from "../observability/log.ts";
 
 const alice = { principal: "User:alice", clientAddress: "10.0.0.1" };
 

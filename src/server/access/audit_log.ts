@@ -9,8 +9,8 @@ import { loggerNames } from "../../contracts/operations/loggers.ts";
 import type { AuditEvent, Call, Caller } from "../../contracts/host/node_contract.ts";
 import { brokerConfigByName, ConfigResource, specsOf } from "../../core/metadata/metadata.ts";
 import { apis } from "../../wire/apis.ts";
-import { RateLimiter } from "../access/quotas/rate_limiter.ts";
-import type { Fields, Log } from "./log.ts";
+import { RateLimiter } from "./quotas/rate_limiter.ts";
+import type { Fields, Log } from "../observability/log.ts";
 
 /** Lines per second. */
 const rates = {
