@@ -96,6 +96,11 @@ export const faults: Readonly<Record<string, Fault>> = {
     };
   },
 
+  stalledDisk(node, { random }) {
+    node.stallDisk({ stallsReads: random.chance(500) });
+    return () => node.resumeDisk();
+  },
+
   /** Reports of what is on disk reach the controller late, when they may no longer be true. */
   lateReports(node, { random }) {
     node.reportDelayMs = random.pick([300, 1500]);

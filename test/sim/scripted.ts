@@ -340,7 +340,8 @@ export class ScriptedCluster {
     for (;;) {
       this.deliver();
       const unsynced = this.#running.filter(
-        ({ autoSync, store }) => autoSync && store.durable < store.staged,
+        ({ autoSync, store, machine }) =>
+          autoSync && !machine.isDiskStalled && store.durable < store.staged,
       );
       if (unsynced.length === 0) return;
       for (const node of unsynced) node.sync();
@@ -353,7 +354,7 @@ export class ScriptedCluster {
     do {
       this.#elapsedMs = Math.min(endMs, this.#elapsedMs + stepMs);
       for (const node of this.#running) {
-        node.store.write();
+        if (!node.machine.isDiskStalled) node.store.write();
         node.post(this.currentTick);
         node.loop.schedule(0, () => node.step(node.store.progress));
       }

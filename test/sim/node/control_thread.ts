@@ -38,7 +38,7 @@ export class ControlThread implements ControlEffects {
     this.transport = new Transport(node, "control", this);
     this.disk = new Disk(node.drive.metadata, {
       latency: () => node.diskLatency(),
-      schedule: this.loop.schedule,
+      schedule: (delayMs, done) => node.scheduleIo("write", this.loop, delayMs, done),
       onProgress: () => this.#step(node.drive.metadata.progress),
     });
     this.core = new ControlNode(settings, {
@@ -176,7 +176,7 @@ export class ControlThread implements ControlEffects {
       return this.loop.schedule(0, () => this.#step({ kind: "snapshot-failed", index }));
     this.#isWritingSnapshot = true;
     const copy = new Uint8Array(bytes);
-    this.loop.schedule(4 * this.#node.diskLatency().sync, () => {
+    this.#node.scheduleIo("write", this.loop, 4 * this.#node.diskLatency().sync, () => {
       this.#isWritingSnapshot = false;
       if (this.#node.failsSnapshots) return this.#step({ kind: "snapshot-failed", index });
       this.#node.drive.metadata.snapshot = copy;

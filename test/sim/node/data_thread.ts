@@ -80,7 +80,7 @@ export class DataThread implements Effects {
     this.transport = new Transport(machine, "data", this);
     this.#disk = new Disk(this.store, {
       latency: () => machine.diskLatency(),
-      schedule: this.loop.schedule,
+      schedule: (delayMs, done) => machine.scheduleIo("write", this.loop, delayMs, done),
       onProgress: () => this.step(this.store.progress),
     });
   }
@@ -129,8 +129,8 @@ export class DataThread implements Effects {
 
   /** Reads complete in any order, and see the store as it is at completion. */
   protected readLater(read: () => Input): void {
-    const { latency } = this.machine.cluster.options;
-    this.loop.schedule(latency.read() + this.machine.diskDelayMs, () => this.step(read()));
+    const delayMs = this.machine.cluster.options.latency.read() + this.machine.diskDelayMs;
+    this.machine.scheduleIo("read", this.loop, delayMs, () => this.step(read()));
   }
 
   createCall(name: ApiName, version: number, request: unknown, connection: number): Call {
@@ -276,7 +276,7 @@ export class DataThread implements Effects {
   }
 
   runChunkTask(request: number, task: ChunkTask): void {
-    this.loop.schedule(this.machine.chunkWorkerDelayMs, () =>
+    this.machine.scheduleIo("write", this.loop, this.machine.chunkWorkerDelayMs, () =>
       this.readLater(() => ({
         kind: "chunk-task-done",
         request,

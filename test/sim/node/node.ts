@@ -8,6 +8,7 @@ import type { DiskLatency } from "../disk.ts";
 import { ChunkStore } from "./chunk_store.ts";
 import { ControlThread } from "./control_thread.ts";
 import type { DataThread } from "./data_thread.ts";
+import { EventLoop } from "./event_loop.ts";
 import { LogStore } from "./log_store.ts";
 import { MetadataStore } from "./metadata_store.ts";
 import type { Channel } from "./transport.ts";
@@ -56,11 +57,14 @@ export class SimNode {
   bitFlipsPerMille = 0;
   failedAppendsPerMille = 0;
 
+  /** Disk operations complete through these, so pausing one stalls them. */
+  readonly #io: Readonly<Record<"read" | "write", EventLoop>>;
   #startedAtMs = 0;
 
   constructor(id: NodeId, cluster: Cluster) {
     this.id = id;
     this.cluster = cluster;
+    this.#io = { read: new EventLoop(cluster.clock), write: new EventLoop(cluster.clock) };
     this.drive = this.createDrive();
   }
 
@@ -97,9 +101,30 @@ export class SimNode {
     return { write, sync: sync + this.diskDelayMs };
   }
 
-  /** Starts a process unless one is running. */
+  /** Completes a disk operation of the thread that `loop` runs, once the disk is not stalled. */
+  scheduleIo(kind: "read" | "write", loop: EventLoop, delayMs: number, done: () => void): void {
+    this.#io[kind].schedule(delayMs, () => loop.run(done));
+  }
+
+  get isDiskStalled(): boolean {
+    return this.#io.write.isPaused;
+  }
+
+  /** No write or sync completes until `resumeDisk`. Reads do on a frozen file system. */
+  stallDisk({ stallsReads = false } = {}): void {
+    this.#io.write.pause();
+    if (stallsReads) this.#io.read.pause();
+  }
+
+  resumeDisk(): void {
+    this.#io.write.resume();
+    this.#io.read.resume();
+  }
+
+  /** Starts a process unless one is running. Startup writes to the disk, so it waits for a stall. */
   start(): void {
     if (this.process !== null) return;
+    if (this.isDiskStalled) return this.#io.write.run(() => this.start());
     this.log("debug", "start", {});
     this.hasPower = true;
     this.drive.bootCount += 1;
