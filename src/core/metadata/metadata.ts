@@ -42,8 +42,8 @@ export {
 export {
   ClusterImage,
   type MetadataChange,
-  type Node,
 } from "./image/image.ts";
+export type { Node } from "./image/metadata_view.ts";
 export { assignManually } from "./placement/placement.ts";
 export {
   type BalancePlan,

@@ -45,8 +45,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/metadata/image/image.ts",
-        "if (this.#partitions.leaderAt(slot) !== node) continue;",
-        "if (this.#partitions.leaderAt(slot) !== -2) continue;",
+        "if (this.partitionTable.leaderAt(slot) !== node) continue;",
+        "if (this.partitionTable.leaderAt(slot) !== -2) continue;",
       ],
     ],
     violation: /I1|I2|I7|never falls|leave no hole/,

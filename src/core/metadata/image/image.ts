@@ -4,91 +4,26 @@
 // Some records carry a precondition, such as the expected leader epoch. A record whose precondition
 // fails is skipped, which makes late and duplicate records harmless.
 
-import type { NamedAddress } from "../../../base/address.ts";
 import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
+import { type NodeState, nodeStates } from "../../../contracts/host/commands.ts";
+import { nodesetOf } from "../../../contracts/log/copyset.ts";
 import {
-  type NodeState,
-  nodeStates,
-  noRebalance,
-  type RebalanceStatus,
-} from "../../../contracts/host/commands.ts";
-import { isSoleMember, nodesetOf, type Placement } from "../../../contracts/log/copyset.ts";
-import type { Reassignment, PartitionEpochs } from "../../../contracts/log/epochs.ts";
-import {
-  type LeaderEpoch,
-  leaderEpoch,
-  type MemberId,
-  type MetadataIndex,
   metadataIndex,
   type NodeId,
   type Offset,
   type PartitionIndex,
-  partitionIndex,
   type Slot,
-  type LogPosition,
   type TopicId,
 } from "../../../base/ids.ts";
-import type { Prefix } from "../../../contracts/log/prefix.ts";
-import type { Settings } from "../../../contracts/host/settings.ts";
 import type { MetadataRecord, MetadataRecordOf } from "../../../../proto/records/metadata.ts";
-import { Authorizer } from "../access/authorizer.ts";
-import { QuotaTable } from "../access/quota_table.ts";
-import { ConfigResource, Configs } from "../configs/configs.ts";
-import { Gaps } from "./gaps.ts";
-import { Reassignments } from "./reassignments.ts";
-import { partitionEpochs, renumberPlacements } from "./partition_epochs.ts";
-import {
-  type EpochEnd,
-  type EpochStart,
-  type PartitionState,
-  PartitionTable,
-} from "./partition_table.ts";
-import {
-  Placements,
-  type PlacementList,
-  PlacementListBuilder,
-} from "../placement/placement_table.ts";
+import { ConfigResource } from "../configs/configs.ts";
+import { renumberPlacements } from "./partition_epochs.ts";
+import type { PlacementList } from "../placement/placement_table.ts";
 import { canCollide, collisionKey, isInternalTopic } from "./topic_names.ts";
 import { Topic } from "./topics.ts";
-import { Users } from "./users.ts";
-import {
-  applyRemoteChange,
-  neverRestored,
-  type RemoteChunk,
-  type RemoteLog,
-  type RestoreState,
-} from "../../../contracts/log/remote_log.ts";
-import type { RemoteObject } from "../../../contracts/host/remote_tasks.ts";
-
-export interface Node {
-  readonly node: NodeId;
-  readonly host: string;
-  readonly port: number;
-  /** The Kafka listeners other than the default one. */
-  readonly listeners: readonly NamedAddress[];
-  /** The peer listeners: `peerPort` for the control thread, `dataPort` for the data thread. */
-  readonly peerHost: string;
-  readonly peerPort: number;
-  readonly dataPort: number;
-  readonly rack: string | null;
-  readonly memberId: MemberId;
-  /** The release of the executable, and the highest feature level that it supports. */
-  readonly version: string;
-  readonly featureLevelMax: number;
-  readonly bootId: number;
-  readonly bootCount: number;
-  readonly logPosition: LogPosition;
-  /**
-   * The metadata index of the registration. Identifies one run of the node, like a broker epoch.
-   */
-  readonly incarnation: MetadataIndex;
-  readonly state: NodeState;
-  /** The node may have lost replicas and has not finished repairing them. */
-  readonly isLimbo: boolean;
-  /** In limbo, but synced data survived: only topics with durability "os" are affected. */
-  readonly isSyncedDataIntact: boolean;
-}
+import { applyRemoteChange } from "../../../contracts/log/remote_log.ts";
+import { type Node, MetadataView } from "./metadata_view.ts";
 
 /** Notifies modules that keep their own state alongside the image of what a record changed. */
 export type MetadataChange =
@@ -100,13 +35,6 @@ export type MetadataChange =
   /** The node registered, changed state or was unregistered. */
   | { readonly kind: "node-changed"; readonly node: NodeId }
   | { readonly kind: "trimmed"; readonly slot: Slot; readonly offset: Offset };
-
-/** The partitions that share one leader and one desired placement. */
-export interface AssignmentGroup {
-  readonly leader: NodeId;
-  readonly placement: Placement;
-  readonly count: number;
-}
 
 export type OnChange = (change: MetadataChange) => void;
 
@@ -129,29 +57,7 @@ interface RoundRobin {
   count: number;
 }
 
-export class ClusterImage {
-  readonly configs: Configs;
-  readonly users = new Users();
-  #index = metadataIndex(0);
-  #clusterId = "";
-  #featureLevel = 0;
-  readonly #nodes = new Map<NodeId, Node>();
-  readonly #byName = new Map<string, Topic>();
-  readonly #byId = new Map<TopicId, Topic>();
-  /** Indexed by `Topic.number`. A deleted topic leaves a hole. */
-  readonly #byNumber: (Topic | undefined)[] = [];
-  /** Topic names that contain "." or "_", by collision key. */
-  readonly #collisions = new Map<string, string>();
-  #sortedNames: readonly string[] | null = null;
-  readonly #partitions = new PartitionTable();
-  readonly #placements = new Placements();
-  readonly #reassignments = new Reassignments(this.#partitions);
-  readonly #gaps = new Gaps();
-  #rebalance = noRebalance;
-  #partitionCount = 0;
-  #nextProducerId = 0;
-  #bucketMarker = "";
-  #restoreState = neverRestored;
+export class ClusterImage extends MetadataView {
   /**
    * While a snapshot is loading: the number of records applied, and the existing topics and nodes
    * that it has not mentioned yet. Those are removed when the snapshot ends.
@@ -163,282 +69,10 @@ export class ClusterImage {
   } | null = null;
   /** The snapshot being read is not newer than this image. */
   #isSkippingSnapshot = false;
-  readonly settings: Settings;
-  readonly authorizer: Authorizer;
-  readonly quotas = new QuotaTable();
 
-  constructor(settings: Settings) {
-    this.settings = settings;
-    this.configs = new Configs(settings);
-    this.authorizer = new Authorizer(settings);
-  }
-
-  /** The index of the last applied record, or 0. */
-  get index(): MetadataIndex {
-    return this.#index;
-  }
-  /** Empty until the first node has registered. */
-  get clusterId(): string {
-    return this.#clusterId;
-  }
-  get featureLevel(): number {
-    return this.#featureLevel;
-  }
-  get nextProducerId(): number {
-    return this.#nextProducerId;
-  }
-  /** The key of an object that only the cluster's bucket has. Empty until the first upload. */
-  get bucketMarker(): string {
-    return this.#bucketMarker;
-  }
-  get restoreState(): RestoreState {
-    return this.#restoreState;
-  }
-  /** How often the data has passed to a new cluster through the bucket. */
-  get restoreCount(): number {
-    return this.#restoreState.ancestors.length;
-  }
-  get isRestoring(): boolean {
-    return this.#restoreState.step < this.#restoreState.stepCount;
-  }
-  get topicCount(): number {
-    return this.#byId.size;
-  }
-  get partitionCount(): number {
-    return this.#partitionCount;
-  }
-  /** The number of slots ever allocated, including those of deleted topics. */
-  get slotCount(): number {
-    return this.#partitions.count;
-  }
-  /** Memory used by the partition table. */
-  get partitionBytes(): number {
-    return this.#partitions.bytes;
-  }
-  /** The number of distinct placements in memory. */
-  get placementCount(): number {
-    return this.#placements.count;
-  }
   /** True between the first and the last record of a snapshot. */
   get isLoadingSnapshot(): boolean {
     return this.#snapshot !== null;
-  }
-
-  nodes(): Iterable<Node> {
-    return this.#nodes.values();
-  }
-  get nodeCount(): number {
-    return this.#nodes.size;
-  }
-  nodeOf(node: NodeId): Node | undefined {
-    return this.#nodes.get(node);
-  }
-
-  topicByName(name: string): Topic | undefined {
-    return this.#byName.get(name);
-  }
-  topicById(id: TopicId): Topic | undefined {
-    return this.#byId.get(id);
-  }
-  /** In creation order. */
-  topics(): Iterable<Topic> {
-    return this.#byId.values();
-  }
-  /** Sorted. Cached until a topic is created or deleted. */
-  topicNames(): readonly string[] {
-    this.#sortedNames ??= [...this.#byName.keys()].sort();
-    return this.#sortedNames;
-  }
-  /** Returns an existing topic whose name differs from `name` only in "." and "_". */
-  collisionOf(name: string): string | undefined {
-    const other = canCollide(name) ? this.#collisions.get(collisionKey(name)) : undefined;
-    return other === name ? undefined : other;
-  }
-
-  /** Returns undefined if the topic was deleted. */
-  slotTopic(slot: Slot): Topic | undefined {
-    const number = this.#partitions.topicOf(slot);
-    return number < 0 ? undefined : this.#byNumber[number];
-  }
-  slotPartition(slot: Slot): PartitionIndex {
-    return this.#partitions.indexOf(slot);
-  }
-  leaderOf(slot: Slot): NodeId {
-    return this.#partitions.leaderOf(slot);
-  }
-  /** False for a deleted partition. */
-  isLedBy(slot: Slot, node: NodeId): boolean {
-    return this.#partitions.leaderAt(slot) === node;
-  }
-  /** Whether `node` is the leader and the only replica, in every retained and planned epoch. */
-  isOnlyOn(slot: Slot, node: NodeId): boolean {
-    if (!this.isLedBy(slot, node) || !isSoleMember(this.placementOf(slot).table, node))
-      return false;
-    return !this.#partitions.needsReassignment(slot) && !this.isReassigning(slot);
-  }
-  epochOf(slot: Slot): LeaderEpoch {
-    return this.#partitions.epochOf(slot);
-  }
-  /** The first epoch of the leader's current tenure. Older epochs are fenced. */
-  leaderSinceOf(slot: Slot): LeaderEpoch {
-    return this.#partitions.leaderSinceOf(slot);
-  }
-  epochStateOf(slot: Slot): "open" | "recovering" {
-    return this.#partitions.isOpen(slot) ? "open" : "recovering";
-  }
-  /** The start offset of the epoch that `targetOf` returns. */
-  targetStartOf(slot: Slot): Offset {
-    return this.#partitions.targetStartOf(slot);
-  }
-  logStartOf(slot: Slot): Offset {
-    return this.#partitions.logStartOf(slot);
-  }
-  /** The base offset of the oldest batch that is neither deleted nor compacted. */
-  tailStartOf(slot: Slot): Offset {
-    return this.#partitions.tailStartOf(slot);
-  }
-  /** Empty for a partition that was never compacted, or is deleted. */
-  prefixOf(slot: Slot): Prefix {
-    return this.#partitions.prefixOf(slot);
-  }
-  /** Empty for a partition that was never uploaded, or is deleted. */
-  remoteLogOf(slot: Slot): RemoteLog {
-    return this.#partitions.remoteLogOf(slot);
-  }
-  /** The first retained offset that is not in the bucket. */
-  remoteEndOf(slot: Slot): number {
-    return this.remoteLogOf(slot).chunks.at(-1)?.end ?? this.logStartOf(slot);
-  }
-  /** The first retained offset that the nodes store. */
-  localStartOf(slot: Slot): number {
-    const { isRemote, end } = this.prefixOf(slot);
-    return Math.max(this.logStartOf(slot), isRemote ? end : 0);
-  }
-  /** Group offsets and schemas are tiered whenever there is a bucket, because a restore needs them. */
-  isTiered(slot: Slot): boolean {
-    const topic = this.slotTopic(slot);
-    if (topic?.configs.isTiered === true) return true;
-    return (
-      this.settings.remote !== undefined &&
-      (topic?.name === "__consumer_offsets" || topic?.name === "_schemas")
-    );
-  }
-  isUploading(slot: Slot): boolean {
-    return this.isTiered(slot) && this.slotTopic(slot)?.configs.isRemoteCopyDisabled === false;
-  }
-  objectOf(slot: Slot, chunk: Omit<RemoteChunk, "maxTimestamp" | "uploadedAt">): RemoteObject {
-    const topic = this.slotTopic(slot)?.id;
-    assert(topic !== undefined, "the partition exists");
-    const { origin, epoch, sequence, bytes } = chunk;
-    const cluster =
-      origin === 0 ? this.#clusterId : elementAt(this.#restoreState.ancestors, origin - 1);
-    return {
-      cluster,
-      topic,
-      partition: this.slotPartition(slot),
-      epoch,
-      sequence,
-      metadataIndex: chunk.metadataIndex,
-      bytes,
-    };
-  }
-  /** Whether the partition may contain transactional batches. Never reverts while it exists. */
-  isTransactional(slot: Slot): boolean {
-    return this.#partitions.transactional.has(slot);
-  }
-  chainOf(slot: Slot): EpochStart[] {
-    return this.#partitions.chainOf(slot);
-  }
-  /** See `PartitionTable.epochEnd`. */
-  epochEnd(slot: Slot, epoch: number, logEnd: Offset): EpochEnd {
-    return this.#partitions.epochEnd(slot, epoch, logEnd);
-  }
-  /** The unsealed epoch: the current one or, during recovery, the one being recovered. */
-  targetOf(slot: Slot): LeaderEpoch {
-    return this.#partitions.targetOf(slot);
-  }
-  /** The desired placement, which the next epoch will use. */
-  placementOf(slot: Slot): Placement {
-    return this.#placements.at(this.#partitions.desiredOf(slot));
-  }
-  /** Whether the current epoch or a pending reassignment has yet to reach the desired placement. */
-  isReassigning(slot: Slot): boolean {
-    if (this.#reassignments.of(slot) !== null) return true;
-    return this.#partitions.placementOf(slot) !== this.#partitions.desiredOf(slot);
-  }
-  /** The replicas that are known to lack committed records. */
-  get gaps(): Pick<Gaps, "of" | "find" | "slots"> {
-    return this.#gaps;
-  }
-  /** The distinct placements of the partition: the desired one, then those of its epochs. */
-  placementsOf(slot: Slot): readonly Placement[] {
-    const desired = this.placementOf(slot);
-    if (!this.#partitions.needsReassignment(slot)) return [desired];
-    const stored = this.epochsOf(slot).epochs.map(({ placement }) => placement);
-    return [...new Set([desired, ...stored.reverse()])];
-  }
-  get rebalance(): RebalanceStatus {
-    return this.#rebalance;
-  }
-  get reassignmentCount(): number {
-    return this.#reassignments.count;
-  }
-  /** Groups all partitions by leader and desired placement. */
-  assignmentGroups(): AssignmentGroup[] {
-    const counts = new Map<number, Map<NodeId, number>>();
-    for (const { slots } of this.#byId.values())
-      for (const each of slots) {
-        const slot = each as Slot; // proof: the image stores only valid slots
-        const desired = this.#partitions.desiredOf(slot);
-        const leader = this.#partitions.leaderOf(slot);
-        const byLeader = counts.get(desired) ?? new Map<NodeId, number>();
-        counts.set(desired, byLeader.set(leader, (byLeader.get(leader) ?? 0) + 1));
-      }
-    return [...counts].flatMap(([number, byLeader]) => {
-      const placement = this.#placements.at(number);
-      return [...byLeader].map(([leader, count]) => ({ leader, placement, count }));
-    });
-  }
-  /** Nodes that appear in a current or former copyset. Some may no longer be registered. */
-  nodesInCopysets(): readonly NodeId[] {
-    return this.#placements.nodes();
-  }
-  /** Returns the reassignment in progress, or null. */
-  reassignmentOf(slot: Slot): Reassignment | null {
-    return this.#reassignments.of(slot);
-  }
-  /** The placement that canceling a reassignment returns to. */
-  formerPlacementOf(slot: Slot): Placement {
-    return this.#placements.at(this.#partitions.formerOf(slot));
-  }
-  /** Partitions that have a replica on the node in any epoch, or in their desired placement. */
-  slotsOn(node: NodeId): readonly Slot[] {
-    const on = this.#placements.on(node);
-    const slots: Slot[] = [];
-    if (on.size === 0) return slots;
-    for (let at = 0; at < this.#partitions.count; at += 1) {
-      const slot = at as Slot; // proof: below the count
-      if (this.#partitions.topicOf(slot) < 0) continue;
-      if (on.has(this.#partitions.desiredOf(slot)) || this.#partitions.hasAnyPlacement(slot, on))
-        slots.push(slot);
-    }
-    return slots;
-  }
-  partitionStateOf(slot: Slot): PartitionState {
-    return this.#partitions.stateOf(slot);
-  }
-
-  /** Returns a copy of the partition's epoch history, for replication. */
-  epochsOf(slot: Slot): PartitionEpochs {
-    const topic = this.slotTopic(slot);
-    assert(topic !== undefined, "the partition exists");
-    const place = this.#partitions.stateOf(slot);
-    const incarnation = this.#nodes.get(place.leader)?.incarnation ?? 0;
-    const reassignment = this.#reassignments.of(slot);
-    return partitionEpochs(place, this.#placements, incarnation, topic.durability, reassignment);
-  }
-  asEpoch(epoch: number): LeaderEpoch {
-    return leaderEpoch(epoch);
   }
 
   /**
@@ -453,9 +87,9 @@ export class ClusterImage {
       return "old";
     }
     if (this.#snapshot === null) {
-      if (position <= this.#index) return "old";
-      if (position > this.#index + 1) return "gap";
-      this.#index = metadataIndex(position);
+      if (position <= this.values.index) return "old";
+      if (position > this.values.index + 1) return "gap";
+      this.values.index = metadataIndex(position);
     } else {
       this.#snapshot.records += 1;
     }
@@ -463,21 +97,22 @@ export class ClusterImage {
   }
 
   #applyRecord(record: Exclude<MetadataRecord, { kind: "snapshot" }>, onChange: OnChange): boolean {
-    if (this.#placements.needsPruning) this.#placements.prune(this.#partitions.placementsUsed());
+    if (this.placementTable.needsPruning)
+      this.placementTable.prune(this.partitionTable.placementsUsed());
     switch (record.kind) {
       case "cluster":
-        this.#clusterId = record.clusterId;
+        this.values.clusterId = record.clusterId;
         return true;
       case "feature-level":
-        this.#featureLevel = record.level;
+        this.values.featureLevel = record.level;
         return true;
       case "register":
         return this.#register(record, onChange);
       case "node-state":
         return this.#changeNode(record, onChange);
       case "unregister":
-        if (!this.#nodes.delete(record.node)) return false;
-        for (const slot of this.#gaps.slots()) this.#gaps.remove(slot, record.node);
+        if (!this.nodesById.delete(record.node)) return false;
+        for (const slot of this.gapTable.slots()) this.gapTable.remove(slot, record.node);
         onChange({ kind: "node-changed", node: record.node });
         return true;
       case "moves":
@@ -503,14 +138,14 @@ export class ClusterImage {
         return true;
       case "seals":
         return this.#eachPartition(record.topics, onChange, (slot, seal) =>
-          this.#partitions.seal(slot, seal.target, seal.epoch, seal.end, seal.lossPossible),
+          this.partitionTable.seal(slot, seal.target, seal.epoch, seal.end, seal.lossPossible),
         );
       case "bumps":
         return this.#eachPartition(record.topics, onChange, (slot, bump) => {
-          const leader = this.#nodes.get(this.leaderOf(slot));
+          const leader = this.nodesById.get(this.leaderOf(slot));
           if (leader?.incarnation !== bump.incarnation) return false;
-          if (!this.#partitions.bump(slot, bump.epoch, bump.end)) return false;
-          if (bump.isTransactional) this.#partitions.transactional.add(slot);
+          if (!this.partitionTable.bump(slot, bump.epoch, bump.end)) return false;
+          if (bump.isTransactional) this.partitionTable.transactional.add(slot);
           return true;
         });
       case "assigns":
@@ -520,48 +155,50 @@ export class ClusterImage {
       case "start-reassignment":
         return this.#startReassignments(record, onChange);
       case "caught-up":
-        if (this.#nodes.get(record.node)?.incarnation !== record.incarnation) return false;
+        if (this.nodesById.get(record.node)?.incarnation !== record.incarnation) return false;
         return this.#eachPartition(record.topics, onChange, (slot, { since }) => {
           const { table } = this.placementOf(slot);
-          return this.#reassignments.markCaughtUp(slot, since, record.node, nodesetOf(table));
+          return this.reassignmentTable.markCaughtUp(slot, since, record.node, nodesetOf(table));
         });
       case "rebalance":
-        this.#rebalance = record.status;
+        this.values.rebalance = record.status;
         return true;
       case "out-of-sync":
-        return this.#changeIsr(record.topics, onChange, (slot, gap) => this.#gaps.add(slot, gap));
+        return this.#changeIsr(record.topics, onChange, (slot, gap) =>
+          this.gapTable.add(slot, gap),
+        );
       case "in-sync":
         return this.#changeIsr(record.topics, onChange, (slot) =>
-          this.#gaps.remove(slot, record.node),
+          this.gapTable.remove(slot, record.node),
         );
       case "trims":
         return this.#eachPartition(record.topics, onChange, (slot, { offset, intoBatch }) => {
-          if (!this.#partitions.trim(slot, offset, intoBatch)) return false;
+          if (!this.partitionTable.trim(slot, offset, intoBatch)) return false;
           onChange({ kind: "trimmed", slot, offset });
           return true;
         });
       case "prefix":
         return this.#eachPartition([{ ...record, partitions: [record] }], onChange, (slot) => {
-          this.#partitions.setPrefix(slot, record.prefix);
+          this.partitionTable.setPrefix(slot, record.prefix);
           return true;
         });
       case "remote-log":
         return this.#eachPartition([{ ...record, partitions: [record] }], ignore, (slot) => {
-          this.#partitions.setRemoteLog(
+          this.partitionTable.setRemoteLog(
             slot,
             applyRemoteChange(this.remoteLogOf(slot), record.change),
           );
           return true;
         });
       case "bucket":
-        this.#bucketMarker = record.marker;
+        this.values.bucketMarker = record.marker;
         return true;
       case "restore":
-        this.#restoreState = record.state;
+        this.values.restoreState = record.state;
         return true;
       case "node":
         this.#snapshot?.nodes.delete(record.node);
-        this.#nodes.set(record.node, {
+        this.nodesById.set(record.node, {
           ...fieldsOf(record),
           incarnation: metadataIndex(record.incarnation),
           state: stateOf(record.state),
@@ -572,7 +209,7 @@ export class ClusterImage {
         return this.#restorePartitions(record, onChange);
       case "reassignments":
         return this.#eachPartition([record], onChange, (slot, { since, caughtUp }) => {
-          this.#reassignments.restore(slot, { since, caughtUp });
+          this.reassignmentTable.restore(slot, { since, caughtUp });
           return true;
         });
       case "snapshot-end":
@@ -583,33 +220,33 @@ export class ClusterImage {
   #register(record: MetadataRecordOf<"register">, onChange: OnChange): boolean {
     const { node } = record;
     // A drain survives a restart.
-    const before = this.#nodes.get(node)?.state;
+    const before = this.nodesById.get(node)?.state;
     const state = before === "draining" || before === "retired" ? "draining" : "active";
-    this.#nodes.set(node, { ...fieldsOf(record), incarnation: this.#index, state });
+    this.nodesById.set(node, { ...fieldsOf(record), incarnation: this.values.index, state });
     onChange({ kind: "node-changed", node });
-    for (const slot of this.#reassignments.discardReports(node))
+    for (const slot of this.reassignmentTable.discardReports(node))
       onChange({ kind: "epochs-changed", slot });
-    for (let at = 0; at < this.#partitions.count; at += 1) {
+    for (let at = 0; at < this.partitionTable.count; at += 1) {
       const slot = at as Slot; // proof: below the count
-      if (this.#partitions.leaderAt(slot) !== node) continue;
-      this.#partitions.assign(slot, node);
+      if (this.partitionTable.leaderAt(slot) !== node) continue;
+      this.partitionTable.assign(slot, node);
       onChange({ kind: "epochs-changed", slot });
     }
     return true;
   }
 
   #changeNode(record: MetadataRecordOf<"node-state">, onChange: OnChange): boolean {
-    const known = this.#nodes.get(record.node);
+    const known = this.nodesById.get(record.node);
     if (known?.incarnation !== record.incarnation) return false;
     const { isLimbo } = record;
-    this.#nodes.set(record.node, { ...known, isLimbo, state: stateOf(record.state) });
+    this.nodesById.set(record.node, { ...known, isLimbo, state: stateOf(record.state) });
     onChange({ kind: "node-changed", node: record.node });
     return true;
   }
 
   /** Iterates by topic and partition, because slot order differs between images. */
   #move(record: MetadataRecordOf<"moves">, onChange: OnChange): boolean {
-    const numbers = this.#placements.numbersOf(record);
+    const numbers = this.placementTable.numbersOf(record);
     const moves = new Map<number, Map<NodeId, RoundRobin>>();
     for (const { leader, from, to } of record.moves) {
       const number = elementAt(numbers, from);
@@ -617,34 +254,34 @@ export class ClusterImage {
       moves.set(number, byLeader.set(leader, { to, count: 0 }));
     }
     let isApplied = false;
-    for (const topic of this.#byId.values())
+    for (const topic of this.topicsById.values())
       for (const each of topic.slots) {
         const slot = each as Slot; // proof: the image stores only valid slots
-        const leader = this.#partitions.leaderOf(slot);
-        const move = moves.get(this.#partitions.desiredOf(slot))?.get(leader);
+        const leader = this.partitionTable.leaderOf(slot);
+        const move = moves.get(this.partitionTable.desiredOf(slot))?.get(leader);
         const assignment = move?.to[move.count % move.to.length];
         if (move === undefined || assignment === undefined) continue;
         move.count += 1;
         isApplied = true;
         this.#setDesiredPlacement(slot, elementAt(numbers, assignment.placement));
-        if (assignment.leader !== leader) this.#partitions.assign(slot, assignment.leader);
+        if (assignment.leader !== leader) this.partitionTable.assign(slot, assignment.leader);
         onChange({ kind: "epochs-changed", slot });
       }
     return isApplied;
   }
 
   #assign(record: MetadataRecordOf<"assigns">, onChange: OnChange): boolean {
-    const numbers = this.#placements.numbersOf(record);
+    const numbers = this.placementTable.numbersOf(record);
     return this.#eachPartition(record.topics, onChange, (slot, { epoch, leader, placement }) => {
-      if (this.#partitions.epochOf(slot) !== epoch) return false;
+      if (this.partitionTable.epochOf(slot) !== epoch) return false;
       this.#setDesiredPlacement(slot, elementAt(numbers, placement));
-      this.#partitions.assign(slot, leader);
+      this.partitionTable.assign(slot, leader);
       return true;
     });
   }
 
   #place(record: MetadataRecordOf<"placements">, onChange: OnChange): boolean {
-    const numbers = this.#placements.numbersOf(record);
+    const numbers = this.placementTable.numbersOf(record);
     return this.#eachPartition(record.topics, onChange, (slot, { placement }) => {
       this.#setDesiredPlacement(slot, elementAt(numbers, placement));
       return true;
@@ -652,11 +289,11 @@ export class ClusterImage {
   }
 
   #setDesiredPlacement(slot: Slot, placement: number): void {
-    if (this.#partitions.desiredOf(slot) === placement) return;
-    this.#partitions.setDesired(slot, placement);
+    if (this.partitionTable.desiredOf(slot) === placement) return;
+    this.partitionTable.setDesired(slot, placement);
     this.#updateReplicationFactor(slot);
-    this.#reassignments.restart(slot, this.#index);
-    this.#reassignments.endIfUnneeded(slot);
+    this.reassignmentTable.restart(slot, this.values.index);
+    this.reassignmentTable.endIfUnneeded(slot);
   }
 
   #updateReplicationFactor(slot: Slot): void {
@@ -669,16 +306,16 @@ export class ClusterImage {
 
   #startReassignments(record: MetadataRecordOf<"start-reassignment">, onChange: OnChange): boolean {
     let isApplied = this.#eachPartition(record.topics, onChange, (slot) =>
-      this.#reassignments.begin(slot, this.#index),
+      this.reassignmentTable.begin(slot, this.values.index),
     );
     for (const node of record.nodes) {
-      const on = this.#placements.on(node);
-      for (let at = 0; at < this.#partitions.count && on.size > 0; at += 1) {
+      const on = this.placementTable.on(node);
+      for (let at = 0; at < this.partitionTable.count && on.size > 0; at += 1) {
         const slot = at as Slot; // proof: below the count
-        if (this.#partitions.topicOf(slot) < 0 || on.has(this.#partitions.desiredOf(slot)))
+        if (this.partitionTable.topicOf(slot) < 0 || on.has(this.partitionTable.desiredOf(slot)))
           continue;
-        if (!this.#partitions.hasAnyPlacement(slot, on)) continue;
-        if (!this.#reassignments.begin(slot, this.#index)) continue;
+        if (!this.partitionTable.hasAnyPlacement(slot, on)) continue;
+        if (!this.reassignmentTable.begin(slot, this.values.index)) continue;
         isApplied = true;
         onChange({ kind: "epochs-changed", slot });
       }
@@ -694,12 +331,12 @@ export class ClusterImage {
   ): boolean {
     let isApplied = false;
     for (const { topicId, partitions } of topics) {
-      const topic = this.#byId.get(topicId);
+      const topic = this.topicsById.get(topicId);
       for (const each of partitions) {
         const slot = topic?.slotOf(each.partition);
         if (slot === undefined || !update(slot, each)) continue;
         isApplied = true;
-        this.#reassignments.endIfUnneeded(slot);
+        this.reassignmentTable.endIfUnneeded(slot);
         onChange({ kind: "epochs-changed", slot });
       }
     }
@@ -722,10 +359,10 @@ export class ClusterImage {
     const { topicId, name } = record;
     if (this.#snapshot !== null && this.#restoreTopic(this.#snapshot.topics, record, onChange))
       return true;
-    if (this.#byName.has(name) || this.#byId.has(topicId)) return false;
+    if (this.topicsByName.has(name) || this.topicsById.has(topicId)) return false;
     this.configs.change(ConfigResource.topic, name, record.configs);
     const configs = this.configs.topicConfigs(this.configs.of(ConfigResource.topic, name));
-    const number = this.#byNumber.length;
+    const number = this.topicsByNumber.length;
     const topic = new Topic(
       topicId,
       name,
@@ -735,11 +372,11 @@ export class ClusterImage {
       number,
     );
     topic.pendingReplicationFactor = record.pendingReplicationFactor;
-    this.#byNumber.push(topic);
-    this.#byName.set(name, topic);
-    this.#byId.set(topicId, topic);
-    if (canCollide(name)) this.#collisions.set(collisionKey(name), name);
-    this.#sortedNames = null;
+    this.topicsByNumber.push(topic);
+    this.topicsByName.set(name, topic);
+    this.topicsById.set(topicId, topic);
+    if (canCollide(name)) this.collisions.set(collisionKey(name), name);
+    this.sortedNames = null;
     this.#extend(topic, record.partitions, record, onChange);
     return true;
   }
@@ -751,9 +388,9 @@ export class ClusterImage {
     onChange: OnChange,
   ): boolean {
     const { topicId, name } = record;
-    const sameName = this.#byName.get(name);
+    const sameName = this.topicsByName.get(name);
     if (sameName !== undefined && sameName.id !== topicId) this.#deleteTopic(sameName.id, onChange);
-    const topic = this.#byId.get(topicId);
+    const topic = this.topicsById.get(topicId);
     if (topic === undefined) return false;
     stale.delete(topicId);
     topic.pendingReplicationFactor = record.pendingReplicationFactor;
@@ -765,14 +402,14 @@ export class ClusterImage {
   }
 
   #addPartitions(record: MetadataRecordOf<"partitions">, onChange: OnChange): boolean {
-    const topic = this.#byId.get(record.topicId);
+    const topic = this.topicsById.get(record.topicId);
     if (topic === undefined || record.count <= topic.slots.length) return false;
     this.#extend(topic, record.count, record, onChange);
     return true;
   }
 
   #extend(topic: Topic, count: number, record: Assignments, onChange: OnChange): void {
-    const numbers = this.#placements.numbersOf(record);
+    const numbers = this.placementTable.numbersOf(record);
     const { assignments } = record;
     const from = topic.slots.length;
     const slots = new Int32Array(count);
@@ -782,10 +419,10 @@ export class ClusterImage {
       assert(assignment !== undefined, "a partition has an assignment");
       const placement = numbers[assignment.placement];
       assert(placement !== undefined, "an assignment has a placement");
-      slots[i] = this.#partitions.add(topic.number, i, assignment.leader, placement);
+      slots[i] = this.partitionTable.add(topic.number, i, assignment.leader, placement);
     }
     topic.slots = slots;
-    this.#partitionCount += count - from;
+    this.values.partitionCount += count - from;
     // In a snapshot, the partition states follow and trigger the notifications.
     if (this.#snapshot !== null) return;
     for (const slot of slots.subarray(from))
@@ -793,30 +430,30 @@ export class ClusterImage {
   }
 
   #deleteTopic(id: TopicId, onChange: OnChange): boolean {
-    const topic = this.#byId.get(id);
+    const topic = this.topicsById.get(id);
     if (topic === undefined) return false;
-    this.#byId.delete(id);
-    this.#byName.delete(topic.name);
-    this.#byNumber[topic.number] = undefined;
+    this.topicsById.delete(id);
+    this.topicsByName.delete(topic.name);
+    this.topicsByNumber[topic.number] = undefined;
     // A snapshot may add a colliding topic before this one is deleted.
     const key = collisionKey(topic.name);
-    if (this.#collisions.get(key) === topic.name) this.#collisions.delete(key);
-    this.#sortedNames = null;
+    if (this.collisions.get(key) === topic.name) this.collisions.delete(key);
+    this.sortedNames = null;
     this.configs.drop(ConfigResource.topic, topic.name);
     for (const each of topic.slots) {
       const slot = each as Slot; // proof: from the table
-      this.#partitions.remove(slot);
-      this.#gaps.clear(slot);
-      this.#reassignments.restore(slot, null);
+      this.partitionTable.remove(slot);
+      this.gapTable.clear(slot);
+      this.reassignmentTable.restore(slot, null);
     }
-    this.#partitionCount -= topic.slots.length;
+    this.values.partitionCount -= topic.slots.length;
     onChange({ kind: "topic-deleted", topic, slots: topic.slots });
     return true;
   }
 
   #changeConfigs(record: MetadataRecordOf<"configs">, onChange: OnChange): boolean {
     if (record.resource === ConfigResource.topic) {
-      const topic = this.#byName.get(record.name);
+      const topic = this.topicsByName.get(record.name);
       if (topic === undefined) return false;
       this.configs.change(record.resource, record.name, record.changes);
       this.#reconfigure(topic, onChange);
@@ -825,7 +462,7 @@ export class ClusterImage {
     this.configs.change(record.resource, record.name, record.changes);
     // In a snapshot, the topic records follow and reconfigure every topic.
     if (record.resource === ConfigResource.broker && this.#snapshot === null) {
-      for (const topic of this.#byId.values()) this.#reconfigure(topic, onChange);
+      for (const topic of this.topicsById.values()) this.#reconfigure(topic, onChange);
     }
     return true;
   }
@@ -839,22 +476,22 @@ export class ClusterImage {
   }
 
   #allocateProducerIds(record: MetadataRecordOf<"producer-ids">): boolean {
-    if (record.first < this.#nextProducerId) return false;
-    this.#nextProducerId = record.first + record.count;
+    if (record.first < this.values.nextProducerId) return false;
+    this.values.nextProducerId = record.first + record.count;
     return true;
   }
 
   #beginSnapshot(record: MetadataRecordOf<"snapshot">): ApplyResult {
-    this.#isSkippingSnapshot = record.index <= this.#index;
+    this.#isSkippingSnapshot = record.index <= this.values.index;
     if (this.#isSkippingSnapshot) return "old";
     assert(this.#snapshot === null, "a snapshot ends before the next one begins");
     this.authorizer.beginSnapshot();
     this.quotas.entries.clear();
-    const topics = new Set(this.#byId.keys());
-    this.#snapshot = { records: 0, topics, nodes: new Set(this.#nodes.keys()) };
+    const topics = new Set(this.topicsById.keys());
+    this.#snapshot = { records: 0, topics, nodes: new Set(this.nodesById.keys()) };
     this.users.beginSnapshot();
-    if (this.#index > 0) this.#clearConfigs();
-    this.#index = metadataIndex(record.index);
+    if (this.values.index > 0) this.#clearConfigs();
+    this.values.index = metadataIndex(record.index);
     return "applied";
   }
 
@@ -872,57 +509,24 @@ export class ClusterImage {
   }
 
   #restorePartitions(record: MetadataRecordOf<"partition-states">, onChange: OnChange): boolean {
-    const topic = this.#byId.get(record.topicId);
+    const topic = this.topicsById.get(record.topicId);
     // A restore skips a topic whose name is taken.
     if (topic === undefined && this.#snapshot === null) return false;
     assert(topic !== undefined, "a snapshot lists a topic before its partitions");
-    const numbers = this.#placements.numbersOf(record);
+    const numbers = this.placementTable.numbersOf(record);
     const numberAt = (index: number): number => elementAt(numbers, index);
     for (const [i, place] of record.partitions.entries()) {
       const slot = topic.slotOf(record.first + i);
       assert(slot !== undefined, "a snapshot restores only existing partitions");
       const logStart = this.logStartOf(slot);
-      this.#partitions.restore(slot, renumberPlacements(place, numberAt));
-      this.#gaps.clear(slot);
+      this.partitionTable.restore(slot, renumberPlacements(place, numberAt));
+      this.gapTable.clear(slot);
       this.#updateReplicationFactor(slot);
-      this.#reassignments.restore(slot, null);
+      this.reassignmentTable.restore(slot, null);
       onChange({ kind: "epochs-changed", slot });
       if (place.logStart > logStart) onChange({ kind: "trimmed", slot, offset: place.logStart });
     }
     return true;
-  }
-
-  /** Builds the snapshot record for `count` partitions starting at `first`. */
-  statesOf(
-    topic: Topic,
-    first: PartitionIndex,
-    count: number,
-  ): MetadataRecordOf<"partition-states"> {
-    const list = new PlacementListBuilder();
-    const indexOf = (number: number): number => list.add(this.#placements.at(number));
-    const partitions: PartitionState[] = [];
-    for (const slot of topic.slots.subarray(first, first + count))
-      partitions.push(renumberPlacements(this.#partitions.stateOf(slot as Slot), indexOf)); // proof: from the table
-    return {
-      kind: "partition-states",
-      topicId: topic.id,
-      first,
-      ...list.placementList,
-      partitions,
-    };
-  }
-
-  /** Builds the snapshot record for a topic's reassignments, or returns null if it has none. */
-  reassignmentsOf(topic: Topic): MetadataRecordOf<"reassignments"> | null {
-    const partitions = [];
-    for (const [at, each] of topic.slots.entries()) {
-      const reassignment = this.#reassignments.of(each as Slot); // proof: from the table
-      if (reassignment === null) continue;
-      partitions.push({ partition: partitionIndex(at), ...reassignment });
-    }
-    return partitions.length === 0
-      ? null
-      : { kind: "reassignments", topicId: topic.id, partitions };
   }
 
   #endSnapshot(record: MetadataRecordOf<"snapshot-end">, onChange: OnChange): boolean {
@@ -934,7 +538,7 @@ export class ClusterImage {
     this.users.endSnapshot();
     for (const id of topics) this.#deleteTopic(id, onChange);
     for (const node of nodes) {
-      this.#nodes.delete(node);
+      this.nodesById.delete(node);
       onChange({ kind: "node-changed", node });
     }
     return true;

@@ -14,7 +14,8 @@ import { blockShift, replicationFactorMax } from "../../../base/limits.ts";
 import type { Random } from "../../../base/random.ts";
 import type { MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 import { type Candidate, generateTable } from "./copyset_tables.ts";
-import type { ClusterImage, Node } from "../image/image.ts";
+import type { ClusterImage } from "../image/image.ts";
+import type { Node } from "../image/metadata_view.ts";
 import { placementOf, type PlacementList, PlacementListBuilder } from "./placement_table.ts";
 import type { PlacementRules } from "../image/topics.ts";
 

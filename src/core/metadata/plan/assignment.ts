@@ -18,7 +18,8 @@ import type { NodeId } from "../../../base/ids.ts";
 import { reassignmentsPerRecordMax } from "../../../base/limits.ts";
 import type { Random } from "../../../base/random.ts";
 import type { MetadataRecordOf } from "../../../../proto/records/metadata.ts";
-import type { ClusterImage, AssignmentGroup } from "../image/image.ts";
+import type { ClusterImage } from "../image/image.ts";
+import type { AssignmentGroup } from "../image/metadata_view.ts";
 import { type PlacementNode, tableForLeader } from "../placement/placement.ts";
 import { placementOf, PlacementListBuilder } from "../placement/placement_table.ts";
 

@@ -14,7 +14,8 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { memberId, type NodeId, toLogPosition } from "../../../base/ids.ts";
 import type { Random } from "../../../base/random.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
-import type { ClusterImage, Node } from "../image/image.ts";
+import type { ClusterImage } from "../image/image.ts";
+import type { Node } from "../image/metadata_view.ts";
 import {
   updateWriteQuorums,
   expandInternalTopics,

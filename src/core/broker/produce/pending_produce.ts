@@ -1,0 +1,215 @@
+// A Produce request and its batches while they wait to commit.
+
+import type { ProduceRequest, ProduceResponse } from "../../../../proto/kafka/00_produce.ts";
+import { f64At } from "../../../base/arrays.ts";
+import { BatchSummary } from "../../../contracts/log/batch_summary.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { type None, none, type Offset, type Slot } from "../../../base/ids.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
+import type { CommitWaiter } from "../../partition/partition.ts";
+import { isolatedProduceMsMax, creditRequiredMax } from "../../../base/limits.ts";
+import type { Broker, Expiring } from "../broker.ts";
+import { endpointsOf, hintOf } from "../api/leader_hints.ts";
+
+export type PartitionResult = Mutable<ProduceResponse["topics"][number]["partitions"][number]>;
+type TopicResult = ProduceResponse["topics"][number];
+type Mutable<T> = { -readonly [K in keyof T]: T[K] };
+
+export const replicationTimeoutMessage = "not enough replicas acknowledged in time";
+const leadershipLostMessage = "leadership changed before the batch committed";
+/** A request that completes when its last batch commits or its deadline passes. */
+export class PendingProduce implements Expiring {
+  readonly topics: TopicResult[] = [];
+  readonly #receivedAt: number;
+  /** Log space for the batches seen so far. */
+  bytes = 0;
+  hasLeaderHint = false;
+  /** Whether any batch depends on another node. */
+  isReplicated = false;
+  #broker: Broker;
+  #call: Call<ProduceRequest, ProduceResponse>;
+  /** Uncommitted batches, plus one until all batches have been submitted. */
+  #remaining = 1;
+  #isComplete = false;
+
+  constructor(broker: Broker, call: Call<ProduceRequest, ProduceResponse>) {
+    this.#broker = broker;
+    this.#call = call;
+    this.#receivedAt = broker.now;
+  }
+
+  traceAppend(slot: Slot): void {
+    const { effects, partitions } = this.#broker;
+    effects.tracer?.onAppend(this.#call, slot, partitions.endOf(slot));
+  }
+
+  get deadline(): number {
+    const { timeoutMs } = this.request;
+    return (
+      this.#receivedAt +
+      (this.#broker.hasController ? timeoutMs : Math.min(timeoutMs, isolatedProduceMsMax))
+    );
+  }
+
+  /** The listener waits for disk credit before it submits a request, but not for this much. */
+  get isLarge(): boolean {
+    return this.bytes > creditRequiredMax;
+  }
+
+  get request(): ProduceRequest {
+    return this.#call.request;
+  }
+  get validationResults(): Call["validationResults"] {
+    return this.#call.validationResults;
+  }
+  get version(): number {
+    return this.#call.version;
+  }
+  get expectedEnd(): Offset | None {
+    return this.#call.expectedEnd ?? none;
+  }
+
+  /** Error code for a batch that was appended and may still commit under another leader. */
+  get unknownOutcomeCode(): number {
+    return this.#call.atMostOnce ? ErrorCode.REQUEST_TIMED_OUT : ErrorCode.NOT_LEADER_OR_FOLLOWER;
+  }
+
+  get isComplete(): boolean {
+    return this.#isComplete;
+  }
+
+  addBatch(): void {
+    this.#remaining += 1;
+  }
+
+  /** Fails the uncommitted batches, whose results are preset to REQUEST_TIMED_OUT. */
+  expire(): void {
+    const isEarly = this.#broker.now < this.#receivedAt + this.request.timeoutMs;
+    for (const { partitions } of this.topics)
+      for (const result of partitions) {
+        if (result.errorCode !== ErrorCode.REQUEST_TIMED_OUT) continue;
+        clearOffsets(result);
+        // NOT_LEADER_OR_FOLLOWER makes the client refresh its metadata.
+        reject(
+          result,
+          isEarly ? this.unknownOutcomeCode : result.errorCode,
+          replicationTimeoutMessage,
+        );
+      }
+    this.#respond();
+  }
+
+  completeBatch(): void {
+    this.#remaining -= 1;
+    if (this.#remaining === 0 && !this.#isComplete) this.#respond();
+  }
+
+  #respond(): void {
+    this.#isComplete = true;
+    this.#broker.expiring.delete(this);
+    if (this.request.acks !== 0) {
+      const { topics } = this;
+      const nodeEndpoints = this.hasLeaderHint
+        ? endpointsOf(this.#broker, this.#call, hintsOf(topics))
+        : [];
+      this.#broker.reply(this.#call, { topics, throttleTimeMs: 0, nodeEndpoints });
+      return;
+    }
+    // acks=0 has no response, so closing the connection is the only way to report an error.
+    if (this.#hasError())
+      this.#broker.effects.close(this.#call.connection, "produce with acks=0 failed");
+    else this.#broker.effects.reply(this.#call, null);
+  }
+
+  #hasError(): boolean {
+    return this.topics.some((topic) => topic.partitions.some((p) => p.errorCode !== 0));
+  }
+}
+
+function* hintsOf(topics: readonly TopicResult[]): Iterable<PartitionResult["currentLeader"]> {
+  for (const { partitions } of topics)
+    for (const { currentLeader } of partitions) yield currentLeader;
+}
+
+/** An appended batch that waits to commit. It fails if this node loses leadership first. */
+export class PendingBatch implements CommitWaiter {
+  readonly #broker: Broker;
+  readonly #pending: PendingProduce;
+  readonly #result: PartitionResult;
+  readonly #producerId: number;
+  readonly #producerEpoch: number;
+  readonly #baseSequence: number;
+
+  constructor(
+    broker: Broker,
+    pending: PendingProduce,
+    result: PartitionResult,
+    summaries: Float64Array,
+    at: number,
+  ) {
+    this.#broker = broker;
+    this.#pending = pending;
+    this.#result = result;
+    this.#producerId = f64At(summaries, at + BatchSummary.producerId);
+    this.#producerEpoch = f64At(summaries, at + BatchSummary.producerEpoch);
+    this.#baseSequence = f64At(summaries, at + BatchSummary.baseSequence);
+  }
+
+  markPending(): void {
+    this.#result.errorCode = ErrorCode.REQUEST_TIMED_OUT;
+    this.#pending.addBatch();
+  }
+
+  committed(): void {
+    if (this.#pending.isComplete) return;
+    this.#result.errorCode = ErrorCode.NONE;
+    this.#pending.completeBatch();
+  }
+
+  failed(slot: Slot): void {
+    reserveSequence(this.#broker, slot, this.#producerId, this.#producerEpoch, this.#baseSequence);
+    if (this.#pending.isComplete) return;
+    clearOffsets(this.#result);
+    rejectNotLeader(this.#broker, this.#pending, slot, this.#result);
+    reject(this.#result, this.#pending.unknownOutcomeCode, leadershipLostMessage);
+    this.#pending.completeBatch();
+  }
+}
+
+function clearOffsets(result: PartitionResult): void {
+  result.baseOffset = none;
+  result.logAppendTimeMs = -1;
+  result.logStartOffset = none;
+}
+
+/** Rejects with NOT_LEADER_OR_FOLLOWER and names the current leader (KIP-951). */
+export function rejectNotLeader(
+  broker: Broker,
+  pending: PendingProduce,
+  slot: Slot,
+  result: PartitionResult,
+): void {
+  reject(result, ErrorCode.NOT_LEADER_OR_FOLLOWER, null);
+  result.currentLeader = hintOf(broker, slot);
+  pending.hasLeaderHint = true;
+}
+
+export function reject(result: PartitionResult, code: number, message: string | null): void {
+  result.errorCode = code;
+  result.errorMessage = message;
+}
+
+/**
+ * Records a retriable rejection so that the producer's later batches cannot overtake the retry, even
+ * if this node becomes the leader in between.
+ */
+export function reserveSequence(
+  broker: Broker,
+  slot: Slot,
+  producerId: number,
+  epoch: number,
+  sequence: number,
+): void {
+  if (producerId < 0) return;
+  broker.partitions.producers.onRejected(slot, producerId, epoch, sequence);
+}

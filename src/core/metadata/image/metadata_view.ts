@@ -1,0 +1,427 @@
+// The contents of the metadata image, and the queries on them. Only `ClusterImage.apply` (image.ts)
+// changes them.
+
+import type { NamedAddress } from "../../../base/address.ts";
+import { elementAt } from "../../../base/arrays.ts";
+import { assert } from "../../../base/assert.ts";
+import {
+  type NodeState,
+  noRebalance,
+  type RebalanceStatus,
+} from "../../../contracts/host/commands.ts";
+import { isSoleMember, type Placement } from "../../../contracts/log/copyset.ts";
+import type { Reassignment, PartitionEpochs } from "../../../contracts/log/epochs.ts";
+import {
+  type LeaderEpoch,
+  leaderEpoch,
+  type MemberId,
+  type MetadataIndex,
+  metadataIndex,
+  type NodeId,
+  type Offset,
+  type PartitionIndex,
+  partitionIndex,
+  type Slot,
+  type LogPosition,
+  type TopicId,
+} from "../../../base/ids.ts";
+import type { Prefix } from "../../../contracts/log/prefix.ts";
+import type { Settings } from "../../../contracts/host/settings.ts";
+import type { MetadataRecordOf } from "../../../../proto/records/metadata.ts";
+import { Authorizer } from "../access/authorizer.ts";
+import { QuotaTable } from "../access/quota_table.ts";
+import { Configs } from "../configs/configs.ts";
+import { Gaps } from "./gaps.ts";
+import { Reassignments } from "./reassignments.ts";
+import { partitionEpochs, renumberPlacements } from "./partition_epochs.ts";
+import {
+  type EpochEnd,
+  type EpochStart,
+  type PartitionState,
+  PartitionTable,
+} from "./partition_table.ts";
+import { Placements, PlacementListBuilder } from "../placement/placement_table.ts";
+import { canCollide, collisionKey } from "./topic_names.ts";
+import { Topic } from "./topics.ts";
+import { Users } from "./users.ts";
+import {
+  neverRestored,
+  type RemoteChunk,
+  type RemoteLog,
+  type RestoreState,
+} from "../../../contracts/log/remote_log.ts";
+import type { RemoteObject } from "../../../contracts/host/remote_tasks.ts";
+
+export interface Node {
+  readonly node: NodeId;
+  readonly host: string;
+  readonly port: number;
+  /** The Kafka listeners other than the default one. */
+  readonly listeners: readonly NamedAddress[];
+  /** The peer listeners: `peerPort` for the control thread, `dataPort` for the data thread. */
+  readonly peerHost: string;
+  readonly peerPort: number;
+  readonly dataPort: number;
+  readonly rack: string | null;
+  readonly memberId: MemberId;
+  /** The release of the executable, and the highest feature level that it supports. */
+  readonly version: string;
+  readonly featureLevelMax: number;
+  readonly bootId: number;
+  readonly bootCount: number;
+  readonly logPosition: LogPosition;
+  /**
+   * The metadata index of the registration. Identifies one run of the node, like a broker epoch.
+   */
+  readonly incarnation: MetadataIndex;
+  readonly state: NodeState;
+  /** The node may have lost replicas and has not finished repairing them. */
+  readonly isLimbo: boolean;
+  /** In limbo, but synced data survived: only topics with durability "os" are affected. */
+  readonly isSyncedDataIntact: boolean;
+}
+
+/** The partitions that share one leader and one desired placement. */
+export interface AssignmentGroup {
+  readonly leader: NodeId;
+  readonly placement: Placement;
+  readonly count: number;
+}
+
+export abstract class MetadataView {
+  readonly configs: Configs;
+  readonly users = new Users();
+  protected readonly values = {
+    index: metadataIndex(0),
+    clusterId: "",
+    featureLevel: 0,
+    rebalance: noRebalance,
+    partitionCount: 0,
+    nextProducerId: 0,
+    bucketMarker: "",
+    restoreState: neverRestored,
+  };
+  protected readonly nodesById = new Map<NodeId, Node>();
+  protected readonly topicsByName = new Map<string, Topic>();
+  protected readonly topicsById = new Map<TopicId, Topic>();
+  /** Indexed by `Topic.number`. A deleted topic leaves a hole. */
+  protected readonly topicsByNumber: (Topic | undefined)[] = [];
+  /** Topic names that contain "." or "_", by collision key. */
+  protected readonly collisions = new Map<string, string>();
+  protected sortedNames: readonly string[] | null = null;
+  protected readonly partitionTable = new PartitionTable();
+  protected readonly placementTable = new Placements();
+  protected readonly reassignmentTable = new Reassignments(this.partitionTable);
+  protected readonly gapTable = new Gaps();
+  readonly settings: Settings;
+  readonly authorizer: Authorizer;
+  readonly quotas = new QuotaTable();
+
+  constructor(settings: Settings) {
+    this.settings = settings;
+    this.configs = new Configs(settings);
+    this.authorizer = new Authorizer(settings);
+  }
+
+  /** The index of the last applied record, or 0. */
+  get index(): MetadataIndex {
+    return this.values.index;
+  }
+  /** Empty until the first node has registered. */
+  get clusterId(): string {
+    return this.values.clusterId;
+  }
+  get featureLevel(): number {
+    return this.values.featureLevel;
+  }
+  get nextProducerId(): number {
+    return this.values.nextProducerId;
+  }
+  /** The key of an object that only the cluster's bucket has. Empty until the first upload. */
+  get bucketMarker(): string {
+    return this.values.bucketMarker;
+  }
+  get restoreState(): RestoreState {
+    return this.values.restoreState;
+  }
+  /** How often the data has passed to a new cluster through the bucket. */
+  get restoreCount(): number {
+    return this.values.restoreState.ancestors.length;
+  }
+  get isRestoring(): boolean {
+    return this.values.restoreState.step < this.values.restoreState.stepCount;
+  }
+  get topicCount(): number {
+    return this.topicsById.size;
+  }
+  get partitionCount(): number {
+    return this.values.partitionCount;
+  }
+  /** The number of slots ever allocated, including those of deleted topics. */
+  get slotCount(): number {
+    return this.partitionTable.count;
+  }
+  /** Memory used by the partition table. */
+  get partitionBytes(): number {
+    return this.partitionTable.bytes;
+  }
+  /** The number of distinct placements in memory. */
+  get placementCount(): number {
+    return this.placementTable.count;
+  }
+
+  nodes(): Iterable<Node> {
+    return this.nodesById.values();
+  }
+  get nodeCount(): number {
+    return this.nodesById.size;
+  }
+  nodeOf(node: NodeId): Node | undefined {
+    return this.nodesById.get(node);
+  }
+
+  topicByName(name: string): Topic | undefined {
+    return this.topicsByName.get(name);
+  }
+  topicById(id: TopicId): Topic | undefined {
+    return this.topicsById.get(id);
+  }
+  /** In creation order. */
+  topics(): Iterable<Topic> {
+    return this.topicsById.values();
+  }
+  /** Sorted. Cached until a topic is created or deleted. */
+  topicNames(): readonly string[] {
+    this.sortedNames ??= [...this.topicsByName.keys()].sort();
+    return this.sortedNames;
+  }
+  /** Returns an existing topic whose name differs from `name` only in "." and "_". */
+  collisionOf(name: string): string | undefined {
+    const other = canCollide(name) ? this.collisions.get(collisionKey(name)) : undefined;
+    return other === name ? undefined : other;
+  }
+
+  /** Returns undefined if the topic was deleted. */
+  slotTopic(slot: Slot): Topic | undefined {
+    const number = this.partitionTable.topicOf(slot);
+    return number < 0 ? undefined : this.topicsByNumber[number];
+  }
+  slotPartition(slot: Slot): PartitionIndex {
+    return this.partitionTable.indexOf(slot);
+  }
+  leaderOf(slot: Slot): NodeId {
+    return this.partitionTable.leaderOf(slot);
+  }
+  /** False for a deleted partition. */
+  isLedBy(slot: Slot, node: NodeId): boolean {
+    return this.partitionTable.leaderAt(slot) === node;
+  }
+  /** Whether `node` is the leader and the only replica, in every retained and planned epoch. */
+  isOnlyOn(slot: Slot, node: NodeId): boolean {
+    if (!this.isLedBy(slot, node) || !isSoleMember(this.placementOf(slot).table, node))
+      return false;
+    return !this.partitionTable.needsReassignment(slot) && !this.isReassigning(slot);
+  }
+  epochOf(slot: Slot): LeaderEpoch {
+    return this.partitionTable.epochOf(slot);
+  }
+  /** The first epoch of the leader's current tenure. Older epochs are fenced. */
+  leaderSinceOf(slot: Slot): LeaderEpoch {
+    return this.partitionTable.leaderSinceOf(slot);
+  }
+  epochStateOf(slot: Slot): "open" | "recovering" {
+    return this.partitionTable.isOpen(slot) ? "open" : "recovering";
+  }
+  /** The start offset of the epoch that `targetOf` returns. */
+  targetStartOf(slot: Slot): Offset {
+    return this.partitionTable.targetStartOf(slot);
+  }
+  logStartOf(slot: Slot): Offset {
+    return this.partitionTable.logStartOf(slot);
+  }
+  /** The base offset of the oldest batch that is neither deleted nor compacted. */
+  tailStartOf(slot: Slot): Offset {
+    return this.partitionTable.tailStartOf(slot);
+  }
+  /** Empty for a partition that was never compacted, or is deleted. */
+  prefixOf(slot: Slot): Prefix {
+    return this.partitionTable.prefixOf(slot);
+  }
+  /** Empty for a partition that was never uploaded, or is deleted. */
+  remoteLogOf(slot: Slot): RemoteLog {
+    return this.partitionTable.remoteLogOf(slot);
+  }
+  /** The first retained offset that is not in the bucket. */
+  remoteEndOf(slot: Slot): number {
+    return this.remoteLogOf(slot).chunks.at(-1)?.end ?? this.logStartOf(slot);
+  }
+  /** The first retained offset that the nodes store. */
+  localStartOf(slot: Slot): number {
+    const { isRemote, end } = this.prefixOf(slot);
+    return Math.max(this.logStartOf(slot), isRemote ? end : 0);
+  }
+  /** Group offsets and schemas are tiered whenever there is a bucket, because a restore needs them. */
+  isTiered(slot: Slot): boolean {
+    const topic = this.slotTopic(slot);
+    if (topic?.configs.isTiered === true) return true;
+    return (
+      this.settings.remote !== undefined &&
+      (topic?.name === "__consumer_offsets" || topic?.name === "_schemas")
+    );
+  }
+  isUploading(slot: Slot): boolean {
+    return this.isTiered(slot) && this.slotTopic(slot)?.configs.isRemoteCopyDisabled === false;
+  }
+  objectOf(slot: Slot, chunk: Omit<RemoteChunk, "maxTimestamp" | "uploadedAt">): RemoteObject {
+    const topic = this.slotTopic(slot)?.id;
+    assert(topic !== undefined, "the partition exists");
+    const { origin, epoch, sequence, bytes } = chunk;
+    const cluster =
+      origin === 0
+        ? this.values.clusterId
+        : elementAt(this.values.restoreState.ancestors, origin - 1);
+    return {
+      cluster,
+      topic,
+      partition: this.slotPartition(slot),
+      epoch,
+      sequence,
+      metadataIndex: chunk.metadataIndex,
+      bytes,
+    };
+  }
+  /** Whether the partition may contain transactional batches. Never reverts while it exists. */
+  isTransactional(slot: Slot): boolean {
+    return this.partitionTable.transactional.has(slot);
+  }
+  chainOf(slot: Slot): EpochStart[] {
+    return this.partitionTable.chainOf(slot);
+  }
+  /** See `PartitionTable.epochEnd`. */
+  epochEnd(slot: Slot, epoch: number, logEnd: Offset): EpochEnd {
+    return this.partitionTable.epochEnd(slot, epoch, logEnd);
+  }
+  /** The unsealed epoch: the current one or, during recovery, the one being recovered. */
+  targetOf(slot: Slot): LeaderEpoch {
+    return this.partitionTable.targetOf(slot);
+  }
+  /** The desired placement, which the next epoch will use. */
+  placementOf(slot: Slot): Placement {
+    return this.placementTable.at(this.partitionTable.desiredOf(slot));
+  }
+  /** Whether the current epoch or a pending reassignment has yet to reach the desired placement. */
+  isReassigning(slot: Slot): boolean {
+    if (this.reassignmentTable.of(slot) !== null) return true;
+    return this.partitionTable.placementOf(slot) !== this.partitionTable.desiredOf(slot);
+  }
+  /** The replicas that are known to lack committed records. */
+  get gaps(): Pick<Gaps, "of" | "find" | "slots"> {
+    return this.gapTable;
+  }
+  /** The distinct placements of the partition: the desired one, then those of its epochs. */
+  placementsOf(slot: Slot): readonly Placement[] {
+    const desired = this.placementOf(slot);
+    if (!this.partitionTable.needsReassignment(slot)) return [desired];
+    const stored = this.epochsOf(slot).epochs.map(({ placement }) => placement);
+    return [...new Set([desired, ...stored.reverse()])];
+  }
+  get rebalance(): RebalanceStatus {
+    return this.values.rebalance;
+  }
+  get reassignmentCount(): number {
+    return this.reassignmentTable.count;
+  }
+  /** Groups all partitions by leader and desired placement. */
+  assignmentGroups(): AssignmentGroup[] {
+    const counts = new Map<number, Map<NodeId, number>>();
+    for (const { slots } of this.topicsById.values())
+      for (const each of slots) {
+        const slot = each as Slot; // proof: the image stores only valid slots
+        const desired = this.partitionTable.desiredOf(slot);
+        const leader = this.partitionTable.leaderOf(slot);
+        const byLeader = counts.get(desired) ?? new Map<NodeId, number>();
+        counts.set(desired, byLeader.set(leader, (byLeader.get(leader) ?? 0) + 1));
+      }
+    return [...counts].flatMap(([number, byLeader]) => {
+      const placement = this.placementTable.at(number);
+      return [...byLeader].map(([leader, count]) => ({ leader, placement, count }));
+    });
+  }
+  /** Nodes that appear in a current or former copyset. Some may no longer be registered. */
+  nodesInCopysets(): readonly NodeId[] {
+    return this.placementTable.nodes();
+  }
+  /** Returns the reassignment in progress, or null. */
+  reassignmentOf(slot: Slot): Reassignment | null {
+    return this.reassignmentTable.of(slot);
+  }
+  /** The placement that canceling a reassignment returns to. */
+  formerPlacementOf(slot: Slot): Placement {
+    return this.placementTable.at(this.partitionTable.formerOf(slot));
+  }
+  /** Partitions that have a replica on the node in any epoch, or in their desired placement. */
+  slotsOn(node: NodeId): readonly Slot[] {
+    const on = this.placementTable.on(node);
+    const slots: Slot[] = [];
+    if (on.size === 0) return slots;
+    for (let at = 0; at < this.partitionTable.count; at += 1) {
+      const slot = at as Slot; // proof: below the count
+      if (this.partitionTable.topicOf(slot) < 0) continue;
+      if (
+        on.has(this.partitionTable.desiredOf(slot)) ||
+        this.partitionTable.hasAnyPlacement(slot, on)
+      )
+        slots.push(slot);
+    }
+    return slots;
+  }
+  partitionStateOf(slot: Slot): PartitionState {
+    return this.partitionTable.stateOf(slot);
+  }
+
+  /** Returns a copy of the partition's epoch history, for replication. */
+  epochsOf(slot: Slot): PartitionEpochs {
+    const topic = this.slotTopic(slot);
+    assert(topic !== undefined, "the partition exists");
+    const place = this.partitionTable.stateOf(slot);
+    const incarnation = this.nodesById.get(place.leader)?.incarnation ?? 0;
+    const reassignment = this.reassignmentTable.of(slot);
+    return partitionEpochs(place, this.placementTable, incarnation, topic.durability, reassignment);
+  }
+  asEpoch(epoch: number): LeaderEpoch {
+    return leaderEpoch(epoch);
+  }
+
+  /** Builds the snapshot record for `count` partitions starting at `first`. */
+  statesOf(
+    topic: Topic,
+    first: PartitionIndex,
+    count: number,
+  ): MetadataRecordOf<"partition-states"> {
+    const list = new PlacementListBuilder();
+    const indexOf = (number: number): number => list.add(this.placementTable.at(number));
+    const partitions: PartitionState[] = [];
+    for (const slot of topic.slots.subarray(first, first + count))
+      partitions.push(renumberPlacements(this.partitionTable.stateOf(slot as Slot), indexOf)); // proof: from the table
+    return {
+      kind: "partition-states",
+      topicId: topic.id,
+      first,
+      ...list.placementList,
+      partitions,
+    };
+  }
+
+  /** Builds the snapshot record for a topic's reassignments, or returns null if it has none. */
+  reassignmentsOf(topic: Topic): MetadataRecordOf<"reassignments"> | null {
+    const partitions = [];
+    for (const [at, each] of topic.slots.entries()) {
+      const reassignment = this.reassignmentTable.of(each as Slot); // proof: from the table
+      if (reassignment === null) continue;
+      partitions.push({ partition: partitionIndex(at), ...reassignment });
+    }
+    return partitions.length === 0
+      ? null
+      : { kind: "reassignments", topicId: topic.id, partitions };
+  }
+}

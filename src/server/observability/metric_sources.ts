@@ -1,0 +1,76 @@
+// What the metrics read, and the two kinds of metric that read it during a scrape.
+
+import { Counter, Gauge, type Histogram } from "prom-client";
+import type { Slot } from "../../base/ids.ts";
+import type { Broker } from "../../core/broker/broker.ts";
+import type { ListOffsetsAt } from "./consumer_lag.ts";
+import type { ResponseErrors } from "./response_errors.ts";
+import type { SchemaRegistry } from "../../registry/registry.ts";
+
+export type NodeRegistry = SchemaRegistry & { readonly worker: { readonly terminations: number } };
+
+export interface MetricSources {
+  readonly version: string;
+  readonly broker: Broker;
+  readonly audit: {
+    readonly counts: ReadonlyMap<string, number>;
+    readonly suppressedCount: number;
+  };
+  readonly quotas: { readonly violations: ReadonlyMap<string, number> };
+  readonly counters: {
+    readonly requests: number;
+    readonly bytesIn: number;
+    readonly steps: number;
+    readonly rejections: ReadonlyMap<string, number>;
+    readonly logins: ReadonlyMap<string, number>;
+    readonly errors: ResponseErrors;
+    readonly requestDuration: Histogram<"api">;
+  };
+  readonly partitionBytes: (slot: Slot) => number;
+  /** Span counts by result. Empty unless traces are exported. */
+  readonly traceSpans: Readonly<Record<string, number>>;
+  readonly request: ListOffsetsAt;
+  readonly storeStats: () => Readonly<Record<string, number>>;
+  /** Unix seconds, by use: "client" or "peer". */
+  readonly certificateExpiries: () => ReadonlyMap<string, number>;
+  readonly remoteStats?: () =>
+    | {
+        readonly requests: Readonly<Record<string, { ok: number; failed: number }>>;
+        readonly cacheBytes: number;
+      }
+    | undefined;
+  /** Undefined until the schema registry is first used. */
+  readonly schemaRegistry?: () => NodeRegistry | undefined;
+  readonly connections: () => number;
+  readonly loopStats: Readonly<Record<"data" | "control", Float64Array>>;
+}
+
+/** Label values, in the order of the metric's label names, followed by the value. */
+export type Sample = readonly [...labels: string[], value: number];
+export type Read = () => number | Iterable<Sample>;
+export type Metric = Counter | Gauge;
+
+export function collected(name: string, help: string, read: Read, labelNames: readonly string[]) {
+  return {
+    name,
+    help,
+    labelNames,
+    registers: [],
+    // The source holds the running total. Resetting also drops series such as those of deleted topics.
+    collect(this: Metric): void {
+      this.reset();
+      const samples = read();
+      if (typeof samples === "number") return this.inc(samples);
+      for (const sample of samples)
+        this.labels(...sample.slice(0, -1).map(String)).inc(Number(sample.at(-1)));
+    },
+  };
+}
+
+export function counter(name: string, help: string, read: Read, ...labelNames: string[]): Counter {
+  return new Counter(collected(`pyralog_${name}`, help, read, labelNames));
+}
+
+export function gauge(name: string, help: string, read: Read, ...labelNames: string[]): Gauge {
+  return new Gauge(collected(`pyralog_${name}`, help, read, labelNames));
+}
