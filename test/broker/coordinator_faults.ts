@@ -3,7 +3,7 @@
 import { expect } from "bun:test";
 import { slot } from "../../src/base/ids.ts";
 import type { Input } from "../../src/contracts/host/node_contract.ts";
-import { decodeMessage } from "../../src/core/replication/replication.ts";
+import { decodeMessage } from "../../src/core/partition/peer_messages.ts";
 import type { ScriptedCluster, ScriptedNode } from "../sim/scripted.ts";
 import { idOf } from "./group_requests.ts";
 import { leaderOf, startCluster, TestProducer } from "./transaction_requests.ts";

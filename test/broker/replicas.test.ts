@@ -13,7 +13,7 @@ import type { Command } from "../../src/contracts/host/commands.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { featureLevelMax } from "../../src/core/metadata/plan/plan_features.ts";
 import { nodeId, noTopicId, type Slot } from "../../src/base/ids.ts";
-import { decodeMessage } from "../../src/core/replication/replication.ts";
+import { decodeMessage } from "../../src/core/partition/peer_messages.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
 import { roundTrip, create, metadata, versionsOf } from "./admin_requests.ts";
 

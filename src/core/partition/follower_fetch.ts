@@ -19,7 +19,7 @@ import {
 import { retryIntervalMs, leaderContactTimeoutMs, followerFetchIdleMs } from "../../base/limits.ts";
 import { rotationRoundsMax } from "../../base/rotation.ts";
 import { ReplicaStates } from "../metadata/metadata.ts";
-import type { MessageOf } from "../replication/replication.ts";
+import type { MessageOf } from "./peer_messages.ts";
 import type { Environment } from "./environment.ts";
 import type { PeerChannel } from "./peer_channel.ts";
 

@@ -36,7 +36,6 @@ import type { OpenedPartition, PartitionInput } from "../../contracts/host/node_
 import { batchCrc, stampAppendTime, stampBatch } from "../../wire/batch.ts";
 import type { MetadataChange } from "../metadata/metadata.ts";
 import {
-  type AnyMessage,
   type Leader,
   type AppendWaiter,
   type Proposal,
@@ -53,6 +52,7 @@ import { type FetchWaiters, FollowerFetch } from "./follower_fetch.ts";
 import { IsrReporter } from "./isr_reporter.ts";
 import { LogOffsets } from "./log_offsets.ts";
 import { PeerChannel } from "./peer_channel.ts";
+import type { AnyMessage } from "./peer_messages.ts";
 import { ProducerLoader } from "./producer_loader.ts";
 import { ProducerStates } from "./producer_state.ts";
 import { Reads } from "./reads.ts";

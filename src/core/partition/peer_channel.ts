@@ -11,7 +11,7 @@ import {
   encodeMessage,
   envelope,
   messageHeaderBytes,
-} from "../replication/replication.ts";
+} from "./peer_messages.ts";
 import type { Environment } from "./environment.ts";
 
 /** A record batch's own CRC-32C covers it from this position on. */

@@ -31,7 +31,7 @@ import {
   batchProducerEpoch,
   batchProducerId,
 } from "../../wire/batch.ts";
-import type { MessageOf } from "../replication/replication.ts";
+import type { MessageOf } from "./peer_messages.ts";
 import type { PrefixReads } from "./compaction/prefix_reads.ts";
 import { run } from "../../base/steps.ts";
 import { epochsBetween, isCovered, isOrphan, membersOf } from "./coverage.ts";

@@ -15,7 +15,7 @@ import { retryIntervalMs, recentBytesMax, remoteReadMsMax } from "../../base/lim
 import type { ReadOutcome, ReadPart, ReadStatus } from "../../contracts/host/node_contract.ts";
 import { batchBaseOffset, batchEndOffset, batchesOf } from "../../wire/batch.ts";
 import { buildEmptyBatch } from "../../wire/records.ts";
-import type { MessageOf } from "../replication/replication.ts";
+import type { MessageOf } from "./peer_messages.ts";
 import type { PrefixReads } from "./compaction/prefix_reads.ts";
 import { run, type Steps, waitFor } from "../../base/steps.ts";
 import { type Environment, isOnline, isSynced, logPartition } from "./environment.ts";

@@ -9,7 +9,7 @@ import { remoteReadMsMax, retryIntervalMs } from "../../base/limits.ts";
 import { Signal, type Steps } from "../../base/steps.ts";
 import { readUuid, writeUuid } from "../../wire/text.ts";
 import type { DiskUsage } from "../metadata/metadata.ts";
-import type { MessageOf } from "../replication/replication.ts";
+import type { MessageOf } from "./peer_messages.ts";
 import type { DiskCredit } from "./disk_credit.ts";
 import type { Environment } from "./environment.ts";
 import type { PeerChannel } from "./peer_channel.ts";

@@ -7,7 +7,7 @@ import { type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
 import { retryIntervalMs, lookupWaitMsMax } from "../../base/limits.ts";
 import type { LookupBy, ReadOutcome } from "../../contracts/host/node_contract.ts";
 import { batchBaseOffset, batchMaxTimestamp } from "../../wire/batch.ts";
-import type { MessageOf } from "../replication/replication.ts";
+import type { MessageOf } from "./peer_messages.ts";
 import type { PrefixReads } from "./compaction/prefix_reads.ts";
 import { run, type Steps, waitFor } from "../../base/steps.ts";
 import { epochsBetween, isCovered, isOrphan, membersOf } from "./coverage.ts";

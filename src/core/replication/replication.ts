@@ -13,8 +13,7 @@
 
 export type { AppendWaiter, Proposal, ReplicationEffects } from "./effects.ts";
 export type { Leader } from "./leader.ts";
-export { decodeMessage, encodeMessage, envelope, messageHeaderBytes } from "./message_codec.ts";
-export type { AnyMessage, MessageOf, PeerMessage } from "./messages.ts";
+export { type PeerMessage, replicationTables } from "./messages.ts";
 export { Replicator } from "./replicator.ts";
 export { replicationLimits } from "./settings.ts";
 export type { Throttle } from "./throttle.ts";

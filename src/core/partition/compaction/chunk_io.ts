@@ -12,7 +12,7 @@ import type {
 } from "../../../contracts/host/chunk_tasks.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
 import { remoteReadMsMax, retryIntervalMs } from "../../../base/limits.ts";
-import type { MessageOf } from "../../replication/replication.ts";
+import type { MessageOf } from "../peer_messages.ts";
 import { type Environment, isOnline, logPartition } from "../environment.ts";
 import type { PeerChannel } from "../peer_channel.ts";
 import { run, type Steps, waitFor } from "../../../base/steps.ts";

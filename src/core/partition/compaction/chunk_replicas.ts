@@ -9,7 +9,8 @@ import type { ChunkId, ChunkName } from "../../../contracts/host/chunk_tasks.ts"
 import { chunksOnly } from "../../../contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
 import { type Chunk, compareIds, replicasOf, totalBytes } from "../../../contracts/log/prefix.ts";
-import type { MessageOf, Throttle } from "../../replication/replication.ts";
+import type { Throttle } from "../../replication/replication.ts";
+import type { MessageOf } from "../peer_messages.ts";
 import { type Environment, isOnline, logPartition } from "../environment.ts";
 import type { IsrReporter } from "../isr_reporter.ts";
 import type { PeerChannel } from "../peer_channel.ts";

@@ -25,7 +25,7 @@ import {
 } from "../../../contracts/log/prefix.ts";
 import { batchBaseOffset, batchMaxTimestamp } from "../../../wire/batch.ts";
 import type { Topic } from "../../metadata/metadata.ts";
-import type { MessageOf } from "../../replication/replication.ts";
+import type { MessageOf } from "../peer_messages.ts";
 import { type Environment, logPartition } from "../environment.ts";
 import type { PeerChannel } from "../peer_channel.ts";
 import type { Reads } from "../reads.ts";

@@ -30,7 +30,7 @@ import {
 } from "../../../contracts/log/prefix.ts";
 import { batchBaseOffset, batchesOf, hasProducer } from "../../../wire/batch.ts";
 import type { Topic } from "../../metadata/metadata.ts";
-import type { MessageOf } from "../../replication/replication.ts";
+import type { MessageOf } from "../peer_messages.ts";
 import { type Environment, isOnline, isSynced, logPartition } from "../environment.ts";
 import type { PeerChannel } from "../peer_channel.ts";
 import { replayHeader } from "../producer_loader.ts";

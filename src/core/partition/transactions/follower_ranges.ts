@@ -3,7 +3,7 @@
 
 import { type Offset, offset, type Slot } from "../../../base/ids.ts";
 import { followerFetchIdleMs, retryIntervalMs } from "../../../base/limits.ts";
-import type { MessageOf } from "../../replication/replication.ts";
+import type { MessageOf } from "../peer_messages.ts";
 import type { Environment } from "../environment.ts";
 import type { PeerChannel } from "../peer_channel.ts";
 import { overlapping, type StableRange } from "./transaction_index.ts";
@@ -70,8 +70,8 @@ export class FollowerRanges {
     return followed;
   }
 
-  onResponse(response: MessageOf<"stable-response">): void {
-    const { slot, from, to, lastStable, highWatermark } = response;
+  onResponse({ slot, highWatermark, range }: MessageOf<"stable-response">): void {
+    const { from, to, lastStable } = range;
     const followed = this.#followed.get(slot);
     // The request stays outstanding, so that it is not repeated at once.
     if (followed === undefined || lastStable < followed.lastStable) return;
@@ -79,8 +79,7 @@ export class FollowerRanges {
     followed.lastStable = lastStable;
     followed.highWatermark = Math.max(followed.highWatermark, highWatermark);
     followed.receivedAt = this.#env.now;
-    if (from < to && followed.ranges.push(response) > rangesPerPartitionMax)
-      followed.ranges.shift();
+    if (from < to && followed.ranges.push(range) > rangesPerPartitionMax) followed.ranges.shift();
     this.#wake(slot);
   }
 

@@ -19,7 +19,7 @@ import { keyedProducerIdMin, type NodeId, type Offset, type Slot } from "../../.
 import { openWaitMsMax } from "../../../base/limits.ts";
 import { batchProducerId } from "../../../wire/batch.ts";
 import { type Marker, readMarker } from "../../../wire/markers.ts";
-import type { MessageOf } from "../../replication/replication.ts";
+import type { MessageOf } from "../peer_messages.ts";
 import type { Environment } from "../environment.ts";
 import type { PeerChannel } from "../peer_channel.ts";
 import { replayHeader } from "../producer_loader.ts";
@@ -260,7 +260,7 @@ export class PartitionTransactions {
     const range = this.stableRange(slot, from);
     const highWatermark = this.#logs.highWatermarkOf(slot);
     if (range !== null)
-      this.#peers.send(sender, { kind: "stable-response", slot, highWatermark, ...range });
+      this.#peers.send(sender, { kind: "stable-response", slot, highWatermark, range });
   }
 
   /** Over the partitions whose producer state this node has loaded. `lastStableLag` is in offsets. */

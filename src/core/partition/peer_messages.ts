@@ -1,0 +1,163 @@
+// The messages that partition features send to other nodes, and the codec for these and for those of
+// the replication protocol. Every header has these fields, and the cells of `peer_fields.ts`:
+//
+//    0 type u8    4 partition u32    8 topic ID, 16 bytes    64 checksum i32
+
+import { f64At, noBytes } from "../../base/arrays.ts";
+import { assert } from "../../base/assert.ts";
+import type { Slot } from "../../base/ids.ts";
+import type { ChunkId } from "../../contracts/host/chunk_tasks.ts";
+import {
+  epochAt,
+  type Field,
+  flag,
+  type MessagesOf,
+  mapped,
+  numberAt,
+  numbers,
+  offsetAt,
+  oneOf,
+  payload,
+  request,
+  struct,
+  triples,
+  union,
+} from "../../contracts/peer_fields.ts";
+import { replicationTables } from "../replication/replication.ts";
+import type { StableRange } from "./transactions/transaction_index.ts";
+
+export const messageHeaderBytes = 68;
+/** Positions of the header fields that `PeerChannel` writes and reads. */
+export const envelope = { partition: 4, topicId: 8, checksum: 64 } as const;
+
+/** A payload of one integer. Unlike a header cell, it can hold a negative timestamp. */
+function integer(min: number): Field<number> {
+  const isValid = (value: number): boolean => Number.isSafeInteger(value) && value >= min;
+  return mapped(
+    numbers((values) => values.length === 1 && values.every(isValid)),
+    (value) => Float64Array.of(value),
+    (values) => f64At(values, 0),
+  );
+}
+
+const timestamp = integer(Number.MIN_SAFE_INTEGER);
+const range = { from: offsetAt(32), limit: offsetAt(40) };
+/** The producer state after all batches below `at`, written by the leader of `epoch`. */
+const snapshot = { epoch: epochAt(24), at: offsetAt(32), state: payload };
+const chunk: Field<ChunkId> = struct({ epoch: epochAt(24), sequence: numberAt(40) });
+const chunkQuery = union({
+  batches: { from: numberAt(32), bytesMax: integer(0) },
+  timestamp: { from: numberAt(32), value: timestamp },
+  "max-timestamp": { from: numberAt(32), value: timestamp },
+  producers: {},
+  file: { from: numberAt(32), bytesMax: integer(0) },
+});
+
+/** One triple for the range, then one for each aborted transaction. */
+const stableRange = mapped<StableRange, Float64Array>(
+  triples,
+  ({ from, to, lastStable, aborted }) => {
+    const entries = aborted.flatMap((each) => [each.producerId, each.firstOffset, each.lastOffset]);
+    return Float64Array.from([from, to, lastStable, ...entries]);
+  },
+  (values) => {
+    if (values.length === 0) return undefined;
+    const at = (i: number): number => f64At(values, i);
+    const aborted = [];
+    for (let i = 3; i < values.length; i += 3)
+      aborted.push({ producerId: at(i), firstOffset: at(i + 1), lastOffset: at(i + 2) });
+    return { from: at(0), to: at(1), lastStable: at(2), aborted };
+  },
+);
+
+export const messageTables = {
+  ...replicationTables,
+
+  // producer_loader.ts
+  "producer-snapshot": { type: 17, fields: snapshot },
+  /** Requests the newest producer snapshot. */
+  "snapshot-request": { type: 18, fields: { request } },
+  /** `at` is 0 if there is none. Unless `isConclusive`, the member may have lost a newer one. */
+  "snapshot-response": { type: 19, fields: { request, isConclusive: flag, ...snapshot } },
+  /** Requests the headers of the batches with base offsets in [from, limit). */
+  "headers-request": { type: 20, fields: { request, ...range } },
+  /** One page, as in `HeadersOutcome`. The next starts at `next`, which is 0 after an I/O error. */
+  "headers-response": {
+    type: 21,
+    fields: { request, isConclusive: flag, next: offsetAt(32), headers: payload },
+  },
+
+  // time_lookups.ts
+  "lookup-request": {
+    type: 22,
+    fields: { request, by: oneOf("timestamp", "max-timestamp"), value: timestamp, ...range },
+  },
+  /** `batch` is decompressed, or empty if nothing matches. */
+  "lookup-response": { type: 23, fields: { request, isConclusive: flag, batch: payload } },
+
+  // broker/leader_probes.ts
+  ping: { type: 24, fields: { request } },
+  pong: { type: 25, fields: { request } },
+
+  // compaction
+  "chunk-request": { type: 26, fields: { request, chunk, query: chunkQuery } },
+  "chunk-response": {
+    type: 27,
+    fields: { request, status: oneOf("ok", "absent", "corrupt", "failed"), bytes: payload },
+  },
+  /** Leader to replica: pull this uncommitted file of `bytes` from the sender. */
+  "chunk-offer": { type: 28, fields: { chunk, bytes: numberAt(56) } },
+  /** Acknowledges `chunk-offer`: the file is verified and synced. */
+  "chunk-stored": { type: 29, fields: { chunk, incarnation: numberAt(56) } },
+
+  // transactions/follower_ranges.ts
+  "stable-request": { type: 30, fields: { from: offsetAt(32) } },
+  "stable-response": { type: 31, fields: { highWatermark: offsetAt(40), range: stableRange } },
+
+  /** To or from the transaction coordinator of `slot`; see proto/records/transaction_messages.ts. */
+  transaction: { type: 32, fields: { body: payload } },
+
+  // replica_sizes.ts. `slot` is any partition that both nodes know.
+  "sizes-request": { type: 33, fields: { request, cursor: numberAt(32) } },
+  /** `cursor` is 0 after the last page. */
+  "sizes-response": {
+    type: 34,
+    fields: { request, cursor: numberAt(32), spareBytes: numberAt(40), sizes: payload },
+  },
+};
+
+type Tables = typeof messageTables;
+export type MessageOf<Kind extends keyof Tables> = MessagesOf<Tables, Kind>;
+export type AnyMessage = MessagesOf<Tables>;
+
+const codecs = Object.entries(messageTables).map(([kind, { type, fields }]) => {
+  const body: Field<object> = struct(fields);
+  return { kind, type, body };
+});
+const byKind = new Map(codecs.map((codec) => [codec.kind, codec]));
+const byType = new Map(codecs.map((codec) => [codec.type, codec]));
+assert(byType.size === codecs.length, "each kind of message has its own type");
+
+/** Writes the header except for the `envelope` fields, and returns the payload without copying it. */
+export function encodeMessage(message: AnyMessage, header: DataView): Uint8Array {
+  const codec = byKind.get(message.kind);
+  assert(codec !== undefined, "a message has a table");
+  header.setUint32(0, codec.type, true);
+  for (let at = 24; at < envelope.checksum; at += 8) header.setFloat64(at, 0, true);
+  const frame = { header, payload: noBytes };
+  codec.body.write(frame, message);
+  return frame.payload;
+}
+
+/** Returns null for a malformed message. The payload is a view of `bytes`. */
+export function decodeMessage(bytes: Uint8Array, slot: Slot): AnyMessage | null {
+  if (bytes.byteLength < messageHeaderBytes) return null;
+  const header = new DataView(bytes.buffer, bytes.byteOffset, messageHeaderBytes);
+  const codec = byType.get(header.getUint8(0));
+  const fields = codec?.body.read({ header, payload: bytes.subarray(messageHeaderBytes) });
+  if (codec === undefined || fields === undefined) return null;
+  const message = fields as { kind: string; slot: Slot }; // proof: both are set below
+  message.kind = codec.kind;
+  message.slot = slot;
+  return message as AnyMessage; // proof: read by the table of its kind
+}
