@@ -47,7 +47,7 @@ export const DescribeHealth = api("DescribeHealth", {
     /** Since the node started. */
     repairedBytes: int64,
     cluster: struct({
-      /** The Raft leader. Without one it is -1, and the other fields may be stale. */
+      /** The Raft leader. Without one it is -1, and the other fields describe what this node reaches. */
       controllerId: int32,
       reasons,
       nodes: array({ node: int32, state: string.as<NodeState>() }),
@@ -66,6 +66,17 @@ export const DescribeHealth = api("DescribeHealth", {
         underMinIsr: array(string),
       }),
     }).nullable(),
+    /**
+     * The unavailable partitions by cause, with up to 1,000 names each. Without `includeCluster`,
+     * only those that the node leads and whose problem the other nodes cannot see.
+     */
+    problems: array({
+      code: string,
+      reason: string,
+      remedy: string,
+      count: int32,
+      partitions: array(string),
+    }).tag(0),
   },
 });
 export type DescribeHealthRequest = RequestOf<typeof DescribeHealth>;

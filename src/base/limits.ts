@@ -255,8 +255,8 @@ export const recentBytesMax = 32 * 1024 * 1024;
 export const lookupWaitMsMax = 5_000;
 /** How long a Metadata response waits for a leader's ping response before listing it anyway. */
 export const leaderPingMsMax = 2_000;
-/** How long a fenced node stays in Metadata responses while clients move away from it. */
-export const fencedNodeAdvertiseMs = 30_000;
+/** How long a failed leader stays in Metadata responses while clients move away from it. */
+export const formerLeaderAdvertiseMs = 1500;
 /** How long a request waits for a recovering partition before NOT_LEADER_OR_FOLLOWER. */
 export const openWaitMsMax = 5_000;
 /** Acknowledgments from the replicas of a batch are bits in an int32. */

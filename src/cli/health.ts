@@ -39,14 +39,12 @@ export async function health(target: Target, format: Format): Promise<void> {
     const responseMs = performance.now() - startMs;
     const { names, ...report } = await client.admin.health(probeTimeoutMs);
     const { status, controller, partitions, reasons } = report;
-    // Without a controller the state of the partitions is stale.
-    const lists =
-      controller === null ? { leaderless: null, underReplicated: null, underMinIsr: null } : names;
-    const listOf = (kind: keyof typeof names): string => formatList(lists[kind], partitions[kind]);
+    const listOf = (kind: keyof typeof names): string => formatList(names[kind], partitions[kind]);
+    const unavailable = report.problems.flatMap((problem) => problem.partitions);
     const addresses = new Map(nodes.map(({ id, address }) => [id, address]));
     await showOne(
       format,
-      { healthy: status === "healthy", clusterId, ...report, ...lists, responseMs },
+      { healthy: status === "healthy", clusterId, ...report, ...names, responseMs },
       [
         ["status", colorize(statusColors[status], status)],
         ["cluster", clusterId ?? ""],
@@ -55,6 +53,7 @@ export async function health(target: Target, format: Format): Promise<void> {
           (each) => [`node ${each.node}`, formatNode(each, addresses.get(each.node))] as const,
         ),
         ["partitions", `${partitions.total} (${partitions.reassigning} moving)`],
+        ["unavailable", formatList(unavailable, partitions.unavailable)],
         ["leaderless", listOf("leaderless")],
         ["under-replicated", listOf("underReplicated")],
         ["under min.insync.replicas", listOf("underMinIsr")],
@@ -81,8 +80,7 @@ function formatNode(node: HealthReport["nodes"][number], address: string | undef
   return parts.join(", ");
 }
 
-function formatList(names: readonly string[] | null, total: number): string {
-  if (names === null) return "unknown";
+function formatList(names: readonly string[], total: number): string {
   if (total === 0) return "none";
   return `${formatPartitions(names)}${total > names.length ? ` (${count(total)} in total)` : ""}`;
 }
@@ -204,7 +202,7 @@ async function checkReachable(
 async function cluster(target: Target, endpoints: Endpoints): Promise<readonly Finding[]> {
   return withClient(target, async (client) => {
     const metadata = await client.admin.cluster([]);
-    const { reasons, controller } = await client.admin.health(probeTimeoutMs);
+    const { reasons } = await client.admin.health(probeTimeoutMs);
     const next =
       "start the node, or set its server.advertised_addr to an address that clients can reach";
     // A node stays in the metadata for a while after it goes offline.
@@ -225,13 +223,6 @@ async function cluster(target: Target, endpoints: Endpoints): Promise<readonly F
         next: remedy,
       }),
     );
-    if (controller === null)
-      findings.push({
-        check,
-        status: "bad",
-        result: "unknown",
-        next: "run pyralog health for details",
-      });
     if (findings.length === 0)
       findings.push(ok(check, "all have a leader and are fully replicated"));
     return [...advertised, ...findings];

@@ -39,6 +39,12 @@ export function combineHealth(
     };
   });
   reasons.push(...cluster.reasons);
+  const problems = combineProblems(responses);
+  // A node of version 0.2.0 reports the count alone.
+  const unavailable = Math.max(
+    cluster.partitions.unavailable,
+    problems.reduce((sum, { count }) => sum + count, 0),
+  );
   const rank = ({ severity }: HealthReason): number => Number(severity === "degraded");
   return {
     status: statusOf(reasons),
@@ -47,9 +53,27 @@ export function combineHealth(
     reasons: reasons
       .sort((a, b) => rank(a) - rank(b))
       .map((reason) => ({ ...reason, node: known(reason.node) })),
-    partitions: cluster.partitions,
+    partitions: { ...cluster.partitions, unavailable },
+    problems,
     nodes,
   };
+}
+
+/** The nodes report different partitions: one its view of the cluster, the others what they lead. */
+function combineProblems(responses: readonly DescribeHealthResponse[]) {
+  const byCode = new Map<
+    string,
+    Omit<DescribeHealthResponse["problems"][number], "partitions"> & { partitions: string[] }
+  >();
+  for (const problem of responses.flatMap(({ problems }) => problems)) {
+    const { count = 0, partitions = [] } = byCode.get(problem.code) ?? {};
+    byCode.set(problem.code, {
+      ...problem,
+      count: count + problem.count,
+      partitions: [...partitions, ...problem.partitions],
+    });
+  }
+  return [...byCode.values()];
 }
 
 function known(value: number | undefined): number | null {

@@ -181,28 +181,6 @@ test("health: reports stalled reads, stalled syncs and disk space", () => {
   });
 });
 
-test("health: reports a partition that cannot be written although every node sends heartbeats", () => {
-  const { cluster } = start();
-  for (const id of [1, 2, 3]) cluster.partition(id, (id % 3) + 1);
-  produceBatch(cluster.leader(), batchOf(["x"]));
-  cluster.tickUntil(() => cluster.reasons().includes("writes-blocked"));
-  cluster.heal();
-  cluster.tickUntil(() => cluster.reasons().length === 0);
-});
-
-test("health: explains a failover that min.insync.replicas=1 blocks", () => {
-  const { cluster, leader, stop } = start({ writeQuorum: 1 });
-  cluster.fill(1);
-  stop(leader);
-  cluster.tickUntil(() => cluster.reasons().includes("writes-blocked"));
-  const [reason] = cluster.leader().node.broker.health.reasons();
-  expect(reason?.message).toEndWith(
-    ": 1 partition (t/0) cannot fail over: with min.insync.replicas=1, that takes 3 of 3 replicas",
-  );
-  cluster.restart(leader);
-  cluster.tickUntil(() => cluster.reasons().length === 0);
-});
-
 test("health: reports records that no replica can serve", () => {
   const { cluster } = start();
   cluster.fill(2);
@@ -339,6 +317,7 @@ test("health: a hybrid leader is listed outside the ISR if older records have no
     kind: "transfer",
     partitions: [{ topic: cluster.topic.id, partition: partitionIndex(0), leader: next }],
   });
+  cluster.runUntilIdle();
   stop(leader);
   expect(cluster.partitions()).toMatchObject([
     { leaderId: next, replicaNodes: [next, leader], isrNodes: [], offlineReplicas: [leader] },

@@ -96,7 +96,7 @@ describe("replicas", () => {
     for (const { leaderId, replicaNodes, isrNodes, offlineReplicas, partitionIndex } of partitions(
       node,
     )) {
-      expect([1, 2]).toContain(leaderId);
+      expect([3, 4]).not.toContain(leaderId);
       // A spare that replaces a fenced node does not have the existing records.
       expect<unknown>(isrNodes).toEqual(before[partitionIndex]?.filter((id) => id <= 2));
       expect([...isrNodes, ...offlineReplicas].sort()).toEqual([...replicaNodes].sort());

@@ -503,7 +503,8 @@ test("a produce waits for its own timeout, unless the node loses the controller"
   const call = leader.send("Produce", 9, { ...produceRequest(batchOf(["a"])), timeoutMs: 30_000 });
   cluster.tick(10_000);
   expect(leader.responseTo(call)).toBeUndefined();
-  leader.post({ kind: "controller-state", hasController: false });
+  const state = { hasController: false, stopped: [], unreachable: [] };
+  leader.post({ kind: "controller-state", state });
   cluster.tick(100);
   const partitions = [{ errorCode: ErrorCode.NOT_LEADER_OR_FOLLOWER }];
   expect(leader.responseTo(call)).toMatchObject({ topics: [{ partitions }] });

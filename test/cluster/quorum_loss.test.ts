@@ -48,24 +48,24 @@ test("cluster: a node without a quorum is unready, reports why, and recovers wit
     "reassigning",
   ];
   expect(await partitionStates()).toEqual(states);
-  expect((await cli(health)).code).toBe(0);
+  await cli(["topic", "create", "t", "-p", "3", ...health.slice(1)]);
+  await until("it is healthy", async () => (await cli(health)).code === 0);
 
   for (const lost of others) await cluster.server(lost).kill9();
   await until("it is not ready", async () => (await get("/readyz")).status === 503);
   expect(await (await get("/readyz")).text()).toContain("start a majority of the nodes");
   expect((await get("/healthz")).status).toBe(200);
   expect(await hasController()).toBe(0);
-  expect(await partitionStates()).toEqual(["all"]);
+  expect(await partitionStates()).toEqual(states);
   expect(await (await get("/v1/cluster")).json()).toMatchObject({ controller: null });
   const bad = await cli(health);
   expect(bad.code).toBe(1);
   expect(bad.err).toContain("no active controller");
   expect(bad.err).toContain("start a majority of the nodes");
   expect(bad.err).toContain("connect to this node's peer ports");
-  expect(bad.out.match(/ unknown$/gm)).toHaveLength(3);
-  const unknown = { leaderless: null, underReplicated: null, underMinIsr: null };
-  expect(JSON.parse((await cli([...health, "-o", "json"])).out)).toMatchObject(unknown);
-  expect((await cli(["doctor", ...health.slice(1)])).out).toMatch(/^partitions +bad +unknown/m);
+  expect(bad.out).toMatch(/^unavailable +t\/0/m);
+  expect((await cluster.metrics(survivor)).get('pyralog_partitions{state="unavailable"}')).toBe(3);
+  expect((await cli(["doctor", ...health.slice(1)])).out).toMatch(/^partitions +bad +\d+ of 3 /m);
   const nodes = await cli(["cluster", "--http", base()]);
   expect([nodes.code, nodes.out.split("\n").length]).toEqual([1, 5]);
   expect(nodes.err).toContain("cannot reach the controller, so this list may be stale");

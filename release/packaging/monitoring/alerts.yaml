@@ -17,12 +17,23 @@ groups:
           summary: "{{ $labels.instance }} cannot reach a controller"
           runbook: docs/operations/runbook.md#pyralognocontroller
       - alert: PyralogPartitionsUnavailable
-        expr: max by (job, state) (pyralog_partitions{state=~"leaderless|unavailable|under_min_isr"}) > 0
+        # A node that is cut off reports the other nodes' partitions as unavailable, so its counts
+        # are used only if no node has a controller.
+        expr: >-
+          max by (job, state) (pyralog_partitions{state=~"leaderless|unavailable|under_min_isr"}
+          unless on (job, instance) (pyralog_has_controller == 0 and on (job) pyralog_has_controller == 1)) > 0
         for: 2m
         labels: { severity: critical }
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.job }} are {{ $labels.state }}"
           runbook: docs/operations/runbook.md#pyralogpartitionsunavailable
+      - alert: PyralogRequestsFailing
+        expr: max by (job) (pyralog_health_status) == 2
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "a node of {{ $labels.job }} reports that some requests fail"
+          runbook: docs/operations/runbook.md#pyralogrequestsfailing
       - alert: PyralogUnderReplicated
         expr: max by (job) (pyralog_partitions{state="under_replicated"}) > 0
         for: 15m

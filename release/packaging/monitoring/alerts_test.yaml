@@ -28,11 +28,27 @@ tests:
         values: 0x30 3x90
       - series: 'pyralog_partitions{state="all",job="a",instance="n"}'
         values: 9x120
+      # Node m is cut off from the start. After 30 minutes, node n has no controller either.
+      - series: 'pyralog_partitions{state="unavailable",job="a",instance="m"}'
+        values: 9x120
+      - series: 'pyralog_has_controller{job="a",instance="m"}'
+        values: 0x120
+      - series: 'pyralog_has_controller{job="a",instance="n"}'
+        values: 1x30 0x90
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname!="PyralogNoController"}', eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing",alertname!="PyralogNoController"})
+        eval_time: 35m
+        exp_samples: [{ labels: '{alertname="PyralogPartitionsUnavailable"}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'pyralog_health_status{job="a",instance="n"}'
+        values: 1x30 2x90
     promql_expr_test:
       - { expr: ALERTS, eval_time: 29m }
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
-        eval_time: 35m
-        exp_samples: [{ labels: '{alertname="PyralogPartitionsUnavailable"}', value: 1 }]
+        eval_time: 40m
+        exp_samples: [{ labels: '{alertname="PyralogRequestsFailing"}', value: 1 }]
   - interval: 1m
     input_series:
       - series: 'pyralog_partitions{state="under_replicated",job="a",instance="n"}'

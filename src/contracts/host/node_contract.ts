@@ -187,6 +187,15 @@ export interface QuorumState {
   readonly voters: readonly MemberId[];
 }
 
+export interface ControllerState {
+  /** False once an election is impossible or has taken too long. */
+  readonly hasController: boolean;
+  /** The nodes whose registered process has exited. Empty while there is a controller. */
+  readonly stopped: readonly NodeId[];
+  /** The nodes that may be running, even with a controller. Empty while this node has one. */
+  readonly unreachable: readonly NodeId[];
+}
+
 export type Input =
   /**
    * About every 10 ms. `now` is monotonic ms; `wall` is Unix ms, used only for timestamps and expiry.
@@ -201,11 +210,7 @@ export type Input =
   | { readonly kind: "request"; readonly call: Call }
   /** The client connection has closed. */
   | { readonly kind: "closed"; readonly connection: number }
-  /**
-   * Whether there is an active controller. False once none was reachable for longer than an
-   * election.
-   */
-  | { readonly kind: "controller-state"; readonly hasController: boolean }
+  | { readonly kind: "controller-state"; readonly state: ControllerState }
   | { readonly kind: "quorum-state"; readonly quorum: QuorumState }
   /** The node is about to stop, and transfers its partitions to other leaders. */
   | { readonly kind: "hand-over" }

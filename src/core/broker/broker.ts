@@ -17,6 +17,7 @@ import { ClusterImage, type MetadataChange } from "../metadata/metadata.ts";
 import { type Environment, type PartitionListener, Partitions } from "../partition/partition.ts";
 import { Access, type RulesByKey } from "./access/access.ts";
 import { Fetches } from "./fetch/fetches.ts";
+import { Availability } from "./health/availability.ts";
 import { ClusterHealth } from "./health/cluster_health.ts";
 import { NodeHealth } from "./health/node_health.ts";
 import { LeaderProbes } from "./leader_probes.ts";
@@ -69,6 +70,7 @@ export class Broker implements Environment, PartitionListener {
   readonly topicCounts: TopicCounts;
   readonly transactionalBatches: TransactionalBatches = new TransactionalBatches(this);
   readonly leaderProbes = new LeaderProbes((...probe) => this.partitions.ping(...probe));
+  readonly availability: Availability = new Availability(this);
   readonly health: NodeHealth = new NodeHealth(this);
   readonly clusterHealth: ClusterHealth = new ClusterHealth(this);
   readonly rebalancer: Rebalancer = new Rebalancer(this, this.partitions);
@@ -78,8 +80,6 @@ export class Broker implements Environment, PartitionListener {
   readonly ranges: readonly ApiRange[];
   now = 0;
   wall = 0;
-  /** False while there is no active controller: metadata cannot change and leaders cannot fail over. */
-  hasController = true;
 
   #effects: Effects | null = null;
   readonly #proposals = new Callbacks<Outcome>();
@@ -94,6 +94,11 @@ export class Broker implements Environment, PartitionListener {
     this.fetches = new Fetches(this);
     this.groups = new Groups(this);
     this.transactions = new Transactions(this);
+  }
+
+  /** False while there is no active controller: metadata cannot change and leaders cannot fail over. */
+  get hasController(): boolean {
+    return this.availability.controller.hasController;
   }
 
   /** The controller id for clients. Every node forwards admin requests, so each reports itself. */
@@ -116,10 +121,10 @@ export class Broker implements Environment, PartitionListener {
       case "tick":
         return this.#tick(input.now, input.wall, input.intervalMs);
       case "closed":
+        this.availability.onConnectionClosed(input.connection);
         return this.fetches.onConnectionClosed(input.connection);
       case "controller-state":
-        this.hasController = input.hasController;
-        return;
+        return this.availability.onControllerChange(input.state);
       case "quorum-state":
         return this.clusterHealth.onQuorumChange(input.quorum);
       case "hand-over":
@@ -185,9 +190,10 @@ export class Broker implements Environment, PartitionListener {
   }
 
   #applyMetadata(batches: Uint8Array): void {
-    const error = readMetadata(batches, (record, position) =>
-      this.image.apply(record, position, this.#onMetadataChange),
-    );
+    const error = readMetadata(batches, (record, position) => {
+      if (record.kind === "moves") this.availability.onMoves(record);
+      this.image.apply(record, position, this.#onMetadataChange);
+    });
     assert(error === null, "committed metadata can be decoded");
     this.partitions.reserveSlots();
     this.leaderProbes.onMetadataChange();
@@ -196,12 +202,11 @@ export class Broker implements Environment, PartitionListener {
   readonly #onMetadataChange = (change: MetadataChange): void => {
     this.fetches.onMetadataChange(change);
     this.partitions.onMetadataChange(change);
-    if (change.kind === "topic-deleted") {
+    if (change.kind === "epochs-changed") this.availability.onEpochsChange(change.slot);
+    else if (change.kind === "topic-deleted") {
       this.groups.onTopicDeleted(change.topic);
       this.topicCounts.remove(change.topic);
     } else if (change.kind === "node-changed") {
-      const isFenced = this.image.nodeOf(change.node)?.state === "fenced";
-      this.leaderProbes.onNodeChange(change.node, isFenced, this.now);
       this.clusterHealth.onNodeChange(change.node);
       this.rebalancer.onNodeChange(change.node);
     }

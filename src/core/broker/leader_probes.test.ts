@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { type NodeId, nodeId, type Slot } from "../../base/ids.ts";
-import { fencedNodeAdvertiseMs, leaderPingMsMax } from "../../base/limits.ts";
+import { leaderPingMsMax } from "../../base/limits.ts";
 import { LeaderProbes } from "./leader_probes.ts";
 
 const [one, two] = [nodeId(1), nodeId(2)];
@@ -54,19 +54,4 @@ test("broker: an unreachable leader delays only one response until it responds a
   fixture.leaders.onPong(one, 2);
   fixture.requestMetadata(leaderPingMsMax);
   expect(fixture.responses).toBe(2);
-});
-
-test("broker: a fenced node stays in the broker list for a limited time", () => {
-  const { leaders } = new Fixture();
-  leaders.onNodeChange(one, true, 0);
-  const before = fencedNodeAdvertiseMs - 1;
-  expect([leaders.isRecentlyFenced(one, before), leaders.isRecentlyFenced(two, before)]).toEqual([
-    true,
-    false,
-  ]);
-  leaders.onNodeChange(one, true, before);
-  expect(leaders.isRecentlyFenced(one, fencedNodeAdvertiseMs)).toBe(false);
-  leaders.onNodeChange(one, false, fencedNodeAdvertiseMs);
-  leaders.onNodeChange(one, true, fencedNodeAdvertiseMs);
-  expect(leaders.isRecentlyFenced(one, fencedNodeAdvertiseMs)).toBe(true);
 });

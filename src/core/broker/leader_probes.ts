@@ -1,16 +1,12 @@
 // Keeps Metadata responses useful during a failover (ADR 22). librdkafka requests Metadata as soon
-// as it loses a leader, often before this node has noticed. Two kinds of response cost it a second
-// each:
-//
-// 1. One that names the failed leader. So a response waits until each leader that it names has
-//    responded to a ping or has been replaced.
-// 2. One that omits the failed leader from the broker list, which leaves the partition unassigned
-//    in the client. So a fenced node stays listed for a while.
+// as it loses a leader, often before this node has noticed. A response that names the failed leader
+// costs it a second, so a response waits until each leader that it names has responded to a ping or
+// has been replaced.
 //
 // A leader that times out is not waited for again until it responds.
 
 import type { NodeId, Slot } from "../../base/ids.ts";
-import { fencedNodeAdvertiseMs, leaderPingMsMax } from "../../base/limits.ts";
+import { leaderPingMsMax } from "../../base/limits.ts";
 
 interface Probe {
   /** The leaders that the response would name now, each with one of its partitions. */
@@ -26,8 +22,6 @@ export class LeaderProbes {
   readonly #probes = new Map<number, Probe>();
   #request = 0;
   readonly #unreachable = new Set<NodeId>();
-  /** When each fenced node leaves the broker list. */
-  readonly #listedUntil = new Map<NodeId, number>();
 
   constructor(ping: (leader: NodeId, slot: Slot, request: number) => void) {
     this.#ping = ping;
@@ -58,16 +52,6 @@ export class LeaderProbes {
 
   onMetadataChange(): void {
     for (const [request, probe] of this.#probes) this.#advance(request, probe);
-  }
-
-  onNodeChange(node: NodeId, isFenced: boolean, now: number): void {
-    if (!isFenced) this.#listedUntil.delete(node);
-    else if (!this.#listedUntil.has(node)) this.#listedUntil.set(node, now + fencedNodeAdvertiseMs);
-  }
-
-  /** Whether the node was fenced recently enough to stay in the broker list. */
-  isRecentlyFenced(node: NodeId, now: number): boolean {
-    return now < (this.#listedUntil.get(node) ?? 0);
   }
 
   tick(now: number): void {

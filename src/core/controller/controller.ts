@@ -19,13 +19,8 @@ import {
   none,
   type LogPosition,
 } from "../../base/ids.ts";
-import {
-  commandBytesMax,
-  announceIntervalMs,
-  leaderlessTimeoutsMax,
-  metadataEntryBytesMax,
-} from "../../base/limits.ts";
-import type { QuorumState } from "../../contracts/host/node_contract.ts";
+import { commandBytesMax, announceIntervalMs, metadataEntryBytesMax } from "../../base/limits.ts";
+import type { ControllerState, QuorumState } from "../../contracts/host/node_contract.ts";
 import { Random } from "../../base/random.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import {
@@ -69,6 +64,7 @@ import { Membership } from "./membership.ts";
 import { MetadataReplica } from "./metadata_replica.ts";
 import { type Proposer, internalRequest, type Proposal, Proposals, timedOut } from "./proposals.ts";
 import { initialConfiguration } from "./raft_values.ts";
+import { Reachability } from "./reachability.ts";
 import { Snapshots } from "./snapshots.ts";
 
 export { snapshotBatches } from "./metadata_replica.ts";
@@ -103,14 +99,13 @@ export class ControlNode {
   readonly #nodes = new Map<MemberId, NodeId>();
   readonly #members = new Map<NodeId, MemberId>();
   readonly #membership: Membership;
+  readonly #reachability: Reachability;
   /** Peer addresses learned from greetings. Each is used until that peer registers. */
   readonly #unregisteredPeers = new Map<NodeId, UnregisteredPeer>();
   #nodesChanged = false;
   #random: Random | null = null;
   #now = 0;
   #wall = 0;
-  /** Null before the first tick. */
-  #controllerSeenAt: number | null = null;
   /** The term in which this node is the controller, or 0. */
   #leaderTerm: Term = 0;
   #effects: ControlEffects | null = null;
@@ -130,6 +125,7 @@ export class ControlNode {
       fatal: (event, reason) => this.#fatal(event, reason),
     });
     this.#membership = new Membership(settings.nodeId, options);
+    this.#reachability = new Reachability(settings.nodeId, options.electionTimeoutMs);
     this.#proposals = new Proposals((proposer, outcome, index) =>
       this.#respond(proposer, outcome, index),
     );
@@ -176,10 +172,9 @@ export class ControlNode {
       : (this.#nodes.get(leader) ?? null);
   }
 
-  /** False once no controller has been known for several election timeouts. */
-  get hasController(): boolean {
-    const limitMs = leaderlessTimeoutsMax * this.#options.electionTimeoutMs;
-    return this.#now - (this.#controllerSeenAt ?? this.#now) < limitMs;
+  /** Returns the state if it has changed since the last call. */
+  pollControllerState(): ControllerState | null {
+    return this.#reachability.poll(this.image, this.members);
   }
 
   /** Returns the state of the quorum if it has changed since the last call. */
@@ -245,6 +240,7 @@ export class ControlNode {
       case "peer-up":
         this.#nodes.set(input.member, input.node);
         this.#members.set(input.node, input.member);
+        this.#reachability.refused.delete(input.node);
         this.#membership.onProcessStart(input.node);
         this.#greetAt = 0;
         return this.#stepRaft({ kind: "member-connected", member: input.member });
@@ -539,7 +535,7 @@ export class ControlNode {
     assert(now >= this.#now, "monotonic time does not go backward");
     this.#now = now;
     this.#wall = wall;
-    if (this.#controllerSeenAt === null || this.leader !== null) this.#controllerSeenAt = now;
+    this.#reachability.tick(now, this.leader);
     this.#proposals.expire(now);
     this.#membership.tick(now);
     this.#stepRaft({ kind: "tick", now, rotatesHeartbeats: this.#membership.ring.isEnabled });
@@ -618,6 +614,7 @@ export class ControlNode {
     const member = this.#members.get(node);
     this.#members.delete(node);
     if (member !== undefined) this.#nodes.delete(member);
+    if (isRejected) this.#reachability.refused.add(node);
     const dead = this.#membership.onPeerDown(node, member, isRejected);
     if (dead !== null) {
       this.#stepRaft({ kind: "member-exited", member: dead });
@@ -640,8 +637,11 @@ export class ControlNode {
         return this.#addPeer({ node, host, port });
       }
       case "node-heartbeat":
-        if (this.image.nodeOf(from)?.bootId !== message.bootId)
+        if (this.image.nodeOf(from)?.bootId !== message.bootId) {
+          this.#reachability.unregistered.add(from);
           return this.#membership.onProcessStart(from);
+        }
+        this.#reachability.unregistered.delete(from);
         return this.#membership.onHeartbeat(from, message.dataAgeMs);
       case "heartbeat-request": {
         const dataAgeMs = Math.floor(this.#options.dataAgeMs());
@@ -686,6 +686,7 @@ export class ControlNode {
   }
 
   #handleGreeting(from: NodeId, greeting: Greeting): void {
+    this.#reachability.onGreeting(from);
     if (this.#leaderTerm > 0 && this.image.nodeOf(from) !== undefined)
       this.#membership.onAnnouncement(from);
     const member = this.#members.get(from);

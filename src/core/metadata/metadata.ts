@@ -55,6 +55,11 @@ export { plan } from "./plan/plan.ts";
 export { findLeaderTransfers } from "./plan/plan_partitions.ts";
 export { featureLevelMax, featureName, heartbeatRingLevel } from "./plan/plan_features.ts";
 export { validateUnregister } from "./plan/plan_nodes.ts";
+export {
+  type LocalFaults,
+  type Observations,
+  PartitionStatuses,
+} from "./image/partition_status.ts";
 export { hasRecords, ReplicaStates } from "./image/replica_states.ts";
 export { snapshotRecords } from "./image/snapshot.ts";
 export { topicConfigs } from "./configs/topic_configs.ts";

@@ -85,7 +85,7 @@ import { advanceTransfer, transfer } from "./transfer.ts";
 
 export type * from "./contract.ts";
 export { unknownTerm } from "./contract.ts";
-export { emptyConfiguration } from "./quorum.ts";
+export { emptyConfiguration, isQuorum } from "./quorum.ts";
 export type { RaftLimits, RaftSettings, Role } from "./machine.ts";
 
 export const raftLimits: RaftLimits = {

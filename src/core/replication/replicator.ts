@@ -106,9 +106,8 @@ export class Replicator {
     return this.recoveries.get(slot);
   }
 
-  /** The partitions that this node leads and that cannot commit at the moment. */
+  /** The partitions whose epoch this node has opened, and that cannot commit at the moment. */
   *blockedSlots(): Iterable<Slot> {
-    yield* this.recoveries.keys();
     for (const slot of this.busy) {
       const leader = this.leaders.get(slot);
       if (leader !== undefined && (!leader.isOpen || leader.isBelowQuorum(this.now))) yield slot;

@@ -186,9 +186,10 @@ function partitionStates({ clusterHealth }: Broker): Record<string, number> {
 }
 
 function clusterMetrics({ broker }: MetricSources): Metric[] {
-  const partitions = () =>
-    Object.entries(partitionStates(broker)).filter(
-      ([state]) => state === "all" || broker.hasController,
+  const unavailable = () =>
+    Array.from(
+      broker.clusterHealth.census().problems,
+      ([{ code }, { count }]): Sample => [code, count],
     );
   const nodes = () => {
     const byState = Map.groupBy(broker.image.nodes(), ({ state }) => state);
@@ -197,10 +198,11 @@ function clusterMetrics({ broker }: MetricSources): Metric[] {
   return [
     gauge(
       "partitions",
-      "Partitions in the cluster: all, leaderless, unavailable, under-replicated, under min.insync.replicas and reassigning. Only the total is reported without a controller.",
-      partitions,
+      "Partitions in the cluster: all, leaderless, unavailable, under-replicated, under min.insync.replicas and reassigning. A node without a controller counts the nodes that it cannot reach as offline.",
+      () => Object.entries(partitionStates(broker)),
       "state",
     ),
+    gauge("partition_problems", "Unavailable partitions by cause.", unavailable, "problem"),
     gauge(
       "feature_level",
       "The cluster's finalized feature level, and the highest one that this node supports.",

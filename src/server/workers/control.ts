@@ -283,10 +283,12 @@ class ControlServer implements ControlEffects, PeerSink {
 
   /** Skipped before registration, which has its own warning. */
   #reportControllerState(): void {
-    const { hasController } = this.#node;
-    if (hasController === this.#hasController || this.#registration !== "done") return;
+    const state = this.#registration === "done" ? this.#node.pollControllerState() : null;
+    if (state === null) return;
+    post({ kind: "controller-state", state });
+    const { hasController } = state;
+    if (hasController === this.#hasController) return;
     this.#hasController = hasController;
-    post({ kind: "controller-state", hasController });
     if (hasController) return this.log("info", "controller-available", {});
     const reason = "no active controller";
     this.log("warn", "no-controller", { reason, remedy: controllerRemedy });

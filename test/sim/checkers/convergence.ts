@@ -39,6 +39,9 @@ function findNodeProblem({ nodes, image }: Cluster): string | null {
     if (!control.isIdle) return `node ${id} has pending proposals`;
     if (registration?.state !== "active") return `node ${id} is ${registration?.state}`;
     if (registration.isLimbo) return `node ${id} is in limbo`;
+    const [problem] = process.data.node.broker.clusterHealth.problems("cluster");
+    if (problem?.code.match(/^(leader|failover)/))
+      return `node ${id} reports that ${problem.partitions[0]} ${problem.reason}`;
     const { voters } = control.members;
     if (voters.some((voter) => !nodes.some(({ drive }) => drive.id === voter)))
       return "a lost disk is still a voter";

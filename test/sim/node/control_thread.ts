@@ -27,7 +27,6 @@ export class ControlThread implements ControlEffects {
   readonly #proposals = new Map<number, (outcome: Outcome) => void>();
   #nextRequest = 0;
   #needsRegistration = false;
-  #hasController = true;
   #isWritingSnapshot = false;
 
   constructor(node: SimNode, settings: Settings, data: DataThread) {
@@ -126,10 +125,8 @@ export class ControlThread implements ControlEffects {
     this.#step({ kind: "tick", now: nowMs, wall: wallMs });
     const quorum = this.core.pollQuorum();
     if (quorum !== null) this.#data.post({ kind: "quorum-state", quorum });
-    const { hasController } = this.core;
-    if (hasController === this.#hasController || !this.#data.isReady) return;
-    this.#hasController = hasController;
-    this.#data.post({ kind: "controller-state", hasController });
+    const state = this.#data.isReady ? this.core.pollControllerState() : null;
+    if (state !== null) this.#data.post({ kind: "controller-state", state });
   }
 
   // Transport events.

@@ -2,7 +2,7 @@
 // if auto.create.topics.enable and the request (always, before v4) allow it, and the response waits
 // for the creation. A recovering partition already has a leader, which parks requests until its
 // epoch opens. A repeated topic is returned once, as in Kafka. The listed leaders are pinged before
-// the response is sent.
+// the response is sent. A node that may be cut off disconnects a client that keeps waiting for leaders.
 //
 // Errors per topic: UNKNOWN_TOPIC_OR_PARTITION, LEADER_NOT_AVAILABLE (creation timed out),
 // INVALID_TOPIC_EXCEPTION, INVALID_REQUEST (topic id before v12), UNKNOWN_TOPIC_ID, and those of
@@ -16,12 +16,11 @@ import type { Call } from "../../../contracts/host/node_contract.ts";
 import {
   isInternalTopic,
   schemasTopic,
-  type Node,
-  ReplicaStates,
+  type PartitionStatuses,
   type Topic,
   validateTopicName,
 } from "../../metadata/metadata.ts";
-import { addressOf, operationsNotRequested, describePartition, liveNodes } from "./admin.ts";
+import { addressOf, operationsNotRequested, describePartition } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 type TopicResponse = MetadataResponse["topics"][number];
@@ -115,6 +114,7 @@ function confirmLeaders(
 /** The other nodes that the response lists as leaders, each with one partition that it leads. */
 function remoteLeaders(broker: Broker, call: MetadataCall): ReadonlyMap<NodeId, Slot> {
   const { image } = broker;
+  const statuses = broker.availability.statuses();
   const found = new Map<NodeId, Slot>();
   for (const topic of isForAllTopics(call)
     ? image.topics()
@@ -124,7 +124,7 @@ function remoteLeaders(broker: Broker, call: MetadataCall): ReadonlyMap<NodeId, 
       const slot = each as Slot; // proof: the image stores only valid slots
       const leader = image.leaderOf(slot);
       if (broker.partitions.isLeader(slot) || found.has(leader)) continue;
-      if (image.nodeOf(leader)?.state !== "fenced") found.set(leader, slot);
+      if (statuses.leaderOf(slot) !== null) found.set(leader, slot);
     }
   }
   return found;
@@ -139,19 +139,21 @@ function requestedTopics({ image }: Broker, { request }: MetadataCall): readonly
 function respond(broker: Broker, call: MetadataCall, failed: ReadonlyMap<string, number>): void {
   const { image } = broker;
   const { request } = call;
-  const replicaStates = new ReplicaStates(broker.image);
+  const statuses = broker.availability.statuses();
   const topics: TopicResponse[] = [];
   if (isForAllTopics(call)) {
     for (const topic of image.topics())
       if (broker.access.isVisible(call, "Topic", topic.name))
-        topics.push(describe(broker, topic, replicaStates, operationsOf(broker, call, topic.name)));
+        topics.push(describe(broker, topic, statuses, operationsOf(broker, call, topic.name)));
   } else {
     for (const requested of distinctTopics(broker, request.topics ?? []))
-      topics.push(topicResponse(broker, call, requested, replicaStates, failed));
+      topics.push(topicResponse(broker, call, requested, statuses, failed));
   }
+  if (isClientStranded(broker, call, topics))
+    return broker.effects.close(call.connection, "this node is cut off from the cluster");
   broker.reply(call, {
     throttleTimeMs: 0,
-    brokers: advertisedNodes(broker).flatMap((node) => {
+    brokers: broker.availability.advertisedNodes().flatMap((node) => {
       const address = addressOf(broker, call, node);
       return address === null ? [] : { nodeId: node.node, ...address };
     }),
@@ -187,11 +189,23 @@ function hideLeadersWithoutListener(
   }));
 }
 
-/** Live brokers, and those fenced only recently. */
-function advertisedNodes(broker: Broker): readonly Node[] {
-  const up = new Set(liveNodes(broker));
-  return [...broker.image.nodes()].filter(
-    (each) => up.has(each) || broker.leaderProbes.isRecentlyFenced(each.node, broker.now),
+/**
+ * Clients repeat a Metadata request on the connection that they have, so only a disconnect takes
+ * them to a node that knows the leaders. A connection that may carry records stays open (ADR 68).
+ */
+function isClientStranded(
+  broker: Broker,
+  call: MetadataCall,
+  topics: readonly TopicResponse[],
+): boolean {
+  const { availability, clusterHealth, settings } = broker;
+  if (availability.controller.unreachable.length === 0) return false;
+  const hasLeader = (leader: number): boolean =>
+    topics.some(({ partitions }) => partitions.some(({ leaderId }) => leaderId === leader));
+  if (!hasLeader(none) || hasLeader(settings.nodeId)) return false;
+  return (
+    availability.countLeaderlessResponse(call.connection) &&
+    !clusterHealth.census().isServingWithPeers
   );
 }
 
@@ -220,7 +234,7 @@ function topicResponse(
   broker: Broker,
   call: MetadataCall,
   requested: RequestTopic,
-  replicaStates: ReplicaStates,
+  statuses: PartitionStatuses,
   failed: ReadonlyMap<string, number>,
 ): TopicResponse {
   const { topicId, name } = requested;
@@ -231,14 +245,14 @@ function topicResponse(
     if (topic === undefined) return errorResponse(ErrorCode.UNKNOWN_TOPIC_ID, null, topicId);
     const denial = broker.access.check(call, "Topic", topic.name);
     if (denial !== null) return errorResponse(denial.code, null, topicId);
-    return describe(broker, topic, replicaStates, operationsOf(broker, call, topic.name));
+    return describe(broker, topic, statuses, operationsOf(broker, call, topic.name));
   }
   const denial = broker.access.check(call, "Topic", name);
   if (denial !== null || failed.get(name) === ErrorCode.TOPIC_AUTHORIZATION_FAILED)
     return errorResponse(ErrorCode.TOPIC_AUTHORIZATION_FAILED, name, noTopicId);
   const operations = operationsOf(broker, call, name);
   const topic = broker.image.topicByName(name);
-  if (topic !== undefined) return describe(broker, topic, replicaStates, operations);
+  if (topic !== undefined) return describe(broker, topic, statuses, operations);
   const invalid =
     validateTopicName(name) === null
       ? ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
@@ -263,7 +277,7 @@ function errorResponse(errorCode: number, name: string | null, topicId: TopicId)
 function describe(
   broker: Broker,
   topic: Topic,
-  replicaStates: ReplicaStates,
+  statuses: PartitionStatuses,
   operations: number,
 ): TopicResponse {
   const { image } = broker;
@@ -271,7 +285,7 @@ function describe(
   for (const each of topic.slots) {
     const slot = each as Slot; // proof: the image stores only valid slots
     partitions.push({
-      ...describePartition(broker, replicaStates, slot),
+      ...describePartition(statuses, slot),
       partitionIndex: image.slotPartition(slot),
       leaderEpoch: image.epochOf(slot),
     });

@@ -19,6 +19,7 @@ function handle(broker: Broker, call: Call<DescribeHealthRequest, DescribeHealth
     diskFreeBytes: partitions.disk.freeBytes,
     ...health.repairProgress(),
     cluster: call.request.includeCluster ? clusterHealth.describe() : null,
+    problems: clusterHealth.problems(call.request.includeCluster ? "cluster" : "local"),
   });
 }
 

@@ -66,8 +66,8 @@ function keyTypeError(call: FindCall): { readonly code: number; readonly message
 
 /** The coordinator is the leader of the partition that stores the key. */
 function find(broker: Broker, call: FindCall, key: string, slot: Slot | undefined): Coordinator {
-  const leader = slot === undefined ? undefined : broker.image.leaderOf(slot);
-  if (leader === undefined)
+  const leader = slot === undefined ? null : broker.availability.statuses().leaderOf(slot);
+  if (leader === null)
     return errorEntry(
       key,
       ErrorCode.COORDINATOR_NOT_AVAILABLE,

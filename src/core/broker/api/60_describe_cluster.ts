@@ -10,7 +10,7 @@ import { isOffline } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import { addressOf, operationsNotRequested, liveNodes } from "./admin.ts";
+import { addressOf, operationsNotRequested } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 const EndpointType = { brokers: 1, controllers: 2 } as const;
@@ -19,6 +19,7 @@ function handle(broker: Broker, call: Call<DescribeClusterRequest, DescribeClust
   const { endpointType, includeClusterAuthorizedOperations, includeFencedBrokers } = call.request;
   if (endpointType !== EndpointType.brokers) return reject(broker, call, endpointType);
   const { image } = broker;
+  const live = broker.availability.liveNodes();
   broker.reply(call, {
     throttleTimeMs: 0,
     errorCode: ErrorCode.NONE,
@@ -26,11 +27,15 @@ function handle(broker: Broker, call: Call<DescribeClusterRequest, DescribeClust
     endpointType,
     clusterId: image.clusterId,
     controllerId: broker.controller,
-    brokers: (includeFencedBrokers ? [...image.nodes()] : liveNodes(broker)).flatMap((node) => {
+    brokers: (includeFencedBrokers ? [...image.nodes()] : live).flatMap((node) => {
       const address = addressOf(broker, call, node);
       return address === null
         ? []
-        : { brokerId: node.node, ...address, isFenced: isOffline(node.state) };
+        : {
+            brokerId: node.node,
+            ...address,
+            isFenced: isOffline(node.state) || !live.includes(node),
+          };
     }),
     clusterAuthorizedOperations: includeClusterAuthorizedOperations
       ? broker.access.authorizedOperations(call, "Cluster")

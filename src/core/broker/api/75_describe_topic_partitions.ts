@@ -14,7 +14,7 @@ import { noTopicId, partitionIndex, type Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import {
   isInternalTopic,
-  ReplicaStates,
+  type PartitionStatuses,
   type Topic,
   validateTopicName,
 } from "../../metadata/metadata.ts";
@@ -45,7 +45,7 @@ function handle(
   const names = requested.size === 0 ? broker.image.topicNames() : [...requested].sort();
   const limit = broker.image.configs.brokerNumber("max.request.partition.size.limit");
   let remaining = Math.max(1, Math.min(limit, request.responsePartitionLimit));
-  const replicaStates = new ReplicaStates(broker.image);
+  const statuses = broker.availability.statuses();
   const topics: TopicResponse[] = [];
   for (
     let i = cursor === null ? 0 : firstAtOrAfter(names, cursor.topicName);
@@ -69,7 +69,7 @@ function handle(
       continue;
     }
     const to = Math.min(topic.slots.length, from + remaining);
-    topics.push(describe(broker, topic, from, to, replicaStates, operations));
+    topics.push(describe(broker, topic, from, to, statuses, operations));
     remaining -= Math.max(0, to - from);
     if (to < topic.slots.length)
       return reply(topics, { topicName: name, partitionIndex: partitionIndex(to) });
@@ -122,7 +122,7 @@ function describe(
   topic: Topic,
   from: number,
   to: number,
-  replicaStates: ReplicaStates,
+  statuses: PartitionStatuses,
   operations: number,
 ): TopicResponse {
   const { image } = broker;
@@ -130,7 +130,7 @@ function describe(
   for (const each of topic.slots.subarray(from, to)) {
     const slot = each as Slot; // proof: the image stores only valid slots
     partitions.push({
-      ...describePartition(broker, replicaStates, slot),
+      ...describePartition(statuses, slot),
       partitionIndex: image.slotPartition(slot),
       leaderEpoch: image.epochOf(slot),
       eligibleLeaderReplicas: noNodes,

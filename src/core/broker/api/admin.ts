@@ -2,14 +2,15 @@
 // states.
 
 import type { Denial } from "../../../contracts/access/acls.ts";
-import { isOffline, type CommandResult } from "../../../contracts/host/commands.ts";
+import type { CommandResult } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, type None, none, type Slot } from "../../../base/ids.ts";
 import { topicConfigWarning } from "../../../contracts/operations/ineffective_configs.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import type { Node, ReplicaStates } from "../../metadata/metadata.ts";
+import type { Node, PartitionStatuses } from "../../metadata/metadata.ts";
 import type { Environment } from "../../partition/partition.ts";
 import type { Access } from "../access/access.ts";
+import type { Availability } from "../health/availability.ts";
 
 /** The value of an authorized operations field that was not requested. */
 export const operationsNotRequested = -2147483648;
@@ -44,13 +45,18 @@ export function checkConfigAccess(
 
 /** Warns about configs that are stored but do not work as in Kafka. */
 export function warnAboutConfig(
-  broker: Environment,
+  broker: Environment & { readonly availability: Availability },
   topic: string,
   replicationFactor: number,
   name: string,
   value: string,
 ): void {
-  const warning = topicConfigWarning(name, value, liveNodes(broker).length, replicationFactor);
+  const warning = topicConfigWarning(
+    name,
+    value,
+    broker.availability.liveNodes().length,
+    replicationFactor,
+  );
   if (warning !== null) broker.effects.log("warn", "config-warning", { topic, warning });
 }
 
@@ -79,20 +85,11 @@ export function addressOf(broker: Environment, call: Call, node: Node): Address 
   };
 }
 
-/** The brokers that clients can connect to. */
-export function liveNodes({ image, settings }: Environment): readonly Node[] {
-  return [...image.nodes()].filter(
-    ({ node, state }) => !isOffline(state) || node === settings.nodeId,
-  );
-}
-
-/** A partition's leader and replicas. The leader is -1 while it is offline. */
-export function describePartition({ image }: Environment, states: ReplicaStates, slot: Slot) {
-  const leader = image.leaderOf(slot);
-  const hasLeader = states.isOnline(leader);
-  const leaderId: NodeId | None = hasLeader ? leader : none;
-  const errorCode = hasLeader ? ErrorCode.NONE : ErrorCode.LEADER_NOT_AVAILABLE;
-  return { ...states.of(slot), leaderId, errorCode };
+/** A partition's leader and replicas. The leader is -1 while no node is known to serve it. */
+export function describePartition(statuses: PartitionStatuses, slot: Slot) {
+  const leaderId: NodeId | None = statuses.leaderOf(slot) ?? none;
+  const errorCode = leaderId === none ? ErrorCode.LEADER_NOT_AVAILABLE : ErrorCode.NONE;
+  return { ...statuses.replicas.of(slot), leaderId, errorCode };
 }
 
 export const noNodes: readonly NodeId[] = [];

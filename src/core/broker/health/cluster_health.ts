@@ -1,14 +1,20 @@
-// The health of the cluster as far as the metadata shows it, and whether a node is safe to restart.
-// Both visit every partition, so they run on request and are cached until the metadata changes.
+// The health of the cluster as this node sees it, and whether a node is safe to restart. Both visit
+// every partition, so they run on request and are cached until their inputs change.
 
+import { elementAt } from "../../../base/arrays.ts";
 import { isOffline } from "../../../contracts/host/commands.ts";
 import { hasMember } from "../../../contracts/log/copyset.ts";
 import type { HealthReason, PartitionCounts } from "../../../contracts/operations/health.ts";
+import {
+  localProblems,
+  type PartitionProblem,
+} from "../../../contracts/operations/partition_problems.ts";
 import { type NodeId, none, type Slot, slot as slotOf } from "../../../base/ids.ts";
 import type { QuorumState } from "../../../contracts/host/node_contract.ts";
 import { plural, pluralWithExample } from "../../../text/plural.ts";
-import { type ClusterImage, ReplicaStates } from "../../metadata/metadata.ts";
+import { type ClusterImage, type LocalFaults, ReplicaStates } from "../../metadata/metadata.ts";
 import type { Environment } from "../../partition/partition.ts";
+import type { Availability } from "./availability.ts";
 
 export interface RestartCheck {
   readonly safe: boolean;
@@ -18,37 +24,88 @@ export interface RestartCheck {
   readonly warnings: string[];
 }
 
-const categories = [
-  "leaderless",
-  "unavailable",
-  "underReplicated",
-  "underMinIsr",
-  "reassigning",
-] as const;
-const namesMax = 1000;
+interface Host extends Environment {
+  readonly hasController: boolean;
+  readonly availability: Availability;
+  readonly health: { faults(): LocalFaults };
+}
 
-interface Census {
-  readonly index: number;
+const namesMax = 1000;
+const localOnly: ReadonlySet<PartitionProblem> = new Set(Object.values(localProblems));
+
+/** Counts partitions, and keeps the first ones. */
+class Tally {
+  count = 0;
+  readonly slots: Slot[] = [];
+
+  add(slot: Slot): void {
+    this.count += 1;
+    if (this.count <= namesMax) this.slots.push(slot);
+  }
+}
+
+/** The statuses of all partitions, added up. */
+class Census {
+  readonly leaderless = new Tally();
+  readonly underReplicated = new Tally();
+  readonly underMinIsr = new Tally();
+  /** `underMinIsr` by cause. */
+  readonly minIsr = { tooHigh: new Tally(), outOfSync: new Tally() };
+  readonly problems = new Map<PartitionProblem, Tally>();
   readonly counts: PartitionCounts;
-  readonly names: Record<(typeof categories)[number], string[]>;
-  /** The partitions that `counts.underMinIsr` counts, by cause. */
-  readonly minIsr: { readonly tooHigh: Slot[]; readonly outOfSync: Slot[] };
   /** The partitions that this node leads. */
-  readonly leaderCount: number;
+  leaderCount = 0;
+  /** Whether one of those is available and has other replicas. */
+  isServingWithPeers = false;
+
+  constructor({ image, settings, availability }: Host, faults: LocalFaults) {
+    const statuses = availability.statuses();
+    let [unavailable, reassigning] = [0, 0];
+    for (const topic of image.topics())
+      for (const slot of topic.partitionSlots()) {
+        const status = statuses.of(slot, faults);
+        const { problem, leader } = status;
+        if (leader === null) this.leaderless.add(slot);
+        if (leader === settings.nodeId) {
+          this.leaderCount += 1;
+          this.isServingWithPeers ||= problem === null && image.placementOf(slot).writeQuorum > 1;
+        }
+        if (status.isUnderReplicated) this.underReplicated.add(slot);
+        if (status.isUnderMinIsr) {
+          this.underMinIsr.add(slot);
+          this.minIsr[statuses.replicas.isMinIsrTooHigh(slot) ? "tooHigh" : "outOfSync"].add(slot);
+        }
+        if (status.isReassigning) reassigning += 1;
+        if (problem === null) continue;
+        unavailable += 1;
+        const tally = this.problems.get(problem) ?? new Tally();
+        this.problems.set(problem, tally);
+        tally.add(slot);
+      }
+    this.counts = {
+      total: image.partitionCount,
+      leaderless: this.leaderless.count,
+      unavailable,
+      underReplicated: this.underReplicated.count,
+      underMinIsr: this.underMinIsr.count,
+      reassigning,
+    };
+  }
 }
 
 export class ClusterHealth {
   /** Controller elections and fenced nodes that this process has seen. */
   readonly stats = { elections: 0, fencings: 0 };
-  readonly #env: Environment & { readonly hasController: boolean };
+  readonly #env: Host;
   #quorum: QuorumState = { controller: null, term: 0, voters: [] };
   /** The last state that had a controller. */
   #elected = this.#quorum;
   readonly #offline = new Set<NodeId>();
-  #census: Census | null = null;
+  #cached: { readonly key: string; readonly faults: LocalFaults; readonly census: Census } | null =
+    null;
   #impact = { key: "", atRisk: 0, notRedundant: 0 };
 
-  constructor(env: Environment & { readonly hasController: boolean }) {
+  constructor(env: Host) {
     this.#env = env;
   }
 
@@ -73,51 +130,37 @@ export class ClusterHealth {
   }
 
   census(): Census {
-    const { image, settings } = this.#env;
-    if (this.#census?.index === image.index) return this.#census;
-    const states = new ReplicaStates(image);
-    const counts = {
-      total: image.partitionCount,
-      leaderless: 0,
-      unavailable: 0,
-      underReplicated: 0,
-      underMinIsr: 0,
-      reassigning: 0,
-    };
-    const names: Census["names"] = {
-      leaderless: [],
-      unavailable: [],
-      underReplicated: [],
-      underMinIsr: [],
-      reassigning: [],
-    };
-    const minIsr: Census["minIsr"] = { tooHigh: [], outOfSync: [] };
-    let leaderCount = 0;
-    for (const slot of slotsOf(image)) {
-      if (image.isLedBy(slot, settings.nodeId)) leaderCount += 1;
-      const isIn = states.classify(slot);
-      if (isIn.underMinIsr)
-        minIsr[states.isMinIsrTooHigh(slot) ? "tooHigh" : "outOfSync"].push(slot);
-      for (const category of categories) {
-        if (!isIn[category]) continue;
-        counts[category] += 1;
-        if (counts[category] <= namesMax) names[category].push(nameOf(image, slot));
-      }
-    }
+    const { image, availability, health } = this.#env;
+    const faults = health.faults();
+    const key = `${image.index} ${availability.version}`;
+    if (this.#cached?.key === key && isSameFaults(faults, this.#cached.faults))
+      return this.#cached.census;
+    const census = new Census(this.#env, faults);
     // All records of a snapshot share one index.
-    this.#census = {
-      index: image.isLoadingSnapshot ? -1 : image.index,
-      counts,
-      names,
-      minIsr,
-      leaderCount,
-    };
-    return this.#census;
+    this.#cached = image.isLoadingSnapshot ? null : { key, faults, census };
+    return census;
+  }
+
+  /** The unavailable partitions by cause: all of them, or those that only this node knows about. */
+  problems(scope: "cluster" | "local") {
+    const { isDiskFailing, bySlot } = this.#env.health.faults();
+    if (scope === "local" && !isDiskFailing && bySlot.size === 0) return [];
+    return [...this.census().problems]
+      .filter(([problem]) => scope === "cluster" || localOnly.has(problem))
+      .map(([problem, tally]) => ({
+        ...problem,
+        count: tally.count,
+        partitions: this.#namesOf(tally),
+      }));
+  }
+
+  #namesOf({ slots }: Tally): string[] {
+    return slots.map((slot) => nameOf(this.#env.image, slot));
   }
 
   describe() {
     const { image, hasController } = this.#env;
-    const { counts, names } = this.census();
+    const { counts, leaderless, underReplicated, underMinIsr } = this.census();
     return {
       controllerId: hasController ? (this.#elected.controller ?? none) : none,
       reasons: [...this.reasons()],
@@ -125,17 +168,20 @@ export class ClusterHealth {
         (a, b) => a.node - b.node,
       ),
       partitions: counts,
-      names,
+      names: {
+        leaderless: this.#namesOf(leaderless),
+        underReplicated: this.#namesOf(underReplicated),
+        underMinIsr: this.#namesOf(underMinIsr),
+      },
     };
   }
 
-  /** Nothing without a controller: the metadata is stale then, and `NodeHealth` says so. */
+  /** `NodeHealth` reports a missing controller, and the problems that only a leader knows about. */
   *reasons(): Iterable<HealthReason> {
-    const { image, hasController } = this.#env;
-    if (!hasController) return;
-    const { counts, names, minIsr } = this.census();
-    const partitions = (count: number, example = ""): string =>
-      `${count} of ${plural(counts.total, "partition")} (${count === 1 ? "" : "such as "}${example})`;
+    const { image } = this.#env;
+    const { counts, problems, underReplicated, minIsr } = this.census();
+    const partitions = ({ count, slots }: Tally): string =>
+      `${count} of ${plural(counts.total, "partition")} (${count === 1 ? "" : "such as "}${nameOf(image, elementAt(slots, 0))})`;
     const are = (count: number): string => (count === 1 ? "is" : "are");
     for (const { node, state } of image.nodes())
       if (isOffline(state))
@@ -147,32 +193,33 @@ export class ClusterHealth {
           remedy: `restart node ${node}, or drain and remove it; pyralog cluster lists all nodes`,
         };
     yield* missingListeners(image);
-    if (counts.unavailable > 0)
-      yield {
-        code: "partitions-unavailable",
-        severity: "unavailable",
-        node: none,
-        message: `${partitions(counts.unavailable, names.unavailable[0])} cannot be read or written`,
-        remedy: "start the offline nodes",
-      };
+    for (const [problem, tally] of problems)
+      if (!localOnly.has(problem))
+        yield {
+          code: "partitions-unavailable",
+          severity: "unavailable",
+          node: none,
+          message: `${partitions(tally)} ${problem.reason}`,
+          remedy: problem.remedy,
+        };
     const { tooHigh, outOfSync } = minIsr;
-    if (tooHigh[0] !== undefined) {
-      const topic = image.slotTopic(tooHigh[0]);
-      const { width } = image.placementOf(tooHigh[0]).table;
+    if (tooHigh.slots[0] !== undefined) {
+      const topic = image.slotTopic(tooHigh.slots[0]);
+      const { width } = image.placementOf(tooHigh.slots[0]).table;
       yield {
         code: "min-isr-too-high",
         severity: "degraded",
         node: none,
-        message: `min.insync.replicas exceeds the replication factor of ${partitions(tooHigh.length, nameOf(image, tooHigh[0]))}: every produce with acks=all is rejected`,
+        message: `min.insync.replicas exceeds the replication factor of ${partitions(tooHigh)}: every produce with acks=all is rejected`,
         remedy: `pyralog topic config ${topic?.name} --unset min.insync.replicas, or add replicas: pyralog topic set-replicas ${topic?.name} ${topic?.minInsyncReplicas(width)}`,
       };
     }
-    if (outOfSync[0] !== undefined)
+    if (outOfSync.count > 0)
       yield {
         code: "under-min-isr",
         severity: "degraded",
         node: none,
-        message: `${partitions(outOfSync.length, nameOf(image, outOfSync[0]))} ${are(outOfSync.length)} under min.insync.replicas; writes succeed if enough replicas are online`,
+        message: `${partitions(outOfSync)} ${are(outOfSync.count)} under min.insync.replicas; writes succeed if enough replicas are online`,
         remedy:
           "start any offline nodes, or lower the minimum: pyralog topic config NAME --set min.insync.replicas=N",
       };
@@ -181,7 +228,7 @@ export class ClusterHealth {
         code: "under-replicated",
         severity: "degraded",
         node: none,
-        message: `${partitions(counts.underReplicated, names.underReplicated[0])} ${are(counts.underReplicated)} under-replicated`,
+        message: `${partitions(underReplicated)} ${are(counts.underReplicated)} under-replicated`,
         remedy: "start any offline nodes and wait for them to catch up",
       };
     const pending = [...image.topics()].filter(
@@ -229,15 +276,16 @@ export class ClusterHealth {
     const key = `${node} ${image.index} ${image.isLoadingSnapshot}`;
     if (this.#impact.key === key) return this.#impact;
     this.#impact = { key, atRisk: 0, notRedundant: 0 };
-    const states = new ReplicaStates(image, node);
+    const states = new ReplicaStates(image, [node]);
     for (const slot of this.#offline.has(node) ? [] : slotsOf(image)) {
       const affected = image
         .placementsOf(slot)
         .filter(
-          (placement) => hasMember(placement.table, node) && states.isUnderMinIsr(slot, placement),
+          (placement) =>
+            hasMember(placement.table, node) && states.stateOf(slot, placement).isUnderMinIsr,
         );
       // Waiting helps only if a replica other than this node is out of sync.
-      if (affected.some((placement) => states.deficitOf(slot, placement) > 1))
+      if (affected.some((placement) => states.stateOf(slot, placement).deficit > 1))
         this.#impact.atRisk += 1;
       else if (affected.length > 0) this.#impact.notRedundant += 1;
     }
@@ -265,6 +313,11 @@ function* missingListeners(image: ClusterImage): Iterable<HealthReason> {
       remedy: `add [listeners.${name}] to the configuration and restart ${nodes}, or remove it from all nodes`,
     };
   }
+}
+
+function isSameFaults(a: LocalFaults, b: LocalFaults): boolean {
+  if (a.isDiskFailing !== b.isDiskFailing || a.bySlot.size !== b.bySlot.size) return false;
+  return a.bySlot.entries().every(([slot, problem]) => b.bySlot.get(slot) === problem);
 }
 
 function* slotsOf(image: ClusterImage): Iterable<Slot> {

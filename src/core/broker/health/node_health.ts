@@ -2,17 +2,19 @@
 // second it samples the work in flight, so the cost does not depend on the number of idle partitions.
 
 import { isOffline } from "../../../contracts/host/commands.ts";
-import { negativeQuorum } from "../../../contracts/log/copyset.ts";
 import type { HealthReason } from "../../../contracts/operations/health.ts";
+import {
+  localProblems,
+  type PartitionProblem,
+} from "../../../contracts/operations/partition_problems.ts";
 import type { Slot } from "../../../base/ids.ts";
 import { plural, pluralWithExample } from "../../../text/plural.ts";
 import { totalBytes } from "../../../contracts/log/prefix.ts";
 import type { Environment, Partitions } from "../../partition/partition.ts";
+import type { LocalFaults } from "../../metadata/metadata.ts";
+import { type Availability, sampleMs, stallSamples } from "./availability.ts";
 import { nameOf } from "./cluster_health.ts";
 
-const sampleMs = 1000;
-/** Work that is stuck for this many samples is reported. A failover takes about one. */
-const stallSamples = 5;
 /** A failed read or lookup is forgotten if no client has repeated it for this long. */
 const readFailureMs = 15_000;
 /** The disk is low if less than both of these is free. */
@@ -21,6 +23,7 @@ const lowDisk = { ratio: 0.05, bytes: 2 * 1024 ** 3 };
 interface Host extends Environment {
   readonly hasController: boolean;
   readonly partitions: Partitions;
+  readonly availability: Availability;
 }
 
 /** The partitions that appear in `stallSamples` consecutive samples. */
@@ -60,6 +63,7 @@ export class NodeHealth {
     if (replication === null) this.#sampledAt = now;
     if (replication === null || now - this.#sampledAt < sampleMs) return;
     this.#sampledAt = now;
+    this.#host.availability.sample();
     const id = reads.local.oldestId;
     this.#read = { id, samples: id !== 0 && id === this.#read.id ? this.#read.samples + 1 : 0 };
     if (this.#appends.isDone()) this.#appends = { isDone: partitions.watchAppends(), samples: 0 };
@@ -126,23 +130,32 @@ export class NodeHealth {
     return `${activity} ${plural(outOfSyncReplicas, "partition")}: ${Math.round(repairedBytes / 1e6)} MB copied, ${plural(repairRemainingOffsets, "offset")} to go`;
   }
 
-  #explainBlocked(slot: Slot): readonly [problem: string, remedy: string] {
-    const { image } = this.#host;
-    const check = "check the disks of the replicas, and the replication port between the nodes";
-    const epochs = image.slotTopic(slot) === undefined ? [] : image.epochsOf(slot).epochs;
-    const placement = epochs.find(({ state }) => state === "open")?.placement;
-    if (placement === undefined || image.epochStateOf(slot) === "open")
-      return ["cannot reach a write quorum", check];
-    const needed = Math.max(placement.writeQuorum, negativeQuorum(placement));
+  /** The partitions whose requests fail on this node, by cause. */
+  #failingSlots(): readonly (readonly [PartitionProblem, readonly Slot[]])[] {
+    const { reads, timeLookups, chunks } = this.#host.partitions;
+    const failingReads = [...reads.failures].flatMap(([slot, { firstAt, lastAt }]) =>
+      lastAt - firstAt >= sampleMs ? slot : [],
+    );
     return [
-      `cannot fail over: with min.insync.replicas=${placement.writeQuorum}, that takes ${needed} of ${placement.table.width} replicas`,
-      `start any offline nodes; ${check}`,
+      [localProblems.writesBlocked, this.#blockedWrites.list()],
+      [localProblems.producersBlocked, this.#blockedProducers.list()],
+      [localProblems.lookupsFailing, [...timeLookups.failedAt.keys()]],
+      [localProblems.readsFailing, failingReads],
+      [localProblems.chunksLost, chunks.lostSlots()],
     ];
+  }
+
+  faults(): LocalFaults {
+    const bySlot = new Map<Slot, PartitionProblem>();
+    for (const [problem, slots] of this.#failingSlots().toReversed())
+      for (const slot of slots) bySlot.set(slot, problem);
+    const isDiskFailing = !this.#host.partitions.disk.isWritable || this.#isStorageStalled;
+    return { isDiskFailing, bySlot };
   }
 
   *reasons(): Iterable<HealthReason> {
     const { image, settings, partitions, hasController } = this.#host;
-    const { disk, reads, chunks } = partitions;
+    const { disk, reads } = partitions;
     const node = settings.nodeId;
     const reason = (
       code: string,
@@ -150,8 +163,6 @@ export class NodeHealth {
       message: string,
       remedy: string,
     ): HealthReason => ({ code, severity, node, message: `node ${node}: ${message}`, remedy });
-    const subject = (count: number, example: Slot, noun = "partition"): string =>
-      pluralWithExample(count, noun, nameOf(image, example));
     if (!hasController)
       yield reason(
         "no-controller",
@@ -187,49 +198,14 @@ export class NodeHealth {
         "check the disk's load and dmesg",
       );
     }
-    const blocked = this.#blockedWrites.list();
-    if (blocked[0] !== undefined) {
-      const [problem, remedy] = this.#explainBlocked(blocked[0]);
-      const message = `${subject(blocked.length, blocked[0])} ${problem}`;
-      yield reason("writes-blocked", "unavailable", message, remedy);
+    for (const [problem, slots] of this.#failingSlots()) {
+      const [slot] = slots;
+      if (slot === undefined) continue;
+      const read = problem === localProblems.readsFailing ? reads.failures.get(slot) : undefined;
+      const example = nameOf(image, slot) + (read === undefined ? "" : ` at offset ${read.offset}`);
+      const message = `${pluralWithExample(slots.length, "partition", example)} ${problem.reason}`;
+      yield reason(problem.code, "unavailable", message, problem.remedy);
     }
-    const restoreQuorum = "start any offline nodes, or wait until their replicas are rebuilt";
-    const loading = this.#blockedProducers.list();
-    if (loading[0] !== undefined)
-      yield reason(
-        "producers-blocked",
-        "unavailable",
-        `${subject(loading.length, loading[0])} cannot serve idempotent or transactional clients until the producer state is loaded`,
-        `${restoreQuorum}; search the log for "producers-"`,
-      );
-    const failedLookups = [...partitions.timeLookups.failedAt.keys()];
-    if (failedLookups[0] !== undefined)
-      yield reason(
-        "lookups-failing",
-        "unavailable",
-        `timestamp lookups in ${subject(failedLookups.length, failedLookups[0])} fail: too few replicas are reachable and readable`,
-        `${restoreQuorum}; check the disks of the replicas for I/O errors`,
-      );
-    const failing = [...reads.failures].filter(
-      ([, { firstAt, lastAt }]) => lastAt - firstAt >= sampleMs,
-    );
-    if (failing[0] !== undefined) {
-      const [slot, { offset }] = failing[0];
-      yield reason(
-        "reads-failing",
-        "unavailable",
-        `reads of ${plural(failing.length, "partition")} fail, such as ${nameOf(image, slot)} at offset ${offset}`,
-        'start any offline replicas, and search the logs for "corruption" and "records-missing"',
-      );
-    }
-    const lost = chunks.lostSlots();
-    if (lost[0] !== undefined)
-      yield reason(
-        "chunks-lost",
-        "unavailable",
-        `${subject(lost.length, lost[0], "compacted partition")} ${lost.length === 1 ? "has" : "have"} a chunk that no replica stores`,
-        "restore a backup, or delete the affected records: pyralog topic trim",
-      );
     const { error } = partitions.remote.health();
     if (error !== null)
       yield reason(

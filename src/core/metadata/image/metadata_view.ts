@@ -305,6 +305,10 @@ export abstract class MetadataView {
   targetOf(slot: Slot): LeaderEpoch {
     return this.partitionTable.targetOf(slot);
   }
+  /** The placement of the epoch that `targetOf` returns. */
+  targetPlacementOf(slot: Slot): Placement {
+    return this.placementTable.at(this.partitionTable.targetPlacementOf(slot));
+  }
   /** The desired placement, which the next epoch will use. */
   placementOf(slot: Slot): Placement {
     return this.placementTable.at(this.partitionTable.desiredOf(slot));

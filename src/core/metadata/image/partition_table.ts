@@ -235,6 +235,11 @@ export class PartitionTable {
     return i32At(this.#placement, at);
   }
 
+  /** The placement number of the unsealed epoch. */
+  targetPlacementOf(at: Slot): number {
+    return i32At(this.#targetPlacement, at);
+  }
+
   /** The placement number that the next epoch will use. */
   desiredOf(at: Slot): number {
     return i32At(this.#desired, at);

@@ -14,7 +14,6 @@ import {
   nodesetOf,
   type Placement,
 } from "../../../contracts/log/copyset.ts";
-import type { PartitionCounts } from "../../../contracts/operations/health.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
 import type { ClusterImage } from "./image.ts";
 
@@ -28,6 +27,8 @@ export interface Replicas {
 /** The weakest copyset of a placement. */
 interface CopysetState {
   readonly replicas: Replicas;
+  /** Online nodes of the whole nodeset. */
+  readonly onlineCount: number;
   /** Members outside the ISR. */
   readonly deficit: number;
   readonly isUnderMinIsr: boolean;
@@ -45,18 +46,18 @@ export function hasRecords(image: ClusterImage, slot: Slot, node: NodeId): boole
 /** Valid until the image changes. Results are shared, because a response may have 100,000. */
 export class ReplicaStates {
   readonly #image: ClusterImage;
-  readonly #stopped: NodeId | null;
+  readonly #offline: readonly NodeId[];
   /** By placement and by the nodes that have a gap. */
   readonly #cache = new Map<Placement, Map<string, CopysetState>>();
 
-  /** `stopped` is treated as offline, to predict the effect of stopping it. */
-  constructor(image: ClusterImage, stopped: NodeId | null = null) {
+  /** The `offline` nodes count as offline in addition to the fenced ones. */
+  constructor(image: ClusterImage, offline: readonly NodeId[] = []) {
     this.#image = image;
-    this.#stopped = stopped;
+    this.#offline = offline;
   }
 
   isOnline(node: NodeId): boolean {
-    return node !== this.#stopped && !isOffline(this.#image.nodeOf(node)?.state ?? "fenced");
+    return !isOffline(this.#image.nodeOf(node)?.state ?? "fenced") && !this.#offline.includes(node);
   }
 
   #isInSync(slot: Slot, node: NodeId): boolean {
@@ -88,38 +89,10 @@ export class ReplicaStates {
     return { from: older.length === 0 ? to : this.#weakest(slot, older).replicaNodes, to };
   }
 
-  /** Whether some retained or future records have fewer in-sync replicas than their write quorum. */
-  isUnderMinIsr(slot: Slot, placement: Placement): boolean {
-    return this.#stateOf(slot, placement).isUnderMinIsr;
-  }
-
   /** Whether the topic's min.insync.replicas exceeds the replication factor, so acks=all fails. */
   isMinIsrTooHigh(slot: Slot): boolean {
     const { width } = this.#image.placementOf(slot).table;
     return (this.#image.slotTopic(slot)?.minInsyncReplicas(width) ?? 0) > width;
-  }
-
-  /** The most members that any copyset has outside the ISR. */
-  deficitOf(slot: Slot, placement: Placement): number {
-    return this.#stateOf(slot, placement).deficit;
-  }
-
-  /** Returns the categories of `PartitionCounts` that the partition is in. */
-  classify(slot: Slot): Record<Exclude<keyof PartitionCounts, "total">, boolean> {
-    const image = this.#image;
-    const desired = image.placementOf(slot);
-    const leaderless = !this.isOnline(image.leaderOf(slot));
-    const states = image.placementsOf(slot).map((placement) => this.#stateOf(slot, placement));
-    return {
-      leaderless,
-      unavailable:
-        leaderless ||
-        !this.#stateOf(slot, desired).isWritable ||
-        states.some(({ isReadable }) => !isReadable),
-      underReplicated: states.some(({ deficit }) => deficit > 0),
-      underMinIsr: this.isMinIsrTooHigh(slot) || states.some(({ isUnderMinIsr }) => isUnderMinIsr),
-      reassigning: image.reassignmentOf(slot) !== null,
-    };
   }
 
   /**
@@ -145,11 +118,11 @@ export class ReplicaStates {
   }
 
   #weakest(slot: Slot, placements: readonly Placement[]): Replicas {
-    const states = placements.map((placement) => this.#stateOf(slot, placement));
+    const states = placements.map((placement) => this.stateOf(slot, placement));
     return states.reduce((a, b) => (b.deficit > a.deficit ? b : a)).replicas;
   }
 
-  #stateOf(slot: Slot, placement: Placement): CopysetState {
+  stateOf(slot: Slot, placement: Placement): CopysetState {
     let key = "";
     for (const { node } of this.#image.gaps.of(slot)) key += `${node},`;
     const byGaps = this.#cache.get(placement) ?? new Map<string, CopysetState>();
@@ -176,6 +149,7 @@ export class ReplicaStates {
       const offlineReplicas = replicaNodes.filter((node) => !online.includes(node));
       return {
         replicas: { replicaNodes, isrNodes, offlineReplicas },
+        onlineCount: online.length,
         deficit: table.width - inSyncMin,
         isUnderMinIsr: inSyncMin < writeQuorum,
         // A replica with a gap still stores new batches, and serves the old ones that it has.

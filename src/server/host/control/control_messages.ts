@@ -3,7 +3,7 @@
 
 import type { Command, Outcome } from "../../../contracts/host/commands.ts";
 import type { NodeId } from "../../../base/ids.ts";
-import type { QuorumState } from "../../../contracts/host/node_contract.ts";
+import type { ControllerState, QuorumState } from "../../../contracts/host/node_contract.ts";
 import type { Settings } from "../../../contracts/host/settings.ts";
 import type { PeerCredentials } from "../../config/security.ts";
 
@@ -59,7 +59,7 @@ export type FromControl =
   /** The metadata is replayed and the node is registered, so it can serve requests. */
   | { readonly kind: "ready" }
   | { readonly kind: "metadata"; readonly batches: Uint8Array }
-  | { readonly kind: "controller-state"; readonly hasController: boolean }
+  | { readonly kind: "controller-state"; readonly state: ControllerState }
   | { readonly kind: "quorum-state"; readonly quorum: QuorumState }
   | { readonly kind: "outcome"; readonly request: number; readonly outcome: Outcome }
   | {

@@ -29,7 +29,10 @@ const healthSchema = Type.Object({
     description:
       "degraded: redundancy is reduced, or a configuration needs fixing. unavailable: some requests fail.",
   }),
-  controller: nullable(nodeSchema, "The Raft leader. If null, `partitions` may be stale."),
+  controller: nullable(
+    nodeSchema,
+    "The Raft leader. If null, `partitions` describes what this node reaches.",
+  ),
   reasons: Type.Array(
     Type.Object({
       code: Type.String({ examples: ["under-replicated"] }),
@@ -43,11 +46,23 @@ const healthSchema = Type.Object({
   partitions: Type.Object({
     total: Type.Integer(),
     leaderless: Type.Integer(),
-    unavailable: Type.Integer({ description: "Too few replicas are online to read or write." }),
+    unavailable: Type.Integer({ description: "Reads or writes fail; see `problems`." }),
     underReplicated: Type.Integer(),
     underMinIsr: Type.Integer(),
     reassigning: Type.Integer(),
   }),
+  problems: Type.Array(
+    Type.Object({
+      code: Type.String({ examples: ["leader-offline"] }),
+      reason: Type.String(),
+      remedy: Type.String(),
+      count: Type.Integer(),
+      partitions: Type.Array(Type.String(), {
+        description: "The first 1,000, as topic/partition.",
+      }),
+    }),
+    { description: "The unavailable partitions by cause." },
+  ),
   nodes: Type.Array(
     Type.Object({
       node: nodeSchema,

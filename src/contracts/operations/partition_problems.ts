@@ -1,0 +1,90 @@
+// Why a partition is unavailable, and what to do about it. docs/operations/health.md lists the codes.
+
+export interface PartitionProblem {
+  readonly code: string;
+  /** Completes "orders/3 ..." and "12 partitions ...". */
+  readonly reason: string;
+  readonly remedy: string;
+}
+
+const startNodes = "start the offline nodes";
+const checkReplicas = "check the disks of the replicas, and the replication port between the nodes";
+const restoreQuorum = "start any offline nodes, or wait until their replicas are rebuilt";
+
+/** Nothing can be read or written, so Metadata names no leader. */
+export const leaderProblems = {
+  leaderOffline: {
+    code: "leader-offline",
+    reason: "cannot be read or written: the leader is offline, and no other node has taken over",
+    remedy: startNodes,
+  },
+  leaderUnconfirmed: {
+    code: "leader-unconfirmed",
+    reason: "may have moved: this node reaches neither a controller nor a write quorum",
+    remedy: "restore the network between the nodes, or query another node",
+  },
+  failoverBlocked: {
+    code: "failover-blocked",
+    reason: "cannot fail over: too few replicas of the latest records are online and intact",
+    remedy: startNodes,
+  },
+  failoverStalled: {
+    code: "failover-stalled",
+    reason: "cannot fail over: the new leader gets no response from the replicas or the controller",
+    remedy: checkReplicas,
+  },
+} as const satisfies Record<string, PartitionProblem>;
+
+/** The leader serves some requests. */
+export const replicaProblems = {
+  noWriteQuorum: {
+    code: "no-write-quorum",
+    reason: "cannot be written: too few replicas are online",
+    remedy: startNodes,
+  },
+  recordsOffline: {
+    code: "records-offline",
+    reason: "cannot be read completely: too few replicas of some records are online",
+    remedy: startNodes,
+  },
+  leadersResigning: {
+    code: "leaders-resigning",
+    reason: "cannot be written: one leader after another fails to commit",
+    remedy: checkReplicas,
+  },
+} as const satisfies Record<string, PartitionProblem>;
+
+/** Only the node that serves the failing requests knows about these. */
+export const localProblems = {
+  writesBlocked: {
+    code: "writes-blocked",
+    reason: "cannot reach a write quorum",
+    remedy: checkReplicas,
+  },
+  diskFailing: {
+    code: "disk-failing",
+    reason: "cannot be written without this node's disk, which is full or stalled",
+    remedy: "free disk space, or check the disk's load and dmesg",
+  },
+  producersBlocked: {
+    code: "producers-blocked",
+    reason: "cannot serve idempotent or transactional clients until the producer state is loaded",
+    remedy: `${restoreQuorum}; search the log for "producers-"`,
+  },
+  lookupsFailing: {
+    code: "lookups-failing",
+    reason: "cannot serve timestamp lookups: too few replicas are reachable and readable",
+    remedy: `${restoreQuorum}; check the disks of the replicas for I/O errors`,
+  },
+  readsFailing: {
+    code: "reads-failing",
+    reason: "cannot serve records that consumers request",
+    remedy:
+      'start any offline replicas, and search the logs for "corruption" and "records-missing"',
+  },
+  chunksLost: {
+    code: "chunks-lost",
+    reason: "cannot be read completely: no replica stores one of the compacted chunks",
+    remedy: "restore a backup, or delete the affected records: pyralog topic trim",
+  },
+} as const satisfies Record<string, PartitionProblem>;

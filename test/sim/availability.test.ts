@@ -1,0 +1,327 @@
+// What the nodes report during an outage, compared with what a client experiences. The cluster has
+// production timeouts, and all times are virtual.
+
+import { expect, setDefaultTimeout, test } from "bun:test";
+import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
+import type { Settings } from "../../src/contracts/host/settings.ts";
+import type { ResponseOf } from "../../proto/schema.ts";
+import type { ApiName, apis } from "../../src/wire/apis.ts";
+import { combineHealth } from "../../src/wire/cluster_health.ts";
+import { batchOf, produceRequest } from "../broker/data_requests.ts";
+import { Connection } from "./client.ts";
+import type { SimNode } from "./node/node.ts";
+import { addressOf, type Channel } from "./node/transport.ts";
+import { SteadyCluster } from "./scaling/steady_cluster.ts";
+import { fail } from "./violation.ts";
+
+setDefaultTimeout(120_000);
+
+const indexes = [0, 1, 2, 3, 4];
+/** A partition that has failed every write for this long must be reported. */
+const reportMsMax = 7000;
+
+class ObservedCluster extends SteadyCluster {
+  constructor(nodeCount: number, settings: Partial<Settings> = {}) {
+    super(nodeCount, settings);
+    this.start().createTopic("t", indexes.length);
+    this.runFor(100);
+    expect(this.write()).toEqual(indexes);
+  }
+
+  get running(): SimNode[] {
+    return this.nodes.filter(({ isReady }) => isReady);
+  }
+
+  /** The nodes that are not the controller. */
+  get followers(): SimNode[] {
+    return this.nodes.filter((node) => node !== this.controller);
+  }
+
+  connect(node: SimNode): Connection {
+    return new Connection(node.process?.data ?? fail(`node ${node.id} is not running`));
+  }
+
+  request<Name extends ApiName>(node: SimNode, name: Name, version: number, request: object) {
+    let response: unknown;
+    this.connect(node).send(name, version, request, (received) => (response = received));
+    this.runUntil(name, () => response !== undefined);
+    return response as ResponseOf<(typeof apis)[Name]>;
+  }
+
+  metadata(node: SimNode) {
+    const { brokers, topics } = this.request(node, "Metadata", 12, { topics: null });
+    return {
+      brokers: brokers.map(({ nodeId }) => nodeId).sort((a, b) => a - b),
+      leaders: topics[0]?.partitions.map(({ leaderId }): number => leaderId) ?? [],
+    };
+  }
+
+  /** The report of `pyralog health` when it asks this node first. */
+  health(node: SimNode) {
+    const responses = this.running.map((each) =>
+      this.request(each, "DescribeHealth", 0, { includeCluster: each === node }),
+    );
+    const cluster = responses.find((each) => each.cluster)?.cluster ?? fail("no cluster report");
+    return combineHealth(cluster, responses);
+  }
+
+  /** Offers a record for each partition to every node. Returns the partitions that took one. */
+  write(): number[] {
+    const written = new Set<number>();
+    for (const node of this.running)
+      for (const index of indexes)
+        this.connect(node).send(
+          "Produce",
+          9,
+          produceRequest(batchOf(["x"]), { index }),
+          (response) => {
+            const result = response as ResponseOf<typeof apis.Produce> | null;
+            if (result?.topics[0]?.partitions[0]?.errorCode === 0) written.add(index);
+          },
+        );
+    this.runFor(500);
+    return indexes.filter((index) => written.has(index));
+  }
+
+  /** Returns a function that heals the cut. */
+  cut(node: SimNode, channels: readonly Channel[]): () => void {
+    const addresses = ({ id }: SimNode) => channels.map((channel) => addressOf(id, channel));
+    return this.network.partition(addresses(node), this.nodes.flatMap(addresses), "both");
+  }
+}
+
+function fillDisks(nodes: readonly SimNode[]): void {
+  for (const { process } of nodes) process?.data.post({ kind: "disk-state", isWritable: false });
+}
+
+type Outage = readonly [
+  name: string,
+  nodes: number,
+  settings: Partial<Settings>,
+  inject: (cluster: ObservedCluster) => void,
+];
+
+const outages: readonly Outage[] = [
+  [
+    "two of five nodes crash",
+    5,
+    {},
+    ({ followers }) => followers.slice(0, 2).forEach((each) => each.crash()),
+  ],
+  [
+    "three of five nodes crash",
+    5,
+    {},
+    ({ nodes }) => nodes.slice(2).forEach((each) => each.crash()),
+  ],
+  [
+    "three of five nodes lose power",
+    5,
+    {},
+    ({ nodes }) => nodes.slice(2).forEach((each) => each.cutPower(1)),
+  ],
+  [
+    "a sole replica crashes",
+    3,
+    { replicationFactor: 1, writeQuorum: 1 },
+    (cluster) => cluster.node(1).crash(),
+  ],
+  [
+    "a sole replica's disk is full",
+    3,
+    { replicationFactor: 1, writeQuorum: 1 },
+    ({ followers }) => fillDisks(followers.slice(1)),
+  ],
+  ["two of three disks are full", 3, {}, ({ followers }) => fillDisks(followers)],
+  [
+    "two of three disks stall",
+    3,
+    {},
+    ({ followers }) => followers.forEach((each) => each.stallDisk()),
+  ],
+  [
+    "the replication ports are blocked",
+    3,
+    {},
+    (cluster) => cluster.nodes.forEach((each) => cluster.cut(each, ["data"])),
+  ],
+];
+
+// A striped partition writes to one copyset at a time, and is reported if any copyset cannot commit.
+for (const copysetStrategy of copysetStrategies)
+  test.each(outages.filter(([, nodes]) => copysetStrategy === "per_partition" || nodes === 5))(
+    `availability: every node reports the partitions that fail writes (${copysetStrategy}, %s)`,
+    (_name, nodes, settings, inject) => {
+      const cluster = new ObservedCluster(nodes, { copysetStrategy, ...settings });
+      inject(cluster);
+      const lastWrittenAt = indexes.map(() => cluster.clock.now);
+      for (const endMs = cluster.clock.now + reportMsMax + 500; cluster.clock.now < endMs; )
+        for (const index of cluster.write()) lastWrittenAt[index] = cluster.clock.now;
+      const failing = indexes
+        .filter((index) => cluster.clock.now - (lastWrittenAt[index] ?? 0) >= reportMsMax)
+        .map((index) => `t/${index}`);
+      const serving = cluster.write();
+      if (copysetStrategy === "per_partition") expect(failing).not.toEqual([]);
+      for (const node of cluster.running) {
+        const { status, partitions, problems } = cluster.health(node);
+        const reported = problems.flatMap((problem) => problem.partitions).sort();
+        expect(
+          failing.filter((name) => !reported.includes(name)),
+          "reported as available",
+        ).toEqual([]);
+        expect([status === "unavailable", partitions.unavailable]).toEqual([
+          reported.length > 0,
+          reported.length,
+        ]);
+        const { leaders } = cluster.metadata(node);
+        expect(leaders.filter((leader) => leader === -1)).toHaveLength(partitions.leaderless);
+        if (copysetStrategy !== "per_partition") continue;
+        expect(reported, "reported although they serve").toEqual(failing);
+        expect(
+          serving.filter((index) => leaders[index] === -1),
+          "hidden although they serve",
+        ).toEqual([]);
+      }
+    },
+  );
+
+test("availability: a failover without enough replicas has no leader at once, until one returns", () => {
+  const cluster = new ObservedCluster(5);
+  const { replicaNodes = [] } =
+    cluster.request(cluster.node(1), "Metadata", 12, { topics: null }).topics[0]?.partitions[0] ??
+    {};
+  const [leader, follower, survivor] = replicaNodes.map((id) => cluster.node(id));
+  if (!leader || !follower || !survivor) return fail("the partition has three replicas");
+  leader.crash();
+  follower.crash();
+  cluster.runFor(1000);
+  expect(cluster.metadata(survivor).leaders[0]).toBe(-1);
+  const codeOf = () =>
+    cluster.health(survivor).problems.find(({ partitions }) => partitions.includes("t/0"))?.code;
+  expect(codeOf()).toBe("failover-blocked");
+  follower.start();
+  cluster.runFor(1000);
+  expect([codeOf(), cluster.write().includes(0)]).toEqual([undefined, true]);
+});
+
+test("availability: an unused partition of a restarted single node keeps its leader", () => {
+  const cluster = new ObservedCluster(1);
+  cluster.createTopic("u", 10_000);
+  const node = cluster.node(1);
+  node.crash();
+  node.start();
+  cluster.runUntil("the restart", () => node.isReady);
+  const { availability, clusterHealth } = node.process?.data.node.broker ?? fail("it runs");
+  for (let i = 0; i < 10; i += 1) availability.sample();
+  expect(clusterHealth.census().counts.unavailable).toBe(0);
+});
+
+test.each<[string, number, (node: SimNode) => void]>([
+  ["crashes", 100, (node) => node.crash()],
+  ["loses power", 2300, (node) => node.cutPower(1)],
+])("availability: the controller notices a majority that %s within %d ms", (_, msMax, inject) => {
+  const cluster = new ObservedCluster(3);
+  const { broker } = cluster.controller?.process?.data.node ?? fail("there is a controller");
+  cluster.followers.forEach(inject);
+  expect(cluster.runUntil("the report", () => !broker.hasController)).toBeLessThan(msMax);
+  expect(broker.clusterHealth.census().counts.unavailable).toBe(indexes.length);
+});
+
+test("availability: an election does not make a node report that it has no controller", () => {
+  const cluster = new ObservedCluster(5);
+  const brokers = cluster.followers.map(({ process }) => process?.data.node.broker);
+  cluster.controller?.cutPower(1);
+  for (let ms = 0; ms < 4000; ms += 10) {
+    cluster.runFor(10);
+    expect(brokers.every((broker) => broker?.hasController)).toBe(true);
+  }
+});
+
+test("availability: the last node of three keeps its partitions readable, and lists only itself", () => {
+  const cluster = new ObservedCluster(3);
+  const survivor = cluster.node(1);
+  const before = cluster.metadata(survivor).leaders;
+  for (const node of cluster.nodes.slice(1)) node.crash();
+  cluster.runFor(3000);
+  const leaders = before.map((leader) => (leader === survivor.id ? leader : -1));
+  expect(cluster.metadata(survivor)).toEqual({ brokers: [survivor.id], leaders });
+});
+
+test.each<[Channel[]]>([[["control", "data"]], [["control"]]])(
+  "availability: a node that is cut off names no leader, and sends its clients away (%j)",
+  (channels) => {
+    const cluster = new ObservedCluster(3);
+    const [node = fail("there is a follower")] = cluster.followers;
+    const closed: number[] = [];
+    (node.process?.data ?? fail("it runs")).close = (connection) => void closed.push(connection);
+    cluster.request(node, "FindCoordinator", 3, { key: "g" });
+    const heal = cluster.cut(node, channels);
+    cluster.runFor(2300);
+    expect(cluster.metadata(node)).toMatchObject({
+      brokers: [1, 2, 3],
+      leaders: indexes.map(() => -1),
+    });
+    expect(cluster.request(node, "FindCoordinator", 3, { key: "g" }).nodeId).toBe(-1 as never);
+    const client = cluster.connect(node);
+    for (let i = 0; i < 5; i += 1) client.send("Metadata", 12, { topics: null }, () => {});
+    cluster.runFor(10);
+    expect(closed).toHaveLength(1);
+    heal();
+    cluster.runFor(500);
+    expect(cluster.metadata(node).leaders).not.toContain(-1);
+  },
+);
+
+test("availability: a node that serves without a controller keeps its clients", () => {
+  const cluster = new ObservedCluster(5);
+  cluster.createTopic("u", 50);
+  cluster.runFor(100);
+  for (const node of cluster.nodes.slice(2)) node.cutPower(1);
+  cluster.runFor(3500);
+  const serving = cluster.running.filter(
+    ({ process }) => process?.data.node.broker.clusterHealth.census().counts.unavailable !== 55,
+  );
+  const partitions =
+    cluster.request(cluster.node(1), "Metadata", 12, { topics: [{ name: "u" }] }).topics[0]
+      ?.partitions ?? [];
+  expect([serving.length, partitions.some(({ leaderId }) => leaderId > 0)]).toEqual([2, true]);
+  // The simulated node fails the test if it closes a connection.
+  let responses = 0;
+  for (const node of serving) {
+    const client = cluster.connect(node);
+    for (let i = 0; i < 10; i += 1)
+      client.send("Metadata", 12, { topics: null }, () => (responses += 1));
+  }
+  cluster.runFor(100);
+  expect(responses).toBe(20);
+});
+
+test.each<[string, number, number, (node: SimNode, cluster: ObservedCluster) => void]>([
+  [
+    "a clean shutdown",
+    0,
+    50,
+    (node, cluster) => {
+      node.process?.data.post({ kind: "hand-over" });
+      cluster.runFor(100);
+      node.crash();
+    },
+  ],
+  ["a crash", 1000, 1600, (node) => node.crash()],
+  ["a power failure", 1000, 2000, (node) => node.cutPower(1)],
+])(
+  "availability: a broker leaves Metadata after %s within %d to %d ms",
+  (_, msMin, msMax, stop) => {
+    const cluster = new ObservedCluster(3);
+    const [node = fail("there is a follower"), other = node] = cluster.followers;
+    stop(node, cluster);
+    const stoppedAt = cluster.clock.now;
+    while (
+      cluster.metadata(other).brokers.includes(node.id) &&
+      cluster.clock.now < stoppedAt + 5000
+    )
+      cluster.runFor(20);
+    expect(cluster.clock.now - stoppedAt).toBeWithin(msMin, msMax);
+    expect(cluster.metadata(other).leaders).not.toContain(node.id);
+  },
+);
