@@ -100,8 +100,12 @@ export class Client {
     return result;
   }
 
+  /** Avoids the faulty nodes while it finishes its work, as a client with backoff would. */
   anyNode(): SimNode {
-    return this.#scenario.random.pick(this.#scenario.cluster.nodes);
+    const { random, cluster, isActive, faultyNodes } = this.#scenario;
+    return random.pick(
+      isActive ? cluster.nodes : cluster.nodes.filter((node) => !faultyNodes.has(node)),
+    );
   }
 
   /** Usually the leader. During faults it can be a deposed leader or any node, like a stale cache. */

@@ -5,7 +5,7 @@ import { addressOf, type Channel } from "./node/transport.ts";
 import type { Scenario } from "./scenario.ts";
 
 /** Injects a fault at a running node. Returns how to end it, or null if it is not allowed now. */
-type Fault = (node: SimNode, scenario: Scenario) => (() => void) | null;
+export type Fault = (node: SimNode, scenario: Scenario) => (() => void) | null;
 
 const noRepair = (): void => {};
 const channelSets: readonly (readonly Channel[])[] = [
@@ -15,7 +15,7 @@ const channelSets: readonly (readonly Channel[])[] = [
   ["data"],
 ];
 
-export const faults: Readonly<Record<string, Fault>> = {
+export const faults = {
   crash(node) {
     node.crash();
     return () => node.start();
@@ -170,7 +170,7 @@ export const faults: Readonly<Record<string, Fault>> = {
     cluster.addNode().start();
     return noRepair;
   },
-};
+} satisfies Record<string, Fault>;
 
 function cutPower(nodes: readonly SimNode[], scenario: Scenario): (() => void) | null {
   const { durability, writeQuorum, allowDataLoss } = scenario.parameters;
@@ -199,6 +199,7 @@ function canLoseVoterState({ cluster, lossyFaults, parameters }: Scenario): bool
 export function injectFaults(scenario: Scenario): void {
   const { cluster, random, parameters, trace } = scenario;
   const { clock } = cluster;
+  const byName: Readonly<Record<string, Fault>> = faults;
   const endMs = clock.now + parameters.durationMs;
   while (parameters.faults.length > 0) {
     const nextMs = clock.now + 1 + random.below(2 * parameters.faultIntervalMs);
@@ -207,7 +208,7 @@ export function injectFaults(scenario: Scenario): void {
     const name = random.pick(parameters.faults);
     const node =
       (random.chance(250) ? cluster.controller : undefined) ?? random.pick(cluster.nodes);
-    const repair = node.process === null ? null : faults[name]?.(node, scenario);
+    const repair = node.process === null ? null : byName[name]?.(node, scenario);
     if (!repair) continue;
     const lengthMs = Math.min(random.below(random.pick([100, 800, 3000])), endMs - 1 - clock.now);
     scenario.count(name);

@@ -66,6 +66,7 @@ async function runSeeds(): Promise<void> {
   const deadline = performance.now() + (options.minutes ?? Infinity) * 60_000;
   const summary = { simulator: options.of, firstSeed, seeds: 0, violations: 0, traceHash: 0 };
   const totals: Record<string, unknown> = {};
+  const failedSeeds: number[] = [];
   while (summary.seeds < seedsMax && performance.now() < deadline) {
     const seed = firstSeed + summary.seeds++;
     try {
@@ -79,6 +80,7 @@ async function runSeeds(): Promise<void> {
       }
     } catch (error) {
       summary.violations += 1;
+      failedSeeds.push(seed);
       await reportFailure(seed, error);
       if (!options.keepGoing) return;
     }
@@ -86,7 +88,7 @@ async function runSeeds(): Promise<void> {
   }
   const { user, system } = process.cpuUsage();
   const cpuSeconds = Math.round((user + system) / 1e5) / 10;
-  console.log(JSON.stringify({ ...summary, cpuSeconds, ...totals }));
+  console.log(JSON.stringify({ ...summary, failedSeeds, cpuSeconds, ...totals }));
 }
 
 async function runBugs(selector: string): Promise<void> {

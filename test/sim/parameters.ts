@@ -8,13 +8,14 @@ import type { SimRandom } from "./random.ts";
 import type { Overrides } from "./simulators.ts";
 import type { RemoteSettings } from "../../src/contracts/host/remote_tasks.ts";
 
+const outagesPerMille = 0;
+
 export type RunParameters = ReturnType<typeof drawParameters>;
 
 export function drawParameters(
   random: SimRandom,
   overrides: Overrides,
-  faults: readonly string[],
-  workloads: readonly string[],
+  names: Readonly<Record<"faults" | "outageFaults" | "workloads", readonly string[]>>,
 ) {
   const unused = new Set(Object.keys(overrides));
   const draw = (name: string, choices: readonly (string | number)[]): string | number => {
@@ -40,23 +41,39 @@ export function drawParameters(
     return list === "" ? [] : list.split(",").map((each) => known(name, each, all));
   };
 
+  // A run with fixed nodes, faults or workloads has an outage only on request.
+  const isFixed = ["nodes", "faults", "workloads"].some((name) => name in overrides);
+  const drawnOutages = !isFixed && random.chance(outagesPerMille) ? ["nodes", "rack"] : ["none"];
+  const outage = known("outage", draw("outage", drawnOutages), ["none", "nodes", "rack"]);
+  const hasOutage = outage !== "none";
   const sizes = random.chance(15) ? [10, 20, 50] : [1, 1, 2, 3, 3, 3, 3, 4, 5, 5, 7];
-  const nodes = number("nodes", ...sizes);
+  const nodes = number("nodes", ...(hasOutage ? [3, 3, 4, 4, 5, 6, 7] : sizes));
   if (!Number.isInteger(nodes) || nodes < 1 || nodes > 50) throw new Error("nodes must be 1 to 50");
-  const replicationFactor = Math.min(nodes, number("replicationFactor", 3, 3, 3, 3, 3, 3, 2, 1));
+  if (hasOutage && nodes < 3) throw new Error("an outage needs at least 3 nodes");
+  const factors = hasOutage ? [3, 3, 3, 3, 2, 2, nodes < 5 ? 3 : 5] : [3, 3, 3, 3, 3, 3, 2, 1];
+  const replicationFactor = Math.min(nodes, number("replicationFactor", ...factors));
+  const quorums = hasOutage ? [1, 1, 2, 2, 2, 3] : [2, 2, 2, 2, 2, 3, 1];
+  const outageFaults = someOf("outageFaults", names.outageFaults, 500);
   const parameters = {
     nodes,
     replicationFactor,
-    writeQuorum: Math.min(replicationFactor, number("writeQuorum", 2, 2, 2, 2, 2, 3, 1)),
+    writeQuorum: Math.min(replicationFactor, number("writeQuorum", ...quorums)),
     strategy: oneOf("strategy", copysetStrategies),
     durability: oneOf("durability", ["fsync", "os"] as const),
     partitions: number("partitions", 1, 2, 3),
     addedNodesMax: number("addedNodesMax", 1, 2, 4),
-    racks: number("racks", 0, 0, 3),
-    faults: someOf("faults", faults, 500),
-    workloads: someOf("workloads", workloads, 800),
+    racks: outage === "rack" ? 3 : number("racks", 0, 0, 3),
+    /** The racks of six nodes are abcabc or aabbcc. */
+    rackOrder: oneOf("rackOrder", ["alternating", "grouped"] as const),
+    faults: someOf("faults", names.faults, 500),
+    workloads: someOf("workloads", names.workloads, 800),
+    /** What fails for good after the fault phase: a minority of the nodes, or one rack. */
+    outage,
+    outageFaults: outageFaults.length > 0 ? outageFaults : names.outageFaults,
+    /** How long the workloads run during the outage before they must finish. */
+    outageMs: number("outageMs", 300, 1000, 2500),
     /** The length of the fault phase. */
-    durationMs: number("durationMs", 1500, 2000, 4000),
+    durationMs: number("durationMs", ...(hasOutage ? [400, 1500] : [1500, 2000, 4000])),
     /** The mean time between faults. */
     faultIntervalMs: number("faultIntervalMs", 100, 250, 600),
     /** 1: faults start before the cluster has bootstrapped. */
@@ -99,6 +116,7 @@ export const remoteSettings: RemoteSettings = {
 /** Sizes and intervals are scaled down so that a few virtual seconds reach them. */
 export function clusterOptions(parameters: RunParameters, random: SimRandom): ClusterOptions {
   const { durability, replicationFactor, writeQuorum, blockShift, racks, diskMsMax } = parameters;
+  const { nodes, rackOrder } = parameters;
   const upTo = (ms: number): number => (ms * (1 + random.below(100))) / 100;
   const kafka = new Map([
     ["auto.create.topics.enable", "false"],
@@ -140,7 +158,11 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
       journalChunkBytes: 500,
       raft: { ...controlLimits.raft, retainedBytes: 500, chunkBytes: 1000 },
     },
-    rackOf: (node) => (racks === 0 ? null : `r${node % racks}`),
+    rackOf(node) {
+      if (racks === 0) return null;
+      const isGrouped = rackOrder === "grouped" && node <= nodes;
+      return `r${isGrouped ? Math.floor(((node - 1) * racks) / nodes) : node % racks}`;
+    },
     createDataThread: (node, settings) => {
       const thread = new DataThread(node, settings);
       // Write a producer snapshot every few batches.

@@ -5,6 +5,7 @@
 
 import { TopicModel } from "./checkers/topic_model.ts";
 import { Cluster } from "./cluster.ts";
+import type { SimNode } from "./node/node.ts";
 import { clusterOptions, type RunParameters } from "./parameters.ts";
 import type { SimRandom } from "./random.ts";
 import type { Trace } from "./simulators.ts";
@@ -31,6 +32,10 @@ export class Scenario {
   readonly counters: Record<string, number> = {};
   /** True until the faults end. A workload then completes its outstanding work and returns. */
   isActive = true;
+  /** True until the random faults end. Operators change nothing during an outage. */
+  areOperatorsActive = true;
+  /** The nodes that stay faulty during an outage (outage.ts). */
+  readonly faultyNodes = new Set<SimNode>();
   /** Faults so far that may have destroyed data on one node. */
   lossyFaults = 0;
   /** Set when the faults exceed the durability guarantee, so acknowledged data may be gone. */
@@ -53,6 +58,10 @@ export class Scenario {
   /** A deposed leader serves reads until it learns of its successor, as in Kafka. */
   get allowsStaleReads(): boolean {
     return this.cluster.nodes.length > 1;
+  }
+
+  get tasks(): readonly { readonly name: string; readonly status: string }[] {
+    return [...this.#tasks];
   }
 
   /** Adds to a counter in the run's summary, and returns its new value. */
@@ -94,6 +103,16 @@ export class Scenario {
       yield* this.sleep(20);
     }
     this.#current.status = "";
+  }
+
+  /** Runs the clock until `unmetCondition` returns null, and fails if that takes too long. */
+  runUntil(timeoutMs: number, unmetCondition: () => string | null): void {
+    const { clock } = this.cluster;
+    const deadline = clock.now + timeoutMs;
+    for (let status = unmetCondition(); status !== null; status = unmetCondition()) {
+      if (clock.now >= deadline) fail(`liveness: ${status}`);
+      clock.runTo(clock.now + 20);
+    }
   }
 
   /** Runs the clock until every task has finished. */

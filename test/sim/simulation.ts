@@ -2,8 +2,9 @@
 //
 // 1. The nodes bootstrap a cluster and the workloads start.
 // 2. Faults are injected for `durationMs`. Safety is checked on every response and commit.
-// 3. All faults end. The workloads must complete and the cluster must converge.
-// 4. The checkers verify the final state.
+// 3. In some runs an outage follows, and the workloads must complete while it lasts (outage.ts).
+// 4. All faults end. The workloads must complete and the cluster must converge.
+// 5. The checkers verify the final state.
 //
 // To cover a new feature, add to `workloads` or `checkers` below, or to `faults` in faults.ts.
 
@@ -16,6 +17,7 @@ import { checkLogs } from "./checkers/logs.ts";
 import { checkMetadata } from "./checkers/metadata.ts";
 import type { Observer } from "./cluster.ts";
 import { faults, injectFaults } from "./faults.ts";
+import { outageFaults, runOutage } from "./outage.ts";
 import { drawParameters } from "./parameters.ts";
 import { SimRandom } from "./random.ts";
 import { Scenario, type Task } from "./scenario.ts";
@@ -76,7 +78,11 @@ function* startWorkloads(scenario: Scenario): Task {
 /** Runs one seed and returns its counters. Throws on a violation. */
 export function simulate(seed: number, overrides: Overrides = {}, trace: Trace = null) {
   const random = new SimRandom(seed);
-  const parameters = drawParameters(random, overrides, Object.keys(faults), Object.keys(workloads));
+  const parameters = drawParameters(random, overrides, {
+    faults: Object.keys(faults),
+    outageFaults: Object.keys(outageFaults),
+    workloads: Object.keys(workloads),
+  });
   const scenario = new Scenario(parameters, random, trace);
   const { cluster } = scenario;
   const { clock, nodes } = cluster;
@@ -94,7 +100,9 @@ export function simulate(seed: number, overrides: Overrides = {}, trace: Trace =
   }
   scenario.spawn("setup", startWorkloads(scenario));
   injectFaults(scenario);
+  if (parameters.outage !== "none") runOutage(scenario);
 
+  scenario.areOperatorsActive = false;
   scenario.isActive = false;
   scenario.spawn("unfencing", checkUnfencing(scenario));
   scenario.finishTasks();

@@ -22,21 +22,33 @@ export function checkUnfencing(scenario: Scenario): Task {
   });
 }
 
+/** The status of a task that has nothing left to do until the outage ends. */
+export const duringOutage = "the end of the outage";
+
 export function awaitConvergence(scenario: Scenario): Task {
-  return scenario.waitFor(
-    () => findNodeProblem(scenario.cluster) ?? findPartitionProblem(scenario.cluster),
+  const { cluster, faultyNodes } = scenario;
+  return scenario.waitFor(() =>
+    faultyNodes.size > 0
+      ? duringOutage
+      : (findMembershipProblem(cluster) ?? findBusyNode(cluster) ?? findPartitionProblem(cluster)),
   );
 }
 
-function findNodeProblem({ nodes, image }: Cluster): string | null {
+function findBusyNode({ nodes, image }: Cluster): string | null {
+  for (const { id, process } of nodes) {
+    if (process?.data.image.index !== image.index) return `node ${id} has stale metadata`;
+    if (!process.control.core.isIdle) return `node ${id} has pending proposals`;
+  }
+  return null;
+}
+
+export function findMembershipProblem({ nodes, image }: Cluster): string | null {
   const expectedVoters = nodes.length >= 5 ? 5 : nodes.length >= 3 ? 3 : 1;
   for (const { id, process, isReady } of nodes) {
     const registration = image.nodeOf(id);
     if (process === null || !isReady) return `node ${id} is not ready`;
     const control = process.control.core;
     if (control.leader === null) return `node ${id} has no controller`;
-    if (process.data.image.index !== image.index) return `node ${id} has stale metadata`;
-    if (!control.isIdle) return `node ${id} has pending proposals`;
     if (registration?.state !== "active") return `node ${id} is ${registration?.state}`;
     if (registration.isLimbo) return `node ${id} is in limbo`;
     const [problem] = process.data.node.broker.clusterHealth.problems("cluster");

@@ -23,6 +23,15 @@ export function checkLogs(scenario: Scenario): Checker {
 }
 
 function* readLog(scenario: Scenario, partition: PartitionModel): Task {
+  const { start, end } = yield* probePartition(scenario, partition);
+  partition.verify(start, end);
+}
+
+/** Writes to the partition and reads all of it, with retries. */
+export function* probePartition(
+  scenario: Scenario,
+  partition: PartitionModel,
+): Task<{ start: number; end: number }> {
   const client = new Client(scenario);
   function* retry(attempt: () => Task<number | null>): Task<number> {
     for (;;) {
@@ -31,14 +40,17 @@ function* readLog(scenario: Scenario, partition: PartitionModel): Task {
       yield* scenario.think();
     }
   }
-  // Every partition must accept writes again.
   yield* produce(scenario, partition, true);
   const start = yield* retry(() => listOffset(client, partition, earliest));
   const end = yield* retry(() => listOffset(client, partition, latest));
   const leader = () => client.guessLeader(partition.topic.name, partition.index);
+  // A last DeleteRecords request may still be in flight during an outage.
+  const { image } = scenario.cluster;
+  const slot = image.topicByName(partition.topic.name)?.slotOf(partition.index);
+  const logStart = () => (slot === undefined ? 0 : image.logStartOf(slot));
   for (let next = start; next < end; )
-    next = yield* retry(() => fetch(client, leader(), partition, next));
-  partition.verify(start, end);
+    next = yield* retry(() => fetch(client, leader(), partition, Math.max(next, logStart())));
+  return { start, end };
 }
 
 function findLeftover({ cluster }: Scenario): string | null {

@@ -3,7 +3,7 @@
 
 import { type Command, isLeaving } from "../../../src/contracts/host/commands.ts";
 import { copysetStrategies } from "../../../src/contracts/log/copyset.ts";
-import { partitionIndex } from "../../../src/base/ids.ts";
+import { type NodeId, partitionIndex } from "../../../src/base/ids.ts";
 import { Client } from "../client.ts";
 import type { Scenario, Task } from "../scenario.ts";
 
@@ -23,8 +23,19 @@ function* monitorQuorum(scenario: Scenario): Task {
   }
 }
 
+/** An operator who relies on racks spreads the replicas over them. */
+function pickReplicas({ random, cluster, parameters }: Scenario): number[] {
+  const ids = random.sample(cluster.nodes, cluster.nodes.length).map(({ id }) => id);
+  const rackOf = (id: NodeId) => cluster.options.rackOf(id);
+  const rank = (id: NodeId): number =>
+    parameters.outage === "rack"
+      ? ids.filter((each) => rackOf(each) === rackOf(id)).indexOf(id)
+      : 0;
+  return ids.toSorted((a, b) => rank(a) - rank(b)).slice(0, parameters.replicationFactor);
+}
+
 function* run(scenario: Scenario): Task {
-  const { random, cluster, parameters } = scenario;
+  const { random, cluster } = scenario;
   const client = new Client(scenario);
   /** For operations that have no Kafka API. */
   const propose = (command: Command): void => {
@@ -33,7 +44,7 @@ function* run(scenario: Scenario): Task {
     if (isReady) process?.control.propose(command, () => {});
   };
 
-  while (scenario.isActive) {
+  while (scenario.areOperatorsActive) {
     const { id, name, slots } = random.pick([...cluster.image.topics()]);
     const partition = partitionIndex(random.below(slots.length));
     const node = client.anyNode();
@@ -48,9 +59,7 @@ function* run(scenario: Scenario): Task {
         yield* client.request(node, "ElectLeaders", 2, {});
         break;
       case "reassign": {
-        const replicas = random
-          .sample(cluster.nodes, parameters.replicationFactor)
-          .map((each) => each.id);
+        const replicas = pickReplicas(scenario);
         // Null cancels a reassignment.
         const partitions = [
           { partitionIndex: partition, replicas: random.chance(200) ? null : replicas },

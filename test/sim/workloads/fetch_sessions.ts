@@ -13,9 +13,10 @@ export function fetchSessions(scenario: Scenario): void {
     scenario.spawn(`fetch session on node ${node.id}`, follow(scenario, node));
 }
 
-function* follow(scenario: Scenario, node: SimNode): Task {
+function* follow(scenario: Scenario, first: SimNode): Task {
   const { random, topic, cluster } = scenario;
   const client = new Client(scenario);
+  let node = first;
   const cursors = topic.partitions.map((partition) => ({
     partition,
     offset: 0,
@@ -33,6 +34,7 @@ function* follow(scenario: Scenario, node: SimNode): Task {
   let process = node.process;
   while (scenario.isActive || (isLagging() && !scenario.mayHaveLostData)) {
     yield* scenario.think(scenario.isActive ? 1 : 0.2);
+    if (!scenario.isActive && scenario.faultyNodes.has(node)) node = client.anyNode();
     // Sessions do not survive a restart.
     if (node.process !== process) session = { sessionId: 0, sessionEpoch: 0 };
     process = node.process;

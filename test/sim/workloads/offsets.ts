@@ -42,7 +42,7 @@ function* run(scenario: Scenario, groupId: string): Task {
     return true;
   }
 
-  while (scenario.isActive) {
+  while (scenario.isActive || lastAcknowledged < lastSent) {
     const coordinator = yield* client.findCoordinator(groupId);
     yield* readBack(coordinator, scenario.allowsStaleReads);
     const topics = [{ name, partitions: [{ partitionIndex: 0, committedOffset: ++lastSent }] }];
@@ -51,7 +51,7 @@ function* run(scenario: Scenario, groupId: string): Task {
       lastAcknowledged = lastSent;
       scenario.count("offsetCommits");
     }
-    yield* scenario.think(6);
+    yield* scenario.think(scenario.isActive ? 6 : 1);
   }
   yield* awaitConvergence(scenario);
   while (!(yield* readBack(yield* client.findCoordinator(groupId), false))) yield* scenario.think();

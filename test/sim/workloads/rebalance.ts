@@ -28,7 +28,7 @@ function start(scenario: Scenario): void {
 
 function* run(scenario: Scenario): Task {
   const { random, cluster, parameters } = scenario;
-  while (scenario.isActive) {
+  while (scenario.areOperatorsActive) {
     switch (random.pick(["start", "start", "cancel", "resize", "hand-over"] as const)) {
       case "start":
         start(scenario);
@@ -37,8 +37,10 @@ function* run(scenario: Scenario): Task {
         propose(scenario, { kind: "cancel-rebalance", at: 0 });
         break;
       case "resize": {
-        // The faults assume that every topic has at least the run's replication factor.
-        const replicationFactor = parameters.replicationFactor + random.below(2);
+        // The faults assume that every topic has at least the run's replication factor. One
+        // more replica can put two of four in a rack.
+        const extra = parameters.outage === "rack" ? 0 : random.below(2);
+        const replicationFactor = parameters.replicationFactor + extra;
         const topic = random.pick([...cluster.image.topics()]).id;
         propose(scenario, { kind: "set-replication-factor", topic, replicationFactor });
         break;

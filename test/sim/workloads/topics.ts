@@ -57,7 +57,10 @@ export function* createTopic(
   const { index } = image;
   yield* scenario.waitFor(() => {
     const stale = nodes.find(
-      ({ process }) => process !== null && process.data.isReady && process.data.image.index < index,
+      (node) =>
+        node.isReady &&
+        (node.process?.data.image.index ?? index) < index &&
+        !(scenario.faultyNodes.has(node) && image.nodeOf(node.id)?.state !== "active"),
     );
     return stale === undefined ? null : `node ${stale.id} has stale metadata`;
   });

@@ -15,7 +15,11 @@ import { awaitSettled } from "./transactions.ts";
 /** Ends one transaction, then restarts the only node with unreadable batch headers. */
 function failPreload() {
   const random = new SimRandom(1);
-  const scenario = new Scenario(drawParameters(random, { nodes: 1 }, [], []), random, null);
+  const scenario = new Scenario(
+    drawParameters(random, { nodes: 1 }, { faults: [], outageFaults: [], workloads: [] }),
+    random,
+    null,
+  );
   const { cluster, topic } = scenario;
   const run = (task: Task<unknown>): void => {
     scenario.spawn("test", task);

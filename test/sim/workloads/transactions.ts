@@ -51,6 +51,7 @@ function* run(scenario: Scenario): Task {
     return running === 0 ? null : "transactional producers";
   });
 
+  if (scenario.faultyNodes.size > 0) for (const log of logs) yield* readAll(scenario, log);
   yield* awaitConvergence(scenario);
   for (const log of logs) yield* readAll(scenario, log);
   for (const producer of producers) yield* producer.checkOffset();

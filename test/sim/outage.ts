@@ -1,0 +1,239 @@
+// The liveness mode: after the random faults, some nodes fail and stay faulty until the workloads have
+// finished on the others. The rule that it checks is in docs/development/simulator.md.
+//
+// What must keep working follows from the run's parameters and the rack of each node, never from the
+// cluster's own status. A copyset that the cluster could have placed better is a violation.
+
+import { type NodeId, type Slot, slot as slotOf } from "../../src/base/ids.ts";
+import { copysetCount, memberAt, type Placement } from "../../src/contracts/log/copyset.ts";
+import { unsealedEpoch } from "../../src/contracts/log/epochs.ts";
+import { duringOutage, findMembershipProblem } from "./checkers/convergence.ts";
+import { probePartition } from "./checkers/logs.ts";
+import { type Fault, faults } from "./faults.ts";
+import type { SimNode } from "./node/node.ts";
+import { addressOf, type Channel } from "./node/transport.ts";
+import type { Scenario } from "./scenario.ts";
+
+/** Bounds in virtual time. A request to a faulty node may take the broker's timeout of 5 s. */
+const placementTimeoutMs = 20_000;
+const failoverTimeoutMs = 5000;
+const progressTimeoutMs = 12_000;
+
+/** Injects one of `choices` again and again. */
+function repeated(...choices: readonly Fault[]): Fault {
+  return (node, scenario) => {
+    const { random, cluster } = scenario;
+    const [faultMs, recoveryMs] = [random.pick([300, 700, 2000]), random.pick([50, 300, 1000])];
+    let repair: ReturnType<Fault> = null;
+    let hasEnded = false;
+    const toggle = (): void => {
+      if (hasEnded) return;
+      const previous = repair;
+      repair = previous === null ? random.pick(choices)(node, scenario) : null;
+      previous?.();
+      cluster.clock.schedule(
+        (repair ? faultMs : recoveryMs) * (0.5 + random.below(100) / 100),
+        toggle,
+      );
+    };
+    toggle();
+    return () => {
+      hasEnded = true;
+      repair?.();
+    };
+  };
+}
+
+/** A node with one of these can lead nothing. */
+const disablingFaults: Readonly<Record<string, Fault>> = {
+  dead: (node, scenario) =>
+    scenario.random.pick([faults.powerCut, faults.diskLoss, faults.crash])(node, scenario) ??
+    faults.crash(node),
+  stalled: faults.stalledDisk,
+  slow(node) {
+    node.diskDelayMs = 700;
+    return () => {
+      node.diskDelayMs = 0;
+    };
+  },
+  full: faults.diskFull,
+};
+
+export const outageFaults: Readonly<Record<string, Fault>> = {
+  ...disablingFaults,
+  pausing: repeated(faults.pause, faults.suspend),
+  restarting: repeated(faults.crash),
+  oneWay(node, { cluster, random }) {
+    const both = ["control", "data"] as const;
+    const channels = random.pick<readonly Channel[]>([both, both, ["control"], ["data"]]);
+    const addresses = (nodes: readonly SimNode[]): number[] =>
+      nodes.flatMap(({ id }) => channels.map((channel) => addressOf(id, channel)));
+    const direction = random.pick(["inbound", "outbound", "both"] as const);
+    return cluster.network.partition(addresses([node]), addresses(cluster.nodes), direction);
+  },
+};
+
+/** Ends the workloads during the outage, and then ends the outage. */
+export function runOutage(scenario: Scenario): void {
+  const { cluster, parameters, random, trace } = scenario;
+  const { clock } = cluster;
+  scenario.areOperatorsActive = false;
+  // The last faults end with a delay, such as a restart after a failed start.
+  clock.runTo(clock.now + 200);
+  scenario.runUntil(placementTimeoutMs, () =>
+    scenario.tasks.some(({ name }) => name === "admin")
+      ? "the admin has not finished"
+      : findMembershipProblem(cluster),
+  );
+  const outage = new Outage(scenario);
+  scenario.runUntil(placementTimeoutMs, () => outage.findPlacementProblem());
+  const promised = outage.findPromisedSlots();
+  const isEverythingPromised = outage.isTolerated && promised.size === slotsOf(scenario).length;
+  scenario.count(isEverythingPromised ? "toleratedOutages" : "partialOutages");
+
+  const disabled = new Set<NodeId>();
+  const repairs = outage.faulty.map((node) => {
+    const name = random.pick(parameters.outageFaults);
+    trace?.(`outage: node ${node.id} is ${name}`);
+    scenario.count(name);
+    scenario.faultyNodes.add(node);
+    if (name in disablingFaults) disabled.add(node.id);
+    return outageFaults[name]?.(node, scenario);
+  });
+  scenario.runUntil(failoverTimeoutMs, () =>
+    findDisabledLeader(scenario, disabled, (slot) => isEverythingPromised || promised.has(slot)),
+  );
+  clock.runTo(clock.now + parameters.outageMs);
+
+  trace?.("the workloads finish");
+  scenario.isActive = false;
+  const topic = cluster.image.topicByName(scenario.topic.name);
+  for (const partition of scenario.topic.partitions) {
+    const slot = topic?.slotOf(partition.index);
+    if (isEverythingPromised || (slot !== undefined && promised.has(slot)))
+      scenario.spawn(`probe of ${partition.name}`, probePartition(scenario, partition));
+  }
+  scenario.runUntil(progressTimeoutMs, () => {
+    const stuck = scenario.tasks
+      .filter(({ name }) => isEverythingPromised || name.startsWith("probe"))
+      .map(({ name, status }) => name + status)
+      .filter((task) => !task.includes(duringOutage));
+    return stuck.length === 0 ? null : `no progress during the outage: ${stuck.join(", ")}`;
+  });
+
+  trace?.("the outage ends");
+  scenario.faultyNodes.clear();
+  for (const repair of repairs) repair?.();
+}
+
+/** The nodes that will fail, and what the rule promises without them. */
+class Outage {
+  readonly faulty: readonly SimNode[];
+  /** Whether well-placed replicas keep every partition available. */
+  readonly isTolerated: boolean;
+  readonly #scenario: Scenario;
+
+  constructor(scenario: Scenario) {
+    const { cluster, parameters, random } = scenario;
+    const { nodes, options } = cluster;
+    const width = parameters.replicationFactor;
+    this.#scenario = scenario;
+    if (parameters.outage === "rack") {
+      const racks = [...Map.groupBy(nodes, ({ id }) => options.rackOf(id)).values()];
+      this.faulty = random.pick(racks);
+      // The most replicas that any rack needs to hold.
+      let share = 1;
+      while (racks.reduce((sum, { length }) => sum + Math.min(length, share), 0) < width)
+        share += 1;
+      this.isTolerated = this.#survives(width, Math.min(share, this.faulty.length));
+      return;
+    }
+    const count = random.chance(600) ? 1 : 1 + random.below((nodes.length - 1) >> 1);
+    const first = (random.chance(300) ? cluster.controller : undefined) ?? random.pick(nodes);
+    const faulty = [first];
+    for (const node of random.sample(nodes, nodes.length))
+      if (faulty.length < count && node !== first && this.#leavesController([...faulty, node]))
+        faulty.push(node);
+    this.faulty = faulty;
+    this.isTolerated = this.#survives(width, faulty.length);
+  }
+
+  #leavesController(faulty: readonly SimNode[]): boolean {
+    return this.#scenario.cluster.nodes.every(({ process }) => {
+      const voters = process?.control.core.members.voters ?? [];
+      const lost = faulty.filter(({ drive }) => voters.some((voter) => voter === drive.id));
+      return 2 * lost.length < voters.length;
+    });
+  }
+
+  /** Whether a copyset of `width` nodes must stay available without `lost` of them. */
+  #survives(width: number, lost: number): boolean {
+    const { parameters, cluster } = this.#scenario;
+    const quorum = Math.min(width, Math.max(parameters.writeQuorum, (width >> 1) + 1));
+    // Sealing an epoch needs a member of every write quorum.
+    if (lost >= quorum) return false;
+    const hasSpare = cluster.nodes.length - this.faulty.length >= width;
+    return width - lost >= quorum || (lost === 1 && hasSpare);
+  }
+
+  #isAvailable({ table }: Placement): boolean {
+    for (let copyset = 0; copyset < copysetCount(table); copyset += 1) {
+      const members = Array.from({ length: table.width }, (_, i) => memberAt(table, copyset, i));
+      const lost = this.faulty.filter(({ id }) => members.includes(id));
+      if (!this.#survives(table.width, lost.length)) return false;
+    }
+    return true;
+  }
+
+  /** Earlier faults may have left replicas or voters in the wrong racks, but only for a while. */
+  findPlacementProblem(): string | null {
+    const { cluster } = this.#scenario;
+    const { image } = cluster;
+    const loss = `the loss of nodes ${this.faulty.map(({ id }) => id).join(", ")}`;
+    const problem = findMembershipProblem(cluster);
+    if (problem !== null) return problem;
+    if (!this.#leavesController(this.faulty)) return `placement: the voters do not survive ${loss}`;
+    if (!this.isTolerated) return null;
+    for (const slot of slotsOf(this.#scenario)) {
+      const epochs = image.epochsOf(slot);
+      for (const { placement } of [epochs, unsealedEpoch(epochs) ?? epochs])
+        if (!this.#isAvailable(placement))
+          return `placement: ${nameOf(this.#scenario, slot)} on ${placement.table.members.join()} does not survive ${loss}`;
+    }
+    return null;
+  }
+
+  /** Includes sealed epochs, which may have been written while a rack was down. */
+  findPromisedSlots(): ReadonlySet<Slot> {
+    const { image } = this.#scenario.cluster;
+    return new Set(
+      slotsOf(this.#scenario).filter((slot) => {
+        const epochs = image.epochsOf(slot);
+        return [epochs, ...epochs.epochs].every(({ placement }) => this.#isAvailable(placement));
+      }),
+    );
+  }
+}
+
+function slotsOf({ cluster }: Scenario): Slot[] {
+  return [...cluster.image.topics()].flatMap(({ slots }) => Array.from(slots, slotOf));
+}
+
+function nameOf({ cluster: { image } }: Scenario, slot: Slot): string {
+  return `${image.slotTopic(slot)?.name}/${image.slotPartition(slot)}`;
+}
+
+function findDisabledLeader(
+  scenario: Scenario,
+  disabled: ReadonlySet<NodeId>,
+  isPromised: (slot: Slot) => boolean,
+): string | null {
+  const { image, nodes } = scenario.cluster;
+  const isController = ({ id, process }: SimNode): boolean => process?.control.core.leader === id;
+  if (!nodes.some((node) => isController(node) && !disabled.has(node.id)))
+    return "failover: no healthy node is the controller";
+  for (const slot of slotsOf(scenario))
+    if (isPromised(slot) && disabled.has(image.leaderOf(slot)))
+      return `failover: node ${image.leaderOf(slot)} still leads ${nameOf(scenario, slot)}`;
+  return null;
+}
