@@ -5,16 +5,10 @@
 import { availableParallelism } from "node:os";
 import { Codec } from "../../contracts/log/batch_summary.ts";
 import { batchWorkersMax, inlineBatchBytesMax, inlineBytesPerTurnMax } from "../../base/limits.ts";
-import { libraryPath } from "../../storage/storage.ts";
 import { batchCodec } from "../../wire/batch.ts";
 import { ExitCode } from "../process/exit.ts";
 import { type BatchTask, executeTask, type TaskResult } from "./batch_tasks.ts";
-import { workerUrl } from "../process/worker_url.ts";
-
-export interface WorkerRequest {
-  readonly libraryPath: string;
-  readonly task: BatchTask;
-}
+import { WorkerPool } from "../process/worker_pool.ts";
 
 /** Setting up a decompressor costs about as much as this many bytes of output. */
 const taskOverheadBytes = 8 * 1024;
@@ -36,40 +30,20 @@ export function tryInline<T extends BatchTask>(task: T): TaskResult<T> | null {
   return result === "too-large" ? null : result;
 }
 
-const idleWorkers: Worker[] = [];
-const waiters: ((worker: Worker) => void)[] = [];
-let workerCount = 0;
+const pool = new WorkerPool<BatchTask, unknown>("batch", {
+  workersMax: Math.min(batchWorkersMax, availableParallelism()),
+  // Posting a view would clone the whole buffer that it belongs to.
+  prepare: (task) => ({ ...task, batch: new Uint8Array(task.batch) }),
+  onFailure({ message }) {
+    process.stderr.write(`pyralog: bug in a batch worker: ${message}\n`);
+    process.exit(ExitCode.bug);
+  },
+});
 
 /**
  * `task.batch` must stay unchanged until the result arrives. A request submits one task at a time,
  * which bounds the queue and makes a request with many large batches take turns with the others.
  */
-export async function runOnWorker<T extends BatchTask>(task: T): Promise<TaskResult<T>> {
-  const worker = await acquireWorker();
-  const result = await new Promise<TaskResult<T>>((resolve) => {
-    worker.onmessage = (event: MessageEvent<TaskResult<T>>) => resolve(event.data);
-    // Posting a view would clone the whole buffer that it belongs to.
-    const batch = new Uint8Array(task.batch);
-    const request: WorkerRequest = { libraryPath: libraryPath(), task: { ...task, batch } };
-    worker.postMessage(request, [batch.buffer]);
-  });
-  const next = waiters.shift();
-  if (next === undefined) idleWorkers.push(worker);
-  else next(worker);
-  return result;
-}
-
-function acquireWorker(): Worker | Promise<Worker> {
-  const idle = idleWorkers.pop();
-  if (idle !== undefined) return idle;
-  if (workerCount >= Math.min(batchWorkersMax, availableParallelism())) {
-    return new Promise((resolve) => waiters.push(resolve));
-  }
-  workerCount += 1;
-  const worker = new Worker(workerUrl("batch"));
-  worker.onerror = (event) => {
-    process.stderr.write(`pyralog: bug in a batch worker: ${event.message}\n`);
-    process.exit(ExitCode.bug);
-  };
-  return worker;
+export function runOnWorker<T extends BatchTask>(task: T): Promise<TaskResult<T>> {
+  return pool.run(task) as Promise<TaskResult<T>>; // proof: the worker ran that task
 }

@@ -1,20 +1,18 @@
-// Entry point of a chunk worker: runs the cleaner and the I/O on chunk files.
+// Entry point of a chunk worker: runs the log cleaner's passes and the I/O on chunk files.
 
-import { library } from "../../storage/storage.ts";
+import type { ChunkResult, ChunkTask } from "../../contracts/host/chunk_tasks.ts";
 import { ChunkDirectory } from "../background/chunks/chunk_files.ts";
 import { ChunkTasks } from "../background/chunks/chunk_tasks.ts";
-import { type ChunkRequest, transferList } from "../background/chunks/chunk_workers.ts";
+import { serveTasks, transferList } from "../process/worker_pool.ts";
 
-declare const self: Worker;
-
-let tasks: ChunkTasks | undefined;
 /** An idle worker would otherwise keep the key map and the buffers of its last tasks. */
 const collectWhenIdle = setTimeout(() => Bun.gc(true), 1000);
 
-self.onmessage = ({ data }: MessageEvent<ChunkRequest>) => {
-  library(data.libraryPath);
-  tasks ??= new ChunkTasks(new ChunkDirectory(data.directory));
-  const result = tasks.run(data.task);
-  self.postMessage(result, transferList(result));
-  collectWhenIdle.refresh();
-};
+serveTasks<string, ChunkTask, ChunkResult>((directory) => {
+  const tasks = new ChunkTasks(new ChunkDirectory(directory));
+  return (task, respond) => {
+    const result = tasks.run(task);
+    respond(result, transferList(result));
+    collectWhenIdle.refresh();
+  };
+});

@@ -3,53 +3,41 @@
 import { noBytes } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import { ClusterImage } from "../../core/metadata/metadata.ts";
-import { library } from "../../storage/storage.ts";
 import { readMetadata } from "../../wire/metadata_records.ts";
-import { transferList } from "../background/chunks/chunk_workers.ts";
 import { RemoteTasks } from "../background/tiered_storage/remote_tasks.ts";
-import type { RemoteRequest, RemoteResponse } from "../background/tiered_storage/remote_worker.ts";
+import type { RemoteRequest, RemoteResponse, RemoteSetup } from "../background/tiered_storage/remote_worker.ts";
 import { RetryingBucket } from "../background/tiered_storage/retrying_bucket.ts";
 import { SharedBuffers } from "../background/tiered_storage/shared_buffers.ts";
-
-declare const self: Worker;
+import { serveTasks, transferList } from "../process/worker_pool.ts";
 
 const idleMs = 5000;
 
-self.onmessage = ({ data: start }: MessageEvent<RemoteRequest>) => {
-  assert(start.kind === "start", "the first message starts the worker");
-  const { settings, config } = start;
+serveTasks<RemoteSetup, RemoteRequest, RemoteResponse>(({ settings, config, memory }) => {
   assert(config.url !== null && settings.remote !== undefined, "remote storage is configured");
-  library(start.libraryPath);
   const image = new ClusterImage(settings);
   const bucket = new RetryingBucket({ ...config, url: config.url }, config.request_timeout_ms);
   const tasks = new RemoteTasks(bucket, image, settings.remote);
-  const buffers = new SharedBuffers(start.memory);
+  const buffers = new SharedBuffers(memory);
   const collectWhenIdle = setTimeout(() => {
     tasks.spareBuffers.length = 0;
     Bun.gc(true);
   }, idleMs);
 
-  self.onmessage = ({ data }: MessageEvent<Exclude<RemoteRequest, { kind: "start" }>>) => {
-    if (data.kind === "metadata")
-      return void readMetadata(data.batches, (record, index) => image.apply(record, index));
-    const { request, task, payload } = data;
-    tasks.run(
-      task.kind === "append" ? { ...task, batches: buffers.read(payload) } : task,
-      (result) => {
-        const stats = { requests: bucket.counts, cacheBytes: tasks.reads.cache.bytes };
-        const response: RemoteResponse =
-          result.kind === "read"
-            ? {
-                request,
-                stats,
-                result: { ...result, bytes: noBytes },
-                payload: buffers.write(result.bytes),
-              }
-            : { request, stats, result, payload: noBytes };
-        self.postMessage(response, transferList(response));
-        collectWhenIdle.refresh();
-      },
-    );
+  return ({ task, payload }, respond) => {
+    const finish = (result: RemoteResponse["result"], bytes: RemoteResponse["payload"]) => {
+      const stats = { requests: bucket.counts, cacheBytes: tasks.reads.cache.bytes };
+      respond({ stats, result, payload: bytes }, transferList({ bytes }));
+    };
+    if (task.kind === "metadata") {
+      readMetadata(task.batches, (record, index) => image.apply(record, index));
+      return finish(null, noBytes);
+    }
+    const input = task.kind === "append" ? { ...task, batches: buffers.read(payload) } : task;
+    tasks.run(input, (result) => {
+      if (result.kind === "read") finish({ ...result, bytes: noBytes }, buffers.write(result.bytes));
+      else finish(result, noBytes);
+      collectWhenIdle.refresh();
+    });
     buffers.release(payload);
   };
-};
+});

@@ -1,12 +1,9 @@
 // Entry point of the schema worker, which parses schemas and converts records.
 
-import { attempt, tasks } from "../../registry/formats/tasks.ts";
+import { attempt, type Outcome, tasks } from "../../registry/formats/tasks.ts";
+import { serveTasks } from "../process/worker_pool.ts";
 import type { SchemaTask } from "../registry/schema_worker.ts";
 
-declare const self: Worker;
-
-self.onmessage = ({ data }: MessageEvent<SchemaTask>) => {
-  self.postMessage(attempt((): unknown => Reflect.apply(tasks[data.name], undefined, data.args)));
-};
-// Loading the libraries does not count against the limits of the first task.
-self.postMessage({ kind: "ok", value: null });
+serveTasks<undefined, SchemaTask, Outcome<unknown>>(() => ({ name, args }, respond) => {
+  respond(attempt((): unknown => Reflect.apply(tasks[name], undefined, args)));
+});

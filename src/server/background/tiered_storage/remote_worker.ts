@@ -4,16 +4,15 @@
 // metadata gets it once, and then applies the same batches as the data thread.
 
 import { noBytes } from "../../../base/arrays.ts";
+import { assert } from "../../../base/assert.ts";
 import type { RemoteResult, RemoteTask } from "../../../contracts/host/remote_tasks.ts";
 import type { Settings } from "../../../contracts/host/settings.ts";
 import type { ClusterImage } from "../../../core/metadata/metadata.ts";
 import { snapshotBatches } from "../../../core/node/node.ts";
-import { libraryPath } from "../../../storage/storage.ts";
-import { transferList } from "../chunks/chunk_workers.ts";
 import type { StoreOptions } from "../../../object_store/object_store.ts";
 import type { RequestCounts } from "./retrying_bucket.ts";
 import { type Payload, SharedBuffers } from "./shared_buffers.ts";
-import { workerUrl } from "../../process/worker_url.ts";
+import { type WorkerError, WorkerPool } from "../../process/worker_pool.ts";
 
 /** From `[storage.remote]`. */
 type RemoteConfig = Omit<StoreOptions, "url"> & {
@@ -21,22 +20,17 @@ type RemoteConfig = Omit<StoreOptions, "url"> & {
   readonly request_timeout_ms: number;
 };
 
-export type RemoteRequest =
-  | {
-      readonly kind: "start";
-      readonly libraryPath: string;
-      readonly settings: Settings;
-      readonly config: RemoteConfig;
-      readonly memory: SharedArrayBuffer;
-    }
-  | { readonly kind: "metadata"; readonly batches: Uint8Array }
-  /** `payload` replaces the batches of an append. */
-  | {
-      readonly kind: "task";
-      readonly request: number;
-      readonly task: RemoteTask;
-      readonly payload: Payload;
-    };
+export interface RemoteSetup {
+  readonly settings: Settings;
+  readonly config: RemoteConfig;
+  readonly memory: SharedArrayBuffer;
+}
+
+export interface RemoteRequest {
+  readonly task: RemoteTask | { readonly kind: "metadata"; readonly batches: Uint8Array };
+  /** Replaces the batches of an append. */
+  readonly payload: Payload;
+}
 
 export interface RemoteWorkerStats {
   readonly requests: Partial<RequestCounts>;
@@ -44,11 +38,17 @@ export interface RemoteWorkerStats {
 }
 
 export interface RemoteResponse {
-  readonly request: number;
-  readonly result: RemoteResult;
+  /** Null for metadata. */
+  readonly result: RemoteResult | null;
   /** Replaces the bytes of a read. */
   readonly payload: Payload;
   readonly stats: RemoteWorkerStats;
+}
+
+interface RunningWorker {
+  readonly pool: WorkerPool<RemoteRequest, RemoteResponse>;
+  readonly buffers: SharedBuffers;
+  hasMetadata: boolean;
 }
 
 const metadataTasks: readonly RemoteTask["kind"][] = ["snapshot", "cleanup", "open-restore"];
@@ -59,11 +59,8 @@ export class RemoteWorker {
   readonly #config: RemoteConfig;
   readonly #image: ClusterImage;
   readonly #onResult: (request: number, result: RemoteResult) => void;
-  readonly #pending = new Set<number>();
-  #worker: Worker | null = null;
-  /** Replaced with the worker, which may not have released them. */
-  #buffers: SharedBuffers | null = null;
-  #hasMetadata = false;
+  /** Null until the first task, and after a crash. */
+  #worker: RunningWorker | null = null;
 
   constructor(
     config: RemoteConfig,
@@ -77,71 +74,50 @@ export class RemoteWorker {
 
   /** Copies the task's buffers. */
   run(request: number, task: RemoteTask): void {
-    this.#buffers ??= this.#start();
-    if (!this.#hasMetadata && metadataTasks.includes(task.kind)) {
-      this.#hasMetadata = true;
+    const worker = (this.#worker ??= this.#start());
+    if (!worker.hasMetadata && metadataTasks.includes(task.kind)) {
+      worker.hasMetadata = true;
       this.onMetadata(snapshotBatches(this.#image, 0));
     }
-    this.#pending.add(request);
-    if (task.kind !== "append")
-      return this.#post({ kind: "task", request, task, payload: noBytes });
-    const payload = this.#buffers.write(task.batches);
-    this.#post(
-      { kind: "task", request, task: { ...task, batches: noBytes }, payload },
-      transferList({ payload }),
+    const { pool, buffers } = worker;
+    const message =
+      task.kind === "append"
+        ? { task: { ...task, batches: noBytes }, payload: buffers.write(task.batches) }
+        : { task, payload: noBytes };
+    void pool.run(message).then(
+      ({ result, payload, stats }) => {
+        assert(result !== null, "a remote task has a result");
+        this.stats = stats;
+        const isRead = result.kind === "read";
+        this.#onResult(request, isRead ? { ...result, bytes: buffers.read(payload) } : result);
+        buffers.release(payload);
+      },
+      // The worker holds only uncommitted work, so its crash does not have to stop the node.
+      (error: WorkerError) => {
+        const message = `the remote storage worker crashed: ${error.message}`;
+        this.#onResult(request, { kind: "error", status: "failed", message });
+      },
     );
   }
 
   /** Call after the data thread has applied the batches. */
   onMetadata(batches: Uint8Array): void {
-    if (this.#hasMetadata) this.#post({ kind: "metadata", batches });
+    if (this.#worker?.hasMetadata !== true) return;
+    // After a crash, the next worker gets a snapshot.
+    this.#worker.pool.run({ task: { kind: "metadata", batches }, payload: noBytes }).catch(() => {});
   }
 
   /** Abandons all tasks. */
   close(): void {
-    this.#worker?.terminate();
+    this.#worker?.pool.stop();
     this.#worker = null;
-    this.#buffers = null;
-    this.#hasMetadata = false;
-    this.#pending.clear();
   }
 
-  #post(request: RemoteRequest, transfer: ArrayBuffer[] = []): void {
-    this.#worker?.postMessage(request, transfer);
-  }
-
-  #start(): SharedBuffers {
+  #start(): RunningWorker {
     const buffers = new SharedBuffers();
-    const worker = new Worker(workerUrl("remote"));
-    worker.onmessage = ({ data }: MessageEvent<RemoteResponse>) => {
-      this.stats = data.stats;
-      const { request, result, payload } = data;
-      if (this.#pending.delete(request))
-        this.#onResult(
-          request,
-          result.kind === "read" ? { ...result, bytes: buffers.read(payload) } : result,
-        );
-      buffers.release(payload);
-    };
-    // The worker holds only uncommitted work, so its crash does not have to stop the node.
-    worker.onerror = (event) => {
-      if (this.#worker !== worker) return;
-      const [requests, message] = [
-        [...this.#pending],
-        `the remote storage worker crashed: ${event.message}`,
-      ];
-      this.close();
-      for (const request of requests)
-        this.#onResult(request, { kind: "error", status: "failed", message });
-    };
-    this.#worker = worker;
-    this.#post({
-      kind: "start",
-      libraryPath: libraryPath(),
-      settings: this.#image.settings,
-      config: this.#config,
-      memory: buffers.memory,
-    });
-    return buffers;
+    const { settings } = this.#image;
+    const setup: RemoteSetup = { settings, config: this.#config, memory: buffers.memory };
+    const options = { isPipelined: true, setup, onFailure: () => this.close() };
+    return { pool: new WorkerPool("remote", options), buffers, hasMetadata: false };
   }
 }

@@ -1,0 +1,177 @@
+// Runs tasks on Bun Workers, first come first served. A worker starts on first use, and the next
+// task replaces one that has crashed. `serveTasks` is the worker's side.
+
+import { library, libraryPath } from "../../storage/storage.ts";
+import { type WorkerName, workerUrl } from "./worker_url.ts";
+
+export interface PoolOptions<Task> {
+  /** Default: 1. */
+  readonly workersMax?: number;
+  /** Whether a worker gets each task at once, in order, instead of waiting until it is idle. */
+  readonly isPipelined?: boolean;
+  /** Passed to the worker's `serveTasks` when it starts. */
+  readonly setup?: unknown;
+  /** Called when the task leaves the queue. The byte arrays in its fields are transferred. */
+  readonly prepare?: (task: Task) => Task;
+  /**
+   * For untrusted input: terminates a worker whose task exceeds a limit, or that has been idle for
+   * `idleMsMax`. Bun cannot limit a Worker's heap, so the growth is that of the process.
+   */
+  readonly limits?: Readonly<Record<"taskMsMax" | "growthBytesMax" | "idleMsMax", number>>;
+  /** Called before the worker's tasks are rejected. */
+  readonly onFailure?: (error: WorkerError) => void;
+}
+
+/** The task's worker crashed or exceeded a limit. */
+export class WorkerError extends Error {
+  /** False if the worker failed to load, which is not the fault of the task. */
+  readonly hasStarted: boolean;
+
+  constructor(message: string, hasStarted: boolean) {
+    super(message);
+    this.hasStarted = hasStarted;
+  }
+}
+
+interface Member<Result> {
+  readonly worker: Worker;
+  readonly running: Map<number, PromiseWithResolvers<Result>>;
+  hasStarted: boolean;
+  /** Checks the limits of the running task, or ends the idle worker. */
+  timer?: Timer;
+}
+
+/** The ID of the message that starts a worker, and of its response. */
+const setupId = 0;
+const checkIntervalMs = 10;
+
+export class WorkerPool<Task extends object, Result> {
+  readonly #name: WorkerName;
+  readonly #options: PoolOptions<Task>;
+  readonly #members = new Set<Member<Result>>();
+  readonly #queue: [Task, PromiseWithResolvers<Result>][] = [];
+  #lastId = setupId;
+
+  constructor(name: WorkerName, options: PoolOptions<Task> = {}) {
+    this.#name = name;
+    this.#options = options;
+  }
+
+  /** Queued and running tasks. The caller must bound this. */
+  get taskCount(): number {
+    return [...this.#members].reduce((sum, { running }) => sum + running.size, this.#queue.length);
+  }
+
+  /** Rejects with a `WorkerError`. */
+  run(task: Task): Promise<Result> {
+    const resolvers = Promise.withResolvers<Result>();
+    this.#queue.push([task, resolvers]);
+    this.#dispatch();
+    return resolvers.promise;
+  }
+
+  /** Terminates the workers. Their tasks and the queued ones never settle. */
+  stop(): void {
+    this.#queue.length = 0;
+    for (const member of this.#members) this.#remove(member);
+  }
+
+  #dispatch(): void {
+    const { workersMax = 1, isPipelined, prepare } = this.#options;
+    for (let next = this.#queue[0]; next !== undefined; next = this.#queue[0]) {
+      const available = this.#members.values().find((each) => isPipelined || !each.running.size);
+      if (available === undefined && this.#members.size >= workersMax) return;
+      const member = available ?? this.#start();
+      const task = prepare?.(next[0]) ?? next[0];
+      this.#queue.shift();
+      member.running.set(++this.#lastId, next[1]);
+      member.worker.postMessage([this.#lastId, task], transferList(task));
+      this.#enforceLimits(member);
+    }
+  }
+
+  #start(): Member<Result> {
+    const { limits, setup } = this.#options;
+    const worker = new Worker(workerUrl(this.#name), { smol: limits !== undefined });
+    const member: Member<Result> = { worker, running: new Map(), hasStarted: false };
+    this.#members.add(member);
+    worker.onmessage = ({ data: [id, result] }: MessageEvent<[number, Result]>) => {
+      if (!this.#members.has(member)) return;
+      member.hasStarted = true;
+      member.running.get(id)?.resolve(result);
+      member.running.delete(id);
+      this.#enforceLimits(member);
+      this.#dispatch();
+    };
+    worker.onerror = ({ message }) => this.#fail(member, message);
+    // Untrusted input never reaches native code.
+    worker.postMessage([limits === undefined ? libraryPath() : null, setup]);
+    return member;
+  }
+
+  /** Loading the worker's code does not count against its first task. */
+  #enforceLimits(member: Member<Result>): void {
+    const { limits } = this.#options;
+    if (limits === undefined || !member.hasStarted) return;
+    const { taskMsMax, growthBytesMax, idleMsMax } = limits;
+    clearTimeout(member.timer);
+    if (member.running.size === 0) {
+      member.timer = setTimeout(() => this.#remove(member), idleMsMax).unref();
+      return;
+    }
+    const rssMax = process.memoryUsage.rss() + growthBytesMax;
+    // Counts ticks instead of reading the clock, so that a paused process does not fail the task.
+    let elapsedMs = 0;
+    member.timer = setInterval(() => {
+      elapsedMs += checkIntervalMs;
+      if (elapsedMs > taskMsMax)
+        this.#fail(member, `processing it takes more than ${taskMsMax} ms`);
+      else if (process.memoryUsage.rss() > rssMax)
+        this.#fail(member, `processing it takes more than ${growthBytesMax} bytes of memory`);
+    }, checkIntervalMs);
+  }
+
+  #fail(member: Member<Result>, message: string): void {
+    if (!this.#remove(member)) return;
+    const error = new WorkerError(message, member.hasStarted);
+    this.#options.onFailure?.(error);
+    for (const { reject } of member.running.values()) reject(error);
+    this.#dispatch();
+  }
+
+  #remove(member: Member<Result>): boolean {
+    clearTimeout(member.timer);
+    member.worker.terminate();
+    return this.#members.delete(member);
+  }
+}
+
+/** Calls `respond` once, now or later. */
+type TaskHandler<Task, Result> = (
+  task: Task,
+  respond: (result: Result, transfer?: ArrayBuffer[]) => void,
+) => void;
+
+declare const self: Worker;
+
+/** Call this in a worker's entry point. `start` gets the pool's `setup`. */
+export function serveTasks<Setup, Task, Result>(
+  start: (setup: Setup) => TaskHandler<Task, Result>,
+): void {
+  self.onmessage = ({ data: [path, setup] }: MessageEvent<[string | null, Setup]>) => {
+    if (path !== null) library(path);
+    const handle = start(setup);
+    self.postMessage([setupId]);
+    self.onmessage = ({ data: [id, task] }: MessageEvent<[number, Task]>) =>
+      handle(task, (result, transfer = []) => self.postMessage([id, result], transfer));
+  };
+}
+
+/** The buffers of a task or result. Empty ones are shared constants and must stay attached. */
+export function transferList(message: object): ArrayBuffer[] {
+  return Object.values(message).flatMap((field: unknown) =>
+    field instanceof Uint8Array && field.length > 0 && field.buffer instanceof ArrayBuffer
+      ? [field.buffer]
+      : [],
+  );
+}
