@@ -2,12 +2,10 @@
 // Each method acts on one resource and throws a KafkaError if the request is rejected.
 
 import { ErrorCode } from "../base/error_code.ts";
-import { none, offset as offsetId, partitionIndex } from "../base/ids.ts";
+import { partitionIndex } from "../base/ids.ts";
 import { apis } from "../wire/apis.ts";
 import { combineStorage, type TopicStorage } from "../wire/topic_storage.ts";
-import { Acls } from "./acls.ts";
-import { Quotas } from "./quotas.ts";
-import { check, checkTopic, firstEntry, trackAttempts } from "./responses.ts";
+import { check, checkTopic, firstEntry, tolerateRepeat } from "./responses.ts";
 import { tablesOf } from "./copysets.ts";
 import { KafkaError } from "./errors.ts";
 import { Groups } from "./groups.ts";
@@ -16,42 +14,19 @@ import { backoffMs, type ClusterMetadata, type Network, type TopicMetadata } fro
 import {
   type FoundOffset,
   keyOf,
-  leaderOf,
+  atLeader,
   listOffsets,
   type PartitionId,
   type TimeQuery,
 } from "./offsets.ts";
 import { Transactions } from "./transactions.ts";
-import { Users } from "./users.ts";
-
-export interface NewTopic {
-  readonly name: string;
-  /** Default: the cluster's num.partitions. */
-  readonly partitions?: number;
-  /** Replication factor. Default: the cluster's default.replication.factor. */
-  readonly replicas?: number;
-  /** Topic config overrides, by Kafka config name. */
-  readonly configs?: Readonly<Record<string, string>>;
-  /** Validate the request without creating the topic. */
-  readonly dryRun?: boolean;
-}
-
-export interface CreatedTopic {
-  readonly name: string;
-  readonly topicId: string;
-  readonly partitions: number;
-  readonly replicas: number;
-}
-
-export interface ConfigEntry {
-  readonly name: string;
-  /** Null if the config is sensitive or unset. */
-  readonly value: string | null;
-  /** Where the value comes from. */
-  readonly source: "topic" | "node" | "cluster" | "file" | "default" | "unknown";
-  readonly readOnly: boolean;
-  readonly documentation: string | null;
-}
+import {
+  type ConfigEntry,
+  type CreatedTopic,
+  type Endpoint,
+  type NewTopic,
+} from "../admin/admin.ts";
+import * as admin from "../admin/admin.ts";
 
 export interface PartitionSize extends PartitionId {
   readonly node: number;
@@ -66,36 +41,43 @@ export interface Reassignment extends PartitionId {
   readonly from: readonly number[];
 }
 
-const sources: Readonly<Record<number, ConfigEntry["source"]>> = {
-  1: "topic",
-  2: "node",
-  3: "cluster",
-  4: "file",
-  5: "default",
-};
 const propagationMsMax = 10_000;
-const topicResource = 2;
-const set = 0;
-const unset = 1;
 
 export class Admin {
-  readonly acls: Acls;
-  readonly quotas: Quotas;
+  /** Fails with SECURITY_DISABLED if the cluster does not enforce ACLs. */
+  readonly acls = {
+    /** An omitted field of the filter matches any value. */
+    list: this.#atController(admin.listAcls),
+    /** Succeeds for ACLs that already exist. If one is invalid, the others are still created. */
+    create: this.#atController(admin.createAcls),
+    /** Deletes and returns the ACLs that match any of the filters. */
+    delete: this.#atController(admin.deleteAcls),
+  };
+  readonly quotas = {
+    list: this.#atController(admin.listQuotas),
+    /** Sets the given quotas, removes those that are null, and keeps the rest. */
+    alter: this.#atController(admin.alterQuotas),
+  };
+  /** SCRAM users. */
+  readonly users = {
+    list: this.#atController(admin.listUsers),
+    /** Creates the user or changes its password. The password is salted here and never sent. */
+    setPassword: this.#atController(admin.setPassword),
+    /** @throws KafkaError RESOURCE_NOT_FOUND if there is no such user. */
+    delete: this.#atController(admin.deleteUser),
+  };
+  /** Changes the given topic configs and leaves the rest. Null resets a config to its default. */
+  readonly configureTopic = this.#atController(admin.alterTopicConfigs);
   /** Consumer groups and their offsets. */
   readonly groups: Groups;
   /** The transactions of Kafka producers. */
   readonly transactions: Transactions;
-  /** SCRAM users. */
-  readonly users: Users;
   readonly #network: Network;
 
   constructor(network: Network) {
     this.#network = network;
-    this.acls = new Acls(network);
-    this.quotas = new Quotas(network);
     this.groups = new Groups(network);
     this.transactions = new Transactions(network);
-    this.users = new Users(network);
   }
 
   /** Returns the nodes and the named topics (null: all). Slower while a leader is unresponsive. */
@@ -127,50 +109,23 @@ export class Admin {
    * @throws KafkaError TOPIC_ALREADY_EXISTS and others.
    */
   async createTopic(topic: NewTopic): Promise<CreatedTopic> {
-    const result = await this.#create(topic);
-    if (topic.dryRun !== true) await this.waitForTopic(topic.name);
-    return result;
-  }
-
-  #create(topic: NewTopic): Promise<CreatedTopic> {
-    return this.#network.atController(
-      trackAttempts(async (connection, mayBeApplied) => {
-        const version = connection.versionOf(apis.CreateTopics);
-        const response = await connection.request(apis.CreateTopics, version, {
-          topics: [
-            {
-              name: topic.name,
-              numPartitions: topic.partitions ?? -1,
-              replicationFactor: topic.replicas ?? -1,
-              assignments: [],
-              configs: Object.entries(topic.configs ?? {}).map(([name, value]) => ({
-                name,
-                value,
-              })),
-            },
-          ],
-          timeoutMs: this.#timeoutMs,
-          validateOnly: topic.dryRun ?? false,
-        });
-        const result = firstEntry(response.topics, `topic ${topic.name}`);
-        if (mayBeApplied && !topic.dryRun && result.errorCode === ErrorCode.TOPIC_ALREADY_EXISTS) {
-          const created = await this.#findCreated(topic);
-          if (created !== null) return created;
-        }
-        check(result.errorCode, `topic ${topic.name}`, result.errorMessage);
-        this.#network.invalidate(topic.name);
-        return {
-          name: result.name,
-          topicId: result.topicId,
-          partitions: result.numPartitions,
-          replicas: result.replicationFactor,
-        };
-      }),
+    if (topic.dryRun === true) return this.#atController(admin.createTopic)(topic);
+    const created = await this.#network.atController(
+      tolerateRepeat(
+        (node) => admin.createTopic(node, topic),
+        ErrorCode.TOPIC_ALREADY_EXISTS,
+        (error) => this.#findCreated(topic, error),
+      ),
     );
+    await this.waitForTopic(topic.name);
+    return created;
   }
 
-  /** Returns the existing topic if it has the requested layout and configs. */
-  async #findCreated({ name, configs = {}, ...layout }: NewTopic): Promise<CreatedTopic | null> {
+  /** Returns the existing topic if it has the requested layout and configs, or throws `error`. */
+  async #findCreated(
+    { name, configs = {}, ...layout }: NewTopic,
+    error: Error,
+  ): Promise<CreatedTopic> {
     await this.waitForTopic(name);
     const topic = await this.topic(name);
     const partitions = topic.partitions.length;
@@ -179,45 +134,26 @@ export class Admin {
     const isMatch =
       (layout.partitions ?? partitions) === partitions &&
       (layout.replicas ?? replicas) === replicas &&
-      Object.entries(configs).every(([key, value]) => values.get(key) === value);
-    return isMatch ? { name, topicId: topic.topicId, partitions, replicas } : null;
+      Object.entries(configs).every(([key, value]) => values.get(key) === String(value));
+    if (!isMatch) throw error;
+    return { name, topicId: topic.topicId, partitions, replicas };
   }
 
   /** Deletes the topic and its records. */
   async deleteTopic(name: string): Promise<void> {
-    await this.#network.atController(
-      trackAttempts(async (connection, mayBeApplied) => {
-        const version = connection.versionOf(apis.DeleteTopics, 5);
-        const response = await connection.request(apis.DeleteTopics, version, {
-          topics: [],
-          topicNames: [name],
-          timeoutMs: this.#timeoutMs,
-        });
-        this.#network.invalidate(name);
-        const result = firstEntry(response.responses, `topic ${name}`);
-        if (mayBeApplied && result.errorCode === ErrorCode.UNKNOWN_TOPIC_OR_PARTITION) return;
-        checkTopic(result.errorCode, `topic ${name}`, result.errorMessage);
-      }),
-    );
+    const request = (node: Endpoint) => admin.deleteTopic(node, name);
+    await this.#network
+      .atController(tolerateRepeat(request, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, () => {}))
+      .finally(() => this.#network.invalidate(name));
   }
 
   /** Raises the number of partitions to `count`. */
   async addPartitions(name: string, count: number): Promise<void> {
+    const request = (node: Endpoint) => admin.addPartitions(node, name, count);
     await this.#network.atController(
-      trackAttempts(async (connection, mayBeApplied) => {
-        const version = connection.versionOf(apis.CreatePartitions);
-        const response = await connection.request(apis.CreatePartitions, version, {
-          topics: [{ name, count, assignments: null }],
-          timeoutMs: this.#timeoutMs,
-          validateOnly: false,
-        });
-        this.#network.invalidate(name);
-        const result = firstEntry(response.results, `topic ${name}`);
-        if (mayBeApplied && result.errorCode === ErrorCode.INVALID_PARTITIONS) {
-          await this.waitForTopic(name, count);
-          if ((await this.topic(name)).partitions.length === count) return;
-        }
-        checkTopic(result.errorCode, `topic ${name}`, result.errorMessage);
+      tolerateRepeat(request, ErrorCode.INVALID_PARTITIONS, async (error) => {
+        await this.waitForTopic(name, count);
+        if ((await this.topic(name)).partitions.length !== count) throw error;
       }),
     );
     await this.waitForTopic(name, count);
@@ -243,51 +179,10 @@ export class Admin {
   }
 
   /** Returns all configs of a topic and their sources. */
-  async topicConfigs(name: string): Promise<readonly ConfigEntry[]> {
-    return this.#network.withRetries(async () => {
-      const connection = await this.#network.any();
-      const version = connection.versionOf(apis.DescribeConfigs);
-      const response = await connection.request(apis.DescribeConfigs, version, {
-        resources: [{ resourceType: topicResource, resourceName: name, configurationKeys: null }],
-        includeSynonyms: false,
-        includeDocumentation: true,
-      });
-      const result = firstEntry(response.results, `topic ${name}`);
-      checkTopic(result.errorCode, `topic ${name}`, result.errorMessage);
-      return result.configs.map(({ name: key, value, configSource, readOnly, documentation }) => ({
-        name: key,
-        value,
-        source: sources[configSource] ?? "unknown",
-        readOnly,
-        documentation,
-      }));
-    });
-  }
-
-  /** Changes the given topic configs and leaves the rest. Null resets a config to its default. */
-  async configureTopic(
-    name: string,
-    changes: Readonly<Record<string, string | null>>,
-  ): Promise<void> {
-    await this.#network.atController(async (connection) => {
-      const version = connection.versionOf(apis.IncrementalAlterConfigs);
-      const response = await connection.request(apis.IncrementalAlterConfigs, version, {
-        resources: [
-          {
-            resourceType: topicResource,
-            resourceName: name,
-            configs: Object.entries(changes).map(([key, value]) => ({
-              name: key,
-              configOperation: value === null ? unset : set,
-              value,
-            })),
-          },
-        ],
-        validateOnly: false,
-      });
-      const result = firstEntry(response.responses, `topic ${name}`);
-      checkTopic(result.errorCode, `topic ${name}`, result.errorMessage);
-    });
+  topicConfigs(name: string): Promise<readonly ConfigEntry[]> {
+    return this.#network.withRetries(async () =>
+      admin.describeTopicConfigs(await this.#network.any(), name),
+    );
   }
 
   /** Starts a reassignment to these nodes, preferred leader first. Does not wait for completion. */
@@ -349,23 +244,9 @@ export class Admin {
    * Deletes the records below offset `before`; -1 means the high watermark.
    * @returns the new log start offset.
    */
-  async deleteRecords(topic: string, partition: number, before: number): Promise<number> {
+  deleteRecords(topic: string, partition: number, before: number): Promise<number> {
     const id = { topic, partition };
-    return this.#network.withRetries(async () => {
-      const connection = await this.#network.node(await leaderOf(this.#network, id));
-      const version = connection.versionOf(apis.DeleteRecords);
-      const offset = before < 0 ? none : offsetId(before);
-      const response = await connection.request(apis.DeleteRecords, version, {
-        topics: [
-          { name: topic, partitions: [{ partitionIndex: partitionIndex(partition), offset }] },
-        ],
-        timeoutMs: this.#timeoutMs,
-      });
-      const result = firstEntry(firstEntry(response.topics, keyOf(id)).partitions, keyOf(id));
-      if (result.errorCode === ErrorCode.NOT_LEADER_OR_FOLLOWER) this.#network.invalidate(topic);
-      check(result.errorCode, keyOf(id));
-      return result.lowWatermark;
-    });
+    return atLeader(this.#network, id, (node) => admin.deleteRecords(node, id, before));
   }
 
   /** Returns the size of every replica of a topic (null: of all topics). */
@@ -411,6 +292,10 @@ export class Admin {
       return [{ node, ...(await connection.request(apis.DescribeStorage, version, { topic })) }];
     });
     return combineStorage(perNode.flat());
+  }
+
+  #atController<A extends unknown[], T>(operation: (node: Endpoint, ...args: A) => Promise<T>) {
+    return (...args: A) => this.#network.atController((node) => operation(node, ...args));
   }
 
   get #timeoutMs(): number {

@@ -18,13 +18,20 @@ import type { SaslOptions } from "./sasl.ts";
 export type { HealthReport } from "./health.ts";
 export type { CompactionStatus, TopicStorage } from "../wire/topic_storage.ts";
 export type {
-  Admin,
-  CreatedTopic,
-  NewTopic,
-  Reassignment,
-  PartitionSize,
+  CommittedOffset,
   ConfigEntry,
-} from "./admin.ts";
+  CreatedTopic,
+  EntityQuotas,
+  GroupDescription,
+  GroupLag,
+  GroupMember,
+  GroupSummary,
+  NewTopic,
+  TransactionDescription,
+  TransactionSummary,
+  User,
+} from "../admin/admin.ts";
+export type { Admin, Reassignment, PartitionSize } from "./admin.ts";
 export { type Compression, compressions, CorruptBatchError } from "./compression.ts";
 export type {
   Assignment,
@@ -43,11 +50,7 @@ export {
   UsageError,
 } from "./errors.ts";
 export {
-  type GroupDescription,
-  type GroupLag,
-  type GroupMember,
   type Groups,
-  type GroupSummary,
   IncompleteListError,
 } from "./groups.ts";
 export type {
@@ -64,21 +67,15 @@ export {
   type TimeQuery,
 } from "./offsets.ts";
 export type { GroupConsumer, GroupConsumerOptions } from "./group_consumer.ts";
-export type { CommittedOffset } from "./group_offsets.ts";
 export type { Acl, AclFilter } from "../contracts/access/acls.ts";
 export type { QuotaEntity } from "../contracts/access/quotas.ts";
-export type { Acls } from "./acls.ts";
-export type { EntityQuotas, Quotas } from "./quotas.ts";
 export { murmur2, partitionOfKey } from "../wire/murmur2.ts";
 export type { Delivered, OnDelivery, Producer, ProducerOptions } from "./producer.ts";
 export type {
   OpenTransaction,
-  TransactionDescription,
   Transactions,
-  TransactionSummary,
 } from "./transactions.ts";
 export type { SaslOptions } from "./sasl.ts";
-export type { User, Users } from "./users.ts";
 export type { Isolation } from "../wire/markers.ts";
 export type { Bytes, ConsumedRecord, OutgoingRecord } from "./records.ts";
 

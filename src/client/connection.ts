@@ -6,7 +6,7 @@ import { assert } from "../base/assert.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { responseBytesMax } from "../base/limits.ts";
 import type { Api, Fields, Struct } from "../../proto/schema.ts";
-import { type AnyApi, apis } from "../wire/apis.ts";
+import { type AnyApi, type ApiName, apis } from "../wire/apis.ts";
 import { decodeResponse } from "../wire/codec.ts";
 import {
   decodeResponseHeader,
@@ -19,6 +19,7 @@ import { Writer } from "../wire/writer.ts";
 import { KafkaError, LoginRequiredError, TlsMismatchError, UnreachableError } from "./errors.ts";
 import { check } from "./responses.ts";
 import type { SaslOptions } from "./sasl.ts";
+import { type Endpoint } from "../admin/admin.ts";
 
 export interface ConnectionOptions {
   /** Sent in every request header. */
@@ -48,7 +49,7 @@ interface PendingRequest {
   readonly fail: (error: Error) => void;
 }
 
-export class Connection {
+export class Connection implements Endpoint {
   readonly address: string;
   readonly #options: ConnectionOptions;
   readonly #input = new FrameDecoder();
@@ -119,6 +120,26 @@ export class Connection {
       throw new KafkaError(ErrorCode.UNSUPPORTED_VERSION, `${api.name} at ${this.address}`);
     }
     return version;
+  }
+
+  get timeoutMs(): number {
+    return this.#options.requestTimeoutMs;
+  }
+
+  newestVersion(api: ApiName): number {
+    return this.supports(apis[api]) ? this.versionOf(apis[api]) : -1;
+  }
+
+  readonly call: Endpoint["call"] = (name, body, versionMax) => {
+    const api: AnyApi = apis[name];
+    return this.request(api, this.versionOf(api, versionMax), body as never) as never; // proof: the types of this API
+  };
+
+  /** A topic that an admin operation names is not going to appear by retrying. */
+  errorOf(code: number, subject: string, message: string | null): KafkaError {
+    return code === ErrorCode.UNKNOWN_TOPIC_OR_PARTITION && subject.startsWith("topic ")
+      ? new KafkaError(code, subject, null, false)
+      : new KafkaError(code, subject, message);
   }
 
   /**

@@ -19,7 +19,8 @@ import {
   type StartAt,
 } from "./consumer.ts";
 import { isRetriable, isTransient, KafkaError, UsageError } from "./errors.ts";
-import { commitOffsets, fetchOffsets } from "./group_offsets.ts";
+import { fetchOffsets } from "../admin/admin.ts";
+import { commitOffsets } from "./group_offsets.ts";
 import type { Network } from "./network.ts";
 import { keyOf, type PartitionId, type PartitionOffset } from "./offsets.ts";
 import { check } from "./responses.ts";
@@ -260,7 +261,9 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
 
   /** Partitions that the member keeps continue where they were, whether committed or not. */
   async #startConsumer(partitions: readonly NamedPartition[]): Promise<Consumer> {
-    const committed = await fetchOffsets(this.#network, this.#group, partitions);
+    const committed = await this.#network.atCoordinator(this.#group, (node) =>
+      fetchOffsets(node, this.#group, partitions, true),
+    );
     const recreated = new Set(
       partitions.filter(({ topic, topicId }) => this.#topicIds.get(topic) !== topicId).map(keyOf),
     );

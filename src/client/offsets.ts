@@ -3,14 +3,13 @@
 import { ErrorCode } from "../base/error_code.ts";
 import { none, partitionIndex } from "../base/ids.ts";
 import { apis } from "../wire/apis.ts";
+import type { Connection } from "./connection.ts";
 import { isStale, KafkaError, UsageError } from "./errors.ts";
 import type { Network } from "./network.ts";
 import { type Isolation, IsolationLevel } from "../wire/markers.ts";
+import { keyOf, type PartitionId } from "../admin/admin.ts";
 
-export interface PartitionId {
-  readonly topic: string;
-  readonly partition: number;
-}
+export { keyOf, type PartitionId };
 
 export interface PartitionOffset extends PartitionId {
   /** The next offset to read. */
@@ -35,10 +34,6 @@ export interface FoundOffset {
   readonly offset: number;
   /** The record's timestamp; -1 for a special timestamp. */
   readonly timestamp: number;
-}
-
-export function keyOf({ topic, partition }: PartitionId): string {
-  return `${topic}/${partition}`;
 }
 
 /** Returns the results in query order. */
@@ -100,6 +95,22 @@ export async function leaderOf(network: Network, id: PartitionId): Promise<numbe
     throw new KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, keyOf(id));
   }
   return partition.leader;
+}
+
+/** Runs `use` against the partition's leader, and retries if it moves. */
+export function atLeader<T>(
+  network: Network,
+  id: PartitionId,
+  use: (connection: Connection) => Promise<T>,
+): Promise<T> {
+  return network.withRetries(async () => {
+    try {
+      return await use(await network.node(await leaderOf(network, id)));
+    } catch (error) {
+      network.invalidate(id.topic);
+      throw error;
+    }
+  });
 }
 
 async function listOffsetsAt(

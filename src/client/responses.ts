@@ -28,15 +28,18 @@ export function firstEntry<T>(entries: readonly T[], subject: string): T {
 }
 
 /**
- * Wraps a request that fails when it is repeated, such as creating a topic. `mayBeApplied` tells
- * each attempt whether an earlier one ended without a definite result.
+ * Wraps a request that fails with `code` when it is repeated, such as creating a topic. If an earlier
+ * attempt ended without a definite result, that error goes to `recover`, which may rethrow it.
  */
-export function trackAttempts<C, T>(
-  attempt: (connection: C, mayBeApplied: boolean) => Promise<T>,
+export function tolerateRepeat<C, T>(
+  attempt: (connection: C) => Promise<T>,
+  code: number,
+  recover: (error: KafkaError) => T | Promise<T>,
 ): (connection: C) => Promise<T> {
   let mayBeApplied = false;
   return (connection) =>
-    attempt(connection, mayBeApplied).catch((error: unknown) => {
+    attempt(connection).catch((error: unknown) => {
+      if (mayBeApplied && error instanceof KafkaError && error.code === code) return recover(error);
       mayBeApplied ||= !(error instanceof KafkaError) || indefiniteCodes.has(error.code);
       throw error;
     });

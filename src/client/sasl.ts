@@ -1,7 +1,6 @@
 // The client side of SASL: SCRAM (RFC 5802), PLAIN (RFC 4616) and OAUTHBEARER (RFC 7628).
 
-import { createHash, createHmac, pbkdf2, randomBytes } from "node:crypto";
-import { promisify } from "node:util";
+import { createHash, createHmac, randomBytes } from "node:crypto";
 import { ErrorCode } from "../base/error_code.ts";
 import {
   findScramMechanism,
@@ -9,6 +8,7 @@ import {
   scramIterations,
 } from "../contracts/access/sasl.ts";
 import { KafkaError } from "./errors.ts";
+import { saltPassword } from "../admin/admin.ts";
 
 interface PasswordOptions {
   readonly mechanism: "SCRAM-SHA-256" | "SCRAM-SHA-512" | "PLAIN";
@@ -38,15 +38,6 @@ export async function runExchange(options: SaslOptions, send: Send): Promise<voi
   else await scram(mechanism, options, send);
 }
 
-export function saltPassword(
-  { hash, keyBytes }: ScramMechanism,
-  password: string,
-  salt: Uint8Array,
-  iterations: number,
-): Promise<Uint8Array> {
-  return promisify(pbkdf2)(password, salt, iterations, keyBytes, hash);
-}
-
 async function scram(
   mechanism: ScramMechanism,
   { username, password }: PasswordOptions,
@@ -63,12 +54,10 @@ async function scram(
   const iterations = Number.parseInt(count.slice(2), 10);
   if (!(iterations >= scramIterations.min && iterations <= scramIterations.max))
     throw failure(`the server requested ${iterations} SCRAM iterations`);
-  const salted = await saltPassword(
-    mechanism,
-    password,
-    Buffer.from(salt.slice(2), "base64"),
+  const salted = await saltPassword(mechanism, password, {
+    salt: Buffer.from(salt.slice(2), "base64"),
     iterations,
-  );
+  });
   const withoutProof = `c=${btoa("n,,")},${nonce}`;
   const transcript = `${bare},${serverFirst},${withoutProof}`;
   const clientKey = hmac(salted, "Client Key");

@@ -4,27 +4,11 @@
 import { ErrorCode } from "../base/error_code.ts";
 import { none, partitionIndex, producerId } from "../base/ids.ts";
 import { apis } from "../wire/apis.ts";
-import type { Connection } from "./connection.ts";
 import { KafkaError } from "./errors.ts";
 import type { Network } from "./network.ts";
-import { keyOf, leaderOf, type PartitionId } from "./offsets.ts";
-import { check, firstEntry } from "./responses.ts";
-
-export interface TransactionSummary {
-  readonly transactionalId: string;
-  /** "Ongoing", "PrepareCommit", "CompleteAbort", ... */
-  readonly state: string;
-  readonly producerId: number;
-}
-
-export interface TransactionDescription extends TransactionSummary {
-  readonly producerEpoch: number;
-  readonly timeoutMs: number;
-  /** Unix ms; -1 before the producer's first transaction. */
-  readonly startedAt: number;
-  /** Empty once the transaction is complete. */
-  readonly partitions: readonly PartitionId[];
-}
+import { atLeader, keyOf, type PartitionId } from "./offsets.ts";
+import { type TransactionDescription, type TransactionSummary } from "../admin/admin.ts";
+import * as admin from "../admin/admin.ts";
 
 /** A transaction that has records but no marker in a partition. */
 export interface OpenTransaction extends PartitionId {
@@ -51,20 +35,10 @@ export class Transactions {
   async list(): Promise<readonly TransactionSummary[]> {
     return this.#network.withRetries(async () => {
       const leaders = await this.#coordinators();
-      const request = {
-        stateFilters: [],
-        producerIdFilters: [],
-        durationFilter: -1,
-        transactionalIdPattern: null,
-      };
       const found: TransactionSummary[] = [];
       for (const node of new Set(leaders.map(({ leader }) => leader))) {
         if (node < 0) throw new KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "transactions");
-        const connection = await this.#network.node(node);
-        const response = await connection.request(apis.ListTransactions, 0, request);
-        check(response.errorCode, "transactions");
-        for (const { transactionState: state, ...ids } of response.transactionStates)
-          found.push({ ...ids, state });
+        found.push(...(await admin.listTransactions(await this.#network.node(node))));
       }
       if (!Bun.deepEquals(leaders, await this.#coordinators()))
         throw new KafkaError(
@@ -86,55 +60,33 @@ export class Transactions {
   }
 
   /** @throws KafkaError TRANSACTIONAL_ID_NOT_FOUND */
-  async describe(transactionalId: string): Promise<TransactionDescription> {
-    const subject = `transaction ${transactionalId}`;
-    const describe = async (connection: Connection): Promise<TransactionDescription> => {
-      const response = await connection.request(apis.DescribeTransactions, 0, {
-        transactionalIds: [transactionalId],
-      });
-      const found = firstEntry(response.transactionStates, subject);
-      check(found.errorCode, subject);
-      return {
-        transactionalId,
-        state: found.transactionState,
-        producerId: found.producerId,
-        producerEpoch: found.producerEpoch,
-        timeoutMs: found.transactionTimeoutMs,
-        startedAt: found.transactionStartTimeMs,
-        partitions: found.topics.flatMap(({ topic, partitions }) =>
-          partitions.map((partition) => ({ topic, partition })),
-        ),
-      };
-    };
-    return this.#network.atCoordinator(transactionalId, describe, "transaction");
+  describe(id: string): Promise<TransactionDescription> {
+    return this.#network.atCoordinator(
+      id,
+      (node) => admin.describeTransaction(node, id),
+      "transaction",
+    );
   }
 
   /** Fences the id's producer, which aborts its ongoing transaction in all partitions. */
-  async fence(transactionalId: string): Promise<void> {
-    const { timeoutMs: transactionTimeoutMs } = await this.describe(transactionalId);
-    const request = { transactionalId, transactionTimeoutMs, producerId: none, producerEpoch: -1 };
-    const init = async (connection: Connection): Promise<void> => {
-      const response = await connection.request(
-        apis.InitProducerId,
-        connection.versionOf(apis.InitProducerId),
-        request,
-      );
-      check(response.errorCode, `transaction ${transactionalId}`);
-    };
-    await this.#network.atCoordinator(transactionalId, init, "transaction");
+  async fence(id: string): Promise<void> {
+    const found = await this.describe(id);
+    await this.#network.atCoordinator(
+      id,
+      (node) => admin.fenceProducer(node, found),
+      "transaction",
+    );
   }
 
   /** Returns the transactions that hold back the partition's last stable offset. */
   async open({ topic, partition }: PartitionId): Promise<readonly OpenTransaction[]> {
-    return this.#atLeader({ topic, partition }, async (connection, subject) => {
-      const topics = [{ name: topic, partitionIndexes: [partitionIndex(partition)] }];
-      const response = await connection.request(apis.DescribeProducers, 0, { topics });
-      const found = firstEntry(firstEntry(response.topics, subject).partitions, subject);
-      check(found.errorCode, subject, found.errorMessage);
-      return found.activeProducers.flatMap(({ currentTxnStartOffset: startOffset, ...producer }) =>
-        startOffset < 0 ? [] : [{ topic, partition, startOffset, ...producer }],
-      );
-    });
+    const id = { topic, partition };
+    const producers = await atLeader(this.#network, id, (node) =>
+      admin.describeProducers(node, id),
+    );
+    return producers.flatMap(({ currentTxnStartOffset: startOffset, ...producer }) =>
+      startOffset < 0 ? [] : [{ ...id, startOffset, ...producer }],
+    );
   }
 
   /**
@@ -186,26 +138,12 @@ export class Transactions {
       transactionVersion: 0,
       topics: [{ name: open.topic, partitionIndexes: [partitionIndex(open.partition)] }],
     };
-    await this.#atLeader(open, async (connection, subject) => {
+    await atLeader(this.#network, open, async (connection) => {
       // A repeated marker could abort the producer's next transaction.
       if (!(await this.open(open)).some(({ startOffset }) => startOffset === open.startOffset))
         return;
       const { markers } = await connection.request(apis.WriteTxnMarkers, 1, { markers: [marker] });
-      check(firstEntry(markers[0]?.topics[0]?.partitions ?? [], subject).errorCode, subject);
-    });
-  }
-
-  #atLeader<T>(
-    id: PartitionId,
-    use: (connection: Connection, subject: string) => Promise<T>,
-  ): Promise<T> {
-    return this.#network.withRetries(async () => {
-      try {
-        return await use(await this.#network.node(await leaderOf(this.#network, id)), keyOf(id));
-      } catch (error) {
-        this.#network.invalidate(id.topic);
-        throw error;
-      }
+      admin.checkResult(connection, markers[0]?.topics[0]?.partitions[0], keyOf(open));
     });
   }
 }

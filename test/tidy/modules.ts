@@ -21,14 +21,15 @@ export const modules: Readonly<Record<string, readonly string[]>> = {
   disaster_recovery: [...shared, "wire", "metadata", "partition", "coordinator", "controller"],
   storage: shared,
   membership: shared,
-  client: [...shared, "wire", "membership"],
+  admin: [...shared, "wire"],
+  client: [...shared, "wire", "admin", "membership"],
   registry: shared,
   object_store: shared,
   // metadata declares the `[kafka]` settings that the server's configuration validates.
   server: [
     ...shared,
     ...["wire", "metadata", "broker", "node", "membership", "disaster_recovery"],
-    ...["storage", "registry", "object_store"],
+    ...["admin", "storage", "registry", "object_store"],
   ],
   cli: [...shared, "client"],
   console: shared,

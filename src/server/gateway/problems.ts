@@ -167,6 +167,7 @@ const byCode: ReadonlyMap<number, Mapping> = new Map<number, Mapping>([
   [ErrorCode.KAFKA_STORAGE_ERROR, ["storage-failed", retryLater]],
   [ErrorCode.NON_EMPTY_GROUP, ["group-not-empty", "Stop its members first."]],
   [ErrorCode.GROUP_ID_NOT_FOUND, ["unknown-group", "GET /v1/groups lists the groups."]],
+  [ErrorCode.RESOURCE_NOT_FOUND, ["unknown-user", "GET /v1/users lists the users."]],
   [ErrorCode.INVALID_GROUP_ID, ["unknown-group", "GET /v1/groups lists the groups."]],
   [
     ErrorCode.TRANSACTIONAL_ID_NOT_FOUND,
@@ -228,6 +229,20 @@ export function problemOf(code: number, message: string): Problem {
     kafkaCode: code,
     retryable: retryable.has(slug),
   });
+}
+
+const notFoundCodes: readonly number[] = [
+  ErrorCode.GROUP_ID_NOT_FOUND,
+  ErrorCode.TRANSACTIONAL_ID_NOT_FOUND,
+  ErrorCode.RESOURCE_NOT_FOUND,
+];
+
+/** The problem for a failed admin operation on `subject`, such as "group billing" or "orders/3". */
+export function adminProblem(code: number, subject: string, message: string | null): Problem {
+  const name = subject.replace(/^(\w+) (.*)$/s, '$1 "$2"');
+  if (notFoundCodes.includes(code)) return problemOf(code, `${name} does not exist`);
+  const title = problems[byCode.get(code)?.[0] ?? "rejected"][1].toLowerCase();
+  return problemOf(code, message ?? (name === "" ? "" : `${name}: ${title}`));
 }
 
 export function shuttingDown(): Problem {

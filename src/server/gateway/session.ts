@@ -36,10 +36,11 @@ import {
 } from "../requests/request.ts";
 import { traceparentLength } from "../observability/tracing/trace_frame.ts";
 import type { Gateway } from "./gateway.ts";
-import { Problem, problemOf, unknownOutcome } from "./problems.ts";
+import { adminProblem, Problem, problemOf, unknownOutcome } from "./problems.ts";
 import { ProduceQueue } from "./produce_queue.ts";
 import { SessionThrottle } from "./session_throttle.ts";
 import { anonymousIdentity, type Identity } from "../access/auth/identity.ts";
+import { type Endpoint } from "../../admin/admin.ts";
 
 export type AppendResult = ResponseBody<"Produce">["topics"][number]["partitions"][number];
 
@@ -47,7 +48,8 @@ type ResourceType = GuardedType | "Subject";
 
 const produceTimeoutMs = 30_000;
 
-export class Session {
+export class Session implements Endpoint {
+  readonly timeoutMs = 30_000;
   readonly gateway: Gateway;
   caller: Caller;
   readonly throttle: SessionThrottle;
@@ -113,10 +115,28 @@ export class Session {
   request<N extends Exclude<RequestName, "Produce" | "Fetch">>(
     api: N,
     body: RequestBody<N>,
+    versioned: { readonly version?: number } = {},
   ): Promise<ResponseBody<N>> {
     // A repeated DeleteGroups would report that the group does not exist.
-    const request = { api, body, caller: this.caller, atMostOnce: api === "DeleteGroups" };
+    const request = {
+      api,
+      body,
+      ...versioned,
+      caller: this.caller,
+      atMostOnce: api === "DeleteGroups",
+    };
     return this.gateway.admit(0, (router) => router.request(validate(request))).then(throwIfDenied);
+  }
+
+  newestVersion(api: ApiName): number {
+    return apis[api].versions[1];
+  }
+
+  readonly call: Endpoint["call"] = (api, body, version = this.newestVersion(api)) =>
+    this.request(api as never, body as never, { version }); // proof: the types of this API
+
+  errorOf(code: number, subject: string, message: string | null): Problem {
+    return adminProblem(code, subject, message);
   }
 
   /** Makes the session's requests part of the client's trace, if it sent one. */
@@ -262,7 +282,7 @@ function validate<R extends ApiRequest>(request: R): R {
   if (!isKafkaApi(request.api)) return request;
   const api: AnyApi = apis[request.api];
   try {
-    encodeRequest(api, api.versions[1], new Writer(), request.body as never); // proof: this API's body
+    encodeRequest(api, request.version ?? api.versions[1], new Writer(), request.body as never); // proof: this API's body
   } catch (error) {
     if (!(error instanceof AssertionError)) throw error;
     throw new Problem(

@@ -5,7 +5,11 @@ import { assert } from "../../base/assert.ts";
 import { ClusterImage } from "../../core/metadata/metadata.ts";
 import { readMetadata } from "../../wire/metadata_records.ts";
 import { RemoteTasks } from "../background/tiered_storage/remote_tasks.ts";
-import type { RemoteRequest, RemoteResponse, RemoteSetup } from "../background/tiered_storage/remote_worker.ts";
+import type {
+  RemoteRequest,
+  RemoteResponse,
+  RemoteSetup,
+} from "../background/tiered_storage/remote_worker.ts";
 import { RetryingBucket } from "../background/tiered_storage/retrying_bucket.ts";
 import { SharedBuffers } from "../background/tiered_storage/shared_buffers.ts";
 import { serveTasks, transferList } from "../process/worker_pool.ts";
@@ -34,7 +38,8 @@ serveTasks<RemoteSetup, RemoteRequest, RemoteResponse>(({ settings, config, memo
     }
     const input = task.kind === "append" ? { ...task, batches: buffers.read(payload) } : task;
     tasks.run(input, (result) => {
-      if (result.kind === "read") finish({ ...result, bytes: noBytes }, buffers.write(result.bytes));
+      if (result.kind === "read")
+        finish({ ...result, bytes: noBytes }, buffers.write(result.bytes));
       else finish(result, noBytes);
       collectWhenIdle.refresh();
     });

@@ -1,6 +1,6 @@
 // SCRAM's key derivation and messages, for the server side (RFC 5802).
 
-import { createHash, createHmac, pbkdf2, randomBytes, timingSafeEqual } from "node:crypto";
+import { createHash, createHmac, randomBytes, timingSafeEqual } from "node:crypto";
 import {
   type ScramCredential,
   type ScramKeys,
@@ -8,8 +8,8 @@ import {
   type ScramUser,
   scramIterations,
   scramMechanisms,
-  scramSaltBytes,
 } from "../../../contracts/access/sasl.ts";
+import { newUpsertion, saltPassword } from "../../../admin/admin.ts";
 
 export function scramKeys({ hash }: ScramMechanism, saltedPassword: Uint8Array): ScramKeys {
   const clientKey = createHmac(hash, saltedPassword).update("Client Key").digest();
@@ -17,26 +17,6 @@ export function scramKeys({ hash }: ScramMechanism, saltedPassword: Uint8Array):
     storedKey: createHash(hash).update(clientKey).digest(),
     serverKey: createHmac(hash, saltedPassword).update("Server Key").digest(),
   };
-}
-
-/** Runs on the thread pool. Like Kafka, it applies no SASLprep to the password. */
-function saltPassword(
-  { hash, keyBytes }: ScramMechanism,
-  password: string,
-  { salt, iterations }: Pick<ScramCredential, "salt" | "iterations">,
-): Promise<Uint8Array> {
-  return new Promise((resolve, reject) =>
-    pbkdf2(password, salt, iterations, keyBytes, hash, (error, key) =>
-      error === null ? resolve(key) : reject(error),
-    ),
-  );
-}
-
-/** Returns an AlterUserScramCredentials upsertion with a random salt, without the user name. */
-export async function newUpsertion(mechanism: ScramMechanism, password: string) {
-  const parameters = { salt: randomBytes(scramSaltBytes), iterations: scramIterations.default };
-  const saltedPassword = await saltPassword(mechanism, password, parameters);
-  return { mechanism: mechanism.code, ...parameters, saltedPassword };
 }
 
 /** Returns a user with a credential for every mechanism. */

@@ -28,7 +28,11 @@ export class ChunkWorkers {
     const pool = task.kind === "read" ? this.#reader : this.#writer;
     void pool.run(task).then(onResult, ({ message }: WorkerError) =>
       // The worker holds only uncommitted work, so its crash does not have to stop the node.
-      onResult({ kind: "error", status: "failed", message: `the chunk worker crashed: ${message}` }),
+      onResult({
+        kind: "error",
+        status: "failed",
+        message: `the chunk worker crashed: ${message}`,
+      }),
     );
   }
 

@@ -104,7 +104,9 @@ export class RemoteWorker {
   onMetadata(batches: Uint8Array): void {
     if (this.#worker?.hasMetadata !== true) return;
     // After a crash, the next worker gets a snapshot.
-    this.#worker.pool.run({ task: { kind: "metadata", batches }, payload: noBytes }).catch(() => {});
+    this.#worker.pool
+      .run({ task: { kind: "metadata", batches }, payload: noBytes })
+      .catch(() => {});
   }
 
   /** Abandons all tasks. */

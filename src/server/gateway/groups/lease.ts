@@ -6,7 +6,8 @@ import { Value } from "@sinclair/typebox/value";
 import { isFenced } from "../../../membership/membership.ts";
 import { Problem } from "../problems.ts";
 import type { Session } from "../session.ts";
-import { checkResult, commitOffsets, fetchStableOffsets } from "./requests.ts";
+import { commitOffsets, fetchStableOffsets } from "./requests.ts";
+import { checkResult } from "../../../admin/admin.ts";
 
 const natural = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 const leaseSchema = Type.Object({
@@ -59,7 +60,7 @@ export async function acknowledge(session: Session, group: string, id: string): 
   if (Date.now() > lease.expiresAt) throw expired("leaseMs has passed");
   const errorCode = await commitOffsets(session, group, lease.member, [[topic, ends]]);
   if (isFenced(errorCode)) throw expired("the node that granted it no longer has its partitions");
-  checkResult({ errorCode }, group);
+  checkResult(session, { errorCode }, `group ${group}`);
 }
 
 function expired(reason: string): Problem {

@@ -20,7 +20,8 @@ import { earliest, latest, offsetsAt } from "../positions.ts";
 import { Problem, problemOf, shuttingDown } from "../problems.ts";
 import type { Session } from "../session.ts";
 import { encodeLease, type Lease } from "./lease.ts";
-import { checkResult, commitOffsets, fetchStableOffsets } from "./requests.ts";
+import { commitOffsets, fetchStableOffsets } from "./requests.ts";
+import { checkResult } from "../../../admin/admin.ts";
 
 export interface PollOptions {
   readonly maxRecords: number;
@@ -162,7 +163,7 @@ export class LeaseMember implements Stream {
         },
       );
       if (isFenced(errorCode)) await Bun.sleep(recheckMs);
-      else checkResult({ errorCode }, this.#group);
+      else checkResult(this.#session, { errorCode }, `group ${this.#group}`);
       return "retry";
     }
     this.#grant(moved, options.leaseMs);

@@ -3,22 +3,12 @@
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, offset } from "../../../base/ids.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
-import { problemOf } from "../problems.ts";
 import { partitionsIn } from "../routing.ts";
 import { partitionOf, type Session } from "../session.ts";
+import { checkResult } from "../../../admin/admin.ts";
 
 interface Result {
   readonly errorCode: number;
-  readonly errorMessage?: string | null;
-}
-
-/** Returns a successful result, or throws the problem for its error code. */
-export function checkResult<T extends Result>(result: T | undefined, group: string): T {
-  if (result?.errorCode === ErrorCode.NONE) return result;
-  const code = result?.errorCode ?? ErrorCode.UNKNOWN_SERVER_ERROR;
-  if (code === ErrorCode.GROUP_ID_NOT_FOUND)
-    throw problemOf(code, `group "${group}" does not exist`);
-  throw problemOf(code, result?.errorMessage ?? `the request for group "${group}" failed`);
 }
 
 const coordinatorTimeoutMs = 5000;
@@ -44,7 +34,7 @@ export async function awaitCoordinator(session: Session, group: string) {
       coordinatorKeys: [group],
     });
     if (!canRetry(coordinators[0])) {
-      checkResult(coordinators[0], group);
+      checkResult(session, coordinators[0], `group ${group}`);
       const { groups } = await session.request("DescribeGroups", {
         groups: [group],
         includeAuthorizedOperations: false,
@@ -75,11 +65,14 @@ export async function fetchStableOffsets(
     groups: [{ groupId: group, memberId: null, memberEpoch: none, topics }],
     requireStable: true,
   });
-  const stable = partitionsIn(checkResult(groups[0], group).topics).filter(
+  const stable = partitionsIn(checkResult(session, groups[0], `group ${group}`).topics).filter(
     ({ errorCode }) => errorCode !== ErrorCode.UNSTABLE_OFFSET_COMMIT,
   );
   return new Map(
-    stable.map((each) => [each.partitionIndex, checkResult(each, group).committedOffset]),
+    stable.map((each) => [
+      each.partitionIndex,
+      checkResult(session, each, `group ${group}`).committedOffset,
+    ]),
   );
 }
 

@@ -9,13 +9,12 @@ import {
   resourceTypes,
 } from "../../../../contracts/access/acls.ts";
 import { aclNameCharsMax, aclsPerCommandMax } from "../../../../base/limits.ts";
-import { deletedAcls, describedAcls, encodeAcl, encodeFilter } from "../../../../wire/acls.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { Problem } from "../../../gateway/problems.ts";
 import { jsonParser } from "../json.ts";
 import { routeGroup } from "../route_group.ts";
 import { bodyErrors, noQuery, problems, responseSchema, strictObject } from "../schemas.ts";
-import { checkResult } from "./topics.ts";
+import { createAcls, deleteAcls, listAcls } from "../../../../admin/admin.ts";
 
 function oneOf<const T extends string>(values: readonly T[]) {
   const literals: TLiteral<string>[] = values.map((value) => Type.Literal(value));
@@ -51,31 +50,20 @@ const aclList = Type.Object({ items: Type.Array(Type.Object(fields)) });
 
 export function aclRoutes(gateway: Gateway) {
   return routeGroup(gateway, { tags: ["Security"] })
-    .get(
-      "/v1/acls",
-      async ({ session, query }) => ({
-        items: describedAcls(
-          checkResult(await session.request("DescribeAcls", encodeFilter(query))),
-        ),
-      }),
-      {
-        detail: {
-          summary: "List ACLs",
-          description:
-            "patternType=Match selects all ACLs that apply to resourceName, including prefixes and wildcards.",
-        },
-        query: filter,
-        response: { 200: responseSchema(aclList, "The matching ACLs."), ...problems(409) },
+    .get("/v1/acls", async ({ session, query }) => ({ items: await listAcls(session, query) }), {
+      detail: {
+        summary: "List ACLs",
+        description:
+          "patternType=Match selects all ACLs that apply to resourceName, including prefixes and wildcards.",
       },
-    )
+      query: filter,
+      response: { 200: responseSchema(aclList, "The matching ACLs."), ...problems(409) },
+    })
     .post(
       "/v1/acls",
       async ({ session, body, status }) => {
         const items = body.acls.map((acl): Acl => ({ ...defaults, ...acl }));
-        const { results } = await session.request("CreateAcls", {
-          creations: items.map(encodeAcl),
-        });
-        for (const result of results) checkResult(result);
+        await createAcls(session, items);
         return status(201, { items });
       },
       {
@@ -103,9 +91,7 @@ export function aclRoutes(gateway: Gateway) {
             "validation",
             "the filter is empty. To delete every ACL, use patternType=Match.",
           );
-        const response = await session.request("DeleteAcls", { filters: [encodeFilter(query)] });
-        checkResult(response.filterResults[0]);
-        return { items: deletedAcls(response) };
+        return { items: await deleteAcls(session, [query]) };
       },
       {
         detail: { summary: "Delete the ACLs that match a filter" },

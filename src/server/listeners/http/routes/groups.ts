@@ -3,10 +3,9 @@
 import { type Static, Type } from "@sinclair/typebox";
 import { ErrorCode } from "../../../../base/error_code.ts";
 import { none } from "../../../../base/ids.ts";
-import { assignmentOf, describedPartitions } from "../../../../wire/assignment.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { Problem, problemOf } from "../../../gateway/problems.ts";
-import { awaitCoordinator, checkResult, commitOffsets } from "../../../gateway/groups/requests.ts";
+import { awaitCoordinator, commitOffsets } from "../../../gateway/groups/requests.ts";
 import type { Session } from "../../../gateway/session.ts";
 import { jsonParser } from "../json.ts";
 import { routeGroup } from "../route_group.ts";
@@ -26,6 +25,17 @@ import {
   strictObject,
 } from "../schemas.ts";
 import { listEndOffsets } from "./topics.ts";
+import {
+  checkResult,
+  computeLag,
+  deleteGroup,
+  describeGroup,
+  fetchOffsets,
+  type GroupDescription,
+  type GroupSummary,
+  listGroups,
+  type PartitionId,
+} from "../../../../admin/admin.ts";
 
 const groupListing = Type.Object({
   group: Type.String(),
@@ -84,101 +94,42 @@ const offsetsSchema = Type.Array(
   { minItems: 1, maxItems: 10_000 },
 );
 
-async function describeConsumerGroup(
-  session: Session,
-  group: string,
-): Promise<Static<typeof groupDescription>> {
-  const { groups } = await session.request("ConsumerGroupDescribe", {
-    groupIds: [group],
-    includeAuthorizedOperations: false,
-  });
-  const found = checkResult(groups[0], group);
-  return {
-    group,
-    state: found.groupState,
-    type: "consumer",
-    protocol: "consumer",
-    assignor: found.assignorName,
-    epoch: found.groupEpoch,
-    members: found.members.map((member) => ({
-      memberId: member.memberId,
-      instanceId: member.instanceId,
-      clientId: member.clientId,
-      host: member.clientHost.replace(/^\//, ""),
-      assigned: describedPartitions(member.assignment),
-      target: describedPartitions(member.targetAssignment),
-      epoch: member.memberEpoch,
-      type: member.memberType === 0 ? "classic" : "consumer",
-    })),
-  };
+async function describe(session: Session, group: string): Promise<GroupDescription> {
+  await awaitCoordinator(session, group);
+  return describeGroup(session, group);
 }
 
-async function describeGroup(
+async function describeLag(
   session: Session,
   group: string,
-): Promise<Static<typeof groupDescription>> {
-  const classic = await awaitCoordinator(session, group);
-  if (classic?.errorCode === ErrorCode.GROUP_ID_NOT_FOUND)
-    return describeConsumerGroup(session, group);
-  const result = checkResult(classic, group);
-  return {
-    group,
-    state: result.groupState,
-    type: "classic",
-    protocol: result.protocolType,
-    assignor: result.protocolData,
-    members: result.members.map((member) => ({
-      memberId: member.memberId,
-      instanceId: member.groupInstanceId,
-      clientId: member.clientId,
-      host: member.clientHost.replace(/^\//, ""),
-      assigned:
-        result.protocolType === "consumer" ? [...assignmentOf(member.memberAssignment)] : [],
-    })),
-  };
-}
-
-/** Covers every partition that is assigned or has a committed offset, except those of deleted topics. */
-async function computeLag(
-  session: Session,
-  group: string,
-  assigned: readonly Static<typeof topicPartition>[],
+  assigned: readonly PartitionId[],
 ): Promise<Static<typeof groupLag>> {
-  const { groups } = await session.request("OffsetFetch", {
-    groupId: "",
-    topics: [],
-    groups: [{ groupId: group, memberId: null, memberEpoch: none, topics: null }],
-    requireStable: false,
-  });
-  const commits = new Map(
-    checkResult(groups[0], group).topics.map((topic) => [topic.topicId, topic.partitions]),
+  const lags = await computeLag(await fetchOffsets(session, group), assigned, (partitions) =>
+    listEndOffsets(session, partitions),
   );
-  const assignments = Map.groupBy(assigned, ({ topic }) => topic);
-  const items: Static<typeof partitionLag>[] = [];
-  for (const topic of await session.request("ListTopics", {})) {
-    const offsets = new Map<number, number | null>();
-    for (const { partition } of assignments.get(topic.name) ?? []) offsets.set(partition, null);
-    for (const { partitionIndex, committedOffset, errorCode } of commits.get(topic.id) ?? [])
-      if (errorCode === ErrorCode.NONE && committedOffset >= 0)
-        offsets.set(partitionIndex, committedOffset);
-    if (offsets.size === 0) continue;
-    for (const [partition, end] of (await listEndOffsets(session, topic)).entries()) {
-      const committed = offsets.get(partition);
-      if (committed === undefined) continue;
-      // A partition that never had a record has no lag, even without a committed offset.
-      const lag =
-        end === null || (committed === null && end > 0)
-          ? null
-          : Math.max(0, end - (committed ?? 0));
-      items.push({ topic: topic.name, partition, committed, end, lag });
-    }
-  }
-  const isKnown = items.length > 0 && items.every(({ lag }) => lag !== null);
-  return {
-    group,
-    lag: isKnown ? items.reduce((sum, { lag }) => sum + (lag ?? 0), 0) : null,
-    items,
-  };
+  const items = lags.map(({ topic, partition, offset, end, lag }) => ({
+    topic,
+    partition,
+    committed: offset,
+    end,
+    lag,
+  }));
+  return { group, lag: totalLag(items), items };
+}
+
+/** Null if the lag of any partition is unknown. */
+export function totalLag(partitions: readonly { readonly lag: number | null }[]): number | null {
+  const isKnown = partitions.length > 0 && partitions.every(({ lag }) => lag !== null);
+  return isKnown ? partitions.reduce((sum, { lag }) => sum + (lag ?? 0), 0) : null;
+}
+
+export async function listAllGroups(session: Session): Promise<GroupSummary[]> {
+  const { errorCode, groups } = await listGroups(session);
+  if (errorCode === ErrorCode.NONE) return groups;
+  throw problemOf(
+    errorCode,
+    "some group coordinators are unavailable, so the list would be incomplete",
+  );
 }
 
 async function resetOffsets(
@@ -196,31 +147,15 @@ async function resetOffsets(
     const detail = `group "${group}" has active members. Stop them before resetting offsets.`;
     throw new Problem("group-not-empty", detail, { kafkaCode: errorCode });
   }
-  checkResult({ errorCode }, group);
+  checkResult(session, { errorCode }, `group ${group}`);
 }
 
 export function groupRoutes(gateway: Gateway) {
   return routeGroup(gateway, { tags: ["Groups"] })
     .get(
       "/v1/groups",
-      async ({ session, query }) => {
-        const { errorCode, groups } = await session.request("ListGroups", {
-          statesFilter: [],
-          typesFilter: [],
-        });
-        if (errorCode !== ErrorCode.NONE)
-          throw problemOf(
-            errorCode,
-            "some group coordinators are unavailable, so the list would be incomplete",
-          );
-        const listings = groups.map(({ groupId, groupState, groupType, protocolType }) => ({
-          group: groupId,
-          state: groupState,
-          type: groupType,
-          protocol: protocolType,
-        }));
-        return paginate(listings, ({ group }) => group, query);
-      },
+      async ({ session, query }) =>
+        paginate(await listAllGroups(session), ({ group }) => group, query),
       {
         detail: { summary: "List consumer groups" },
         transform: parseIntegers("limit"),
@@ -231,7 +166,7 @@ export function groupRoutes(gateway: Gateway) {
         },
       },
     )
-    .get("/v1/groups/:group", async ({ session, params }) => describeGroup(session, params.group), {
+    .get("/v1/groups/:group", async ({ session, params }) => describe(session, params.group), {
       detail: { summary: "Describe a group and its members" },
       query: noQuery,
       response: { 200: responseSchema(groupDescription, "The group."), ...problems(404) },
@@ -239,9 +174,9 @@ export function groupRoutes(gateway: Gateway) {
     .get(
       "/v1/groups/:group/lag",
       async ({ session, params }) => {
-        const { group, members } = await describeGroup(session, params.group);
+        const { group, members } = await describe(session, params.group);
         const assigned = members.flatMap((member) => member.assigned);
-        return computeLag(session, group, assigned);
+        return describeLag(session, group, assigned);
       },
       {
         detail: { summary: "Get a group's consumer lag" },
@@ -254,7 +189,7 @@ export function groupRoutes(gateway: Gateway) {
       async ({ session, params, body }) => {
         await awaitCoordinator(session, params.group);
         await resetOffsets(session, params.group, body.offsets);
-        return computeLag(session, params.group, []);
+        return describeLag(session, params.group, []);
       },
       {
         detail: { summary: "Reset the committed offsets of an empty group" },
@@ -271,8 +206,7 @@ export function groupRoutes(gateway: Gateway) {
       "/v1/groups/:group",
       async ({ session, params, status }) => {
         await awaitCoordinator(session, params.group);
-        const { results } = await session.request("DeleteGroups", { groupsNames: [params.group] });
-        checkResult(results[0], params.group);
+        await deleteGroup(session, params.group);
         return status(204, undefined);
       },
       {

@@ -1,7 +1,6 @@
 // Routes for listing and changing client quotas.
 
 import { type TSchema, Type } from "@sinclair/typebox";
-import { entityOf, quotaChangeOf } from "../../../../contracts/access/quotas.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { jsonParser } from "../json.ts";
 import { routeGroup } from "../route_group.ts";
@@ -14,7 +13,7 @@ import {
   responseSchema,
   strictObject,
 } from "../schemas.ts";
-import { checkResult } from "./topics.ts";
+import { alterQuotas, listQuotas } from "../../../../admin/admin.ts";
 
 const name = Type.Optional(nullable(Type.String(), "Use a name, or null for the default."));
 const entitySchema = strictObject({ user: name, clientId: name, ip: name });
@@ -35,33 +34,15 @@ const quotaList = Type.Object({
 
 export function quotaRoutes(gateway: Gateway) {
   return routeGroup(gateway, { tags: ["Security"] })
-    .get(
-      "/v1/quotas",
-      async ({ session }) => {
-        const response = await session.request("DescribeClientQuotas", {
-          components: [],
-          strict: false,
-        });
-        const items = (checkResult(response).entries ?? []).map(({ entity, values }) => ({
-          entity: entityOf(entity),
-          values: Object.fromEntries(values.map(({ key, value }) => [key, value])),
-        }));
-        return { items };
-      },
-      {
-        detail: { summary: "List client quotas" },
-        query: noQuery,
-        response: { 200: responseSchema(quotaList, "All quotas."), ...problems() },
-      },
-    )
+    .get("/v1/quotas", async ({ session }) => ({ items: await listQuotas(session) }), {
+      detail: { summary: "List client quotas" },
+      query: noQuery,
+      response: { 200: responseSchema(quotaList, "All quotas."), ...problems() },
+    })
     .patch(
       "/v1/quotas",
       async ({ session, body, status }) => {
-        const { entries } = await session.request("AlterClientQuotas", {
-          entries: [quotaChangeOf(body.entity, body.values)],
-          validateOnly: false,
-        });
-        checkResult(entries[0]);
+        await alterQuotas(session, body.entity, body.values);
         return status(204, undefined);
       },
       {

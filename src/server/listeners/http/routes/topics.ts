@@ -1,8 +1,7 @@
 // Routes for managing topics, their configs and their partitions.
 
 import { type Static, Type } from "@sinclair/typebox";
-import { ErrorCode } from "../../../../base/error_code.ts";
-import { none, noTopicId, offset, nodeId } from "../../../../base/ids.ts";
+import { none, noTopicId, nodeId } from "../../../../base/ids.ts";
 import {
   httpTopicPageMax,
   stringBytesMax,
@@ -12,7 +11,7 @@ import type { Topic } from "../../../../core/metadata/metadata.ts";
 import { combineStorage } from "../../../../wire/topic_storage.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { latest, offsetRanges, offsetsAt } from "../../../gateway/positions.ts";
-import { Problem, problemOf } from "../../../gateway/problems.ts";
+import { Problem } from "../../../gateway/problems.ts";
 import { partitionOf, type Session } from "../../../gateway/session.ts";
 import { jsonParser } from "../json.ts";
 import { routeGroup } from "../route_group.ts";
@@ -34,12 +33,7 @@ import {
   topicNameSchema,
 } from "../schemas.ts";
 import { describeCluster } from "./cluster.ts";
-
-const topicResource = 2;
-const ConfigOperation = { set: 0, delete: 1 } as const;
-/** Indexed by Kafka's ConfigSource. */
-const configSources = ["unknown", "topic", "node", "cluster", "file", "default"];
-const timeoutMs = 30_000;
+import * as admin from "../../../../admin/admin.ts";
 
 const dryRunQuery = strictObject({
   dryRun: Type.Optional(Type.Boolean({ description: "Validate the request without applying it." })),
@@ -146,14 +140,6 @@ const partitionsResponse = responseSchema(
 );
 const updateProblems = problems(...bodyErrors, 404, 504);
 
-/** Returns a successful result, or throws the problem for its error code. */
-export function checkResult<T extends { errorCode: number; errorMessage?: string | null }>(
-  result: T | undefined,
-): T {
-  if (result?.errorCode === ErrorCode.NONE) return result;
-  throw problemOf(result?.errorCode ?? ErrorCode.UNKNOWN_SERVER_ERROR, result?.errorMessage ?? "");
-}
-
 export async function fetchMetadata(session: Session, topic: string) {
   const { topics } = await session.request("Metadata", {
     topics: [{ topicId: noTopicId, name: session.topic(topic).name }],
@@ -161,7 +147,7 @@ export async function fetchMetadata(session: Session, topic: string) {
     includeClusterAuthorizedOperations: false,
     includeTopicAuthorizedOperations: false,
   });
-  return checkResult(topics[0]);
+  return admin.checkResult(session, topics[0]);
 }
 
 /** The partitions that have a leader. A request for any other one would wait and then fail. */
@@ -170,33 +156,27 @@ export async function listOnlinePartitions(session: Session, topic: Topic): Prom
   return partitions.filter(({ leaderId }) => leaderId !== none).map((each) => each.partitionIndex);
 }
 
-/** Returns the end offset of each partition, or null for one that is offline. */
-export async function listEndOffsets(session: Session, topic: Topic): Promise<(number | null)[]> {
-  const online = await listOnlinePartitions(session, topic);
-  const ends = await offsetsAt(session, topic, latest, "read_uncommitted", online);
-  return Array.from(topic.slots, (_, partition) => ends[partition] ?? null);
+/** Returns end offsets by `keyOf`: null if offline, and none for a deleted or hidden topic. */
+export async function listEndOffsets(
+  session: Session,
+  partitions: readonly admin.PartitionId[],
+): Promise<Map<string, number | null>> {
+  const result = new Map<string, number | null>();
+  for (const name of new Set(partitions.map(({ topic }) => topic))) {
+    const topic = session.isAllowed("Describe", "Topic", name)
+      ? session.findTopic(name)
+      : undefined;
+    if (topic === undefined) continue;
+    const online = await listOnlinePartitions(session, topic);
+    const ends = await offsetsAt(session, topic, latest, "read_uncommitted", online);
+    for (const partition of topic.slots.keys())
+      result.set(admin.keyOf({ topic: name, partition }), ends[partition] ?? null);
+  }
+  return result;
 }
 
-export async function describeConfigs(
-  session: Session,
-  topic: string,
-): Promise<Static<typeof configEntry>[]> {
-  const resourceName = session.topic(topic).name;
-  const { results } = await session.request("DescribeConfigs", {
-    resources: [{ resourceType: topicResource, resourceName, configurationKeys: null }],
-    includeSynonyms: false,
-    includeDocumentation: true,
-  });
-  return checkResult(results[0]).configs.map((config) => {
-    const { name, value, configSource, readOnly, documentation } = config;
-    return {
-      name,
-      value,
-      source: configSources[configSource] ?? "unknown",
-      readOnly,
-      documentation,
-    };
-  });
+export function describeConfigs(session: Session, topic: string): Promise<admin.ConfigEntry[]> {
+  return admin.describeTopicConfigs(session, session.topic(topic).name);
 }
 
 async function describeConfig(session: Session, topic: string, name: string) {
@@ -214,18 +194,9 @@ async function alterConfigs(
   changes: Static<typeof configChanges>,
   validateOnly = false,
 ): Promise<void> {
-  const resourceName = session.topic(topic).name;
-  const configs = Object.entries(changes).map(([name, value]) => ({
-    name,
-    configOperation: value === null ? ConfigOperation.delete : ConfigOperation.set,
-    value: value === null ? null : String(value),
-  }));
-  if (configs.length === 0) return;
-  const { responses } = await session.request("IncrementalAlterConfigs", {
-    resources: [{ resourceType: topicResource, resourceName, configs }],
-    validateOnly,
-  });
-  checkResult(responses[0]);
+  const { name } = session.topic(topic);
+  if (Object.keys(changes).length > 0)
+    await admin.alterTopicConfigs(session, name, changes, validateOnly);
 }
 
 function toListing(topic: Topic): Static<typeof topicListing> {
@@ -256,19 +227,15 @@ async function describeTopic(session: Session, name: string) {
   return { ...toListing(session.topic(name)), config };
 }
 
-async function createTopic(session: Session, topic: Static<typeof newTopic>, validateOnly = false) {
-  const { name, partitions = -1, replicationFactor = -1, config = {} } = topic;
-  const configs = Object.entries(config).map(([key, value]) => ({
-    name: key,
-    value: String(value),
-  }));
-  const { topics } = await session.request("CreateTopics", {
-    topics: [{ name, numPartitions: partitions, replicationFactor, assignments: [], configs }],
-    timeoutMs,
-    validateOnly,
+async function createTopic(session: Session, topic: Static<typeof newTopic>, dryRun = false) {
+  const { replicationFactor: replicas, config: configs } = topic;
+  const { name, topicId, partitions } = await admin.createTopic(session, {
+    ...topic,
+    replicas,
+    configs,
+    dryRun,
   });
-  const { topicId, numPartitions } = checkResult(topics[0]);
-  return { name, id: String(topicId), partitions: numPartitions, internal: false };
+  return { name, id: topicId, partitions, internal: false };
 }
 
 async function describePartitions(session: Session, name: string) {
@@ -307,15 +274,8 @@ async function describeStorage(session: Session, name: string) {
 }
 
 async function deleteRecords(session: Session, name: string, partition: number, before: number) {
-  const partitionIndex = partitionOf(session.topic(name), partition);
-  const { topics } = await session.request("DeleteRecords", {
-    topics: [{ name, partitions: [{ partitionIndex, offset: offset(before) }] }],
-    timeoutMs,
-  });
-  const result = topics[0]?.partitions[0];
-  if (result?.errorCode === ErrorCode.OFFSET_OUT_OF_RANGE)
-    throw problemOf(result.errorCode, `offset ${before} is beyond the end of ${name}/${partition}`);
-  return { partition, startOffset: checkResult(result).lowWatermark };
+  const id = { topic: name, partition: partitionOf(session.topic(name), partition) };
+  return { partition, startOffset: await admin.deleteRecords(session, id, before) };
 }
 
 export function topicRoutes(gateway: Gateway) {
@@ -385,13 +345,7 @@ export function topicRoutes(gateway: Gateway) {
     .delete(
       "/v1/topics/:topic",
       async ({ session, params, status }) => {
-        const topics = [{ name: session.topic(params.topic).name, topicId: noTopicId }];
-        const { responses } = await session.request("DeleteTopics", {
-          topics,
-          topicNames: [],
-          timeoutMs,
-        });
-        checkResult(responses[0]);
+        await admin.deleteTopic(session, session.topic(params.topic).name);
         return status(204, undefined);
       },
       {
@@ -463,14 +417,12 @@ export function topicRoutes(gateway: Gateway) {
     .post(
       "/v1/topics/:topic/partitions",
       async ({ session, params, query, body }) => {
-        const { results } = await session.request("CreatePartitions", {
-          topics: [
-            { name: session.topic(params.topic).name, count: body.count, assignments: null },
-          ],
-          timeoutMs,
-          validateOnly: query.dryRun === true,
-        });
-        checkResult(results[0]);
+        await admin.addPartitions(
+          session,
+          session.topic(params.topic).name,
+          body.count,
+          query.dryRun,
+        );
         return describePartitions(session, params.topic);
       },
       {

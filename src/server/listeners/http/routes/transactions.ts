@@ -2,10 +2,9 @@
 
 import { type Static, Type } from "@sinclair/typebox";
 import { ErrorCode } from "../../../../base/error_code.ts";
-import { none } from "../../../../base/ids.ts";
 import { internalCaller } from "../../../../contracts/host/node_contract.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
-import { Problem, problemOf } from "../../../gateway/problems.ts";
+import { Problem } from "../../../gateway/problems.ts";
 import { partitionOf, type Session } from "../../../gateway/session.ts";
 import { routeGroup } from "../route_group.ts";
 import {
@@ -23,6 +22,12 @@ import {
   responseSchema,
   timeSchema,
 } from "../schemas.ts";
+import {
+  describeProducers,
+  describeTransaction,
+  fenceProducer,
+  listTransactions,
+} from "../../../../admin/admin.ts";
 
 const listing = Type.Object({
   transactionalId: Type.String(),
@@ -50,27 +55,14 @@ async function describe(
   transactionalId: string,
 ): Promise<Static<typeof description>> {
   // Without the topic there is no coordinator, and a read should not create one.
-  const [found] =
-    session.gateway.describeTopic(internalCaller, "__transaction_state") === null
-      ? []
-      : (await session.request("DescribeTransactions", { transactionalIds: [transactionalId] }))
-          .transactionStates;
-  if (found?.errorCode !== ErrorCode.NONE)
-    throw problemOf(
-      found?.errorCode ?? ErrorCode.TRANSACTIONAL_ID_NOT_FOUND,
-      `transactional id "${transactionalId}" could not be found`,
+  if (session.gateway.describeTopic(internalCaller, "__transaction_state") === null)
+    throw session.errorOf(
+      ErrorCode.TRANSACTIONAL_ID_NOT_FOUND,
+      `transaction ${transactionalId}`,
+      null,
     );
-  return {
-    transactionalId,
-    state: found.transactionState,
-    producerId: found.producerId,
-    producerEpoch: found.producerEpoch,
-    timeoutMs: found.transactionTimeoutMs,
-    startedAt: isoTime(found.transactionStartTimeMs),
-    partitions: found.topics.flatMap(({ topic, partitions }) =>
-      partitions.map((partition) => ({ topic, partition })),
-    ),
-  };
+  const found = await describeTransaction(session, transactionalId);
+  return { ...found, startedAt: isoTime(found.startedAt) };
 }
 
 async function abort(session: Session, transactionalId: string): Promise<void> {
@@ -80,31 +72,15 @@ async function abort(session: Session, transactionalId: string): Promise<void> {
       "transaction-not-ongoing",
       `transaction "${transactionalId}" is ${state}. If consumers are stuck, run "pyralog txn list --hanging".`,
     );
-  const { errorCode } = await session.request("InitProducerId", {
-    transactionalId,
-    transactionTimeoutMs: timeoutMs,
-    producerId: none,
-    producerEpoch: -1,
-  });
-  if (errorCode !== ErrorCode.NONE)
-    throw problemOf(errorCode, `transaction "${transactionalId}" has not ended yet`);
+  await fenceProducer(session, { transactionalId, timeoutMs });
 }
 
 async function listProducers(
   session: Session,
   { topic, partition }: Static<typeof topicPartition>,
 ): Promise<Static<typeof producer>[]> {
-  const partitionIndexes = [partitionOf(session.topic(topic), partition)];
-  const { topics } = await session.request("DescribeProducers", {
-    topics: [{ name: topic, partitionIndexes }],
-  });
-  const found = topics[0]?.partitions[0];
-  if (found?.errorCode !== ErrorCode.NONE)
-    throw problemOf(
-      found?.errorCode ?? ErrorCode.UNKNOWN_SERVER_ERROR,
-      `partition ${partition} of "${topic}" is unavailable`,
-    );
-  return found.activeProducers.map((each) => ({
+  const id = { topic, partition: partitionOf(session.topic(topic), partition) };
+  return (await describeProducers(session, id)).map((each) => ({
     producerId: each.producerId,
     producerEpoch: each.producerEpoch,
     lastSequence: each.lastSequence,
@@ -118,27 +94,8 @@ export function transactionRoutes(gateway: Gateway) {
     .onTransform(parseIntegers("partition", "limit"))
     .get(
       "/v1/transactions",
-      async ({ session, query }) => {
-        const { errorCode, transactionStates } = await session.request("ListTransactions", {
-          stateFilters: [],
-          producerIdFilters: [],
-          durationFilter: -1,
-          transactionalIdPattern: null,
-        });
-        if (errorCode !== ErrorCode.NONE)
-          throw problemOf(
-            errorCode,
-            "some transaction coordinators are unavailable, so the list would be incomplete",
-          );
-        const listings = transactionStates.map(
-          ({ transactionalId, transactionState: state, producerId }) => ({
-            transactionalId,
-            state,
-            producerId,
-          }),
-        );
-        return paginate(listings, ({ transactionalId }) => transactionalId, query);
-      },
+      async ({ session, query }) =>
+        paginate(await listTransactions(session), ({ transactionalId }) => transactionalId, query),
       {
         detail: { summary: "List transactional ids" },
         query: pageQuery,

@@ -1,14 +1,10 @@
 // Routes to manage SCRAM users, and to show the caller's own identity.
 
-import { type Static, Type } from "@sinclair/typebox";
-import { ErrorCode } from "../../../../base/error_code.ts";
+import { Type } from "@sinclair/typebox";
+import { elementAt } from "../../../../base/arrays.ts";
 import { passwordCharsMin } from "../../../../base/limits.ts";
-import { findScramMechanism, scramMechanisms } from "../../../../contracts/access/sasl.ts";
-import { newUpsertion } from "../../../access/auth/scram.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
-import { Problem, problemOf } from "../../../gateway/problems.ts";
 import type { Session } from "../../../gateway/session.ts";
-import type { RequestBody, ResponseBody } from "../../../requests/request.ts";
 import { jsonParser } from "../json.ts";
 import { routeGroup } from "../route_group.ts";
 import {
@@ -26,6 +22,7 @@ import {
   strictObject,
   timeSchema,
 } from "../schemas.ts";
+import { deleteUser, listUsers, setPassword, type User } from "../../../../admin/admin.ts";
 
 const userSchema = Type.Object({
   name: Type.String(),
@@ -42,55 +39,8 @@ const identitySchema = Type.Object({
   expiresAt: nullable(timeSchema, "When the token expires."),
 });
 
-type Described = ResponseBody<"DescribeUserScramCredentials">["results"][number];
-
-/** An empty list selects all users. Unknown users are omitted. */
-async function describe(session: Session, names: readonly string[]): Promise<Described[]> {
-  const { errorCode, errorMessage, results } = await session.request(
-    "DescribeUserScramCredentials",
-    {
-      users: names.map((name) => ({ name })),
-    },
-  );
-  if (errorCode !== ErrorCode.NONE) throw problemOf(errorCode, errorMessage ?? "");
-  return results.filter((result) => result.errorCode === ErrorCode.NONE);
-}
-
-async function requireUser(session: Session, name: string): Promise<Described> {
-  const [user] = await describe(session, [name]);
-  if (user !== undefined) return user;
-  throw new Problem(
-    "unknown-user",
-    `user "${name}" does not exist. GET /v1/users lists the users.`,
-  );
-}
-
-function viewOf({ user, credentialInfos }: Described): Static<typeof userSchema> {
-  const mechanisms = credentialInfos.map(({ mechanism, iterations }) => ({
-    mechanism: findScramMechanism(mechanism)?.name ?? "UNKNOWN",
-    iterations,
-  }));
-  return { name: user, mechanisms };
-}
-
-async function alter(
-  session: Session,
-  body: RequestBody<"AlterUserScramCredentials">,
-): Promise<void> {
-  const { results } = await session.request("AlterUserScramCredentials", body);
-  for (const { errorCode, errorMessage } of results)
-    if (errorCode !== ErrorCode.NONE) throw problemOf(errorCode, errorMessage ?? "");
-}
-
-async function setPassword(session: Session, name: string, password: string): Promise<Described> {
-  const upsertions = await Promise.all(
-    scramMechanisms.map(async (mechanism) => ({
-      name,
-      ...(await newUpsertion(mechanism, password)),
-    })),
-  );
-  await alter(session, { deletions: [], upsertions });
-  return requireUser(session, name);
+async function describeUser(session: Session, name: string): Promise<User> {
+  return elementAt(await listUsers(session, name), 0);
 }
 
 export function userRoutes(gateway: Gateway) {
@@ -110,8 +60,7 @@ export function userRoutes(gateway: Gateway) {
     )
     .get(
       "/v1/users",
-      async ({ session, query }) =>
-        paginate((await describe(session, [])).map(viewOf), ({ name }) => name, query),
+      async ({ session, query }) => paginate(await listUsers(session), ({ name }) => name, query),
       {
         detail: { summary: "List users" },
         query: pageQuery,
@@ -121,19 +70,17 @@ export function userRoutes(gateway: Gateway) {
         },
       },
     )
-    .get(
-      "/v1/users/:name",
-      async ({ session, params }) => viewOf(await requireUser(session, params.name)),
-      {
-        detail: { summary: "Describe a user" },
-        query: noQuery,
-        response: { 200: responseSchema(userSchema, "The user."), ...problems(404) },
-      },
-    )
+    .get("/v1/users/:name", async ({ session, params }) => describeUser(session, params.name), {
+      detail: { summary: "Describe a user" },
+      query: noQuery,
+      response: { 200: responseSchema(userSchema, "The user."), ...problems(404) },
+    })
     .put(
       "/v1/users/:name",
-      async ({ session, params, body }) =>
-        viewOf(await setPassword(session, params.name, body.password)),
+      async ({ session, params, body }) => {
+        await setPassword(session, params.name, body.password);
+        return describeUser(session, params.name);
+      },
       {
         detail: { summary: "Create a user or change its password" },
         query: noQuery,
@@ -147,9 +94,7 @@ export function userRoutes(gateway: Gateway) {
     .delete(
       "/v1/users/:name",
       async ({ session, params: { name }, status }) => {
-        const { credentialInfos } = await requireUser(session, name);
-        const deletions = credentialInfos.map(({ mechanism }) => ({ name, mechanism }));
-        await alter(session, { deletions, upsertions: [] });
+        await deleteUser(session, name);
         return status(204, undefined);
       },
       {

@@ -1,0 +1,8 @@
+// Admin operations, written once for the Bun client and the HTTP API. Each builds a Kafka request,
+// checks the response and returns plain data. The caller's `Endpoint` routes and retries it.
+
+export * from "./access.ts";
+export * from "./endpoint.ts";
+export * from "./groups.ts";
+export * from "./topics.ts";
+export * from "./transactions.ts";

@@ -1,0 +1,191 @@
+// Consumer groups: members, committed offsets and lag.
+
+import { ErrorCode } from "../base/error_code.ts";
+import { noTopicId, partitionIndex } from "../base/ids.ts";
+import { assignmentOf, describedPartitions } from "../wire/assignment.ts";
+import { checkResult, type Endpoint, keyOf, type PartitionId } from "./endpoint.ts";
+
+export interface GroupSummary {
+  readonly group: string;
+  /** "Stable", "Empty", ... */
+  readonly state: string;
+  /** "classic", "consumer", ...; empty if the broker does not report it. */
+  readonly type: string;
+  /** "consumer" for groups that read topics. */
+  readonly protocol: string;
+}
+
+export interface GroupMember {
+  readonly memberId: string;
+  /** The `group.instance.id` of a static member. */
+  readonly instanceId: string | null;
+  readonly clientId: string;
+  readonly host: string;
+  readonly assigned: PartitionId[];
+  /** Only in a KIP-848 group: the partitions that the member is moving to, its epoch and protocol. */
+  readonly target?: PartitionId[];
+  readonly epoch?: number;
+  readonly type?: "classic" | "consumer";
+}
+
+export interface GroupDescription extends GroupSummary {
+  /** The assignor in use; empty for a classic group that is not stable. */
+  readonly assignor: string;
+  /** The epoch of a KIP-848 group. */
+  readonly epoch?: number;
+  readonly members: GroupMember[];
+}
+
+export interface CommittedOffset extends PartitionId {
+  /** The next offset to read. */
+  readonly offset: number;
+  readonly metadata: string;
+}
+
+export interface GroupLag extends PartitionId {
+  /** The next offset that the group will read, or null if it has no committed offset. */
+  readonly offset: number | null;
+  readonly metadata: string;
+  /** The log end offset; null if the partition has no leader. */
+  readonly end: number | null;
+  /** Null if the partition has no leader, or has records but no committed offset. */
+  readonly lag: number | null;
+}
+
+/** Returns the groups that the endpoint coordinates. With an error code, some are missing. */
+export async function listGroups(
+  node: Endpoint,
+): Promise<{ errorCode: number; groups: GroupSummary[] }> {
+  const { errorCode, groups } = await node.call("ListGroups", {
+    statesFilter: [],
+    typesFilter: [],
+  });
+  return {
+    errorCode,
+    groups: groups.map(({ groupId, groupState, groupType, protocolType }) => ({
+      group: groupId,
+      state: groupState,
+      type: groupType,
+      protocol: protocolType,
+    })),
+  };
+}
+
+/** Describes a classic or a KIP-848 group. Fails with GROUP_ID_NOT_FOUND. */
+export async function describeGroup(node: Endpoint, group: string): Promise<GroupDescription> {
+  const request = { groups: [group], includeAuthorizedOperations: false };
+  const [result] = (await node.call("DescribeGroups", request)).groups;
+  // DescribeGroups reports a KIP-848 group as missing.
+  if (result?.groupState === "Dead") return describeConsumerGroup(node, group);
+  const found = checkResult(node, result, `group ${group}`);
+  return {
+    group,
+    state: found.groupState,
+    type: "classic",
+    protocol: found.protocolType,
+    assignor: found.protocolData,
+    members: found.members.map((member) => ({
+      memberId: member.memberId,
+      instanceId: member.groupInstanceId,
+      clientId: member.clientId,
+      host: member.clientHost.replace(/^\//, ""),
+      assigned: found.protocolType === "consumer" ? [...assignmentOf(member.memberAssignment)] : [],
+    })),
+  };
+}
+
+async function describeConsumerGroup(node: Endpoint, group: string): Promise<GroupDescription> {
+  if (node.newestVersion("ConsumerGroupDescribe") < 0)
+    throw node.errorOf(ErrorCode.GROUP_ID_NOT_FOUND, `group ${group}`, null);
+  const request = { groupIds: [group], includeAuthorizedOperations: false };
+  const { groups } = await node.call("ConsumerGroupDescribe", request);
+  const found = checkResult(node, groups[0], `group ${group}`);
+  return {
+    group,
+    state: found.groupState,
+    type: "consumer",
+    protocol: "consumer",
+    assignor: found.assignorName,
+    epoch: found.groupEpoch,
+    members: found.members.map((member) => ({
+      memberId: member.memberId,
+      instanceId: member.instanceId,
+      clientId: member.clientId,
+      host: member.clientHost.replace(/^\//, ""),
+      assigned: describedPartitions(member.assignment),
+      target: describedPartitions(member.targetAssignment),
+      epoch: member.memberEpoch,
+      type: member.memberType === 0 ? "classic" : "consumer",
+    })),
+  };
+}
+
+/** Deletes an empty group and its offsets. */
+export async function deleteGroup(node: Endpoint, group: string): Promise<void> {
+  const { results } = await node.call("DeleteGroups", { groupsNames: [group] });
+  checkResult(node, results[0], `group ${group}`);
+}
+
+/**
+ * Returns the committed offsets of these partitions (null: all). With `requireStable`, fails with
+ * UNSTABLE_OFFSET_COMMIT while an open transaction can change one (KIP-447).
+ */
+export async function fetchOffsets(
+  node: Endpoint,
+  group: string,
+  selected: readonly PartitionId[] | null = null,
+  requireStable = false,
+): Promise<CommittedOffset[]> {
+  const topics =
+    selected &&
+    [...Map.groupBy(selected, ({ topic }) => topic)].map(([name, each]) => ({
+      name,
+      topicId: noTopicId,
+      partitionIndexes: each.map(({ partition }) => partitionIndex(partition)),
+    }));
+  const isSingle = node.newestVersion("OffsetFetch") < 8;
+  const request = {
+    groupId: isSingle ? group : "",
+    topics: isSingle ? topics : [],
+    groups: isSingle ? [] : [{ groupId: group, memberId: null, memberEpoch: -1, topics }],
+    requireStable,
+  };
+  const response = await node.call("OffsetFetch", request, 9);
+  const found = checkResult(node, isSingle ? response : response.groups[0], `group ${group}`);
+  return found.topics.flatMap(({ name: topic, partitions }) =>
+    partitions.flatMap((result) => {
+      const { partitionIndex: partition, committedOffset: offset, metadata } = result;
+      checkResult(node, result, `group ${group}, ${keyOf({ topic, partition })}`);
+      return offset < 0 ? [] : [{ topic, partition, offset, metadata: metadata ?? "" }];
+    }),
+  );
+}
+
+/**
+ * Returns the lag of every partition that has a committed offset or is assigned, in order.
+ * `endsOf` returns end offsets by `keyOf`: null without a leader, and none for a deleted topic.
+ */
+export async function computeLag(
+  committed: readonly CommittedOffset[],
+  assigned: readonly PartitionId[],
+  endsOf: (partitions: readonly PartitionId[]) => Promise<ReadonlyMap<string, number | null>>,
+): Promise<GroupLag[]> {
+  const uncommitted = assigned.map((each) => ({ ...each, offset: null, metadata: "" }));
+  const all = [
+    ...new Map([...uncommitted, ...committed].map((each) => [keyOf(each), each])).values(),
+  ];
+  const ends = await endsOf(all);
+  return all
+    .flatMap((each) => {
+      const end = ends.get(keyOf(each));
+      if (end === undefined) return [];
+      // A partition that has never had a record has no lag, whatever the reset policy.
+      const offset = each.offset ?? (end === 0 ? 0 : null);
+      return {
+        ...each,
+        end,
+        lag: end === null || offset === null ? null : Math.max(0, end - offset),
+      };
+    })
+    .sort((a, b) => (a.topic === b.topic ? a.partition - b.partition : a.topic < b.topic ? -1 : 1));
+}
