@@ -42,6 +42,8 @@ export interface RunResult {
   /** Standard output and standard error in order of arrival. */
   readonly text: string;
   readonly timedOut: boolean;
+  /** User and system time of the process and of the descendants that it waited for. */
+  readonly cpuMs: number;
 }
 
 const running = new Set<number>();
@@ -115,7 +117,8 @@ export async function run(
   await Promise.race([drained, Bun.sleep(drainMsMax)]);
   unwatch(child.pid);
   const signal = child.signalCode === null ? null : String(child.signalCode);
-  return { exitCode: child.exitCode, signal, text: chunks.join(""), timedOut };
+  const cpuMs = Number(child.resourceUsage()?.cpuTime.total ?? 0) / 1000;
+  return { exitCode: child.exitCode, signal, text: chunks.join(""), timedOut, cpuMs };
 }
 
 /** Runs a setup step with progress output. Throws `SetupError` if it fails. */

@@ -54,7 +54,7 @@ export async function runJob(
   job: Job,
   tools: Toolchain,
   { lane, lanes, plainPath }: { lane: number; lanes: number; plainPath: string },
-): Promise<Counts & { readonly output: string }> {
+): Promise<Counts & { readonly output: string; readonly cpuMs: number }> {
   const { suite, tier } = job;
   const reportPath = join(tmpdir(), `pyralog-junit-${crypto.randomUUID()}.xml`);
   const command = commandOf(job, tools, reportPath);
@@ -72,11 +72,11 @@ export async function runJob(
   const output = `$ ${command.join(" ")}\n${result.text}`;
   if (suite.kind === "command") {
     const count = suite.command.startsWith("zig build test") ? zigCounts : commandCounts;
-    return { ...count(result), output };
+    return { ...count(result), output, cpuMs: result.cpuMs };
   }
   const report = existsSync(reportPath) ? readFileSync(reportPath, "utf8") : null;
   rmSync(reportPath, { force: true });
-  return { ...junitCounts(report, result), output };
+  return { ...junitCounts(report, result), output, cpuMs: result.cpuMs };
 }
 
 /** Runs all jobs, continuing after failures, and returns the totals. */
@@ -96,7 +96,7 @@ export async function runJobs(
     const startMs = performance.now();
     const blocker = [...failures.keys()].find(({ suite }) => job.suite.needs?.includes(suite.name));
     running.add(job);
-    const { passed, failed, note, output } =
+    const { passed, failed, note, output, cpuMs = 0 } =
       blocker === undefined
         ? await runJob(job, tools, { lane, lanes: 2 * width, plainPath })
         : { passed: 0, failed: 1, note: `not run because ${blocker.target} failed`, output: "" };
@@ -105,7 +105,7 @@ export async function runJobs(
     total.failed += failed;
     const log = `.cache/test/${job.tier}/${job.target}.log`;
     await Bun.write(join(root, log), output);
-    const line = `${seconds(startMs).padStart(8)} ${`${passed}`.padStart(4)} passed  ${labelOf(job)}`;
+    const line = `${seconds(startMs).padStart(8)} ${(cpuMs / 1000).toFixed(1).padStart(6)} s CPU ${`${passed}`.padStart(4)} passed  ${labelOf(job)}`;
     if (failed === 0) return logLine(`ok   ${line}`);
     const failure = `FAIL ${line}: ${note ?? `${failed} failed`} (${log})`;
     const details = output.split("\n").filter((text) => text !== "" && !text.startsWith("(pass)"));
