@@ -3,7 +3,7 @@ import type { RunResult } from "../../release/build/progress.ts";
 import { commandCounts, junitCounts, zigCounts } from "./counts.ts";
 
 function exited(exitCode: number, text = ""): RunResult {
-  return { exitCode, signal: null, text, timedOut: false };
+  return { exitCode, signal: null, text, timedOut: false, cpuMs: 0 };
 }
 
 test("runner: an abnormal exit is a failure even if every test passed", () => {
@@ -13,7 +13,7 @@ test("runner: an abnormal exit is a failure even if every test passed", () => {
     failed: 1,
     note: "exited with code 1",
   });
-  const timedOut = { exitCode: null, signal: "SIGKILL", text: "", timedOut: true };
+  const timedOut = { exitCode: null, signal: "SIGKILL", text: "", timedOut: true, cpuMs: 0 };
   expect(junitCounts(report, timedOut)).toEqual({ passed: 12, failed: 1, note: "timed out" });
 });
 

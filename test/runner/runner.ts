@@ -96,10 +96,15 @@ export async function runJobs(
     const startMs = performance.now();
     const blocker = [...failures.keys()].find(({ suite }) => job.suite.needs?.includes(suite.name));
     running.add(job);
-    const { passed, failed, note, output, cpuMs = 0 } =
-      blocker === undefined
-        ? await runJob(job, tools, { lane, lanes: 2 * width, plainPath })
-        : { passed: 0, failed: 1, note: `not run because ${blocker.target} failed`, output: "" };
+    const {
+      passed,
+      failed,
+      note,
+      output,
+      cpuMs = 0,
+    } = blocker === undefined
+      ? await runJob(job, tools, { lane, lanes: 2 * width, plainPath })
+      : { passed: 0, failed: 1, note: `not run because ${blocker.target} failed`, output: "" };
     running.delete(job);
     total.passed += passed;
     total.failed += failed;
