@@ -125,7 +125,8 @@ test("cli: import reads the lines of the HTTP API, and stores what the API would
       headers: linesType,
       body: lines.join("\n"),
     });
-    expect(sent.status).toBe(200);
+    // The status arrives with the first acknowledgment. Only the last line covers every record.
+    expect(await sent.text()).toEndWith('{"done":true,"lines":5,"failed":0}\n');
     const got = await fetch(records, { headers: linesType });
     const back = await cli(["import", "web", ...at], { input: await got.text() });
     expect(back).toMatchObject({ code: 0, out: "" });
