@@ -47,7 +47,7 @@ const sweepMs = 1000;
 const drainMsMax = 5000;
 /** The handover fails produces that are still in flight, so they get this head start. */
 const handoverDelayMsMax = 1000;
-/** How long the handover may make no progress. A signal often stops the other nodes too. */
+/** How long shutdown waits for other nodes without progress. A signal often stops them too. */
 const handoverStallMs = { signal: 1000, api: 15_000 };
 const diskSpaceIntervalMs = 5000;
 
@@ -348,9 +348,11 @@ class Node {
     this.#stopping = true;
     if (this.#peerRequests !== null) this.#peerRequests.handler = null;
     this.#listeners?.stopAccepting();
-    await this.#drain(handoverDelayMsMax);
+    await waitFor(() => this.#isDrained(), handoverDelayMsMax);
     await this.#handOver(handoverStallMs[cause]);
-    await this.#drain(drainMsMax - handoverDelayMsMax);
+    await waitFor(() => this.#isDrained(), drainMsMax - handoverDelayMsMax);
+    this.#peerRequests?.confirmResponses();
+    await waitFor(() => this.#peerRequests?.isConfirming !== true, handoverStallMs[cause]);
     this.#listeners?.closeAll();
     this.#gateway?.stop();
     this.#ticker.stop();
@@ -365,11 +367,6 @@ class Node {
     // Startup is still waiting for the registration and would never return.
     if (this.#listeners === null) process.exit(ExitCode.ok);
     this.#stop(ExitCode.ok);
-  }
-
-  async #drain(timeoutMs: number): Promise<void> {
-    const deadline = performance.now() + timeoutMs;
-    while (!this.#isDrained() && performance.now() < deadline) await Bun.sleep(1);
   }
 
   async #handOver(stallMs: number): Promise<void> {
@@ -440,6 +437,11 @@ class Node {
     process.stderr.write(`pyralog: ${error.message}\n`);
     process.exit(error.code);
   }
+}
+
+async function waitFor(isDone: () => boolean, timeoutMs: number): Promise<void> {
+  const deadline = performance.now() + timeoutMs;
+  while (!isDone() && performance.now() < deadline) await Bun.sleep(1);
 }
 
 /** Returns null, without loading the SDK, if no collector is configured. */

@@ -152,3 +152,18 @@ test("server: a full request channel neither blocks nor delays replication", asy
   await until("the replication frame arrives", () => server.replicationFrames.length === 1);
   expect(server.replicationFrames[0]).toBeLessThan(queued);
 });
+
+test("server: a response is confirmed only after the peer has read it", async () => {
+  server.data.setPeers([{ node: nodeId(1), host: "127.0.0.1", port: client.data.port }]);
+  await until("connected", () => server.data.ownerOf("request").identityOf(nodeId(1)) !== null);
+  const result = send();
+  await arrived(1);
+  server.received[0]?.complete(response(1));
+  await Promise.resolve();
+  server.requests.confirmResponses();
+  expect(server.requests.isConfirming).toBe(true);
+  await until("confirmed", () => !server.requests.isConfirming);
+  // What the client does when it learns that the server was fenced.
+  client.requests.onDisconnect(target);
+  expect(await result).toEqual(response(1));
+});

@@ -43,6 +43,8 @@ class PeerState {
   readonly serving = new Map<number, AbortController>();
   /** Pings sent since the last response of any kind. */
   missedPings = 0;
+  /** Set by `confirmResponses`, and cleared by a pong or a disconnect. */
+  isConfirming = false;
 }
 
 export class PeerRequests implements PeerSink {
@@ -104,10 +106,30 @@ export class PeerRequests implements PeerSink {
     this.#transport.flush();
   }
 
+  /**
+   * Sends a ping after the responses to each peer. Its pong shows that the peer has read them. A
+   * stopping node must wait for that, or the following can happen:
+   *
+   * 1. Node 2 responds to a request from node 1 and closes its connections.
+   * 2. The controller fences node 2, while the data thread of node 1 is busy.
+   * 3. That thread applies the metadata before it reads the socket, and reports the request as lost.
+   */
+  confirmResponses(): void {
+    for (const [node, state] of this.#peers)
+      state.isConfirming =
+        this.#transport.identityOf(node) !== null &&
+        this.#transport.reply(node, frameOf(Kind.ping, 0));
+  }
+
+  get isConfirming(): boolean {
+    return this.#peers.values().some(({ isConfirming }) => isConfirming);
+  }
+
   /** Fails every pending request to the node as `lost`. */
   onDisconnect(node: NodeId): void {
     const state = this.#stateOf(node);
     state.missedPings = 0;
+    state.isConfirming = false;
     for (const id of state.pending.keys()) this.#cancel(node, id, "lost");
   }
 
@@ -131,6 +153,7 @@ export class PeerRequests implements PeerSink {
         return void this.#transport.reply(from, frameOf(Kind.pong, 0));
       default: {
         state.missedPings = 0;
+        if (envelope.kind === Kind.pong) state.isConfirming = false;
         const request = state.pending.get(envelope.id);
         return request?.complete(resultOf(request, envelope));
       }
