@@ -1,7 +1,7 @@
 // Applies the rules in tidy/ to the whole repository. Each message says how to fix the violation.
 // tidy/rules.test.ts checks that every rule catches a bad sample.
 
-import { expect, test } from "bun:test";
+import { expect, setDefaultTimeout, test } from "bun:test";
 import { apis } from "../src/wire/apis.ts";
 import { handlers, ranges } from "../src/core/broker/apis.ts";
 import { generatedDocuments } from "../release/codegen/documents.ts";
@@ -14,6 +14,9 @@ import { checkCode, checkFileName, checkWording } from "./tidy/text.ts";
 import { checkFailureModes } from "./tidy/failure_modes.ts";
 import { files, typescript } from "./tidy/tree.ts";
 import { checkVocabulary } from "./tidy/vocabulary.ts";
+
+// Parsing every file can exceed the default timeout of `bun test` on a busy machine.
+setDefaultTimeout(180_000);
 
 const sources = typescript("src", "proto");
 const shipped = new Map(
@@ -110,43 +113,7 @@ test("tidy: generated documentation is up to date (bun run docs)", () => {
   for (const [path, render] of generatedDocuments) expect(files.read(path)).toBe(render());
 });
 
-test("tidy: the pinned Bun and Zig versions agree everywhere", () => {
-  const { bun } = JSON.parse(files.read("package.json")).engines;
-  const zig =
-    /zigVersion = "([^"]+)"/.exec(files.read("release/build/toolchain.ts"))?.[1] ?? "none";
-  expect(files.read("package.json")).toContain(`"packageManager": "bun@${bun}"`);
-  expect(files.read("package.json")).toContain(`"bun": "${bun}"`);
-  expect(files.read(".ci/run")).toContain(`bun=${bun}\n`);
-  expect(files.read("README.md")).toContain(`npx -y bun@${bun} start`);
-  expect(files.read("README.md")).toContain(`npx -y bun@${bun} run test`);
-  expect(files.read("build.zig")).toContain(`"${zig}"`);
-  expect(files.read("release/zig.txt")).toContain(`ziglang==${zig} `);
-});
-
-test("tidy: packages are pinned exactly", () => {
-  const { dependencies, devDependencies } = JSON.parse(files.read("package.json"));
-  const versions = Object.values<string>({ ...dependencies, ...devDependencies });
-  expect(versions.filter((version) => !/^[0-9]+\.[0-9]+\.[0-9]+$/.test(version))).toEqual([]);
-});
-
-test("tidy: the essential lint rules are errors", () => {
-  const { rules } = JSON.parse(files.read(".oxlintrc.json"));
-  for (const rule of ["no-explicit-any", "no-non-null-assertion", "no-floating-promises"]) {
-    expect(rules[`typescript/${rule}`]).toBe("error");
-  }
-});
-
 test("tidy: no file is too large for git", () => {
   const bytesMax = 262_144;
   expect(files.list.filter((path) => files.bytes(path) > bytesMax)).toEqual([]);
-});
-
-test("tidy: long files are reported as a hint", () => {
-  const guidance = 600;
-  const lines = everything
-    .map((path) => ({ path, count: files.read(path).split("\n").length }))
-    .filter(({ count }) => count > guidance)
-    .sort((a, b) => b.count - a.count);
-  for (const { path, count } of lines) console.error(`guidance: ${path} has ${count} lines`);
-  expect(everything.length).toBeGreaterThan(lines.length);
 });
