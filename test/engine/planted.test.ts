@@ -1,17 +1,18 @@
 // Checks that the storage engine's model test catches ordering bugs. All bugs are planted in one
 // copy of the sources, which is compiled once. An environment variable enables one bug per run.
 
-import { afterAll, beforeAll, expect, test } from "bun:test";
-import { cpSync, readFileSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { afterAll, beforeAll, describe, expect, test } from "bun:test";
+import { cpSync, writeFileSync } from "node:fs";
+import { join, relative } from "node:path";
 import { output, removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { root } from "../harness/tools/tools.ts";
+import { mutate } from "../sim/mutants/plant.ts";
 import { findZig } from "../../release/build/toolchain.ts";
 
 interface PlantedBug {
   readonly name: string;
   readonly file: string;
-  /** Source text that occurs exactly once in `file`. */
+  /** Source text that occurs exactly once in `file`, ignoring its formatting. */
   readonly original: string;
   /** Its replacement. `BUG` is true only while this bug is enabled. */
   readonly replacement: string;
@@ -117,21 +118,21 @@ const bugs: readonly PlantedBug[] = [
 const seeds = 100;
 const testMsMax = 600_000;
 const copy = scratchDir("planted-engine");
-cpSync(join(root, "zig"), join(copy, "zig"), { recursive: true });
 afterAll(() => removeScratchDir(copy));
 
 const binary = join(copy, "model");
 
-beforeAll(async () => {
-  for (const [index, { file, original, replacement }] of bugs.entries()) {
-    const source = readFileSync(join(copy, file), "utf8");
-    expect(source.split(original).length - 1, `occurrences of ${original} in ${file}`).toBe(1);
+function plantAll(): ReadonlyMap<string, string> {
+  const edits = bugs.map(({ file, original, replacement }, index) => {
     const isEnabled = `(@import("std").c.getenv("PLANTED_BUG_${index}") != null)`;
-    writeFileSync(
-      join(copy, file),
-      source.replace(original, replacement.replace("BUG", isEnabled)),
-    );
-  }
+    return [file, original, replacement.replace("BUG", isEnabled)] as const;
+  });
+  return mutate({ edits });
+}
+
+async function compile(): Promise<void> {
+  cpSync(join(root, "zig"), join(copy, "zig"), { recursive: true });
+  for (const [path, source] of plantAll()) writeFileSync(join(copy, relative(root, path)), source);
   const flags = ["-fllvm", "-fstrip", "-lc", "-mcpu", "baseline", "--test-no-exec"];
   const paths = ["--cache-dir", join(copy, "cache"), `-femit-bin=${binary}`];
   const filter = [
@@ -143,7 +144,7 @@ beforeAll(async () => {
   await output([await findZig(), "test", "zig/tests.zig", ...flags, ...filter, ...paths], {
     cwd: copy,
   });
-}, testMsMax);
+}
 
 async function passes(seed: number, bug: number | "NONE"): Promise<boolean> {
   const env = { ...process.env, PYRALOG_SEEDS: `${seed}:1`, [`PLANTED_BUG_${bug}`]: "1" };
@@ -151,15 +152,23 @@ async function passes(seed: number, bug: number | "NONE"): Promise<boolean> {
   return (await child.exited) === 0;
 }
 
-for (const [index, { name, firstSeed = 0 }] of bugs.entries()) {
-  test(
-    `engine: the model test catches a store that ${name}`,
-    async () => {
-      let seed = firstSeed;
-      while (seed < firstSeed + seeds && (await passes(seed, index))) seed += 1;
-      expect(seed).toBeLessThan(firstSeed + seeds);
-      expect(await passes(seed, "NONE")).toBe(true);
-    },
-    testMsMax,
-  );
-}
+test("engine: every planted bug matches its source exactly once", () => {
+  expect(plantAll).not.toThrow();
+});
+
+describe("[system] engine:", () => {
+  beforeAll(compile, testMsMax);
+
+  for (const [index, { name, firstSeed = 0 }] of bugs.entries()) {
+    test(
+      `the model test catches a store that ${name}`,
+      async () => {
+        let seed = firstSeed;
+        while (seed < firstSeed + seeds && (await passes(seed, index))) seed += 1;
+        expect(seed).toBeLessThan(firstSeed + seeds);
+        expect(await passes(seed, "NONE")).toBe(true);
+      },
+      testMsMax,
+    );
+  }
+});

@@ -1,5 +1,6 @@
 // The simulator's command line: `bun run sim --help`. See docs/development/simulator.md.
 
+import { availableParallelism } from "node:os";
 import { Command, InvalidArgumentError, Option } from "commander";
 import { plantedBugs, recordSeed } from "./mutants/catalog.ts";
 import { findBug } from "./mutants/find.ts";
@@ -91,19 +92,26 @@ async function runSeeds(): Promise<void> {
   console.log(JSON.stringify({ ...summary, failedSeeds, cpuSeconds, ...totals }));
 }
 
-async function runBugs(selector: string): Promise<void> {
-  const bugs = plantedBugs.filter((bug) => ["all", bug.simulator, bug.name].includes(selector));
-  if (bugs.length === 0) program.error(`no planted bug "${selector}" in test/sim/mutants`);
-  for (const bug of bugs) {
-    try {
-      const { seed, violation } = await findBug(bug, options.seeds);
-      console.log(`${bug.name}: seed ${seed}: ${violation.slice(0, 160)}`);
-      if (options.record) recordSeed(bug.name, seed);
-    } catch (error) {
-      process.exitCode = 1;
-      console.log(`${bug.name}: NOT FOUND: ${String(error)}`);
+async function runBugs(selectors: readonly string[]): Promise<void> {
+  const bugs = selectors.flatMap((selector) => {
+    const found = plantedBugs.filter((bug) => ["all", bug.simulator, bug.name].includes(selector));
+    if (found.length === 0) program.error(`no planted bug "${selector}" in test/sim/mutants`);
+    return found;
+  });
+  const queue = bugs.values();
+  const work = async (): Promise<void> => {
+    for (const bug of queue) {
+      try {
+        const { seed, violation } = await findBug(bug, options.seeds);
+        console.log(`${bug.name}: seed ${seed}: ${violation.slice(0, 160)}`);
+        if (options.record) recordSeed(bug.name, seed);
+      } catch (error) {
+        process.exitCode = 1;
+        console.log(`${bug.name}: NOT FOUND: ${String(error)}`);
+      }
     }
-  }
+  };
+  await Promise.all(Array.from({ length: availableParallelism() }, work));
 }
 
 if (options.shrink !== undefined && options.of !== "replication")
@@ -112,4 +120,4 @@ if (options.replay !== undefined) {
   const { replay } = await import("./component/replication/run.ts");
   console.log(JSON.stringify(replay(options.replay, trace)));
 } else if (options.bug === undefined) await runSeeds();
-else for (const selector of options.bug) await runBugs(selector);
+else await runBugs(options.bug);

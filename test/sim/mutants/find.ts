@@ -11,7 +11,10 @@ interface Finding {
   readonly violation: string;
 }
 
-export const searchTimeoutMs = 600_000;
+export const searchTimeoutMs = 3_600_000;
+
+/** Runs that are known to pass without a bug. Many bugs share a seed. */
+const passedRuns = new Set<string>();
 
 /** Runs a Bun script, or `test` and its arguments, with the named bug planted. */
 export async function runWithBug(
@@ -43,8 +46,10 @@ export async function findBug(bug: CatalogEntry, seedsMax = bug.seedsMax): Promi
   if (exitCode !== 0) throw new Error(stderr.trim());
   const finding: Finding = JSON.parse(stdout);
   const simulate = await simulators[bug.simulator]();
+  const run = JSON.stringify([bug.simulator, finding.seed, bug.overrides]);
   try {
-    simulate(finding.seed, bug.overrides);
+    if (!passedRuns.has(run)) simulate(finding.seed, bug.overrides);
+    passedRuns.add(run);
   } catch (error) {
     throw new Error(`seed ${finding.seed} also fails without the bug: ${String(error)}`);
   }

@@ -1,24 +1,35 @@
-// Tests the simulators and explorers themselves: they must find every planted bug. If this file
-// becomes slow, refresh the recorded seeds with `bun run sim --bug all --record`.
+// Tests the simulators and explorers themselves: they must find every planted bug. To run all tiers:
+// `bun run test --tier system --tier long planted`.
 
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { join } from "node:path";
 import { removeScratchDir, scratchDir } from "../../harness/process/child.ts";
 import { replay } from "../component/replication/run.ts";
 import type { SavedRun } from "../component/replication/shrink.ts";
-import { plantedBugs } from "./catalog.ts";
+import { type CatalogEntry, plantedBugs } from "./catalog.ts";
 import { findBug, runWithBug, searchTimeoutMs } from "./find.ts";
 import { scriptedBugs } from "./scripted.ts";
 
 setDefaultTimeout(searchTimeoutMs);
 
+/**
+ * Any change to the core can alter the schedule of a recorded seed, and the search then starts again.
+ * The recorded seed shows how long that takes, so only bugs with a low one run in CI.
+ */
+function tierTagOf(bug: CatalogEntry): string {
+  const { simulator, seed } = bug;
+  if (bug === plantedBugs.find((each) => each.simulator === simulator && each.seed === 1))
+    return "";
+  return seed <= (simulator === "cluster" ? 1 : 30) ? "[system] " : "[long] ";
+}
+
 for (const bug of plantedBugs)
-  test(`${bug.simulator} simulator: finds ${bug.name} (${bug.description})`, async () => {
+  test(`${tierTagOf(bug)}${bug.simulator} simulator: finds ${bug.name} (${bug.description})`, async () => {
     expect((await findBug(bug)).violation).toMatch(bug.violation);
   });
 
 for (const bug of scriptedBugs)
-  test(`scripted cluster: finds ${bug.name} (${bug.description})`, async () => {
+  test(`[system] scripted cluster: finds ${bug.name} (${bug.description})`, async () => {
     const [file, name] = bug.test;
     const { stderr } = await runWithBug(bug.name, ["test", `./${file}`, "-t", name]);
     expect(Bun.stripANSI(stderr)).toMatch(bug.violation);
@@ -28,7 +39,7 @@ for (const [name, bounds, violation] of [
   ["votes-twice", "--timeouts 2 --crashes 0", /grant/],
   ["own-disk-not-counted", "--timeouts 1 --crashes 1", /durable on 1/],
 ] as const)
-  test(`raft explorer: finds ${name} and prints a trace`, async () => {
+  test(`[system] raft explorer: finds ${name} and prints a trace`, async () => {
     const command = `test/sim/explore/raft.ts --proposals 0 --repeats 0 --states 100000 ${bounds}`;
     const { stderr } = await runWithBug(name, command.split(" "));
     expect(stderr).toMatch(violation);
@@ -40,14 +51,14 @@ for (const name of [
   "commit-before-repair",
   "seal-lists-what-is-staged",
 ])
-  test(`replication explorer: finds ${name}`, async () => {
+  test(`[system] replication explorer: finds ${name}`, async () => {
     const command = "test/sim/explore/replication.ts --states 1000 --walks 4000 --lossy 0";
     const { exitCode, stderr } = await runWithBug(name, command.split(" "));
     expect(stderr).toMatch(/\d was acknowledged|is sealed with/);
     expect(exitCode).toBe(1);
   });
 
-test("replication simulator: a failing run is shrunk, saved and replayed", async () => {
+test("[system] replication simulator: a failing run is shrunk, saved and replayed", async () => {
   const directory = scratchDir("shrink");
   const file = join(directory, "run.json");
   const sim = (...args: string[]) => runWithBug("gap-stays-open", ["test/sim/main.ts", ...args]);

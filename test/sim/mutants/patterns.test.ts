@@ -2,7 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { plantedBugs } from "./catalog.ts";
-import { mutate } from "./plant.ts";
+import { applyEdit, mutate } from "./plant.ts";
 import { scriptedBugs } from "./scripted.ts";
 
 test("planted bugs: every edit matches its source exactly once and still parses", () => {
@@ -16,6 +16,15 @@ test("planted bugs: every edit matches its source exactly once and still parses"
     }
   }
   expect(problems).toEqual([]);
+});
+
+test.each([
+  "return a && f(b, c);",
+  "return (\n  a && // why\n  f(b, c)\n);",
+  "return a && f(\n  /** why */ b,\n  c, // why\n);",
+])("planted bugs: an edit applies to %j", (source) => {
+  expect(applyEdit(source, ["a.ts", "return a && f(b, c);", "return a;"])).toBe("return a;");
+  expect(() => applyEdit(source, ["a.ts", "f(b)", ""])).toThrow("0 matches in a.ts");
 });
 
 test("planted bugs: names are unique", () => {

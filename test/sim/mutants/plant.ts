@@ -7,39 +7,49 @@ import type { Overrides } from "../simulators.ts";
 
 export const root = join(import.meta.dir, "../../..");
 
+/** `original` must occur once in `file`, ignoring whitespace, comments and trailing commas. */
+type Edit = readonly [file: string, original: string, replacement: string];
+
 export interface PlantedBug {
   readonly name: string;
   readonly description: string;
-  /** `original` must occur once in `file`, ignoring whitespace, comments and trailing commas. */
-  readonly edits: readonly (readonly [file: string, original: string, replacement: string])[];
+  readonly edits: readonly Edit[];
   /** Matches the violation or failed assertion that counts as finding the bug. */
   readonly violation: RegExp;
   /** Simulation parameters that make the bug easier to reach. */
   readonly overrides?: Overrides;
 }
 
+const gap = String.raw`\s*(?:(?://.*\n|/\*(?:[^*]|\*(?!/))*\*/)\s*)*`;
+/** The parentheses that the formatter adds when it wraps a long `return` statement. */
+const wrappedReturn = /^( *)return \(\n(?! *\/[/*])([^]*?)\n\1\);/gm;
+
 function patternOf(code: string): RegExp {
   const tokens = code.replace(/,(?=\s*[)\]}])/g, "").match(/\w+|\S/g) ?? [];
   const parts = tokens.map((token) => {
     if (/\w/.test(token)) return `\\b${token}\\b`;
-    return ")]}".includes(token) ? `(?:,\\s*)?\\${token}` : `\\${token}`;
+    return ")]}".includes(token) ? `(?:,${gap})?\\${token}` : `\\${token}`;
   });
-  return new RegExp(parts.join(String.raw`\s*(?://.*\n\s*)*`), "g");
+  return new RegExp(parts.join(gap), "g");
 }
 
-/** Returns the edited sources by absolute path. Throws unless each edit matches exactly once. */
-export function mutate({ edits }: PlantedBug): ReadonlyMap<string, string> {
+/** Applies an edit to TypeScript or Zig source, however it is formatted. Throws unless it matches once. */
+export function applyEdit(source: string, [file, original, replacement]: Edit): string {
+  const pattern = patternOf(original);
+  const text = source.match(pattern)
+    ? source
+    : source.replace(wrappedReturn, (_, indent, value) => `${indent}return ${value.trim()};`);
+  const count = text.match(pattern)?.length ?? 0;
+  if (count !== 1) throw new Error(`${count} matches in ${file} for: ${original}`);
+  return text.replace(pattern, () => replacement);
+}
+
+/** Returns the edited sources by absolute path. */
+export function mutate({ edits }: Pick<PlantedBug, "edits">): ReadonlyMap<string, string> {
   const sources = new Map<string, string>();
-  for (const [file, original, replacement] of edits) {
-    const path = join(root, file);
-    const source = sources.get(path) ?? readFileSync(path, "utf8");
-    const pattern = patternOf(original);
-    const count = source.match(pattern)?.length ?? 0;
-    if (count !== 1) throw new Error(`${count} matches in ${file} for: ${original}`);
-    sources.set(
-      path,
-      source.replace(pattern, () => replacement),
-    );
+  for (const edit of edits) {
+    const path = join(root, edit[0]);
+    sources.set(path, applyEdit(sources.get(path) ?? readFileSync(path, "utf8"), edit));
   }
   return sources;
 }
