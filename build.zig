@@ -77,7 +77,6 @@ pub fn build(b: *std.Build) void {
     tests.root_module.sanitize_thread = sanitize_thread;
     const test_step = b.step("test", "unit tests");
     test_step.dependOn(add_run(b, tests));
-    test_step.dependOn(add_header_check(b, target));
 
     const fuzz = add_tests(b, "zig/fuzz.zig", target, optimize_choice orelse .safe, filters);
     b.step("fuzz", "fuzz tests; a corpus run, or a search with --fuzz=COUNT")
@@ -170,7 +169,7 @@ fn add_header_check(b: *std.Build, target: std.Build.ResolvedTarget) *std.Build.
 }
 
 /// `abi` replaces the checked-in files; `abi-output` writes the same two below zig-out/abi, where
-/// the freshness check compares them.
+/// the freshness check compares them, and compiles the checked-in header.
 fn add_abi(b: *std.Build) void {
     const generator = b.addExecutable(.{
         .name = "abi_gen",
@@ -190,6 +189,7 @@ fn add_abi(b: *std.Build) void {
     const output_step = b.step("abi-output", "the generated ABI files below zig-out/abi");
     output_step.dependOn(&b.addInstallFile(typescript, "abi/abi.gen.ts").step);
     output_step.dependOn(&b.addInstallFile(header, "abi/pyralog.h").step);
+    output_step.dependOn(add_header_check(b, b.graph.host));
 }
 
 fn add_bench(

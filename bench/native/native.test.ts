@@ -10,7 +10,7 @@ describe("native programs", () => {
       const zig = await findZig();
       const source = join(import.meta.dir, name);
       const cache = ["--cache-dir", join(root, ".zig-cache")];
-      const done = Bun.spawnSync([zig, "test", "-lc", "-fllvm", ...cache, source]);
+      const done = Bun.spawnSync([zig, "test", "-lc", "-fllvm", "-fstrip", ...cache, source]);
       const message = done.stderr.toString();
       expect(message).toMatch(/All [1-9]\d* tests passed/);
       expect(done.exitCode).toBe(0);

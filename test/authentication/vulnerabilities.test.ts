@@ -26,7 +26,7 @@ afterAll(async () => {
 });
 
 test("security: proofs and keys are compared only in constant time (CVE-2021-38153)", () => {
-  for (const file of ["auth/scram.ts", "peers/handshake.ts"]) {
+  for (const file of ["access/auth/scram.ts", "peers/handshake.ts"]) {
     const source = readFileSync(join(root, "src/server", file), "utf8");
     expect(source).toContain("timingSafeEqual(");
     expect(source).not.toMatch(

@@ -1,5 +1,6 @@
 // Test tiers. `plain` (`bun run test`) needs only Node and Python. `system` (`test:system`) may use
-// root and system packages. `long` (`test:long`) is too slow for CI.
+// root and system packages, and has the tests that are too slow for a first run. `long` (`test:long`)
+// is too slow for CI.
 
 export const tiers = ["plain", "system", "long"] as const;
 export type Tier = (typeof tiers)[number];

@@ -17,18 +17,15 @@ test("runner: an abnormal exit is a failure even if every test passed", () => {
   expect(junitCounts(report, timedOut)).toEqual({ passed: 12, failed: 1, note: "timed out" });
 });
 
-test("runner: Zig counts come from the build summary and exclude skipped tests", () => {
-  const passed = "Build Summary: 3/3 steps succeeded; 12/13 tests passed (1 skipped)\n";
-  expect(zigCounts(exited(0, passed))).toEqual({ passed: 12, failed: 0 });
-  const failed =
-    "Build Summary: 1/3 steps succeeded (1 failed); 2/4 tests passed (1 skipped, 1 failed)";
+test("runner: Zig counts come from the summary and exclude skipped tests", () => {
+  expect(zigCounts(exited(0, "All 13 tests passed.\n"))).toEqual({ passed: 13, failed: 0 });
+  const failed = "2 passed; 1 skipped; 1 failed.\n";
   expect(zigCounts(exited(1, failed))).toEqual({ passed: 2, failed: 1 });
 });
 
-test("runner: a Zig leak, compile error or cached run is a failure", () => {
-  const leak = "Build Summary: 1/3 steps succeeded (1 failed); 4/4 tests passed\n";
-  expect(zigCounts(exited(1, leak)).failed).toBe(1);
-  expect(zigCounts(exited(1, "Build Summary: 0/3 steps succeeded\n")).failed).toBe(1);
+test("runner: a Zig leak, compile error or missing summary is a failure", () => {
+  expect(zigCounts(exited(1, "All 4 tests passed.\n1 tests leaked memory.\n")).failed).toBe(1);
+  expect(zigCounts(exited(1, "error: expected expression\n")).failed).toBe(1);
   expect(zigCounts(exited(0)).failed).toBe(1);
 });
 

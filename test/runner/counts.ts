@@ -37,15 +37,12 @@ export function junitCounts(report: string | null, result: RunResult): Counts {
   return withExit(tests > 0 ? { passed: tests - failed - otherTiers, failed } : null, result);
 }
 
-/** `zig build test` has no structured reporter, so this reads its summary line. */
+/** `zig test` has no structured reporter, so this reads its summary line. */
 export function zigCounts(result: RunResult): Counts {
-  const summary = /^Build Summary:.* (\d+)\/(\d+) tests passed(?: \((\d+) skipped)?/m.exec(
+  const summary = /^All (\d+) tests passed|^(\d+) passed; \d+ skipped; (\d+) failed/m.exec(
     result.text,
   );
   if (summary === null) return withExit(null, result);
-  const passed = Number(summary[1]);
-  return withExit(
-    { passed, failed: Number(summary[2]) - passed - Number(summary[3] ?? 0) },
-    result,
-  );
+  const [, all, passed = all, failed = 0] = summary;
+  return withExit({ passed: Number(passed), failed: Number(failed) }, result);
 }

@@ -17,14 +17,20 @@ export interface Job {
 
 const taggedTiers = ["system", "long"] as const;
 
-/** Returns the matching files, sorted. Throws if a pattern matches none, so a move cannot drop tests. */
+/**
+ * Returns the matching files, sorted. A pattern that starts with `!` removes files. Throws if a
+ * pattern matches none, so a move cannot drop tests.
+ */
 export function filesOf(patterns: readonly string[]): readonly string[] {
-  const matches = patterns.flatMap((pattern) => {
-    const files = [...new Glob(pattern).scanSync(root)];
-    if (files.length === 0) throw new SetupError(`no test file matches ${pattern}`);
-    return files;
-  });
-  return [...new Set(matches)].sort();
+  const files = new Set<string>();
+  for (const pattern of patterns) {
+    const matches = [...new Glob(pattern.replace(/^!/, "")).scanSync(root)];
+    if (matches.length === 0) throw new SetupError(`no test file matches ${pattern}`);
+    for (const file of matches)
+      if (pattern.startsWith("!")) files.delete(file);
+      else files.add(file);
+  }
+  return [...files].sort();
 }
 
 /** The tiers, other than the suite's own, whose tag occurs in the source of `file`. */
@@ -50,14 +56,10 @@ function jobsOf(suite: Suite): readonly Job[] {
   );
 }
 
-function isMatch({ suite, target }: Job, filter: string): boolean {
-  const path = relative(root, resolve(root, filter));
-  return suite.name === filter || target === path || target.startsWith(`${path}/`);
-}
-
 /**
  * Returns the jobs of `tiers` and the setup steps they need, in table order. `filters` are suite
- * names, files or folders; an empty list selects everything. Throws if a filter matches no job.
+ * names, files or folders; an empty list selects everything. A file that is named explicitly runs in
+ * the tier of its suite too. Throws if a filter matches no job.
  */
 export function selectJobs(
   suites: readonly Suite[],
@@ -65,10 +67,14 @@ export function selectJobs(
   filters: readonly string[],
 ): readonly Job[] {
   const all = suites.flatMap(jobsOf);
-  const inTiers = all.filter(({ tier }) => tiers.includes(tier));
-  const selected = new Set(filters.length === 0 ? inTiers : []);
+  const selected = new Set(all.filter(({ tier }) => filters.length === 0 && tiers.includes(tier)));
   for (const filter of filters) {
-    const matches = inTiers.filter((job) => isMatch(job, filter));
+    const path = relative(root, resolve(root, filter));
+    const matches = all.filter((job) =>
+      tiers.includes(job.tier)
+        ? job.suite.name === filter || `${job.target}/`.startsWith(`${path}/`)
+        : job.suite.kind === "files" && job.tier === job.suite.tier && job.target === path,
+    );
     if (matches.length === 0) {
       throw new SetupError(`"${filter}" matches no ${tiers.join(" or ")} test; see --list`);
     }

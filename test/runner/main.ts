@@ -13,7 +13,7 @@ import { suites } from "./suites.ts";
 
 const usage = `usage: bun run test [options] [SUITE | FILE | FOLDER]...
   --tier NAME  also run this tier: ${tiers.join(", ")}
-  --jobs N     parallel jobs in each of the two pools (default: CPU cores, at most 4)
+  --jobs N     cores to use, with two jobs on each (default: all, but at most 4)
   --list       list the suites`;
 
 function parseOptions() {

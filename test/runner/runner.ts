@@ -30,6 +30,17 @@ function linkPlainPrograms(folder: string): void {
   }
 }
 
+/**
+ * A job has its own session, and Linux may divide the CPU between sessions before it looks at a
+ * process's nice value. The session therefore needs a nice value too.
+ */
+const lowPriority = [
+  "sh",
+  "-c",
+  '{ echo 5 > /proc/self/autogroup; } 2> /dev/null; exec nice -n 5 "$@"',
+  "sh",
+];
+
 function labelOf({ suite, tier, target }: Job): string {
   return tier === suite.tier ? target : `${target} [${tier}]`;
 }
@@ -49,19 +60,26 @@ function commandOf(job: Job, tools: Toolchain, reportPath: string): readonly str
   ];
 }
 
+interface JobResult extends Counts {
+  readonly output: string;
+  readonly cpuMs: number;
+}
+
 /** Runs one job. `lane` of `lanes` selects a port range that no concurrent job uses. */
 export async function runJob(
   job: Job,
   tools: Toolchain,
   { lane, lanes, plainPath }: { lane: number; lanes: number; plainPath: string },
-): Promise<Counts & { readonly output: string; readonly cpuMs: number }> {
+): Promise<JobResult> {
   const { suite, tier } = job;
   const reportPath = join(tmpdir(), `pyralog-junit-${crypto.randomUUID()}.xml`);
   const command = commandOf(job, tools, reportPath);
-  const result = await run(suite.background ? ["nice", "-n", "5", ...command] : command, {
+  const result = await run(suite.background ? [...lowPriority, ...command] : command, {
     env: {
       OXLINT_TSGOLINT_PATH: join(root, tsgolint),
       PYRALOG_ZIG: tools.zig,
+      // Without this, the first `zig build` spends minutes optimizing its own build runner.
+      ZIG_DEBUG_CMD: "1",
       TEST_TIER: tier,
       TEST_LANE: `${lane}`,
       TEST_LANES: `${lanes}`,
@@ -71,12 +89,17 @@ export async function runJob(
   });
   const output = `$ ${command.join(" ")}\n${result.text}`;
   if (suite.kind === "command") {
-    const count = suite.command.startsWith("zig build test") ? zigCounts : commandCounts;
+    const count = suite.command.startsWith("zig test") ? zigCounts : commandCounts;
     return { ...count(result), output, cpuMs: result.cpuMs };
   }
   const report = existsSync(reportPath) ? readFileSync(reportPath, "utf8") : null;
   rmSync(reportPath, { force: true });
   return { ...junitCounts(report, result), output, cpuMs: result.cpuMs };
+}
+
+function notRun(blocker: Job): JobResult {
+  const note = `not run because ${blocker.target} failed`;
+  return { passed: 0, failed: 1, note, output: "", cpuMs: 0 };
 }
 
 /** Runs all jobs, continuing after failures, and returns the totals. */
@@ -89,6 +112,7 @@ export async function runJobs(
   process.on("exit", () => rmSync(plainPath, { recursive: true }));
   linkPlainPrograms(plainPath);
   const total = { passed: 0, failed: 0 };
+  let totalCpuMs = 0;
   const failures = new Map<Job, string>();
   const running = new Set<Job>();
   const stopHeartbeat = heartbeat(() => `running ${[...running].map(labelOf).join(", ")}`);
@@ -96,21 +120,18 @@ export async function runJobs(
     const startMs = performance.now();
     const blocker = [...failures.keys()].find(({ suite }) => job.suite.needs?.includes(suite.name));
     running.add(job);
-    const {
-      passed,
-      failed,
-      note,
-      output,
-      cpuMs = 0,
-    } = blocker === undefined
-      ? await runJob(job, tools, { lane, lanes: 2 * width, plainPath })
-      : { passed: 0, failed: 1, note: `not run because ${blocker.target} failed`, output: "" };
+    const { passed, failed, note, output, cpuMs } =
+      blocker === undefined
+        ? await runJob(job, tools, { lane, lanes: 2 * width, plainPath })
+        : notRun(blocker);
+    totalCpuMs += cpuMs;
     running.delete(job);
     total.passed += passed;
     total.failed += failed;
     const log = `.cache/test/${job.tier}/${job.target}.log`;
     await Bun.write(join(root, log), output);
-    const line = `${seconds(startMs).padStart(8)} ${(cpuMs / 1000).toFixed(1).padStart(6)} s CPU ${`${passed}`.padStart(4)} passed  ${labelOf(job)}`;
+    const times = `${seconds(startMs).padStart(8)} ${(cpuMs / 1000).toFixed(1).padStart(6)} s CPU`;
+    const line = `${times} ${`${passed}`.padStart(4)} passed  ${labelOf(job)}`;
     if (failed === 0) return logLine(`ok   ${line}`);
     const failure = `FAIL ${line}: ${note ?? `${failed} failed`} (${log})`;
     const details = output.split("\n").filter((text) => text !== "" && !text.startsWith("(pass)"));
@@ -121,5 +142,6 @@ export async function runJobs(
   });
   stopHeartbeat();
   if (failures.size > 0) logLine(["", "Failures:", ...failures.values()].join("\n"));
+  logLine(`${jobs.length} jobs used ${(totalCpuMs / 1000).toFixed(0)} s of CPU`);
   return total;
 }

@@ -1,11 +1,11 @@
-// Runs jobs in parallel. Tests of real servers mostly wait, so a second pool runs CPU-bound
-// background jobs on the idle time.
+// Runs jobs in parallel. Tests of real servers mostly wait, so there are two jobs for each core, and
+// CPU-bound background jobs use the idle time.
 
 import type { Job } from "./jobs.ts";
 
 /**
- * Runs every job, at most `width` at a time in each pool, honoring `needs` and `lock`. `run` gets a
- * lane in [0, 2 * width) that no other running job has.
+ * Runs every job, honoring `needs` and `lock`. At most `width` background jobs and `width + 1` others
+ * run at a time, and `run` gets a lane in [0, 2 * width) that no other running job has.
  */
 export async function schedule(
   jobs: readonly Job[],
@@ -18,7 +18,8 @@ export async function schedule(
   const canStart = ({ suite: { needs, lock, background } }: Job): boolean => {
     const active = [...running.keys()];
     return (
-      active.filter(({ suite }) => suite.background === background).length < width &&
+      active.filter(({ suite }) => suite.background === background).length <
+        (background ? width : width + 1) &&
       (lock === undefined || active.every(({ suite }) => suite.lock !== lock)) &&
       ![...pending, ...active].some(({ suite }) => needs?.includes(suite.name))
     );

@@ -28,7 +28,7 @@ type Scheduling = Pick<SuiteOptions, "needs" | "background" | "lock">;
 
 function suitesOf(tier: Suite["tier"]) {
   return {
-    /** Runs `bun test` on each test file in `paths` (folders or globs, separated by spaces). */
+    /** Runs `bun test` on each test file in `paths` (folders or globs, separated by spaces; `!` excludes). */
     files: (name: string, description: string, paths: string, options?: Scheduling): Suite => {
       const patterns = paths
         .split(" ")
@@ -49,12 +49,19 @@ const long = suitesOf("long");
 
 const background = { background: true } as const;
 const library = { needs: ["library"] };
+const cpuBound = { ...library, ...background };
 const executable = { needs: ["build"] };
 const zigBuild = { needs: ["zig-build"], ...background };
 /** A new mount namespace copies the loop mounts of other tests and keeps them from unmounting. */
 const machine = { ...executable, lock: "machine" } as const;
 /** `pyralog dev` takes the first free ports, including those of another test's killed node. */
 const devPorts = { ...executable, lock: "dev-ports" } as const;
+/** One file for each main path through a cluster. The other files are in the system tier. */
+const clusterBasics = `test/cluster/{${[
+  ...["group_consumers", "membership", "metadata", "operations", "read_committed", "records"],
+  ...["request_path", "startup_without_quorum"],
+].join()}}.test.ts`;
+const scaling = "test/sim/scaling/scaling.test.ts";
 const smallRun = "--megabytes 100 --local-megabytes 16 --kills 2";
 const prepare = "bun test/runner/prepare.ts";
 
@@ -71,13 +78,25 @@ export const suites: readonly Suite[] = [
     zigBuild,
   ),
 
-  plain.command("format", "biome", "bun node_modules/@biomejs/biome/bin/biome format"),
-  plain.command("lint", "oxlint", "bun node_modules/oxlint/bin/oxlint --type-aware --quiet"),
-  plain.command("types", "tsc", "bun node_modules/typescript/bin/tsc"),
+  plain.command(
+    "zig",
+    "Zig unit tests",
+    "zig test zig/tests.zig -lc -fllvm -fstrip -mcpu baseline",
+    background,
+  ),
+  plain.command("format", "biome", "bun node_modules/@biomejs/biome/bin/biome format", background),
+  plain.command(
+    "lint",
+    "oxlint",
+    "bun node_modules/oxlint/bin/oxlint --type-aware --quiet",
+    background,
+  ),
+  plain.command("types", "tsc", "bun node_modules/typescript/bin/tsc", background),
   plain.command(
     "knip",
     "unused files, exports and packages",
     "bun node_modules/knip/bin/knip-bun.js",
+    background,
   ),
   plain.command("zig-format", "zig fmt", "zig fmt --check zig build.zig"),
   plain.files(
@@ -87,16 +106,14 @@ export const suites: readonly Suite[] = [
   ),
   plain.command("rpc", "generated RPC code is current", "bun run rpc --check"),
 
-  plain.command("zig", "Zig unit tests", "zig build test --summary all", zigBuild),
-  plain.files("sim", "simulators", "test/sim", { ...library, ...background }),
-  plain.files("engine", "planted bugs, Zig against TypeScript", "test/engine test/zig", {
-    ...library,
-    ...background,
-  }),
-  plain.files("broker", "broker on in-memory disks", "test/broker", { ...library, ...background }),
-  plain.files("wire", "protocol codecs", "test/wire", { ...library, ...background }),
-  plain.command("abi", "generated ABI files are current", "bun run abi --check", zigBuild),
-  plain.files("toolchain", "flags of build.zig", "test/toolchain", zigBuild),
+  plain.files("sim", "simulators", `test/sim !test/sim/mutants !${scaling}`, cpuBound),
+  plain.files("broker", "broker on in-memory disks", "test/broker", cpuBound),
+  plain.files("planted", "planted bugs", "test/sim/mutants test/engine", cpuBound),
+  plain.files("engine", "Zig against TypeScript", "test/zig", cpuBound),
+  plain.files("wire", "protocol codecs", "test/wire", cpuBound),
+  system.files("scaling", "work per node with 10 and 50 nodes", scaling, cpuBound),
+  system.command("abi", "generated ABI files are current", "bun run abi --check", zigBuild),
+  system.files("toolchain", "flags of build.zig", "test/toolchain", zigBuild),
 
   system.files(
     "chaos",
@@ -122,8 +139,14 @@ export const suites: readonly Suite[] = [
   system.files("conformance", "Apache Kafka and third-party clients", "test/conformance", {
     needs: ["build", "kafka-jars", "confluent"],
   }),
-  plain.files("cluster", "multi-node clusters", "test/cluster", { ...executable, lock: "cluster" }),
-  plain.files("bench", "benchmark harness", "bench", executable),
+  system.files(
+    "cluster-faults",
+    "faults, limits and recovery of clusters",
+    `test/cluster !${clusterBasics}`,
+    { ...executable, lock: "cluster" },
+  ),
+  plain.files("cluster", "multi-node clusters", clusterBasics, executable),
+  system.files("bench", "benchmark harness", "bench", executable),
   plain.files("e2e", "Kafka protocol against the executable", "test/e2e", executable),
   plain.files("http", "HTTP and RPC APIs", "test/http", executable),
   plain.files("golden", "data written by each release", "test/golden", executable),
@@ -169,10 +192,13 @@ export const suites: readonly Suite[] = [
     library,
   ),
 
-  long.command("long-sim", "2,000 simulator seeds", "bun run sim --seeds 2000", {
-    ...library,
-    ...background,
-  }),
+  long.command("long-sim", "2,000 simulator seeds", "bun run sim --seeds 2000", cpuBound),
+  long.command(
+    "long-sim-engine",
+    "500 seeds of replication on the Zig engine",
+    "bun run sim --of engine --seeds 500",
+    cpuBound,
+  ),
   long.command("long-fuzz-zig", "Zig parsers", "bun test/fuzz/zig.ts", zigBuild),
   long.command("long-fuzz-wire", "protocol codecs", "bun run fuzz", library),
   long.command("long-fuzz-requests", "requests in process", "bun test/fuzz/requests.ts", library),

@@ -8,7 +8,7 @@ import { simulate } from "./simulation.ts";
 // Only ends a hang. These tests run at low priority, so a busy machine slows them severalfold.
 setDefaultTimeout(1_200_000);
 
-test("cluster: 60 seeds pass, and cover every strategy, durability mode, fault and workload", () => {
+test("[system] cluster: 60 seeds pass, and cover every strategy, durability mode, fault and workload", () => {
   const covered = new Set<string>();
   for (let seed = 1; seed <= 60; seed += 1) {
     try {
