@@ -140,6 +140,10 @@ export const commandTables = {
   fence: { type: 11, table: singleVersion("Fence", incarnationFields) },
   unfence: { type: 12, table: singleVersion("Unfence", incarnationFields) },
   repaired: { type: 13, table: singleVersion("Repaired", incarnationFields) },
+  "mark-disk": {
+    type: 66,
+    table: singleVersion("MarkDisk", { ...incarnationFields, isImpaired: bool }),
+  },
   drain: { type: 14, table: singleVersion("Drain", nodeFields) },
   undrain: { type: 15, table: singleVersion("Undrain", nodeFields) },
   unregister: { type: 16, table: singleVersion("Unregister", { node, force: bool }) },
@@ -272,6 +276,7 @@ export const outcomeTables = {
   fence: { type: 11, table: singleVersion("Fenced", noFields) },
   unfence: { type: 12, table: singleVersion("Unfenced", noFields) },
   repaired: { type: 13, table: singleVersion("RepairNoted", noFields) },
+  "mark-disk": { type: 66, table: singleVersion("DiskMarked", noFields) },
   drain: { type: 14, table: singleVersion("Drained", { result }) },
   undrain: { type: 15, table: singleVersion("Undrained", { result }) },
   unregister: { type: 16, table: singleVersion("Unregistered", { result }) },

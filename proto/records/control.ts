@@ -63,6 +63,8 @@ const NodeHeartbeat = message("NodeHeartbeat", {
     bootId: int64,
     /** Time since the sender's data thread last made progress. */
     dataAgeMs: int32,
+    /** The sender's longest recent wait for its disk, or 0 if it was short. Feature level 3. */
+    diskWaitMs: int32.tag(0),
   },
 });
 

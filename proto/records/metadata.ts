@@ -137,12 +137,16 @@ const FeatureLevelRecord = record("FeatureLevelRecord", { level: int16 });
 const RegisterRecord = record("RegisterRecord", registration);
 
 /** Changes the state of a node, unless it has registered again since `incarnation`. */
+/** Feature level 3. The tag must also be free in `registration`. */
+const isDiskImpaired = bool.tag(9);
+
 const NodeStateRecord = record("NodeStateRecord", {
   node,
   incarnation: int64,
   /** Index in `nodeStates`. */
   state: int8,
   isLimbo: bool,
+  isDiskImpaired,
 });
 
 const UnregisterRecord = record("UnregisterRecord", { node });
@@ -351,6 +355,7 @@ const NodeRecord = record("NodeRecord", {
   incarnation: int64,
   /** Index in `nodeStates`. */
   state: int8,
+  isDiskImpaired,
 });
 
 /** In snapshots and restores: the states of consecutive partitions, starting at `first`. */

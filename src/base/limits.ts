@@ -231,6 +231,8 @@ export const raftInflightMax = 64;
 export const raftInflightBytesMax = 16 * 1024 * 1024;
 /** Uncommitted bytes at the Raft leader. Further proposals are rejected. */
 export const raftUncommittedBytesMax = 64 * 1024 * 1024;
+/** A Raft member stops waiting for its own journal once a write has been pending for this long. */
+export const raftJournalSlowMs = 50;
 /** Messages held until the disk syncs. The oldest is dropped, which Raft tolerates. */
 export const raftHeldMessagesMax = 1024;
 /** Reads waiting for a heartbeat round. Further ones are rejected. */
@@ -396,6 +398,15 @@ export const leaderlessTimeoutsMax = 6;
 export const dataThreadHangMs = 2000;
 /** Work stops counting as progress after this long without a tick: it may be an endless loop. */
 export const dataThreadBusyMsMax = 30_000;
+/** A disk is slow if an operation waits this long, plus the time for its bytes at this rate. */
+export const diskSlowMs = 1000;
+export const diskBytesPerMsMin = 32 * 1024;
+/** A slow disk is impaired if it waits this many times longer than most other disks. */
+export const diskSlowFactor = 4;
+/** How long an impaired disk must be fast to count as recovered. It doubles with each relapse. */
+export const diskRecoveryMsMin = 10_000;
+/** After an operation has been pending for this long, requests stop waiting for the disk. */
+export const diskStallMs = 5000;
 /** How long a fenced node must send heartbeats before it is unfenced. */
 export const rejoinHoldMs = 1000;
 /** Delay before an unfenced node regains leadership. It doubles each time the node flaps. */

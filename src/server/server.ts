@@ -395,7 +395,11 @@ class Node {
     this.#periodicGc.tick();
     countActivity(this.#host.activity, Activity.ticks);
     this.#host.input({ kind: "tick", now: Math.floor(now), wall: Date.now(), intervalMs });
-    this.#host.flush();
+    const { partitions } = this.#host.node.broker;
+    this.#host.activity[Activity.diskWaitMs] = partitions.diskWatch.waitMs;
+    // A stalled disk reports no progress that would resume the paused connections.
+    if (partitions.canWaitForDisk) this.#host.flush();
+    else this.#host.onDiskProgress();
     if (now >= this.#diskSpaceAt) {
       this.#diskSpaceAt = now + diskSpaceIntervalMs;
       this.#host.input({ kind: "disk-space", ...diskSpaceOf(this.#config.server.data_dir) });

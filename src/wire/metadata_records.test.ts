@@ -110,7 +110,7 @@ const samples: readonly MetadataRecord[] = [
       },
     ],
   },
-  { kind: "node-state", node: nodeId(3), incarnation: 2 ** 40, state: 1, isLimbo: false },
+  { kind: "node-state", node: nodeId(3), incarnation: 2 ** 40, state: 1, isLimbo: false, isDiskImpaired: true },
   {
     kind: "out-of-sync",
     topics: [

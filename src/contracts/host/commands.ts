@@ -260,6 +260,13 @@ export type PlannedCommand =
   | { readonly kind: "declare-lost"; readonly node: NodeId; readonly incarnation: number }
   /** The node has repaired everything that it may have lost, and leaves limbo. */
   | { readonly kind: "repaired"; readonly node: NodeId; readonly incarnation: number }
+  /** Sets the node's `isDiskImpaired`. Skipped if the node has registered again. */
+  | {
+      readonly kind: "mark-disk";
+      readonly node: NodeId;
+      readonly incarnation: number;
+      readonly isImpaired: boolean;
+    }
   | { readonly kind: "drain"; readonly node: NodeId }
   | { readonly kind: "undrain"; readonly node: NodeId }
   /** With `force`, succeeds even if the node still has replicas that were not reassigned. */
@@ -363,6 +370,7 @@ export type Outcome =
   | { readonly kind: "cancel-rebalance"; readonly result: CommandResult }
   | { readonly kind: "set-replication-factor"; readonly result: CommandResult }
   | { readonly kind: "repaired" }
+  | { readonly kind: "mark-disk" }
   | { readonly kind: "drain"; readonly result: CommandResult }
   | { readonly kind: "undrain"; readonly result: CommandResult }
   | { readonly kind: "unregister"; readonly result: CommandResult }

@@ -184,6 +184,7 @@ const commands: ByKind<Command> = {
       { ...partition, leader: null },
     ],
   },
+  "mark-disk": { node, incarnation: 7, isImpaired: true },
   "describe-quorum": {},
 };
 
@@ -192,6 +193,7 @@ const outcomes: ByKind<Outcome> = {
   "alter-users": { changes: [{ code: 91, message: "no" }] },
   register: { result },
   "alter-isr": {},
+  "mark-disk": {},
   rebalance: { result },
   "cancel-rebalance": { result },
   "set-replication-factor": { result },

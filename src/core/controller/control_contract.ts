@@ -28,6 +28,8 @@ export interface ControlOptions {
   address(): { readonly host: string; readonly port: number };
   /** Time since this node's data thread last made progress. */
   dataAgeMs(): number;
+  /** The data thread's `DiskWatch.waitMs`. */
+  diskWaitMs(): number;
   readonly electionTimeoutMs: number;
   readonly heartbeatMs: number;
   readonly rebuildDelayMs: number;

@@ -54,6 +54,7 @@ const options: ControlOptions = {
   hasPeers: false,
   address: () => ({ host: "", port: 0 }),
   dataAgeMs: () => 0,
+  diskWaitMs: () => 0,
   electionTimeoutMs: 500,
   heartbeatMs: 50,
   rebuildDelayMs: 600_000,
@@ -283,7 +284,7 @@ describe("controller", () => {
     fixture.progress();
     const heartbeatFor = (ms: number, bootId: number): void => {
       for (let elapsed = 0; elapsed < ms; elapsed += 50) {
-        fixture.receive(2, { kind: "node-heartbeat", bootId, dataAgeMs: 0 });
+        fixture.receive(2, { kind: "node-heartbeat", bootId, dataAgeMs: 0, diskWaitMs: 0 });
         fixture.tick(50);
         fixture.progress();
       }

@@ -25,6 +25,7 @@ import { Random } from "../../base/random.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import {
   type ClusterImage,
+  diskMonitorLevel,
   type MetadataChange,
   plan,
   planRestore,
@@ -446,7 +447,12 @@ export class ControlNode {
     }
     // Seeding with the metadata index keeps successive controllers from repeating topic IDs.
     this.#random ??= new Random(this.#settings.seed, randomStream + this.image.index);
-    const { command } = proposal;
+    let { command } = proposal;
+    if (command.kind === "resigns") {
+      const { disks } = this.#membership;
+      const resigns = command.resigns.filter((each) => !disks.isWaitingForDisks(this.image, each));
+      command = { ...command, resigns };
+    }
     if (command.kind === "describe-quorum") {
       // Partition leaders use this as a read barrier, so a deposed controller must not respond.
       this.#reads.set(++this.#lastRead, proposal);
@@ -535,10 +541,14 @@ export class ControlNode {
     assert(now >= this.#now, "monotonic time does not go backward");
     this.#now = now;
     this.#wall = wall;
-    this.#reachability.tick(now, this.leader);
+    // A starved node's metadata is as stale as if it had no controller.
+    this.#reachability.tick(now, this.#raft?.isStarved === true ? null : this.leader);
     this.#proposals.expire(now);
     this.#membership.tick(now);
-    this.#stepRaft({ kind: "tick", now, rotatesHeartbeats: this.#membership.ring.isEnabled });
+    const bypassesSlowDisk = this.image.featureLevel >= diskMonitorLevel;
+    const rotatesHeartbeats = this.#membership.ring.isEnabled;
+    this.#stepRaft({ kind: "tick", now, rotatesHeartbeats, bypassesSlowDisk });
+    this.#membership.sampleDisk(this.image, this.#raft?.journalWaitMs ?? 0);
     this.#maintainMembership();
     if (this.#raft?.isSendingSnapshot === false) this.#snapshots.releaseOutgoing();
     this.#greet();
@@ -552,12 +562,14 @@ export class ControlNode {
     membership.updateRing(this.image, raft.configuration);
     const dataAgeMs = membership.pollHeartbeat();
     if (dataAgeMs !== null) {
-      const heartbeat = { kind: "node-heartbeat", bootId, dataAgeMs } as const;
+      const { diskWaitMs } = membership;
+      const heartbeat = { kind: "node-heartbeat", bootId, dataAgeMs, diskWaitMs } as const;
       const isRegistered = this.image.nodeOf(nodeId)?.bootId === bootId;
       for (const monitor of ring.monitors) this.#sendToNode(monitor, heartbeat);
       if (
         ring.monitors.length === 0 ||
         !isRegistered ||
+        membership.hasDiskReport ||
         this.leader === null ||
         !membership.isSelfAlive
       )
@@ -593,6 +605,20 @@ export class ControlNode {
     }
     const membership = this.#membership.pollVoterChange(this.image, raft.configuration);
     if (membership !== null) this.#stepRaft({ kind: "change", request: 0, ...membership });
+    this.#avoidImpairedDisks(raft);
+  }
+
+  #avoidImpairedDisks(raft: Raft): void {
+    const { image } = this;
+    const to = this.#membership.pollSuccessor(image, raft, 4 * this.#options.electionTimeoutMs);
+    if (to !== null) this.#stepRaft({ kind: "transfer", to });
+    for (const command of this.#membership.pollDiskMarks(image)) {
+      const { node, isImpaired } = command;
+      const waitMs = this.#membership.disks.waitMsOf(node);
+      if (isImpaired) this.#out.log("warn", "node-disk-impaired", { node, waitMs });
+      else this.#out.log("info", "node-disk-recovered", { node });
+      this.#proposals.add(internalProposer, command, this.#now);
+    }
   }
 
   /** A node without a controller announces itself, to bootstrap a cluster or to join one. */
@@ -642,11 +668,13 @@ export class ControlNode {
           return this.#membership.onProcessStart(from);
         }
         this.#reachability.unregistered.delete(from);
+        this.#membership.disks.onReport(from, message.diskWaitMs);
         return this.#membership.onHeartbeat(from, message.dataAgeMs);
       case "heartbeat-request": {
         const dataAgeMs = Math.floor(this.#options.dataAgeMs());
         const { bootId } = this.#settings;
-        return this.#sendToNode(from, { kind: "node-heartbeat", bootId, dataAgeMs });
+        const { diskWaitMs } = this.#membership;
+        return this.#sendToNode(from, { kind: "node-heartbeat", bootId, dataAgeMs, diskWaitMs });
       }
       case "heartbeat-late":
         return this.#membership.onLateReport(message.node);

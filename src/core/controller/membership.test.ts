@@ -50,6 +50,7 @@ test("membership: a returned node regains its leaderships once, after a delay", 
     heartbeatMs: 50,
     rebuildDelayMs: 600_000,
     dataAgeMs: () => 0,
+    diskWaitMs: () => 0,
   });
   membership.tick(1000);
   expect(membership.pollLeaderTransfers(image)).toBeNull();

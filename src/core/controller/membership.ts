@@ -4,6 +4,7 @@
 import { type Command, isOffline } from "../../contracts/host/commands.ts";
 import type { MemberId, NodeId } from "../../base/ids.ts";
 import {
+  diskSlowMs,
   leaderRebalancePartitionsMax,
   leaderRebalanceIntervalMs,
   missedHeartbeatsMax,
@@ -11,9 +12,15 @@ import {
   voterReplaceAfterMs,
 } from "../../base/limits.ts";
 import { dueInRound } from "../../base/rotation.ts";
-import { type ClusterImage, findLeaderTransfers, type Node } from "../metadata/metadata.ts";
+import {
+  type ClusterImage,
+  diskMonitorLevel,
+  findLeaderTransfers,
+  type Node,
+} from "../metadata/metadata.ts";
 import type { Configuration, Raft } from "../raft/raft.ts";
 import { chooseMembers } from "./voters.ts";
+import { DiskMonitor, DiskReport } from "./disk_monitor.ts";
 import { FailureDetector } from "./failure_detector.ts";
 import { HeartbeatRing } from "./heartbeat_ring.ts";
 
@@ -26,12 +33,22 @@ interface MembershipOptions {
   /** A node that is unreachable for this long is declared lost. */
   readonly rebuildDelayMs: number;
   dataAgeMs(): number;
+  diskWaitMs(): number;
 }
 
 type LivenessCommand = Extract<Command, { kind: "fence" | "unfence" | "declare-lost" }>;
 
 export class Membership {
   readonly ring: HeartbeatRing;
+  readonly disks = new DiskMonitor();
+  /** What this node's heartbeats report about its disk. Set by `sampleDisk`. */
+  diskWaitMs = 0;
+  readonly #diskReport = new DiskReport();
+  /** When this thread last resumed after a pause that could pass for a slow journal. */
+  #resumedAt = 0;
+  /** The last time that this node's disk needed the voters' attention. */
+  #diskReportedAt = -Infinity;
+  #nextHandoverAt = 0;
   readonly #self: NodeId;
   readonly #options: MembershipOptions;
   readonly #detector: FailureDetector;
@@ -41,6 +58,7 @@ export class Membership {
   readonly #memberIds = new Map<NodeId, MemberId>();
   /** When a command was last proposed for each node. */
   readonly #proposedAt = new Map<NodeId, number>();
+  readonly #markedAt = new Map<NodeId, number>();
   /** What the ring was built from. Null after a node has changed. */
   #ringInputs: { readonly configuration: Configuration; readonly level: number } | null = null;
   /** The nodes that the next tick requests a heartbeat from. */
@@ -71,7 +89,55 @@ export class Membership {
       this.#detector.onLocalPause(pausedMs);
       this.ring.onLocalPause(pausedMs);
     }
+    if (pausedMs >= diskSlowMs / 2) this.#resumedAt = now;
     this.#now = now;
+  }
+
+  sampleDisk(image: ClusterImage, journalWaitMs: number): void {
+    if (image.featureLevel < diskMonitorLevel) return;
+    const journalMs = Math.min(journalWaitMs, this.#now - this.#resumedAt);
+    const waitMs = Math.max(journalMs, this.#options.diskWaitMs());
+    this.diskWaitMs = this.#diskReport.sample(waitMs, this.#now);
+    this.disks.onReport(this.#self, this.diskWaitMs);
+    if (this.diskWaitMs > 0 || image.nodeOf(this.#self)?.isDiskImpaired === true)
+      this.#diskReportedAt = this.#now;
+  }
+
+  /** Whether the voters need this node's disk report, or have yet to learn that it is fast again. */
+  get hasDiskReport(): boolean {
+    return this.#now - this.#diskReportedAt < proposalRetryMs;
+  }
+
+  /** Returns the changes to `isDiskImpaired` that the controller should propose now. */
+  pollDiskMarks(image: ClusterImage): readonly Extract<Command, { kind: "mark-disk" }>[] {
+    const commands = [];
+    for (const node of this.disks.changes(image)) {
+      const record = image.nodeOf(node);
+      if (record === undefined || this.#now < (this.#markedAt.get(node) ?? 0) + proposalRetryMs)
+        continue;
+      this.#markedAt.set(node, this.#now);
+      const { incarnation, isDiskImpaired } = record;
+      commands.push({ kind: "mark-disk", node, incarnation, isImpaired: !isDiskImpaired } as const);
+    }
+    return commands;
+  }
+
+  /**
+   * Returns the voter that should replace this controller because of its disk, or null. The
+   * decision does not use the metadata, which a full journal cannot change. The other voters must
+   * be able to elect the successor without this node's vote, which would wait for the disk.
+   */
+  pollSuccessor(image: ClusterImage, raft: Raft, retryMs: number): MemberId | null {
+    if (this.#now < this.#nextHandoverAt || !this.disks.isOutlier(image, this.#self)) return null;
+    const { voters } = raft.configuration;
+    const healthy = [...image.nodes()]
+      .filter(({ node }) => this.#detector.isAlive(node, this.#now))
+      .filter(({ node }) => this.disks.waitMsOf(node) < diskSlowMs)
+      .map(({ memberId }) => memberId)
+      .filter((member) => voters.includes(member));
+    if (2 * healthy.length <= voters.length) return null;
+    this.#nextHandoverAt = this.#now + retryMs;
+    return healthy.reduce((a, b) => (raft.matchOf(b) > raft.matchOf(a) ? b : a));
   }
 
   onHeartbeat(node: NodeId, dataAgeMs: number): void {
@@ -161,6 +227,7 @@ export class Membership {
   }
 
   onProcessStart(node: NodeId): void {
+    this.disks.forget(node);
     this.#detector.onProcessStart(node, this.#now);
   }
 
@@ -174,6 +241,7 @@ export class Membership {
 
   onNodeChange(node: NodeId, record: Node | undefined): void {
     this.#ringInputs = null;
+    if (record?.isDiskImpaired === true) this.disks.onImpaired(node);
     if (record === undefined) this.#detector.forget(node);
     else this.#detector.onStateChange(node, record.state, this.#now);
   }

@@ -36,6 +36,8 @@ export class Snapshots {
   isDue(replica: MetadataReplica, raft: Raft, now: number): boolean {
     if (replica.bytes - this.#logBytesAtSnapshot < this.#afterBytes || this.#writing !== null)
       return false;
+    // The journal must reach the snapshot, or a crash would discard its later entries.
+    if (!raft.isAppliedDurable) return false;
     // A new snapshot would restart a transfer that is in progress.
     const isReceiving =
       this.#incoming !== null && now - this.#incoming.receivedAt < incomingSnapshotMs;

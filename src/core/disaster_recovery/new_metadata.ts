@@ -47,7 +47,12 @@ export function newClusterImage(
   const image = new ClusterImage(old.settings);
   const { assignments, ...placementList } = assignManually([[node]], 1);
   const template = old.nodeOf(node) ?? elementAt([...old.nodes()], 0);
-  const newDisk = { bootCount: 0, logPosition: toLogPosition(0), isLimbo: false };
+  const newDisk = {
+    bootCount: 0,
+    logPosition: toLogPosition(0),
+    isLimbo: false,
+    isDiskImpaired: false,
+  };
   const hasRemoteData = old.restoreCount > 0 || logs.keys().some((slot) => old.isTiered(slot));
   let count = 0;
   const rewrite = (record: MetadataRecord): MetadataRecord | null => {

@@ -44,7 +44,7 @@ export {
   type MetadataChange,
 } from "./image/image.ts";
 export type { Node } from "./image/metadata_view.ts";
-export { assignManually } from "./placement/placement.ts";
+export { assignManually, canLead } from "./placement/placement.ts";
 export {
   type BalancePlan,
   Balancer,
@@ -53,7 +53,12 @@ export {
 } from "./placement/balancer.ts";
 export { plan } from "./plan/plan.ts";
 export { findLeaderTransfers } from "./plan/plan_partitions.ts";
-export { featureLevelMax, featureName, heartbeatRingLevel } from "./plan/plan_features.ts";
+export {
+  diskMonitorLevel,
+  featureLevelMax,
+  featureName,
+  heartbeatRingLevel,
+} from "./plan/plan_features.ts";
 export { validateUnregister } from "./plan/plan_nodes.ts";
 export {
   type LocalFaults,

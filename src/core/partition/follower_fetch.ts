@@ -94,7 +94,7 @@ export class FollowerFetch {
     // The Java client ignores a node that Metadata does not list as a replica.
     return new ReplicaStates(image).of(slot).isrNodes.filter((id) => {
       const node = image.nodeOf(id);
-      return node?.rack === rack && node.state === "active";
+      return node?.rack === rack && node.state === "active" && !node.isDiskImpaired;
     });
   }
 

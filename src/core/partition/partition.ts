@@ -47,6 +47,7 @@ import { Cleaner } from "./compaction/cleaner.ts";
 import { PrefixReads } from "./compaction/prefix_reads.ts";
 import { ReadLease } from "./compaction/read_lease.ts";
 import { DiskCredit } from "./disk_credit.ts";
+import { DiskWatch } from "./disk_watch.ts";
 import { type Environment, logPartition } from "./environment.ts";
 import { type FetchWaiters, FollowerFetch } from "./follower_fetch.ts";
 import { IsrReporter } from "./isr_reporter.ts";
@@ -89,6 +90,7 @@ type OnReady = (code: number) => void;
 
 export class Partitions {
   readonly disk = new DiskCredit();
+  readonly diskWatch = new DiskWatch();
   readonly producers: ProducerStates;
   readonly transactions: PartitionTransactions;
   readonly reads: Reads;
@@ -191,10 +193,11 @@ export class Partitions {
     return this.isStored(slot) ? this.#env.effects.bytesOf(slot) + this.chunks.bytesOf(slot) : 0;
   }
 
-  /** Returns a test of whether the disk has completed every append that is in flight now. */
-  watchAppends(): () => boolean {
-    const { written, durable } = this.#host.staged;
-    return () => this.#progress.written >= written && this.#progress.durable >= durable;
+  /** False if requests must not wait for the local disk, because it is full, impaired or stalled. */
+  get canWaitForDisk(): boolean {
+    const { image, settings } = this.#env;
+    const isImpaired = image.nodeOf(settings.nodeId)?.isDiskImpaired === true;
+    return this.disk.isWritable && !isImpaired && !this.diskWatch.isStalled;
   }
 
   /** Null until this boot is registered. */
@@ -229,7 +232,7 @@ export class Partitions {
    */
   checkAppend(slot: Slot, bytes: number, canWaitForCredit = false): number {
     if (!this.isOpen(slot)) return ErrorCode.NOT_LEADER_OR_FOLLOWER;
-    const hasSpace = canWaitForCredit ? this.disk.isWritable : this.disk.canStage(bytes);
+    const hasSpace = (canWaitForCredit && this.canWaitForDisk) || this.disk.canStage(bytes);
     if (!hasSpace && (this.#leaders.get(slot)?.isSoleReplica ?? true))
       return ErrorCode.KAFKA_STORAGE_ERROR;
     return this.#started.isFull(slot, bytes) ? ErrorCode.NOT_ENOUGH_REPLICAS : ErrorCode.NONE;
@@ -440,6 +443,12 @@ export class Partitions {
     for (const [slot, { since }] of this.#openWaiters)
       if (now - since >= openWaitMsMax) this.#finishOpen(slot, ErrorCode.NOT_LEADER_OR_FOLLOWER);
     if (this.#replicator === null) return;
+    this.diskWatch.tick(now, intervalMs ?? Infinity, {
+      staged: this.#host.staged,
+      progress: this.#progress,
+      oldestRead: this.reads.local.oldestId,
+      isWritable: this.disk.isWritable,
+    });
     this.#streams.tick();
     this.reads.tick();
     this.#loader.tick();

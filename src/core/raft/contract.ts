@@ -121,7 +121,10 @@ export interface AppendReply extends Header {
   readonly accepted: boolean;
   /** If accepted, the log is durable and matches up to here. Otherwise, the rejected prevIndex. */
   readonly index: Index;
-  /** If rejected, the logs can match only at or below this index and `hintTerm`. */
+  /**
+   * If rejected, the logs can match only at or below this index and `hintTerm`. An accepted reply
+   * with index 0 is a receipt: the log matches up to `hintIndex`, but only in memory.
+   */
   readonly hintIndex: Index;
   readonly hintTerm: Term;
 }
@@ -187,9 +190,15 @@ export type Message =
 export type RaftInput =
   /**
    * Drives the timeouts. `now` is monotonic milliseconds. With `rotatesHeartbeats`, caught-up
-   * learners get heartbeats in turn, and wait correspondingly longer for them.
+   * learners get heartbeats in turn, and wait correspondingly longer for them. With
+   * `bypassesSlowDisk`, a member with a slow journal keeps following or leading (ADR 67).
    */
-  | { readonly kind: "tick"; readonly now: number; readonly rotatesHeartbeats?: boolean }
+  | {
+      readonly kind: "tick";
+      readonly now: number;
+      readonly rotatesHeartbeats?: boolean;
+      readonly bypassesSlowDisk?: boolean;
+    }
   | { readonly kind: "message"; readonly message: Message }
   /** Every write up to `position` is durable. */
   | { readonly kind: "persisted"; readonly position: LogPosition }

@@ -189,8 +189,8 @@ export function leaderOf(message: Message): MemberId | null {
 export function checkQuorum(raft: RaftState): boolean {
   const { leaderState } = raft;
   assert(leaderState !== null, "only a leader checks its quorum");
-  // A sole voter has no successor.
-  if (raft.isDiskStalled && !raft.isSoleVoter) {
+  // A sole voter has no successor. A leader that bypasses its disk commits through its followers.
+  if (raft.isDiskStalled && !raft.isSoleVoter && !raft.bypassesSlowDisk) {
     raft.out.log("warn", "raft-disk-stalled", { term: raft.term });
     raft.becomeFollower(raft.term, null);
     return false;

@@ -3,6 +3,7 @@
 
 import { assert } from "../../base/assert.ts";
 import type { MemberId } from "../../base/ids.ts";
+import { raftJournalSlowMs } from "../../base/limits.ts";
 import { Random } from "../../base/random.ts";
 import { rotationRounds } from "../../base/rotation.ts";
 import {
@@ -115,6 +116,10 @@ export class RaftState {
   now = 0;
   /** From the last tick. */
   rotatesHeartbeats = false;
+  /** Never reset, because unsynced entries may have been applied. */
+  bypassesSlowDisk = false;
+  /** The commit index in the last append. It may be beyond this member's log. */
+  leaderCommit: Index = 0;
   electionAt = 0;
   /** The time of the last append or heartbeat from the current leader. */
   lastContactAt = 0;
@@ -168,6 +173,11 @@ export class RaftState {
   send(message: Message, lastIndex: Index = 0): void {
     this.journal.enqueue(message, lastIndex);
   }
+  /** Sends a message that vouches for no durable state, and so need not wait for a slow journal. */
+  sendUnsynced(message: Message): void {
+    if (this.isBypassingDisk) this.out.send(message);
+    else this.send(message);
+  }
   /** The header fields for a message to `to`. */
   header(to: MemberId): { readonly from: MemberId; readonly to: MemberId; readonly term: Term } {
     return { from: this.self, to, term: this.term };
@@ -190,6 +200,10 @@ export class RaftState {
 
   get isDiskStalled(): boolean {
     return this.journal.stalledMs(this.now) >= this.settings.electionTimeoutMs;
+  }
+
+  get isBypassingDisk(): boolean {
+    return this.bypassesSlowDisk && this.journal.stalledMs(this.now) >= raftJournalSlowMs;
   }
 
   setTerm(term: Term, vote: MemberId | null): void {
@@ -284,9 +298,10 @@ export class RaftState {
     this.applyCommitted();
   }
 
-  /** Stops at the first entry that is unsynced or corrupt. */
+  /** Stops at the first corrupt entry, and at the first unsynced one unless the journal is slow. */
   applyCommitted(): void {
-    const limit = Math.min(this.commit, this.journal.stable, this.log.lastIntact);
+    const available = this.isBypassingDisk ? this.log.last : this.journal.stable;
+    const limit = Math.min(this.commit, available, this.log.lastIntact);
     while (this.applied < limit) {
       const entry = this.log.at(this.applied + 1);
       assert(entry !== undefined && entry.kind !== "corrupt", "an applied entry is intact");
@@ -335,7 +350,7 @@ export class RaftState {
     assert(log.base <= log.snapshot.index, "the log reaches back to the snapshot");
     assert(log.snapshot.index <= log.last, "the snapshot does not extend past the log");
     assert(this.applied <= this.commit, "applied entries are committed");
-    assert(this.applied <= journal.stable, "applied entries are durable");
+    assert(this.bypassesSlowDisk || this.applied <= journal.stable, "applied entries are durable");
     assert(this.commit <= log.last, "committed entries are in the log");
     assert(journal.stable <= log.last, "stable entries are in the log");
     assert(journal.held.length <= settings.limits.heldMax, "held messages are bounded");

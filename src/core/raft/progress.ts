@@ -18,6 +18,8 @@ export class Progress {
   state: "probe" | "replicate" | "snapshot" = "probe";
   /** The follower's log is durable and matches up to here. Raised by an accepted append-reply. */
   match: Index = 0;
+  /** The follower has the log up to here in memory. Raised by a receipt, reset by a failed probe. */
+  received: Index = 0;
   /** Where the next append begins. */
   next: Index;
   /** True while a probe is in flight. Cleared by a rejection or a heartbeat-reply. */
@@ -41,14 +43,14 @@ export class Progress {
 
   becomeProbe(): void {
     this.state = "probe";
-    this.next = this.match + 1;
+    this.next = Math.max(this.match, this.received) + 1;
     this.isProbeInFlight = false;
     this.#clearWindow();
   }
 
   becomeReplicate(): void {
     this.state = "replicate";
-    this.next = this.match + 1;
+    this.next = Math.max(this.match, this.received) + 1;
     this.#clearWindow();
   }
 
@@ -70,6 +72,17 @@ export class Progress {
     this.next = last + 1;
     this.inFlight.push({ last, bytes });
     this.inFlightBytes += bytes;
+  }
+
+  /** Merges the appends up to `index` into one. Their bytes stay in the window until they sync. */
+  onReceipt(index: Index): void {
+    this.received = Math.max(this.received, index);
+    if (this.state === "probe") this.becomeReplicate();
+    const merged = this.inFlight.filter(({ last }) => last <= index);
+    const last = merged.at(-1)?.last;
+    if (last === undefined) return;
+    const bytes = merged.reduce((sum, each) => sum + each.bytes, 0);
+    this.inFlight.splice(0, merged.length, { last, bytes });
   }
 
   /** Frees the window up to `index`. Returns true if `match` advanced. */

@@ -11,7 +11,7 @@
 // Invariants, in addition to the five safety properties of the Raft paper:
 //
 // - A message is sent only after the term, vote and entries that it vouches for are durable.
-// - An applied entry is committed, locally durable and intact.
+// - An applied entry is committed and intact. It is locally durable, unless the journal is slow.
 // - A leader counts replicas only for entries of its own term.
 // - A corrupt entry is never treated as absent.
 // - A member id identifies a disk. It is random, and it never rejoins after removal.
@@ -135,6 +135,18 @@ export class Raft {
   get isUnrecoverable(): boolean {
     return this.machine.isSoleVoter && this.machine.log.corrupt.length > 0;
   }
+  /** How long the oldest unsynced write has been waiting. */
+  get journalWaitMs(): number {
+    return this.machine.journal.stalledMs(this.machine.now);
+  }
+  get isAppliedDurable(): boolean {
+    return this.machine.applied <= this.machine.journal.stable;
+  }
+  /** True if this member lacks committed entries that it cannot get until its disk responds. */
+  get isStarved(): boolean {
+    const { isDiskStalled, leaderCommit, incoming, log } = this.machine;
+    return isDiskStalled && (leaderCommit > log.last || incoming !== null);
+  }
   /** Index of the last entry of the log. */
   get last(): Index {
     return this.machine.log.last;
@@ -178,6 +190,7 @@ function dispatch(raft: RaftState, input: RaftInput): void {
   switch (input.kind) {
     case "tick":
       raft.rotatesHeartbeats = input.rotatesHeartbeats ?? false;
+      raft.bypassesSlowDisk ||= input.bypassesSlowDisk ?? false;
       return tick(raft, input.now);
     case "message":
       return receive(raft, input.message);

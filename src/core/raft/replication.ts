@@ -46,7 +46,8 @@ export function sendAll(raft: RaftState, leaderState: LeaderState): void {
   for (const [member, progress] of leaderState.behind) {
     sendTo(raft, member, progress);
     const idle = progress.state === "replicate" && progress.match === raft.log.last;
-    if (idle && progress.sentCommit < raft.commit) sendAppend(raft, member, progress, false);
+    const hasLog = idle || (progress.state === "replicate" && progress.received === raft.log.last);
+    if (hasLog && progress.sentCommit < raft.commit) sendAppend(raft, member, progress, false);
     if (idle && progress.sentCommit === raft.log.last) leaderState.behind.delete(member);
   }
 }
@@ -114,6 +115,7 @@ export function resend(raft: RaftState, to: MemberId, index: Index): void {
 export function onAppend(raft: RaftState, message: Append): void {
   const { log } = raft;
   const { from, prevIndex, entries } = message;
+  raft.leaderCommit = message.commit;
   // Committed entries always match the leader's.
   if (prevIndex < log.base) return accept(raft, from, Math.min(raft.commit, log.lastIntact));
   if (log.termAt(prevIndex) !== message.prevTerm || prevIndex > log.lastIntact)
@@ -158,19 +160,25 @@ function isConflict(raft: RaftState, local: Entry, entry: Entry): boolean {
 function accept(raft: RaftState, to: MemberId, index: Index): void {
   const reply = { accepted: true, index, hintIndex: 0, hintTerm: 0 };
   raft.send({ kind: "append-reply", ...raft.header(to), ...reply }, index);
+  if (!raft.isBypassingDisk || index === 0) return;
+  // The reply waits for the disk. A receipt makes the leader keep sending meanwhile.
+  const receipt = { ...reply, index: 0, hintIndex: index };
+  raft.sendUnsynced({ kind: "append-reply", ...raft.header(to), ...receipt });
 }
 
 function reject(raft: RaftState, { from, prevIndex, prevTerm }: Append): void {
   const { log } = raft;
   const hint = log.findMatchByTerm(Math.min(prevIndex, log.lastIntact), prevTerm);
   const reply = { accepted: false, index: prevIndex, hintIndex: hint.index, hintTerm: hint.term };
-  raft.send({ kind: "append-reply", ...raft.header(from), ...reply });
+  raft.sendUnsynced({ kind: "append-reply", ...raft.header(from), ...reply });
 }
 
 export function onAppendReply(raft: RaftState, reply: AppendReply): void {
   const progress = markActive(raft, reply.from);
   if (progress === null || reply.index > raft.log.last) return;
   if (!reply.accepted) return onAppendRejected(raft, reply, progress);
+  if (reply.index === 0 && reply.hintIndex > 0)
+    return progress.onReceipt(Math.min(reply.hintIndex, raft.log.last));
   progress.acknowledge(reply.index);
   if (progress.state === "probe") progress.becomeReplicate();
   if (progress.state === "snapshot" && progress.match >= raft.log.base) progress.becomeProbe();
@@ -191,6 +199,7 @@ function onAppendRejected(raft: RaftState, reply: AppendReply, progress: Progres
       const { index } = raft.log.findMatchByTerm(hintIndex, hintTerm);
       progress.next = Math.max(progress.match, Math.min(index, hintIndex, reply.index - 1)) + 1;
       progress.isProbeInFlight = false;
+      progress.received = 0;
     }
   }
 }
@@ -244,7 +253,7 @@ export function sendHeartbeat(raft: RaftState, to: MemberId): void {
 export function onHeartbeat(raft: RaftState, message: Heartbeat): void {
   const { from, commit, round } = message;
   raft.commitTo(Math.max(raft.commit, Math.min(commit, raft.log.lastIntact)));
-  raft.send({ kind: "heartbeat-reply", ...raft.header(from), round });
+  raft.sendUnsynced({ kind: "heartbeat-reply", ...raft.header(from), round });
 }
 
 export function onHeartbeatReply(raft: RaftState, reply: HeartbeatReply): void {

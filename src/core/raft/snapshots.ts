@@ -131,6 +131,8 @@ export function onSnapshotInstalled(raft: RaftState, index: Index): void {
   if (snapshot.index <= raft.log.snapshot.index) return;
   if (snapshot.index <= raft.applied) raft.log.snapshot = snapshot;
   else restoreSnapshot(raft, snapshot);
+  // Applied entries may be unsynced.
+  raft.journal.markSnapshotted(snapshot.index);
   compactLog(raft);
   if (raft.leader !== null && raft.leader !== raft.self)
     acknowledge(raft, raft.leader, snapshot.index);

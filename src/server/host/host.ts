@@ -292,16 +292,19 @@ export class Host implements Effects {
   }
 
   /**
-   * Returns false while a produce of this size must wait. A full disk returns true, so that the
-   * request is rejected instead. The required credit is capped at what an idle disk can grant.
+   * Returns false while a produce of this size must wait. A full or impaired disk returns true, so
+   * that other replicas store the batch or it is rejected. The required credit is capped at what an
+   * idle disk can grant.
    */
   canAppend(bytes: number): boolean {
     return !this.validator.isFull && this.#hasCredit(bytes);
   }
 
   #hasCredit(bytes: number): boolean {
-    const { disk } = this.node.broker.partitions;
-    return !disk.isWritable || disk.credit >= Math.min(bytes, creditRequiredMax);
+    const { partitions } = this.node.broker;
+    return (
+      partitions.disk.credit >= Math.min(bytes, creditRequiredMax) || !partitions.canWaitForDisk
+    );
   }
 
   waitForDisk(client: Pick<ClientConnection, "resume">): void {

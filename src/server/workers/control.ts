@@ -1,6 +1,7 @@
 // The control Worker runs the ControlNode on the metadata store. It has its own heap, event loop
 // and store, so a busy data thread never delays it.
 
+import { f64At } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import { hostname } from "node:os";
 import { isWildcard } from "../../base/address.ts";
@@ -40,7 +41,7 @@ import { corruptionFields } from "../host/disk/corruption.ts";
 import { deferJit } from "../process/jit.ts";
 import { PeriodicGc } from "../process/periodic_gc.ts";
 import type { Log } from "../observability/log.ts";
-import { StallDetector } from "../process/stall_detector.ts";
+import { Activity, StallDetector } from "../process/stall_detector.ts";
 import { Ticker } from "../process/ticker.ts";
 import {
   type DisconnectReason,
@@ -120,6 +121,7 @@ class ControlServer implements ControlEffects, PeerSink {
       hasPeers: (peers?.servers.length ?? 0) > 0,
       address: () => own?.now() ?? { host: "", port: 0 },
       dataAgeMs: () => stalls.stalledMs(performance.now()),
+      diskWaitMs: () => f64At(start.dataActivity, Activity.diskWaitMs),
       electionTimeoutMs,
       heartbeatMs,
       rebuildDelayMs,

@@ -176,8 +176,8 @@ export const raftBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/raft/election.ts",
-        "if (raft.isDiskStalled && !raft.isSoleVoter) {",
-        "if (raft.isDiskStalled && raft.now < 0) {",
+        "if (raft.isDiskStalled && !raft.isSoleVoter",
+        "if (raft.isDiskStalled && raft.now < 0",
       ],
     ],
     violation: /stalled disk/,

@@ -45,6 +45,7 @@ export class ControlThread implements ControlEffects {
       hasPeers: bootstrapNodes.some((id) => id !== node.id),
       address: () => ({ host: "127.0.0.1", port: 7000 + node.id }),
       dataAgeMs: () => data.msSinceTick(),
+      diskWaitMs: () => data.node.broker.partitions.diskWatch.waitMs,
       electionTimeoutMs: 500,
       heartbeatMs: 50,
       rebuildDelayMs: options.rebuildDelayMs,

@@ -44,9 +44,7 @@ class StalledSlots {
 export class NodeHealth {
   readonly #host: Host;
   #sampledAt = 0;
-  /** For each kind of work: what was in flight, and for how many samples it has not changed. */
-  #read = { id: 0, samples: 0 };
-  #appends = { isDone: (): boolean => true, samples: 0 };
+  /** The progress of repair, and for how many samples it has not changed. */
   #repair = { progress: "", samples: 0 };
   readonly #blockedWrites = new StalledSlots();
   readonly #blockedProducers = new StalledSlots();
@@ -64,10 +62,6 @@ export class NodeHealth {
     if (replication === null || now - this.#sampledAt < sampleMs) return;
     this.#sampledAt = now;
     this.#host.availability.sample();
-    const id = reads.local.oldestId;
-    this.#read = { id, samples: id !== 0 && id === this.#read.id ? this.#read.samples + 1 : 0 };
-    if (this.#appends.isDone()) this.#appends = { isDone: partitions.watchAppends(), samples: 0 };
-    else this.#appends.samples += 1;
     this.#blockedWrites.sample(replication.blockedSlots());
     this.#blockedProducers.sample(producers.blockedSlots());
     for (const [slot, at] of timeLookups.failedAt)
@@ -91,10 +85,6 @@ export class NodeHealth {
     return this.#isLimbo || this.#host.partitions.isr.outOfSync.size > 0;
   }
 
-  get #isStorageStalled(): boolean {
-    return Math.max(this.#read.samples, this.#appends.samples) >= stallSamples;
-  }
-
   repairProgress() {
     const { isr, chunks, replication } = this.#host.partitions;
     const { partitions = 0, offsets = 0 } = replication?.repair.backlog() ?? {};
@@ -115,7 +105,7 @@ export class NodeHealth {
     const { image, partitions, hasController } = this.#host;
     const reasons: string[] = [];
     if (!partitions.disk.isWritable) reasons.push("the disk is full");
-    if (this.#isStorageStalled) reasons.push("the disk is not responding");
+    if (partitions.diskWatch.isStalled) reasons.push("the disk is not responding");
     if (!hasController) reasons.push("no active controller: start a majority of the nodes");
     if (this.#hasCaughtUp || !this.#isCatchingUp) return reasons;
     const isBlocked =
@@ -188,9 +178,10 @@ export class NodeHealth {
         `only ${Math.round(disk.freeBytes / 1e6)} MB of disk space is free`,
         freeSpace,
       );
-    if (this.#isStorageStalled) {
-      const operation = this.#read.samples > this.#appends.samples ? "read" : "write";
-      const seconds = Math.max(this.#read.samples, this.#appends.samples);
+    if (partitions.diskWatch.isStalled) {
+      const { readMs, writeMs } = partitions.diskWatch;
+      const operation = readMs > writeMs ? "read" : "write";
+      const seconds = Math.floor(Math.max(readMs, writeMs) / 1000);
       yield reason(
         "storage-stalled",
         "unavailable",

@@ -3,7 +3,7 @@
 
 import { nodesetOf } from "../../../contracts/log/copyset.ts";
 import { type NodeId, type Slot, slot as slotOf } from "../../../base/ids.ts";
-import { hasRecords } from "../../metadata/metadata.ts";
+import { canLead, hasRecords } from "../../metadata/metadata.ts";
 import type { Environment } from "../../partition/partition.ts";
 
 const partitionsPerCommandMax = 500;
@@ -27,8 +27,8 @@ export class Handover {
 
   start(): void {
     const { image, settings } = this.#env;
-    for (const { node, state, isLimbo } of image.nodes())
-      if (node !== settings.nodeId && state === "active" && !isLimbo) this.#leaders.set(node, 0);
+    for (const each of image.nodes())
+      if (each.node !== settings.nodeId && canLead(each)) this.#leaders.set(each.node, 0);
     if (this.#leaders.size === 0) return;
     for (const { slots } of image.topics())
       for (const slot of Array.from(slots, slotOf)) {

@@ -202,6 +202,7 @@ export class ClusterImage extends MetadataView {
           ...fieldsOf(record),
           incarnation: metadataIndex(record.incarnation),
           state: stateOf(record.state),
+          isDiskImpaired: record.isDiskImpaired,
         });
         onChange({ kind: "node-changed", node: record.node });
         return true;
@@ -222,7 +223,7 @@ export class ClusterImage extends MetadataView {
     // A drain survives a restart.
     const before = this.nodesById.get(node)?.state;
     const state = before === "draining" || before === "retired" ? "draining" : "active";
-    this.nodesById.set(node, { ...fieldsOf(record), incarnation: this.values.index, state });
+    this.nodesById.set(node, { ...fieldsOf(record), incarnation: this.values.index, state, isDiskImpaired: false });
     onChange({ kind: "node-changed", node });
     for (const slot of this.reassignmentTable.discardReports(node))
       onChange({ kind: "epochs-changed", slot });
@@ -238,8 +239,13 @@ export class ClusterImage extends MetadataView {
   #changeNode(record: MetadataRecordOf<"node-state">, onChange: OnChange): boolean {
     const known = this.nodesById.get(record.node);
     if (known?.incarnation !== record.incarnation) return false;
-    const { isLimbo } = record;
-    this.nodesById.set(record.node, { ...known, isLimbo, state: stateOf(record.state) });
+    const { isLimbo, isDiskImpaired } = record;
+    this.nodesById.set(record.node, {
+      ...known,
+      isLimbo,
+      isDiskImpaired,
+      state: stateOf(record.state),
+    });
     onChange({ kind: "node-changed", node: record.node });
     return true;
   }
@@ -551,9 +557,9 @@ function stateOf(number: number): NodeState {
   return state;
 }
 
-function fieldsOf(
-  record: Omit<Node, "incarnation" | "state">,
-): Omit<Node, "incarnation" | "state"> {
+type Registration = Omit<Node, "incarnation" | "state" | "isDiskImpaired">;
+
+function fieldsOf(record: Registration): Registration {
   const { node, host, port, listeners, peerHost, peerPort, dataPort } = record;
   const { rack, memberId, bootId, bootCount, logPosition, isLimbo, isSyncedDataIntact } = record;
   return {

@@ -79,6 +79,8 @@ export interface Node {
   readonly isLimbo: boolean;
   /** In limbo, but synced data survived: only topics with durability "os" are affected. */
   readonly isSyncedDataIntact: boolean;
+  /** The disk is stalled, slow or full, unlike those of most other nodes (ADR 66). */
+  readonly isDiskImpaired: boolean;
 }
 
 /** The partitions that share one leader and one desired placement. */

@@ -22,7 +22,21 @@ import type { PlacementRules } from "../image/topics.ts";
 export type Assignments = PlacementList & Pick<MetadataRecordOf<"topic">, "assignments">;
 
 /** The node properties that placement depends on. */
-export type PlacementNode = Pick<Node, "node" | "rack" | "state" | "isLimbo">;
+export type PlacementNode = Pick<Node, "node" | "rack" | "state" | "isLimbo" | "isDiskImpaired">;
+
+/** Whether the node may be given leaderships that another node could keep. */
+export function canLead(node: PlacementNode | undefined): boolean {
+  return node?.state === "active" && !node.isLimbo && !node.isDiskImpaired;
+}
+
+/** Placement treats a node with an impaired disk like a fenced one (ADR 66). */
+export function fenceImpaired(nodes: readonly PlacementNode[]): readonly PlacementNode[] {
+  if (!nodes.some(({ state, isDiskImpaired }) => state === "active" && !isDiskImpaired))
+    return nodes;
+  return nodes.map((node) =>
+    node.isDiskImpaired && node.state === "active" ? { ...node, state: "fenced" } : node,
+  );
+}
 
 /** Returns the active nodes, plus as many inactive ones as are needed to reach `width`. */
 function candidatesFor(nodes: readonly PlacementNode[], width: number): readonly Candidate[] {
@@ -39,7 +53,7 @@ export function assignRoundRobin(
   count: number,
   random: Random,
 ): Assignments {
-  const nodes = [...image.nodes()];
+  const nodes = fenceImpaired([...image.nodes()]);
   const candidates = candidatesFor(nodes, rules.width);
   const active = nodes.filter(({ state }) => state === "active");
   const leaders = (active.length > 0 ? active : nodes).map(({ node }) => node);
@@ -125,7 +139,7 @@ export function placementForLeader(
 ): Placement {
   const { table, salt, shift, writeQuorum } = placement;
   if (table.strategy === "per_partition") return placement;
-  const next = tableForLeader(table, leader, [...image.nodes()], random);
+  const next = tableForLeader(table, leader, fenceImpaired([...image.nodes()]), random);
   return placementOf(next, salt, shift, writeQuorum);
 }
 

@@ -20,7 +20,7 @@ import type { Random } from "../../../base/random.ts";
 import type { MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 import type { ClusterImage } from "../image/image.ts";
 import type { AssignmentGroup } from "../image/metadata_view.ts";
-import { type PlacementNode, tableForLeader } from "../placement/placement.ts";
+import { fenceImpaired, type PlacementNode, tableForLeader } from "../placement/placement.ts";
 import { placementOf, PlacementListBuilder } from "../placement/placement_table.ts";
 
 interface Assignment {
@@ -41,12 +41,16 @@ export function rebalance(
   random: Random,
 ): Rebalance {
   const groups = image.assignmentGroups();
-  const rebalancer = new Rebalancer(nodes, groups, random);
+  const rebalancer = new Rebalancer(fenceImpaired(nodes), groups, random);
+  // An impaired node still serves the partitions that have no healthy replica.
+  const fallback = nodes.some(({ isDiskImpaired }) => isDiskImpaired)
+    ? new Rebalancer(nodes, groups, random)
+    : rebalancer;
   const list = new PlacementListBuilder();
   const moves: MetadataRecordOf<"moves">["moves"][number][] = [];
   let assignments = 0;
   for (const group of groups) {
-    const to = rebalancer.assignmentsOf(group);
+    const to = (rebalancer.hasActiveReplica(group) ? rebalancer : fallback).assignmentsOf(group);
     if (to.length === 0) continue;
     assignments += to.length;
     if (assignments > reassignmentsPerRecordMax) {
@@ -110,6 +114,10 @@ class Rebalancer {
       this.#leaderLoad.add(leader, count);
       for (const node of nodesetOf(placement.table)) this.#replicaLoad.add(node, count);
     }
+  }
+
+  hasActiveReplica({ placement }: AssignmentGroup): boolean {
+    return nodesetOf(placement.table).some((node) => this.#active.has(node));
   }
 
   /** Returns the new assignments for a group, or none if its partitions do not move. */

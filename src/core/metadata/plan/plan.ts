@@ -12,7 +12,13 @@ import { planCreateAcls, planDeleteAcls } from "./plan_acls.ts";
 import { planConfigs } from "./plan_configs.ts";
 import { planFeatures } from "./plan_features.ts";
 import { planIsr } from "./plan_isr.ts";
-import { planDrain, planLiveness, planRegister, planUnregister } from "./plan_nodes.ts";
+import {
+  planDiskMark,
+  planDrain,
+  planLiveness,
+  planRegister,
+  planUnregister,
+} from "./plan_nodes.ts";
 import {
   planBumps,
   planCaughtUp,
@@ -40,6 +46,8 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
     case "declare-lost":
     case "repaired":
       return planLiveness(image, command, random);
+    case "mark-disk":
+      return planDiskMark(image, command, random);
     case "drain":
     case "undrain":
       return planDrain(image, command, random);

@@ -18,6 +18,8 @@ export const featureName = "pyralog.version";
 export const featureLevelMax = 3;
 /** From this level, large clusters use the heartbeat ring and its two messages (ADR 55). */
 export const heartbeatRingLevel = 2;
+/** From this level, nodes report slow disks and Raft sends receipts (ADRs 66 and 67). */
+export const diskMonitorLevel = 3;
 
 export function planFeatures(
   image: ClusterImage,

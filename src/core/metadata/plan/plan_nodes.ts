@@ -99,7 +99,13 @@ export function planRegister(
   const otherNodes = nodesExcept(image, node);
   if (otherNodes.length > 0) {
     const existing = image.nodeOf(node)?.state ?? "active";
-    const registered = { node, rack, state: stateAfter.unfence[existing], isLimbo };
+    const registered = {
+      node,
+      rack,
+      state: stateAfter.unfence[existing],
+      isLimbo,
+      isDiskImpaired: false,
+    };
     const nodes = [...otherNodes, registered];
     records.push(
       ...rebalance(image, nodes, random).moves,
@@ -188,7 +194,7 @@ const stateAfter: Readonly<
   },
 };
 
-type NodeChange = Partial<Pick<Node, "state" | "isLimbo">>;
+type NodeChange = Partial<Pick<Node, "state" | "isLimbo" | "isDiskImpaired">>;
 
 /** Moves partitions first. The node's state changes only once nothing is left to move. */
 function planNodeChange(
@@ -198,13 +204,21 @@ function planNodeChange(
   random: Random,
 ): readonly MetadataRecord[] {
   const after = { ...existing, ...to };
-  const { node, incarnation, state, isLimbo } = after;
-  if (state === existing.state && isLimbo === existing.isLimbo) return [];
+  const { node, incarnation, state, isLimbo, isDiskImpaired } = after;
+  const isSame = isLimbo === existing.isLimbo && isDiskImpaired === existing.isDiskImpaired;
+  if (isSame && state === existing.state) return [];
   const nodes = [...nodesExcept(image, node), after];
   const { moves, isComplete } = rebalance(image, nodes, random);
   if (!isComplete) return moves;
   const number = nodeStates.indexOf(state);
-  const record = { kind: "node-state", node, incarnation, state: number, isLimbo } as const;
+  const record = {
+    kind: "node-state",
+    node,
+    incarnation,
+    state: number,
+    isLimbo,
+    isDiskImpaired,
+  } as const;
   // The node may have been fenced when the last of the required nodes registered.
   const expansions =
     state === "active" && existing.state !== "active"
@@ -223,6 +237,17 @@ export function planLiveness(
   if (existing?.incarnation !== incarnation) return { records: [], outcome: { kind } };
   const to = kind === "repaired" ? { isLimbo: false } : { state: stateAfter[kind][existing.state] };
   return { records: planNodeChange(image, existing, to, random), outcome: { kind } };
+}
+
+export function planDiskMark(
+  image: ClusterImage,
+  { kind, node, incarnation, isImpaired }: CommandOf<"mark-disk">,
+  random: Random,
+): Plan {
+  const existing = image.nodeOf(node);
+  if (existing?.incarnation !== incarnation) return { records: [], outcome: { kind } };
+  const records = planNodeChange(image, existing, { isDiskImpaired: isImpaired }, random);
+  return { records, outcome: { kind } };
 }
 
 function unknownNode(node: NodeId): CommandResult {

@@ -27,6 +27,7 @@ import type { MetadataRecord, MetadataRecordOf } from "../../../../proto/records
 import { ConfigResource, type Configs, type TopicConfigs } from "../configs/configs.ts";
 import type { ClusterImage } from "../image/image.ts";
 import {
+  canLead,
   validateReplicaList,
   placementForLeader,
   Placer,
@@ -157,7 +158,7 @@ function successorOf(image: ClusterImage, slot: Slot): NodeId | null {
   const inState = (desired: NodeState): readonly NodeId[] =>
     otherNodes.filter((node) => image.nodeOf(node)?.state === desired);
   const active = inState("active");
-  const inSync = active.find((node) => image.nodeOf(node)?.isLimbo === false);
+  const inSync = active.find((node) => canLead(image.nodeOf(node)));
   // A draining node is running and has the records, so it is the last resort.
   const next = inSync ?? active[0] ?? inState("draining")[0];
   if (next !== undefined) return next;
@@ -192,11 +193,11 @@ interface Transfer extends PartitionName {
 export function findLeaderTransfers(
   image: ClusterImage,
   countMax: number,
-  canLead: (node: NodeId) => boolean,
+  isStable: (node: NodeId) => boolean,
 ): readonly Transfer[] {
   const eligible = new Set<NodeId>();
-  for (const { node, state, isLimbo } of image.nodes())
-    if (state === "active" && !isLimbo && canLead(node)) eligible.add(node);
+  for (const each of image.nodes())
+    if (canLead(each) && isStable(each.node)) eligible.add(each.node);
   const found: Transfer[] = [];
   for (const topic of image.topics()) {
     for (const each of topic.slots) {
@@ -236,6 +237,10 @@ export function planTransfer(
     }
     if (image.nodeOf(to)?.state !== "active") {
       const message = `node ${to} is ${image.nodeOf(to)?.state ?? "not registered"}`;
+      return errorResult(ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE, message);
+    }
+    if (image.nodeOf(to)?.isDiskImpaired === true) {
+      const message = `the disk of node ${to} is stalled, slow or full`;
       return errorResult(ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE, message);
     }
     changes.assign(of, image.epochOf(slot), to, placementForLeader(image, placement, to, random));

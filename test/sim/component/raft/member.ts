@@ -30,6 +30,7 @@ export interface Environment {
   readonly limits: RaftLimits;
   readonly electionTimeoutMs: number;
   readonly heartbeatMs: number;
+  readonly knobs: { readonly bypassesSlowDisk: number };
   /** Sends a message, which may be lost. */
   send(message: Message): void;
   /** Runs `work` after one disk latency, unless the process crashes first. */
@@ -119,7 +120,8 @@ export class SimMember implements RaftEffects {
 
   tick(now: number): void {
     const elapsed = ((now - this.#startedAt) * this.drift) / 100;
-    this.step({ kind: "tick", now: Math.floor(elapsed) });
+    const bypassesSlowDisk = this.#environment.knobs.bypassesSlowDisk > 0;
+    this.step({ kind: "tick", now: Math.floor(elapsed), bypassesSlowDisk });
   }
 
   propose(text: string): void {

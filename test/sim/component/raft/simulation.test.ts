@@ -24,6 +24,10 @@ test(
   testMsMax,
 );
 
+test("raft: a group whose members bypass their slow disks is safe and converges (60 seeds)", () => {
+  for (let seed = 1; seed <= 60; seed += 1) simulate(seed, { bypassesSlowDisk: 1, stalls: 3 });
+}, testMsMax);
+
 test("raft: the trace hash is determined by the seed", () => {
   expect(simulate(7)).toEqual(simulate(7));
   expect(simulate(8).traceHash).not.toBe(simulate(7).traceHash);

@@ -31,6 +31,8 @@ export interface Knobs {
   readonly crashes: number;
   readonly partitions: number;
   readonly stalls: number;
+  /** 1 to run as at feature level 3, otherwise 0. */
+  readonly bypassesSlowDisk: number;
   readonly pauses: number;
   readonly changes: number;
   readonly transfers: number;
@@ -86,6 +88,7 @@ function knobsOf(random: Random): Knobs {
     crashes: some(4),
     partitions: some(4),
     stalls: some(2),
+    bypassesSlowDisk: 0,
     pauses: some(2),
     changes: some(3),
     transfers: some(3),
@@ -281,8 +284,8 @@ class Simulation implements Environment {
         if (this.now - since > stepDownMsMax)
           throw new Violation(`${id} remains leader without a quorum`);
       } else this.#deposedAt.delete(id);
-      const alone = raft?.machine.isSoleVoter ?? true;
-      if (isLeader && !alone && this.now - disk.oldestUnsyncedAt > stepDownMsMax)
+      const mayStall = raft?.machine.isSoleVoter === true || this.knobs.bypassesSlowDisk > 0;
+      if (isLeader && !mayStall && this.now - disk.oldestUnsyncedAt > stepDownMsMax)
         throw new Violation(`${id} remains leader with a stalled disk`);
     }
   }

@@ -1,0 +1,56 @@
+// Measures how long this node has been waiting for its data disk (ADR 66). It follows one group of
+// appends and one read at a time, so its cost does not depend on the load.
+
+import { diskBytesPerMsMin, diskStallMs, tickLateMsMax } from "../../base/limits.ts";
+
+export interface DiskActivity {
+  /** The log positions that the staged batches need the disk to reach. */
+  readonly staged: { readonly written: number; readonly durable: number };
+  readonly progress: { readonly written: number; readonly durable: number };
+  /** The ID of the oldest pending read, or 0. */
+  readonly oldestRead: number;
+  readonly isWritable: boolean;
+}
+
+export class DiskWatch {
+  /** How long the watched appends, and the oldest read, have been pending. */
+  writeMs = 0;
+  readMs = 0;
+  #fullMs = 0;
+  /** The time that a busy disk needs for the watched appends. */
+  #transferMs = 0;
+  #written = 0;
+  #durable = 0;
+  #read = 0;
+  #tickedAt = 0;
+
+  /** Whether an operation has been pending for so long that requests stop waiting for the disk. */
+  get isStalled(): boolean {
+    return Math.max(this.writeMs, this.readMs) >= diskStallMs;
+  }
+
+  /** The wait that load does not explain. Reads queue behind each other, so only a stall counts. */
+  get waitMs(): number {
+    const readMs = this.readMs >= diskStallMs ? this.readMs : 0;
+    return Math.max(this.writeMs - this.#transferMs, readMs, this.#fullMs);
+  }
+
+  /** Time beyond `intervalMs` since the last tick is a pause of this thread, and does not count. */
+  tick(now: number, intervalMs: number, activity: DiskActivity): void {
+    const { staged, progress, oldestRead, isWritable } = activity;
+    const elapsedMs = Math.min(now - this.#tickedAt, intervalMs + tickLateMsMax);
+    this.#tickedAt = now;
+    this.#fullMs = isWritable ? 0 : this.#fullMs + elapsedMs;
+    this.readMs = oldestRead !== 0 && oldestRead === this.#read ? this.readMs + elapsedMs : 0;
+    this.#read = oldestRead;
+    if (progress.written < this.#written || progress.durable < this.#durable) {
+      this.writeMs += elapsedMs;
+      return;
+    }
+    this.writeMs = 0;
+    this.#written = staged.written;
+    this.#durable = staged.durable;
+    const bytes = Math.max(staged.written - progress.written, staged.durable - progress.durable, 0);
+    this.#transferMs = bytes / diskBytesPerMsMin;
+  }
+}
