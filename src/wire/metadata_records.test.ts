@@ -110,7 +110,14 @@ const samples: readonly MetadataRecord[] = [
       },
     ],
   },
-  { kind: "node-state", node: nodeId(3), incarnation: 2 ** 40, state: 1, isLimbo: false, isDiskImpaired: true },
+  {
+    kind: "node-state",
+    node: nodeId(3),
+    incarnation: 2 ** 40,
+    state: 1,
+    isLimbo: false,
+    isDiskImpaired: true,
+  },
   {
     kind: "out-of-sync",
     topics: [
@@ -216,7 +223,7 @@ const samples: readonly MetadataRecord[] = [
     ],
   },
   { kind: "snapshot", index: 99 },
-  { kind: "node", ...registration, rack: "r", incarnation: 12, state: 2 },
+  { kind: "node", isDiskImpaired: true, ...registration, rack: "r", incarnation: 12, state: 2 },
   {
     kind: "partition-states",
     topicId: id,

@@ -48,7 +48,13 @@ class DiskCluster extends SteadyCluster {
     return this.events.filter((each) => each === event).length;
   }
 
-  send<R>(node: SimNode, name: ApiName, version: number, body: object, done: (response: R) => void) {
+  send<R>(
+    node: SimNode,
+    name: ApiName,
+    version: number,
+    body: object,
+    done: (response: R) => void,
+  ) {
     const connection = new Connection(node.process?.data ?? fail("the node is down"));
     connection.send(name, version, body, (response) => done(response as R));
   }
@@ -137,7 +143,10 @@ test("disk faults: stalled disks count toward no quorum", () => {
   const cluster = new DiskCluster();
   const { index } = cluster.image;
   for (const node of cluster.nodes) if (node !== cluster.controller) node.stallDisk();
-  cluster.controller?.process?.control.propose({ kind: "drain", node: cluster.follower.id }, () => {});
+  cluster.controller?.process?.control.propose(
+    { kind: "drain", node: cluster.follower.id },
+    () => {},
+  );
   expect(cluster.produceFor(3000)).toBe(3000);
   expect(cluster.image.index).toBe(index);
 });

@@ -28,7 +28,7 @@ import {
 } from "../../contracts/log/copyset.ts";
 import { type EpochRecord, epochRecord, type PartitionEpochs } from "../../contracts/log/epochs.ts";
 import { type LeaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
-import { transferBytesPerMs } from "../../base/limits.ts";
+import { diskStallMs, transferBytesPerMs } from "../../base/limits.ts";
 import type { AppendWaiter, ReplicationEffects } from "./effects.ts";
 import type { MessageOf } from "./messages.ts";
 import type { ReplicationLimits } from "./settings.ts";
@@ -43,6 +43,8 @@ interface InFlight {
   readonly bytes: number;
   /** The time to send this batch and those that were in flight before it, on a slow network. */
   readonly queueMs: number;
+  /** How long the write quorum took. The other members may take as long again before they lag. */
+  commitMs: number;
   readonly waiter: AppendWaiter | null;
   epoch: LeaderEpoch;
   placement: Placement;
@@ -172,6 +174,7 @@ export class Leader {
       batch,
       bytes,
       queueMs: this.transferMs(this.bytesInFlight + bytes),
+      commitMs: 0,
       waiter,
       epoch,
       placement,
@@ -236,6 +239,7 @@ export class Leader {
       assert(entry.epoch === this.epoch, "a batch commits in the current epoch");
       this.highWatermark = end;
       this.committedAt = now;
+      entry.commitMs = Math.min(now - entry.firstSentAt, diskStallMs);
       this.committedCount += 1;
       this.bytesInFlight -= bytes;
       this.bytesHeld += bytes;
@@ -253,7 +257,7 @@ export class Leader {
       if (bitCount(oldest.acks) < oldest.placement.table.width) {
         const nodes = unacknowledgedBy(oldest);
         const isOverdue =
-          now - oldest.firstSentAt >= laggingMs + oldest.queueMs ||
+          now - oldest.firstSentAt >= laggingMs + oldest.queueMs + 2 * oldest.commitMs ||
           this.bytesHeld > laggingBytesMax;
         if (!isOverdue && nodes.some((node) => !this.lagging.has(node))) return;
         for (const node of nodes) {

@@ -139,7 +139,8 @@ export class NodeHealth {
     const bySlot = new Map<Slot, PartitionProblem>();
     for (const [problem, slots] of this.#failingSlots().toReversed())
       for (const slot of slots) bySlot.set(slot, problem);
-    const isDiskFailing = !this.#host.partitions.disk.isWritable || this.#isStorageStalled;
+    const { disk, diskWatch } = this.#host.partitions;
+    const isDiskFailing = !disk.isWritable || diskWatch.isStalled;
     return { isDiskFailing, bySlot };
   }
 

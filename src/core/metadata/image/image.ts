@@ -223,7 +223,12 @@ export class ClusterImage extends MetadataView {
     // A drain survives a restart.
     const before = this.nodesById.get(node)?.state;
     const state = before === "draining" || before === "retired" ? "draining" : "active";
-    this.nodesById.set(node, { ...fieldsOf(record), incarnation: this.values.index, state, isDiskImpaired: false });
+    this.nodesById.set(node, {
+      ...fieldsOf(record),
+      incarnation: this.values.index,
+      state,
+      isDiskImpaired: false,
+    });
     onChange({ kind: "node-changed", node });
     for (const slot of this.reassignmentTable.discardReports(node))
       onChange({ kind: "epochs-changed", slot });

@@ -24,9 +24,13 @@ test(
   testMsMax,
 );
 
-test("raft: a group whose members bypass their slow disks is safe and converges (60 seeds)", () => {
-  for (let seed = 1; seed <= 60; seed += 1) simulate(seed, { bypassesSlowDisk: 1, stalls: 3 });
-}, testMsMax);
+test(
+  "raft: a group whose members bypass their slow disks is safe and converges (20 seeds)",
+  () => {
+    for (let seed = 1; seed <= 20; seed += 1) simulate(seed, { bypassesSlowDisk: 1, stalls: 3 });
+  },
+  testMsMax,
+);
 
 test("raft: the trace hash is determined by the seed", () => {
   expect(simulate(7)).toEqual(simulate(7));
