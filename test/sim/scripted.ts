@@ -25,6 +25,8 @@ export interface ScriptedOptions {
   readonly strategy?: Settings["copysetStrategy"];
   /** Puts each node in its own rack: "r1", "r2" and so on. */
   readonly hasRacks?: boolean;
+  /** The rack of each node, one letter each, such as "aabc". */
+  readonly racks?: string;
   readonly ringBytes?: number;
   readonly remote?: RemoteSettings;
   readonly authorization?: NonNullable<Settings["authorization"]>;
@@ -181,6 +183,7 @@ export class ScriptedCluster {
       kafka = {},
       strategy = "per_partition",
       hasRacks,
+      racks,
       ringBytes,
       createNode,
       ...quorum
@@ -193,7 +196,7 @@ export class ScriptedCluster {
         ...quorum,
       },
       ...(ringBytes !== undefined && { ringBytes }),
-      rackOf: (id) => (hasRacks ? `r${id}` : null),
+      rackOf: (id) => (hasRacks ? `r${id}` : (racks?.[id - 1] ?? null)),
       createDataThread: (machine, settings) => {
         const node =
           createNode?.(this, machine, settings) ?? new ScriptedNode(this, machine, settings);

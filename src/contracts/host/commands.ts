@@ -120,7 +120,7 @@ export interface RebalanceStatus {
 export interface PartitionMove extends PartitionName {
   /** The nodeset that the plan assumed. The move is skipped if it has changed since. */
   readonly from: readonly NodeId[];
-  /** The new nodeset. For a striped partition with `copiesData`, the copyset of its existing records. */
+  /** The new nodeset. A striped partition with `copiesData` is narrowed if this is a single copyset. */
   readonly to: readonly NodeId[];
   readonly leader: NodeId;
   /** Whether existing records move too. */

@@ -7,7 +7,8 @@
 //
 // Every greeting lists the members that its sender has seen, and a node bootstraps only when all
 // lists are equal. Nodes with different server lists therefore never form two clusters. The lowest
-// node IDs become voters, and the lowest one supplies the cluster ID.
+// node IDs are the first voters, until the controller knows the racks (voters.ts). The lowest one
+// supplies the cluster ID.
 
 import type { MemberId, NodeId } from "../../base/ids.ts";
 import { raftInitialVotersMax } from "../../base/limits.ts";

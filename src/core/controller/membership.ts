@@ -299,9 +299,11 @@ export class Membership {
   ): Pick<Configuration, "voters" | "learners"> | null {
     if (this.#now < this.#nextVoterCheckAt || configuration.outgoing.length > 0) return null;
     this.#nextVoterCheckAt = this.#now + proposalRetryMs;
-    const nodes = [...image.nodes()].sort((a, b) => a.node - b.node);
-    const candidates = nodes.map(({ node, state, memberId: member }) => ({
+    const rankOf = ({ node }: Node): number => (node === this.#self ? -1 : node);
+    const nodes = [...image.nodes()].sort((a, b) => rankOf(a) - rankOf(b));
+    const candidates = nodes.map(({ node, state, rack, memberId: member }) => ({
       member,
+      rack,
       isAlive: this.#detector.isAlive(node, this.#now),
       isGone:
         state === "lost" || this.#detector.heartbeatAgeMs(node, this.#now) >= voterReplaceAfterMs,

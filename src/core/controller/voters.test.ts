@@ -1,5 +1,6 @@
 import { expect, test } from "bun:test";
-import { memberId } from "../../base/ids.ts";
+import fc from "fast-check";
+import { type MemberId, memberId } from "../../base/ids.ts";
 import { chooseMembers } from "./voters.ts";
 
 /** Uppercase letters are voters, lowercase are learners. `-` is offline, `!` is long offline. */
@@ -7,6 +8,7 @@ function nextMembers(cluster: string): string | null {
   const found = [...cluster.matchAll(/([A-Za-z])([-!]?)/g)];
   const nodes = found.map(([, letter = "", mark]) => ({
     member: memberId(letter.toLowerCase()),
+    rack: null,
     isAlive: mark === "",
     isGone: mark === "!",
   }));
@@ -32,10 +34,63 @@ const cases: readonly (readonly [string, string | null, string])[] = [
   ["ABC!d", "ABDc", "a long outage replaces the voter"],
   ["ABC!d-", null, "an offline learner does not replace a voter"],
   ["ABCDE!f", "ABCDFe", "one learner replaces one voter"],
-  ["ABC!D!E!fg", "ABEFGcd", "as many voters are replaced as there are learners"],
+  ["ABC!D!E!fg", "ABCFGde", "as many voters are replaced as there are learners"],
 ];
 
 for (const [cluster, expected, title] of cases)
   test(`voters: ${title} (${cluster})`, () => {
     expect(nextMembers(cluster)).toBe(expected?.split("").sort().join("") ?? null);
   });
+
+/** Returns the voters after one change, which must be the last. The first node is the controller. */
+function settle(layout: string, voters: MemberId[], gone = ""): MemberId[] {
+  const nodes = Array.from(layout, (rack, i) => ({
+    member: memberId(`${rack}${i}`),
+    rack: rack === "-" ? null : rack,
+    isAlive: rack !== gone,
+    isGone: rack === gone,
+  }));
+  const learners = nodes.map(({ member }) => member).filter((member) => !voters.includes(member));
+  const next = chooseMembers({ voters, learners }, nodes);
+  if (next === null) return voters;
+  expect(chooseMembers(next, nodes)).toBeNull();
+  return [...next.voters];
+}
+
+const firstVoters = (layout: string): MemberId[] =>
+  Array.from(layout.slice(0, layout.length >= 5 ? 5 : 3), (rack, i) => memberId(`${rack}${i}`));
+const racksOf = (voters: readonly MemberId[]): string =>
+  voters
+    .map((voter) => voter.charAt(0))
+    .sort()
+    .join("");
+
+test.each([
+  ["aaabbcc", "aabbc", "aaabb"],
+  ["aabc", "abc", "aab"],
+  ["aaaabc", "abc", "aaaab"],
+  ["aaaaabcde", "abcde", "aabde"],
+  ["aaabbc--", "-aabc", "-aabb"],
+])("voters: follow the racks that are alive (%s)", (layout, expected, withoutC) => {
+  const spread = settle(layout, firstVoters(layout));
+  expect(racksOf(spread)).toBe(expected);
+  const during = settle(layout, spread, "c");
+  expect(racksOf(during)).toBe(withoutC);
+  expect(racksOf(settle(layout, during))).toContain("c");
+});
+
+test("voters: a majority survives the loss of any of three or more racks", () => {
+  const layouts = fc.string({ unit: fc.constantFrom(..."aaabbcd-"), minLength: 3, maxLength: 12 });
+  fc.assert(
+    fc.property(layouts, (layout) => {
+      const voters = settle(layout, firstVoters(layout));
+      const racks = racksOf(voters);
+      expect(voters[0]).toBe(firstVoters(layout)[0]);
+      expect(new Set(racks).size).toBe(Math.min(voters.length, new Set(layout).size));
+      if (new Set(layout).size < 3) return;
+      for (const rack of racks)
+        expect(racks.replaceAll(rack, "").length).toBeGreaterThan(voters.length / 2);
+    }),
+    { numRuns: 500 },
+  );
+});

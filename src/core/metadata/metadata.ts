@@ -51,6 +51,7 @@ export {
   type DiskUsage,
   type PlannedMove,
 } from "./placement/balancer.ts";
+export { inEmptiestRacks } from "./placement/racks.ts";
 export { plan } from "./plan/plan.ts";
 export { findLeaderTransfers } from "./plan/plan_partitions.ts";
 export {

@@ -2,6 +2,7 @@
 
 import { isOffline } from "../../../src/contracts/host/commands.ts";
 import type { Slot } from "../../../src/base/ids.ts";
+import { voterCountFor } from "../../../src/core/controller/voters.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Scenario, Task } from "../scenario.ts";
 import { fail } from "../violation.ts";
@@ -42,8 +43,8 @@ function findBusyNode({ nodes, image }: Cluster): string | null {
   return null;
 }
 
-export function findMembershipProblem({ nodes, image }: Cluster): string | null {
-  const expectedVoters = nodes.length >= 5 ? 5 : nodes.length >= 3 ? 3 : 1;
+export function findMembershipProblem({ nodes, image, options }: Cluster): string | null {
+  const expectedVoters = voterCountFor(nodes.map(({ id }) => options.rackOf(id)));
   for (const { id, process, isReady } of nodes) {
     const registration = image.nodeOf(id);
     if (process === null || !isReady) return `node ${id} is not ready`;
@@ -58,6 +59,13 @@ export function findMembershipProblem({ nodes, image }: Cluster): string | null 
     if (voters.some((voter) => !nodes.some(({ drive }) => drive.id === voter)))
       return "a lost disk is still a voter";
     if (voters.length !== expectedVoters) return `there are ${voters.length} voters`;
+    const racksOf = (some: typeof nodes) =>
+      new Set(some.map((each) => options.rackOf(each.id))).size;
+    const voterRacks = racksOf(
+      nodes.filter(({ drive }) => voters.some((each) => each === drive.id)),
+    );
+    if (voterRacks < Math.min(voters.length, racksOf(nodes)))
+      return `the voters are in only ${voterRacks} racks`;
   }
   return null;
 }

@@ -84,7 +84,7 @@ export const operationsBugs: readonly PlantedBug[] = [
   {
     name: "rebalance-ignores-racks",
     description: "the balancer moves a replica into a rack that already has one",
-    edits: [[balancer, "if (!isShared && !isNewRack) continue;", ""]],
+    edits: [[balancer, "if (inNewRack > inOldRack) continue;", ""]],
     violation: /rebalance: /,
     overrides: { ...growth, racks: 3, partitions: 6 },
   },

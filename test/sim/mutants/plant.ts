@@ -24,6 +24,10 @@ const gap = String.raw`\s*(?:(?://.*\n|/\*(?:[^*]|\*(?!/))*\*/)\s*)*`;
 /** The parentheses that the formatter adds when it wraps a long `return` statement. */
 const wrappedReturn = /^( *)return \(\n(?! *\/[/*])([^]*?)\n\1\);/gm;
 
+export interface ScriptedBug extends PlantedBug {
+  readonly test: readonly [file: string, name: string];
+}
+
 function patternOf(code: string): RegExp {
   const tokens = code.replace(/,(?=\s*[)\]}])/g, "").match(/\w+|\S/g) ?? [];
   const parts = tokens.map((token) => {

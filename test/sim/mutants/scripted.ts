@@ -1,17 +1,15 @@
 // Planted bugs that need an exact order of events. Each names the test that scripts that order,
 // so it needs no seed.
 
-import type { PlantedBug } from "./plant.ts";
-
-export interface ScriptedBug extends PlantedBug {
-  readonly test: readonly [file: string, name: string];
-}
+import type { ScriptedBug } from "./plant.ts";
+import { rackBugs } from "./racks.ts";
 
 const coordinatorTests = "test/broker/transaction_coordinator.test.ts";
 const ringTests = "test/sim/scaling/failure_detection.test.ts";
 const order = "src/core/coordinator/transaction/message_order.ts";
 
 export const scriptedBugs: readonly ScriptedBug[] = [
+  ...rackBugs,
   {
     name: "removed-replica-reports-absent",
     description: "a replica that is removed during a read reports the batch as absent",

@@ -8,9 +8,14 @@ import { SimRandom } from "../random.ts";
 import { fail } from "../violation.ts";
 
 export class SteadyCluster extends Cluster {
-  constructor(nodeCount: number, settings: Partial<Settings> = {}) {
+  constructor(
+    nodeCount: number,
+    settings: Partial<Settings> = {},
+    rackOf = (_node: number): string | null => null,
+  ) {
     super(nodeCount, new SimRandom(1), {
       settings,
+      rackOf,
       latency: { network: () => 0.2, read: () => 0.1, disk: () => ({ write: 0.1, sync: 1 }) },
     });
   }

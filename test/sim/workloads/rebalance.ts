@@ -4,6 +4,7 @@
 import { type Command, noRebalance } from "../../../src/contracts/host/commands.ts";
 import { nodesetOf } from "../../../src/contracts/log/copyset.ts";
 import type { Slot } from "../../../src/base/ids.ts";
+import { copysetsOf } from "../../../src/core/metadata/placement/racks.ts";
 import { awaitConvergence } from "../checkers/convergence.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Scenario, Task } from "../scenario.ts";
@@ -89,11 +90,11 @@ function checkBalance({ image, nodes, options }: Cluster): void {
   for (const { name, slots } of image.topics())
     for (const slot of slots) {
       const { table } = image.placementOf(slot as Slot);
-      if (table.strategy !== "per_partition") continue;
-      const members = nodesetOf(table);
-      for (const id of members) replicas.set(id, (replicas.get(id) ?? 0) + 1);
-      if (rackCount(members) < Math.min(racks, table.width))
+      const copysets = image.placementsOf(slot as Slot).flatMap((each) => copysetsOf(each.table));
+      if (copysets.some((members) => rackCount(members) < Math.min(racks, members.length)))
         fail(`rebalance: replicas of ${name} share a rack`);
+      if (table.strategy !== "per_partition") continue;
+      for (const id of nodesetOf(table)) replicas.set(id, (replicas.get(id) ?? 0) + 1);
     }
   const counts = [...replicas.values()];
   if (racks === 1 && Math.max(...counts) > 1 + 1.15 * Math.min(...counts))

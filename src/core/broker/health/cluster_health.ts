@@ -15,6 +15,7 @@ import { plural, pluralWithExample } from "../../../text/plural.ts";
 import { type ClusterImage, type LocalFaults, ReplicaStates } from "../../metadata/metadata.ts";
 import type { Environment } from "../../partition/partition.ts";
 import type { Availability } from "./availability.ts";
+import { findRackRisks } from "./rack_risks.ts";
 
 export interface RestartCheck {
   readonly safe: boolean;
@@ -103,6 +104,7 @@ export class ClusterHealth {
   readonly #offline = new Set<NodeId>();
   #cached: { readonly key: string; readonly faults: LocalFaults; readonly census: Census } | null =
     null;
+  #rackRisks: { readonly key: string; readonly reasons: readonly HealthReason[] } | null = null;
   #impact = { key: "", atRisk: 0, notRedundant: 0 };
 
   constructor(env: Host) {
@@ -202,6 +204,7 @@ export class ClusterHealth {
           message: `${partitions(tally)} ${problem.reason}`,
           remedy: problem.remedy,
         };
+    yield* this.#findRackRisks();
     const { tooHigh, outOfSync } = minIsr;
     if (tooHigh.slots[0] !== undefined) {
       const topic = image.slotTopic(tooHigh.slots[0]);
@@ -242,6 +245,15 @@ export class ClusterHealth {
         message: `${pluralWithExample(pending.length, "topic", pending[0].name)} ${pending.length === 1 ? "has" : "have"} had only one replica since pyralog recover`,
         remedy: `start nodes with empty data directories until ${pending[0].pendingReplicationFactor} are active`,
       };
+  }
+
+  #findRackRisks(): readonly HealthReason[] {
+    const { image } = this.#env;
+    const { voters } = this.#quorum;
+    const key = `${image.index} ${image.isLoadingSnapshot} ${voters.join()}`;
+    if (this.#rackRisks?.key !== key)
+      this.#rackRisks = { key, reasons: findRackRisks(image, voters) };
+    return this.#rackRisks.reasons;
   }
 
   /** Whether the metadata quorum and every write quorum survive while the node is stopped. */

@@ -14,11 +14,14 @@ function planOf(
   spareBytes = new Map<NodeId, number>(),
 ): BalancePlan {
   const slots = [...image.topics()].flatMap((topic) => [...topic.slots] as Slot[]);
+  const nodesOf = (slot: Slot): readonly NodeId[] => {
+    const { table } = image.placementOf(slot);
+    // Older epochs of a striped partition can be on any node.
+    if (table.strategy !== "per_partition") return Array.from(image.nodes(), ({ node }) => node);
+    return nodesetOf(table);
+  };
   const partitions = new Map(
-    slots.map((slot) => [
-      slot,
-      new Map(nodesetOf(image.placementOf(slot).table).map((node) => [node, sizeOf(slot, node)])),
-    ]),
+    slots.map((slot) => [slot, new Map(nodesOf(slot).map((node) => [node, sizeOf(slot, node)]))]),
   );
   const planning = new Balancer(
     image,

@@ -2,22 +2,28 @@
 // move at a time, in this order:
 //
 //   1. leaders of striped partitions, which determine their copysets, and then their bytes
-//   2. replicas that share a rack while another rack has none
+//   2. copysets that are not spread over the racks (racks.ts), in any epoch
 //   3. bytes, largest partitions first
 //   4. replica counts, smallest partitions first, as far as the bytes stay even
 //   5. leaders of the other partitions, which moves no data
 //
-// Invariants: a move never changes the replication factor or reduces the number of racks; only active
+// Invariants: a move never changes the replication factor or makes the racks less even; only active
 // nodes receive anything; a balanced cluster needs no moves.
 
 import { elementAt } from "../../../base/arrays.ts";
 import type { PartitionMove } from "../../../contracts/host/commands.ts";
-import { hasMember, nodesetOf, type Placement } from "../../../contracts/log/copyset.ts";
+import {
+  type CopysetTable,
+  hasMember,
+  nodesetOf,
+  type Placement,
+} from "../../../contracts/log/copyset.ts";
 import { type NodeId, type PartitionIndex, type Slot, slot as slotOf } from "../../../base/ids.ts";
 import type { Random } from "../../../base/random.ts";
 import type { ClusterImage } from "../image/image.ts";
 import type { Topic } from "../image/topics.ts";
 import { placementForLeader } from "./placement.ts";
+import { countInRack, inEmptiestRacks, isSpread, rackLookup, type RackOf } from "./racks.ts";
 
 export interface DiskUsage {
   /** The bytes of each partition on each node. Empty replicas may be omitted. */
@@ -59,6 +65,8 @@ interface Partition {
   readonly bytes: number;
   /** The partition is not striped, and has older epochs on other nodes. */
   readonly isScattered: boolean;
+  /** The partition is striped, and has a copyset that is not spread over the racks. */
+  readonly isCrowded: boolean;
   nodes: readonly NodeId[];
   leader: NodeId;
   /** The partition is striped, and its existing records move to the single copyset `nodes`. */
@@ -96,12 +104,17 @@ export class Balancer {
   readonly #nodes = new Map<NodeId, Candidate>();
   readonly #striped: Partition[] = [];
   readonly #plain: Partition[] = [];
+  readonly #rackOf: RackOf;
+  readonly #spread = new Map<CopysetTable, boolean>();
+  /** By strategy, replication factor and leader. */
+  readonly #nodesets = new Map<string, readonly NodeId[]>();
   #work = 0;
 
   constructor(image: ClusterImage, usage: DiskUsage, random: Random) {
     this.#image = image;
     this.#usage = usage;
     this.#random = random;
+    this.#rackOf = rackLookup(image.nodes());
     const zero = { leaders: 0, replicas: 0, bytes: 0 };
     for (const { node, state } of [...image.nodes()].sort((a, b) => a.node - b.node)) {
       if (state !== "active") continue;
@@ -127,7 +140,7 @@ export class Balancer {
     yield* this.#moveReplicas(
       this.#plain,
       "replicas",
-      (_partition, _from, _to, addsRack) => addsRack,
+      (_partition, _from, _to, spreads) => spreads,
     );
     // Next to one huge partition, moving all the tiny ones would not even out the bytes.
     const { mean, high } = this.#rangeOf("bytes");
@@ -202,6 +215,7 @@ export class Balancer {
               old.table.width !== table.width ||
               nodesetOf(old.table).some((node) => !hasMember(table, node)),
           ),
+      isCrowded: !isPlain && image.placementsOf(slot).some((each) => !this.#isSpread(each.table)),
       leader: isPlain && this.#nodes.has(preferred) ? preferred : fromLeader,
       isNarrowed: false,
     };
@@ -216,6 +230,12 @@ export class Balancer {
       node.before.replicas += 1;
       countReplica(node, partition, 1);
     }
+  }
+
+  #isSpread(table: CopysetTable): boolean {
+    const known = this.#spread.get(table) ?? isSpread(table, [...this.#nodes.keys()], this.#rackOf);
+    this.#spread.set(table, known);
+    return known;
   }
 
   #active(nodes: Iterable<NodeId>): readonly Candidate[] {
@@ -275,13 +295,15 @@ export class Balancer {
       yield* this.#repeat(partitions, (each) => improve(each) || improvePair(each));
   }
 
-  /** Only new records of a striped partition follow its leader. */
+  /** Only new records of a striped partition follow its leader, unless it is crowded. */
   #followLeader(partition: Partition): void {
     const { placement, leader, fromLeader } = partition;
-    if (leader === fromLeader) return;
-    partition.nodes = nodesetOf(
-      placementForLeader(this.#image, placement, leader, this.#random).table,
-    );
+    if (leader === fromLeader && !partition.isCrowded) return;
+    const key = `${placement.table.strategy} ${placement.table.width} ${leader}`;
+    partition.nodes =
+      this.#nodesets.get(key) ??
+      nodesetOf(placementForLeader(this.#image, placement, leader, this.#random).table);
+    this.#nodesets.set(key, partition.nodes);
   }
 
   /**
@@ -321,9 +343,8 @@ export class Balancer {
     return true;
   }
 
-  /** Spans as many racks as possible. The result is incomplete if too few nodes have space. */
+  /** Spreads over the racks. The result is incomplete if too few nodes have space. */
   #lightestCopyset(partition: Partition): readonly NodeId[] {
-    const rackOf = (node: NodeId): string | null => this.#image.nodeOf(node)?.rack ?? null;
     // The extra weight favors nodes that already have the records.
     const loadOf = ({ node, stripedBytes }: Candidate): number =>
       stripedBytes - 1.25 * storedOn(partition, node);
@@ -337,14 +358,11 @@ export class Balancer {
       if (!remaining.includes(leader)) return [];
       remaining.unshift(leader);
     }
-    const unusedRacks = new Set(this.#nodes.keys().map(rackOf));
     const copyset: NodeId[] = [];
     while (copyset.length < partition.placement.table.width) {
-      const next = remaining.find((node) =>
-        unusedRacks.size > 0 ? unusedRacks.has(rackOf(node)) : !copyset.includes(node),
-      );
+      const eligible = inEmptiestRacks(copyset, [...this.#nodes.keys()], this.#rackOf);
+      const next = remaining.find((node) => eligible.includes(node));
       if (next === undefined) break;
-      unusedRacks.delete(rackOf(next));
       copyset.push(next);
     }
     return copyset;
@@ -390,20 +408,20 @@ export class Balancer {
   #moveReplicas(
     partitions: readonly Partition[],
     load: "bytes" | "replicas",
-    isWanted: (partition: Partition, from: Candidate, to: Candidate, addsRack: boolean) => boolean,
+    isWanted: (partition: Partition, from: Candidate, to: Candidate, spreads: boolean) => boolean,
   ): Work {
-    const rackOf = (node: NodeId): string | null => this.#image.nodeOf(node)?.rack ?? null;
+    const rackOf = this.#rackOf;
     return this.#repeat(partitions, (partition) => {
       let best: { from: Candidate; to: Candidate } | null = null;
       for (const from of this.#active(partition.nodes)) {
-        const otherRacks = partition.nodes.filter((node) => node !== from.node).map(rackOf);
-        const isShared = otherRacks.includes(rackOf(from.node));
+        const staying = partition.nodes.filter((node) => node !== from.node);
+        const inOldRack = countInRack(staying, rackOf(from.node), rackOf);
         for (const to of this.#nodes.values()) {
           if (best !== null && from[load] - to[load] <= best.from[load] - best.to[load]) continue;
           if (partition.nodes.includes(to.node) || to.spareBytes <= partition.bytes) continue;
-          const isNewRack = !otherRacks.includes(rackOf(to.node));
-          if (!isShared && !isNewRack) continue;
-          if (isWanted(partition, from, to, isShared && isNewRack)) best = { from, to };
+          const inNewRack = countInRack(staying, rackOf(to.node), rackOf);
+          if (inNewRack > inOldRack) continue;
+          if (isWanted(partition, from, to, inNewRack < inOldRack)) best = { from, to };
         }
       }
       if (best === null) return false;
@@ -431,6 +449,12 @@ function moveOf(partition: Partition): PlannedMove | null {
   };
   if (partition.isNarrowed)
     return { ...move, to: nodes, copiesData: true, bytes: bytesToCopy(partition, nodes) };
+  if (partition.isCrowded) {
+    // A node already has about `width / nodes.length` of the batches that it is assigned.
+    const { width } = placement.table;
+    const bytes = Math.round(partition.bytes * Math.max(1, width * (1 - width / nodes.length)));
+    return { ...move, to: nodes, copiesData: true, bytes };
+  }
   if (placement.table.strategy !== "per_partition")
     return leader === fromLeader ? null : { ...move, to: nodes, copiesData: false, bytes: 0 };
   const to = nodes.toSorted((a, b) => Number(b === leader) - Number(a === leader));

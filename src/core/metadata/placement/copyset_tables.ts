@@ -1,14 +1,17 @@
 // Generates copyset tables. This is the only place where the three strategies differ; all other
 // code just looks up a copyset in a table.
 //
-// Invariants: each copyset has `width` distinct members, and every node of the nodeset is in the
-// same number of copysets, except for the leader of a hybrid table, which is in all of them.
+// Invariants: each copyset has `width` distinct members and is spread over the racks (racks.ts). As
+// far as the racks allow, every node of the nodeset is in the same number of copysets, except for
+// the leader of a hybrid table, which is in all of them.
 
+import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import type { CopysetStrategy, CopysetTable } from "../../../contracts/log/copyset.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { replicationFactorMax } from "../../../base/limits.ts";
 import type { Random } from "../../../base/random.ts";
+import { inEmptiestRacks, rackLookup } from "./racks.ts";
 
 export interface Candidate {
   readonly node: NodeId;
@@ -33,7 +36,12 @@ export function generateTable(request: TableRequest, random: Random): CopysetTab
   const { strategy, width } = request;
   assert(width >= 1 && width <= replicationFactorMax, "a copyset fits in a 32-bit mask");
   assert(request.candidates.length >= width, "there are enough nodes for one copyset");
-  const members = Int32Array.from(generators[strategy](request, random));
+  const racks = new Set(request.candidates.map(({ rack }) => rack)).size;
+  // With one rack, or one for each node, every copyset is spread.
+  const hasSharedRacks = racks > 1 && racks < request.candidates.length;
+  const generate =
+    hasSharedRacks && strategy !== "per_partition" ? stripesAcrossRacks : generators[strategy];
+  const members = Int32Array.from(generate(request, random));
   return { id: 0, strategy, width, members };
 }
 
@@ -47,23 +55,50 @@ const generators: Readonly<
 
 /**
  * One copyset that contains the leader. Followers come from the ring of nodes after the leader,
- * preferring racks that the copyset does not cover yet.
+ * each from a rack that has the fewest members so far.
  */
 function singleCopyset({ leader, candidates, width, variant }: TableRequest): readonly NodeId[] {
-  const rackOf = new Map(candidates.map(({ node, rack }) => [node, rack]));
+  const rackOf = rackLookup(candidates);
   const ring = interleaveRacks(candidates);
   const afterLeader = ring.indexOf(leader) + 1;
   const followers = ring
     .map((_, i) => ringAt(ring, afterLeader + i))
     .filter((node) => node !== leader);
   const remaining = followers.map((_, i) => ringAt(followers, variant + i));
-  const copyset = rackOf.has(leader) ? [leader] : [];
-  while (copyset.length < width) {
-    const racks = new Set(copyset.map((node) => rackOf.get(node)));
-    const inNewRack = remaining.findIndex((node) => !racks.has(rackOf.get(node)));
-    copyset.push(...remaining.splice(Math.max(0, inNewRack), 1));
-  }
+  const copyset = ring.includes(leader) ? [leader] : [];
+  while (copyset.length < width)
+    copyset.push(elementAt(inEmptiestRacks(copyset, remaining, rackOf), 0));
   return copyset;
+}
+
+/**
+ * Fills each copyset with the least used nodes of its emptiest racks. Racks come before the strategy:
+ * a hybrid table may leave out the nodes in the leader's rack, and a coordinator table includes a
+ * leader that its rack cannot do without.
+ */
+function stripesAcrossRacks(request: TableRequest): readonly NodeId[] {
+  const { strategy, leader, candidates, width } = request;
+  const rackOf = rackLookup(candidates);
+  const interleaved = interleaveRacks(candidates);
+  const ring = interleaved.map((_, i) => ringAt(interleaved, interleaved.indexOf(leader) + 1 + i));
+  const followers = ring.filter((node) => node !== leader);
+  const byRack = [...Map.groupBy(followers, rackOf).values()];
+  const uses = new Map<NodeId, number>();
+  const usesOf = (node: NodeId): number => (node === leader ? Infinity : (uses.get(node) ?? 0));
+  const isEven = (): boolean => byRack.every((nodes) => new Set(nodes.map(usesOf)).size === 1);
+  const members: NodeId[] = [];
+  for (let i = 0; i < followers.length * (isEven() ? 1 : 2); i += 1) {
+    const copyset = strategy === "per_record_hybrid" && ring.includes(leader) ? [leader] : [];
+    while (copyset.length < width) {
+      const next = inEmptiestRacks(copyset, ring, rackOf).reduce((a, b) =>
+        usesOf(b) < usesOf(a) ? b : a,
+      );
+      uses.set(next, usesOf(next) + 1);
+      copyset.push(next);
+    }
+    members.push(...copyset);
+  }
+  return new Set(members).size === width ? members.slice(0, width) : members;
 }
 
 /**

@@ -22,6 +22,14 @@ import type { ClusterImage } from "../image/image.ts";
 import type { AssignmentGroup } from "../image/metadata_view.ts";
 import { fenceImpaired, type PlacementNode, tableForLeader } from "../placement/placement.ts";
 import { placementOf, PlacementListBuilder } from "../placement/placement_table.ts";
+import {
+  copysetsOf,
+  inEmptiestRacks,
+  isSpread,
+  largestRackShare,
+  rackLookup,
+  type RackOf,
+} from "../placement/racks.ts";
 
 interface Assignment {
   readonly leader: NodeId;
@@ -93,13 +101,16 @@ class Rebalancer {
   /** Active or draining, so replicas can be copied from them. */
   readonly #online = new Set<NodeId>();
   readonly #fenced = new Set<NodeId>();
+  readonly #rackOf: RackOf;
   readonly #random: Random;
   readonly #tables = new Map<string, CopysetTable>();
+  readonly #spread = new Map<CopysetTable, boolean>();
   readonly #leaderLoad = new Loads();
   readonly #replicaLoad = new Loads();
 
   constructor(nodes: readonly PlacementNode[], groups: readonly AssignmentGroup[], random: Random) {
     this.#nodes = nodes;
+    this.#rackOf = rackLookup(nodes);
     this.#random = random;
     // If no node is active, draining nodes keep serving: they are running and have the records.
     const usableState = nodes.some(({ state }) => state === "active") ? "active" : "draining";
@@ -172,7 +183,7 @@ class Rebalancer {
   }
 
   /**
-   * Replaces leaving members with spares, preferring new racks. A spare takes the position of the
+   * Replaces leaving members with spares, in the emptiest racks. A spare takes the position of the
    * node that it replaces, so it inherits that node's preferred leaderships.
    */
   #replaceMembers(
@@ -186,17 +197,10 @@ class Rebalancer {
     const isMember = retained.includes(leader);
     const members = isMember || retained.length === 0 ? [leader] : [];
     members.push(...retained.filter((node) => node !== leader));
-    const racks = new Set(members.map((node) => this.#active.get(node)?.rack));
-    let remaining = spares.filter((node) => !members.includes(node));
-    while (members.length < copyset.length && remaining.length > 0) {
-      const inNewRack = remaining.filter((node) => !racks.has(this.#active.get(node)?.rack));
-      const spare = this.#replicaLoad.assignLeastLoaded(
-        inNewRack.length > 0 ? inNewRack : remaining,
-        count / variants,
-      );
-      members.push(spare);
-      racks.add(this.#active.get(spare)?.rack);
-      remaining = remaining.filter((node) => node !== spare);
+    while (members.length < copyset.length) {
+      const eligible = inEmptiestRacks(members, spares, this.#rackOf);
+      if (eligible.length === 0) break;
+      members.push(this.#replicaLoad.assignLeastLoaded(eligible, count / variants));
     }
     const leaving = copyset.filter((node) => !retained.includes(node));
     members.push(...leaving.slice(0, copyset.length - members.length));
@@ -214,7 +218,9 @@ class Rebalancer {
     const hasActiveLeader = this.#active.has(leader);
     if (hasActiveLeader) {
       const next = nodesetOf(this.#tableFor(placement, leader));
-      if (next.length === nodes.length && next.every((node) => nodes.includes(node))) return [];
+      const hasSameNodes =
+        next.length === nodes.length && next.every((node) => nodes.includes(node));
+      if (hasSameNodes && this.#isSpread(placement.table)) return [];
     }
     const leaders = hasActiveLeader ? [leader] : this.#leadersAmong([...this.#active.keys()]);
     const assignments: Assignment[] = [];
@@ -230,18 +236,32 @@ class Rebalancer {
     return assignments;
   }
 
+  #isSpread(table: CopysetTable): boolean {
+    const known = this.#spread.get(table) ?? isSpread(table, nodesetOf(table), this.#rackOf);
+    this.#spread.set(table, known);
+    return known;
+  }
+
   #tableFor(placement: Placement, leader: NodeId): CopysetTable {
     const { table } = placement;
-    // In the worst case, one copyset contains every fenced node.
-    const canWaitForFenced = table.width - this.#fenced.size >= liveMembersMin(placement);
-    const key = `${table.strategy} ${table.width} ${leader} ${canWaitForFenced}`;
+    const liveMin = liveMembersMin(placement);
+    const key = `${table.strategy} ${table.width} ${leader} ${liveMin}`;
     let known = this.#tables.get(key);
     if (known === undefined) {
-      const nodes = canWaitForFenced ? this.#nodes.map(asUnfenced) : this.#nodes;
-      known = tableForLeader(table, leader, nodes, this.#random);
+      known = tableForLeader(table, leader, this.#nodes.map(asUnfenced), this.#random);
+      if (table.width - this.#fencedMembersMax(known) < liveMin)
+        known = tableForLeader(table, leader, this.#nodes, this.#random);
       this.#tables.set(key, known);
     }
     return known;
+  }
+
+  /** A bound for every table that is spread like this one, because a partition may keep its own. */
+  #fencedMembersMax(table: CopysetTable): number {
+    if (this.#fenced.size <= 1) return this.#fenced.size;
+    const racks = new Set(this.#fenced.values().map(this.#rackOf));
+    const shares = copysetsOf(table).map((copyset) => largestRackShare(copyset, this.#rackOf));
+    return Math.min(this.#fenced.size, racks.size * Math.max(...shares));
   }
 }
 

@@ -1,6 +1,7 @@
 // Plans epoch changes, leader elections and reassignments. The preconditions of seals, bumps and
 // trims are checked when their records are applied.
 
+import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import type {
   Command,
@@ -35,6 +36,7 @@ import {
   type PlacementNode,
 } from "../placement/placement.ts";
 import { placementOf, PlacementListBuilder } from "../placement/placement_table.ts";
+import { inEmptiestRacks, rackLookup } from "../placement/racks.ts";
 import { hasRecords } from "../image/replica_states.ts";
 import { rulesOf, type Topic } from "../image/topics.ts";
 import { success, type Plan, errorResult } from "./plan_result.ts";
@@ -302,6 +304,7 @@ export function expandInternalTopics(
   nodes: readonly PlacementNode[],
 ): readonly MetadataRecord[] {
   const active = nodes.filter(({ state }) => state === "active").map(({ node }) => node);
+  const rackOf = rackLookup(nodes);
   const placed: PartitionName[] = [];
   const changes = new PartitionChanges();
   for (const topic of image.topics()) {
@@ -312,11 +315,9 @@ export function expandInternalTopics(
       const copyset = nodesetOf(image.placementOf(each as Slot).table); // proof: the image stores only valid slots
       const otherNodes = active.filter((node) => !copyset.includes(node));
       const variant = i % Math.max(1, otherNodes.length);
-      const next = [
-        ...copyset,
-        ...otherNodes.slice(variant),
-        ...otherNodes.slice(0, variant),
-      ].slice(0, replicas);
+      const spares = [...otherNodes.slice(variant), ...otherNodes.slice(0, variant)];
+      const next = copyset.slice(0, replicas);
+      while (next.length < replicas) next.push(elementAt(inEmptiestRacks(next, spares, rackOf), 0));
       // Rotate the members to spread the preferred leaders.
       const first = i % replicas;
       const members = [...next.slice(first), ...next.slice(0, first)];

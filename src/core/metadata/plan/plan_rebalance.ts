@@ -37,14 +37,13 @@ export function planRebalance(
     const placement = image.placementOf(slot);
     if (placement.table.strategy === "per_partition")
       moveTo(image, slot, move, placementOn(move.to, placement.writeQuorum), changes);
-    else if (move.copiesData) narrow(image, slot, move, changes);
-    else if (move.leader !== image.leaderOf(slot))
-      changes.assign(
-        move,
-        image.epochOf(slot),
-        move.leader,
-        placementForLeader(image, placement, move.leader, random),
-      );
+    else if (move.copiesData && move.to.length === placement.table.width)
+      narrow(image, slot, move, changes);
+    else if (move.copiesData || move.leader !== image.leaderOf(slot)) {
+      const next = placementForLeader(image, placement, move.leader, random);
+      if (move.leader === image.leaderOf(slot)) changes.place(move, next);
+      else changes.assign(move, image.epochOf(slot), move.leader, next);
+    }
     if (move.copiesData) copied.push(move);
     started.add(slot);
   }
@@ -75,7 +74,7 @@ function isCurrent(
   const { table } = image.placementOf(slot);
   if (nodesetOf(table).join() !== from.join()) return false;
   const isStriped = table.strategy !== "per_partition";
-  if ((copiesData || !isStriped) && to.length !== table.width) return false;
+  if (isStriped ? copiesData && to.length < table.width : to.length !== table.width) return false;
   const added = isStriped && copiesData ? to : to.filter((node) => !from.includes(node));
   return [leader, ...added].every((node) => image.nodeOf(node)?.state === "active");
 }

@@ -10,6 +10,7 @@ import type { ClusterImage } from "../image/image.ts";
 import { hasRecords } from "../image/replica_states.ts";
 import { rulesOf, type Topic } from "../image/topics.ts";
 import { placementOn, Placer, validateReplicationFactor } from "../placement/placement.ts";
+import { countInRack } from "../placement/racks.ts";
 import { PartitionChanges, startReassignments } from "./plan_partitions.ts";
 import { errorResult, type Plan, success } from "./plan_result.ts";
 
@@ -84,13 +85,13 @@ function resize(
 ): readonly NodeId[] {
   const before = nodesetOf(image.placementOf(slot).table);
   addLoad(loads, before, -1);
+  const rackOf = (node: NodeId): string | null => image.nodeOf(node)?.rack ?? null;
   const isGrowing = width > before.length;
   const chosen = before.filter((node) => isGrowing || node === image.leaderOf(slot));
   while (chosen.length < width) {
-    const racks = chosen.map((node) => image.nodeOf(node)?.rack);
     const penalty = (node: NodeId): number => {
-      if (!isGrowing && !(loads.has(node) && hasRecords(image, slot, node))) return 2;
-      return Number(racks.includes(image.nodeOf(node)?.rack));
+      if (!isGrowing && !(loads.has(node) && hasRecords(image, slot, node))) return width;
+      return countInRack(chosen, rackOf(node), rackOf);
     };
     const compare = (a: NodeId, b: NodeId): number =>
       penalty(a) - penalty(b) || (loads.get(a) ?? 0) - (loads.get(b) ?? 0);
