@@ -20,7 +20,7 @@ import {
 
 const flat = { versions: [0, 0], flexible: 0 } as const;
 const partition = { topicId: uuid, partition: partitionIndex };
-/** Echoed in the response. The boot id rules out responses to a previous process. */
+/** Echoed in the response. Together they identify a resend, also from a node of version 0.2.0. */
 const requestId = { bootId: int64, request: int64 };
 
 const VerifyRequest = message("VerifyRequest", {

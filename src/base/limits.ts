@@ -294,8 +294,8 @@ export const tickLateMsMax = 10;
 export const resendMs = 100;
 /** Replication timeouts grow with the size of a batch, assuming 50 MB/s. */
 export const transferBytesPerMs = 50_000;
-/** Timeout for reading from other replicas. */
-export const remoteReadMsMax = 5_000;
+/** Timeout for a read from another node. */
+export const peerRequestMsMax = 5_000;
 /** The high watermark is sent separately if no batch has carried it for this long. */
 export const highWatermarkDelayMs = 5;
 /** Retry interval for peer requests and proposals during recovery, repair and epoch bumps. */

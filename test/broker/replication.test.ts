@@ -409,6 +409,37 @@ describe("replication", () => {
     expect(leader.responses.at(-1)?.response).toMatchObject({ topics: [{ partitions }] });
   });
 
+  test("a response to a lookup of the previous process is not taken for a new one", () => {
+    const cluster = withTopic(3);
+    const before = leaderOf(cluster);
+    produceBatch(before, batchOf(["a"], {}, baseTimestamp));
+    const held: (() => void)[] = [];
+    for (const node of others(cluster, before)) {
+      const lookup = node.lookup.bind(node);
+      node.lookup = (...args) => void held.push(() => lookup(...args));
+    }
+    // The followers will find nothing for this timestamp.
+    expect(listOffset(before, baseTimestamp + 1)).toBeUndefined();
+
+    const { nodeId: id } = before.settings;
+    cluster.kill(id);
+    const after = cluster.restart(id);
+    for (let i = 0; i < 2 && leaderOf(cluster) !== after; i += 1) {
+      const { nodeId: other } = leaderOf(cluster).settings;
+      cluster.tick(1000, 50);
+      cluster.fence(other);
+      cluster.unfence(other);
+    }
+    cluster.tick(500, 50);
+    // Without its own result, the leader relies on the followers.
+    after.lookup = () => {};
+    expect(listOffset(after, baseTimestamp)).toBeUndefined();
+    for (const lookup of held) lookup();
+    cluster.runUntilIdle();
+    const partitions = [{ errorCode: ErrorCode.NONE, offset: 0 }];
+    expect(after.responses.at(-1)?.response).toMatchObject({ topics: [{ partitions }] });
+  });
+
   test("a node that may have lost its fence forces a new epoch", () => {
     const cluster = withTopic(3);
     const leader = leaderOf(cluster);

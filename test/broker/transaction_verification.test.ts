@@ -172,7 +172,7 @@ test("verification: a malformed peer message is logged and dropped", () => {
   const node = cluster.node(1);
   const { broker } = node.node;
   broker.begin(node);
-  broker.onTransactionMessage(
+  broker.transactions.receive(
     node.machine.id,
     slotOf(cluster, "__transaction_state"),
     Uint8Array.of(99),

@@ -69,7 +69,9 @@ export class Broker implements Environment, PartitionListener {
   readonly metadataBarrier: MetadataBarrier = new MetadataBarrier(this);
   readonly topicCounts: TopicCounts;
   readonly transactionalBatches: TransactionalBatches = new TransactionalBatches(this);
-  readonly leaderProbes = new LeaderProbes((...probe) => this.partitions.ping(...probe));
+  readonly leaderProbes: LeaderProbes = this.partitions.features.register(
+    new LeaderProbes(this, this.partitions.peers),
+  );
   readonly availability: Availability = new Availability(this);
   readonly health: NodeHealth = new NodeHealth(this);
   readonly clusterHealth: ClusterHealth = new ClusterHealth(this);
@@ -94,6 +96,15 @@ export class Broker implements Environment, PartitionListener {
     this.fetches = new Fetches(this);
     this.groups = new Groups(this);
     this.transactions = new Transactions(this);
+    this.partitions.features.register({
+      messages: {
+        transaction: (from, { slot, body }) => this.transactions.receive(from, slot, body),
+      },
+      onLeadershipLost: (slot) => {
+        this.groups.resign(slot);
+        this.transactions.resign(slot);
+      },
+    });
   }
 
   /** False while there is no active controller: metadata cannot change and leaders cannot fail over. */
@@ -161,25 +172,11 @@ export class Broker implements Environment, PartitionListener {
     this.topicCounts.addProduced(slot, records, bytes);
   }
 
-  onLeadershipLost(slot: Slot): void {
-    this.groups.resign(slot);
-    this.transactions.resign(slot);
-  }
-
-  onTransactionMessage(from: NodeId, slot: Slot, body: Uint8Array): void {
-    this.transactions.receive(from, slot, body);
-  }
-
-  onPong(from: NodeId, request: number): void {
-    this.leaderProbes.onPong(from, request);
-  }
-
   #tick(now: number, wall: number, intervalMs: number | undefined): void {
     assert(now >= this.now, "monotonic time never decreases");
     this.now = now;
     this.wall = wall;
     this.partitions.tick(intervalMs);
-    this.leaderProbes.tick(now);
     this.health.tick();
     this.rebalancer.tick();
     this.handover.tick();

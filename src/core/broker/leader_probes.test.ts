@@ -1,6 +1,7 @@
 import { expect, test } from "bun:test";
 import { type NodeId, nodeId, type Slot } from "../../base/ids.ts";
 import { leaderPingMsMax } from "../../base/limits.ts";
+import { type Environment, type PeerChannel, PeerRequests } from "../partition/partition.ts";
 import { LeaderProbes } from "./leader_probes.ts";
 
 const [one, two] = [nodeId(1), nodeId(2)];
@@ -8,50 +9,65 @@ const slot = 0 as Slot;
 
 class Fixture {
   readonly pings: [NodeId, number][] = [];
-  readonly leaders = new LeaderProbes((leader, _, request) => this.pings.push([leader, request]));
+  readonly env = { now: 0, settings: { bootId: 0 } };
+  readonly send: PeerChannel["send"] = (to, message) =>
+    void this.pings.push([to, "request" in message ? message.request : 0]);
+  readonly requests = new PeerRequests(this.env as Environment, this.send);
+  readonly leaders = new LeaderProbes(this.env, this);
   currentLeaders: readonly NodeId[] = [one];
   responses = 0;
 
-  requestMetadata(now: number): void {
+  requestMetadata(): void {
     const leaders = () => new Map(this.currentLeaders.map((node) => [node, slot]));
-    this.leaders.confirm(leaders, now, () => (this.responses += 1));
+    this.leaders.confirm(leaders, () => (this.responses += 1));
+  }
+
+  pong(from: NodeId, request: number): void {
+    const message = { kind: "pong", slot, request } as const;
+    this.leaders.messages.pong?.(from, message);
+    this.requests.receive(from, message);
+  }
+
+  tick(now: number): void {
+    this.env.now = now;
+    this.requests.tick();
   }
 }
 
 test("broker: a Metadata response waits for a pong from the leader", () => {
   const fixture = new Fixture();
-  fixture.requestMetadata(0);
-  fixture.requestMetadata(0);
+  fixture.requestMetadata();
+  fixture.requestMetadata();
   expect(fixture.pings).toEqual([
     [one, 1],
     [one, 2],
   ]);
-  fixture.leaders.onPong(one, 1);
+  fixture.pong(one, 1);
   expect(fixture.responses).toBe(1);
-  fixture.leaders.onPong(one, 2);
+  fixture.pong(one, 2);
   expect(fixture.responses).toBe(2);
 });
 
 test("broker: after a leader change, the response waits for the new leader", () => {
   const fixture = new Fixture();
-  fixture.requestMetadata(0);
+  fixture.requestMetadata();
   fixture.currentLeaders = [two];
   fixture.leaders.onMetadataChange();
   expect(fixture.responses).toBe(0);
-  fixture.leaders.onPong(two, 1);
+  fixture.pong(two, 1);
   expect(fixture.responses).toBe(1);
 });
 
 test("broker: an unreachable leader delays only one response until it responds again", () => {
   const fixture = new Fixture();
-  fixture.requestMetadata(0);
-  fixture.leaders.tick(leaderPingMsMax - 1);
+  fixture.requestMetadata();
+  fixture.tick(leaderPingMsMax - 1);
   expect(fixture.responses).toBe(0);
-  fixture.leaders.tick(leaderPingMsMax);
+  fixture.tick(leaderPingMsMax);
   expect(fixture.responses).toBe(1);
-  fixture.requestMetadata(leaderPingMsMax);
+  fixture.requestMetadata();
   expect(fixture.responses).toBe(2);
-  fixture.leaders.onPong(one, 2);
-  fixture.requestMetadata(leaderPingMsMax);
+  fixture.pong(one, 2);
+  fixture.requestMetadata();
   expect(fixture.responses).toBe(2);
 });

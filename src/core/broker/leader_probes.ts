@@ -7,73 +7,71 @@
 
 import type { NodeId, Slot } from "../../base/ids.ts";
 import { leaderPingMsMax } from "../../base/limits.ts";
+import type {
+  Environment,
+  MessageHandlers,
+  PartitionFeature,
+  PeerChannel,
+} from "../partition/partition.ts";
 
-interface Probe {
-  /** The leaders that the response would name now, each with one of its partitions. */
-  readonly leaders: () => ReadonlyMap<NodeId, Slot>;
-  readonly respond: () => void;
-  readonly deadline: number;
-  readonly pinged: Set<NodeId>;
-  readonly responded: Set<NodeId>;
-}
+type Peers = Pick<PeerChannel, "send" | "requests">;
 
-export class LeaderProbes {
-  readonly #ping: (leader: NodeId, slot: Slot, request: number) => void;
-  readonly #probes = new Map<number, Probe>();
-  #request = 0;
+export class LeaderProbes implements PartitionFeature {
+  readonly messages: MessageHandlers = {
+    ping: (from, ping) => this.#peers.send(from, { ...ping, kind: "pong" }),
+    pong: (from) => void this.#unreachable.delete(from),
+  };
+  readonly #env: Pick<Environment, "now">;
+  readonly #peers: Peers;
+  /** One function for each waiting response, which checks its leaders again. */
+  readonly #waiting = new Set<() => void>();
   readonly #unreachable = new Set<NodeId>();
 
-  constructor(ping: (leader: NodeId, slot: Slot, request: number) => void) {
-    this.#ping = ping;
+  constructor(env: Pick<Environment, "now">, peers: Peers) {
+    this.#env = env;
+    this.#peers = peers;
   }
 
-  /** Calls `respond` once every leader has responded to a new ping or timed out. */
-  confirm(leaders: Probe["leaders"], now: number, respond: () => void): void {
-    this.#request += 1;
-    const deadline = now + leaderPingMsMax;
-    const probe = {
-      leaders,
-      respond,
-      deadline,
-      pinged: new Set<NodeId>(),
-      responded: new Set<NodeId>(),
+  /**
+   * Calls `respond` once every leader has responded to a new ping or timed out. `leaders` returns those
+   * that the response would name now, each with one of its partitions.
+   */
+  confirm(leaders: () => ReadonlyMap<NodeId, Slot>, respond: () => void): void {
+    const [pinged, responded] = [new Set<NodeId>(), new Set<NodeId>()];
+    const advance = (): void => {
+      const isOverdue = this.#env.now - request.startedAt >= leaderPingMsMax;
+      let isConfirmed = true;
+      for (const [leader, slot] of leaders()) {
+        if (responded.has(leader)) continue;
+        if (!pinged.has(leader))
+          this.#peers.send(leader, { kind: "ping", slot, request: request.id });
+        pinged.add(leader);
+        if (isOverdue) this.#unreachable.add(leader);
+        if (!this.#unreachable.has(leader)) isConfirmed = false;
+      }
+      if (!isConfirmed) return;
+      request.end();
+      this.#waiting.delete(advance);
+      respond();
     };
-    this.#probes.set(this.#request, probe);
-    this.#advance(this.#request, probe);
-  }
-
-  onPong(from: NodeId, request: number): void {
-    this.#unreachable.delete(from);
-    const probe = this.#probes.get(request);
-    if (probe === undefined) return;
-    probe.responded.add(from);
-    this.#advance(request, probe);
+    const request = this.#peers.requests.open({
+      responses: ["pong"],
+      // A connection may have come up since the last tick.
+      resendMs: 0,
+      send: () => {
+        pinged.clear();
+        advance();
+      },
+      onResponse: (from) => {
+        responded.add(from);
+        advance();
+      },
+    });
+    this.#waiting.add(advance);
+    request.send();
   }
 
   onMetadataChange(): void {
-    for (const [request, probe] of this.#probes) this.#advance(request, probe);
-  }
-
-  tick(now: number): void {
-    for (const [request, probe] of this.#probes) {
-      for (const leader of probe.deadline <= now ? probe.leaders().keys() : [])
-        if (!probe.responded.has(leader)) this.#unreachable.add(leader);
-      // Ping again: the connection may have come up since.
-      probe.pinged.clear();
-      this.#advance(request, probe);
-    }
-  }
-
-  #advance(request: number, probe: Probe): void {
-    let isConfirmed = true;
-    for (const [leader, slot] of probe.leaders()) {
-      if (probe.responded.has(leader)) continue;
-      if (!probe.pinged.has(leader)) this.#ping(leader, slot, request);
-      probe.pinged.add(leader);
-      if (!this.#unreachable.has(leader)) isConfirmed = false;
-    }
-    if (!isConfirmed) return;
-    this.#probes.delete(request);
-    probe.respond();
+    for (const advance of this.#waiting) advance();
   }
 }

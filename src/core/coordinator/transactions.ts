@@ -212,20 +212,16 @@ export class Transactions extends CoordinatorRuntime<
     switch (message.kind) {
       case "verify-request":
         return this.#onVerifyRequest(from, shard, message);
-      case "verify-response":
-        return this.#verifier.onResponse(message);
       case "marker-request":
         return this.markerWriter.onRequest(from, shard, message);
-      case "marker-response":
-        return this.#markerSender.onResponse(message);
+      default:
+        return this.#host.partitions.peers.requests.receive(from, message);
     }
   }
 
   override tick(now: number): void {
     super.tick(now);
     this.#order.tick(now);
-    this.#markerSender.tick();
-    this.#verifier.tick();
     this.#blockedUntil.advance(now, (id) => this.#unblock(id, false));
   }
 

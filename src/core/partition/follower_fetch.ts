@@ -21,6 +21,7 @@ import { rotationRoundsMax } from "../../base/rotation.ts";
 import { ReplicaStates } from "../metadata/metadata.ts";
 import type { MessageOf } from "./peer_messages.ts";
 import type { Environment } from "./environment.ts";
+import type { PartitionFeature } from "./features.ts";
 import type { PeerChannel } from "./peer_channel.ts";
 
 /** Long-polling fetches and fetch sessions. */
@@ -52,7 +53,7 @@ interface Followed {
   deadline: number;
 }
 
-export class FollowerFetch {
+export class FollowerFetch implements PartitionFeature {
   readonly #env: Environment;
   readonly #peers: PeerChannel;
   readonly #partitions: PartitionView;
@@ -180,12 +181,12 @@ export class FollowerFetch {
   }
 
   /** Waiting consumers may need another node, unless this one is about to open the partition. */
-  onMetadataChange(slot: Slot): void {
+  onChange(slot: Slot): void {
     if (this.#partitions.isLeader(slot) && !this.#partitions.isOpen(slot)) return;
-    this.remove(slot);
+    this.onRemoved(slot);
   }
 
-  remove(slot: Slot): void {
+  onRemoved(slot: Slot): void {
     const followed = this.#followed.get(slot);
     if (followed === undefined) return;
     this.#followed.delete(slot);
@@ -219,7 +220,7 @@ export class FollowerFetch {
   #takeTurn(slot: Slot, followed: Followed): void {
     const { fetches } = this.#listener;
     if (fetches.hasWaiters(slot)) return this.#probe(slot, followed);
-    if (this.#env.now - followed.readAt >= followerFetchIdleMs) return this.remove(slot);
+    if (this.#env.now - followed.readAt >= followerFetchIdleMs) return this.onRemoved(slot);
     // Probing stops, so a session that resumes has to call `follow` again.
     this.#probing.delete(slot);
     followed.needsProbe = true;

@@ -8,6 +8,8 @@
 //   tier     tail -> bucket -> metadata (tiered_storage/remote_storage.ts)
 //   trim     retention or DeleteRecords -> metadata -> every replica
 //
+// Everything else is a `PartitionFeature`, which registers for events and messages (features.ts).
+//
 // A partition is *open* while this node leads it and has sealed the previous epoch. It is *local* if
 // it involves no other node.
 //
@@ -49,11 +51,12 @@ import { ReadLease } from "./compaction/read_lease.ts";
 import { DiskCredit } from "./disk_credit.ts";
 import { DiskWatch } from "./disk_watch.ts";
 import { type Environment, logPartition } from "./environment.ts";
+import { Features } from "./features.ts";
 import { type FetchWaiters, FollowerFetch } from "./follower_fetch.ts";
 import { IsrReporter } from "./isr_reporter.ts";
 import { LogOffsets } from "./log_offsets.ts";
 import { PeerChannel } from "./peer_channel.ts";
-import type { AnyMessage } from "./peer_messages.ts";
+import { type AnyMessage, isReplicationMessage, kindsWithoutReplica } from "./peer_messages.ts";
 import { ProducerLoader } from "./producer_loader.ts";
 import { ProducerStates } from "./producer_state.ts";
 import { Reads } from "./reads.ts";
@@ -64,8 +67,12 @@ import { TimeLookups } from "./time_lookups.ts";
 import { PartitionTransactions } from "./transactions/transactions.ts";
 import { RemoteIo } from "./tiered_storage/remote_io.ts";
 import { RemoteStorage } from "./tiered_storage/remote_storage.ts";
+import { Uploader } from "./tiered_storage/uploader.ts";
 
 export { type Environment, logPartition } from "./environment.ts";
+export type { MessageHandlers, PartitionFeature } from "./features.ts";
+export type { PeerChannel } from "./peer_channel.ts";
+export { type PeerRequest, PeerRequests } from "./peer_requests.ts";
 export { ProducerTable } from "./producers.ts";
 export type { StableRange } from "./transactions/transaction_index.ts";
 
@@ -76,13 +83,10 @@ export interface CommitWaiter {
   failed(slot: Slot): void;
 }
 
-/** The components that react to partition events. */
+/** The parts of the broker that every append and commit reaches. */
 export interface PartitionListener {
   readonly fetches: FetchWaiters;
   onAppend(slot: Slot, records: number, bytes: number): void;
-  onLeadershipLost(slot: Slot): void;
-  onPong(from: NodeId, request: number): void;
-  onTransactionMessage(from: NodeId, slot: Slot, body: Uint8Array): void;
 }
 
 /** Receives a Kafka error code. */
@@ -91,6 +95,8 @@ type OnReady = (code: number) => void;
 export class Partitions {
   readonly disk = new DiskCredit();
   readonly diskWatch = new DiskWatch();
+  readonly features = new Features();
+  readonly peers: PeerChannel;
   readonly producers: ProducerStates;
   readonly transactions: PartitionTransactions;
   readonly reads: Reads;
@@ -106,7 +112,6 @@ export class Partitions {
   readonly #env: Environment;
   readonly #listener: PartitionListener;
   readonly #offsets = new LogOffsets();
-  readonly #peers: PeerChannel;
   readonly #streams: StreamStates;
   readonly #host: ReplicationHost;
   readonly #loader: ProducerLoader;
@@ -119,7 +124,7 @@ export class Partitions {
   /** Leaders of open partitions. A local partition has none until its first append. */
   readonly #leaders = new Map<Slot, Leader>();
   /** Open partitions whose new batches are stored only on other nodes. */
-  readonly #remote = new Set<Slot>();
+  readonly #storedElsewhere = new Set<Slot>();
   /** For a node in limbo: the epochs at registration of partitions whose stream is not open yet. */
   readonly #registered = new Map<Slot, PartitionEpochs>();
   readonly #openWaiters = new Map<Slot, { readonly since: number; readonly waiters: OnReady[] }>();
@@ -131,23 +136,28 @@ export class Partitions {
   constructor(env: Environment, listener: PartitionListener) {
     this.#env = env;
     this.#listener = listener;
-    this.#peers = new PeerChannel(env);
+    const peers = new PeerChannel(env);
+    this.peers = peers;
     this.#streams = new StreamStates(env, (slot) => this.chunks.canDropReplaced(slot));
-    this.sizes = new ReplicaSizes(env, this.#peers, this);
     this.isr = new IsrReporter(env, (slot, gap) => this.#hasClosed(slot, gap));
-    this.#host = new ReplicationHost(env, this.#peers, this.disk, this.#streams, this.isr);
-    const lease = new ReadLease(env);
-    this.chunks = new ChunkReplicas(env, this.#peers, lease, this);
-    this.remote = new RemoteStorage(env, new RemoteIo(env, lease), this);
-    const prefix = new PrefixReads(env, this.chunks, lease, this.remote.io);
+    this.#host = new ReplicationHost(env, peers, this.disk, this.#streams, this.isr);
+
+    const { features } = this;
     const wake = (slot: Slot): void => listener.fetches.wake(slot, Number.MAX_SAFE_INTEGER);
-    this.#loader = new ProducerLoader(env, this.#peers, this.disk, prefix);
-    this.producers = new ProducerStates(env, this, this.#loader);
-    this.timeLookups = new TimeLookups(env, this.#peers, prefix);
-    this.reads = new Reads(env, this.#peers, this.timeLookups, prefix, wake);
-    this.cleaner = new Cleaner(env, this.#peers, this);
-    this.transactions = new PartitionTransactions(env, this.#peers, this, wake);
-    this.followerFetch = new FollowerFetch(env, this.#peers, this, listener);
+    const lease = features.register(new ReadLease(env));
+    const bucket = features.register(new RemoteIo(env, lease));
+    this.chunks = features.register(new ChunkReplicas(env, peers, lease, this));
+    const prefix = new PrefixReads(env, this.chunks, lease, bucket);
+    this.timeLookups = features.register(new TimeLookups(env, peers, prefix));
+    this.reads = features.register(new Reads(env, peers, this.timeLookups, prefix, wake));
+    this.#loader = features.register(new ProducerLoader(env, peers, this, prefix));
+    this.producers = features.register(new ProducerStates(env, this, this.#loader));
+    const uploader = features.register(new Uploader(env, bucket, this));
+    this.remote = features.register(new RemoteStorage(env, bucket, uploader));
+    this.cleaner = features.register(new Cleaner(env, peers, this));
+    this.followerFetch = features.register(new FollowerFetch(env, peers, this, listener));
+    this.transactions = features.register(new PartitionTransactions(env, peers, this, wake));
+    this.sizes = features.register(new ReplicaSizes(env, peers, this));
   }
 
   /** Whether the metadata names this node as the leader. The partition may not be open yet. */
@@ -163,6 +173,14 @@ export class Partitions {
   /** Whether the local store has the partition's stream open, as leader or follower. */
   isStored(slot: Slot): boolean {
     return this.#streams.isOpen(slot);
+  }
+  /** Whether the local replica may have lost batches. */
+  isInLimbo(slot: Slot): boolean {
+    return this.#started.member.limboEpochOf(slot) !== 0;
+  }
+  /** Whether this process has stored a batch of the partition from an idempotent producer. */
+  hasStoredProducers(slot: Slot): boolean {
+    return this.#host.idempotent.has(slot);
   }
   isLagging(slot: Slot, node: NodeId): boolean {
     return this.#leaders.get(slot)?.isLagging(node) === true;
@@ -258,7 +276,7 @@ export class Partitions {
     const outcome: AppendWaiter = {
       committed: (_, base, end) => {
         assert(base === assigned, "the replicator assigns the same offsets");
-        if (copy !== null && this.#remote.has(slot)) {
+        if (copy !== null && this.#storedElsewhere.has(slot)) {
           stampBatch(viewOf(copy), 0, base, this.epochOf(slot));
           this.reads.recent.add(slot, base, end, copy);
           copy = null; // The cache owns it now.
@@ -295,8 +313,7 @@ export class Partitions {
 
   #commit(slot: Slot, base: Offset, end: Offset, bytes: number, waiter: CommitWaiter): void {
     this.#offsets.commit(slot, base, end);
-    this.cleaner.onCommitted(slot, bytes);
-    this.remote.uploader.onCommitted(slot, bytes);
+    for (const feature of this.features.watchingCommits) feature.onCommitted?.(slot, bytes);
     this.#listener.fetches.wake(slot, bytes);
     waiter.committed();
     const waiters = this.#commitWaiters.get(slot);
@@ -322,16 +339,6 @@ export class Partitions {
     this.#env.propose({ kind: "trim", trims: [trim] }, () => {});
   }
 
-  /** Checks that a leader is reachable. The response arrives as `PartitionListener.onPong`. */
-  ping(leader: NodeId, slot: Slot, request: number): void {
-    this.#peers.send(leader, { kind: "ping", slot, request });
-  }
-
-  /** `slot` is the coordinator's partition. Delivery to another node is best effort. */
-  sendTransactionMessage(to: NodeId, slot: Slot, body: Uint8Array): void {
-    this.#peers.send(to, { kind: "transaction", slot, body });
-  }
-
   handle(input: PartitionInput): void {
     switch (input.kind) {
       case "appended":
@@ -348,13 +355,6 @@ export class Partitions {
         return;
       case "opened":
         return this.#onStreamOpened(input.slot, input.partition);
-      case "read-done":
-        return this.reads.local.complete(input.request, input.parts);
-      case "looked-up":
-        return this.timeLookups.local.complete(input.request, input.outcome);
-      case "producer-snapshot-read":
-      case "headers-read":
-        return this.#loader.onDiskRead(input, this.#started.member.limboEpochOf(input.slot) === 0);
       case "digest-read": {
         const { digest, isConclusive } = input.outcome;
         return this.#started.onDigest(input.request, digest, isConclusive, this.#host);
@@ -366,10 +366,6 @@ export class Partitions {
         if (this.isLocal(input.slot)) return;
         this.#replicator?.onCorruption(input.slot);
         return this.isr.report(input.slot, { node: this.#env.settings.nodeId, from: 0, epoch: 0 });
-      case "chunk-task-done":
-        return this.chunks.io.local.complete(input.request, input.result);
-      case "remote-task-done":
-        return this.remote.io.local.complete(input.request, input.result);
       case "trim-due":
         // Records that wait for their upload do not expire.
         if (
@@ -382,46 +378,22 @@ export class Partitions {
         if (this.#env.image.slotTopic(input.slot)?.deletes) this.trim(input.slot, input.offset);
         return;
       case "peer": {
-        const message = this.#peers.decode(input.from, input.message);
-        if (message !== null) this.#receive(input.from, message);
+        const message = this.peers.decode(input.from, input.message);
+        return message === null ? undefined : this.#receive(input.from, message);
       }
+      default:
+        return this.features.handle(input);
     }
   }
 
   readonly #receive = (from: NodeId, message: AnyMessage): void => {
-    if (message.kind === "ping") return this.#peers.send(from, { ...message, kind: "pong" });
-    if (message.kind === "pong") return this.#listener.onPong(from, message.request);
-    if (message.kind === "sizes-request") return this.sizes.onRequest(from, message);
-    if (message.kind === "sizes-response") return this.sizes.onResponse(from, message);
-    if (message.kind === "chunk-offer") return this.chunks.onOffer(from, message);
-    if (message.kind === "chunk-stored") return this.cleaner.onMessage(from, message);
-    if (message.kind === "chunk-response") return this.chunks.io.onResponse(from, message);
-    if (message.kind === "chunk-request") {
-      this.cleaner.onMessage(from, message);
-      return this.chunks.onRequest(from, message);
+    if (!this.isStored(message.slot) && !kindsWithoutReplica.has(message.kind)) return;
+    if (!isReplicationMessage(message) || message.kind === "read-response") {
+      this.features.receive(from, message);
+      if ("request" in message) this.peers.requests.receive(from, message);
+      return;
     }
-    if (message.kind === "transaction")
-      return this.#listener.onTransactionMessage(from, message.slot, message.body);
-    // The sender's metadata may be older or newer than this node's. The member buffers early batches
-    // and high watermarks; all other requests are retried.
-    const canBuffer = message.kind === "store" || message.kind === "release";
-    if (!canBuffer && !this.isStored(message.slot)) return;
     switch (message.kind) {
-      case "read-response":
-        return this.reads.onResponse(from, message);
-      case "producer-snapshot":
-      case "snapshot-request":
-      case "snapshot-response":
-      case "headers-request":
-      case "headers-response":
-        return this.#loader.receive(from, message);
-      case "stable-request":
-      case "stable-response":
-        return this.transactions.receive(from, message);
-      case "lookup-request":
-        return this.timeLookups.onRequest(from, message);
-      case "lookup-response":
-        return this.timeLookups.onResponse(from, message);
       case "release":
         if (this.followerFetch.respondToProbe(from, message))
           return this.#leaders.get(message.slot)?.addReader(from);
@@ -442,6 +414,7 @@ export class Partitions {
     const { now, effects } = this.#env;
     for (const [slot, { since }] of this.#openWaiters)
       if (now - since >= openWaitMsMax) this.#finishOpen(slot, ErrorCode.NOT_LEADER_OR_FOLLOWER);
+    this.peers.requests.tick();
     if (this.#replicator === null) return;
     this.diskWatch.tick(now, intervalMs ?? Infinity, {
       staged: this.#host.staged,
@@ -450,19 +423,9 @@ export class Partitions {
       isWritable: this.disk.isWritable,
     });
     this.#streams.tick();
-    this.reads.tick();
-    this.#loader.tick();
-    this.producers.tick();
-    this.transactions.tick();
-    this.timeLookups.tick();
-    this.followerFetch.tick();
-    this.reads.prefix.lease.tick();
-    this.chunks.tick();
-    this.remote.tick();
-    this.cleaner.tick();
+    for (const feature of this.features.all) feature.tick?.();
     this.#replicator.tick(now, this.#host, intervalMs);
     this.isr.tick();
-    this.sizes.tick();
     this.#configureThrottles();
     effects.sweep(this.#isAssigned);
   }
@@ -497,7 +460,7 @@ export class Partitions {
 
   /** Must run at the end of every step. */
   flush(): void {
-    this.#peers.drainLoopback(this.#receive);
+    this.peers.drainLoopback(this.#receive);
     this.#host.flushProposals(this.#canPropose);
   }
 
@@ -515,7 +478,7 @@ export class Partitions {
     this.#reservedSlots = slotCount;
     this.#offsets.reserve(slotCount);
     this.#streams.reserve(slotCount);
-    this.producers.reserve(slotCount);
+    for (const feature of this.features.all) feature.onSlotsAdded?.(slotCount);
   }
 
   onMetadataChange(change: MetadataChange): void {
@@ -530,9 +493,7 @@ export class Partitions {
       const slot = slotOf(each);
       if (change.kind === "topic-deleted") this.#remove(slot, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
       else if (this.isStored(slot)) this.#configureRetention(slot);
-      this.chunks.onMetadataChange(slot);
-      this.cleaner.update(slot);
-      this.remote.uploader.update(slot);
+      this.#reportChange(slot);
     }
   }
 
@@ -552,7 +513,7 @@ export class Partitions {
         this.#registered.set(slot, image.epochsOf(slot));
       this.#streams.openEventually(slot);
     }
-    this.chunks.start();
+    for (const feature of this.features.all) feature.onNodeRegistered?.();
     this.#configureThrottles();
     replicator.tick(now, this.#host);
   }
@@ -586,9 +547,17 @@ export class Partitions {
     this.#reconcile(slot);
   }
 
-  /** Brings this node's role in line with the metadata. */
   #reconcile(slot: Slot): void {
-    this.chunks.onMetadataChange(slot);
+    this.#applyRole(slot);
+    this.#reportChange(slot);
+  }
+
+  #reportChange(slot: Slot): void {
+    for (const feature of this.features.all) feature.onChange?.(slot);
+  }
+
+  /** Brings this node's role in line with the metadata. */
+  #applyRole(slot: Slot): void {
     if (this.#replicator === null) return;
     if (!this.isStored(slot)) {
       if (this.#registered.has(slot) && !this.#streams.isAssigned(slot))
@@ -600,9 +569,6 @@ export class Partitions {
     if ((this.#env.image.slotTopic(slot)?.retentionBytes ?? none) >= 0)
       this.#configureRetention(slot);
     this.#applyEpochs(slot);
-    this.cleaner.update(slot);
-    this.remote.uploader.update(slot);
-    this.followerFetch.onMetadataChange(slot);
     // Until a local partition's first append in an epoch, its replication state follows from the
     // metadata. Dropping it keeps an idle partition down to a few array elements.
     const isUnwritten = this.endOf(slot) === this.#env.image.targetStartOf(slot);
@@ -610,7 +576,6 @@ export class Partitions {
       this.#leaders.delete(slot);
       this.#replicator.remove(slot);
     }
-    this.transactions.update(slot);
   }
 
   #applyEpochs(slot: Slot): void {
@@ -627,8 +592,8 @@ export class Partitions {
     assert(this.logStartOf(slot) <= leader.committedTo, "only committed records are trimmed");
     this.#leaders.set(slot, leader);
     const { table } = epochs.epochs.at(-1)?.placement ?? epochs.placement;
-    if (!hasMember(table, this.#env.settings.nodeId)) this.#remote.add(slot);
-    else if (this.#remote.delete(slot)) this.reads.recent.drop(slot);
+    if (!hasMember(table, this.#env.settings.nodeId)) this.#storedElsewhere.add(slot);
+    else if (this.#storedElsewhere.delete(slot)) this.reads.recent.drop(slot);
     if (isSame) this.#offsets.bump(slot, epochs.current);
     else this.#becomeLeader(slot, epochs, leader.end);
   }
@@ -642,10 +607,7 @@ export class Partitions {
     }
     this.#offsets.open(slot, current, end);
     if (current > 1) this.electionCount += 1;
-    this.producers.open(
-      slot,
-      this.#host.idempotent.has(slot) || this.#env.image.isTransactional(slot),
-    );
+    for (const feature of this.features.all) feature.onLeadershipGained?.(slot);
     this.#finishOpen(slot, ErrorCode.NONE);
     this.#listener.fetches.wake(slot, Number.MAX_SAFE_INTEGER);
   }
@@ -653,17 +615,13 @@ export class Partitions {
   #stepDown(slot: Slot, code: number): void {
     if (!this.isOpen(slot)) return;
     this.#offsets.close(slot);
-    this.cleaner.update(slot);
-    this.remote.uploader.update(slot);
     this.#leaders.delete(slot);
-    this.#remote.delete(slot);
+    this.#storedElsewhere.delete(slot);
     for (const { waiter } of this.#commitWaiters.get(slot) ?? []) waiter.failed(slot);
     this.#commitWaiters.delete(slot);
-    this.reads.cancel(slot);
-    this.producers.close(slot, code);
-    this.#listener.onLeadershipLost(slot);
+    for (const feature of this.features.all) feature.onLeadershipLost?.(slot, code);
     this.#host.transactional.delete(slot);
-    this.transactions.update(slot);
+    this.#reportChange(slot);
     this.#listener.fetches.wake(slot, Number.MAX_SAFE_INTEGER);
   }
 
@@ -674,12 +632,8 @@ export class Partitions {
     this.#host.idempotent.delete(slot);
     this.#replicator?.remove(slot);
     this.#stepDown(slot, code);
-    // Follower fetches also start reads, so cancel them even if this node was not the leader.
-    this.reads.cancel(slot);
-    this.followerFetch.remove(slot);
-    this.#loader.remove(slot);
+    for (const feature of this.features.all) feature.onRemoved?.(slot, code);
     this.#finishOpen(slot, code);
-    if (code === ErrorCode.UNKNOWN_TOPIC_OR_PARTITION) this.producers.remove(slot);
     this.#listener.fetches.wake(slot, Number.MAX_SAFE_INTEGER);
   }
 

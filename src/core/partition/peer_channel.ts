@@ -13,11 +13,13 @@ import {
   messageHeaderBytes,
 } from "./peer_messages.ts";
 import type { Environment } from "./environment.ts";
+import { PeerRequests } from "./peer_requests.ts";
 
 /** A record batch's own CRC-32C covers it from this position on. */
 const batchCrcStart = 21;
 
 export class PeerChannel {
+  readonly requests: PeerRequests;
   readonly #env: Environment;
   #loopback: AnyMessage[] = [];
   readonly #header = new Uint8Array(messageHeaderBytes);
@@ -25,6 +27,7 @@ export class PeerChannel {
 
   constructor(env: Environment) {
     this.#env = env;
+    this.requests = new PeerRequests(env, (to, message) => this.send(to, message));
   }
 
   /** Messages to other nodes may be lost, so senders retry. */

@@ -23,7 +23,7 @@ import {
   triples,
   union,
 } from "../../contracts/peer_fields.ts";
-import { replicationTables } from "../replication/replication.ts";
+import { type PeerMessage, replicationTables } from "../replication/replication.ts";
 import type { StableRange } from "./transactions/transaction_index.ts";
 
 export const messageHeaderBytes = 68;
@@ -129,6 +129,27 @@ export const messageTables = {
 type Tables = typeof messageTables;
 export type MessageOf<Kind extends keyof Tables> = MessagesOf<Tables, Kind>;
 export type AnyMessage = MessagesOf<Tables>;
+
+/**
+ * The sender's metadata may be older or newer than the recipient's. Other kinds than these are dropped
+ * unless the recipient stores the partition. A member buffers early batches and high watermarks.
+ */
+export const kindsWithoutReplica: ReadonlySet<string> = new Set<keyof Tables>([
+  ...([
+    "store",
+    "release",
+    "ping",
+    "pong",
+    "transaction",
+    "sizes-request",
+    "sizes-response",
+  ] as const),
+  ...(["chunk-request", "chunk-response", "chunk-offer", "chunk-stored"] as const),
+]);
+
+export function isReplicationMessage(message: AnyMessage): message is PeerMessage {
+  return message.kind in replicationTables;
+}
 
 const codecs = Object.entries(messageTables).map(([kind, { type, fields }]) => {
   const body: Field<object> = struct(fields);

@@ -37,11 +37,18 @@ import { run } from "../../base/steps.ts";
 import { epochsBetween, isCovered, isOrphan, membersOf } from "./coverage.ts";
 import type { DiskCredit } from "./disk_credit.ts";
 import { type Environment, isOnline, logPartition } from "./environment.ts";
+import type { InputHandlers, MessageHandlers, PartitionFeature } from "./features.ts";
 import type { PeerChannel } from "./peer_channel.ts";
+import type { PeerRequest } from "./peer_requests.ts";
 import { ProducerTable } from "./producers.ts";
 import { readMarker } from "../../wire/markers.ts";
 
 type Request = MessageOf<"snapshot-request" | "headers-request">;
+
+interface LocalReplica {
+  readonly disk: DiskCredit;
+  isInLimbo(slot: Slot): boolean;
+}
 
 /** How far one replica has responded in the current phase. */
 interface Progress {
@@ -55,7 +62,7 @@ interface Progress {
 
 interface Load {
   readonly slot: Slot;
-  readonly request: number;
+  readonly request: PeerRequest;
   readonly limit: Offset;
   readonly needsHeaders: boolean;
   readonly done: (load: Load | null) => void;
@@ -71,29 +78,36 @@ interface Load {
   readonly replicas: Map<NodeId, Progress>;
   /** Headers with a producer id at or above `replayedTo`, by base offset. */
   readonly headers: Map<number, DataView>;
-  sentAt: number;
 }
 
 /** A stored snapshot starts with the epoch of the leader that wrote it (uint32, little-endian). */
 const epochBytes = 4;
 
-export class ProducerLoader {
+export class ProducerLoader implements PartitionFeature {
+  readonly messages: MessageHandlers = {
+    "producer-snapshot": (_, message) => this.#store(message),
+    "snapshot-request": (from, message) => this.#enqueue(from, message),
+    "headers-request": (from, message) => this.#enqueue(from, message),
+  };
+  readonly inputs: InputHandlers = {
+    "producer-snapshot-read": (input) => this.#onDiskRead(input),
+    "headers-read": (input) => this.#onDiskRead(input),
+  };
   readonly #env: Environment;
   readonly #peers: PeerChannel;
-  readonly #disk: DiskCredit;
+  readonly #replica: LocalReplica;
   readonly #prefix: PrefixReads;
   readonly #loads = new Map<Slot, Load>();
   /** The reassignment, by metadata index, for which the newest snapshot was last pulled. */
   readonly #pulled = new Map<Slot, number>();
   /** Requests for the local store, which serves one per partition at a time. */
   readonly #queues = new Map<Slot, { readonly from: NodeId; readonly message: Request }[]>();
-  #lastId = 0;
 
-  constructor(env: Environment, peers: PeerChannel, disk: DiskCredit, prefix: PrefixReads) {
+  constructor(env: Environment, peers: PeerChannel, replica: LocalReplica, prefix: PrefixReads) {
     this.#prefix = prefix;
     this.#env = env;
     this.#peers = peers;
-    this.#disk = disk;
+    this.#replica = replica;
   }
 
   /** Sends the state after all batches below `at` to the copyset of that offset. Best effort. */
@@ -126,10 +140,18 @@ export class ProducerLoader {
   }
 
   #start(slot: Slot, limit: Offset, needsHeaders: boolean, done: Load["done"]): void {
-    this.#lastId += 1;
+    this.cancel(slot);
     const load: Load = {
       slot,
-      request: this.#lastId,
+      request: this.#peers.requests.open({
+        responses: ["snapshot-response", "headers-response"],
+        resendMs: retryIntervalMs,
+        send: () => this.#sendRequests(load),
+        onResponse: (from, message: MessageOf<"snapshot-response" | "headers-response">) =>
+          message.kind === "headers-response"
+            ? this.#onHeaders(load, from, message)
+            : this.#onSnapshot(load, from, message),
+      }),
       limit,
       needsHeaders,
       done,
@@ -141,47 +163,29 @@ export class ProducerLoader {
       ranges: [],
       replicas: new Map(),
       headers: new Map(),
-      sentAt: 0,
     };
     // Without a snapshot, the whole log counts toward writing the next one.
     load.table.bytesSinceSnapshot = this.#env.effects.bytesOf(slot);
     this.#loads.set(slot, load);
-    this.#sendRequests(load);
+    load.request.send();
   }
 
   cancel(slot: Slot): void {
+    this.#loads.get(slot)?.request.end();
     this.#loads.delete(slot);
   }
 
-  remove(slot: Slot): void {
+  onRemoved(slot: Slot): void {
     this.cancel(slot);
     this.#queues.delete(slot);
     this.#pulled.delete(slot);
-  }
-
-  tick(): void {
-    for (const load of this.#loads.values())
-      if (this.#env.now - load.sentAt >= retryIntervalMs) this.#sendRequests(load);
-  }
-
-  receive(
-    from: NodeId,
-    message: Request | MessageOf<"producer-snapshot" | "snapshot-response" | "headers-response">,
-  ): void {
-    if (message.kind === "producer-snapshot") return this.#store(message);
-    if (message.kind === "snapshot-request" || message.kind === "headers-request")
-      return this.#enqueue(from, message);
-    const load = this.#loads.get(message.slot);
-    if (load?.request !== message.request) return;
-    if (message.kind === "headers-response") this.#onHeaders(load, from, message);
-    else this.#onSnapshot(load, from, message);
   }
 
   #store({ slot, epoch, at, state }: MessageOf<"producer-snapshot">): void {
     const bytes = new Uint8Array(epochBytes + state.byteLength);
     viewOf(bytes).setUint32(0, epoch, true);
     bytes.set(state, epochBytes);
-    if (this.#disk.take(bytes.byteLength + producerSnapshotHeaderBytes))
+    if (this.#replica.disk.take(bytes.byteLength + producerSnapshotHeaderBytes))
       this.#env.effects.appendProducerSnapshot(slot, at, bytes);
   }
 
@@ -199,12 +203,10 @@ export class ProducerLoader {
     else effects.readHeaders(message.slot, message.from, message.limit);
   }
 
-  /** Responds to the oldest queued request. `isComplete` is false while this replica is in limbo. */
-  onDiskRead(
-    input: Extract<Input, { kind: "producer-snapshot-read" | "headers-read" }>,
-    isComplete: boolean,
-  ): void {
+  /** Responds to the oldest queued request. */
+  #onDiskRead(input: Extract<Input, { kind: "producer-snapshot-read" | "headers-read" }>): void {
     const { slot } = input;
+    const isComplete = !this.#replica.isInLimbo(slot);
     const queue = this.#queues.get(slot) ?? [];
     const served = queue.shift();
     if (served === undefined) return; // The partition was removed.
@@ -252,7 +254,6 @@ export class ProducerLoader {
 
   #sendRequests(load: Load): void {
     const { slot, request, limit } = load;
-    load.sentAt = this.#env.now;
     for (const to of this.#advance(load)) {
       // An uncertain replica may have repaired itself since it finished.
       const last = load.replicas.get(to);
@@ -261,7 +262,7 @@ export class ProducerLoader {
         load.replicas.delete(to);
       }
       if (load.phase === "snapshot")
-        this.#peers.send(to, { kind: "snapshot-request", slot, request });
+        this.#peers.send(to, { kind: "snapshot-request", slot, request: request.id });
       else this.#requestHeaders(load, to);
     }
   }
@@ -269,7 +270,7 @@ export class ProducerLoader {
   #requestHeaders(load: Load, to: NodeId): void {
     const { slot, request, limit } = load;
     const from = this.#progressOf(load, to).next;
-    this.#peers.send(to, { kind: "headers-request", slot, request, from, limit });
+    this.#peers.send(to, { kind: "headers-request", slot, request: request.id, from, limit });
   }
 
   #progressOf({ slot, replicas, replayedTo }: Load, node: NodeId): Progress {
@@ -334,60 +335,76 @@ export class ProducerLoader {
 
   /** Ends the phase if enough replicas have responded. Otherwise returns the replicas to query. */
   #advance(load: Load): readonly NodeId[] {
-    const { image, settings } = this.#env;
-    const { slot, limit, replicas } = load;
-    if (load.phase === "headers" && this.#prefix.overlaps(slot, load.replayedTo)) {
-      this.#loadPrefix(load);
-      return [];
-    }
     if (load.phase === "prefix") return [];
-    const isTransactional = image.isTransactional(slot);
-    if (isTransactional && load.phase === "headers") this.#skipTrimmed(load);
-    if (load.phase === "headers") this.#replayContiguous(load);
-    const epochs = epochsBetween(image.epochsOf(slot), load.replayedTo, limit);
-    const members = membersOf(epochs);
-    const nexts =
-      load.phase === "headers" ? members.map((node) => this.#progressOf(load, node).next) : [];
-    const isDone = (node: NodeId): boolean => (replicas.get(node)?.next ?? -1) >= limit;
-    const hasQuorum = isCovered(
-      epochs,
-      (node) => isDone(node) && replicas.get(node)?.isConclusive === true,
-    );
-    // Every replica has finished, failed or gone offline, so waiting cannot add anything.
-    const hasNoPendingReplica = members.every(
-      (node) => isDone(node) || replicas.get(node)?.hasFailed || !isOnline(this.#env, node),
-    );
-    if (load.phase === "snapshot") {
-      // A snapshot is a cache, so an older one will do. The local one counts even if every batch has
-      // been trimmed.
-      if (!(hasQuorum || hasNoPendingReplica) || !isDone(settings.nodeId))
-        return [...new Set([settings.nodeId, ...members])];
-      load.phase = "headers";
-      replicas.clear();
-      if (load.needsHeaders) this.#sendRequests(load);
-      else this.#finish(load, true);
-    } else if (load.contiguousTo >= limit) this.#finish(load, true);
-    else if (hasQuorum || members.every(isDone)) {
-      // No replica can add anything, and rejecting all idempotent batches would not restore the data.
-      const because = "batches are corrupt or lost on too many replicas";
-      if (!hasQuorum) logPartition(this.#env, slot, "error", "producers-incomplete", { because });
+    if (load.phase === "snapshot") return this.#advanceSnapshot(load);
+    if (!this.#prefix.overlaps(load.slot, load.replayedTo)) return this.#advanceHeaders(load);
+    this.#loadPrefix(load);
+    return [];
+  }
+
+  /**
+   * A snapshot is a cache, so an older one will do if no more replicas can respond. The local one is
+   * always awaited, because it counts even if every batch has been trimmed.
+   */
+  #advanceSnapshot(load: Load): readonly NodeId[] {
+    const { nodeId } = this.#env.settings;
+    const { members, isDone, hasQuorum, isExhausted } = this.#tally(load);
+    if (!isDone(nodeId) || !(hasQuorum || isExhausted)) return [...new Set([nodeId, ...members])];
+    load.phase = "headers";
+    load.replicas.clear();
+    if (load.needsHeaders) load.request.send();
+    else this.#finish(load, true);
+    return [];
+  }
+
+  #advanceHeaders(load: Load): readonly NodeId[] {
+    const { slot, limit, replicas } = load;
+    const isTransactional = this.#env.image.isTransactional(slot);
+    if (isTransactional) this.#skipTrimmed(load);
+    this.#replayContiguous(load);
+    const { epochs, members, isDone, hasQuorum, isExhausted } = this.#tally(load);
+    if (load.contiguousTo >= limit || hasQuorum) {
       this.#replay(load, limit);
-      // Without one of the markers, aborted records would be served as committed.
-      this.#finish(load, hasQuorum || !isTransactional);
-    } else if (hasNoPendingReplica) {
+      this.#finish(load, true);
+    } else if (members.every(isDone)) {
+      // Some headers are lost for good. Rejecting idempotent batches would not restore them, but
+      // without one of the markers, aborted records would be served as committed.
+      const because = "batches are corrupt or lost on too many replicas";
+      logPartition(this.#env, slot, "error", "producers-incomplete", { because });
+      this.#replay(load, limit);
+      this.#finish(load, !isTransactional);
+    } else if (isExhausted) {
       const because = `nodes ${members.filter((node) => !isDone(node)).join(", ")} are offline or have I/O errors`;
       const level = replicas.values().some(({ hasFailed }) => hasFailed) ? "error" : "warn";
       logPartition(this.#env, slot, level, "producers-not-loaded", { because });
       this.#finish(load, false);
     } else {
-      if (
-        !isTransactional ||
-        isCovered(epochs, (node) => replicas.get(node)?.isConclusive === true)
-      )
-        this.#replay(load, Math.min(...nexts));
+      // Replaying what every member has sent bounds the buffer, but must not skip a lost marker.
+      const isConclusive = (node: NodeId): boolean => replicas.get(node)?.isConclusive === true;
+      if (!isTransactional || isCovered(epochs, isConclusive))
+        this.#replay(load, Math.min(...members.map((node) => this.#progressOf(load, node).next)));
       return members;
     }
     return [];
+  }
+
+  /** Counts the responses of the current phase from the replicas of the offsets not yet replayed. */
+  #tally(load: Load) {
+    const { slot, limit, replicas } = load;
+    const epochs = epochsBetween(this.#env.image.epochsOf(slot), load.replayedTo, limit);
+    const members = membersOf(epochs);
+    // A member whose first page would start at the limit is done without a request.
+    if (load.phase === "headers") for (const node of members) this.#progressOf(load, node);
+    const isDone = (node: NodeId): boolean => (replicas.get(node)?.next ?? -1) >= limit;
+    const hasQuorum = isCovered(
+      epochs,
+      (node) => isDone(node) && replicas.get(node)?.isConclusive === true,
+    );
+    // Every member has finished, failed or gone offline, so waiting cannot add anything.
+    const isExhausted = members.every(
+      (node) => isDone(node) || replicas.get(node)?.hasFailed || !isOnline(this.#env, node),
+    );
+    return { epochs, members, isDone, hasQuorum, isExhausted };
   }
 
   /** Continues from the end of the prefix. */
@@ -409,7 +426,7 @@ export class ProducerLoader {
       load.replicas.clear();
       load.headers.clear();
       load.ranges = [];
-      this.#sendRequests(load);
+      load.request.send();
     });
   }
 
@@ -449,7 +466,7 @@ export class ProducerLoader {
   }
 
   #finish(load: Load, isOk: boolean): void {
-    this.#loads.delete(load.slot);
+    this.cancel(load.slot);
     load.done(isOk ? load : null);
   }
 }

@@ -17,11 +17,13 @@ import {
   producerSnapshotIntervalRatio,
 } from "../../base/limits.ts";
 import type { Environment } from "./environment.ts";
+import type { PartitionFeature } from "./features.ts";
 import type { ProducerLoader } from "./producer_loader.ts";
 import { ProducerTable } from "./producers.ts";
 
 interface PartitionLogs {
-  readonly transactions: { update(slot: Slot): void };
+  readonly transactions: { onChange(slot: Slot): void };
+  hasStoredProducers(slot: Slot): boolean;
   epochOf(slot: Slot): LeaderEpoch;
   endOf(slot: Slot): Offset;
   whenOpen(slot: Slot, then: (code: number) => void): void;
@@ -38,7 +40,7 @@ const expiryIntervalMs = 600_000;
 /** A failed load counts as blocking until clients have had this long to retry. */
 const clientBackoffMsMax = 3000;
 
-export class ProducerStates {
+export class ProducerStates implements PartitionFeature {
   /** A snapshot is due after `bytes` of appends, and `times` its own size. Simulations lower both. */
   snapshotInterval = { bytes: producerSnapshotIntervalBytes, times: producerSnapshotIntervalRatio };
   /** Unexpired producers. Tests lower both. */
@@ -64,7 +66,7 @@ export class ProducerStates {
     this.#loader = loader;
   }
 
-  reserve(count: number): void {
+  onSlotsAdded(count: number): void {
     this.#isLoaded = ensureCapacity(this.#isLoaded, count);
   }
 
@@ -165,16 +167,16 @@ export class ProducerStates {
   }
 
   /**
-   * This node became the leader. With `preload`, the load runs while clients are still failing over.
+   * If producer state is likely to be needed, the load runs while clients are still failing over.
    * Preloads may wait for offline replicas, so they use at most half of the concurrent loads.
    */
-  open(slot: Slot, preload: boolean): void {
+  onLeadershipGained(slot: Slot): void {
+    const preload = this.#logs.hasStoredProducers(slot) || this.#env.image.isTransactional(slot);
     if (this.#logs.endOf(slot) === 0) this.#isLoaded[slot] = 1;
     else if (preload && this.#running.size < producerLoadsMax / 2) this.#load(slot);
   }
 
-  /** This node lost leadership. Waiting batches fail with `code`. */
-  close(slot: Slot, code: number): void {
+  onLeadershipLost(slot: Slot, code: number): void {
     this.#isLoaded[slot] = 0;
     this.#retryAt.delete(slot);
     if (this.#tables.has(slot)) this.#replaceTable(slot, new ProducerTable());
@@ -182,7 +184,8 @@ export class ProducerStates {
     this.#release(slot, code, code);
   }
 
-  remove(slot: Slot): void {
+  onRemoved(slot: Slot, code: number): void {
+    if (code !== ErrorCode.UNKNOWN_TOPIC_OR_PARTITION) return;
     this.#count -= this.#tables.get(slot)?.count ?? 0;
     this.#tables.delete(slot);
   }
@@ -229,7 +232,7 @@ export class ProducerStates {
       this.#running.add(slot);
       this.#loader.load(slot, this.#logs.endOf(slot), (table) => {
         this.#onLoaded(slot, table);
-        this.#logs.transactions.update(slot);
+        this.#logs.transactions.onChange(slot);
       });
     }
   }

@@ -8,10 +8,10 @@
 
 import { elementAt, noBytes, viewOf } from "../../base/arrays.ts";
 import { Callbacks } from "../../base/callbacks.ts";
-import { copysetAt, nodesetOf } from "../../contracts/log/copyset.ts";
+import { copysetAt, nodesetOf, type Placement } from "../../contracts/log/copyset.ts";
 import { ownerOf } from "../../contracts/log/epochs.ts";
 import { type LeaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
-import { retryIntervalMs, recentBytesMax, remoteReadMsMax } from "../../base/limits.ts";
+import { retryIntervalMs, recentBytesMax, peerRequestMsMax } from "../../base/limits.ts";
 import type { ReadOutcome, ReadPart, ReadStatus } from "../../contracts/host/node_contract.ts";
 import { batchBaseOffset, batchEndOffset, batchesOf } from "../../wire/batch.ts";
 import { buildEmptyBatch } from "../../wire/records.ts";
@@ -19,6 +19,7 @@ import type { MessageOf } from "./peer_messages.ts";
 import type { PrefixReads } from "./compaction/prefix_reads.ts";
 import { run, type Steps, waitFor } from "../../base/steps.ts";
 import { type Environment, isOnline, isSynced, logPartition } from "./environment.ts";
+import type { InputHandlers, PartitionFeature } from "./features.ts";
 import type { PeerChannel } from "./peer_channel.ts";
 import { RecentBatches } from "./recent_batches.ts";
 import type { TimeLookups } from "./time_lookups.ts";
@@ -26,28 +27,16 @@ import type { TimeLookups } from "./time_lookups.ts";
 type OnPart = (outcome: ReadOutcome) => void;
 type OnParts = (outcomes: readonly ReadOutcome[]) => void;
 
-interface RemoteRead {
-  readonly id: number;
-  readonly part: ReadPart;
-  /** The epoch in which the part's limit was committed. */
-  readonly epoch: LeaderEpoch;
-  readonly done: OnPart;
-  /** The replica being read, followed by those not tried yet. */
-  readonly replicas: NodeId[];
-  /** Replicas that were passed over as slow. A large batch may still arrive from one. */
-  readonly slow: Set<NodeId>;
-  sentAt: number;
-  /** The result if no remaining replica has the batch. */
-  status: ReadStatus;
-}
-
-export class Reads {
+export class Reads implements PartitionFeature {
   /** Reads from the local store, completed by its inputs. */
   readonly local = new Callbacks<readonly ReadOutcome[]>();
+  readonly inputs: InputHandlers = {
+    "read-done": ({ request, parts }) => this.local.complete(request, parts),
+  };
   readonly recent = new RecentBatches(recentBytesMax);
   readonly prefix: PrefixReads;
   /** Total bytes read from other replicas. */
-  remoteBytes = 0;
+  peerBytes = 0;
   /** An offset of each partition that no replica could serve, and when its reads failed. */
   readonly failures = new Map<
     Slot,
@@ -56,13 +45,11 @@ export class Reads {
   readonly #env: Environment;
   readonly #peers: PeerChannel;
   readonly #lookups: TimeLookups;
-  readonly #remote = new Map<number, RemoteRead>();
   /** The highest offset up to which data loss has been logged. */
   readonly #lossLoggedTo = new Map<Slot, Offset>();
   /** Client reads that wait for the bucket. */
   readonly #bucketReads = new Set<{ readonly deadline: number; readonly expire: () => void }>();
   readonly #wake: (slot: Slot) => void;
-  #lastId = 0;
 
   /** `wake` makes the partition's waiting fetches run again. */
   constructor(
@@ -169,7 +156,7 @@ export class Reads {
   #withDeadline(part: ReadPart, done: OnPart): OnPart {
     const { now, image } = this.#env;
     const waitMs = image.configs.brokerNumber("remote.fetch.max.wait.ms");
-    const deadline = now + (part.canDefer ? waitMs : Math.max(waitMs, remoteReadMsMax));
+    const deadline = now + (part.canDefer ? waitMs : Math.max(waitMs, peerRequestMsMax));
     const read = { deadline, expire: () => done(empty(part.canDefer ? "ok" : "failed", part)) };
     this.#bucketReads.add(read);
     return (outcome) => (this.#bucketReads.delete(read) ? done(outcome) : this.#wake(part.slot));
@@ -191,7 +178,9 @@ export class Reads {
 
   *#readElsewhere(part: ReadPart, localStatus: ReadStatus): Steps<ReadOutcome> {
     if (this.#isCompacted(part)) return yield* this.#readCompacted(part);
-    let outcome = yield* waitFor<ReadOutcome>((done) => this.#readRemote(part, localStatus, done));
+    let outcome = yield* waitFor<ReadOutcome>((done) =>
+      this.#readFromPeers(part, localStatus, done),
+    );
     if (outcome.status === "out-of-range" && !this.#isDeleted(part)) {
       // That replica has newer metadata, in which the offset is either deleted or compacted.
       yield* this.prefix.lease.confirm();
@@ -225,8 +214,9 @@ export class Reads {
     return { status, records: buildEmptyBatch(limit - 1, epoch), nextOffset: limit };
   }
 
-  #readRemote(part: ReadPart, status: ReadStatus, done: OnPart): void {
-    const { image, settings } = this.#env;
+  /** `status` is the outcome of the local read. */
+  #readFromPeers(part: ReadPart, status: ReadStatus, done: OnPart): void {
+    const { image } = this.#env;
     // The topic may have been deleted or trimmed during the local read.
     if (image.slotTopic(part.slot) === undefined) return done(empty("failed", part));
     if (part.offset < image.logStartOf(part.slot)) return done(empty("out-of-range", part));
@@ -234,67 +224,73 @@ export class Reads {
     const placement = ownerOf(epochs, part.offset)?.placement;
     const epoch = ownerOf(epochs, part.limit - 1)?.epoch;
     if (placement === undefined || epoch === undefined) return done(empty("failed", part));
-    const copyset = copysetAt(placement, part.offset);
-    const first = part.offset % copyset.length;
+    this.#tryInTurn(this.#peersOf(placement, part.offset), part, epoch, (outcome) => {
+      if (outcome.status !== "absent") return done(outcome);
+      if (status !== "absent") return done(empty(status, part));
+      if (!isSynced(this.#env, part.slot)) return this.#skipLostRecords(part, done);
+      this.#logMissing(part);
+      done(outcome);
+    });
+  }
+
+  #peersOf(placement: Placement, at: Offset): NodeId[] {
+    const { image, settings } = this.#env;
+    const copyset = copysetAt(placement, at);
+    const first = at % copyset.length;
     const rotated = [...copyset.slice(first), ...copyset.slice(0, first)];
     const rack = image.nodeOf(settings.nodeId)?.rack;
     const sameRack = rotated.filter((node) => image.nodeOf(node)?.rack === rack);
     const candidates = [...sameRack, ...rotated, ...nodesetOf(placement.table)];
     const online = candidates.filter((node) => isOnline(this.#env, node));
-    const order = new Set([settings.nodeId, ...online, ...candidates]);
-    this.#lastId += 1;
-    const read = {
-      id: this.#lastId,
-      part,
-      epoch,
-      done,
-      replicas: [...order],
-      slow: new Set<NodeId>(),
-      sentAt: 0,
-      status,
+    return [...new Set([...online, ...candidates])].filter((node) => node !== settings.nodeId);
+  }
+
+  /** `epoch` is the one in which the part's limit was committed. */
+  #tryInTurn(untried: NodeId[], part: ReadPart, epoch: LeaderEpoch, done: OnPart): void {
+    const { slot, offset: at, limit, bytesMax } = part;
+    const committed = { highWatermarkEpoch: epoch, highWatermark: limit };
+    let current: NodeId | undefined;
+    /** Replicas that were passed over. A large batch may still arrive from one. */
+    const slow = new Set<NodeId>();
+    /** The result if no remaining replica has the batch. */
+    let status: ReadStatus = "absent";
+    const finish: OnPart = (outcome) => {
+      request.end();
+      done(outcome);
     };
-    this.#remote.set(read.id, read);
-    this.#tryNextReplica(read);
-  }
-
-  #tryNextReplica(read: RemoteRead): void {
-    read.replicas.shift();
-    const [to] = read.replicas;
-    if (to === undefined && read.slow.size > 0) return;
-    if (to === undefined) return this.#finish(read, empty(read.status, read.part));
-    const { slot, offset: at, limit, bytesMax } = read.part;
-    read.sentAt = this.#env.now;
-    this.#peers.send(to, {
-      kind: "read",
-      request: read.id,
+    const request = this.#peers.requests.open({
       slot,
-      offset: at,
-      bytesMax,
-      highWatermarkEpoch: read.epoch,
-      highWatermark: limit,
+      responses: ["read-response"],
+      resendMs: retryIntervalMs,
+      send: () => {
+        if (current !== undefined) {
+          status = "failed";
+          if (isOnline(this.#env, current)) slow.add(current);
+        }
+        current = untried.shift();
+        if (current !== undefined) {
+          const read = { slot, request: request.id, offset: at, bytesMax, ...committed };
+          this.#peers.send(current, { kind: "read", ...read });
+        } else if (slow.size === 0) finish(empty(status, part));
+        else request.deadline = Math.min(request.deadline, this.#env.now + peerRequestMsMax);
+      },
+      onResponse: (from, { result }: MessageOf<"read-response">) => {
+        if (from === current) current = undefined;
+        else if (!slow.delete(from)) return;
+        if (result.kind === "trimmed") return finish(empty("out-of-range", part));
+        if (result.kind === "present") {
+          const { base, count, batch } = result.replica;
+          if (base <= at && at < base + count) {
+            this.peerBytes += batch.byteLength;
+            return finish({ status: "ok", records: batch, nextOffset: offset(base + count) });
+          }
+        }
+        if (result.kind !== "absent" && result.kind !== "elsewhere") status = "failed";
+        if (current === undefined) request.send();
+      },
+      onFailure: () => done(empty("failed", part)),
     });
-  }
-
-  onResponse(from: NodeId, { slot, request, result }: MessageOf<"read-response">): void {
-    const read = this.#remote.get(request);
-    if (read?.part.slot !== slot) return;
-    const wasSlow = read.slow.delete(from);
-    if (!wasSlow && read.replicas[0] !== from) return;
-    const { part } = read;
-    if (result.kind === "trimmed") return this.#finish(read, empty("out-of-range", part));
-    if (result.kind === "present") {
-      const { base, count, batch } = result.replica;
-      if (base <= part.offset && part.offset < base + count) {
-        this.remoteBytes += batch.byteLength;
-        return this.#finish(read, {
-          status: "ok",
-          records: batch,
-          nextOffset: offset(base + count),
-        });
-      }
-    }
-    if (result.kind !== "absent" && result.kind !== "elsewhere") read.status = "failed";
-    if (!wasSlow || read.replicas.length === 0) this.#tryNextReplica(read);
+    request.send();
   }
 
   tick(): void {
@@ -303,33 +299,17 @@ export class Reads {
       this.#bucketReads.delete(read);
       read.expire();
     }
-    for (const read of this.#remote.values()) {
-      const [current] = read.replicas;
-      if (this.#env.now - read.sentAt < (current === undefined ? remoteReadMsMax : retryIntervalMs))
-        continue;
-      if (current === undefined) read.slow.clear();
-      else if (isOnline(this.#env, current)) read.slow.add(current);
-      read.status = "failed";
-      this.#tryNextReplica(read);
-    }
   }
 
-  /** Fails the partition's remote reads and time lookups, and drops its cached state. */
-  cancel(slot: Slot): void {
+  onLeadershipLost(slot: Slot): void {
+    this.onRemoved(slot);
+  }
+
+  onRemoved(slot: Slot): void {
     this.recent.drop(slot);
     this.failures.delete(slot);
     this.#lossLoggedTo.delete(slot);
-    this.#lookups.cancel(slot);
-    for (const read of this.#remote.values())
-      if (read.part.slot === slot) this.#finish(read, empty("failed", read.part));
-  }
-
-  #finish({ id, part, done }: RemoteRead, outcome: ReadOutcome): void {
-    this.#remote.delete(id);
-    if (outcome.status !== "absent") return done(outcome);
-    if (!isSynced(this.#env, part.slot)) return this.#skipLostRecords(part, done);
-    this.#logMissing(part);
-    done(outcome);
+    this.#peers.requests.cancel(slot, "read-response");
   }
 
   #logMissing({ slot, offset: from, limit }: ReadPart): void {

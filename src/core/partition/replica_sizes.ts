@@ -5,37 +5,28 @@
 
 import { viewOf } from "../../base/arrays.ts";
 import { type NodeId, type Slot, slot as slotOf, topicId } from "../../base/ids.ts";
-import { remoteReadMsMax, retryIntervalMs } from "../../base/limits.ts";
-import { Signal, type Steps } from "../../base/steps.ts";
+import { run, Signal, type Steps } from "../../base/steps.ts";
 import { readUuid, writeUuid } from "../../wire/text.ts";
 import type { DiskUsage } from "../metadata/metadata.ts";
 import type { MessageOf } from "./peer_messages.ts";
 import type { DiskCredit } from "./disk_credit.ts";
 import type { Environment } from "./environment.ts";
+import type { MessageHandlers, PartitionFeature } from "./features.ts";
 import type { PeerChannel } from "./peer_channel.ts";
 
 const entryBytes = 28;
 const slotsPerPage = 1024;
 
-/** The collection from one node. */
-interface Scan {
-  readonly node: NodeId;
-  readonly partitions: Map<Slot, Map<NodeId, number>>;
-  /** Null until the last page has arrived. */
-  spareBytes: number | null;
-  cursor: number;
-  request: number;
-  sendAt: number;
-  respondedAt: number;
-}
+type Sizes = Map<Slot, Map<NodeId, number>>;
 
-export class ReplicaSizes {
+export class ReplicaSizes implements PartitionFeature {
+  readonly messages: MessageHandlers = {
+    "sizes-request": (from, message) => this.#onRequest(from, message),
+  };
   readonly #env: Environment;
   readonly #peers: PeerChannel;
   readonly #local: { readonly disk: DiskCredit; bytesOf(slot: Slot): number };
-  readonly #scans = new Set<Scan>();
   readonly #ticked = new Signal();
-  #lastRequest = 0;
 
   constructor(
     env: Environment,
@@ -49,51 +40,50 @@ export class ReplicaSizes {
 
   /** Returns the usage of the active nodes, or the id of one that does not respond. */
   *collect(): Steps<DiskUsage | NodeId> {
-    const { image, now } = this.#env;
-    const partitions = new Map<Slot, Map<NodeId, number>>();
+    const partitions: Sizes = new Map();
     const spareBytes = new Map<NodeId, number>();
-    const active = [...image.nodes()].filter(({ state }) => state === "active");
-    const scans = active.map(
-      ({ node }): Scan => ({
+    const unresponsive: NodeId[] = [];
+    const active = [...this.#env.image.nodes()].filter(({ state }) => state === "active");
+    for (const { node } of active)
+      run(this.#scan(node, partitions), (bytes) =>
+        bytes === null ? unresponsive.push(node) : spareBytes.set(node, bytes),
+      );
+    while (spareBytes.size < active.length && unresponsive.length === 0) yield* this.#ticked.wait();
+    return unresponsive[0] ?? { partitions, spareBytes };
+  }
+
+  /** Requests one page per tick. Returns the node's spare bytes, or null if it does not respond. */
+  *#scan(node: NodeId, partitions: Sizes): Steps<number | null> {
+    const { image } = this.#env;
+    const anySlot = (): Slot | undefined => Iterator.from(image.topics()).next().value?.slotOf(0);
+    for (let cursor = 0; ; ) {
+      yield* this.#ticked.wait();
+      const first = anySlot();
+      if (first === undefined) return 0;
+      const page = yield* this.#peers.requests.call<MessageOf<"sizes-response">>(
         node,
-        partitions,
-        spareBytes: null,
-        cursor: 0,
-        request: ++this.#lastRequest,
-        sendAt: now,
-        respondedAt: now,
-      }),
-    );
-    for (const scan of scans) this.#scans.add(scan);
-    for (const scan of scans) {
-      while (this.#scans.has(scan)) yield* this.#ticked.wait();
-      if (scan.spareBytes === null) return scan.node;
-      spareBytes.set(scan.node, scan.spareBytes);
+        "sizes-response",
+        (request) => ({ kind: "sizes-request", slot: anySlot() ?? first, request, cursor }),
+      );
+      if (page === null) return null;
+      const view = viewOf(page.sizes);
+      for (let at = 0; at + entryBytes <= view.byteLength; at += entryBytes) {
+        const topic = image.topicById(topicId(readUuid(view, at)));
+        const slot = topic?.slotOf(view.getUint32(at + 16, true));
+        if (slot === undefined) continue;
+        const byNode = partitions.get(slot) ?? new Map<NodeId, number>();
+        partitions.set(slot, byNode.set(node, view.getFloat64(at + 20, true)));
+      }
+      if (page.cursor === 0) return page.spareBytes;
+      cursor = page.cursor;
     }
-    return { partitions, spareBytes };
   }
 
   tick(): void {
-    const { image, now } = this.#env;
-    for (const scan of this.#scans) {
-      const [topic] = image.topics();
-      const slot = topic?.slotOf(0);
-      if (slot === undefined) scan.spareBytes = 0;
-      if (slot === undefined || now - scan.respondedAt > remoteReadMsMax) this.#scans.delete(scan);
-      else if (now >= scan.sendAt) {
-        scan.sendAt = now + 3 * retryIntervalMs;
-        this.#peers.send(scan.node, {
-          kind: "sizes-request",
-          slot,
-          request: scan.request,
-          cursor: scan.cursor,
-        });
-      }
-    }
     this.#ticked.notify();
   }
 
-  onRequest(from: NodeId, message: MessageOf<"sizes-request">): void {
+  #onRequest(from: NodeId, message: MessageOf<"sizes-request">): void {
     const { image } = this.#env;
     const end = Math.min(image.slotCount, message.cursor + slotsPerPage);
     const page = new Uint8Array(slotsPerPage * entryBytes);
@@ -123,32 +113,5 @@ export class ReplicaSizes {
     const { isWritable, freeBytes } = this.#local.disk;
     if (!isWritable) return 0;
     return freeBytes < 0 ? Number.MAX_SAFE_INTEGER : Math.floor(freeBytes / 2);
-  }
-
-  onResponse(
-    from: NodeId,
-    { request, cursor, spareBytes, sizes }: MessageOf<"sizes-response">,
-  ): void {
-    const { image, now } = this.#env;
-    const scan = this.#scans
-      .values()
-      .find((each) => each.request === request && each.node === from);
-    if (scan === undefined) return;
-    const view = viewOf(sizes);
-    for (let at = 0; at + entryBytes <= sizes.byteLength; at += entryBytes) {
-      const slot = image
-        .topicById(topicId(readUuid(view, at)))
-        ?.slotOf(view.getUint32(at + 16, true));
-      if (slot === undefined) continue;
-      const byNode = scan.partitions.get(slot) ?? new Map<NodeId, number>();
-      scan.partitions.set(slot, byNode.set(from, view.getFloat64(at + 20, true)));
-    }
-    scan.cursor = cursor;
-    scan.request = ++this.#lastRequest;
-    scan.sendAt = now;
-    scan.respondedAt = now;
-    if (cursor > 0) return;
-    scan.spareBytes = spareBytes;
-    this.#scans.delete(scan);
   }
 }

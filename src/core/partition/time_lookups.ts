@@ -12,21 +12,19 @@ import type { PrefixReads } from "./compaction/prefix_reads.ts";
 import { run, type Steps, waitFor } from "../../base/steps.ts";
 import { epochsBetween, isCovered, isOrphan, membersOf } from "./coverage.ts";
 import type { Environment } from "./environment.ts";
+import type { InputHandlers, MessageHandlers, PartitionFeature } from "./features.ts";
 import type { PeerChannel } from "./peer_channel.ts";
 
-interface Lookup {
-  readonly message: MessageOf<"lookup-request">;
-  readonly done: (outcome: ReadOutcome) => void;
-  readonly startedAt: number;
-  /** `reading` applies only to this node, whose requests are never lost and so never resent. */
-  readonly replicas: Map<NodeId, "reading" | "ok" | "failed">;
-  best: Uint8Array;
-  sentAt: number;
-}
+type Query = Omit<MessageOf<"lookup-request">, "kind" | "request">;
 
-export class TimeLookups {
-  /** Lookups in the local store, completed by its inputs. */
-  readonly local = new Callbacks<ReadOutcome>();
+export class TimeLookups implements PartitionFeature {
+  readonly messages: MessageHandlers = {
+    "lookup-request": (from, message) =>
+      this.#peers.requests.serve(from, message, this.#serve(message)),
+  };
+  readonly inputs: InputHandlers = {
+    "looked-up": ({ request, outcome }) => this.#local.complete(request, outcome),
+  };
   /**
    * When a lookup in each partition last failed to get a read quorum, because replicas timed out or
    * reported errors. A successful lookup removes the entry, and `NodeHealth` expires it.
@@ -35,10 +33,7 @@ export class TimeLookups {
   readonly #env: Environment;
   readonly #peers: PeerChannel;
   readonly #prefix: PrefixReads;
-  readonly #lookups = new Map<number, Lookup>();
-  /** Requests being served. A retry must not decompress the same large batch again. */
-  readonly #serving = new Set<string>();
-  #lastId = 0;
+  readonly #local = new Callbacks<ReadOutcome>();
 
   constructor(env: Environment, peers: PeerChannel, prefix: PrefixReads) {
     this.#prefix = prefix;
@@ -56,146 +51,98 @@ export class TimeLookups {
     value: number,
     from: Offset,
     limit: Offset,
-    done: Lookup["done"],
+    done: (outcome: ReadOutcome) => void,
   ): void {
-    run(this.#search(slot, by, value, from, limit), (best) => {
+    run(this.#search({ slot, by, value, from, limit }), (best) => {
       if (best !== null) this.failedAt.delete(slot);
       done({ status: best === null ? "failed" : "ok", records: best ?? noBytes, nextOffset: from });
     });
   }
 
   /** Searches the chunks and then the tail, and starts over if a pass moves the boundary. */
-  *#search(
-    slot: Slot,
-    by: LookupBy,
-    value: number,
-    from: Offset,
-    limit: Offset,
-  ): Steps<Uint8Array | null> {
+  *#search(query: Query): Steps<Uint8Array | null> {
     const { image } = this.#env;
+    const { slot, by, value, from, limit } = query;
     for (;;) {
-      const { status, bytes, searchedTo } = yield* this.#prefix.lookup(
-        slot,
-        by,
-        value,
-        from,
-        limit,
-      );
+      const prefix = yield* this.#prefix.lookup(slot, by, value, from, limit);
+      const { status, bytes, searchedTo } = prefix;
       if (status !== "ok" || image.slotTopic(slot) === undefined) return null;
       if (searchedTo >= limit || (by === "timestamp" && bytes.byteLength > 0)) return bytes;
-      const tail = yield* waitFor<ReadOutcome>((done) =>
-        this.#findInTail(slot, by, value, offset(searchedTo), limit, done),
+      const tail = yield* waitFor<Uint8Array | null>((done) =>
+        this.#findInTail({ ...query, from: offset(searchedTo) }, done),
       );
-      if (tail.status !== "ok" && (image.slotTopic(slot)?.compacts || image.isTiered(slot)))
+      if (tail === null && (image.slotTopic(slot)?.compacts || image.isTiered(slot)))
         yield* this.#prefix.lease.confirm();
       if (this.#prefix.overlaps(slot, searchedTo)) continue;
-      if (tail.status !== "ok") return null;
-      return tail.records.byteLength > 0 && isBetter(by, tail.records, bytes)
-        ? tail.records
-        : bytes;
+      if (tail === null) return null;
+      return tail.byteLength > 0 && isBetter(by, tail, bytes) ? tail : bytes;
     }
   }
 
-  #findInTail(
-    slot: Slot,
-    by: LookupBy,
-    value: number,
-    from: Offset,
-    limit: Offset,
-    done: Lookup["done"],
-  ): void {
-    const { now } = this.#env;
-    this.#lastId += 1;
-    const request = this.#lastId;
-    const message = { kind: "lookup-request", slot, request, by, value, from, limit } as const;
-    const lookup = {
-      message,
-      done,
-      startedAt: now,
-      replicas: new Map(),
-      best: noBytes,
-      sentAt: now,
+  /** `done` gets null without a read quorum. The batch is valid only during the step. */
+  #findInTail(query: Query, done: (best: Uint8Array | null) => void): void {
+    const { image, settings } = this.#env;
+    const { slot, by, from, limit } = query;
+    /** `reading` applies only to this node, whose requests are never lost and so never resent. */
+    const replicas = new Map<NodeId, "reading" | "ok" | "failed">();
+    let best: Uint8Array = noBytes;
+    const finish = (result: Uint8Array | null): void => {
+      request.end();
+      if (result === null) this.failedAt.set(slot, this.#env.now);
+      done(result);
     };
-    this.#lookups.set(request, lookup);
-    this.#send(lookup);
-  }
-
-  cancel(slot: Slot): void {
-    this.failedAt.delete(slot);
-    for (const lookup of this.#lookups.values())
-      if (lookup.message.slot === slot) this.#finish(lookup, "failed");
-  }
-
-  tick(): void {
-    for (const lookup of this.#lookups.values())
-      if (this.#env.now - lookup.sentAt >= retryIntervalMs) this.#send(lookup);
-  }
-
-  onRequest(to: NodeId, { slot, request, by, value, from, limit }: Lookup["message"]): void {
-    const key = `${to}/${request}`;
-    if (this.#serving.has(key)) return;
-    this.#serving.add(key);
-    const id = this.local.add(({ status, records }) => {
-      this.#serving.delete(key);
-      const isConclusive =
-        (status === "ok" || status === "absent") && !this.#prefix.overlaps(slot, from);
-      this.#peers.send(to, {
-        kind: "lookup-response",
-        slot,
-        request,
-        isConclusive,
-        batch: records,
-      });
+    /** Finishes the lookup if it is decided. Returns the replicas that it still waits for. */
+    const advance = (): readonly NodeId[] => {
+      const epochs = epochsBetween(image.epochsOf(slot), from, limit);
+      const missing = membersOf(epochs).filter((node) => replicas.get(node) !== "ok");
+      if (isCovered(epochs, (node) => !missing.includes(node))) finish(best);
+      else if (missing.every((node) => replicas.get(node) === "failed")) finish(null);
+      else return missing;
+      return [];
+    };
+    const request = this.#peers.requests.open({
+      slot,
+      responses: ["lookup-response"],
+      resendMs: retryIntervalMs,
+      send: () => {
+        for (const to of advance()) {
+          if (replicas.get(to) === "reading") continue;
+          if (this.#env.now - request.startedAt >= lookupWaitMsMax) return finish(null);
+          if (to === settings.nodeId) replicas.set(to, "reading");
+          this.#peers.send(to, { kind: "lookup-request", request: request.id, ...query });
+        }
+      },
+      onResponse: (node, { isConclusive, batch }: MessageOf<"lookup-response">) => {
+        const hasBatch = isConclusive && batch.byteLength > 0;
+        // An orphan may hide that replica's real match, so the request is repeated.
+        if (hasBatch && isOrphan(image.epochsOf(slot), viewOf(batch), 0))
+          return void replicas.delete(node);
+        replicas.set(node, isConclusive ? "ok" : "failed");
+        if (hasBatch && isBetter(by, batch, best)) best = batch;
+        if (advance().length > 0 && best === batch) best = new Uint8Array(batch);
+      },
+      onFailure: () => done(null),
     });
-    this.#env.effects.lookup(id, slot, by, value, from, limit);
+    request.send();
   }
 
-  onResponse(
-    from: NodeId,
-    { slot, request, isConclusive, batch }: MessageOf<"lookup-response">,
-  ): void {
-    const lookup = this.#lookups.get(request);
-    if (lookup?.message.slot !== slot) return;
-    const hasBatch = isConclusive && batch.byteLength > 0;
-    // An orphan may hide that replica's real match, so the request is repeated.
-    if (hasBatch && isOrphan(this.#env.image.epochsOf(slot), viewOf(batch), 0))
-      return void lookup.replicas.delete(from);
-    lookup.replicas.set(from, isConclusive ? "ok" : "failed");
-    if (hasBatch && isBetter(lookup.message.by, batch, lookup.best)) lookup.best = batch;
-    if (this.#advance(lookup).length > 0 && lookup.best === batch)
-      lookup.best = new Uint8Array(batch);
+  onLeadershipLost(slot: Slot): void {
+    this.onRemoved(slot);
   }
 
-  #send(lookup: Lookup): void {
-    const { now, settings } = this.#env;
-    lookup.sentAt = now;
-    for (const to of this.#advance(lookup)) {
-      if (lookup.replicas.get(to) === "reading") continue;
-      if (now - lookup.startedAt >= lookupWaitMsMax) return this.#fail(lookup);
-      if (to === settings.nodeId) lookup.replicas.set(to, "reading");
-      this.#peers.send(to, lookup.message);
-    }
+  onRemoved(slot: Slot): void {
+    this.failedAt.delete(slot);
+    this.#peers.requests.cancel(slot, "lookup-response");
   }
 
-  /** Finishes the lookup if it is decided. Returns the replicas that it still waits for. */
-  #advance(lookup: Lookup): readonly NodeId[] {
-    const { slot, from, limit } = lookup.message;
-    const epochs = epochsBetween(this.#env.image.epochsOf(slot), from, limit);
-    const missing = membersOf(epochs).filter((node) => lookup.replicas.get(node) !== "ok");
-    if (isCovered(epochs, (node) => !missing.includes(node))) this.#finish(lookup, "ok");
-    else if (missing.every((node) => lookup.replicas.get(node) === "failed")) this.#fail(lookup);
-    else return missing;
-    return [];
-  }
-
-  #fail(lookup: Lookup): void {
-    this.failedAt.set(lookup.message.slot, this.#env.now);
-    this.#finish(lookup, "failed");
-  }
-
-  #finish({ message, done, best }: Lookup, status: "ok" | "failed"): void {
-    this.#lookups.delete(message.request);
-    done({ status, records: status === "ok" ? best : noBytes, nextOffset: message.from });
+  *#serve(message: MessageOf<"lookup-request">): Steps<MessageOf<"lookup-response">> {
+    const { slot, request, by, value, from, limit } = message;
+    const { status, records } = yield* waitFor<ReadOutcome>((done) =>
+      this.#env.effects.lookup(this.#local.add(done), slot, by, value, from, limit),
+    );
+    const isConclusive =
+      (status === "ok" || status === "absent") && !this.#prefix.overlaps(slot, from);
+    return { kind: "lookup-response", slot, request, isConclusive, batch: records };
   }
 }
 

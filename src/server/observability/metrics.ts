@@ -157,7 +157,7 @@ function requestMetrics({
     counter(
       "proxied_bytes_total",
       "Record bytes read from other nodes to serve fetches.",
-      () => broker.partitions.reads.remoteBytes,
+      () => broker.partitions.reads.peerBytes,
     ),
     counter(
       "topic_produced_records_total",

@@ -24,6 +24,15 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     violation: /\+ +"kind": "absent"/,
   },
   {
+    name: "request-ids-repeat-after-restart",
+    description: "a response to the previous process is taken for one to a new request",
+    edits: [
+      ["src/core/partition/peer_requests.ts", "settings.bootId + this.#count", "this.#count"],
+    ],
+    test: ["test/broker/replication.test.ts", "a lookup of the previous process"],
+    violation: /\+ +"offset": -1/,
+  },
+  {
     name: "acks-outlive-registration",
     description: "earlier acknowledgments still count after their sender lost data",
     edits: [

@@ -108,7 +108,7 @@ export const transactionBugs: readonly PlantedBug[] = [
       [
         loader,
         "const hasQuorum = isCovered(",
-        "const hasQuorum = (isTransactional && members.some(isDone)) || isCovered(",
+        "const hasQuorum = (this.#env.image.isTransactional(slot) && members.some(isDone)) || isCovered(",
       ],
     ],
     violation: /T[1-4]/,

@@ -108,7 +108,7 @@ function confirmLeaders(
   failed: ReadonlyMap<string, number>,
 ): void {
   const leaders = () => remoteLeaders(broker, call);
-  broker.leaderProbes.confirm(leaders, broker.now, () => respond(broker, call, failed));
+  broker.leaderProbes.confirm(leaders, () => respond(broker, call, failed));
 }
 
 /** The other nodes that the response lists as leaders, each with one partition that it leads. */

@@ -46,7 +46,7 @@ export interface CoordinatorHost extends Environment {
     | "epochOf"
     | "producers"
     | "transactions"
-    | "sendTransactionMessage"
+    | "peers"
     | "reads"
     | "disk"
   >;

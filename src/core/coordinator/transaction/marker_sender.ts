@@ -4,7 +4,7 @@
 import type { TransactionMessage } from "../../../../proto/records/transaction_messages.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, type PartitionIndex, type Slot, type TopicId } from "../../../base/ids.ts";
-import { logPartition } from "../../partition/partition.ts";
+import { logPartition, type PeerRequest } from "../../partition/partition.ts";
 import type { CoordinatorHost } from "../runtime/shard_log.ts";
 import { responseTimeoutMs, retryBackoffMs, send } from "./messages.ts";
 import type { Transaction } from "./records.ts";
@@ -21,6 +21,7 @@ interface Target {
 
 interface Delivery {
   readonly shard: Slot;
+  readonly request: PeerRequest;
   readonly message: Omit<TransactionMessage<"marker-request">, "partitions">;
   readonly remaining: Map<Slot, Target>;
   readonly done: () => void;
@@ -28,9 +29,6 @@ interface Delivery {
 
 export class MarkerSender {
   readonly #host: CoordinatorHost;
-  /** By request id. */
-  readonly #deliveries = new Map<number, Delivery>();
-  #lastId = 0;
 
   constructor(host: CoordinatorHost) {
     this.#host = host;
@@ -38,7 +36,7 @@ export class MarkerSender {
 
   /** Transactions that wait for markers. */
   get count(): number {
-    return this.#deliveries.size;
+    return this.#host.partitions.peers.requests.countOf("marker-response");
   }
 
   /** The Prepare record must be committed. Calls `done` unless the shard is canceled first. */
@@ -61,11 +59,19 @@ export class MarkerSender {
           });
       }
     }
-    this.#lastId += 1;
+    const request = partitions.peers.requests.open({
+      slot: shard,
+      responses: ["marker-response"],
+      // Each target has its own timer.
+      resendMs: 0,
+      send: () => this.#advance(delivery),
+      onResponse: (_, response: TransactionMessage<"marker-response">) =>
+        this.#onResponse(delivery, response),
+    });
     const message: Delivery["message"] = {
       kind: "marker-request",
       bootId: settings.bootId,
-      request: this.#lastId,
+      request: request.id,
       stateOffset: partitions.highWatermarkOf(shard),
       coordinatorEpoch: partitions.epochOf(shard),
       producerId: transaction.producerId,
@@ -73,24 +79,16 @@ export class MarkerSender {
       isCommit: transaction.state === "PrepareCommit",
       transactionVersion: transaction.version,
     };
-    const delivery = { shard, message, remaining, done };
-    this.#deliveries.set(message.request, delivery);
-    this.#advance(delivery);
+    const delivery: Delivery = { shard, request, message, remaining, done };
+    request.send();
   }
 
   /** The shard was unloaded. Its next load starts the deliveries again. */
   cancel(shard: Slot): void {
-    for (const [id, delivery] of this.#deliveries)
-      if (delivery.shard === shard) this.#deliveries.delete(id);
+    this.#host.partitions.peers.requests.cancel(shard, "marker-response");
   }
 
-  tick(): void {
-    for (const delivery of this.#deliveries.values()) this.#advance(delivery);
-  }
-
-  onResponse(response: TransactionMessage<"marker-response">): void {
-    const delivery = this.#deliveries.get(response.request);
-    if (delivery?.message.bootId !== response.bootId) return;
+  #onResponse(delivery: Delivery, response: TransactionMessage<"marker-response">): void {
     for (const { topicId, partition, leaderEpoch, code } of response.partitions) {
       const slot = this.#host.image.topicById(topicId)?.slotOf(partition);
       const target = slot === undefined ? undefined : delivery.remaining.get(slot);
@@ -128,7 +126,9 @@ export class MarkerSender {
     this.#finishIfDone(delivery);
   }
 
-  #finishIfDone({ remaining, message, done }: Delivery): void {
-    if (remaining.size === 0 && this.#deliveries.delete(message.request)) done();
+  #finishIfDone({ remaining, request, done }: Delivery): void {
+    if (remaining.size > 0) return;
+    request.end();
+    done();
   }
 }

@@ -23,5 +23,6 @@ export function send(
   shard: Slot,
   message: TransactionMessage,
 ): void {
-  host.partitions.sendTransactionMessage(to, shard, messageCodec.encode(message));
+  const body = messageCodec.encode(message);
+  host.partitions.peers.send(to, { kind: "transaction", slot: shard, body });
 }

@@ -21,7 +21,6 @@ const retriableCodes = new Set<number>([
 ]);
 
 interface Verification {
-  readonly id: number;
   readonly shard: Slot;
   readonly producer: TransactionalProducer;
   readonly verifyOnly: boolean;
@@ -30,20 +29,12 @@ interface Verification {
     readonly leaderEpoch: number;
     readonly then: (code: number) => void;
   }[];
-  /** Monotonic ms. */
-  readonly deadline: number;
-  retryAt: number;
-  /** The coordinator's epoch when the request was last sent. */
-  coordinatorEpoch: number;
 }
 
 export class Verifier {
   readonly #host: CoordinatorHost;
   readonly #order: MessageOrder;
   readonly #unsent: Verification[] = [];
-  /** By request id. */
-  readonly #inFlight = new Map<number, Verification>();
-  #lastId = 0;
 
   constructor(host: CoordinatorHost, order: MessageOrder) {
     this.#host = host;
@@ -61,75 +52,56 @@ export class Verifier {
     const last = this.#unsent.at(-1);
     if (last?.verifyOnly === verifyOnly && isSameProducer(last.producer, producer))
       return void last.waiters.push(waiter);
-    this.#lastId += 1;
-    const deadline = this.#host.now + verificationTimeoutMs;
-    this.#unsent.push({
-      id: this.#lastId,
-      shard,
-      producer,
-      verifyOnly,
-      waiters: [waiter],
-      deadline,
-      retryAt: 0,
-      coordinatorEpoch: 0,
-    });
+    this.#unsent.push({ shard, producer, verifyOnly, waiters: [waiter] });
   }
 
   /** Sends this step's requests. Returns false if there were none. */
   flush(): boolean {
     if (this.#unsent.length === 0) return false;
-    for (const verification of this.#unsent.splice(0)) this.#send(verification);
+    for (const verification of this.#unsent.splice(0)) this.#request(verification);
     return true;
   }
 
-  tick(): void {
-    const { image, now } = this.#host;
-    for (const verification of this.#inFlight.values()) {
-      const { deadline, retryAt, shard, coordinatorEpoch } = verification;
-      if (now >= deadline) this.#finish(verification, () => ErrorCode.COORDINATOR_NOT_AVAILABLE);
-      else if (now >= retryAt || image.epochOf(shard) !== coordinatorEpoch)
-        this.#send(verification);
-    }
-  }
-
-  onResponse({ bootId, request, stateOffset, codes }: TransactionMessage<"verify-response">): void {
-    const verification = this.#inFlight.get(request);
-    if (bootId !== this.#host.settings.bootId || verification?.waiters.length !== codes.length)
-      return;
-    const isStale =
-      codes.includes(ErrorCode.NONE) &&
-      !this.#order.admit("verification", verification.producer.producerId, stateOffset);
-    if (isStale || retriableCodes.has(elementAt(codes, 0)))
-      verification.retryAt = this.#host.now + retryBackoffMs;
-    else this.#finish(verification, (index) => elementAt(codes, index));
-  }
-
-  #send(verification: Verification): void {
-    const { image, now, settings } = this.#host;
-    const { id, shard, producer, verifyOnly, waiters } = verification;
-    verification.retryAt = now + responseTimeoutMs;
-    verification.coordinatorEpoch = image.epochOf(shard);
-    this.#inFlight.set(id, verification);
-    const partitions = waiters.map(({ slot }) => ({
-      topicId: image.slotTopic(slot)?.id ?? noTopicId,
-      partition: image.slotPartition(slot),
-    }));
-    // The coordinator cannot tell a deleted topic from one that it has not heard of yet.
-    if (partitions.some(({ topicId }) => topicId === noTopicId))
-      return this.#finish(verification, () => ErrorCode.COORDINATOR_NOT_AVAILABLE);
-    send(this.#host, image.leaderOf(shard), shard, {
-      ...producer,
-      kind: "verify-request",
-      bootId: settings.bootId,
-      request: id,
-      verifyOnly,
-      partitions,
+  #request(verification: Verification): void {
+    const { image, settings } = this.#host;
+    const { shard, producer, verifyOnly, waiters } = verification;
+    const finish = (codeOf: (index: number) => number): void => {
+      request.end();
+      this.#finish(verification, codeOf);
+    };
+    const fail = (): void => finish(() => ErrorCode.COORDINATOR_NOT_AVAILABLE);
+    const request = this.#host.partitions.peers.requests.open({
+      responses: ["verify-response"],
+      resendMs: responseTimeoutMs,
+      timeoutMs: verificationTimeoutMs,
+      route: () => image.epochOf(shard),
+      send: () => {
+        const partitions = waiters.map(({ slot }) => ({
+          topicId: image.slotTopic(slot)?.id ?? noTopicId,
+          partition: image.slotPartition(slot),
+        }));
+        // The coordinator cannot tell a deleted topic from one that it has not heard of yet.
+        if (partitions.some(({ topicId }) => topicId === noTopicId)) return fail();
+        const id = { bootId: settings.bootId, request: request.id };
+        const message = { ...producer, ...id, verifyOnly, partitions };
+        send(this.#host, image.leaderOf(shard), shard, { ...message, kind: "verify-request" });
+      },
+      onResponse: (_, { stateOffset, codes }: TransactionMessage<"verify-response">) => {
+        if (codes.length !== waiters.length) return;
+        const isStale =
+          codes.includes(ErrorCode.NONE) &&
+          !this.#order.admit("verification", producer.producerId, stateOffset);
+        if (isStale || retriableCodes.has(elementAt(codes, 0)))
+          request.resendAt = this.#host.now + retryBackoffMs;
+        else finish((index) => elementAt(codes, index));
+      },
+      onFailure: fail,
     });
+    request.send();
   }
 
-  #finish({ id, waiters }: Verification, codeOf: (index: number) => number): void {
+  #finish({ waiters }: Verification, codeOf: (index: number) => number): void {
     const { partitions } = this.#host;
-    this.#inFlight.delete(id);
     for (const [index, { slot, leaderEpoch, then }] of waiters.entries()) {
       // Another leader may have written the transaction's marker in the meantime.
       const isSameEpoch =

@@ -12,6 +12,7 @@ import { type Chunk, compareIds, replicasOf, totalBytes } from "../../../contrac
 import type { Throttle } from "../../replication/replication.ts";
 import type { MessageOf } from "../peer_messages.ts";
 import { type Environment, isOnline, logPartition } from "../environment.ts";
+import type { InputHandlers, MessageHandlers, PartitionFeature } from "../features.ts";
 import type { IsrReporter } from "../isr_reporter.ts";
 import type { PeerChannel } from "../peer_channel.ts";
 import { ChunkIo, type ChunkRead } from "./chunk_io.ts";
@@ -48,7 +49,15 @@ interface ReplicaHost {
   readonly replication: Record<"repair" | "repairSource", { readonly throttle: Throttle }> | null;
 }
 
-export class ChunkReplicas {
+export class ChunkReplicas implements PartitionFeature {
+  readonly messages: MessageHandlers = {
+    "chunk-offer": (from, message) => this.#onOffer(from, message),
+    "chunk-request": (from, message) =>
+      this.#peers.requests.serve(from, message, this.#serve(message)),
+  };
+  readonly inputs: InputHandlers = {
+    "chunk-task-done": ({ request, result }) => this.io.local.complete(request, result),
+  };
   /** Bytes per request of a pull. Simulations lower it. */
   pageBytes = 256 * 1024;
   /** Since this process started. */
@@ -64,6 +73,7 @@ export class ChunkReplicas {
   readonly #ticked = new Signal();
   #isListed = false;
   #jobCount = 0;
+  #sequence = 0;
   /** The last pull that reached this node's disk could not write its file. */
   #hasWriteFailed = false;
 
@@ -134,12 +144,18 @@ export class ChunkReplicas {
       .sort((a, b) => distance(a) - distance(b));
   }
 
-  /** Call once this boot is registered. From then on, an unknown topic is a deleted one. */
-  start(): void {
+  /** Names a new chunk or version. An epoch belongs to one process, so the id is unique. */
+  nextId(slot: Slot): ChunkId {
+    this.#sequence += 1;
+    return { epoch: this.#env.image.epochOf(slot), sequence: this.#sequence };
+  }
+
+  /** From now on, an unknown topic is a deleted one. */
+  onNodeRegistered(): void {
     run(this.#list(), () => run(this.#scrub(), () => {}));
   }
 
-  onMetadataChange(slot: Slot): void {
+  onChange(slot: Slot): void {
     if (this.#files.has(slot) || this.#env.image.prefixOf(slot).chunks.length > 0)
       this.#unsettled.add(slot);
   }
@@ -151,7 +167,7 @@ export class ChunkReplicas {
   }
 
   /** Pulls an uncommitted chunk and acknowledges it. The leader repeats an offer that is ignored. */
-  onOffer(leader: NodeId, { slot, chunk, bytes }: MessageOf<"chunk-offer">): void {
+  #onOffer(leader: NodeId, { slot, chunk, bytes }: MessageOf<"chunk-offer">): void {
     const { image, settings, now } = this.#env;
     const name = this.io.nameOf(slot, chunk);
     const incarnation = image.nodeOf(settings.nodeId)?.incarnation;
@@ -167,12 +183,13 @@ export class ChunkReplicas {
     else acknowledge();
   }
 
-  onRequest(from: NodeId, message: MessageOf<"chunk-request">): void {
-    this.io.serve(from, message, this.#serve(message));
+  *#serve(message: MessageOf<"chunk-request">): Steps<MessageOf<"chunk-response">> {
+    const { slot, request } = message;
+    return { kind: "chunk-response", slot, request, ...(yield* this.#readForPeer(message)) };
   }
 
   /** Copies of committed files are repair traffic. Consumer reads and offered chunks are not. */
-  *#serve({ slot, chunk, query }: MessageOf<"chunk-request">): Steps<ChunkRead> {
+  *#readForPeer({ slot, chunk, query }: MessageOf<"chunk-request">): Steps<ChunkRead> {
     const { nodeId } = this.#env.settings;
     const throttle = this.#host.replication?.repairSource.throttle;
     if (query.kind !== "file" || throttle === undefined || this.#canBeCommitted(slot, chunk))
@@ -186,7 +203,6 @@ export class ChunkReplicas {
   }
 
   tick(): void {
-    this.io.tick();
     this.#ticked.notify();
     if (this.#unsettled.size === 0 || !this.#isListed || this.#env.image.isLoadingSnapshot) return;
     for (const slot of this.#unsettled.values().take(partitionsPerTick).toArray()) {

@@ -15,7 +15,7 @@
 import { elementAt, viewOf } from "../../../base/arrays.ts";
 import type { ChunkId } from "../../../contracts/host/chunk_tasks.ts";
 import type { ChunkAck } from "../../../contracts/host/commands.ts";
-import { type NodeId, type Offset, offset, type Slot } from "../../../base/ids.ts";
+import { type Offset, offset, type Slot } from "../../../base/ids.ts";
 import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import {
   compareIds,
@@ -24,17 +24,17 @@ import {
   totalBytes,
 } from "../../../contracts/log/prefix.ts";
 import { batchBaseOffset, batchMaxTimestamp } from "../../../wire/batch.ts";
-import type { Topic } from "../../metadata/metadata.ts";
-import type { MessageOf } from "../peer_messages.ts";
 import { type Environment, logPartition } from "../environment.ts";
+import type { MessageHandlers, PartitionFeature } from "../features.ts";
 import type { PeerChannel } from "../peer_channel.ts";
 import type { Reads } from "../reads.ts";
+import { type JobError, type LedPartition, Scheduler } from "../scheduler.ts";
 import type { TimeLookups } from "../time_lookups.ts";
 import type { ChunkReplicas } from "./chunk_replicas.ts";
 import { DirtyTail } from "./dirty_tail.ts";
-import { type Offload, Pass, type PassError, type PassHost, type PassPlan } from "./pass.ts";
+import { type Offload, Pass, type PassHost, type PassPlan } from "./pass.ts";
 import { retainedFrom } from "./retention.ts";
-import { run, type Steps, waitFor } from "../../../base/steps.ts";
+import { type Steps, waitFor } from "../../../base/steps.ts";
 import { addTombstones, expiredBelow } from "./tombstones.ts";
 import type { PartitionTransactions } from "../transactions/transactions.ts";
 
@@ -49,20 +49,14 @@ interface PartitionLogs {
   trim(slot: Slot, logStart: Offset): void;
 }
 
-/** An open partition that is compacted, tiered or has chunks. Replaced when leadership changes. */
-interface Led {
-  readonly slot: Slot;
-  readonly topic: Topic;
+/** The state of a partition that is compacted, tiered or has chunks. */
+interface Cleaned {
   readonly tail: DirtyTail;
-  error: PassError;
-  /** Consecutive failures, and the monotonic time before which no pass starts because of them. */
-  failures: number;
-  retryAt: number;
-  /** The last chunk that was written. It stays on disk until the prefix version passes it. */
-  lastWritten: ChunkId | null;
+  /** The offload that is queued or running. */
+  offload: Offload | null;
 }
+type Led = LedPartition & Cleaned;
 
-const visitsPerTick = 256;
 /** The pause between rounds while there is work. log.cleaner.backoff.ms applies when there is none. */
 const busyBackoffMs = 2_000;
 /** How much of an inherited tail is read to estimate its size. */
@@ -73,9 +67,12 @@ const measureBytes = 512 * 1024;
 const ageCommitIntervalMs = 3_600_000;
 /** A failing partition backs off for up to 2^this visits. */
 const backoffExponentMax = 5;
-const interrupted = "the leader or the prefix changed";
 
-export class Cleaner implements PassHost {
+export class Cleaner implements PartitionFeature, PassHost {
+  readonly messages: MessageHandlers = {
+    "chunk-request": (from, message) => this.#pass?.onMessage(from, message),
+    "chunk-stored": (from, message) => this.#pass?.onMessage(from, message),
+  };
   /** The target size of a chunk, and how long a pass waits for a replica. Simulations lower both. */
   limits = { chunkBytes: 64 * 1024 * 1024, replicaTimeoutMs: 10_000 };
   /** Totals since this process started. */
@@ -91,22 +88,19 @@ export class Cleaner implements PassHost {
   readonly reads: Reads;
   readonly chunks: ChunkReplicas;
   readonly #logs: PartitionLogs;
-  readonly #led = new Map<Slot, Led>();
+  /** Its queue is the rest of the current round. */
+  readonly #scheduler: Scheduler<Cleaned>;
   /** When this node first ticked with the current version of each prefix that has tombstones. */
   readonly #appliedAt = new WeakMap<ChunkId, number>();
-  readonly #newVersions: ChunkId[] = [];
-  /** The rest of the current round, last first. */
-  #queue: Led[] = [];
-  /** In request order. Each stays here until it ends. */
-  readonly #offloads = new Map<Led, Offload>();
+  readonly #newVersions = new Set<ChunkId>();
+  /** A second queue, in request order. */
+  readonly #offloads = new Set<Led>();
   #roundEndedAt = 0;
   /** This round has rolled or cleaned a partition, so the next one probably has work. */
   #hasMoreWork = false;
-  #isVisiting = false;
-  #wasOffload = false;
-  #visitsLeft = 0;
+  /** The kind of the running job, or else of the previous one. */
+  #lastJob: "visit" | "offload" = "visit";
   #pass: Pass | null = null;
-  #sequence = 0;
 
   constructor(env: Environment, peers: PeerChannel, logs: PartitionLogs) {
     this.env = env;
@@ -114,14 +108,15 @@ export class Cleaner implements PassHost {
     this.reads = logs.reads;
     this.chunks = logs.chunks;
     this.#logs = logs;
+    this.#scheduler = new Scheduler(env, logs);
   }
 
   /**
    * Returns the estimated uncompacted bytes, the progress of a running pass from 0 to 1, and why the
    * last attempt failed. Null unless this node leads the partition and it is compacted.
    */
-  describe(slot: Slot): { dirtyBytes: number; progress: number | null; error: PassError } | null {
-    const led = this.#led.get(slot);
+  describe(slot: Slot): { dirtyBytes: number; progress: number | null; error: JobError } | null {
+    const led = this.#scheduler.led.get(slot);
     if (led?.topic.compacts !== true) return null;
     const dirtyBytes = Math.round(led.tail.cleanableBytes + led.tail.activeBytes);
     const progress = this.#pass?.plan.slot === slot ? this.#pass.progress : null;
@@ -135,122 +130,127 @@ export class Cleaner implements PassHost {
 
   /** Sums `describe` over all partitions. */
   backlog(): { dirtyBytes: number; uncleanablePartitions: number } {
-    const all = [...this.#led.keys()].flatMap((slot) => this.describe(slot) ?? []);
+    const all = [...this.#scheduler.led.keys()].flatMap((slot) => this.describe(slot) ?? []);
     return {
       dirtyBytes: all.reduce((sum, { dirtyBytes }) => sum + dirtyBytes, 0),
       uncleanablePartitions: all.filter(({ error }) => error !== null).length,
     };
   }
 
-  /** An epoch belongs to one process, so the id is unique. */
-  nextId(slot: Slot): ChunkId {
-    this.#sequence += 1;
-    return { epoch: this.env.image.epochOf(slot), sequence: this.#sequence };
-  }
-
-  /** Call after a stored partition's metadata or leadership has changed. */
-  update(slot: Slot): void {
+  onChange(slot: Slot): void {
     const { image } = this.env;
     const topic = image.slotTopic(slot);
+    const led = this.#scheduler.led.get(slot);
     const { chunks, tombstones, version } = image.prefixOf(slot);
-    if (tombstones.length > 0 && !this.#appliedAt.has(version)) this.#newVersions.push(version);
-    if (
-      topic === undefined ||
-      !this.#logs.isOpen(slot) ||
-      (!topic.compacts &&
-        chunks.length === 0 &&
-        !image.isTiered(slot) &&
-        !this.#hasGarbage(this.#led.get(slot)))
-    )
-      return void this.#led.delete(slot);
+    if (tombstones.length > 0 && !this.#appliedAt.has(version)) this.#newVersions.add(version);
+    if (topic === undefined || !this.#logs.isOpen(slot))
+      return void this.#scheduler.led.delete(slot);
+    if (!topic.compacts && chunks.length === 0 && !image.isTiered(slot) && !this.#hasGarbage(led))
+      return void this.#scheduler.led.delete(slot);
     const [start, highWatermark] = [image.tailStartOf(slot), this.#logs.highWatermarkOf(slot)];
-    const led = this.#led.get(slot);
     if (led !== undefined) return led.tail.advanceTo(start, highWatermark);
-    const tail = new DirtyTail(start, highWatermark);
-    this.#led.set(slot, {
-      slot,
-      topic,
-      tail,
-      error: null,
-      failures: 0,
-      retryAt: 0,
-      lastWritten: null,
-    });
+    this.#scheduler.add(slot, topic, { tail: new DirtyTail(start, highWatermark), offload: null });
   }
 
   canOffload(slot: Slot): boolean {
-    const led = this.#led.get(slot);
-    return led !== undefined && !this.#offloads.has(led) && this.env.now >= led.retryAt;
+    const led = this.#scheduler.led.get(slot);
+    return led?.offload === null && this.env.now >= led.retryAt;
   }
 
   /** Queues the removal of uploaded records from the nodes. The caller sees the result in the metadata. */
   offload(slot: Slot, offload: Offload): void {
-    const led = this.#led.get(slot);
-    if (led !== undefined) this.#offloads.set(led, offload);
+    const led = this.#scheduler.led.get(slot);
+    if (led === undefined) return;
+    led.offload = offload;
+    this.#offloads.add(led);
   }
 
   onCommitted(slot: Slot, bytes: number): void {
-    if (this.#led.size > 0) this.#led.get(slot)?.tail.append(bytes, this.env.now);
-  }
-
-  onMessage(from: NodeId, message: MessageOf<"chunk-request" | "chunk-stored">): void {
-    this.#pass?.onMessage(from, message);
+    if (this.#scheduler.led.size > 0)
+      this.#scheduler.led.get(slot)?.tail.append(bytes, this.env.now);
   }
 
   tick(): void {
     const { now, image } = this.env;
     // Between ticks, `now` can be earlier than the commit.
-    for (const version of this.#newVersions.splice(0)) this.#appliedAt.set(version, now);
+    for (const version of this.#newVersions) this.#appliedAt.set(version, now);
+    this.#newVersions.clear();
     this.#pass?.tick();
-    if (this.#led.size === 0 || !this.chunks.isListed || image.isLoadingSnapshot) return;
-    if ((this.#isVisiting && !this.#wasOffload) || this.#queue.length > 0) this.#roundEndedAt = now;
-    else if (
-      now - this.#roundEndedAt >=
-      Math.min(this.#backoffMs, this.#hasMoreWork ? busyBackoffMs : Infinity)
-    ) {
-      this.#hasMoreWork = false;
-      // Internal topics go first, because their size determines coordinator failover time.
-      const rank = ({ topic }: Led): number => Number(topic.internal);
-      this.#queue = [...this.#led.values()].sort((a, b) => rank(a) - rank(b));
-      this.#roundEndedAt = now;
-    }
-    this.#visitsLeft = visitsPerTick;
-    this.#visitNext();
+    if (this.#scheduler.led.size === 0 || !this.chunks.isListed || image.isLoadingSnapshot) return;
+    this.#startRoundIfDue();
+    this.#scheduler.tick();
+    this.#startNextJob();
   }
 
   get #backoffMs(): number {
     return this.env.image.configs.brokerNumber("log.cleaner.backoff.ms");
   }
 
-  #visitNext(): void {
-    if (this.#isVisiting || this.#visitsLeft === 0) return;
-    // Neither offloads nor the round may starve the other.
-    const [next] = this.#wasOffload && this.#queue.length > 0 ? [] : this.#offloads;
-    const [led, offload] = next ?? [this.#queue.pop()];
-    this.#wasOffload = offload !== undefined;
-    if (led === undefined) return;
-    this.#visitsLeft -= 1;
-    if (this.#led.get(led.slot) !== led) {
-      this.#offloads.delete(led);
-      return this.#visitNext();
-    }
-    this.#isVisiting = true;
-    const finish = (error: PassError): void =>
-      run(this.#endVisit(led, error), () => this.#visitNext());
-    run(offload === undefined ? this.#visit(led) : this.#offload(led, offload), finish, () =>
-      this.#isSuperseded(led) ? interrupted : undefined,
-    );
+  /** A round visits every partition once. The pause counts from the end of its last visit. */
+  #startRoundIfDue(): void {
+    const { now } = this.env;
+    const { queue, jobCount } = this.#scheduler;
+    const isRunning = queue.size > 0 || (jobCount > 0 && this.#lastJob === "visit");
+    if (isRunning) this.#roundEndedAt = now;
+    const pauseMs = this.#hasMoreWork ? Math.min(this.#backoffMs, busyBackoffMs) : this.#backoffMs;
+    if (isRunning || now - this.#roundEndedAt < pauseMs) return;
+    this.#hasMoreWork = false;
+    this.#roundEndedAt = now;
+    // Internal topics go first, because their size determines coordinator failover time.
+    for (const led of this.#scheduler.led.values()) if (led.topic.internal) queue.add(led);
+    for (const led of this.#scheduler.led.values()) queue.add(led);
   }
 
-  /** The partitions of a deleted topic are closed one by one, so this also checks the metadata. */
-  #isSuperseded(led: Led): boolean {
-    const { image } = this.env;
-    if (this.#led.get(led.slot) !== led || image.slotTopic(led.slot) === undefined) return true;
-    const parent = this.#pass?.parent.version;
-    return parent !== undefined && compareIds(parent, image.prefixOf(led.slot).version) !== 0;
+  /** Runs one job at a time. Visits and offloads alternate, so that neither starves the other. */
+  #startNextJob(): void {
+    const { queue, jobCount } = this.#scheduler;
+    if (jobCount > 0) return;
+    const isOffloadTurn = this.#lastJob === "visit" || queue.size === 0;
+    const offloaded = isOffloadTurn ? this.#scheduler.next(this.#offloads) : undefined;
+    if (offloaded?.offload) return this.#startOffload(offloaded, offloaded.offload);
+    const visited = this.#scheduler.next();
+    if (visited !== undefined) this.#startVisit(visited);
   }
 
-  *#visit(led: Led): Steps<PassError> {
+  #startVisit(led: Led): void {
+    this.#lastJob = "visit";
+    this.#scheduler.start(led, {
+      steps: this.#visit(led),
+      isStale: this.#hasPrefixChanged,
+      cleanup: this.#endPass(led),
+      backoffMs: (failures) => this.#backoffMs * 2 ** Math.min(failures - 1, backoffExponentMax),
+      onFailure: (because) => {
+        this.stats.failedPasses += 1;
+        logPartition(this.env, led.slot, "warn", "compaction-failed", { because });
+      },
+      onEnd: () => this.#startNextJob(),
+    });
+  }
+
+  #startOffload(led: Led, offload: Offload): void {
+    this.#lastJob = "offload";
+    this.#scheduler.start(led, {
+      steps: this.#offload(led, offload),
+      isStale: this.#hasPrefixChanged,
+      cleanup: this.#endPass(led),
+      // The disks fill up in the meantime, so the backoff is short.
+      backoffMs: (failures) => Math.min(this.#backoffMs, busyBackoffMs * failures),
+      onFailure: (because) =>
+        logPartition(this.env, led.slot, "warn", "offload-failed", { because }),
+      onEnd: () => {
+        led.offload = null;
+        this.#startNextJob();
+      },
+    });
+  }
+
+  readonly #hasPrefixChanged = (): boolean => {
+    if (this.#pass === null) return false;
+    const { parent, plan } = this.#pass;
+    return compareIds(parent.version, this.env.image.prefixOf(plan.slot).version) !== 0;
+  };
+
+  *#visit(led: Led): Steps<JobError> {
     const { slot, topic } = led;
     this.reads.prefix.lease.renewIfDue(slot);
     if (this.#needsNewVersion(led)) {
@@ -273,7 +273,7 @@ export class Cleaner implements PassHost {
     return (yield* pass.run()) ?? (yield* this.#commitPass(led, pass));
   }
 
-  *#offload(led: Led, offload: Offload): Steps<PassError> {
+  *#offload(led: Led, offload: Offload): Steps<JobError> {
     const { image } = this.env;
     const { slot, topic } = led;
     const { end } = offload;
@@ -298,25 +298,6 @@ export class Cleaner implements PassHost {
       dirtyStart: 0,
     };
     return error ?? (yield* this.#commit(led, prefix, pass.acks));
-  }
-
-  *#endVisit(led: Led, error: PassError): Steps {
-    yield* this.#endPass(led);
-    this.#isVisiting = false;
-    if (this.#wasOffload) this.#offloads.delete(led);
-    if (error === interrupted || this.env.now < led.retryAt) return;
-    led.error = error;
-    led.failures = error === null ? 0 : led.failures + 1;
-    if (error === null) return;
-    if (this.#wasOffload) {
-      // The disks fill up in the meantime, so the backoff is short.
-      led.retryAt = this.env.now + Math.min(this.#backoffMs, busyBackoffMs * led.failures);
-      return logPartition(this.env, led.slot, "warn", "offload-failed", { because: error });
-    }
-    led.retryAt =
-      this.env.now + this.#backoffMs * 2 ** Math.min(led.failures - 1, backoffExponentMax);
-    this.stats.failedPasses += 1;
-    logPartition(this.env, led.slot, "warn", "compaction-failed", { because: error });
   }
 
   *#endPass(led: Led): Steps {
@@ -347,7 +328,7 @@ export class Cleaner implements PassHost {
   }
 
   /** The leader of a striped partition may store none of it, so it extrapolates from a sample. */
-  *#measureInherited({ slot, tail }: Led): Steps<PassError> {
+  *#measureInherited({ slot, tail }: Led): Steps<JobError> {
     const { image } = this.env;
     const from = offset(Math.max(tail.start, image.logStartOf(slot)));
     if (tail.inheritedTo <= from) return null;
@@ -398,7 +379,7 @@ export class Cleaner implements PassHost {
   }
 
   /** Returns null if no pass is due. Source: Kafka's LogCleanerManager. */
-  *#planPass({ slot, topic, tail }: Led): Steps<PassPlan | PassError> {
+  *#planPass({ slot, topic, tail }: Led): Steps<PassPlan | JobError> {
     const { image, now, wall } = this.env;
     const { configs } = topic;
     if (!configs.compacts) return null;
@@ -445,7 +426,7 @@ export class Cleaner implements PassHost {
     return records.byteLength === 0 ? limit : batchBaseOffset(viewOf(records), 0);
   }
 
-  *#commitPass(led: Led, pass: Pass): Steps<PassError> {
+  *#commitPass(led: Led, pass: Pass): Steps<JobError> {
     const { plan, parent, end, chunks, lastTombstone, mappedFrom, mappedTo } = pass;
     const ages = this.#agesOf(parent).filter((age) => age.end > plan.expiredBelow);
     const tombstones =
@@ -477,19 +458,12 @@ export class Cleaner implements PassHost {
   }
 
   /** Commits `draft` under a new version. It still has the version of the prefix that it replaces. */
-  *#commit({ slot, topic }: Led, draft: Prefix, acks: readonly ChunkAck[]): Steps<PassError> {
-    const { image } = this.env;
-    const prefix = { ...draft, version: this.nextId(slot) };
-    const name = { topic: topic.id, partition: image.slotPartition(slot) };
-    const command = {
-      kind: "commit-prefix",
-      ...name,
-      parent: draft.version,
-      prefix,
-      acks,
-    } as const;
-    yield* waitFor((done) => this.env.propose(command, done));
-    const isCommitted = compareIds(image.prefixOf(slot).version, prefix.version) === 0;
-    return isCommitted ? null : "the controller is unavailable, or the replicas changed";
+  #commit(led: Led, draft: Prefix, acks: readonly ChunkAck[]): Steps<JobError> {
+    const command = { kind: "commit-prefix", parent: draft.version, acks } as const;
+    return this.#scheduler.commit(
+      led,
+      (name, version) => ({ ...command, ...name, prefix: { ...draft, version } }),
+      () => this.env.image.prefixOf(led.slot).version,
+    );
   }
 }

@@ -36,6 +36,7 @@ import type { PeerChannel } from "../peer_channel.ts";
 import { replayHeader } from "../producer_loader.ts";
 import { ProducerTable } from "../producers.ts";
 import type { Reads } from "../reads.ts";
+import type { JobError } from "../scheduler.ts";
 import type { ChunkReplicas } from "./chunk_replicas.ts";
 import { run, Signal, type Steps, waitFor } from "../../../base/steps.ts";
 
@@ -47,7 +48,6 @@ export interface PassHost {
   readonly chunks: ChunkReplicas;
   readonly limits: { readonly chunkBytes: number; readonly replicaTimeoutMs: number };
   readonly stats: { readBytes: number; writtenBytes: number; unreadableBatches: number };
-  nextId(slot: Slot): ChunkId;
 }
 
 export interface PassPlan {
@@ -65,9 +65,6 @@ export interface Offload {
   readonly end: number;
   readonly producers: Uint8Array;
 }
-
-/** Null for success, or the reason for the failure. */
-export type PassError = string | null;
 
 /** The chunks of a large partition grow instead, so that their list fits in one metadata record. */
 const chunksMax = 512;
@@ -136,7 +133,7 @@ export class Pass {
   }
 
   /** The caller must interrupt this when leadership or the prefix changes, and then run `end-pass`. */
-  *run(): Steps<PassError> {
+  *run(): Steps<JobError> {
     return (
       (yield* this.#loadProducers()) ??
       (yield* this.#begin()) ??
@@ -147,7 +144,7 @@ export class Pass {
   }
 
   /** Runs instead of `run`, under the same rules. It writes one chunk without batches. */
-  *offload({ end, producers }: Offload): Steps<PassError> {
+  *offload({ end, producers }: Offload): Steps<JobError> {
     const table = ProducerTable.fromSnapshot(producers, end);
     if (table === null) return "the producer snapshot in the bucket has an unknown format";
     this.#producers = table;
@@ -181,7 +178,7 @@ export class Pass {
     this.#progressAt = this.#host.env.now;
   }
 
-  *#loadProducers(): Steps<PassError> {
+  *#loadProducers(): Steps<JobError> {
     if (this.parent.chunks.length === 0) return null;
     const { status, bytes } = yield* this.#host.reads.prefix.readProducers(this.plan.slot);
     const table = ProducerTable.fromSnapshot(bytes, this.parent.end);
@@ -190,7 +187,7 @@ export class Pass {
     return null;
   }
 
-  *#begin(): Steps<PassError> {
+  *#begin(): Steps<JobError> {
     const { env, chunks } = this.#host;
     const { topic, limit, expiredBelow, aborted } = this.plan;
     const begun = yield* chunks.io.run({
@@ -204,7 +201,7 @@ export class Pass {
     return begun.kind === "error" ? begun.message : null;
   }
 
-  *#mapKeys(): Steps<PassError> {
+  *#mapKeys(): Steps<JobError> {
     const { chunks } = this.#host;
     const { limit } = this.plan;
     while (this.mappedTo < limit) {
@@ -226,7 +223,7 @@ export class Pass {
     return null;
   }
 
-  *#rewrite(): Steps<PassError> {
+  *#rewrite(): Steps<JobError> {
     const { env, chunks, limits } = this.#host;
     const { slot, topic } = this.plan;
     const chunkBytes = Math.max(
@@ -281,10 +278,10 @@ export class Pass {
     }
   }
 
-  *#finishChunk(end: number): Steps<PassError> {
+  *#finishChunk(end: number): Steps<JobError> {
     const { env, chunks } = this.#host;
     const { slot } = this.plan;
-    const id = this.#host.nextId(slot);
+    const id = chunks.nextId(slot);
     this.lastWritten = id;
     const chunk = chunks.io.nameOf(slot, id);
     assert(chunk !== null, "a pass ends when its topic is deleted");
@@ -331,7 +328,7 @@ export class Pass {
   }
 
   /** Waits for every online replica while they make progress, and then settles for a quorum. */
-  *#replicate(): Steps<PassError> {
+  *#replicate(): Steps<JobError> {
     const { env, peers, limits } = this.#host;
     const { slot } = this.plan;
     this.#progressAt = env.now;

@@ -9,6 +9,7 @@
 
 import type { Slot } from "../../../base/ids.ts";
 import type { Environment } from "../environment.ts";
+import type { PartitionFeature } from "../features.ts";
 import { Signal, type Steps } from "../../../base/steps.ts";
 
 const leaseMsMax = 3_600_000;
@@ -17,7 +18,7 @@ const renewalIntervalMs = 60_000;
 /** How long a read waits for the controller. */
 const confirmTimeoutMs = 1_000;
 
-export class ReadLease {
+export class ReadLease implements PartitionFeature {
   /** Simulations lower it. */
   leaseMsMin = 2_000;
   readonly #env: Environment;

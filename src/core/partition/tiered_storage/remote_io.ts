@@ -15,6 +15,7 @@ import { type Steps, waitFor } from "../../../base/steps.ts";
 import { type ChunkRead, failedRead } from "../compaction/chunk_io.ts";
 import type { ReadLease } from "../compaction/read_lease.ts";
 import { type Environment, logPartition } from "../environment.ts";
+import type { InputHandlers, PartitionFeature } from "../features.ts";
 
 /** `message` is the error of a request to the bucket. */
 export type RemoteRead = ChunkRead & { readonly message?: string };
@@ -24,9 +25,10 @@ const followingMax = 8;
 /** Consumers repeat a failed fetch at once. */
 const logIntervalMs = 10_000;
 
-export class RemoteIo {
-  /** Tasks on the host, completed by its inputs. */
-  readonly local = new Callbacks<RemoteResult>();
+export class RemoteIo implements PartitionFeature {
+  readonly inputs: InputHandlers = {
+    "remote-task-done": ({ request, result }) => this.#tasks.complete(request, result),
+  };
   /** Totals since this process started. */
   readonly stats = { uploadedBytes: 0, failedUploads: 0, readBytes: 0, failedReads: 0 };
   /** The last read that found an object missing or corrupt, in monotonic ms. */
@@ -35,6 +37,7 @@ export class RemoteIo {
   readonly unreadable = new WeakSet<RemoteChunk>();
   readonly #env: Environment;
   readonly #lease: ReadLease;
+  readonly #tasks = new Callbacks<RemoteResult>();
   #foundMarker: string | null = null;
   #loggedAt = -Infinity;
 
@@ -45,7 +48,7 @@ export class RemoteIo {
 
   *run<T extends RemoteTask>(task: T): Steps<RemoteResultOf<T>> {
     const result = yield* waitFor<RemoteResult>((done) =>
-      this.#env.effects.runRemoteTask(this.local.add(done), task),
+      this.#env.effects.runRemoteTask(this.#tasks.add(done), task),
     );
     return result as RemoteResultOf<T>; // proof: matched by request id
   }

@@ -14,9 +14,10 @@
 
 import { run, type Steps } from "../../../base/steps.ts";
 import { type Environment, isOnline } from "../environment.ts";
+import type { PartitionFeature } from "../features.ts";
 import type { RemoteIo } from "./remote_io.ts";
 import { Restore } from "./restore.ts";
-import { type UploadedLogs, Uploader, urlNotSet } from "./uploader.ts";
+import { type Uploader, urlNotSet } from "./uploader.ts";
 
 interface PeriodicTask {
   readonly kind: "probe" | "snapshot" | "cleanup";
@@ -38,7 +39,7 @@ const retryMs = 10_000;
 /** How long health reports an unreadable object after the last attempt to read it. */
 const unreadableReportMs = 60_000;
 
-export class RemoteStorage {
+export class RemoteStorage implements PartitionFeature {
   readonly io: RemoteIo;
   readonly uploader: Uploader;
   readonly restore: Restore;
@@ -51,10 +52,10 @@ export class RemoteStorage {
   #restoreCount = 0;
   #bucketMarker = "";
 
-  constructor(env: Environment, io: RemoteIo, logs: UploadedLogs) {
+  constructor(env: Environment, io: RemoteIo, uploader: Uploader) {
     this.#env = env;
     this.io = io;
-    this.uploader = new Uploader(env, io, logs);
+    this.uploader = uploader;
     this.restore = new Restore(env, io);
   }
 
@@ -87,7 +88,6 @@ export class RemoteStorage {
     const { image, now } = this.#env;
     const settings = this.#env.settings.remote;
     if (settings === undefined || image.isLoadingSnapshot || image.isRestoring) return;
-    this.uploader.tick(settings);
     // A restored cluster cannot itself be restored until it has a snapshot. A new marker needs a probe.
     if (
       (image.restoreCount !== this.#restoreCount || image.bucketMarker !== this.#bucketMarker) &&

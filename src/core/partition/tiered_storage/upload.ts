@@ -22,6 +22,8 @@ import { replayHeader } from "../producer_loader.ts";
 import { ProducerTable } from "../producers.ts";
 import type { Reads } from "../reads.ts";
 import type { StableRange } from "../transactions/transaction_index.ts";
+import type { ChunkReplicas } from "../compaction/chunk_replicas.ts";
+import { interrupted, type JobError } from "../scheduler.ts";
 import type { PartitionTransactions } from "../transactions/transactions.ts";
 import type { RemoteIo, RemoteRead } from "./remote_io.ts";
 
@@ -29,14 +31,14 @@ import type { RemoteIo, RemoteRead } from "./remote_io.ts";
 export interface UploadHost {
   readonly env: Environment;
   readonly io: RemoteIo;
-  readonly logs: { readonly reads: Reads; readonly transactions: PartitionTransactions };
+  readonly logs: {
+    readonly chunks: ChunkReplicas;
+    readonly reads: Reads;
+    readonly transactions: PartitionTransactions;
+  };
   readonly ticked: Signal;
-  nextId(slot: Slot): ChunkId;
   describe(slot: Slot): { readonly backlogBytes: number } | null;
 }
-
-/** Not a failure: the next attempt starts from the new state. */
-export const interrupted = "the leader or the log changed";
 
 /**
  * Each read delays the data thread's requests, so reads are small. But a busy thread completes few of
@@ -73,7 +75,7 @@ export class Upload {
   #stride = 0;
 
   constructor(host: UploadHost, slot: Slot, chunkBytes: number) {
-    this.id = host.nextId(slot).sequence;
+    this.id = host.logs.chunks.nextId(slot).sequence;
     this.#host = host;
     this.#slot = slot;
     this.#chunkBytes = chunkBytes;
@@ -87,7 +89,7 @@ export class Upload {
     from: number,
     limit: number,
     onBatch: (end: number, bytes: number) => void,
-  ): Steps<string | null> {
+  ): Steps<JobError> {
     const { env } = this.#host;
     const producers = yield* this.#loadProducers(from);
     if (typeof producers === "string") return producers;
@@ -116,7 +118,7 @@ export class Upload {
   }
 
   /** Uploads the whole result of the last compaction pass. Returns an error message or null. */
-  *copyPrefix(): Steps<string | null> {
+  *copyPrefix(): Steps<JobError> {
     const { env, logs } = this.#host;
     const slot = this.#slot;
     const { end, chunks } = env.image.prefixOf(slot);
@@ -218,7 +220,7 @@ export class Upload {
   }
 
   /** Starts all appends before it waits, while the runs are valid. */
-  #append(runs: readonly Uint8Array[]): Steps<string | null> {
+  #append(runs: readonly Uint8Array[]): Steps<JobError> {
     return waitFor((done) => {
       let pending = runs.length;
       let error: string | null = null;
@@ -234,9 +236,9 @@ export class Upload {
     });
   }
 
-  *#put(end: number, producers: Uint8Array): Steps<string | null> {
+  *#put(end: number, producers: Uint8Array): Steps<JobError> {
     const { env, io } = this.#host;
-    const id = this.#host.nextId(this.#slot);
+    const id = this.#host.logs.chunks.nextId(this.#slot);
     this.lastWritten = id;
     const draft = {
       ...id,

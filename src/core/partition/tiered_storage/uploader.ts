@@ -1,7 +1,6 @@
 // Visits the tiered partitions that this node leads, about once a second. A visit applies retention,
 // has the cleaner offload the chunks that are past local retention, and uploads what is due.
 
-import type { ChunkId } from "../../../contracts/host/chunk_tasks.ts";
 import { storedFraction } from "../../../contracts/log/copyset.ts";
 import { type Offset, offset, type Slot } from "../../../base/ids.ts";
 import { compareIds } from "../../../contracts/log/prefix.ts";
@@ -11,16 +10,17 @@ import {
   type RemoteLogChange,
 } from "../../../contracts/log/remote_log.ts";
 import type { RemoteSettings } from "../../../contracts/host/remote_tasks.ts";
-import { run, Signal, type Steps, waitFor } from "../../../base/steps.ts";
-import type { Topic } from "../../metadata/metadata.ts";
+import { run, Signal, type Steps } from "../../../base/steps.ts";
 import type { Cleaner } from "../compaction/cleaner.ts";
 import { type Environment, logPartition } from "../environment.ts";
+import type { PartitionFeature } from "../features.ts";
+import { interrupted, type JobError, type LedPartition, Scheduler } from "../scheduler.ts";
 import { Backlog } from "./backlog.ts";
 import type { RemoteIo } from "./remote_io.ts";
 import { expiredTo, localTime, recordTime } from "./retention.ts";
-import { interrupted, Upload, type UploadHost } from "./upload.ts";
+import { Upload, type UploadHost } from "./upload.ts";
 
-export type UploadedLogs = UploadHost["logs"] & {
+type UploadedLogs = UploadHost["logs"] & {
   readonly cleaner: Cleaner;
   isOpen(slot: Slot): boolean;
   highWatermarkOf(slot: Slot): Offset;
@@ -36,25 +36,18 @@ export interface UploadStatus {
   readonly error: string | null;
 }
 
-/** An open, tiered partition. Replaced when leadership changes. */
-interface Led {
-  readonly slot: Slot;
-  readonly topic: Topic;
+/** The state of a tiered partition. */
+interface Tiered {
   readonly backlog: Backlog;
   /** An estimate for the part of the backlog that is not counted. */
   bytesPerOffset: number;
-  isBusy: boolean;
-  error: string | null;
-  /** Consecutive failures, and the monotonic time before which nothing is tried because of them. */
-  failures: number;
-  retryAt: number;
-  /** The last object that was written. It stays in the bucket until the version passes it. */
-  lastWritten: ChunkId | null;
+  /** The running upload, and the memory that is reserved for it. */
+  running: { readonly upload: Upload; readonly bytes: number } | null;
 }
+type Led = LedPartition & Tiered;
 
 export const urlNotSet = "storage.remote.url is not set on this node";
 
-const visitsPerTick = 256;
 const roundIntervalMsMax = 1_000;
 /** A failing partition backs off for up to 2^this rounds. */
 const backoffExponentMax = 4;
@@ -62,37 +55,31 @@ const jobsMax = 16;
 /** An upload is built in memory. Together they take at most this many times the chunk size. */
 const bufferedChunksMax = 2;
 
-export class Uploader implements UploadHost {
+export class Uploader implements PartitionFeature, UploadHost {
   readonly env: Environment;
   readonly io: RemoteIo;
   readonly logs: UploadedLogs;
   readonly ticked = new Signal();
-  readonly #led = new Map<Slot, Led>();
-  /** In the order of their next visit. */
-  readonly #queue = new Set<Led>();
+  readonly #scheduler: Scheduler<Tiered>;
   #nextRoundAt = 0;
-  #jobCount = 0;
   #bufferedBytes = 0;
 
   constructor(env: Environment, io: RemoteIo, logs: UploadedLogs) {
     this.env = env;
     this.io = io;
     this.logs = logs;
-  }
-
-  nextId(slot: Slot): ChunkId {
-    return this.logs.cleaner.nextId(slot);
+    this.#scheduler = new Scheduler(env, logs);
   }
 
   /** The tiered partitions that this node leads. */
   slots(): Iterable<Slot> {
-    return this.#led.keys();
+    return this.#scheduler.led.keys();
   }
 
   /** Null unless this node leads the partition and it is tiered. */
   describe(slot: Slot): UploadStatus | null {
     const { image, now, settings } = this.env;
-    const led = this.#led.get(slot);
+    const led = this.#scheduler.led.get(slot);
     if (led === undefined || !image.isTiered(slot)) return null;
     const { countedBytes, countedFrom, since } = led.backlog;
     const end = image.remoteEndOf(slot);
@@ -106,95 +93,75 @@ export class Uploader implements UploadHost {
 
   /** Whether compaction should wait, so that the result of the last pass can be uploaded. */
   needsPrefix(slot: Slot): boolean {
-    const led = this.#led.get(slot);
+    const led = this.#scheduler.led.get(slot);
     return led !== undefined && led.error === null && this.#isPrefixDue(led);
   }
 
-  /** Call after a stored partition's metadata or leadership has changed. */
-  update(slot: Slot): void {
+  onChange(slot: Slot): void {
     const { image } = this.env;
     const topic = image.slotTopic(slot);
-    if (topic === undefined || !this.logs.isOpen(slot)) return void this.#led.delete(slot);
-    if (this.#led.has(slot) || !image.isTiered(slot)) return;
+    if (topic === undefined || !this.logs.isOpen(slot))
+      return void this.#scheduler.led.delete(slot);
+    if (this.#scheduler.led.has(slot) || !image.isTiered(slot)) return;
     const backlog = new Backlog(this.logs.highWatermarkOf(slot));
-    const retries = { error: null, failures: 0, retryAt: 0, lastWritten: null };
-    this.#led.set(slot, { slot, topic, backlog, bytesPerOffset: 0, isBusy: false, ...retries });
+    this.#scheduler.add(slot, topic, { backlog, bytesPerOffset: 0, running: null });
   }
 
   onCommitted(slot: Slot, bytes: number): void {
-    const led = this.#led.size > 0 ? this.#led.get(slot) : undefined;
+    const led = this.#scheduler.led.size > 0 ? this.#scheduler.led.get(slot) : undefined;
     if (led === undefined) return;
     const missingBytes = (this.env.settings.remote?.chunkBytes ?? 0) - led.backlog.countedBytes;
     led.backlog.append(bytes, this.env.now);
     // By the next round, a busy partition would be several chunks behind.
-    if (missingBytes > 0 && bytes >= missingBytes) this.#queue.add(led);
+    if (missingBytes > 0 && bytes >= missingBytes) this.#scheduler.queue.add(led);
   }
 
-  tick(settings: RemoteSettings): void {
-    const { now } = this.env;
+  tick(): void {
+    const { image, now } = this.env;
+    const settings = this.env.settings.remote;
+    if (settings === undefined || image.isLoadingSnapshot || image.isRestoring) return;
     this.ticked.notify();
+    const scheduler = this.#scheduler;
     if (now >= this.#nextRoundAt) {
       this.#nextRoundAt = now + roundIntervalOf(settings);
-      for (const led of this.#led.values()) this.#queue.add(led);
+      for (const led of scheduler.led.values()) scheduler.queue.add(led);
     }
-    for (const led of this.#queue.values().take(visitsPerTick)) {
-      if (
-        this.#jobCount === jobsMax ||
-        this.#bufferedBytes > (bufferedChunksMax - 1) * settings.chunkBytes
-      )
-        return;
-      this.#queue.delete(led);
-      if (!led.isBusy && now >= led.retryAt && !this.#isSuperseded(led)) this.#visit(led, settings);
+    scheduler.tick();
+    const bufferedBytesMax = (bufferedChunksMax - 1) * settings.chunkBytes;
+    while (scheduler.jobCount < jobsMax && this.#bufferedBytes <= bufferedBytesMax) {
+      const led = scheduler.next();
+      if (led === undefined) return;
+      if (now >= led.retryAt) this.#visit(led, settings);
     }
-  }
-
-  #isSuperseded(led: Led): boolean {
-    return this.#led.get(led.slot) !== led || this.env.image.slotTopic(led.slot) === undefined;
   }
 
   #visit(led: Led, settings: RemoteSettings): void {
     const { image } = this.env;
-    const { slot, topic, backlog, lastWritten } = led;
+    const { slot, lastWritten } = led;
+    const job = this.#dueJob(led, settings);
+    if (job !== null)
+      return this.#start(led, settings, this.io.isBucketVerified ? job : this.io.verifyBucket());
+    const [log, end] = [image.remoteLogOf(slot), image.remoteEndOf(slot)];
+    // A new version turns the objects of a failed upload into garbage.
+    if (lastWritten !== null && compareIds(lastWritten, log.version) > 0)
+      return this.#start(led, settings, this.#commit(led, log, { from: end, to: end, chunks: [] }));
+    if (image.isTiered(slot)) led.error = null;
+    else this.#scheduler.led.delete(slot);
+  }
+
+  /** Applies retention. Returns the most urgent job that relies on the bucket, not started yet. */
+  #dueJob(led: Led, settings: RemoteSettings): Steps<JobError> | null {
+    const { slot, topic } = led;
     const chunkBytes = Math.min(settings.chunkBytes, topic.segmentBytes);
-    const from = image.remoteEndOf(slot);
-    const limit = this.#dueTo(led, settings, chunkBytes);
+    const end = this.env.image.remoteEndOf(slot);
+    const uploadTo = this.#dueTo(led, settings, chunkBytes);
     const offloadTo = this.#applyRetention(led);
-    const log = image.remoteLogOf(slot);
     const lostFrom = this.#lostFrom(slot);
-    const isUploadDue = this.#isPrefixDue(led) || (limit > from && !this.#hasNewPrefix(slot));
-    if (!this.io.isBucketVerified && (lostFrom < from || offloadTo > 0 || isUploadDue)) {
-      this.#startJob(led, settings, this.io.verifyBucket());
-    } else if (lostFrom < from) {
-      const compactedTo = lostFrom < log.compactedTo ? 0 : log.compactedTo;
-      this.#startJob(
-        led,
-        settings,
-        this.#commit(led, { ...log, compactedTo }, { from: lostFrom, to: from, chunks: [] }),
-      );
-      backlog.dueTo = Math.max(backlog.dueTo, from);
-    } else if (offloadTo > 0) {
-      this.#startJob(led, settings, this.#offload(slot, offloadTo));
-    } else if (isUploadDue) {
-      const upload = new Upload(this, slot, chunkBytes);
-      const isPrefix = this.#isPrefixDue(led);
-      const bytes =
-        isPrefix || from < backlog.countedFrom
-          ? chunkBytes
-          : Math.min(chunkBytes, backlog.countedBytes);
-      this.#bufferedBytes += bytes;
-      const job = isPrefix ? this.#uploadPrefix(led, upload) : this.#uploadTail(led, upload, limit);
-      this.#startJob(led, settings, job, () => {
-        led.lastWritten = upload.lastWritten ?? lastWritten;
-        run(
-          this.io.run({ kind: "discard", upload: upload.id }),
-          () => (this.#bufferedBytes -= bytes),
-        );
-      });
-    } else if (lastWritten !== null && compareIds(lastWritten, log.version) > 0) {
-      // A new version turns the objects of a failed upload into garbage.
-      this.#startJob(led, settings, this.#commit(led, log, { from, to: from, chunks: [] }));
-    } else if (image.isTiered(slot)) led.error = null;
-    else this.#led.delete(slot);
+    if (lostFrom < end) return this.#forgetLost(led, lostFrom);
+    if (offloadTo > 0) return this.#offload(slot, offloadTo);
+    if (this.#isPrefixDue(led)) return this.#uploadPrefix(led, chunkBytes);
+    if (uploadTo <= end || this.#hasNewPrefix(slot)) return null;
+    return this.#uploadTail(led, chunkBytes, uploadTo);
   }
 
   /** The start of the first unreadable chunk that can be uploaded again, or Infinity. */
@@ -262,45 +229,61 @@ export class Uploader implements UploadHost {
     return end >= image.prefixOf(slot).end ? end : 0;
   }
 
-  #startJob(
-    led: Led,
-    settings: RemoteSettings,
-    job: Steps<string | null>,
-    onEnd?: () => void,
-  ): void {
-    led.isBusy = true;
-    this.#jobCount += 1;
-    const finish = (error: string | null): void => {
-      led.isBusy = false;
-      this.#jobCount -= 1;
-      onEnd?.();
-      if (error === interrupted) return;
-      led.error = error;
-      led.failures = error === null ? 0 : led.failures + 1;
-      if (error === null) return void this.#queue.add(led);
-      led.retryAt =
-        this.env.now +
-        roundIntervalOf(settings) * 2 ** Math.min(led.failures - 1, backoffExponentMax);
-      this.io.stats.failedUploads += 1;
-      if (led.failures === 1)
-        logPartition(this.env, led.slot, "warn", "remote-upload-failed", { because: error });
-    };
-    run(job, finish, () => (this.#isSuperseded(led) ? interrupted : undefined));
+  #start(led: Led, settings: RemoteSettings, steps: Steps<JobError>): void {
+    this.#scheduler.start(led, {
+      steps,
+      backoffMs: (failures) =>
+        roundIntervalOf(settings) * 2 ** Math.min(failures - 1, backoffExponentMax),
+      onFailure: (because) => {
+        this.io.stats.failedUploads += 1;
+        if (led.failures === 1)
+          logPartition(this.env, led.slot, "warn", "remote-upload-failed", { because });
+      },
+      onEnd: (error) => {
+        this.#endUpload(led);
+        if (error === null) this.#scheduler.queue.add(led);
+      },
+    });
+  }
+
+  #beginUpload(led: Led, chunkBytes: number, bytes: number): Upload {
+    led.running = { upload: new Upload(this, led.slot, chunkBytes), bytes };
+    this.#bufferedBytes += bytes;
+    return led.running.upload;
+  }
+
+  #endUpload(led: Led): void {
+    if (led.running === null) return;
+    const { upload, bytes } = led.running;
+    led.running = null;
+    led.lastWritten = upload.lastWritten ?? led.lastWritten;
+    run(this.io.run({ kind: "discard", upload: upload.id }), () => (this.#bufferedBytes -= bytes));
+  }
+
+  /** Removes the chunks from `from` on from the metadata, so that they are uploaded again. */
+  *#forgetLost(led: Led, from: number): Steps<JobError> {
+    const { image } = this.env;
+    const [log, to] = [image.remoteLogOf(led.slot), image.remoteEndOf(led.slot)];
+    const compactedTo = from < log.compactedTo ? 0 : log.compactedTo;
+    led.backlog.dueTo = Math.max(led.backlog.dueTo, to);
+    return yield* this.#commit(led, { ...log, compactedTo }, { from, to, chunks: [] });
   }
 
   /** The replicas keep the producer state at the new local start, so failover needs no bucket. */
-  *#offload(slot: Slot, end: number): Steps<string | null> {
+  *#offload(slot: Slot, end: number): Steps<JobError> {
     const { status, bytes, message } = yield* this.io.read(slot, end - 1, { kind: "producers" });
     if (status !== "ok") return message ?? interrupted;
     this.logs.cleaner.offload(slot, { end, producers: new Uint8Array(bytes) });
     return null;
   }
 
-  *#uploadTail(led: Led, upload: Upload, limit: number): Steps<string | null> {
+  *#uploadTail(led: Led, chunkBytes: number, limit: number): Steps<JobError> {
     const { image, now: startedAt } = this.env;
     const { slot, backlog } = led;
     const [parent, from] = [image.remoteLogOf(slot), image.remoteEndOf(slot)];
     const { countedBytes } = backlog;
+    const reserved = from < backlog.countedFrom ? chunkBytes : Math.min(chunkBytes, countedBytes);
+    const upload = this.#beginUpload(led, chunkBytes, reserved);
     let bytes = 0;
     const count = (end: number, size: number): void => {
       if (end > backlog.countedFrom) bytes += size;
@@ -315,32 +298,28 @@ export class Uploader implements UploadHost {
     return null;
   }
 
-  *#uploadPrefix(led: Led, upload: Upload): Steps<string | null> {
+  *#uploadPrefix(led: Led, chunkBytes: number): Steps<JobError> {
     const { image } = this.env;
-    const [parent, { end }] = [image.remoteLogOf(led.slot), image.prefixOf(led.slot)];
+    const { end } = image.prefixOf(led.slot);
+    const parent = { ...image.remoteLogOf(led.slot), compactedTo: end };
+    const upload = this.#beginUpload(led, chunkBytes, chunkBytes);
     return (
       (yield* upload.copyPrefix()) ??
-      (yield* this.#commit(
-        led,
-        { ...parent, compactedTo: end },
-        { from: 0, to: end, chunks: upload.chunks },
-      ))
+      (yield* this.#commit(led, parent, { from: 0, to: end, chunks: upload.chunks }))
     );
   }
 
-  *#commit(
-    { slot, topic }: Led,
+  #commit(
+    led: Led,
     parent: RemoteLog,
     splice: Pick<RemoteLogChange, "from" | "to" | "chunks">,
-  ): Steps<string | null> {
-    const { image } = this.env;
-    const change = { ...parent, ...splice, version: this.nextId(slot) };
-    const name = { topic: topic.id, partition: image.slotPartition(slot) };
-    yield* waitFor((done) =>
-      this.env.propose({ kind: "commit-upload", ...name, parent: parent.version, change }, done),
+  ): Steps<JobError> {
+    const command = { kind: "commit-upload", parent: parent.version } as const;
+    return this.#scheduler.commit(
+      led,
+      (name, version) => ({ ...command, ...name, change: { ...parent, ...splice, version } }),
+      () => this.env.image.remoteLogOf(led.slot).version,
     );
-    const isCommitted = compareIds(image.remoteLogOf(slot).version, change.version) === 0;
-    return isCommitted ? null : "the controller is unavailable, or the partition changed";
   }
 }
 

@@ -21,6 +21,7 @@ import { batchProducerId } from "../../../wire/batch.ts";
 import { type Marker, readMarker } from "../../../wire/markers.ts";
 import type { MessageOf } from "../peer_messages.ts";
 import type { Environment } from "../environment.ts";
+import type { MessageHandlers, PartitionFeature } from "../features.ts";
 import type { PeerChannel } from "../peer_channel.ts";
 import { replayHeader } from "../producer_loader.ts";
 import type { ProducerStates } from "../producer_state.ts";
@@ -55,7 +56,11 @@ interface Waiter {
 /** How far a scan for old aborted transactions runs ahead of its consumer. */
 const readAheadOffsets = 10_000;
 
-export class PartitionTransactions {
+export class PartitionTransactions implements PartitionFeature {
+  readonly messages: MessageHandlers = {
+    "stable-request": (from, message) => this.#onRequest(from, message),
+    "stable-response": (_, message) => this.#follower.onResponse(message),
+  };
   readonly scans: AbortScans;
   readonly #env: Environment;
   readonly #peers: PeerChannel;
@@ -147,8 +152,8 @@ export class PartitionTransactions {
     return now < deadline ? null : ErrorCode.NOT_LEADER_OR_FOLLOWER;
   }
 
-  /** Call after the partition's metadata or leadership has changed, or a load has ended. */
-  update(slot: Slot): void {
+  /** Also called when a load of producer state has ended. */
+  onChange(slot: Slot): void {
     if (!this.#logs.isOpen(slot)) this.scans.cancel(slot);
     this.#release(slot);
     if (this.isReady(slot)) this.#wake(slot);
@@ -252,9 +257,7 @@ export class PartitionTransactions {
     return Math.max(this.#env.image.logStartOf(slot), this.#env.image.tailStartOf(slot));
   }
 
-  receive(sender: NodeId, message: MessageOf<"stable-request" | "stable-response">): void {
-    if (message.kind === "stable-response") return this.#follower.onResponse(message);
-    const { slot, from } = message;
+  #onRequest(sender: NodeId, { slot, from }: MessageOf<"stable-request">): void {
     // A follower with older metadata still has aborted records that this node no longer tracks.
     if (!this.#logs.isOpen(slot) || from < this.#startOf(slot)) return;
     const range = this.stableRange(slot, from);

@@ -1,0 +1,68 @@
+// What `Partitions` reports to the features that are built on its logs, such as compaction and
+// transactions (ADR 72). A feature implements the members that it needs, and is registered once.
+// Features are called in the order of their registration.
+
+import { assert } from "../../base/assert.ts";
+import type { NodeId, Slot } from "../../base/ids.ts";
+import type { PartitionInput } from "../../contracts/host/node_contract.ts";
+import type { AnyMessage, MessageOf } from "./peer_messages.ts";
+
+export type MessageHandlers = {
+  readonly [Kind in AnyMessage["kind"]]?: (from: NodeId, message: MessageOf<Kind>) => void;
+};
+
+type InputOf<Kind> = Extract<PartitionInput, { kind: Kind }>;
+export type InputHandlers = {
+  readonly [Kind in PartitionInput["kind"]]?: (input: InputOf<Kind>) => void;
+};
+
+export interface PartitionFeature {
+  /** Peer messages by kind. Responses to `PeerRequests` need no handler. */
+  readonly messages?: MessageHandlers;
+  /** The results of the feature's effects, by kind. */
+  readonly inputs?: InputHandlers;
+  /** The metadata now describes this process instead of the previous one. Ticks start. */
+  onNodeRegistered?(): void;
+  tick?(): void;
+  /** Slots below `count` may be used from now on. */
+  onSlotsAdded?(count: number): void;
+  /** The metadata of any partition, or this node's role in it, has changed. */
+  onChange?(slot: Slot): void;
+  /** The partition is open. Its first append follows this call. */
+  onLeadershipGained?(slot: Slot): void;
+  /** An open partition has committed one batch. This is the hot path. */
+  onCommitted?(slot: Slot, bytes: number): void;
+  /** The partition is no longer open. Waiting requests should fail with `code`. */
+  onLeadershipLost?(slot: Slot, code: number): void;
+  /** The local replica is gone, or the topic if `code` is UNKNOWN_TOPIC_OR_PARTITION. */
+  onRemoved?(slot: Slot, code: number): void;
+}
+
+export class Features {
+  readonly all: PartitionFeature[] = [];
+  /** Those with `onCommitted`, so that the others cost nothing per batch. */
+  readonly watchingCommits: PartitionFeature[] = [];
+  /** By kind. Each takes only messages or inputs of its kind. */
+  readonly #messages = new Map<string, ((from: NodeId, message: never) => void)[]>();
+  readonly #inputs = new Map<string, (input: never) => void>();
+
+  register<Feature extends PartitionFeature>(feature: Feature): Feature {
+    this.all.push(feature);
+    if (feature.onCommitted !== undefined) this.watchingCommits.push(feature);
+    for (const [kind, handler] of Object.entries(feature.messages ?? {}))
+      this.#messages.set(kind, [...(this.#messages.get(kind) ?? []), handler]);
+    for (const [kind, handler] of Object.entries(feature.inputs ?? {}))
+      this.#inputs.set(kind, handler);
+    return feature;
+  }
+
+  receive(from: NodeId, message: AnyMessage): void {
+    for (const handler of this.#messages.get(message.kind) ?? []) handler(from, message as never); // proof: found by its kind
+  }
+
+  handle(input: PartitionInput): void {
+    const handler = this.#inputs.get(input.kind);
+    assert(handler !== undefined, "a feature handles the results of its effects");
+    handler(input as never); // proof: found by its kind
+  }
+}
