@@ -1,7 +1,8 @@
 // Runs a node on an open data directory: registers it with the controller, then starts the
 // listeners. Shutdown happens in reverse order.
 
-import { closeSync, openSync, statfsSync } from "node:fs";
+import { closeSync, openSync } from "node:fs";
+import { statfs } from "node:fs/promises";
 import { resolve } from "node:path";
 import { parseAddress } from "../base/address.ts";
 import { noBytes } from "../base/arrays.ts";
@@ -281,7 +282,7 @@ class Node {
     disk.attach({
       input: (input) => host.input(input),
       isStepping: () => host.isStepping,
-      onWritableChange: (isWritable) => this.#logDiskState(isWritable),
+      onWritableChange: (isWritable) => void this.#logDiskState(isWritable),
       onProgress: () => host.onDiskProgress(),
       onFailure: (number) =>
         this.#fatal(new FatalError(ExitCode.diskFailed, diskFailure(config, number))),
@@ -400,10 +401,7 @@ class Node {
     // A stalled disk reports no progress that would resume the paused connections.
     if (partitions.canWaitForDisk) this.#host.flush();
     else this.#host.onDiskProgress();
-    if (now >= this.#diskSpaceAt) {
-      this.#diskSpaceAt = now + diskSpaceIntervalMs;
-      this.#host.input({ kind: "disk-space", ...diskSpaceOf(this.#config.server.data_dir) });
-    }
+    if (now >= this.#diskSpaceAt) void this.#measureDiskSpace(now);
     if (now < this.#sweptAt + sweepMs) return;
     this.#sweptAt = now;
     this.#host.tracer?.sweep();
@@ -411,13 +409,22 @@ class Node {
     this.#listeners?.sweep(this.#host.now());
   }
 
-  #logDiskState(isWritable: boolean): void {
+  /** One call at a time, because statfs blocks a thread of the pool while a volume is unreachable. */
+  async #measureDiskSpace(now: number): Promise<void> {
+    this.#diskSpaceAt = Infinity;
+    const space = await diskSpaceOf(this.#config.server.data_dir);
+    this.#diskSpaceAt = now + diskSpaceIntervalMs;
+    if (!this.#stopping) this.#host.input({ kind: "disk-space", ...space });
+  }
+
+  async #logDiskState(isWritable: boolean): Promise<void> {
     const dataDir = resolve(this.#config.server.data_dir);
-    const { freeBytes } = diskSpaceOf(dataDir);
+    const neededBytes = this.#directory.log.stats()["space_required"] ?? 0;
+    const { freeBytes } = await diskSpaceOf(dataDir);
     // Recycling a segment also ends the condition, so `freeBytes` may still be small.
     if (isWritable) return this.#log.info("disk-recovered", { dataDir, freeBytes });
-    const neededBytes = this.#directory.log.stats()["space_required"] ?? 0;
-    const impact = "writes fail with KAFKA_STORAGE_ERROR; reads and deletions still work";
+    const impact =
+      "writes that need this disk fail with KAFKA_STORAGE_ERROR; reads and deletions still work";
     if (freeBytes >= neededBytes) {
       const remedy = "check the directory's permissions, the open file limit and dmesg";
       return this.#log.error("segment-creation-failed", { dataDir, freeBytes, impact, remedy });
@@ -467,9 +474,11 @@ async function startTracer(
 }
 
 /** Returns -1 if statfs fails. */
-function diskSpaceOf(path: string): { readonly totalBytes: number; readonly freeBytes: number } {
+async function diskSpaceOf(
+  path: string,
+): Promise<{ readonly totalBytes: number; readonly freeBytes: number }> {
   try {
-    const { blocks, bavail, bsize } = statfsSync(path);
+    const { blocks, bavail, bsize } = await statfs(path);
     // Elastic network file systems report exabytes.
     const bytesOf = (count: number): number => Math.min(count * bsize, Number.MAX_SAFE_INTEGER);
     return { totalBytes: bytesOf(blocks), freeBytes: bytesOf(bavail) };

@@ -44,6 +44,12 @@ class DiskCluster extends SteadyCluster {
     return [...this.image.nodes()].flatMap((each) => (each.isDiskImpaired ? each.node : []));
   }
 
+  reasonsOf({ process }: SimNode): string[] {
+    const { clusterHealth, health } = process?.data.node.broker ?? fail("the node is down");
+    const reasons = [...clusterHealth.reasons(), ...health.reasons()];
+    return reasons.map(({ severity, code }) => `${severity} ${code}`);
+  }
+
   count(event: string): number {
     return this.events.filter((each) => each === event).length;
   }
@@ -196,4 +202,44 @@ test("disk faults: a learner in the heartbeat ring reports its disk to the voter
   learner.resumeDisk();
   cluster.runFor(10_200);
   expect(cluster.impaired).toEqual([]);
+});
+
+test("disk faults: a fetch does not wait for a disk read that hangs", () => {
+  const cluster = new DiskCluster();
+  const { follower } = cluster;
+  cluster.produceFor(250);
+  follower.stallDisk({ stallsReads: true });
+  const partitions = [{ partition: cluster.leaders.indexOf(follower.id), partitionMaxBytes: 1000 }];
+  const fetch = { replicaId: -1, maxBytes: 1000, topics: [{ topic: "t", partitions }] };
+  const { responses } = cluster.request<{ responses: TopicsResponse["topics"] }>(
+    follower,
+    "Fetch",
+    11,
+    fetch,
+  );
+  const retriable: number[] = [ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER];
+  expect(retriable).toContain(responses[0]?.partitions[0]?.errorCode ?? -1);
+  cluster.runFor(100);
+  expect(cluster.impaired).toEqual([follower.id]);
+  expect(cluster.reasonsOf(follower)).toEqual([
+    "degraded disk-impaired",
+    "degraded storage-stalled",
+  ]);
+});
+
+test("disk faults: an offset commit fails if its only replica is on a stalled disk", () => {
+  const cluster = new DiskCluster(1);
+  const node = cluster.node(1);
+  cluster.request(node, "FindCoordinator", 3, { key: "g" });
+  const topics = [{ name: "t", partitions: [{}] }];
+  const commit = () =>
+    cluster.request<TopicsResponse>(node, "OffsetCommit", 8, { groupId: "g", topics }).topics[0]
+      ?.partitions[0]?.errorCode;
+  expect(commit()).toBe(ErrorCode.NONE);
+  node.stallDisk();
+  const unavailable = ErrorCode.COORDINATOR_NOT_AVAILABLE;
+  expect([commit(), commit()]).toEqual([unavailable, unavailable]);
+  expect(cluster.reasonsOf(node)).toContain("unavailable storage-stalled");
+  node.resumeDisk();
+  expect(commit()).toBe(ErrorCode.NONE);
 });

@@ -74,8 +74,15 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} rejects writes because its disk is full"
+          summary: "{{ $labels.instance }} cannot store records because its disk is full"
           runbook: docs/operations/runbook.md#pyralogdiskfull
+      - alert: PyralogDiskImpaired
+        expr: pyralog_disk_impaired == 1 or pyralog_disk_wait_seconds > 5
+        for: 30s
+        labels: { severity: warning }
+        annotations:
+          summary: "the disk of {{ $labels.instance }} is stalled, slow or full"
+          runbook: docs/operations/runbook.md#pyralogdiskimpaired
       - alert: PyralogCorruption
         expr: increase(pyralog_corrupt_frames_total[1h]) > 0 or increase(pyralog_scrub_corruptions_total[1h]) > 0
         labels: { severity: critical }

@@ -111,6 +111,15 @@ tests:
         exp_samples: [{ labels: '{alertname="PyralogDiskFull"}', value: 1 }]
   - interval: 1m
     input_series:
+      - series: 'pyralog_disk_impaired{job="a",instance="n"}'
+        values: 0x30 1x90
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 33m
+        exp_samples: [{ labels: '{alertname="PyralogDiskImpaired"}', value: 1 }]
+  - interval: 1m
+    input_series:
       - series: 'pyralog_scrub_corruptions_total{job="a",instance="n"}'
         values: 0x30 1x90
     promql_expr_test:

@@ -33,7 +33,7 @@ import {
   toLogPosition,
   type TopicId,
 } from "../../base/ids.ts";
-import { openWaitMsMax, repairBytesPerMs } from "../../base/limits.ts";
+import { diskStallMs, openWaitMsMax, repairBytesPerMs } from "../../base/limits.ts";
 import type { OpenedPartition, PartitionInput } from "../../contracts/host/node_contract.ts";
 import { batchCrc, stampAppendTime, stampBatch } from "../../wire/batch.ts";
 import type { MetadataChange } from "../metadata/metadata.ts";
@@ -182,6 +182,10 @@ export class Partitions {
   hasStoredProducers(slot: Slot): boolean {
     return this.#host.idempotent.has(slot);
   }
+  /** Whether the appends to an open partition are stored only on this node's disk. */
+  isSoleReplica(slot: Slot): boolean {
+    return this.#leaders.get(slot)?.isSoleReplica ?? true;
+  }
   isLagging(slot: Slot, node: NodeId): boolean {
     return this.#leaders.get(slot)?.isLagging(node) === true;
   }
@@ -251,8 +255,7 @@ export class Partitions {
   checkAppend(slot: Slot, bytes: number, canWaitForCredit = false): number {
     if (!this.isOpen(slot)) return ErrorCode.NOT_LEADER_OR_FOLLOWER;
     const hasSpace = (canWaitForCredit && this.canWaitForDisk) || this.disk.canStage(bytes);
-    if (!hasSpace && (this.#leaders.get(slot)?.isSoleReplica ?? true))
-      return ErrorCode.KAFKA_STORAGE_ERROR;
+    if (!hasSpace && this.isSoleReplica(slot)) return ErrorCode.KAFKA_STORAGE_ERROR;
     return this.#started.isFull(slot, bytes) ? ErrorCode.NOT_ENOUGH_REPLICAS : ErrorCode.NONE;
   }
 
@@ -422,12 +425,20 @@ export class Partitions {
       oldestRead: this.reads.local.oldestId,
       isWritable: this.disk.isWritable,
     });
+    if (!this.canWaitForDisk) this.#expireDiskReads();
     this.#streams.tick();
     for (const feature of this.features.all) feature.tick?.();
     this.#replicator.tick(now, this.#host, intervalMs);
     this.isr.tick();
     this.#configureThrottles();
     effects.sweep(this.#isAssigned);
+  }
+
+  /** A read that fails locally goes on to the other replicas. */
+  #expireDiskReads(): void {
+    const timeoutMs = this.diskWatch.readMs >= diskStallMs ? 0 : diskStallMs;
+    for (const { local } of [this.reads, this.timeLookups, this.chunks.io])
+      local.expire(this.#env.now, timeoutMs);
   }
 
   #configureThrottles(): void {

@@ -96,10 +96,13 @@ export class Reads implements PartitionFeature {
   }
 
   #read(parts: readonly ReadPart[], bytesMax: number, done: OnParts, connection: number): void {
-    const id = this.local.add((outcomes) => {
-      if (outcomes.every(isFinal) && !parts.some(this.#isCompacted)) done(outcomes);
-      else this.#fillIn(parts, bytesMax, outcomes.map(retained), done, connection !== 0);
-    });
+    const id = this.local.add(
+      (outcomes) => {
+        if (outcomes.every(isFinal) && !parts.some(this.#isCompacted)) done(outcomes);
+        else this.#fillIn(parts, bytesMax, outcomes.map(retained), done, connection !== 0);
+      },
+      () => parts.map((part) => empty("failed", part)),
+    );
     this.#env.effects.read(id, parts, bytesMax, connection);
   }
 

@@ -23,7 +23,7 @@ export class TimeLookups implements PartitionFeature {
       this.#peers.requests.serve(from, message, this.#serve(message)),
   };
   readonly inputs: InputHandlers = {
-    "looked-up": ({ request, outcome }) => this.#local.complete(request, outcome),
+    "looked-up": ({ request, outcome }) => this.local.complete(request, outcome),
   };
   /**
    * When a lookup in each partition last failed to get a read quorum, because replicas timed out or
@@ -33,7 +33,7 @@ export class TimeLookups implements PartitionFeature {
   readonly #env: Environment;
   readonly #peers: PeerChannel;
   readonly #prefix: PrefixReads;
-  readonly #local = new Callbacks<ReadOutcome>();
+  readonly local = new Callbacks<ReadOutcome>();
 
   constructor(env: Environment, peers: PeerChannel, prefix: PrefixReads) {
     this.#prefix = prefix;
@@ -138,7 +138,7 @@ export class TimeLookups implements PartitionFeature {
   *#serve(message: MessageOf<"lookup-request">): Steps<MessageOf<"lookup-response">> {
     const { slot, request, by, value, from, limit } = message;
     const { status, records } = yield* waitFor<ReadOutcome>((done) =>
-      this.#env.effects.lookup(this.#local.add(done), slot, by, value, from, limit),
+      this.#env.effects.lookup(this.local.add(done, stalledLookup), slot, by, value, from, limit),
     );
     const isConclusive =
       (status === "ok" || status === "absent") && !this.#prefix.overlaps(slot, from);
@@ -153,4 +153,8 @@ function isBetter(by: LookupBy, batch: Uint8Array, best: Uint8Array): boolean {
   if (by === "timestamp") return isEarlier;
   const newer = batchMaxTimestamp(a, 0) - batchMaxTimestamp(b, 0);
   return newer > 0 || (newer === 0 && isEarlier);
+}
+
+function stalledLookup(): ReadOutcome {
+  return { status: "failed", records: noBytes, nextOffset: offset(0) };
 }

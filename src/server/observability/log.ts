@@ -26,6 +26,8 @@ export interface NodeLog extends Log {
 }
 
 const flushTimeoutMs = 100;
+/** While the destination is stalled, lines beyond this are dropped. */
+const unwrittenBytesMax = 16 * 1024 * 1024;
 
 /** The destination of log lines. */
 export interface Sink {
@@ -52,7 +54,8 @@ export function prettyLine(json: string, color: boolean): string {
 }
 
 function standardError(): Sink {
-  if (!process.stderr.isTTY) return pino.destination({ dest: 2, sync: false });
+  if (!process.stderr.isTTY)
+    return pino.destination({ dest: 2, sync: false, maxLength: unwrittenBytesMax });
   const color = (process.env["NO_COLOR"] ?? "") === "";
   return { write: (line) => void process.stderr.write(prettyLine(line, color)) };
 }

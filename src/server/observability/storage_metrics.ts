@@ -14,6 +14,16 @@ export function storageMetrics({ broker, storeStats, partitionBytes }: MetricSou
     gauge("disk_writable", "1, or 0 while the disk is full.", () =>
       Number(broker.partitions.disk.isWritable),
     ),
+    gauge(
+      "disk_impaired",
+      "1 while the controller avoids this node because its disk is stalled, slow or full.",
+      () => Number(broker.image.nodeOf(broker.settings.nodeId)?.isDiskImpaired === true),
+    ),
+    gauge(
+      "disk_wait_seconds",
+      "How long this node has been waiting for its disk, beyond what its load explains.",
+      () => broker.partitions.diskWatch.waitMs / 1000,
+    ),
     gauge("disk_bytes", "Total size of the log's files.", stat("disk_bytes")),
     gauge("streams", "Partitions in the storage engine.", stat("streams")),
     counter("appended_batches_total", "Frames appended to the log.", stat("appends")),

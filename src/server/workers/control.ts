@@ -100,8 +100,10 @@ class ControlServer implements ControlEffects, PeerSink {
   #stopping = false;
   #stopBy = 0;
   #nextRequest = 1;
-  /** Metadata index of each snapshot being written, by request ID. */
-  readonly #snapshots = new Map<number, number>();
+  /** The snapshots being written, by request ID. */
+  readonly #snapshots = new Map<number, { readonly index: number; readonly bytes: Uint8Array }>();
+  /** The latest durable snapshot. Reading it again would block this thread on a stalled disk. */
+  #snapshot: Uint8Array | null = null;
   readonly #ticker: Ticker;
   #tail: LogPosition = toLogPosition(0);
   #durable: LogPosition = toLogPosition(0);
@@ -152,8 +154,11 @@ class ControlServer implements ControlEffects, PeerSink {
   }
 
   begin(): void {
-    const snapshot = this.readSnapshot();
-    if (snapshot !== null) this.#node.step({ kind: "snapshot-read", bytes: snapshot }, this);
+    const bytes = this.#store.snapshotRead()?.bytes;
+    if (bytes !== undefined && bytes.byteLength > 0) {
+      this.#snapshot = bytes;
+      this.#node.step({ kind: "snapshot-read", bytes }, this);
+    }
     const entry = this.#store.openStream(noTopicId, partitionIndex(0));
     if (entry === null)
       return post({ kind: "failed", message: "the metadata store cannot be opened" });
@@ -333,8 +338,10 @@ class ControlServer implements ControlEffects, PeerSink {
       return post({ kind: "log", level: "error", event: "corruption", fields });
     }
     if (completion.kind !== CompletionKind.snapshot) return;
-    const index = this.#snapshots.get(completion.request);
-    if (index === undefined) return;
+    const snapshot = this.#snapshots.get(completion.request);
+    if (snapshot === undefined) return;
+    const { index, bytes } = snapshot;
+    if (completion.status === Status.ok) this.#snapshot = bytes;
     this.#snapshots.delete(completion.request);
     const kind = completion.status === Status.ok ? "snapshot-done" : "snapshot-failed";
     this.#step({ kind, index });
@@ -395,7 +402,7 @@ class ControlServer implements ControlEffects, PeerSink {
 
   snapshot(index: number, bytes: Uint8Array): void {
     const request = this.#newRequest();
-    this.#snapshots.set(request, index);
+    this.#snapshots.set(request, { index, bytes });
     const status = this.#store.snapshotWrite(request, index, bytes);
     if (status === Status.ok) return;
     this.#snapshots.delete(request);
@@ -403,8 +410,7 @@ class ControlServer implements ControlEffects, PeerSink {
   }
 
   readSnapshot(): Uint8Array | null {
-    const bytes = this.#store.snapshotRead()?.bytes;
-    return bytes === undefined || bytes.byteLength === 0 ? null : bytes;
+    return this.#snapshot;
   }
 
   trim(at: number): void {

@@ -1,6 +1,7 @@
 // Planted bugs that need an exact order of events. Each names the test that scripts that order,
 // so it needs no seed.
 
+import { diskBugs } from "./disks.ts";
 import type { ScriptedBug } from "./plant.ts";
 import { rackBugs } from "./racks.ts";
 
@@ -10,6 +11,7 @@ const order = "src/core/coordinator/transaction/message_order.ts";
 
 export const scriptedBugs: readonly ScriptedBug[] = [
   ...rackBugs,
+  ...diskBugs,
   {
     name: "removed-replica-reports-absent",
     description: "a replica that is removed during a read reports the batch as absent",

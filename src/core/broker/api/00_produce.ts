@@ -348,7 +348,7 @@ function validateCapacity(
   if (code === ErrorCode.NONE) return true;
   const isDisk = code === ErrorCode.KAFKA_STORAGE_ERROR;
   const message = isDisk
-    ? storageMessage(broker, "the disk is overloaded")
+    ? storageMessage(broker, "the disk is overloaded or stalled")
     : replicationTimeoutMessage;
   return fail(result, code, message);
 }

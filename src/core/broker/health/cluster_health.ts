@@ -194,6 +194,15 @@ export class ClusterHealth {
           message: `node ${node} is offline`,
           remedy: `restart node ${node}, or drain and remove it; pyralog cluster lists all nodes`,
         };
+    for (const { node, state, isDiskImpaired } of image.nodes())
+      if (isDiskImpaired && !isOffline(state))
+        yield {
+          code: "disk-impaired",
+          severity: "degraded",
+          node,
+          message: `the disk of node ${node} is or was recently stalled, slow or full, so other nodes have taken over its leaderships`,
+          remedy: `check the disk that holds server.data_dir on node ${node}; the node leads again once it has recovered`,
+        };
     yield* missingListeners(image);
     for (const [problem, tally] of problems)
       if (!localOnly.has(problem))

@@ -13,7 +13,7 @@ import { totalBytes } from "../../../contracts/log/prefix.ts";
 import type { Environment, Partitions } from "../../partition/partition.ts";
 import type { LocalFaults } from "../../metadata/metadata.ts";
 import { type Availability, sampleMs, stallSamples } from "./availability.ts";
-import { nameOf } from "./cluster_health.ts";
+import { type ClusterHealth, nameOf } from "./cluster_health.ts";
 
 /** A failed read or lookup is forgotten if no client has repeated it for this long. */
 const readFailureMs = 15_000;
@@ -24,6 +24,7 @@ interface Host extends Environment {
   readonly hasController: boolean;
   readonly partitions: Partitions;
   readonly availability: Availability;
+  readonly clusterHealth: ClusterHealth;
 }
 
 /** The partitions that appear in `stallSamples` consecutive samples. */
@@ -162,11 +163,16 @@ export class NodeHealth {
         "start a majority of the nodes, or restore the network between them: the other nodes must also be able to connect to this node's peer ports; pyralog doctor shows which are reachable",
       );
     const freeSpace = "delete topics or records, reduce retention, or add disk space";
+    // An impaired node has handed over every partition that can do without its disk.
+    const isBypassed =
+      image.nodeOf(node)?.isDiskImpaired === true &&
+      !this.#host.clusterHealth.census().problems.has(localProblems.diskFailing);
+    const diskSeverity = isBypassed ? "degraded" : "unavailable";
     if (!disk.isWritable)
       yield reason(
         "disk-full",
-        "unavailable",
-        "disk full: produce requests are rejected",
+        diskSeverity,
+        `disk full: ${isBypassed ? "its replicas fall behind" : "produce requests are rejected"}`,
         freeSpace,
       );
     else if (
@@ -185,9 +191,9 @@ export class NodeHealth {
       const seconds = Math.floor(Math.max(readMs, writeMs) / 1000);
       yield reason(
         "storage-stalled",
-        "unavailable",
+        diskSeverity,
         `a disk ${operation} has been pending for ${seconds} s`,
-        "check the disk's load and dmesg",
+        "check the load of the disk that holds server.data_dir, and dmesg",
       );
     }
     for (const [problem, slots] of this.#failingSlots()) {

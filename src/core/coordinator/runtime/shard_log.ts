@@ -19,6 +19,7 @@ import {
   coordinatorBatchBytes,
   coordinatorLoadBytes,
   coordinatorRequestsParkedMax,
+  diskStallMs,
 } from "../../../base/limits.ts";
 import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import { type Environment, logPartition, type Partitions } from "../../partition/partition.ts";
@@ -49,6 +50,8 @@ export interface CoordinatorHost extends Environment {
     | "peers"
     | "reads"
     | "disk"
+    | "diskWatch"
+    | "isSoleReplica"
   >;
 }
 
@@ -183,7 +186,21 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     this.#load();
   }
 
+  /** With other replicas, this node's disk is not needed for a commit. */
+  get #isDiskFull(): boolean {
+    const { partitions } = this.#host;
+    return !partitions.disk.isWritable && partitions.isSoleReplica(this.slot);
+  }
+
   tick(): void {
+    const { partitions } = this.#host;
+    const isWaiting = this.#staged > 0 || this.#awaitsCommit;
+    if (
+      isWaiting &&
+      partitions.diskWatch.writeMs >= diskStallMs &&
+      partitions.isSoleReplica(this.slot)
+    )
+      return this.#unload(ErrorCode.REQUEST_TIMED_OUT);
     if (this.#state === "loading" && this.#awaitsCommit) this.#readWhenCommitted();
     if (this.#shard === null || this.#state !== "loaded") return;
     this.#execute(this.#shard, (shard, operation) => shard.tick(operation));
@@ -208,7 +225,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
       this.#spec.onEvent?.(event);
     }
     if (
-      !this.#host.partitions.disk.isWritable &&
+      this.#isDiskFull &&
       operation.records.length > 0 &&
       operation.records.every((record) => this.#spec.canDiscard(record))
     ) {
@@ -295,7 +312,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
 
   /** Backpressure clears by itself, but a full disk does not. */
   #onBlocked(): void {
-    if (!this.#host.partitions.disk.isWritable) return this.#unload(ErrorCode.KAFKA_STORAGE_ERROR);
+    if (this.#isDiskFull) return this.#unload(ErrorCode.KAFKA_STORAGE_ERROR);
     if (this.#host.now - this.#blockedSince >= appendTimeoutMs)
       this.#unload(ErrorCode.REQUEST_TIMED_OUT);
   }

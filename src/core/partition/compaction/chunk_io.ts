@@ -47,7 +47,10 @@ export class ChunkIo {
 
   *run<T extends ChunkTask>(task: T): Steps<ChunkResultOf<T>> {
     const result = yield* waitFor<ChunkResult>((done) =>
-      this.#env.effects.runChunkTask(this.local.add(done), task),
+      this.#env.effects.runChunkTask(
+        this.local.add(done, task.kind === "read" ? stalledRead : null),
+        task,
+      ),
     );
     return result as ChunkResultOf<T>; // proof: matched by request id
   }
@@ -73,4 +76,8 @@ export class ChunkIo {
     else logPartition(this.#env, slot, "warn", "chunk-read-failed", { because: result.message });
     return { status: result.status, bytes: noBytes };
   }
+}
+
+function stalledRead(): ChunkResult {
+  return { kind: "error", status: "failed", message: "the disk does not respond" };
 }

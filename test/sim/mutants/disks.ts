@@ -1,0 +1,106 @@
+// Planted bugs in the handling of stalled, slow and full disks.
+
+import type { ScriptedBug } from "./plant.ts";
+
+const tests = "test/sim/disk_faults.test.ts";
+const failedExpectation = /error: expect\(received\)/;
+
+export const diskBugs: readonly ScriptedBug[] = [
+  {
+    name: "apply-waits-for-journal",
+    description: "a node with a stalled disk does not apply committed metadata",
+    edits: [
+      [
+        "src/core/raft/machine.ts",
+        "this.isBypassingDisk ? this.log.last : this.journal.stable",
+        "this.journal.stable",
+      ],
+    ],
+    test: [tests, "stalled follower keeps serving"],
+    violation: /timed out waiting for a response to CreateTopics/,
+  },
+  {
+    name: "no-raft-receipts",
+    description: "the controller stops sending to a member with a stalled journal",
+    edits: [["src/core/raft/replication.ts", "!raft.isBypassingDisk || index === 0", "true"]],
+    test: [tests, "stalled controller keeps serving"],
+    violation: /timed out waiting for a response to CreateTopics/,
+  },
+  {
+    name: "receipt-counts-as-durable",
+    description: "the controller commits entries that a follower has only in memory",
+    edits: [["src/core/raft/replication.ts", "index: 0, hintIndex: index", "index"]],
+    test: [tests, "count toward no quorum"],
+    violation: failedExpectation,
+  },
+  {
+    name: "impaired-disk-keeps-leading",
+    description: "placement ignores that a node's disk is impaired",
+    edits: [["src/core/metadata/plan/assignment.ts", "fenceImpaired(nodes)", "nodes"]],
+    test: [tests, "with a slow disk delays"],
+    violation: /Expected to not contain/,
+  },
+  {
+    name: "impaired-controller-stays",
+    description: "a controller with an impaired disk keeps its role",
+    edits: [["src/core/controller/membership.ts", "2 * healthy.length <= voters.length", "true"]],
+    test: [tests, "with a slow disk delays"],
+    violation: /Expected: not/,
+  },
+  {
+    name: "full-disk-not-reported",
+    description: "a full disk does not count as impaired",
+    edits: [["src/core/partition/disk_watch.ts", "readMs, this.#fullMs)", "readMs)"]],
+    test: [tests, "with a full disk delays"],
+    violation: failedExpectation,
+  },
+  {
+    name: "slow-disks-not-compared",
+    description: "a disk counts as impaired although all others are as slow",
+    edits: [["src/core/controller/disk_monitor.ts", "return lead > 0;", "return true;"]],
+    test: [tests, "equally slow"],
+    violation: failedExpectation,
+  },
+  {
+    name: "resign-on-slow-disks",
+    description: "leaders resign in turn while all disks are slow",
+    edits: [
+      [
+        "src/core/controller/disk_monitor.ts",
+        "minCopysetOverlap(table, fast) < writeQuorum",
+        "false",
+      ],
+    ],
+    test: [tests, "equally slow"],
+    violation: failedExpectation,
+  },
+  {
+    name: "disk-relapse-not-penalized",
+    description: "a disk that stalls again and again regains its leaderships as soon as before",
+    edits: [["src/core/controller/disk_monitor.ts", "2 * this.#holdMs", "this.#holdMs"]],
+    test: [tests, "later after a relapse"],
+    violation: failedExpectation,
+  },
+  {
+    name: "disk-read-never-expires",
+    description: "a fetch waits for a disk read that hangs",
+    edits: [
+      ["src/core/partition/partition.ts", "if (!this.canWaitForDisk) this.#expireDiskReads();", ""],
+    ],
+    test: [tests, "a disk read that hangs"],
+    violation: /timed out waiting for a response to Fetch/,
+  },
+  {
+    name: "coordinator-waits-for-stalled-disk",
+    description: "an offset commit waits for the stalled disk of its only replica",
+    edits: [
+      [
+        "src/core/coordinator/runtime/shard_log.ts",
+        "this.#staged > 0 || this.#awaitsCommit",
+        "false",
+      ],
+    ],
+    test: [tests, "an offset commit fails"],
+    violation: /timed out waiting for a response to OffsetCommit/,
+  },
+];
