@@ -27,6 +27,7 @@ import {
   acl,
   chunkId,
   gap,
+  spares,
   listeners,
   prefix,
   remoteLogChange,
@@ -120,7 +121,14 @@ export const commandTables = {
   "commit-seals": {
     type: 7,
     table: singleVersion("CommitSeals", {
-      seals: array({ ...partition, target: epoch, epoch, end: offset, lossPossible: bool }),
+      seals: array({
+        ...partition,
+        target: epoch,
+        epoch,
+        end: offset,
+        lossPossible: bool,
+        ...spares,
+      }),
     }),
   },
   "soft-bumps": {

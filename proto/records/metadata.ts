@@ -42,6 +42,9 @@ function record<F extends Fields>(name: string, fields: F): Message<F> {
   return message(name, { versions: [0, 0], flexible: 0, fields });
 }
 
+/** From feature level 3. `Spares` in src/contracts/log/copyset.ts documents the fields. */
+export const spares = { spares: array(node).tag(0), sparesFrom: int64.tag(1) };
+
 /** Copyset tables and placements. Other fields of the same record refer to them by index. */
 const placementList = {
   tables: array({
@@ -51,7 +54,7 @@ const placementList = {
     /** The copysets, concatenated, with `width` nodes each. */
     members: array(node),
   }),
-  placements: array({ table: int32, salt: int32, shift: int8, writeQuorum: int8 }),
+  placements: array({ table: int32, salt: int32, shift: int8, writeQuorum: int8, ...spares }),
 };
 
 const assignment = { leader: node, placement: int32 };
@@ -227,6 +230,7 @@ const SealsRecord = record("SealsRecord", {
       end: offset,
       /** Offsets from `end` on may have been acknowledged, but no replica has them anymore. */
       lossPossible: bool,
+      ...spares,
     }),
   }),
 });
@@ -283,7 +287,8 @@ const CaughtUpRecord = record("CaughtUpRecord", {
   topics: array({ topicId: uuid, partitions: array({ partition: partitionIndex, since: int64 }) }),
 });
 
-export const gap = { node, from: int64, epoch: int32 };
+/** src/contracts/log/epochs.ts documents the fields. The tagged ones require feature level 3. */
+export const gap = { node, from: int64, epoch: int32, limboEpoch: int32.tag(0) };
 
 /**
  * Removes replicas from the ISR, or widens their gaps. `version` is the metadata index at which that

@@ -300,6 +300,8 @@ export const peerRequestMsMax = 5_000;
 export const highWatermarkDelayMs = 5;
 /** Retry interval for peer requests and proposals during recovery, repair and epoch bumps. */
 export const retryIntervalMs = 100;
+/** After this long without progress, a node leaves limbo for all but its unrepaired partitions. */
+export const limboStallMs = 2000;
 /** A follower sends consumers back to the leader after losing contact with it for this long. */
 export const leaderContactTimeoutMs = 500;
 /** A follower drops its state for a partition that no consumer has fetched for this long. */

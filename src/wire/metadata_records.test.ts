@@ -40,7 +40,7 @@ const registration = {
 };
 const placementList = {
   tables: [{ strategy: 1, width: 2, members: [1, 2, 1, 3].map(nodeId) }],
-  placements: [{ table: 0, salt: 1, shift: 12, writeQuorum: 2 }],
+  placements: [{ table: 0, salt: 1, shift: 12, writeQuorum: 2, spares: [], sparesFrom: 0 }],
 };
 const assignment = { leader: nodeId(3), placement: 0 };
 const named = { partition: partitionIndex(1), epoch: leaderEpoch(5) };
@@ -96,7 +96,14 @@ const samples: readonly MetadataRecord[] = [
       {
         topicId: id,
         partitions: [
-          { ...named, target: leaderEpoch(3), end: offset(2 ** 45), lossPossible: true },
+          {
+            ...named,
+            target: leaderEpoch(3),
+            end: offset(2 ** 45),
+            lossPossible: true,
+            spares: [],
+            sparesFrom: 0,
+          },
         ],
       },
     ],
@@ -124,7 +131,14 @@ const samples: readonly MetadataRecord[] = [
       {
         topicId: id,
         partitions: [
-          { partition: partitionIndex(1), node: nodeId(3), from: 2 ** 40, epoch: 2, version: 9 },
+          {
+            partition: partitionIndex(1),
+            node: nodeId(3),
+            from: 2 ** 40,
+            epoch: 2,
+            limboEpoch: 0,
+            version: 9,
+          },
         ],
       },
     ],

@@ -2,6 +2,7 @@
 
 import type { SimNode } from "./node/node.ts";
 import { addressOf, type Channel } from "./node/transport.ts";
+import { effectiveWriteQuorum } from "./parameters.ts";
 import type { Scenario } from "./scenario.ts";
 
 /** Injects a fault at a running node. Returns how to end it, or null if it is not allowed now. */
@@ -26,7 +27,7 @@ export const faults = {
   clusterPowerCut: (_, scenario) => cutPower(scenario.cluster.nodes, scenario),
 
   diskLoss(node, scenario) {
-    if (!canLoseVoterState(scenario) || scenario.parameters.writeQuorum < 2) return null;
+    if (!canLoseVoterState(scenario) || effectiveWriteQuorum(scenario.parameters) < 2) return null;
     scenario.lossyFaults += 1;
     node.crash();
     node.drive = node.createDrive();
@@ -173,9 +174,10 @@ export const faults = {
 } satisfies Record<string, Fault>;
 
 function cutPower(nodes: readonly SimNode[], scenario: Scenario): (() => void) | null {
-  const { durability, writeQuorum, allowDataLoss } = scenario.parameters;
+  const { durability, allowDataLoss } = scenario.parameters;
   if (durability === "os") {
-    const isTolerated = scenario.lossyFaults + nodes.length < writeQuorum;
+    const isTolerated =
+      scenario.lossyFaults + nodes.length < effectiveWriteQuorum(scenario.parameters);
     if (!isTolerated && allowDataLoss === 0) return null;
     scenario.lossyFaults += nodes.length;
     scenario.mayHaveLostData ||= !isTolerated;

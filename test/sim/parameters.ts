@@ -95,6 +95,8 @@ export function drawParameters(
     /** 1: the cluster has a bucket, and this share of the topics is tiered. */
     bucket: number("bucket", 0, 0, "workloads" in overrides ? 0 : 1),
     tieredPerMille: number("tieredPerMille", 500, 1000),
+    /** With "majority", the write quorum can be above `writeQuorum`, which is min.insync.replicas. */
+    quorumFloor: oneOf("quorumFloor", hasOutage ? ["majority"] : ["majority", "majority", "none"]),
   };
   if (unused.size > 0)
     throw new Error(
@@ -133,6 +135,7 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
     ["log.cleaner.io.buffer.size", "1000"],
     ["pyralog.auto.rebalance.delay.ms", `${parameters.autoRebalanceDelayMs}`],
     ["log.roll.ms", "700"],
+    ["pyralog.write.quorum.floor", parameters.quorumFloor],
   ]);
   return {
     settings: {
@@ -179,4 +182,10 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
       return thread;
     },
   };
+}
+
+/** The write quorum of the run's topics. */
+export function effectiveWriteQuorum(parameters: RunParameters): number {
+  const { quorumFloor, writeQuorum, replicationFactor } = parameters;
+  return Math.max(writeQuorum, quorumFloor === "none" ? 1 : Math.floor(replicationFactor / 2) + 1);
 }

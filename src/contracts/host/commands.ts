@@ -204,6 +204,9 @@ export type PlannedCommand =
         readonly epoch: LeaderEpoch;
         readonly end: Offset;
         readonly lossPossible: boolean;
+        /** The nodes that store batches from `sparesFrom` on in place of unreachable members. */
+        readonly spares: readonly NodeId[];
+        readonly sparesFrom: number;
       })[];
     }
   /**
@@ -286,7 +289,7 @@ export type PlannedCommand =
       readonly kind: "alter-isr";
       readonly node: NodeId;
       readonly incarnation: number;
-      readonly gaps: readonly (PartitionName & Gap)[];
+      readonly gaps: readonly (PartitionName & Required<Gap>)[];
       readonly closed: readonly (PartitionName & { readonly version: number })[];
     }
   /** Updates the status and starts the moves. Skipped unless `status.version` is the current one. */

@@ -43,6 +43,14 @@ export interface Placement extends CopysetLayout {
   readonly table: CopysetTable;
   /** W: the durable replicas needed to commit a batch, from 1 to `width`. */
   readonly writeQuorum: number;
+  /** Only in a sealed epoch whose recovery could not reach W members of a copyset (ADR 62). */
+  readonly spares?: Spares;
+}
+
+/** Additional replicas of every batch from offset `from` on. They count toward its write quorum. */
+export interface Spares {
+  readonly nodes: readonly NodeId[];
+  readonly from: number;
 }
 
 export function copysetCount(table: CopysetList): number {
@@ -68,6 +76,32 @@ export function copysetAt(placement: CopysetLayout, base: number): readonly Node
   const { table } = placement;
   const copyset = copysetIndex(placement, base);
   return Array.from({ length: table.width }, (_, position) => memberAt(table, copyset, position));
+}
+
+/** Returns the copyset of the batch with this base offset, followed by its spares. */
+export function replicasAt(placement: Placement, base: number): readonly NodeId[] {
+  const { spares } = placement;
+  const copyset = copysetAt(placement, base);
+  if (spares === undefined || base < spares.from) return copyset;
+  return [...new Set([...copyset, ...spares.nodes])];
+}
+
+/** Whether `replicasAt` includes the node. */
+export function isReplicaAt(placement: Placement, base: number, node: NodeId): boolean {
+  if (positionOf(placement.table, copysetIndex(placement, base), node) >= 0) return true;
+  const { spares } = placement;
+  return spares !== undefined && base >= spares.from && spares.nodes.includes(node);
+}
+
+/** Returns the nodeset, followed by the spares. */
+export function replicaNodesOf({ table, spares }: Placement): readonly NodeId[] {
+  const nodeset = nodesetOf(table);
+  return spares === undefined ? nodeset : [...new Set([...nodeset, ...spares.nodes])];
+}
+
+/** Whether the node is in any copyset, or is a spare. */
+export function hasReplica({ table, spares }: Placement, node: NodeId): boolean {
+  return hasMember(table, node) || spares?.nodes.includes(node) === true;
 }
 
 /** Whether `node` is the only replica of every batch. */
@@ -123,12 +157,14 @@ export function negativeQuorum(placement: Placement): number {
   return placement.table.width - placement.writeQuorum + 1;
 }
 
-/** Whether both placements give every batch the same copyset and write quorum. */
+/** Whether both placements give every batch the same replicas and write quorum. */
 export function samePlacement(a: Placement, b: Placement): boolean {
   return (
     a.table.id === b.table.id &&
     a.salt === b.salt &&
     a.shift === b.shift &&
-    a.writeQuorum === b.writeQuorum
+    a.writeQuorum === b.writeQuorum &&
+    a.spares?.from === b.spares?.from &&
+    a.spares?.nodes.join() === b.spares?.nodes.join()
   );
 }

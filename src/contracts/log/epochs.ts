@@ -3,7 +3,7 @@
 // Invariants: epochs increase; an end offset is set once; an epoch starts where the previous one
 // ends; at most one epoch has a start and no end.
 
-import { hasMember, type Placement } from "./copyset.ts";
+import { hasReplica, type Placement } from "./copyset.ts";
 import type { LeaderEpoch, NodeId, None, Offset } from "../../base/ids.ts";
 
 /** A `recovering` epoch has no start offset yet, and a `sealed` one has its end offset. */
@@ -46,14 +46,24 @@ export interface Gap {
   readonly from: number;
   /** The replica cannot repair the gap before this epoch is sealed. 0 if it need not wait. */
   readonly epoch: number;
+  /**
+   * The replica may have lost batches of epochs up to this one, and stays in limbo for this partition
+   * after its node has left limbo. Defaults to 0, which means none.
+   */
+  readonly limboEpoch?: number;
 }
 
 /** The `from` of a replica that lacks only chunk files. */
 export const chunksOnly = Number.MAX_SAFE_INTEGER;
 
 /** Returns a gap that includes both. They must be of the same replica. */
-export function mergeGaps(a: Gap, b: Gap = a): Gap {
-  return { node: a.node, from: Math.min(a.from, b.from), epoch: Math.max(a.epoch, b.epoch) };
+export function mergeGaps(a: Gap, b: Gap = a): Required<Gap> {
+  return {
+    node: a.node,
+    from: Math.min(a.from, b.from),
+    epoch: Math.max(a.epoch, b.epoch),
+    limboEpoch: Math.max(a.limboEpoch ?? 0, b.limboEpoch ?? 0),
+  };
 }
 
 export interface PartitionEpochs {
@@ -76,7 +86,7 @@ export interface PartitionEpochs {
 
 /** Whether the node is the leader, or a replica in any retained or planned epoch. */
 export function isAssignedTo(partition: PartitionEpochs, node: NodeId): boolean {
-  const has = ({ table }: Placement): boolean => hasMember(table, node);
+  const has = (placement: Placement): boolean => hasReplica(placement, node);
   return (
     epochRecord(partition, partition.current)?.leader === node ||
     has(partition.placement) ||

@@ -6,7 +6,7 @@
 
 import { assert } from "../../base/assert.ts";
 import type { ChunkId } from "../host/chunk_tasks.ts";
-import { copysetAt } from "./copyset.ts";
+import { copysetAt, replicasAt } from "./copyset.ts";
 import { ownerOf, type PartitionEpochs } from "./epochs.ts";
 import type { NodeId } from "../../base/ids.ts";
 
@@ -77,7 +77,7 @@ function placeChunk(epochs: PartitionEpochs, { end }: Chunk) {
   const placement = (ownerOf(epochs, end - 1) ?? epochs.epochs[0])?.placement;
   assert(placement !== undefined, "a partition has an epoch");
   return {
-    copyset: copysetAt(placement, end - 1),
+    copyset: replicasAt(placement, end - 1),
     quorum: Math.max(placement.writeQuorum, Math.floor(placement.table.width / 2) + 1),
     targets: epochs.reassignment === null ? [] : copysetAt(epochs.placement, end - 1),
   };

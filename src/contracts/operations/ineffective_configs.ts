@@ -55,7 +55,7 @@ export function topicConfigWarning(
     return `${name} has no effect until there are more nodes (${nodes}) than replicas (${replicas})`;
   if (name === "min.insync.replicas" && Number(value) > replicas)
     return `${name} (${value.trim()}) exceeds the replication factor (${replicas}): every produce with acks=all will be rejected`;
-  if (name === "min.insync.replicas" && Number(value) === 1 && replicas > 1)
-    return `${name}=1 makes the topic less available: a partition cannot fail over while any of its ${replicas} replicas is down; use 2 or more`;
+  if (name === "pyralog.write.quorum.floor" && value.trim() === "none" && replicas > 1)
+    return `${name}=none can make the topic less available: with min.insync.replicas=1, a partition cannot fail over while any of its ${replicas} replicas is down`;
   return configWarning(name, value);
 }

@@ -106,7 +106,17 @@ const commands: ByKind<Command> = {
   },
   "allocate-producer-ids": { count: 1000 },
   "commit-seals": {
-    seals: [{ ...partition, target: epoch, epoch, end: offset(2 ** 50), lossPossible: true }],
+    seals: [
+      {
+        ...partition,
+        target: epoch,
+        epoch,
+        end: offset(2 ** 50),
+        lossPossible: true,
+        spares: [node],
+        sparesFrom: 7,
+      },
+    ],
   },
   "soft-bumps": {
     bumps: [{ ...partition, epoch, incarnation: 9, end: offset(0), isTransactional: true }],
@@ -168,7 +178,7 @@ const commands: ByKind<Command> = {
   "set-replication-factor": { topic, replicationFactor: 3 },
   "alter-isr": {
     ...incarnation,
-    gaps: [{ ...partition, node, from: Number.MAX_SAFE_INTEGER, epoch }],
+    gaps: [{ ...partition, node, from: Number.MAX_SAFE_INTEGER, epoch, limboEpoch: 2 }],
     closed: [{ ...partition, version: 2 ** 40 }],
   },
   unregister: { node, force: true },

@@ -105,7 +105,10 @@ describe("metadata: epochs of a partition", () => {
                 end: offset(each.at),
                 lossPossible,
               };
-              fixture.run({ kind: "commit-seals", seals: [seal] });
+              fixture.run({
+                kind: "commit-seals",
+                seals: [{ ...seal, spares: [], sparesFrom: 0 }],
+              });
               model.seal(of, by, each.at, lossPossible);
               break;
             }
@@ -242,7 +245,10 @@ describe("metadata: epochs of a partition", () => {
       epoch: leaderEpoch(3),
       end: offset(25),
     };
-    fixture.run({ kind: "commit-seals", seals: [{ ...seal, lossPossible: false }] });
+    fixture.run({
+      kind: "commit-seals",
+      seals: [{ ...seal, lossPossible: false, spares: [], sparesFrom: 0 }],
+    });
     const owners = [0, 9, 10, 24, 25, 99].map((at) => ownerOf(image.epochsOf(slot), at)?.epoch);
     expect(owners).toEqual([1, 1, 2, 2, 3, 3] as never);
   });

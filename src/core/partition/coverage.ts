@@ -1,7 +1,7 @@
-// Read quorums. A committed batch is on W members of its copyset, so if fewer than W nodes of each
-// epoch's nodeset have not responded, at least one response covers every committed batch.
+// Read quorums. A committed batch is on W of its replicas, so if fewer than W of each epoch's
+// nodeset and spares have not responded, at least one response covers every committed batch.
 
-import { nodesetOf } from "../../contracts/log/copyset.ts";
+import { replicaNodesOf } from "../../contracts/log/copyset.ts";
 import { type EpochRecord, ownerOf, type PartitionEpochs } from "../../contracts/log/epochs.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { batchBaseOffset, batchLeaderEpoch } from "../../wire/batch.ts";
@@ -17,7 +17,7 @@ export function epochsBetween(
 }
 
 export function membersOf(epochs: readonly EpochRecord[]): readonly NodeId[] {
-  return [...new Set(epochs.flatMap(({ placement }) => nodesetOf(placement.table)))];
+  return [...new Set(epochs.flatMap(({ placement }) => replicaNodesOf(placement)))];
 }
 
 export function isCovered(
@@ -25,7 +25,7 @@ export function isCovered(
   hasResponded: (node: NodeId) => boolean,
 ): boolean {
   return epochs.every(({ placement }) => {
-    const missing = nodesetOf(placement.table).filter((node) => !hasResponded(node));
+    const missing = replicaNodesOf(placement).filter((node) => !hasResponded(node));
     return missing.length < placement.writeQuorum;
   });
 }

@@ -12,7 +12,7 @@ const partitionsPerCommandMax = 2048;
 export class IsrReporter {
   readonly #env: Environment;
   readonly #hasClosed: (slot: Slot, gap: Gap) => boolean;
-  readonly #unreported = new Map<string, { readonly slot: Slot; readonly gap: Gap }>();
+  readonly #unreported = new Map<string, { readonly slot: Slot; readonly gap: Required<Gap> }>();
   /** Partitions in which this node has a gap, in the order of their next check. */
   readonly #outOfSync = new Set<Slot>();
   /** Infinite while a command is in flight. */

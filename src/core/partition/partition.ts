@@ -459,6 +459,11 @@ export class Partitions {
     return hasBatches && this.chunks.isComplete(slot);
   }
 
+  #applyGap(slot: Slot): void {
+    const gap = this.#env.image.gaps.find(slot, this.#env.settings.nodeId);
+    if (gap !== undefined) this.#started.applyGap(slot, gap);
+  }
+
   #prioritizeGap(slot: Slot): void {
     const gap = this.#env.image.gaps.find(slot, this.#env.settings.nodeId);
     if (gap !== undefined) this.#replicator?.repair.prioritize(slot, gap.from);
@@ -497,6 +502,7 @@ export class Partitions {
     if (change.kind === "node-changed") return this.#onNodeChanged(change.node);
     if (change.kind === "isr-changed") {
       this.isr.onIsrChange(change.slot);
+      if (this.isStored(change.slot)) this.#applyGap(change.slot);
       return this.#prioritizeGap(change.slot);
     }
     if ("slot" in change) return this.#reconcile(change.slot);
@@ -551,6 +557,7 @@ export class Partitions {
       const hasBatches = stored.epoch >= last.epoch || stored.isCorrupt;
       member.recoverSoleEpoch(slot, last.epoch, hasBatches ? stored.end : last.start);
     } else if (stored.isCorrupt) member.onFenceLost(slot, epochs.current);
+    this.#applyGap(slot);
     const registered = this.#registered.get(slot);
     if (registered !== undefined) this.#started.applyRegistration(slot, registered, this.#host);
     this.#registered.delete(slot);

@@ -8,7 +8,7 @@
 
 import { elementAt, noBytes, viewOf } from "../../base/arrays.ts";
 import { Callbacks } from "../../base/callbacks.ts";
-import { copysetAt, nodesetOf, type Placement } from "../../contracts/log/copyset.ts";
+import { type Placement, replicaNodesOf, replicasAt } from "../../contracts/log/copyset.ts";
 import { ownerOf } from "../../contracts/log/epochs.ts";
 import { type LeaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
 import { retryIntervalMs, recentBytesMax, peerRequestMsMax } from "../../base/limits.ts";
@@ -238,12 +238,12 @@ export class Reads implements PartitionFeature {
 
   #peersOf(placement: Placement, at: Offset): NodeId[] {
     const { image, settings } = this.#env;
-    const copyset = copysetAt(placement, at);
+    const copyset = replicasAt(placement, at);
     const first = at % copyset.length;
     const rotated = [...copyset.slice(first), ...copyset.slice(0, first)];
     const rack = image.nodeOf(settings.nodeId)?.rack;
     const sameRack = rotated.filter((node) => image.nodeOf(node)?.rack === rack);
-    const candidates = [...sameRack, ...rotated, ...nodesetOf(placement.table)];
+    const candidates = [...sameRack, ...rotated, ...replicaNodesOf(placement)];
     const online = candidates.filter((node) => isOnline(this.#env, node));
     return [...new Set([...online, ...candidates])].filter((node) => node !== settings.nodeId);
   }

@@ -21,6 +21,7 @@ import {
   batchesOf,
   hasProducer,
 } from "../../wire/batch.ts";
+import { quorumRecoveryLevel } from "../metadata/metadata.ts";
 import type { PeerMessage, Proposal, ReplicationEffects } from "../replication/replication.ts";
 import type { DiskCredit } from "./disk_credit.ts";
 import { type Environment, isSynced } from "./environment.ts";
@@ -56,6 +57,10 @@ export class ReplicationHost implements ReplicationEffects {
     this.#peers = peers;
     this.#disk = disk;
     this.#streams = streams;
+  }
+
+  get hasQuorumRecovery(): boolean {
+    return this.#env.image.featureLevel >= quorumRecoveryLevel;
   }
 
   send(to: NodeId, message: PeerMessage): void {
@@ -164,8 +169,10 @@ export class ReplicationHost implements ReplicationEffects {
       const topic = image.slotTopic(each.slot)?.id;
       if (topic === undefined || !isReady(each)) continue;
       const partition = image.slotPartition(each.slot);
-      if (each.kind === "commit-seal") seals.push({ ...each, topic, partition, epoch: each.by });
-      else if (each.kind === "soft-bump")
+      if (each.kind === "commit-seal") {
+        const { kind: _kind, slot: _slot, by: epoch, ...seal } = each;
+        seals.push({ ...seal, topic, partition, epoch });
+      } else if (each.kind === "soft-bump")
         bumps.push({
           ...each,
           topic,

@@ -27,6 +27,8 @@ export type Proposal =
       readonly by: LeaderEpoch;
       readonly end: Offset;
       readonly lossPossible: boolean;
+      readonly spares: readonly NodeId[];
+      readonly sparesFrom: number;
     }
   | {
       readonly kind: "soft-bump";
@@ -52,6 +54,8 @@ export type Proposal =
   | { readonly kind: "repaired"; readonly node: NodeId; readonly incarnation: number };
 
 export interface ReplicationEffects {
+  /** Whether the cluster's feature level allows spares in a seal and `limboEpoch` in a gap. */
+  readonly hasQuorumRecovery: boolean;
   /** `to` may be this node. */
   send(to: NodeId, message: PeerMessage): void;
   /**

@@ -2,6 +2,9 @@
 // below that to W replicas, and commits the end to the metadata. Only then does the next epoch
 // open.
 //
+// If too few members of a copyset are reachable, nodes of the next epoch store the batches instead.
+// The seal records them as the epoch's spares (ADR 62). They never take part in finding the end.
+//
 // States: sealing (waiting for digests) -> repairing (some batches have fewer than W replicas) ->
 // committing (end proposed). If a member loses a batch that it reported, recovery returns to
 // sealing.
@@ -15,6 +18,7 @@ import { f64At } from "../../base/arrays.ts";
 import type { ReplicaBatch } from "../../contracts/log/replica_batch.ts";
 import { assert } from "../../base/assert.ts";
 import {
+  copysetAt,
   memberAt,
   negativeQuorum,
   nodesetOf,
@@ -24,6 +28,7 @@ import {
 import {
   type Durability,
   type EpochRecord,
+  epochRecord,
   type PartitionEpochs,
 } from "../../contracts/log/epochs.ts";
 import { leaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
@@ -39,14 +44,14 @@ type Response = MessageOf<"sealed" | "recovery-stored" | "batch-response" | "pre
 interface TailBatch {
   readonly base: Offset;
   readonly count: number;
-  /** Members that store the batch durably. */
+  /** Members and spares that store the batch durably. */
   readonly storedOn: Set<NodeId>;
   replica: ReplicaBatch | null;
   /** Requests for the batch that got no response. */
   attempts: number;
 }
 
-/** After this many requests, a member's seal response is discarded. */
+/** After this many requests without a response, recovery stops relying on a node. */
 const attemptsMax = 5;
 
 /**
@@ -64,6 +69,12 @@ export class Recovery {
   private readonly durability: Durability;
   private readonly logStart: number;
   private readonly limits: ReplicationLimits;
+  private readonly offline: ReadonlySet<NodeId>;
+  /** The nodes of the recovering epoch. None of them drops the partition while that is current. */
+  private readonly spareCandidates: readonly NodeId[];
+  private epochs: PartitionEpochs;
+  /** Retries in the state `repairing`. */
+  private retries = 0;
   private readonly responses = new Map<NodeId, Sealed>();
   private tail: TailBatch[] = [];
   private end = -1;
@@ -80,7 +91,10 @@ export class Recovery {
     target: EpochRecord,
     epochs: PartitionEpochs,
     limits: ReplicationLimits,
+    offline: ReadonlySet<NodeId>,
   ) {
+    const own = epochRecord(epochs, by);
+    assert(own !== undefined, "the recovering epoch is in the chain");
     assert(target.start >= 0 && target.end < 0, "recovery targets the unsealed epoch");
     assert(target.epoch < by, "an epoch is sealed by a later one");
     this.slot = slot;
@@ -89,6 +103,9 @@ export class Recovery {
     this.durability = epochs.durability;
     this.logStart = epochs.logStart;
     this.limits = limits;
+    this.offline = offline;
+    this.spareCandidates = nodesetOf(own.placement.table);
+    this.epochs = epochs;
   }
 
   get epoch(): number {
@@ -98,13 +115,19 @@ export class Recovery {
     return this.target.epoch;
   }
 
+  /** Call when the metadata changes while this epoch is still recovering. */
+  applyEpochs(epochs: PartitionEpochs): void {
+    this.epochs = epochs;
+  }
+
   /** Returns true if it sent or repeated its requests. */
   tick(now: number, effects: ReplicationEffects): boolean {
     const transferMs = Math.floor(this.sentBytes / transferBytesPerMs);
     if (now - this.sentAt < this.limits.retryIntervalMs + transferMs) return false;
     this.sentAt = now;
     this.sentBytes = 0;
-    if (this.isResigning) {
+    if (this.state === "repairing") this.retries += 1;
+    if (this.isResigning || this.needsNewSpares(effects)) {
       effects.propose({ kind: "resign", slot: this.slot, epoch: leaderEpoch(this.by) });
       return true;
     }
@@ -112,6 +135,15 @@ export class Recovery {
     if (this.state === "repairing" && !this.dropUnreachable(effects)) this.repair(effects);
     if (this.state === "committing") this.propose(effects);
     return true;
+  }
+
+  /** A node that joined the placement after this epoch began can be a spare only in the next one. */
+  private needsNewSpares({ hasQuorumRecovery }: ReplicationEffects): boolean {
+    if (this.state !== "repairing" || !hasQuorumRecovery) return false;
+    if (this.retries === 0 || this.retries % (2 * attemptsMax) !== 0) return false;
+    return nodesetOf(this.epochs.placement.table).some(
+      (node) => !this.spareCandidates.includes(node) && !this.offline.has(node),
+    );
   }
 
   private sendSeals(effects: ReplicationEffects): void {
@@ -275,10 +307,9 @@ export class Recovery {
     effects: ReplicationEffects,
   ): void {
     this.sentBytes = Math.max(this.sentBytes, replica.batch.byteLength);
-    const { table } = this.target.placement;
-    const copyset = copysetIndex(this.target.placement, base);
-    for (let position = 0; position < table.width; position += 1) {
-      const to = memberAt(table, copyset, position);
+    const members = copysetAt(this.target.placement, base);
+    const spares = effects.hasQuorumRecovery ? this.chooseSpares(members, storedOn) : [];
+    for (const to of [...members, ...spares]) {
       if (storedOn.has(to)) continue;
       effects.send(to, {
         kind: "recovery-store",
@@ -291,6 +322,22 @@ export class Recovery {
         batch: replica.batch,
       });
     }
+  }
+
+  /** Makes up for offline members, and after several retries for unresponsive members and spares. */
+  private chooseSpares(members: readonly NodeId[], storedOn: ReadonlySet<NodeId>): NodeId[] {
+    const round = Math.floor(this.retries / attemptsMax);
+    const isUsable = (node: NodeId): boolean => !storedOn.has(node) && !this.offline.has(node);
+    const expected = round === 0 ? members.filter(isUsable).length : 0;
+    const missing = this.target.placement.writeQuorum - storedOn.size - expected;
+    const candidates = this.spareCandidates.filter(
+      (node) => !members.includes(node) && isUsable(node),
+    );
+    const first = round % Math.max(1, candidates.length);
+    return [...candidates.slice(first), ...candidates].slice(
+      0,
+      Math.max(0, Math.min(missing, candidates.length)),
+    );
   }
 
   private onBatch(
@@ -317,7 +364,8 @@ export class Recovery {
       this.state === "repairing" ? this.tail.find((each) => each.base === base) : undefined;
     if (batch === undefined) return;
     const copyset = copysetIndex(this.target.placement, base);
-    if (positionOf(this.target.placement.table, copyset, from) < 0) return;
+    const isMember = positionOf(this.target.placement.table, copyset, from) >= 0;
+    if (!isMember && !this.spareCandidates.includes(from)) return;
     batch.storedOn.add(from);
     if (batch.storedOn.size >= this.target.placement.writeQuorum) this.repair(effects);
   }
@@ -331,6 +379,15 @@ export class Recovery {
   }
 
   private propose(effects: ReplicationEffects): void {
+    const { placement } = this.target;
+    const spares = new Set<NodeId>();
+    let sparesFrom = 0;
+    for (const { base, storedOn } of this.tail) {
+      const outsiders = storedOn.difference(new Set(copysetAt(placement, base)));
+      if (outsiders.size === 0 || storedOn.size - outsiders.size >= placement.writeQuorum) continue;
+      if (spares.size === 0) sparesFrom = base;
+      for (const node of outsiders) spares.add(node);
+    }
     effects.propose({
       kind: "commit-seal",
       slot: this.slot,
@@ -338,6 +395,8 @@ export class Recovery {
       by: leaderEpoch(this.by),
       end: offset(this.end),
       lossPossible: this.lossPossible,
+      spares: [...spares],
+      sparesFrom,
     });
   }
 }

@@ -9,7 +9,7 @@
 import { elementAt, f64At, ensureCapacity, i32At } from "../../base/arrays.ts";
 import type { BatchOutcome } from "../../contracts/log/replica_batch.ts";
 import { assert } from "../../base/assert.ts";
-import { isSoleMember, positionOf, copysetIndex } from "../../contracts/log/copyset.ts";
+import { hasMember, isReplicaAt, isSoleMember } from "../../contracts/log/copyset.ts";
 import {
   epochRecord,
   ownerOf,
@@ -23,6 +23,7 @@ import {
   type Offset,
   offset,
   type Slot,
+  slot as slotOf,
   type LogPosition,
 } from "../../base/ids.ts";
 import { transferBytesPerMs } from "../../base/limits.ts";
@@ -168,9 +169,9 @@ export class Member {
     this.raiseFence(slot, current + 1);
   }
 
-  /** Call once the metadata records that repair has finished. */
-  leaveLimbo(): void {
-    this.limboEpochs.fill(0);
+  /** Call once repair has finished for every partition that `isUnrepaired` does not select. */
+  leaveLimbo(isUnrepaired: (slot: Slot) => boolean): void {
+    this.limboEpochs = this.limboEpochs.map((epoch, at) => (isUnrepaired(slotOf(at)) ? epoch : 0));
   }
 
   limboEpochOf(slot: Slot): number {
@@ -322,6 +323,9 @@ export class Member {
     const epochs = this.metadata.get(slot);
     const isRecoveryKnown = epochs !== undefined && epochs.current >= by;
     if (isRecoveryKnown && unsealedEpoch(epochs)?.epoch !== target) return;
+    // Metadata that a spare has yet to apply could make it delete the partition with this batch.
+    const table = epochs === undefined ? undefined : epochRecord(epochs, target)?.placement.table;
+    if (!isRecoveryKnown && (table === undefined || !hasMember(table, this.node))) return;
     const logPosition =
       this.stageFence(slot, by, effects) === null
         ? null
@@ -548,7 +552,7 @@ export class Member {
   private isInCopyset(epochs: PartitionEpochs, at: Offset): boolean {
     const placement = ownerOf(epochs, at)?.placement;
     assert(placement !== undefined, "an offset keeps an owner until it is trimmed");
-    return positionOf(placement.table, copysetIndex(placement, at), this.node) >= 0;
+    return isReplicaAt(placement, at, this.node);
   }
 
   private sendAck(ack: Ack, effects: ReplicationEffects): void {

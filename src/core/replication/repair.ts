@@ -13,10 +13,10 @@
 import { elementAt } from "../../base/arrays.ts";
 import {
   hasMember,
+  hasReplica,
   isSoleMember,
   memberAt,
   type Placement,
-  positionOf,
   copysetCount,
   samePlacement,
 } from "../../contracts/log/copyset.ts";
@@ -76,6 +76,8 @@ export class Repair {
   readonly throttle: Throttle;
   /** Requests that were repeated since this process started. */
   retryCount = 0;
+  /** Increases whenever the repair of an epoch in limbo advances. */
+  limboProgress = 0;
   private readonly node: NodeId;
   private readonly limits: ReplicationLimits;
   private readonly member: Member;
@@ -159,9 +161,10 @@ export class Repair {
       if (before !== undefined && isCovered(before, pending.length > 0, source, target)) continue;
       for (const job of pending) this.finish(job);
       coverage.set(epoch, { source, target });
-      const from = Math.max(start, epochs.logStart);
+      const isMember = this.isMemberOf(source) || this.isMemberOf(target);
+      if (!isMember && !hasReplica(source, this.node)) continue;
+      const from = Math.max(start, epochs.logStart, isMember ? 0 : (source.spares?.from ?? 0));
       if (from >= end || isSoleMember(source.table, this.node)) continue;
-      if (!this.isMemberOf(source) && !this.isMemberOf(target)) continue;
       const moveTo = samePlacement(source, target) ? null : target;
       this.add(newJob({ slot, epoch, source, target: moveTo, from, end }), this.routine);
       if (!isOpening) this.prioritize(slot, Math.max(from, end - this.limits.repairTailOffsets));
@@ -276,6 +279,7 @@ export class Repair {
     const from = Math.max(job.from, logStart);
     if (job.to <= from) openWindow(job, from, this.limits.repairOffsetsMax);
     while (this.compare(job, queue, effects) && this.pull(job, logStart, effects)) {
+      this.countProgress(job);
       if (job.to === job.end) return true;
       openWindow(job, job.to, this.limits.repairOffsetsMax);
     }
@@ -392,6 +396,10 @@ export class Repair {
     queue.backoff = Math.ceil(queue.backoff / 2);
   }
 
+  private countProgress({ slot, epoch }: Job): void {
+    if (epoch <= this.member.limboEpochOf(slot)) this.limboProgress += 1;
+  }
+
   private queueOf({ priority }: Job): Queue {
     return priority === "urgent" ? this.urgent : this.routine;
   }
@@ -443,6 +451,7 @@ export class Repair {
     }
     if (job.missing.has(base)) return;
     job.requested = -1;
+    this.countProgress(job);
     this.onProgress(this.queueOf(job));
     this.advance(this.queueOf(job), effects);
   }
@@ -476,15 +485,21 @@ export class Repair {
     );
   }
 
-  /** Nodes that may have batches that this node lacks. */
-  private peersOf({ source, target }: Job): readonly NodeId[] {
-    const { table } = source;
-    const nodes = new Set<NodeId>();
+  /** The copysets whose batches this node needs, each with the epoch's spares. */
+  private copysetsOf({ source, target }: Job): readonly (readonly NodeId[])[] {
+    const { table, spares } = source;
+    const copysets: NodeId[][] = [];
     for (let copyset = 0; copyset < copysetCount(table); copyset += 1) {
-      if (target === null && positionOf(table, copyset, this.node) < 0) continue;
-      for (let position = 0; position < table.width; position += 1)
-        nodes.add(memberAt(table, copyset, position));
+      const nodes = Array.from({ length: table.width }, (_, at) => memberAt(table, copyset, at));
+      for (const node of spares?.nodes ?? []) if (!nodes.includes(node)) nodes.push(node);
+      if (target !== null || nodes.includes(this.node)) copysets.push(nodes);
     }
+    return copysets;
+  }
+
+  /** Nodes that may have batches that this node lacks. */
+  private peersOf(job: Job): readonly NodeId[] {
+    const nodes = new Set(this.copysetsOf(job).flat());
     nodes.delete(this.node);
     return [...nodes].filter((node) => this.registered.has(node));
   }
@@ -494,17 +509,14 @@ export class Repair {
    * back.
    */
   private quorumOf(job: Job): readonly NodeId[] {
-    const { table, writeQuorum } = job.source;
-    const { width } = table;
     const nodes = new Set<NodeId>();
-    for (let copyset = 0; copyset < copysetCount(table); copyset += 1) {
-      const isMember = positionOf(table, copyset, this.node) >= 0;
-      if (!isMember && job.target === null) continue;
-      let missing = responsesNeeded(isMember, width, writeQuorum);
+    for (const [index, copyset] of this.copysetsOf(job).entries()) {
+      const width = copyset.length;
+      let missing = responsesNeeded(copyset.includes(this.node), width, job.source.writeQuorum);
       const candidates: NodeId[] = [];
       for (let step = 0; step < width; step += 1) {
         // Each node starts at a different member, to spread the load.
-        const node = memberAt(table, copyset, (copyset + this.node + step) % width);
+        const node = elementAt(copyset, (index + this.node + step) % width);
         if (node === this.node || this.unresponsive.has(node) || !this.registered.has(node))
           continue;
         if (nodes.has(node)) missing -= 1;
@@ -522,16 +534,14 @@ export class Repair {
    * responded. A removed member is not awaited, but is no evidence either: it may have been one of
    * the W.
    */
-  private hasQuorum({ source, target, digests }: Job, isLimbo: boolean): boolean {
-    const { table, writeQuorum } = source;
-    const { width } = table;
-    for (let copyset = 0; copyset < copysetCount(table); copyset += 1) {
-      const isMember = positionOf(table, copyset, this.node) >= 0;
-      if (!isMember && target === null) continue;
+  private hasQuorum(job: Job, isLimbo: boolean): boolean {
+    const { source, digests } = job;
+    for (const copyset of this.copysetsOf(job)) {
+      const width = copyset.length;
+      const isMember = copyset.includes(this.node);
       let responded = 0;
       let trusted = 0;
-      for (let position = 0; position < width; position += 1) {
-        const node = memberAt(table, copyset, position);
+      for (const node of copyset) {
         if (node === this.node) continue;
         const response = digests.get(node);
         const isGone = !this.registered.has(node);
@@ -539,7 +549,7 @@ export class Repair {
         if (response?.limbo === false) trusted += 1;
       }
       const peerCount = isMember ? width - 1 : width;
-      const needed = responsesNeeded(isMember, width, writeQuorum);
+      const needed = responsesNeeded(isMember, width, source.writeQuorum);
       if (responded < peerCount && (trusted < needed || (isLimbo && isMember))) return false;
     }
     return true;

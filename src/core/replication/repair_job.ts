@@ -1,7 +1,7 @@
 // The state of one repair job: a range of a sealed epoch, compared one window of offsets at a time.
 
 import { f64At } from "../../base/arrays.ts";
-import { copysetIndex, type Placement, positionOf } from "../../contracts/log/copyset.ts";
+import { isReplicaAt, type Placement } from "../../contracts/log/copyset.ts";
 import type { LeaderEpoch, NodeId, Slot } from "../../base/ids.ts";
 import { digestStride } from "./messages.ts";
 
@@ -119,9 +119,7 @@ function seek(cursor: { readonly digest: Float64Array; at: number }, base: numbe
 }
 
 function isPlacedOn(node: NodeId, placement: Placement | null, base: number): boolean {
-  return (
-    placement !== null && positionOf(placement.table, copysetIndex(placement, base), node) >= 0
-  );
+  return placement !== null && isReplicaAt(placement, base, node);
 }
 
 /** Returns the batches of the window that `self` should store and that only other nodes list. */

@@ -9,8 +9,13 @@ import type { BatchOutcome } from "../../contracts/log/replica_batch.ts";
 import { assert } from "../../base/assert.ts";
 import { isOffline, type NodeState } from "../../contracts/host/commands.ts";
 import { hasMember, nodesetOf, samePlacement } from "../../contracts/log/copyset.ts";
-import { epochRecord, type PartitionEpochs, unsealedEpoch } from "../../contracts/log/epochs.ts";
-import { type NodeId, type Slot, type LogPosition } from "../../base/ids.ts";
+import {
+  epochRecord,
+  type Gap,
+  type PartitionEpochs,
+  unsealedEpoch,
+} from "../../contracts/log/epochs.ts";
+import { leaderEpoch, type NodeId, type Slot, type LogPosition } from "../../base/ids.ts";
 import { tickLateMsMax } from "../../base/limits.ts";
 import type { AppendWaiter, ReplicationEffects } from "./effects.ts";
 import { Leader } from "./leader.ts";
@@ -82,6 +87,10 @@ export class Replicator {
   private now = 0;
   private tickedAt = 0;
   private repairedAt = -Infinity;
+  /** The last value of `Repair.limboProgress`, and when it changed. */
+  private limboProgress = { count: -1, at: 0 };
+  /** The `limboEpoch` of this node's gaps in the metadata, until those epochs are repaired. */
+  private readonly limboGaps = new Map<Slot, number>();
   /** Partitions being reassigned to this node for which it has not reported completion. */
   private readonly reassigning = new Set<Slot>();
   private caughtUpAt = -Infinity;
@@ -127,6 +136,15 @@ export class Replicator {
     this.applyEpochs(slot, epochs, effects);
   }
 
+  /** Call when the metadata records a gap of this node, and before `applyEpochs` for a new stream. */
+  applyGap(slot: Slot, { limboEpoch = 0 }: Gap): void {
+    if (limboEpoch === 0) return;
+    this.limboGaps.set(slot, limboEpoch);
+    if (this.member.epochsOf(slot) !== undefined) return;
+    this.member.enterLimbo(slot, limboEpoch);
+    this.repair.markSuspect(slot, leaderEpoch(limboEpoch));
+  }
+
   /** Has the partition's leader continue in a new epoch. */
   bump(slot: Slot, effects: ReplicationEffects): void {
     this.busy.add(slot);
@@ -152,7 +170,7 @@ export class Replicator {
     if (node === this.node) {
       if (incarnation !== this.incarnation || isLimbo || !this.isLimbo) return;
       this.isLimbo = false;
-      this.member.leaveLimbo();
+      this.member.leaveLimbo((slot) => this.limboGaps.has(slot));
       return;
     }
     if (before === undefined || before === incarnation) return;
@@ -186,6 +204,7 @@ export class Replicator {
       (recovery.epoch !== current.epoch || current.state !== "recovering")
     )
       this.recoveries.delete(slot);
+    else recovery?.applyEpochs(epochs);
     if (recovery?.epoch === current.epoch && current.state === "open")
       this.reportOfflineMembers(slot, epochs, recovery.targetEpoch, effects);
     const isLocalLeader =
@@ -244,7 +263,7 @@ export class Replicator {
       const target = unsealedEpoch(epochs);
       assert(target !== undefined, "a recovering epoch has an unsealed predecessor");
       this.recoveryEpochs.set(slot, current.epoch);
-      const recovery = new Recovery(slot, current.epoch, target, epochs, this.limits);
+      const recovery = new Recovery(slot, current.epoch, target, epochs, this.limits, this.offline);
       this.recoveries.set(slot, recovery);
       recovery.tick(this.now, effects);
     }
@@ -339,7 +358,8 @@ export class Replicator {
     this.recover(now, effects);
     this.repair.tick(now, this.offline, effects);
     this.repairSource.tick(elapsedMs, effects);
-    this.proposeRepaired(effects);
+    if (this.isLimbo) this.proposeRepaired(effects);
+    else this.closeLimboGaps();
     this.proposeCaughtUp(effects);
   }
 
@@ -355,13 +375,39 @@ export class Replicator {
     }
   }
 
+  /**
+   * A partition whose seal or repair is stuck must not keep the whole node in limbo. Its limbo moves
+   * into a gap, which has to be in the metadata first, because it must survive a restart.
+   */
   private proposeRepaired(effects: ReplicationEffects): void {
-    if (!this.isLimbo || this.now - this.repairedAt < this.limits.retryIntervalMs) return;
+    const { now, node, limits } = this;
+    const count = this.repair.limboProgress;
+    if (count !== this.limboProgress.count) this.limboProgress = { count, at: now };
+    if (now - this.repairedAt < limits.retryIntervalMs) return;
+    const isStalled = now - this.limboProgress.at >= limits.limboStallMs;
+    let isRecorded = true;
     for (const [slot, epochs] of this.member.partitions) {
-      if (!this.repair.isComplete(slot, this.member.limboEpochOf(slot), epochs)) return;
+      const limboEpoch = this.member.limboEpochOf(slot);
+      if (this.repair.isComplete(slot, limboEpoch, epochs)) continue;
+      if ((this.limboGaps.get(slot) ?? 0) >= limboEpoch) continue;
+      if (!isStalled || !effects.hasQuorumRecovery) return;
+      effects.reportGap(slot, { node, from: 0, epoch: limboEpoch, limboEpoch });
+      isRecorded = false;
     }
+    this.repairedAt = now;
+    if (isRecorded) effects.propose({ kind: "repaired", node, incarnation: this.incarnation });
+  }
+
+  private closeLimboGaps(): void {
+    const { size } = this.limboGaps;
+    if (size === 0 || this.now - this.repairedAt < this.limits.retryIntervalMs) return;
     this.repairedAt = this.now;
-    effects.propose({ kind: "repaired", node: this.node, incarnation: this.incarnation });
+    for (const [slot, limboEpoch] of this.limboGaps) {
+      const epochs = this.member.epochsOf(slot);
+      if (epochs === undefined || this.repair.isComplete(slot, limboEpoch, epochs))
+        this.limboGaps.delete(slot);
+    }
+    if (this.limboGaps.size < size) this.member.leaveLimbo((slot) => this.limboGaps.has(slot));
   }
 
   /** Waits until the open epoch uses the target placement, so that no later epoch needs to move. */
@@ -376,6 +422,7 @@ export class Replicator {
       if (epochs === undefined || current?.state !== "open" || this.repair.isPending(slot))
         continue;
       const { reassignment, placement } = epochs;
+      if (this.limboGaps.has(slot)) continue;
       if (reassignment === null || !samePlacement(current.placement, placement)) continue;
       const { since } = reassignment;
       effects.propose({ kind: "caught-up", node, incarnation, slot, since });

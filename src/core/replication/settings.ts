@@ -16,6 +16,7 @@ export interface ReplicationLimits {
   readonly highWatermarkDelayMs: number;
   readonly retryIntervalMs: number;
   readonly leaderResignAfterMs: number;
+  readonly limboStallMs: number;
   readonly parkedBatchesMax: number;
   readonly parkedBytesMax: number;
   readonly earlyMessagesMax: number;
@@ -41,6 +42,7 @@ export const replicationLimits: ReplicationLimits = {
   highWatermarkDelayMs: limits.highWatermarkDelayMs,
   retryIntervalMs: limits.retryIntervalMs,
   leaderResignAfterMs: limits.leaderResignAfterMs,
+  limboStallMs: limits.limboStallMs,
   parkedBatchesMax: limits.parkedBatchesMax,
   parkedBytesMax: limits.parkedBytesMax,
   earlyMessagesMax: limits.earlyMessagesMax,

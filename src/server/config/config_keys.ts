@@ -474,7 +474,7 @@ export const configKeys = {
     write_quorum: integer(
       1,
       { min: 1, max: 9 },
-      "Replicas that acks=all waits for (Kafka's min.insync.replicas). Defaults to a majority of replication_factor.",
+      "The fewest replicas that acks=all waits for (Kafka's min.insync.replicas). Defaults to a majority of replication_factor. A lower value also needs kafka.pyralog_write_quorum_floor = none.",
       { clusterDefault: 2 },
     ),
     read_quorum: optionalInteger(

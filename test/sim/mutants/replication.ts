@@ -555,8 +555,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/replicator.ts",
-        "if (!this.repair.isComplete(slot, this.member.limboEpochOf(slot), epochs)) return;",
-        "",
+        "if (this.repair.isComplete(slot, limboEpoch, epochs)) continue;",
+        "continue;",
       ],
     ],
     violation: /I10|I2|I6|I20/,

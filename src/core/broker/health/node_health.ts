@@ -100,7 +100,8 @@ export class NodeHealth {
 
   /**
    * Empty if the node is ready. Only the first catch-up counts, so that load cannot make every node
-   * unready. It stops counting while it waits for an offline node, or a cold start would never finish.
+   * unready. It stops counting while it waits for an offline node or for partitions that cannot
+   * fail over, because neither ends by itself.
    */
   notReadyReasons(): string[] {
     const { image, partitions, hasController } = this.#host;
@@ -109,9 +110,11 @@ export class NodeHealth {
     if (partitions.diskWatch.isStalled) reasons.push("the disk is not responding");
     if (!hasController) reasons.push("no active controller: start a majority of the nodes");
     if (this.#hasCaughtUp || !this.#isCatchingUp) return reasons;
+    const isRecovering = (slot: Slot): boolean => image.epochStateOf(slot) === "recovering";
     const isBlocked =
       this.#repair.samples >= stallSamples &&
-      [...image.nodes()].some(({ state }) => isOffline(state));
+      ([...image.nodes()].some(({ state }) => isOffline(state)) ||
+        (!this.#isLimbo && partitions.isr.outOfSync.values().every(isRecovering)));
     return isBlocked ? reasons : [...reasons, this.#describeCatchUp()];
   }
 

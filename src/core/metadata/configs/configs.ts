@@ -77,6 +77,8 @@ export interface TopicConfigs {
   readonly minCleanableRatio: number;
   readonly minCompactionLagMs: number;
   readonly minInsyncReplicas: number;
+  /** The write quorum is at least a majority, even if min.insync.replicas is lower. */
+  readonly hasMajorityFloor: boolean;
   /** The topic overrides min.insync.replicas, so it applies even above the replication factor. */
   readonly overridesMinInsyncReplicas: boolean;
   /** Negative means no limit. */
@@ -133,6 +135,10 @@ const parsers: ReadonlyMap<string, (draft: Draft, text: string) => void> = new M
     "pyralog.durability",
     (draft, text) => (draft.durability = text.trim() === "os" ? "os" : "fsync"),
   ],
+  [
+    "pyralog.write.quorum.floor",
+    (draft, text) => (draft.hasMajorityFloor = text.trim() !== "none"),
+  ],
   ["local.retention.bytes", (draft, text) => (draft.localRetentionBytes = numberOf(text))],
   ["local.retention.ms", (draft, text) => (draft.localRetentionMs = numberOf(text))],
   ["remote.log.copy.disable", (draft, text) => (draft.isRemoteCopyDisabled = booleanOf(text))],
@@ -179,6 +185,7 @@ const blank: TopicConfigs = {
   minCleanableRatio: 0,
   minCompactionLagMs: 0,
   minInsyncReplicas: 1,
+  hasMajorityFloor: true,
   overridesMinInsyncReplicas: false,
   retentionBytes: -1,
   retentionMs: -1,

@@ -252,7 +252,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "1",
     atLeast(1),
     ["min.insync.replicas"],
-    "Write quorum: the number of replicas that acks=all waits for.",
+    "The fewest replicas that acks=all waits for. It also waits for a majority; see pyralog.write.quorum.floor.",
   ),
   setting(
     "preallocate",
@@ -277,6 +277,14 @@ export const topicConfigs: readonly ConfigSpec[] = [
     oneOf("fsync", "os"),
     ["pyralog.durability"],
     "When a replica acknowledges: 'fsync' after syncing to disk, 'os' once in the page cache.",
+  ),
+  setting(
+    "pyralog.write.quorum.floor",
+    "string",
+    "majority",
+    oneOf("majority", "none"),
+    ["pyralog.write.quorum.floor"],
+    "With 'majority', a commit needs a majority of the replicas even if min.insync.replicas is lower. With 'none', it needs only min.insync.replicas, and a failover needs more replicas instead.",
   ),
   setting(
     "remote.copy.lag.bytes",

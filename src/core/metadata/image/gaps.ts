@@ -4,7 +4,7 @@
 import { type Gap, mergeGaps } from "../../../contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
 
-export interface RecordedGap extends Gap {
+export interface RecordedGap extends Required<Gap> {
   /** Changes with every report, so that a replica cannot close a gap that it has not seen. */
   readonly version: number;
 }

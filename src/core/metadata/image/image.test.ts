@@ -205,7 +205,7 @@ function perform(fixture: MetadataFixture, of: Action): void {
         end: of.end as Offset,
         lossPossible: of.end % 2 === 1,
       }; // proof: a natural number
-      fixture.run({ kind: "commit-seals", seals: [seal] });
+      fixture.run({ kind: "commit-seals", seals: [{ ...seal, spares: [], sparesFrom: 0 }] });
       return;
     }
     case "trim": {
@@ -445,6 +445,8 @@ describe("metadata: 100,000 partitions", () => {
         target: 1 as LeaderEpoch,
         lossPossible: false,
         epoch: 2 as LeaderEpoch,
+        spares: [],
+        sparesFrom: 0,
         end: 9 as Offset,
       })); // proof: constants in range
       fixture.run({ kind: "commit-seals", seals });
@@ -476,6 +478,8 @@ describe("metadata: 100,000 partitions", () => {
       target: 1 as LeaderEpoch,
       lossPossible: false,
       epoch: 2 as LeaderEpoch,
+      spares: [],
+      sparesFrom: 0,
       end: 0 as Offset,
     })); // proof: constants in range
     fixture.run({ kind: "commit-seals", seals });

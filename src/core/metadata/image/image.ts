@@ -18,6 +18,7 @@ import {
 } from "../../../base/ids.ts";
 import type { MetadataRecord, MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 import { ConfigResource } from "../configs/configs.ts";
+import { sparesOf } from "../placement/placement_table.ts";
 import { renumberPlacements } from "./partition_epochs.ts";
 import type { PlacementList } from "../placement/placement_table.ts";
 import { canCollide, collisionKey, isInternalTopic } from "./topic_names.ts";
@@ -137,9 +138,7 @@ export class ClusterImage extends MetadataView {
         for (const change of record.changes) this.quotas.apply(change);
         return true;
       case "seals":
-        return this.#eachPartition(record.topics, onChange, (slot, seal) =>
-          this.partitionTable.seal(slot, seal.target, seal.epoch, seal.end, seal.lossPossible),
-        );
+        return this.#eachPartition(record.topics, onChange, (slot, seal) => this.#seal(slot, seal));
       case "bumps":
         return this.#eachPartition(record.topics, onChange, (slot, bump) => {
           const leader = this.nodesById.get(this.leaderOf(slot));
@@ -279,6 +278,20 @@ export class ClusterImage extends MetadataView {
         onChange({ kind: "epochs-changed", slot });
       }
     return isApplied;
+  }
+
+  #seal(
+    slot: Slot,
+    seal: MetadataRecordOf<"seals">["topics"][number]["partitions"][number],
+  ): boolean {
+    const { target, epoch, end, lossPossible } = seal;
+    let placement = this.partitionTable.targetPlacementOf(slot);
+    if (seal.spares.length > 0)
+      placement = this.placementTable.numberOf({
+        ...this.placementTable.at(placement),
+        ...sparesOf(seal),
+      });
+    return this.partitionTable.seal(slot, target, epoch, end, lossPossible, placement);
   }
 
   #assign(record: MetadataRecordOf<"assigns">, onChange: OnChange): boolean {

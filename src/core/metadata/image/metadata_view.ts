@@ -363,7 +363,10 @@ export abstract class MetadataView {
   }
   /** The placement that canceling a reassignment returns to. */
   formerPlacementOf(slot: Slot): Placement {
-    return this.placementTable.at(this.partitionTable.formerOf(slot));
+    const { table, salt, shift, writeQuorum } = this.placementTable.at(
+      this.partitionTable.formerOf(slot),
+    );
+    return { table, salt, shift, writeQuorum };
   }
   /** Partitions that have a replica on the node in any epoch, or in their desired placement. */
   slotsOn(node: NodeId): readonly Slot[] {

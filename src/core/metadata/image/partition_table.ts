@@ -317,10 +317,19 @@ export class PartitionTable {
   /**
    * Ends `target` and opens `current` at `end`. Returns false and changes nothing unless `current`
    * is the recovering epoch, `target` is unsealed, and `end` is at or after both its start and the
-   * log start offset.
+   * log start offset. `placement` replaces that of `target`.
    */
-  seal(at: Slot, target: number, current: number, end: number, lossPossible: boolean): boolean {
+  seal(
+    at: Slot,
+    target: number,
+    current: number,
+    end: number,
+    lossPossible: boolean,
+    placement = this.targetPlacementOf(at),
+  ): boolean {
     if (current !== this.#epoch[at] || target !== this.#target[at] || this.isOpen(at)) return false;
+    if (!this.#canEndAt(at, end)) return false;
+    this.#targetPlacement[at] = placement;
     return this.#open(at, end, lossPossible);
   }
 

@@ -18,12 +18,17 @@ export function rulesOf(
   topic: Pick<Topic, "configs" | "internal" | "replicationFactor">,
 ): PlacementRules {
   const { configs, internal, replicationFactor: width } = topic;
-  const writeQuorum = Math.min(configs.minInsyncReplicas, width);
   return {
     strategy: internal ? "per_partition" : configs.copysetStrategy,
     width,
-    writeQuorum,
+    writeQuorum: writeQuorumOf(configs, width),
   };
+}
+
+/** A smaller quorum than a majority would make a failover wait for the failed leader (ADR 62). */
+export function writeQuorumOf(configs: TopicConfigs, replicationFactor: number): number {
+  const floor = configs.hasMajorityFloor ? Math.floor(replicationFactor / 2) + 1 : 1;
+  return Math.min(Math.max(configs.minInsyncReplicas, floor), replicationFactor);
 }
 
 export class Topic {

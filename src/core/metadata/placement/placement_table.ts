@@ -8,6 +8,8 @@ import {
   copysetStrategies,
   type Placement,
   copysetCount,
+  hasReplica,
+  type Spares,
 } from "../../../contracts/log/copyset.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { blockShift, placementsKeptMin } from "../../../base/limits.ts";
@@ -23,8 +25,18 @@ function tableKey({ strategy, width, members }: CopysetTable): string {
   return `${strategy} ${width} ${members.join()}`;
 }
 
-function placementKey(table: number, { salt, shift, writeQuorum }: Placement): string {
-  return `${table} ${salt} ${shift} ${writeQuorum}`;
+function placementKey(table: number, { salt, shift, writeQuorum, spares }: Placement): string {
+  const key = `${table} ${salt} ${shift} ${writeQuorum}`;
+  return spares === undefined ? key : `${key} ${spares.from} ${spares.nodes.join()}`;
+}
+
+/** Converts the two fields in which records store spares. */
+export function sparesOf(fields: {
+  readonly spares: readonly NodeId[];
+  readonly sparesFrom: number;
+}): { readonly spares?: Spares } {
+  const { spares: nodes, sparesFrom: from } = fields;
+  return nodes.length === 0 ? {} : { spares: { nodes, from } };
 }
 
 /**
@@ -89,6 +101,8 @@ export class Placements {
   nodes(): readonly NodeId[] {
     const nodes = new Set<number>();
     for (const { members } of this.#tables.values()) for (const node of members) nodes.add(node);
+    for (const placement of this.#placements)
+      for (const node of placement?.spares?.nodes ?? []) nodes.add(node);
     return [...nodes].sort((a, b) => a - b) as NodeId[]; // proof: tables hold node ids only
   }
 
@@ -96,7 +110,7 @@ export class Placements {
   on(node: NodeId): ReadonlySet<number> {
     const numbers = new Set<number>();
     for (const number of this.#numbers.values())
-      if (this.at(number).table.members.includes(node)) numbers.add(number);
+      if (hasReplica(this.at(number), node)) numbers.add(number);
     return numbers;
   }
 
@@ -131,10 +145,10 @@ export class Placements {
       assert(strategyName !== undefined, "the strategy is known to this version");
       return { id: 0, strategy: strategyName, width, members: Int32Array.from(members) };
     });
-    return placementList.placements.map(({ table: at, salt, shift, writeQuorum }) => {
+    return placementList.placements.map(({ table: at, salt, shift, writeQuorum, ...rest }) => {
       const table = tables[at];
       assert(table !== undefined, "a placement uses a table of its record");
-      return this.numberOf({ table, salt, shift, writeQuorum });
+      return this.numberOf({ table, salt, shift, writeQuorum, ...sparesOf(rest) });
     });
   }
 }
@@ -153,11 +167,13 @@ export class PlacementListBuilder {
     const known = this.#numbers.get(placement);
     if (known !== undefined) return known;
     const { salt, shift, writeQuorum } = placement;
+    const { nodes: spares = [], from: sparesFrom = 0 } = placement.spares ?? {};
     const table = this.#addTable(placement.table);
     const key = placementKey(table, placement);
     const index =
       this.#numbers.get(key) ??
-      this.placementList.placements.push({ table, salt, shift, writeQuorum }) - 1;
+      this.placementList.placements.push({ table, salt, shift, writeQuorum, spares, sparesFrom }) -
+        1;
     this.#numbers.set(key, index).set(placement, index);
     return index;
   }

@@ -80,7 +80,15 @@ class RackFixture extends MetadataFixture {
         const incarnationOf = (node: number) => image.nodeOf(nodeId(node))?.incarnation ?? 0;
         this.run({
           kind: "commit-seals",
-          seals: [{ ...next(), target: image.targetOf(slot), lossPossible: false }],
+          seals: [
+            {
+              ...next(),
+              target: image.targetOf(slot),
+              lossPossible: false,
+              spares: [],
+              sparesFrom: 0,
+            },
+          ],
         });
         const incarnation = incarnationOf(image.leaderOf(slot));
         this.run({

@@ -662,6 +662,8 @@ describe("metadata: nodes, seals, trims and producer ids", () => {
       epoch: leaderEpoch(epoch),
       end: offset(end),
       lossPossible: false,
+      spares: [],
+      sparesFrom: 0,
     });
     const { length } = fixture.log;
     fixture.run({

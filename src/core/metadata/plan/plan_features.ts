@@ -20,6 +20,8 @@ export const featureLevelMax = 3;
 export const heartbeatRingLevel = 2;
 /** From this level, nodes report slow disks and Raft sends receipts (ADRs 66 and 67). */
 export const diskMonitorLevel = 3;
+/** From this level, seals can name spares, and limbo can apply to single partitions (ADR 62). */
+export const quorumRecoveryLevel = 3;
 
 export function planFeatures(
   image: ClusterImage,

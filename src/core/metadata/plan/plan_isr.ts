@@ -1,7 +1,7 @@
 // Plans changes to the ISR.
 
 import type { Command, PartitionName } from "../../../contracts/host/commands.ts";
-import type { Gap } from "../../../contracts/log/epochs.ts";
+import { type Gap, mergeGaps } from "../../../contracts/log/epochs.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { groupByTopic } from "./plan_partitions.ts";
@@ -33,7 +33,7 @@ export function recordGaps(
   const version = image.index + 1;
   const topics = groupByTopic(
     gaps.filter(({ node }) => image.nodeOf(node) !== undefined),
-    ({ partition, node, from, epoch }) => ({ partition, node, from, epoch, version }),
+    (gap) => ({ partition: gap.partition, ...mergeGaps(gap), version }),
   );
   return topics.length === 0 ? [] : [{ kind: "out-of-sync", topics }];
 }

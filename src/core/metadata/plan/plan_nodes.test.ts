@@ -509,6 +509,8 @@ describe("metadata: leader and placement changes", () => {
     const operations = [{ name: "min.insync.replicas", operation: "set", value: "1" }] as const;
     const nodes = { resource: "broker", name: "", replace: false, operations } as const;
     fixture.run({ kind: "alter-configs", changes: [nodes], validateOnly: false });
+    expect(placement().writeQuorum).toBe(2);
+    set("pyralog.write.quorum.floor", "none");
     expect([placement().writeQuorum, image.isReassigning(slot)]).toEqual([1, true]);
     set("min.insync.replicas", "3");
     expect([placement().writeQuorum, image.isReassigning(slot)]).toEqual([3, true]);
@@ -584,7 +586,7 @@ describe("metadata: reassignment of sealed epochs", () => {
       const end = () => offset(image.targetStartOf(slot) + 5);
       const [epoch, target] = [image.epochOf(slot), image.targetOf(slot)];
       const seal = { ...partitionName, target, epoch, end: end(), lossPossible: false };
-      fixture.run({ kind: "commit-seals", seals: [seal] });
+      fixture.run({ kind: "commit-seals", seals: [{ ...seal, spares: [], sparesFrom: 0 }] });
       const bootId = incarnation(fixture, image.leaderOf(slot));
       const bump = {
         isTransactional: false,

@@ -38,7 +38,7 @@ import {
 import { placementOf, PlacementListBuilder } from "../placement/placement_table.ts";
 import { inEmptiestRacks, rackLookup } from "../placement/racks.ts";
 import { hasRecords } from "../image/replica_states.ts";
-import { rulesOf, type Topic } from "../image/topics.ts";
+import { rulesOf, type Topic, writeQuorumOf } from "../image/topics.ts";
 import { success, type Plan, errorResult } from "./plan_result.ts";
 import { schemasTopic } from "../image/topic_names.ts";
 
@@ -62,9 +62,7 @@ export function planSeals(
   command: CommandOf<"commit-seals">,
 ): Plan<{ readonly kind: "commit-seals" }> {
   assert(command.seals.length <= sealsPerCommandMax, "seals per command are within the limit");
-  const topics = groupByTopic(command.seals, ({ partition, target, epoch, end, lossPossible }) => ({
-    ...{ partition, target, epoch, end, lossPossible },
-  }));
+  const topics = groupByTopic(command.seals, ({ topic: _, ...seal }) => seal);
   const records: MetadataRecord[] = topics.length === 0 ? [] : [{ kind: "seals", topics }];
   return { records, outcome: { kind: "commit-seals" } };
 }
@@ -276,7 +274,7 @@ export function planReassign(
     }
     const error = validateReplicaList(image, of.nodes, -1);
     if (error !== null) return error;
-    const placement = placementOn(of.nodes, topic.configs.minInsyncReplicas);
+    const placement = placementOn(of.nodes, writeQuorumOf(topic.configs, of.nodes.length));
     const leader = image.leaderOf(slot);
     const next = of.nodes.find((node) => image.nodeOf(nodeId(node))?.state === "active");
     placed.push(of);
@@ -322,7 +320,7 @@ export function expandInternalTopics(
       const first = i % replicas;
       const members = [...next.slice(first), ...next.slice(0, first)];
       const of = { topic: topic.id, partition: partitionIndex(i) };
-      changes.place(of, placementOn(members, topic.configs.minInsyncReplicas));
+      changes.place(of, placementOn(members, writeQuorumOf(topic.configs, members.length)));
       placed.push(of);
     }
   }
@@ -370,7 +368,7 @@ export function expandRecoveredTopics(
   return [...changes.records(), ...startReassignments(placed)];
 }
 
-/** Updates the write quorums of topics that inherit min.insync.replicas from `configs`. */
+/** Updates write quorums after the defaults changed, or an older version had another rule. */
 export function updateWriteQuorums(
   image: ClusterImage,
   configs: Configs,
@@ -383,7 +381,7 @@ export function updateWriteQuorums(
   return changes.records();
 }
 
-/** Updates the placements of a topic whose copyset strategy or min.insync.replicas changed. */
+/** Updates the placements of a topic whose copyset strategy or write quorum changed. */
 export function updatePlacements(
   image: ClusterImage,
   topic: Topic,
@@ -398,11 +396,10 @@ export function updatePlacements(
   return changes.records();
 }
 
-/** The write quorum is min.insync.replicas, capped at the replication factor. */
 function updateWriteQuorum(
   image: ClusterImage,
   topic: Topic,
-  { minInsyncReplicas }: TopicConfigs,
+  configs: TopicConfigs,
   changes: PartitionChanges,
 ): void {
   const placements = new Map<Placement, Placement>();
@@ -410,7 +407,7 @@ function updateWriteQuorum(
     const slot = each as Slot; // proof: the image stores only valid slots
     const placement = image.placementOf(slot);
     const { table, salt, shift } = placement;
-    const writeQuorum = Math.min(minInsyncReplicas, table.width);
+    const writeQuorum = writeQuorumOf(configs, table.width);
     if (writeQuorum === placement.writeQuorum) continue;
     const next = placements.get(placement) ?? placementOf(table, salt, shift, writeQuorum);
     placements.set(placement, next);

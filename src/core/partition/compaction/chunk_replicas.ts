@@ -127,8 +127,12 @@ export class ChunkReplicas implements PartitionFeature {
     return this.#hasWriteFailed || this.isComplete(slot);
   }
 
+  /** A partition that stays in limbo by itself does not count. */
   get isRepaired(): boolean {
-    return this.#unsettled.values().every((slot) => this.isComplete(slot));
+    const { image, settings } = this.#env;
+    const isInLimbo = (slot: Slot): boolean =>
+      (image.gaps.find(slot, settings.nodeId)?.limboEpoch ?? 0) > 0;
+    return this.#unsettled.values().every((slot) => isInLimbo(slot) || this.isComplete(slot));
   }
 
   /** The nodes to read a committed chunk from: this one, then its rack, and offline nodes last. */

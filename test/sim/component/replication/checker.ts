@@ -1,7 +1,12 @@
 // Checks the replication invariants against a model of what was acknowledged. The checker sees
 // every effect of every node, and draws no random numbers so that it cannot influence a run.
 
-import { memberAt, positionOf, copysetIndex } from "../../../../src/contracts/log/copyset.ts";
+import {
+  copysetIndex,
+  hasMember,
+  positionOf,
+  replicasAt,
+} from "../../../../src/contracts/log/copyset.ts";
 import { type EpochRecord, ownerOf } from "../../../../src/contracts/log/epochs.ts";
 import type { PartitionEpochs } from "../../../../src/contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../../src/base/ids.ts";
@@ -93,6 +98,7 @@ export class Checker {
           message.count,
           message.checksum,
         );
+        if (this.#canBeSpare(message.slot, message.by, to)) return;
         return this.#checkPlacement(message.slot, message.target, message.base, to);
       case "stored":
         return this.#checkFence(node, message.slot, message.epoch);
@@ -116,7 +122,12 @@ export class Checker {
       );
   }
 
-  /** Invariant 11: a batch is sent only to its copyset. */
+  #canBeSpare(slot: Slot, by: number, node: NodeId): boolean {
+    const placement = this.#metadata().opened[slot]?.get(by);
+    return placement !== undefined && hasMember(placement.table, node);
+  }
+
+  /** Invariant 11: a batch is sent only to its copyset, or to a node of the epoch that seals it. */
   #checkPlacement(slot: Slot, epoch: number, base: number, to: NodeId): void {
     const placement = this.#metadata().opened[slot]?.get(epoch);
     if (placement === undefined) fail("I11", `epoch ${epoch} was never opened`);
@@ -142,14 +153,11 @@ export class Checker {
 
   /** Counts durable replicas of a batch, plus those whose loss the leader cannot know about yet. */
   #countReplicas(slot: Slot, record: EpochRecord, base: number, learned: number): number {
-    const { table } = record.placement;
-    const copyset = copysetIndex(record.placement, base);
     const value = this.#of(slot).values.get(keyOf(record.epoch, base))?.value;
     const isOs = this.#metadata().rules.durability === "os";
     const losses = this.#of(slot).lost.get(keyOf(record.epoch, base));
     let replicas = 0;
-    for (let position = 0; position < table.width; position += 1) {
-      const node = memberAt(table, copyset, position);
+    for (const node of replicasAt(record.placement, base)) {
       const host = this.#nodes()[node];
       const entry = host?.store.find(slot, record.epoch, base);
       const limit = isOs ? (host?.store.written ?? 0) : (host?.store.durable ?? 0);
@@ -300,8 +308,8 @@ export class Checker {
       if (record === undefined || (record.end >= 0 && acked.base >= record.end))
         fail("I2", `slot ${slot} epoch ${acked.epoch}: offset ${acked.base} was truncated`);
       if (this.clusterPowerCuts > 0 && this.#metadata().rules.durability === "os") continue;
-      const { writeQuorum, table } = record.placement;
-      const needed = table.width;
+      const { writeQuorum } = record.placement;
+      const needed = replicasAt(record.placement, acked.base).length;
       const replicas = this.#countReplicas(slot, record, acked.base, Number.MAX_SAFE_INTEGER);
       if (replicas >= needed) continue;
       const lost = model.lost.get(keyOf(acked.epoch, acked.base))?.length ?? 0;

@@ -56,6 +56,7 @@ export class Metadata {
   /** Number of reassigned epochs. */
   reassignedEpochs = 0;
   seals = 0;
+  sealsWithSpares = 0;
   losses = 0;
   readonly #random: Random;
   readonly #observer: EpochObserver;
@@ -74,7 +75,7 @@ export class Metadata {
         version: "",
         bootId: 1,
         segmentBytes: 1,
-        kafka: new Map(),
+        kafka: new Map([["pyralog.write.quorum.floor", "none"]]),
         seed: [1, 2, 3, 4],
       },
       durability: rules.durability,
@@ -168,7 +169,8 @@ export class Metadata {
       return;
     }
     const end = newEpoch.start as Offset; // proof: an epoch without an end has a start
-    const sealed: EpochRecord = { ...oldEpoch, state: "sealed", end, lossPossible };
+    const { placement } = epochRecord(after, oldEpoch.epoch) ?? oldEpoch;
+    const sealed: EpochRecord = { ...oldEpoch, state: "sealed", end, lossPossible, placement };
     for (const [epoch, one] of this.history[slot] ?? [])
       if (epoch > oldEpoch.epoch && one.start < 0)
         this.history[slot]?.set(epoch, { ...one, state: "sealed", start: end, end });
@@ -228,14 +230,23 @@ export class Metadata {
   apply(proposal: Proposal): void {
     switch (proposal.kind) {
       case "commit-seal": {
-        const { slot, target, by, end, lossPossible } = proposal;
-        const seal = { ...this.nameOf(slot), target, epoch: by, end, lossPossible };
+        const { slot, target, by, end, lossPossible, spares, sparesFrom } = proposal;
+        const seal = {
+          ...this.nameOf(slot),
+          target,
+          epoch: by,
+          end,
+          lossPossible,
+          spares,
+          sparesFrom,
+        };
         const { current } = this.partition(slot);
         const wasOpen = this.current(slot).state === "open";
         this.run({ kind: "commit-seals", seals: [seal] }, lossPossible);
         if (wasOpen || current !== by || this.current(slot).state !== "open") return;
         this.seals += 1;
         if (lossPossible) this.losses += 1;
+        if (spares.length > 0) this.sealsWithSpares += 1;
         return;
       }
       case "soft-bump": {

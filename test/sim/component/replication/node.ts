@@ -27,6 +27,7 @@ export interface Environment {
 }
 
 export class Host implements ReplicationEffects {
+  readonly hasQuorumRecovery = true;
   readonly node: NodeId;
   readonly store: ModelStore;
   readonly #environment: Environment;

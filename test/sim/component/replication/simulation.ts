@@ -5,7 +5,7 @@
 // Safety invariants are checked throughout. After the faults stop, every partition must accept
 // writes and become fully replicated again. Each seed draws its own fault rates.
 
-import { isOffline } from "../../../../src/contracts/host/commands.ts";
+import { isLeaving, isOffline } from "../../../../src/contracts/host/commands.ts";
 import { type CopysetStrategy } from "../../../../src/contracts/log/copyset.ts";
 import type { Durability } from "../../../../src/contracts/log/epochs.ts";
 import { type NodeId, offset, type Slot } from "../../../../src/base/ids.ts";
@@ -58,6 +58,7 @@ export interface Outcome {
   readonly acked: number;
   readonly reads: number;
   readonly seals: number;
+  readonly sealsWithSpares: number;
   readonly softBumps: number;
   readonly losses: number;
   readonly reassignedEpochs: number;
@@ -109,8 +110,9 @@ export class Simulation implements Environment {
     this.#network.dropPerMille = this.#rates.drop;
     this.#network.duplicatePerMille = this.#rates.duplicate;
     const count = random.chance(20) ? 50 : 3 + random.below(8);
-    const width = random.chance(100) ? 1 : 3;
-    const writeQuorum = width === 1 ? 1 : random.pick([2, 2, 2, 2, 3, 1]);
+    const share = random.below(1000);
+    const width = share < 100 ? 1 : share < 850 ? 3 : 2;
+    const writeQuorum = width === 1 ? 1 : Math.min(width, random.pick([2, 2, 2, 2, 3, 1]));
     const drawn = random.pick(["fsync", "fsync", "os"] as const);
     const durability = knobs["os"] === 1 ? "os" : knobs["os"] === 0 ? "fsync" : drawn;
     this.#lossyMax = writeQuorum === 2 ? 1 : 0;
@@ -506,6 +508,7 @@ export class Simulation implements Environment {
       acked: this.#checker.ackedCount,
       reads: this.#checker.reads,
       seals,
+      sealsWithSpares: this.#metadata.sealsWithSpares,
       softBumps,
       losses,
       reassignedEpochs,
@@ -579,8 +582,9 @@ export class Simulation implements Environment {
     const { writeQuorum, width, durability } = this.#metadata.rules;
     const isLossless = this.#checker.lossyFailures === 0 && this.#checker.clusterPowerCuts === 0;
     const host = this.#random.pick(this.#hosts);
-    if (!isLossless || writeQuorum !== 2 || width !== 3 || durability === "os" || !host.isUp)
-      return null;
+    const spares = this.#metadata.nodes().filter(({ state }) => !isLeaving(state)).length - width;
+    const isTolerated = writeQuorum > 1 && (writeQuorum < width || spares > 0);
+    if (!isLossless || !isTolerated || durability === "os" || !host.isUp) return null;
     this.#trace?.(`away ${host.node}`);
     host.stop();
     host.store.crash();

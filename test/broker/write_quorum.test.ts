@@ -1,0 +1,155 @@
+// The majority floor of the write quorum, spares, and partitions that stay in limbo (ADR 62).
+
+import { expect, test } from "bun:test";
+import { nodeId, type Slot } from "../../src/base/ids.ts";
+import { copysetAt, copysetStrategies } from "../../src/contracts/log/copyset.ts";
+import type { ScriptedOptions } from "../sim/scripted.ts";
+import { batchOf, createTopic, listOffset, produceBatch } from "./data_requests.ts";
+import { OperatedCluster } from "./operations_fixture.ts";
+
+const noFloor = { "pyralog.write.quorum.floor": "none" };
+
+/** One batch is committed. No time has passed, so only the leader knows that. */
+function start(nodes: number, options: ScriptedOptions) {
+  const cluster = new OperatedCluster(nodes, { writeQuorum: 1, ...options });
+  cluster.createTopic("t", 1);
+  cluster.runUntilIdle();
+  cluster.fill(1);
+  const slot = cluster.topic.slots[0] as Slot;
+  const epochs = () => cluster.image.epochsOf(slot).epochs;
+  const stop = (id: number): void => {
+    cluster.kill(id);
+    cluster.fence(id);
+  };
+  const isOpen = () => cluster.image.epochStateOf(slot) === "open";
+  const leader = cluster.leader().machine.id;
+  const copyset = copysetAt(cluster.image.placementOf(slot), 0);
+  return { cluster, slot, epochs, stop, isOpen, leader, copyset };
+}
+
+/** Two replicas on three nodes, after a failover that needed the third one as a spare. */
+function failOverToSpare() {
+  const started = start(3, { replicationFactor: 2 });
+  const { cluster, stop, isOpen, leader, copyset, epochs } = started;
+  stop(leader);
+  cluster.tickUntil(isOpen);
+  const [survivor = 0] = copyset.filter((id) => id !== leader);
+  const spare = nodeId(6 - leader - survivor);
+  expect(epochs()[0]?.placement.spares).toEqual({ nodes: [spare], from: 0 });
+  return { ...started, survivor, spare };
+}
+
+test("write quorum: min.insync.replicas=1 survives the loss of the leader's disk", () => {
+  const { cluster, leader, isOpen } = start(3, {});
+  cluster.restart(leader, { losesDisk: true });
+  cluster.tickUntil(isOpen);
+  cluster.fill(1);
+  expect(cluster.readAll()).toEqual([2]);
+  cluster.tickUntil(() => cluster.reasons().length === 0);
+  expect(cluster.storedBatches(leader)).toBe(2);
+});
+
+test("write quorum: the floor applies from the next epoch on", () => {
+  const { cluster, epochs } = start(3, { kafka: noFloor });
+  cluster.configure("topic", "pyralog.write.quorum.floor", "majority");
+  cluster.tickUntil(() => epochs().length === 2);
+  expect(epochs().map(({ placement }) => placement.writeQuorum)).toEqual([1, 2]);
+});
+
+const failures = copysetStrategies.flatMap((strategy) =>
+  [0, 1].map((position) => [strategy, position] as const),
+);
+
+test.each(failures)("spares: two replicas survive a failed node (%s, %d)", (strategy, position) => {
+  const { cluster, stop, isOpen, copyset } = start(3, { strategy, replicationFactor: 2 });
+  stop(copyset[position] ?? 0);
+  cluster.tick(300);
+  expect(isOpen()).toBe(true);
+  const batch = batchOf(["y"], { producerId: 7, producerEpoch: 0, baseSequence: 0 });
+  expect(produceBatch(cluster.leader(), batch)).toMatchObject({ errorCode: 0, baseOffset: 1 });
+  expect(cluster.readAll()).toEqual([2]);
+  expect(listOffset(cluster.leader(), 1)).toMatchObject({ errorCode: 0, offset: 0 });
+});
+
+test("spares: members repair from the spare", () => {
+  const { cluster, leader, survivor, spare } = failOverToSpare();
+  for (const { batches } of cluster.node(survivor).store.streams.values()) batches.length = 0;
+  cluster.restart(leader, { losesDisk: true });
+  cluster.tickUntil(() => cluster.image.nodeOf(leader)?.isLimbo === false);
+  expect([leader, spare].map((id) => cluster.storedBatches(id))).toEqual([1, 1]);
+});
+
+test("spares: reads reach the spare, which keeps its batches when the partition moves on", () => {
+  const { cluster, slot, leader, survivor, spare, copyset } = failOverToSpare();
+  cluster.restart(leader);
+  cluster.configure("broker", "follower.replication.throttled.rate", "1");
+  for (const id of copyset)
+    for (const { batches } of cluster.node(id).store.streams.values()) batches.length = 0;
+  cluster.kill(leader);
+  const partition = { topic: cluster.topic.id, partition: cluster.image.slotPartition(slot) };
+  cluster.commit({ kind: "reassign", partitions: [{ ...partition, nodes: [survivor, leader] }] });
+  cluster.tick(200);
+  expect(cluster.image.slotsOn(spare)).toEqual([slot]);
+  cluster.restart(leader);
+  cluster.tick(200);
+  expect(cluster.readAll()).toEqual([1]);
+});
+
+test("spares: a spare that lost its disk copies its batches again", () => {
+  const { cluster, leader, spare } = failOverToSpare();
+  cluster.restart(leader);
+  cluster.tickUntil(() => cluster.reasons().length === 0);
+  cluster.restart(spare, { losesDisk: true });
+  cluster.tickUntil(() => cluster.image.nodeOf(spare)?.isLimbo === false);
+  expect(cluster.storedBatches(spare)).toBe(1);
+});
+
+test("spares: draining the spare moves its batches", () => {
+  const { cluster, leader, spare, epochs } = failOverToSpare();
+  cluster.restart(leader);
+  cluster.commit({ kind: "drain", node: spare });
+  cluster.tickUntil(() => cluster.image.slotsOn(spare).length === 0);
+  expect(epochs()[0]?.placement.spares).toBeUndefined();
+  expect(cluster.readAll()).toEqual([1]);
+});
+
+test("spares: a node that returns during the failover becomes the spare", () => {
+  const { cluster, stop, isOpen, leader, copyset } = start(3, { replicationFactor: 2 });
+  const spare = 6 - copyset.reduce<number>((sum, id) => sum + id, 0);
+  stop(spare);
+  stop(leader);
+  cluster.tick(2000, 50);
+  expect(isOpen()).toBe(false);
+  cluster.restart(spare);
+  cluster.tickUntil(isOpen);
+  expect(cluster.readAll()).toEqual([1]);
+});
+
+test("limbo: a partition that cannot fail over holds up neither others nor readiness", () => {
+  const { cluster, leader, isOpen } = start(3, { kafka: noFloor });
+  createTopic(cluster.leader(), "other", 1, [{ name: "min.insync.replicas", value: "2" }]);
+  const other = cluster.image.topicByName("other")?.slots[0] as Slot;
+  cluster.restart(leader, { losesDisk: true });
+  cluster.tickUntil(() => cluster.node(leader).node.broker.health.notReadyReasons().length === 0);
+  expect(cluster.image.nodeOf(leader)?.isLimbo).toBe(false);
+  expect(cluster.image.gaps.of(other)).toEqual([]);
+  // The node may have had the only replica of an acknowledged batch, and must not forget that.
+  cluster.restart(leader);
+  cluster.tick(3000, 50);
+  expect(isOpen()).toBe(false);
+});
+
+test("limbo: a partition leaves limbo after its node", () => {
+  const { cluster, slot, stop, isOpen, leader, copyset } = start(3, {});
+  const [offline = 0, wiped = nodeId(0)] = copyset.filter((id) => id !== leader);
+  stop(offline);
+  cluster.kill(leader);
+  cluster.restart(wiped, { losesDisk: true });
+  cluster.fence(leader);
+  cluster.tickUntil(() => cluster.image.nodeOf(wiped)?.isLimbo === false);
+  expect(cluster.image.gaps.find(slot, wiped)?.limboEpoch).toBeGreaterThan(0);
+  cluster.restart(offline);
+  cluster.restart(leader);
+  cluster.tickUntil(() => isOpen() && cluster.reasons().length === 0);
+  expect(cluster.storedBatches(wiped)).toBe(1);
+});
