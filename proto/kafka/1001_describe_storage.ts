@@ -1,11 +1,12 @@
-// DescribeStorage (1001): one node's disk usage, and the compaction state of the partitions of a topic
-// that it leads. A Pyralog extension, like DescribeCopysets. Flexible from v0.
+// DescribeStorage (1001): one node's disk usage, and the state of the partitions of a topic that it
+// leads. A Pyralog extension, like DescribeCopysets. Flexible from v0.
 
 import {
   type RequestOf,
   type ResponseOf,
   api,
   array,
+  bool,
   int16,
   int64,
   int8,
@@ -56,6 +57,14 @@ export const DescribeStorage = api("DescribeStorage", {
       backlogBytes: int64,
       error: string.nullable(),
     }),
+    /** The topic's unavailable partitions by cause, as this node sees them. */
+    problems: array({
+      code: string,
+      reason: string,
+      remedy: string,
+      partitions: array(partitionIndex),
+    }).tag(0),
+    isWithoutController: bool.tag(1),
   },
 });
 export type DescribeStorageRequest = RequestOf<typeof DescribeStorage>;

@@ -14,14 +14,14 @@ import { topicConfigWarning } from "../contracts/operations/ineffective_configs.
 import { nearest } from "../text/suggestion.ts";
 import { type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
-import { bytes, parseCount, parsePair } from "./format.ts";
+import { bytes, formatPartitions, parseCount, parsePair } from "./format.ts";
 import { confirm, type Format, show, printMessage } from "./terminal.ts";
 
 interface Summary {
   readonly name: string;
   readonly partitions: number;
   readonly replicas: number;
-  /** Null if a partition has no leader. */
+  /** Null if a partition is unavailable. */
   readonly records: number | null;
   readonly bytes: number;
   /** Total size of all replicas on reachable nodes. */
@@ -49,7 +49,7 @@ async function unlessDenied<T>(
   }
 }
 
-/** Fetches the start and end offset of every partition that has a leader. */
+/** Fetches the start and end offset of every partition whose leader responds. */
 async function fetchOffsetRanges(
   client: Client,
   topics: readonly TopicMetadata[],
@@ -57,13 +57,13 @@ async function fetchOffsetRanges(
   const ids = topics.flatMap(({ name, partitions }) =>
     partitions.flatMap(({ partition, leader }) => (leader < 0 ? [] : [{ topic: name, partition }])),
   );
-  const at = (timestamp: number) => client.admin.offsets(ids.map((id) => ({ ...id, timestamp })));
+  const at = (timestamp: number) => client.admin.availableOffsets(ids.map((id) => ({ ...id, timestamp })));
   const [starts, ends] = await Promise.all([at(Time.earliest), at(Time.latest)]);
   return new Map(
-    ids.map((id, index) => [
-      key(id),
-      { start: starts[index]?.offset ?? 0, end: ends[index]?.offset ?? 0 },
-    ]),
+    ids.flatMap((id, index) => {
+      const [start, end] = [starts[index], ends[index]];
+      return start && end ? [[key(id), { start: start.offset, end: end.offset }]] : [];
+    }),
   );
 }
 
@@ -266,7 +266,11 @@ export async function describe(target: Target, format: Format, name: string): Pr
   });
 }
 
-function printStorage(topic: string, { nodes, compaction, remote }: TopicStorage): void {
+function printStorage(topic: string, { nodes, compaction, remote, problems }: TopicStorage): void {
+  for (const { partitions, reason, remedy } of problems) {
+    const names = formatPartitions(partitions.map((partition) => key({ topic, partition })));
+    printMessage(`  ${names} ${reason}\n    next: ${remedy}`);
+  }
   for (const { node, topicBytes, liveBytes, reclaimableBytes } of nodes) {
     const segments = `${bytes(liveBytes)} live, ${bytes(reclaimableBytes)} reclaimable`;
     if (topicBytes > 0)

@@ -1,6 +1,7 @@
 // Combines the DescribeStorage responses of all nodes, for the admin client and the HTTP API.
 
 import type { DescribeStorageResponse } from "../../proto/kafka/1001_describe_storage.ts";
+import type { PartitionProblem } from "../contracts/operations/partition_problems.ts";
 
 interface NodeStorage {
   readonly node: number;
@@ -49,6 +50,8 @@ export interface TopicStorage {
   readonly compaction: CompactionStatus[];
   /** Likewise. Empty unless the topic is tiered. */
   readonly remote: RemoteStatus[];
+  /** The unavailable partitions by cause. */
+  readonly problems: (PartitionProblem & { readonly partitions: number[] })[];
 }
 
 export function combineStorage(
@@ -76,5 +79,22 @@ export function combineStorage(
       progressPercent: each.progressPercent < 0 ? null : each.progressPercent,
     })).sort((a, b) => a.partition - b.partition),
     remote: [...remote.values()].sort((a, b) => a.partition - b.partition),
+    problems: combineProblems(responses),
   };
+}
+
+/** A node without a controller may be cut off, so it counts only if no node has one. */
+function combineProblems(responses: readonly DescribeStorageResponse[]): TopicStorage["problems"] {
+  const current = responses.filter(({ isWithoutController }) => !isWithoutController);
+  const byCode = new Map<string, TopicStorage["problems"][number]>();
+  const seen = new Set<number>();
+  for (const { problems } of current.length > 0 ? current : responses)
+    for (const problem of problems)
+      for (const partition of problem.partitions) {
+        if (seen.has(partition)) continue;
+        seen.add(partition);
+        if (!byCode.has(problem.code)) byCode.set(problem.code, { ...problem, partitions: [] });
+        byCode.get(problem.code)?.partitions.push(partition);
+      }
+  return [...byCode.values()];
 }

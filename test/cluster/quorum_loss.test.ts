@@ -66,6 +66,14 @@ test("cluster: a node without a quorum is unready, reports why, and recovers wit
   expect(bad.out).toMatch(/^unavailable +t\/0/m);
   expect((await cluster.metrics(survivor)).get('pyralog_partitions{state="unavailable"}')).toBe(3);
   expect((await cli(["doctor", ...health.slice(1)])).out).toMatch(/^partitions +bad +\d+ of 3 /m);
+  const list = await cli(["topic", "list", ...health.slice(1)]);
+  expect([list.code, list.out]).toEqual([0, expect.stringMatching(/^t +3 +3 +unknown /m)]);
+  const described = await cli(["topic", "describe", "t", ...health.slice(1)]);
+  expect([described.code, described.out.match(/ none /g)?.length]).toEqual([0, 2]);
+  expect(described.err).toMatch(/t\/\d cannot be written: .*\n +next: start the offline nodes/);
+  const { items } = await (await get("/v1/topics/t/partitions")).json();
+  expect(items.filter(({ leader }: { leader: number | null }) => leader === null)).toHaveLength(2);
+  expect(await (await get("/v1/topics/t/storage")).json()).toMatchObject({ problems: { length: 2 } });
   const nodes = await cli(["cluster", "--http", base()]);
   expect([nodes.code, nodes.out.split("\n").length]).toEqual([1, 5]);
   expect(nodes.err).toContain("cannot reach the controller, so this list may be stale");

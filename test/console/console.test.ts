@@ -348,7 +348,7 @@ test("console: the demo recovers from a killed, a partitioned and a paused node"
   await ui.go("/topics/single/partitions");
   await ui.see(/^offline$/);
   await ui.go("/topics/single");
-  await ui.see(/partitions? offline/);
+  await ui.see(/partitions? unavailable/);
   await ui.see("readable");
   // A rebalance cannot finish while a node is fenced.
   await send(`${demo.base}/v1/cluster/rebalance`, "POST");

@@ -7,6 +7,7 @@ import type { Settings } from "../../src/contracts/host/settings.ts";
 import type { ResponseOf } from "../../proto/schema.ts";
 import type { ApiName, apis } from "../../src/wire/apis.ts";
 import { combineHealth } from "../../src/wire/cluster_health.ts";
+import { combineStorage } from "../../src/wire/topic_storage.ts";
 import { batchOf, produceRequest } from "../broker/data_requests.ts";
 import { Connection } from "./client.ts";
 import type { SimNode } from "./node/node.ts";
@@ -63,6 +64,14 @@ class ObservedCluster extends SteadyCluster {
     );
     const cluster = responses.find((each) => each.cluster)?.cluster ?? fail("no cluster report");
     return combineHealth(cluster, responses);
+  }
+
+  /** The partitions that `pyralog topic describe` shows as unavailable. */
+  described(): string[] {
+    const { problems } = combineStorage(
+      this.running.map((each) => ({ node: each.id, ...this.request(each, "DescribeStorage", 0, { topic: "t" }) })),
+    );
+    return problems.flatMap(({ partitions }) => partitions.map((index) => `t/${index}`)).sort();
   }
 
   /** Offers a record for each partition to every node. Returns the partitions that took one. */
@@ -173,6 +182,7 @@ for (const copysetStrategy of copysetStrategies)
           reported.length > 0,
           reported.length,
         ]);
+        expect(cluster.described()).toEqual(reported);
         const { leaders } = cluster.metadata(node);
         expect(leaders.filter((leader) => leader === -1)).toHaveLength(partitions.leaderless);
         if (copysetStrategy !== "per_partition") continue;
@@ -262,6 +272,7 @@ test.each<[Channel[]]>([[["control", "data"]], [["control"]]])(
       leaders: indexes.map(() => -1),
     });
     expect(cluster.request(node, "FindCoordinator", 3, { key: "g" }).nodeId).toBe(-1 as never);
+    expect(cluster.described()).toEqual([]);
     const client = cluster.connect(node);
     for (let i = 0; i < 5; i += 1) client.send("Metadata", 12, { topics: null }, () => {});
     cluster.runFor(10);

@@ -11,7 +11,7 @@ const delayMs = 150;
 export function useTopicSize(topic: string, intervalMs: number) {
   const load = async (signal: AbortSignal) => {
     await new Promise((resolve) => setTimeout(resolve, delayMs));
-    const { nodes, remote } = await request(
+    const { nodes, remote, problems } = await request(
       "GET /v1/topics/:topic/storage",
       { params: { topic } },
       signal,
@@ -19,6 +19,7 @@ export function useTopicSize(topic: string, intervalMs: number) {
     return {
       local: nodes.length === 0 ? null : sum(nodes, (node) => node.topicBytes),
       remote: remote.length === 0 ? null : sum(remote, (partition) => partition.remoteBytes),
+      problems,
     };
   };
   return usePolled(["size", topic], load, intervalMs).data;

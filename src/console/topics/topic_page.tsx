@@ -86,7 +86,6 @@ export function TopicPage({ topic, tab = "records" }: { topic: string; tab?: str
       </Action>
     </>
   );
-  const offline = partitions.data?.items.filter(({ leader }) => leader === null) ?? [];
   const offsetCount = partitions.data?.items.every(({ endOffset }) => endOffset !== null)
     ? sum(partitions.data.items, (each) => (each.endOffset ?? 0) - (each.startOffset ?? 0))
     : null;
@@ -102,11 +101,12 @@ export function TopicPage({ topic, tab = "records" }: { topic: string; tab?: str
           Strategy: strategyLabel(summary.strategy),
         }}
       />
-      {offline.length > 0 && (
-        <Notice tone="warn" title={`${plural(offline.length, "partition")} offline`}>
-          Searches skip offline partitions. The Partitions tab lists the nodes that store them.
+      {size?.problems.map(({ partitions: affected, reason, remedy }) => (
+        <Notice tone="bad" title={`${plural(affected.length, "partition")} unavailable`}>
+          Partition {affected[0]} {reason}. Searches skip partitions without a leader.{" "}
+          <small>Next: {remedy}</small>
         </Notice>
-      )}
+      ))}
       <Tabs base={href("topics", topic)} names={tabs} current={tab} />
       {tab === "records" && <RecordsTab {...shared} revision={revision} />}
       {tab === "partitions" && <PartitionsTab {...shared} partitions={partitions} />}

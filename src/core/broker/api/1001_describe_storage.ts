@@ -1,5 +1,5 @@
-// DescribeStorage (1001), v0, a Pyralog extension: disk usage and compaction state. Only a partition's
-// leader knows its backlog, so a client sends the request to every node.
+// DescribeStorage (1001), v0, a Pyralog extension: disk usage, compaction state and availability. Only
+// a partition's leader knows its backlog, so a client sends the request to every node.
 //
 // Errors: UNKNOWN_TOPIC_OR_PARTITION. Too many partitions close the connection.
 
@@ -43,7 +43,18 @@ function handle(broker: Broker, call: Call<DescribeStorageRequest, DescribeStora
     });
   }
   const errorCode = topic === undefined ? ErrorCode.UNKNOWN_TOPIC_OR_PARTITION : ErrorCode.NONE;
-  broker.reply(call, { errorCode, topicBytes, ...effects.segmentUsage(), partitions, remote });
+  broker.reply(call, { errorCode, topicBytes, ...effects.segmentUsage(), partitions, remote,
+    problems: describeProblems(broker, topic?.partitionSlots() ?? []),
+    isWithoutController: !broker.hasController,
+  });
+}
+
+function describeProblems({ image, availability, health }: Broker, slots: Iterable<Slot>) {
+  const [statuses, faults] = [availability.statuses(), health.faults()];
+  return [...Map.groupBy(slots, (slot) => statuses.of(slot, faults).problem)].flatMap(
+    ([problem, affected]) =>
+      problem === null ? [] : { ...problem, partitions: affected.map((slot) => image.slotPartition(slot)) },
+  );
 }
 
 function describeUpload({ image, partitions }: Broker, slot: Slot) {
