@@ -57,7 +57,8 @@ async function fetchOffsetRanges(
   const ids = topics.flatMap(({ name, partitions }) =>
     partitions.flatMap(({ partition, leader }) => (leader < 0 ? [] : [{ topic: name, partition }])),
   );
-  const at = (timestamp: number) => client.admin.availableOffsets(ids.map((id) => ({ ...id, timestamp })));
+  const at = (timestamp: number) =>
+    client.admin.availableOffsets(ids.map((id) => ({ ...id, timestamp })));
   const [starts, ends] = await Promise.all([at(Time.earliest), at(Time.latest)]);
   return new Map(
     ids.flatMap((id, index) => {

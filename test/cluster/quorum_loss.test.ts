@@ -73,7 +73,9 @@ test("cluster: a node without a quorum is unready, reports why, and recovers wit
   expect(described.err).toMatch(/t\/\d cannot be written: .*\n +next: start the offline nodes/);
   const { items } = await (await get("/v1/topics/t/partitions")).json();
   expect(items.filter(({ leader }: { leader: number | null }) => leader === null)).toHaveLength(2);
-  expect(await (await get("/v1/topics/t/storage")).json()).toMatchObject({ problems: { length: 2 } });
+  expect(await (await get("/v1/topics/t/storage")).json()).toMatchObject({
+    problems: { length: 2 },
+  });
   const nodes = await cli(["cluster", "--http", base()]);
   expect([nodes.code, nodes.out.split("\n").length]).toEqual([1, 5]);
   expect(nodes.err).toContain("cannot reach the controller, so this list may be stale");

@@ -69,7 +69,10 @@ class ObservedCluster extends SteadyCluster {
   /** The partitions that `pyralog topic describe` shows as unavailable. */
   described(): string[] {
     const { problems } = combineStorage(
-      this.running.map((each) => ({ node: each.id, ...this.request(each, "DescribeStorage", 0, { topic: "t" }) })),
+      this.running.map((each) => ({
+        node: each.id,
+        ...this.request(each, "DescribeStorage", 0, { topic: "t" }),
+      })),
     );
     return problems.flatMap(({ partitions }) => partitions.map((index) => `t/${index}`)).sort();
   }
@@ -82,7 +85,7 @@ class ObservedCluster extends SteadyCluster {
         this.connect(node).send(
           "Produce",
           9,
-          produceRequest(batchOf(["x"]), { index }),
+          produceRequest(batchOf(["x".repeat(1000)]), { index }),
           (response) => {
             const result = response as ResponseOf<typeof apis.Produce> | null;
             if (result?.topics[0]?.partitions[0]?.errorCode === 0) written.add(index);
@@ -101,6 +104,15 @@ class ObservedCluster extends SteadyCluster {
 
 function fillDisks(nodes: readonly SimNode[]): void {
   for (const { process } of nodes) process?.data.post({ kind: "disk-state", isWritable: false });
+}
+
+/** Like a path with too small an MTU. Seals still complete. */
+function dropBatches({ process }: SimNode): void {
+  const data = process?.data ?? fail("the node is running");
+  const transmit = data.transmit.bind(data);
+  data.transmit = (to, head, payload) => {
+    if (payload.byteLength < 1000) transmit(to, head, payload);
+  };
 }
 
 type Outage = readonly [
@@ -148,6 +160,7 @@ const outages: readonly Outage[] = [
     {},
     ({ followers }) => followers.forEach((each) => each.stallDisk()),
   ],
+  ["the network drops large messages", 3, {}, ({ nodes }) => nodes.forEach(dropBatches)],
   [
     "the replication ports are blocked",
     3,
@@ -283,28 +296,23 @@ test.each<[Channel[]]>([[["control", "data"]], [["control"]]])(
   },
 );
 
-test("availability: a node that serves without a controller keeps its clients", () => {
+test("availability: a partition with a write quorum keeps serving without a controller", () => {
   const cluster = new ObservedCluster(5);
-  cluster.createTopic("u", 50);
-  cluster.runFor(100);
-  for (const node of cluster.nodes.slice(2)) node.cutPower(1);
-  cluster.runFor(3500);
-  const serving = cluster.running.filter(
-    ({ process }) => process?.data.node.broker.clusterHealth.census().counts.unavailable !== 55,
-  );
-  const partitions =
-    cluster.request(cluster.node(1), "Metadata", 12, { topics: [{ name: "u" }] }).topics[0]
-      ?.partitions ?? [];
-  expect([serving.length, partitions.some(({ leaderId }) => leaderId > 0)]).toEqual([2, true]);
+  const [index = 0] = indexes;
+  const { topics } = cluster.request(cluster.node(1), "Metadata", 12, { topics: null });
+  const survivors = topics[0]?.partitions[index]?.replicaNodes.slice(0, 2) ?? [];
+  for (const node of cluster.nodes) if (!survivors.includes(node.id)) node.cutPower(1);
+  for (let i = 0; i < 10; i += 1) expect(cluster.write(), "writes stopped").toContain(index);
+  const leader = cluster.node(survivors[0] ?? 0);
+  for (const node of cluster.running)
+    expect(cluster.metadata(node).leaders[index], "hidden although it serves").toBe(leader.id);
   // The simulated node fails the test if it closes a connection.
   let responses = 0;
-  for (const node of serving) {
-    const client = cluster.connect(node);
-    for (let i = 0; i < 10; i += 1)
-      client.send("Metadata", 12, { topics: null }, () => (responses += 1));
-  }
+  const client = cluster.connect(leader);
+  for (let i = 0; i < 10; i += 1)
+    client.send("Metadata", 12, { topics: null }, () => (responses += 1));
   cluster.runFor(100);
-  expect(responses).toBe(20);
+  expect(responses).toBe(10);
 });
 
 test.each<[string, number, number, (node: SimNode, cluster: ObservedCluster) => void]>([

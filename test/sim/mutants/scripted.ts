@@ -2,6 +2,7 @@
 // so it needs no seed.
 
 import { diskBugs } from "./disks.ts";
+import { availabilityBugs } from "./availability.ts";
 import type { ScriptedBug } from "./plant.ts";
 import { rackBugs } from "./racks.ts";
 
@@ -10,6 +11,7 @@ const ringTests = "test/sim/scaling/failure_detection.test.ts";
 const order = "src/core/coordinator/transaction/message_order.ts";
 
 export const scriptedBugs: readonly ScriptedBug[] = [
+  ...availabilityBugs,
   ...rackBugs,
   ...diskBugs,
   {

@@ -43,7 +43,12 @@ function handle(broker: Broker, call: Call<DescribeStorageRequest, DescribeStora
     });
   }
   const errorCode = topic === undefined ? ErrorCode.UNKNOWN_TOPIC_OR_PARTITION : ErrorCode.NONE;
-  broker.reply(call, { errorCode, topicBytes, ...effects.segmentUsage(), partitions, remote,
+  broker.reply(call, {
+    errorCode,
+    topicBytes,
+    ...effects.segmentUsage(),
+    partitions,
+    remote,
     problems: describeProblems(broker, topic?.partitionSlots() ?? []),
     isWithoutController: !broker.hasController,
   });
@@ -53,7 +58,9 @@ function describeProblems({ image, availability, health }: Broker, slots: Iterab
   const [statuses, faults] = [availability.statuses(), health.faults()];
   return [...Map.groupBy(slots, (slot) => statuses.of(slot, faults).problem)].flatMap(
     ([problem, affected]) =>
-      problem === null ? [] : { ...problem, partitions: affected.map((slot) => image.slotPartition(slot)) },
+      problem === null
+        ? []
+        : { ...problem, partitions: affected.map((slot) => image.slotPartition(slot)) },
   );
 }
 
