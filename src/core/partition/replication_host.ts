@@ -113,6 +113,10 @@ export class ReplicationHost implements ReplicationEffects {
     }
   }
 
+  isGapRecorded(slot: Slot, node: NodeId): boolean {
+    return this.#env.image.gaps.find(slot, node) !== undefined;
+  }
+
   reportGap(slot: Slot, gap: Gap): void {
     this.#isr.report(slot, gap);
   }

@@ -91,6 +91,8 @@ export interface ReplicationEffects {
   propose(proposal: Proposal): void;
   /** Removes a replica from the ISR. Unlike a proposal, the host retries this until it commits. */
   reportGap(slot: Slot, gap: Gap): void;
+  /** Whether the metadata has a gap of this replica. */
+  isGapRecorded(slot: Slot, node: NodeId): boolean;
   /** A message referred to an epoch that is newer than this node's metadata. */
   pullMetadata(): void;
 }

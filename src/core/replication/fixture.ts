@@ -100,6 +100,7 @@ export class Fixture {
     trim: () => {},
     propose: (proposal) => this.proposals.push(proposal),
     reportGap: () => {},
+    isGapRecorded: () => true,
     pullMetadata: () => (this.metadataPulls += 1),
   };
 

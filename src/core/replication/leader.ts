@@ -323,13 +323,17 @@ export class Leader {
     return this.isSoleReplica ? 0 : Math.floor(bytes / transferBytesPerMs);
   }
 
-  /** Whether an online member has missed batches. It can repair them only once the epoch is sealed. */
-  hasGap(now: number, offline: ReadonlySet<NodeId>): boolean {
+  /**
+   * Whether an online member has missed batches. It can repair them only once the epoch is sealed.
+   * A gap counts once it is recorded: if the controller has failed too, a bump would stop all writes.
+   */
+  hasGap(now: number, offline: ReadonlySet<NodeId>, effects: ReplicationEffects): boolean {
     if (!this.isOpen) return false;
     const isDue = now - this.openedAt >= this.gapEpochMs;
-    for (const [node, missedAt] of this.missed)
-      if (!offline.has(node) && (isDue || now - missedAt >= this.limits.gapRecoveredMs))
-        return true;
+    for (const [node, missedAt] of this.missed) {
+      if (offline.has(node) || !effects.isGapRecorded(this.slot, node)) continue;
+      if (isDue || now - missedAt >= this.limits.gapRecoveredMs) return true;
+    }
     return false;
   }
 

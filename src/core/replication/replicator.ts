@@ -346,7 +346,7 @@ export class Replicator {
         continue;
       }
       leader.tick(now, effects);
-      if (gaps < gapsPerTick && leader.hasGap(now, this.offline)) {
+      if (gaps < gapsPerTick && leader.hasGap(now, this.offline, effects)) {
         gaps += 1;
         leader.closeGap(now, effects);
       }

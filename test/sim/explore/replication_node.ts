@@ -116,5 +116,9 @@ export class Recorder implements ReplicationEffects {
   /** The protocol does not depend on the ISR, which the cluster simulator checks. */
   reportGap(): void {}
 
+  isGapRecorded(): boolean {
+    return true;
+  }
+
   pullMetadata(): void {}
 }

@@ -183,6 +183,10 @@ export class Host implements ReplicationEffects {
   /** The protocol does not depend on the ISR, which the cluster simulator checks. */
   reportGap(): void {}
 
+  isGapRecorded(): boolean {
+    return true;
+  }
+
   pullMetadata(): void {
     this.#environment.pull(this);
   }
