@@ -15,6 +15,7 @@ import {
   type FoundOffset,
   keyOf,
   atLeader,
+  listAvailableOffsets,
   listOffsets,
   type PartitionId,
   type TimeQuery,
@@ -238,6 +239,11 @@ export class Admin {
    */
   offsets(queries: readonly TimeQuery[]): Promise<readonly FoundOffset[]> {
     return listOffsets(this.#network, queries);
+  }
+
+  /** Like `offsets`, but the result is null for a partition that is unavailable. */
+  availableOffsets(queries: readonly TimeQuery[]): Promise<readonly (FoundOffset | null)[]> {
+    return listAvailableOffsets(this.#network, queries);
   }
 
   /**

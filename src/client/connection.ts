@@ -79,11 +79,15 @@ export class Connection implements Endpoint {
   }
 
   /** Connects and negotiates API versions. */
-  static async open(address: string, options: ConnectionOptions): Promise<Connection> {
+  static async open(
+    address: string,
+    options: ConnectionOptions,
+    versionsTimeoutMs = options.requestTimeoutMs,
+  ): Promise<Connection> {
     const connection = new Connection(address, options);
     try {
       await connection.#connect();
-      await connection.#negotiate();
+      await connection.#negotiate(versionsTimeoutMs);
       await connection.#authenticate();
     } catch (error) {
       connection.close();
@@ -342,14 +346,15 @@ export class Connection implements Endpoint {
     this.#sweep = setInterval(() => this.#expire(), sweepMs);
   }
 
-  async #negotiate(): Promise<void> {
+  async #negotiate(timeoutMs: number): Promise<void> {
     const request = {
       clientSoftwareName: softwareName,
       clientSoftwareVersion: softwareVersion,
       clusterId: null,
       nodeId: -1 as const,
     };
-    let response = await this.#sendRequest(apis.ApiVersions, 3, request, 0);
+    const waitMs = timeoutMs - this.#options.requestTimeoutMs;
+    let response = await this.#sendRequest(apis.ApiVersions, 3, request, waitMs);
     // A broker that does not support this version responds in the v0 format.
     if (response.errorCode === ErrorCode.UNSUPPORTED_VERSION) {
       response = await this.#sendRequest(apis.ApiVersions, 0, request, 0);

@@ -62,6 +62,8 @@ const metadataAgeMsMax = 300_000;
 const backoffMsMin = 25;
 /** Wait for metadata from another node after one reported no controller. */
 const fallbackMetadataMs = 1000;
+/** Without a controller, a node that was that slow to connect to is skipped for this long. */
+const unresponsiveMs = 10_000;
 const backoffMsMax = 1000;
 
 type MetadataResponse = ResponseOf<typeof apis.Metadata>;
@@ -81,6 +83,10 @@ export class Network {
   /** Lookups in flight, so that concurrent callers share one request. */
   readonly #lookups = new Map<string, Promise<TopicMetadata>>();
   #controller = -1;
+  /** Whether the last Metadata response had no controller. It then lists failed nodes too. */
+  #isInOutage = false;
+  /** By address: when a connection attempt last timed out during an outage. */
+  readonly #timedOutAt = new Map<string, number>();
   /** Address of the node that `any` returned last. */
   #preferredAddress: string | null = null;
   /** Index of the node to try first if there is no preferred address. */
@@ -331,7 +337,8 @@ export class Network {
       this.#nodes.set(nodeId, { id: nodeId, address, rack });
     }
     this.#controller = response.controllerId;
-    if (response.controllerId < 0) this.#rotateNode();
+    this.#isInOutage = response.controllerId < 0;
+    if (this.#isInOutage) this.#rotateNode();
     const since = performance.now();
     for (const topic of response.topics) {
       if (topic.errorCode !== ErrorCode.NONE || topic.name === null) continue;
@@ -351,12 +358,27 @@ export class Network {
       if (this.#connections.get(key) === cached) this.#connections.delete(key);
       return this.#open(purpose, address);
     }
-    const opening = Connection.open(address, this.options);
+    const opening = this.#connect(address);
     this.#connections.set(key, opening);
     try {
       return await opening;
     } catch (error) {
       this.#connections.delete(key);
+      throw error;
+    }
+  }
+
+  /** A frozen node accepts connections, and would hold each request for its whole timeout. */
+  async #connect(address: string): Promise<Connection> {
+    if (!this.#isInOutage) return Connection.open(address, this.options);
+    const startedAt = performance.now();
+    if (startedAt - (this.#timedOutAt.get(address) ?? -Infinity) < unresponsiveMs)
+      throw new UnreachableError(address, "did not respond to the last connection attempt");
+    try {
+      return await Connection.open(address, this.options, fallbackMetadataMs);
+    } catch (error) {
+      if (performance.now() - startedAt >= fallbackMetadataMs)
+        this.#timedOutAt.set(address, performance.now());
       throw error;
     }
   }

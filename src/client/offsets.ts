@@ -4,7 +4,7 @@ import { ErrorCode } from "../base/error_code.ts";
 import { none, partitionIndex } from "../base/ids.ts";
 import { apis } from "../wire/apis.ts";
 import type { Connection } from "./connection.ts";
-import { isStale, KafkaError, UsageError } from "./errors.ts";
+import { isStale, isTransient, KafkaError, UsageError } from "./errors.ts";
 import type { Network } from "./network.ts";
 import { type Isolation, IsolationLevel } from "../wire/markers.ts";
 import { keyOf, type PartitionId } from "../admin/admin.ts";
@@ -43,6 +43,28 @@ export async function listOffsets(
   isolation: Isolation = "read_uncommitted",
 ): Promise<readonly FoundOffset[]> {
   const found = new Array<FoundOffset | null>(queries.length).fill(null);
+  await fillOffsets(network, queries, isolation, found);
+  return found.map((each) => each ?? { offset: -1, timestamp: -1 });
+}
+
+/** Like `listOffsets`, but the result is null for a partition that stays unavailable. */
+export async function listAvailableOffsets(
+  network: Network,
+  queries: readonly TimeQuery[],
+): Promise<readonly (FoundOffset | null)[]> {
+  const found = new Array<FoundOffset | null>(queries.length).fill(null);
+  await fillOffsets(network, queries, "read_uncommitted", found).catch((error: unknown) => {
+    if (!isTransient(error)) throw error;
+  });
+  return found;
+}
+
+async function fillOffsets(
+  network: Network,
+  queries: readonly TimeQuery[],
+  isolation: Isolation,
+  found: (FoundOffset | null)[],
+): Promise<void> {
   await network.withRetries(async () => {
     const pending = queries
       .map((query, index) => ({ query, index }))
@@ -79,7 +101,6 @@ export async function listOffsets(
       throw outcome.reason;
     }
   });
-  return found.map((each) => each ?? { offset: -1, timestamp: -1 });
 }
 
 /** @throws KafkaError LEADER_NOT_AVAILABLE, or UsageError if the partition does not exist. */

@@ -218,3 +218,16 @@ test("client: the client moves on from a bootstrap node with stale metadata", as
     cluster.stop();
   }
 });
+
+test("client: without a controller, frozen nodes do not hold up requests for their timeout", async () => {
+  const cluster = new FakeCluster(3, partitions, () => 1);
+  cluster.isolated.add(0);
+  cluster.frozen.add(1).add(2);
+  const client = new Client({ bootstrap: cluster.addresses, requestTimeoutMs: 3_600_000 });
+  try {
+    expect((await client.admin.cluster()).controller).toBe(-1);
+  } finally {
+    await client.close();
+    cluster.stop();
+  }
+}, 60_000);

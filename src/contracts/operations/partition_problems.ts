@@ -20,8 +20,9 @@ export const leaderProblems = {
   },
   leaderUnconfirmed: {
     code: "leader-unconfirmed",
-    reason: "may have moved: this node reaches neither a controller nor a write quorum",
-    remedy: "restore the network between the nodes, or query another node",
+    reason:
+      "may be down or have moved: this node has no controller, and cannot reach the leader or a write quorum",
+    remedy: "start the offline nodes, or restore the network between the nodes",
   },
   failoverBlocked: {
     code: "failover-blocked",

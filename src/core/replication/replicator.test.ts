@@ -74,6 +74,7 @@ class Cluster {
       trim: (...trimmed) => store.trim(...trimmed),
       propose: (proposal) => this.proposals.push(proposal),
       reportGap: () => {},
+      isGapRecorded: () => true,
       splitBatches: (run) => [run],
       pullMetadata: () => {},
     };

@@ -79,6 +79,8 @@ export class FakeCluster {
   readonly #random: () => number;
   /** Nodes that have lost contact with the controller and report no partition leaders. */
   readonly isolated = new Set<number>();
+  /** Nodes that accept connections and never respond. */
+  readonly frozen = new Set<number>();
   faults: Faults = {
     disconnectBefore: 0,
     disconnectAfter: 0,
@@ -133,6 +135,7 @@ export class FakeCluster {
           for (;;) {
             const size = frameSize(bytes, 0, bytes.length, frameBytesMax);
             if (size < 4 || size > bytes.length) break;
+            if (this.frozen.has(id)) return;
             const response = this.#handle(id, bytes.subarray(4, size));
             bytes = bytes.subarray(size);
             if (response === "disconnect") {

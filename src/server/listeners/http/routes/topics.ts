@@ -123,6 +123,15 @@ const topicStorage = Type.Object({
     }),
     { description: "Empty unless the topic is compacted." },
   ),
+  problems: Type.Array(
+    Type.Object({
+      code: Type.String({ examples: ["leader-offline"] }),
+      reason: Type.String(),
+      remedy: Type.String(),
+      partitions: Type.Array(partitionSchema),
+    }),
+    { description: "The unavailable partitions by cause." },
+  ),
 });
 const configEntry = Type.Object({
   name: Type.String(),
@@ -136,7 +145,7 @@ const topicResponse = responseSchema(topicDescription, "The topic.");
 const configResponse = responseSchema(configEntry, "The config.");
 const partitionsResponse = responseSchema(
   Type.Object({ items: Type.Array(partitionDescription) }),
-  "All partitions. The offsets of a partition without a leader are null.",
+  "All partitions. The offsets of a partition whose leader is missing or does not respond are null.",
 );
 const updateProblems = problems(...bodyErrors, 404, 504);
 
@@ -242,8 +251,23 @@ async function describePartitions(session: Session, name: string) {
   const topic = session.topic(name);
   const metadata = await fetchMetadata(session, name);
   const online = metadata.partitions.filter(({ leaderId }) => leaderId !== none);
-  const indexes = online.map(({ partitionIndex }) => partitionIndex);
-  const offsets = await offsetRanges(session, topic, "read_uncommitted", indexes);
+  // One leader that fails must not hide the offsets of the others.
+  const byLeader = Map.groupBy(online, ({ leaderId }) => leaderId).values();
+  const results = await Promise.allSettled(
+    byLeader.map((led) =>
+      offsetRanges(
+        session,
+        topic,
+        "read_uncommitted",
+        led.map(({ partitionIndex }) => partitionIndex),
+      ),
+    ),
+  );
+  const offsets: ({ readonly start: number; readonly end: number } | undefined)[] = [];
+  for (const result of results) {
+    if (result.status === "fulfilled") Object.assign(offsets, result.value);
+    else if (!(result.reason instanceof Problem)) throw result.reason;
+  }
   const items = metadata.partitions.map((partition) => ({
     partition: partition.partitionIndex,
     leader: partition.leaderId === none ? null : partition.leaderId,
