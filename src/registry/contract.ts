@@ -48,7 +48,7 @@ export interface Schema {
   readonly schemaType: SchemaType;
   readonly schema: string;
   readonly references: readonly Reference[];
-  /** Data contracts. They are stored for clients and not interpreted. */
+  /** Data contracts. They are stored for clients, and rules are not run. */
   readonly metadata?: unknown;
   readonly ruleSet?: unknown;
 }
@@ -57,9 +57,13 @@ export interface SchemaVersion extends Schema {
   readonly subject: string;
   readonly version: number;
   readonly id: number;
+  /** The GUID in the registry that this schema was imported from. Use `guidOf`. */
+  readonly guid?: string | undefined;
   /** Soft-deleted. */
   readonly deleted: boolean;
 }
+
+export const guidPattern = "^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$";
 
 export interface SubjectConfig {
   readonly compatibilityLevel?: Level;
@@ -133,3 +137,30 @@ export function schemaFields({ schemaType, references, metadata, ruleSet, schema
 
 /** Selects the highest version, in a request or in a reference. */
 export const latestVersion = -1;
+
+/** Everything but the text that distinguishes one schema from another. Changing it changes GUIDs. */
+export function attributesOf({ schemaType, references, metadata, ruleSet }: Schema): string {
+  const sorted = references
+    .map(({ name, subject, version }) => JSON.stringify([name, subject, version]))
+    .sort();
+  return JSON.stringify([schemaType, sorted, metadata, ruleSet]);
+}
+
+const derivedGuids = new WeakMap<Schema, string>();
+
+/** The first 128 bits of a SHA-256 hash, so every node and every cluster computes the same one (ADR 77). */
+export function deriveGuid(schema: Schema): string {
+  const guid =
+    derivedGuids.get(schema) ??
+    Bun.SHA256.hash(attributesOf(schema) + schema.schema, "hex").replace(
+      /^(.{8})(.{4})(.{4})(.{4})(.{12}).*/,
+      "$1-$2-$3-$4-$5",
+    );
+  derivedGuids.set(schema, guid);
+  return guid;
+}
+
+/** The GUID that clients receive. */
+export function guidOf(version: SchemaVersion): string {
+  return version.guid ?? deriveGuid(version);
+}

@@ -66,7 +66,14 @@ export function encodeChange(change: Change): LogRecord {
       return toRecord(
         "SCHEMA",
         { subject, version },
-        value && { subject, version, id: value.id, ...schemaFields(value), deleted: value.deleted },
+        value && {
+          subject,
+          version,
+          id: value.id,
+          guid: value.guid,
+          ...schemaFields(value),
+          deleted: value.deleted,
+        },
       );
     }
     case "config":
@@ -91,6 +98,7 @@ const shapes = {
   schema: TypeCompiler.Compile(
     Type.Object({
       id: integer,
+      guid: Type.Optional(text),
       schema: text,
       schemaType: Type.Optional(oneOf(schemaTypes)),
       references: Type.Optional(

@@ -5,6 +5,9 @@
 // versions that precede it in the log. Both follow from the conditional append in store.ts.
 
 import {
+  attributesOf,
+  deriveGuid,
+  guidOf,
   type Level,
   type Mode,
   RegistryCode,
@@ -27,7 +30,7 @@ import {
   tombstoneOf,
 } from "./plans.ts";
 import type { Lineage } from "./records.ts";
-import { attributesOf, type RegistryState } from "./state.ts";
+import type { RegistryState } from "./state.ts";
 import { RegistryStore, type SchemaLog } from "./store.ts";
 
 export type { LogRecord } from "./records.ts";
@@ -39,17 +42,30 @@ export interface SchemaRequest extends Schema {
   readonly normalize: boolean;
   /** Required in IMPORT mode, and not allowed otherwise. */
   readonly id: number | null;
+  /** The GUID to keep with an imported ID. */
+  readonly guid: string | null;
   /** Outside IMPORT mode, it must be the next version. */
   readonly version: number | null;
 }
 
-type Description = ReturnType<Tasks["describe"]>;
+/** Null if the schema cannot be parsed, which only an import or a copied log allows. */
+type Digests = ReturnType<Tasks["digest"]>;
 
 /** A parsed request, with the text to store. */
-type Candidate = SchemaRequest & Omit<Description, "text">;
+type Candidate = SchemaRequest & { readonly digests: Digests; readonly defect: string | null };
 
 function notPermitted(message: string): RegistryError {
   return new RegistryError(RegistryCode.notPermitted, message);
+}
+
+/** Returns null instead of rejecting an invalid schema or a missing reference. */
+async function unlessInvalid<T>(parse: () => Promise<T>): Promise<T | null> {
+  try {
+    return await parse();
+  } catch (error) {
+    if (error instanceof RegistryError && error.status === 422) return null;
+    throw error;
+  }
 }
 
 function checkSize(schema: Schema): void {
@@ -83,8 +99,7 @@ function inherit(
 export class SchemaRegistry {
   readonly store: RegistryStore;
   readonly run: RunTask;
-  /** Null if the stored text cannot be parsed, which only a copied log can cause. */
-  readonly #digests = new WeakMap<SchemaVersion, Description["digests"] | null>();
+  readonly #digests = new WeakMap<SchemaVersion, Digests>();
   readonly #descriptors = new WeakMap<SchemaVersion, string>();
 
   constructor(log: SchemaLog, run: RunTask) {
@@ -165,49 +180,74 @@ export class SchemaRegistry {
 
   async #parse(state: RegistryState, request: SchemaRequest): Promise<Candidate> {
     checkSize(request);
+    const isImport = request.id !== null;
     const normalize =
-      request.normalize ||
-      (request.id === null && state.configOf(request.subject).normalize === true);
+      request.normalize || (!isImport && state.configOf(request.subject).normalize === true);
     // Pins a reference to "latest".
     const references = request.references.map((each) => ({
       name: each.name,
       subject: each.subject,
-      version: state.resolve(each, true).version,
+      version: isImport && each.version > 0 ? each.version : state.resolve(each, true).version,
     }));
-    const { text, ...description } = await this.run(
-      "describe",
-      state.sourceOf({ ...request, references }),
-      normalize,
-    );
+    const describe = () =>
+      this.run("describe", state.sourceOf({ ...request, references }), normalize);
+    // Records may carry the ID, so an import keeps even a schema that only its old registry can parse.
+    const { text, ...description } = (await (isImport ? unlessInvalid(describe) : describe())) ?? {
+      text: request.schema,
+      digests: null,
+      defect: null,
+    };
     const candidate = { ...request, ...description, normalize, references, schema: text };
     checkSize(candidate);
     return candidate;
+  }
+
+  async #digestsOf(state: RegistryState, stored: SchemaVersion): Promise<Digests> {
+    const known = this.#digests.get(stored);
+    if (known !== undefined) return known;
+    // A missing reference is not remembered, because it can be imported later.
+    const source = await unlessInvalid(async () => state.sourceOf(stored));
+    if (source === null) return null;
+    const digests = await this.run("digest", source);
+    this.#digests.set(stored, digests);
+    return digests;
   }
 
   async #isSame(
     state: RegistryState,
     candidate: Candidate,
     stored: SchemaVersion,
+    form: keyof NonNullable<Digests> = candidate.normalize ? "normalized" : "canonical",
   ): Promise<boolean> {
-    if (attributesOf(inherit(candidate, stored)) !== attributesOf(stored)) return false;
+    const digest = candidate.digests?.[form] ?? null;
+    if (form === "resolved" && digest === null) return false;
+    // A generated class has its references inline.
+    const isInline = form === "resolved" && candidate.references.length === 0;
+    const { references } = isInline ? stored : candidate;
+    if (attributesOf(inherit({ ...candidate, references }, stored)) !== attributesOf(stored))
+      return false;
     if (candidate.schema === stored.schema) return true;
-    if (!this.#digests.has(stored))
-      this.#digests.set(stored, await this.run("digest", state.sourceOf(stored)));
-    const form = candidate.normalize ? "normalized" : "canonical";
-    return this.#digests.get(stored)?.[form] === candidate.digests[form];
+    return (await this.#digestsOf(state, stored))?.[form] === digest;
   }
 
+  /** Prefers a version that is written the same way to one that only defines the same types. */
   async #findVersion(
     state: RegistryState,
     candidate: Candidate,
     includeDeleted: boolean,
   ): Promise<SchemaVersion | undefined> {
-    for (const stored of state.versionsOf(candidate.subject, includeDeleted).reverse()) {
-      const isSelected =
-        (candidate.version ?? stored.version) === stored.version &&
-        (candidate.id ?? stored.id) === stored.id;
-      if (isSelected && (await this.#isSame(state, candidate, stored))) return stored;
-    }
+    const selected = state
+      .versionsOf(candidate.subject, includeDeleted)
+      .filter(
+        (stored) =>
+          (candidate.version ?? stored.version) === stored.version &&
+          (candidate.id ?? stored.id) === stored.id &&
+          (candidate.guid ?? guidOf(stored)) === guidOf(stored),
+      )
+      .reverse();
+    for (const form of [undefined, "resolved"] as const)
+      for (const stored of selected)
+        if (await this.#isSame(state, candidate, stored, form)) return stored;
     return undefined;
   }
 
@@ -227,7 +267,7 @@ export class SchemaRegistry {
       throw notPermitted(
         `Subject '${subject}' is not in IMPORT mode, so the request must not have an id.`,
       );
-    for (const reference of candidate.references) state.resolve(reference, isImport);
+    for (const reference of isImport ? [] : candidate.references) state.resolve(reference, false);
 
     const all = state.versionsOf(subject, true);
     const next = (all.at(-1)?.version ?? 0) + 1;
@@ -236,10 +276,20 @@ export class SchemaRegistry {
       candidate.id === null
         ? await this.#checkEvolution(state, candidate, next)
         : await this.#checkImport(state, candidate, candidate.id, version);
-    const id = candidate.id ?? state.findId(schema) ?? state.idMax(lineage) + 1;
+    const [twin] =
+      candidate.id === null ? [state.findIdentical(schema)] : state.versionsWithId(candidate.id);
+    const id = candidate.id ?? twin?.id ?? state.idMax(lineage) + 1;
+    const guid = candidate.guid ?? twin?.guid;
     if (Math.max(id, version) > registryLimits.idMax)
       throw notPermitted(`The next ID or version would exceed ${registryLimits.idMax}.`);
-    const value = { ...schema, subject, version, id, deleted: false };
+    const value = {
+      ...schema,
+      subject,
+      version,
+      id,
+      guid: guid === deriveGuid(schema) ? undefined : guid,
+      deleted: false,
+    };
     // As in Confluent, registering a soft-deleted schema again replaces its old version.
     const replaced = all.filter(
       (each) =>
@@ -280,6 +330,9 @@ export class SchemaRegistry {
     const [holder] = state.versionsWithId(id);
     if (holder !== undefined && !(await this.#isSame(state, candidate, holder)))
       throw notPermitted(`ID ${id} already belongs to a different schema.`);
+    const [owner] = state.versionsWithId(candidate.guid ?? "");
+    if (owner !== undefined && !(await this.#isSame(state, candidate, owner)))
+      throw notPermitted(`GUID ${candidate.guid} already belongs to a different schema.`);
     const previous = state.findVersion(candidate.subject, version, true);
     if (previous !== undefined && previous.id !== id)
       throw new RegistryError(
@@ -298,6 +351,10 @@ export class SchemaRegistry {
     const level = state.configOf(candidate.subject).compatibilityLevel;
     if (level === "NONE") return [];
     for (const old of level.endsWith("TRANSITIVE") ? versions.toReversed() : versions.slice(-1)) {
+      if ((await this.#digestsOf(state, old)) === null)
+        return [
+          `SCHEMA_UNREADABLE: version ${old.version} cannot be parsed; delete it, or set the level to NONE (${level})`,
+        ];
       const messages = await this.#compare(
         level,
         state.sourceOf(candidate),

@@ -1,6 +1,9 @@
 // The registry's contents: the result of applying the records of `_schemas` in order.
 
+import { type SchemaId } from "../contracts/log/schema_frame.ts";
 import {
+  attributesOf,
+  deriveGuid,
   latestVersion,
   type Mode,
   type Reference,
@@ -16,14 +19,6 @@ import type { Change, IdMark, Lineage } from "./records.ts";
 
 /** More IDs than a lost tail of the log can have assigned. */
 const idsSkippedPerRestore = 1_000_000;
-
-/** Everything but the text that distinguishes one schema from another. */
-export function attributesOf({ schemaType, references, metadata, ruleSet }: Schema): string {
-  const sorted = references
-    .map(({ name, subject, version }) => JSON.stringify([name, subject, version]))
-    .sort();
-  return JSON.stringify([schemaType, sorted, metadata, ruleSet]);
-}
 
 const none: ReadonlySet<SchemaVersion> = new Set();
 
@@ -50,6 +45,7 @@ export class RegistryState {
   readonly #byReference = new Index<string>();
   readonly #bySubject = new Index<string>();
   readonly #byId = new Index<number>();
+  readonly #byGuid = new Index<string>();
   readonly #byText = new Index<string>();
   #idMax = 0;
   #idMark: IdMark | null = null;
@@ -86,6 +82,9 @@ export class RegistryState {
   #updateIndexes(version: SchemaVersion, isPresent: boolean): void {
     this.#bySubject.update(version.subject, version, isPresent);
     this.#byId.update(version.id, version, isPresent);
+    // Records may carry the derived GUID from before a repeated import added the source's.
+    this.#byGuid.update(deriveGuid(version), version, isPresent);
+    if (version.guid !== undefined) this.#byGuid.update(version.guid, version, isPresent);
     this.#byText.update(version.schema, version, isPresent);
     for (const reference of version.references)
       this.#byReference.update(keyOf(reference), version, isPresent);
@@ -153,25 +152,48 @@ export class RegistryState {
     );
   }
 
-  /** Includes soft-deleted versions, because records may still carry their ID. */
-  versionsWithId(id: number): ReadonlySet<SchemaVersion> {
-    return this.#byId.at(id);
+  /** The newest version whose `metadata.properties` has all of these entries. */
+  requireLatestWith(
+    subject: string,
+    entries: readonly (readonly [key: string, value: string | undefined])[],
+    includeDeleted: boolean,
+  ): SchemaVersion {
+    const found = this.requireSubject(subject, includeDeleted).findLast(({ metadata }) => {
+      const properties = fieldOf(metadata, "properties");
+      return entries.every(([key, value]) => {
+        const stored = fieldOf(properties, key);
+        // Java reads a JSON number or boolean as its text.
+        return (
+          stored !== undefined &&
+          value === (typeof stored === "string" ? stored : JSON.stringify(stored))
+        );
+      });
+    });
+    if (found !== undefined) return found;
+    throw new RegistryError(
+      RegistryCode.schemaNotFound,
+      `No version of subject '${subject}' has the requested metadata properties.`,
+    );
   }
 
-  isRegistered(subject: string, id: number): boolean {
-    return this.#byId
-      .at(id)
+  /** Includes soft-deleted versions, because records may still carry their ID. */
+  versionsWithId(id: SchemaId): ReadonlySet<SchemaVersion> {
+    return typeof id === "number" ? this.#byId.at(id) : this.#byGuid.at(id);
+  }
+
+  isRegistered(subject: string, id: SchemaId): boolean {
+    return this.versionsWithId(id)
       .values()
       .some((each) => each.subject === subject && !each.deleted);
   }
 
-  /** The ID that exactly this schema has under any subject. */
-  findId(schema: Schema): number | undefined {
+  /** A version of any subject that has exactly this schema. */
+  findIdentical(schema: Schema): SchemaVersion | undefined {
     const attributes = attributesOf(schema);
     return this.#byText
       .at(schema.schema)
       .values()
-      .find((each) => attributesOf(each) === attributes)?.id;
+      .find((each) => attributesOf(each) === attributes);
   }
 
   referrersOf(version: SchemaVersion, includeDeleted = false): SchemaVersion[] {
@@ -234,6 +256,11 @@ export class RegistryState {
 
 function keyOf({ subject, version }: Pick<Reference, "subject" | "version">): string {
   return `${version}/${subject}`;
+}
+
+function fieldOf(json: unknown, key: string): unknown {
+  const isPresent = typeof json === "object" && json !== null && Object.hasOwn(json, key);
+  return isPresent ? Reflect.get(json, key) : undefined;
 }
 
 function setOrDelete<K, V>(map: Map<K, V>, key: K, value: V | null): void {

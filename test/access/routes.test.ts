@@ -100,6 +100,7 @@ const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
   "GET /registry/schemas/ids/:id/schema": { needs: describeTopic },
   "GET /registry/schemas/ids/:id/subjects": { needs: describeTopic },
   "GET /registry/schemas/ids/:id/versions": { needs: describeTopic },
+  "GET /registry/schemas/guids/:guid": { needs: describeTopic },
   "POST /registry/subjects/:subject": schema,
   "POST /registry/subjects/:subject/versions": schema,
   "POST /registry/compatibility/subjects/:subject/versions": schema,
@@ -155,10 +156,10 @@ async function prepare(route: string, sample: Sample, name: string) {
   };
   await createResources(root, name);
   await asAdmin("POST", `/v1/topics/${name}/records`, records);
-  if (/registry|schemas/.test(route))
-    params["id"] = (
-      await asAdmin("POST", `/registry/subjects/${name}-value/versions`, expand(schema.body))
-    ).body.id;
+  if (/registry|schemas/.test(route)) {
+    const path = `/registry/subjects/${name}-value/versions`;
+    Object.assign(params, (await asAdmin("POST", path, expand(schema.body))).body);
+  }
   const url = `${base}${pattern.replace(/:(\w+)/g, (_, key) => params[key] ?? name)}?${sample.query?.replaceAll("$", name) ?? ""}`;
   const framed = Buffer.of(0, 0, 0, 0, Number(params["id"]), 0).toString("base64");
   const body = expand(sample.body)?.replace("FRAMED", framed) ?? null;

@@ -23,16 +23,23 @@ test("registry: a subject has the ACLs of its topic, and users need none on _sch
       patternType: "Literal",
     };
     await send(`${base}/v1/acls`, "POST", { acls: [acl] }, { ...jsonType, ...basic(admin) });
-    await call(server, "POST /subjects/secret-value/versions", { schema: '"long"' }, basic(admin));
+    const secret = await call(
+      server,
+      "POST /subjects/secret-value/versions",
+      { schema: '"long"' },
+      basic(admin),
+    );
     const schema = '"int"';
     const references = [{ name: "s", subject: "secret-value", version: 1 }];
     const steps: [string, string, unknown, object?][] = [
       ["GET", "/", {}],
-      ["POST", "/subjects/orders-value/versions", { id: 2 }, { schema }],
-      ["GET", "/schemas/ids/2", { schema }],
+      ["POST", "/subjects/orders-value/versions", { id: 2, guid: expect.any(String) }, { schema }],
+      ["GET", "/schemas/ids/2", { schema, guid: expect.any(String) }],
       ["GET", "/subjects", ["orders-value"]],
       ["GET", "/schemas?subjectPrefix=secret", []],
       ["GET", "/schemas/ids/1", 40301],
+      ["GET", `/schemas/guids/${secret.guid}`, 40301],
+      ["GET", "/subjects/secret-value/metadata", 40301],
       ["GET", "/subjects/secret-value/versions/1", 40301],
       ["POST", "/subjects/orders-key/versions", 40301, { schema, references }],
       ["POST", "/subjects/orders-key/versions", 40301, { schema, id: 9 }],

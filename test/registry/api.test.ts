@@ -4,7 +4,7 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { join } from "node:path";
 import { Client } from "../../src/client/client.ts";
 import { levels, schemaTypes } from "../../src/registry/contract.ts";
-import { frameWithSchemaId } from "../../src/wire/schema_ids.ts";
+import { frameWithSchemaId } from "../../src/contracts/log/schema_frame.ts";
 import { metadata } from "../harness/kafka/apis.ts";
 import { Connection } from "../harness/kafka/connection.ts";
 import { cli } from "../harness/process/cli.ts";
@@ -35,6 +35,8 @@ const run = (node: Server, ...args: string[]) =>
 async function expectSteps(...steps: (readonly [string, unknown, object?])[]): Promise<void> {
   for (const [route, expected, body] of steps) {
     const response = await call(server, route, body);
+    // GUIDs have their own test.
+    if (typeof response === "object") delete response.guid;
     expect([route, response.error_code ?? response]).toEqual([route, expected]);
   }
 }
@@ -317,6 +319,89 @@ test.each(["none", "zstd"] as const)(
     expect(await produce(framed(id))).toBe("INVALID_RECORD");
   },
 );
+
+test("registry: a schema ID or GUID in a header is validated and decoded", async () => {
+  const configs = { "confluent.value.schema.validation": "true" };
+  await client.admin.createTopic({ name: "headers", partitions: 1, configs });
+  const schema = source("PROTOBUF", "message A {} message B { optional int32 n = 1; }");
+  const { id, guid } = await register(server, "headers-value", schema);
+  const key = await register(server, "headers-key", source("AVRO", '"string"'));
+  expect(await call(server, `GET /schemas/ids/${id}?format=serialized`)).toMatchObject({ guid });
+  expect(await call(server, `GET /schemas/guids/${guid.toUpperCase()}`)).toEqual({
+    guid,
+    ...bodyOf(schema),
+  });
+  await expectSteps([`GET /schemas/guids/${crypto.randomUUID()}`, 40403]);
+
+  // The header also holds the index of message B.
+  const byGuid = (text: string, indexes = "0202") =>
+    Uint8Array.fromHex(`01${text.replaceAll("-", "")}${indexes}`);
+  const produce = async (...values: Uint8Array[][]) => {
+    const producer = client.producer();
+    const sent = values.map((each) =>
+      producer.send({
+        topic: "headers",
+        key: "\x02k",
+        value: Uint8Array.of(8, 7),
+        headers: [
+          ["other", "x"],
+          ["__key_schema_id", byGuid(key.guid, "")],
+          ...each.map((value) => ["__value_schema_id", value] as const),
+        ],
+      }),
+    );
+    const result = await Promise.all(sent).then(
+      () => "ok",
+      (error) => error.codeName,
+    );
+    await producer.close();
+    return result;
+  };
+  const [good, foreign] = [byGuid(guid), byGuid(key.guid)];
+  expect(await produce([good], [good], [frameWithSchemaId(id, Uint8Array.of(2, 2))])).toBe("ok");
+  for (const headers of [[], [foreign], [good, foreign], [foreign, good], [good.subarray(0, 16)]])
+    expect(await produce(headers)).toBe("INVALID_RECORD");
+
+  const url = `${baseOf(server)}/v1/topics/headers/records`;
+  const read = async () => (await get(`${url}?keyFormat=schema&valueFormat=schema`)).body.records;
+  const [{ headers }] = await read();
+  await send(`${url}?valueSubject=headers-value`, "POST", { value: {}, headers });
+  const decoded = { key: "k", keySchemaId: key.id, value: { n: 7 }, valueSchemaId: id };
+  expect(await read()).toMatchObject([
+    decoded,
+    decoded,
+    decoded,
+    { key: null, valueSchemaId: id, headers: headers.slice(0, 2) },
+  ]);
+  expect((await run(server, "consume", "headers", "--decode", "--raw", "-n", "4")).out).toBe(
+    `${'{"n":7}\n'.repeat(3)}{}\n`,
+  );
+  const unknown = crypto.randomUUID();
+  const { body } = await send(`${baseOf(server)}/v1/schemas/decode`, "POST", {
+    values: [byGuid(unknown).toBase64()],
+  });
+  expect(body.values).toEqual([{ error: `schema ${unknown} not found` }]);
+});
+
+test("registry: the latest version with given metadata properties", async () => {
+  for (const [i, major] of ["1", "1", "2,b"].entries())
+    await register(server, "contract", avro("Contract"), {
+      metadata: { properties: { major, minor: i } },
+    });
+  await call(server, "DELETE /subjects/contract/versions/2");
+  const versions = [];
+  for (const query of [
+    "value=1",
+    "value=1&deleted=true",
+    "value=2%2Cb",
+    "value=1&key=minor&value=0&deleted=true",
+    "value=3",
+  ]) {
+    const response = await call(server, `GET /subjects/contract/metadata?key=major&${query}`);
+    versions.push(response.version ?? response.error_code);
+  }
+  expect(versions).toEqual([1, 2, 3, 1, 40403]);
+});
 
 test("registry: the schema commands", async () => {
   const schema = (...args: string[]) => run(server, "schema", ...args);

@@ -29,9 +29,7 @@ export function compileWithBuf(folder: string) {
   );
   const set = fromBinary(FileDescriptorSetSchema, bytes);
   const registry = createFileRegistry(set);
-  const omit = (key: string, value: { start: number; end: number }[]) => {
-    // protobufjs discards the options of extension ranges, which only a compiler uses.
-    if (key === "extensionRange") return value.map(({ start, end }) => [start, end]);
+  const omit = (key: string, value: object) => {
     // buf gives an rpc that ends with {} an empty options message.
     return key === "options" && Object.keys(value).length === 0 ? undefined : value;
   };

@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Client } from "../../src/client/client.ts";
-import { frameWithSchemaId } from "../../src/wire/schema_ids.ts";
+import { frameWithSchemaId } from "../../src/contracts/log/schema_frame.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
 import { until } from "../harness/until.ts";
 import { get, send } from "../http/http.ts";

@@ -3,8 +3,10 @@
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
+import { fromBinary, toBinary } from "@bufbuild/protobuf";
+import { FileDescriptorProtoSchema } from "@bufbuild/protobuf/wkt";
 import type { Source } from "../../src/registry/contract.ts";
-import { type Outcome, tasks } from "../../src/registry/formats/tasks.ts";
+import { attempt, type Outcome, tasks } from "../../src/registry/formats/tasks.ts";
 import { compileWithBuf } from "./buf.ts";
 import { jsonCases, protobufCases } from "./rule_cases.ts";
 import { record, source } from "./sources.ts";
@@ -82,6 +84,65 @@ test("registry: Protobuf as Kafka Connect writes it keeps options that have no i
   expect(text).toContain('value: "int8"');
   expect(text).toContain("map<string, int32> d = 4;");
   expect(digests).not.toEqual(tasks.describe(connect("int16"), true).digests);
+});
+
+test.each([
+  ["int32 a = 1; int32 b = 1;", "duplicate name or number"],
+  ["int32 a = 1; reserved 1;", "reserved name or number"],
+  ["required int32 a = 1;", "must not be required"],
+  ["map<float, M> a = 1;", "key of a map"],
+  ["message N {} enum N { A = 0; }", "defined twice"],
+  ["enum E { A = 0; B = 0; }", "duplicate name or number"],
+  ["Missing a = 1;", "neither defined nor imported"],
+  ["\nint32 a 1;", "line 2: expected =, but found 1"],
+  ['int32 a = 1 [json_name = "a];', "no end"],
+  ['int32 a = 1 [json_name = "\\d"];', "not an escape sequence"],
+  ['int32 a = 1 [json_name = "\\xff"];', "not valid UTF-8"],
+  ["int32 a = 1 [deprecated = 5];", "option deprecated is invalid"],
+])("registry: invalid Protobuf is rejected with its reason (%s)", (body, reason) => {
+  const schema = source("PROTOBUF", `syntax = "proto3"; message M { ${body} }`);
+  const outcome = attempt(() => tasks.describe(schema, false).defect);
+  expect(outcome.kind === "ok" ? outcome.value : outcome.message).toContain(reason);
+});
+
+test("registry: a descriptor is rejected if its text would lack an option", () => {
+  const descriptor = tasks.serialize(readProto("legacy.proto"));
+  const file = fromBinary(FileDescriptorProtoSchema, Uint8Array.fromBase64(descriptor));
+  file.extension.pop();
+  const stripped = source("PROTOBUF", toBinary(FileDescriptorProtoSchema, file).toBase64());
+  expect(() => tasks.describe(stripped, false)).toThrow("field 50000, which no import defines");
+});
+
+test("registry: a failed alternative leaves no compatible verdict for a recursive type", () => {
+  // Comparing A assumes that it is compatible, and only because of that, B seems to be.
+  const withType = (type: string, alternatives: object[]) =>
+    source("JSON", {
+      properties: {
+        first: { anyOf: [{ $ref: "#/$defs/A" }, ...alternatives] },
+        second: { $ref: "#/$defs/B" },
+      },
+      $defs: {
+        A: { properties: { b: { $ref: "#/$defs/B" }, x: { type } } },
+        B: { properties: { a: { $ref: "#/$defs/A" } } },
+      },
+    });
+  expect(tasks.compare(withType("string", [{}]), withType("number", []))).not.toEqual([]);
+});
+
+test("registry: Avro types may be used first, or defined twice if the definitions are equal", () => {
+  const money = (cents: string) => record("Money", { cents });
+  const events = (cents: string) =>
+    source("AVRO", '/* "Paid */ ["Paid", "Refunded"] // "', {
+      Paid: record("Paid", { net: "Money", gross: money("long") }),
+      Refunded: record("Refunded", { amount: money(cents) }),
+    });
+  expect(tasks.describe(events("long"), false)).toMatchObject({
+    text: '["Paid","Refunded"]',
+    defect: null,
+  });
+  const json = '{"Paid":{"net":{"cents":1},"gross":{"cents":2}}}';
+  expect(decode(events("long"), encode(events("long"), json))).toBe(json);
+  expect(() => tasks.describe(events("int"), false)).toThrow("Money has two different definitions");
 });
 
 test("registry: a Protobuf payload names its message by index, counting map entries", () => {

@@ -6,7 +6,7 @@ import { FieldDescriptorProto_Type, FileDescriptorProtoSchema } from "@bufbuild/
 import { Client } from "../../src/client/client.ts";
 import type { Source } from "../../src/registry/contract.ts";
 import { SchemaWorker } from "../../src/server/registry/schema_worker.ts";
-import { frameWithSchemaId } from "../../src/wire/schema_ids.ts";
+import { frameWithSchemaId } from "../../src/contracts/log/schema_frame.ts";
 import { Server } from "../harness/servers/server.ts";
 import { send } from "../http/http.ts";
 import { baseOf, register } from "./http.ts";
@@ -66,6 +66,10 @@ const rejected: [string, Source][] = [
   ["must be number", source("JSON", { maximum: { $data: "1/a" } })],
   ["exceeds", source("JSON", { title: "x".repeat(1_000_000) })],
   ["depth", proto(nest("message M {", "", "}", 50))],
+  ["deeper", proto(`option (a) = ${nest("{ a ", "", "}", 20_000)};`)],
+  ["deeper", proto(`option (a)${".a".repeat(20_000)} = 1;`)],
+  ["deeper", source("AVRO", record("R", { a: "R" }, { a: {} }))],
+  ["no end", proto("/* ".repeat(300_000))],
   ["references", proto(`import "${url}a.proto";`)],
   // CVE-2026-44291 needs a polluted prototype.
   ["__proto__", proto("message M { int32 __proto__ = 1; }")],

@@ -86,6 +86,19 @@ export const protobufCases: readonly RuleCase<string>[] = [
     proto3("oneof o { int32 a = 1; } int32 b = 2;"),
     proto3("oneof o { int32 a = 1; int32 b = 2; }"),
   ],
+  [
+    "FIELD_MOVED_TO_EXISTING_ONEOF",
+    false,
+    proto3("oneof o { int32 a = 1; } oneof p { int32 b = 2; }"),
+    proto3("oneof q { int32 a = 1; int32 b = 2; }"),
+  ],
+  [
+    "field moved out of a oneof",
+    true,
+    proto3("oneof o { int32 a = 1; int32 b = 2; }"),
+    proto3("oneof o { int32 a = 1; } int32 b = 2;"),
+    oneofMove,
+  ],
   ["MESSAGE_ADDED", true, proto3(""), proto3("", two)],
   [
     "MESSAGE_MOVED",
@@ -378,10 +391,48 @@ export const jsonCases: readonly RuleCase<unknown>[] = [
   ...widening(
     "COMBINED_TYPE_EXTENDED",
     "COMBINED_TYPE_CHANGED",
-    { oneOf: [string, { type: "null" }] },
-    { anyOf: [string, { type: "null" }] },
-    "Confluent does not check whether the alternatives overlap",
+    {
+      oneOf: [
+        { ...string, maxLength: 2 },
+        { ...string, minLength: 3 },
+      ],
+    },
+    {
+      anyOf: [
+        { ...string, maxLength: 2 },
+        { ...string, minLength: 3 },
+      ],
+    },
+    "alternatives of the same type count as overlapping",
   ),
+  [
+    "alternatives of different types",
+    true,
+    { anyOf: [string, number] },
+    { oneOf: [string, number] },
+  ],
+  [
+    "alternatives as a list of types",
+    true,
+    { anyOf: [string, number] },
+    { type: ["string", "number"] },
+  ],
+  [
+    "unchanged nested alternatives",
+    true,
+    { oneOf: [{ anyOf: [integer, { ...number, minimum: 1 }] }, { ...number, maximum: 0 }] },
+    {
+      oneOf: [{ anyOf: [integer, { ...number, minimum: 1 }] }, { ...number, maximum: 0 }],
+      title: "a",
+    },
+  ],
+  ["PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL", false, byPattern, object({}, closed)],
+  [
+    "PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL",
+    false,
+    object({}),
+    object({}, { patternProperties: { "^a": number } }),
+  ],
   [
     "COMBINED_TYPE_SUBSCHEMAS_CHANGED",
     false,

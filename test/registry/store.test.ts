@@ -1,53 +1,11 @@
 // The write protocol on an in-memory log that loses responses, compacts, and loses its tail.
 
 import { expect, test } from "bun:test";
-import { type RunTask, tasks } from "../../src/registry/formats/tasks.ts";
-import {
-  type LogRecord,
-  type LogSnapshot,
-  type SchemaLog,
-  SchemaRegistry,
-} from "../../src/registry/registry.ts";
+import { guidOf } from "../../src/registry/contract.ts";
+import { type SchemaLog, SchemaRegistry } from "../../src/registry/registry.ts";
+import { MemoryLog, requestOf, run } from "./memory.ts";
 import { checkRace, contender } from "./race.ts";
-
-const run: RunTask = async (name, ...args) => Reflect.apply(tasks[name], undefined, args);
-
-class MemoryLog implements SchemaLog {
-  records: LogRecord[] = [];
-  lineage = { clusterId: "a", restoreCount: 0 };
-  /** False plants a bug. */
-  checksEnd = true;
-  losesResponses = false;
-  #appends = 0;
-
-  async open(): Promise<LogSnapshot> {
-    return {
-      identity: "memory",
-      lineage: this.lineage,
-      end: this.records.length,
-      read: async (offset) => ({ records: this.records.slice(offset), next: this.records.length }),
-      append: async (records, expectedEnd) => {
-        await new Promise(setImmediate);
-        if (this.checksEnd && expectedEnd !== null && expectedEnd !== this.records.length)
-          return "conflict";
-        this.records.push(...records);
-        this.#appends += 1;
-        return this.losesResponses && this.#appends % 3 === 0 ? "unknown" : "committed";
-      },
-    };
-  }
-
-  reportSkipped(): void {
-    throw new Error("the registry cannot read its own record");
-  }
-
-  compact(): void {
-    this.records = this.records.filter(
-      ({ key, value }, i, all) =>
-        value !== null && all.findLastIndex((each) => each.key === key) === i,
-    );
-  }
-}
+import { record, source } from "./sources.ts";
 
 /** Registers through a node that has just started. */
 function register(log: SchemaLog, i: number) {
@@ -57,6 +15,7 @@ function register(log: SchemaLog, i: number) {
     references: [],
     normalize: false,
     id: null,
+    guid: null,
     version: null,
   });
 }
@@ -103,3 +62,72 @@ test.each([
     expect([(await register(log, 6)).id, (await register(log, 12)).id]).toEqual([id, id + 1]);
   },
 );
+
+test("registry: a generated class finds the version that was registered with references", async () => {
+  const registry = new SchemaRegistry(new MemoryLog(), run);
+  const customer = record("shop.Customer", { name: "string" });
+  const order = (buyer: unknown) => source("AVRO", record("shop.Order", { buyer }));
+  const references = [{ name: "shop.Customer", subject: "customer", version: 1 }];
+  await registry.register(requestOf("customer", source("AVRO", customer)));
+  const add = async (subject: string, buyer: unknown, fields = {}) =>
+    (await registry.register(requestOf(subject, order(buyer), fields))).version;
+  expect([
+    await add("a", "Customer", { references }),
+    await add("a", customer),
+    await add("a", { ...customer, doc: "Another schema." }),
+  ]).toEqual([1, 1, 2]);
+  // Moving a type to a reference is a new version, and each spelling keeps its own.
+  expect([
+    await add("b", customer),
+    await add("b", "Customer", { references }),
+    await add("b", customer),
+  ]).toEqual([1, 2, 1]);
+});
+
+test("registry: an import takes any schema, and keeps its ID and GUID", async () => {
+  const log = new MemoryLog();
+  const registry = new SchemaRegistry(log, run);
+  await registry.setMode(null, "IMPORT");
+  const guid = crypto.randomUUID();
+  const hyphenated = source("AVRO", record("shop-db.Envelope", { 'a"b': "int" }));
+  const references = [{ name: "Gone", subject: "gone", version: 4 }];
+  const requests = [
+    requestOf("a", hyphenated, { id: 5, guid }),
+    requestOf("b", source("PROTOBUF", "message {"), { id: 6 }),
+    requestOf("c", source("AVRO", '"Gone"'), { id: 7, references }),
+  ];
+  const earlier = await registry.register(requestOf("a", hyphenated, { id: 5 }));
+  for (const request of [...requests, ...requests])
+    expect(await registry.register({ ...request, version: 1 })).toMatchObject({
+      id: request.id,
+    });
+  for (const fields of [{ id: 6 }, { id: 8, guid }])
+    await expect(
+      registry.register(requestOf("d", source("AVRO", '"int"'), fields)),
+    ).rejects.toThrow("already belongs");
+  await registry.register(requestOf("shared", hyphenated, { id: 5 }));
+  await registry.setMode(null, "READWRITE");
+  await registry.deleteSubject("a", false);
+  log.compact();
+
+  const state = await new SchemaRegistry(log, run).current();
+  for (const id of [5, guid, guidOf(earlier)])
+    expect([...state.versionsWithId(id)].map(guidOf)).toEqual([guid, guid]);
+  expect(await run("decode", hyphenated, [Uint8Array.of(2)], 100)).toEqual([
+    { kind: "ok", value: '{"a\\"b":1}' },
+  ]);
+  expect(await registry.lookUp(requestOf("shared", hyphenated), false)).toMatchObject({ id: 5 });
+  await expect(registry.register(requestOf("new", hyphenated))).rejects.toThrow(
+    'invalid name "shop-db"',
+  );
+  await expect(
+    registry.register(requestOf("b", source("PROTOBUF", "message M {}"))),
+  ).rejects.toThrow("version 1 cannot be parsed");
+});
+
+test("registry: the GUID of a schema never changes, because records hold it", async () => {
+  const stored = await new SchemaRegistry(new MemoryLog(), run).register(
+    requestOf("a", source("AVRO", '"int"')),
+  );
+  expect(guidOf(stored)).toBe("2fd2e6f8-faab-48a9-78d6-61cdcad27ea3");
+});

@@ -2,6 +2,7 @@
 // conversion, so the CLI and the HTTP API agree and schemas are parsed only under the node's limits.
 
 import type { ConsumedRecord } from "../../client/client.ts";
+import { frameOf } from "../../contracts/log/schema_frame.ts";
 import type { ClusterTarget } from "../cluster.ts";
 import { escapeControls, printMessage } from "../terminal.ts";
 import { type Call, connectRegistry, parseSubjectVersion } from "./connection.ts";
@@ -48,15 +49,18 @@ export async function createDecoder(target: ClusterTarget): Promise<Decoder> {
   return async (records) => {
     const copies = records.map((record) => ({ ...record }));
     for (const part of ["key", "value"] as const) {
-      const framed = copies.filter((record) => record[part]?.[0] === 0);
-      const values = framed.map((record) => Buffer.from(record[part] ?? []).toString("base64"));
+      const framed = copies.flatMap((record) => {
+        const frame = frameOf(record, part);
+        return frame === null ? [] : [{ record, frame }];
+      });
+      const values = framed.map(({ frame }) => Buffer.from(frame).toString("base64"));
       const results = await convert<{ json?: string; error?: string } | null>(
         call,
         "/decode",
         {},
         values,
       );
-      for (const [i, record] of framed.entries()) {
+      for (const [i, { record }] of framed.entries()) {
         const { json, error } = results[i] ?? {};
         if (json !== undefined) record[part] = Buffer.from(json);
         if (error !== undefined)

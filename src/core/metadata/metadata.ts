@@ -59,6 +59,7 @@ export {
   featureLevelMax,
   featureName,
   heartbeatRingLevel,
+  importedGuidLevel,
   quorumRecoveryLevel,
 } from "./plan/plan_features.ts";
 export { validateUnregister } from "./plan/plan_nodes.ts";

@@ -9,6 +9,8 @@ export interface Description {
   readonly canonical: string;
   /** Also equal for schemas that differ in an order that has no meaning. */
   readonly normalized: string;
+  /** Equal for schemas that define the same types, whether inline or through references. */
+  readonly resolved?: string;
   /** Why the schema is not accepted as a new version, although other registries may hold it. */
   readonly defect: string | null;
 }
@@ -21,6 +23,22 @@ export interface Format<Parsed> {
   decode(parsed: Parsed, payload: Uint8Array): string;
   /** `message` selects a Protobuf message. The default is the first. */
   encode(parsed: Parsed, json: string, message: string | null): Uint8Array;
+}
+
+export type Outcome<T> =
+  | { readonly kind: "ok"; readonly value: T }
+  | { readonly kind: "error"; readonly message: string };
+
+/** Errors quote the invalid input. */
+const messageCharsMax = 500;
+
+export function attempt<T>(run: () => T): Outcome<T> {
+  try {
+    return { kind: "ok", value: run() };
+  } catch (error) {
+    const message = error instanceof Error ? error.message : String(error);
+    return { kind: "error", message: message.slice(0, messageCharsMax) };
+  }
 }
 
 export function checkFieldCount(count: number): void {
@@ -41,19 +59,31 @@ export function checkFieldName(name: unknown): void {
 const reportedMax = 20;
 
 /**
- * Compares each pair of types once. A pair that is still being compared counts as compatible, which
- * ends the recursion of recursive types.
+ * Remembers the result for each pair of types. A pair that is still being compared counts as compatible,
+ * which ends the recursion of recursive types. If that turns out to be wrong, the compatible results
+ * that were found meanwhile are forgotten, because a union may go on to try another branch.
  */
 export class PairCache<T> {
   readonly #results = new Map<T, Map<T, readonly Incompatibility[]>>();
+  readonly #compatible: (readonly [reader: T, writer: T])[] = [];
+  readonly #assumed = new Set<readonly Incompatibility[]>();
 
   compare(reader: T, writer: T, run: () => readonly Incompatibility[]): readonly Incompatibility[] {
     const byWriter = this.#results.get(reader) ?? new Map<T, readonly Incompatibility[]>();
     const known = byWriter.get(writer);
-    if (known !== undefined) return known;
-    this.#results.set(reader, byWriter.set(writer, []));
+    if (known !== undefined) {
+      this.#assumed.add(known);
+      return known;
+    }
+    const assumption: readonly Incompatibility[] = [];
+    const start = this.#compatible.length;
+    this.#results.set(reader, byWriter.set(writer, assumption));
     const result = [...new Set(run())].slice(0, reportedMax);
     byWriter.set(writer, result);
+    if (result.length === 0) this.#compatible.push([reader, writer]);
+    else if (this.#assumed.has(assumption))
+      for (const [each, other] of this.#compatible.splice(start))
+        this.#results.get(each)?.delete(other);
     return result;
   }
 }

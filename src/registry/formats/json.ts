@@ -31,6 +31,24 @@ export function parseJson(text: string, toNumber: (source: string) => unknown = 
   );
 }
 
+/** Replaces the Java-style comments outside strings with spaces. */
+export function stripComments(text: string): string {
+  const kept: string[] = [];
+  let start = 0;
+  for (let i = 0, isInString = false; i < text.length; i += 1) {
+    if (text[i] === '"') isInString = !isInString;
+    else if (isInString) i += text[i] === "\\" ? 1 : 0;
+    else if (text.startsWith("//", i) || text.startsWith("/*", i)) {
+      const terminator = text[i + 1] === "/" ? "\n" : "*/";
+      const end = text.indexOf(terminator, i + 2);
+      kept.push(text.slice(start, i));
+      start = end < 0 ? text.length : end + terminator.length;
+      i = start - 1;
+    }
+  }
+  return [...kept, text.slice(start)].join(" ");
+}
+
 /** JSON.stringify writes the numbers of the result exactly as they were. */
 export function parseVerbatim(text: string): unknown {
   return parseJson(text, (source) => JSON.rawJSON(source));

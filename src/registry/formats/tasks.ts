@@ -3,13 +3,11 @@
 
 import { registryLimits, type Source } from "../contract.ts";
 import { avro } from "./avro/avro.ts";
-import type { Format } from "./format.ts";
+import { attempt, type Format, type Outcome } from "./format.ts";
 import { jsonSchema } from "./json_schema/json_schema.ts";
 import { protobuf, serializeDescriptor } from "./protobuf/protobuf.ts";
 
-export type Outcome<T> =
-  | { readonly kind: "ok"; readonly value: T }
-  | { readonly kind: "error"; readonly message: string };
+export { attempt, type Outcome } from "./format.ts";
 
 const formats: Readonly<Record<Source["schemaType"], Format<unknown>>> = {
   AVRO: avro,
@@ -17,8 +15,6 @@ const formats: Readonly<Record<Source["schemaType"], Format<unknown>>> = {
   PROTOBUF: protobuf,
 };
 
-/** Libraries quote the invalid input in their errors. */
-const messageCharsMax = 500;
 const cachedCharsMax = 1_000_000;
 const cache = new Map<string, unknown>();
 let cachedChars = 0;
@@ -36,25 +32,20 @@ function parse(source: Source): unknown {
   return parsed;
 }
 
-export function attempt<T>(run: () => T): Outcome<T> {
-  try {
-    return { kind: "ok", value: run() };
-  } catch (error) {
-    const message = error instanceof Error ? error.message : String(error);
-    return { kind: "error", message: message.slice(0, messageCharsMax) };
-  }
-}
-
 function hash(text: string): string {
   return Bun.SHA256.hash(text, "base64");
 }
 
 function describe(source: Source, normalize: boolean) {
-  const { text, canonical, normalized, defect } = formats[source.schemaType].describe(
+  const { text, canonical, normalized, resolved, defect } = formats[source.schemaType].describe(
     parse(source),
     source.text,
   );
-  const digests = { canonical: hash(canonical), normalized: hash(normalized) };
+  const digests = {
+    canonical: hash(canonical),
+    normalized: hash(normalized),
+    resolved: resolved === undefined ? null : hash(resolved),
+  };
   return { text: normalize ? normalized : text, digests, defect };
 }
 

@@ -28,6 +28,7 @@ export class Gateway {
   readonly log: Log;
   readonly version: string;
   readonly authorizer: Authorizer;
+  readonly featureLevel: () => number;
   readonly audit: AuditLog;
   readonly quotas: ClientQuotas;
   readonly streams = new Set<Stream>();
@@ -48,6 +49,7 @@ export class Gateway {
     this.log = log;
     this.version = settings.version;
     this.authorizer = image.authorizer;
+    this.featureLevel = () => image.featureLevel;
     this.audit = host.audit;
     this.quotas = host.quotas;
     this.#host = host;

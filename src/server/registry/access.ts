@@ -1,5 +1,6 @@
 // Authorization for schemas that a request names by ID or by reference, not by a subject in its path.
 
+import type { SchemaId } from "../../contracts/log/schema_frame.ts";
 import type { SchemaVersion } from "../../registry/contract.ts";
 import type { RegistryState } from "../../registry/registry.ts";
 import type { Session } from "../gateway/session.ts";
@@ -12,7 +13,7 @@ export function canRead(session: Session, subject: string): boolean {
 export function findReadable(
   session: Session,
   state: RegistryState,
-  id: number,
+  id: SchemaId,
 ): SchemaVersion | undefined {
   for (const version of state.versionsWithId(id))
     if (canRead(session, version.subject)) return version;

@@ -4,18 +4,18 @@ import { latestVersion, RegistryError, registryLimits } from "../../registry/con
 import {
   frameWithSchemaId,
   noSchemaId,
-  schemaHeaderBytes,
+  payloadOf,
   schemaIdOf,
-} from "../../wire/schema_ids.ts";
+} from "../../contracts/log/schema_frame.ts";
 import { Problem } from "../gateway/problems.ts";
 import type { Session } from "../gateway/session.ts";
 import { findReadable } from "./access.ts";
 import { loadRegistry } from "./loader.ts";
 
-/** Null if the bytes are not framed. */
+/** Null if the bytes are not framed. An unknown GUID has no `id`. */
 export type Decoded =
-  | { readonly id: number; readonly json: string }
-  | { readonly id: number; readonly error: string }
+  | { readonly id?: number; readonly json: string }
+  | { readonly id?: number; readonly error: string }
   | null;
 
 /** Returns one result per input. An unknown ID or a malformed payload fails only its own entry. */
@@ -36,9 +36,11 @@ export async function decodeFramed(
   let charsLeft: number = registryLimits.decodedBytesMax;
   for (const [id, group] of byId) {
     const version = findReadable(session, state, id);
+    const known = version?.id ?? id;
+    const label = typeof known === "number" && { id: known };
     try {
       // A view would take its whole buffer to the worker.
-      const payloads = group.map(({ bytes }) => new Uint8Array(bytes.subarray(schemaHeaderBytes)));
+      const payloads = group.map(({ bytes }) => new Uint8Array(payloadOf(bytes)));
       const outcomes =
         version === undefined
           ? []
@@ -46,12 +48,14 @@ export async function decodeFramed(
       for (const [i, { index }] of group.entries()) {
         const outcome = outcomes[i] ?? { kind: "error", message: `schema ${id} not found` };
         results[index] =
-          outcome.kind === "ok" ? { id, json: outcome.value } : { id, error: outcome.message };
+          outcome.kind === "ok"
+            ? { ...label, json: outcome.value }
+            : { ...label, error: outcome.message };
         if (outcome.kind === "ok") charsLeft -= outcome.value.length;
       }
     } catch (error) {
       if (!(error instanceof RegistryError) || error.status >= 500) throw error;
-      for (const { index } of group) results[index] = { id, error: error.message };
+      for (const { index } of group) results[index] = { ...label, error: error.message };
     }
   }
   return results;

@@ -1,13 +1,15 @@
 // Applies confluent.key.schema.validation and confluent.value.schema.validation: the schema ID of each
-// key or value must be registered under TOPIC-key or TOPIC-value. Payloads are not decoded.
+// key or value, in its prefix or in a header, must be registered under TOPIC-key or TOPIC-value. Payloads
+// are not decoded.
 
 import type { BatchRejection } from "../../contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
-import { noSchemaId, type SchemaIds, schemaIdsMax } from "../../wire/schema_ids.ts";
+import { noSchemaId, type SchemaId } from "../../contracts/log/schema_frame.ts";
+import { type SchemaIds, schemaIdsMax } from "../../wire/schema_ids.ts";
 
 interface RegisteredIds {
-  isRegistered(subject: string, id: number): boolean;
+  isRegistered(subject: string, id: SchemaId): boolean;
 }
 
 export interface SchemaSource {

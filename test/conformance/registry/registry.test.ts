@@ -99,7 +99,7 @@ test("registry: Google's and OpenTelemetry's protos round-trip as text and as de
     const read = async (id: number, query = "") =>
       (await call(node(0), `GET /schemas/ids/${id}${query}`)).schema;
     const added = await add(file.name, text);
-    expect(added).toEqual({ id: expect.any(Number) });
+    expect(added).toContainAllKeys(["id", "guid"]);
     expect(await read(added.id)).toBe(text);
     const descriptor = await read(added.id, "?format=serialized");
     expectSameDescriptor(descriptor, file);

@@ -29,7 +29,12 @@ export function mirrorMakerLibs(): string {
   ]);
 }
 
-export type Artifact = readonly [group: string, artifact: string, version: string];
+export type Artifact = readonly [
+  group: string,
+  artifact: string,
+  version: string,
+  classifier?: string,
+];
 
 /** Folder with the jars of the artifacts and their dependencies, cached under `name`. */
 export function mavenLibs(name: string, artifacts: readonly Artifact[]): string {
@@ -38,9 +43,9 @@ export function mavenLibs(name: string, artifacts: readonly Artifact[]): string 
     const maven = needTool("mvn", "maven");
     console.error(`fetching ${name} from Maven Central ...`);
     const dependencies = artifacts.map(
-      ([group, artifact, version]) =>
+      ([group, artifact, version, classifier = ""]) =>
         `<dependency><groupId>${group}</groupId><artifactId>${artifact}</artifactId>` +
-        `<version>${version}</version></dependency>`,
+        `<version>${version}</version><classifier>${classifier}</classifier></dependency>`,
     );
     writeFileSync(
       join(scratch, "pom.xml"),

@@ -22,6 +22,8 @@ export const heartbeatRingLevel = 2;
 export const diskMonitorLevel = 3;
 /** From this level, seals can name spares, and limbo can apply to single partitions (ADR 62). */
 export const quorumRecoveryLevel = 3;
+/** From this level, an imported schema keeps its GUID, which older versions drop (ADR 77). */
+export const importedGuidLevel = 3;
 
 export function planFeatures(
   image: ClusterImage,

@@ -1,6 +1,6 @@
 // The Avro format.
 
-import type { Format } from "../format.ts";
+import { attempt, type Format } from "../format.ts";
 import {
   isArray,
   isObject,
@@ -8,10 +8,13 @@ import {
   parseVerbatim,
   parseWithLongs,
   sortKeys,
+  stripComments,
 } from "../json.ts";
-import { AvroEncoder, decodeAvro } from "./codec.ts";
+import { AvroEncoder, decodeAvro, isInteger, ValueBudget } from "./codec.ts";
 import { compareAvro } from "./compatibility.ts";
-import { type AvroSchema, nameOf, parseAvro, primitives } from "./parser.ts";
+import { resolvedFormOf } from "./equality.ts";
+import { parseAvro } from "./parser.ts";
+import { type AvroSchema, type AvroType, nameOf, primitives } from "./schema.ts";
 
 /**
  * Writes a valid schema the way Java's `Schema.toString` does: standard attributes first, and names
@@ -61,23 +64,70 @@ function canonicalizeNamed(schema: JsonObject, enclosing: string): JsonObject {
   };
 }
 
-function findInvalidDefault(schema: AvroSchema): string | null {
-  const encoder = new AvroEncoder(schema);
-  try {
-    for (const [{ name, type }, value] of schema.defaults) encoder.encode(type, value, [name]);
-    return null;
-  } catch (error) {
-    return `invalid default: ${error instanceof Error ? error.message : String(error)}`;
+/** Like Java, accepts any string for an enum or a fixed type, and any branch of a union. */
+function isValidDefault(type: AvroType, value: unknown, budget: ValueBudget, depth = 0): boolean {
+  budget.spend(depth);
+  const isValid = (child: AvroType, each: unknown) =>
+    isValidDefault(child, each, budget, depth + 1);
+  switch (type.typeName) {
+    case "null":
+      return value === null;
+    case "boolean":
+      return typeof value === "boolean";
+    case "int":
+    case "long":
+      return typeof value === "bigint" && isInteger(value, type.typeName === "int" ? 32 : 64);
+    case "float":
+    case "double":
+      return typeof value === "bigint" || typeof value === "number";
+    case "string":
+    case "bytes":
+    case "enum":
+    case "fixed":
+      return typeof value === "string";
+    case "array":
+      return isArray(value) && value.every((each) => isValid(type.itemsType, each));
+    case "map":
+      return (
+        isObject(value) && Object.values(value).every((each) => isValid(type.valuesType, each))
+      );
+    case "union":
+      return type.types.some((branch) => isValid(branch, value));
+    case "record":
+      return (
+        isObject(value) &&
+        type.fields.every((field) =>
+          isValid(field.type, Object.hasOwn(value, field.name) ? value[field.name] : field.default),
+        )
+      );
   }
+}
+
+function findInvalidDefault({ fields }: AvroSchema): string | null {
+  const budget = new ValueBudget();
+  for (const { name, type, default: value } of fields) {
+    // A default that contains itself exhausts the budget.
+    const outcome = attempt(() => value === undefined || isValidDefault(type, value, budget));
+    if (outcome.kind === "error") return `invalid default for ${name}: ${outcome.message}`;
+    if (!outcome.value) return `invalid default: ${name} is not a valid ${nameOf(type)}`;
+  }
+  return null;
 }
 
 export const avro: Format<AvroSchema> = {
   parse: parseAvro,
   describe(schema, text) {
-    const json = parseVerbatim(text);
+    const json = parseVerbatim(stripComments(text));
     const canonical = JSON.stringify(canonicalize(json, ""));
     const normalized = JSON.stringify(canonicalize(sortKeys(json), ""));
-    return { text: canonical, canonical, normalized, defect: findInvalidDefault(schema) };
+    const defect = schema.defect ?? findInvalidDefault(schema);
+    return {
+      text: canonical,
+      canonical,
+      normalized,
+      resolved: resolvedFormOf(schema.root),
+      defect,
+    };
   },
   compare: compareAvro,
   // Confluent's serializers write a top-level "bytes" value without its length.
@@ -87,7 +137,7 @@ export const avro: Format<AvroSchema> = {
   },
   encode(schema, json) {
     const value = parseWithLongs(json, BigInt);
-    const bytes = new AvroEncoder(schema).encode(schema.root, value, [nameOf(schema.root)]);
+    const bytes = new AvroEncoder().encode(schema.root, value, [nameOf(schema.root)]);
     return schema.root.typeName === "bytes" ? Buffer.from(String(value), "latin1") : bytes;
   },
 };

@@ -1,6 +1,5 @@
-// Converts between Avro's binary and JSON encodings. avsc's codec is not used, because it allocates
-// whatever array length the data declares and reads JSON longs as doubles. Avro's zigzag varints and
-// little-endian floats are the same as Protobuf's.
+// Converts between Avro's binary and JSON encodings, with bounded work and exact longs. Avro's zigzag
+// varints and little-endian floats are the same as Protobuf's.
 
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 import { registryLimits } from "../../contract.ts";
@@ -12,10 +11,10 @@ import {
   type AvroType,
   type AvroUnion,
   nameOf,
-} from "./parser.ts";
+} from "./schema.ts";
 
 /** Bounds the work for one record. */
-class ValueBudget {
+export class ValueBudget {
   #count = 0;
 
   spend(depth: number): void {
@@ -62,7 +61,7 @@ export function decodeAvro({ root }: AvroSchema, payload: Uint8Array): string {
   function quote(name: string): string {
     nameChars += name.length;
     if (nameChars > registryLimits.decodedBytesMax) throw new Error("its JSON is too large");
-    return `"${name}"`;
+    return JSON.stringify(name);
   }
 
   function read(type: AvroType, depth: number): string {
@@ -93,7 +92,7 @@ export function decodeAvro({ root }: AvroSchema, payload: Uint8Array): string {
         return `{${readBlocks(() => `${readString()}:${read(type.valuesType, depth + 1)}`)}}`;
       case "record":
         return `{${type.fields.map((field) => `${quote(field.name)}:${read(field.type, depth + 1)}`).join()}}`;
-      case "union:wrapped": {
+      case "union": {
         const branch = select(type.types);
         return branch.typeName === "null"
           ? "null"
@@ -110,7 +109,7 @@ export function decodeAvro({ root }: AvroSchema, payload: Uint8Array): string {
 /** The value does not have the type. A union then tries its next branch. */
 class Mismatch extends Error {}
 
-function isInteger(value: unknown, bits: number): value is number | bigint {
+export function isInteger(value: unknown, bits: number): value is number | bigint {
   if (typeof value === "number")
     return Number.isSafeInteger(value) && isInteger(BigInt(value), bits);
   return typeof value === "bigint" && BigInt.asIntN(bits, value) === value;
@@ -131,12 +130,7 @@ function writeBytes(out: BinaryWriter, bytes: Uint8Array): BinaryWriter {
 
 /** Encodes one value. A union value may be wrapped in its branch name, as in Avro's JSON, or bare. */
 export class AvroEncoder {
-  readonly #defaults: AvroSchema["defaults"];
   readonly #budget = new ValueBudget();
-
-  constructor({ defaults }: AvroSchema) {
-    this.#defaults = defaults;
-  }
 
   /** `path` names the value in errors. */
   encode(type: AvroType, value: unknown, path: readonly string[]): Uint8Array {
@@ -190,7 +184,7 @@ export class AvroEncoder {
         return isObject(value) && this.#writeBlock(out, type.valuesType, value, path);
       case "record":
         return isObject(value) && this.#writeRecord(out, type, value, path);
-      case "union:wrapped":
+      case "union":
         return this.#writeUnion(out, type, value, path);
     }
   }
@@ -218,7 +212,7 @@ export class AvroEncoder {
   ): BinaryWriter {
     const values = new Map<string, unknown>(Object.entries(record));
     for (const field of fields) {
-      const value = values.has(field.name) ? values.get(field.name) : this.#defaults.get(field);
+      const value = values.has(field.name) ? values.get(field.name) : field.default;
       this.#write(out, field.type, value, [...path, field.name]);
       values.delete(field.name);
     }

@@ -3,7 +3,7 @@
 
 import type { Incompatibility } from "../../contract.ts";
 import { PairCache } from "../format.ts";
-import { type AvroRecord, type AvroSchema, type AvroType, type Named, nameOf } from "./parser.ts";
+import { type AvroRecord, type AvroSchema, type AvroType, type Named, nameOf } from "./schema.ts";
 
 /** The writer types that each reader type accepts besides itself. */
 const promotions: Readonly<Record<string, readonly string[]>> = {
@@ -32,9 +32,9 @@ export function compareAvro(readerSchema: AvroSchema, writerSchema: AvroSchema):
   const pairs = new PairCache<AvroType>();
 
   function compare(reader: AvroType, writer: AvroType, path: string): Result {
-    if (writer.typeName === "union:wrapped")
+    if (writer.typeName === "union")
       return writer.types.flatMap((branch) => compare(reader, branch, path));
-    if (reader.typeName === "union:wrapped") {
+    if (reader.typeName === "union") {
       if (reader.types.some((branch) => compare(branch, writer, path).length === 0)) return [];
       const sameName = reader.types.find((branch) => nameOf(branch) === nameOf(writer));
       if (sameName !== undefined) return compare(sameName, writer, path);
@@ -63,7 +63,7 @@ export function compareAvro(readerSchema: AvroSchema, writerSchema: AvroSchema):
     return reader.fields.flatMap((field) => {
       const path = `${parent}.${field.name}`;
       const matches = [field.name, ...field.aliases].flatMap((name) => written.get(name) ?? []);
-      if (matches.length > 0 || readerSchema.defaults.has(field))
+      if (matches.length > 0 || field.default !== undefined)
         return matches.flatMap(({ type }) => compare(field.type, type, path));
       const detail = `the field "${field.name}" is missing from the data and has no default`;
       return [{ rule: "READER_FIELD_MISSING_DEFAULT_VALUE", path, detail }];

@@ -7,19 +7,41 @@ import { isArray, isObject, type JsonObject } from "../json.ts";
 import type { Documents } from "./documents.ts";
 import { comparedKeywords, compareKeywords, type Result } from "./keywords.ts";
 
-type Combination<K> = { readonly kind: K; readonly parts: readonly Shape[] };
-type Sum = Combination<"anyOf" | "oneOf">;
+type Combination<K> = {
+  readonly kind: K;
+  readonly parts: readonly Shape[];
+  readonly types: readonly string[];
+};
+/** No value matches two parts of a "disjoint" sum, so it is both an anyOf and a oneOf. */
+type Sum = Combination<"anyOf" | "oneOf" | "disjoint">;
 type Shape = { readonly kind: "leaf"; readonly schema: JsonObject } | Combination<"allOf"> | Sum;
 
 const anything: Shape = { kind: "leaf", schema: {} };
-const nothing: Shape = { kind: "anyOf", parts: [] };
+const nothing: Shape = { kind: "disjoint", parts: [], types: [] };
+
+const jsonTypes = ["null", "boolean", "number", "string", "array", "object"];
+
+/** The JSON types that a shape's values can have, going only by the `type` keywords. */
+function typesOf(shape: Shape): readonly string[] {
+  if (shape.kind !== "leaf") return shape.types;
+  const type = shape.schema["type"];
+  return jsonTypes.filter((each) => each === (type === "integer" ? "number" : (type ?? each)));
+}
 
 function combine(kind: "allOf" | Sum["kind"], parts: readonly Shape[]): Shape {
-  return parts.length > 1 ? { kind, parts } : (parts[0] ?? anything);
+  if (parts.length < 2) return parts[0] ?? anything;
+  const all = parts.flatMap(typesOf);
+  const countOf = (type: string) => all.filter((each) => each === type).length;
+  const types = jsonTypes.filter((type) => countOf(type) >= (kind === "allOf" ? parts.length : 1));
+  return {
+    kind: kind !== "allOf" && all.length === types.length ? "disjoint" : kind,
+    parts,
+    types,
+  };
 }
 
 function isSum(shape: Shape): shape is Sum {
-  return shape.kind === "anyOf" || shape.kind === "oneOf";
+  return shape.kind !== "leaf" && shape.kind !== "allOf";
 }
 
 class Comparison {
@@ -45,7 +67,7 @@ class Comparison {
       const types = [schema["type"]].flat();
       parts.push(
         combine(
-          "oneOf",
+          "disjoint",
           types.map((type) => ({ kind: "leaf", schema: { ...schema, type } })),
         ),
       );
@@ -81,15 +103,15 @@ class Comparison {
           }),
         ];
       // One branch of the reader, or one constraint of the writer, is sufficient.
-      const results = [
-        ...(isSum(reader) ? reader.parts : []).map((part) =>
-          this.#compareShapes(part, writer, path),
-        ),
-        ...(writer.kind === "allOf" ? writer.parts : []).map((part) =>
-          this.#compareShapes(reader, part, path),
-        ),
-      ];
-      if (results.some((result) => result.length === 0)) return [];
+      const results: Result[] = [];
+      for (const [alternative, constraint] of [
+        ...(isSum(reader) ? reader.parts : []).map((part) => [part, writer] as const),
+        ...(writer.kind === "allOf" ? writer.parts : []).map((part) => [reader, part] as const),
+      ]) {
+        const result = this.#compareShapes(alternative, constraint, path);
+        if (result.length === 0) return result;
+        results.push(result);
+      }
       const closest = results.find(([first]) => first?.path !== `${path}/type`) ?? [];
       const detail = "no alternative of the reader accepts the writer's values";
       return [{ rule: "COMBINED_TYPE_SUBSCHEMAS_CHANGED", path, detail }, ...closest];
@@ -114,17 +136,24 @@ class Comparison {
   }
 
   #compareSum(reader: Shape, writer: Sum, path: string): Result {
+    const alternatives = isSum(reader) ? reader.parts : [];
+    const accepts = (alternative: Shape | undefined, part: Shape) =>
+      alternative !== undefined && this.#compareShapes(alternative, part, path).length === 0;
     if (reader.kind === "oneOf" && writer.kind === "anyOf")
-      return [
-        {
-          rule: "COMBINED_TYPE_CHANGED",
-          path,
-          detail: "oneOf rejects a value that matches several alternatives of anyOf",
-        },
-      ];
-    const found = writer.parts.flatMap((part) => this.#compareShapes(reader, part, path));
-    if (found.length === 0 || (isSum(reader) && reader.parts.length >= writer.parts.length))
-      return found;
+      return alternatives.some((each) => accepts(each, writer))
+        ? []
+        : [
+            {
+              rule: "COMBINED_TYPE_CHANGED",
+              path,
+              detail: "oneOf rejects a value that matches several alternatives of anyOf",
+            },
+          ];
+    // Most alternatives keep their place, so trying that first avoids comparing all pairs.
+    const found = writer.parts.flatMap((part, i) =>
+      accepts(alternatives[i], part) ? [] : this.#compareShapes(reader, part, path),
+    );
+    if (found.length === 0 || alternatives.length >= writer.parts.length) return found;
     return [
       {
         rule: "SUM_TYPE_NARROWED",

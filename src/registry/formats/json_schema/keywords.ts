@@ -5,7 +5,7 @@
 import type { Incompatibility } from "../../contract.ts";
 import { isArray, isObject, type JsonObject, sortKeys } from "../json.ts";
 import { objectAt } from "./documents.ts";
-import { compilePattern } from "./patterns.ts";
+import { matchesName } from "./patterns.ts";
 
 export type Result = readonly Incompatibility[];
 
@@ -210,7 +210,7 @@ function propertyOf(schema: JsonObject, name: string): Member {
   const properties = objectAt(schema, "properties");
   if (Object.hasOwn(properties, name)) return { declared: properties[name], fallback: true };
   const patterns = Object.entries(objectAt(schema, "patternProperties"));
-  const match = patterns.find(([pattern]) => compilePattern(pattern).test(name));
+  const match = patterns.find(([pattern]) => matchesName(pattern, name));
   return { declared: undefined, fallback: match?.[1] ?? additionalOf(schema) };
 }
 
@@ -227,13 +227,7 @@ function* compareObjects(pair: Pair): Rules {
       propertyOf(writer, name),
       `${path}/properties/${name}`,
     );
-  const writerPatterns = new Map(Object.entries(objectAt(writer, "patternProperties")));
-  for (const [pattern, schema] of Object.entries(objectAt(reader, "patternProperties")))
-    yield* pair.compare(
-      schema,
-      writerPatterns.get(pattern) ?? false,
-      `${path}/patternProperties/${pattern}`,
-    );
+  yield* comparePatternProperties(pair);
   yield* compareAdditional(
     pair,
     "PROPERTIES",
@@ -243,6 +237,28 @@ function* compareObjects(pair: Pair): Rules {
   );
   yield* compareRequired(pair);
   yield* compareDependencies(pair);
+}
+
+/** Assumes that two different patterns match different names. */
+function* comparePatternProperties(pair: Pair): Rules {
+  const { reader, writer, compare } = pair;
+  const patternsOf = (schema: JsonObject) =>
+    new Map(Object.entries(objectAt(schema, "patternProperties")));
+  const [accepted, written] = [patternsOf(reader), patternsOf(writer)];
+  for (const pattern of new Set([...accepted.keys(), ...written.keys()])) {
+    const path = `${pair.path}/patternProperties/${pattern}`;
+    yield* compareMember(
+      pair,
+      "PROPERTY",
+      { declared: accepted.get(pattern), fallback: additionalOf(reader) },
+      { declared: written.get(pattern), fallback: additionalOf(writer) },
+      path,
+    );
+    if (written.has(pattern)) continue;
+    // A pattern also applies to the declared properties that it matches.
+    for (const [name, schema] of Object.entries(objectAt(writer, "properties")))
+      if (matchesName(pattern, name)) yield* compare(accepted.get(pattern), schema, path);
+  }
 }
 
 function* compareRequired({ reader, writer, path }: Pair): Rules {

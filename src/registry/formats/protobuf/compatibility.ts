@@ -74,16 +74,21 @@ function findTypeRule(reader: DescField, writer: DescField): string | null {
 }
 
 function* compareOneofs(reader: DescMessage, writer: DescMessage): Rules {
+  const kept = new Set(reader.fields.map(({ number }) => number));
   for (const oneof of reader.oneofs) {
     const numbers = new Set(oneof.fields.map(({ number }) => number));
     const existing = writer.fields.filter(({ number }) => numbers.has(number));
-    const moved = existing.filter((field) => field.oneof === undefined);
-    const detail = `the writer can set ${existing.map(({ name }) => name).join(" and ")} together`;
-    if (moved.length > 1) yield at(oneof, "MULTIPLE_FIELDS_MOVED_TO_ONEOF", detail);
-    else if (moved.length === 1 && existing.length > 1)
-      yield at(oneof, "FIELD_MOVED_TO_EXISTING_ONEOF", detail);
+    // A record can set one field of each origin, and the reader would keep only the last.
+    const origins = new Set(existing.map((field) => field.oneof ?? field));
+    const movedCount = existing.filter((field) => field.oneof === undefined).length;
+    if (origins.size > 1)
+      yield at(
+        oneof,
+        movedCount > 1 ? "MULTIPLE_FIELDS_MOVED_TO_ONEOF" : "FIELD_MOVED_TO_EXISTING_ONEOF",
+        `the writer can set more than one of ${existing.map(({ name }) => name).join(", ")}`,
+      );
     for (const field of writer.oneofs.find(({ name }) => name === oneof.name)?.fields ?? [])
-      if (!numbers.has(field.number))
+      if (!kept.has(field.number))
         yield at(
           field,
           "ONEOF_FIELD_REMOVED",

@@ -1,6 +1,5 @@
-// Compiles .proto text to the FileDescriptorProto that protoc would produce. protobufjs parses the
-// text. Its own `toDescriptor` drops imports and custom options and misnames map entries, so the
-// Protobuf runtimes of clients reject the result.
+// Compiles .proto text to the FileDescriptorProto that protoc would produce: resolves type names, sets
+// options, and checks the rules that keep the encoding of records unambiguous.
 
 import {
   create,
@@ -8,355 +7,194 @@ import {
   type DescFile,
   type DescMessage,
   type FileRegistry,
-  type MessageShape,
+  type Message,
   type Registry,
 } from "@bufbuild/protobuf";
 import * as pb from "@bufbuild/protobuf/wkt";
-import {
-  Enum,
-  Field,
-  type FieldBase,
-  MapField,
-  type NamespaceBase,
-  parse,
-  type ReflectionObject,
-  Service,
-  Type,
-  util,
-} from "protobufjs";
-import { checkFieldCount } from "../format.ts";
-import type { JsonObject } from "../json.ts";
-import { candidatesOf, escapeString, formatNumber, setOption } from "./options.ts";
-import { type Outline, outlineOf } from "./outline.ts";
+import { candidatesOf, type OptionTarget, type OptionValues, setOption } from "./options.ts";
+import { fieldNumberMax, type ParsedFile, parseProto } from "./parser.ts";
 
 export interface ProtoSchema {
   readonly file: DescFile;
   /** Holds the file and everything that it imports. */
   readonly registry: FileRegistry;
+  readonly defect: string | null;
 }
 
 export type ResolveImport = (path: string) => DescFile;
 
-const { FieldDescriptorProto_Type: FieldType, FieldDescriptorProto_Label: Label } = pb;
-const fieldNumberMax = 2 ** 29 - 1;
-const scalarTypes = new Map(
-  pb.FieldDescriptorProto_TypeSchema.values
-    .map(({ localName, number }) => [localName.toLowerCase(), number] as const)
-    .filter(([name]) => !["group", "message", "enum"].includes(name)),
-);
-const syntaxes = new Map<string, { syntax?: string; edition?: pb.Edition }>([
-  ["proto2", {}],
-  ["proto3", { syntax: "proto3" }],
-  ["2023", { syntax: "editions", edition: pb.Edition.EDITION_2023 }],
-  ["2024", { syntax: "editions", edition: pb.Edition.EDITION_2024 }],
-]);
+const FieldType = pb.FieldDescriptorProto_Type;
+
+function linkImports(dependency: string[], resolve: ResolveImport): FileRegistry {
+  return createFileRegistry(create(pb.FileDescriptorProtoSchema, { dependency }), resolve);
+}
 
 export function link(proto: pb.FileDescriptorProto, resolve: ResolveImport): ProtoSchema {
-  const registry = createFileRegistry(proto, resolve);
+  const linked = createFileRegistry(proto, resolve);
+  const registry =
+    proto.optionDependency.length === 0
+      ? linked
+      : createFileRegistry(linkImports(proto.optionDependency, resolve), linked);
   const file = registry.getFile(proto.name);
   if (file === undefined) throw new Error("the descriptor has no file");
-  return { file, registry };
+  return { file, registry, defect: null };
 }
 
 export function compileProto(name: string, text: string, resolve: ResolveImport): ProtoSchema {
-  const { root, package: packageName } = parse(text, { keepCase: true });
-  const outline = outlineOf(text);
-  const { imports, syntax } = outline;
-  if (!syntaxes.has(syntax)) throw new Error(`the syntax or edition "${syntax}" is not supported`);
-  const indexesOf = (kind: string) =>
-    imports.flatMap(({ modifier }, i) => (modifier === kind ? [i] : []));
-  const header = {
-    name,
-    ...syntaxes.get(syntax),
-    ...(packageName !== undefined && { package: packageName }),
-    dependency: imports.map(({ path }) => path),
-    publicDependency: indexesOf("public"),
-    weakDependency: indexesOf("weak"),
-  };
-  const imported = link(create(pb.FileDescriptorProtoSchema, header), resolve).registry;
-  const top = packageName === undefined ? root : root.define(packageName);
-  const compiler = new Compiler(top, outline, imported);
-  const proto = create(pb.FileDescriptorProtoSchema, { ...header, ...compiler.compileFile() });
-  // A custom option can be defined in the file that uses it.
-  compiler.setCustomOptions(link(proto, resolve).registry);
-  return link(proto, resolve);
+  const parsed = parseProto(name, text);
+  const { proto } = parsed;
+  const imported = linkImports([...proto.dependency, ...proto.optionDependency], resolve);
+  const compiler = new Compiler(parsed, imported);
+  compiler.compileFile();
+  // Standard options such as map_entry affect linking. A custom one can be defined in this file.
+  compiler.setOptions(false, imported);
+  compiler.setOptions(true, link(proto, resolve).registry);
+  return { ...link(proto, resolve), defect: compiler.defect };
 }
 
-function fullNameOf(element: ReflectionObject | null): string {
-  return element?.fullName.slice(1) ?? "";
+function join(scope: string, name: string): string {
+  return scope === "" ? name : `${scope}.${name}`;
 }
 
-export function jsonNameOf(name: string): string {
-  return name
-    .split("_")
-    .map((word, i) => (i === 0 ? word : util.ucFirst(word)))
-    .join("");
-}
-
-function entryNameOf({ name }: FieldBase): string {
-  return `${util.ucFirst(jsonNameOf(name))}Entry`;
-}
-
-/** `endOffset` is 1 where a descriptor's range excludes its end. */
-function rangesOf(ranges: readonly (string | number[])[] | undefined, endOffset: number) {
-  return (ranges ?? [])
-    .filter((each) => typeof each !== "string")
-    .map(([start = 0, end = 0]) => ({ start, end: end + endOffset }));
-}
-
-function reservedOf(
-  { reserved = [] }: { readonly reserved?: Type["reserved"] },
-  endOffset: number,
-) {
-  return {
-    reservedRange: rangesOf(reserved, endOffset),
-    reservedName: reserved.filter((each) => typeof each === "string"),
-  };
-}
-
-/** For enum values, protobufjs keeps only flattened options such as `(a.b).c`. */
-function unflatten(flat: JsonObject = {}): JsonObject[] {
-  const options = new Map<string, unknown>();
-  for (const [key, value] of Object.entries(flat)) {
-    const dot = key.indexOf(".", key.startsWith("(") ? key.indexOf(")") : 0);
-    const name = dot < 0 ? key : key.slice(0, dot);
-    options.set(
-      name,
-      dot < 0 ? value : util.setProperty(options.get(name) ?? {}, key.slice(dot + 1), value ?? ""),
-    );
+/** `endOffset` is 1 where a range excludes its end. */
+function checkMembers(
+  fullName: string,
+  { reservedRange, reservedName }: pb.DescriptorProto | pb.EnumDescriptorProto,
+  members: readonly { readonly name: string; readonly number: number }[],
+  { endOffset, allowsAlias }: { readonly endOffset: number; readonly allowsAlias: boolean },
+): void {
+  const [names, numbers, reserved] = [new Set<string>(), new Set<number>(), new Set(reservedName)];
+  for (const { name, number } of members) {
+    if (
+      reserved.has(name) ||
+      reservedRange.some(({ start, end }) => number >= start && number <= end - endOffset)
+    )
+      throw new Error(`${fullName}.${name} has a reserved name or number`);
+    if (names.has(name) || (numbers.has(number) && !allowsAlias))
+      throw new Error(`${fullName}.${name} has a duplicate name or number`);
+    names.add(name);
+    numbers.add(number);
   }
-  return [Object.fromEntries(options)];
 }
 
 class Compiler {
-  readonly #top: NamespaceBase;
-  readonly #outline: Outline;
-  readonly #imported: Registry;
-  readonly #localTypes = new Map<string, Type | Enum>();
-  readonly #customOptions: ((registry: Registry) => void)[] = [];
-  #fieldCount = 0;
+  defect: string | null;
+  readonly #parsed: ParsedFile;
+  readonly #imported: FileRegistry;
+  /** The direct imports, and what they import publicly. */
+  readonly #visible: Set<string>;
+  readonly #localTypes = new Map<string, "message" | "enum">();
+  readonly #options: (readonly [OptionTarget, OptionValues])[] = [];
 
-  constructor(top: NamespaceBase, outline: Outline, imported: Registry) {
-    this.#top = top;
-    this.#outline = outline;
+  constructor(parsed: ParsedFile, imported: FileRegistry) {
+    this.defect = parsed.defect;
+    this.#parsed = parsed;
     this.#imported = imported;
-    this.#indexTypes(top);
-  }
-
-  compileFile() {
-    const top = this.#top;
-    // Options that precede the package statement are attached to the root.
-    const options = [...new Set([top.root, top])].flatMap((each) => each.parsedOptions ?? []);
-    return {
-      messageType: top.nestedArray
-        .filter((each) => each instanceof Type)
-        .map((each) => this.#message(each)),
-      service: top.nestedArray
-        .filter((each) => each instanceof Service)
-        .map((each) => this.#service(each)),
-      ...this.#enumsAndExtensions(top),
-      ...this.#options(pb.FileOptionsSchema, top, options),
-    };
-  }
-
-  setCustomOptions(registry: Registry): void {
-    for (const set of this.#customOptions) set(registry);
-  }
-
-  #indexTypes(parent: NamespaceBase): void {
-    for (const each of parent.nestedArray) {
-      if (each instanceof Type || each instanceof Enum)
-        this.#localTypes.set(fullNameOf(each), each);
-      if (each instanceof Type) this.#indexTypes(each);
+    this.#visible = new Set(parsed.proto.dependency);
+    for (const path of this.#visible) {
+      const { dependency = [], publicDependency = [] } = imported.getFile(path)?.proto ?? {};
+      for (const index of publicDependency) this.#visible.add(dependency[index] ?? "");
     }
   }
 
-  #resolveType(name: string, user: ReflectionObject) {
-    for (const candidate of candidatesOf(name, fullNameOf(user.parent))) {
-      const local = this.#localTypes.get(candidate);
-      const kind = this.#imported.get(candidate)?.kind;
-      const typeName = `.${candidate}`;
-      if (local instanceof Enum || kind === "enum") return { type: FieldType.ENUM, typeName };
-      const isGroup =
-        local !== undefined &&
-        "group" in local &&
-        local.group === true &&
-        user.name === util.lcFirst(name);
-      if (local !== undefined || kind === "message")
-        return { type: isGroup ? FieldType.GROUP : FieldType.MESSAGE, typeName };
+  compileFile(): void {
+    const { proto } = this.#parsed;
+    const scope = proto.package;
+    this.#indexTypes(scope, proto.messageType, proto.enumType);
+    this.#addOptions(proto, pb.FileOptionsSchema, scope);
+    for (const each of proto.messageType) this.#message(each, scope);
+    for (const each of proto.enumType) this.#enum(each, scope);
+    for (const each of proto.extension) this.#field(each, scope);
+    for (const service of proto.service) {
+      this.#addOptions(service, pb.ServiceOptionsSchema, scope);
+      for (const method of service.method) {
+        method.inputType = this.#resolveType(method.inputType, scope, method.name).typeName;
+        method.outputType = this.#resolveType(method.outputType, scope, method.name).typeName;
+        this.#addOptions(method, pb.MethodOptionsSchema, scope);
+      }
     }
+  }
+
+  setOptions(isCustom: boolean, registry: Registry): void {
+    for (const [target, options] of this.#options)
+      for (const [key, values] of options)
+        for (const value of key.startsWith("(") === isCustom ? values : []) {
+          const defect = setOption(target, key, value, registry);
+          this.defect ??= defect;
+        }
+  }
+
+  #addOptions(owner: { options?: Message | undefined }, schema: DescMessage, scope: string): void {
+    const values = this.#parsed.options.get(owner);
+    if (values === undefined) return;
+    owner.options = create(schema);
+    this.#options.push([{ schema, options: owner.options, scope }, values]);
+  }
+
+  #indexTypes(
+    scope: string,
+    messages: readonly pb.DescriptorProto[],
+    enums: readonly pb.EnumDescriptorProto[],
+  ): void {
+    for (const type of [...messages, ...enums]) {
+      const name = join(scope, type.name);
+      if (this.#localTypes.has(name)) throw new Error(`the type ${name} is defined twice`);
+      this.#localTypes.set(name, "field" in type ? "message" : "enum");
+      if ("field" in type) this.#indexTypes(name, type.nestedType, type.enumType);
+    }
+  }
+
+  /** Like Confluent, falls back to the types that are imported only indirectly. */
+  #resolveType(name: string, scope: string, user: string) {
+    for (const mustBeVisible of [true, false])
+      for (const candidate of candidatesOf(name, scope)) {
+        const found = this.#imported.getMessage(candidate) ?? this.#imported.getEnum(candidate);
+        const isUsable = !mustBeVisible || this.#visible.has(found?.file.proto.name ?? "");
+        const kind = this.#localTypes.get(candidate) ?? (isUsable ? found?.kind : undefined);
+        if (kind !== undefined) return { kind, typeName: `.${candidate}` };
+      }
     throw new Error(
-      `${fullNameOf(user)} uses the type ${name}, which is neither defined nor imported`,
+      `${join(scope, user)} uses the type ${name}, which is neither defined nor imported`,
     );
   }
 
-  #fieldType(
-    name: string,
-    user: ReflectionObject,
-  ): { type: pb.FieldDescriptorProto_Type; typeName?: string } {
-    const type = scalarTypes.get(name);
-    return type === undefined ? this.#resolveType(name, user) : { type };
+  #message(message: pb.DescriptorProto, scope: string): void {
+    const name = join(scope, message.name);
+    checkMembers(name, message, message.field, { endOffset: 1, allowsAlias: false });
+    this.#addOptions(message, pb.MessageOptionsSchema, scope);
+    for (const each of [...message.field, ...message.extension]) this.#field(each, name);
+    for (const each of message.oneofDecl) this.#addOptions(each, pb.OneofOptionsSchema, name);
+    for (const each of message.extensionRange)
+      this.#addOptions(each, pb.ExtensionRangeOptionsSchema, scope);
+    for (const each of message.nestedType) this.#message(each, name);
+    for (const each of message.enumType) this.#enum(each, name);
   }
 
-  #options<D extends DescMessage>(
-    schema: D,
-    owner: ReflectionObject,
-    parsed: readonly JsonObject[] = owner.parsedOptions ?? [],
-  ): { options?: MessageShape<D> } {
-    const entries = parsed
-      .flatMap((each) => Object.entries(each))
-      .filter(([key]) => key !== "default" && key !== "json_name");
-    if (entries.length === 0) return {};
-    const options = create(schema);
-    for (const [key, value] of entries) {
-      const set = (registry: Registry): void =>
-        setOption(schema, options, key, value, {
-          registry,
-          name: fullNameOf(owner),
-          longs: this.#outline.longs,
-        });
-      if (key.startsWith("(")) this.#customOptions.push(set);
-      else set(this.#imported);
-    }
-    return { options };
-  }
-
-  #enumsAndExtensions({ nestedArray }: NamespaceBase) {
-    return {
-      enumType: nestedArray.filter((each) => each instanceof Enum).map((each) => this.#enum(each)),
-      extension: nestedArray
-        .filter((each) => each instanceof Field)
-        .map((each) => this.#field(each, -1)),
-    };
-  }
-
-  #message(message: Type): pb.DescriptorProto {
-    // protobufjs copies extensions into the message that they extend.
-    const fields: FieldBase[] = message.fieldsArray.filter(
-      (field) => field.declaringField === null,
-    );
-    const oneofs = message.oneofsArray.toSorted(
-      (a, b) => Number(a.isProto3Optional) - Number(b.isProto3Optional),
-    );
-    const positionOf = ({ fullName }: ReflectionObject): number =>
-      this.#outline.positions.get(fullName.slice(this.#top.fullName.length + 1)) ?? 0;
-    const nested = [
-      ...message.nestedArray.filter((each) => each instanceof Type),
-      ...fields.filter((each) => each instanceof MapField),
-    ];
-    return create(pb.DescriptorProtoSchema, {
-      name: message.name,
-      field: fields.map((field) =>
-        this.#field(field, field.partOf === null ? -1 : oneofs.indexOf(field.partOf)),
-      ),
-      oneofDecl: oneofs.map((oneof) => ({
-        name: oneof.name,
-        ...this.#options(pb.OneofOptionsSchema, oneof),
-      })),
-      nestedType: nested
-        .sort((a, b) => positionOf(a) - positionOf(b))
-        .map((each) => (each instanceof Type ? this.#message(each) : this.#mapEntry(each))),
-      extensionRange: rangesOf(message.extensions, 1),
-      ...reservedOf(message, 1),
-      ...this.#enumsAndExtensions(message),
-      ...this.#options(pb.MessageOptionsSchema, message),
-    });
-  }
-
-  #mapEntry(map: MapField): pb.DescriptorProto {
-    const field = Object.entries({ key: map.keyType, value: map.type }).map(([name, type], i) => ({
-      name,
-      jsonName: name,
-      number: i + 1,
-      label: Label.OPTIONAL,
-      ...this.#fieldType(type, map),
-    }));
-    return create(pb.DescriptorProtoSchema, {
-      name: entryNameOf(map),
-      field,
-      options: { mapEntry: true },
-    });
-  }
-
-  #field(field: FieldBase, oneofIndex: number): pb.FieldDescriptorProto {
-    this.#fieldCount += 1;
-    checkFieldCount(this.#fieldCount);
-    checkField(field);
-    const { default: fallback, json_name, proto3_optional }: JsonObject = field.options ?? {};
-    if (fallback !== undefined && this.#outline.syntax === "proto3")
-      throw new Error(`${fullNameOf(field)} has a default, which proto3 does not allow`);
-    const type = field.map
-      ? { type: FieldType.MESSAGE, typeName: `${field.parent?.fullName}.${entryNameOf(field)}` }
-      : this.#fieldType(field.type, field);
-    const name = type.type === FieldType.GROUP ? field.name.toLowerCase() : field.name;
-    const singular = "rule" in field && field.rule === "required" ? Label.REQUIRED : Label.OPTIONAL;
-    return create(pb.FieldDescriptorProtoSchema, {
-      name,
-      number: field.id,
-      label: field.map || field.repeated ? Label.REPEATED : singular,
-      jsonName: typeof json_name === "string" ? json_name : jsonNameOf(name),
-      ...type,
-      ...(oneofIndex >= 0 && { oneofIndex }),
-      ...(proto3_optional === true && { proto3Optional: true }),
-      ...(field.extend !== undefined && {
-        extendee: this.#resolveType(field.extend, field).typeName,
-      }),
-      ...(fallback !== undefined && { defaultValue: this.#formatDefault(field, fallback) }),
-      ...this.#options(pb.FieldOptionsSchema, field),
-    });
-  }
-
-  #formatDefault({ type }: FieldBase, value: unknown): string {
-    if (typeof value === "number") return formatNumber(value, this.#outline.longs);
-    return type === "bytes" ? escapeString(String(value), true) : String(value);
-  }
-
-  #enum(type: Enum): pb.EnumDescriptorProto {
-    const value = Object.entries(type.values).map(([name, number]) => ({
-      name,
-      number,
-      ...this.#options(pb.EnumValueOptionsSchema, type, unflatten(type.valuesOptions?.[name])),
-    }));
-    if (value.length === 0 || (this.#outline.syntax === "proto3" && value[0]?.number !== 0))
+  #field(field: pb.FieldDescriptorProto, scope: string): void {
+    const { name, number } = field;
+    if (number < 1 || number > fieldNumberMax || (number >= 19_000 && number < 20_000))
       throw new Error(
-        `the enum ${fullNameOf(type)} needs a first value, which must be 0 in proto3`,
+        `${join(scope, name)} has the number ${number}; use 1 to ${fieldNumberMax}, except 19000 to 19999`,
       );
-    return create(pb.EnumDescriptorProtoSchema, {
-      name: type.name,
-      value,
-      ...reservedOf(type, 0),
-      ...this.#options(pb.EnumOptionsSchema, type),
-    });
+    if (field.typeName !== "") {
+      const { kind, typeName } = this.#resolveType(field.typeName, scope, name);
+      field.typeName = typeName;
+      if (field.type !== FieldType.GROUP)
+        field.type = kind === "enum" ? FieldType.ENUM : FieldType.MESSAGE;
+    }
+    if (field.extendee !== "")
+      field.extendee = this.#resolveType(field.extendee, scope, name).typeName;
+    this.#addOptions(field, pb.FieldOptionsSchema, scope);
   }
 
-  #service(service: Service): pb.ServiceDescriptorProto {
-    const method = service.methodsArray.map((each) => ({
-      name: each.name,
-      inputType: this.#resolveType(each.requestType, each).typeName,
-      outputType: this.#resolveType(each.responseType, each).typeName,
-      ...(each.requestStream === true && { clientStreaming: true }),
-      ...(each.responseStream === true && { serverStreaming: true }),
-      ...this.#options(pb.MethodOptionsSchema, each),
-    }));
-    return create(pb.ServiceDescriptorProtoSchema, {
-      name: service.name,
-      method,
-      ...this.#options(pb.ServiceOptionsSchema, service),
-    });
+  #enum(type: pb.EnumDescriptorProto, scope: string): void {
+    const name = join(scope, type.name);
+    const { proto, options } = this.#parsed;
+    if (type.value.length === 0 || (proto.syntax === "proto3" && type.value[0]?.number !== 0))
+      throw new Error(`the enum ${name} needs a first value, which must be 0 in proto3`);
+    const allowsAlias = options.get(type)?.get("allow_alias")?.at(-1) === "true";
+    checkMembers(name, type, type.value, { endOffset: 0, allowsAlias });
+    this.#addOptions(type, pb.EnumOptionsSchema, scope);
+    for (const each of type.value) this.#addOptions(each, pb.EnumValueOptionsSchema, scope);
   }
-}
-
-/** The checks that protobufjs omits, or makes only if `reserved` precedes the field. */
-function checkField(field: FieldBase): void {
-  const { id, name, parent, extend } = field;
-  if (id < 1 || id > fieldNumberMax || (id >= 19_000 && id < 20_000))
-    throw new Error(
-      `${fullNameOf(field)} has the number ${id}; use 1 to ${fieldNumberMax}, except 19000 to 19999`,
-    );
-  if (
-    extend === undefined &&
-    parent instanceof Type &&
-    (parent.isReservedId(id) || parent.isReservedName(name))
-  )
-    throw new Error(`${fullNameOf(field)} has a reserved name or number`);
 }

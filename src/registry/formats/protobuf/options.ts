@@ -1,15 +1,22 @@
-// Converts options between protobufjs's plain objects, descriptor messages and .proto syntax. The
-// Protobuf text format is the intermediate form in both directions.
+// Converts options between .proto syntax and descriptor messages. The Protobuf text format is the
+// intermediate form in both directions, so a value keeps every digit and byte.
 
-import type { DescExtension, DescField, DescMessage, Message, Registry } from "@bufbuild/protobuf";
+import type { DescMessage, Message, Registry } from "@bufbuild/protobuf";
 import { mergeFromText, toText } from "@bufbuild/protobuf/txtpb";
-import { isArray, isObject } from "../json.ts";
+import { attempt, checkDepth } from "../format.ts";
+import { decodeByteString, escapeString, parseInteger } from "./literals.ts";
+import type { Tokens } from "./tokens.ts";
+
+/** The values of each field, extension in parentheses or brackets, or type URL in brackets. */
+export type OptionValues = Map<string, OptionValue[]>;
+/** A string is a scalar in the text format. */
+type OptionValue = string | OptionValues | OptionValue[];
 
 /**
  * Options without a definition, in .proto syntax. Confluent accepts them, and Kafka Connect writes
  * them. They distinguish schemas, but a descriptor cannot hold them.
  */
-const undefinedOptions = new WeakMap<Message, readonly string[]>();
+const undefinedOptions = new WeakMap<Message, string[]>();
 
 /** The candidates for a name that is used in `scope`, from the innermost to the outermost. */
 export function* candidatesOf(name: string, scope: string): Generator<string> {
@@ -18,95 +25,143 @@ export function* candidatesOf(name: string, scope: string): Generator<string> {
   yield name.replace(/^\./, "");
 }
 
-/** Escapes a string literal. With `isBytes`, each character stands for one byte. */
-export function escapeString(text: string, isBytes = false): string {
-  const named: Record<string, string> = {
-    "\n": "n",
-    "\r": "r",
-    "\t": "t",
-    '"': '"',
-    "'": "'",
-    "\\": "\\",
-  };
-  return text.replace(/[^ -~]|["'\\]/g, (char) => {
-    const code = char.charCodeAt(0);
-    return code > (isBytes ? 0xff : 0x7f)
-      ? char
-      : `\\${named[char] ?? code.toString(8).padStart(3, "0")}`;
+function add(values: OptionValues, key: string, value: OptionValue): void {
+  if (values.get(key)?.push(value) === undefined) values.set(key, [value]);
+}
+
+/** Reads `name = value`. The name `(a).b` sets the field b of the last value of `(a)`. */
+export function readOption(tokens: Tokens, values: OptionValues, depth = 0): void {
+  checkDepth(depth);
+  const isExtension = tokens.take("(");
+  const key = isExtension ? `(${tokens.name()})` : tokens.word();
+  if (isExtension) tokens.expect(")");
+  if (tokens.take(".")) {
+    const last = values.get(key)?.at(-1);
+    const fields: OptionValues = last instanceof Map ? last : new Map();
+    if (fields !== last) add(values, key, fields);
+    readOption(tokens, fields, depth + 1);
+  } else {
+    tokens.expect("=");
+    add(values, key, readValue(tokens, depth));
+  }
+}
+
+function readValue(tokens: Tokens, depth: number): OptionValue {
+  checkDepth(depth);
+  if (tokens.take("{")) return readFields(tokens, "}", depth + 1);
+  if (tokens.take("<")) return readFields(tokens, ">", depth + 1);
+  if (tokens.take("[")) {
+    const elements = tokens.peek() === "]" ? [] : tokens.list(() => readValue(tokens, depth + 1));
+    tokens.expect("]");
+    return elements;
+  }
+  if (!tokens.isString()) {
+    const constant = tokens.constant();
+    // `||` keeps the sign of -0.
+    return `${parseInteger(constant) || constant.replace(/^-nan$/, "nan").replace(/^0[0x]+$/i, "0")}`;
+  }
+  const bytes = tokens.bytes();
+  const text = decodeByteString(bytes);
+  return `"${escapeString(text ?? bytes, text === null)}"`;
+}
+
+function readFields(tokens: Tokens, close: string, depth: number): OptionValues {
+  const fields: OptionValues = new Map();
+  while (!tokens.take(close)) {
+    let key = tokens.take("[") ? `[${tokens.name()}` : tokens.word();
+    if (key.startsWith("[")) {
+      while (tokens.take("/")) key += `/${tokens.name()}`;
+      tokens.expect("]");
+      key += "]";
+    }
+    tokens.take(":");
+    add(fields, key, readValue(tokens, depth));
+    if (!tokens.take(",")) tokens.take(";");
+  }
+  return fields;
+}
+
+function formatValue(value: OptionValue, resolveKey: (key: string) => string): string {
+  if (typeof value === "string") return value;
+  if (Array.isArray(value))
+    return `[${value.map((each) => formatValue(each, resolveKey)).join(", ")}]`;
+  const fields = [...value].map(([key, values]) => {
+    const [only = [], ...rest] = values;
+    return `${resolveKey(key)}: ${formatValue(rest.length === 0 ? only : values.flat(), resolveKey)}`;
   });
+  return `{ ${fields.join(" ")} }`;
 }
 
-export function formatNumber(value: number, longs: ReadonlyMap<number, string>): string {
-  return longs.get(value) ?? `${value}`.replace("Infinity", "inf").replace("NaN", "nan");
+export interface OptionTarget {
+  readonly schema: DescMessage;
+  readonly options: Message;
+  /** The full name of the package, message or service that contains the element. */
+  readonly scope: string;
 }
 
-export interface OptionScope {
-  readonly registry: Registry;
-  /** The full name of the element that has the option. */
-  readonly name: string;
-  readonly longs: ReadonlyMap<number, string>;
-}
-
-/** protobufjs parses both strings and enum constants to strings, so the field decides on quotes. */
-function formatValue(
-  value: unknown,
-  field: DescField | DescExtension | undefined,
-  scope: OptionScope,
-): string {
-  if (typeof value === "number") return formatNumber(value, scope.longs);
-  if (typeof value === "string")
-    return field?.enum === undefined ? `"${escapeString(value)}"` : value;
-  if (isArray(value)) return `[${value.map((each) => formatValue(each, field, scope)).join(", ")}]`;
-  if (!isObject(value)) return String(value);
-  const entries = Object.entries(value).map(([key, each]) => {
-    const child = findField(field?.message, key, scope);
-    const isMapValue = field?.fieldKind === "map" && key === "value" && child === undefined;
-    return `${keyOf(child) ?? key}: ${formatValue(each, isMapValue ? field : child, scope)}`;
-  });
-  return `{ ${entries.join(" ")} }`;
-}
-
-function findField(message: DescMessage | undefined, key: string, { registry, name }: OptionScope) {
-  if (!key.startsWith("(") && !key.startsWith("["))
-    return message?.fields.find((field) => field.name === key);
-  return candidatesOf(key.slice(1, -1), name)
-    .map((each) => registry.getExtension(each))
-    .find((each) => each !== undefined);
-}
-
-function keyOf(field: DescField | DescExtension | undefined): string | undefined {
-  return field?.kind === "extension" ? `[${field.typeName}]` : field?.name;
-}
-
-/** `key` is a field name, or an extension name in parentheses. Throws if the value has the wrong type. */
+/** Returns why the value does not have the option's type, or null. */
 export function setOption(
-  schema: DescMessage,
-  options: Message,
+  { schema, options, scope }: OptionTarget,
   key: string,
-  value: unknown,
-  scope: OptionScope,
-): void {
-  const field = findField(schema, key, scope);
-  const text = formatValue(value, field, scope);
-  if (field !== undefined)
-    mergeFromText(schema, options, `${keyOf(field)}: ${text}`, { registry: scope.registry });
-  else
-    undefinedOptions.set(options, [...(undefinedOptions.get(options) ?? []), `${key} = ${text}`]);
+  value: OptionValue,
+  registry: Registry,
+): string | null {
+  const findExtension = (name: string) =>
+    candidatesOf(name.slice(1, -1), scope).find(
+      (each) => registry.getExtension(each) !== undefined,
+    );
+  const resolveKey = (name: string) =>
+    /^[([]/.test(name) ? `[${findExtension(name) ?? name.slice(1, -1)}]` : name;
+  const text = formatValue(value, resolveKey);
+  const isDefined = key.startsWith("(")
+    ? findExtension(key) !== undefined
+    : schema.fields.some(({ name }) => name === key);
+  const outcome = isDefined
+    ? attempt(() => mergeFromText(schema, options, `${resolveKey(key)}: ${text}`, { registry }))
+    : null;
+  if (outcome?.kind === "ok") return null;
+  if (undefinedOptions.get(options)?.push(`${key} = ${text}`) === undefined)
+    undefinedOptions.set(options, [`${key} = ${text}`]);
+  return outcome && `the option ${key} is invalid: ${outcome.message}`;
 }
 
-/** Returns each option as `name = value`, sorted by name. */
+const extensionNames = new WeakMap<Registry, readonly string[]>();
+
+/** Adds a leading dot if the full name could also be read as a name relative to an inner scope. */
+function formatExtensionName(name: string, registry: Registry): string {
+  const names =
+    extensionNames.get(registry) ??
+    [...registry].filter(({ kind }) => kind === "extension").map(({ typeName }) => typeName);
+  extensionNames.set(registry, names);
+  const absolute = `.${name}`;
+  return `(${names.some((each) => each.endsWith(absolute)) ? absolute : name})`;
+}
+
+/** Returns each option as `name = value`, sorted by name. Throws instead of omitting a value. */
 export function formatOptions(
   schema: DescMessage,
   options: Message | undefined,
   registry: Registry,
 ): string[] {
   if (options === undefined) return [];
+  const text = toText(schema, options, { registry, printUnknownFields: true });
+  const [, number] = /^ *(\d+):/m.exec(text) ?? [];
+  if (number !== undefined)
+    throw new Error(
+      `a ${schema.name} value has field ${number}, which no import defines; register the .proto text instead`,
+    );
   // Each top-level field starts an unindented line.
-  const fields = toText(schema, options, { registry })
+  const known = text
     .replace(/\n( +|(?=\}))/g, " ")
     .split("\n")
-    .filter((line) => line !== "");
-  const known = fields.map((line) => line.replace(/^\[([\w.]+)\]/, "($1)").replace(/:? /, " = "));
+    .filter((line) => line !== "")
+    .map((line) =>
+      line
+        .replace(/^\[([\w.]+)\]/, (_, name: string) => formatExtensionName(name, registry))
+        .replace(/:? /, " = ")
+        // Outside braces, protoc reads -0 as an integer and drops the sign.
+        .replace(/ = -0$/, "$&.0"),
+    );
   const all = [...known, ...(undefinedOptions.get(options) ?? [])];
   const byName = Map.groupBy(all, (option) => option.slice(0, option.indexOf(" ")));
   return [...byName.keys()].sort().flatMap((name) => byName.get(name) ?? []);

@@ -3,8 +3,10 @@
 
 import { type DescMessage, isFieldSet, type Message } from "@bufbuild/protobuf";
 import * as pb from "@bufbuild/protobuf/wkt";
-import { jsonNameOf, type ProtoSchema } from "./compile.ts";
-import { escapeString, formatOptions } from "./options.ts";
+import type { ProtoSchema } from "./compile.ts";
+import { escapeString } from "./literals.ts";
+import { formatOptions } from "./options.ts";
+import { jsonNameOf } from "./parser.ts";
 
 const { FieldDescriptorProto_Type: FieldType, FieldDescriptorProto_Label: Label } = pb;
 const fieldSchema = pb.FieldDescriptorProtoSchema.field;
@@ -31,11 +33,15 @@ function brackets(options: readonly string[]): string {
   return options.length === 0 ? "" : ` [${options.join(", ")}]`;
 }
 
-function ranges(keyword: string, list: readonly Range[], endOffset: number): string[] {
-  return list.map(
-    ({ start, end }) =>
-      `${keyword} ${start}${end - endOffset === start ? "" : ` to ${end - endOffset}`};`,
-  );
+function formatRange({ start, end }: Range, endOffset: number): string {
+  return end - endOffset === start ? `${start}` : `${start} to ${end - endOffset}`;
+}
+
+function declare(
+  keyword: string,
+  { name, visibility }: pb.DescriptorProto | pb.EnumDescriptorProto,
+): string {
+  return `${["", "local ", "export "][visibility] ?? ""}${keyword} ${name}`;
 }
 
 function oneofIndexOf(field: Field): number {
@@ -64,7 +70,7 @@ class Printer {
       return `import ${proto.publicDependency.includes(i) ? "public " : weak}"${escapeString(path)}";`;
     });
     const messages = messagesOf(proto.package && `.${proto.package}`, proto.messageType);
-    const extensions = this.#extensions(proto.extension, messages);
+    const extensions = [...proto.extension];
     const sections = [
       [
         this.#syntax === "editions"
@@ -73,10 +79,11 @@ class Printer {
         ...(proto.package === "" ? [] : [`package ${proto.package};`]),
       ],
       this.#normalize ? imports.sort() : imports,
+      proto.optionDependency.map((path) => `import option "${escapeString(path)}";`),
       this.#statements(pb.FileOptionsSchema, proto.options),
-      this.#takeMessages(messages),
+      this.#takeMessages(messages, extensions),
       ...proto.enumType.map((each) => this.#enum(each)),
-      extensions,
+      this.#extensions(extensions, messages),
       ...proto.service.map((each) => this.#service(each)),
     ];
     return sections
@@ -90,20 +97,34 @@ class Printer {
     );
   }
 
-  /** Prints and removes the leading messages, up to the first one that a field declares. */
-  #takeMessages(messages: Messages, declaredByFields: ReadonlySet<string> = new Set()): string[] {
+  /**
+   * Prints and removes the leading messages, up to the first one that a field declares. Records refer to
+   * a message by its index, so an extension that declares a group is printed in that group's place.
+   */
+  #takeMessages(
+    messages: Messages,
+    extensions: Field[],
+    declaredByFields: ReadonlySet<string> = new Set(),
+  ): string[] {
     const lines: string[] = [];
     for (const [name, message] of messages) {
       if (declaredByFields.has(name)) break;
+      const count =
+        1 +
+        extensions.findIndex(({ type, typeName }) => type === FieldType.GROUP && typeName === name);
+      lines.push(
+        ...(count > 0
+          ? this.#extensions(extensions.splice(0, count), messages)
+          : block(declare("message", message), this.#messageBody(name, message))),
+      );
       messages.delete(name);
-      lines.push(...block(`message ${message.name}`, this.#messageBody(name, message)));
     }
     return lines;
   }
 
   #messageBody(fullName: string, message: pb.DescriptorProto): string[] {
     const nested = messagesOf(fullName, message.nestedType);
-    const extensions = this.#extensions(message.extension, nested);
+    const extensions = [...message.extension];
     const inline = new Set(
       message.field
         .filter(
@@ -118,7 +139,7 @@ class Printer {
     const groups = Map.groupBy(fields, (field) => message.oneofDecl[oneofIndexOf(field)] ?? field);
     const members = [...groups].flatMap(([owner, group]) => {
       const before = group.some(({ typeName }) => inline.has(typeName))
-        ? this.#takeMessages(nested, inline)
+        ? this.#takeMessages(nested, extensions, inline)
         : [];
       const lines = group.flatMap((field) => this.#field(field, nested));
       if ("number" in owner) return [...before, ...lines];
@@ -134,10 +155,13 @@ class Printer {
       ...this.#statements(pb.MessageOptionsSchema, message.options),
       ...this.#reserved(message, 1),
       ...members,
-      ...ranges("extensions", message.extensionRange, 1),
-      ...this.#takeMessages(nested),
+      ...message.extensionRange.map(
+        (range) =>
+          `extensions ${formatRange(range, 1)}${brackets(formatOptions(pb.ExtensionRangeOptionsSchema, range.options, this.#schema.registry))};`,
+      ),
+      ...this.#takeMessages(nested, extensions),
       ...message.enumType.flatMap((each) => this.#enum(each)),
-      ...extensions,
+      ...this.#extensions(extensions, nested),
     ];
   }
 
@@ -147,8 +171,8 @@ class Printer {
   ): string[] {
     const quote = this.#syntax === "editions" ? "" : '"';
     return [
-      ...ranges("reserved", reservedRange, endOffset),
-      ...reservedName.map((name) => `reserved ${quote}${name}${quote};`),
+      ...reservedRange.map((range) => `reserved ${formatRange(range, endOffset)};`),
+      ...reservedName.map((name) => `reserved ${quote}${escapeString(name)}${quote};`),
     ];
   }
 
@@ -198,7 +222,7 @@ class Printer {
       ({ name, number, options }) =>
         `${name} = ${number}${brackets(formatOptions(pb.EnumValueOptionsSchema, options, this.#schema.registry))};`,
     );
-    return block(`enum ${type.name}`, [
+    return block(declare("enum", type), [
       ...this.#statements(pb.EnumOptionsSchema, type.options),
       ...this.#reserved(type, 0),
       ...values,

@@ -83,7 +83,7 @@ export const protobuf: Format<ProtoSchema> = {
       text: isBase64(text) ? canonical : text,
       canonical,
       normalized: printProto(schema, true),
-      defect: null,
+      defect: schema.defect,
     };
   },
   compare: compareProtobuf,

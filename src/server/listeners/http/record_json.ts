@@ -7,7 +7,7 @@ import { type Static, type TSchema, Type } from "@sinclair/typebox";
 import { JsonScanner } from "../../../text/json_scanner.ts";
 import { jsonHeadersMax, jsonRecordsMax } from "../../../base/limits.ts";
 import type { NewRecord, RecordHeader } from "../../../wire/records.ts";
-import type { RecordPart } from "../../../wire/schema_ids.ts";
+import type { RecordPart } from "../../../contracts/log/schema_frame.ts";
 import { timeOf } from "../../gateway/positions.ts";
 import { Problem } from "../../gateway/problems.ts";
 import { validator } from "./errors.ts";

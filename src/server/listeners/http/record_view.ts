@@ -7,7 +7,7 @@ import { type Static, Type } from "@sinclair/typebox";
 import { JsonScanner } from "../../../text/json_scanner.ts";
 import { httpRecordsMax, jsonDepthMax } from "../../../base/limits.ts";
 import type { RecordHeader, StoredRecord } from "../../../wire/records.ts";
-import type { RecordPart } from "../../../wire/schema_ids.ts";
+import { frameOf, type RecordPart } from "../../../contracts/log/schema_frame.ts";
 import { formatPositions, type Poll } from "../../gateway/poll.ts";
 import type { Session } from "../../gateway/session.ts";
 import { type Decoded, decodeFramed } from "../../registry/serde.ts";
@@ -64,7 +64,7 @@ export async function renderRecords(
     formats[`${part}Format`] === "schema"
       ? decodeFramed(
           session,
-          page.map(([, record]) => record[part]),
+          page.map(([, record]) => frameOf(record, part)),
         )
       : [];
   const [keys, values] = [await decode("key"), await decode("value")];
@@ -107,9 +107,9 @@ function renderPart(
   decoded: Decoded,
 ): string {
   if (decoded === null) return renderField(part, bytes, format === "schema" ? "auto" : format);
-  const id = `"${part}SchemaId":${decoded.id}`;
-  if ("json" in decoded) return `"${part}":${decoded.json},${id}`;
-  return `${renderField(part, bytes, "base64")},${id},"${part}SchemaError":${JSON.stringify(decoded.error)}`;
+  const id = decoded.id === undefined ? "" : `,"${part}SchemaId":${decoded.id}`;
+  if ("json" in decoded) return `"${part}":${decoded.json}${id}`;
+  return `${renderField(part, bytes, "base64")}${id},"${part}SchemaError":${JSON.stringify(decoded.error)}`;
 }
 
 function renderHeader({ key, value }: RecordHeader): string {

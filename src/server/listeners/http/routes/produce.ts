@@ -20,6 +20,7 @@ import {
   RecordBatcher,
 } from "../../../gateway/record_batcher.ts";
 import { partitionOf, type Session } from "../../../gateway/session.ts";
+import { schemaHeaders } from "../../../../contracts/log/schema_frame.ts";
 import { encodeFramed } from "../../../registry/serde.ts";
 import { withBody } from "../body.ts";
 import { Coalescer } from "../ingest/coalescer.ts";
@@ -215,7 +216,12 @@ async function produceEncoded(produce: Produce, body: Uint8Array): Promise<Respo
       { subject: query[`${part}Subject`] ?? "" },
       texts,
     );
-    records = records.map((record, i) => ({ ...record, [part]: values[i] }));
+    records = records.map((record, i) => ({
+      ...record,
+      [part]: values[i],
+      // The header of a consumed record would override the new prefix.
+      headers: (record.headers ?? []).filter(({ key }) => key !== schemaHeaders[part]),
+    }));
   }
   return produceRecords(produce, records, [body, query.keySubject ?? "", query.valueSubject ?? ""]);
 }

@@ -27,7 +27,7 @@ function values(description: string) {
 const framedValues = values("Framed keys or values in base64.");
 const decodedSchema = nullable(
   Type.Object({
-    id: Type.Integer(),
+    id: Type.Optional(Type.Integer({ description: "Absent for an unknown GUID." })),
     json: Type.Optional(Type.String()),
     error: Type.Optional(Type.String()),
   }),
@@ -49,7 +49,11 @@ export function serdeRoutes(gateway: Gateway) {
         detail: { summary: "Decode framed bytes to JSON" },
         parse,
         query: noQuery,
-        body: strictObject({ values: framedValues }),
+        body: strictObject({
+          values: values(
+            "Framed keys or values in base64. If a header has the schema ID, put its value in front.",
+          ),
+        }),
         response: {
           200: responseSchema(
             Type.Object({ values: Type.Array(decodedSchema) }),

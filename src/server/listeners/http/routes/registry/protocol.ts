@@ -3,6 +3,8 @@
 
 import { type Static, type TProperties, type TSchema, Type } from "@sinclair/typebox";
 import {
+  guidOf,
+  guidPattern,
   latestVersion,
   RegistryCode,
   RegistryError,
@@ -115,7 +117,7 @@ const references = Type.Array(
 );
 const schemaType = Type.String({ description: "AVRO (the default), JSON or PROTOBUF." });
 const contract = Type.Optional(
-  Type.Unknown({ description: "Stored for clients and not interpreted." }),
+  Type.Unknown({ description: "Stored for clients. Rules are not run." }),
 );
 
 export const schemaBody = openObject({
@@ -125,9 +127,12 @@ export const schemaBody = openObject({
   metadata: optional(openObject({})),
   ruleSet: optional(openObject({})),
   id: optional(Type.Integer({ description: "Only in IMPORT mode." })),
+  guid: optional(Type.String({ description: "Only with an id.", pattern: guidPattern })),
   version: optional(Type.Integer()),
 });
+export const guid = Type.String({ description: "Identifies the schema in record headers." });
 export const schemaView = Type.Object({
+  guid,
   schemaType: Type.Optional(schemaType),
   references: Type.Optional(references),
   metadata: contract,
@@ -155,6 +160,7 @@ export function toRequest(
   for (const each of body.references ?? []) session.authorize("Describe", "Subject", each.subject);
   const ifPositive = (value?: number | null) =>
     typeof value === "number" && value > 0 ? value : null;
+  const id = ifPositive(body.id);
   return {
     subject,
     schema: body.schema,
@@ -167,7 +173,8 @@ export function toRequest(
     references: body.references ?? [],
     metadata: body.metadata ?? undefined,
     ruleSet: body.ruleSet ?? undefined,
-    id: ifPositive(body.id),
+    id,
+    guid: id === null ? null : (body.guid ?? null),
     version: ifPositive(body.version),
     normalize: isTrue(normalize),
   };
@@ -183,6 +190,7 @@ export function viewOf(stored: SchemaVersion): VersionView {
     subject,
     version,
     id,
+    guid: guidOf(stored),
     ...schemaFields(stored),
     ...(stored.deleted && { deleted: true }),
   };
@@ -195,5 +203,6 @@ export async function formatted(
   query: { format?: string },
 ): Promise<SchemaVersion> {
   if (query.format !== "serialized" || stored.schemaType !== "PROTOBUF") return stored;
-  return { ...stored, schema: await (await loadRegistry(gateway)).serialize(stored) };
+  const schema = await (await loadRegistry(gateway)).serialize(stored);
+  return { ...stored, guid: guidOf(stored), schema };
 }

@@ -1,8 +1,10 @@
-// Schemas by ID, and the list of all schemas.
+// Schemas by ID or GUID, and the list of all schemas.
 
 import { Type } from "@sinclair/typebox";
 import { Elysia } from "elysia";
+import { type SchemaId } from "../../../../../contracts/log/schema_frame.ts";
 import {
+  guidOf,
   RegistryCode,
   RegistryError,
   schemaFields,
@@ -40,24 +42,28 @@ import {
 const formatQuery = openObject({ format });
 const usesQuery = openObject({ deleted, ...paging });
 
-function requireSchema(session: Session, state: RegistryState, id: string): SchemaVersion {
-  const found = findReadable(session, state, Number(id));
+function bodyOf(version: SchemaVersion) {
+  return { guid: guidOf(version), ...schemaFields(version) };
+}
+
+function requireSchema(session: Session, state: RegistryState, id: SchemaId): SchemaVersion {
+  const found = findReadable(session, state, id);
   if (found !== undefined) return found;
-  const [hidden] = state.versionsWithId(Number(id));
+  const [hidden] = state.versionsWithId(id);
   if (hidden !== undefined)
     session.authorize("Describe", "Subject", hidden.subject, `<topic of schema ${hidden.id}>`);
   throw new RegistryError(RegistryCode.schemaNotFound, `Schema ${id} not found.`);
 }
 
 /** An ID never changes its schema, so a known ID needs neither the log nor a quorum. */
-function findLoaded(session: Session, id: string): SchemaVersion | undefined {
+function findLoaded(session: Session, id: SchemaId): SchemaVersion | undefined {
   const state = loadedRegistry(session.gateway)?.store.state;
-  return state && findReadable(session, state, Number(id));
+  return state && findReadable(session, state, id);
 }
 
 async function readSchema(
   session: Session,
-  id: string,
+  id: SchemaId,
   query: { format?: string },
 ): Promise<SchemaVersion> {
   const found = findLoaded(session, id) ?? requireSchema(session, await currentState(session), id);
@@ -85,11 +91,11 @@ export function lookupRoute(gateway: Gateway) {
       if (version === undefined) {
         const session = sessionOf(gateway, request, server?.requestIP(request)?.address ?? "");
         checkRoute(session, request.method, registryPrefix + path);
-        version = await readSchema(session, params.id, query);
+        version = await readSchema(session, Number(params.id), query);
       }
       let body = bodies.get(version);
       if (body === undefined) {
-        body = new Blob([JSON.stringify(schemaFields(version))], { type: v1 });
+        body = new Blob([JSON.stringify(bodyOf(version))], { type: v1 });
         bodies.set(version, body);
       }
       return type === v1
@@ -102,7 +108,7 @@ export function lookupRoute(gateway: Gateway) {
 
 async function listUses(session: Session, id: string, query: { deleted?: string }) {
   const state = await currentState(session);
-  return [...state.versionsWithId(requireSchema(session, state, id).id)]
+  return [...state.versionsWithId(requireSchema(session, state, Number(id)).id)]
     .filter((each) => (!each.deleted || isTrue(query.deleted)) && canRead(session, each.subject))
     .map(({ subject, version }) => ({ subject, version }))
     .sort((a, b) => a.subject.localeCompare(b.subject) || a.version - b.version);
@@ -140,8 +146,15 @@ export function schemaRoutes(gateway: Gateway) {
       },
     )
     .get(
+      "/schemas/guids/:guid",
+      async ({ session, params, query }) =>
+        bodyOf(await readSchema(session, params.guid.toLowerCase(), query)),
+      { ...documented("Get a schema by GUID", schemaView), query: formatQuery },
+    )
+    .get(
       "/schemas/ids/:id/schema",
-      async ({ session, params, query }) => (await readSchema(session, params.id, query)).schema,
+      async ({ session, params, query }) =>
+        (await readSchema(session, Number(params.id), query)).schema,
       { ...documented("Get only the text of a schema", Type.Unknown()), query: formatQuery },
     )
     .get(

@@ -1,6 +1,13 @@
 // Subjects, their versions, and compatibility checks.
 
 import { type Static, Type } from "@sinclair/typebox";
+import { importedGuidLevel } from "../../../../../core/metadata/metadata.ts";
+import {
+  deriveGuid,
+  guidOf,
+  RegistryCode,
+  RegistryError,
+} from "../../../../../registry/contract.ts";
 import type { Gateway } from "../../../../gateway/gateway.ts";
 import type { Session } from "../../../../gateway/session.ts";
 import { canRead } from "../../../../registry/access.ts";
@@ -12,6 +19,7 @@ import {
   documented,
   format,
   formatted,
+  guid,
   isTrue,
   openObject,
   page,
@@ -117,6 +125,26 @@ export function subjectRoutes(gateway: Gateway) {
       { ...documented("Delete a subject", integers), parse: "none", query: deleteQuery },
     )
     .get(
+      "/subjects/:subject/metadata",
+      async ({ session, request, params, query }) => {
+        // Elysia would split a value at its commas.
+        const { searchParams } = new URL(request.url);
+        const values = searchParams.getAll("value");
+        const entries = searchParams.getAll("key").map((key, i) => [key, values[i]] as const);
+        const state = await currentState(session);
+        const found = state.requireLatestWith(params.subject, entries, isTrue(query.deleted));
+        return viewOf(await formatted(session, found, query));
+      },
+      {
+        ...documented("Get the latest version with these metadata properties", versionView),
+        query: openObject({
+          key: parameter("The name of a property. Repeat key and value to require several."),
+          value: parameter("The value of that property."),
+          ...readQuery.properties,
+        }),
+      },
+    )
+    .get(
       "/subjects/:subject/versions",
       async ({ session, params, query }) => {
         const versions = (await currentState(session)).requireSubject(
@@ -139,14 +167,25 @@ export function subjectRoutes(gateway: Gateway) {
         const request = toRequest(session, subject, body, query.normalize);
         // IDs are global, and one very high ID would use up all the rest.
         if (request.id !== null) session.authorize("AlterConfigs", "Cluster");
+        const hasForeignGuid = request.guid !== null && request.guid !== deriveGuid(request);
+        if (hasForeignGuid && gateway.featureLevel() < importedGuidLevel)
+          throw new RegistryError(
+            RegistryCode.notPermitted,
+            `Importing a GUID requires feature level ${importedGuidLevel}. Run "pyralog cluster upgrade finalize" first.`,
+          );
         const stored = await (await loadRegistry(gateway)).register(request);
         session.audit("RegisterSchema", { subject, version: stored.version, id: stored.id });
         // Clients cache a schema in this response as theirs, so it is sent only if it adds something.
         const hasContract = stored.metadata !== undefined || stored.ruleSet !== undefined;
-        return hasContract ? viewOf(await formatted(session, stored, query)) : { id: stored.id };
+        if (hasContract) return viewOf(await formatted(session, stored, query));
+        // Only serializers need the GUID, and they never send an ID.
+        return { id: stored.id, ...(request.id === null && { guid: guidOf(stored) }) };
       },
       {
-        ...documented("Register a schema", openObject({ id: Type.Integer() })),
+        ...documented(
+          "Register a schema",
+          openObject({ id: Type.Integer(), guid: Type.Optional(guid) }),
+        ),
         ...withSchema,
         query: openObject({ normalize, format }),
       },

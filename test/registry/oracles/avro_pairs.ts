@@ -1,5 +1,6 @@
-// Generates pairs of related Avro schemas. Both schemas of a pair come from the same decisions, except
-// that each flips a few of them, so they differ in one or two places at any depth.
+// Generates pairs of related Avro schemas, and other spellings of a schema.
+
+import { decisions, pairs, random } from "./generated.ts";
 
 const primitives = ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
 const emptyValues: Record<string, unknown> = {
@@ -22,9 +23,7 @@ interface Generated {
 }
 
 function generate(seed: number, side: string): string {
-  const hash = (text: string) => Number(Bun.hash(`${seed}/${text}`) % 1_000_003n);
-  const roll = (key: string, count: number) =>
-    hash(hash(`flip/${side}/${key}`) % 16 === 0 ? side + key : key) % count;
+  const roll = decisions(seed, side);
 
   function nameOf(at: string) {
     const names = [`a.N${at}`, `b.N${at}`, `a.Other${at}`];
@@ -115,12 +114,87 @@ function generate(seed: number, side: string): string {
 
 /** Returns `count` pairs whose schemas differ, after every pair of primitive types. */
 export function avroPairs(count: number): (readonly [reader: string, writer: string])[] {
-  const pairs = primitives.flatMap((reader) =>
-    primitives.map((writer): [string, string] => [`"${reader}"`, `"${writer}"`]),
-  );
-  for (let seed = 0, end = pairs.length + count; pairs.length < end; seed += 1) {
-    const [reader, writer] = [generate(seed, "reader"), generate(seed, "writer")];
-    if (reader !== writer) pairs.push([reader, writer]);
+  return [
+    ...primitives.flatMap((reader) =>
+      primitives.map((writer) => [`"${reader}"`, `"${writer}"`] as const),
+    ),
+    ...pairs(count, generate),
+  ];
+}
+
+/** Attributes that change a schema, that change nothing, or that make it invalid. */
+const edits: readonly (readonly [string, unknown])[] = Object.entries({
+  name: ["a-b", "1a", "é", "int", "a.int", "", "x..Y", "p", 5, undefined],
+  namespace: ["", "z", "z-z", null],
+  doc: ['text // /* "', "", 5],
+  aliases: [[], ["x", "x"], ["a b"], "x", [1]],
+  default: [
+    null,
+    1,
+    JSON.rawJSON("1.0"),
+    2 ** 31,
+    JSON.rawJSON("1e2"),
+    "Z",
+    "NaN",
+    "1.50",
+    {},
+    [],
+    true,
+  ],
+  order: ["ascending", "IGNORE", "sideways"],
+  symbols: [[], ["A", "A"], ["A", "b-c"], undefined],
+  size: [0, -1, "1", JSON.rawJSON("1.0")],
+  type: ["error", "a.Nt", "Unknown", [], ["int", "int"], [["int"]], { type: "int" }, undefined],
+  custom: [null, { b: 1, a: [JSON.rawJSON("1.50")] }, JSON.rawJSON("9007199254740993")],
+}).flatMap(([key, values]) => values.map((value) => [key, value] as const));
+
+/**
+ * Writes a schema in another way, as references followed by the schema. Every second spelling also gets
+ * one of the `edits`.
+ */
+export function respell(text: string, seed: number): string[] {
+  const { chance, pick } = random(seed);
+  const references: unknown[] = [];
+  const objects: Record<string, unknown>[] = [];
+  const shuffled = (json: object) => {
+    const entries = Object.entries(json);
+    objects.push(Object.fromEntries(chance(2) ? entries.reverse() : entries));
+    return objects.at(-1);
+  };
+  const spellFields = (fields: { type: unknown }[]) =>
+    fields.map((field) => shuffled({ ...field, type: spell(field.type) }));
+  function spell(json: unknown): unknown {
+    if (typeof json === "string")
+      return primitives.includes(json) && chance(4) ? { type: json } : json;
+    if (Array.isArray(json)) return json.map(spell);
+    const { name, fields, items, values } = json as {
+      name?: string;
+      fields?: [];
+      items?: unknown;
+      values?: unknown;
+    };
+    const [namespace, short] = name?.split(".") ?? [];
+    const type = shuffled({
+      ...(json as object),
+      ...(name !== undefined && chance(2) && { name: short, namespace }),
+      ...(fields !== undefined && { fields: spellFields(fields) }),
+      ...(items !== undefined && { items: spell(items) }),
+      ...(values !== undefined && { values: spell(values) }),
+    });
+    if (name === undefined || name.endsWith("t") || chance(3)) return type;
+    references.push(type);
+    // Two references may both define a type.
+    return chance(3) ? type : name;
   }
-  return pairs;
+  const root = spell(JSON.parse(text));
+  const [key, value] = pick(edits);
+  if (seed % 2 === 0) pick(objects)[key] = value;
+  const comment = pick(["", "", "/* a\n license */", '// "\n']);
+  return [...references, root].map((each) => comment + JSON.stringify(each));
+}
+
+/** Returns a schema that uses a type of `text` before defining it. */
+export function withForwardReference(text: string): string {
+  const { name } = JSON.parse(text);
+  return `{"type":"record","name":"Outer","fields":[{"name":"a","type":["null","${name}"],"default":null},{"name":"b","type":${text}}]}`;
 }

@@ -1,15 +1,11 @@
-// Compares compatibility verdicts with Apache Avro, buf and jsonsubschema.
+// Compares the verdict of each documented compatibility rule with buf and jsonsubschema.
 
 import { expect, test } from "bun:test";
 import { join } from "node:path";
-import { tasks } from "../../src/registry/formats/tasks.ts";
-import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
-import { needJava, needTool } from "../harness/tools/tools.ts";
-import { avroPairs } from "./avro_pairs.ts";
-import { buf } from "./buf.ts";
-import { jsonCases, protobufCases, type RuleCase } from "./rule_cases.ts";
-import { source } from "./sources.ts";
-import { javaLibs, pythonPath, runLines } from "./tools.ts";
+import { removeScratchDir, scratchDir } from "../../harness/process/child.ts";
+import { buf } from "../buf.ts";
+import { jsonCases, protobufCases, type RuleCase } from "../rule_cases.ts";
+import { pythonPath, runLines } from "../tools.ts";
 
 /** Fails for a difference without an explanation, and for an explanation without a difference. */
 function expectExplained(cases: readonly RuleCase<unknown>[], verdicts: readonly string[]): void {
@@ -20,31 +16,6 @@ function expectExplained(cases: readonly RuleCase<unknown>[], verdicts: readonly
   );
   expect(unexpected).toEqual([]);
 }
-
-test("[system] registry: Avro verdicts equal Apache Avro's on 2,000 generated pairs", async () => {
-  const pairs = avroPairs(2000);
-  needTool("javac", "openjdk-17-jdk-headless");
-  const java = [
-    needJava(17),
-    "-XX:TieredStopAtLevel=1",
-    "-XX:+UseSerialGC",
-    "-cp",
-    `${javaLibs()}/*`,
-  ];
-  const verdicts = await runLines(
-    [...java, join(import.meta.dir, "AvroOracle.java")],
-    pairs.flat(),
-  );
-  const results = pairs.map(([reader, writer]) =>
-    tasks.compare(source("AVRO", reader), source("AVRO", writer)),
-  );
-  const different = pairs.filter(
-    (_, i) => verdicts[i] !== (results[i]?.length === 0 ? "COMPATIBLE" : "INCOMPATIBLE"),
-  );
-  expect(different.slice(0, 3)).toEqual([]);
-  expect(verdicts.filter((each) => each === "COMPATIBLE").length).toBeWithin(500, 1500);
-  expect(new Set(results.flat().map(({ rule }) => rule)).size).toBe(6);
-}, 600_000);
 
 test("registry: Protobuf verdicts differ from buf breaking only as explained", async () => {
   const folder = scratchDir("buf");
