@@ -262,14 +262,10 @@ export abstract class MetadataView {
     const { isRemote, end } = this.prefixOf(slot);
     return Math.max(this.logStartOf(slot), isRemote ? end : 0);
   }
-  /** Group offsets and schemas are tiered whenever there is a bucket, because a restore needs them. */
   isTiered(slot: Slot): boolean {
     const topic = this.slotTopic(slot);
-    if (topic?.configs.isTiered === true) return true;
-    return (
-      this.settings.remote !== undefined &&
-      (topic?.name === "__consumer_offsets" || topic?.name === "_schemas")
-    );
+    if (topic === undefined) return false;
+    return topic.configs.isTiered || (topic.backup !== null && this.settings.remote !== undefined);
   }
   isUploading(slot: Slot): boolean {
     return this.isTiered(slot) && this.slotTopic(slot)?.configs.isRemoteCopyDisabled === false;

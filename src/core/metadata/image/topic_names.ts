@@ -39,3 +39,17 @@ export function isInternalTopic(name: string): boolean {
 
 /** The schema registry's log. As in Confluent Platform, clients can create, read and write it. */
 export const schemasTopic = "_schemas";
+
+/** When a topic is uploaded although it is not configured as tiered: like any other, or at once. */
+export type Backup = "periodic" | "immediate";
+
+const backups: ReadonlyMap<string, Backup> = new Map([
+  ["__consumer_offsets", "periodic"],
+  // A record is useless without its schema.
+  [schemasTopic, "immediate"],
+]);
+
+/** Not null for the topics that a restore needs. They are tiered whenever there is a bucket. */
+export function backupOf(name: string): Backup | null {
+  return backups.get(name) ?? null;
+}

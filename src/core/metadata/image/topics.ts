@@ -4,6 +4,7 @@ import { Codec } from "../../../contracts/log/batch_summary.ts";
 import type { CopysetStrategy } from "../../../contracts/log/copyset.ts";
 import type { Slot, TopicId } from "../../../base/ids.ts";
 import type { TopicConfigs } from "../configs/configs.ts";
+import { type Backup, backupOf } from "./topic_names.ts";
 
 /** The constraints that a topic's configs put on its placements. */
 export interface PlacementRules {
@@ -35,6 +36,7 @@ export class Topic {
   readonly id: TopicId;
   readonly name: string;
   readonly internal: boolean;
+  readonly backup: Backup | null;
   /** That of partition 0. Other partitions may differ after a reassignment. */
   replicationFactor: number;
   /** After a disaster recovery: the replication factor to restore when nodes join. Otherwise 0. */
@@ -57,6 +59,7 @@ export class Topic {
     this.id = id;
     this.name = name;
     this.internal = internal;
+    this.backup = backupOf(name);
     this.replicationFactor = replicationFactor;
     this.slots = new Int32Array(0);
     this.configs = configs;

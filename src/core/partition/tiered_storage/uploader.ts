@@ -188,9 +188,8 @@ export class Uploader implements PartitionFeature, UploadHost {
       led.bytesPerOffset = tailBytes / Math.max(1, highWatermark - image.tailStartOf(slot));
     }
     const { ms, bytes } = topic.localRetention;
-    // A record is useless without its schema.
     const intervalMs =
-      topic.name === "_schemas" ? 0 : Math.min(uploadIntervalMs, topic.configs.segmentMs);
+      topic.backup === "immediate" ? 0 : Math.min(uploadIntervalMs, topic.configs.segmentMs);
     const isOld = now - backlog.since >= Math.min(intervalMs, ms < 0 ? Infinity : ms);
     const isLarge = backlog.countedBytes >= Math.min(chunkBytes, bytes < 0 ? Infinity : bytes);
     if (isOld || (isLarge && this.#hasNewPrefix(slot))) backlog.dueTo = highWatermark;
