@@ -95,6 +95,11 @@ export class Reads implements PartitionFeature {
     });
   }
 
+  /** Like `read`, for one part. The records are valid until the caller's next wait. */
+  readOne(part: ReadPart): Steps<ReadOutcome> {
+    return waitFor((done) => this.read([part], part.bytesMax, (all) => done(elementAt(all, 0))));
+  }
+
   #read(parts: readonly ReadPart[], bytesMax: number, done: OnParts, connection: number): void {
     const id = this.local.add(
       (outcomes) => {
@@ -205,12 +210,8 @@ export class Reads implements PartitionFeature {
     if (this.#isDeleted(part)) return empty("out-of-range", part);
     if (status === "absent" && !image.prefixOf(slot).isRemote) this.#logMissing(part);
     if (status !== "ok") return empty(status, part);
-    if (bytes.byteLength === 0 && searchedTo < limit) {
-      const rest = { ...part, offset: offset(searchedTo) };
-      return yield* waitFor<ReadOutcome>((done) =>
-        this.read([rest], part.bytesMax, (outcomes) => done(elementAt(outcomes, 0))),
-      );
-    }
+    if (bytes.byteLength === 0 && searchedTo < limit)
+      return yield* this.readOne({ ...part, offset: offset(searchedTo) });
     const outcome = batchesBelow(bytes, limit);
     if (outcome.records.byteLength > 0) return outcome;
     const epoch = ownerOf(image.epochsOf(slot), limit - 1)?.epoch ?? -1;
@@ -338,7 +339,7 @@ export class Reads implements PartitionFeature {
         const because = "no replica had synced them before the power loss";
         logPartition(this.#env, slot, "error", "records-lost", { fromOffset, toOffset, because });
       }
-      this.read([{ ...part, offset: toOffset }], part.bytesMax, (rest) => done(elementAt(rest, 0)));
+      run(this.readOne({ ...part, offset: toOffset }), done);
     });
   }
 }

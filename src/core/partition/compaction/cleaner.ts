@@ -12,7 +12,7 @@
 // replaying the full log; a tombstone stays for delete.retention.ms plus the read lease after the
 // commit that removed the key's older records.
 
-import { elementAt, viewOf } from "../../../base/arrays.ts";
+import { viewOf } from "../../../base/arrays.ts";
 import type { ChunkId } from "../../../contracts/host/chunk_tasks.ts";
 import type { ChunkAck } from "../../../contracts/host/commands.ts";
 import { type Offset, offset, type Slot } from "../../../base/ids.ts";
@@ -333,9 +333,7 @@ export class Cleaner implements PartitionFeature, PassHost {
     const from = offset(Math.max(tail.start, image.logStartOf(slot)));
     if (tail.inheritedTo <= from) return null;
     const part = { slot, offset: from, limit: offset(tail.inheritedTo), bytesMax: sampleBytes };
-    const { status, records, nextOffset } = yield* waitFor<ReadOutcome>((done) =>
-      this.reads.read([part], sampleBytes, (outcomes) => done(elementAt(outcomes, 0))),
-    );
+    const { status, records, nextOffset } = yield* this.reads.readOne(part);
     if (status !== "ok") return `offset ${from} cannot be read (${status})`;
     if (records.byteLength === 0) return null;
     const first = viewOf(records);
@@ -368,9 +366,7 @@ export class Cleaner implements PartitionFeature, PassHost {
     let bytes = 0;
     for (let next = offset(from); next < limit; ) {
       const part = { slot, offset: next, limit: offset(limit), bytesMax: measureBytes };
-      const { records, nextOffset } = yield* waitFor<ReadOutcome>((done) =>
-        this.reads.read([part], measureBytes, (outcomes) => done(elementAt(outcomes, 0))),
-      );
+      const { records, nextOffset } = yield* this.reads.readOne(part);
       if (records.byteLength === 0) return null;
       bytes += records.byteLength;
       next = nextOffset;

@@ -7,7 +7,7 @@
 // The cleaner then commits them all at once. So a record is dropped only in favor of one that is synced
 // in the same prefix, and a pass that is interrupted anywhere leaves only garbage.
 
-import { elementAt, viewOf } from "../../../base/arrays.ts";
+import { viewOf } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { Codec } from "../../../contracts/log/batch_summary.ts";
 import type {
@@ -311,9 +311,7 @@ export class Pass {
     if (start >= limit) return "the log changed during the pass";
     const bytesMax = Math.min(readBytesMax, configs.brokerNumber("log.cleaner.io.buffer.size"));
     const part = { slot, offset: offset(start), limit: offset(limit), bytesMax };
-    const read = yield* waitFor<ReadOutcome>((done) =>
-      reads.read([part], bytesMax, (outcomes) => done(elementAt(outcomes, 0))),
-    );
+    const read = yield* reads.readOne(part);
     if (read.records.byteLength === 0) return `offset ${start} cannot be read (${read.status})`;
     this.#readBytes += read.records.byteLength;
     stats.readBytes += read.records.byteLength;

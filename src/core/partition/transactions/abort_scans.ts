@@ -4,10 +4,11 @@
 // A scan that has found its share of aborted transactions is *full*. It only follows the open ones to
 // their markers, and the consumer continues with a new scan.
 
-import { elementAt, viewOf } from "../../../base/arrays.ts";
+import { viewOf } from "../../../base/arrays.ts";
 import { Attribute } from "../../../contracts/log/batch_summary.ts";
 import { type Offset, offset, type Slot } from "../../../base/ids.ts";
 import { abortedPerPartitionMax, abortScansMax } from "../../../base/limits.ts";
+import { run } from "../../../base/steps.ts";
 import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import {
   batchAttributes,
@@ -90,9 +91,7 @@ export class AbortScans {
     if (scan.isReading || next >= limit || stableEnd(scan) >= Math.min(target, fullAt)) return;
     scan.isReading = true;
     const part = { slot, offset: offset(next), limit, bytesMax: this.limits.readBytes };
-    this.#logs.reads.read([part], part.bytesMax, (outcomes) =>
-      this.#onRead(scan, elementAt(outcomes, 0)),
-    );
+    run(this.#logs.reads.readOne(part), (outcome) => this.#onRead(scan, outcome));
   }
 
   #onRead(scan: Scan, { records, nextOffset }: ReadOutcome): void {
