@@ -379,7 +379,7 @@ const PartitionStatesRecord = record("PartitionStatesRecord", {
     placement: int32,
     /** The placement that the next epoch will use. */
     desired: int32,
-    /** The unsealed epoch. Equal to `epoch` except during recovery. */
+    /** The unsealed epoch. Equal to `epoch` except during epoch recovery. */
     target: epoch,
     targetStart: offset,
     targetLeader: node,

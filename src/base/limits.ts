@@ -298,7 +298,7 @@ export const transferBytesPerMs = 50_000;
 export const peerRequestMsMax = 5_000;
 /** The high watermark is sent separately if no batch has carried it for this long. */
 export const highWatermarkDelayMs = 5;
-/** Retry interval for peer requests and proposals during recovery, repair and epoch bumps. */
+/** Retry interval for peer requests and proposals during epoch recovery, repair and epoch bumps. */
 export const retryIntervalMs = 100;
 /** After this long without progress, a node leaves limbo for all but its unrepaired partitions. */
 export const limboStallMs = 2000;
@@ -319,7 +319,7 @@ export const parkedBytesMax = 128 * 1024 * 1024;
 export const earlyMessagesMax = 1024;
 /** Batch bytes in those messages. */
 export const earlyBytesMax = 16 * 1024 * 1024;
-/** Batches that a recovery requests concurrently. */
+/** Batches that an epoch recovery requests concurrently. */
 export const repairsInFlightMax = 16;
 /**
  * Offsets that a repair compares in one round. Each may be a batch, taking 24 bytes in a digest.

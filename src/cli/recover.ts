@@ -2,10 +2,10 @@
 
 import type {
   PartitionReport,
-  RecoveryOptions,
-  RecoveryReport,
-  RecoveryResult,
-} from "../contracts/operations/recovery_report.ts";
+  DisasterRecoveryOptions,
+  DisasterRecoveryReport,
+  DisasterRecoveryResult,
+} from "../contracts/operations/disaster_recovery.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { bytes, count } from "./format.ts";
 import { confirm, escapeControls, type Format, printMessage, show } from "./terminal.ts";
@@ -22,7 +22,7 @@ const progressIntervalMs = 2000;
 const rangesShownMax = 3;
 
 export async function recover(
-  run: (options: RecoveryOptions) => Promise<RecoveryResult>,
+  run: (options: DisasterRecoveryOptions) => Promise<DisasterRecoveryResult>,
   format: Format,
   flags: Flags,
 ): Promise<void> {
@@ -54,7 +54,7 @@ export async function recover(
   );
 }
 
-async function showReport(format: Format, report: RecoveryReport): Promise<void> {
+async function showReport(format: Format, report: DisasterRecoveryReport): Promise<void> {
   const { clusterId, survivors, lostNodes, partitions, warnings } = report;
   printMessage(`cluster ${clusterId}`);
   for (const { node, path } of survivors)

@@ -18,7 +18,7 @@ export interface LogRecord {
   readonly value: string | null;
 }
 
-/** Changes when the log may have lost its tail: in a restore from a bucket, or in a recovery. */
+/** Changes when the log may have lost its tail: in a restore or a disaster recovery. */
 export interface Lineage {
   readonly clusterId: string;
   readonly restoreCount: number;

@@ -217,7 +217,7 @@ export class Directory {
 
   /**
    * Drains and joins the engine threads. `clean` records a clean shutdown, which speeds up
-   * recovery. Returns false if a write or sync has failed.
+   * crash recovery. Returns false if a write or sync has failed.
    */
   close(clean: boolean): boolean {
     this.log.detach();

@@ -27,7 +27,7 @@ export function delayMessages(node: ScriptedNode, action: () => unknown): () => 
 }
 
 /** Starts three nodes, and picks a partition that the coordinator does not lead. */
-export function startRemote(protocol: 1 | 2) {
+export function startWithOtherLeader(protocol: 1 | 2) {
   const cluster = startCluster(3);
   const producer = new TestProducer(cluster, protocol);
   const partition = [0, 1, 2].findIndex((i) => leaderOf(cluster, "t", i) !== producer.coordinator);

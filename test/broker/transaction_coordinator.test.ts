@@ -9,7 +9,7 @@ import { transactionBytesMax, transactionMemoryReserveBytes } from "../../src/ba
 import { ShardOperation } from "../../src/core/coordinator/runtime/state_machine.ts";
 import { TransactionShard } from "../../src/core/coordinator/transaction/shard.ts";
 import type { ScriptedCluster } from "../sim/scripted.ts";
-import { delayMessages, failOver, startRemote } from "./coordinator_faults.ts";
+import { delayMessages, failOver, startWithOtherLeader } from "./coordinator_faults.ts";
 import {
   begin,
   groupOffset,
@@ -46,7 +46,7 @@ describe.each([1, 2] as const)("transactions, protocol %d", (protocol) => {
   test.each(["commit", "abort"] as const)(
     "all partitions and group offsets %s together",
     (outcome) => {
-      const { cluster, producer } = startRemote(protocol);
+      const { cluster, producer } = startWithOtherLeader(protocol);
       expect([0, 1, 2].map((i) => producer.produce(i))).toEqual([0, 0, 0]);
       expect(producer.commitOffset(7)).toBe(0);
       expect([groupOffset(cluster), groupOffset(cluster, false)]).toEqual([unstable, -1]);
@@ -91,7 +91,7 @@ describe.each([1, 2] as const)("transactions, protocol %d", (protocol) => {
   });
 
   test("the next coordinator finishes an acknowledged commit without a request", () => {
-    const { cluster, producer, partition } = startRemote(protocol);
+    const { cluster, producer, partition } = startWithOtherLeader(protocol);
     producer.produce(partition);
     delayMessages(producer.coordinator, () => expect(producer.end("commit")).toBe(0));
     expect(logOf(cluster, partition)).toBe("data");
@@ -100,7 +100,7 @@ describe.each([1, 2] as const)("transactions, protocol %d", (protocol) => {
   });
 
   test("a marker follows its partition to a new leader", () => {
-    const { cluster, producer, partition } = startRemote(protocol);
+    const { cluster, producer, partition } = startWithOtherLeader(protocol);
     producer.produce(partition);
     delayMessages(producer.coordinator, () => producer.end("commit"));
     failOver(leaderOf(cluster, "t", partition));
@@ -110,7 +110,7 @@ describe.each([1, 2] as const)("transactions, protocol %d", (protocol) => {
   test.each([false, true])(
     "a delayed marker does not end the next transaction (leader restarted: %p)",
     (restarts) => {
-      const { cluster, producer, partition } = startRemote(protocol);
+      const { cluster, producer, partition } = startWithOtherLeader(protocol);
       producer.produce(partition);
       const deliver = delayMessages(producer.coordinator, () => producer.end("abort"));
       expect(producer.add(partition)).toBe(ErrorCode.CONCURRENT_TRANSACTIONS);
@@ -125,7 +125,7 @@ describe.each([1, 2] as const)("transactions, protocol %d", (protocol) => {
   );
 
   test("a delayed verification does not reopen an ended transaction", () => {
-    const { cluster, producer, partition } = startRemote(protocol);
+    const { cluster, producer, partition } = startWithOtherLeader(protocol);
     producer.add(partition);
     let response = (): number | undefined => undefined;
     const deliver = delayMessages(
@@ -154,7 +154,7 @@ describe("transactions", () => {
   });
 
   test("a deposed coordinator does not take EndTxn for a retry of the previous transaction", () => {
-    const { cluster, producer, partition } = startRemote(1);
+    const { cluster, producer, partition } = startWithOtherLeader(1);
     producer.produce(partition);
     producer.end("commit");
     const deposed = producer.coordinator;
@@ -173,7 +173,7 @@ describe("transactions", () => {
   });
 
   test("a prepared transaction completes when its topic is deleted", () => {
-    const { cluster, producer, partition } = startRemote(2);
+    const { cluster, producer, partition } = startWithOtherLeader(2);
     producer.produce(partition);
     delayMessages(producer.coordinator, () => producer.end("commit"));
     expect(producer.state).toBe("PrepareCommit");

@@ -3,7 +3,12 @@
 import { expect, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
-import { delayMetadata, delayMessages, deleteTopic, startRemote } from "./coordinator_faults.ts";
+import {
+  delayMetadata,
+  delayMessages,
+  deleteTopic,
+  startWithOtherLeader,
+} from "./coordinator_faults.ts";
 import {
   begin,
   groupOffset,
@@ -29,7 +34,7 @@ function writeMarker(
 }
 
 test("markers: requests that wait for them time out with a retriable error", () => {
-  const { cluster, producer, partition } = startRemote(2);
+  const { cluster, producer, partition } = startWithOtherLeader(2);
   producer.produce(partition);
   const before = { ...producer.identity };
   delayMessages(producer.coordinator, () => producer.end("commit"));
@@ -40,7 +45,7 @@ test("markers: requests that wait for them time out with a retriable error", () 
 });
 
 test("markers: a repeated request appends nothing, and an uncommitted marker is written by the next leader", () => {
-  const { cluster, producer, partition } = startRemote(2);
+  const { cluster, producer, partition } = startWithOtherLeader(2);
   producer.produce(partition);
   const leader = leaderOf(cluster, "t", partition);
   const deliver = delayMessages(producer.coordinator, () => producer.end("commit"));
@@ -54,7 +59,7 @@ test("markers: a repeated request appends nothing, and an uncommitted marker is 
 });
 
 test("markers: only the leader of the latest epoch can acknowledge one", () => {
-  const { cluster, producer, partition } = startRemote(2);
+  const { cluster, producer, partition } = startWithOtherLeader(2);
   producer.produce(partition);
   const old = leaderOf(cluster, "t", partition);
   const deliver = delayMessages(old, () => producer.end("commit"));
@@ -69,7 +74,7 @@ test("markers: only the leader of the latest epoch can acknowledge one", () => {
 });
 
 test("markers: a former leader rejects them, from a coordinator or an operator", () => {
-  const { cluster, producer, partition } = startRemote(1);
+  const { cluster, producer, partition } = startWithOtherLeader(1);
   producer.produce(partition);
   const old = leaderOf(cluster, "t", partition);
   const deliver = delayMessages(producer.coordinator, () => producer.end("commit"));
@@ -84,7 +89,7 @@ test("markers: a former leader rejects them, from a coordinator or an operator",
 });
 
 test("markers: a deposed coordinator stops sending them", () => {
-  const { cluster, producer, partition } = startRemote(2);
+  const { cluster, producer, partition } = startWithOtherLeader(2);
   producer.produce(partition);
   const { node, machine } = producer.coordinator;
   delayMessages(producer.coordinator, () => producer.end("commit"));
@@ -106,7 +111,7 @@ test("markers: one that a later coordinator epoch fences is logged and not retri
 });
 
 test("markers: a leader that has not heard of the topic yet gets the marker again", () => {
-  const { cluster, producer, partition } = startRemote(1);
+  const { cluster, producer, partition } = startWithOtherLeader(1);
   const catchUp = delayMetadata(leaderOf(cluster, "t", partition));
   cluster.createTopic("new", 3);
   const transactions = [{ ...producer.identity, topics: [{ name: "new", partitions: [0, 1, 2] }] }];

@@ -5,7 +5,7 @@ import { Attribute } from "../../src/contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
 import { heartbeatRequest } from "./consumer_group_requests.ts";
-import { delayMessages, deleteTopic, startRemote } from "./coordinator_faults.ts";
+import { delayMessages, deleteTopic, startWithOtherLeader } from "./coordinator_faults.ts";
 import { batchOf } from "./data_requests.ts";
 import { joinRequest, noRebalanceDelay } from "./group_requests.ts";
 import {
@@ -48,7 +48,7 @@ test("verification: each partition of a Produce request gets its own result", ()
 });
 
 test("verification: it times out with a retriable error, and a late response appends nothing", () => {
-  const { cluster, producer, partition } = startRemote(2);
+  const { cluster, producer, partition } = startWithOtherLeader(2);
   const deliver = delayMessages(producer.coordinator, () =>
     expect(producer.produce(partition)).toBe(ErrorCode.NOT_ENOUGH_REPLICAS),
   );
@@ -57,7 +57,7 @@ test("verification: it times out with a retriable error, and a late response app
 });
 
 test("verification: deleting one topic fails the whole request at once, with retriable errors", () => {
-  const { cluster, producer, partition } = startRemote(2);
+  const { cluster, producer, partition } = startWithOtherLeader(2);
   const { identity } = producer;
   const leader = leaderOf(cluster, "t", partition);
   cluster.createTopic("u", 3);

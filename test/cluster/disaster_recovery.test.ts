@@ -6,7 +6,7 @@ import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:f
 import { join } from "node:path";
 import { Kafka, logLevel, type Producer } from "kafkajs";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
-import type { RecoveryReport } from "../../src/contracts/operations/recovery_report.ts";
+import type { DisasterRecoveryReport } from "../../src/contracts/operations/disaster_recovery.ts";
 import { Client } from "../../src/client/client.ts";
 import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { cli } from "../harness/process/cli.ts";
@@ -170,7 +170,7 @@ test("recover: reports the loss, and changes nothing without confirmation", asyn
   expect(err).toContain("use --yes");
   expect(code).toBe(2);
   expect(readdirSync(dataDir)).toEqual(before);
-  const report: RecoveryReport = JSON.parse(out);
+  const report: DisasterRecoveryReport = JSON.parse(out);
   expect(report).toMatchObject({
     clusterId: oldClusterId,
     survivors: [{ node: 1 }],

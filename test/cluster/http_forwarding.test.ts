@@ -51,7 +51,7 @@ test("cluster: an NDJSON upload is stored in order across a failover", async () 
   expect(offsets).toEqual(offsets.toSorted((a, b) => a - b));
 });
 
-test("cluster: a remote leader that cannot extend its log gives 507", async () => {
+test("cluster: a leader on another node that cannot extend its log gives 507", async () => {
   const { leader, url } = await createTopic(1);
   const folder = join(leader.dataDir, "log");
   const last = Math.max(...readdirSync(folder).map((name) => Number.parseInt(name, 10) || 0));

@@ -2,9 +2,9 @@
 
 import { type Command, Option } from "commander";
 import type {
-  RecoveryOptions,
-  RecoveryResult,
-} from "../../contracts/operations/recovery_report.ts";
+  DisasterRecoveryOptions,
+  DisasterRecoveryResult,
+} from "../../contracts/operations/disaster_recovery.ts";
 import type { ConfigService } from "../config.ts";
 import type { Target } from "../connect.ts";
 import { type Format, parseFormat } from "../terminal.ts";
@@ -18,7 +18,7 @@ export interface CliDependencies {
     readonly set: readonly string[];
   }): Promise<void>;
   configuration(): Promise<ConfigService>;
-  readonly recover: (options: RecoveryOptions) => Promise<RecoveryResult>;
+  readonly recover: (options: DisasterRecoveryOptions) => Promise<DisasterRecoveryResult>;
   /** The command line that runs this program, for spawning child processes. */
   readonly command: readonly string[];
 }

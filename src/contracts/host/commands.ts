@@ -192,7 +192,7 @@ export type PlannedCommand =
   /** Raises the feature level, if every registered node supports it. */
   | { readonly kind: "update-features"; readonly level: number; readonly validateOnly: boolean }
   /**
-   * Recovery found the end of epoch `target`, and `epoch` opens at that offset. A seal is skipped
+   * Epoch recovery found the end of epoch `target`, and `epoch` opens at that offset. A seal is skipped
    * unless `epoch` is current and recovering, `target` is unsealed, and `end` is at or after both
    * the log start and the start of `target`. Like bumps, resigns and trims, a command has at most
    * `sealsPerCommandMax` of them.
@@ -211,7 +211,7 @@ export type PlannedCommand =
     }
   /**
    * Leaders that stopped committing at `end` continue in a new epoch with the desired placement,
-   * without recovery. A bump is skipped unless `epoch` is current, open and led by this
+   * without epoch recovery. A bump is skipped unless `epoch` is current, open and led by this
    * incarnation.
    */
   | {

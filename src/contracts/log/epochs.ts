@@ -22,7 +22,7 @@ export interface EpochRecord {
   /** Exclusive; -1 = not decided yet. */
   readonly end: Offset | None;
   readonly placement: Placement;
-  /** Recovery could not prove that no committed records followed `end`. */
+  /** Epoch recovery could not prove that no committed records followed `end`. */
   readonly lossPossible: boolean;
 }
 
@@ -113,7 +113,7 @@ export function ownerOf(partition: PartitionEpochs, offset: number): EpochRecord
   return undefined;
 }
 
-/** Returns the epoch that has a start and no end, which is the one that recovery seals. */
+/** Returns the epoch that has a start and no end, which epoch recovery seals. */
 export function unsealedEpoch(partition: PartitionEpochs): EpochRecord | undefined {
   for (let at = partition.epochs.length - 1; at >= 0; at -= 1) {
     const record = partition.epochs[at];

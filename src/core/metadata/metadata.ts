@@ -17,7 +17,7 @@
 //
 // A leader never resumes an epoch after a restart. Registering a node moves every partition that it
 // leads to a new, recovering epoch. `commit-seals` then ends the previous epoch at the offset that
-// recovery found and opens the new one there.
+// epoch recovery found and opens the new one there.
 
 export {
   type ConfigSpec,

@@ -235,7 +235,7 @@ export class Partitions {
   /**
    * Calls `then` with NONE once the partition is open, synchronously if it already is. Fails with
    * UNKNOWN_TOPIC_OR_PARTITION, KAFKA_STORAGE_ERROR, or NOT_LEADER_OR_FOLLOWER, which is also the
-   * result when recovery takes longer than `openWaitMsMax`.
+   * result when epoch recovery takes longer than `openWaitMsMax`.
    */
   whenOpen(slot: Slot, then: OnReady): void {
     const { image, now } = this.#env;

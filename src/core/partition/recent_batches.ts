@@ -1,5 +1,5 @@
 // Caches the newest committed batches of partitions that this node leads but does not store, so
-// that a caught-up consumer needs no remote read. Eviction is first in, first out across all
+// that a caught-up consumer needs no read from a peer. Eviction is first in, first out across all
 // partitions.
 
 import { elementAt } from "../../base/arrays.ts";

@@ -6,7 +6,7 @@
 //   membership.ts   learners and joint consensus
 //   reads.ts        ReadIndex
 //   snapshots.ts    compaction and snapshot transfer
-//   repair.ts       recovery from corrupt entries
+//   repair.ts       repair of corrupt entries
 //
 // Invariants, in addition to the five safety properties of the Raft paper:
 //

@@ -10,7 +10,7 @@ import {
   restoredPrefix,
   totalBytes,
 } from "../../contracts/log/prefix.ts";
-import type { PartitionReport } from "../../contracts/operations/recovery_report.ts";
+import type { PartitionReport } from "../../contracts/operations/disaster_recovery.ts";
 import type { ClusterImage, Topic } from "../../core/metadata/metadata.ts";
 import {
   CommittedTransactions,

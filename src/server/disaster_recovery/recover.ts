@@ -5,10 +5,10 @@ import { readFileSync, statfsSync } from "node:fs";
 import { resolve } from "node:path";
 import { elementAt } from "../../base/arrays.ts";
 import type {
-  RecoveryOptions,
-  RecoveryReport,
-  RecoveryResult,
-} from "../../contracts/operations/recovery_report.ts";
+  DisasterRecoveryOptions,
+  DisasterRecoveryReport,
+  DisasterRecoveryResult,
+} from "../../contracts/operations/disaster_recovery.ts";
 import type { StoredMetadata } from "../../core/disaster_recovery/disaster_recovery.ts";
 import { type Config, loadConfig } from "../config/config.ts";
 import { ExitCode, FatalError } from "../process/exit.ts";
@@ -21,7 +21,7 @@ import { Survivors } from "./survivors.ts";
 /** The storage engine opens 16 directories per process, and one is the new directory. */
 const survivorsMax = 15;
 
-export async function recover(options: RecoveryOptions): Promise<RecoveryResult> {
+export async function recover(options: DisasterRecoveryOptions): Promise<DisasterRecoveryResult> {
   const onProgress = (message: string): void => options.onProgress(message);
   const readFile = (path: string): string => readFileSync(path, "utf8");
   const config = loadConfig({
@@ -104,7 +104,7 @@ function reportOf(
   { image, isTruncated }: StoredMetadata,
   directories: readonly OfflineDirectory[],
   plan: CopyPass,
-): RecoveryReport {
+): DisasterRecoveryReport {
   const nodes = [...image.nodes()];
   const survivors = directories.map(({ path, opened }) => ({
     path,

@@ -104,11 +104,11 @@ test("server: all nodes connect to each other, and frames arrive intact and in o
 });
 
 test("server: a closed peer is reported immediately and reconnected when it returns", async () => {
-  const [local, remote] = [new TestNode({ node: one }), new TestNode({ node: two })];
-  const { address } = remote;
+  const [local, peer] = [new TestNode({ node: one }), new TestNode({ node: two })];
+  const { address } = peer;
   local.peers.setPeers([address]);
   await until("up", () => local.events.length === 1);
-  remote.peers.close();
+  peer.peers.close();
   await until("refused", () => local.events.at(-1) === "refused 2");
   expect(local.events).toEqual(["up 2", "closed 2", "refused 2"]);
   expect(local.peers.send(two, [text("x")])).toBe(false);
@@ -118,8 +118,8 @@ test("server: a closed peer is reported immediately and reconnected when it retu
 });
 
 test("server: a node without a peer address does not prevent other connections", async () => {
-  const [local, remote] = [new TestNode({ node: one }), new TestNode({ node: two })];
-  local.peers.setPeers([{ node: three, host: "", port: 0 }, remote.address]);
+  const [local, peer] = [new TestNode({ node: one }), new TestNode({ node: two })];
+  local.peers.setPeers([{ node: three, host: "", port: 0 }, peer.address]);
   await until("up", () => local.events.length === 1);
   expect(local.events).toEqual(["up 2"]);
 });
@@ -127,13 +127,13 @@ test("server: a node without a peer address does not prevent other connections",
 test("server: a peer that moved is reported as refused only when all its addresses refuse", async () => {
   const old = new TestNode({ node: two });
   old.peers.close();
-  const [local, remote] = [new TestNode({ node: one }), new TestNode({ node: two })];
-  local.peers.setPeers([{ ...remote.address, node: null }]);
+  const [local, peer] = [new TestNode({ node: one }), new TestNode({ node: two })];
+  local.peers.setPeers([{ ...peer.address, node: null }]);
   await until("up", () => local.events.length === 1);
-  local.peers.setPeers([old.address, { ...remote.address, node: null }]);
+  local.peers.setPeers([old.address, { ...peer.address, node: null }]);
   await until("refused", () => local.lines.some((line) => line.includes("ECONNREFUSED")));
   expect(local.events).toEqual(["up 2"]);
-  remote.peers.close();
+  peer.peers.close();
   await until("gone", () => local.events.at(-1) === "refused 2");
   expect(local.events).toEqual(["up 2", "closed 2", "refused 2"]);
 });
@@ -171,8 +171,8 @@ test("server: an inbound connection from a peer replaces a hanging connect to it
     const local = new TestNode({ node: one });
     local.peers.setPeers([{ node: two, host: "127.0.0.1", port }]);
     await until("the connect hangs", () => pendingConnects(port) === 1);
-    const remote = new TestNode({ node: two });
-    remote.peers.setPeers([local.address]);
+    const peer = new TestNode({ node: two });
+    peer.peers.setPeers([local.address]);
     await until("a second connect starts", () => pendingConnects(port) > 1);
   } finally {
     timer.mockRestore();
@@ -182,8 +182,8 @@ test("server: an inbound connection from a peer replaces a hanging connect to it
 
 test("server: a simulated network partition drops frames both ways and keeps connections open", async () => {
   const all = [one, two, three].map((node) => new TestNode({ node }));
-  const [local, remote, other] = all;
-  if (local === undefined || remote === undefined || other === undefined) throw new Error("three");
+  const [local, peer, other] = all;
+  if (local === undefined || peer === undefined || other === undefined) throw new Error("three");
   for (const { peers } of all) peers.setPeers(all.map((each) => each.address));
   await until("all are connected", () => all.every((each) => each.events.length === 2));
   const sendText = (from: TestNode, to: NodeId, content: string): void => {
@@ -192,20 +192,20 @@ test("server: a simulated network partition drops frames both ways and keeps con
   };
   local.peers.isolate(new Set([two]));
   sendText(local, two, "lost");
-  sendText(remote, one, "lost");
+  sendText(peer, one, "lost");
   sendText(local, three, "heard");
   sendText(other, one, "heard");
   // These frames were sent after the dropped ones.
   await until("the other frames arrive", () => other.frames.length + local.frames.length === 2);
-  expect([local.events.length, remote.events.length]).toEqual([2, 2]);
+  expect([local.events.length, peer.events.length]).toEqual([2, 2]);
   local.peers.isolate(new Set());
   const isBack = ({ events }: TestNode, node: number) =>
     events.filter((each) => each === `up ${node}`).length === 2;
-  await until("both have reconnected", () => isBack(local, 2) && isBack(remote, 1));
+  await until("both have reconnected", () => isBack(local, 2) && isBack(peer, 1));
   sendText(local, two, "again");
-  sendText(remote, one, "again");
-  await until("both frames arrive", () => local.frames.length === 2 && remote.frames.length === 1);
-  expect([local.frames, remote.frames]).toEqual([["3 heard", "2 again"], ["1 again"]]);
+  sendText(peer, one, "again");
+  await until("both frames arrive", () => local.frames.length === 2 && peer.frames.length === 1);
+  expect([local.frames, peer.frames]).toEqual([["3 heard", "2 again"], ["1 again"]]);
 });
 
 test("server: a peer that never connected is reported as refused once", async () => {
@@ -236,13 +236,13 @@ test("server: a duplicate node ID is rejected until the original disconnects", a
 });
 
 test("server: a bootstrap address resolves to the node listening there, including this one", async () => {
-  const [local, remote] = [new TestNode({ node: one, cluster: null }), new TestNode({ node: two })];
-  const bootstrap = [local, remote].map((each) => ({ ...each.address, node: null }));
+  const [local, peer] = [new TestNode({ node: one, cluster: null }), new TestNode({ node: two })];
+  const bootstrap = [local, peer].map((each) => ({ ...each.address, node: null }));
   local.peers.setPeers(bootstrap);
   await until("found", () => local.peers.ownAddress !== null && local.events.length === 1);
   expect(local.peers.ownAddress?.port).toBe(local.peers.port);
   expect(local.peers.identityOf(two)).toMatchObject({ node: 2, cluster });
-  local.peers.setPeers([remote.address]);
+  local.peers.setPeers([peer.address]);
   expect(local.events).toEqual(["up 2"]);
   local.peers.setPeers([]);
   expect(local.events).toEqual(["up 2", "closed 2"]);
@@ -265,24 +265,24 @@ const mismatches: readonly (readonly [string, Partial<PeerSelf>, Channel, string
 for (const [what, self, channel, remedy] of mismatches) {
   test(`server: a peer with ${what} is rejected, and the remedy is logged`, async () => {
     const local = new TestNode({ node: one });
-    const remote = new TestNode({ node: two, ...self }, channel);
-    local.peers.setPeers([{ ...remote.address, node: null }]);
-    remote.peers.setPeers([{ ...local.address, node: null }]);
+    const peer = new TestNode({ node: two, ...self }, channel);
+    local.peers.setPeers([{ ...peer.address, node: null }]);
+    peer.peers.setPeers([{ ...local.address, node: null }]);
     await until("both log it", () =>
-      [local, remote].every(({ lines }) =>
+      [local, peer].every(({ lines }) =>
         lines.some((line) => line.startsWith("rejected-by-peer") && line.includes(remedy)),
       ),
     );
     expect(local.events).toEqual([]);
-    expect(remote.events).toEqual([]);
+    expect(peer.events).toEqual([]);
     const rejections = local.lines.filter((line) => line.startsWith("rejected-by-peer"));
     expect(rejections.length).toBe(1);
   });
 }
 
 test("server: an unexpected node at an address connects but gets no frames for the expected one", async () => {
-  const [local, remote] = [new TestNode({ node: one }), new TestNode({ node: two })];
-  local.peers.setPeers([{ ...remote.address, node: three }]);
+  const [local, peer] = [new TestNode({ node: one }), new TestNode({ node: two })];
+  local.peers.setPeers([{ ...peer.address, node: three }]);
   await until("found out", () => local.lines.some((line) => line.includes("peer-id-mismatch")));
   await until("up", () => local.events.length === 1);
   expect(local.events).toEqual(["up 2"]);
@@ -356,8 +356,8 @@ test("server: the send buffer for a peer that does not read is bounded", async (
 });
 
 test("server: maximum-size frames survive partial writes", async () => {
-  const [local, remote] = [new TestNode({ node: one }), new TestNode({ node: two })];
-  local.peers.setPeers([remote.address]);
+  const [local, peer] = [new TestNode({ node: one }), new TestNode({ node: two })];
+  local.peers.setPeers([peer.address]);
   await until("up", () => local.events.length === 1);
   const frame = new Uint8Array(peerFrameBytesMax);
   for (let sent = 0; sent < 2; ) {
@@ -367,8 +367,8 @@ test("server: maximum-size frames survive partial writes", async () => {
   }
   local.peers.send(two, [text("last")]);
   local.peers.flush();
-  await until("all frames arrive", () => remote.frames.length === 1);
-  expect(remote.bytes).toBe(2 * peerFrameBytesMax + 4);
+  await until("all frames arrive", () => peer.frames.length === 1);
+  expect(peer.bytes).toBe(2 * peerFrameBytesMax + 4);
 });
 
 test.each(["another CA", "another host", "plaintext", "another secret"])(
@@ -385,30 +385,30 @@ test.each(["another CA", "another host", "plaintext", "another secret"])(
       fault === "another host" ? "10.0.0.1" : "127.0.0.1",
     );
     const secrets = [fault === "another secret" ? "guess" : "s"];
-    const remote = new TestNode({ node: two, secrets, tls: fault === "plaintext" ? null : tls });
-    local.peers.setPeers([remote.address]);
+    const peer = new TestNode({ node: two, secrets, tls: fault === "plaintext" ? null : tls });
+    local.peers.setPeers([peer.address]);
     await until("the outbound connection fails", () =>
       /peer-tls-failed|rejected-by-peer/.test(local.lines.join()),
     );
     if (fault !== "another host") {
-      remote.peers.setPeers([local.address]);
+      peer.peers.setPeers([local.address]);
       await until("the inbound connection fails", () =>
         local.lines.join().includes("peer-rejected"),
       );
     }
-    expect([...local.events, ...remote.events]).toEqual([]);
+    expect([...local.events, ...peer.events]).toEqual([]);
   },
 );
 
 test.each(["control", "request"] as const)(
   "server: a corrupt %s frame is not delivered",
   async (channel) => {
-    const [local, remote] = [
+    const [local, peer] = [
       new TestNode({ node: one }, channel),
       new TestNode({ node: two }, channel),
     ];
     const relay = createServer((from) => {
-      const to = connect(remote.address.port, "127.0.0.1");
+      const to = connect(peer.address.port, "127.0.0.1");
       from.on("data", (chunk) =>
         to.write(chunk.toString("latin1").replace("term 1", "term 3"), "latin1"),
       );
@@ -416,13 +416,13 @@ test.each(["control", "request"] as const)(
     });
     open.push(relay);
     await new Promise<void>((resolve) => relay.listen(0, "127.0.0.1", resolve));
-    local.peers.setPeers([{ ...remote.address, port: (relay.address() as { port: number }).port }]);
+    local.peers.setPeers([{ ...peer.address, port: (relay.address() as { port: number }).port }]);
     await until("up", () => local.events.length === 1);
     for (const term of ["0", "1", "2"]) local.peers.send(two, [text("term "), text(term)]);
     local.peers.flush();
     await until("the corruption is logged", () =>
-      remote.lines.join().includes("peer-checksum-mismatch"),
+      peer.lines.join().includes("peer-checksum-mismatch"),
     );
-    expect(remote.frames).toEqual(["1 term 0"]);
+    expect(peer.frames).toEqual(["1 term 0"]);
   },
 );

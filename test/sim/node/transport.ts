@@ -26,7 +26,7 @@ export class Transport {
   readonly #channel: Channel;
   readonly #handler: PeerHandler;
   /** Outbound connections. Null while dialing. */
-  readonly #peers = new Map<NodeId, { readonly pipe: Pipe; readonly remote: Transport } | null>();
+  readonly #peers = new Map<NodeId, { readonly pipe: Pipe; readonly other: Transport } | null>();
 
   constructor(node: SimNode, channel: Channel, handler: PeerHandler) {
     this.#node = node;
@@ -45,9 +45,9 @@ export class Transport {
 
   #canReach(peer: NodeId): boolean {
     const { cluster, id } = this.#node;
-    const [local, remote] = [addressOf(id, this.#channel), addressOf(peer, this.#channel)];
+    const [local, other] = [addressOf(id, this.#channel), addressOf(peer, this.#channel)];
     const isBlocked =
-      cluster.network.isBlocked(local, remote) || cluster.network.isBlocked(remote, local);
+      cluster.network.isBlocked(local, other) || cluster.network.isBlocked(other, local);
     return !isBlocked && cluster.nodes[peer - 1]?.hasPower === true;
   }
 
@@ -57,8 +57,8 @@ export class Transport {
     this.#peers.set(peer, null);
     this.#handler.loop.schedule(backoffMs + cluster.options.latency.network(), () => {
       if (!this.#canReach(peer)) return this.#dial(peer, retryMs, wasRefused);
-      const remote = cluster.node(peer).process?.[this.#channel].transport;
-      if (remote === undefined) {
+      const other = cluster.node(peer).process?.[this.#channel].transport;
+      if (other === undefined) {
         if (!wasRefused) this.#handler.onDisconnect?.(peer, true);
         return this.#dial(peer, retryMs, true);
       }
@@ -66,7 +66,7 @@ export class Transport {
         addressOf(id, this.#channel),
         addressOf(peer, this.#channel),
       );
-      this.#peers.set(peer, { pipe, remote });
+      this.#peers.set(peer, { pipe, other });
       this.#handler.onConnect?.(cluster.node(peer));
     });
   }
@@ -75,12 +75,12 @@ export class Transport {
   send(to: NodeId, bytes: Uint8Array): void {
     const connection = this.#peers.get(to);
     if (!connection) return;
-    const { remote, pipe } = connection;
+    const { other, pipe } = connection;
     this.#node.countSent(this.#channel, bytes);
     pipe.send(() =>
-      remote.#handler.loop.run(() => {
-        remote.#node.countReceived(this.#channel, bytes);
-        remote.#handler.onMessage(this.#node.id, bytes);
+      other.#handler.loop.run(() => {
+        other.#node.countReceived(this.#channel, bytes);
+        other.#handler.onMessage(this.#node.id, bytes);
       }),
     );
   }

@@ -107,12 +107,12 @@ function confirmLeaders(
   call: MetadataCall,
   failed: ReadonlyMap<string, number>,
 ): void {
-  const leaders = () => remoteLeaders(broker, call);
+  const leaders = () => otherLeaders(broker, call);
   broker.leaderProbes.confirm(leaders, () => respond(broker, call, failed));
 }
 
 /** The other nodes that the response lists as leaders, each with one partition that it leads. */
-function remoteLeaders(broker: Broker, call: MetadataCall): ReadonlyMap<NodeId, Slot> {
+function otherLeaders(broker: Broker, call: MetadataCall): ReadonlyMap<NodeId, Slot> {
   const { image } = broker;
   const statuses = broker.availability.statuses();
   const found = new Map<NodeId, Slot>();

@@ -292,7 +292,7 @@ export class Fetches {
             lastStable: transactions.lastStableOf(slot),
             aborted: [],
           };
-    // As during recovery, the fetch waits and reads its other partitions meanwhile.
+    // As during epoch recovery, the fetch waits and reads its other partitions meanwhile.
     if (
       range === null ||
       (from >= range.to && !partitions.isOpen(slot) && !followerFetch.follow(slot))
@@ -532,7 +532,7 @@ function availableBytes(
   }, 0);
 }
 
-/** Each remote read returns at least one batch, but only the first may exceed max_bytes (KIP-74). */
+/** Each read from a peer or a chunk returns a batch, but only the first may exceed max_bytes (KIP-74). */
 function limitRecords(parts: readonly FetchPartition[], bytesMax: number): void {
   let total = 0;
   for (const part of parts) {

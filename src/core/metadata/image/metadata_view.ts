@@ -299,7 +299,7 @@ export abstract class MetadataView {
   epochEnd(slot: Slot, epoch: number, logEnd: Offset): EpochEnd {
     return this.partitionTable.epochEnd(slot, epoch, logEnd);
   }
-  /** The unsealed epoch: the current one or, during recovery, the one being recovered. */
+  /** The unsealed epoch: the current one or the one that an epoch recovery is sealing. */
   targetOf(slot: Slot): LeaderEpoch {
     return this.partitionTable.targetOf(slot);
   }

@@ -221,7 +221,7 @@ export class PartitionTable {
     return this.#target[at] === this.#epoch[at];
   }
 
-  /** The unsealed epoch: the current one or, during recovery, the one being recovered. */
+  /** The unsealed epoch: the current one or the one that an epoch recovery is sealing. */
   targetOf(at: Slot): LeaderEpoch {
     return leaderEpoch(i32At(this.#target, at));
   }

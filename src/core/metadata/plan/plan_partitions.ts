@@ -162,7 +162,7 @@ function successorOf(image: ClusterImage, slot: Slot): NodeId | null {
   // A draining node is running and has the records, so it is the last resort.
   const next = inSync ?? active[0] ?? inState("draining")[0];
   if (next !== undefined) return next;
-  // A preempted recovery needs a new epoch even if the leader stays the same.
+  // A preempted epoch recovery needs a new epoch even if the leader stays the same.
   const isStuck = image.epochStateOf(slot) === "recovering";
   return isStuck && image.nodeOf(leader) !== undefined ? leader : null;
 }

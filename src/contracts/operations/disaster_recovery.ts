@@ -15,7 +15,7 @@ export interface PartitionReport {
   readonly abortedTransactions: number;
 }
 
-export interface RecoveryReport {
+export interface DisasterRecoveryReport {
   readonly clusterId: string;
   /** `node` is null if the newest metadata does not list the directory's disk. */
   readonly survivors: readonly { readonly path: string; readonly node: number | null }[];
@@ -24,7 +24,7 @@ export interface RecoveryReport {
   readonly warnings: readonly string[];
 }
 
-export interface RecoveryOptions {
+export interface DisasterRecoveryOptions {
   readonly configFile: string | null;
   readonly set: readonly string[];
   /** Data directories to read in addition to `server.data_dir`. */
@@ -33,10 +33,10 @@ export interface RecoveryOptions {
   /** Called often, with a description of the current step. */
   onProgress(message: string): void;
   /** Nothing is written unless this resolves to true. */
-  confirm(report: RecoveryReport): Promise<boolean>;
+  confirm(report: DisasterRecoveryReport): Promise<boolean>;
 }
 
-export type RecoveryResult =
+export type DisasterRecoveryResult =
   | { readonly kind: "canceled" }
   | { readonly kind: "failed"; readonly message: string }
   /** `previous` is where the old contents of `server.data_dir` now are. */
