@@ -62,7 +62,7 @@ type Decision =
   | { readonly kind: "undecided" }
   | { readonly kind: "end"; readonly end: number; readonly lossPossible: boolean };
 
-export class Recovery {
+export class EpochRecovery {
   private readonly slot: Slot;
   private readonly by: number;
   private readonly target: EpochRecord;

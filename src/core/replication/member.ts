@@ -1,21 +1,14 @@
 // The storage side of replication, for all partitions of one node: stores batches, enforces fences,
-// and serves seals, digests and reads.
+// and responds to seals. `member_reads.ts` serves what it has stored.
 //
 // Invariants: a fence never decreases and survives a restart once a seal is acknowledged; a batch
 // counts toward the write quorum only if its epoch is at or above the fence when it is
-// acknowledged; a batch that may have been lost is never reported absent; a high watermark is
-// adopted only after all earlier epochs are known.
+// acknowledged; a high watermark is adopted only after all earlier epochs are known.
 
 import { elementAt, f64At, ensureCapacity, i32At } from "../../base/arrays.ts";
-import type { BatchOutcome } from "../../contracts/log/replica_batch.ts";
 import { assert } from "../../base/assert.ts";
-import { hasMember, isReplicaAt, isSoleMember } from "../../contracts/log/copyset.ts";
-import {
-  epochRecord,
-  ownerOf,
-  type PartitionEpochs,
-  unsealedEpoch,
-} from "../../contracts/log/epochs.ts";
+import { hasMember, isSoleMember } from "../../contracts/log/copyset.ts";
+import { epochRecord, type PartitionEpochs, unsealedEpoch } from "../../contracts/log/epochs.ts";
 import {
   leaderEpoch,
   type LeaderEpoch,
@@ -26,15 +19,8 @@ import {
   slot as slotOf,
   type LogPosition,
 } from "../../base/ids.ts";
-import { transferBytesPerMs } from "../../base/limits.ts";
 import type { ReplicationEffects } from "./effects.ts";
-import {
-  type MessageOf,
-  noDigest,
-  type PeerMessage,
-  type ReadResult,
-  type StoreMessage,
-} from "./messages.ts";
+import { type MessageOf, noDigest, type PeerMessage, type StoreMessage } from "./messages.ts";
 import type { ReplicationLimits } from "./settings.ts";
 
 /** The state of one partition when the store opens it. All of it is synced. */
@@ -55,25 +41,18 @@ interface PendingSeal {
   readonly logPosition: LogPosition;
 }
 
+type Request<Kind extends PeerMessage["kind"]> = {
+  readonly kind: Kind;
+  readonly from: NodeId;
+  readonly message: MessageOf<Kind>;
+};
+
 /** A peer's request that is waiting for a disk read. */
 type PendingRead =
-  | { readonly kind: "seal"; readonly from: NodeId; readonly message: PendingSeal["message"] }
-  | {
-      readonly kind: "batch-request";
-      readonly from: NodeId;
-      readonly message: MessageOf<"batch-request">;
-    }
-  | {
-      readonly kind: "digest-request";
-      readonly from: NodeId;
-      readonly message: MessageOf<"digest-request">;
-    }
-  | {
-      readonly kind: "read";
-      readonly from: NodeId;
-      readonly message: MessageOf<"read">;
-      readonly epoch: number;
-    };
+  | Request<"seal">
+  | Request<"batch-request">
+  | Request<"digest-request">
+  | (Request<"read"> & { readonly epoch: number });
 
 /** An acknowledgment that waits for the disk to reach `logPosition`. */
 interface Ack {
@@ -123,11 +102,6 @@ export class Member {
   private earlyBytes = 0;
   private readonly pending = new Map<number, PendingRead>();
   private lastRequestId = 0;
-  /**
-   * Milliseconds left for each batch that is being read or sent, by `transferKey`. A requester does
-   * not know the batch's size and retries early, so its retries are ignored until then.
-   */
-  private readonly transfers = new Map<string, number>();
 
   constructor(node: NodeId, incarnation: number, limits: ReplicationLimits) {
     this.node = node;
@@ -247,15 +221,6 @@ export class Member {
     }
   }
 
-  tick(elapsedMs: number): void {
-    for (const [key, leftMs] of this.transfers) this.setTransfer(key, leftMs - elapsedMs);
-  }
-
-  private setTransfer(key: string, leftMs: number): void {
-    if (leftMs >= 1) this.transfers.set(key, leftMs);
-    else this.transfers.delete(key);
-  }
-
   receive(from: NodeId, message: PeerMessage, effects: ReplicationEffects): void {
     switch (message.kind) {
       case "store":
@@ -267,10 +232,6 @@ export class Member {
         return this.seal(from, message, effects);
       case "recovery-store":
         return this.recoveryStore(from, message, effects);
-      case "batch-request":
-        return this.serveBatch(from, message, effects);
-      case "read":
-        return this.read(from, message, true, effects);
       default:
         assert(false, "a member receives only requests");
     }
@@ -285,7 +246,7 @@ export class Member {
       return false;
     }
     const fence = this.fenceOf(slot);
-    // Recovery never truncates below the high watermark, so a committed batch may pass the fence.
+    // Epoch recovery never truncates below the high watermark, so a committed batch may pass the fence.
     const isCommitted = base + count <= highWatermark;
     if (epoch < fence && !isCommitted) {
       effects.send(from, { kind: "fenced-off", slot, epoch, fence: leaderEpoch(fence) });
@@ -317,7 +278,6 @@ export class Member {
     effects: ReplicationEffects,
   ): void {
     const { slot, by, target, base } = message;
-    this.grow(slot);
     if (this.rejectIfFenced(from, slot, by, effects)) return;
     // After the epoch is sealed, a late batch would be an orphan that is never truncated.
     const epochs = this.metadata.get(slot);
@@ -338,7 +298,6 @@ export class Member {
 
   private seal(from: NodeId, message: MessageOf<"seal">, effects: ReplicationEffects): void {
     const { slot, by } = message;
-    this.grow(slot);
     if (this.rejectIfFenced(from, slot, by, effects)) return;
     if (this.soleEpochs.get(slot) === message.target)
       return this.sendSealed(from, message, noDigest, true, effects);
@@ -370,32 +329,17 @@ export class Member {
     );
   }
 
-  /**
-   * `isConclusive` is false if any batch in the range is corrupt. `digest` is null if the read
-   * failed. The requester then gets no response and retries: it would take even an inconclusive
-   * digest for everything that this member still has.
-   */
-  onDigest(
-    request: number,
+  /** Completes `readTailDigest`; see `MemberReads.onDigest`. */
+  onTailDigest(
+    { from, message }: Request<"seal">,
     digest: Float64Array | null,
     isConclusive: boolean,
     effects: ReplicationEffects,
   ): void {
-    const pending = this.finishRead(request);
-    if (pending.kind === "digest-request") {
-      const { slot, epoch, from, to } = pending.message;
-      if (!this.metadata.has(slot)) return; // The replica was removed during the read.
-      if (digest === null) return;
-      const limbo = !isConclusive || this.limboEpochOf(slot) >= epoch;
-      effects.send(pending.from, { kind: "digest-response", slot, epoch, from, to, limbo, digest });
-      return;
-    }
-    assert(pending.kind === "seal", "only seals and repairs read digests");
-    const { slot, by } = pending.message;
+    const { slot, by } = message;
     if (this.sealDigests.get(slot) === by) this.sealDigests.delete(slot);
-    if (this.rejectIfFenced(pending.from, slot, by, effects)) return;
-    if (digest !== null)
-      this.sendSealed(pending.from, pending.message, digest, isConclusive, effects);
+    if (this.rejectIfFenced(from, slot, by, effects)) return;
+    if (digest !== null) this.sendSealed(from, message, digest, isConclusive, effects);
   }
 
   private sendSealed(
@@ -416,143 +360,6 @@ export class Member {
       incarnation: this.incarnation,
       digest,
     });
-  }
-
-  private serveBatch(
-    from: NodeId,
-    message: MessageOf<"batch-request">,
-    effects: ReplicationEffects,
-  ): void {
-    const { slot, epoch, base, by } = message;
-    this.grow(slot);
-    if (this.rejectIfFenced(from, slot, by, effects)) return;
-    const key = transferKey(from, message);
-    if (this.transfers.has(key)) return;
-    this.setTransfer(key, Infinity);
-    const request = this.startRead({ kind: "batch-request", from, message });
-    effects.readBatch(request, slot, epoch, base);
-  }
-
-  /** Serves consecutive batches of a sealed epoch to repair. Returns the id of the disk read. */
-  serveRun(
-    from: NodeId,
-    message: MessageOf<"batch-request">,
-    bytesMax: number,
-    effects: ReplicationEffects,
-  ): number | null {
-    const { slot, epoch, base, end, by } = message;
-    const epochs = this.metadata.get(slot);
-    const owner = epochs === undefined ? undefined : ownerOf(epochs, base);
-    if (owner?.epoch !== epoch || end > owner.end || end <= base) {
-      effects.send(from, { kind: "batch-response", slot, epoch, base, by, replica: null });
-      return null;
-    }
-    if (this.transfers.has(transferKey(from, message))) return null;
-    const request = this.startRead({ kind: "batch-request", from, message });
-    effects.readBatches(request, slot, base, end, bytesMax);
-    return request;
-  }
-
-  /**
-   * Serves repair, for sealed epochs only: without the end offset, the digest could list orphans.
-   * Returns the id of the disk read.
-   */
-  serveDigest(
-    from: NodeId,
-    message: MessageOf<"digest-request">,
-    effects: ReplicationEffects,
-  ): number | null {
-    const { slot, epoch } = message;
-    const epochs = this.metadata.get(slot);
-    const record = epochs === undefined ? undefined : epochRecord(epochs, epoch);
-    if (epochs === undefined || record === undefined || record.end < 0) {
-      effects.pullMetadata();
-      return null;
-    }
-    const request = this.startRead({ kind: "digest-request", from, message });
-    const start = Math.max(record.start, epochs.logStart, message.from);
-    const end = Math.min(record.end, message.to);
-    effects.readDigest(request, slot, epoch, offset(start), offset(Math.max(start, end)));
-    return request;
-  }
-
-  /** `isTrusted` is true for a peer. A client's high watermark is never adopted. */
-  read(
-    from: NodeId,
-    message: MessageOf<"read">,
-    isTrusted: boolean,
-    effects: ReplicationEffects,
-  ): void {
-    const { slot, offset: at, request, highWatermark, highWatermarkEpoch } = message;
-    this.grow(slot);
-    if (isTrusted && this.isEpochKnown(slot, highWatermarkEpoch))
-      this.raiseHighWatermark(slot, highWatermark);
-    const epochs = this.metadata.get(slot);
-    // The requester returns these records with its own high watermark, so they must not exceed it.
-    const committed = Math.min(this.highWatermarkOf(slot), highWatermark);
-    const result = this.resultFromMetadata(at, committed, epochs);
-    if (result !== null) {
-      effects.send(from, { kind: "read-response", request, slot, result });
-      return;
-    }
-    const owner = epochs === undefined ? undefined : ownerOf(epochs, at);
-    assert(owner !== undefined, "an offset below the high watermark has an owner");
-    const id = this.startRead({ kind: "read", from, message, epoch: owner.epoch });
-    const end = owner.end < 0 ? Number.MAX_SAFE_INTEGER : owner.end;
-    effects.readBatches(id, slot, at, offset(Math.min(end, committed)), message.bytesMax);
-  }
-
-  /** Returns null if the response needs a disk read. */
-  private resultFromMetadata(
-    at: Offset,
-    committed: number,
-    epochs: PartitionEpochs | undefined,
-  ): ReadResult | null {
-    if (epochs === undefined) return { kind: "behind" };
-    if (at < epochs.logStart) return { kind: "trimmed", logStart: epochs.logStart };
-    if (at >= committed) return { kind: "behind" };
-    return ownerOf(epochs, at) === undefined ? { kind: "unknown" } : null;
-  }
-
-  onBatchRead(request: number, outcome: BatchOutcome, effects: ReplicationEffects): void {
-    const pending = this.finishRead(request);
-    const replica = outcome.kind === "ok" ? outcome.replica : null;
-    if (pending.kind === "batch-request") {
-      const { slot, epoch, base, by } = pending.message;
-      const bytes = replica === null ? 0 : replica.batch.byteLength;
-      this.setTransfer(transferKey(pending.from, pending.message), bytes / transferBytesPerMs);
-      effects.send(pending.from, { kind: "batch-response", slot, epoch, base, by, replica });
-      return;
-    }
-    assert(pending.kind === "read", "only batch requests and reads read batches");
-    const { slot } = pending.message;
-    const result = this.resultFromDisk(slot, pending.epoch, pending.message.offset, outcome);
-    effects.send(pending.from, {
-      kind: "read-response",
-      request: pending.message.request,
-      slot,
-      result,
-    });
-  }
-
-  private resultFromDisk(slot: Slot, epoch: number, at: Offset, outcome: BatchOutcome): ReadResult {
-    const epochs = this.metadata.get(slot);
-    // The replica was removed during the read.
-    if (epochs === undefined) return { kind: "unknown" };
-    // The offset may have been trimmed during the read.
-    if (at < epochs.logStart) return { kind: "trimmed", logStart: epochs.logStart };
-    if (outcome.kind === "ok")
-      return { kind: "present", epoch: leaderEpoch(epoch), replica: outcome.replica };
-    if (outcome.kind === "absent" && !this.isInCopyset(epochs, at)) return { kind: "elsewhere" };
-    const mayBeLost = this.limboEpochOf(slot) >= epoch;
-    return { kind: outcome.kind === "absent" && !mayBeLost ? "absent" : "unknown" };
-  }
-
-  /** A non-member may still have the offset, if its batch starts in the previous block. */
-  private isInCopyset(epochs: PartitionEpochs, at: Offset): boolean {
-    const placement = ownerOf(epochs, at)?.placement;
-    assert(placement !== undefined, "an offset keeps an owner until it is trimmed");
-    return isReplicaAt(placement, at, this.node);
   }
 
   private sendAck(ack: Ack, effects: ReplicationEffects): void {
@@ -604,12 +411,20 @@ export class Member {
     return f64At(this.fencePositions, slot) as LogPosition; // proof: only written above
   }
 
-  private rejectIfFenced(to: NodeId, slot: Slot, by: number, effects: ReplicationEffects): boolean {
+  rejectIfFenced(to: NodeId, slot: Slot, by: number, effects: ReplicationEffects): boolean {
+    this.grow(slot);
     const fence = this.fenceOf(slot);
     if (by >= fence) return false;
     const message = { kind: "preempted", slot, by: leaderEpoch(by) } as const;
     effects.send(to, { ...message, fence: leaderEpoch(fence) });
     return true;
+  }
+
+  /** Takes a high watermark that was reached in `epoch`, and returns the resulting one. */
+  adoptHighWatermark(slot: Slot, epoch: number, highWatermark: number): Offset {
+    this.grow(slot);
+    if (this.isEpochKnown(slot, epoch)) this.raiseHighWatermark(slot, highWatermark);
+    return this.highWatermarkOf(slot);
   }
 
   /** A recovering epoch does not count, because its start offset is not decided. */
@@ -655,13 +470,14 @@ export class Member {
     return messages;
   }
 
-  private startRead(read: PendingRead): number {
+  /** Returns the id of the disk read. Seals and `MemberReads` share the ids. */
+  startRead(read: PendingRead): number {
     this.lastRequestId = this.pending.size === 0 ? 1 : this.lastRequestId + 1;
     this.pending.set(this.lastRequestId, read);
     return this.lastRequestId;
   }
 
-  private finishRead(request: number): PendingRead {
+  finishRead(request: number): PendingRead {
     const pending = this.pending.get(request);
     assert(pending !== undefined, "a disk read completes once");
     this.pending.delete(request);
@@ -695,10 +511,6 @@ export class Member {
     this.highWatermarks = ensureCapacity(this.highWatermarks, slot + 1);
     this.limboEpochs = ensureCapacity(this.limboEpochs, slot + 1);
   }
-}
-
-function transferKey(to: NodeId, { slot, epoch, base, by }: MessageOf<"batch-request">): string {
-  return `${to}/${slot}/${epoch}/${base}/${by}`;
 }
 
 /** Copies the payload, which is valid only during the step. */

@@ -5,7 +5,7 @@
 
 import type { NodeId } from "../../base/ids.ts";
 import type { ReplicationEffects } from "./effects.ts";
-import type { Member } from "./member.ts";
+import type { MemberReads } from "./member_reads.ts";
 import type { MessageOf } from "./messages.ts";
 import { Throttle } from "./throttle.ts";
 
@@ -24,7 +24,7 @@ const runBytesMax = 1024 * 1024;
 export class RepairSource {
   /** Outgoing repair traffic. */
   readonly throttle: Throttle;
-  private readonly member: Member;
+  private readonly member: MemberReads;
   /** In order of first arrival. */
   private readonly waiting = new Map<string, Waiting>();
   /** The member's disk read for each kind of request. */
@@ -33,7 +33,7 @@ export class RepairSource {
     { readonly id: number; readonly key: string }
   >();
 
-  constructor(member: Member, bytesPerMs: number) {
+  constructor(member: MemberReads, bytesPerMs: number) {
     this.member = member;
     this.throttle = new Throttle(bytesPerMs);
   }

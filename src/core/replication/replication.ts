@@ -1,10 +1,10 @@
 // The replication protocol (ADR 17). A node's `Replicator` consumes metadata, disk progress, peer
 // messages and ticks, and runs four state machines:
 //
-//   Leader     assigns offsets and commits a batch once a write quorum (W) has stored it
-//   Member     stores batches, enforces fences, and serves digests and reads
-//   Recovery   finds the end of the previous leader's epoch and seals it
-//   Repair     pulls missing batches of sealed epochs from other replicas
+//   Leader          assigns offsets and commits a batch once a write quorum (W) has stored it
+//   Member          stores batches and enforces fences; `MemberReads` serves them
+//   EpochRecovery   finds the end of the previous leader's epoch and seals it
+//   Repair          pulls missing batches of sealed epochs from other replicas
 //
 // Batches are opaque bytes here; `core/partition` gives them their Kafka meaning.
 //

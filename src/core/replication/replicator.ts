@@ -20,8 +20,9 @@ import { tickLateMsMax } from "../../base/limits.ts";
 import type { AppendWaiter, ReplicationEffects } from "./effects.ts";
 import { Leader } from "./leader.ts";
 import { Member, type StoredStream } from "./member.ts";
+import { MemberReads } from "./member_reads.ts";
 import type { PeerMessage } from "./messages.ts";
-import { Recovery } from "./epoch_recovery.ts";
+import { EpochRecovery } from "./epoch_recovery.ts";
 import { Repair } from "./repair.ts";
 import { RepairSource } from "./repair_source.ts";
 import type { ReplicationLimits } from "./settings.ts";
@@ -63,6 +64,7 @@ const recoveriesPerTick = 256;
 
 export class Replicator {
   readonly member: Member;
+  readonly reads: MemberReads;
   readonly repair: Repair;
   readonly repairSource: RepairSource;
   private readonly node: NodeId;
@@ -73,7 +75,7 @@ export class Replicator {
   private readonly leaders = new Map<Slot, Leader>();
   /** Leaders that may have work in the next tick. */
   private readonly busy = new Set<Slot>();
-  private readonly recoveries = new Map<Slot, Recovery>();
+  private readonly recoveries = new Map<Slot, EpochRecovery>();
   private readonly parked = new Map<Slot, Parked>();
   /** The highest epoch that this process has led, and recovered. Neither is repeated. */
   private readonly leaderEpochs = new Map<Slot, number>();
@@ -103,15 +105,16 @@ export class Replicator {
     this.isLimbo = self.isLimbo;
     this.isSyncedDataIntact = self.isSyncedDataIntact ?? false;
     this.member = new Member(self.node, self.incarnation, limits);
+    this.reads = new MemberReads(self.node, this.member);
     this.repair = new Repair(self.node, limits, this.member);
-    this.repairSource = new RepairSource(this.member, limits.repairBytesPerMs);
+    this.repairSource = new RepairSource(this.reads, limits.repairBytesPerMs);
     for (const stream of streams) this.member.restore(stream);
   }
 
   leaderOf(slot: Slot): Leader | undefined {
     return this.leaders.get(slot);
   }
-  recoveryOf(slot: Slot): Recovery | undefined {
+  recoveryOf(slot: Slot): EpochRecovery | undefined {
     return this.recoveries.get(slot);
   }
 
@@ -263,7 +266,14 @@ export class Replicator {
       const target = unsealedEpoch(epochs);
       assert(target !== undefined, "a recovering epoch has an unsealed predecessor");
       this.recoveryEpochs.set(slot, current.epoch);
-      const recovery = new Recovery(slot, current.epoch, target, epochs, this.limits, this.offline);
+      const recovery = new EpochRecovery(
+        slot,
+        current.epoch,
+        target,
+        epochs,
+        this.limits,
+        this.offline,
+      );
       this.recoveries.set(slot, recovery);
       recovery.tick(this.now, effects);
     }
@@ -312,7 +322,7 @@ export class Replicator {
       case "preempted":
         return this.recoveries.get(message.slot)?.receive(from, message, effects);
       case "batch-request":
-        if (message.by > 0) return this.member.receive(from, message, effects);
+        if (message.by > 0) return this.reads.serveBatch(from, message, effects);
         return this.repairSource.receive(from, message, effects);
       case "digest-request":
         return this.repairSource.receive(from, message, effects);
@@ -322,6 +332,8 @@ export class Replicator {
         return;
       case "digest-response":
         return this.repair.onDigestResponse(from, message, effects);
+      case "read":
+        return this.reads.read(from, message, true, effects);
       case "read-response":
         return assert(false, "read responses are handled outside the replicator");
       default:
@@ -335,7 +347,7 @@ export class Replicator {
   tick(time: number, effects: ReplicationEffects, intervalMs = Infinity): void {
     const elapsedMs = Math.min(time - this.tickedAt, intervalMs + tickLateMsMax);
     this.now += elapsedMs;
-    this.member.tick(elapsedMs);
+    this.reads.tick(elapsedMs);
     this.tickedAt = time;
     const { now } = this;
     let gaps = 0;
@@ -441,12 +453,12 @@ export class Replicator {
     effects: ReplicationEffects,
   ): void {
     if (this.repair.onDigest(request, digest, isConclusive, effects)) return;
-    this.member.onDigest(request, digest, isConclusive, effects);
+    this.reads.onDigest(request, digest, isConclusive, effects);
     this.repairSource.onRead(request, 0, effects);
   }
 
   onBatchRead(request: number, outcome: BatchOutcome, effects: ReplicationEffects): void {
-    this.member.onBatchRead(request, outcome, effects);
+    this.reads.onBatchRead(request, outcome, effects);
     const bytes = outcome.kind === "ok" ? outcome.replica.batch.byteLength : 0;
     this.repairSource.onRead(request, bytes, effects);
   }

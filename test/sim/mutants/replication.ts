@@ -192,7 +192,11 @@ export const replicationBugs: readonly PlantedBug[] = [
     name: "unreadable-is-absent",
     description: "a read reports a corrupt batch as absent",
     edits: [
-      ["src/core/replication/member.ts", 'outcome.kind === "absent" && !mayBeLost', "!mayBeLost"],
+      [
+        "src/core/replication/member_reads.ts",
+        'outcome.kind === "absent" && !mayBeLost',
+        "!mayBeLost",
+      ],
     ],
     violation: /I10/,
   },
@@ -201,7 +205,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     description: "a read reports a batch lost with a disk as absent",
     edits: [
       [
-        "src/core/replication/member.ts",
+        "src/core/replication/member_reads.ts",
         'outcome.kind === "absent" && !mayBeLost',
         'outcome.kind === "absent"',
       ],
@@ -213,12 +217,12 @@ export const replicationBugs: readonly PlantedBug[] = [
     description: "a read below the log start offset reports the batch as absent",
     edits: [
       [
-        "src/core/replication/member.ts",
+        "src/core/replication/member_reads.ts",
         'if (at < epochs.logStart) return { kind: "trimmed", logStart: epochs.logStart }; if (at >= committed)',
         "if (at >= committed)",
       ],
       [
-        "src/core/replication/member.ts",
+        "src/core/replication/member_reads.ts",
         'if (at < epochs.logStart) return { kind: "trimmed", logStart: epochs.logStart }; if (outcome.kind === "ok")',
         'if (outcome.kind === "ok")',
       ],
@@ -315,7 +319,9 @@ export const replicationBugs: readonly PlantedBug[] = [
   {
     name: "high-watermark-of-a-client",
     description: "a replica trusts the high watermark in a client's request",
-    edits: [["src/core/replication/member.ts", "if (isTrusted &&", "if ("]],
+    edits: [
+      ["src/core/replication/member_reads.ts", "isTrusted ? highWatermark : 0", "highWatermark"],
+    ],
     violation: /I12|I2|I6|I7|has an owner|I13|I20|stays|hole/,
   },
   {

@@ -19,7 +19,7 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     description: "a replica that is removed during a read reports the batch as absent",
     edits: [
       [
-        "src/core/replication/member.ts",
+        "src/core/replication/member_reads.ts",
         'if (epochs === undefined) return { kind: "unknown" };',
         'if (epochs === undefined) return { kind: outcome.kind === "ok" ? "unknown" : "absent" };',
       ],
@@ -122,7 +122,11 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     name: "failed-digest-is-empty",
     description: "a replica that cannot read its disk reports that it has no batches",
     edits: [
-      ["src/core/replication/member.ts", "if (digest === null) return;", "digest ??= noDigest;"],
+      [
+        "src/core/replication/member_reads.ts",
+        "if (digest === null) return;",
+        "digest ??= new Float64Array(0);",
+      ],
     ],
     test: ["test/broker/replication.test.ts", "its source cannot read its disk"],
     violation: /error: the only replica/,

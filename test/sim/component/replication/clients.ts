@@ -130,7 +130,7 @@ export class Clients {
     const highWatermarkEpoch = this.#environment.metadata.current(slot).epoch;
     const message = { kind: "read", request: 0, slot, offset: at, bytesMax: 1 } as const;
     const request = { ...message, highWatermark, highWatermarkEpoch };
-    host.replicator?.member.read(host.node, request, false, host);
+    host.replicator?.reads.read(host.node, request, false, host);
   }
 
   #requestNext(request: number, epochs: PartitionEpochs, highWatermark: Offset): void {

@@ -1,0 +1,198 @@
+// Serves a member's batches and digests to readers, to repair and to epoch recovery.
+//
+// Invariants: a read returns only committed batches; a batch that may have been lost is never reported
+// absent.
+
+import { assert } from "../../base/assert.ts";
+import { leaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
+import { transferBytesPerMs } from "../../base/limits.ts";
+import { isReplicaAt } from "../../contracts/log/copyset.ts";
+import { epochRecord, ownerOf, type PartitionEpochs } from "../../contracts/log/epochs.ts";
+import type { BatchOutcome } from "../../contracts/log/replica_batch.ts";
+import type { ReplicationEffects } from "./effects.ts";
+import type { Member } from "./member.ts";
+import type { MessageOf, ReadResult } from "./messages.ts";
+
+export class MemberReads {
+  private readonly node: NodeId;
+  private readonly member: Member;
+  /**
+   * Milliseconds left for each batch that is being read or sent, by `transferKey`. A requester does
+   * not know the batch's size and retries early, so its retries are ignored until then.
+   */
+  private readonly transfers = new Map<string, number>();
+
+  constructor(node: NodeId, member: Member) {
+    this.node = node;
+    this.member = member;
+  }
+
+  tick(elapsedMs: number): void {
+    for (const [key, leftMs] of this.transfers) this.setTransfer(key, leftMs - elapsedMs);
+  }
+
+  private setTransfer(key: string, leftMs: number): void {
+    if (leftMs >= 1) this.transfers.set(key, leftMs);
+    else this.transfers.delete(key);
+  }
+
+  /** Serves one batch to an epoch recovery. */
+  serveBatch(from: NodeId, message: MessageOf<"batch-request">, effects: ReplicationEffects): void {
+    const { slot, epoch, base, by } = message;
+    if (this.member.rejectIfFenced(from, slot, by, effects)) return;
+    const key = transferKey(from, message);
+    if (this.transfers.has(key)) return;
+    this.setTransfer(key, Infinity);
+    const request = this.member.startRead({ kind: "batch-request", from, message });
+    effects.readBatch(request, slot, epoch, base);
+  }
+
+  /** Serves consecutive batches of a sealed epoch to repair. Returns the id of the disk read. */
+  serveRun(
+    from: NodeId,
+    message: MessageOf<"batch-request">,
+    bytesMax: number,
+    effects: ReplicationEffects,
+  ): number | null {
+    const { slot, epoch, base, end, by } = message;
+    const epochs = this.member.epochsOf(slot);
+    const owner = epochs === undefined ? undefined : ownerOf(epochs, base);
+    if (owner?.epoch !== epoch || end > owner.end || end <= base) {
+      effects.send(from, { kind: "batch-response", slot, epoch, base, by, replica: null });
+      return null;
+    }
+    if (this.transfers.has(transferKey(from, message))) return null;
+    const request = this.member.startRead({ kind: "batch-request", from, message });
+    effects.readBatches(request, slot, base, end, bytesMax);
+    return request;
+  }
+
+  /**
+   * Serves repair, for sealed epochs only: without the end offset, the digest could list orphans.
+   * Returns the id of the disk read.
+   */
+  serveDigest(
+    from: NodeId,
+    message: MessageOf<"digest-request">,
+    effects: ReplicationEffects,
+  ): number | null {
+    const { slot, epoch } = message;
+    const epochs = this.member.epochsOf(slot);
+    const record = epochs === undefined ? undefined : epochRecord(epochs, epoch);
+    if (epochs === undefined || record === undefined || record.end < 0) {
+      effects.pullMetadata();
+      return null;
+    }
+    const request = this.member.startRead({ kind: "digest-request", from, message });
+    const start = Math.max(record.start, epochs.logStart, message.from);
+    const end = Math.min(record.end, message.to);
+    effects.readDigest(request, slot, epoch, offset(start), offset(Math.max(start, end)));
+    return request;
+  }
+
+  /**
+   * `isConclusive` is false if any batch in the range is corrupt. `digest` is null if the read
+   * failed. The requester then gets no response and retries: it would take even an inconclusive
+   * digest for everything that this member still has.
+   */
+  onDigest(
+    request: number,
+    digest: Float64Array | null,
+    isConclusive: boolean,
+    effects: ReplicationEffects,
+  ): void {
+    const pending = this.member.finishRead(request);
+    if (pending.kind === "digest-request") {
+      const { slot, epoch, from, to } = pending.message;
+      if (this.member.epochsOf(slot) === undefined) return; // The replica was removed during the read.
+      if (digest === null) return;
+      const limbo = !isConclusive || this.member.limboEpochOf(slot) >= epoch;
+      effects.send(pending.from, { kind: "digest-response", slot, epoch, from, to, limbo, digest });
+      return;
+    }
+    assert(pending.kind === "seal", "only seals and repairs read digests");
+    this.member.onTailDigest(pending, digest, isConclusive, effects);
+  }
+
+  /** `isTrusted` is true for a peer. A client's high watermark is never adopted. */
+  read(
+    from: NodeId,
+    message: MessageOf<"read">,
+    isTrusted: boolean,
+    effects: ReplicationEffects,
+  ): void {
+    const { slot, offset: at, request, highWatermark, highWatermarkEpoch } = message;
+    const trusted = isTrusted ? highWatermark : 0;
+    const known = this.member.adoptHighWatermark(slot, highWatermarkEpoch, trusted);
+    const epochs = this.member.epochsOf(slot);
+    // The requester returns these records with its own high watermark, so they must not exceed it.
+    const committed = Math.min(known, highWatermark);
+    const result = this.resultFromMetadata(at, committed, epochs);
+    if (result !== null) {
+      effects.send(from, { kind: "read-response", request, slot, result });
+      return;
+    }
+    const owner = epochs === undefined ? undefined : ownerOf(epochs, at);
+    assert(owner !== undefined, "an offset below the high watermark has an owner");
+    const id = this.member.startRead({ kind: "read", from, message, epoch: owner.epoch });
+    const end = owner.end < 0 ? Number.MAX_SAFE_INTEGER : owner.end;
+    effects.readBatches(id, slot, at, offset(Math.min(end, committed)), message.bytesMax);
+  }
+
+  /** Returns null if the response needs a disk read. */
+  private resultFromMetadata(
+    at: Offset,
+    committed: number,
+    epochs: PartitionEpochs | undefined,
+  ): ReadResult | null {
+    if (epochs === undefined) return { kind: "behind" };
+    if (at < epochs.logStart) return { kind: "trimmed", logStart: epochs.logStart };
+    if (at >= committed) return { kind: "behind" };
+    return ownerOf(epochs, at) === undefined ? { kind: "unknown" } : null;
+  }
+
+  onBatchRead(request: number, outcome: BatchOutcome, effects: ReplicationEffects): void {
+    const pending = this.member.finishRead(request);
+    const replica = outcome.kind === "ok" ? outcome.replica : null;
+    if (pending.kind === "batch-request") {
+      const { slot, epoch, base, by } = pending.message;
+      const bytes = replica === null ? 0 : replica.batch.byteLength;
+      this.setTransfer(transferKey(pending.from, pending.message), bytes / transferBytesPerMs);
+      effects.send(pending.from, { kind: "batch-response", slot, epoch, base, by, replica });
+      return;
+    }
+    assert(pending.kind === "read", "only batch requests and reads read batches");
+    const { slot } = pending.message;
+    const result = this.resultFromDisk(slot, pending.epoch, pending.message.offset, outcome);
+    effects.send(pending.from, {
+      kind: "read-response",
+      request: pending.message.request,
+      slot,
+      result,
+    });
+  }
+
+  private resultFromDisk(slot: Slot, epoch: number, at: Offset, outcome: BatchOutcome): ReadResult {
+    const epochs = this.member.epochsOf(slot);
+    // The replica was removed during the read.
+    if (epochs === undefined) return { kind: "unknown" };
+    // The offset may have been trimmed during the read.
+    if (at < epochs.logStart) return { kind: "trimmed", logStart: epochs.logStart };
+    if (outcome.kind === "ok")
+      return { kind: "present", epoch: leaderEpoch(epoch), replica: outcome.replica };
+    if (outcome.kind === "absent" && !this.isInCopyset(epochs, at)) return { kind: "elsewhere" };
+    const mayBeLost = this.member.limboEpochOf(slot) >= epoch;
+    return { kind: outcome.kind === "absent" && !mayBeLost ? "absent" : "unknown" };
+  }
+
+  /** A non-member may still have the offset, if its batch starts in the previous block. */
+  private isInCopyset(epochs: PartitionEpochs, at: Offset): boolean {
+    const placement = ownerOf(epochs, at)?.placement;
+    assert(placement !== undefined, "an offset keeps an owner until it is trimmed");
+    return isReplicaAt(placement, at, this.node);
+  }
+}
+
+function transferKey(to: NodeId, { slot, epoch, base, by }: MessageOf<"batch-request">): string {
+  return `${to}/${slot}/${epoch}/${base}/${by}`;
+}
