@@ -1,5 +1,5 @@
-// A loop-mounted file system that can lose power or fill up. The shutdown ioctl of ext4 and XFS
-// discards unwritten data and fails all later I/O, like a power loss.
+// A loop-mounted file system that can lose power, freeze or fill up. The shutdown ioctl of ext4 and
+// XFS discards unwritten data and fails all later I/O, like a power loss.
 
 import { dlopen, ptr } from "bun:ffi";
 import {
@@ -46,6 +46,7 @@ export class Volume {
   /** Where the file system is mounted. */
   readonly path: string;
   #isMounted = false;
+  #isFrozen = false;
 
   constructor(fileSystem: FileSystem, size = imageSize[fileSystem]) {
     needRoot("mount loop devices");
@@ -102,6 +103,17 @@ export class Volume {
     if (result !== 0) throw new Error(`${this.fileSystem} failed to shut down (needs root)`);
   }
 
+  /** Blocks every write until `thaw`, like a network volume that is cut off. */
+  freeze(): void {
+    run([needTool("fsfreeze", "util-linux"), "--freeze", this.path], this.#folder);
+    this.#isFrozen = true;
+  }
+
+  thaw(): void {
+    if (this.#isFrozen) run(["fsfreeze", "--unfreeze", this.path], this.#folder);
+    this.#isFrozen = false;
+  }
+
   /** Allocates every free block, including reserved ones, to a ballast file. */
   fill(): void {
     const library = dlopen("libc.so.6", {
@@ -140,6 +152,7 @@ export class Volume {
   /** Best-effort cleanup at process exit. */
   abandon(): void {
     mounted.delete(this);
+    this.thaw();
     Bun.spawnSync(["umount", "-l", this.path], { stderr: "ignore" });
     // rmdir fails if the volume is still mounted, so it cannot delete its contents.
     Bun.spawnSync(["rmdir", this.path], { stderr: "ignore" });

@@ -1,13 +1,12 @@
 // The consumer lag metric, and the shipped dashboard and alert rules against a real Prometheus.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { readFileSync, writeFileSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import dashboard from "../../release/packaging/monitoring/dashboard.json" with { type: "json" };
 import { Client } from "../../src/client/client.ts";
-import { Child, freePort, removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
-import { needPrometheus } from "../harness/tools/monitoring.ts";
+import { needPrometheus, Prometheus } from "../harness/tools/monitoring.ts";
 import { root, run } from "../harness/tools/tools.ts";
 import { until } from "../harness/until.ts";
 
@@ -79,53 +78,20 @@ test("[system] alerts: promtool fires every alert, and none before its fault", (
 });
 
 test("[system] dashboard: Prometheus returns data for every query", async () => {
-  const scratch = scratchDir("prometheus");
-  const address = `127.0.0.1:${freePort()}`;
-  const job = {
-    job_name: "pyralog",
-    scrape_interval: "2s",
-    static_configs: [{ targets: ids.map(addressOf) }],
-  };
-  writeFileSync(
-    join(scratch, "config.yaml"),
-    JSON.stringify({ rule_files: [join(folder, "alerts.yaml")], scrape_configs: [job] }),
+  await using prometheus = await Prometheus.start(ids.flatMap((id) => addressOf(id) ?? []));
+  expect(await client.admin.deleteRecords("t", 1, 1e9).catch(String)).toContain(
+    "OFFSET_OUT_OF_RANGE",
   );
-  const prometheus = new Child({
-    command: [
-      needPrometheus("prometheus"),
-      `--config.file=${scratch}/config.yaml`,
-      `--storage.tsdb.path=${scratch}/data`,
-      `--web.listen-address=${address}`,
-    ],
-    logPath: join(scratch, "log"),
-  });
-  try {
-    await until("Prometheus is ready", () =>
-      prometheus.log().includes("ready to receive web requests"),
-    );
-    expect(await client.admin.deleteRecords("t", 1, 1e9).catch(String)).toContain(
-      "OFFSET_OUT_OF_RANGE",
-    );
-    await Array.fromAsync(client.consumer([{ topic: "t" }], { untilEnd: true }));
-    const queries = dashboard.panels.flatMap(({ targets = [] }) => targets.map(({ expr }) => expr));
-    expect(queries.length).toBeGreaterThan(0);
-    for (const template of queries) {
-      const query = template.replaceAll("$job", job.job_name).replaceAll("$__rate_interval", "2m");
-      await until(`${query} has data`, async () => {
-        const response = await fetch(
-          `http://${address}/api/v1/query?query=${encodeURIComponent(query)}`,
-        );
-        const { data } = (await response.json()) as {
-          data: { result: { value: [number, string] }[] };
-        };
-        if (data.result.some(({ value }) => Number.isFinite(Number(value[1])))) return true;
-        await produce(3);
-        await Bun.sleep(250);
-        return false;
-      });
-    }
-  } finally {
-    await prometheus.stop();
-    removeScratchDir(scratch);
+  await Array.fromAsync(client.consumer([{ topic: "t" }], { untilEnd: true }));
+  const queries = dashboard.panels.flatMap(({ targets = [] }) => targets.map(({ expr }) => expr));
+  expect(queries.length).toBeGreaterThan(0);
+  for (const template of queries) {
+    const query = template.replaceAll("$job", "pyralog").replaceAll("$__rate_interval", "2m");
+    await until(`${query} has data`, async () => {
+      if ((await prometheus.query(query)).some(({ value }) => Number.isFinite(value))) return true;
+      await produce(3);
+      await Bun.sleep(250);
+      return false;
+    });
   }
 });

@@ -223,6 +223,12 @@ export const suites: readonly Suite[] = [
     machine,
   ),
   long.command(
+    "long-racks",
+    "lost racks and a frozen disk during transactions",
+    "bun test/chaos/racks.ts",
+    machine,
+  ),
+  long.command(
     "long-operations",
     "catching up on 1 GB, and resizing a cluster",
     "bun run operations",

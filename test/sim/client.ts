@@ -201,10 +201,12 @@ export class Connection implements ClientConnection {
   }
 }
 
+const writer = new Writer();
+
 function encode(message: AnyMessage, version: number, value: unknown): Uint8Array {
-  const writer = new Writer(256);
+  writer.reset();
   encodeMessage(message, version, writer, value as Record<string, unknown>);
-  return writer.written();
+  return writer.bytes.slice(0, writer.position);
 }
 
 function withDefaults(spec: FieldSpec, value: unknown): unknown {
@@ -214,8 +216,11 @@ function withDefaults(spec: FieldSpec, value: unknown): unknown {
     return value.map((each) => withDefaults(element, each));
   if (fields === null || value === null) return value;
   const struct: Record<string, unknown> = {};
-  for (const [name, field] of Object.entries(fields))
-    struct[name] = withDefaults(field, (value as Record<string, unknown>)[name]);
+  for (const name in fields)
+    struct[name] = withDefaults(
+      fields[name] as FieldSpec,
+      (value as Record<string, unknown>)[name],
+    );
   return struct;
 }
 

@@ -57,7 +57,7 @@ export class Member implements Endpoint {
   readonly uid: number;
   readonly host: string;
   readonly server: Server;
-  readonly #volume: Volume;
+  readonly volume: Volume;
   readonly #dataDir: string;
   readonly #bootId: string;
 
@@ -66,7 +66,7 @@ export class Member implements Endpoint {
     this.uid = firstUid + id;
     this.host = hostOf(id);
     this.server = server;
-    this.#volume = volume;
+    this.volume = volume;
     this.#dataDir = dataDir;
     this.#bootId = bootId;
   }
@@ -112,8 +112,8 @@ export class Member implements Endpoint {
    */
   async cutPower(drop: LossMode): Promise<void> {
     await this.kill();
-    this.#volume.cutPower(drop);
-    await this.#volume.remount();
+    this.volume.cutPower(drop);
+    await this.volume.remount();
     writeFileSync(this.#bootId, `${crypto.randomUUID()}\n`);
   }
 
@@ -149,8 +149,10 @@ export class Member implements Endpoint {
   }
 
   async dispose(): Promise<void> {
+    // A process cannot exit while it writes to a frozen volume.
+    this.volume.thaw();
     await this.server.dispose();
-    this.#volume.dispose();
+    this.volume.dispose();
   }
 }
 
@@ -184,7 +186,7 @@ export class Members {
 
   static async start(
     count: number,
-    settings: Settings | ((host: string) => Settings),
+    settings: Settings | ((host: string, id: number) => Settings),
     { isSecure = false, volumeSize = "2G" } = {},
   ): Promise<Members> {
     const folder = scratchDir("cluster");
@@ -200,7 +202,7 @@ export class Members {
         const nodeSettings = {
           "cluster.bootstrap_servers": initialVoters.join(","),
           ...members.security?.settings,
-          ...(typeof settings === "function" ? settings(hostOf(id)) : settings),
+          ...(typeof settings === "function" ? settings(hostOf(id), id) : settings),
         };
         all.push(await Member.create(id, executable, nodeSettings, volumeSize));
       }

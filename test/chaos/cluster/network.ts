@@ -54,6 +54,13 @@ export function disrupt(from: Endpoint, to: Endpoint, fault: LinkFault): void {
   filter(`add rule inet ${table} out ${packets} ${verdicts[fault]}`);
 }
 
+/** Drops all packets to and from these nodes, including those of clients. */
+export function isolate(nodes: readonly Endpoint[]): void {
+  for (const { uid, host } of nodes)
+    for (const packets of [`meta skuid ${uid}`, `ip saddr ${host}`, `ip daddr ${host}`])
+      filter(`add rule inet ${table} out ${packets} drop`);
+}
+
 export function heal(): void {
   filter(`flush chain inet ${table} out`);
 }

@@ -18,13 +18,16 @@ import { buildBatch } from "../../../src/wire/records.ts";
 const timeoutMs = 60_000;
 
 /** The connections of one client. Requests are retried for `retryMs`. */
-export function openNetwork(bootstrap: readonly string[], retryMs = 120_000): Network {
+export function openNetwork(
+  bootstrap: readonly string[],
+  retryMs = 120_000,
+  timeouts = { connectTimeoutMs: timeoutMs, requestTimeoutMs: timeoutMs },
+): Network {
   return new Network({
     bootstrap,
     retryMs,
     clientId: "load",
-    connectTimeoutMs: timeoutMs,
-    requestTimeoutMs: timeoutMs,
+    ...timeouts,
     tls: false,
   });
 }
