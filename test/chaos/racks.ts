@@ -156,7 +156,7 @@ try {
   await using client = new Client({ bootstrap: members.addresses, retryMs });
   for (const name of copysetStrategies) {
     const configs = { "pyralog.copyset.strategy": name };
-    await client.admin.createTopic({ name, partitions, replicationFactor: 3, configs });
+    await client.admin.createTopic({ name, partitions, replicas: 3, configs });
   }
   await Promise.all([
     injectFaults(members, prometheus),
