@@ -100,11 +100,13 @@ export class Client {
     return result;
   }
 
-  /** Avoids the faulty nodes while it finishes its work, as a client with backoff would. */
+  /** Avoids nodes that are cut off, and all faulty nodes while it finishes its work. */
   anyNode(): SimNode {
     const { random, cluster, isActive, faultyNodes } = this.#scenario;
     return random.pick(
-      isActive ? cluster.nodes : cluster.nodes.filter((node) => !faultyNodes.has(node)),
+      cluster.nodes.filter((node) =>
+        isActive ? faultyNodes.get(node) !== "oneWay" : !faultyNodes.has(node),
+      ),
     );
   }
 
@@ -194,6 +196,10 @@ export class Connection implements ClientConnection {
       this.#server.machine.countSent("client", bytes);
       this.#toClient.send(() => done(decodeMessage(api.response, version, bytes)));
     }
+  }
+
+  get isWaiting(): boolean {
+    return this.#pending.length > 0;
   }
 
   onServerExit(): void {

@@ -5,10 +5,12 @@
 // cluster's own status. A copyset that the cluster could have placed better is a violation.
 
 import { type NodeId, type Slot, slot as slotOf } from "../../src/base/ids.ts";
+import { proposalWaitMs } from "../../src/base/limits.ts";
 import { copysetCount, memberAt, type Placement } from "../../src/contracts/log/copyset.ts";
 import { unsealedEpoch } from "../../src/contracts/log/epochs.ts";
 import { duringOutage, findMembershipProblem } from "./checkers/convergence.ts";
 import { probePartition } from "./checkers/logs.ts";
+import { Connection } from "./client.ts";
 import { type Fault, faults } from "./faults.ts";
 import type { SimNode } from "./node/node.ts";
 import { addressOf, type Channel } from "./node/transport.ts";
@@ -51,7 +53,7 @@ const disablingFaults: Readonly<Record<string, Fault>> = {
     faults.crash(node),
   stalled: faults.stalledDisk,
   slow(node) {
-    node.diskDelayMs = 700;
+    node.diskDelayMs = 1500;
     return () => {
       node.diskDelayMs = 0;
     };
@@ -96,7 +98,7 @@ export function runOutage(scenario: Scenario): void {
     const name = random.pick(parameters.outageFaults);
     trace?.(`outage: node ${node.id} is ${name}`);
     scenario.count(name);
-    scenario.faultyNodes.add(node);
+    scenario.faultyNodes.set(node, name);
     if (name in disablingFaults) disabled.add(node.id);
     return outageFaults[name]?.(node, scenario);
   });
@@ -113,6 +115,14 @@ export function runOutage(scenario: Scenario): void {
     if (isEverythingPromised || (slot !== undefined && promised.has(slot)))
       scenario.spawn(`probe of ${partition.name}`, probePartition(scenario, partition));
   }
+  // A node that is cut off from the controller holds some requests for longer.
+  for (const [{ id, process }, fault] of scenario.faultyNodes)
+    scenario.runUntil(proposalWaitMs + progressTimeoutMs, () =>
+      fault === "oneWay" &&
+      process?.data.connections.some((each) => each instanceof Connection && each.isWaiting)
+        ? `node ${id} does not respond`
+        : null,
+    );
   scenario.runUntil(progressTimeoutMs, () => {
     const stuck = scenario.tasks
       .filter(({ name }) => isEverythingPromised || name.startsWith("probe"))

@@ -34,8 +34,8 @@ export class Scenario {
   isActive = true;
   /** True until the random faults end. Operators change nothing during an outage. */
   areOperatorsActive = true;
-  /** The nodes that stay faulty during an outage (outage.ts). */
-  readonly faultyNodes = new Set<SimNode>();
+  /** The nodes that stay faulty during an outage (outage.ts), and their faults. */
+  readonly faultyNodes = new Map<SimNode, string>();
   /** Faults so far that may have destroyed data on one node. */
   lossyFaults = 0;
   /** Set when the faults exceed the durability guarantee, so acknowledged data may be gone. */

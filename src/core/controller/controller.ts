@@ -543,7 +543,7 @@ export class ControlNode {
     this.#wall = wall;
     // A starved node's metadata is as stale as if it had no controller.
     this.#reachability.tick(now, this.#raft?.isStarved === true ? null : this.leader);
-    this.#proposals.expire(now);
+    this.#proposals.expire(now, this.leader);
     this.#membership.tick(now);
     const bypassesSlowDisk = this.image.featureLevel >= diskMonitorLevel;
     const rotatesHeartbeats = this.#membership.ring.isEnabled;

@@ -38,8 +38,12 @@ interface Planned {
 interface Forwarded {
   readonly proposal: Proposal;
   readonly leader: NodeId;
+  deadline: number;
   response: { readonly outcome: Outcome; readonly index: Index } | null;
 }
+
+/** A former controller that is reachable returns a proposal at once. One that is cut off never does. */
+const formerControllerWaitMs = 250;
 
 /** A null outcome means that this node is not the controller. */
 export type Respond = (proposer: Proposer, outcome: Outcome | null, index: Index) => void;
@@ -68,7 +72,8 @@ export class Proposals {
     this.waiting.push({ ...proposer, command, deadline: now + proposalWaitMs });
   }
 
-  expire(now: number): void {
+  /** `controller` is the current one, as far as this node knows. */
+  expire(now: number, controller: NodeId | null): void {
     let expired = 0;
     while ((this.waiting[expired]?.deadline ?? Number.POSITIVE_INFINITY) <= now) expired += 1;
     for (const proposal of this.waiting.splice(0, expired))
@@ -79,10 +84,12 @@ export class Proposals {
         ),
         0,
       );
-    for (const [request, { proposal }] of this.#forwarded) {
-      if (proposal.deadline > now) continue;
+    for (const [request, forwarded] of this.#forwarded) {
+      if (controller !== null && controller !== forwarded.leader && forwarded.response === null)
+        forwarded.deadline = Math.min(forwarded.deadline, now + formerControllerWaitMs);
+      if (forwarded.deadline > now) continue;
       this.#forwarded.delete(request);
-      this.#respond(proposal, timedOut(unknownOutcome), 0);
+      this.#respond(forwarded.proposal, timedOut(unknownOutcome), 0);
     }
   }
 
@@ -127,7 +134,12 @@ export class Proposals {
       if (proposal.request === internalRequest) continue;
       if (proposal.node !== null) this.#respond(proposal, null, 0);
       else if (leader !== null && send(proposal))
-        this.#forwarded.set(proposal.request, { proposal, leader, response: null });
+        this.#forwarded.set(proposal.request, {
+          proposal,
+          leader,
+          deadline: proposal.deadline,
+          response: null,
+        });
       else unsent.push(proposal);
     }
     this.waiting.push(...unsent);
