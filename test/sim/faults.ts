@@ -197,11 +197,18 @@ function canLoseVoterState({ cluster, lossyFaults, parameters }: Scenario): bool
   return lossyFaults === 0 && parameters.nodes >= 3 && cluster.nodes.every((node) => node.isReady);
 }
 
+/** Injects a fault and counts it, so that the checkers know what it excuses. */
+export function inject(name: string, node: SimNode, scenario: Scenario): ReturnType<Fault> {
+  const byName: Readonly<Record<string, Fault>> = faults;
+  const repair = (node.process === null ? null : byName[name]?.(node, scenario)) ?? null;
+  if (repair !== null) scenario.count(name);
+  return repair;
+}
+
 /** Runs the fault phase, then ends every fault that is still in effect. */
 export function injectFaults(scenario: Scenario): void {
   const { cluster, random, parameters, trace } = scenario;
   const { clock } = cluster;
-  const byName: Readonly<Record<string, Fault>> = faults;
   const endMs = clock.now + parameters.durationMs;
   while (parameters.faults.length > 0) {
     const nextMs = clock.now + 1 + random.below(2 * parameters.faultIntervalMs);
@@ -210,10 +217,9 @@ export function injectFaults(scenario: Scenario): void {
     const name = random.pick(parameters.faults);
     const node =
       (random.chance(250) ? cluster.controller : undefined) ?? random.pick(cluster.nodes);
-    const repair = node.process === null ? null : byName[name]?.(node, scenario);
+    const repair = inject(name, node, scenario);
     if (!repair) continue;
     const lengthMs = Math.min(random.below(random.pick([100, 800, 3000])), endMs - 1 - clock.now);
-    scenario.count(name);
     trace?.(`fault ${name} at node ${node.id} for ${Math.round(lengthMs)} ms`);
     clock.schedule(lengthMs, repair);
   }

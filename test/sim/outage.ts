@@ -11,7 +11,7 @@ import { unsealedEpoch } from "../../src/contracts/log/epochs.ts";
 import { duringOutage, findMembershipProblem } from "./checkers/convergence.ts";
 import { probePartition } from "./checkers/logs.ts";
 import { Connection } from "./client.ts";
-import { type Fault, faults } from "./faults.ts";
+import { type Fault, faults, inject } from "./faults.ts";
 import type { SimNode } from "./node/node.ts";
 import { addressOf, type Channel } from "./node/transport.ts";
 import type { Scenario } from "./scenario.ts";
@@ -49,8 +49,8 @@ function repeated(...choices: readonly Fault[]): Fault {
 /** A node with one of these can lead nothing. */
 const disablingFaults: Readonly<Record<string, Fault>> = {
   dead: (node, scenario) =>
-    scenario.random.pick([faults.powerCut, faults.diskLoss, faults.crash])(node, scenario) ??
-    faults.crash(node),
+    inject(scenario.random.pick(["powerCut", "diskLoss", "crash"]), node, scenario) ??
+    inject("crash", node, scenario),
   stalled: faults.stalledDisk,
   slow(node) {
     node.diskDelayMs = 1500;
@@ -58,7 +58,7 @@ const disablingFaults: Readonly<Record<string, Fault>> = {
       node.diskDelayMs = 0;
     };
   },
-  full: faults.diskFull,
+  full: (node, scenario) => inject("diskFull", node, scenario),
 };
 
 export const outageFaults: Readonly<Record<string, Fault>> = {
