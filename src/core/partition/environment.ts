@@ -40,3 +40,8 @@ export function isSynced({ image }: Environment, slot: Slot): boolean {
 export function isOnline({ image }: Environment, node: NodeId): boolean {
   return !isOffline(image.nodeOf(node)?.state ?? "lost");
 }
+
+/** Whether a request that needs the node's disk can expect a prompt response. */
+export function isResponsive(env: Environment, node: NodeId): boolean {
+  return isOnline(env, node) && env.image.nodeOf(node)?.isDiskImpaired !== true;
+}

@@ -18,7 +18,7 @@ import { buildEmptyBatch } from "../../wire/records.ts";
 import type { MessageOf } from "./peer_messages.ts";
 import type { PrefixReads } from "./compaction/prefix_reads.ts";
 import { run, type Steps, waitFor } from "../../base/steps.ts";
-import { type Environment, isOnline, isSynced, logPartition } from "./environment.ts";
+import { type Environment, isOnline, isResponsive, isSynced, logPartition } from "./environment.ts";
 import type { InputHandlers, PartitionFeature } from "./features.ts";
 import type { PeerChannel } from "./peer_channel.ts";
 import { RecentBatches } from "./recent_batches.ts";
@@ -246,7 +246,10 @@ export class Reads implements PartitionFeature {
     const sameRack = rotated.filter((node) => image.nodeOf(node)?.rack === rack);
     const candidates = [...sameRack, ...rotated, ...replicaNodesOf(placement)];
     const online = candidates.filter((node) => isOnline(this.#env, node));
-    return [...new Set([...online, ...candidates])].filter((node) => node !== settings.nodeId);
+    const responsive = online.filter((node) => isResponsive(this.#env, node));
+    return [...new Set([...responsive, ...online, ...candidates])].filter(
+      (node) => node !== settings.nodeId,
+    );
   }
 
   /** `epoch` is the one in which the part's limit was committed. */

@@ -19,7 +19,6 @@ import {
   coordinatorBatchBytes,
   coordinatorLoadBytes,
   coordinatorRequestsParkedMax,
-  diskStallMs,
 } from "../../../base/limits.ts";
 import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import { type Environment, logPartition, type Partitions } from "../../partition/partition.ts";
@@ -50,7 +49,6 @@ export interface CoordinatorHost extends Environment {
     | "peers"
     | "reads"
     | "disk"
-    | "diskWatch"
     | "isSoleReplica"
   >;
 }
@@ -68,7 +66,7 @@ interface Parked<S, R, E extends ShardEvent> {
   readonly plan: Plan<S, R, E>;
 }
 
-/** How long a batch may wait to be appended (Kafka: offsets.commit.timeout.ms). */
+/** How long a batch may wait to be appended or committed (Kafka: offsets.commit.timeout.ms). */
 const appendTimeoutMs = 5_000;
 /** Backoff before a failed load is retried in the background. */
 const loadRetryMs = 5_000;
@@ -105,6 +103,8 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   #staged = 0;
   /** Since when the oldest unstaged batch has been waiting, in monotonic ms. */
   #blockedSince = 0;
+  /** The first tick since the last commit that saw an uncommitted batch. Infinite if none has. */
+  #waitingSince = Infinity;
   /** The next offset to load, and the log end offset when the load began. */
   #position = offset(0);
   #end = offset(0);
@@ -193,13 +193,11 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   }
 
   tick(): void {
-    const { partitions } = this.#host;
+    // This node may be cut off, or its disk may be the only replica and stalled.
     const isWaiting = this.#staged > 0 || this.#awaitsCommit;
-    if (
-      isWaiting &&
-      partitions.diskWatch.writeMs >= diskStallMs &&
-      partitions.isSoleReplica(this.slot)
-    )
+    if (!isWaiting) this.#waitingSince = Infinity;
+    else this.#waitingSince = Math.min(this.#waitingSince, this.#host.now);
+    if (this.#host.now - this.#waitingSince >= appendTimeoutMs)
       return this.#unload(ErrorCode.REQUEST_TIMED_OUT);
     if (this.#state === "loading" && this.#awaitsCommit) this.#readWhenCommitted();
     if (this.#shard === null || this.#state !== "loaded") return;
@@ -329,6 +327,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     const done = this.#appends.shift();
     assert(done !== undefined, "a committed batch was queued");
     this.#staged -= 1;
+    this.#waitingSince = Infinity;
     for (const reply of done.replies) this.#complete(reply, ErrorCode.NONE);
   }
 
@@ -342,6 +341,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     this.#shard = null;
     this.#appends = [];
     this.#staged = 0;
+    this.#waitingSince = Infinity;
     this.#awaitsCommit = false;
     this.#parked = [];
     this.#retryAt = this.#host.now + loadRetryMs;

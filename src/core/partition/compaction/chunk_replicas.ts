@@ -11,7 +11,7 @@ import type { NodeId, Slot } from "../../../base/ids.ts";
 import { type Chunk, compareIds, replicasOf, totalBytes } from "../../../contracts/log/prefix.ts";
 import type { Throttle } from "../../replication/replication.ts";
 import type { MessageOf } from "../peer_messages.ts";
-import { type Environment, isOnline, logPartition } from "../environment.ts";
+import { type Environment, isOnline, isResponsive, logPartition } from "../environment.ts";
 import type { InputHandlers, MessageHandlers, PartitionFeature } from "../features.ts";
 import type { IsrReporter } from "../isr_reporter.ts";
 import type { PeerChannel } from "../peer_channel.ts";
@@ -140,7 +140,7 @@ export class ChunkReplicas implements PartitionFeature {
     const { image, settings } = this.#env;
     const distance = (node: NodeId): number => {
       if (node === settings.nodeId) return 0;
-      if (!isOnline(this.#env, node)) return 3;
+      if (!isResponsive(this.#env, node)) return isOnline(this.#env, node) ? 3 : 4;
       return image.nodeOf(node)?.rack === image.nodeOf(settings.nodeId)?.rack ? 1 : 2;
     };
     return replicasOf(image.epochsOf(slot), chunk)

@@ -31,7 +31,13 @@ import {
 import { batchBaseOffset, batchesOf, hasProducer } from "../../../wire/batch.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import type { MessageOf } from "../peer_messages.ts";
-import { type Environment, isOnline, isSynced, logPartition } from "../environment.ts";
+import {
+  type Environment,
+  isOnline,
+  isResponsive,
+  isSynced,
+  logPartition,
+} from "../environment.ts";
 import type { PeerChannel } from "../peer_channel.ts";
 import { replayHeader } from "../producer_loader.ts";
 import { ProducerTable } from "../producers.ts";
@@ -325,7 +331,7 @@ export class Pass {
     return now - this.#startedAt < dueMs;
   }
 
-  /** Waits for every online replica while they make progress, and then settles for a quorum. */
+  /** Waits for every responsive replica while they make progress, and then settles for a quorum. */
   *#replicate(): Steps<JobError> {
     const { env, peers, limits } = this.#host;
     const { slot } = this.plan;
@@ -337,12 +343,13 @@ export class Pass {
       for (const chunk of chunks.toReversed())
         for (const node of replicasOf(epochs, chunk))
           if (isOnline(env, node) && !this.#isStored(node, chunk)) nextOffers.set(node, chunk);
-      if (nextOffers.size === 0 || env.now - this.#progressAt >= limits.replicaTimeoutMs) {
-        const hasQuorum = (chunk: Chunk): boolean =>
-          isReplicated(epochs, chunk, (node) => this.#isStored(node, chunk));
-        if (chunks.every(hasQuorum)) return null;
+      const isOver = nextOffers.size === 0 || env.now - this.#progressAt >= limits.replicaTimeoutMs;
+      const canSettle = isOver || !nextOffers.keys().some((node) => isResponsive(env, node));
+      const hasQuorum = (chunk: Chunk): boolean =>
+        isReplicated(epochs, chunk, (node) => this.#isStored(node, chunk));
+      if (canSettle && chunks.every(hasQuorum)) return null;
+      if (isOver)
         return 'too few replicas stored the new chunks; check "pyralog cluster" and free disk space';
-      }
       for (const [node, chunk] of nextOffers) {
         if (env.now - (this.#offeredAt.get(node) ?? -Infinity) < retryIntervalMs) continue;
         this.#offeredAt.set(node, env.now);
