@@ -1,6 +1,7 @@
 // Waits for a condition instead of sleeping for a fixed time.
 
-const pollMs = 10;
+const pollMsMin = 10;
+const pollMsMax = 250;
 
 /** Polls until `condition` is true. The deadline only ends a hang; it does not assert speed. */
 export async function until(
@@ -9,9 +10,12 @@ export async function until(
   deadlineMs = 60_000,
 ): Promise<void> {
   const deadline = performance.now() + deadlineMs;
-  while (!(await condition())) {
-    if (performance.now() > deadline)
+  for (;;) {
+    const startMs = performance.now();
+    if (await condition()) return;
+    if (startMs > deadline)
       throw new Error(`timed out after ${deadlineMs} ms waiting until ${what}`);
-    await Bun.sleep(pollMs);
+    // An expensive condition, such as a CLI command, must leave the CPU to the servers.
+    await Bun.sleep(Math.min(pollMsMax, pollMsMin + performance.now() - startMs));
   }
 }

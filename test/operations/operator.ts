@@ -1,6 +1,6 @@
 // A cluster of real processes, operated through the CLI and the HTTP API.
 
-import { equal } from "node:assert/strict";
+import { equal, fail } from "node:assert/strict";
 import { Client } from "../../src/client/client.ts";
 import type { ClusterHealth } from "../../src/wire/cluster_health.ts";
 import { cli } from "../harness/process/cli.ts";
@@ -46,7 +46,10 @@ export class Operator implements AsyncDisposable {
   ): Promise<{ readonly out: string; readonly err: string }> {
     const env = { PYRALOG_HTTP: this.url(), PYRALOG_BOOTSTRAP: this.cluster.server(1).address };
     const result = await cli(command.split(" "), { env });
-    equal(result.code, expectedCode, `${command}: ${result.out}${result.err}`);
+    const logs = () =>
+      [...this.cluster.servers].map(([id, each]) => `\nnode ${id}:\n${each.logTail()}`);
+    if (result.code !== expectedCode)
+      fail(`${command} exited with ${result.code}: ${result.out}${result.err}${logs().join("")}`);
     return result;
   }
 

@@ -16,6 +16,8 @@ interface NodeStatus {
   readonly replicaCount: number;
 }
 
+const recordsMin = 500;
+
 export function valueOf(topic: string, i: number): string {
   return `<${topic} number ${i}>`;
 }
@@ -109,12 +111,13 @@ export class ClusterFixture {
               if (error !== null) failures += 1;
             },
           );
-        await producer.waitForCapacity();
-        await Bun.sleep(1);
+        // A slow machine must not end up with more data to move and read back.
+        await producer.flush();
+        await Bun.sleep(completed < recordsMin ? 0 : 20);
       }
     };
     const working = work();
-    await until("the first records are acknowledged", () => completed >= 500);
+    await until("the first records are acknowledged", () => completed >= recordsMin);
     return {
       async end() {
         isStopped = true;
