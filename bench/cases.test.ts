@@ -14,7 +14,7 @@ test.each([
   ["repair --count 1200", 1, "throughput_ratio"],
   ["startup --vs none", 1, "startup_ms"],
 ])(
-  "[system] bench: %s prints %d results with %s",
+  "[long] bench: %s prints %d results with %s",
   (args, count, figure) => {
     const done = Bun.spawnSync([
       process.execPath,
@@ -32,7 +32,7 @@ test.each([
 );
 
 test(
-  "[system] bench: capacity attributes CPU to roles and threads",
+  "[long] bench: capacity attributes CPU to roles and threads",
   () => {
     // Slow heartbeats keep a busy machine from moving leaders.
     const args =

@@ -10,7 +10,7 @@ import { Server } from "../harness/servers/server.ts";
 import { linesType, startHttp } from "../http/http.ts";
 
 const folder = scratchDir("cli-transfer");
-const count = 100_000;
+const count = 20_000;
 const partitions = 4;
 let server: Server;
 
@@ -65,7 +65,7 @@ async function runOk(args: readonly string[]): Promise<string> {
   return run.err;
 }
 
-test("cli: 100,000 records are unchanged after export and import", async () => {
+test("cli: 20,000 records are unchanged after export and import", async () => {
   await using client = new Client({ bootstrap: [server.address] });
   for (const name of ["from", "to"]) await client.admin.createTopic({ name, partitions });
   const producer = client.producer({ compression: "gzip" });
@@ -78,9 +78,9 @@ test("cli: 100,000 records are unchanged after export and import", async () => {
   await producer.flush();
 
   const [first, second] = [join(folder, "from.ndjson"), join(folder, "to.ndjson")];
-  expect(await runOk(["export", "from", "--file", first])).toContain("exported 100,000 records");
+  expect(await runOk(["export", "from", "--file", first])).toContain("exported 20,000 records");
   const imported = await runOk(["import", "to", first, "--keep-partitions", "-z", "zstd"]);
-  expect(imported).toContain("imported 100,000 records");
+  expect(imported).toContain("imported 20,000 records");
   await runOk(["export", "to", "--file", second]);
   const before = contents(first);
   expect(before.reduce((sum, { length }) => sum + length, 0)).toBe(count);

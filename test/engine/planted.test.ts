@@ -156,12 +156,12 @@ test("engine: every planted bug matches its source exactly once", () => {
   expect(plantAll).not.toThrow();
 });
 
-describe("[system] engine:", () => {
+describe("engine:", () => {
   beforeAll(compile, testMsMax);
 
   for (const [index, { name, firstSeed = 0 }] of bugs.entries()) {
     test(
-      `the model test catches a store that ${name}`,
+      `${index < 2 ? "[system]" : "[long]"} the model test catches a store that ${name}`,
       async () => {
         let seed = firstSeed;
         while (seed < firstSeed + seeds && (await passes(seed, index))) seed += 1;

@@ -41,6 +41,13 @@ const lowPriority = [
   "sh",
 ];
 
+function wrapperOf({ tier, background, lock }: Job["suite"]): readonly string[] {
+  // Other jobs wait for a setup step.
+  if (background && tier !== "setup") return lowPriority;
+  // Another job's sandbox would copy the loop mounts of this one and keep them from unmounting.
+  return lock === "machine" && process.getuid?.() === 0 ? ["unshare", "--mount"] : [];
+}
+
 function labelOf({ suite, tier, target }: Job): string {
   return tier === suite.tier ? target : `${target} [${tier}]`;
 }
@@ -74,7 +81,7 @@ export async function runJob(
   const { suite, tier } = job;
   const reportPath = join(tmpdir(), `pyralog-junit-${crypto.randomUUID()}.xml`);
   const command = commandOf(job, tools, reportPath);
-  const result = await run(suite.background ? [...lowPriority, ...command] : command, {
+  const result = await run([...wrapperOf(suite), ...command], {
     env: {
       OXLINT_TSGOLINT_PATH: join(root, tsgolint),
       PYRALOG_ZIG: tools.zig,

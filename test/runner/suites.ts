@@ -15,7 +15,7 @@ interface SuiteOptions {
   /** CPU-bound and independent of timing: runs at low priority while other tests wait on I/O. */
   readonly background?: true;
   /** Jobs that name the same lock never run at the same time. */
-  readonly lock?: "machine" | "cluster" | "dev-ports";
+  readonly lock?: "machine" | "sandbox" | "cluster" | "dev-ports";
 }
 
 export type Suite = SuiteOptions &
@@ -52,16 +52,21 @@ const library = { needs: ["library"] };
 const cpuBound = { ...library, ...background };
 const executable = { needs: ["build"] };
 const zigBuild = { needs: ["zig-build"], ...background };
-/** A new mount namespace copies the loop mounts of other tests and keeps them from unmounting. */
+/** Uses loop devices and network namespaces. The runner gives these jobs their own mount namespace. */
 const machine = { ...executable, lock: "machine" } as const;
+/** Runs the release archive in a sandbox. */
+const sandbox = { needs: ["archive"], lock: "sandbox" } as const;
 /** `pyralog dev` takes the first free ports, including those of another test's killed node. */
 const devPorts = { ...executable, lock: "dev-ports" } as const;
 /** One file for each main path through a cluster. The other files are in the system tier. */
 const clusterBasics = `test/cluster/{${[
-  ...["group_consumers", "membership", "metadata", "operations", "read_committed", "records"],
+  ...["group_consumers", "membership", "metadata", "operations", "records"],
   ...["request_path", "startup_without_quorum"],
 ].join()}}.test.ts`;
-const scaling = "test/sim/scaling/scaling.test.ts";
+const inProcessFuzzers = "test/fuzz/{requests,wire}.test.ts";
+const featureClusters = "test/{access,authentication,registry}/cluster.test.ts";
+/** `zig build test` prints stack traces, but first compiles its build runner. */
+const zigTests = "zig test zig/tests.zig -lc -fllvm -fstrip -mcpu baseline";
 const smallRun = "--megabytes 100 --local-megabytes 16 --kills 2";
 const prepare = "bun test/runner/prepare.ts";
 
@@ -78,12 +83,7 @@ export const suites: readonly Suite[] = [
     zigBuild,
   ),
 
-  plain.command(
-    "zig",
-    "Zig unit tests",
-    "zig test zig/tests.zig -lc -fllvm -fstrip -mcpu baseline",
-    background,
-  ),
+  plain.command("zig", "Zig unit tests", zigTests, background),
   plain.command("format", "biome", "bun node_modules/@biomejs/biome/bin/biome format", background),
   plain.command(
     "lint",
@@ -106,12 +106,21 @@ export const suites: readonly Suite[] = [
   ),
   plain.command("rpc", "generated RPC code is current", "bun run rpc --check"),
 
-  plain.files("sim", "simulators", `test/sim !test/sim/mutants !${scaling}`, cpuBound),
+  plain.files("sim", "simulators", "test/sim !test/sim/{mutants,scaling}", cpuBound),
   plain.files("broker", "broker on in-memory disks", "test/broker", cpuBound),
   plain.files("planted", "planted bugs", "test/sim/mutants test/engine", cpuBound),
   plain.files("engine", "Zig against TypeScript", "test/zig", cpuBound),
   plain.files("wire", "protocol codecs", "test/wire", cpuBound),
-  system.files("scaling", "work per node with 10 and 50 nodes", scaling, cpuBound),
+  system.files(
+    "scaling",
+    "work and failure detection in large clusters",
+    "test/sim/scaling",
+    cpuBound,
+  ),
+  system.files("fuzz-in-process", "malformed requests and messages", inProcessFuzzers, {
+    ...executable,
+    ...background,
+  }),
   system.command("abi", "generated ABI files are current", "bun run abi --check", zigBuild),
   system.files("toolchain", "flags of build.zig", "test/toolchain", zigBuild),
 
@@ -122,17 +131,16 @@ export const suites: readonly Suite[] = [
     machine,
   ),
   system.files("docs", "the examples in the README and the guides", "test/docs/examples.test.ts", {
-    ...machine,
+    ...sandbox,
     needs: ["library", "archive", "kafka-jars"],
   }),
-  system.files("release", "archive and packaging", "test/release", {
-    ...machine,
-    needs: ["archive"],
-  }),
-  system.command("smoke", "release/smoke.sh", `bun test/release/smoke.ts linux-${process.arch}`, {
-    ...machine,
-    needs: ["archive"],
-  }),
+  system.files("release", "archive and packaging", "test/release", sandbox),
+  system.command(
+    "smoke",
+    "release/smoke.sh",
+    `bun test/release/smoke.ts linux-${process.arch}`,
+    sandbox,
+  ),
   system.files("differential", "generated requests against Apache Kafka", "test/differential", {
     needs: ["build", "kafka-jars"],
   }),
@@ -140,9 +148,9 @@ export const suites: readonly Suite[] = [
     needs: ["build", "kafka-jars", "confluent"],
   }),
   system.files(
-    "cluster-faults",
-    "faults, limits and recovery of clusters",
-    `test/cluster !${clusterBasics}`,
+    "cluster-full",
+    "faults, limits, recovery and security of clusters",
+    `test/cluster ${featureClusters} !${clusterBasics}`,
     { ...executable, lock: "cluster" },
   ),
   plain.files("cluster", "multi-node clusters", clusterBasics, executable),
@@ -150,19 +158,17 @@ export const suites: readonly Suite[] = [
   plain.files("e2e", "Kafka protocol against the executable", "test/e2e", executable),
   plain.files("http", "HTTP and RPC APIs", "test/http", executable),
   plain.files("golden", "data written by each release", "test/golden", executable),
-  // This needs a whole core, so it starts after the background suites have finished.
-  system.command(
-    "combined",
-    "all features at once under four faults",
-    "bun run combined --minutes 0 --seed 1",
-    machine,
+  plain.files("registry", "schema registry", `test/registry !${featureClusters}`, executable),
+  plain.files(
+    "access",
+    "ACLs, quotas and the audit log",
+    `test/access !${featureClusters}`,
+    executable,
   ),
-  plain.files("registry", "schema registry", "test/registry", executable),
-  plain.files("access", "ACLs, quotas and the audit log", "test/access", executable),
   system.files("console", "the web console in Chromium", "test/console", devPorts),
   plain.files("cli", "command line", "test/cli", devPorts),
   plain.files("client", "client library", "test/client", executable),
-  plain.files("fuzz", "malformed input", "test/fuzz", executable),
+  plain.files("fuzz", "malformed input", `test/fuzz !${inProcessFuzzers}`, executable),
   plain.files(
     "corruption",
     "bit flips and the history checker",
@@ -172,10 +178,17 @@ export const suites: readonly Suite[] = [
   plain.files(
     "authentication",
     "logins, listeners and peer TLS",
-    "test/authentication",
+    `test/authentication !${featureClusters}`,
     executable,
   ),
   plain.files("server", "startup, shutdown, reload and TLS", "test/server", executable),
+  // This needs a whole core, so it starts after the background suites have finished.
+  system.command(
+    "combined",
+    "all features at once under four faults",
+    "bun run combined --minutes 0 --seed 1",
+    machine,
+  ),
   system.command(
     "disk-use",
     "30 seconds of mixed retention",
@@ -193,12 +206,7 @@ export const suites: readonly Suite[] = [
   ),
 
   long.command("long-sim", "2,000 simulator seeds", "bun run sim --seeds 2000", cpuBound),
-  long.command(
-    "long-sim-engine",
-    "500 seeds of replication on the Zig engine",
-    "bun run sim --of engine --seeds 500",
-    cpuBound,
-  ),
+  long.command("long-zig", "Zig unit tests with every seed and position", zigTests, background),
   long.command("long-fuzz-zig", "Zig parsers", "bun test/fuzz/zig.ts", zigBuild),
   long.command("long-fuzz-wire", "protocol codecs", "bun run fuzz", library),
   long.command("long-fuzz-requests", "requests in process", "bun test/fuzz/requests.ts", library),

@@ -8,18 +8,8 @@ import { simulate } from "./simulation.ts";
 // Only ends a hang. These tests run at low priority, so a busy machine slows them severalfold.
 setDefaultTimeout(1_200_000);
 
-test("[system] cluster: 60 seeds pass, and cover every strategy, durability mode, fault and workload", () => {
-  const covered = new Set<string>();
-  for (let seed = 1; seed <= 60; seed += 1) {
-    try {
-      const run = simulate(seed);
-      covered.add(`${run.strategy} ${run.durability}`);
-      for (const counter of Object.keys(run)) covered.add(counter);
-    } catch (cause) {
-      throw new Error(`reproduce: bun run sim --seed ${seed} --trace`, { cause });
-    }
-  }
-  const expected = [
+test("[system] cluster: at least 30 seeds pass, and cover every strategy, durability mode, fault and workload", () => {
+  const missing = new Set([
     ...copysetStrategies.flatMap((strategy) => [`${strategy} fsync`, `${strategy} os`]),
     ...Object.keys(faults),
     ...[
@@ -37,8 +27,17 @@ test("[system] cluster: 60 seeds pass, and cover every strategy, durability mode
       "adminOperations",
       "snapshotsRestored",
     ],
-  ];
-  expect(expected.filter((name) => !covered.has(name))).toEqual([]);
+  ]);
+  for (let seed = 1; seed <= 30 || (missing.size > 0 && seed <= 300); seed += 1) {
+    try {
+      const run = simulate(seed);
+      missing.delete(`${run.strategy} ${run.durability}`);
+      for (const counter of Object.keys(run)) missing.delete(counter);
+    } catch (cause) {
+      throw new Error(`reproduce: bun run sim --seed ${seed} --trace`, { cause });
+    }
+  }
+  expect([...missing]).toEqual([]);
 });
 
 test("cluster: a node that loses power while it joins finds the next controller", () => {

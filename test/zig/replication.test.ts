@@ -5,11 +5,11 @@ import { expect, test } from "bun:test";
 import { buildEngine } from "../sim/component/replication/engine.ts";
 import { simulate } from "../sim/component/replication/run.ts";
 
-const seeds = 20;
+const seeds = 100;
 const testMsMax = 600_000;
 
 test(
-  `[system] replication: the engine loses no acknowledged record (seeds 1 to ${seeds})`,
+  `[long] replication: the engine loses no acknowledged record (seeds 1 to ${seeds})`,
   async () => {
     const engine = await buildEngine();
     const sum = { acked: 0, crashes: 0, seals: 0 };

@@ -32,7 +32,9 @@ export function confluentPackage(): ConfluentPackage {
     const paths = layout(scratch);
     allowOneBroker(join(paths.librdkafka, "tests"));
     // The tests do not need a fast library, and disabling optimization halves the build time.
-    const without = ["curl", "gssapi", "optimization"].map((name) => `--disable-${name}`);
+    const without = ["curl", "gssapi", "optimization", "debug-symbols"].map(
+      (name) => `--disable-${name}`,
+    );
     run(["./configure", ...without], paths.librdkafka);
     run(["make", "-j2", "libs"], paths.librdkafka);
     run(["make", "-j2", "-C", "tests", "build"], paths.librdkafka);
@@ -116,7 +118,7 @@ function buildAddon(paths: ConfluentPackage): void {
   const { librdkafka } = paths;
   const environment = [
     "BUILD_LIBRDKAFKA=0",
-    `CXXFLAGS=-I${join(librdkafka, "src")} -I${join(librdkafka, "src-cpp")}`,
+    `CXXFLAGS=-O0 -I${join(librdkafka, "src")} -I${join(librdkafka, "src-cpp")}`,
     `LDFLAGS=-L${join(librdkafka, "src")} -L${join(librdkafka, "src-cpp")}`,
   ];
   const gyp = join(paths.home, "node_modules/node-gyp/bin/node-gyp.js");
