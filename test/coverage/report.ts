@@ -36,10 +36,13 @@ export function linesOf(probes: readonly Probe[], hits: Uint8Array): readonly Li
     });
 }
 
-/** Each folder of src/, src/core/ and src/server/ is a module, as are the files directly in them. */
+/** The folders that only group modules. */
+const groups = /^src\/(core\/|server\/((access|background|listeners)\/)?)?/;
+
+/** Each folder of a group is a module, as are the files directly in the group. */
 function moduleOf({ path }: FileCoverage): string {
-  const folders = path.split("/").slice(0, -1);
-  return folders.slice(0, /^src\/(core|server)\//.test(path) ? 3 : 2).join("/");
+  const depth = (groups.exec(path)?.[0] ?? "").split("/").length;
+  return path.split("/").slice(0, -1).slice(0, depth).join("/");
 }
 
 function countLines(files: readonly FileCoverage[]) {
