@@ -143,7 +143,9 @@ export const commandTables = {
   },
   trim: {
     type: 10,
-    table: singleVersion("Trim", { trims: array({ ...partition, offset, intoBatch: int32 }) }),
+    table: singleVersion("Trim", {
+      trims: array({ ...partition, offset, intoBatch: int32, target: int32.tag(0) }),
+    }),
   },
   fence: { type: 11, table: singleVersion("Fence", incarnationFields) },
   unfence: { type: 12, table: singleVersion("Unfence", incarnationFields) },
@@ -165,6 +167,10 @@ export const commandTables = {
     type: 18,
     /** A leader of -1 selects the preferred leader. */
     table: singleVersion("Transfer", { partitions: array({ ...partition, leader: nodeId }) }),
+  },
+  "elect-unclean": {
+    type: 36,
+    table: singleVersion("ElectUnclean", { partitions: array(partition) }),
   },
   "update-features": {
     type: 46,
@@ -290,6 +296,7 @@ export const outcomeTables = {
   unregister: { type: 16, table: singleVersion("Unregistered", { result }) },
   reassign: { type: 17, table: singleVersion("Reassigned", { partitions: results }) },
   transfer: { type: 18, table: singleVersion("Transferred", { partitions: results }) },
+  "elect-unclean": { type: 36, table: singleVersion("ElectedUnclean", { partitions: results }) },
   "update-features": { type: 46, table: singleVersion("FeaturesUpdated", { result }) },
   "describe-quorum": {
     type: 19,

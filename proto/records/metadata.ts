@@ -288,7 +288,13 @@ const CaughtUpRecord = record("CaughtUpRecord", {
 });
 
 /** src/contracts/log/epochs.ts documents the fields. The tagged ones require feature level 3. */
-export const gap = { node, from: int64, epoch: int32, limboEpoch: int32.tag(0) };
+export const gap = {
+  node,
+  from: int64,
+  epoch: int32,
+  limboEpoch: int32.tag(0),
+  divergedTo: int64.tag(1),
+};
 
 /**
  * Removes replicas from the ISR, or widens their gaps. `version` is the metadata index at which that
@@ -298,6 +304,22 @@ const OutOfSyncRecord = record("OutOfSyncRecord", {
   topics: array({
     topicId: uuid,
     partitions: array({ partition: partitionIndex, ...gap, version: int64 }),
+  }),
+});
+
+/**
+ * From feature level 3. `UncleanElection` in src/core/metadata/image/metadata_view.ts documents the
+ * fields. In snapshots, it precedes the partition states.
+ */
+const UncleanElectionsRecord = record("UncleanElectionsRecord", {
+  topics: array({
+    topicId: uuid,
+    partitions: array({
+      partition: partitionIndex,
+      epoch: int32,
+      abandoned: array(node),
+      divergedTo: int64,
+    }),
   }),
 });
 
@@ -424,6 +446,7 @@ export const metadataTables = {
   "out-of-sync": { type: 30, table: OutOfSyncRecord },
   "in-sync": { type: 31, table: InSyncRecord },
   rebalance: { type: 32, table: RebalanceRecord },
+  "unclean-elections": { type: 36, table: UncleanElectionsRecord },
   acls: { type: 60, table: AclsRecord },
   quotas: { type: 61, table: QuotasRecord },
   user: { type: 40, table: UserRecord },

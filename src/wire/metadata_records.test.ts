@@ -126,6 +126,17 @@ const samples: readonly MetadataRecord[] = [
     isDiskImpaired: true,
   },
   {
+    kind: "unclean-elections",
+    topics: [
+      {
+        topicId: id,
+        partitions: [
+          { partition: partitionIndex(1), epoch: 2, abandoned: [nodeId(3)], divergedTo: 7 },
+        ],
+      },
+    ],
+  },
+  {
     kind: "out-of-sync",
     topics: [
       {
@@ -137,6 +148,7 @@ const samples: readonly MetadataRecord[] = [
             from: 2 ** 40,
             epoch: 2,
             limboEpoch: 0,
+            divergedTo: 0,
             version: 9,
           },
         ],

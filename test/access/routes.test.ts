@@ -71,6 +71,7 @@ const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
   "POST /v1/nodes/:node/drain": unknownNode,
   "DELETE /v1/nodes/:node": unknownNode,
   "POST /v1/nodes/:node/shutdown": unknownNode,
+  "POST /v1/topics/:topic/partitions/:partition/unclean-election": { needs: describeTopic },
   "PUT /v1/topics/:topic/replication-factor": {
     body: { replicationFactor: 1 },
     needs: describeTopic,

@@ -152,7 +152,7 @@ test("a producer snapshot does not include uncommitted batches", () => {
   // The trim removes the snapshot's epoch from the epoch chain.
   cluster.commit({
     kind: "trim",
-    trims: [{ ...fixture.partition, offset: offset(6), intoBatch: 0 }],
+    trims: [{ ...fixture.partition, offset: offset(6), intoBatch: 0, target: 0 }],
   });
   cluster.runUntilIdle();
   produceBatch(fixture.leader, batchOf(["c"]));
@@ -348,7 +348,10 @@ test("a producer state load completes once the unreachable range is trimmed", ()
   cluster.runUntilIdle();
   cluster.tick(1000);
   expect(responseOf(next, call)).toBeNull();
-  cluster.commit({ kind: "trim", trims: [{ ...partition, offset: offset(1), intoBatch: 0 }] });
+  cluster.commit({
+    kind: "trim",
+    trims: [{ ...partition, offset: offset(1), intoBatch: 0, target: 0 }],
+  });
   cluster.runUntilIdle();
   cluster.tick(1000);
   expect(responseOf(next, call)).toEqual([ErrorCode.NONE, 2]);

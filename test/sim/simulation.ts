@@ -32,6 +32,7 @@ import { offsets } from "./workloads/offsets.ts";
 import { producers } from "./workloads/producers.ts";
 import { checkRebalance, rebalance } from "./workloads/rebalance.ts";
 import { createTopic, topicChurn } from "./workloads/topics.ts";
+import { uncleanElections } from "./workloads/unclean_elections.ts";
 import { transactions } from "./workloads/transactions.ts";
 import { checkRemoteStorage } from "./checkers/remote_storage.ts";
 
@@ -67,6 +68,7 @@ const checkers: readonly ((scenario: Scenario) => Checker)[] = [
   checkLogs,
   checkChunks,
   checkRemoteStorage,
+  uncleanElections,
 ];
 
 function* startWorkloads(scenario: Scenario): Task {
@@ -81,7 +83,7 @@ export function simulate(seed: number, overrides: Overrides = {}, trace: Trace =
   const parameters = drawParameters(random, overrides, {
     faults: Object.keys(faults),
     outageFaults: Object.keys(outageFaults),
-    workloads: Object.keys(workloads),
+    workloads: [...Object.keys(workloads), "uncleanElections"],
   });
   const scenario = new Scenario(parameters, random, trace);
   const { cluster } = scenario;

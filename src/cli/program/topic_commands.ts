@@ -89,6 +89,21 @@ function addTopicDataCommands(parent: Command): void {
   replicas.action(async (name: string, count: string) =>
     (await import("../rebalance.ts")).setReplicas(globals(replicas), name, count, replicas.opts()),
   );
+  const elect = parent
+    .command("elect-unclean")
+    .description("resume a partition without its offline replicas, which can lose records")
+    .argument("<topic/partition>")
+    .option("--dry-run", "only show what may be lost")
+    .option(...http)
+    .option(...yes);
+  elect.action(async (name: string) =>
+    (await import("../unclean_election.ts")).electUnclean(
+      globals(elect),
+      format(elect),
+      name,
+      elect.opts(),
+    ),
+  );
   const trim = parent
     .command("trim")
     .description("delete records before an offset")

@@ -236,6 +236,8 @@ export type PlannedCommand =
         readonly offset: Offset;
         /** The number of records that precede `offset` in its batch, which is kept whole. */
         readonly intoBatch: number;
+        /** The proposer's unsealed epoch, or 0. The trim is skipped if that ended below `offset`. */
+        readonly target: number;
       })[];
     }
   /**
@@ -248,6 +250,8 @@ export type PlannedCommand =
       readonly prefix: Prefix;
       readonly acks: readonly ChunkAck[];
     })
+  /** Gives up on the records that only offline nodes store (ADR 63). */
+  | { readonly kind: "elect-unclean"; readonly partitions: readonly PartitionName[] }
   /** Sets `ClusterImage.bucketMarker`, unless it is set. The proposer has stored that object. */
   | { readonly kind: "choose-bucket"; readonly marker: string }
   /** Changes a remote log. Skipped unless its version is `parent` and the proposer is still the leader. */
@@ -388,6 +392,7 @@ export type Outcome =
     }
   | { readonly kind: "reassign"; readonly partitions: readonly CommandResult[] }
   | { readonly kind: "transfer"; readonly partitions: readonly CommandResult[] }
+  | { readonly kind: "elect-unclean"; readonly partitions: readonly CommandResult[] }
   /** The command as a whole failed or timed out, for example because there is no controller. */
   | { readonly kind: "rejected"; readonly result: CommandResult };
 

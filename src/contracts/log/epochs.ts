@@ -24,6 +24,11 @@ export interface EpochRecord {
   readonly placement: Placement;
   /** Epoch recovery could not prove that no committed records followed `end`. */
   readonly lossPossible: boolean;
+  /**
+   * Set if an unclean election has accepted the loss of this epoch's records. Recovery, reads and
+   * repair do not wait for these nodes, which have been offline ever since (ADR 63).
+   */
+  readonly abandoned?: readonly NodeId[];
 }
 
 /** When a batch counts as stored: in the page cache ("os") or synced to disk ("fsync"). */
@@ -51,6 +56,8 @@ export interface Gap {
    * after its node has left limbo. Defaults to 0, which means none.
    */
   readonly limboEpoch?: number;
+  /** The replica has stored this high watermark, and an unclean election truncated the log below it. */
+  readonly divergedTo?: number;
 }
 
 /** The `from` of a replica that lacks only chunk files. */
@@ -63,6 +70,7 @@ export function mergeGaps(a: Gap, b: Gap = a): Required<Gap> {
     from: Math.min(a.from, b.from),
     epoch: Math.max(a.epoch, b.epoch),
     limboEpoch: Math.max(a.limboEpoch ?? 0, b.limboEpoch ?? 0),
+    divergedTo: Math.max(a.divergedTo ?? 0, b.divergedTo ?? 0),
   };
 }
 
@@ -80,6 +88,8 @@ export interface PartitionEpochs {
   /** The target placement. A leader whose epoch has a different one bumps the epoch. */
   readonly placement: Placement;
   readonly reassignment: Reassignment | null;
+  /** Set after an unclean election: the highest `Gap.divergedTo` so far. */
+  readonly divergedTo?: number;
   /** In ascending order, without empty sealed epochs. A batch of an unlisted epoch is an orphan. */
   readonly epochs: readonly EpochRecord[];
 }

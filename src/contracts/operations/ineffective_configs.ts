@@ -25,7 +25,6 @@ const ignoredConfigs: readonly (readonly [names: RegExp, reason: string])[] = [
     /^log\.(roll\.jitter|index)\.|^segment\.(jitter|index)|preallocate$|delete\.delay/,
     "segment files are shared by all partitions",
   ],
-  [/^unclean\./, "a new leader always recovers the log from the replicas"],
 ];
 
 /** Returns why a topic, broker or group config has no effect, or null if it has one. */

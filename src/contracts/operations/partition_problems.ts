@@ -8,6 +8,7 @@ export interface PartitionProblem {
 }
 
 const startNodes = "start the offline nodes";
+const startNodesOrElect = `${startNodes}, or give up their records: pyralog topic elect-unclean TOPIC/PARTITION`;
 const checkReplicas = "check the disks of the replicas, and the replication port between the nodes";
 const restoreQuorum = "start any offline nodes, or wait until their replicas are rebuilt";
 
@@ -27,7 +28,7 @@ export const leaderProblems = {
   failoverBlocked: {
     code: "failover-blocked",
     reason: "cannot fail over: too few replicas of the latest records are online and intact",
-    remedy: startNodes,
+    remedy: startNodesOrElect,
   },
   failoverStalled: {
     code: "failover-stalled",
@@ -46,7 +47,7 @@ export const replicaProblems = {
   recordsOffline: {
     code: "records-offline",
     reason: "cannot be read completely: too few replicas of some records are online",
-    remedy: startNodes,
+    remedy: startNodesOrElect,
   },
   leadersResigning: {
     code: "leaders-resigning",

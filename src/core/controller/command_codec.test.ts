@@ -122,7 +122,7 @@ const commands: ByKind<Command> = {
     bumps: [{ ...partition, epoch, incarnation: 9, end: offset(0), isTransactional: true }],
   },
   resigns: { resigns: [{ ...partition, epoch }] },
-  trim: { trims: [{ ...partition, offset: offset(17), intoBatch: 2 }] },
+  trim: { trims: [{ ...partition, offset: offset(17), intoBatch: 2, target: 0 }] },
   fence: incarnation,
   unfence: incarnation,
   "declare-lost": incarnation,
@@ -178,7 +178,9 @@ const commands: ByKind<Command> = {
   "set-replication-factor": { topic, replicationFactor: 3 },
   "alter-isr": {
     ...incarnation,
-    gaps: [{ ...partition, node, from: Number.MAX_SAFE_INTEGER, epoch, limboEpoch: 2 }],
+    gaps: [
+      { ...partition, node, from: Number.MAX_SAFE_INTEGER, epoch, limboEpoch: 2, divergedTo: 5 },
+    ],
     closed: [{ ...partition, version: 2 ** 40 }],
   },
   unregister: { node, force: true },
@@ -188,6 +190,7 @@ const commands: ByKind<Command> = {
       { ...partition, nodes: null },
     ],
   },
+  "elect-unclean": { partitions: [partition] },
   transfer: {
     partitions: [
       { ...partition, leader: node },
@@ -243,6 +246,7 @@ const outcomes: ByKind<Outcome> = {
   },
   reassign: { partitions: [done] },
   transfer: { partitions: [result] },
+  "elect-unclean": { partitions: [result] },
   rejected: { result },
 };
 

@@ -207,6 +207,7 @@ class ControllerFixture {
       partition: partitionIndex(i),
       offset: offset(1),
       intoBatch: 0,
+      target: 0,
     }));
     let addedBytes = 0;
     while (addedBytes < bytes) {

@@ -130,7 +130,7 @@ describe("metadata: epochs of a partition", () => {
             case "trim":
               fixture.run({
                 kind: "trim",
-                trims: [{ ...partition, offset: offset(each.at), intoBatch: 0 }],
+                trims: [{ ...partition, offset: offset(each.at), intoBatch: 0, target: 0 }],
               });
               model.logStart = Math.max(model.logStart, each.at);
           }

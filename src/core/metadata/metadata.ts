@@ -80,3 +80,8 @@ export {
   validateRestore,
 } from "./plan/plan_restore.ts";
 export { Users } from "./image/users.ts";
+export {
+  previewUncleanElection,
+  type UncleanPreview,
+  validateUncleanLevel,
+} from "./plan/plan_unclean.ts";

@@ -17,16 +17,25 @@ export function epochsBetween(
 }
 
 export function membersOf(epochs: readonly EpochRecord[]): readonly NodeId[] {
-  return [...new Set(epochs.flatMap(({ placement }) => replicaNodesOf(placement)))];
+  return [...new Set(epochs.flatMap((record) => withoutAbandoned(record)))];
+}
+
+/** The epoch's nodes, except those that an unclean election has given up on. */
+export function withoutAbandoned(
+  { placement, abandoned }: EpochRecord,
+  nodes = replicaNodesOf(placement),
+): readonly NodeId[] {
+  return abandoned === undefined ? nodes : nodes.filter((node) => !abandoned.includes(node));
 }
 
 export function isCovered(
   epochs: readonly EpochRecord[],
   hasResponded: (node: NodeId) => boolean,
 ): boolean {
-  return epochs.every(({ placement }) => {
+  return epochs.every((record) => {
+    const { placement } = record;
     const missing = replicaNodesOf(placement).filter((node) => !hasResponded(node));
-    return missing.length < placement.writeQuorum;
+    return missing.length < placement.writeQuorum || withoutAbandoned(record, missing).length === 0;
   });
 }
 

@@ -4,7 +4,7 @@ import { type Command, isOffline, type OutcomeOf } from "../../contracts/host/co
 import type { NodeId, Slot } from "../../base/ids.ts";
 import type { Effects } from "../../contracts/host/node_contract.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
-import type { ClusterImage } from "../metadata/metadata.ts";
+import { type ClusterImage, quorumRecoveryLevel } from "../metadata/metadata.ts";
 
 export interface Environment {
   readonly settings: Settings;
@@ -44,4 +44,9 @@ export function isOnline({ image }: Environment, node: NodeId): boolean {
 /** Whether a request that needs the node's disk can expect a prompt response. */
 export function isResponsive(env: Environment, node: NodeId): boolean {
   return isOnline(env, node) && env.image.nodeOf(node)?.isDiskImpaired !== true;
+}
+
+/** The `target` of a trim that this node proposes now. */
+export function trimTargetOf({ image }: Pick<Environment, "image">, slot: Slot): number {
+  return image.featureLevel >= quorumRecoveryLevel ? image.targetOf(slot) : 0;
 }

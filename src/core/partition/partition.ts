@@ -50,7 +50,7 @@ import { PrefixReads } from "./compaction/prefix_reads.ts";
 import { ReadLease } from "./compaction/read_lease.ts";
 import { DiskCredit } from "./disk_credit.ts";
 import { DiskWatch } from "./disk_watch.ts";
-import { type Environment, logPartition } from "./environment.ts";
+import { type Environment, logPartition, trimTargetOf } from "./environment.ts";
 import { Features } from "./features.ts";
 import { type FetchWaiters, FollowerFetch } from "./follower_fetch.ts";
 import { IsrReporter } from "./isr_reporter.ts";
@@ -63,13 +63,14 @@ import { Reads } from "./reads.ts";
 import { ReplicaSizes } from "./replica_sizes.ts";
 import { ReplicationHost } from "./replication_host.ts";
 import { StreamStates } from "./stream_states.ts";
+import { UncleanElections } from "./unclean_elections.ts";
 import { TimeLookups } from "./time_lookups.ts";
 import { PartitionTransactions } from "./transactions/transactions.ts";
 import { RemoteIo } from "./tiered_storage/remote_io.ts";
 import { RemoteStorage } from "./tiered_storage/remote_storage.ts";
 import { Uploader } from "./tiered_storage/uploader.ts";
 
-export { type Environment, logPartition } from "./environment.ts";
+export { type Environment, logPartition, trimTargetOf } from "./environment.ts";
 export type { MessageHandlers, PartitionFeature } from "./features.ts";
 export type { PeerChannel } from "./peer_channel.ts";
 export { type PeerRequest, PeerRequests } from "./peer_requests.ts";
@@ -105,6 +106,7 @@ export class Partitions {
   readonly chunks: ChunkReplicas;
   readonly cleaner: Cleaner;
   readonly isr: IsrReporter;
+  readonly unclean: UncleanElections;
   readonly remote: RemoteStorage;
   readonly sizes: ReplicaSizes;
   /** Times that this process has taken over a partition from a previous leader. */
@@ -139,6 +141,7 @@ export class Partitions {
     const peers = new PeerChannel(env);
     this.peers = peers;
     this.#streams = new StreamStates(env, (slot) => this.chunks.canDropReplaced(slot));
+    this.unclean = new UncleanElections(env);
     this.isr = new IsrReporter(env, (slot, gap) => this.#hasClosed(slot, gap));
     this.#host = new ReplicationHost(env, peers, this.disk, this.#streams, this.isr);
 
@@ -338,7 +341,13 @@ export class Partitions {
     const topic = image.slotTopic(slot)?.id;
     const to = offset(Math.min(logStart, this.highWatermarkOf(slot)));
     if (topic === undefined || to <= this.logStartOf(slot)) return;
-    const trim = { topic, partition: image.slotPartition(slot), offset: to, intoBatch: 0 };
+    const trim = {
+      topic,
+      partition: image.slotPartition(slot),
+      offset: to,
+      intoBatch: 0,
+      target: trimTargetOf(this.#env, slot),
+    };
     this.#env.propose({ kind: "trim", trims: [trim] }, () => {});
   }
 
@@ -430,6 +439,7 @@ export class Partitions {
     for (const feature of this.features.all) feature.tick?.();
     this.#replicator.tick(now, this.#host, intervalMs);
     this.isr.tick();
+    this.unclean.tick(this.#replicator);
     this.#configureThrottles();
     effects.sweep(this.#isAssigned);
   }
@@ -619,7 +629,10 @@ export class Partitions {
   #becomeLeader(slot: Slot, { current, epochs }: PartitionEpochs, end: Offset): void {
     const sealed = epochs.at(-2);
     if (sealed?.lossPossible === true) {
-      const because = "every replica that stored them lost its unsynced data";
+      const because =
+        sealed.abandoned === undefined
+          ? "every replica that stored them lost its unsynced data"
+          : "of an unclean election";
       const fields = { fromOffset: sealed.end, epoch: sealed.epoch, because };
       logPartition(this.#env, slot, "error", "records-may-be-lost", fields);
     }

@@ -18,6 +18,7 @@ import { buildEmptyBatch } from "../../wire/records.ts";
 import type { MessageOf } from "./peer_messages.ts";
 import type { PrefixReads } from "./compaction/prefix_reads.ts";
 import { run, type Steps, waitFor } from "../../base/steps.ts";
+import { withoutAbandoned } from "./coverage.ts";
 import { type Environment, isOnline, isResponsive, isSynced, logPartition } from "./environment.ts";
 import type { InputHandlers, PartitionFeature } from "./features.ts";
 import type { PeerChannel } from "./peer_channel.ts";
@@ -213,9 +214,13 @@ export class Reads implements PartitionFeature {
     if (bytes.byteLength === 0 && searchedTo < limit)
       return yield* this.readOne({ ...part, offset: offset(searchedTo) });
     const outcome = batchesBelow(bytes, limit);
-    if (outcome.records.byteLength > 0) return outcome;
-    const epoch = ownerOf(image.epochsOf(slot), limit - 1)?.epoch ?? -1;
-    return { status, records: buildEmptyBatch(limit - 1, epoch), nextOffset: limit };
+    return outcome.records.byteLength > 0 ? outcome : this.#emptyBatchBelow(slot, limit);
+  }
+
+  /** Moves a consumer's position to `limit`. */
+  #emptyBatchBelow(slot: Slot, limit: Offset): ReadOutcome {
+    const epoch = ownerOf(this.#env.image.epochsOf(slot), limit - 1)?.epoch ?? -1;
+    return { status: "ok", records: buildEmptyBatch(limit - 1, epoch), nextOffset: limit };
   }
 
   /** `status` is the outcome of the local read. */
@@ -225,13 +230,16 @@ export class Reads implements PartitionFeature {
     if (image.slotTopic(part.slot) === undefined) return done(empty("failed", part));
     if (part.offset < image.logStartOf(part.slot)) return done(empty("out-of-range", part));
     const epochs = image.epochsOf(part.slot);
-    const placement = ownerOf(epochs, part.offset)?.placement;
+    const owner = ownerOf(epochs, part.offset);
     const epoch = ownerOf(epochs, part.limit - 1)?.epoch;
-    if (placement === undefined || epoch === undefined) return done(empty("failed", part));
-    this.#tryInTurn(this.#peersOf(placement, part.offset), part, epoch, (outcome) => {
+    if (owner === undefined || epoch === undefined) return done(empty("failed", part));
+    const peers = [...withoutAbandoned(owner, this.#peersOf(owner.placement, part.offset))];
+    this.#tryInTurn(peers, part, epoch, (outcome) => {
       if (outcome.status !== "absent") return done(outcome);
       if (status !== "absent") return done(empty(status, part));
-      if (!isSynced(this.#env, part.slot)) return this.#skipLostRecords(part, done);
+      const isUnclean = owner.abandoned !== undefined;
+      if (isUnclean || !isSynced(this.#env, part.slot))
+        return this.#skipLostRecords(part, isUnclean, done);
       this.#logMissing(part);
       done(outcome);
     });
@@ -287,7 +295,11 @@ export class Reads implements PartitionFeature {
         if (result.kind === "trimmed") return finish(empty("out-of-range", part));
         if (result.kind === "present") {
           const { base, count, batch } = result.replica;
-          if (base <= at && at < base + count) {
+          if (
+            base <= at &&
+            at < base + count &&
+            !this.#isTruncated(slot, result.epoch, base + count)
+          ) {
             this.peerBytes += batch.byteLength;
             return finish({ status: "ok", records: batch, nextOffset: offset(base + count) });
           }
@@ -298,6 +310,13 @@ export class Reads implements PartitionFeature {
       onFailure: () => done(empty("failed", part)),
     });
     request.send();
+  }
+
+  /** A replica that has yet to learn of an unclean election still serves what that truncated. */
+  #isTruncated(slot: Slot, epoch: LeaderEpoch, end: number): boolean {
+    const { image } = this.#env;
+    if (image.uncleanElectionOf(slot) === undefined || epoch >= image.targetOf(slot)) return false;
+    return image.epochEnd(slot, epoch, offset(end)).end < end;
   }
 
   tick(): void {
@@ -329,19 +348,23 @@ export class Reads implements PartitionFeature {
     }
   }
 
-  /** At durability "os" a power loss may take committed records, so readers continue after the gap. */
-  #skipLostRecords(part: ReadPart, done: OnPart): void {
+  /** Readers continue after records that an unclean election, or at "os" a power loss, has taken. */
+  #skipLostRecords(part: ReadPart, isUnclean: boolean, done: OnPart): void {
     const { slot, offset: fromOffset, limit } = part;
     this.#lookups.find(slot, "timestamp", Number.MIN_SAFE_INTEGER, fromOffset, limit, (next) => {
-      if (next.records.byteLength === 0) return done(empty(next.status, part));
-      const toOffset = offset(batchBaseOffset(viewOf(next.records), 0));
+      const isLast = next.records.byteLength === 0;
+      if (isLast && (next.status !== "ok" || !isUnclean)) return done(empty(next.status, part));
+      const toOffset = isLast ? limit : offset(batchBaseOffset(viewOf(next.records), 0));
       // A repair has restored the batch in the meantime; the client retries.
       if (toOffset <= fromOffset) return done(empty("failed", part));
       if (toOffset > (this.#lossLoggedTo.get(slot) ?? fromOffset)) {
         this.#lossLoggedTo.set(slot, toOffset);
-        const because = "no replica had synced them before the power loss";
+        const because = isUnclean
+          ? "no replica that survived the unclean election has them"
+          : "no replica had synced them before the power loss";
         logPartition(this.#env, slot, "error", "records-lost", { fromOffset, toOffset, because });
       }
+      if (isLast) return done(this.#emptyBatchBelow(slot, limit));
       run(this.readOne({ ...part, offset: toOffset }), done);
     });
   }

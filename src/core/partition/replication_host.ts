@@ -24,7 +24,7 @@ import {
 import { quorumRecoveryLevel } from "../metadata/metadata.ts";
 import type { PeerMessage, Proposal, ReplicationEffects } from "../replication/replication.ts";
 import type { DiskCredit } from "./disk_credit.ts";
-import { type Environment, isSynced } from "./environment.ts";
+import { type Environment, isSynced, logPartition } from "./environment.ts";
 import type { IsrReporter } from "./isr_reporter.ts";
 import type { PeerChannel } from "./peer_channel.ts";
 import type { StreamStates } from "./stream_states.ts";
@@ -118,6 +118,11 @@ export class ReplicationHost implements ReplicationEffects {
   }
 
   reportGap(slot: Slot, gap: Gap): void {
+    if (gap.divergedTo !== undefined)
+      logPartition(this.#env, slot, "warn", "log-diverged", {
+        fromOffset: gap.from,
+        toOffset: gap.divergedTo,
+      });
     this.#isr.report(slot, gap);
   }
 

@@ -5,6 +5,9 @@
 // If too few members of a copyset are reachable, nodes of the next epoch store the batches instead.
 // The seal records them as the epoch's spares (ADR 62). They never take part in finding the end.
 //
+// After an unclean election, recovery does not wait for abandoned nodes. It still ends the epoch
+// without loss if it can. Otherwise it keeps whatever the survivors have (ADR 63).
+//
 // States: sealing (waiting for digests) -> repairing (some batches have fewer than W replicas) ->
 // committing (end proposed). If a member loses a batch that it reported, recovery returns to
 // sealing.
@@ -67,7 +70,6 @@ export class EpochRecovery {
   private readonly by: number;
   private readonly target: EpochRecord;
   private readonly durability: Durability;
-  private readonly logStart: number;
   private readonly limits: ReplicationLimits;
   private readonly offline: ReadonlySet<NodeId>;
   /** The nodes of the recovering epoch. None of them drops the partition while that is current. */
@@ -101,7 +103,6 @@ export class EpochRecovery {
     this.by = by;
     this.target = target;
     this.durability = epochs.durability;
-    this.logStart = epochs.logStart;
     this.limits = limits;
     this.offline = offline;
     this.spareCandidates = nodesetOf(own.placement.table);
@@ -116,8 +117,16 @@ export class EpochRecovery {
   }
 
   /** Call when the metadata changes while this epoch is still recovering. */
-  applyEpochs(epochs: PartitionEpochs): void {
+  applyEpochs(epochs: PartitionEpochs, effects: ReplicationEffects): void {
     this.epochs = epochs;
+    // The old leader has trimmed records that this recovery was about to give up on.
+    if (epochs.logStart > this.end) this.state = "sealing";
+    this.decide(effects);
+  }
+
+  /** Undefined unless an unclean election allows the loss of the target's records. */
+  private get abandoned(): readonly NodeId[] | undefined {
+    return epochRecord(this.epochs, this.target.epoch)?.abandoned;
   }
 
   /** Returns true if it sent or repeated its requests. */
@@ -127,6 +136,8 @@ export class EpochRecovery {
     this.sentAt = now;
     this.sentBytes = 0;
     if (this.state === "repairing") this.retries += 1;
+    if (this.state === "repairing" && this.retries >= attemptsMax && this.abandoned !== undefined)
+      this.lossPossible = true;
     if (this.isResigning || this.needsNewSpares(effects)) {
       effects.propose({ kind: "resign", slot: this.slot, epoch: leaderEpoch(this.by) });
       return true;
@@ -200,7 +211,7 @@ export class EpochRecovery {
 
   /** Every offset below the result is known to be committed. */
   private committedEnd(): number {
-    let from = Math.max(this.target.start, this.logStart);
+    let from = Math.max(this.target.start, this.epochs.logStart);
     for (const { highWatermark } of this.responses.values()) from = Math.max(from, highWatermark);
     return from;
   }
@@ -211,13 +222,16 @@ export class EpochRecovery {
    */
   private findEnd(from: number): Decision {
     const { placement } = this.target;
+    const { abandoned } = this;
     for (let at = from; ; ) {
       const copyset = copysetIndex(placement, at);
       let records = 0;
       let absent = 0;
       let responded = 0;
       for (let position = 0; position < placement.table.width; position += 1) {
-        const response = this.responses.get(memberAt(placement.table, copyset, position));
+        const node = memberAt(placement.table, copyset, position);
+        const response = this.responses.get(node);
+        if (response === undefined && abandoned?.includes(node) === true) responded += 1;
         if (response === undefined) continue;
         responded += 1;
         const count = countAt(response.digest, at);
@@ -231,7 +245,7 @@ export class EpochRecovery {
       if (absent >= negativeQuorum(placement)) return { kind: "end", end: at, lossPossible: false };
       // If every member has responded and none has the batch, waiting cannot help.
       const isWaiting = responded < placement.table.width;
-      const canAcceptLoss = this.durability === "os";
+      const canAcceptLoss = this.durability === "os" || abandoned !== undefined;
       if (isWaiting || !canAcceptLoss) return { kind: "undecided" };
       return { kind: "end", end: at, lossPossible: true };
     }
@@ -278,7 +292,9 @@ export class EpochRecovery {
   private repair(effects: ReplicationEffects): void {
     let isDone = true;
     let requested = 0;
-    for (const batch of this.tail) {
+    // The seal of an unclean recovery lowers the epoch's write quorum to 1.
+    const isUnclean = this.lossPossible && this.abandoned !== undefined;
+    for (const batch of isUnclean ? [] : this.tail) {
       if (batch.storedOn.size >= this.target.placement.writeQuorum) continue;
       isDone = false;
       if (requested === this.limits.repairsInFlightMax) break;
@@ -375,7 +391,8 @@ export class EpochRecovery {
     assert(this.end >= this.target.start, "an epoch does not end before its start");
     const last = this.tail.at(-1);
     assert(last === undefined || last.base + last.count === this.end, "the tail reaches the end");
-    assert(this.durability === "os" || !this.lossPossible, "synced batches are never abandoned");
+    const canLose = this.durability === "os" || this.abandoned !== undefined;
+    assert(canLose || !this.lossPossible, "only an unclean election gives up on synced batches");
   }
 
   private propose(effects: ReplicationEffects): void {

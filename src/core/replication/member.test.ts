@@ -185,3 +185,27 @@ test.each<[string, string, (node: Fixture) => void]>([
   node.finishBatch({ kind: "absent" });
   expect(node.takeSent()).toMatchObject([{ result: { kind } }]);
 });
+
+test("member: a deposed leader cannot store or commit beyond the end of an unclean epoch", () => {
+  const fixture = new Fixture({ ...epochsOf({ ends: [2] }), divergedTo: 0 });
+  const highWatermark = offset(5);
+  fixture.receive(1, { kind: "store", slot, epoch: e1, highWatermark, ...batchAt(3) });
+  fixture.receive(1, { kind: "release", slot, epoch: e1, highWatermark });
+  expect(fixture.appended).toEqual([]);
+  expect(fixture.replicator.member.highWatermarkOf(slot)).toBe(offset(2));
+});
+
+test("member: reports no high watermark for an epoch that it does not know", () => {
+  const fixture = new Fixture(epochsOf());
+  fixture.receive(1, { kind: "release", slot, epoch: e1, highWatermark: offset(5) });
+  fixture.receive(2, { kind: "seal", slot, by: e3, target: e2 });
+  fixture.sync();
+  fixture.finishDigest(digestOf());
+  expect(fixture.takeSent("sealed")).toMatchObject([{ highWatermark: 0 }]);
+});
+
+test("member: a spare stores nothing before it knows the recovering epoch", () => {
+  const fixture = new Fixture(epochsOf({ placement: placementOf([[1, 2]]) }));
+  fixture.receive(1, { kind: "recovery-store", slot, by: e2, target: e1, ...batchAt(0) });
+  expect(fixture.appended).toEqual([]);
+});

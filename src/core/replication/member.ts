@@ -89,6 +89,10 @@ export class Member {
   private soleEnds = new Float64Array(initialSlots);
   /** Unsealed epochs that are known to end at the high watermark; see `recoverSoleEpoch`. */
   private readonly soleEpochs = new Map<Slot, LeaderEpoch>();
+  /** The highest epoch of a batch that was on disk when the partition opened. */
+  private storedEpochs = new Int32Array(initialSlots);
+  /** High watermarks of truncated records, until the metadata has them; see `dropDivergence`. */
+  private readonly diverged = new Map<Slot, number>();
   private readonly metadata = new Map<Slot, PartitionEpochs>();
   private readonly syncAcks: Ack[] = [];
   private readonly writeAcks: Ack[] = [];
@@ -114,6 +118,7 @@ export class Member {
     this.grow(slot);
     this.raiseFence(slot, Math.max(fence, epoch));
     this.fenceFrames[slot] = fence;
+    this.storedEpochs[slot] = epoch;
     this.raiseHighWatermark(slot, highWatermark);
   }
 
@@ -167,6 +172,7 @@ export class Member {
   remove(slot: Slot): void {
     this.metadata.delete(slot);
     this.soleEpochs.delete(slot);
+    this.diverged.delete(slot);
     this.seals.delete(slot);
     this.sealDigests.delete(slot);
     this.takeEarly(slot);
@@ -185,6 +191,7 @@ export class Member {
       "the current epoch never decreases",
     );
     this.metadata.set(slot, epochs);
+    this.dropDivergence(slot, before, epochs, effects);
     for (const { epoch, start, end } of epochs.epochs) {
       if (end >= 0) this.raiseHighWatermark(slot, end);
       const previous = before === undefined ? undefined : epochRecord(before, epoch);
@@ -202,6 +209,48 @@ export class Member {
     this.raiseHighWatermark(slot, epochs.logStart);
     this.raiseFence(slot, epochs.current);
     this.replayEarly(slot, effects);
+  }
+
+  /**
+   * After an unclean election, this member's high watermark can be above the end of its epoch, and
+   * would pass for one of the next epoch. Lowering it in memory is not enough, because the store
+   * keeps the highest one that it ever got:
+   *
+   * 1. Epoch 1 commits offset 120 here. The node fails, and an unclean election ends epoch 1 at 100.
+   * 2. The node returns, truncates, and stores uncommitted batches of epoch 2 up to offset 130.
+   * 3. It restarts, finds 120, and tells the next recovery that [100, 120) is committed.
+   *
+   * So it stores nothing in step 2 until the metadata says that values up to 120 prove nothing.
+   */
+  private dropDivergence(
+    slot: Slot,
+    before: PartitionEpochs | undefined,
+    epochs: PartitionEpochs,
+    effects: ReplicationEffects,
+  ): void {
+    const { divergedTo } = epochs;
+    const unsealed = unsealedEpoch(epochs);
+    if (divergedTo === undefined || unsealed === undefined || this.soleEpochs.has(slot)) return;
+    const highWatermark = this.highWatermarkOf(slot);
+    const committed = Math.max(unsealed.start, epochs.logStart);
+    const known =
+      before === undefined ? i32At(this.storedEpochs, slot) : unsealedEpoch(before)?.epoch;
+    const isOld = (known ?? 0) < unsealed.epoch;
+    let highest = this.diverged.get(slot) ?? 0;
+    if (isOld && highWatermark > committed) highest = Math.max(highest, highWatermark);
+    if (isOld || (before === undefined && highWatermark <= divergedTo))
+      this.highWatermarks[slot] = committed;
+    if (highest <= divergedTo) return void this.diverged.delete(slot);
+    this.diverged.set(slot, highest);
+    effects.reportGap(slot, { node: this.node, from: committed, epoch: 0, divergedTo: highest });
+  }
+
+  /** A deposed leader may still commit with abandoned nodes, beyond the end of its epoch. */
+  private capAtEnd(slot: Slot, epoch: number, highWatermark: number): Offset {
+    const epochs = this.metadata.get(slot);
+    if (epochs?.divergedTo === undefined) return offset(highWatermark);
+    const next = epochs.epochs.find((each) => each.epoch > epoch && each.start >= 0);
+    return offset(Math.min(highWatermark, next?.start ?? Infinity));
   }
 
   /**
@@ -227,7 +276,10 @@ export class Member {
         return void this.store(from, message, effects);
       case "release":
         if (this.deferIfEarly(from, message, message.epoch, effects)) return;
-        return this.raiseHighWatermark(message.slot, message.highWatermark);
+        return this.raiseHighWatermark(
+          message.slot,
+          this.capAtEnd(message.slot, message.epoch, message.highWatermark),
+        );
       case "seal":
         return this.seal(from, message, effects);
       case "recovery-store":
@@ -239,8 +291,10 @@ export class Member {
 
   /** Returns whether the batch was staged. If not, the leader has to send it again. */
   store(from: NodeId, message: StoreMessage, effects: ReplicationEffects): boolean {
-    const { slot, epoch, base, count, highWatermark } = message;
+    const { slot, epoch, base, count } = message;
     if (this.deferIfEarly(from, message, epoch, effects)) return false;
+    if (this.diverged.has(slot)) return false;
+    const highWatermark = this.capAtEnd(slot, epoch, message.highWatermark);
     if (this.limboEpochOf(slot) >= epoch) {
       effects.send(from, { kind: "in-limbo", slot, epoch });
       return false;
@@ -279,6 +333,7 @@ export class Member {
   ): void {
     const { slot, by, target, base } = message;
     if (this.rejectIfFenced(from, slot, by, effects)) return;
+    if (this.diverged.has(slot)) return;
     // After the epoch is sealed, a late batch would be an orphan that is never truncated.
     const epochs = this.metadata.get(slot);
     const isRecoveryKnown = epochs !== undefined && epochs.current >= by;
@@ -350,12 +405,15 @@ export class Member {
     effects: ReplicationEffects,
   ): void {
     assert(target < by, "an epoch is sealed by a later one");
+    // An unclean election that this member has yet to learn of may have ended an earlier epoch.
+    const epochs = this.metadata.get(slot);
+    const isBehind = epochs !== undefined && (unsealedEpoch(epochs)?.epoch ?? 0) < target;
     effects.send(to, {
       kind: "sealed",
       slot,
       by,
       target,
-      highWatermark: this.highWatermarkOf(slot),
+      highWatermark: isBehind ? offset(0) : this.highWatermarkOf(slot),
       limbo: !isConclusive || this.limboEpochOf(slot) >= target,
       incarnation: this.incarnation,
       digest,
@@ -423,7 +481,8 @@ export class Member {
   /** Takes a high watermark that was reached in `epoch`, and returns the resulting one. */
   adoptHighWatermark(slot: Slot, epoch: number, highWatermark: number): Offset {
     this.grow(slot);
-    if (this.isEpochKnown(slot, epoch)) this.raiseHighWatermark(slot, highWatermark);
+    if (this.isEpochKnown(slot, epoch))
+      this.raiseHighWatermark(slot, this.capAtEnd(slot, epoch, highWatermark));
     return this.highWatermarkOf(slot);
   }
 
@@ -505,6 +564,7 @@ export class Member {
   private grow(slot: Slot): void {
     if (slot < this.fences.length) return;
     this.soleEnds = ensureCapacity(this.soleEnds, slot + 1);
+    this.storedEpochs = ensureCapacity(this.storedEpochs, slot + 1);
     this.fences = ensureCapacity(this.fences, slot + 1);
     this.fenceFrames = ensureCapacity(this.fenceFrames, slot + 1);
     this.fencePositions = ensureCapacity(this.fencePositions, slot + 1);

@@ -69,6 +69,8 @@ interface Queue {
 interface Coverage {
   readonly source: Placement;
   readonly target: Placement;
+  /** When an abandoned node returns, it may have batches that repair had given up on. */
+  abandonedCount: number;
 }
 
 export class Repair {
@@ -153,14 +155,18 @@ export class Repair {
     for (const job of this.jobsOf(slot)) if (job.end <= epochs.logStart) this.finish(job);
     const pendingByEpoch = Map.groupBy(this.jobsOf(slot), ({ epoch }) => epoch);
     const isSuspect = this.suspects.has(slot) || this.member.limboEpochOf(slot) > 0;
-    for (const { epoch, start, end, placement: source } of epochs.epochs) {
+    for (const { epoch, start, end, placement: source, abandoned } of epochs.epochs) {
       if (end < 0) continue;
       const target = epochs.reassignment === null ? source : epochs.placement;
       const before = coverage.get(epoch);
       const pending = pendingByEpoch.get(epoch) ?? [];
-      if (before !== undefined && isCovered(before, pending.length > 0, source, target)) continue;
+      const abandonedCount = abandoned?.length ?? 0;
+      if (before !== undefined && abandonedCount >= before.abandonedCount) {
+        before.abandonedCount = abandonedCount;
+        if (isCovered(before, pending.length > 0, source, target)) continue;
+      }
       for (const job of pending) this.finish(job);
-      coverage.set(epoch, { source, target });
+      coverage.set(epoch, { source, target, abandonedCount });
       const isMember = this.isMemberOf(source) || this.isMemberOf(target);
       if (!isMember && !hasReplica(source, this.node)) continue;
       const from = Math.max(start, epochs.logStart, isMember ? 0 : (source.spares?.from ?? 0));
@@ -501,7 +507,14 @@ export class Repair {
   private peersOf(job: Job): readonly NodeId[] {
     const nodes = new Set(this.copysetsOf(job).flat());
     nodes.delete(this.node);
-    return [...nodes].filter((node) => this.registered.has(node));
+    return [...nodes].filter((node) => !this.isGone(job, node));
+  }
+
+  /** Whether the node was removed, or abandoned by an unclean election. */
+  private isGone({ slot, epoch }: Job, node: NodeId): boolean {
+    const epochs = this.member.epochsOf(slot);
+    const abandoned = epochs === undefined ? undefined : epochRecord(epochs, epoch)?.abandoned;
+    return !this.registered.has(node) || abandoned?.includes(node) === true;
   }
 
   /**
@@ -517,8 +530,7 @@ export class Repair {
       for (let step = 0; step < width; step += 1) {
         // Each node starts at a different member, to spread the load.
         const node = elementAt(copyset, (index + this.node + step) % width);
-        if (node === this.node || this.unresponsive.has(node) || !this.registered.has(node))
-          continue;
+        if (node === this.node || this.unresponsive.has(node) || this.isGone(job, node)) continue;
         if (nodes.has(node)) missing -= 1;
         else candidates.push(node);
       }
@@ -544,7 +556,7 @@ export class Repair {
       for (const node of copyset) {
         if (node === this.node) continue;
         const response = digests.get(node);
-        const isGone = !this.registered.has(node);
+        const isGone = this.isGone(job, node);
         if (isGone || response !== undefined) responded += 1;
         if (response?.limbo === false) trusted += 1;
       }

@@ -118,6 +118,10 @@ export class Replicator {
     return this.recoveries.get(slot);
   }
 
+  recoveringSlots(): Iterable<Slot> {
+    return this.recoveries.keys();
+  }
+
   /** The partitions whose epoch this node has opened, and that cannot commit at the moment. */
   *blockedSlots(): Iterable<Slot> {
     for (const slot of this.busy) {
@@ -207,7 +211,7 @@ export class Replicator {
       (recovery.epoch !== current.epoch || current.state !== "recovering")
     )
       this.recoveries.delete(slot);
-    else recovery?.applyEpochs(epochs);
+    else recovery?.applyEpochs(epochs, effects);
     if (recovery?.epoch === current.epoch && current.state === "open")
       this.reportOfflineMembers(slot, epochs, recovery.targetEpoch, effects);
     const isLocalLeader =

@@ -260,6 +260,11 @@ function healthMetrics({ broker }: MetricSources): Metric[] {
       () => partitions.electionCount,
     ),
     counter(
+      "unclean_elections_total",
+      "Unclean elections that this node has requested. Each may have lost acknowledged records.",
+      () => partitions.unclean.count,
+    ),
+    counter(
       "node_fencings_total",
       "Fencings of any node that this node has seen.",
       () => clusterHealth.stats.fencings,

@@ -2,6 +2,7 @@
 
 import type { Scenario } from "../scenario.ts";
 import type { Checker } from "../simulation.ts";
+import { uncleanTopic } from "../workloads/unclean_elections.ts";
 
 /** Operations that fail during a fault and are retried. */
 const transientErrors = ["snapshot-failed", "remote-storage-failed", "coordinator-log-unreadable"];
@@ -19,6 +20,8 @@ export function checkErrorLogs(scenario: Scenario): Checker {
         isLossSuspected ||=
           node.drive.bootCount > (scenario.cluster.image.nodeOf(node.id)?.bootCount ?? Infinity);
       if (isLossSuspected && possibleLossErrors.includes(event)) return;
+      const isUnclean = "topic" in fields && fields.topic === uncleanTopic;
+      if (isUnclean && [...possibleLossErrors, "records-lost"].includes(event)) return;
       if (event === "remote-read-failed" && "bucketFaults" in scenario.counters) return;
       if (event === "peer-checksum-mismatch" && "bitFlips" in scenario.counters) return;
       scenario.checkDurable(level !== "error" || transientErrors.includes(event), describe);

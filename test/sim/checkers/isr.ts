@@ -83,7 +83,8 @@ function* missingBatches(
   limit: number,
 ): Iterable<MissingBatch> {
   const topic = image.slotTopic(slot);
-  if (topic === undefined) return;
+  // After an unclean election, a replica in sync may lack what only abandoned nodes store.
+  if (topic === undefined || image.uncleanElectionOf(slot) !== undefined) return;
   const index = image.slotPartition(slot);
   const epochs = image.epochsOf(slot);
   const holders = new Map<number, NodeId[]>();

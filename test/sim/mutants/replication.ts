@@ -507,7 +507,7 @@ export const replicationBugs: readonly PlantedBug[] = [
       skipMemberAssertions,
       [
         "src/core/replication/epoch_recovery.ts",
-        "let from = Math.max(this.target.start, this.logStart);",
+        "let from = Math.max(this.target.start, this.epochs.logStart);",
         "let from: number = this.target.start;",
       ],
       ["src/core/replication/member.ts", "this.raiseHighWatermark(slot, epochs.logStart);", ""],
@@ -629,8 +629,8 @@ export const replicationBugs: readonly PlantedBug[] = [
       ["src/core/replication/replicator.ts", "recovery?.assertInvariants();", ""],
       [
         "src/core/replication/epoch_recovery.ts",
-        "let from = Math.max(this.target.start, this.logStart);",
-        "let from = this.logStart;",
+        "let from = Math.max(this.target.start, this.epochs.logStart);",
+        "let from = this.epochs.logStart;",
       ],
     ],
     violation: /I2|I6|I13|I20|never decreases|hole/,

@@ -4,6 +4,7 @@
 import { diskBugs } from "./disks.ts";
 import { availabilityBugs } from "./availability.ts";
 import type { ScriptedBug } from "./plant.ts";
+import { quorumBugs } from "./quorum.ts";
 import { rackBugs } from "./racks.ts";
 
 const coordinatorTests = "test/broker/transaction_coordinator.test.ts";
@@ -12,6 +13,7 @@ const order = "src/core/coordinator/transaction/message_order.ts";
 
 export const scriptedBugs: readonly ScriptedBug[] = [
   ...availabilityBugs,
+  ...quorumBugs,
   ...rackBugs,
   ...diskBugs,
   {

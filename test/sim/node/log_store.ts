@@ -48,6 +48,8 @@ interface Stream {
   producerSnapshot: { readonly at: Offset; readonly state: Uint8Array } | null;
   fence: number;
   logStart: number;
+  /** As in the engine, truncation does not lower it. */
+  truncatedHighWatermark: number;
 }
 
 const noBytes = new Uint8Array(0);
@@ -101,6 +103,7 @@ export class LogStore extends Store {
       producerSnapshot: null,
       fence: 0,
       logStart: 0,
+      truncatedHighWatermark: 0,
     };
     this.streams.set(key, stream);
     this.#open.set(slot, stream);
@@ -112,7 +115,7 @@ export class LogStore extends Store {
       epoch: Math.max(-1, ...batches.map((batch) => batch.epoch)),
       fence,
       isCorrupt: this.isCorrupt,
-      highWatermark: offset(Math.max(0, ...batches.map((batch) => batch.highWatermark))),
+      highWatermark: offset(highWatermarkOf(stream)),
     };
   }
 
@@ -171,7 +174,8 @@ export class LogStore extends Store {
   truncate(slot: Slot, epoch: LeaderEpoch, from: Offset): void {
     const stream = this.streamOf(slot);
     const batches = stream.batches.filter((each) => each.epoch > epoch || each.base < from);
-    if (batches.length < stream.batches.length) this.#update(stream, { batches });
+    if (batches.length < stream.batches.length)
+      this.#update(stream, { batches, truncatedHighWatermark: highWatermarkOf(stream) });
   }
 
   trim(slot: Slot, logStart: Offset): void {
@@ -323,6 +327,10 @@ export class LogStore extends Store {
   poisonReadBuffers(): void {
     while (this.#readBuffers.length > 0) this.#readBuffers.pop()?.fill(0xdb);
   }
+}
+
+function highWatermarkOf({ batches, truncatedHighWatermark }: Stream): number {
+  return Math.max(truncatedHighWatermark, ...batches.map((batch) => batch.highWatermark));
 }
 
 function found(batch: Uint8Array, end: number): BatchOutcome {

@@ -161,4 +161,5 @@ export const apiRules: Rules = {
   PlanRebalance: onCluster("Alter"),
   AlterRebalance: alterCluster,
   SetReplicationFactor: alterCluster,
+  ElectUnclean: alterCluster,
 };

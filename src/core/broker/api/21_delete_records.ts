@@ -17,6 +17,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { none, offset, type Offset, type Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { batchBaseOffset } from "../../../wire/batch.ts";
+import { trimTargetOf } from "../../partition/partition.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 type PartitionResponse = DeleteRecordsResponse["topics"][number]["partitions"][number];
@@ -104,7 +105,13 @@ function trim(broker: Broker, call: DeleteCall, jobs: readonly Job[]): void {
     const topic = image.slotTopic(slot);
     if (topic === undefined) job.code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
     else if (to > partitions.logStartOf(slot))
-      trims.push({ topic: topic.id, partition: image.slotPartition(slot), offset: to, intoBatch });
+      trims.push({
+        topic: topic.id,
+        partition: image.slotPartition(slot),
+        offset: to,
+        intoBatch,
+        target: trimTargetOf(broker, slot),
+      });
   }
   if (trims.length === 0) return respond(broker, call, jobs);
   broker.propose({ kind: "trim", trims }, (outcome) => {

@@ -1,9 +1,10 @@
 // ElectLeaders (43), v0-2: moves partitions to their preferred leader, the first replica, which
-// opens a new epoch once it has recovered the previous one. A leader never lacks acknowledged
-// records, so an unclean election is treated as a preferred one.
+// opens a new epoch once it has recovered the previous one. An unclean election instead lets the
+// leader continue without the records of offline replicas (ADR 63).
 //
 // Errors per partition: UNKNOWN_TOPIC_OR_PARTITION, REQUEST_TIMED_OUT,
-// PREFERRED_LEADER_NOT_AVAILABLE, ELECTION_NOT_NEEDED (omitted when all partitions were requested).
+// PREFERRED_LEADER_NOT_AVAILABLE, ELIGIBLE_LEADERS_NOT_AVAILABLE, ELECTION_NOT_NEEDED (omitted when
+// all partitions were requested).
 
 import type {
   ElectLeadersRequest,
@@ -16,8 +17,10 @@ import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { type RequestedPartition, byTopic, proposeFor } from "./partition_commands.ts";
 
+const uncleanType = 1;
+
 function handle(broker: Broker, call: Call<ElectLeadersRequest, ElectLeadersResponse>): void {
-  const { topicPartitions } = call.request;
+  const { electionType, topicPartitions } = call.request;
   const requested =
     topicPartitions?.flatMap(({ topic, partitions }) =>
       partitions.map((partition) => ({ topic, partition })),
@@ -45,10 +48,10 @@ function handle(broker: Broker, call: Call<ElectLeadersRequest, ElectLeadersResp
   proposeFor(
     broker,
     requested,
-    (existing) => ({
-      kind: "transfer",
-      partitions: existing.map(({ name }) => ({ ...name, leader: null })),
-    }),
+    (existing) =>
+      electionType === uncleanType
+        ? { kind: "elect-unclean", partitions: existing.map(({ name }) => name) }
+        : { kind: "transfer", partitions: existing.map(({ name }) => ({ ...name, leader: null })) },
     reply,
   );
 }

@@ -13,7 +13,14 @@ import { nodesetOf } from "../../../contracts/log/copyset.ts";
 import { type EpochRecord, ownerOf, type PartitionEpochs } from "../../../contracts/log/epochs.ts";
 import type { NodeId, TopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import type { BalancePlan, ClusterImage, Node, Topic } from "../../metadata/metadata.ts";
+import {
+  type BalancePlan,
+  type ClusterImage,
+  type Node,
+  previewUncleanElection,
+  type Topic,
+  type UncleanPreview,
+} from "../../metadata/metadata.ts";
 import type { Broker } from "../broker.ts";
 import {
   objectKey,
@@ -87,6 +94,11 @@ export interface GatewayApis {
   /** A dry run. The response is a node's id if that node does not report its disk usage. */
   PlanRebalance: { request: Record<string, never>; response: BalancePlan | NodeId };
   AlterRebalance: { request: { action: "start" | "cancel" }; response: CommandResult };
+  /** Returns what may be lost. Null if the partition does not exist. */
+  ElectUnclean: {
+    request: { topicId: TopicId; partition: number; dryRun: boolean };
+    response: UncleanPreview | null;
+  };
   SetReplicationFactor: {
     request: { topic: TopicId; replicationFactor: number };
     response: CommandResult;
@@ -188,6 +200,17 @@ const handlers: {
     if (call.request.action === "start") return broker.rebalancer.start(false, reply);
     broker.propose({ kind: "cancel-rebalance", at: Math.floor(broker.wall) }, ({ result }) =>
       reply(result),
+    );
+  },
+  ElectUnclean(broker, call) {
+    const { image, partitions } = broker;
+    const { topicId: topic, partition, dryRun } = call.request;
+    const slot = image.topicById(topic)?.slotOf(partition);
+    if (slot === undefined) return broker.reply(call, null);
+    const preview = previewUncleanElection(image, slot);
+    if (dryRun) return broker.reply(call, preview);
+    partitions.unclean.elect([{ topic, partition: image.slotPartition(slot) }], ([result]) =>
+      broker.reply(call, { ...preview, result: result ?? preview.result }),
     );
   },
   SetReplicationFactor(broker, call) {

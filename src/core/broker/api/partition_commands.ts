@@ -12,7 +12,7 @@ export interface RequestedPartition {
   readonly partition: PartitionIndex;
 }
 
-type PartitionCommand = Extract<Command, { kind: "transfer" | "reassign" }>;
+type PartitionCommand = Extract<Command, { kind: "transfer" | "reassign" | "elect-unclean" }>;
 
 /** `commandOf` receives the entries whose partitions exist. Results are in request order. */
 export function proposeFor<T extends RequestedPartition>(
@@ -32,7 +32,12 @@ export function proposeFor<T extends RequestedPartition>(
     return null;
   });
   if (existing.length === 0) return reply(mergeResults(errors, []));
-  broker.propose(commandOf(existing), (outcome) => {
+  const command = commandOf(existing);
+  if (command.kind === "elect-unclean")
+    return broker.partitions.unclean.elect(command.partitions, (results) =>
+      reply(mergeResults(errors, results)),
+    );
+  broker.propose(command, (outcome) => {
     const results =
       outcome.kind === "rejected" ? existing.map(() => outcome.result) : outcome.partitions;
     reply(mergeResults(errors, results));

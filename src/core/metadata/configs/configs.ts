@@ -65,6 +65,7 @@ export interface TopicConfigs {
   readonly deleteRetentionMs: number;
   readonly durability: "fsync" | "os";
   readonly isTiered: boolean;
+  readonly allowsUncleanElection: boolean;
   readonly isRemoteCopyDisabled: boolean;
   readonly deletesRemoteOnDisable: boolean;
   /** -1 means no limit, and -2 the same as the total retention. */
@@ -147,6 +148,10 @@ const parsers: ReadonlyMap<string, (draft: Draft, text: string) => void> = new M
     (draft, text) => (draft.deletesRemoteOnDisable = booleanOf(text)),
   ],
   ["remote.storage.enable", (draft, text) => (draft.isTiered = booleanOf(text))],
+  [
+    "unclean.leader.election.enable",
+    (draft, text) => (draft.allowsUncleanElection = booleanOf(text)),
+  ],
   ["retention.bytes", (draft, text) => (draft.retentionBytes = numberOf(text))],
   ["retention.ms", (draft, text) => (draft.retentionMs = numberOf(text))],
   ["segment.bytes", (draft, text) => (draft.segmentBytes = numberOf(text))],
@@ -174,6 +179,7 @@ const blank: TopicConfigs = {
   deleteRetentionMs: 0,
   durability: "fsync",
   isTiered: false,
+  allowsUncleanElection: false,
   isRemoteCopyDisabled: false,
   deletesRemoteOnDisable: false,
   localRetentionBytes: -2,

@@ -384,7 +384,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "false",
     any,
     ["unclean.leader.election.enable"],
-    "Whether an out-of-sync replica may become leader.",
+    "Whether a partition that has had no quorum for 30 s resumes with the surviving replicas, which can lose acknowledged records.",
   ),
 ];
 

@@ -214,6 +214,7 @@ function perform(fixture: MetadataFixture, of: Action): void {
         partition: partitionIndex(of.partition),
         offset: of.to as Offset,
         intoBatch: of.to % 2,
+        target: 0,
       }; // proof: a natural number
       fixture.run({ kind: "trim", trims: [trim] });
       return;

@@ -6,7 +6,7 @@
 
 import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
-import { type NodeState, nodeStates } from "../../../contracts/host/commands.ts";
+import { isOffline, type NodeState, nodeStates } from "../../../contracts/host/commands.ts";
 import { nodesetOf } from "../../../contracts/log/copyset.ts";
 import {
   metadataIndex,
@@ -18,6 +18,7 @@ import {
 } from "../../../base/ids.ts";
 import type { MetadataRecord, MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 import { ConfigResource } from "../configs/configs.ts";
+import type { RecordedGap } from "./gaps.ts";
 import { sparesOf } from "../placement/placement_table.ts";
 import { renumberPlacements } from "./partition_epochs.ts";
 import type { PlacementList } from "../placement/placement_table.ts";
@@ -164,7 +165,16 @@ export class ClusterImage extends MetadataView {
         return true;
       case "out-of-sync":
         return this.#changeIsr(record.topics, onChange, (slot, gap) =>
-          this.gapTable.add(slot, gap),
+          this.#addGap(slot, gap, onChange),
+        );
+      case "unclean-elections":
+        return this.#eachPartition(
+          record.topics,
+          this.isLoadingSnapshot ? ignore : onChange,
+          (slot, { epoch, abandoned, divergedTo }) => {
+            this.uncleanElections.set(slot, { epoch, abandoned, divergedTo });
+            return true;
+          },
         );
       case "in-sync":
         return this.#changeIsr(record.topics, onChange, (slot) =>
@@ -237,6 +247,7 @@ export class ClusterImage extends MetadataView {
       this.partitionTable.assign(slot, node);
       onChange({ kind: "epochs-changed", slot });
     }
+    this.#readmit(node, onChange);
     return true;
   }
 
@@ -251,6 +262,7 @@ export class ClusterImage extends MetadataView {
       state: stateOf(record.state),
     });
     onChange({ kind: "node-changed", node: record.node });
+    if (!isOffline(stateOf(record.state))) this.#readmit(record.node, onChange);
     return true;
   }
 
@@ -285,13 +297,40 @@ export class ClusterImage extends MetadataView {
     seal: MetadataRecordOf<"seals">["topics"][number]["partitions"][number],
   ): boolean {
     const { target, epoch, end, lossPossible } = seal;
-    let placement = this.partitionTable.targetPlacementOf(slot);
-    if (seal.spares.length > 0)
-      placement = this.placementTable.numberOf({
-        ...this.placementTable.at(placement),
+    const { partitionTable, placementTable } = this;
+    if (target !== this.targetOf(slot) || epoch !== this.epochOf(slot)) return false;
+    const isUnclean = lossPossible && target <= (this.uncleanElections.get(slot)?.epoch ?? 0);
+    // The batch that contains the log start offset may be among the lost ones.
+    if (isUnclean) partitionTable.lowerLogStart(slot, end);
+    let placement = partitionTable.targetPlacementOf(slot);
+    if (isUnclean || seal.spares.length > 0)
+      placement = placementTable.numberOf({
+        ...placementTable.at(placement),
         ...sparesOf(seal),
+        // An unclean recovery keeps batches that have a single replica.
+        ...(isUnclean && { writeQuorum: 1 }),
       });
-    return this.partitionTable.seal(slot, target, epoch, end, lossPossible, placement);
+    if (!partitionTable.seal(slot, target, epoch, end, lossPossible, placement)) return false;
+    if (isUnclean) this.reassignmentTable.begin(slot, this.values.index);
+    return true;
+  }
+
+  #addGap(slot: Slot, gap: RecordedGap, onChange: OnChange): void {
+    this.gapTable.add(slot, gap);
+    const election = this.uncleanElections.get(slot);
+    if (election === undefined || gap.divergedTo <= election.divergedTo) return;
+    this.uncleanElections.set(slot, { ...election, divergedTo: gap.divergedTo });
+    onChange({ kind: "epochs-changed", slot });
+  }
+
+  /** An abandoned node that has returned is a replica like any other again. */
+  #readmit(node: NodeId, onChange: OnChange): void {
+    for (const [slot, election] of this.uncleanElections) {
+      if (!election.abandoned.includes(node)) continue;
+      const abandoned = election.abandoned.filter((each) => each !== node);
+      this.uncleanElections.set(slot, { ...election, abandoned });
+      onChange({ kind: "epochs-changed", slot });
+    }
   }
 
   #assign(record: MetadataRecordOf<"assigns">, onChange: OnChange): boolean {
@@ -467,6 +506,7 @@ export class ClusterImage extends MetadataView {
     for (const each of topic.slots) {
       const slot = each as Slot; // proof: from the table
       this.partitionTable.remove(slot);
+      this.uncleanElections.delete(slot);
       this.gapTable.clear(slot);
       this.reassignmentTable.restore(slot, null);
     }

@@ -83,6 +83,16 @@ export interface Node {
   readonly isDiskImpaired: boolean;
 }
 
+/** What remains of a partition's unclean elections (ADR 63). */
+export interface UncleanElection {
+  /** Epochs up to this one may have lost records. */
+  readonly epoch: number;
+  /** The replicas that were offline at the last election, and have not returned. */
+  readonly abandoned: readonly NodeId[];
+  /** A high watermark up to this one that a replica finds on its disk may be from lost records. */
+  readonly divergedTo: number;
+}
+
 /** The partitions that share one leader and one desired placement. */
 export interface AssignmentGroup {
   readonly leader: NodeId;
@@ -115,6 +125,7 @@ export abstract class MetadataView {
   protected readonly placementTable = new Placements();
   protected readonly reassignmentTable = new Reassignments(this.partitionTable);
   protected readonly gapTable = new Gaps();
+  protected readonly uncleanElections = new Map<Slot, UncleanElection>();
   readonly settings: Settings;
   readonly authorizer: Authorizer;
   readonly quotas = new QuotaTable();
@@ -353,6 +364,9 @@ export abstract class MetadataView {
   nodesInCopysets(): readonly NodeId[] {
     return this.placementTable.nodes();
   }
+  uncleanElectionOf(slot: Slot): UncleanElection | undefined {
+    return this.uncleanElections.get(slot);
+  }
   /** Returns the reassignment in progress, or null. */
   reassignmentOf(slot: Slot): Reassignment | null {
     return this.reassignmentTable.of(slot);
@@ -391,7 +405,20 @@ export abstract class MetadataView {
     const place = this.partitionTable.stateOf(slot);
     const incarnation = this.nodesById.get(place.leader)?.incarnation ?? 0;
     const reassignment = this.reassignmentTable.of(slot);
-    return partitionEpochs(place, this.placementTable, incarnation, topic.durability, reassignment);
+    const epochs = partitionEpochs(
+      place,
+      this.placementTable,
+      incarnation,
+      topic.durability,
+      reassignment,
+    );
+    const election = this.uncleanElections.get(slot);
+    if (election === undefined) return epochs;
+    const { epoch, abandoned, divergedTo } = election;
+    const records = epochs.epochs.map((each) =>
+      each.epoch <= epoch ? { ...each, abandoned } : each,
+    );
+    return { ...epochs, divergedTo, epochs: records };
   }
   asEpoch(epoch: number): LeaderEpoch {
     return leaderEpoch(epoch);

@@ -2,7 +2,7 @@
 // reports and metrics all come from `PartitionStatuses.of`, so they cannot disagree.
 
 import type { NodeId, Slot } from "../../../base/ids.ts";
-import { negativeQuorum } from "../../../contracts/log/copyset.ts";
+import { negativeQuorum, type Placement, replicaNodesOf } from "../../../contracts/log/copyset.ts";
 import {
   leaderProblems,
   localProblems,
@@ -63,7 +63,7 @@ export class PartitionStatuses {
       const state = this.replicas.stateOf(slot, placement);
       isUnderReplicated ||= state.deficit > 0;
       isUnderMinIsr ||= state.isUnderMinIsr;
-      isReadable &&= state.isReadable;
+      isReadable &&= this.#isReadable(slot, placement, state);
     }
     const leaderProblem = this.#leaderProblem(slot);
     return {
@@ -78,6 +78,14 @@ export class PartitionStatuses {
   /** The same as the `leader` of the status, without visiting the partition's older epochs. */
   leaderOf(slot: Slot): NodeId | null {
     return this.#leaderProblem(slot) === null ? this.#image.leaderOf(slot) : null;
+  }
+
+  #isReadable(slot: Slot, placement: Placement, state: { isReadable: boolean }): boolean {
+    const abandoned = this.#image.uncleanElectionOf(slot)?.abandoned;
+    if (state.isReadable || abandoned === undefined) return state.isReadable;
+    return replicaNodesOf(placement).every(
+      (node) => this.replicas.isOnline(node) || abandoned.includes(node),
+    );
   }
 
   #leaderProblem(slot: Slot): PartitionProblem | null {

@@ -333,6 +333,11 @@ export class PartitionTable {
     return this.#open(at, end, lossPossible);
   }
 
+  /** Moves the log start offset back to the start of its batch, if `end` is between the two. */
+  lowerLogStart(at: Slot, end: number): void {
+    if (end >= this.tailStartOf(at) && end < this.logStartOf(at)) this.#setLogStart(at, end, 0);
+  }
+
   /** Ends the open epoch `from` at `end` and opens the next one under the same leader. */
   bump(at: Slot, from: number, end: number): boolean {
     if (from !== this.#epoch[at] || !this.isOpen(at) || !this.#canEndAt(at, end)) return false;

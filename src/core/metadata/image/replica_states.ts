@@ -140,6 +140,7 @@ export class ReplicaStates {
     const inSync = online.filter((node) => this.#isInSync(slot, node));
     const inSyncMin = minCopysetOverlap(table, inSync);
     const onlineMin = minCopysetOverlap(table, online);
+    const offlineSpares = placement.spares?.nodes.filter((node) => !this.isOnline(node)) ?? [];
     for (let i = salt; ; i += 1) {
       const replicaNodes = Array.from({ length: table.width }, (_, position) =>
         memberAt(table, i % copysetCount(table), position),
@@ -154,7 +155,7 @@ export class ReplicaStates {
         isUnderMinIsr: inSyncMin < writeQuorum,
         // A replica with a gap still stores new batches, and serves the old ones that it has.
         isWritable: onlineMin >= writeQuorum,
-        isReadable: inSyncMin > 0 || onlineMin >= negativeQuorum(placement),
+        isReadable: inSyncMin > 0 || onlineMin - offlineSpares.length >= negativeQuorum(placement),
       };
     }
   }

@@ -81,6 +81,14 @@ function snapshotTopic(
     configs: [...pairs(image.configs.of(ConfigResource.topic, topic.name))],
   });
   for (let from = 0; from < topic.slots.length; from += partitionsPerRecord) {
+    const elections = [...topic.slots.subarray(from, from + partitionsPerRecord)].flatMap(
+      (slot, i) => {
+        const election = image.uncleanElectionOf(slotOf(slot));
+        return election === undefined ? [] : [{ partition: partitionIndex(from + i), ...election }];
+      },
+    );
+    if (elections.length > 0)
+      emit({ kind: "unclean-elections", topics: [{ topicId: topic.id, partitions: elections }] });
     emit(image.statesOf(topic, partitionIndex(from), partitionsPerRecord));
     const partitions = [...topic.slots.subarray(from, from + partitionsPerRecord)].flatMap(
       (slot, i) =>

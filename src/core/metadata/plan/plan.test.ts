@@ -696,7 +696,9 @@ describe("metadata: nodes, seals, trims and producer ids", () => {
     const trim = (at: number) =>
       fixture.run({
         kind: "trim",
-        trims: [{ topic: id, partition: partitionIndex(0), offset: offset(at), intoBatch: 0 }],
+        trims: [
+          { topic: id, partition: partitionIndex(0), offset: offset(at), intoBatch: 0, target: 0 },
+        ],
       });
     for (const at of [5, 5, 3, 8]) trim(at);
     const logStarts = fixture.changes.flatMap((change) =>

@@ -34,6 +34,7 @@ import { planCancelRebalance, planRebalance } from "./plan_rebalance.ts";
 import { planReplicationFactor } from "./plan_replication_factor.ts";
 import { planCreatePartitions, planCreateTopics, planDeleteTopics } from "./plan_topics.ts";
 import { success, type Plan } from "./plan_result.ts";
+import { planUncleanElections } from "./plan_unclean.ts";
 import { planUsers } from "./plan_users.ts";
 import { planBucket, planUpload } from "./plan_remote.ts";
 
@@ -81,6 +82,8 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
       return planResigns(image, command, random);
     case "transfer":
       return planTransfer(image, command, random);
+    case "elect-unclean":
+      return planUncleanElections(image, command);
     case "reassign":
       return planReassign(image, command);
     case "caught-up":
@@ -94,7 +97,7 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
     case "set-replication-factor":
       return planReplicationFactor(image, command, random);
     case "trim":
-      return planTrims(command);
+      return planTrims(image, command);
     case "choose-bucket":
       return planBucket(image, command.marker);
     case "commit-upload":

@@ -20,7 +20,7 @@ export const featureLevelMax = 3;
 export const heartbeatRingLevel = 2;
 /** From this level, nodes report slow disks and Raft sends receipts (ADRs 66 and 67). */
 export const diskMonitorLevel = 3;
-/** From this level, seals can name spares, and limbo can apply to single partitions (ADR 62). */
+/** From this level: spares, limbo of single partitions (ADR 62) and unclean elections (ADR 63). */
 export const quorumRecoveryLevel = 3;
 /** From this level, an imported schema keeps its GUID, which older versions drop (ADR 77). */
 export const importedGuidLevel = 3;

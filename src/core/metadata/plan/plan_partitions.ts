@@ -79,11 +79,27 @@ export function planBumps(command: CommandOf<"soft-bumps">): Plan<{ readonly kin
   return { records, outcome: { kind: "soft-bumps" } };
 }
 
-export function planTrims(command: CommandOf<"trim">): Plan<{ readonly kind: "trim" }> {
+export function planTrims(
+  image: ClusterImage,
+  command: CommandOf<"trim">,
+): Plan<{ readonly kind: "trim" }> {
   assert(command.trims.length <= sealsPerCommandMax, "trims per command are within the limit");
-  const topics = groupByTopic(command.trims, ({ partition, offset, intoBatch }) => ({
-    ...{ partition, offset, intoBatch },
-  }));
+  // A node that missed an unclean election may take offsets for committed that were truncated.
+  const isCommitted = ({
+    topic,
+    partition,
+    offset,
+    target,
+  }: (typeof command.trims)[number]): boolean => {
+    const slot = image.topicById(topic)?.slotOf(partition);
+    return slot === undefined || target === 0 || image.epochEnd(slot, target, offset).end >= offset;
+  };
+  const topics = groupByTopic(
+    command.trims.filter(isCommitted),
+    ({ partition, offset, intoBatch }) => ({
+      ...{ partition, offset, intoBatch },
+    }),
+  );
   const records: MetadataRecord[] = topics.length === 0 ? [] : [{ kind: "trims", topics }];
   return { records, outcome: { kind: "trim" } };
 }

@@ -145,6 +145,7 @@ export class ChunkReplicas implements PartitionFeature {
     };
     return replicasOf(image.epochsOf(slot), chunk)
       .filter((node) => image.nodeOf(node) !== undefined)
+      .filter((node) => image.uncleanElectionOf(slot)?.abandoned.includes(node) !== true)
       .sort((a, b) => distance(a) - distance(b));
   }
 

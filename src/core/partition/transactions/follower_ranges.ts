@@ -1,7 +1,8 @@
 // A follower keeps no transaction state, and may store only part of the log. To serve read_committed
-// it requests stable ranges from the leader. A range stays true, so a late response is harmless.
+// it requests stable ranges from the leader. A range stays true unless an unclean election
+// truncates the log, so a late response is otherwise harmless.
 
-import { type Offset, offset, type Slot } from "../../../base/ids.ts";
+import { type NodeId, type Offset, offset, type Slot } from "../../../base/ids.ts";
 import { followerFetchIdleMs, retryIntervalMs } from "../../../base/limits.ts";
 import type { MessageOf } from "../peer_messages.ts";
 import type { Environment } from "../environment.ts";
@@ -9,6 +10,8 @@ import type { PeerChannel } from "../peer_channel.ts";
 import { overlapping, type StableRange } from "./transaction_index.ts";
 
 interface Followed {
+  /** The unsealed epoch when the first request was sent. */
+  readonly target: number;
   /** Oldest first. */
   readonly ranges: StableRange[];
   /** When each outstanding request was sent, by start offset. */
@@ -37,13 +40,13 @@ export class FollowerRanges {
 
   /** -1 until the leader has responded. */
   lastStableOf(slot: Slot, highWatermark: Offset): number {
-    return Math.min(highWatermark, this.#followed.get(slot)?.lastStable ?? -1);
+    return Math.min(highWatermark, this.#get(slot)?.lastStable ?? -1);
   }
 
   /** The range is empty while a request is in flight. The response wakes waiting fetches. */
   find(slot: Slot, from: number, highWatermark: Offset): StableRange {
     const { now, image } = this.#env;
-    const followed = this.#followed.get(slot) ?? this.#follow(slot);
+    const followed = this.#get(slot) ?? this.#follow(slot);
     followed.readAt = now;
     const range = followed.ranges.findLast((each) => each.from <= from && from < each.to);
     const mayHaveMore = from < followed.lastStable || highWatermark > followed.highWatermark;
@@ -57,8 +60,17 @@ export class FollowerRanges {
     return { from, to, lastStable, aborted: overlapping(range?.aborted ?? [], from, to) };
   }
 
+  #get(slot: Slot): Followed | undefined {
+    const { image } = this.#env;
+    const followed = this.#followed.get(slot);
+    const uncleanEpoch = image.uncleanElectionOf(slot)?.epoch ?? 0;
+    if (followed === undefined || followed.target > uncleanEpoch) return followed;
+    return followed.target === image.targetOf(slot) ? followed : undefined;
+  }
+
   #follow(slot: Slot): Followed {
     const followed = {
+      target: this.#env.image.targetOf(slot),
       ranges: [],
       requests: new Map(),
       lastStable: -1,
@@ -70,9 +82,11 @@ export class FollowerRanges {
     return followed;
   }
 
-  onResponse({ slot, highWatermark, range }: MessageOf<"stable-response">): void {
+  onResponse(sender: NodeId, { slot, highWatermark, range }: MessageOf<"stable-response">): void {
     const { from, to, lastStable } = range;
-    const followed = this.#followed.get(slot);
+    const { image } = this.#env;
+    if (image.uncleanElectionOf(slot) !== undefined && !image.isLedBy(slot, sender)) return;
+    const followed = this.#get(slot);
     // The request stays outstanding, so that it is not repeated at once.
     if (followed === undefined || lastStable < followed.lastStable) return;
     followed.requests.delete(from);

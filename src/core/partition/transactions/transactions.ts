@@ -59,7 +59,7 @@ const readAheadOffsets = 10_000;
 export class PartitionTransactions implements PartitionFeature {
   readonly messages: MessageHandlers = {
     "stable-request": (from, message) => this.#onRequest(from, message),
-    "stable-response": (_, message) => this.#follower.onResponse(message),
+    "stable-response": (from, message) => this.#follower.onResponse(from, message),
   };
   readonly scans: AbortScans;
   readonly #env: Environment;

@@ -14,6 +14,7 @@ import { clusterRoutes } from "./routes/cluster.ts";
 import { consumeRoutes } from "./routes/consume.ts";
 import { groupPollRoutes } from "./routes/group_poll.ts";
 import { epochRoutes } from "./routes/epochs.ts";
+import { uncleanElectionRoutes } from "./routes/unclean_election.ts";
 import { groupRoutes } from "./routes/groups.ts";
 import { healthRoutes } from "./routes/health.ts";
 import { type Monitoring, monitoringRoutes } from "./routes/monitoring.ts";
@@ -41,6 +42,7 @@ export type { NodeDescription } from "./routes/cluster.ts";
 export type { UpgradeStatus } from "./routes/upgrade.ts";
 export type { VersionView } from "./routes/registry/protocol.ts";
 export type { RestartCheck } from "./routes/monitoring.ts";
+export type { UncleanElectionDescription } from "./routes/unclean_election.ts";
 export type { RebalanceDescription } from "./routes/rebalance.ts";
 export type { RecordPlacement } from "./routes/placement.ts";
 
@@ -71,6 +73,7 @@ export function createApi(
     .use(consumeRoutes(gateway))
     .use(placementRoutes(gateway))
     .use(epochRoutes(gateway))
+    .use(uncleanElectionRoutes(gateway))
     .use(trafficRoutes(gateway))
     .use(topicGroupRoutes(gateway))
     .use(webSocketRoutes(gateway))

@@ -89,6 +89,7 @@ export const routeRules = {
   "DELETE /v1/cluster/rebalance": on("Cluster", "Alter"),
   // Like AlterPartitionReassignments.
   "PUT /v1/topics/:topic/replication-factor": on("Cluster", "Alter"),
+  "POST /v1/topics/:topic/partitions/:partition/unclean-election": on("Cluster", "Alter"),
   "GET /v1/cluster/traffic": on("Cluster", "Describe"),
   "GET /v1/nodes": on("Cluster", "Describe"),
   "GET /v1/nodes/:node": on("Cluster", "Describe"),

@@ -272,7 +272,7 @@ export class Metadata {
   }
 
   trim(slot: Slot, offset: Offset, intoBatch: number): void {
-    this.run({ kind: "trim", trims: [{ ...this.nameOf(slot), offset, intoBatch }] });
+    this.run({ kind: "trim", trims: [{ ...this.nameOf(slot), offset, intoBatch, target: 0 }] });
   }
 
   /** Reassigns the partition to these nodes. */

@@ -1,0 +1,118 @@
+// Plans unclean elections (ADR 63). The partition already has a leader, so an election only records
+// which replicas that leader no longer waits for.
+
+import { ErrorCode } from "../../../base/error_code.ts";
+import type { NodeId, Slot } from "../../../base/ids.ts";
+import type { Command, CommandResult } from "../../../contracts/host/commands.ts";
+import { replicaNodesOf } from "../../../contracts/log/copyset.ts";
+import { chunksOnly, type EpochRecord } from "../../../contracts/log/epochs.ts";
+import type { ClusterImage } from "../image/image.ts";
+import { ReplicaStates } from "../image/replica_states.ts";
+import { quorumRecoveryLevel } from "./plan_features.ts";
+import { groupByTopic } from "./plan_partitions.ts";
+import { errorResult, type Plan, success } from "./plan_result.ts";
+
+export interface UncleanPreview {
+  /** An error if the election is not needed or not possible. */
+  readonly result: CommandResult;
+  /** The newest epoch that may lose records. */
+  readonly epoch: number;
+  readonly abandoned: readonly NodeId[];
+  /** `missingFrom` is the first offset that the replica may lack, or null if it was in sync. */
+  readonly survivors: readonly { readonly node: NodeId; readonly missingFrom: number | null }[];
+}
+
+const notNeeded = errorResult(
+  ErrorCode.ELECTION_NOT_NEEDED,
+  "the partition is not waiting for an offline replica",
+);
+
+function isServing(image: ClusterImage, slot: Slot, replicas: ReplicaStates): boolean {
+  if (image.epochStateOf(slot) !== "open" || !replicas.isOnline(image.leaderOf(slot))) return false;
+  return image
+    .placementsOf(slot)
+    .every((each) => replicas.stateOf(slot, each).deficit < each.table.width);
+}
+
+/** Returns an error unless the feature level allows unclean elections. */
+export function validateUncleanLevel({ featureLevel }: ClusterImage): CommandResult | null {
+  if (featureLevel >= quorumRecoveryLevel) return null;
+  const message = `unclean elections need feature level ${quorumRecoveryLevel}; run "pyralog cluster upgrade finalize"`;
+  return errorResult(ErrorCode.UNSUPPORTED_VERSION, message);
+}
+
+/**
+ * An election applies to a partition that is failing over, or that has sealed epochs of which no
+ * online replica is complete.
+ */
+export function previewUncleanElection(
+  image: ClusterImage,
+  slot: Slot,
+  replicas = new ReplicaStates(image),
+): UncleanPreview {
+  const isOpen = image.epochStateOf(slot) === "open";
+  const epoch = image.targetOf(slot) - Number(isOpen);
+  const records = image.epochsOf(slot).epochs.filter((each) => each.epoch <= epoch);
+  const nodes = [...new Set(records.flatMap(({ placement }) => replicaNodesOf(placement)))];
+  const abandoned = nodes.filter((node) => !replicas.isOnline(node)).sort((a, b) => a - b);
+  const survivors = nodes
+    .filter((node) => replicas.isOnline(node))
+    .sort((a, b) => a - b)
+    .map((node) => {
+      const from = image.nodeOf(node)?.isLimbo === true ? 0 : image.gaps.find(slot, node)?.from;
+      return {
+        node,
+        missingFrom:
+          from === undefined || from === chunksOnly ? null : Math.max(from, image.logStartOf(slot)),
+      };
+    });
+  const isIncomplete = ({ placement, abandoned: before }: EpochRecord): boolean =>
+    replicas.stateOf(slot, placement).deficit === placement.table.width &&
+    replicaNodesOf(placement).some(
+      (node) => abandoned.includes(node) && before?.includes(node) !== true,
+    );
+  const before = records.at(-1)?.abandoned;
+  const isNeeded = isOpen
+    ? records.some(isIncomplete)
+    : before === undefined || abandoned.some((node) => !before.includes(node));
+  let result = success;
+  if (!replicas.isOnline(image.leaderOf(slot)))
+    result = errorResult(
+      ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE,
+      "no replica of the partition is online",
+    );
+  else if (!isNeeded) result = notNeeded;
+  return { result: validateUncleanLevel(image) ?? result, epoch, abandoned, survivors };
+}
+
+export function planUncleanElections(
+  image: ClusterImage,
+  command: Extract<Command, { kind: "elect-unclean" }>,
+): Plan {
+  const replicas = new ReplicaStates(image);
+  const elected = [];
+  const partitions: CommandResult[] = [];
+  for (const name of command.partitions) {
+    const slot = image.topicById(name.topic)?.slotOf(name.partition);
+    if (slot === undefined) {
+      partitions.push(
+        errorResult(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "unknown topic or partition"),
+      );
+      continue;
+    }
+    // A request may name every partition of the cluster.
+    if (isServing(image, slot, replicas)) {
+      partitions.push(notNeeded);
+      continue;
+    }
+    const { result, epoch, abandoned } = previewUncleanElection(image, slot, replicas);
+    partitions.push(result);
+    const divergedTo = image.uncleanElectionOf(slot)?.divergedTo ?? 0;
+    if (result.code === ErrorCode.NONE) elected.push({ ...name, epoch, abandoned, divergedTo });
+  }
+  const topics = groupByTopic(elected, ({ topic: _, ...election }) => election);
+  return {
+    records: topics.length === 0 ? [] : [{ kind: "unclean-elections", topics }],
+    outcome: { kind: command.kind, partitions },
+  };
+}
