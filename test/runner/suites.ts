@@ -215,6 +215,14 @@ export const suites: readonly Suite[] = [
   long.command("long-librdkafka", "all librdkafka test classes", "bun run conformance", {
     needs: ["build", "kafka-jars", "confluent"],
   }),
+  long.command(
+    "long-availability",
+    "failures compared with Kafka",
+    "bun test/differential/availability.ts",
+    {
+      needs: ["build", "kafka-jars"],
+    },
+  ),
   long.command("long-differential", "2,000 request sequences", "bun run differential", {
     needs: ["build", "kafka-jars"],
   }),

@@ -86,6 +86,7 @@ export interface PartitionState {
   readonly error: number;
   readonly leader: number;
   readonly replicas: readonly number[];
+  readonly isr: readonly number[];
 }
 
 /** Returns only the topics of `clusterMetadata`. */
@@ -123,8 +124,8 @@ export async function clusterMetadata(
       const index = response.int32();
       const leader = response.int32();
       const replicas = response.array(() => response.int32());
-      partitions[index] = { error: partitionError, leader, replicas };
-      response.array(() => response.int32()); // in sync
+      const isr = response.array(() => response.int32());
+      partitions[index] = { error: partitionError, leader, replicas, isr };
     });
     return { error, name, partitions };
   });

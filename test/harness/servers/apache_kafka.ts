@@ -20,11 +20,13 @@ function properties(
 ): string {
   const { saslPort, authorization } = options;
   const sasl = saslPort === undefined ? "" : `,SASL://127.0.0.1:${saslPort}`;
+  const id = options.kafkaNode?.id ?? 1;
+  const controller = id === 1 ? `,CONTROLLER://127.0.0.1:${controllerPort}` : "";
   const settings = {
-    "process.roles": "broker,controller",
-    "node.id": 1,
+    "process.roles": id === 1 ? "broker,controller" : "broker",
+    "node.id": id,
     "controller.quorum.voters": `1@127.0.0.1:${controllerPort}`,
-    listeners: `PLAINTEXT://127.0.0.1:${port},CONTROLLER://127.0.0.1:${controllerPort}${sasl}`,
+    listeners: `PLAINTEXT://127.0.0.1:${port}${controller}${sasl}`,
     "advertised.listeners": `PLAINTEXT://127.0.0.1:${port}${sasl}`,
     "inter.broker.listener.name": "PLAINTEXT",
     "controller.listener.names": "CONTROLLER",
@@ -60,7 +62,7 @@ export const broker: ServerKind = {
     const libs = kafkaLibs();
     const java = needJava(17);
     const config = join(folder, "server.properties");
-    const controllerPort = freePort();
+    const { id = 1, controllerPort = freePort() } = options.kafkaNode ?? {};
     const firstPort = freePort();
     // A test does not run long enough to repay the optimizing compiler or a concurrent collector.
     const java17 = [
@@ -74,11 +76,16 @@ export const broker: ServerKind = {
       async command(port) {
         writeFileSync(config, properties(options, dataDir, port || firstPort, controllerPort));
         // Format only before the first start, so that restarts keep the data.
-        if (!existsSync(join(dataDir, "meta.properties"))) {
+        const meta = join(dataDir, "meta.properties");
+        // A broker that is not a controller needs only this file, which saves starting a JVM.
+        if (id > 1 && !existsSync(meta))
+          writeFileSync(meta, `version=1\ncluster.id=${clusterId}\nnode.id=${id}\n`);
+        if (!existsSync(meta)) {
           const format = ["kafka.tools.StorageTool", "format", "-t", clusterId, "-c", config];
           run([java, "-Xmx256M", ...java17, ...format], folder);
         }
-        return [java, "-Xms512M", "-Xmx512M", ...java17, "kafka.Kafka", config];
+        const heap = options.kafkaNode === undefined ? "512M" : "256M";
+        return [java, `-Xms${heap}`, `-Xmx${heap}`, ...java17, "kafka.Kafka", config];
       },
       async ready(_log, port) {
         const address = `127.0.0.1:${port || firstPort}`;

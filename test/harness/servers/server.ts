@@ -14,6 +14,8 @@ export interface ServerOptions {
   readonly node?: Readonly<Record<string, string | number | boolean>>;
   /** Settings that only Apache Kafka has or needs. */
   readonly broker?: Readonly<Record<string, string | number | boolean>>;
+  /** Makes an Apache Kafka server part of a cluster, whose controller is node 1. */
+  readonly kafkaNode?: { readonly id: number; readonly controllerPort: number };
   /** Adds a listener on this port that requires SCRAM-SHA-256. */
   readonly saslPort?: number;
   /** Enforces ACLs, with this principal as the super user. */
