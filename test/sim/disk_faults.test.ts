@@ -184,6 +184,16 @@ test("disk faults: a node leads again once its disk has recovered, and later aft
   expect(cluster.count("node-disk-impaired")).toBe(2);
 });
 
+test.each(["per_partition", "per_record_hybrid"] as const)(
+  "disk faults: a copyset that needs every member replaces a stalled one (%s)",
+  (copysetStrategy) => {
+    const cluster = new DiskCluster(3, { replicationFactor: 2, copysetStrategy });
+    cluster.follower.stallDisk();
+    expect(cluster.produceFor(4000)).toBeLessThan(2000);
+    expect(cluster.produceFor(1000)).toBeLessThan(50);
+  },
+);
+
 test("disk faults: a node keeps the partitions whose only replica is on its slow disk", () => {
   const cluster = new DiskCluster(3, { replicationFactor: 1, writeQuorum: 1 });
   const { follower, leaders } = cluster;

@@ -46,6 +46,7 @@ export class LogOffsets {
   }
 
   bump(slot: Slot, epoch: LeaderEpoch): void {
+    assert(this.isOpen(slot), "only an open partition continues in a new epoch");
     assert(epoch >= this.epochOf(slot), "the leader epoch never decreases");
     this.#epoch[slot] = epoch;
   }
@@ -63,6 +64,7 @@ export class LogOffsets {
   }
 
   commit(slot: Slot, base: Offset, end: Offset): void {
+    assert(this.isOpen(slot), "only an open partition commits");
     assert(base === this.highWatermarkOf(slot), "batches commit in offset order");
     assert(end <= this.endOf(slot), "the high watermark does not pass the log end offset");
     this.#highWatermark[slot] = end;

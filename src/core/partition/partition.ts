@@ -624,6 +624,8 @@ export class Partitions {
     else if (this.#storedElsewhere.delete(slot)) this.reads.recent.drop(slot);
     if (isSame) this.#offsets.bump(slot, epochs.current);
     else this.#becomeLeader(slot, epochs, leader.end);
+    assert(this.highWatermarkOf(slot) === leader.committedTo, "clients see the leader's high watermark");
+    assert(this.endOf(slot) >= leader.end, "every replicated offset was assigned");
   }
 
   #becomeLeader(slot: Slot, { current, epochs }: PartitionEpochs, end: Offset): void {
@@ -636,6 +638,7 @@ export class Partitions {
       const fields = { fromOffset: sealed.end, epoch: sealed.epoch, because };
       logPartition(this.#env, slot, "error", "records-may-be-lost", fields);
     }
+    assert(!this.#commitWaiters.has(slot), "no commit waiter outlives its leadership");
     this.#offsets.open(slot, current, end);
     if (current > 1) this.electionCount += 1;
     for (const feature of this.features.all) feature.onLeadershipGained?.(slot);

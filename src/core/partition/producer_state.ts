@@ -50,11 +50,13 @@ export class ProducerStates implements PartitionFeature {
   readonly #env: Environment;
   readonly #logs: PartitionLogs;
   readonly #loader: ProducerLoader;
+  /** Set by a load or for an empty log, and cleared when the leadership ends. */
   #isLoaded = new Uint8Array(0);
   /** Until a partition is loaded, its table holds only rejected batches. */
   readonly #tables = new Map<Slot, ProducerTable>();
   /** Running and queued loads, in request order. */
   readonly #loads = new Map<Slot, Waiter[]>();
+  /** The keys of `#loads` that the loader works on, at most `producerLoadsMax`. */
   readonly #running = new Set<Slot>();
   /** When a failed load may be retried. */
   readonly #retryAt = new Map<Slot, number>();
@@ -238,6 +240,7 @@ export class ProducerStates implements PartitionFeature {
   }
 
   #onLoaded(slot: Slot, table: ProducerTable | null): void {
+    assert(this.#running.has(slot), "only a running load completes");
     assert(!this.isLoaded(slot), "producer state is loaded once per leadership");
     if (table === null) {
       this.#retryAt.set(slot, this.#env.now + producerLoadRetryMs);

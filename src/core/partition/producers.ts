@@ -87,6 +87,8 @@ export class ProducerTable {
   /** The producer ids that are derived from an idempotency key. */
   readonly #keyed = new Set<number>();
   #newestId = -1;
+  /** Rows that were ever used. Each is in either `#rows` or `#free`. */
+  #rowCount = 0;
   #capacity = 4;
   #epochs = new Int32Array(4);
   #lastSeen = new Float64Array(4);
@@ -315,8 +317,8 @@ export class ProducerTable {
 
   #newRow(keyed: boolean): number {
     if (keyed && this.#keyed.size >= keyedProducersPerPartitionMax) this.#evictOldestKey();
-    const reused = this.#free.pop();
-    const row = reused ?? this.#rows.size;
+    assert(this.#rows.size + this.#free.length === this.#rowCount, "a row has at most one producer");
+    const row = this.#free.pop() ?? this.#rowCount++;
     if (row >= this.#capacity) this.#grow();
     this.#batchCounts[row] = 0;
     this.#next[row] = 0;

@@ -75,7 +75,9 @@ export class Leader {
   private gapEpochMs: number;
   private epoch: LeaderEpoch;
   private placement: Placement;
+  /** The next offset to assign. Raised by `append`. */
   private next: Offset;
+  /** Raised by `stored` messages, never past `next`. It does not change while frozen. */
   private highWatermark: Offset;
   private state: "open" | "draining" | "frozen" = "open";
   private proposedAt = -Infinity;
@@ -389,12 +391,14 @@ export class Leader {
 
   private propose(now: number, effects: ReplicationEffects): void {
     const { slot, epoch, incarnation } = this;
+    assert(this.isFrozen, "a bump is proposed only while nothing commits");
     this.proposedAt = now;
     effects.propose({ kind: "soft-bump", slot, epoch, incarnation, end: this.highWatermark });
   }
 
   /** Applies new metadata. Returns false if this leader has been superseded and must be closed. */
   applyEpochs(epochs: PartitionEpochs, now: number, effects: ReplicationEffects): boolean {
+    assert(epochs.current >= this.epoch, "a leader's epoch is in the metadata");
     if (epochs.current === this.epoch) {
       if (!samePlacement(epochs.placement, this.placement)) this.freeze(now, effects);
       return true;

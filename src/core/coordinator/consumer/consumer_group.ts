@@ -10,7 +10,7 @@
 // Each record sets one key, and `apply` does not depend on the order of different keys, because
 // compaction may remove any record that was later overwritten.
 
-import { assertNever } from "../../../base/assert.ts";
+import { assert, assertNever } from "../../../base/assert.ts";
 import type { TopicId } from "../../../base/ids.ts";
 import type { Caller } from "../../../contracts/host/node_contract.ts";
 import { Assignment } from "./assignment.ts";
@@ -100,6 +100,7 @@ export class ConsumerMember {
 class Counts<K> extends Map<K, number> {
   add(key: K, delta: number): void {
     const count = (this.get(key) ?? 0) + delta;
+    assert(count >= 0, "an index drops only what it has counted");
     if (count === 0) this.delete(key);
     else this.set(key, count);
   }

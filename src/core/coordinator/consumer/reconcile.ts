@@ -6,6 +6,7 @@
 // 3. A reports that it owns only 0, and gets epoch 3.
 // 4. B gets partition 1 with its next heartbeat.
 
+import { assert } from "../../../base/assert.ts";
 import { Assignment, type TopicPartitions } from "./assignment.ts";
 import { type ConsumerMember, MemberState, noPartitions } from "./consumer_group.ts";
 import type { GroupWriter } from "./group_writer.ts";
@@ -50,11 +51,15 @@ export function reconcile(
   }
 
   const epoch = group.targetEpoch;
-  target.difference(assigned).forEach((topicId, partition) => {
+  const wanted = target.difference(assigned);
+  wanted.forEach((topicId, partition) => {
     const isFree =
       group.ownerCount(topicId, partition) === Number(current.revoking.has(topicId, partition));
     if (isFree) assigned.add(topicId, partition, epoch);
   });
   const state = assigned.size === target.size ? MemberState.stable : MemberState.unreleased;
   writer.setCurrent(member, { state, epoch, previousEpoch, assigned, revoking: noPartitions });
+  wanted.intersection(assigned).forEach((topicId, partition) =>
+    assert(group.ownerCount(topicId, partition) === 1, "a newly assigned partition has one owner"),
+  );
 }

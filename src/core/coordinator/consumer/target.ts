@@ -1,5 +1,6 @@
 // Advances a consumer group's epoch when its inputs change, and computes its target assignment.
 
+import { assert } from "../../../base/assert.ts";
 import { elementAt } from "../../../base/arrays.ts";
 import type { TopicId } from "../../../base/ids.ts";
 import type { Topic } from "../../metadata/metadata.ts";
@@ -194,6 +195,8 @@ function* finishInBackground(state: ShardState, group: ConsumerGroup, job: Job<T
 }
 
 function storeTarget(writer: GroupWriter, { epoch, counts, assignments }: Target): void {
+  assert(epoch > writer.group.targetEpoch, "the target epoch increases");
+  assert(epoch <= writer.group.epoch, "a target belongs to a group epoch that has begun");
   if (!canStoreTarget(writer, counts)) return;
   for (const member of writer.group.members.values())
     writer.setTarget(member, assignments.get(identityOf(member)) ?? noPartitions);

@@ -23,6 +23,14 @@ import type { ConsumerGroup } from "../consumer/consumer_group.ts";
 
 export type GroupState = "Empty" | "PreparingRebalance" | "CompletingRebalance" | "Stable";
 
+/** A conversion from the protocol of KIP-848 goes from Empty to Stable, and the reverse from any state. */
+const previousStates: Readonly<Record<GroupState, readonly GroupState[]>> = {
+  Empty: ["Empty", "PreparingRebalance", "CompletingRebalance", "Stable"],
+  PreparingRebalance: ["Empty", "CompletingRebalance", "Stable"],
+  CompletingRebalance: ["PreparingRebalance"],
+  Stable: ["Empty", "CompletingRebalance"],
+};
+
 /** The protocol type of consumers, whose subscriptions the coordinator can read. */
 export const consumerProtocolType = "consumer";
 export const noBytes = new Uint8Array(0);
@@ -160,6 +168,7 @@ export class Group {
   state: GroupState = "Empty";
   /** The previous state. A rebalance that starts from Empty waits for the initial delay. */
   previous: GroupState = "Empty";
+  /** Raised when a join phase completes. */
   generation = 0;
   protocolType: string | null = null;
   protocol: string | null = null;
@@ -178,6 +187,7 @@ export class Group {
   /** Members of this generation that have not sent SyncGroup. */
   readonly unsynced = new Set<string>();
   readonly #support = new Map<string, number>();
+  /** The members with a `joinWaiter`. Changed by `setJoinWaiter`, and 0 when a join phase ends. */
   awaitingJoinCount = 0;
 
   /** Initial delay: a member has joined since the timer was set. */
@@ -309,6 +319,7 @@ export class Group {
     if (member.joinWaiter === null && joining !== null) this.awaitingJoinCount += 1;
     if (member.joinWaiter !== null && joining === null) this.awaitingJoinCount -= 1;
     member.joinWaiter = joining;
+    assert(this.awaitingJoinCount <= this.members.size, "only members wait for the join phase");
   }
 
   allJoined(): boolean {
@@ -360,6 +371,10 @@ export class Group {
   }
 
   transitionTo(state: GroupState, wall: number): void {
+    assert(previousStates[state].includes(this.state), "a group follows its state diagram");
+    if (state === "Empty") assert(this.members.size === 0, "an empty group has no members");
+    else if (state !== "PreparingRebalance")
+      assert(this.members.size > 0 && this.protocol !== null, "a group in use has members and a protocol");
     this.previous = this.state;
     this.state = state;
     this.stateTimestamp = wall;
@@ -441,6 +456,7 @@ export class Group {
     this.#shard.bytes += delta * memberBytes(member);
     for (const { name } of member.protocols) {
       const count = (this.#support.get(name) ?? 0) + delta;
+      assert(count >= 0, "a member withdraws only the protocols that it added");
       if (count === 0) this.#support.delete(name);
       else this.#support.set(name, count);
     }

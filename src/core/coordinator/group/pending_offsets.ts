@@ -2,6 +2,7 @@
 // record for the same partition is already visible. The order of the records decides, not that of
 // the markers, because log compaction keeps the last record.
 
+import { assert } from "../../../base/assert.ts";
 import { offsetBytes } from "./memory.ts";
 import type { GroupRecord } from "./records.ts";
 
@@ -102,8 +103,8 @@ export class PendingOffsets {
       this.#entriesOf(record).filter((each) => each !== entry),
     );
     const entries = this.#byProducer.get(producerId);
-    entries?.delete(entry);
-    if (entries?.size === 0) this.#byProducer.delete(producerId);
+    assert(entries?.delete(entry) === true, "a pending offset is indexed by its producer");
+    if (entries.size === 0) this.#byProducer.delete(producerId);
     this.bytes -= bytesOf(record);
   }
 }

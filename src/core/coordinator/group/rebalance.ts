@@ -191,6 +191,7 @@ function completeJoin(state: ShardState, operation: Operation, group: Group): vo
     resetSessionTimer(state, operation, member);
     group.unsynced.add(member.id);
   }
+  assert(group.awaitingJoinCount === 0, "the end of a join phase responds to every JoinGroup");
   state.timers.set(group.syncTimer, operation.now + group.rebalanceTimeoutMs());
 }
 

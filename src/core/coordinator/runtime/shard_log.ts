@@ -92,9 +92,11 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   readonly #spec: CoordinatorSpec<S, R>;
 
   #state: "closed" | "loading" | "loaded" = "closed";
+  /** Raised by `#unload`, which invalidates the callbacks of earlier loads and appends. */
   #unloadCount = 0;
+  /** Null unless the state is "loaded". */
   #shard: S | null = null;
-  /** Requests that arrived during the load. */
+  /** Requests that arrived during the load. Empty in the other states. */
   #parked: Parked<S, R, E>[] = [];
   /** Every request that has no response yet. */
   readonly #waiting = new Set<Reply>();
@@ -182,7 +184,6 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   }
 
   loadInBackground(): void {
-    assert(this.#state === "closed", "a shard has one load at a time");
     this.#load();
   }
 
@@ -215,6 +216,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   }
 
   #execute(shard: S, plan: Plan<S, R, E>): void {
+    assert(shard === this.#shard && this.#state === "loaded", "only the loaded shard runs operations");
     const operation = new ShardOperation<R, E>(this.#host.now, this.#host.wall);
     plan(shard, operation);
     const events: readonly ShardEvent[] = operation.events;
@@ -324,6 +326,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   }
 
   #onCommitted(): void {
+    assert(this.#staged > 0, "only a staged batch commits");
     const done = this.#appends.shift();
     assert(done !== undefined, "a committed batch was queued");
     this.#staged -= 1;
@@ -352,6 +355,8 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   }
 
   #load(): void {
+    assert(this.#state === "closed", "a shard has one load at a time");
+    assert(this.#appends.length === 0, "an unloaded shard has nothing to append");
     this.#state = "loading";
     const onOpen = this.#untilUnloaded((code: number) => {
       if (code !== ErrorCode.NONE) return this.#unload(code);
@@ -437,6 +442,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   }
 
   #finishLoad(shard: S): void {
+    assert(this.#state === "loading", "a load finishes once");
     this.#shard = shard;
     this.#state = "loaded";
     this.#blockedSince = this.#host.now;

@@ -54,6 +54,30 @@ const sweepIntervalMsMax = 3_600_000;
 const sweepIdsPerTick = 1000;
 const noPartitions: Transaction["partitions"] = new Map();
 
+type State = Transaction["state"];
+
+/** The states that a new record may have. A Complete state repeats with a new producer id. */
+const nextStates: Readonly<Record<State, readonly State[]>> = {
+  Empty: ["Empty", "Ongoing", "PrepareAbort"],
+  Ongoing: ["Ongoing", "PrepareCommit", "PrepareAbort"],
+  PrepareCommit: ["CompleteCommit"],
+  PrepareAbort: ["CompleteAbort"],
+  CompleteCommit: ["CompleteCommit", "Empty", "Ongoing", "PrepareAbort"],
+  CompleteAbort: ["CompleteAbort", "Empty", "Ongoing", "PrepareAbort"],
+};
+
+/** Checks the records that this coordinator writes. Those that it loads may have gaps. */
+function assertTransition(current: Transaction | undefined, next: Transaction): void {
+  if (current === undefined) return assert(next.state === "Empty", "a transactional id starts empty");
+  assert(nextStates[current.state].includes(next.state), "a transaction follows its state diagram");
+  const hasNewId = next.producerEpoch === 0 && next.previousProducerId === current.producerId;
+  if (hasNewId && !isPrepared(current) && current.state !== "Ongoing") return;
+  assert(next.producerId === current.producerId, "only an idle transactional id changes its producer");
+  assert(next.producerEpoch >= current.producerEpoch, "a producer's epoch never decreases");
+  if (current.state === "Ongoing" && isPrepared(next))
+    assert(next.partitions === current.partitions, "a decision covers every added partition");
+}
+
 function isPrepared({ state }: Transaction): boolean {
   return state === "PrepareCommit" || state === "PrepareAbort";
 }
@@ -81,6 +105,7 @@ function hasMissedNewId(current: Transaction, { producerId, producerEpoch }: Pro
 export class TransactionShard {
   bytes = 0;
   readonly #host: ShardHost;
+  /** Changed only by `apply`, so an operation writes at most one record per id. */
   readonly #transactions = new Map<string, Transaction>();
   readonly #timeouts = new Deadlines<string>();
   /** When the next scan for expired ids starts, in monotonic ms. */
@@ -307,6 +332,7 @@ export class TransactionShard {
     bumpsEpoch: boolean,
   ): Transaction {
     const { producerEpoch } = current;
+    this.#timeouts.cancel(id);
     const next = this.#store(operation, id, {
       ...current,
       state,
@@ -315,7 +341,6 @@ export class TransactionShard {
         ? { version: 2, producerEpoch: producerEpoch + 1, lastProducerEpoch: producerEpoch }
         : { version: 0 }),
     });
-    this.#timeouts.cancel(id);
     this.#writeMarkers(operation, id, next);
     return next;
   }
@@ -336,6 +361,8 @@ export class TransactionShard {
 
   #store(operation: Operation, id: string, fields: Omit<Transaction, "updatedAt">): Transaction {
     const value = { ...fields, updatedAt: operation.wall };
+    assertTransition(this.#transactions.get(id), value);
+    assert(this.#timeouts.has(id) === (value.state === "Ongoing"), "exactly the ongoing transactions have a timer");
     operation.records.push({ id, value });
     return value;
   }

@@ -5,6 +5,7 @@
 // version and its writer is still the leader. Neither becomes true again, so stale metadata can only
 // delay a deletion.
 
+import { assert } from "../../../base/assert.ts";
 import type { ChunkId, ChunkName } from "../../../contracts/host/chunk_tasks.ts";
 import { chunksOnly } from "../../../contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
@@ -72,7 +73,9 @@ export class ChunkReplicas implements PartitionFeature {
   readonly #unsettled = new Set<Slot>();
   readonly #ticked = new Signal();
   #isListed = false;
+  /** Running pulls and deletions. */
   #jobCount = 0;
+  /** Raised by `nextId`, so the chunks of one epoch are numbered in the order of their writing. */
   #sequence = 0;
   /** The last pull that reached this node's disk could not write its file. */
   #hasWriteFailed = false;
@@ -263,6 +266,8 @@ export class ChunkReplicas implements PartitionFeature {
   }
 
   #startJob(file: ChunkFile, job: Steps<ChunkFile["state"]>, done?: () => void): void {
+    assert(file.state !== "busy", "a chunk file has one job at a time");
+    assert(this.#jobCount < jobsMax, "chunk jobs are bounded");
     this.#jobCount += 1;
     file.state = "busy";
     file.generation += 1;
@@ -324,6 +329,8 @@ export class ChunkReplicas implements PartitionFeature {
   }
 
   *#delete(slot: Slot, chunk: ChunkName): Steps<"missing"> {
+    const isCommitted = this.#assigned(slot).some((each) => compareIds(each, chunk) === 0);
+    assert(!isCommitted && !this.#canBeCommitted(slot, chunk), "only garbage chunks are deleted");
     const files = this.#files.get(slot);
     if (yield* this.#deleteFile(chunk)) files?.delete(keyOf(chunk));
     if (files?.size === 0) this.#files.delete(slot);

@@ -51,7 +51,7 @@ interface PartitionLogs {
 
 /** The state of a partition that is compacted, tiered or has chunks. */
 interface Cleaned {
-  readonly tail: DirtyTail;
+  readonly tail: Readonly<DirtyTail>;
   /** The offload that is queued or running. */
   offload: Offload | null;
 }
@@ -355,10 +355,7 @@ export class Cleaner implements PartitionFeature, PassHost {
     const active = yield* this.#measure(slot, rolledTo, this.#logs.highWatermarkOf(slot));
     const cleanable = yield* this.#measure(slot, start, rolledTo);
     if (active === null || cleanable === null || tail.start !== start) return;
-    tail.cleanableBytes = cleanable;
-    // Batches that were committed during the reads stay counted.
-    tail.activeBytes += active - activeBytes;
-    tail.isExtrapolated = false;
+    tail.correct(cleanable, active - activeBytes);
   }
 
   /** Returns the size of the batches in [from, limit), or null if one cannot be read. */
@@ -392,7 +389,7 @@ export class Cleaner implements PartitionFeature, PassHost {
       );
       if (young === null)
         return "too few replicas responded to the lookup for min.compaction.lag.ms";
-      limit = young;
+      limit = Math.min(limit, young);
     }
     const { transactions } = this.#logs;
     limit = Math.max(Math.min(limit, transactions.lastStableOf(slot)), tail.start);
@@ -447,7 +444,7 @@ export class Cleaner implements PartitionFeature, PassHost {
     // Unless the key map filled up, the rest was too young to clean.
     const youngSince = this.env.now - topic.configs.minCompactionLagMs;
     if (end === plan.limit && topic.configs.minCompactionLagMs > 0)
-      tail.cleanableSince = Math.max(tail.cleanableSince, youngSince);
+      tail.postpone(youngSince);
     const fields = { end, chunks: chunks.length, bytes: totalBytes(chunks) };
     logPartition(this.env, led.slot, "debug", "compacted", fields);
     return null;

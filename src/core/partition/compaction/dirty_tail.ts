@@ -5,13 +5,21 @@
 //
 //   start            rolledTo              high watermark
 //     | cleanable      | active              |
+//
+// Invariants: start <= rolledTo <= high watermark, and none of them decreases. The sizes only decide
+// when to clean, so an error in them loses no record.
 
+import { assert } from "../../../base/assert.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 
 export class DirtyTail {
+  /** The end of the compacted or deleted records. Raised by `advanceTo`. */
   start: number;
+  /** The end of the cleanable records. Raised by `rollIfDue`, and by `advanceTo` to keep up. */
   rolledTo: number;
+  /** The size of [start, rolledTo). */
   cleanableBytes = 0;
+  /** The size of the committed records from `rolledTo` on. Raised by `append`. */
   activeBytes = 0;
   /** The sizes are extrapolated from offsets, so they can be wrong by any factor. */
   isExtrapolated = false;
@@ -39,7 +47,9 @@ export class DirtyTail {
   }
 
   /** Accounts for a pass or a trim, assuming that all offsets have the same size. */
-  advanceTo(start: number, highWatermark: number): void {
+  advanceTo(tailStart: number, highWatermark: number): void {
+    // A deposed leader can learn of its successor's pass before it steps down.
+    const start = Math.min(tailStart, highWatermark);
     if (start <= this.start) return;
     this.isExtrapolated ||= start !== this.rolledTo;
     if (start > this.rolledTo) {
@@ -51,13 +61,26 @@ export class DirtyTail {
     this.start = start;
   }
 
-  /** Requires `start < end <= rolledTo`. */
+  /** Replaces the extrapolated sizes. `activeError` keeps what was appended while measuring. */
+  correct(cleanableBytes: number, activeError: number): void {
+    this.cleanableBytes = cleanableBytes;
+    this.activeBytes += activeError;
+    this.isExtrapolated = false;
+  }
+
+  /** The cleanable records that remain were appended at `since` or later. */
+  postpone(since: number): void {
+    this.cleanableSince = Math.max(this.cleanableSince, since);
+  }
+
   bytesBelow(end: number): number {
+    assert(this.start < end && end <= this.rolledTo, "only rolled records are cleanable");
     return this.cleanableBytes * ((end - this.start) / (this.rolledTo - this.start));
   }
 
   /** Rolls by segment.bytes, segment.ms and max.compaction.lag.ms (KIP-354). */
   rollIfDue({ configs }: Topic, highWatermark: number, now: number): void {
+    assert(this.rolledTo <= highWatermark, "only committed records are rolled");
     const isOld =
       now - this.#activeSince >= Math.min(configs.segmentMs, configs.maxCompactionLagMs);
     if (!isOld && this.activeBytes < configs.segmentBytes) return;

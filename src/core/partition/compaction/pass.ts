@@ -288,6 +288,8 @@ export class Pass {
     const { env, chunks } = this.#host;
     const { slot } = this.plan;
     const id = chunks.nextId(slot);
+    assert(end > (this.chunks.at(-1)?.end ?? -1), "chunks are written in offset order");
+    assert(compareIds(id, this.parent.version) > 0, "a new chunk is newer than the prefix");
     this.lastWritten = id;
     const chunk = chunks.io.nameOf(slot, id);
     assert(chunk !== null, "a pass ends when its topic is deleted");

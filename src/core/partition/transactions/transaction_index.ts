@@ -4,6 +4,7 @@
 // three lists, then three numbers per open transaction, last marker and aborted transaction.
 
 import { f64At } from "../../../base/arrays.ts";
+import { assert } from "../../../base/assert.ts";
 import type { AbortedRange } from "../../../contracts/host/chunk_tasks.ts";
 import type { Marker } from "../../../wire/markers.ts";
 
@@ -44,6 +45,9 @@ export class TransactionIndex {
   /** Transactions whose marker may not be committed yet, by marker offset. */
   readonly #ending: { readonly firstOffset: number; readonly markerOffset: number }[] = [];
 
+  /** The last result of `publishLastStable`. */
+  #published = 0;
+
   get isEmpty(): boolean {
     return this.#entryCount === 0 && this.abortedFrom === 0;
   }
@@ -69,6 +73,7 @@ export class TransactionIndex {
 
   /** Call before recording an uncommitted marker: the next leader may not have it. */
   holdUntilCommitted(producerId: number, markerOffset: number): void {
+    assert(markerOffset > (this.#ending.at(-1)?.markerOffset ?? -1), "markers are appended in offset order");
     const firstOffset = this.open.get(producerId)?.firstOffset;
     if (firstOffset !== undefined) this.#ending.push({ firstOffset, markerOffset });
   }
@@ -82,6 +87,14 @@ export class TransactionIndex {
     this.onCommitted(highWatermark);
     let stable = Math.min(highWatermark, this.open.values().next().value?.firstOffset ?? Infinity);
     for (const { firstOffset } of this.#ending) stable = Math.min(stable, firstOffset);
+    return stable;
+  }
+
+  /** `lastStable` on the leader, whose consumers may already have read up to an earlier result. */
+  publishLastStable(highWatermark: number): number {
+    const stable = this.lastStable(highWatermark);
+    assert(stable >= this.#published, "the last stable offset never decreases under one leader");
+    this.#published = stable;
     return stable;
   }
 
@@ -127,6 +140,7 @@ export class TransactionIndex {
         index.lastMarkers.set(id, { coordinatorEpoch: first, timestamp: second });
       else index.aborted.push({ producerId: id, firstOffset: first, lastOffset: second });
     }
-    return index;
+    const starts = Array.from(index.open.values(), ({ firstOffset }) => firstOffset);
+    return starts.every((start, at) => start >= (starts[at - 1] ?? 0)) ? index : null;
   }
 }

@@ -230,7 +230,7 @@ export class PartitionTransactions implements PartitionFeature {
     if (!this.#logs.isOpen(slot)) return this.#follower.lastStableOf(slot, highWatermark);
     this.#logs.producers.preload(slot);
     if (!this.isReady(slot)) return -1;
-    return Math.max(this.#startOf(slot), this.#indexOf(slot).lastStable(highWatermark));
+    return Math.max(this.#startOf(slot), this.#indexOf(slot).publishLastStable(highWatermark));
   }
 
   /**
