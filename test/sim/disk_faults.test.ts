@@ -3,6 +3,7 @@
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import type { Slot } from "../../src/base/ids.ts";
+import { voterReplaceAfterMs } from "../../src/base/limits.ts";
 import type { Settings } from "../../src/contracts/host/settings.ts";
 import type { ApiName } from "../../src/wire/apis.ts";
 import { buildBatch } from "../../src/wire/records.ts";
@@ -212,6 +213,19 @@ test("disk faults: a learner in the heartbeat ring reports its disk to the voter
   learner.resumeDisk();
   cluster.runFor(10_200);
   expect(cluster.impaired).toEqual([]);
+});
+
+test("disk faults: a learner replaces a voter whose disk stays stalled", () => {
+  const cluster = new DiskCluster(4);
+  const isVoter = ({ drive }: SimNode): boolean =>
+    cluster.controller?.process?.control.core.members.voters.some((id) => id === drive.id) === true;
+  const victim = cluster.nodes.find((node) => isVoter(node) && node !== cluster.controller);
+  victim?.stallDisk();
+  cluster.createTopic("new", 1);
+  cluster.runFor(voterReplaceAfterMs + 1000);
+  expect(cluster.nodes.filter((node) => !isVoter(node)).map(({ id }) => id)).toEqual([
+    victim?.id ?? fail("no voter"),
+  ]);
 });
 
 test("disk faults: a fetch does not wait for a disk read that hangs", () => {

@@ -301,12 +301,14 @@ export class Membership {
     this.#nextVoterCheckAt = this.#now + proposalRetryMs;
     const rankOf = ({ node }: Node): number => (node === this.#self ? -1 : node);
     const nodes = [...image.nodes()].sort((a, b) => rankOf(a) - rankOf(b));
-    const candidates = nodes.map(({ node, state, rack, memberId: member }) => ({
+    const candidates = nodes.map(({ node, state, rack, isDiskImpaired, memberId: member }) => ({
       member,
       rack,
-      isAlive: this.#detector.isAlive(node, this.#now),
+      isAlive: this.#detector.isAlive(node, this.#now) && (!isDiskImpaired || node === this.#self),
       isGone:
-        state === "lost" || this.#detector.heartbeatAgeMs(node, this.#now) >= voterReplaceAfterMs,
+        state === "lost" ||
+        this.#detector.heartbeatAgeMs(node, this.#now) >= voterReplaceAfterMs ||
+        (isDiskImpaired && node !== this.#self && this.disks.waitMsOf(node) >= voterReplaceAfterMs),
     }));
     return chooseMembers(configuration, candidates);
   }

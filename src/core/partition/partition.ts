@@ -624,7 +624,10 @@ export class Partitions {
     else if (this.#storedElsewhere.delete(slot)) this.reads.recent.drop(slot);
     if (isSame) this.#offsets.bump(slot, epochs.current);
     else this.#becomeLeader(slot, epochs, leader.end);
-    assert(this.highWatermarkOf(slot) === leader.committedTo, "clients see the leader's high watermark");
+    assert(
+      this.highWatermarkOf(slot) === leader.committedTo,
+      "clients see the leader's high watermark",
+    );
     assert(this.endOf(slot) >= leader.end, "every replicated offset was assigned");
   }
 

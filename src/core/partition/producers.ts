@@ -317,7 +317,10 @@ export class ProducerTable {
 
   #newRow(keyed: boolean): number {
     if (keyed && this.#keyed.size >= keyedProducersPerPartitionMax) this.#evictOldestKey();
-    assert(this.#rows.size + this.#free.length === this.#rowCount, "a row has at most one producer");
+    assert(
+      this.#rows.size + this.#free.length === this.#rowCount,
+      "a row has at most one producer",
+    );
     const row = this.#free.pop() ?? this.#rowCount++;
     if (row >= this.#capacity) this.#grow();
     this.#batchCounts[row] = 0;

@@ -23,7 +23,7 @@ export const diskBugs: readonly ScriptedBug[] = [
     name: "no-raft-receipts",
     description: "the controller stops sending to a member with a stalled journal",
     edits: [["src/core/raft/replication.ts", "!raft.isBypassingDisk || index === 0", "true"]],
-    test: [tests, "stalled controller keeps serving"],
+    test: [tests, "stalled follower keeps serving"],
     violation: /timed out waiting for a response to CreateTopics/,
   },
   {

@@ -59,7 +59,12 @@ export function reconcile(
   });
   const state = assigned.size === target.size ? MemberState.stable : MemberState.unreleased;
   writer.setCurrent(member, { state, epoch, previousEpoch, assigned, revoking: noPartitions });
-  wanted.intersection(assigned).forEach((topicId, partition) =>
-    assert(group.ownerCount(topicId, partition) === 1, "a newly assigned partition has one owner"),
-  );
+  wanted
+    .intersection(assigned)
+    .forEach((topicId, partition) =>
+      assert(
+        group.ownerCount(topicId, partition) === 1,
+        "a newly assigned partition has one owner",
+      ),
+    );
 }

@@ -374,7 +374,10 @@ export class Group {
     assert(previousStates[state].includes(this.state), "a group follows its state diagram");
     if (state === "Empty") assert(this.members.size === 0, "an empty group has no members");
     else if (state !== "PreparingRebalance")
-      assert(this.members.size > 0 && this.protocol !== null, "a group in use has members and a protocol");
+      assert(
+        this.members.size > 0 && this.protocol !== null,
+        "a group in use has members and a protocol",
+      );
     this.previous = this.state;
     this.state = state;
     this.stateTimestamp = wall;

@@ -216,7 +216,10 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   }
 
   #execute(shard: S, plan: Plan<S, R, E>): void {
-    assert(shard === this.#shard && this.#state === "loaded", "only the loaded shard runs operations");
+    assert(
+      shard === this.#shard && this.#state === "loaded",
+      "only the loaded shard runs operations",
+    );
     const operation = new ShardOperation<R, E>(this.#host.now, this.#host.wall);
     plan(shard, operation);
     const events: readonly ShardEvent[] = operation.events;

@@ -68,11 +68,15 @@ const nextStates: Readonly<Record<State, readonly State[]>> = {
 
 /** Checks the records that this coordinator writes. Those that it loads may have gaps. */
 function assertTransition(current: Transaction | undefined, next: Transaction): void {
-  if (current === undefined) return assert(next.state === "Empty", "a transactional id starts empty");
+  if (current === undefined)
+    return assert(next.state === "Empty", "a transactional id starts empty");
   assert(nextStates[current.state].includes(next.state), "a transaction follows its state diagram");
   const hasNewId = next.producerEpoch === 0 && next.previousProducerId === current.producerId;
   if (hasNewId && !isPrepared(current) && current.state !== "Ongoing") return;
-  assert(next.producerId === current.producerId, "only an idle transactional id changes its producer");
+  assert(
+    next.producerId === current.producerId,
+    "only an idle transactional id changes its producer",
+  );
   assert(next.producerEpoch >= current.producerEpoch, "a producer's epoch never decreases");
   if (current.state === "Ongoing" && isPrepared(next))
     assert(next.partitions === current.partitions, "a decision covers every added partition");
@@ -362,7 +366,10 @@ export class TransactionShard {
   #store(operation: Operation, id: string, fields: Omit<Transaction, "updatedAt">): Transaction {
     const value = { ...fields, updatedAt: operation.wall };
     assertTransition(this.#transactions.get(id), value);
-    assert(this.#timeouts.has(id) === (value.state === "Ongoing"), "exactly the ongoing transactions have a timer");
+    assert(
+      this.#timeouts.has(id) === (value.state === "Ongoing"),
+      "exactly the ongoing transactions have a timer",
+    );
     operation.records.push({ id, value });
     return value;
   }

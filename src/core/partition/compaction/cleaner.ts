@@ -443,8 +443,7 @@ export class Cleaner implements PartitionFeature, PassHost {
     const { tail, topic } = led;
     // Unless the key map filled up, the rest was too young to clean.
     const youngSince = this.env.now - topic.configs.minCompactionLagMs;
-    if (end === plan.limit && topic.configs.minCompactionLagMs > 0)
-      tail.postpone(youngSince);
+    if (end === plan.limit && topic.configs.minCompactionLagMs > 0) tail.postpone(youngSince);
     const fields = { end, chunks: chunks.length, bytes: totalBytes(chunks) };
     logPartition(this.env, led.slot, "debug", "compacted", fields);
     return null;

@@ -17,7 +17,11 @@ const scanBytes = 512 * 1024;
 export function* retainedFrom(
   { image, wall }: Environment,
   reads: PrefixReads,
-  { slot, topic, tail }: { readonly slot: Slot; readonly topic: Topic; readonly tail: DirtyTail },
+  {
+    slot,
+    topic,
+    tail,
+  }: { readonly slot: Slot; readonly topic: Topic; readonly tail: Readonly<DirtyTail> },
 ): Steps<Offset> {
   const { chunks, end, cleanedAt } = image.prefixOf(slot);
   let start = image.logStartOf(slot);

@@ -73,7 +73,10 @@ export class TransactionIndex {
 
   /** Call before recording an uncommitted marker: the next leader may not have it. */
   holdUntilCommitted(producerId: number, markerOffset: number): void {
-    assert(markerOffset > (this.#ending.at(-1)?.markerOffset ?? -1), "markers are appended in offset order");
+    assert(
+      markerOffset > (this.#ending.at(-1)?.markerOffset ?? -1),
+      "markers are appended in offset order",
+    );
     const firstOffset = this.open.get(producerId)?.firstOffset;
     if (firstOffset !== undefined) this.#ending.push({ firstOffset, markerOffset });
   }
