@@ -215,7 +215,9 @@ async function describeExisting(client: Client, name: string, requested?: number
 
 export async function describe(target: Target, format: Format, name: string): Promise<void> {
   await withClient(target, async (client) => {
-    const topic = await client.admin.topic(name);
+    // This moves on from a node that is cut off. If the topic is missing, `topic` throws the reason.
+    const { topics } = await client.admin.cluster([name]);
+    const topic = topics[0] ?? (await client.admin.topic(name));
     const [offsets, sizes, configs, moves, storage] = await Promise.all([
       fetchOffsetRanges(client, [topic]),
       unlessDenied("sizes", client.admin.sizes(name)),

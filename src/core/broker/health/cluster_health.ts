@@ -231,9 +231,8 @@ export class ClusterHealth {
         code: "under-min-isr",
         severity: "degraded",
         node: none,
-        message: `${partitions(outOfSync)} ${are(outOfSync.count)} under min.insync.replicas; writes succeed if enough replicas are online`,
-        remedy:
-          "start any offline nodes, or lower the minimum: pyralog topic config NAME --set min.insync.replicas=N",
+        message: `${partitions(outOfSync)} ${outOfSync.count === 1 ? "has" : "have"} fewer in-sync replicas than a write quorum`,
+        remedy: "start any offline nodes and wait for them to catch up; do not stop another node",
       };
     if (counts.underReplicated > 0)
       yield {
