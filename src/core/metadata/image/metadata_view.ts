@@ -42,7 +42,7 @@ import {
 } from "./partition_table.ts";
 import { Placements, PlacementListBuilder } from "../placement/placement_table.ts";
 import { canCollide, collisionKey } from "./topic_names.ts";
-import { Topic } from "./topics.ts";
+import type { Topic } from "./topics.ts";
 import { Users } from "./users.ts";
 import {
   neverRestored,
