@@ -269,6 +269,9 @@ export const replicationFactorMax = 31;
  */
 export const leaderRebalanceIntervalMs = 300_000;
 export const leaderRebalancePartitionsMax = 10_000;
+/** How often leaderships move back to nodes that have returned, and how many at once. */
+export const leadershipReturnIntervalMs = 500;
+export const leadershipReturnsMax = 1000;
 /** Placements that an image accumulates before it drops the unused ones. */
 export const placementsKeptMin = 4096;
 /** A block of 2^12 offsets is the unit that a striped topic assigns to a copyset. */
@@ -391,6 +394,9 @@ assert(jsonBytesMax < batchBytesMax, "the record of a JSON body fits in a batch"
 
 /** Consecutive missed heartbeats after which a node is fenced. */
 export const missedHeartbeatsMax = 5;
+/** The longest heartbeat timeout of a node that has paused, and how long after a pause it applies. */
+export const pausedTimeoutMsMax = 3000;
+export const pauseMemoryMs = 300_000;
 /**
  * Election timeouts without contact after which a node reports that it has no controller. An
  * election normally takes one or two.

@@ -34,6 +34,9 @@ export interface ScriptedOptions {
   readonly createNode?: (...args: ConstructorParameters<typeof ScriptedNode>) => ScriptedNode;
 }
 
+/** Leaderships move only when the test causes it. */
+const stayingLeaders = { "auto.leader.rebalance.enable": "false" };
+
 /** Starts a cluster of one node. */
 export function startNode(
   kafka: ScriptedOptions["kafka"] = {},
@@ -191,7 +194,7 @@ export class ScriptedCluster {
     this.#cluster = new Cluster(count, new SimRandom(1), {
       settings: {
         clusterId: "AAAAAAAAAAAAAAAAAAAAAQ",
-        kafka: new Map(Object.entries(kafka)),
+        kafka: new Map(Object.entries({ ...(count > 1 && stayingLeaders), ...kafka })),
         copysetStrategy: strategy,
         ...quorum,
       },

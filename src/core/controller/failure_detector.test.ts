@@ -1,6 +1,12 @@
 import { expect, test } from "bun:test";
 import { nodeId } from "../../base/ids.ts";
-import { dataThreadHangMs, leadershipBackoffMsMin, rejoinHoldMs } from "../../base/limits.ts";
+import {
+  dataThreadHangMs,
+  leadershipBackoffMsMin,
+  pausedTimeoutMsMax,
+  pauseMemoryMs,
+  rejoinHoldMs,
+} from "../../base/limits.ts";
 import { FailureDetector } from "./failure_detector.ts";
 
 const node = nodeId(1);
@@ -50,7 +56,7 @@ test("failure detector: a flapping node is unfenced but regains leadership with 
   let now = 0;
   for (const times of [1, 2, 4, 8]) {
     sendHeartbeats(detector, now, now + 500);
-    now += 500 + timeoutMs;
+    now += 500 + pausedTimeoutMsMax;
     expect(detector.nextCommand(node, "active", now)).toBe("fence");
     detector.onStateChange(node, "fenced", now);
     sendHeartbeats(detector, now, now + rejoinHoldMs - 50);
@@ -75,4 +81,42 @@ test("failure detector: declares an unreachable node lost, but not a drained or 
     expect(detector.nextCommand(node, state, 1000 + lostAfterMs)).toBeNull();
   sendHeartbeats(detector, 1050, 1000 + lostAfterMs, dataThreadHangMs + 1);
   expect(detector.nextCommand(node, "fenced", 1000 + lostAfterMs)).toBeNull();
+});
+
+/** The silence after `from` at which an active node is fenced. */
+function timeoutAfter(detector: FailureDetector, from: number): number {
+  let ms = 0;
+  while (detector.nextCommand(node, "active", from + ms) === null) ms += 50;
+  return ms;
+}
+
+test.each([
+  [500, 1000],
+  [2000, pausedTimeoutMsMax],
+  [pausedTimeoutMsMax, timeoutMs],
+])(
+  "failure detector: a fence for a pause of %d ms sets the timeout to %d ms for a while",
+  (pauseMs, expected) => {
+    const detector = new FailureDetector(timeoutMs, lostAfterMs);
+    sendHeartbeats(detector, 0, 1000);
+    const resumedAt = 1000 + pauseMs;
+    detector.onHeartbeat(node, 0, resumedAt);
+    detector.onStateChange(node, "fenced", resumedAt + 10);
+    sendHeartbeats(detector, resumedAt + 50, resumedAt + 1000);
+    detector.onStateChange(node, "active", resumedAt + 1000);
+    expect(timeoutAfter(detector, resumedAt + 1000)).toBe(expected);
+    sendHeartbeats(detector, resumedAt + 1000, resumedAt + pauseMemoryMs);
+    expect(timeoutAfter(detector, resumedAt + pauseMemoryMs)).toBe(timeoutMs);
+  },
+);
+
+test("failure detector: a restart, or a silence without a fence, is not a pause", () => {
+  const detector = new FailureDetector(timeoutMs, lostAfterMs);
+  sendHeartbeats(detector, 0, 1000);
+  sendHeartbeats(detector, 1500, 3000);
+  expect(timeoutAfter(detector, 3000)).toBe(timeoutMs);
+  detector.onStateChange(node, "fenced", 3250);
+  detector.onProcessStart(node, 3500);
+  sendHeartbeats(detector, 3550, 4000);
+  expect(timeoutAfter(detector, 4000)).toBe(timeoutMs);
 });

@@ -7,6 +7,9 @@
 //   fenced -> active   after uninterrupted heartbeats from the registered process
 //   fenced -> lost     after `lostAfterMs` without a heartbeat; its replicas are rebuilt
 //
+// A node that is fenced and then turns out to have only paused gets twice that pause as its timeout,
+// up to `pausedTimeoutMsMax`, until it has not paused for `pauseMemoryMs` (ADR 65).
+//
 // A flapping node is always unfenced, because it may have the only remaining replicas. It regains
 // its leaderships only after an exponential backoff.
 //
@@ -24,6 +27,8 @@ import {
   flapWindowMs,
   leadershipBackoffMsMax,
   leadershipBackoffMsMin,
+  pausedTimeoutMsMax,
+  pauseMemoryMs,
   rejoinHoldMs,
 } from "../../base/limits.ts";
 
@@ -40,6 +45,12 @@ interface Health {
   /** The first and last of an uninterrupted run of announcements that the node has no controller. */
   announcingSince: number;
   lastAnnouncedAt: number;
+  /** The last silence of at least the normal timeout that a heartbeat of the same process ended. */
+  pauseMs: number;
+  resumedAt: number;
+  /** Replaces the normal timeout until `extendedUntil`. */
+  extendedTimeoutMs: number;
+  extendedUntil: number;
   /** Consecutive times that the node was fenced soon after being unfenced. */
   flaps: number;
   unfencedAt: number;
@@ -48,8 +59,6 @@ interface Health {
 
 export class FailureDetector {
   readonly #timeoutMs: number;
-  /** The data thread may pause for at least as long as the whole process. */
-  readonly #hangMs: number;
   readonly #announcementGapMs: number;
   readonly #lostAfterMs: number;
   readonly #health = new Map<NodeId, Health>();
@@ -58,7 +67,6 @@ export class FailureDetector {
 
   constructor(timeoutMs: number, lostAfterMs: number) {
     this.#timeoutMs = timeoutMs;
-    this.#hangMs = Math.max(timeoutMs, dataThreadHangMs);
     this.#announcementGapMs = timeoutMs + announceIntervalMs;
     this.#lostAfterMs = lostAfterMs;
   }
@@ -74,6 +82,10 @@ export class FailureDetector {
         dataAgeMs: 0,
         announcingSince: Number.NEGATIVE_INFINITY,
         lastAnnouncedAt: Number.NEGATIVE_INFINITY,
+        pauseMs: 0,
+        resumedAt: Number.NEGATIVE_INFINITY,
+        extendedTimeoutMs: 0,
+        extendedUntil: Number.NEGATIVE_INFINITY,
         flaps: 0,
         unfencedAt: Number.NEGATIVE_INFINITY,
         isFenced: false,
@@ -100,10 +112,37 @@ export class FailureDetector {
     return wasTrusted;
   }
 
+  #timeoutMsOf({ extendedUntil, extendedTimeoutMs }: Health, now: number): number {
+    return now < extendedUntil ? extendedTimeoutMs : this.#timeoutMs;
+  }
+
+  /** The data thread may pause for at least as long as the whole process. */
+  #hangMsOf(health: Health, now: number): number {
+    return Math.max(this.#timeoutMsOf(health, now), dataThreadHangMs);
+  }
+
   onHeartbeat(node: NodeId, dataAgeMs: number, now: number): void {
+    const health = this.#healthOf(node, now);
+    const silenceMs = this.heartbeatAgeMs(node, now);
+    this.#refresh(node, dataAgeMs, now);
+    if (silenceMs >= this.#timeoutMs && silenceMs < pausedTimeoutMsMax) {
+      health.pauseMs = silenceMs;
+      health.resumedAt = now;
+    }
+    // The fence can commit after the pause has ended. Without a fence, the silence may only mean
+    // that this node was not a voter yet.
+    const isPausing = health.isFenced || now < health.extendedUntil;
+    if (!isPausing || now - health.resumedAt >= rejoinHoldMs) return;
+    const timeoutMs = Math.min(2 * health.pauseMs, pausedTimeoutMsMax);
+    health.extendedTimeoutMs = Math.max(this.#timeoutMsOf(health, now), timeoutMs);
+    health.extendedUntil = health.resumedAt + pauseMemoryMs;
+  }
+
+  #refresh(node: NodeId, dataAgeMs: number, now: number): void {
     this.suspect(node, 0, now);
     const health = this.#healthOf(node, now);
-    if (!this.isAlive(node, now) || dataAgeMs > this.#hangMs) health.stableSince = now;
+    if (!this.isAlive(node, now) || dataAgeMs > this.#hangMsOf(health, now))
+      health.stableSince = now;
     health.lastHeartbeatAt = now;
     health.isDead = false;
     health.dataAgeMs = dataAgeMs;
@@ -111,7 +150,7 @@ export class FailureDetector {
 
   /** A process that may be unregistered is alive, but does not unfence its previous incarnation. */
   onProcessStart(node: NodeId, now: number): void {
-    this.onHeartbeat(node, 0, now);
+    this.#refresh(node, 0, now);
     this.#healthOf(node, now).stableSince = now;
   }
 
@@ -164,8 +203,8 @@ export class FailureDetector {
     const health = this.#healthOf(node, now);
     return (
       !health.isDead &&
-      this.heartbeatAgeMs(node, now) < this.#timeoutMs &&
-      health.dataAgeMs <= this.#hangMs &&
+      this.heartbeatAgeMs(node, now) < this.#timeoutMsOf(health, now) &&
+      health.dataAgeMs <= this.#hangMsOf(health, now) &&
       !this.#isInboundBlocked(health, now)
     );
   }
@@ -174,7 +213,9 @@ export class FailureDetector {
     const health = this.#healthOf(node, now);
     if (health.isDead) return "connection refused";
     if (this.#isInboundBlocked(health, now)) return "inbound connections blocked";
-    return health.dataAgeMs > this.#hangMs ? "data thread stalled" : "heartbeat timeout";
+    return health.dataAgeMs > this.#hangMsOf(health, now)
+      ? "data thread stalled"
+      : "heartbeat timeout";
   }
 
   heartbeatAgeMs(node: NodeId, now: number): number {

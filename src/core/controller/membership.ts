@@ -23,6 +23,7 @@ import { chooseMembers } from "./voters.ts";
 import { DiskMonitor, DiskReport } from "./disk_monitor.ts";
 import { FailureDetector } from "./failure_detector.ts";
 import { HeartbeatRing } from "./heartbeat_ring.ts";
+import { LeadershipReturn } from "./leadership_return.ts";
 
 /** Heartbeat intervals after which a node is late, and after which all learners are suspected. */
 const lateIntervals = 2;
@@ -52,6 +53,7 @@ export class Membership {
   readonly #self: NodeId;
   readonly #options: MembershipOptions;
   readonly #detector: FailureDetector;
+  readonly #returns = new LeadershipReturn();
   #now = 0;
   #nextHeartbeatAt = 0;
   /** The member IDs of previously connected nodes. */
@@ -241,6 +243,7 @@ export class Membership {
 
   onNodeChange(node: NodeId, record: Node | undefined): void {
     this.#ringInputs = null;
+    this.#returns.onNodeChange(node, record);
     if (record?.isDiskImpaired === true) this.disks.onImpaired(node);
     if (record === undefined) this.#detector.forget(node);
     else this.#detector.onStateChange(node, record.state, this.#now);
@@ -273,14 +276,16 @@ export class Membership {
     return pollCommands;
   }
 
-  /** Periodically moves leaderships back to stable nodes, like Kafka's auto leader rebalance. */
+  /** Moves leaderships back to stable nodes when they return, and periodically as Kafka does. */
   pollLeaderTransfers(image: ClusterImage): Extract<Command, { kind: "transfer" }> | null {
-    this.#nextLeaderCheckAt ??= this.#now + leaderRebalanceIntervalMs;
-    if (this.#now < this.#nextLeaderCheckAt) return null;
-    this.#nextLeaderCheckAt = this.#now + leaderRebalanceIntervalMs;
     if (!image.configs.brokerBoolean("auto.leader.rebalance.enable")) return null;
+    this.#nextLeaderCheckAt ??= this.#now + leaderRebalanceIntervalMs;
+    const isDue = this.#now >= this.#nextLeaderCheckAt;
+    if (isDue) this.#nextLeaderCheckAt = this.#now + leaderRebalanceIntervalMs;
     const isStable = (node: NodeId): boolean => this.#detector.isStable(node, this.#now);
-    const partitions = findLeaderTransfers(image, leaderRebalancePartitionsMax, isStable);
+    const partitions = isDue
+      ? findLeaderTransfers(image, leaderRebalancePartitionsMax, isStable)
+      : this.#returns.poll(image, this.#now, isStable);
     return partitions.length === 0 ? null : { kind: "transfer", partitions };
   }
 

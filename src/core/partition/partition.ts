@@ -48,6 +48,7 @@ import { ChunkReplicas } from "./compaction/chunk_replicas.ts";
 import { Cleaner } from "./compaction/cleaner.ts";
 import { PrefixReads } from "./compaction/prefix_reads.ts";
 import { ReadLease } from "./compaction/read_lease.ts";
+import { DeposedAppends, type SealWaiter } from "./deposed_appends.ts";
 import { DiskCredit } from "./disk_credit.ts";
 import { DiskWatch } from "./disk_watch.ts";
 import { type Environment, logPartition, trimTargetOf } from "./environment.ts";
@@ -74,6 +75,7 @@ export { type Environment, logPartition, trimTargetOf } from "./environment.ts";
 export type { MessageHandlers, PartitionFeature } from "./features.ts";
 export type { PeerChannel } from "./peer_channel.ts";
 export { type PeerRequest, PeerRequests } from "./peer_requests.ts";
+export type { SealWaiter } from "./deposed_appends.ts";
 export { ProducerTable } from "./producers.ts";
 export type { StableRange } from "./transactions/transaction_index.ts";
 
@@ -82,6 +84,8 @@ export interface CommitWaiter {
   committed(): void;
   /** This node lost leadership first. The next leader may still recover the batch. */
   failed(slot: Slot): void;
+  /** Set to wait for the seal instead of failing with the leadership. */
+  readonly afterSeal?: SealWaiter;
 }
 
 /** The parts of the broker that every append and commit reaches. */
@@ -113,6 +117,7 @@ export class Partitions {
   electionCount = 0;
   readonly #env: Environment;
   readonly #listener: PartitionListener;
+  readonly #deposed: DeposedAppends;
   readonly #offsets = new LogOffsets();
   readonly #streams: StreamStates;
   readonly #host: ReplicationHost;
@@ -160,6 +165,7 @@ export class Partitions {
     this.cleaner = features.register(new Cleaner(env, peers, this));
     this.followerFetch = features.register(new FollowerFetch(env, peers, this, listener));
     this.transactions = features.register(new PartitionTransactions(env, peers, this, wake));
+    this.#deposed = features.register(new DeposedAppends(env));
     this.sizes = features.register(new ReplicaSizes(env, peers, this));
   }
 
@@ -289,7 +295,11 @@ export class Partitions {
         }
         this.#commit(slot, base, end, bytes, waiter);
       },
-      failed: () => waiter.failed(slot),
+      failed: (_, sentIn) => {
+        if (waiter.afterSeal === undefined) waiter.failed(slot);
+        else if (sentIn === null) waiter.afterSeal.discarded(slot);
+        else this.#deposed.add(slot, sentIn, assigned, waiter.afterSeal);
+      },
       replicated: () => freeBuffer(copy ?? noBytes),
     };
     if (!replicator.produceInPlace(slot, count, copy ?? batch, outcome, this.#host)) {
@@ -586,6 +596,7 @@ export class Partitions {
 
   /** Brings this node's role in line with the metadata. */
   #applyRole(slot: Slot): void {
+    this.#deposed.resolve(slot);
     if (this.#replicator === null) return;
     if (!this.isStored(slot)) {
       if (this.#registered.has(slot) && !this.#streams.isAssigned(slot))

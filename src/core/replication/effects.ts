@@ -9,8 +9,8 @@ import type { PeerMessage } from "./messages.ts";
 /** Receives the outcome of one produced batch, exactly once. */
 export interface AppendWaiter {
   committed(slot: Slot, base: Offset, end: Offset): void;
-  /** The outcome is unknown: the next leader may still recover the batch. */
-  failed(slot: Slot): void;
+  /** The leader has closed. The next one may still recover the batch from `sentIn`, if it was sent. */
+  failed(slot: Slot, sentIn: LeaderEpoch | null): void;
   /** Every member has stored the committed batch, so its buffer may be freed. */
   replicated?(): void;
 }

@@ -435,7 +435,7 @@ export class Leader {
 
   /** Fails every uncommitted batch. The next leader may still recover them. */
   close(): void {
-    for (const { waiter } of this.uncommitted()) waiter?.failed(this.slot);
+    for (const { waiter, epoch } of this.uncommitted()) waiter?.failed(this.slot, epoch);
   }
 
   private uncommitted(): readonly InFlight[] {

@@ -553,6 +553,6 @@ export class Replicator {
     const queue = this.parked.get(slot);
     if (queue === undefined) return;
     this.parked.delete(slot);
-    for (const { waiter } of queue.batches) waiter?.failed(slot);
+    for (const { waiter } of queue.batches) waiter?.failed(slot, null);
   }
 }

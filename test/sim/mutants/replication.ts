@@ -549,7 +549,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/replicator.ts",
-        "for (const { waiter } of queue.batches) waiter?.failed(slot);",
+        "for (const { waiter } of queue.batches) waiter?.failed(slot, null);",
         "",
       ],
     ],

@@ -5,6 +5,7 @@ import { diskBugs } from "./disks.ts";
 import { availabilityBugs } from "./availability.ts";
 import type { ScriptedBug } from "./plant.ts";
 import { quorumBugs } from "./quorum.ts";
+import { pauseBugs } from "./pauses.ts";
 import { rackBugs } from "./racks.ts";
 
 const coordinatorTests = "test/broker/transaction_coordinator.test.ts";
@@ -16,6 +17,7 @@ export const scriptedBugs: readonly ScriptedBug[] = [
   ...quorumBugs,
   ...rackBugs,
   ...diskBugs,
+  ...pauseBugs,
   {
     name: "removed-replica-reports-absent",
     description: "a replica that is removed during a read reports the batch as absent",

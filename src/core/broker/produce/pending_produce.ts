@@ -6,7 +6,7 @@ import { BatchSummary } from "../../../contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type None, none, type Offset, type Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import type { CommitWaiter } from "../../partition/partition.ts";
+import type { CommitWaiter, SealWaiter } from "../../partition/partition.ts";
 import { isolatedProduceMsMax, creditRequiredMax } from "../../../base/limits.ts";
 import type { Broker, Expiring } from "../broker.ts";
 import { endpointsOf, hintOf } from "../api/leader_hints.ts";
@@ -131,8 +131,8 @@ function* hintsOf(topics: readonly TopicResult[]): Iterable<PartitionResult["cur
     for (const { currentLeader } of partitions) yield currentLeader;
 }
 
-/** An appended batch that waits to commit. It fails if this node loses leadership first. */
-export class PendingBatch implements CommitWaiter {
+/** An appended batch that waits to commit. If this node loses leadership first, the seal decides. */
+export class PendingBatch implements CommitWaiter, SealWaiter {
   readonly #broker: Broker;
   readonly #pending: PendingProduce;
   readonly #result: PartitionResult;
@@ -155,6 +155,10 @@ export class PendingBatch implements CommitWaiter {
     this.#baseSequence = f64At(summaries, at + BatchSummary.baseSequence);
   }
 
+  get afterSeal(): SealWaiter {
+    return this;
+  }
+
   markPending(): void {
     this.#result.errorCode = ErrorCode.REQUEST_TIMED_OUT;
     this.#pending.addBatch();
@@ -166,12 +170,20 @@ export class PendingBatch implements CommitWaiter {
     this.#pending.completeBatch();
   }
 
+  discarded(slot: Slot): void {
+    this.#reject(slot, ErrorCode.NOT_LEADER_OR_FOLLOWER);
+  }
+
   failed(slot: Slot): void {
+    this.#reject(slot, this.#pending.unknownOutcomeCode);
+  }
+
+  #reject(slot: Slot, code: number): void {
     reserveSequence(this.#broker, slot, this.#producerId, this.#producerEpoch, this.#baseSequence);
     if (this.#pending.isComplete) return;
     clearOffsets(this.#result);
     rejectNotLeader(this.#broker, this.#pending, slot, this.#result);
-    reject(this.#result, this.#pending.unknownOutcomeCode, leadershipLostMessage);
+    reject(this.#result, code, leadershipLostMessage);
     this.#pending.completeBatch();
   }
 }

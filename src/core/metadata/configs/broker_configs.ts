@@ -60,7 +60,7 @@ const staticConfigs: readonly ConfigSpec[] = [
     "boolean",
     "true",
     any,
-    "Whether leadership returns to the preferred leader every five minutes.",
+    "Whether leadership moves back to a node that returns, and to the preferred leader every five minutes.",
   ),
   readOnly("broker.id", "int", "-1", any, "The legacy name of node.id."),
   readOnly("broker.rack", "string", null, any, "Rack of the node, for rack-aware clients."),

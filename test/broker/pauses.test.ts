@@ -1,0 +1,133 @@
+// A false alarm of the failure detector is harmless. All times are virtual, and therefore exact.
+
+import { expect, setDefaultTimeout, test } from "bun:test";
+import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
+import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { nodeId, partitionIndex, slot as slotOf } from "../../src/base/ids.ts";
+import type { SimNode } from "../sim/node/node.ts";
+import { SteadyCluster } from "../sim/scaling/steady_cluster.ts";
+import type { ScriptedOptions } from "../sim/scripted.ts";
+import { batchOf, produceRequest } from "./data_requests.ts";
+import { OperatedCluster } from "./operations_fixture.ts";
+
+setDefaultTimeout(60_000);
+
+/** One batch is committed, and a second one reaches `followerCount` followers and cannot commit. */
+function withPendingBatch(followerCount: number, options: ScriptedOptions = {}) {
+  const cluster = new OperatedCluster(3, options);
+  cluster.createTopic("t", 1);
+  cluster.fill(1);
+  const leader = cluster.leader();
+  const { id } = leader.machine;
+  const followers = [...cluster.nodes.keys()].filter((each) => each !== id);
+  for (const follower of followers.slice(followerCount)) cluster.partition(id, follower);
+  const call = leader.send("Produce", 9, { ...produceRequest(batchOf(["x"])), timeoutMs: 30_000 });
+  const result = () => leader.responseTo<ProduceResponse>(call)?.topics[0]?.partitions[0];
+  cluster.runUntilIdle();
+  expect(result()).toBeUndefined();
+  const depose = (): void => {
+    const name = { topic: cluster.topic.id, partition: partitionIndex(0) };
+    cluster.commit({ kind: "transfer", partitions: [{ ...name, leader: followers[0] ?? id }] });
+    cluster.runUntilIdle();
+  };
+  return { cluster, leader, result, depose };
+}
+
+test.each([...copysetStrategies])(
+  "deposed leader: acknowledges a batch that its successor recovered (%s)",
+  (strategy) => {
+    const { cluster, result, depose } = withPendingBatch(1, { strategy, writeQuorum: 3 });
+    depose();
+    expect(result()).toMatchObject({ errorCode: ErrorCode.NONE, baseOffset: 1 });
+    expect(cluster.readAll()).toEqual([2]);
+  },
+);
+
+test("deposed leader: acknowledges a batch in the epoch in which it was last sent", () => {
+  const { cluster, leader, result, depose } = withPendingBatch(1, { writeQuorum: 3 });
+  const slot = slotOf(cluster.topic.slots[0] ?? 0);
+  cluster.configure("topic", "pyralog.copyset.strategy", "per_record_hybrid");
+  cluster.runUntilIdle();
+  expect<unknown>([cluster.image.epochOf(slot), cluster.leader() === leader]).toEqual([2, true]);
+  depose();
+  expect(result()).toMatchObject({ errorCode: ErrorCode.NONE, baseOffset: 1 });
+  expect(cluster.readAll()).toEqual([2]);
+});
+
+test("deposed leader: rejects a batch that its successor did not recover", () => {
+  const { cluster, result, depose } = withPendingBatch(0);
+  depose();
+  expect(result()).toMatchObject({ errorCode: ErrorCode.NOT_LEADER_OR_FOLLOWER, baseOffset: -1 });
+  expect(cluster.readAll()).toEqual([1]);
+});
+
+function pause(cluster: SteadyCluster, { process }: SimNode, ms: number): void {
+  const loops = [process?.control.loop, process?.data.loop];
+  for (const loop of loops) loop?.pause();
+  cluster.runFor(ms);
+  for (const loop of loops) loop?.resume();
+}
+
+function start(nodeCount: number, partitions: number, settings = {}) {
+  const cluster = new SteadyCluster(nodeCount, settings).start();
+  const fenced: unknown[] = [];
+  cluster.observers.push({
+    onLog: (_node, _level, event, fields) => {
+      if (event === "node-fenced" && "node" in fields) fenced.push(fields.node);
+    },
+  });
+  cluster.createTopic("t", partitions);
+  const victim = cluster.node(cluster.controller?.id === nodeCount ? 1 : nodeCount);
+  const slots = Array.from(cluster.image.topicByName("t")?.slots ?? [], slotOf);
+  const ledBy = ({ id }: SimNode) =>
+    slots.filter(
+      (slot) => cluster.image.isLedBy(slot, id) && cluster.image.epochStateOf(slot) === "open",
+    );
+  return { cluster, victim, fenced, slots, ledBy };
+}
+
+test.each([
+  ["a voter", 3],
+  ["a learner in the heartbeat ring", 6],
+  ["the controller", 3],
+])("pauses: only the first of several fences a node (%s)", (role, nodeCount) => {
+  const { cluster, victim, fenced, ledBy } = start(nodeCount, 12);
+  const node = role === "the controller" ? (cluster.controller ?? victim) : victim;
+  const before = ledBy(node);
+  for (let i = 0; i < 3; i += 1) {
+    pause(cluster, node, role === "the controller" ? 1200 : 500);
+    cluster.runFor(2000);
+  }
+  expect(fenced).toEqual([node.id]);
+  expect(ledBy(node)).toEqual(before);
+  node.crash();
+  const isFenced = () => cluster.image.nodeOf(node.id)?.state === "fenced";
+  expect(cluster.runUntil("a fence", isFenced)).toBeLessThan(10);
+});
+
+test.each([...copysetStrategies])(
+  "pauses: leaderships move within 300 ms and return within 2 s (%s)",
+  (copysetStrategy) => {
+    const { cluster, victim, ledBy } = start(3, 30, { copysetStrategy });
+    const counts = () => cluster.nodes.map((node) => ledBy(node).length);
+    pause(cluster, victim, 290);
+    expect([ledBy(victim).length, counts().reduce((a, b) => a + b)]).toEqual([0, 30]);
+    cluster.runFor(2000);
+    expect(counts()).toEqual([10, 10, 10]);
+  },
+);
+
+test("pauses: the return of leaderships does not undo a later transfer", () => {
+  const { cluster, victim, ledBy } = start(3, 3);
+  pause(cluster, victim, 500);
+  cluster.runUntil("the return", () => ledBy(victim).length === 1);
+  const topic = cluster.image.topicByName("t")?.id;
+  const leader = nodeId((victim.id % 3) + 1);
+  const partitions = ledBy(victim).flatMap((slot) =>
+    topic === undefined ? [] : [{ topic, partition: cluster.image.slotPartition(slot), leader }],
+  );
+  cluster.commit({ kind: "transfer", partitions });
+  cluster.runFor(2000);
+  expect(ledBy(victim)).toEqual([]);
+});

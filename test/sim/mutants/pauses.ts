@@ -1,0 +1,45 @@
+// Planted bugs in the handling of false alarms: deposed leaders, returning leaderships and timeouts.
+
+import type { ScriptedBug } from "./plant.ts";
+
+const appends = "src/core/partition/deposed_appends.ts";
+const clusterTests = "test/broker/pauses.test.ts";
+
+export const pauseBugs: readonly ScriptedBug[] = [
+  {
+    name: "deposed-leader-fails-at-once",
+    description:
+      "a deposed leader rejects a batch that its successor recovers, so it is stored twice",
+    edits: [["src/core/partition/partition.ts", "waiter.afterSeal === undefined", "true"]],
+    test: [clusterTests, "a batch that its successor recovered .per_partition"],
+    violation: /\+ +"errorCode": 6/,
+  },
+  {
+    name: "deposed-leader-ignores-end",
+    description: "a deposed leader acknowledges a batch beyond the end of its epoch",
+    edits: [[appends, "owner.epoch === waiting.epoch", "true"]],
+    test: [clusterTests, "its successor did not recover"],
+    violation: /\+ +"errorCode": 0/,
+  },
+  {
+    name: "deposed-leader-ignores-loss",
+    description: "a deposed leader acknowledges a batch of an epoch that may have lost data",
+    edits: [[appends, "|| owner.lossPossible", ""]],
+    test: ["test/broker/deposed_appends.test.ts", "may have lost data"],
+    violation: /Received: "committed discarded"/,
+  },
+  {
+    name: "leaderships-stay-away",
+    description: "a node that paused waits for the periodic election to lead again",
+    edits: [["src/core/controller/membership.ts", "this.#returns.onNodeChange(node, record);", ""]],
+    test: [clusterTests, "return within 2 s .per_partition"],
+    violation: /\+ +15,/,
+  },
+  {
+    name: "every-pause-fences",
+    description: "a node that only paused keeps the short timeout",
+    edits: [["src/core/controller/failure_detector.ts", "2 * health.pauseMs", "0"]],
+    test: [clusterTests, "only the first of several .* .a voter"],
+    violation: /expect\(fenced\)/,
+  },
+];
