@@ -118,7 +118,13 @@ export class EpochRecovery {
 
   /** Call when the metadata changes while this epoch is still recovering. */
   applyEpochs(epochs: PartitionEpochs, effects: ReplicationEffects): void {
+    const wasClean = this.abandoned === undefined;
     this.epochs = epochs;
+    // Committed batches pass the fence, so a survivor may have more than it reported long ago.
+    if (wasClean && this.abandoned !== undefined && this.state === "sealing") {
+      this.responses.clear();
+      this.sendSeals(effects);
+    }
     // The old leader has trimmed records that this recovery was about to give up on.
     if (epochs.logStart > this.end) this.state = "sealing";
     this.decide(effects);

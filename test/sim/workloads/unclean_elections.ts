@@ -1,7 +1,7 @@
 // An operator who requests unclean elections for one topic whenever it fails over. Its rules:
 //
 // U1. An epoch ends below a committed offset only after an unclean election, and only if no surviving
-//     replica stored the batch at its end.
+//     replica had the batch at its end when the failover began.
 // U2. A consumer skips an offset only if an unclean election found it on no surviving replica.
 // U3. A fetched record stays at its offset, unless OffsetForLeaderEpoch reveals its truncation (KIP-320).
 // U4. No replica's high watermark is above its leader's.
@@ -32,10 +32,12 @@ interface Fetched {
   readonly value: string;
 }
 
+/** For each `epoch/offset`, the replicas that are not abandoned and have it synced. */
+type Survivors = ReadonlyMap<string, readonly NodeId[]>;
+
 interface Election {
   readonly epoch: number;
-  /** For each `epoch/offset`, the replicas that were not abandoned and had it synced. */
-  readonly survivors: ReadonlyMap<string, readonly NodeId[]>;
+  readonly survivors: Survivors;
 }
 
 /** Both a workload and its checker. */
@@ -71,6 +73,7 @@ class UncleanModel {
     abandoned: [],
   };
   #target = 1;
+  #atFailover: Survivors | null = null;
 
   constructor(scenario: Scenario) {
     this.#scenario = scenario;
@@ -235,21 +238,29 @@ class UncleanModel {
     if (
       election.epoch > before.epoch ||
       election.abandoned.some((node) => !before.abandoned.includes(node))
-    )
-      this.#onElection(slot, election.epoch);
-    const epoch = this.#target;
-    this.#target = image.targetOf(slot);
-    if (epoch === this.#target) return;
+    ) {
+      this.#elections.push({ epoch: election.epoch, survivors: this.#findSurvivors(slot) });
+      this.#scenario.count("uncleanElections");
+    }
+    if (this.#target !== image.targetOf(slot)) this.#onSeal(slot, this.#target);
+    if (image.epochStateOf(slot) === "recovering") this.#atFailover ??= this.#findSurvivors(slot);
+  }
+
+  #onSeal(slot: Slot, epoch: number): void {
+    const { cluster } = this.#scenario;
+    const { image } = cluster;
     const { end } = image.epochEnd(slot, epoch, image.targetStartOf(slot));
-    const last = this.#elections.at(-1);
-    const survivors = (last?.survivors.get(`${epoch}/${end}`) ?? []).filter((id) =>
-      this.#batchesOn(cluster.node(id)).some((each) => each.epoch === epoch && each.base === end),
-    );
-    this.#ends.set(epoch, { end, mayTruncate: last?.epoch === epoch && survivors.length === 0 });
+    const isSurvivor = (id: NodeId): boolean =>
+      !this.#abandoned.has(id) &&
+      this.#batchesOn(cluster.node(id)).some((each) => each.epoch === epoch && each.base === end);
+    const hasSurvived = this.#atFailover?.get(`${epoch}/${end}`)?.some(isSurvivor) === true;
+    this.#ends.set(epoch, { end, mayTruncate: this.#last.epoch === epoch && !hasSurvived });
+    this.#target = image.targetOf(slot);
+    this.#atFailover = null;
     this.#abandoned.clear();
   }
 
-  #onElection(slot: Slot, lastEpoch: number): void {
+  #findSurvivors(slot: Slot): Survivors {
     const { nodes, image } = this.#scenario.cluster;
     const epochs = image.epochsOf(slot);
     const survivors = new Map<string, NodeId[]>();
@@ -261,8 +272,7 @@ class UncleanModel {
         if (position <= node.drive.log.durable)
           survivors.set(key, [...(survivors.get(key) ?? []), node.id]);
       }
-    this.#elections.push({ epoch: lastEpoch, survivors });
-    this.#scenario.count("uncleanElections");
+    return survivors;
   }
 
   *verify(): Task {
