@@ -25,10 +25,18 @@ export async function runCatchUp(bytes: number, report: (line: string) => void):
     equal((await alterConfigs(connection, brokerResource, "", [change])).error, 0);
     connection.close();
   };
+  // On a slow machine, a node can start out fenced or with an impaired disk, and then leads nothing.
+  await operator.until(
+    "the cluster is healthy",
+    async () => (await operator.health()).status === "healthy",
+  );
   await client.admin.createTopic({ name: "t", partitions });
+  await operator.until("node 3 leads a partition", async () =>
+    (await client.admin.topic("t")).partitions.some(({ leader }) => leader === 3),
+  );
   await operator.run("cluster shutdown 3");
   equal(await cluster.server(3).exited, 0);
-  match(cluster.server(3).log(), /"partitions":2,"remaining":0/);
+  match(cluster.server(3).log(), /"partitions":[1-9],"remaining":0/);
 
   const producer = client.producer();
   const value = new Uint8Array(recordBytes);
