@@ -172,15 +172,17 @@ test("disk faults: nothing moves while all disks are equally slow", () => {
 
 test("disk faults: a node leads again once its disk has recovered, and later after a relapse", () => {
   const cluster = new DiskCluster();
-  const { follower } = cluster;
+  const { follower, leaders } = cluster;
   for (const holdMs of [10_000, 20_000]) {
     follower.stallDisk();
     cluster.produceFor(2000);
     follower.resumeDisk();
     cluster.runFor(holdMs - 500);
     expect(cluster.impaired).toEqual([follower.id]);
+    expect(cluster.leaders).not.toContain(follower.id);
     cluster.runFor(1000);
     expect(cluster.impaired).toEqual([]);
+    cluster.runUntil("the return of leadership", () => cluster.leaders.join() === leaders.join());
   }
   expect(cluster.count("node-disk-impaired")).toBe(2);
 });
