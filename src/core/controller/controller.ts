@@ -19,7 +19,7 @@ import {
   none,
   type LogPosition,
 } from "../../base/ids.ts";
-import { commandBytesMax, announceIntervalMs, metadataEntryBytesMax } from "../../base/limits.ts";
+import { commandBytesMax, metadataEntryBytesMax } from "../../base/limits.ts";
 import type { ControllerState, QuorumState } from "../../contracts/host/node_contract.ts";
 import { Random } from "../../base/random.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
@@ -49,21 +49,25 @@ import {
   type ControlMessage,
   decodeControl,
   encodeControl,
-  type Greeting,
-  type Invitation,
 } from "./control_codec.ts";
 import { decodeCommand, decodeOutcome, encodeCommand, encodeOutcome } from "./command_codec.ts";
-import type {
-  ControlEffects,
-  ControlInput,
-  PeerEndpoint,
-  ControlOptions,
-} from "./control_contract.ts";
+import type { ControlEffects, ControlInput, ControlOptions } from "./control_contract.ts";
 import { Bootstrap } from "./bootstrap.ts";
+import { Discovery } from "./discovery.ts";
 import { Journal, type Origin } from "./journal.ts";
 import { Membership } from "./membership.ts";
 import { MetadataReplica } from "./metadata_replica.ts";
-import { type Proposer, internalRequest, type Proposal, Proposals, timedOut } from "./proposals.ts";
+import {
+  type Proposer,
+  duplicateNode,
+  internalProposer,
+  internalRequest,
+  type Proposal,
+  Proposals,
+  timedOut,
+  tooLarge,
+  unknownCommand,
+} from "./proposals.ts";
 import { initialConfiguration } from "./raft_values.ts";
 import { Reachability } from "./reachability.ts";
 import { Snapshots } from "./snapshots.ts";
@@ -75,11 +79,6 @@ export { controlLimits } from "./control_contract.ts";
 
 /** Keeps the control thread's random streams separate from the data thread's. */
 const randomStream = 0x10000;
-
-interface UnregisteredPeer extends PeerEndpoint {
-  /** The outdated registration that this address overrides, if there is one. */
-  readonly incarnation: number | undefined;
-}
 
 export class ControlNode {
   readonly #settings: Settings;
@@ -93,17 +92,13 @@ export class ControlNode {
   #lastRead = 0;
   /** Null until this node has bootstrapped or joined a cluster. */
   #raft: Raft | null = null;
-  #bootstrap: Bootstrap | null = null;
-  #greetAt = 0;
   #startupSnapshot: SnapshotMetadata | null = null;
-  /** Connected peers by member ID. */
-  readonly #nodes = new Map<MemberId, NodeId>();
-  readonly #members = new Map<NodeId, MemberId>();
+  readonly #discovery: Discovery = new Discovery(this, {
+    send: (node, message) => this.#sendToNode(node, message),
+    stepRaft: (input) => this.#stepRaft(input),
+  });
   readonly #membership: Membership;
   readonly #reachability: Reachability;
-  /** Peer addresses learned from greetings. Each is used until that peer registers. */
-  readonly #unregisteredPeers = new Map<NodeId, UnregisteredPeer>();
-  #nodesChanged = false;
   #random: Random | null = null;
   #now = 0;
   #wall = 0;
@@ -170,7 +165,7 @@ export class ControlNode {
     if (leader === null) return null;
     return leader === this.#options.member
       ? this.#settings.nodeId
-      : (this.#nodes.get(leader) ?? null);
+      : (this.#discovery.nodes.get(leader) ?? null);
   }
 
   /** Returns the state if it has changed since the last call. */
@@ -194,7 +189,8 @@ export class ControlNode {
     this.#effects = effects;
     this.#handleInput(input);
     this.#processProposals();
-    if (this.#nodesChanged) this.#publishPeers();
+    if (this.#discovery.hasPeerChanges)
+      effects.setPeers(this.#discovery.pollPeers(this.#settings.nodeId));
     this.#effects = null;
   }
 
@@ -237,13 +233,11 @@ export class ControlNode {
       case "snapshot-failed":
         return this.#onSnapshotWritten(input.index, input.kind === "snapshot-done");
       case "servers-discovered":
-        return this.#bootstrap?.setServers(input.nodes);
+        return this.#discovery.bootstrap?.setServers(input.nodes);
       case "peer-up":
-        this.#nodes.set(input.member, input.node);
-        this.#members.set(input.node, input.member);
+        this.#discovery.onPeerUp(input.node, input.member);
         this.#reachability.refused.delete(input.node);
         this.#membership.onProcessStart(input.node);
-        this.#greetAt = 0;
         return this.#stepRaft({ kind: "member-connected", member: input.member });
       case "peer-down":
         return this.#onPeerDown(input.node, input.isRejected);
@@ -262,7 +256,7 @@ export class ControlNode {
     if (this.#startupSnapshot !== null)
       return this.#fatal("journal-missing", "a snapshot exists, but the log after it is missing");
     if (hasPeers) {
-      this.#bootstrap = new Bootstrap({ node: nodeId, member, clusterId });
+      this.#discovery.bootstrap = new Bootstrap({ node: nodeId, member, clusterId });
       return;
     }
     this.#join({ clusterId, configuration: initialConfiguration([member], 1) });
@@ -271,14 +265,16 @@ export class ControlNode {
   #transferLeadership(): void {
     if (this.#leaderTerm === 0) return;
     const { voters = [] } = this.#raft?.configuration ?? {};
-    const next = voters.find((voter) => voter !== this.#options.member && this.#nodes.has(voter));
+    const next = voters.find(
+      (voter) => voter !== this.#options.member && this.#discovery.nodes.has(voter),
+    );
     if (next !== undefined) this.#stepRaft({ kind: "transfer", to: next });
   }
 
   /** Records the cluster in an empty journal and starts Raft. */
   #join(origin: Origin): void {
     this.#journal.begin(origin, this.#append);
-    this.#bootstrap = null;
+    this.#discovery.bootstrap = null;
     this.#startRaft();
     const { clusterId, configuration } = origin;
     const voters = configuration.voters.length;
@@ -336,7 +332,7 @@ export class ControlNode {
   };
 
   #send(to: MemberId, message: ControlMessage): void {
-    const node = this.#nodes.get(to);
+    const node = this.#discovery.nodes.get(to);
     if (node !== undefined) this.#sendToNode(node, message);
   }
 
@@ -358,19 +354,8 @@ export class ControlNode {
 
   #onMetadataChange(change: MetadataChange): void {
     if (change.kind !== "node-changed") return;
-    this.#nodesChanged = true;
+    this.#discovery.hasPeerChanges = true;
     this.#membership.onNodeChange(change.node, this.image.nodeOf(change.node));
-  }
-
-  #publishPeers(): void {
-    this.#nodesChanged = false;
-    const known: PeerEndpoint[] = [];
-    for (const { node, peerHost: host, peerPort: port } of this.image.nodes())
-      if (node !== this.#settings.nodeId && port > 0) known.push({ node, host, port });
-    for (const { node, host, port, incarnation } of this.#unregisteredPeers.values())
-      if (this.image.nodeOf(node)?.incarnation === incarnation) known.push({ node, host, port });
-      else this.#unregisteredPeers.delete(node);
-    this.#out.setPeers(known);
   }
 
   // Proposals.
@@ -423,7 +408,7 @@ export class ControlNode {
     if (old === undefined || (command.kind === "register" && command.diskId === old)) return false;
     const { voters, learners, outgoing } = raft.configuration;
     // A connected member is not removed. Planning rejects the conflicting command instead.
-    const isUsed = old === this.#options.member || this.#nodes.has(old);
+    const isUsed = old === this.#options.member || this.#discovery.nodes.has(old);
     if (isUsed || ![...voters, ...learners, ...outgoing].includes(old)) return false;
     const rest = (members: readonly MemberId[]) => members.filter((member) => member !== old);
     this.#stepRaft({ kind: "change", request: 0, voters: rest(voters), learners: rest(learners) });
@@ -434,7 +419,7 @@ export class ControlNode {
   #isDuplicateNode({ command }: Proposal): boolean {
     if (command.kind !== "register") return false;
     const old = this.image.nodeOf(command.node)?.memberId;
-    return old !== undefined && old !== command.diskId && this.#nodes.has(old);
+    return old !== undefined && old !== command.diskId && this.#discovery.nodes.has(old);
   }
 
   /**
@@ -551,7 +536,8 @@ export class ControlNode {
     this.#membership.sampleDisk(this.image, this.#raft?.journalWaitMs ?? 0);
     this.#maintainMembership();
     if (this.#raft?.isSendingSnapshot === false) this.#snapshots.releaseOutgoing();
-    this.#greet();
+    const origin = this.#discovery.greet(now, this.#raft);
+    if (origin !== null) this.#join(origin);
   }
 
   #sendHeartbeats(raft: Raft): void {
@@ -621,32 +607,14 @@ export class ControlNode {
     }
   }
 
-  /** A node without a controller announces itself, to bootstrap a cluster or to join one. */
-  #greet(): void {
-    // A node that is the only bootstrap server has no peer to wait for.
-    if (this.#now < this.#greetAt || (this.#members.size === 0 && this.#bootstrap === null)) return;
-    // A node without metadata can receive from the controller before it knows where to respond.
-    const leader = this.#raft?.leader ?? null;
-    if (leader !== null && (this.image.nodeCount > 0 || this.#nodes.has(leader))) return;
-    this.#greetAt = this.#now + announceIntervalMs;
-    const { clusterId, seen } = this.#bootstrap?.greeting() ?? { clusterId: "", seen: [] };
-    const greeting: Greeting = { kind: "greeting", ...this.address, clusterId, seen };
-    for (const node of this.#members.keys()) this.#sendToNode(node, greeting);
-    const origin = this.#bootstrap?.agreedOrigin() ?? null;
-    if (origin !== null) this.#join(origin);
-  }
-
   #onPeerDown(node: NodeId, isRejected: boolean): void {
-    const member = this.#members.get(node);
-    this.#members.delete(node);
-    if (member !== undefined) this.#nodes.delete(member);
+    const member = this.#discovery.onPeerDown(node);
     if (isRejected) this.#reachability.refused.add(node);
     const dead = this.#membership.onPeerDown(node, member, isRejected);
     if (dead !== null) {
       this.#stepRaft({ kind: "member-exited", member: dead });
       this.#maintainMembership();
     }
-    this.#bootstrap?.onDisconnect(node);
     this.#proposals.onDisconnect(node);
   }
 
@@ -655,13 +623,17 @@ export class ControlNode {
     if (isRejected(message)) return this.#logMalformed(from, message);
     switch (message.kind) {
       case "greeting":
-        return this.#handleGreeting(from, message);
-      case "invitation":
-        return this.#handleInvitation(message);
-      case "redirect": {
-        const { node, host, port } = message;
-        return this.#addPeer({ node, host, port });
+        this.#reachability.onGreeting(from);
+        if (this.#leaderTerm > 0 && this.image.nodeOf(from) !== undefined)
+          this.#membership.onAnnouncement(from);
+        return this.#discovery.onGreeting(from, message, this.#raft, this.#journal.origin);
+      case "invitation": {
+        const { clusterId, configuration } = message;
+        if (this.#discovery.bootstrap !== null) this.#join({ clusterId, configuration });
+        return;
       }
+      case "redirect":
+        return this.#discovery.addPeer(message);
       case "node-heartbeat":
         if (this.image.nodeOf(from)?.bootId !== message.bootId) {
           this.#reachability.unregistered.add(from);
@@ -706,59 +678,6 @@ export class ControlNode {
     this.#out.log("error", "peer-message-unreadable", { from, reason });
   }
 
-  /** Adds a peer that is not registered or has changed its address. */
-  #addPeer(known: PeerEndpoint): void {
-    const incarnation = this.image.nodeOf(known.node)?.incarnation;
-    this.#unregisteredPeers.set(known.node, { ...known, incarnation });
-    this.#nodesChanged = true;
-  }
-
-  #handleGreeting(from: NodeId, greeting: Greeting): void {
-    this.#reachability.onGreeting(from);
-    if (this.#leaderTerm > 0 && this.image.nodeOf(from) !== undefined)
-      this.#membership.onAnnouncement(from);
-    const member = this.#members.get(from);
-    if (member === undefined) {
-      // A response needs an outbound connection, so open one first.
-      return this.#addPeer({ node: from, host: greeting.host, port: greeting.port });
-    }
-    if (this.#bootstrap !== null) return this.#bootstrap.onGreeting(from, member, greeting);
-    const raft = this.#raft;
-    if (raft === null) return;
-    this.#stepRaft({ kind: "member-connected", member });
-    const configuration = this.#journal.origin?.configuration ?? emptyConfiguration;
-    const isInitialMember = [...configuration.voters, ...configuration.learners].includes(member);
-    if (this.#leaderTerm > 0 && !isInitialMember) this.#admit(raft, member);
-    if (this.#leaderTerm === 0 && !isInitialMember) return this.#redirectToController(from);
-    if (greeting.clusterId === "") return;
-    const clusterId = this.#journal.origin?.clusterId ?? this.image.clusterId;
-    const invitation = {
-      clusterId,
-      configuration: isInitialMember ? configuration : emptyConfiguration,
-    };
-    this.#sendToNode(from, { kind: "invitation", ...invitation });
-  }
-
-  /** Only the controller admits members, and it may not be one of the node's bootstrap servers. */
-  #redirectToController(to: NodeId): void {
-    const { leader } = this;
-    const known = leader === null ? undefined : this.image.nodeOf(leader);
-    if (known === undefined || known.peerPort === 0) return;
-    const { node, peerHost: host, peerPort: port } = known;
-    this.#sendToNode(to, { kind: "redirect", node, host, port });
-  }
-
-  /** Adds a new member as a learner. */
-  #admit(raft: Raft, member: MemberId): void {
-    const { voters, learners, outgoing } = raft.configuration;
-    if ([...voters, ...learners, ...outgoing].includes(member)) return;
-    this.#stepRaft({ kind: "change", request: 0, voters, learners: [...learners, member] });
-  }
-
-  #handleInvitation({ clusterId, configuration }: Invitation): void {
-    if (this.#bootstrap !== null) this.#join({ clusterId, configuration });
-  }
-
   // Snapshots.
 
   #snapshotIfDue(raft: Raft): void {
@@ -798,29 +717,3 @@ export class ControlNode {
 
 const tornJournalMessage =
   "the latest journal record is corrupt, so this node's Raft vote is unknown; if the cluster has other voters, restart this node with an empty data directory to rejoin";
-
-const internalProposer: Proposer = { node: null, bootId: 0, request: internalRequest };
-
-const duplicateNode: Outcome = {
-  kind: "register",
-  result: {
-    code: ErrorCode.DUPLICATE_BROKER_REGISTRATION,
-    message: "another node with this server.node_id is running; node IDs must be unique",
-  },
-};
-
-const unknownCommand: Outcome = {
-  kind: "rejected",
-  result: {
-    code: ErrorCode.UNSUPPORTED_VERSION,
-    message: "the controller runs a version that does not support this command",
-  },
-};
-
-const tooLarge: Outcome = {
-  kind: "rejected",
-  result: {
-    code: ErrorCode.POLICY_VIOLATION,
-    message: "the request is too large for one metadata log entry; split it into smaller requests",
-  },
-};

@@ -176,3 +176,29 @@ const unknownOutcome =
 export function timedOut(message: string): Outcome {
   return { kind: "rejected", result: { code: ErrorCode.REQUEST_TIMED_OUT, message } };
 }
+
+export const internalProposer: Proposer = { node: null, bootId: 0, request: internalRequest };
+
+export const duplicateNode: Outcome = {
+  kind: "register",
+  result: {
+    code: ErrorCode.DUPLICATE_BROKER_REGISTRATION,
+    message: "another node with this server.node_id is running; node IDs must be unique",
+  },
+};
+
+export const unknownCommand: Outcome = {
+  kind: "rejected",
+  result: {
+    code: ErrorCode.UNSUPPORTED_VERSION,
+    message: "the controller runs a version that does not support this command",
+  },
+};
+
+export const tooLarge: Outcome = {
+  kind: "rejected",
+  result: {
+    code: ErrorCode.POLICY_VIOLATION,
+    message: "the request is too large for one metadata log entry; split it into smaller requests",
+  },
+};

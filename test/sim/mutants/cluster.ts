@@ -298,7 +298,7 @@ export const clusterBugs: readonly PlantedBug[] = [
     name: "joining-node-not-redirected",
     description: "a joining node is not redirected to the controller",
     edits: [
-      ["src/core/controller/controller.ts", "return this.#redirectToController(from);", "return;"],
+      ["src/core/controller/discovery.ts", "return this.#redirectToController(from);", "return;"],
     ],
     violation: /node \d is not ready/,
     overrides: {

@@ -1,0 +1,134 @@
+// How nodes find each other. A node without a controller greets its peers. New nodes bootstrap a
+// cluster from those greetings (ADR 18); an existing cluster admits the node as a learner.
+
+import type { MemberId, NodeId } from "../../base/ids.ts";
+import { announceIntervalMs } from "../../base/limits.ts";
+import type { ClusterImage } from "../metadata/metadata.ts";
+import { emptyConfiguration, type Raft, type RaftInput } from "../raft/raft.ts";
+import type { Bootstrap } from "./bootstrap.ts";
+import type { ControlMessage, Greeting } from "./control_codec.ts";
+import type { PeerEndpoint } from "./control_contract.ts";
+import type { Origin } from "./journal.ts";
+
+interface DiscoveryHost {
+  readonly image: ClusterImage;
+  readonly address: { readonly host: string; readonly port: number };
+  /** The controller, or null if none is known or connected. */
+  readonly leader: NodeId | null;
+}
+
+interface DiscoveryEffects {
+  send(node: NodeId, message: ControlMessage): void;
+  stepRaft(input: RaftInput): void;
+}
+
+interface UnregisteredPeer extends PeerEndpoint {
+  /** The outdated registration that this address overrides, if there is one. */
+  readonly incarnation: number | undefined;
+}
+
+export class Discovery {
+  /** The connected peers, in both directions. */
+  readonly nodes = new Map<MemberId, NodeId>();
+  readonly members = new Map<NodeId, MemberId>();
+  /** Null unless this node is waiting to form or join its first cluster. */
+  bootstrap: Bootstrap | null = null;
+  /** Whether `pollPeers` has a new list. */
+  hasPeerChanges = false;
+  readonly #host: DiscoveryHost;
+  readonly #effects: DiscoveryEffects;
+  /** Peer addresses learned from greetings. Each is used until that peer registers. */
+  readonly #unregisteredPeers = new Map<NodeId, UnregisteredPeer>();
+  #greetAt = 0;
+
+  constructor(host: DiscoveryHost, effects: DiscoveryEffects) {
+    this.#host = host;
+    this.#effects = effects;
+  }
+
+  onPeerUp(node: NodeId, member: MemberId): void {
+    this.nodes.set(member, node);
+    this.members.set(node, member);
+    this.#greetAt = 0;
+  }
+
+  /** Returns the node's member ID if it was connected. */
+  onPeerDown(node: NodeId): MemberId | undefined {
+    const member = this.members.get(node);
+    this.members.delete(node);
+    if (member !== undefined) this.nodes.delete(member);
+    this.bootstrap?.onDisconnect(node);
+    return member;
+  }
+
+  /** Adds a peer that is not registered or has changed its address. */
+  addPeer({ node, host, port }: PeerEndpoint): void {
+    const incarnation = this.#host.image.nodeOf(node)?.incarnation;
+    this.#unregisteredPeers.set(node, { node, host, port, incarnation });
+    this.hasPeerChanges = true;
+  }
+
+  /** Returns the peers that `self` should connect to. */
+  pollPeers(self: NodeId): PeerEndpoint[] {
+    const { image } = this.#host;
+    this.hasPeerChanges = false;
+    const known: PeerEndpoint[] = [];
+    for (const { node, peerHost: host, peerPort: port } of image.nodes())
+      if (node !== self && port > 0) known.push({ node, host, port });
+    for (const { node, host, port, incarnation } of this.#unregisteredPeers.values())
+      if (image.nodeOf(node)?.incarnation === incarnation) known.push({ node, host, port });
+      else this.#unregisteredPeers.delete(node);
+    return known;
+  }
+
+  /** Greets the peers if that is due. Returns the new cluster once the bootstrap servers agree. */
+  greet(now: number, raft: Raft | null): Origin | null {
+    const { image, address } = this.#host;
+    // A node that is the only bootstrap server has no peer to wait for.
+    if (now < this.#greetAt || (this.members.size === 0 && this.bootstrap === null)) return null;
+    // A node without metadata can receive from the controller before it knows where to respond.
+    const leader = raft?.leader ?? null;
+    if (leader !== null && (image.nodeCount > 0 || this.nodes.has(leader))) return null;
+    this.#greetAt = now + announceIntervalMs;
+    const { clusterId, seen } = this.bootstrap?.greeting() ?? { clusterId: "", seen: [] };
+    const greeting: Greeting = { kind: "greeting", ...address, clusterId, seen };
+    for (const node of this.members.keys()) this.#effects.send(node, greeting);
+    return this.bootstrap?.agreedOrigin() ?? null;
+  }
+
+  /** `origin` is how this node's cluster began, if its journal still says so. */
+  onGreeting(from: NodeId, greeting: Greeting, raft: Raft | null, origin: Origin | null): void {
+    const member = this.members.get(from);
+    // A response needs an outbound connection, so open one first.
+    if (member === undefined) return this.addPeer({ ...greeting, node: from });
+    if (this.bootstrap !== null) return this.bootstrap.onGreeting(from, member, greeting);
+    if (raft === null) return;
+    this.#effects.stepRaft({ kind: "member-connected", member });
+    const initial = origin?.configuration ?? emptyConfiguration;
+    const isInitialMember = [...initial.voters, ...initial.learners].includes(member);
+    if (!isInitialMember) {
+      if (raft.role !== "leader") return this.#redirectToController(from);
+      this.#admit(raft, member);
+    }
+    if (greeting.clusterId === "") return;
+    const clusterId = origin?.clusterId ?? this.#host.image.clusterId;
+    const configuration = isInitialMember ? initial : emptyConfiguration;
+    this.#effects.send(from, { kind: "invitation", clusterId, configuration });
+  }
+
+  /** Only the controller admits members, and it may not be one of the node's bootstrap servers. */
+  #redirectToController(to: NodeId): void {
+    const { leader, image } = this.#host;
+    const known = leader === null ? undefined : image.nodeOf(leader);
+    if (known === undefined || known.peerPort === 0) return;
+    const { node, peerHost: host, peerPort: port } = known;
+    this.#effects.send(to, { kind: "redirect", node, host, port });
+  }
+
+  /** Adds a new member as a learner. */
+  #admit(raft: Raft, member: MemberId): void {
+    const { voters, learners, outgoing } = raft.configuration;
+    if ([...voters, ...learners, ...outgoing].includes(member)) return;
+    this.#effects.stepRaft({ kind: "change", request: 0, voters, learners: [...learners, member] });
+  }
+}
