@@ -145,6 +145,15 @@ test("registry: Avro types may be used first, or defined twice if the definition
   expect(() => tasks.describe(events("int"), false)).toThrow("Money has two different definitions");
 });
 
+test("registry: an Avro schema whose alias names another field is compatible with itself", () => {
+  const fields = [
+    { name: "a", type: "int", aliases: ["b"] },
+    { name: "b", type: "string" },
+  ];
+  const schema = source("AVRO", { type: "record", name: "R", fields });
+  expect(tasks.compare(schema, schema)).toEqual([]);
+});
+
 test("registry: a Protobuf payload names its message by index, counting map entries", () => {
   const schema = readProto("modern.proto");
   const bytes = encode(schema, '{"big_number":18446744073709551615}', "Event.Second");

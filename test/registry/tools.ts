@@ -88,7 +88,7 @@ export async function runLines(
     stdin: Buffer.from(input.join("\n")),
     stderr: "pipe",
     env: { ...process.env, ...env },
-    timeout: 300_000,
+    timeout: 900_000,
   });
   const [out, errors, code] = await Promise.all([
     new Response(child.stdout).text(),

@@ -58,6 +58,15 @@ function checkRecords(writer: Texts, records: readonly string[], differences: Di
   }
 }
 
+/** The changes that Java's compatibility checker accepts, but its reader does not. */
+function explainReadError({ readError = "", isInDefault }: Verdict): string | undefined {
+  if (isInDefault) return "Java cannot apply a default that it accepted";
+  if (readError.includes("Collection claims")) return "Java sizes an array by the reader's type";
+  // The union has a branch with the same name in another namespace.
+  const isMoved = /Found \w+\.(\w+), expecting union\[(\w+, )*\1\b/.test(readError);
+  return isMoved ? "Java selects a union branch by its full name" : undefined;
+}
+
 async function compareWithJava(cases: readonly (readonly [reader: Texts, writer: Texts])[]) {
   needTool("javac", "openjdk-17-jdk-headless");
   const java = [needJava(17), "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xss512k"];
@@ -83,9 +92,12 @@ async function compareWithJava(cases: readonly (readonly [reader: Texts, writer:
     const rules = tasks.compare(readerSchema, writerSchema).map(({ rule }) => rule);
     differences.count(rules[0] ?? "compatible");
     if (java.verdict !== (rules.length === 0 ? "COMPATIBLE" : "INCOMPATIBLE"))
-      differences.add(false, { reader, writer, rules, java: java.verdict });
+      differences.add(
+        java.verdict.includes("matches multiple fields") && "Java throws for an ambiguous alias",
+        { reader, writer, rules, java: java.verdict },
+      );
     if (rules.length === 0 && java.readError !== undefined)
-      differences.add(java.isInDefault && "Java cannot apply a default that it accepted", {
+      differences.add(explainReadError(java), {
         reader,
         writer,
         readError: java.readError,

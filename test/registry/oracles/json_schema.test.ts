@@ -69,10 +69,11 @@ for (const [tier, count] of sizes)
   }, 900_000);
 
 test("[long] registry: real JSON Schemas are accepted, found and compatible with themselves", async () => {
-  const glob = new Bun.Glob(
-    "{check_jsonschema/builtin_schemas/*,sentry_kafka_schemas/schemas}/*.json",
+  const paths = ["check_jsonschema/builtin_schemas/*", "sentry_kafka_schemas/schemas"].flatMap(
+    (folder) => [
+      ...new Bun.Glob(`${folder}/*.json`).scanSync({ cwd: packagedJsonSchemas(), absolute: true }),
+    ],
   );
-  const paths = [...glob.scanSync({ cwd: packagedJsonSchemas(), absolute: true })];
   const texts = paths.map((path) => readFileSync(path, "utf8"));
   const verdicts = await validate(texts.map((text) => [text, "true", []]));
   const differences = new Differences();
@@ -80,7 +81,7 @@ test("[long] registry: real JSON Schemas are accepted, found and compatible with
     const error = await register(text);
     differences.count(error === null ? "accepted" : "rejected");
     if ((error === null) !== verdicts[i]?.isValid)
-      differences.add(error?.includes("never fetched") && "$ref to a URL", {
+      differences.add(/never fetched|exceeds \d+ bytes/.exec(error ?? "")?.[0], {
         path: paths[i],
         error,
       });

@@ -60,9 +60,14 @@ export function compareAvro(readerSchema: AvroSchema, writerSchema: AvroSchema):
 
   function compareFields(reader: AvroRecord, writer: AvroRecord, parent: string): Result {
     const written = new Map(writer.fields.map((field) => [field.name, field]));
+    const names = new Set(reader.fields.map(({ name }) => name));
     return reader.fields.flatMap((field) => {
       const path = `${parent}.${field.name}`;
-      const matches = [field.name, ...field.aliases].flatMap((name) => written.get(name) ?? []);
+      // An alias that names another field would make a schema incompatible with itself.
+      const aliases = field.aliases.filter(
+        (alias) => !written.has(field.name) || !names.has(alias),
+      );
+      const matches = [field.name, ...aliases].flatMap((name) => written.get(name) ?? []);
       if (matches.length > 0 || field.default !== undefined)
         return matches.flatMap(({ type }) => compare(field.type, type, path));
       const detail = `the field "${field.name}" is missing from the data and has no default`;
