@@ -1,6 +1,6 @@
 // Invariants of compaction: what readers of a compacted partition may see, and where its chunks are.
 
-import { copysetAt } from "../../../src/contracts/log/copyset.ts";
+import { copysetAt, replicasAt } from "../../../src/contracts/log/copyset.ts";
 import { ownerOf } from "../../../src/contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../src/base/ids.ts";
 import type { Cluster } from "../cluster.ts";
@@ -81,8 +81,8 @@ export function checkChunks(scenario: Scenario): Checker {
     onCommitted() {
       const { image } = cluster;
       if (image.index === checkedIndex) return;
-      for (const { name, label, copyset, missing, targets, since } of chunksOf(cluster)) {
-        if (2 * missing.filter(isTrusted).length >= copyset.length)
+      for (const { name, label, copyset, width, missing, targets, since } of chunksOf(cluster)) {
+        if (2 * (copyset.length - missing.filter(isTrusted).length) <= width)
           fail(`${label} is under-replicated: nodes ${missing.join()} do not store it`);
         // A target's report that it caught up may have been in flight during the commit.
         if (!committed.has(label) && since <= checkedIndex)
@@ -109,11 +109,12 @@ function* chunksOf(cluster: Cluster, image = cluster.image) {
         const name = { topic: topic.id, partition: image.slotPartition(slot), epoch, sequence };
         const label = `chunk ${epoch}-${sequence} of ${topic.name}/${name.partition}`;
         const owner = ownerOf(image.epochsOf(slot), end - 1) ?? fail(`${label} has no epoch`);
-        const copyset = copysetAt(owner.placement, end - 1);
+        const copyset = replicasAt(owner.placement, end - 1);
+        const { width } = owner.placement.table;
         const missing = copyset.filter((id) => !cluster.node(id).drive.chunks.has(name));
         const targets = copysetAt(image.placementOf(slot), end - 1);
         const since = image.reassignmentOf(slot)?.since ?? Infinity;
-        yield { slot, name, label, copyset, missing, targets, since };
+        yield { slot, name, label, copyset, width, missing, targets, since };
       }
 }
 

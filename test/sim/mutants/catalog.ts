@@ -7,6 +7,7 @@ import { clusterBugs } from "./cluster.ts";
 import { compactionBugs } from "./compaction.ts";
 import { consumerGroupBugs } from "./consumer_groups.ts";
 import { operationsBugs } from "./operations.ts";
+import { outageBugs } from "./outages.ts";
 import type { PlantedBug } from "./plant.ts";
 import { raftBugs } from "./raft.ts";
 import { replicationBugs } from "./replication.ts";
@@ -38,6 +39,7 @@ export const plantedBugs: readonly CatalogEntry[] = [
   ...entries("cluster", 1000, transactionBugs),
   ...entries("cluster", 1000, remoteStorageBugs),
   ...entries("cluster", 1000, operationsBugs),
+  ...entries("cluster", 1000, outageBugs),
   ...entries("raft", 10_000, raftBugs),
   ...entries("replication", 10_000, replicationBugs),
 ];

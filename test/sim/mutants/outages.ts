@@ -1,0 +1,70 @@
+// Planted bugs that only the liveness mode finds, because the cluster recovers once the faults end.
+
+import type { PlantedBug } from "./plant.ts";
+
+const oneNode = {
+  nodes: 3,
+  replicationFactor: 3,
+  writeQuorum: 2,
+  partitions: 3,
+  strategy: "per_partition",
+  durability: "fsync",
+  earlyFaults: 0,
+  faults: "",
+  workloads: "",
+  bucket: 0,
+  durationMs: 400,
+  outage: "nodes",
+  outageFaults: "dead",
+  outageMs: 300,
+};
+const oneRack = { ...oneNode, outage: "rack", rackOrder: "grouped" };
+
+export const outageBugs: readonly PlantedBug[] = [
+  {
+    name: "outage-without-floor",
+    description: "with min.insync.replicas=1, a failover waits for the dead leader",
+    edits: [["src/core/metadata/image/topics.ts", "configs.hasMajorityFloor ?", "false ?"]],
+    violation: /no progress during the outage/,
+    overrides: { ...oneNode, writeQuorum: 1 },
+  },
+  {
+    name: "outage-without-spares",
+    description: "with two replicas, a failover waits for the dead one to store the last batches",
+    edits: [
+      ["src/core/replication/epoch_recovery.ts", "this.chooseSpares(members, storedOn)", "[]"],
+    ],
+    violation: /no progress during the outage/,
+    overrides: { ...oneNode, replicationFactor: 2, thinkMs: 10 },
+  },
+  {
+    name: "outage-with-voters-in-one-rack",
+    description: "the voters stay the nodes with the lowest IDs",
+    edits: [
+      ["src/core/controller/membership.ts", "member, rack, isAlive", "member, rack: null, isAlive"],
+    ],
+    violation: /liveness: .*the voters/,
+    overrides: { ...oneRack, nodes: 4 },
+  },
+  {
+    name: "outage-with-stripes-in-one-rack",
+    description: "a striped copyset has two members in one rack",
+    edits: [["src/core/metadata/placement/copyset_tables.ts", "racks > 1 &&", "false &&"]],
+    violation: /placement: events/,
+    overrides: { ...oneRack, nodes: 6, strategy: "per_record_coordinator" },
+  },
+  {
+    name: "outage-with-stalled-leader",
+    description: "a node with a stalled disk keeps its leaderships",
+    edits: [["src/core/metadata/plan/assignment.ts", "fenceImpaired(nodes)", "nodes"]],
+    violation: /failover: node \d still leads/,
+    overrides: { ...oneNode, outageFaults: "stalled" },
+  },
+  {
+    name: "proposal-waits-for-former-controller",
+    description: "a node keeps waiting for a controller that was cut off and replaced",
+    edits: [["src/core/controller/proposals.ts", "now + formerControllerWaitMs", "Infinity"]],
+    violation: /no progress during the outage/,
+    overrides: { ...oneNode, outageFaults: "oneWay", workloads: "topicChurn", thinkMs: 10 },
+  },
+];
