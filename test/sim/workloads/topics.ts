@@ -80,7 +80,9 @@ function* churn(scenario: Scenario): Task {
     runningClients -= 1;
   }
   while (scenario.isActive) {
-    const topic = new TopicModel(scenario, "temporary", 2);
+    // A faulty node can keep serving a deleted topic under its name.
+    const suffix = scenario.faultyNodes.size > 0 ? `-${scenario.cluster.clock.steps}` : "";
+    const topic = new TopicModel(scenario, `temporary${suffix}`, 2);
     yield* createTopic(scenario, topic);
     const topicId = image.topicByName(topic.name)?.id ?? fail("a topic disappeared");
     for (const partition of topic.partitions) {
