@@ -15,6 +15,7 @@ import { type Fault, faults, inject } from "./faults.ts";
 import type { SimNode } from "./node/node.ts";
 import { addressOf, type Channel } from "./node/transport.ts";
 import type { Scenario } from "./scenario.ts";
+import { fail } from "./violation.ts";
 
 /** Bounds in virtual time. A request to a faulty node may take the broker's timeout of 5 s. */
 const placementTimeoutMs = 20_000;
@@ -115,25 +116,29 @@ export function runOutage(scenario: Scenario): void {
     if (isEverythingPromised || (slot !== undefined && promised.has(slot)))
       scenario.spawn(`probe of ${partition.name}`, probePartition(scenario, partition));
   }
-  // A node that is cut off from the controller holds some requests for longer.
-  for (const [{ id, process }, fault] of scenario.faultyNodes)
-    scenario.runUntil(proposalWaitMs + progressTimeoutMs, () =>
-      fault === "oneWay" &&
-      process?.data.connections.some((each) => each instanceof Connection && each.isWaiting)
-        ? `node ${id} does not respond`
-        : null,
-    );
-  scenario.runUntil(progressTimeoutMs, () => {
-    const stuck = scenario.tasks
-      .filter(({ name }) => isEverythingPromised || name.startsWith("probe"))
-      .map(({ name, status }) => name + status)
-      .filter((task) => !task.includes(duringOutage));
-    return stuck.length === 0 ? null : `no progress during the outage: ${stuck.join(", ")}`;
-  });
+  awaitTasks(scenario, (name) => isEverythingPromised || name.startsWith("probe"));
 
   trace?.("the outage ends");
   scenario.faultyNodes.clear();
   for (const repair of repairs) repair?.();
+}
+
+/** A node that is cut off from the controller may hold a request, which then extends the bound. */
+function awaitTasks(scenario: Scenario, isPromised: (task: string) => boolean): void {
+  const { clock } = scenario.cluster;
+  let deadline = clock.now + progressTimeoutMs;
+  scenario.runUntil(progressTimeoutMs + 2 * proposalWaitMs, () => {
+    const stuck = scenario.tasks
+      .filter(({ name, status }) => isPromised(name) && !status.includes(duringOutage))
+      .map(({ name, status }) => name + status);
+    if (stuck.length === 0) return null;
+    for (const [{ process }, fault] of scenario.faultyNodes)
+      for (const connection of fault === "oneWay" ? (process?.data.connections ?? []) : [])
+        if (connection instanceof Connection && connection.isWaiting)
+          deadline = Math.max(deadline, clock.now + failoverTimeoutMs);
+    const problem = `no progress during the outage: ${stuck.join(", ")}`;
+    return clock.now < deadline ? problem : fail(`liveness: ${problem}`);
+  });
 }
 
 /** The nodes that will fail, and what the rule promises without them. */
