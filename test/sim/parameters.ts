@@ -8,7 +8,7 @@ import type { SimRandom } from "./random.ts";
 import type { Overrides } from "./simulators.ts";
 import type { RemoteSettings } from "../../src/contracts/host/remote_tasks.ts";
 
-const outagesPerMille = 0;
+const outagesPerMille = 250;
 
 export type RunParameters = ReturnType<typeof drawParameters>;
 

@@ -2,8 +2,9 @@
 // between nodes. All producers are idempotent, so their acknowledgments give the full history.
 
 import type { Slot } from "../../../src/base/ids.ts";
+import { minCopysetOverlap, nodesetOf } from "../../../src/contracts/log/copyset.ts";
 import { type Scan, verifyScan } from "../checkers/compaction.ts";
-import { awaitConvergence } from "../checkers/convergence.ts";
+import { awaitConvergence, duringOutage } from "../checkers/convergence.ts";
 import { type PartitionModel, TopicModel } from "../checkers/topic_model.ts";
 import { Client } from "../client.ts";
 import type { SimNode } from "../node/node.ts";
@@ -67,6 +68,7 @@ function* run(scenario: Scenario): Task {
 
   yield* scenario.waitFor(() => {
     const { end, tombstones } = cluster.image.prefixOf(slot);
+    if (isPausedByOutage(scenario, slot)) return duringOutage;
     if (Math.max(end, cluster.image.logStartOf(slot)) < partition.highWatermark)
       return `the log is compacted only up to offset ${end}`;
     return tombstones.length === 0 ? null : "tombstones do not expire";
@@ -77,6 +79,19 @@ function* run(scenario: Scenario): Task {
   if (last.offsets.size > keyCount)
     fail(`${last.offsets.size} records are left for ${keyCount} keys`);
   partition.verify(last.start, last.end);
+}
+
+/** A new chunk needs a write quorum of its epoch's copyset, and every target of a reassignment. */
+function isPausedByOutage({ cluster, faultyNodes }: Scenario, slot: Slot): boolean {
+  if (faultyNodes.size === 0) return false;
+  const healthy = cluster.nodes.filter((node) => !faultyNodes.has(node)).map(({ id }) => id);
+  const { reassignment, placement: target, epochs } = cluster.image.epochsOf(slot);
+  return (
+    (reassignment !== null && nodesetOf(target.table).some((id) => !healthy.includes(id))) ||
+    epochs.some(
+      ({ placement }) => minCopysetOverlap(placement.table, healthy) < placement.writeQuorum,
+    )
+  );
 }
 
 /** Reads up to the high watermark that clients have seen. Starts over if records are deleted. */

@@ -138,12 +138,12 @@ export class ChunkReplicas implements PartitionFeature {
     return this.#unsettled.values().every((slot) => isInLimbo(slot) || this.isComplete(slot));
   }
 
-  /** The nodes to read a committed chunk from: this one, then its rack, and offline nodes last. */
+  /** The nodes to read a committed chunk from: this one, its rack, and impaired or offline ones last. */
   sourcesOf(slot: Slot, chunk: Chunk): readonly NodeId[] {
     const { image, settings } = this.#env;
     const distance = (node: NodeId): number => {
-      if (node === settings.nodeId) return 0;
-      if (!isResponsive(this.#env, node)) return isOnline(this.#env, node) ? 3 : 4;
+      if (node === settings.nodeId) return image.nodeOf(node)?.isDiskImpaired === true ? 3 : 0;
+      if (!isResponsive(this.#env, node)) return isOnline(this.#env, node) ? 4 : 5;
       return image.nodeOf(node)?.rack === image.nodeOf(settings.nodeId)?.rack ? 1 : 2;
     };
     return replicasOf(image.epochsOf(slot), chunk)
