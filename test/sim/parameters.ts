@@ -8,7 +8,7 @@ import type { SimRandom } from "./random.ts";
 import type { Overrides } from "./simulators.ts";
 import type { RemoteSettings } from "../../src/contracts/host/remote_tasks.ts";
 
-const outagesPerMille = 250;
+const outagesPerMille = 200;
 
 export type RunParameters = ReturnType<typeof drawParameters>;
 
