@@ -128,20 +128,25 @@ test("unclean election: needs an online replica", () => {
   });
 });
 
-test("unclean election: clients continue past records that no survivor has", () => {
-  const { cluster, survivor, stop, elect, produce } = start(5);
-  cluster.tickUntil(() => cluster.storedBatches(survivor) === 6);
-  cluster.tick(200);
-  for (const stream of cluster.node(survivor).store.streams.values())
-    stream.batches = stream.batches.filter(({ base }) => base !== 2 && base !== 5);
-  stop();
-  elect();
-  const read = (from: number) => baseOffsets(fetchPartition(cluster.leader(), from)?.records);
-  expect([read(0), read(2), read(5)]).toEqual([[0, 1], [3, 4], [5]]);
-  expect(produce()).toMatchObject({ errorCode: 0, baseOffset: 6 });
-  expect(listOffset(cluster.leader(), 1)).toMatchObject({ errorCode: 0, offset: 0 });
-  cluster.tickUntil(() => cluster.reasons().every((code) => code === "node-offline"));
-});
+// Four nodes are too few to rebuild the partition, so the abandoned ones remain its replicas.
+test.each([4, 5])(
+  "unclean election: clients continue past records that no survivor has (%d nodes)",
+  (nodes) => {
+    const { cluster, slot, survivor, stop, elect, produce } = start(nodes);
+    cluster.tickUntil(() => cluster.storedBatches(survivor) === 6);
+    cluster.tick(200);
+    for (const stream of cluster.node(survivor).store.streams.values())
+      stream.batches = stream.batches.filter(({ base }) => base !== 2 && base !== 5);
+    stop();
+    elect();
+    const read = (from: number) => baseOffsets(fetchPartition(cluster.leader(), from)?.records);
+    expect([read(0), read(2), read(5)]).toEqual([[0, 1], [3, 4], [5]]);
+    expect(produce()).toMatchObject({ errorCode: 0, baseOffset: 6 });
+    expect(listOffset(cluster.leader(), 1)).toMatchObject({ errorCode: 0, offset: 0 });
+    expect(cluster.reasons()).not.toContain("records-offline");
+    expect(cluster.image.reassignmentOf(slot) === null).toBe(nodes === 5);
+  },
+);
 
 test("unclean election: the old leader cannot trim beyond the new end", () => {
   const { cluster, slot, stop, elect } = start(3);

@@ -177,6 +177,6 @@ export const quorumBugs: readonly ScriptedBug[] = [
       ],
     ],
     test: [uncleanTests, "cannot trim beyond"],
-    violation,
+    violation: /only committed records are trimmed/,
   },
 ];
