@@ -178,10 +178,8 @@ export class ReplicationHost implements ReplicationEffects {
       const topic = image.slotTopic(each.slot)?.id;
       if (topic === undefined || !isReady(each)) continue;
       const partition = image.slotPartition(each.slot);
-      if (each.kind === "commit-seal") {
-        const { kind: _kind, slot: _slot, by: epoch, ...seal } = each;
-        seals.push({ ...seal, topic, partition, epoch });
-      } else if (each.kind === "soft-bump")
+      if (each.kind === "commit-seal") seals.push({ ...each, topic, partition, epoch: each.by });
+      else if (each.kind === "soft-bump")
         bumps.push({
           ...each,
           topic,

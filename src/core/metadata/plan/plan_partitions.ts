@@ -62,7 +62,12 @@ export function planSeals(
   command: CommandOf<"commit-seals">,
 ): Plan<{ readonly kind: "commit-seals" }> {
   assert(command.seals.length <= sealsPerCommandMax, "seals per command are within the limit");
-  const topics = groupByTopic(command.seals, ({ topic: _, ...seal }) => seal);
+  const topics = groupByTopic(
+    command.seals,
+    ({ partition, target, epoch, end, lossPossible, spares, sparesFrom }) => ({
+      ...{ partition, target, epoch, end, lossPossible, spares, sparesFrom },
+    }),
+  );
   const records: MetadataRecord[] = topics.length === 0 ? [] : [{ kind: "seals", topics }];
   return { records, outcome: { kind: "commit-seals" } };
 }

@@ -110,7 +110,12 @@ export function planUncleanElections(
     const divergedTo = image.uncleanElectionOf(slot)?.divergedTo ?? 0;
     if (result.code === ErrorCode.NONE) elected.push({ ...name, epoch, abandoned, divergedTo });
   }
-  const topics = groupByTopic(elected, ({ topic: _, ...election }) => election);
+  const topics = groupByTopic(elected, ({ partition, epoch, abandoned, divergedTo }) => ({
+    partition,
+    epoch,
+    abandoned,
+    divergedTo,
+  }));
   return {
     records: topics.length === 0 ? [] : [{ kind: "unclean-elections", topics }],
     outcome: { kind: command.kind, partitions },
