@@ -14,7 +14,7 @@ test.each([...copysetStrategies])(
       { "default.replication.factor": "3", "pyralog.copyset.strategy": strategy },
       0,
     );
-    for (const [i, rack] of [..."abcabc"].entries()) fixture.start(i + 1, { rack });
+    for (const [i, rack] of "abcabc".split("").entries()) fixture.start(i + 1, { rack });
     fixture.create("t", 6000);
     const { image } = fixture;
     const { id: topic = noTopicId, slots = [] } = image.topicByName("t") ?? {};

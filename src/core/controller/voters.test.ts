@@ -80,7 +80,11 @@ test.each([
 });
 
 test("voters: a majority survives the loss of any of three or more racks", () => {
-  const layouts = fc.string({ unit: fc.constantFrom(..."aaabbcd-"), minLength: 3, maxLength: 12 });
+  const layouts = fc.string({
+    unit: fc.constantFrom(..."aaabbcd-".split("")),
+    minLength: 3,
+    maxLength: 12,
+  });
   fc.assert(
     fc.property(layouts, (layout) => {
       const voters = settle(layout, firstVoters(layout));

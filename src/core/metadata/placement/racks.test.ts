@@ -15,7 +15,11 @@ import { copysetsOf } from "./racks.ts";
 setDefaultTimeout(60_000);
 
 /** A layout has one letter per node, starting with node 1. "-" is a node without a rack. */
-const layouts = fc.string({ unit: fc.constantFrom(..."aabbcd-"), minLength: 3, maxLength: 9 });
+const layouts = fc.string({
+  unit: fc.constantFrom(..."aabbcd-".split("")),
+  minLength: 3,
+  maxLength: 9,
+});
 
 /** The members per rack, largest first, such as "221". */
 function sharesOf(layout: string, nodes: readonly number[]): string {
