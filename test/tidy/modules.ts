@@ -33,7 +33,7 @@ export const modules: Readonly<Record<string, readonly string[]>> = {
   ],
   cli: [...shared, "client"],
   console: shared,
-  main: [...shared, "server", "cli", "console"],
+  main: [...shared, "server", "cli"],
 };
 
 const core = [

@@ -165,7 +165,7 @@ export class ControlNode {
     if (leader === null) return null;
     return leader === this.#options.member
       ? this.#settings.nodeId
-      : (this.#discovery.nodes.get(leader) ?? null);
+      : (this.#discovery.nodeByMember.get(leader) ?? null);
   }
 
   /** Returns the state if it has changed since the last call. */
@@ -266,7 +266,7 @@ export class ControlNode {
     if (this.#leaderTerm === 0) return;
     const { voters = [] } = this.#raft?.configuration ?? {};
     const next = voters.find(
-      (voter) => voter !== this.#options.member && this.#discovery.nodes.has(voter),
+      (voter) => voter !== this.#options.member && this.#discovery.nodeByMember.has(voter),
     );
     if (next !== undefined) this.#stepRaft({ kind: "transfer", to: next });
   }
@@ -321,7 +321,7 @@ export class ControlNode {
     },
     persist: (write) => this.#journal.write(write, this.#append),
     apply: (entry) => this.#apply(entry),
-    receiveChunk: (mark, position, chunk) => this.#receive(mark, position, chunk),
+    receiveChunk: (mark, position, chunk) => this.#receiveSnapshotChunk(mark, position, chunk),
     restore: (mark) => this.#restore(mark),
     trim: (index) => this.#out.trim(this.#journal.trim(index)),
     // Outcomes are delivered from `#apply`.
@@ -332,7 +332,7 @@ export class ControlNode {
   };
 
   #send(to: MemberId, message: ControlMessage): void {
-    const node = this.#discovery.nodes.get(to);
+    const node = this.#discovery.nodeByMember.get(to);
     if (node !== undefined) this.#sendToNode(node, message);
   }
 
@@ -408,7 +408,7 @@ export class ControlNode {
     if (old === undefined || (command.kind === "register" && command.diskId === old)) return false;
     const { voters, learners, outgoing } = raft.configuration;
     // A connected member is not removed. Planning rejects the conflicting command instead.
-    const isUsed = old === this.#options.member || this.#discovery.nodes.has(old);
+    const isUsed = old === this.#options.member || this.#discovery.nodeByMember.has(old);
     if (isUsed || ![...voters, ...learners, ...outgoing].includes(old)) return false;
     const rest = (members: readonly MemberId[]) => members.filter((member) => member !== old);
     this.#stepRaft({ kind: "change", request: 0, voters: rest(voters), learners: rest(learners) });
@@ -419,7 +419,7 @@ export class ControlNode {
   #isDuplicateNode({ command }: Proposal): boolean {
     if (command.kind !== "register") return false;
     const old = this.image.nodeOf(command.node)?.memberId;
-    return old !== undefined && old !== command.diskId && this.#discovery.nodes.has(old);
+    return old !== undefined && old !== command.diskId && this.#discovery.nodeByMember.has(old);
   }
 
   /**
@@ -589,8 +589,8 @@ export class ControlNode {
       this.#out.log("info", "leaders-rebalanced", { partitions: transfer.partitions.length });
       this.#proposals.add(internalProposer, transfer, this.#now);
     }
-    const membership = this.#membership.pollVoterChange(this.image, raft.configuration);
-    if (membership !== null) this.#stepRaft({ kind: "change", request: 0, ...membership });
+    const voterChange = this.#membership.pollVoterChange(this.image, raft.configuration);
+    if (voterChange !== null) this.#stepRaft({ kind: "change", request: 0, ...voterChange });
     this.#avoidImpairedDisks(raft);
   }
 
@@ -607,10 +607,10 @@ export class ControlNode {
     }
   }
 
-  #onPeerDown(node: NodeId, isRejected: boolean): void {
+  #onPeerDown(node: NodeId, isRefused: boolean): void {
     const member = this.#discovery.onPeerDown(node);
-    if (isRejected) this.#reachability.refused.add(node);
-    const dead = this.#membership.onPeerDown(node, member, isRejected);
+    if (isRefused) this.#reachability.refused.add(node);
+    const dead = this.#membership.onPeerDown(node, member, isRefused);
     if (dead !== null) {
       this.#stepRaft({ kind: "member-exited", member: dead });
       this.#maintainMembership();
@@ -666,11 +666,11 @@ export class ControlNode {
 
   #handleCommandRequest(from: NodeId, { bootId, request, command }: CommandRequest): void {
     const proposer = { node: from, bootId, request };
-    const read = decodeCommand(command);
+    const decoded = decodeCommand(command);
     // A registering node has not sent heartbeats yet and must not be fenced for that.
-    if (!isRejected(read) && read.kind === "register") this.#membership.onProcessStart(from);
-    if (!isRejected(read)) return this.#proposals.add(proposer, read, this.#now);
-    this.#logMalformed(from, read);
+    if (!isRejected(decoded) && decoded.kind === "register") this.#membership.onProcessStart(from);
+    if (!isRejected(decoded)) return this.#proposals.add(proposer, decoded, this.#now);
+    this.#logMalformed(from, decoded);
     this.#respond(proposer, unknownCommand, 0);
   }
 
@@ -696,7 +696,7 @@ export class ControlNode {
     if (input.kind === "snapshot-installed") this.#snapshots.takeIncoming(this.#replica);
   }
 
-  #receive(mark: SnapshotMetadata, position: number, chunk: Uint8Array): void {
+  #receiveSnapshotChunk(mark: SnapshotMetadata, position: number, chunk: Uint8Array): void {
     const complete = this.#snapshots.receive(mark, position, chunk, this.#now);
     if (complete !== null) this.#out.snapshot(mark.index, complete);
   }

@@ -28,9 +28,9 @@ interface UnregisteredPeer extends PeerEndpoint {
 }
 
 export class Discovery {
-  /** The connected peers, in both directions. */
-  readonly nodes = new Map<MemberId, NodeId>();
-  readonly members = new Map<NodeId, MemberId>();
+  /** The connected peers. */
+  readonly nodeByMember = new Map<MemberId, NodeId>();
+  readonly memberByNode = new Map<NodeId, MemberId>();
   /** Null unless this node is waiting to form or join its first cluster. */
   bootstrap: Bootstrap | null = null;
   /** Whether `pollPeers` has a new list. */
@@ -47,16 +47,16 @@ export class Discovery {
   }
 
   onPeerUp(node: NodeId, member: MemberId): void {
-    this.nodes.set(member, node);
-    this.members.set(node, member);
+    this.nodeByMember.set(member, node);
+    this.memberByNode.set(node, member);
     this.#greetAt = 0;
   }
 
   /** Returns the node's member ID if it was connected. */
   onPeerDown(node: NodeId): MemberId | undefined {
-    const member = this.members.get(node);
-    this.members.delete(node);
-    if (member !== undefined) this.nodes.delete(member);
+    const member = this.memberByNode.get(node);
+    this.memberByNode.delete(node);
+    if (member !== undefined) this.nodeByMember.delete(member);
     this.bootstrap?.onDisconnect(node);
     return member;
   }
@@ -85,20 +85,21 @@ export class Discovery {
   greet(now: number, raft: Raft | null): Origin | null {
     const { image, address } = this.#host;
     // A node that is the only bootstrap server has no peer to wait for.
-    if (now < this.#greetAt || (this.members.size === 0 && this.bootstrap === null)) return null;
+    if (now < this.#greetAt || (this.memberByNode.size === 0 && this.bootstrap === null))
+      return null;
     // A node without metadata can receive from the controller before it knows where to respond.
     const leader = raft?.leader ?? null;
-    if (leader !== null && (image.nodeCount > 0 || this.nodes.has(leader))) return null;
+    if (leader !== null && (image.nodeCount > 0 || this.nodeByMember.has(leader))) return null;
     this.#greetAt = now + announceIntervalMs;
     const { clusterId, seen } = this.bootstrap?.greeting() ?? { clusterId: "", seen: [] };
     const greeting: Greeting = { kind: "greeting", ...address, clusterId, seen };
-    for (const node of this.members.keys()) this.#effects.send(node, greeting);
+    for (const node of this.memberByNode.keys()) this.#effects.send(node, greeting);
     return this.bootstrap?.agreedOrigin() ?? null;
   }
 
   /** `origin` is how this node's cluster began, if its journal still says so. */
   onGreeting(from: NodeId, greeting: Greeting, raft: Raft | null, origin: Origin | null): void {
-    const member = this.members.get(from);
+    const member = this.memberByNode.get(from);
     // A response needs an outbound connection, so open one first.
     if (member === undefined) return this.addPeer({ ...greeting, node: from });
     if (this.bootstrap !== null) return this.bootstrap.onGreeting(from, member, greeting);

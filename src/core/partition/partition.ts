@@ -8,7 +8,8 @@
 //   tier     tail -> bucket -> metadata (tiered_storage/remote_storage.ts)
 //   trim     retention or DeleteRecords -> metadata -> every replica
 //
-// Everything else is a `PartitionFeature`, which registers for events and messages (features.ts).
+// Most other parts are a `PartitionFeature`, which registers for events and messages (features.ts).
+// `tick` drives `StreamStates`, `DiskWatch`, `IsrReporter` and `UncleanElections` directly.
 //
 // A partition is *open* while this node leads it and has sealed the previous epoch. It is *local* if
 // it involves no other node.
@@ -60,6 +61,7 @@ import { PeerChannel } from "./peer_channel.ts";
 import { type AnyMessage, isReplicationMessage, kindsWithoutReplica } from "./peer_messages.ts";
 import { ProducerLoader } from "./producer_loader.ts";
 import { ProducerStates } from "./producer_state.ts";
+import { ProducerStateSource } from "./producer_state_source.ts";
 import { Reads } from "./reads.ts";
 import { ReplicaSizes } from "./replica_sizes.ts";
 import { ReplicationHost } from "./replication_host.ts";
@@ -133,7 +135,7 @@ export class Partitions {
   /** Open partitions whose new batches are stored only on other nodes. */
   readonly #storedElsewhere = new Set<Slot>();
   /** For a node in limbo: the epochs at registration of partitions whose stream is not open yet. */
-  readonly #registered = new Map<Slot, PartitionEpochs>();
+  readonly #epochsAtRegistration = new Map<Slot, PartitionEpochs>();
   readonly #openWaiters = new Map<Slot, { readonly since: number; readonly waiters: OnReady[] }>();
   readonly #commitWaiters = new Map<
     Slot,
@@ -158,7 +160,8 @@ export class Partitions {
     const prefix = new PrefixReads(env, this.chunks, lease, bucket);
     this.timeLookups = features.register(new TimeLookups(env, peers, prefix));
     this.reads = features.register(new Reads(env, peers, this.timeLookups, prefix, wake));
-    this.#loader = features.register(new ProducerLoader(env, peers, this, prefix));
+    const source = features.register(new ProducerStateSource(env, peers, this, prefix));
+    this.#loader = features.register(new ProducerLoader(env, peers, source, prefix));
     this.producers = features.register(new ProducerStates(env, this, this.#loader));
     const uploader = features.register(new Uploader(env, bucket, this));
     this.remote = features.register(new RemoteStorage(env, bucket, uploader));
@@ -501,7 +504,8 @@ export class Partitions {
   }
 
   readonly #canPropose = (proposal: Proposal): boolean => {
-    if (proposal.kind === "repaired") return this.#registered.size === 0 && this.chunks.isRepaired;
+    if (proposal.kind === "repaired")
+      return this.#epochsAtRegistration.size === 0 && this.chunks.isRepaired;
     if (proposal.kind !== "caught-up") return true;
     if (!this.chunks.isComplete(proposal.slot)) return false;
     return this.isStored(proposal.slot) && this.#loader.pullSnapshot(proposal.slot, proposal.since);
@@ -547,7 +551,7 @@ export class Partitions {
     for (let index = 0; index < image.slotCount; index += 1) {
       const slot = slotOf(index);
       if (record.isLimbo && this.#streams.isAssigned(slot))
-        this.#registered.set(slot, image.epochsOf(slot));
+        this.#epochsAtRegistration.set(slot, image.epochsOf(slot));
       this.#streams.openEventually(slot);
     }
     for (const feature of this.features.all) feature.onNodeRegistered?.();
@@ -578,9 +582,9 @@ export class Partitions {
       member.recoverSoleEpoch(slot, last.epoch, hasBatches ? stored.end : last.start);
     } else if (stored.isCorrupt) member.onFenceLost(slot, epochs.current);
     this.#applyGap(slot);
-    const registered = this.#registered.get(slot);
+    const registered = this.#epochsAtRegistration.get(slot);
     if (registered !== undefined) this.#started.applyRegistration(slot, registered, this.#host);
-    this.#registered.delete(slot);
+    this.#epochsAtRegistration.delete(slot);
     this.#configureRetention(slot);
     this.#reconcile(slot);
   }
@@ -599,8 +603,8 @@ export class Partitions {
     this.#deposed.resolve(slot);
     if (this.#replicator === null) return;
     if (!this.isStored(slot)) {
-      if (this.#registered.has(slot) && !this.#streams.isAssigned(slot))
-        this.#registered.delete(slot);
+      if (this.#epochsAtRegistration.has(slot) && !this.#streams.isAssigned(slot))
+        this.#epochsAtRegistration.delete(slot);
       return this.#streams.openEventually(slot);
     }
     if (!this.#streams.isAssigned(slot))
@@ -676,7 +680,7 @@ export class Partitions {
   /** Deletes the local replica and fails waiting requests with `code`. */
   #remove(slot: Slot, code: number): void {
     this.#streams.remove(slot);
-    this.#registered.delete(slot);
+    this.#epochsAtRegistration.delete(slot);
     this.#host.idempotent.delete(slot);
     this.#replicator?.remove(slot);
     this.#stepDown(slot, code);

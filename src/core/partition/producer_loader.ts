@@ -1,4 +1,4 @@
-// Stores and loads producer state on a partition's replicas, this node included (ADR 14).
+// Loads producer state from a partition's replicas, this node included (ADR 14).
 //
 // The leader periodically sends a producer snapshot to the current copyset. A load takes the newest
 // valid snapshot from a read quorum and then replays the headers of all later batches. A snapshot is
@@ -6,19 +6,10 @@
 // Compacted batches are never replayed: the last chunk has the state at the end of the prefix.
 // Headers that cover every offset need no quorum, because no other replica could add one (ADR 60).
 
-import { noBytes, viewOf } from "../../base/arrays.ts";
 import { Attribute } from "../../contracts/log/batch_summary.ts";
 import { copysetAt } from "../../contracts/log/copyset.ts";
-import {
-  leaderEpoch,
-  type LeaderEpoch,
-  type NodeId,
-  type Offset,
-  offset,
-  type Slot,
-} from "../../base/ids.ts";
-import { retryIntervalMs, producerSnapshotHeaderBytes } from "../../base/limits.ts";
-import type { Input } from "../../contracts/host/node_contract.ts";
+import { type LeaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
+import { retryIntervalMs } from "../../base/limits.ts";
 import {
   batchAttributes,
   batchBaseOffset,
@@ -35,20 +26,13 @@ import type { MessageOf } from "./peer_messages.ts";
 import type { PrefixReads } from "./compaction/prefix_reads.ts";
 import { run } from "../../base/steps.ts";
 import { epochsBetween, isCovered, isOrphan, membersOf } from "./coverage.ts";
-import type { DiskCredit } from "./disk_credit.ts";
 import { type Environment, isOnline, logPartition } from "./environment.ts";
-import type { InputHandlers, MessageHandlers, PartitionFeature } from "./features.ts";
+import type { PartitionFeature } from "./features.ts";
 import type { PeerChannel } from "./peer_channel.ts";
 import type { PeerRequest } from "./peer_requests.ts";
+import { type ProducerStateSource, readFailed } from "./producer_state_source.ts";
 import { ProducerTable } from "./producers.ts";
 import { readMarker } from "../../wire/markers.ts";
-
-type Request = MessageOf<"snapshot-request" | "headers-request">;
-
-interface LocalReplica {
-  readonly disk: DiskCredit;
-  isInLimbo(slot: Slot): boolean;
-}
 
 /** How far one replica has responded in the current phase. */
 interface Progress {
@@ -80,34 +64,25 @@ interface Load {
   readonly headers: Map<number, DataView>;
 }
 
-/** A stored snapshot starts with the epoch of the leader that wrote it (uint32, little-endian). */
-const epochBytes = 4;
-
 export class ProducerLoader implements PartitionFeature {
-  readonly messages: MessageHandlers = {
-    "producer-snapshot": (_, message) => this.#store(message),
-    "snapshot-request": (from, message) => this.#enqueue(from, message),
-    "headers-request": (from, message) => this.#enqueue(from, message),
-  };
-  readonly inputs: InputHandlers = {
-    "producer-snapshot-read": (input) => this.#onDiskRead(input),
-    "headers-read": (input) => this.#onDiskRead(input),
-  };
   readonly #env: Environment;
   readonly #peers: PeerChannel;
-  readonly #replica: LocalReplica;
+  readonly #source: ProducerStateSource;
   readonly #prefix: PrefixReads;
   readonly #loads = new Map<Slot, Load>();
   /** The reassignment, by metadata index, for which the newest snapshot was last pulled. */
   readonly #pulled = new Map<Slot, number>();
-  /** Requests for the local store, which serves one per partition at a time. */
-  readonly #queues = new Map<Slot, { readonly from: NodeId; readonly message: Request }[]>();
 
-  constructor(env: Environment, peers: PeerChannel, replica: LocalReplica, prefix: PrefixReads) {
+  constructor(
+    env: Environment,
+    peers: PeerChannel,
+    source: ProducerStateSource,
+    prefix: PrefixReads,
+  ) {
     this.#prefix = prefix;
     this.#env = env;
     this.#peers = peers;
-    this.#replica = replica;
+    this.#source = source;
   }
 
   /** Sends the state after all batches below `at` to the copyset of that offset. Best effort. */
@@ -133,7 +108,7 @@ export class ProducerLoader implements PartitionFeature {
     if (this.#pulled.get(slot) === since) return true;
     if (this.#loads.has(slot)) return false;
     this.#start(slot, this.#env.image.targetStartOf(slot), false, (load) => {
-      if (load?.snapshot) this.#store(load.snapshot);
+      if (load?.snapshot) this.#source.store(load.snapshot);
       this.#pulled.set(slot, since);
     });
     return false;
@@ -177,79 +152,7 @@ export class ProducerLoader implements PartitionFeature {
 
   onRemoved(slot: Slot): void {
     this.cancel(slot);
-    this.#queues.delete(slot);
     this.#pulled.delete(slot);
-  }
-
-  #store({ slot, epoch, at, state }: MessageOf<"producer-snapshot">): void {
-    const bytes = new Uint8Array(epochBytes + state.byteLength);
-    viewOf(bytes).setUint32(0, epoch, true);
-    bytes.set(state, epochBytes);
-    if (this.#replica.disk.take(bytes.byteLength + producerSnapshotHeaderBytes))
-      this.#env.effects.appendProducerSnapshot(slot, at, bytes);
-  }
-
-  #enqueue(from: NodeId, message: Request): void {
-    const queue = this.#queues.get(message.slot);
-    if (queue === undefined) {
-      this.#queues.set(message.slot, [{ from, message }]);
-      this.#read(message);
-    } else if (!queue.some((each) => each.from === from)) queue.push({ from, message });
-  }
-
-  #read(message: Request): void {
-    const { effects } = this.#env;
-    if (message.kind === "snapshot-request") effects.readProducerSnapshot(message.slot);
-    else effects.readHeaders(message.slot, message.from, message.limit);
-  }
-
-  /** Responds to the oldest queued request. */
-  #onDiskRead(input: Extract<Input, { kind: "producer-snapshot-read" | "headers-read" }>): void {
-    const { slot } = input;
-    const isComplete = !this.#replica.isInLimbo(slot);
-    const queue = this.#queues.get(slot) ?? [];
-    const served = queue.shift();
-    if (served === undefined) return; // The partition was removed.
-    if (queue[0] === undefined) this.#queues.delete(slot);
-    else this.#read(queue[0].message);
-    const { request } = served.message;
-    if (input.kind === "producer-snapshot-read") {
-      const { status, at, state } = input.outcome;
-      const isOk = status === "ok" && state.byteLength >= epochBytes;
-      const isReadable = isOk || status === "absent";
-      if (!isReadable)
-        logPartition(this.#env, slot, "warn", "producer-snapshot-unreadable", { because: status });
-      return this.#peers.send(served.from, {
-        kind: "snapshot-response",
-        slot,
-        request,
-        isConclusive: isComplete && isReadable,
-        epoch: leaderEpoch(isOk ? viewOf(state).getUint32(0, true) & 0x7fffffff : 0),
-        at: isOk ? at : offset(0),
-        state: state.subarray(epochBytes),
-      });
-    }
-    // The requester continues from the chunks once its metadata has them.
-    if ("from" in served.message && this.#prefix.overlaps(slot, served.message.from)) return;
-    // The requester must see the trim in its own metadata; see `#skipTrimmed`.
-    const { image } = this.#env;
-    if (
-      "from" in served.message &&
-      image.isTransactional(slot) &&
-      served.message.from < image.tailStartOf(slot)
-    )
-      return;
-    const { status, headers, nextOffset } = input.outcome;
-    const isTrimmed = status === "out-of-range";
-    const next = isTrimmed ? image.tailStartOf(slot) : nextOffset;
-    this.#peers.send(served.from, {
-      kind: "headers-response",
-      slot,
-      request,
-      isConclusive: isComplete && (status === "ok" || isTrimmed),
-      next: status === "failed" ? offset(0) : next,
-      headers: status === "ok" ? headers : noBytes,
-    });
   }
 
   #sendRequests(load: Load): void {
@@ -324,7 +227,7 @@ export class ProducerLoader implements PartitionFeature {
       else load.ranges.push({ base, end });
     }
     const progress = this.#progressOf(load, from);
-    progress.hasFailed = message.next === 0;
+    progress.hasFailed = message.next === readFailed;
     if (message.next > progress.next) {
       progress.next = message.next;
       progress.isConclusive &&= message.isConclusive;

@@ -59,7 +59,7 @@ export class ReplicationHost implements ReplicationEffects {
     this.#streams = streams;
   }
 
-  get hasQuorumRecovery(): boolean {
+  get hasSparesAndLimboGaps(): boolean {
     return this.#env.image.featureLevel >= quorumRecoveryLevel;
   }
 

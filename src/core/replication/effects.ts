@@ -55,7 +55,7 @@ export type Proposal =
 
 export interface ReplicationEffects {
   /** Whether the cluster's feature level allows spares in a seal and `limboEpoch` in a gap. */
-  readonly hasQuorumRecovery: boolean;
+  readonly hasSparesAndLimboGaps: boolean;
   /** `to` may be this node. */
   send(to: NodeId, message: PeerMessage): void;
   /**

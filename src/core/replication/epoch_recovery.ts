@@ -135,6 +135,10 @@ export class EpochRecovery {
     return epochRecord(this.epochs, this.target.epoch)?.abandoned;
   }
 
+  private get canAcceptLoss(): boolean {
+    return this.durability === "os" || this.abandoned !== undefined;
+  }
+
   /** Returns true if it sent or repeated its requests. */
   tick(now: number, effects: ReplicationEffects): boolean {
     const transferMs = Math.floor(this.sentBytes / transferBytesPerMs);
@@ -149,14 +153,14 @@ export class EpochRecovery {
       return true;
     }
     if (this.state === "sealing") this.sendSeals(effects);
-    if (this.state === "repairing" && !this.dropUnreachable(effects)) this.repair(effects);
+    if (this.state === "repairing" && !this.dropUnreachable(effects)) this.replicateTail(effects);
     if (this.state === "committing") this.propose(effects);
     return true;
   }
 
   /** A node that joined the placement after this epoch began can be a spare only in the next one. */
-  private needsNewSpares({ hasQuorumRecovery }: ReplicationEffects): boolean {
-    if (this.state !== "repairing" || !hasQuorumRecovery) return false;
+  private needsNewSpares({ hasSparesAndLimboGaps }: ReplicationEffects): boolean {
+    if (this.state !== "repairing" || !hasSparesAndLimboGaps) return false;
     if (this.retries === 0 || this.retries % (2 * attemptsMax) !== 0) return false;
     return nodesetOf(this.epochs.placement.table).some(
       (node) => !this.spareCandidates.includes(node) && !this.offline.has(node),
@@ -212,7 +216,7 @@ export class EpochRecovery {
     this.lossPossible = decision.lossPossible;
     this.tail = this.tailFrom(from, decision.end);
     this.state = "repairing";
-    this.repair(effects);
+    this.replicateTail(effects);
   }
 
   /** Every offset below the result is known to be committed. */
@@ -251,8 +255,7 @@ export class EpochRecovery {
       if (absent >= negativeQuorum(placement)) return { kind: "end", end: at, lossPossible: false };
       // If every member has responded and none has the batch, waiting cannot help.
       const isWaiting = responded < placement.table.width;
-      const canAcceptLoss = this.durability === "os" || abandoned !== undefined;
-      if (isWaiting || !canAcceptLoss) return { kind: "undecided" };
+      if (isWaiting || !this.canAcceptLoss) return { kind: "undecided" };
       return { kind: "end", end: at, lossPossible: true };
     }
   }
@@ -295,7 +298,7 @@ export class EpochRecovery {
     return true;
   }
 
-  private repair(effects: ReplicationEffects): void {
+  private replicateTail(effects: ReplicationEffects): void {
     let isDone = true;
     let requested = 0;
     // The seal of an unclean recovery lowers the epoch's write quorum to 1.
@@ -330,7 +333,7 @@ export class EpochRecovery {
   ): void {
     this.sentBytes = Math.max(this.sentBytes, replica.batch.byteLength);
     const members = copysetAt(this.target.placement, base);
-    const spares = effects.hasQuorumRecovery ? this.chooseSpares(members, storedOn) : [];
+    const spares = effects.hasSparesAndLimboGaps ? this.chooseSpares(members, storedOn) : [];
     for (const to of [...members, ...spares]) {
       if (storedOn.has(to)) continue;
       effects.send(to, {
@@ -389,7 +392,7 @@ export class EpochRecovery {
     const isMember = positionOf(this.target.placement.table, copyset, from) >= 0;
     if (!isMember && !this.spareCandidates.includes(from)) return;
     batch.storedOn.add(from);
-    if (batch.storedOn.size >= this.target.placement.writeQuorum) this.repair(effects);
+    if (batch.storedOn.size >= this.target.placement.writeQuorum) this.replicateTail(effects);
   }
 
   assertInvariants(): void {
@@ -397,8 +400,10 @@ export class EpochRecovery {
     assert(this.end >= this.target.start, "an epoch does not end before its start");
     const last = this.tail.at(-1);
     assert(last === undefined || last.base + last.count === this.end, "the tail reaches the end");
-    const canLose = this.durability === "os" || this.abandoned !== undefined;
-    assert(canLose || !this.lossPossible, "only an unclean election gives up on synced batches");
+    assert(
+      this.canAcceptLoss || !this.lossPossible,
+      "only an unclean election gives up on synced batches",
+    );
   }
 
   private propose(effects: ReplicationEffects): void {

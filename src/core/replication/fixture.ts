@@ -84,7 +84,7 @@ export class Fixture {
   #now = 0;
 
   readonly effects: ReplicationEffects = {
-    hasQuorumRecovery: true,
+    hasSparesAndLimboGaps: true,
     send: (node, message) => this.#sent.push({ ...message, node }),
     append: (_slot, _epoch, _highWatermark, { base }) => {
       if (this.isDiskFull) return null;

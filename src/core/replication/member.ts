@@ -220,7 +220,8 @@ export class Member {
    * 2. The node returns, truncates, and stores uncommitted batches of epoch 2 up to offset 130.
    * 3. It restarts, finds 120, and tells the next recovery that [100, 120) is committed.
    *
-   * So it stores nothing in step 2 until the metadata says that values up to 120 prove nothing.
+   * So in step 2 the member reports 120 and stores nothing until the metadata's `divergedTo` reaches
+   * it. After a restart, it ignores a stored high watermark at or below `divergedTo`.
    */
   private dropDivergence(
     slot: Slot,
@@ -233,16 +234,22 @@ export class Member {
     if (divergedTo === undefined || unsealed === undefined || this.soleEpochs.has(slot)) return;
     const highWatermark = this.highWatermarkOf(slot);
     const committed = Math.max(unsealed.start, epochs.logStart);
-    const known =
+    const highWatermarkEpoch =
       before === undefined ? i32At(this.storedEpochs, slot) : unsealedEpoch(before)?.epoch;
-    const isOld = (known ?? 0) < unsealed.epoch;
-    let highest = this.diverged.get(slot) ?? 0;
-    if (isOld && highWatermark > committed) highest = Math.max(highest, highWatermark);
-    if (isOld || (before === undefined && highWatermark <= divergedTo))
+    const isFromSealedEpoch = (highWatermarkEpoch ?? 0) < unsealed.epoch;
+    let truncatedHighWatermark = this.diverged.get(slot) ?? 0;
+    if (isFromSealedEpoch && highWatermark > committed)
+      truncatedHighWatermark = Math.max(truncatedHighWatermark, highWatermark);
+    if (isFromSealedEpoch || (before === undefined && highWatermark <= divergedTo))
       this.highWatermarks[slot] = committed;
-    if (highest <= divergedTo) return void this.diverged.delete(slot);
-    this.diverged.set(slot, highest);
-    effects.reportGap(slot, { node: this.node, from: committed, epoch: 0, divergedTo: highest });
+    if (truncatedHighWatermark <= divergedTo) return void this.diverged.delete(slot);
+    this.diverged.set(slot, truncatedHighWatermark);
+    effects.reportGap(slot, {
+      node: this.node,
+      from: committed,
+      epoch: 0,
+      divergedTo: truncatedHighWatermark,
+    });
   }
 
   /** A deposed leader may still commit with abandoned nodes, beyond the end of its epoch. */

@@ -74,7 +74,10 @@ export const replicationTables = {
   "fenced-off": { type: 3, fields: { epoch, fence: epochAt(28) } },
   /** The member may have lost batches of this epoch, and needs the leader to start a new one. */
   "in-limbo": { type: 4, fields: { epoch } },
-  /** Leader to member: the high watermark has advanced. */
+  /**
+   * Leader to member: the high watermark has advanced. Follower to leader: a probe for the current one
+   * (`FollowerFetch.respondToProbe`).
+   */
   release: { type: 5, fields: { epoch, highWatermark } },
 
   /** New leader to member: fence the `target` epoch and report its tail. */

@@ -306,7 +306,11 @@ export class Repair {
     const isLimbo = job.isCorrupt || this.member.limboEpochOf(slot) >= epoch;
     if (!this.hasQuorum(job, isLimbo) && !isFullyListed(job, job.localDigest)) {
       if (job.queried.size === 0)
-        this.requestDigests(job, isLimbo ? this.peersOf(job) : this.quorumOf(job), effects);
+        this.requestDigests(
+          job,
+          isLimbo ? this.peersOf(job) : this.chooseDigestSources(job),
+          effects,
+        );
       return false;
     }
     job.isCompared = true;
@@ -521,7 +525,7 @@ export class Repair {
    * A small set of nodes that forms a quorum in every copyset, plus unresponsive ones that may be
    * back.
    */
-  private quorumOf(job: Job): readonly NodeId[] {
+  private chooseDigestSources(job: Job): readonly NodeId[] {
     const nodes = new Set<NodeId>();
     for (const [index, copyset] of this.copysetsOf(job).entries()) {
       const width = copyset.length;

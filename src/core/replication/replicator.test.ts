@@ -63,7 +63,7 @@ class Cluster {
     const store = this.stores[node];
     if (store === undefined) throw new Error("unknown node");
     return {
-      hasQuorumRecovery: true,
+      hasSparesAndLimboGaps: true,
       send: (to, message) => this.waiting.push({ from: nodeId(node), to, message }),
       append: (...args) => store.append(...args),
       fence: (...fence) => store.fence(...fence),

@@ -88,7 +88,7 @@ export class Replicator {
    */
   private now = 0;
   private tickedAt = 0;
-  private repairedAt = -Infinity;
+  private limboCheckedAt = -Infinity;
   /** The last value of `Repair.limboProgress`, and when it changed. */
   private limboProgress = { count: -1, at: 0 };
   /** The `limboEpoch` of this node's gaps in the metadata, until those epochs are repaired. */
@@ -218,7 +218,7 @@ export class Replicator {
       current.leader === this.node && current.leaderIncarnation === this.incarnation;
     if (!isLocalLeader) this.dropParked(slot);
     else this.takeRole(slot, epochs, effects);
-    this.drain(slot, effects);
+    this.appendParked(slot, effects);
     this.assertInvariants(slot);
   }
 
@@ -314,7 +314,7 @@ export class Replicator {
       case "backfilled":
         if (this.incarnations.get(from) !== message.incarnation) return;
         this.leaders.get(message.slot)?.receive(from, message, this.now, effects);
-        return this.drain(message.slot, effects);
+        return this.appendParked(message.slot, effects);
       case "fenced-off":
       case "in-limbo":
         this.busy.add(message.slot);
@@ -366,7 +366,7 @@ export class Replicator {
         gaps += 1;
         leader.closeGap(now, effects);
       }
-      this.drain(slot, effects);
+      this.appendParked(slot, effects);
       this.assertInvariants(slot);
       if (leader.isBelowQuorum(now))
         effects.propose({ kind: "resign", slot, epoch: leader.currentEpoch });
@@ -399,25 +399,25 @@ export class Replicator {
     const { now, node, limits } = this;
     const count = this.repair.limboProgress;
     if (count !== this.limboProgress.count) this.limboProgress = { count, at: now };
-    if (now - this.repairedAt < limits.retryIntervalMs) return;
+    if (now - this.limboCheckedAt < limits.retryIntervalMs) return;
     const isStalled = now - this.limboProgress.at >= limits.limboStallMs;
     let isRecorded = true;
     for (const [slot, epochs] of this.member.partitions) {
       const limboEpoch = this.member.limboEpochOf(slot);
       if (this.repair.isComplete(slot, limboEpoch, epochs)) continue;
       if ((this.limboGaps.get(slot) ?? 0) >= limboEpoch) continue;
-      if (!isStalled || !effects.hasQuorumRecovery) return;
+      if (!isStalled || !effects.hasSparesAndLimboGaps) return;
       effects.reportGap(slot, { node, from: 0, epoch: limboEpoch, limboEpoch });
       isRecorded = false;
     }
-    this.repairedAt = now;
+    this.limboCheckedAt = now;
     if (isRecorded) effects.propose({ kind: "repaired", node, incarnation: this.incarnation });
   }
 
   private closeLimboGaps(): void {
     const { size } = this.limboGaps;
-    if (size === 0 || this.now - this.repairedAt < this.limits.retryIntervalMs) return;
-    this.repairedAt = this.now;
+    if (size === 0 || this.now - this.limboCheckedAt < this.limits.retryIntervalMs) return;
+    this.limboCheckedAt = this.now;
     for (const [slot, limboEpoch] of this.limboGaps) {
       const epochs = this.member.epochsOf(slot);
       if (epochs === undefined || this.repair.isComplete(slot, limboEpoch, epochs))
@@ -533,7 +533,7 @@ export class Replicator {
     return "accepted";
   }
 
-  private drain(slot: Slot, effects: ReplicationEffects): void {
+  private appendParked(slot: Slot, effects: ReplicationEffects): void {
     const queue = this.parked.get(slot);
     const leader = this.leaders.get(slot);
     if (queue === undefined || leader === undefined) return;

@@ -31,7 +31,7 @@ export class Machine {
 
 /** Records one step's effects: messages are interned and disk reads complete in the same step. */
 export class Recorder implements ReplicationEffects {
-  readonly hasQuorumRecovery = true;
+  readonly hasSparesAndLimboGaps = true;
   readonly #registry: Registry;
   readonly #node: NodeId;
   readonly #machine: Machine;

@@ -21,7 +21,7 @@ export const quorumBugs: readonly ScriptedBug[] = [
     edits: [
       [
         "src/core/replication/epoch_recovery.ts",
-        "const spares = effects.hasQuorumRecovery",
+        "const spares = effects.hasSparesAndLimboGaps",
         "const spares = false",
       ],
     ],

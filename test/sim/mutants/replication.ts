@@ -403,8 +403,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/epoch_recovery.ts",
-        'canAcceptLoss = this.durability === "os"',
-        "canAcceptLoss = false",
+        "isWaiting || !this.canAcceptLoss",
+        "isWaiting || abandoned === undefined",
       ],
     ],
     violation: /I20/,

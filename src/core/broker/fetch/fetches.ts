@@ -212,9 +212,9 @@ export class Fetches {
     job.parts = this.#select(job);
     for (const part of job.parts) {
       this.#validatePartition(part, job);
-      if (part.slot >= 0 && this.#isRecovering(part.slot as Slot)) continue; // proof: these errors imply a known slot
-      const isSent = job.preferred?.has(part) === true;
-      if (part.code !== ErrorCode.NONE || part.divergence !== null || isSent) {
+      if (part.slot >= 0 && this.#isRecovering(part.slot as Slot)) continue; // proof: not negative
+      const isRedirected = job.preferred?.has(part) === true;
+      if (part.code !== ErrorCode.NONE || part.divergence !== null || isRedirected) {
         failed = true;
         continue;
       }

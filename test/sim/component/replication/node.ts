@@ -27,7 +27,7 @@ export interface Environment {
 }
 
 export class Host implements ReplicationEffects {
-  readonly hasQuorumRecovery = true;
+  readonly hasSparesAndLimboGaps = true;
   readonly node: NodeId;
   readonly store: ModelStore;
   readonly #environment: Environment;
