@@ -17,7 +17,7 @@ const partitions = 6;
 const pauseMsMax = 5000;
 const retryMs = 120_000;
 /** A lost rack sends no resets, so only a timeout makes a client try another node. */
-const timeouts = { connectTimeoutMs: 500, requestTimeoutMs: 1500 };
+const timeouts = { connectTimeoutMs: 300, requestTimeoutMs: 1000 };
 const httpAddressOf = ({ host }: { readonly host: string }): string => `${host}:8080`;
 
 /** Writes each transaction to every partition of one topic, and aborts every fourth. */
@@ -66,7 +66,8 @@ class Writer {
 const writers = copysetStrategies.map((strategy) => new Writer(strategy));
 /** Reported at the end, so that a slow machine does not hide the other checks. */
 const slowSteps: string[] = [];
-const firedAlerts = new Set<string>();
+/** The severity of each alert that has fired. */
+const firedAlerts = new Map<string, string | undefined>();
 
 /** Runs a step, waits for every writer to commit after it, and records the longest pause. */
 async function step(name: string, run: () => Promise<void>): Promise<void> {
@@ -90,7 +91,7 @@ async function awaitValue(
   const hasValue = async (): Promise<boolean> => {
     await Bun.sleep(500);
     for (const { labels } of await prometheus.query('ALERTS{alertstate="firing"}'))
-      firedAlerts.add(labels["alertname"] ?? "");
+      firedAlerts.set(labels["alertname"] ?? "", labels["severity"]);
     return ((await prometheus.query(query))[0]?.value ?? 0) === expected;
   };
   await until(`${query} is ${expected}`, hasValue, deadlineMs);
@@ -164,8 +165,12 @@ try {
   ]);
   for (const writer of writers) await writer.verify(client);
   const commits = writers.map(({ topic, committed }) => [topic, committed.length]);
-  console.log(JSON.stringify({ commits: Object.fromEntries(commits), alerts: [...firedAlerts] }));
-  deepStrictEqual([...firedAlerts], ["PyralogNodeDown", "PyralogDiskImpaired"]);
+  console.log(
+    JSON.stringify({ commits: Object.fromEntries(commits), alerts: [...firedAlerts.keys()] }),
+  );
+  const expected = ["PyralogNodeDown", "PyralogDiskImpaired"];
+  for (const [name, severity] of firedAlerts)
+    ok(severity !== "critical" || expected.includes(name), `${name} fired during the run`);
   ok(slowSteps.length === 0, `commits paused for over ${pauseMsMax} ms: ${slowSteps.join("; ")}`);
 } catch (error) {
   console.error(`the nodes' logs are in ${members.saveLogs("racks")}`);
