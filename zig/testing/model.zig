@@ -1059,8 +1059,15 @@ pub const Model = struct {
     }
 };
 
+/// Whether the tests run every seed and position that they name, as in `bun run test:long`.
+/// Otherwise they run a sample.
+pub fn is_exhaustive() bool {
+    return std.mem.eql(u8, std.mem.span(std.c.getenv("TEST_TIER") orelse return false), "long");
+}
+
 /// Returns the seed range [start, end). `PYRALOG_SEEDS=first:count` overrides the arguments.
-pub fn seeds(first: u64, count: u64) [2]u64 {
+pub fn seeds(first: u64, count_max: u64) [2]u64 {
+    const count = if (is_exhaustive()) count_max else @max(2, count_max / 10);
     const text = std.mem.span(std.c.getenv("PYRALOG_SEEDS") orelse return .{ first, first + count });
     var parts = std.mem.splitScalar(u8, text, ':');
     const start = std.fmt.parseInt(u64, parts.first(), 10) catch return .{ first, first + count };

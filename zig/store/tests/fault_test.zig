@@ -66,10 +66,10 @@ fn sweep(fault: Fault, seed_first: u64, attempts: u64, coverage: *Coverage) !voi
         if (!fault.applies(site)) continue;
         // Small values of `nth` hit startup; larger ones hit normal operation.
         var nth: u64 = 0;
-        for (0..attempts) |attempt| {
+        for (0..if (model_zig.is_exhaustive()) attempts else 4) |attempt| {
             if (try run(seed_first + attempt, site, fault, nth)) {
                 coverage.getPtr(site).getPtr(fault).* += 1;
-                nth += 1 + nth / 3;
+                nth += 1 + if (model_zig.is_exhaustive()) nth / 3 else nth * 3;
             } else if (nth > 0) break;
         }
     }

@@ -12,6 +12,7 @@ const batches = @import("../../testing/batches.zig");
 const data_dir = @import("../data_dir.zig");
 const faulty = @import("../../testing/io.zig");
 const io_layer = @import("../../os/io.zig");
+const is_exhaustive = @import("../../testing/model.zig").is_exhaustive;
 const memory = @import("../../os/memory.zig");
 const Status = @import("../../abi/status.zig").Status;
 
@@ -308,6 +309,11 @@ test "golden: the recorded store serves every expected batch" {
     try testing.expectEqual(Fixture.Loss{}, try fixture.compare(&golden));
 }
 
+/// A prime, so that a sample does not hit the same field of every frame.
+fn stride() usize {
+    return if (is_exhaustive()) 1 else 13;
+}
+
 /// Returns the next position to corrupt, or null if the entry is a batch or a metadata store file.
 /// Sampling is enough for index and checkpoint blocks, which have one checksum each, and for the
 /// padding between the two copies of a segment header.
@@ -315,10 +321,10 @@ fn next_position(part: GoldenEntry, position: usize) ?usize {
     if (part.header.kind != .file or std.mem.startsWith(u8, part.name, "/data/meta")) return null;
     const in_header = position < 80 or (position >= 2048 and position < 2128);
     const in_frames = position >= 4096;
-    const is_exhaustive = std.mem.endsWith(u8, part.name, ".seg") and (in_header or in_frames);
-    if (is_exhaustive) return position + 1;
+    const is_dense = std.mem.endsWith(u8, part.name, ".seg") and (in_header or in_frames);
+    if (is_dense) return position + stride();
     // Do not skip the start of a region that is tested byte by byte.
-    const step = position + 41;
+    const step = position + 41 * stride();
     for ([_]usize{ 2048, 4096 }) |stop| if (position < stop and step > stop) return stop;
     return step;
 }
@@ -358,8 +364,8 @@ test "golden: a bit flip in any byte loses at most the batch that contains it" {
             lost += loss.lost;
         }
     }
-    try testing.expect(flips > 6000);
-    try testing.expect(lost > 2000);
+    try testing.expect(flips > 6000 / stride());
+    try testing.expect(lost > 2000 / stride());
 }
 
 test "golden: a truncated file never causes silent data loss or wrong bytes" {
