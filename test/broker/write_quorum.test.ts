@@ -3,7 +3,9 @@
 import { expect, test } from "bun:test";
 import { nodeId, type Slot } from "../../src/base/ids.ts";
 import { copysetAt, copysetStrategies } from "../../src/contracts/log/copyset.ts";
-import type { ScriptedOptions } from "../sim/scripted.ts";
+import type { Input } from "../../src/contracts/host/node_contract.ts";
+import { snapshotBatches } from "../../src/core/controller/metadata_replica.ts";
+import { ScriptedNode, type ScriptedOptions } from "../sim/scripted.ts";
 import { batchOf, createTopic, listOffset, produceBatch } from "./data_requests.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
 
@@ -152,4 +154,50 @@ test("limbo: a partition leaves limbo after its node", () => {
   cluster.restart(leader);
   cluster.tickUntil(() => isOpen() && cluster.reasons().length === 0);
   expect(cluster.storedBatches(wiped)).toBe(1);
+});
+
+/** After a restart, its metadata begins with a snapshot that already includes its registration. */
+class LateNode extends ScriptedNode {
+  override step(input: Input): void {
+    if (input.kind !== "metadata" || this.image.index > 0) return super.step(input);
+    const { image } = this.cluster;
+    if (image.nodeOf(this.settings.nodeId)?.bootId !== this.settings.bootId) return;
+    super.step({ kind: "metadata", batches: snapshotBatches(image, this.wall) });
+  }
+}
+
+test("limbo: a node enters it if its registration arrives in a snapshot", () => {
+  let NextNode = ScriptedNode;
+  const { cluster, slot, isOpen, leader, copyset } = start(3, {
+    createNode: (...args) => new NextNode(...args),
+  });
+  const [behind = 0, wiped = 0] = copyset.filter((id) => id !== leader);
+  cluster.partition(leader, behind);
+  cluster.fill(1);
+  cluster.kill(leader);
+  NextNode = LateNode;
+  cluster.restart(wiped, { losesDisk: true });
+  NextNode = ScriptedNode;
+  cluster.fence(leader);
+  cluster.tick(300, 50);
+  cluster.heal();
+  cluster.restart(leader);
+  cluster.tickUntil(isOpen);
+  expect<number>(cluster.image.targetStartOf(slot)).toBe(2);
+  expect(cluster.readAll()).toEqual([2]);
+});
+
+test("limbo: a leader whose registration arrives in a snapshot opens its partition", () => {
+  let NextNode = ScriptedNode;
+  const { cluster, leader, isOpen, epochs } = start(3, {
+    replicationFactor: 1,
+    createNode: (...args) => new NextNode(...args),
+  });
+  cluster.configure("topic", "pyralog.durability", "os");
+  NextNode = LateNode;
+  cluster.restart(leader);
+  cluster.tickUntil(isOpen);
+  expect(epochs()[0]?.lossPossible).toBe(true);
+  cluster.fill(1);
+  expect(cluster.readAll()).toEqual([2]);
 });

@@ -190,6 +190,7 @@ export class Broker implements Environment, PartitionListener {
     const error = readMetadata(batches, (record, position) => {
       if (record.kind === "moves") this.availability.onMoves(record);
       this.image.apply(record, position, this.#onMetadataChange);
+      if (record.kind === "snapshot-end") this.partitions.onSnapshotLoaded();
     });
     assert(error === null, "committed metadata can be decoded");
     this.partitions.reserveSlots();

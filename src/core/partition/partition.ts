@@ -538,12 +538,20 @@ export class Partitions {
     }
   }
 
+  /** Starts replication if the snapshot includes this boot's registration. */
+  onSnapshotLoaded(): void {
+    this.reserveSlots();
+    if (this.#replicator === null) this.#onNodeChanged(this.#env.settings.nodeId);
+  }
+
   #onNodeChanged(node: NodeId): void {
     const { image, settings, now } = this.#env;
     const record = image.nodeOf(node);
     if (record === undefined) return this.#replicator?.removeNode(node);
     if (this.#replicator !== null) return this.#replicator.applyNode(record, this.#host);
     if (node !== settings.nodeId || record.bootId !== settings.bootId) return;
+    // A snapshot lists the nodes before the partitions, which must all be known to enter limbo.
+    if (image.isLoadingSnapshot) return;
     const replicator = new Replicator(record, replicationLimits, []);
     this.#replicator = replicator;
     replicator.onDiskProgress(this.#progress.written, this.#progress.durable, this.#host);
