@@ -22,12 +22,10 @@ export {
   type Completion,
   CompletionKind,
   corruptIndexFile,
-  type Progress,
   type ReadResult,
   readSlots,
   Store,
   type StreamEntry,
-  type StreamName,
 } from "./store.ts";
 
 export interface DirectoryOptions {

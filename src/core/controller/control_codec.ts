@@ -9,7 +9,6 @@ import { entriesOf, entryOf, fieldsOf } from "./raft_values.ts";
 
 type NonRaftMessage = Exclude<ControlFields, { kind: Message["kind"] }>;
 export type Greeting = Extract<NonRaftMessage, { kind: "greeting" }>;
-export type Invitation = Extract<NonRaftMessage, { kind: "invitation" }>;
 export type CommandRequest = Extract<NonRaftMessage, { kind: "command-request" }>;
 export type ControlMessage = Message | NonRaftMessage;
 
