@@ -79,4 +79,6 @@ test("cli: consecutive partitions are printed as ranges", () => {
   const all = Array.from({ length: 50 }, (_, i) => `__consumer_offsets/${i}`);
   expect(formatPartitions(all)).toBe("__consumer_offsets/0-49");
   expect(formatPartitions(["t/10", "t/2", "u/5", "t/1", "t/0"])).toBe("t/0-2,10, u/5");
+  const even = Array.from({ length: 500 }, (_, i) => `t/${2 * i}`);
+  expect(formatPartitions(even)).toBe("t/0,2,4,6,8,10,12,14,16,18,20,22 and 488 more");
 });

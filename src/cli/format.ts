@@ -30,6 +30,8 @@ export function formatPartitions(partitions: readonly string[]): string {
     .join(", ");
 }
 
+const rangesMax = 12;
+
 function ranges(sorted: readonly number[]): string {
   const found: { readonly first: number; last: number }[] = [];
   for (const number of sorted) {
@@ -37,7 +39,10 @@ function ranges(sorted: readonly number[]): string {
     if (range?.last === number - 1) range.last = number;
     else found.push({ first: number, last: number });
   }
-  return found.map(({ first, last }) => (first === last ? first : `${first}-${last}`)).join(",");
+  const texts = found.map(({ first, last }) => (first === last ? first : `${first}-${last}`));
+  if (texts.length <= rangesMax) return texts.join(",");
+  const omitted = sorted.filter((number) => number > (found[rangesMax - 1]?.last ?? 0)).length;
+  return `${texts.slice(0, rangesMax).join(",")} and ${omitted} more`;
 }
 
 export function milliseconds(value: number): string {

@@ -75,6 +75,13 @@ test("cluster: a node without a quorum is unready, reports why, and recovers wit
   const described = await cli(["topic", "describe", "t", ...health.slice(1)]);
   expect([described.code, described.out.split(" none ").length - 1]).toEqual([0, leaderless ?? -1]);
   expect(described.err).toMatch(/t\/\S+ cannot .*\n +next: start the offline nodes/);
+  const preview = await fetch(`${base()}/v1/topics/t/partitions/0/unclean-election?dryRun=true`, {
+    method: "POST",
+  });
+  expect([preview.status, await preview.text()]).toEqual([
+    503,
+    expect.stringContaining("no active controller"),
+  ]);
   const partitions = await (await get("/v1/topics/t/partitions")).text();
   expect(partitions.split('"leader":null').length - 1).toBe(leaderless ?? -1);
   expect(await (await get("/v1/topics/t/storage")).text()).toContain("start the offline nodes");

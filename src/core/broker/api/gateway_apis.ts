@@ -28,6 +28,7 @@ import {
   type RestoreStatus,
 } from "../../../contracts/host/remote_tasks.ts";
 import type { RestartCheck } from "../health/cluster_health.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
 
 interface NodeStatus {
   readonly state: NodeState;
@@ -208,6 +209,11 @@ const handlers: {
     const slot = image.topicById(topic)?.slotOf(partition);
     if (slot === undefined) return broker.reply(call, null);
     const preview = previewUncleanElection(image, slot);
+    // Without a controller, the metadata does not say which nodes are offline.
+    if (!broker.hasController) {
+      const result = { code: ErrorCode.NOT_CONTROLLER, message: "there is no active controller" };
+      return broker.reply(call, { ...preview, result });
+    }
     if (dryRun) return broker.reply(call, preview);
     partitions.unclean.elect([{ topic, partition: image.slotPartition(slot) }], ([result]) =>
       broker.reply(call, { ...preview, result: result ?? preview.result }),

@@ -58,6 +58,11 @@ export function uncleanElectionRoutes(gateway: Gateway) {
           "not-enough-replicas",
           `${message}. Start one of them, or delete the topic.`,
         );
+      if (code === ErrorCode.NOT_CONTROLLER)
+        throw new Problem(
+          "not-leader",
+          `${message}. Start a majority of the nodes, or use "pyralog recover" if they are lost.`,
+        );
       if (code === ErrorCode.UNSUPPORTED_VERSION) throw new Problem("validation", `${message}.`);
       if (code !== ErrorCode.NONE && code !== ErrorCode.ELECTION_NOT_NEEDED)
         throw problemOf(code, message ?? "");
