@@ -17,7 +17,7 @@ const channelSets: readonly (readonly Channel[])[] = [
 ];
 
 export const faults = {
-  crash(node) {
+  crash: (node) => {
     node.crash();
     return () => node.start();
   },
@@ -62,7 +62,7 @@ export const faults = {
   },
 
   /** Stalls one or both threads, as garbage collection or SIGSTOP would. */
-  pause({ process }, { random }) {
+  pause: ({ process }, { random }) => {
     const loops = random.pick(channelSets).map((channel) => process?.[channel].loop);
     for (const loop of loops) loop?.pause();
     return () => {
@@ -71,7 +71,7 @@ export const faults = {
   },
 
   /** Freezes the whole machine, as a VM migration does. Its network returns a little later. */
-  suspend({ id, process }, { cluster }) {
+  suspend: ({ id, process }, { cluster }) => {
     const addresses = (node: number): number[] => [
       addressOf(node, "control"),
       addressOf(node, "data"),
@@ -97,7 +97,7 @@ export const faults = {
     };
   },
 
-  stalledDisk(node, { random }) {
+  stalledDisk: (node, { random }) => {
     node.stallDisk({ stallsReads: random.chance(500) });
     return () => node.resumeDisk();
   },

@@ -12,7 +12,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import { validateRecords } from "../../../wire/record_validation.ts";
 import type { Broker } from "../broker.ts";
-import { type PartitionResult, PendingProduce, reject } from "./pending_produce.ts";
+import { type PartitionResult, type PendingProduce, reject } from "./pending_produce.ts";
 
 /** The first version that allows zstd (KIP-110). */
 const zstdSince = 7;
