@@ -23,9 +23,12 @@ export async function electUnclean(
   const request = (query: string): Promise<UncleanElectionDescription> =>
     callApi(target, address, `${path}${query}`, options);
   const preview = await request("?dryRun=true");
-  await showOne(format, preview, [
+  const replicas = [
     ["offline replicas", preview.offlineNodes.join(", ") || "none"],
     ["surviving replicas", preview.survivors.map(({ node }) => node).join(", ") || "none"],
+  ] as const;
+  await showOne(format, preview, [
+    ...(preview.isNeeded ? replicas : []),
     ["may be lost", describeLoss(preview)],
   ]);
   if (preview.isNeeded && dryRun) return;

@@ -7,6 +7,7 @@ import { ErrorCode } from "../../src/base/error_code.ts";
 import { offset, type Slot } from "../../src/base/ids.ts";
 import { copysetAt, copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import type { ScriptedOptions } from "../sim/scripted.ts";
+import { metadata } from "./admin_requests.ts";
 import { baseOffsets, batchOf, fetchPartition, listOffset, produceBatch } from "./data_requests.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
 
@@ -78,6 +79,17 @@ test("unclean election: consumers detect the truncation, and returning replicas 
     ErrorCode.FENCED_LEADER_EPOCH,
   );
   expect([1, 2, 3].map((id) => cluster.storedBatches(id))).toEqual([3, 3, 3]);
+});
+
+test("unclean election: Metadata raises the leader epoch when it names the new leader", () => {
+  const { cluster, survivor, stop, elect } = start(3);
+  const partition = () => metadata(cluster.node(survivor), 12).topics[0]?.partitions[0];
+  stop();
+  const blocked = partition();
+  expect(blocked).toMatchObject({ leaderId: -1 });
+  elect();
+  expect(partition()).toMatchObject({ leaderId: survivor });
+  expect(partition()?.leaderEpoch).toBeGreaterThan(blocked?.leaderEpoch ?? Infinity);
 });
 
 test("unclean election: a truncated high watermark is never used again", () => {

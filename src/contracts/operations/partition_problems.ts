@@ -65,7 +65,7 @@ export const localProblems = {
   },
   diskFailing: {
     code: "disk-failing",
-    reason: "cannot be written without this node's disk, which is full or stalled",
+    reason: "cannot be written without the leader's disk, which is full or stalled",
     remedy: "free disk space, or check the disk's load and dmesg",
   },
   producersBlocked: {

@@ -355,7 +355,7 @@ export const configKeys = {
     segment_max_size: integer(
       268_435_456,
       { min: segmentBytesMin, max: 2_147_483_648, step: 4096 },
-      "Size in bytes of a segment of the log, which all partitions share.",
+      "Size in bytes of a segment of the log, which all partitions share. At least 16 MiB.",
     ),
     max_spare_segments: integer(
       8,

@@ -108,6 +108,13 @@ export const quorumBugs: readonly ScriptedBug[] = [
     violation,
   },
   {
+    name: "epoch-reported-without-leader",
+    description: "Metadata reports the new epoch before its leader, so consumers skip validation",
+    edits: [["src/core/broker/api/admin.ts", " - Number(isPending)", ""]],
+    test: [uncleanTests, "raises the leader epoch"],
+    violation,
+  },
+  {
     name: "unclean-without-delay",
     description: "the config elects as soon as a failover is blocked",
     edits: [["src/core/partition/unclean_elections.ts", "waitedMs < delayMs || ", ""]],

@@ -285,9 +285,8 @@ function describe(
   for (const each of topic.slots) {
     const slot = each as Slot; // proof: the image stores only valid slots
     partitions.push({
-      ...describePartition(statuses, slot),
+      ...describePartition(image, statuses, slot),
       partitionIndex: image.slotPartition(slot),
-      leaderEpoch: image.epochOf(slot),
     });
   }
   return {

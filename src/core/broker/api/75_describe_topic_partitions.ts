@@ -130,9 +130,8 @@ function describe(
   for (const each of topic.slots.subarray(from, to)) {
     const slot = each as Slot; // proof: the image stores only valid slots
     partitions.push({
-      ...describePartition(statuses, slot),
+      ...describePartition(image, statuses, slot),
       partitionIndex: image.slotPartition(slot),
-      leaderEpoch: image.epochOf(slot),
       eligibleLeaderReplicas: noNodes,
       lastKnownElr: noNodes,
     });
