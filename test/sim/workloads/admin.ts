@@ -94,8 +94,8 @@ function* run(scenario: Scenario): Task {
   // A delayed drain can commit until every node has finished its proposals.
   yield* scenario.waitFor(() => {
     const draining = [...cluster.image.nodes()].find(({ state }) => isLeaving(state));
-    if (!cluster.nodes.every(({ process }) => process?.control.core.isIdle))
-      return "pending proposals";
+    const healthy = cluster.nodes.filter((node) => !scenario.faultyNodes.has(node));
+    if (!healthy.every(({ process }) => process?.control.core.isIdle)) return "pending proposals";
     if (draining === undefined) return null;
     propose({ kind: "undrain", node: draining.node });
     return `node ${draining.node} is ${draining.state}`;
