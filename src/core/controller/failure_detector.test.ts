@@ -110,6 +110,22 @@ test.each([
   },
 );
 
+test.each([
+  [50, timeoutMs],
+  [2000, pausedTimeoutMsMax],
+])(
+  "failure detector: a node that runs %d ms between pauses of 2 s gets %d ms",
+  (runMs, expected) => {
+    const detector = new FailureDetector(timeoutMs, lostAfterMs);
+    detector.onHeartbeat(node, 0, 0);
+    detector.onStateChange(node, "fenced", timeoutMs);
+    let now = 0;
+    for (let pauses = 0; pauses < 4; pauses += 1, now += 2000 + runMs)
+      sendHeartbeats(detector, now + 2000, now + 2000 + runMs);
+    expect(timeoutAfter(detector, now)).toBe(expected);
+  },
+);
+
 test("failure detector: a restart, or a silence without a fence, is not a pause", () => {
   const detector = new FailureDetector(timeoutMs, lostAfterMs);
   sendHeartbeats(detector, 0, 1000);

@@ -8,7 +8,8 @@
 //   fenced -> lost     after `lostAfterMs` without a heartbeat; its replicas are rebuilt
 //
 // A node that is fenced and then turns out to have only paused gets twice that pause as its timeout,
-// up to `pausedTimeoutMsMax`, until it has not paused for `pauseMemoryMs` (ADR 65).
+// up to `pausedTimeoutMsMax`, until it has not paused for `pauseMemoryMs` (ADR 65). A node that is
+// paused for longer than it runs has the normal timeout, or it would keep its leaderships.
 //
 // A flapping node is always unfenced, because it may have the only remaining replicas. It regains
 // its leaderships only after an exponential backoff.
@@ -48,6 +49,8 @@ interface Health {
   /** The last silence of at least the normal timeout that a heartbeat of the same process ended. */
   pauseMs: number;
   resumedAt: number;
+  /** When the node will have run for as long as it has paused, if it does not pause again. */
+  caughtUpAt: number;
   /** Replaces the normal timeout until `extendedUntil`. */
   extendedTimeoutMs: number;
   extendedUntil: number;
@@ -84,6 +87,7 @@ export class FailureDetector {
         lastAnnouncedAt: Number.NEGATIVE_INFINITY,
         pauseMs: 0,
         resumedAt: Number.NEGATIVE_INFINITY,
+        caughtUpAt: Number.NEGATIVE_INFINITY,
         extendedTimeoutMs: 0,
         extendedUntil: Number.NEGATIVE_INFINITY,
         flaps: 0,
@@ -112,8 +116,11 @@ export class FailureDetector {
     return wasTrusted;
   }
 
-  #timeoutMsOf({ extendedUntil, extendedTimeoutMs }: Health, now: number): number {
-    return now < extendedUntil ? extendedTimeoutMs : this.#timeoutMs;
+  #timeoutMsOf(health: Health, now: number): number {
+    const isMostlyPaused = health.caughtUpAt - health.lastHeartbeatAt > pausedTimeoutMsMax;
+    return now < health.extendedUntil && !isMostlyPaused
+      ? health.extendedTimeoutMs
+      : this.#timeoutMs;
   }
 
   /** The data thread may pause for at least as long as the whole process. */
@@ -128,6 +135,8 @@ export class FailureDetector {
     if (silenceMs >= this.#timeoutMs && silenceMs < pausedTimeoutMsMax) {
       health.pauseMs = silenceMs;
       health.resumedAt = now;
+      const behindMs = Math.max(0, health.caughtUpAt - (now - silenceMs)) + silenceMs;
+      health.caughtUpAt = now + Math.min(behindMs, 2 * pausedTimeoutMsMax);
     }
     // The fence can commit after the pause has ended. Without a fence, the silence may only mean
     // that this node was not a voter yet.

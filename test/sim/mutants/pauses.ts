@@ -36,6 +36,13 @@ export const pauseBugs: readonly ScriptedBug[] = [
     violation: /\+ +15,/,
   },
   {
+    name: "mostly-paused-node-leads",
+    description: "a node that is paused most of the time keeps its longer timeout",
+    edits: [["src/core/controller/failure_detector.ts", "&& !isMostlyPaused", ""]],
+    test: ["src/core/controller/failure_detector.test.ts", "between pauses"],
+    violation: /Expected: 250/,
+  },
+  {
     name: "every-pause-fences",
     description: "a node that only paused keeps the short timeout",
     edits: [["src/core/controller/failure_detector.ts", "2 * health.pauseMs", "0"]],
