@@ -209,6 +209,10 @@ class Outage {
     if (problem !== null) return problem;
     if (!this.#leavesController(this.faulty)) return `placement: the voters do not survive ${loss}`;
     if (!this.isTolerated) return null;
+    // A drain may have emptied a rack, and only a rebalance moves replicas back there (ADR 64).
+    const { counters, parameters } = this.#scenario;
+    const isRebalanceLate = parameters.autoRebalanceDelayMs > placementTimeoutMs;
+    if (parameters.outage === "rack" && isRebalanceLate && "drains" in counters) return null;
     for (const slot of slotsOf(this.#scenario)) {
       const epochs = image.epochsOf(slot);
       for (const { placement } of [epochs, unsealedEpoch(epochs) ?? epochs])

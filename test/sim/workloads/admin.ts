@@ -79,6 +79,7 @@ function* run(scenario: Scenario): Task {
         break;
       }
       case "drain":
+        scenario.count("drains");
         propose({ kind: "drain", node: node.id });
         cluster.clock.schedule(random.below(1000), () =>
           propose({ kind: "undrain", node: node.id }),
