@@ -223,11 +223,8 @@ test("[system] cli: a three-node dev cluster stays available when one node is is
     /waiting: nodes? (1 and )?3 (is|are) not responding. The cluster needs a majority of its nodes/;
   expect((await three("kill", "3")).err).toMatch(waitNotice);
   const last = ["-b", nodes[1]?.kafka ?? ""];
-  for (const command of [
-    ["produce", "t", "-k", "a", "lost"],
-    ["topic", "list"],
-  ])
-    expect((await run([...command, ...last])).err).toMatch(waitNotice);
+  expect((await run(["produce", "t", "-k", "a", "lost", ...last])).err).toMatch(waitNotice);
+  expect((await run(["topic", "list", ...last])).out).toMatch(/^t +3 /m);
   screen.key("C-c");
   await screen.waitFor("ended with 0");
 });

@@ -8,7 +8,7 @@ import { needJava, needTool } from "../../harness/tools/tools.ts";
 import { source } from "../sources.ts";
 import { javaLibs, packagedSchemas, runLines } from "../tools.ts";
 import { avroPairs, respell, withForwardReference } from "./avro_pairs.ts";
-import { checkRegistration, Differences, sizes } from "./generated.ts";
+import { checkRegistration, Differences } from "./generated.ts";
 
 /** References, followed by the schema. */
 type Texts = readonly string[];
@@ -108,8 +108,11 @@ async function compareWithJava(cases: readonly (readonly [reader: Texts, writer:
   return differences.counts;
 }
 
-for (const [tier, count] of sizes)
-  test(`[${tier}] registry: Avro agrees with Java on ${count} generated pairs and spellings`, async () => {
+for (const [tag, count] of [
+  ["[system]", 100],
+  ["[long]", 2000],
+] as const)
+  test(`${tag} registry: Avro agrees with Java on ${count} generated pairs and spellings`, async () => {
     const pairs = avroPairs(count);
     const counts = await compareWithJava([
       ...pairs.map(([reader, writer]) => [[reader], [writer]] as const),

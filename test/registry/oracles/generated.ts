@@ -5,12 +5,6 @@ import type { Source } from "../../../src/registry/contract.ts";
 import { SchemaRegistry } from "../../../src/registry/registry.ts";
 import { MemoryLog, requestOf, run } from "../memory.ts";
 
-/** The tier of a test, and its number of generated cases. */
-export const sizes = [
-  ["system", 100],
-  ["long", 2000],
-] as const;
-
 function hash(text: string): number {
   return Number(Bun.hash(text) % 1_000_003n);
 }

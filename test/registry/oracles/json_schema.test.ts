@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { tasks } from "../../../src/registry/formats/tasks.ts";
 import { source } from "../sources.ts";
 import { packagedJsonSchemas, pythonPath, runLines } from "../tools.ts";
-import { checkRegistration, Differences, sizes } from "./generated.ts";
+import { checkRegistration, Differences } from "./generated.ts";
 import { documentsFor, jsonPairs } from "./json_pairs.ts";
 
 interface Verdict {
@@ -38,8 +38,11 @@ async function register(text: string): Promise<string | null> {
   return null;
 }
 
-for (const [tier, count] of sizes)
-  test(`[${tier}] registry: old documents stay valid after a compatible change (${count} pairs)`, async () => {
+for (const [tag, count] of [
+  ["[system]", 100],
+  ["[long]", 2000],
+] as const)
+  test(`${tag} registry: old documents stay valid after a compatible change (${count} pairs)`, async () => {
     const cases = jsonPairs(count).map(([reader, writer], i) => {
       const isCompatible =
         tasks.compare(source("JSON", reader), source("JSON", writer)).length === 0;

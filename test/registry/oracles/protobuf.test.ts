@@ -10,7 +10,7 @@ import { tasks } from "../../../src/registry/formats/tasks.ts";
 import { removeScratchDir, scratchDir } from "../../harness/process/child.ts";
 import { source } from "../sources.ts";
 import { packagedSchemas, pythonPath, runLines } from "../tools.ts";
-import { checkRegistration, Differences, sizes } from "./generated.ts";
+import { checkRegistration, Differences } from "./generated.ts";
 import { protobufPairs } from "./protobuf_pairs.ts";
 
 const scratch = scratchDir("protoc");
@@ -96,8 +96,11 @@ async function compareWithProtoc(
       );
 }
 
-for (const [tier, count] of sizes)
-  test(`[${tier}] registry: Protobuf agrees with protoc and its runtime on ${count} generated pairs`, async () => {
+for (const [tag, count] of [
+  ["[system]", 100],
+  ["[long]", 2000],
+] as const)
+  test(`${tag} registry: Protobuf agrees with protoc and its runtime on ${count} generated pairs`, async () => {
     const pairs = protobufPairs(count);
     const paths = pairs.map((_, i) => `p${i}.proto`);
     const folderOf = async (side: number) => [

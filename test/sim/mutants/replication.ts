@@ -275,6 +275,11 @@ export const replicationBugs: readonly PlantedBug[] = [
         "if (current !== this.#epoch[at] || target !== this.#target[at] || this.isOpen(at)) return false;",
         "if (target < 0 || current < 0) return false;",
       ],
+      [
+        "src/core/metadata/image/image.ts",
+        "target !== this.targetOf(slot) || epoch !== this.epochOf(slot)",
+        "false",
+      ],
     ],
     violation: /set once|I2|I3|I5|never decreases|I6|I7/,
   },
