@@ -86,7 +86,7 @@ export function runOutage(scenario: Scenario): void {
   scenario.runUntil(placementTimeoutMs, () =>
     scenario.tasks.some(({ name }) => name === "admin")
       ? "the admin has not finished"
-      : findMembershipProblem(cluster),
+      : (findMembershipProblem(cluster) ?? findImpairedDisk(scenario)),
   );
   const outage = new Outage(scenario);
   scenario.runUntil(placementTimeoutMs, () => outage.findPlacementProblem());
@@ -232,6 +232,12 @@ class Outage {
       }),
     );
   }
+}
+
+/** A disk counts as impaired for a while after it has recovered, so the outage would be a second fault. */
+function findImpairedDisk({ cluster }: Scenario): string | null {
+  const impaired = [...cluster.image.nodes()].find(({ isDiskImpaired }) => isDiskImpaired);
+  return impaired === undefined ? null : `the disk of node ${impaired.node} is impaired`;
 }
 
 function slotsOf({ cluster }: Scenario): Slot[] {
