@@ -4,7 +4,7 @@ import { expect, test } from "bun:test";
 import { fail } from "node:assert";
 import { type CopysetStrategy, copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { nodeId, type Slot } from "../../src/base/ids.ts";
+import { nodeId, partitionIndex, type Slot } from "../../src/base/ids.ts";
 import { batchOf, listOffset, produceBatch } from "./data_requests.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
 
@@ -110,4 +110,30 @@ test("second failure: failing timestamp lookups are reported until the rebuild e
   expect(listOffset(cluster.leader(), 1)).toMatchObject({ errorCode: 0, offset: 0 });
   cluster.tick(1000);
   expect(cluster.reasons()).toEqual(["node-offline", "node-offline"]);
+});
+
+test("second failure: producer state loads without two nodes whose disks are stalled", () => {
+  const cluster = new OperatedCluster(6, { strategy: "per_record_coordinator" });
+  cluster.createTopic("t", 1);
+  cluster.runUntilIdle();
+  const produce = (baseSequence: number) =>
+    produceBatch(
+      cluster.leader(),
+      batchOf(["x"], { producerId: 7, producerEpoch: 0, baseSequence }),
+    );
+  for (let i = 0; i < count; i += 1) expect(produce(i)?.errorCode).toBe(0);
+  const leader = cluster.leader().machine.id;
+  const [first = 0, second = 0, successor = 0] = [2, 3, 4, 5].filter((id) => id !== leader);
+  for (const id of [first, second]) {
+    cluster.kill(id);
+    const { node, incarnation } =
+      cluster.image.nodeOf(nodeId(id)) ?? fail("the node is registered");
+    cluster.commit({ kind: "mark-disk", node, incarnation, isImpaired: true });
+  }
+  cluster.tick(500, 50);
+  const name = { topic: cluster.topic.id, partition: partitionIndex(0) };
+  cluster.commit({ kind: "transfer", partitions: [{ ...name, leader: nodeId(successor) }] });
+  cluster.tick(500, 50);
+  expect(cluster.leader().machine.id).toBe(nodeId(successor));
+  expect(produce(count - 1)).toMatchObject({ errorCode: 0, baseOffset: count - 1 });
 });

@@ -26,7 +26,7 @@ import type { MessageOf } from "./peer_messages.ts";
 import type { PrefixReads } from "./compaction/prefix_reads.ts";
 import { run } from "../../base/steps.ts";
 import { epochsBetween, isCovered, isOrphan, membersOf } from "./coverage.ts";
-import { type Environment, isOnline, logPartition } from "./environment.ts";
+import { type Environment, isOnline, isResponsive, logPartition } from "./environment.ts";
 import type { PartitionFeature } from "./features.ts";
 import type { PeerChannel } from "./peer_channel.ts";
 import type { PeerRequest } from "./peer_requests.ts";
@@ -304,8 +304,10 @@ export class ProducerLoader implements PartitionFeature {
       (node) => isDone(node) && replicas.get(node)?.isConclusive === true,
     );
     // Every member has finished, failed or gone offline, so waiting cannot add anything.
+    // Headers can replace a snapshot, so an impaired disk is not awaited for one.
+    const canRespond = load.phase === "snapshot" && load.needsHeaders ? isResponsive : isOnline;
     const isExhausted = members.every(
-      (node) => isDone(node) || replicas.get(node)?.hasFailed || !isOnline(this.#env, node),
+      (node) => isDone(node) || replicas.get(node)?.hasFailed || !canRespond(this.#env, node),
     );
     return { epochs, members, isDone, hasQuorum, isExhausted };
   }

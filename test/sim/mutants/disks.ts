@@ -7,6 +7,13 @@ const failedExpectation = /error: expect\(received\)/;
 
 export const diskBugs: readonly ScriptedBug[] = [
   {
+    name: "producer-load-waits-for-disks",
+    description: "a leader waits for the producer snapshots of nodes with stalled disks",
+    edits: [["src/core/partition/producer_loader.ts", "? isResponsive", "? isOnline"]],
+    test: ["test/broker/second_failure.test.ts", "whose disks are stalled"],
+    violation: /\(fail\) second failure/,
+  },
+  {
     name: "apply-waits-for-journal",
     description: "a node with a stalled disk does not apply committed metadata",
     edits: [
