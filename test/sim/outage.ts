@@ -207,6 +207,9 @@ class Outage {
     const loss = `the loss of nodes ${this.faulty.map(({ id }) => id).join(", ")}`;
     const problem = findMembershipProblem(cluster);
     if (problem !== null) return problem;
+    // A joint configuration also needs a majority of the previous voters.
+    if (cluster.nodes.some(({ process }) => process?.control.core.members.outgoing.length))
+      return "placement: the voters are still changing";
     if (!this.#leavesController(this.faulty)) return `placement: the voters do not survive ${loss}`;
     if (!this.isTolerated) return null;
     // A drain may have emptied a rack, and only a rebalance moves replicas back there (ADR 64).
