@@ -109,7 +109,7 @@ export function openDirectory(config: Config, libraryPath: string): Directory {
   const opened = Directory.open(libraryPath, config.server.data_dir, {
     segmentBytes: storage.segment_max_size,
     spareSegmentsMax: storage.max_spare_segments,
-    ringBytes: storage.cache.max_size,
+    ringBytes: config.memory.staging,
     indexInterval: storage.index_interval,
     enableMmap: storage.enable_mmap,
     direct: storage.io === "direct",
@@ -201,6 +201,7 @@ export function settingsOf(config: Config, version: string, opened: Opened): Set
     clusterId: opened.clusterId,
     version,
     bootId: a * 2 ** 20 + (b >>> 12),
+    memory: config.memory,
     segmentBytes: config.storage.segment_max_size,
     scrubBytesPerSecond: config.storage.scrub_rate,
     scrubIntervalMs: config.storage.scrub_interval_ms,
@@ -223,10 +224,10 @@ export function settingsOf(config: Config, version: string, opened: Opened): Set
   };
 }
 
-function remoteSettingsOf({ storage: { remote } }: Config): RemoteSettings {
+function remoteSettingsOf({ storage: { remote }, memory }: Config): RemoteSettings {
   return {
     chunkBytes: remote.chunk_size,
-    cacheBytes: remote.cache_size,
+    cacheBytes: memory.pools.remoteCache,
     uploadIntervalMs: remote.upload_interval_ms,
     snapshotIntervalMs: remote.snapshot_interval_ms,
     snapshotRetentionMs: remote.snapshot_retention_ms,

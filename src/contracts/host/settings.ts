@@ -3,6 +3,7 @@
 
 import type { CopysetStrategy } from "../log/copyset.ts";
 import type { NodeId } from "../../base/ids.ts";
+import type { MemoryPlan } from "./memory_plan.ts";
 import type { RemoteSettings } from "./remote_tasks.ts";
 
 export interface Settings {
@@ -23,6 +24,8 @@ export interface Settings {
     /** Kafka's allow.everyone.if.no.acl.found. */
     readonly allowsUnprotected: boolean;
   };
+  /** Defaults to the plan for 4 GiB. */
+  readonly memory?: MemoryPlan;
   /** Size of a segment of the node's log. */
   readonly segmentBytes: number;
   /** The pace of chunk scrubbing, which is off without a rate. */

@@ -47,10 +47,10 @@ test("server: without any configuration a node has its defaults", () => {
     advertised_peer_host: null,
     replication_addr: null,
     data_dir: "./pyralog-data",
+    memory_limit: null,
     advertised_addr: null,
   });
   expect(config.storage.segment_max_size).toBe(268_435_456);
-  expect(config.storage.cache.max_size).toBe(67_108_864);
   expect(config.replication.durability).toBe("fsync");
   expect(config.kafka.connections_max_idle_ms).toBe(600_000);
   expect(config.kafkaSettings.has("num.partitions")).toBe(false);

@@ -28,6 +28,8 @@ import {
   securityProtocolOf,
   validateListeners,
 } from "./listeners.ts";
+import { memoryPlanOf } from "./memory.ts";
+import type { MemoryPlan } from "../../contracts/host/memory_plan.ts";
 import { readSecurity, type SecurityConfig } from "./security.ts";
 import { nearest } from "../../text/suggestion.ts";
 import { configWarning } from "../../contracts/operations/ineffective_configs.ts";
@@ -48,6 +50,7 @@ export const listenerLimits: ReadonlySet<string> = new Set([
 ]);
 
 export interface Config extends Sections, SecurityConfig {
+  readonly memory: MemoryPlan;
   /** The `[listeners.NAME]` sections as written. */
   readonly listeners: Readonly<Record<string, ListenerSection>>;
   /** Every enabled client listener, with the defaults applied. */
@@ -560,6 +563,7 @@ export function explainConfig(input: ConfigInput): {
   const config = {
     ...values,
     ...security,
+    memory: memoryPlanOf(values),
     listeners,
     clientListeners,
     kafka: {

@@ -4,7 +4,8 @@
 
 import { isWildcard, parseAddress } from "../../base/address.ts";
 import { copysetStrategies, type CopysetStrategy } from "../../contracts/log/copyset.ts";
-import { stagingBytesMin, segmentBytesMin, stagingBytes } from "../../base/limits.ts";
+import { stagingBytesMin, segmentBytesMin } from "../../base/limits.ts";
+import { memoryLimitMin } from "../../contracts/host/memory_plan.ts";
 import { saslMechanisms } from "../../contracts/access/sasl.ts";
 
 /** The result of validating one value. */
@@ -109,6 +110,21 @@ function optionalInteger(
   const read = (raw: unknown): Parsed<number | null> => readInteger(range, raw);
   const schema = integerSchema(range);
   return key<number | null>(null, documentation, { ...options, schema }, read, integerOfText);
+}
+
+/** Null until it is set. Accepts bytes, or text with a decimal or binary unit: "512MB", "2GiB", "2Gi". */
+function byteSize(min: number, documentation: string): Key<number | null> {
+  const read = (raw: unknown): Parsed<number | null> => {
+    const [, digits, prefix = "", binary] = /^([\d.]+) ?([KMGT])(i)?B?$/.exec(String(raw)) ?? [];
+    const unit = (binary === undefined ? 1000 : 1024) ** ("KMGT".indexOf(prefix) + 1);
+    const bytes = digits === undefined ? raw : Math.floor(Number(digits) * unit);
+    const size = readInteger({ min, max: Number.MAX_SAFE_INTEGER }, bytes);
+    return size.kind === "value"
+      ? size
+      : invalid(`a size of at least ${min / 1e6}MB, such as "2GiB"`);
+  };
+  const schema = { type: ["integer", "string"] };
+  return key<number | null>(null, documentation, { schema }, read, integerOfText);
 }
 
 function boolean(fallback: boolean, documentation: string, options: KeyOptions = {}): Key<boolean> {
@@ -330,6 +346,10 @@ export const configKeys = {
       "Address for replication and forwarded requests. Defaults to the port of peer_addr plus 1.",
     ),
     data_dir: path("./pyralog-data", "Directory for all of the node's data."),
+    memory_limit: byteSize(
+      memoryLimitMin,
+      "Memory that the node may use, in bytes or as text such as \"2GiB\". Every pool and cache takes its size from it. Defaults to 75% of the container's limit, or half of the machine's memory, and is at least 512 MB.",
+    ),
     advertised_addr: advertisedAddress(
       "Kafka address that clients receive in metadata. Defaults to bind_addr. If that is a wildcard, the node reports the address that the client connected to, and other nodes report the host of its peer_addr or its host name.",
     ),
@@ -392,10 +412,9 @@ export const configKeys = {
       "Time between the starts of two scrub passes.",
     ),
     cache: {
-      max_size: integer(
-        stagingBytes,
+      max_size: optionalInteger(
         { min: stagingBytesMin, max: 4_294_967_296, step: 4096 },
-        "Size in bytes of the staging ring, which buffers writes and caches the newest records.",
+        "Size in bytes of the staging ring, which buffers writes and caches the newest records. Defaults to 64 MiB, or 32 MiB if server.memory_limit is below 1 GiB.",
       ),
       max_records: optionalInteger({ min: 0, max: Number.MAX_SAFE_INTEGER }, "Ignored.", {
         noEffectReason: "storage.cache.max_size bounds the cache",
@@ -425,10 +444,9 @@ export const configKeys = {
         { min: 65_536, max: 1_073_741_824 },
         "Size in bytes of an object. A node buffers up to two in memory.",
       ),
-      cache_size: integer(
-        67_108_864,
+      cache_size: optionalInteger(
         { min: 1_048_576, max: 68_719_476_736 },
-        "Bytes of memory for remote reads. Up to half is used for read-ahead.",
+        "Bytes of memory for remote reads. Up to half is used for read-ahead. Defaults to a share of server.memory_limit.",
       ),
       upload_interval_ms: integer(
         3_600_000,

@@ -1,0 +1,69 @@
+import { expect, test } from "bun:test";
+import { Budget } from "./budget.ts";
+import { Random } from "./random.ts";
+
+const isAdmin = (owner: string): boolean => owner === "admin";
+
+function fill(budget: Budget, owner: string): number {
+  while (budget.canCharge(owner, 1)) budget.charge(owner, 1);
+  return budget.heldBy(owner);
+}
+
+test("budget: each owner leaves room for the next, and all leave the reserve", () => {
+  const budget = new Budget(1600, isAdmin);
+  expect(["a", "b", "c"].map((owner) => fill(budget, owner))).toEqual([1200, 240, 48]);
+  for (let i = 0; i < 100; i += 1) fill(budget, `user ${i}`);
+  expect(fill(budget, "admin")).toBeGreaterThanOrEqual(100);
+  expect(budget.used).toBe(1600);
+});
+
+test("budget: owners that release and charge again converge on equal shares", () => {
+  const budget = new Budget(1600);
+  fill(budget, "a");
+  for (let round = 0; round < 100; round += 1) {
+    for (const owner of ["b", "a"]) {
+      budget.charge(owner, -Math.floor(budget.heldBy(owner) / 2));
+      fill(budget, owner);
+    }
+  }
+  expect(Math.abs(budget.heldBy("a") - budget.heldBy("b"))).toBeLessThan(10);
+});
+
+test("budget: an overflow evicts the largest claim of the largest owner, for good", () => {
+  const budget = new Budget(100);
+  const evicted: string[] = [];
+  const claim = (owner: string, amount: number) => {
+    const each = budget.claim(owner, () => evicted.push(`${owner} ${amount}`));
+    each.resize(amount);
+    return each;
+  };
+  claim("a", 20);
+  const largest = claim("a", 30);
+  claim("b", 40);
+  claim("c", 15);
+  largest.resize(5);
+  expect(evicted).toEqual(["a 30"]);
+  expect(budget.holders().map(({ held }) => held)).toEqual([40, 20, 15]);
+  claim("c", 50);
+  expect(evicted).toEqual(["a 30", "c 50"]);
+});
+
+test("budget: a privileged owner keeps its reserve against many smaller owners", () => {
+  const budget = new Budget(160, isAdmin);
+  budget.claim("admin", () => expect.unreachable()).resize(10);
+  for (let i = 0; i < 1000; i += 1) budget.claim(`user ${i}`, () => {}).resize(1);
+  expect([budget.used, budget.evictions]).toEqual([160, 850]);
+});
+
+test("budget: random claims never exceed the capacity, and leave nothing behind", () => {
+  const random = new Random([1, 2, 3, 4], 0);
+  const budget = new Budget(1000, isAdmin);
+  const claims = Array.from({ length: 500 }, (_, i) => budget.claim(`user ${i % 7}`, () => {}));
+  for (let step = 0; step < 5000; step += 1) {
+    claims[random.below(claims.length)]?.resize(random.below(2) * random.below(100));
+    expect(budget.used).toBe(claims.reduce((sum, { amount }) => sum + amount, 0));
+    expect(budget.used).toBeLessThanOrEqual(1000);
+  }
+  for (const claim of claims) claim.resize(0);
+  expect(budget.holders()).toEqual([]);
+});

@@ -1,0 +1,133 @@
+// Shares one resource, such as bytes or connections, among owners.
+//
+// There are two rules. An owner stops growing once it holds four times what is still free
+// (`canCharge`), so one owner can use most of an idle pool, and the next one still finds room. If
+// the pool overflows anyway, the largest owner loses its largest claim (`Claim.resize`).
+// Source: Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet switches".
+
+import { assert } from "./assert.ts";
+
+const freeMultiple = 4;
+/** The fraction of a pool that only privileged owners may use. */
+const reserveFraction = 1 / 16;
+
+/** Something that can be taken away from its owner: a connection, a buffer or a cache entry. */
+export interface Claim {
+  readonly amount: number;
+  /** Evicts claims while the pool is over its capacity, possibly this one. It then stays at 0. */
+  resize(amount: number): void;
+}
+
+interface Account {
+  held: number;
+  /** The claims that hold something, oldest first. */
+  readonly claims: Set<OpenClaim>;
+}
+
+interface OpenClaim extends Claim {
+  amount: number;
+  evict(): void;
+}
+
+export class Budget {
+  capacity: number;
+  /** Claims evicted since the start. */
+  evictions = 0;
+  readonly #isPrivileged: (owner: string) => boolean;
+  /** Only owners that hold something. */
+  readonly #accounts = new Map<string, Account>();
+  #used = 0;
+
+  constructor(capacity: number, isPrivileged: (owner: string) => boolean = () => false) {
+    this.capacity = capacity;
+    this.#isPrivileged = isPrivileged;
+  }
+
+  /** Exceeds the capacity only through `charge`. */
+  get used(): number {
+    return this.#used;
+  }
+
+  heldBy(owner: string): number {
+    return this.#accounts.get(owner)?.held ?? 0;
+  }
+
+  /** The most that the owner may add now. */
+  roomFor(owner: string): number {
+    const free = this.capacity - this.#used;
+    if (this.#isPrivileged(owner)) return Math.max(0, free);
+    const shared = free - this.capacity * reserveFraction;
+    const room = (freeMultiple * shared - this.heldBy(owner)) / (freeMultiple + 1);
+    return Math.max(0, Math.floor(room));
+  }
+
+  /** If this is false, the caller rejects the owner's request or makes it wait. */
+  canCharge(owner: string, amount: number): boolean {
+    return amount <= this.roomFor(owner);
+  }
+
+  /** Records state that cannot be evicted. It always succeeds, and a negative amount releases. */
+  charge(owner: string, amount: number): void {
+    if (amount === 0) return;
+    const account = this.#accounts.get(owner) ?? { held: 0, claims: new Set() };
+    if (account.held === 0) this.#accounts.set(owner, account);
+    account.held += amount;
+    this.#used += amount;
+    assert(account.held >= 0, "an owner releases no more than it holds");
+    if (account.held === 0) this.#accounts.delete(owner);
+  }
+
+  /** Returns an empty claim. `onEvict` must free the resource, and may run in any `resize`. */
+  claim(owner: string, onEvict: () => void): Claim {
+    let isEvicted = false;
+    const claim: OpenClaim = {
+      amount: 0,
+      resize: (amount) => {
+        const growth = amount - claim.amount;
+        if (growth === 0 || isEvicted) return;
+        if (amount === 0) this.#accounts.get(owner)?.claims.delete(claim);
+        this.charge(owner, growth);
+        if (claim.amount === 0) this.#accounts.get(owner)?.claims.add(claim);
+        claim.amount = amount;
+        if (growth > 0) this.#evict();
+      },
+      evict: () => {
+        claim.resize(0);
+        isEvicted = true;
+        this.evictions += 1;
+        onEvict();
+      },
+    };
+    return claim;
+  }
+
+  /** The owners with what they hold, largest first. */
+  holders(): { readonly owner: string; readonly held: number }[] {
+    const all = Array.from(this.#accounts, ([owner, { held }]) => ({ owner, held }));
+    return all.sort((a, b) => b.held - a.held);
+  }
+
+  /** The owner that is evicted next. The reserve does not count against a privileged owner. */
+  largestOwner(): string | undefined {
+    let largest: string | undefined;
+    let excessMax = -Infinity;
+    for (const [owner, { held, claims }] of this.#accounts) {
+      if (claims.size === 0 || held <= excessMax) continue;
+      const excess = this.#isPrivileged(owner) ? held - this.capacity * reserveFraction : held;
+      if (excess > excessMax) [largest, excessMax] = [owner, excess];
+    }
+    return largest;
+  }
+
+  #evict(): void {
+    while (this.#used > this.capacity) {
+      const owner = this.largestOwner();
+      if (owner === undefined) return;
+      let largest: OpenClaim | undefined;
+      for (const claim of this.#accounts.get(owner)?.claims ?? [])
+        if (claim.amount > (largest?.amount ?? 0)) largest = claim;
+      assert(largest !== undefined, "the largest owner has a claim");
+      largest.evict();
+    }
+  }
+}

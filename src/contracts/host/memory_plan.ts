@@ -1,0 +1,87 @@
+// Divides server.memory_limit among the pools. Every buffer, queue, table and cache that can grow
+// takes its size from one of them, so that their sum is bounded.
+
+import { Budget } from "../../base/budget.ts";
+import { stagingBytes, stagingBytesMin } from "../../base/limits.ts";
+import { anonymous, type Caller, internalCaller } from "./node_contract.ts";
+
+const mebibyte = 1024 * 1024;
+
+export const memoryLimitMin = 512_000_000;
+
+/** Percentages of what remains of the limit after the runtime and the staging ring. */
+const shares = {
+  /** Client sockets and streams. */
+  connections: 8,
+  /** Requests of all listeners, from their first byte to their response. */
+  requests: 22,
+  /** Responses that their clients have not read. */
+  responses: 10,
+  /** Batches that a leader has queued or in flight, and its cache of recent batches. */
+  replication: 14,
+  /** Frames queued for other nodes. */
+  peers: 6,
+  producers: 5,
+  groups: 5,
+  transactions: 2,
+  /** The cleaner's key map and chunk buffers. */
+  cleaner: 6,
+  /** The page cache of tiered storage. */
+  remoteCache: 5,
+  /** Objects that are being uploaded. */
+  uploads: 4,
+  /** Decompressed batches and parsed schemas. */
+  workers: 11,
+  searches: 2,
+} as const;
+
+export type PoolName = keyof typeof shares;
+
+/** Sizes in bytes. */
+export interface MemoryPlan {
+  readonly limit: number;
+  readonly staging: number;
+  readonly pools: Readonly<Record<PoolName, number>>;
+}
+
+function mapPools<T>(valueOf: (name: PoolName) => T): Record<PoolName, T> {
+  const names = Object.keys(shares) as PoolName[]; // proof: the keys of that object
+  return Object.fromEntries(names.map((name) => [name, valueOf(name)])) as Record<PoolName, T>; // proof: one entry per key
+}
+
+/** `fixed` has the sizes that the operator has set. The other pools share the rest. */
+export function planMemory(
+  limit: number,
+  fixed: { readonly staging?: number | null; readonly remoteCache?: number | null } = {},
+): MemoryPlan {
+  // Code, threads and metadata, and garbage that has not been collected yet.
+  const runtime = 128 * mebibyte + limit / 8;
+  const staging = fixed.staging ?? (limit < 1024 * mebibyte ? stagingBytesMin : stagingBytes);
+  const remoteCache = fixed.remoteCache ?? null;
+  const rest = Math.max(0, limit - runtime - staging - (remoteCache ?? 0));
+  const percent = rest / (remoteCache === null ? 100 : 100 - shares.remoteCache);
+  const pools = mapPools((name) => Math.floor((percent * shares[name]) / 4096) * 4096);
+  return { limit, staging, pools: { ...pools, remoteCache: remoteCache ?? pools.remoteCache } };
+}
+
+/** The owner of what the node holds for itself, or has inherited in a failover. */
+export const nodeOwner = internalCaller.principal;
+
+/** The owner that a client's use is charged to: its principal, or its address without a login. */
+export function ownerOf({ principal, clientAddress }: Caller): string {
+  return principal === anonymous ? clientAddress : principal;
+}
+
+export type Budgets = Readonly<Record<PoolName, Budget>>;
+
+/** The node and the super users may use each pool's reserve. */
+export function createBudgets({
+  memory = planMemory(4096 * mebibyte),
+  authorization,
+}: {
+  readonly memory?: MemoryPlan;
+  readonly authorization?: { readonly superUsers: readonly string[] };
+}): Budgets {
+  const privileged = new Set([nodeOwner, ...(authorization?.superUsers ?? [])]);
+  return mapPools((name) => new Budget(memory.pools[name], (owner) => privileged.has(owner)));
+}

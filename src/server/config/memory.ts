@@ -1,0 +1,29 @@
+// Derives the memory plan from server.memory_limit, or from the memory that the process may use.
+
+import { totalmem } from "node:os";
+import { memoryLimitMin, type MemoryPlan, planMemory } from "../../contracts/host/memory_plan.ts";
+import { ConfigError } from "./config_error.ts";
+import type { Sections } from "./config_keys.ts";
+
+/** Leaves the rest to the page cache, and on a machine also to other processes. */
+export function defaultMemoryLimit(
+  machineBytes = totalmem(),
+  containerBytes = process.constrainedMemory(),
+): number {
+  const isContainer = containerBytes > 0 && containerBytes < machineBytes;
+  return Math.floor(isContainer ? containerBytes * 0.75 : machineBytes / 2);
+}
+
+export function memoryPlanOf({ server, storage }: Sections): MemoryPlan {
+  const fixed = { staging: storage.cache.max_size, remoteCache: storage.remote.cache_size };
+  const smallest = planMemory(memoryLimitMin);
+  const extraBytes =
+    Math.max(0, (fixed.staging ?? 0) - smallest.staging) +
+    Math.max(0, (fixed.remoteCache ?? 0) - smallest.pools.remoteCache);
+  const neededBytes = memoryLimitMin + Math.ceil((extraBytes * 8) / 7);
+  const limit = server.memory_limit ?? Math.max(neededBytes, defaultMemoryLimit());
+  if (limit >= neededBytes) return planMemory(limit, fixed);
+  throw new ConfigError(
+    `server.memory_limit = ${limit} is too small for storage.cache.max_size and storage.remote.cache_size; raise it to ${neededBytes}, or remove those settings`,
+  );
+}
