@@ -45,7 +45,7 @@ export const DescribeStorage = api("DescribeStorage", {
       /** Why the last pass failed, or null. */
       error: string.nullable(),
     }),
-    /** Empty unless the topic is tiered. src/wire/topic_storage.ts documents the fields. */
+    /** Empty unless the topic is tiered. src/admin/storage.ts documents the fields. */
     remote: array({
       partition: partitionIndex,
       logStartOffset: int64,

@@ -4,5 +4,7 @@
 export * from "./access.ts";
 export * from "./endpoint.ts";
 export * from "./groups.ts";
+export * from "./health.ts";
+export * from "./storage.ts";
 export * from "./topics.ts";
 export * from "./transactions.ts";

@@ -67,7 +67,7 @@ const knownFields = new Set([
   ...["key", "keyBase64", "value", "valueBase64"],
 ]);
 
-function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
+export function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 

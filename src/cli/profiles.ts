@@ -8,6 +8,7 @@ import { nearest } from "../text/suggestion.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { type Format, writeOutput, show, printMessage } from "./terminal.ts";
 import type { CredentialOptions } from "./credentials.ts";
+import { isObject } from "./lines.ts";
 
 export interface Profile extends CredentialOptions {
   readonly name: string;
@@ -49,10 +50,6 @@ function profilesPath(): string {
   return join(base, "pyralog", "profiles.toml");
 }
 
-function isTable(value: unknown): value is Readonly<Record<string, unknown>> {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
-}
-
 function invalidFile(path: string, message: string): CommandError {
   return usageError(`${path}: ${message}`, `fix or remove the file`);
 }
@@ -66,10 +63,10 @@ export function readProfiles(): Profiles {
   } catch (error) {
     throw invalidFile(path, error instanceof Error ? error.message : String(error));
   }
-  if (!isTable(table)) throw invalidFile(path, "expected a table");
+  if (!isObject(table)) throw invalidFile(path, "expected a table");
   const { current, profile } = table;
-  const all = Object.entries(isTable(profile) ? profile : {}).map(([name, value]) => {
-    if (!isTable(value)) throw invalidFile(path, `profile.${name} must be a table`);
+  const all = Object.entries(isObject(profile) ? profile : {}).map(([name, value]) => {
+    if (!isObject(value)) throw invalidFile(path, `profile.${name} must be a table`);
     const { bootstrap, tls = false } = value;
     if (!Array.isArray(bootstrap))
       throw invalidFile(path, `profile.${name}.bootstrap must be an array`);

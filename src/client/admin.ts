@@ -4,7 +4,6 @@
 import { ErrorCode } from "../base/error_code.ts";
 import { partitionIndex } from "../base/ids.ts";
 import { apis } from "../wire/apis.ts";
-import { combineStorage, type TopicStorage } from "../wire/topic_storage.ts";
 import { check, checkTopic, firstEntry, tolerateRepeat } from "./responses.ts";
 import { tablesOf } from "./copysets.ts";
 import { KafkaError } from "./errors.ts";
@@ -26,6 +25,7 @@ import {
   type CreatedTopic,
   type Endpoint,
   type NewTopic,
+  type TopicStorage,
 } from "../admin/admin.ts";
 import * as admin from "../admin/admin.ts";
 
@@ -194,8 +194,7 @@ export class Admin {
   ): Promise<void> {
     const id = { topic, partition };
     await this.#network.atController(async (connection) => {
-      const version = connection.versionOf(apis.AlterPartitionReassignments);
-      const response = await connection.request(apis.AlterPartitionReassignments, version, {
+      const response = await connection.call("AlterPartitionReassignments", {
         timeoutMs: this.#timeoutMs,
         allowReplicationFactorChange: true,
         topics: [
@@ -216,9 +215,8 @@ export class Admin {
   async reassignments({ name, partitions }: TopicMetadata): Promise<readonly Reassignment[]> {
     return this.#network.withRetries(async () => {
       const connection = await this.#network.any();
-      const version = connection.versionOf(apis.ListPartitionReassignments);
       const partitionIndexes = partitions.map(({ partition }) => partitionIndex(partition));
-      const response = await connection.request(apis.ListPartitionReassignments, version, {
+      const response = await connection.call("ListPartitionReassignments", {
         timeoutMs: this.#timeoutMs,
         topics: [{ name, partitionIndexes }],
       });
@@ -269,8 +267,7 @@ export class Admin {
             },
           ];
     const perNode = await this.#network.eachNode(async (connection, id) => {
-      const version = connection.versionOf(apis.DescribeLogDirs);
-      const response = await connection.request(apis.DescribeLogDirs, version, { topics });
+      const response = await connection.call("DescribeLogDirs", { topics });
       check(response.errorCode, `node ${id}`);
       return response.results.flatMap((dir) =>
         dir.topics.flatMap(({ name, partitions }) =>
@@ -294,10 +291,9 @@ export class Admin {
     await this.topic(topic);
     const perNode = await this.#network.eachNode(async (connection, node) => {
       if (!connection.supports(apis.DescribeStorage)) return [];
-      const version = connection.versionOf(apis.DescribeStorage);
-      return [{ node, ...(await connection.request(apis.DescribeStorage, version, { topic })) }];
+      return [{ node, ...(await connection.call("DescribeStorage", { topic })) }];
     });
-    return combineStorage(perNode.flat());
+    return admin.combineStorage(perNode.flat());
   }
 
   #atController<A extends unknown[], T>(operation: (node: Endpoint, ...args: A) => Promise<T>) {

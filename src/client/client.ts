@@ -16,7 +16,7 @@ import { Producer, type ProducerOptions } from "./producer.ts";
 import type { SaslOptions } from "./sasl.ts";
 
 export type { HealthReport } from "./health.ts";
-export type { CompactionStatus, TopicStorage } from "../wire/topic_storage.ts";
+export type { CompactionStatus, TopicStorage } from "../admin/admin.ts";
 export type {
   CommittedOffset,
   ConfigEntry,

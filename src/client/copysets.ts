@@ -71,8 +71,7 @@ function requestTables(
   return network.withRetries(async () => {
     const connection = await network.any();
     if (!connection.supports(apis.DescribeCopysets)) return new Map();
-    const version = connection.versionOf(apis.DescribeCopysets);
-    const response = await connection.request(apis.DescribeCopysets, version, { topics });
+    const response = await connection.call("DescribeCopysets", { topics });
     const tables = response.tables.map(tableOf);
     return new Map(
       response.topics.map(({ name, partitions }) => [
@@ -156,8 +155,7 @@ export class Copysets {
   async #describe(topic: string): Promise<readonly PartitionCopysets[]> {
     const connection = await this.#network.any();
     if (!connection.supports(apis.DescribeCopysets)) return [];
-    const version = connection.versionOf(apis.DescribeCopysets);
-    const response = await connection.request(apis.DescribeCopysets, version, { topics: [topic] });
+    const response = await connection.call("DescribeCopysets", { topics: [topic] });
     const [found] = response.topics;
     // The node may not know a new topic yet, so do not cache the error.
     if (found?.errorCode !== ErrorCode.NONE) this.#topics.delete(topic);

@@ -2,7 +2,6 @@
 
 import { ErrorCode } from "../base/error_code.ts";
 import { none, partitionIndex } from "../base/ids.ts";
-import { apis } from "../wire/apis.ts";
 import type { Connection } from "./connection.ts";
 import { isStale, isTransient, KafkaError, UsageError } from "./errors.ts";
 import type { Network } from "./network.ts";
@@ -141,9 +140,8 @@ async function listOffsetsAt(
   isolation: Isolation,
 ): Promise<ReadonlyMap<string, FoundOffset | KafkaError>> {
   const connection = await network.node(leader);
-  const version = connection.versionOf(apis.ListOffsets);
   const byTopic = Map.groupBy(queries, ({ topic }) => topic);
-  const response = await connection.request(apis.ListOffsets, version, {
+  const response = await connection.call("ListOffsets", {
     replicaId: none,
     isolationLevel: IsolationLevel[isolation],
     topics: [...byTopic].map(([name, each]) => ({

@@ -648,8 +648,7 @@ export class Producer {
 
   async #newIdentity(): Promise<Identity> {
     const connection = await this.#network.withRetries(() => this.#network.any());
-    const version = connection.versionOf(apis.InitProducerId);
-    const response = await connection.request(apis.InitProducerId, version, {
+    const response = await connection.call("InitProducerId", {
       transactionalId: null,
       transactionTimeoutMs: 60_000,
       producerId: none,

@@ -235,7 +235,7 @@ class Node {
       counters: this.#host.counters,
       audit: this.#host.audit,
       quotas: this.#host.quotas,
-      partitionBytes: (slot) => this.#host.bytesOf(slot),
+      partitionBytes: (slot) => this.#host.disk.bytesOf(slot),
       remoteStats: () => this.#host.remote?.stats,
       traceSpans: this.#host.tracer?.spans ?? {},
       request: async (node, request) =>

@@ -74,7 +74,7 @@ test("nothing is deleted before the node has registered and has current metadata
   const { settings } = startNode();
   const node = new DataNode(settings);
   let sweeps = 0;
-  const effects = { sweep: () => (sweeps += 1) } as unknown as Effects; // proof: a tick without metadata has no other effects
+  const effects = { disk: { sweep: () => (sweeps += 1) } } as unknown as Effects; // proof: a tick without metadata has no other effects
   node.step({ kind: "tick", now: 1, wall: 1 }, effects);
   expect(sweeps).toBe(0);
 });

@@ -79,7 +79,6 @@ export class MemorySocket {
 
 /** A simulated node whose data thread is the production `Host`, on the simulated disk. */
 class HostedNode extends ScriptedNode implements HostDisk {
-  readonly replicas = this;
   readonly host: Host = new Host(this.settings, this, this, this, silent, (message) => {
     throw new NodeCrash(message);
   });

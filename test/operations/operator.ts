@@ -2,7 +2,7 @@
 
 import { equal, fail } from "node:assert/strict";
 import { Client } from "../../src/client/client.ts";
-import type { ClusterHealth } from "../../src/wire/cluster_health.ts";
+import type { ClusterHealth } from "../../src/admin/health.ts";
 import { cli } from "../harness/process/cli.ts";
 import { Cluster, type ClusterOptions } from "../harness/servers/cluster.ts";
 import { until } from "../harness/until.ts";

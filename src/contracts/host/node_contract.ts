@@ -257,58 +257,14 @@ export type PartitionInput =
   | { readonly kind: "digest-read"; readonly request: number; readonly outcome: DigestOutcome }
   | { readonly kind: "batch-read"; readonly request: number; readonly outcome: BatchOutcome };
 
-export interface Effects {
-  readonly tracer?: BatchTracer | null;
+/** Operations on the log store that the host passes on unchanged. */
+export interface DiskEffects {
+  readonly replicas: ReplicaEffects;
   /**
    * Stages the producer state after all batches below `at`. Uses disk credit but no offset, and
    * does not trigger a sync.
    */
   appendProducerSnapshot(slot: Slot, at: Offset, state: Uint8Array): void;
-  /**
-   * Copies a batch into the log, stamps `base` and `epoch` into it, and returns the log position
-   * after it. A batch that is already stored returns its existing position. Returns null if there
-   * is no space.
-   */
-  append(
-    slot: Slot,
-    epoch: LeaderEpoch,
-    base: Offset,
-    count: number,
-    highWatermark: Offset,
-    sync: boolean,
-    batch: Uint8Array,
-  ): LogPosition | null;
-  /** Computes a CRC-32C, with hardware support where the host has it. */
-  crc32c(bytes: Uint8Array): number;
-  /** Derives the keys that are stored for a password (RFC 5802, section 3). */
-  scramKeys(mechanism: ScramMechanism, saltedPassword: Uint8Array): ScramKeys;
-  /** Stages a fence against epochs below `epoch`. Returns null if there is no space. */
-  fence(slot: Slot, epoch: LeaderEpoch): LogPosition | null;
-  /**
-   * Lists the epoch's batches with base offsets in [from, to) that are written ("os") or synced
-   * ("fsync"). Completed by `digest-read`.
-   */
-  readDigest(
-    request: number,
-    slot: Slot,
-    epoch: LeaderEpoch,
-    from: Offset,
-    to: Offset,
-    level: "os" | "fsync",
-  ): void;
-  /** Reads one batch. Completed by `batch-read`. */
-  readBatch(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void;
-  /**
-   * Reads consecutive batches from the one containing `at` up to `limit`: about `bytesMax`, and at
-   * least one. Completed by `batch-read`.
-   */
-  readBatches(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void;
-  /** Permanently discards batches at or above `from` that belong to `epoch` or an older one. */
-  truncate(slot: Slot, epoch: LeaderEpoch, from: Offset): void;
-  /** Sends a message to another node, best effort. Both buffers are copied during the call. */
-  transmit(to: NodeId, head: Uint8Array, payload: Uint8Array): void;
-  /** Opens or creates the partition's stream, in constant time. Completed by `opened`. */
-  open(slot: Slot, topic: TopicId, partition: PartitionIndex): void;
   /** Completed by `producer-snapshot-read`. At most one per partition may be in flight. */
   readProducerSnapshot(slot: Slot): void;
   /**
@@ -316,11 +272,6 @@ export interface Effects {
    * `headers-read`. At most one per partition may be in flight.
    */
   readHeaders(slot: Slot, from: Offset, limit: Offset): void;
-  /**
-   * Reads whole batches. Completed by one `read-done` with the parts in the same order.
-   * `connection` is the client that will receive them, or 0.
-   */
-  read(request: number, parts: readonly ReadPart[], bytesMax: number, connection: number): void;
   /** Finds one batch in offsets [from, limit); see `LookupBy`. Completed by `looked-up`. */
   lookup(
     request: number,
@@ -344,6 +295,64 @@ export interface Effects {
   segmentUsage(): SegmentUsage;
   /** Disk usage of an open stream, in bytes. Reflects a trim after a delay. */
   bytesOf(slot: Slot): number;
+}
+
+export interface ReplicaEffects {
+  /** Stages a fence against epochs below `epoch`. Returns null if there is no space. */
+  fence(slot: Slot, epoch: LeaderEpoch): LogPosition | null;
+  /**
+   * Lists the epoch's batches with base offsets in [from, to) that are written ("os") or synced
+   * ("fsync"). Completed by `digest-read`.
+   */
+  readDigest(
+    request: number,
+    slot: Slot,
+    epoch: LeaderEpoch,
+    from: Offset,
+    to: Offset,
+    level: "os" | "fsync",
+  ): void;
+  /** Reads one batch. Completed by `batch-read`. */
+  readBatch(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void;
+  /**
+   * Reads consecutive batches from the one containing `at` up to `limit`: about `bytesMax`, and at
+   * least one. Completed by `batch-read`.
+   */
+  readBatches(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void;
+}
+
+export interface Effects {
+  readonly disk: DiskEffects;
+  readonly tracer?: BatchTracer | null;
+  /**
+   * Copies a batch into the log, stamps `base` and `epoch` into it, and returns the log position
+   * after it. A batch that is already stored returns its existing position. Returns null if there
+   * is no space.
+   */
+  append(
+    slot: Slot,
+    epoch: LeaderEpoch,
+    base: Offset,
+    count: number,
+    highWatermark: Offset,
+    sync: boolean,
+    batch: Uint8Array,
+  ): LogPosition | null;
+  /** Computes a CRC-32C, with hardware support where the host has it. */
+  crc32c(bytes: Uint8Array): number;
+  /** Derives the keys that are stored for a password (RFC 5802, section 3). */
+  scramKeys(mechanism: ScramMechanism, saltedPassword: Uint8Array): ScramKeys;
+  /** Permanently discards batches at or above `from` that belong to `epoch` or an older one. */
+  truncate(slot: Slot, epoch: LeaderEpoch, from: Offset): void;
+  /** Sends a message to another node, best effort. Both buffers are copied during the call. */
+  transmit(to: NodeId, head: Uint8Array, payload: Uint8Array): void;
+  /** Opens or creates the partition's stream, in constant time. Completed by `opened`. */
+  open(slot: Slot, topic: TopicId, partition: PartitionIndex): void;
+  /**
+   * Reads whole batches. Completed by one `read-done` with the parts in the same order.
+   * `connection` is the client that will receive them, or 0.
+   */
+  read(request: number, parts: readonly ReadPart[], bytesMax: number, connection: number): void;
   /** Completed by `chunk-task-done`. */
   runChunkTask(request: number, task: ChunkTask): void;
   /** Completed by `remote-task-done`. */

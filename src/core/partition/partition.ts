@@ -224,7 +224,9 @@ export class Partitions {
 
   /** The size of the local replica, in segments and chunks. */
   bytesOf(slot: Slot): number {
-    return this.isStored(slot) ? this.#env.effects.bytesOf(slot) + this.chunks.bytesOf(slot) : 0;
+    return this.isStored(slot)
+      ? this.#env.effects.disk.bytesOf(slot) + this.chunks.bytesOf(slot)
+      : 0;
   }
 
   /** False if requests must not wait for the local disk, because it is full, impaired or stalled. */
@@ -454,7 +456,7 @@ export class Partitions {
     this.isr.tick();
     this.unclean.tick(this.#replicator);
     this.#configureThrottles();
-    effects.sweep(this.#isAssigned);
+    effects.disk.sweep(this.#isAssigned);
   }
 
   /** A read that fails locally goes on to the other replicas. */
@@ -713,7 +715,7 @@ export class Partitions {
     assert(topic !== undefined, "a stored partition has a topic");
     const { retentionMs, retentionBytes } = topic;
     const share = Math.max(...image.placementsOf(slot).map(({ table }) => storedFraction(table)));
-    effects.setRetention(
+    effects.disk.setRetention(
       slot,
       retentionMs,
       retentionBytes < 0 ? none : Math.ceil(retentionBytes * share),

@@ -140,7 +140,7 @@ export class ProducerLoader implements PartitionFeature {
       headers: new Map(),
     };
     // Without a snapshot, the whole log counts toward writing the next one.
-    load.table.bytesSinceSnapshot = this.#env.effects.bytesOf(slot);
+    load.table.bytesSinceSnapshot = this.#env.effects.disk.bytesOf(slot);
     this.#loads.set(slot, load);
     load.request.send();
   }

@@ -58,7 +58,7 @@ export class ProducerStateSource implements PartitionFeature {
     viewOf(bytes).setUint32(0, epoch, true);
     bytes.set(state, epochBytes);
     if (this.#replica.disk.take(bytes.byteLength + producerSnapshotHeaderBytes))
-      this.#env.effects.appendProducerSnapshot(slot, at, bytes);
+      this.#env.effects.disk.appendProducerSnapshot(slot, at, bytes);
   }
 
   #enqueue(from: NodeId, message: Request): void {
@@ -71,8 +71,8 @@ export class ProducerStateSource implements PartitionFeature {
 
   #read(message: Request): void {
     const { effects } = this.#env;
-    if (message.kind === "snapshot-request") effects.readProducerSnapshot(message.slot);
-    else effects.readHeaders(message.slot, message.from, message.limit);
+    if (message.kind === "snapshot-request") effects.disk.readProducerSnapshot(message.slot);
+    else effects.disk.readHeaders(message.slot, message.from, message.limit);
   }
 
   /** Responds to the oldest queued request. */

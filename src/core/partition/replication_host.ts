@@ -10,8 +10,7 @@ import {
   type Slot,
   type LogPosition,
 } from "../../base/ids.ts";
-import { creditRequiredMax } from "../../base/limits.ts";
-import { sealsPerCommandMax } from "../../base/limits.ts";
+import { creditRequiredMax, sealsPerCommandMax } from "../../base/limits.ts";
 import type { Command } from "../../contracts/host/commands.ts";
 import type { ReplicaBatch } from "../../contracts/log/replica_batch.ts";
 import {
@@ -89,20 +88,20 @@ export class ReplicationHost implements ReplicationEffects {
   }
 
   fence(slot: Slot, epoch: LeaderEpoch): LogPosition | null {
-    return this.#env.effects.fence(slot, epoch);
+    return this.#env.effects.disk.replicas.fence(slot, epoch);
   }
 
   readDigest(request: number, slot: Slot, epoch: LeaderEpoch, from: Offset, to: Offset): void {
     const level = isSynced(this.#env, slot) ? "fsync" : "os";
-    this.#env.effects.readDigest(request, slot, epoch, from, to, level);
+    this.#env.effects.disk.replicas.readDigest(request, slot, epoch, from, to, level);
   }
 
   readBatch(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void {
-    this.#env.effects.readBatch(request, slot, epoch, base);
+    this.#env.effects.disk.replicas.readBatch(request, slot, epoch, base);
   }
 
   readBatches(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void {
-    this.#env.effects.readBatches(request, slot, at, limit, bytesMax);
+    this.#env.effects.disk.replicas.readBatches(request, slot, at, limit, bytesMax);
   }
 
   *splitBatches(run: ReplicaBatch): Iterable<ReplicaBatch> {

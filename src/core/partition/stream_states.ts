@@ -99,12 +99,12 @@ export class StreamStates {
     this.#deferredTrims.delete(slot);
     if (!this.#canTrim(slot)) return void this.#deferredTrims.set(slot, logStart);
     this.#logStart[slot] = logStart;
-    this.#env.effects.trim(slot, logStart);
+    this.#env.effects.disk.trim(slot, logStart);
   }
 
   remove(slot: Slot): void {
     this.#deferredTrims.delete(slot);
     this.#state[slot] = State.closed;
-    this.#env.effects.remove(slot);
+    this.#env.effects.disk.remove(slot);
   }
 }

@@ -138,7 +138,14 @@ export class TimeLookups implements PartitionFeature {
   *#serve(message: MessageOf<"lookup-request">): Steps<MessageOf<"lookup-response">> {
     const { slot, request, by, value, from, limit } = message;
     const { status, records } = yield* waitFor<ReadOutcome>((done) =>
-      this.#env.effects.lookup(this.local.add(done, stalledLookup), slot, by, value, from, limit),
+      this.#env.effects.disk.lookup(
+        this.local.add(done, stalledLookup),
+        slot,
+        by,
+        value,
+        from,
+        limit,
+      ),
     );
     const isConclusive =
       (status === "ok" || status === "absent") && !this.#prefix.overlaps(slot, from);

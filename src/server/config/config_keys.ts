@@ -688,3 +688,8 @@ function build(table: Table, prefix: string, raw: ReadonlyMap<string, unknown>):
 export function sectionsOf(raw: ReadonlyMap<string, unknown>): Sections {
   return build(configKeys, "", raw) as Sections; // proof: same table, values read by its keys
 }
+
+export function valueAt(config: object, path: string): unknown {
+  const child = (at: unknown, name: string): unknown => Reflect.get(Object(at), name) ?? null;
+  return path.split(".").reduce(child, config);
+}

@@ -14,7 +14,7 @@ import {
   redactUrl,
   replacedKafkaConfigs,
 } from "./config.ts";
-import { documentedKeys, keyByPath, listenerKeys } from "./config_keys.ts";
+import { documentedKeys, keyByPath, listenerKeys, valueAt } from "./config_keys.ts";
 
 const width = 96;
 
@@ -187,12 +187,4 @@ function locationOf(origin: Origin | undefined, file: string | null, text: strin
   if (origin === undefined) return "default";
   if (origin.source !== file) return origin.source;
   return `${file}:${locate(file, text, origin.key.split(".")).line}`;
-}
-
-function valueAt(config: object, path: string): unknown {
-  let at: unknown = config;
-  for (const name of path.split(".")) {
-    at = typeof at === "object" && at !== null ? Reflect.get(at, name) : null;
-  }
-  return at;
 }

@@ -2,7 +2,7 @@
 // are logged, so the operator knows which values are in effect.
 
 import { type Config, listenerLimits, replacedKafkaConfigs } from "./config.ts";
-import { keyByPath } from "./config_keys.ts";
+import { keyByPath, valueAt } from "./config_keys.ts";
 
 export interface ReloadPlan {
   /** The running configuration with the reloadable changes applied. */
@@ -20,7 +20,7 @@ export function planReload(before: Config, after: Config): ReloadPlan {
   const deferred: string[] = [];
   for (const [path, { reloadable }] of keyByPath) {
     const isCredential = reloadable && /^(security\.tls\.|cluster\.secret)/.test(path);
-    if (isCredential || valueAt(before, path) === valueAt(after, path)) continue;
+    if (isCredential || Bun.deepEquals(valueAt(before, path), valueAt(after, path))) continue;
     (reloadable ? applied : deferred).push(path);
   }
   if (!Bun.deepEquals(before.listeners, after.listeners)) deferred.push("listeners");
@@ -59,13 +59,6 @@ export function planReload(before: Config, after: Config): ReloadPlan {
   }
   const config = { ...merged(before, after, texts), certificates, peerCredentials };
   return { config, applied, deferred, texts };
-}
-
-function valueAt(config: Config, path: string): string {
-  let at: unknown = config;
-  for (const name of path.split("."))
-    at = typeof at === "object" && at !== null ? Reflect.get(at, name) : undefined;
-  return JSON.stringify(at) ?? "";
 }
 
 function merged(before: Config, after: Config, texts: ReadonlyMap<string, string | null>): Config {

@@ -26,11 +26,11 @@ import {
 } from "../../base/limits.ts";
 import type {
   Call,
+  DiskEffects,
   Effects,
   Input,
   LatencyHistogram,
   ReadPart,
-  SegmentUsage,
   AuditEvent,
   Caller,
 } from "../../contracts/host/node_contract.ts";
@@ -89,26 +89,8 @@ export interface PeerNetwork {
 }
 
 /** The disk operations that effects use. Tests provide an in-memory implementation. */
-export type HostDisk = Pick<
-  Disk,
-  | "bytesOf"
-  | "lookup"
-  | "open"
-  | "read"
-  | "readHeaders"
-  | "readProducerSnapshot"
-  | "remove"
-  | "segmentUsage"
-  | "setRetention"
-  | "appendProducerSnapshot"
-  | "sweep"
-  | "trim"
-> & {
-  readonly replicas: Pick<
-    ReplicaStore,
-    "append" | "truncate" | "fence" | "readBatch" | "readBatches" | "readDigest"
-  >;
-};
+export type HostDisk = DiskEffects &
+  Pick<Disk, "open" | "read"> & { readonly replicas: Pick<ReplicaStore, "append" | "truncate"> };
 
 interface QueuedRead {
   readonly request: number;
@@ -132,6 +114,7 @@ class Counters {
 
 export class Host implements Effects {
   readonly node: DataNode;
+  readonly disk: HostDisk;
   readonly validator: ProduceValidator;
   readonly audit: AuditLog;
   readonly quotas: ClientQuotas;
@@ -154,7 +137,6 @@ export class Host implements Effects {
   remote: RemoteWorker | null = null;
   /** Null unless traces are exported. */
   tracer: Tracer | null = null;
-  readonly #disk: HostDisk;
   readonly #chunks: Pick<Effects, "runChunkTask">;
   readonly #control: ControlPort;
   readonly #log: Log;
@@ -184,7 +166,7 @@ export class Host implements Effects {
     });
     this.audit = new AuditLog(log);
     this.quotas = new ClientQuotas(this.node.broker.image);
-    this.#disk = disk;
+    this.disk = disk;
     this.#chunks = chunks;
     this.#control = control;
     this.#log = log;
@@ -244,7 +226,7 @@ export class Host implements Effects {
   #readNext(): boolean {
     const next = this.#reads.shift();
     if (next === undefined) return false;
-    this.#disk.read(next.request, next.parts, next.bytesMax);
+    this.disk.read(next.request, next.parts, next.bytesMax);
     return true;
   }
 
@@ -340,45 +322,15 @@ export class Host implements Effects {
     sync: boolean,
     batch: Uint8Array,
   ): LogPosition | null {
-    const position = this.#disk.replicas.append(
-      slot,
-      epoch,
-      base,
-      count,
-      highWatermark,
-      sync,
-      batch,
-    );
+    const { replicas } = this.disk;
+    const position = replicas.append(slot, epoch, base, count, highWatermark, sync, batch);
     if (position !== null) this.tracer?.onStaged(slot, base, position, sync);
     return position;
   }
 
-  fence(slot: Slot, epoch: LeaderEpoch): LogPosition | null {
-    return this.#disk.replicas.fence(slot, epoch);
-  }
-
-  readDigest(
-    request: number,
-    slot: Slot,
-    epoch: LeaderEpoch,
-    from: Offset,
-    to: Offset,
-    level: "os" | "fsync",
-  ): void {
-    this.#disk.replicas.readDigest(request, slot, epoch, from, to, level);
-  }
-
-  readBatch(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void {
-    this.#disk.replicas.readBatch(request, slot, epoch, base);
-  }
-
-  readBatches(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void {
-    this.#disk.replicas.readBatches(request, slot, at, limit, bytesMax);
-  }
-
   truncate(slot: Slot, epoch: LeaderEpoch, from: Offset): void {
     countActivity(this.activity, Activity.work);
-    this.#disk.replicas.truncate(slot, epoch, from);
+    this.disk.replicas.truncate(slot, epoch, from);
   }
 
   transmit(to: NodeId, head: Uint8Array, payload: Uint8Array): void {
@@ -386,21 +338,9 @@ export class Host implements Effects {
     this.peers?.send(to, head, payload);
   }
 
-  appendProducerSnapshot(slot: Slot, at: Offset, state: Uint8Array): void {
-    this.#disk.appendProducerSnapshot(slot, at, state);
-  }
-
   open(slot: Slot, topic: TopicId, partition: PartitionIndex): void {
     countActivity(this.activity, Activity.work);
-    this.#disk.open(slot, topic, partition);
-  }
-
-  readProducerSnapshot(slot: Slot): void {
-    this.#disk.readProducerSnapshot(slot);
-  }
-
-  readHeaders(slot: Slot, from: Offset, limit: Offset): void {
-    this.#disk.readHeaders(slot, from, limit);
+    this.disk.open(slot, topic, partition);
   }
 
   read(request: number, parts: readonly ReadPart[], bytesMax: number, connection: number): void {
@@ -423,43 +363,8 @@ export class Host implements Effects {
     return Math.max(readBytesMin, budget, Math.floor((outputBytesMax - bytes) / 2));
   }
 
-  lookup(
-    request: number,
-    slot: Slot,
-    by: "timestamp" | "max-timestamp",
-    value: number,
-    from: Offset,
-    limit: Offset,
-  ): void {
-    this.#disk.lookup(request, slot, by, value, from, limit);
-  }
-
-  trim(slot: Slot, offset: Offset): void {
-    this.#disk.trim(slot, offset);
-  }
-
-  setRetention(slot: Slot, retentionMs: number, retentionBytes: number): void {
-    this.#disk.setRetention(slot, retentionMs, retentionBytes);
-  }
-
-  remove(slot: Slot): void {
-    this.#disk.remove(slot);
-  }
-
-  sweep(owns: (topic: TopicId, partition: PartitionIndex) => boolean): void {
-    this.#disk.sweep(owns);
-  }
-
   produceLatency(): LatencyHistogram {
     return latencyOf(this.counters.requestDuration, "Produce");
-  }
-
-  segmentUsage(): SegmentUsage {
-    return this.#disk.segmentUsage();
-  }
-
-  bytesOf(slot: Slot): number {
-    return this.#disk.bytesOf(slot);
   }
 
   runChunkTask(request: number, task: ChunkTask): void {

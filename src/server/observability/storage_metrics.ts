@@ -2,9 +2,56 @@
 
 import { type MetricSources, type Sample, type Metric, counter, gauge } from "./metric_sources.ts";
 
+/** The metric, the statistic of the engine, and the help text. Nanoseconds become seconds. */
+const engineMetrics = [
+  ["disk_bytes", "disk_bytes", "Total size of the log's files."],
+  ["streams", "streams", "Partitions in the storage engine."],
+  ["appended_batches_total", "appends", "Frames appended to the log."],
+  ["appended_bytes_total", "append_bytes", "Bytes appended to the log."],
+  ["commit_groups_total", "groups", "Group commits, each one write call."],
+  ["syncs_total", "syncs", "Syncs of the log to disk."],
+  ["sync_seconds_total", "sync_ns_total", "Time in syncs and synchronous writes."],
+  ["sync_seconds_max", "sync_ns_max", "Duration of the longest sync."],
+  ["write_seconds_total", "write_ns_total", "Time in writes that do not sync."],
+  ["written_bytes_total", "written_bytes", "Bytes written to segments."],
+  ["prezeroed_bytes_total", "prezeroed_bytes", "Zeros written to preallocate segments."],
+  ["tail_cache_hits_total", "ring_hits", "Reads served from the write buffer."],
+  ["tail_cache_misses_total", "ring_misses", "Reads served from segment files."],
+  ["cold_read_bytes_total", "cold_bytes", "Bytes read from segment files."],
+  ["read_queue", "read_queue", "Reads waiting for a reader thread."],
+  ["segments_live", "segments_live", "Segments that contain retained records."],
+  ["segments_free", "segments_free", "Empty segments kept for reuse."],
+  ["segments_unsealed", "segments_unsealed", "Segments whose index is not yet written."],
+  ["segments_recycled_total", "segments_recycled", "Segment files reused."],
+  [
+    "live_bytes",
+    "live_bytes",
+    "Size of the retained batches in sealed segments, plus all data in the active one.",
+  ],
+  [
+    "reclaimable_bytes",
+    "reclaimable_bytes",
+    "Space in sealed segments that retained batches do not use.",
+  ],
+  ["merges_total", "merges", "Completed segment merges."],
+  ["merge_errors_total", "merge_errors", "Merges abandoned because of corruption or an I/O error."],
+  ["merge_written_bytes_total", "merge_written_bytes", "Bytes copied by merges."],
+  ["merge_freed_bytes_total", "merge_freed_bytes", "Disk space freed by merges."],
+  [
+    "merge_remaining_bytes",
+    "merge_remaining_bytes",
+    "Bytes that the current merge has yet to copy.",
+  ],
+  ["checkpoints_total", "checkpoints", "Checkpoints written."],
+  ["corrupt_frames_total", "corrupt_frames", "Corrupt frames encountered."],
+  ["scrub_passes_total", "scrub_passes", "Complete scrubber passes over the log."],
+  ["scrub_corruptions_total", "scrub_corruptions", "Corruptions found by the scrubber."],
+  ["scrub_errors_total", "scrub_errors", "Read errors during scrubbing."],
+] as const;
+
 export function storageMetrics({ broker, storeStats, partitionBytes }: MetricSources): Metric[] {
-  const stat = (name: string) => () => storeStats()[name] ?? 0;
-  const seconds = (name: string) => () => stat(name)() / 1e9;
+  const stat = (name: string) => () =>
+    (storeStats()[name] ?? 0) / (name.includes("_ns_") ? 1e9 : 1);
   const topicBytes = () =>
     broker.topicCounts.diskBytes(
       (slot) => partitionBytes(slot) + broker.partitions.chunks.bytesOf(slot),
@@ -24,74 +71,14 @@ export function storageMetrics({ broker, storeStats, partitionBytes }: MetricSou
       "How long this node has been waiting for its disk, beyond what its load explains.",
       () => broker.partitions.diskWatch.waitMs / 1000,
     ),
-    gauge("disk_bytes", "Total size of the log's files.", stat("disk_bytes")),
-    gauge("streams", "Partitions in the storage engine.", stat("streams")),
-    counter("appended_batches_total", "Frames appended to the log.", stat("appends")),
-    counter("appended_bytes_total", "Bytes appended to the log.", stat("append_bytes")),
-    counter("commit_groups_total", "Group commits, each one write call.", stat("groups")),
-    counter("syncs_total", "Syncs of the log to disk.", stat("syncs")),
-    counter(
-      "sync_seconds_total",
-      "Time in syncs and synchronous writes.",
-      seconds("sync_ns_total"),
+    ...engineMetrics.map(([name, source, help]) =>
+      (name.endsWith("_total") ? counter : gauge)(name, help, stat(source)),
     ),
-    gauge("sync_seconds_max", "Duration of the longest sync.", seconds("sync_ns_max")),
-    counter("write_seconds_total", "Time in writes that do not sync.", seconds("write_ns_total")),
-    counter("written_bytes_total", "Bytes written to segments.", stat("written_bytes")),
-    counter(
-      "prezeroed_bytes_total",
-      "Zeros written to preallocate segments.",
-      stat("prezeroed_bytes"),
-    ),
-    counter("tail_cache_hits_total", "Reads served from the write buffer.", stat("ring_hits")),
-    counter("tail_cache_misses_total", "Reads served from segment files.", stat("ring_misses")),
-    counter("cold_read_bytes_total", "Bytes read from segment files.", stat("cold_bytes")),
-    gauge("read_queue", "Reads waiting for a reader thread.", stat("read_queue")),
-    gauge("segments_live", "Segments that contain retained records.", stat("segments_live")),
-    gauge("segments_free", "Empty segments kept for reuse.", stat("segments_free")),
-    gauge(
-      "segments_unsealed",
-      "Segments whose index is not yet written.",
-      stat("segments_unsealed"),
-    ),
-    counter("segments_recycled_total", "Segment files reused.", stat("segments_recycled")),
-    gauge(
-      "live_bytes",
-      "Size of the retained batches in sealed segments, plus all data in the active one.",
-      stat("live_bytes"),
-    ),
-    gauge(
-      "reclaimable_bytes",
-      "Space in sealed segments that retained batches do not use.",
-      stat("reclaimable_bytes"),
-    ),
-    counter("merges_total", "Completed segment merges.", stat("merges")),
-    counter(
-      "merge_errors_total",
-      "Merges abandoned because of corruption or an I/O error.",
-      stat("merge_errors"),
-    ),
-    counter("merge_written_bytes_total", "Bytes copied by merges.", stat("merge_written_bytes")),
-    counter("merge_freed_bytes_total", "Disk space freed by merges.", stat("merge_freed_bytes")),
-    gauge(
-      "merge_remaining_bytes",
-      "Bytes that the current merge has yet to copy.",
-      stat("merge_remaining_bytes"),
-    ),
-    counter("checkpoints_total", "Checkpoints written.", stat("checkpoints")),
-    counter("corrupt_frames_total", "Corrupt frames encountered.", stat("corrupt_frames")),
     counter(
       "scrubbed_bytes_total",
       "Bytes verified by the scrubber.",
       () => stat("scrubbed_bytes")() + broker.partitions.chunks.scrubbedBytes,
     ),
-    counter("scrub_passes_total", "Complete scrubber passes over the log.", stat("scrub_passes")),
-    counter(
-      "scrub_corruptions_total",
-      "Corruptions found by the scrubber.",
-      stat("scrub_corruptions"),
-    ),
-    counter("scrub_errors_total", "Read errors during scrubbing.", stat("scrub_errors")),
   ];
 }
 

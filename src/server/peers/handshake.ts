@@ -13,6 +13,7 @@
 // certificate from the same CA therefore cannot relay the handshake and read the traffic.
 
 import { createHmac, timingSafeEqual } from "node:crypto";
+import { viewOf } from "../../base/arrays.ts";
 import { type NodeId, nodeId } from "../../base/ids.ts";
 import { clusterSecretsMax } from "../../base/limits.ts";
 
@@ -109,10 +110,6 @@ function idAt(view: DataView, at: number): string | null {
   for (let i = 0; i < idBytes; i += 1) text += String.fromCharCode(view.getUint8(at + i));
   if (text === "\0".repeat(idBytes)) return "";
   return /^[A-Za-z0-9_-]{22}$/.test(text) ? text : null;
-}
-
-function viewOf(bytes: Uint8Array): DataView {
-  return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }
 
 function macOf(

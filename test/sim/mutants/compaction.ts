@@ -79,7 +79,7 @@ export const compactionBugs: readonly PlantedBug[] = [
       [
         pass,
         "const chunks = this.chunks.filter(",
-        "env.effects.trim(slot, this.end); const chunks = this.chunks.filter(",
+        "env.effects.disk.trim(slot, this.end); const chunks = this.chunks.filter(",
       ],
     ],
     violation: /reported as out of range|liveness/,

@@ -53,6 +53,8 @@ export interface ClientConnection {
 
 export class DataThread implements Effects {
   readonly scramKeys = scramKeys;
+  readonly disk = this;
+  readonly replicas = this;
   readonly node: DataNode;
   readonly machine: SimNode;
   readonly settings: Settings;

@@ -20,7 +20,7 @@ import {
   type Topic,
   validateTopicName,
 } from "../../metadata/metadata.ts";
-import { addressOf, operationsNotRequested, describePartition } from "./admin.ts";
+import { addressOf, operationsNotRequested, describeTopic } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 type TopicResponse = MetadataResponse["topics"][number];
@@ -144,7 +144,9 @@ function respond(broker: Broker, call: MetadataCall, failed: ReadonlyMap<string,
   if (isForAllTopics(call)) {
     for (const topic of image.topics())
       if (broker.access.isVisible(call, "Topic", topic.name))
-        topics.push(describe(broker, topic, statuses, operationsOf(broker, call, topic.name)));
+        topics.push(
+          describeTopic(broker.image, topic, statuses, operationsOf(broker, call, topic.name)),
+        );
   } else {
     for (const requested of distinctTopics(broker, request.topics ?? []))
       topics.push(topicResponse(broker, call, requested, statuses, failed));
@@ -245,14 +247,14 @@ function topicResponse(
     if (topic === undefined) return errorResponse(ErrorCode.UNKNOWN_TOPIC_ID, null, topicId);
     const denial = broker.access.check(call, "Topic", topic.name);
     if (denial !== null) return errorResponse(denial.code, null, topicId);
-    return describe(broker, topic, statuses, operationsOf(broker, call, topic.name));
+    return describeTopic(broker.image, topic, statuses, operationsOf(broker, call, topic.name));
   }
   const denial = broker.access.check(call, "Topic", name);
   if (denial !== null || failed.get(name) === ErrorCode.TOPIC_AUTHORIZATION_FAILED)
     return errorResponse(ErrorCode.TOPIC_AUTHORIZATION_FAILED, name, noTopicId);
   const operations = operationsOf(broker, call, name);
   const topic = broker.image.topicByName(name);
-  if (topic !== undefined) return describe(broker, topic, statuses, operations);
+  if (topic !== undefined) return describeTopic(broker.image, topic, statuses, operations);
   const invalid =
     validateTopicName(name) === null
       ? ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
@@ -271,31 +273,6 @@ function errorResponse(errorCode: number, name: string | null, topicId: TopicId)
     isInternal: name !== null && isInternalTopic(name),
     partitions: [],
     topicAuthorizedOperations: operationsNotRequested,
-  };
-}
-
-function describe(
-  broker: Broker,
-  topic: Topic,
-  statuses: PartitionStatuses,
-  operations: number,
-): TopicResponse {
-  const { image } = broker;
-  const partitions: TopicResponse["partitions"][number][] = [];
-  for (const each of topic.slots) {
-    const slot = each as Slot; // proof: the image stores only valid slots
-    partitions.push({
-      ...describePartition(image, statuses, slot),
-      partitionIndex: image.slotPartition(slot),
-    });
-  }
-  return {
-    errorCode: ErrorCode.NONE,
-    name: topic.name,
-    topicId: topic.id,
-    isInternal: topic.internal,
-    partitions,
-    topicAuthorizedOperations: operations,
   };
 }
 

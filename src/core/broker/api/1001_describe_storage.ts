@@ -24,7 +24,7 @@ function handle(broker: Broker, call: Call<DescribeStorageRequest, DescribeStora
   for (const each of topic?.slots ?? []) {
     const slot = each as Slot; // proof: a topic has slots of the image
     if (broker.partitions.isStored(slot))
-      topicBytes += effects.bytesOf(slot) + chunks.bytesOf(slot);
+      topicBytes += effects.disk.bytesOf(slot) + chunks.bytesOf(slot);
     const status = cleaner.describe(slot);
     const upload = describeUpload(broker, slot);
     if (upload !== null) remote.push(upload);
@@ -46,7 +46,7 @@ function handle(broker: Broker, call: Call<DescribeStorageRequest, DescribeStora
   broker.reply(call, {
     errorCode,
     topicBytes,
-    ...effects.segmentUsage(),
+    ...effects.disk.segmentUsage(),
     partitions,
     remote,
     problems: describeProblems(broker, topic?.partitionSlots() ?? []),

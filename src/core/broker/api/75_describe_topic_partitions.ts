@@ -10,15 +10,10 @@ import type {
   DescribeTopicPartitionsResponse,
 } from "../../../../proto/kafka/75_describe_topic_partitions.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { noTopicId, partitionIndex, type Slot } from "../../../base/ids.ts";
+import { noTopicId, partitionIndex } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import {
-  isInternalTopic,
-  type PartitionStatuses,
-  type Topic,
-  validateTopicName,
-} from "../../metadata/metadata.ts";
-import { noNodes, operationsNotRequested, describePartition } from "./admin.ts";
+import { isInternalTopic, validateTopicName } from "../../metadata/metadata.ts";
+import { describeTopic, operationsNotRequested } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 type TopicResponse = DescribeTopicPartitionsResponse["topics"][number];
@@ -69,7 +64,9 @@ function handle(
       continue;
     }
     const to = Math.min(topic.slots.length, from + remaining);
-    topics.push(describe(broker, topic, from, to, statuses, operations));
+    topics.push(
+      describeTopic(broker.image, topic, statuses, operations, topic.slots.subarray(from, to)),
+    );
     remaining -= Math.max(0, to - from);
     if (to < topic.slots.length)
       return reply(topics, { topicName: name, partitionIndex: partitionIndex(to) });
@@ -114,35 +111,6 @@ function errorResponse(
     isInternal: isInternalTopic(name),
     partitions: [],
     topicAuthorizedOperations,
-  };
-}
-
-function describe(
-  broker: Broker,
-  topic: Topic,
-  from: number,
-  to: number,
-  statuses: PartitionStatuses,
-  operations: number,
-): TopicResponse {
-  const { image } = broker;
-  const partitions: TopicResponse["partitions"][number][] = [];
-  for (const each of topic.slots.subarray(from, to)) {
-    const slot = each as Slot; // proof: the image stores only valid slots
-    partitions.push({
-      ...describePartition(image, statuses, slot),
-      partitionIndex: image.slotPartition(slot),
-      eligibleLeaderReplicas: noNodes,
-      lastKnownElr: noNodes,
-    });
-  }
-  return {
-    errorCode: ErrorCode.NONE,
-    name: topic.name,
-    topicId: topic.id,
-    isInternal: topic.internal,
-    partitions,
-    topicAuthorizedOperations: operations,
   };
 }
 

@@ -7,7 +7,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, type None, none, type Slot } from "../../../base/ids.ts";
 import { topicConfigWarning } from "../../../contracts/operations/ineffective_configs.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import type { ClusterImage, Node, PartitionStatuses } from "../../metadata/metadata.ts";
+import type { ClusterImage, Node, PartitionStatuses, Topic } from "../../metadata/metadata.ts";
 import type { Environment } from "../../partition/partition.ts";
 import type { Access } from "../access/access.ts";
 import type { Availability } from "../health/availability.ts";
@@ -86,17 +86,40 @@ export function addressOf(broker: Environment, call: Call, node: Node): Address 
 }
 
 /** A partition's leader and replicas. The leader is -1 while no node is known to serve it. */
-export function describePartition(image: ClusterImage, statuses: PartitionStatuses, slot: Slot) {
+function describePartition(image: ClusterImage, statuses: PartitionStatuses, slot: Slot) {
   const leaderId: NodeId | None = statuses.leaderOf(slot) ?? none;
   const errorCode = leaderId === none ? ErrorCode.LEADER_NOT_AVAILABLE : ErrorCode.NONE;
   // Consumers check for truncation when the epoch rises (KIP-320), but librdkafka skips the check if
   // there is no leader at that time. So a new epoch is first reported together with its leader.
   const isPending = leaderId === none && image.epochStateOf(slot) !== "open";
   const leaderEpoch = image.asEpoch(Math.max(0, image.epochOf(slot) - Number(isPending)));
-  return { ...statuses.replicas.of(slot), leaderId, leaderEpoch, errorCode };
+  const partitionIndex = image.slotPartition(slot);
+  const elr = { eligibleLeaderReplicas: noNodes, lastKnownElr: noNodes };
+  return {
+    ...statuses.replicas.of(slot),
+    ...elr,
+    partitionIndex,
+    leaderId,
+    leaderEpoch,
+    errorCode,
+  };
 }
 
-export const noNodes: readonly NodeId[] = [];
+/** A topic's entry in a Metadata or DescribeTopicPartitions response. */
+export function describeTopic(
+  image: ClusterImage,
+  topic: Topic,
+  statuses: PartitionStatuses,
+  topicAuthorizedOperations: number,
+  slots = topic.slots,
+) {
+  const { name, id: topicId, internal: isInternal } = topic;
+  const partitions = Array.from(slots, (slot) => describePartition(image, statuses, slot as Slot)); // proof: the image stores only valid slots
+  const errorCode = ErrorCode.NONE;
+  return { errorCode, name, topicId, isInternal, partitions, topicAuthorizedOperations };
+}
+
+const noNodes: readonly NodeId[] = [];
 
 /** Names that appear more than once. */
 export function duplicatesOf<T>(names: Iterable<T>): ReadonlySet<T> {

@@ -19,9 +19,8 @@ import {
 import type { MetadataRecord, MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 import { ConfigResource } from "../configs/configs.ts";
 import type { RecordedGap } from "./gaps.ts";
-import { sparesOf } from "../placement/placement_table.ts";
+import { sparesOf, type PlacementList } from "../placement/placement_table.ts";
 import { renumberPlacements } from "./partition_epochs.ts";
-import type { PlacementList } from "../placement/placement_table.ts";
 import { canCollide, collisionKey, isInternalTopic } from "./topic_names.ts";
 import { Topic } from "./topics.ts";
 import { applyRemoteChange } from "../../../contracts/log/remote_log.ts";

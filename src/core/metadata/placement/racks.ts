@@ -4,8 +4,7 @@
 //
 // As in Kafka, the nodes without a rack count as one rack.
 
-import type { CopysetList } from "../../../contracts/log/copyset.ts";
-import { copysetCount, memberAt } from "../../../contracts/log/copyset.ts";
+import { type CopysetList, copysetCount, memberAt } from "../../../contracts/log/copyset.ts";
 import type { NodeId } from "../../../base/ids.ts";
 
 export type RackOf<T = NodeId> = (member: T) => string | null;

@@ -184,7 +184,7 @@ export class Uploader implements PartitionFeature, UploadHost {
     backlog.update(end, highWatermark, now);
     if (!image.isUploading(slot) || end >= highWatermark) return 0;
     if (end < backlog.countedFrom) {
-      const tailBytes = effects.bytesOf(slot) / storedFraction(image.placementOf(slot).table);
+      const tailBytes = effects.disk.bytesOf(slot) / storedFraction(image.placementOf(slot).table);
       led.bytesPerOffset = tailBytes / Math.max(1, highWatermark - image.tailStartOf(slot));
     }
     const { ms, bytes } = topic.localRetention;

@@ -104,8 +104,10 @@ export const pageQuery = strictObject({
   prefix: Type.Optional(Type.String({ description: "Only list names with this prefix." })),
 });
 
-export function pageSchema<T extends TSchema>(element: T) {
-  return Type.Object({ items: Type.Array(element), nextCursor: nullable(Type.String()) });
+/** The responses of a route that returns a page of `items`, such as "topics". */
+export function pageResponses<T extends TSchema>(element: T, items: string, ...statuses: 404[]) {
+  const page = Type.Object({ items: Type.Array(element), nextCursor: nullable(Type.String()) });
+  return { 200: responseSchema(page, `A page of ${items}.`), ...problems(...statuses) };
 }
 
 /** Returns the page after the cursor, sorted by name. */

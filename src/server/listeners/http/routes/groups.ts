@@ -16,7 +16,7 @@ import {
   nullable,
   offsetSchema,
   pageQuery,
-  pageSchema,
+  pageResponses,
   paginate,
   parseIntegers,
   partitionSchema,
@@ -160,10 +160,7 @@ export function groupRoutes(gateway: Gateway) {
         detail: { summary: "List consumer groups" },
         transform: parseIntegers("limit"),
         query: pageQuery,
-        response: {
-          200: responseSchema(pageSchema(groupListing), "A page of groups."),
-          ...problems(),
-        },
+        response: pageResponses(groupListing, "groups"),
       },
     )
     .get("/v1/groups/:group", async ({ session, params }) => describe(session, params.group), {

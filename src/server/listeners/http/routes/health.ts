@@ -1,10 +1,9 @@
 // Routes for the health of the cluster, and for stopping a node safely.
 
 import { Type } from "@sinclair/typebox";
-import { isOffline } from "../../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../../base/error_code.ts";
 import { nodeId } from "../../../../base/ids.ts";
-import { type ClusterHealth, combineHealth } from "../../../../wire/cluster_health.ts";
+import { type ClusterHealth, collectHealth } from "../../../../admin/admin.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { Problem, problemOf } from "../../../gateway/problems.ts";
 import type { Session } from "../../../gateway/session.ts";
@@ -82,18 +81,9 @@ const healthSchema = Type.Object({
 async function describeHealth(session: Session): Promise<ClusterHealth> {
   const local = await session.request("DescribeHealth", { includeCluster: true });
   if (local.cluster === null) throw problemOf(local.errorCode, "the health report is unavailable");
-  const peers = local.cluster.nodes.filter(
-    ({ node, state }) => node !== local.nodeId && !isOffline(state),
+  return collectHealth(local, local.cluster, (node) =>
+    session.requestAt(nodeId(node), "DescribeHealth", { includeCluster: false }),
   );
-  const results = await Promise.allSettled(
-    peers.map(({ node }) =>
-      session.requestAt(nodeId(node), "DescribeHealth", { includeCluster: false }),
-    ),
-  );
-  const responses = results
-    .filter((result) => result.status === "fulfilled")
-    .map(({ value }) => value);
-  return combineHealth(local.cluster, [local, ...responses]);
 }
 
 async function checkRestart(session: Session, node: number): Promise<RestartCheck> {

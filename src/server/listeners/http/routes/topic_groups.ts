@@ -4,15 +4,7 @@ import { type Static, Type } from "@sinclair/typebox";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import type { Session } from "../../../gateway/session.ts";
 import { routeGroup } from "../route_group.ts";
-import {
-  nullable,
-  pageQuery,
-  pageSchema,
-  paginate,
-  parseIntegers,
-  problems,
-  responseSchema,
-} from "../schemas.ts";
+import { nullable, pageQuery, pageResponses, paginate, parseIntegers } from "../schemas.ts";
 import { listAllGroups, totalLag } from "./groups.ts";
 import { listEndOffsets } from "./topics.ts";
 import { computeLag, fetchOffsets } from "../../../../admin/admin.ts";
@@ -55,10 +47,7 @@ export function topicGroupRoutes(gateway: Gateway) {
       },
       transform: parseIntegers("limit"),
       query: pageQuery,
-      response: {
-        200: responseSchema(pageSchema(topicGroup), "A page of groups."),
-        ...problems(404),
-      },
+      response: pageResponses(topicGroup, "groups", 404),
     },
   );
 }

@@ -8,7 +8,6 @@ import {
   partitionsPerCommandMax,
 } from "../../../../base/limits.ts";
 import type { Topic } from "../../../../core/metadata/metadata.ts";
-import { combineStorage } from "../../../../wire/topic_storage.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { latest, offsetRanges, offsetsAt } from "../../../gateway/positions.ts";
 import { Problem } from "../../../gateway/problems.ts";
@@ -23,7 +22,7 @@ import {
   nullable,
   offsetSchema,
   pageQuery,
-  pageSchema,
+  pageResponses,
   paginate,
   parseIntegers,
   partitionSchema,
@@ -292,7 +291,7 @@ async function describeStorage(session: Session, name: string) {
         ...(await session.requestAt(node, "DescribeStorage", { topic })),
       })),
   );
-  return combineStorage(
+  return admin.combineStorage(
     responses.flatMap((each) => (each.status === "fulfilled" ? [each.value] : [])),
   );
 }
@@ -321,10 +320,7 @@ export function topicRoutes(gateway: Gateway) {
           limit: { ...pageQuery.properties.limit, maximum: httpTopicPageMax },
           internal: Type.Optional(Type.Boolean({ description: "Include internal topics." })),
         }),
-        response: {
-          200: responseSchema(pageSchema(topicSummary), "A page of topics."),
-          ...problems(),
-        },
+        response: pageResponses(topicSummary, "topics"),
       },
     )
     .post(
@@ -385,10 +381,7 @@ export function topicRoutes(gateway: Gateway) {
       {
         detail: { summary: "List a topic's configs" },
         query: pageQuery,
-        response: {
-          200: responseSchema(pageSchema(configEntry), "A page of configs."),
-          ...problems(404),
-        },
+        response: pageResponses(configEntry, "configs", 404),
       },
     )
     .get(

@@ -14,7 +14,7 @@ import {
   nullable,
   offsetSchema,
   pageQuery,
-  pageSchema,
+  pageResponses,
   paginate,
   parseIntegers,
   partitionSchema,
@@ -99,10 +99,7 @@ export function transactionRoutes(gateway: Gateway) {
       {
         detail: { summary: "List transactional ids" },
         query: pageQuery,
-        response: {
-          200: responseSchema(pageSchema(listing), "A page of transactional ids."),
-          ...problems(),
-        },
+        response: pageResponses(listing, "transactional ids"),
       },
     )
     .get("/v1/transactions/:id", async ({ session, params }) => describe(session, params.id), {
@@ -132,10 +129,7 @@ export function transactionRoutes(gateway: Gateway) {
         detail: { summary: "List a partition's producers and their open transactions" },
         params: topicPartition,
         query: pageQuery,
-        response: {
-          200: responseSchema(pageSchema(producer), "A page of producers."),
-          ...problems(404),
-        },
+        response: pageResponses(producer, "producers", 404),
       },
     );
 }

@@ -14,7 +14,7 @@ import {
   noQuery,
   nullable,
   pageQuery,
-  pageSchema,
+  pageResponses,
   paginate,
   parseIntegers,
   problems,
@@ -64,10 +64,7 @@ export function userRoutes(gateway: Gateway) {
       {
         detail: { summary: "List users" },
         query: pageQuery,
-        response: {
-          200: responseSchema(pageSchema(userSchema), "A page of users."),
-          ...problems(),
-        },
+        response: pageResponses(userSchema, "users"),
       },
     )
     .get("/v1/users/:name", async ({ session, params }) => describeUser(session, params.name), {

@@ -1,16 +1,28 @@
-// Combines the DescribeHealth responses of all nodes, for the client and for the HTTP API.
+// Collects and combines the health reports of all nodes. Kafka brokers do not support this.
 
 import type { DescribeHealthResponse } from "../../proto/kafka/1002_describe_health.ts";
 import { isOffline } from "../contracts/host/commands.ts";
 import { type HealthReason, statusOf } from "../contracts/operations/health.ts";
 
+type ClusterView = NonNullable<DescribeHealthResponse["cluster"]>;
 export type ClusterHealth = ReturnType<typeof combineHealth>;
 
+/** Queries the other online nodes of `cluster`, which is the view in the response `first`. */
+export async function collectHealth(
+  first: DescribeHealthResponse,
+  cluster: ClusterView,
+  request: (node: number) => Promise<DescribeHealthResponse>,
+): Promise<ClusterHealth> {
+  const peers = cluster.nodes.filter(
+    (each) => each.node !== first.nodeId && !isOffline(each.state),
+  );
+  const results = await Promise.allSettled(peers.map(({ node }) => request(node)));
+  const responses = results.flatMap((each) => (each.status === "fulfilled" ? [each.value] : []));
+  return combineHealth(cluster, [first, ...responses]);
+}
+
 /** `cluster` is the view of one node. An online node without a response is unreachable. */
-export function combineHealth(
-  cluster: NonNullable<DescribeHealthResponse["cluster"]>,
-  responses: readonly DescribeHealthResponse[],
-) {
+export function combineHealth(cluster: ClusterView, responses: readonly DescribeHealthResponse[]) {
   const reasons: HealthReason[] = [];
   const nodes = cluster.nodes.map(({ node, state }) => {
     const response = responses.find(({ nodeId }) => nodeId === node);
