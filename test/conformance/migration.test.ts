@@ -151,7 +151,7 @@ async function startServers(guide: Guide, stack: AsyncDisposableStack) {
   return { cluster, kafka, pyralog, shop: logIn("shop", password) };
 }
 
-test("migration: the guide moves records, groups, ACLs and schemas from Kafka, and rolls back", async () => {
+test("[long] migration: the guide moves records, groups, ACLs and schemas from Kafka, and rolls back", async () => {
   await using stack = new AsyncDisposableStack();
   const guide = stack.adopt(new Guide(), ({ folder }) => removeScratchDir(folder));
   const { cluster, kafka, pyralog, shop } = await startServers(guide, stack);

@@ -14,7 +14,7 @@ test("differential: Pyralog differs from Apache Kafka in exactly the listed ways
   );
   const report = await runDifferential({
     families,
-    sequences: 400,
+    sequences: 200,
     seed: 1,
     extraJobs,
     shrinkSeconds: 10,

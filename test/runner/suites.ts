@@ -130,6 +130,12 @@ export const suites: readonly Suite[] = [
     "test/chaos/node test/chaos/{cluster,volume}.test.ts",
     machine,
   ),
+  system.command(
+    "disk-use",
+    "30 seconds of mixed retention",
+    "bun bench/endurance/disk_use.ts --seconds 30 --retention-seconds 8 --mb-per-s 10",
+    machine,
+  ),
   system.files("docs", "the examples in the README and the guides", "test/docs/examples.test.ts", {
     ...sandbox,
     needs: ["library", "archive", "kafka-jars"],
@@ -182,19 +188,6 @@ export const suites: readonly Suite[] = [
     executable,
   ),
   plain.files("server", "startup, shutdown, reload and TLS", "test/server", executable),
-  // This needs a whole core, so it starts after the background suites have finished.
-  system.command(
-    "combined",
-    "all features at once under four faults",
-    "bun run combined --minutes 0 --seed 1",
-    machine,
-  ),
-  system.command(
-    "disk-use",
-    "30 seconds of mixed retention",
-    "bun bench/endurance/disk_use.ts --seconds 30 --retention-seconds 8 --mb-per-s 10",
-    machine,
-  ),
   system.command("counts", "instruction and system call counts", "bun run bench counts", {
     needs: ["build", "zig-build"],
   }),
@@ -282,6 +275,12 @@ export const suites: readonly Suite[] = [
       `bun test/chaos/remote_storage.ts ${flags}`,
       machine,
     ),
+  ),
+  long.command(
+    "long-combined-once",
+    "all features at once under four faults",
+    "bun run combined --minutes 0 --seed 1",
+    machine,
   ),
   long.command("long-combined", "all features at once for 45 minutes", "bun run combined", machine),
   long.command("long-soak", "15 minutes of steady load", "bun bench/endurance/soak.ts", machine),

@@ -14,13 +14,14 @@ setDefaultTimeout(searchTimeoutMs);
 
 /**
  * Any change to the core can alter the schedule of a recorded seed, and the search then starts again.
- * The recorded seed shows how long that takes, so only bugs with a low one run in CI.
+ * The recorded seed shows how long that takes, so CI runs only the bugs with a low one, and only
+ * in the component simulators, whose seeds are cheap.
  */
 function tierTagOf(bug: CatalogEntry): string {
   const { simulator, seed } = bug;
   if (bug === plantedBugs.find((each) => each.simulator === simulator && each.seed === 1))
     return "";
-  return seed <= (simulator === "cluster" ? 1 : 30) ? "[system] " : "[long] ";
+  return simulator !== "cluster" && seed <= 30 ? "[system] " : "[long] ";
 }
 
 for (const bug of plantedBugs)
