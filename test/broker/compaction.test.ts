@@ -1,6 +1,7 @@
 // Compaction on in-memory nodes: when a pass runs, and what clients see afterward.
 
 import { describe, expect, test } from "bun:test";
+import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import { elementAt } from "../../src/base/arrays.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
@@ -17,6 +18,7 @@ import {
   baseOffsets,
   createTopic,
   fetchPartition,
+  fetchRequest,
   listOffset,
   produceBatch,
 } from "./data_requests.ts";
@@ -91,6 +93,22 @@ class Table {
         next = record.offset + 1;
       }
     }
+  }
+
+  /** Returns a follower that has just served the log, and that receives no more metadata. */
+  freezeFollowerMetadata(): ScriptedNode {
+    const others = this.followers.filter(({ machine }) => machine !== machine.cluster.controller);
+    const follower = elementAt(others, 0);
+    expect(this.read(follower)).toBe(this.read());
+    follower.machine.process?.control.loop.pause();
+    return follower;
+  }
+
+  /** Fetches offset 0, and lets the node's wait for the controller time out. */
+  awaitFetchError(node: ScriptedNode): number | undefined {
+    const call = node.send("Fetch", 12, fetchRequest(0, { rackId: "elsewhere" }));
+    this.wait(2000);
+    return node.responseTo<FetchResponse>(call)?.responses[0]?.partitions[0]?.errorCode;
   }
 
   wait(ms = 500): void {
@@ -170,6 +188,20 @@ describe("compaction: scheduling", () => {
     }
     expect(table.read()).toBe("1:a 2:b");
     table.wait(hourMs);
+    expect(table.read()).toBe("2:b");
+  });
+
+  test("a jump of the wall clock does not expire tombstones", () => {
+    const hourMs = 3_600_000;
+    const table = new Table({ "delete.retention.ms": `${hourMs}` });
+    table.write("a=1 a b=1");
+    table.wait();
+    const step = table.leader.step.bind(table.leader);
+    table.leader.step = (input) =>
+      step(input.kind === "tick" ? { ...input, wall: input.wall + 2 * hourMs } : input);
+    table.wait();
+    expect(table.read()).toBe("1:a 2:b");
+    table.wait(1.1 * hourMs);
     expect(table.read()).toBe("2:b");
   });
 });
@@ -322,6 +354,28 @@ describe("compaction: faults", () => {
       table.wait(3000);
       expect([table.read(), table.read(table.cluster.restart(id))]).toEqual(["1:b", "1:b"]);
     });
+
+  test("a replica with stale metadata stops serving a key before its tombstone expires", () => {
+    const table = new Table({ "delete.retention.ms": "0" }, 3);
+    table.write("a=1 b=1");
+    table.wait();
+    const stale = table.freezeFollowerMetadata();
+    table.write("a");
+    table.wait(3000);
+    expect(table.read()).toBe("1:b");
+    expect(table.awaitFetchError(stale)).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
+  });
+
+  test("a replica with stale metadata does not report a compacted offset as out of range", () => {
+    const table = new Table({ "min.compaction.lag.ms": "1000" }, 3);
+    table.write("a=1 a=2");
+    table.wait();
+    const stale = table.freezeFollowerMetadata();
+    stale.store.lose(slot, 2);
+    table.wait(3000);
+    expect(table.read()).toBe("1:a");
+    expect(table.awaitFetchError(stale)).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
+  });
 
   test("a corrupt chunk is read from another replica and replaced", () => {
     const table = new Table({}, 3);

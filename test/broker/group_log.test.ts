@@ -124,6 +124,19 @@ describe("group log", () => {
     expect(committedOffset(node)).toBe(3);
   });
 
+  test("a commit that is never synced times out after five seconds", () => {
+    const node = startCoordinator();
+    commit(node, 9, 1);
+    node.autoSync = false;
+    const call = send(node, "OffsetCommit", 9, commitRequest(node, 9, 2));
+    for (let i = 0; i < 49; i += 1) node.tick(100);
+    expect(node.responseTo(call)).toBeUndefined();
+    for (let i = 0; i < 3; i += 1) node.tick(100);
+    expect(codeOf(responseTo<OffsetCommitResponse>(node, "OffsetCommit", call))).toBe(
+      ErrorCode.COORDINATOR_NOT_AVAILABLE,
+    );
+  });
+
   test(
     "a commit waits while the ring is full and times out after five seconds",
     () => {

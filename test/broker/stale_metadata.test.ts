@@ -131,6 +131,23 @@ test("a batch cannot overtake one that was rejected before this node became the 
   expect(send(1)).toBe(ErrorCode.NONE);
 });
 
+test("a deposed leader does not reject the sequence that follows its successor's batch", () => {
+  const fixture = new ThreeNodes();
+  const [two, three] = fixture.others(fixture.cluster.node(1));
+  const [old, next] = two.machine === two.machine.cluster.controller ? [three, two] : [two, three];
+  const batchAt = (baseSequence: number) => batchOf(["x"], { ...first, baseSequence });
+  fixture.transferLeadership(old);
+  expect(produceBatch(old, batchAt(0))?.errorCode).toBe(ErrorCode.NONE);
+  old.machine.process?.control.loop.pause();
+  fixture.transferLeadership(next);
+  expect(produceBatch(next, batchAt(1))?.errorCode).toBe(ErrorCode.NONE);
+  const call = old.send("Produce", 9, produceRequest(batchAt(2)));
+  fixture.cluster.runUntilIdle();
+  old.machine.process?.control.loop.resume();
+  fixture.cluster.tick(100);
+  expect(responseOf(old, call)?.[0]).toBe(ErrorCode.NOT_LEADER_OR_FOLLOWER);
+});
+
 test("a producer snapshot does not include uncommitted batches", () => {
   const fixture = new ThreeNodes();
   const { cluster, leader: old } = fixture;

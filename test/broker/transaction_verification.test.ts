@@ -3,6 +3,7 @@
 import { expect, test } from "bun:test";
 import { Attribute } from "../../src/contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
+import { messageCodec } from "../../src/core/coordinator/transaction/messages.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
 import { heartbeatRequest } from "./consumer_group_requests.ts";
 import { delayMessages, deleteTopic, startWithOtherLeader } from "./coordinator_faults.ts";
@@ -54,6 +55,21 @@ test("verification: it times out with a retriable error, and a late response app
   );
   deliver();
   expect([logOf(cluster, partition), producer.produce(partition)]).toEqual(["", 0]);
+});
+
+test("verification: a response without a code for each partition is ignored", () => {
+  const { cluster, producer, partition } = startWithOtherLeader(2);
+  const { peers } = producer.coordinator.node.broker.partitions;
+  const send = peers.send.bind(peers);
+  let responses = 0;
+  peers.send = (to, message) => {
+    const decoded = message.kind === "transaction" ? messageCodec.decode(message.body) : null;
+    if (message.kind !== "transaction" || decoded?.kind !== "verify-response" || ++responses > 1)
+      return send(to, message);
+    return send(to, { ...message, body: messageCodec.encode({ ...decoded, codes: [] }) });
+  };
+  expect([producer.produce(partition), responses]).toEqual([0, 2]);
+  expect(logOf(cluster, partition)).toBe("data");
 });
 
 test("verification: deleting one topic fails the whole request at once, with retriable errors", () => {

@@ -394,6 +394,18 @@ describe("raft: reads, transfer, members", () => {
     expect(member.takeSent("vote-request")).toEqual([]);
   });
 
+  test("raft: a member campaigns until its removal commits, without its own vote (thesis 4.2.2)", () => {
+    const configuration = { voters: [b, c], outgoing: [], learners: [], removed: [a] };
+    const entries = [{ kind: "configuration", index: 1, term: 1, configuration } as const];
+    const member = new OneMember(bootstrapped([a, b, c], { term: 1, entries }));
+    member.tick(2 * timeoutMs);
+    expect(member.takeSent("vote-request").map(({ to }) => to)).toContain(b);
+    member.receive("vote-reply", b, 1, { pre: true, campaign: 2, granted: true });
+    expect(member.raft.role).toBe("follower");
+    member.receive("vote-reply", c, 1, { pre: true, campaign: 2, granted: true });
+    expect(member.raft.role).toBe("candidate");
+  });
+
   test("raft: a truncated configuration is reverted (6)", () => {
     const configuration = { voters: [a, b], outgoing: [], learners: [], removed: [c] };
     const entries = [{ kind: "configuration", index: 1, term: 1, configuration } as const];

@@ -1,7 +1,7 @@
 // Node 0 recovers epoch 1 while members are slow, lose data or follow a later recovery.
 
 import { expect, test } from "bun:test";
-import { offset, slot as slotOf } from "../../base/ids.ts";
+import { nodeId, offset, slot as slotOf } from "../../base/ids.ts";
 import { transferBytesPerMs } from "../../base/limits.ts";
 import { batchAt, digestOf, e1, e2, e3, epochsOf, Fixture, slot } from "./fixture.ts";
 import { replicationLimits } from "./settings.ts";
@@ -86,6 +86,24 @@ test.each<[string, (node: Fixture) => void]>([
   expect(node.proposals).toMatchObject([{ kind: "commit-seal", end: 0, lossPossible: false }]);
 });
 
+test("recovery: an uncommitted batch is truncated if its only replica becomes unreachable", () => {
+  const node = repairing();
+  node.receive(1, sealed());
+  for (let retry = 0; retry < 4; retry += 1) node.tick();
+  expect(node.proposals).toEqual([]);
+  node.tick();
+  expect(node.proposals[0]).toMatchObject({ kind: "commit-seal", end: 0, lossPossible: false });
+});
+
+test.each([
+  ["the start of the epoch", epochsOf({ ends: [3], recoveredBy: 0 }), e2, e3],
+  ["the log start offset", epochsOf({ logStart: 3, recoveredBy: 0 }), e1, e2],
+])("recovery: without a high watermark, the tail begins at %s", (_, epochs, target, by) => {
+  const node = new Fixture(epochs);
+  for (const member of [0, 2]) node.receive(member, { ...sealed(3), target, by });
+  expect(node.proposals).toMatchObject([{ kind: "commit-seal", end: 4 }]);
+});
+
 test.each([
   ["os", [{ kind: "commit-seal", end: 0, lossPossible: true }]],
   ["fsync", []],
@@ -100,6 +118,17 @@ test.each([
     expect(node.proposals).toMatchObject(proposals);
   },
 );
+
+test("recovery: after an unclean election, a tail that cannot be replicated is kept as it is", () => {
+  const node = repairing();
+  node.receive(2, batchResponse);
+  const epochs = recovering.epochs.map((epoch) => ({ ...epoch, abandoned: [nodeId(1)] }));
+  node.apply({ ...recovering, epochs });
+  for (let retry = 0; retry < 4; retry += 1) node.tick();
+  expect(node.proposals).toEqual([]);
+  node.tick();
+  expect(node.proposals[0]).toMatchObject({ kind: "commit-seal", end: 1, lossPossible: true });
+});
 
 test("recovery: a preempted recovery stops sealing and repeats its resignation", () => {
   const node = new Fixture(recovering);

@@ -88,6 +88,20 @@ test("leader: a fenced leader commits nothing and repeats its bump until it is a
   expect(outcomes).toEqual([]);
 });
 
+test("leader: a batch that is resent after a bump carries no high watermark of the next epoch", () => {
+  const { node, produce, acknowledge } = leading({ resendMs: 10 });
+  produce();
+  acknowledge(0, [0, 1]);
+  node.replicator.bump(slot, node.effects);
+  node.apply(epochsOf({ leader: 0, ends: [1] }));
+  produce();
+  for (const from of [0, 1, 2])
+    node.receive(from, { kind: "stored", slot, epoch: e2, base: offset(1), incarnation: 1 });
+  node.takeSent();
+  node.tick(20);
+  expect(node.takeSent("store")).toMatchObject([{ node: 2, epoch: 1, highWatermark: 1 }]);
+});
+
 test("leader: another node's epoch is not mistaken for the proposed bump", () => {
   const { node, outcomes, produce } = leading();
   produce();

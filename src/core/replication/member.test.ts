@@ -75,6 +75,15 @@ test("member: an epoch in limbo gets no more acknowledgments", () => {
   expect(node.takeSent()).toMatchObject([{ kind: "in-limbo", epoch: 1 }]);
 });
 
+test("member: the digest of an epoch in limbo is uncertain, even if it lists batches", () => {
+  const node = new Fixture(epochsOf());
+  node.replicator.member.enterLimbo(slot, e1);
+  node.receive(1, seal);
+  node.sync();
+  node.finishDigest(digestOf(0));
+  expect(node.takeSent("sealed")).toMatchObject([{ limbo: true, digest: digestOf(0) }]);
+});
+
 test.each([
   [store.kind, "fenced-off", store],
   [recoveryStore.kind, "preempted", recoveryStore],
@@ -193,6 +202,20 @@ test("member: a deposed leader cannot store or commit beyond the end of an uncle
   fixture.receive(1, { kind: "release", slot, epoch: e1, highWatermark });
   expect(fixture.appended).toEqual([]);
   expect(fixture.replicator.member.highWatermarkOf(slot)).toBe(offset(2));
+});
+
+test.each([
+  { ...store, epoch: e2, ...batchAt(2) },
+  { ...recoveryStore, by: e3, target: e2, ...batchAt(2) },
+])("member: a $kind waits until the metadata has its truncated high watermark", (message) => {
+  const node = new Fixture(epochsOf());
+  node.receive(1, { kind: "release", slot, epoch: e1, highWatermark: offset(5) });
+  for (const divergedTo of [0, 5]) {
+    expect(node.appended).toEqual([]);
+    node.apply({ ...epochsOf({ ends: [2] }), divergedTo });
+    node.receive(1, message);
+  }
+  expect(node.appended).toEqual([2]);
 });
 
 test("member: reports no high watermark for an epoch that it does not know", () => {

@@ -142,6 +142,28 @@ test("repair: a reassignment away from a removed node compares both remaining re
   ]);
 });
 
+test("repair: an epoch that is reassigned before it was compared is compared with its new replicas", () => {
+  const placement = placementOf([[0, 3, 4]]);
+  const reassignment = { since: 1, caughtUp: [] };
+  const node = new Fixture({ ...epochsOf({ ends: [1] }), placement, reassignment });
+  node.apply(epochsOf({ ends: [1], placement }));
+  node.tick();
+  node.finishDigest(digestOf());
+  expect(node.takeSent()).toMatchObject([{ node: 3, kind: "digest-request" }]);
+});
+
+test("repair: a reassignment target has not caught up while it has a gap of lost batches", () => {
+  const reassignment = { since: 1, caughtUp: [] };
+  const node = new Fixture(null);
+  node.replicator.applyGap(slot, { node: nodeId(0), from: 0, epoch: 1, limboEpoch: 1 });
+  node.apply({ ...epochsOf(), reassignment });
+  node.tick();
+  expect(node.proposals).toEqual([]);
+  node.apply({ ...epochsOf({ ends: [0] }), reassignment });
+  node.tick();
+  expect(node.proposals).toMatchObject([{ kind: "caught-up", since: 1 }]);
+});
+
 test.each([
   ["corrupt", digestOf(0), 1],
   ["unreadable", null, 0],
@@ -155,6 +177,7 @@ test.each([
     expect(node.replicator.repair.pendingCount).toBe(0);
     node.replicator.onCorruption(slot);
     node.tick();
+    expect(node.reads).toMatchObject([{ from: 0, to: 2 }]);
     node.finishDigest(digest, false);
     expect(node.takeSent("digest-request")).toMatchObject([{ node: 1 }, { node: 2 }]);
     node.receive(2, digestResponse(2, digestOf(0, 1)));
