@@ -41,11 +41,6 @@ test("[system] cluster: at least 30 seeds pass, and cover every strategy, durabi
   expect([...missing]).toEqual([]);
 });
 
-test("cluster: a node that loses power while it joins finds the next controller", () => {
-  // In this run, the controller's first append reaches node 5 before any redirect does.
-  expect(simulate(7114).traffic).toHaveLength(5);
-});
-
 test("cluster: 50 nodes survive crashes and partitions", () => {
   const overrides = {
     nodes: 50,

@@ -1,6 +1,6 @@
 // Planted bugs for the cluster simulator. The overrides keep each search short.
 
-import type { PlantedBug } from "./plant.ts";
+import type { PlantedBug, ScriptedBug } from "./plant.ts";
 
 export const clusterBugs: readonly PlantedBug[] = [
   {
@@ -167,27 +167,6 @@ export const clusterBugs: readonly PlantedBug[] = [
     ],
     violation: /AssertionError/,
     overrides: { nodes: 1, diskMsMax: 20, thinkMs: 10, faults: "", workloads: "topicChurn" },
-  },
-  {
-    name: "deposed-leader-rejects-sequence",
-    description: "a deposed leader returns a fatal sequence error from stale state",
-    edits: [
-      [
-        "src/core/broker/api/00_produce.ts",
-        "broker.metadataBarrier.wait(",
-        "((then) => then(true))(",
-      ],
-    ],
-    violation: /as out of order/,
-    overrides: {
-      nodes: 3,
-      faults: "partition",
-      workloads: "",
-      partitions: 3,
-      thinkMs: 30,
-      faultIntervalMs: 600,
-      durationMs: 5000,
-    },
   },
   {
     name: "peer-checksum-ignored",
@@ -401,5 +380,22 @@ export const clusterBugs: readonly PlantedBug[] = [
     ],
     violation: /fenced|0 voters/,
     overrides: { faults: "journalCorruption", workloads: "", nodes: 3, thinkMs: 500 },
+  },
+];
+
+/** Too few seeds reach these. */
+export const scriptedClusterBugs: readonly ScriptedBug[] = [
+  {
+    name: "deposed-leader-rejects-sequence",
+    description: "a deposed leader returns a fatal sequence error from stale state",
+    edits: [
+      [
+        "src/core/broker/api/00_produce.ts",
+        "broker.metadataBarrier.wait(",
+        "((then) => then(true))(",
+      ],
+    ],
+    test: ["test/broker/stale_metadata.test.ts", "does not reject the sequence"],
+    violation: /Expected: 6\nReceived: 45/,
   },
 ];

@@ -1,6 +1,6 @@
 // Planted bugs in compaction, for the cluster simulator.
 
-import type { PlantedBug } from "./plant.ts";
+import type { PlantedBug, ScriptedBug } from "./plant.ts";
 
 const cleaner = "src/core/partition/compaction/cleaner.ts";
 const replicas = "src/core/partition/compaction/chunk_replicas.ts";
@@ -29,41 +29,11 @@ export const compactionBugs: readonly PlantedBug[] = [
     overrides: oneNode,
   },
   {
-    name: "tombstones-age-by-wall-clock",
-    description: "a wall clock jump expires tombstones",
-    edits: [
-      [
-        cleaner,
-        "expiredBelow(this.#agesOf(prefix), retentionMs)",
-        "expiredBelow(prefix.tombstones, retentionMs - (wall - prefix.cleanedAt))",
-      ],
-    ],
-    violation: /came back|expired early/,
-    overrides: {
-      ...oneNode,
-      faults: "clockJump",
-      faultIntervalMs: 600,
-      durationMs: 8000,
-      diskMsMax: 1,
-      networkMsMax: 1,
-      keyMapBytes: 1 << 20,
-    },
-  },
-  {
     name: "prefix-passes-full-key-map",
     description: "the prefix includes batches that did not fit in the key map",
     edits: [[pass, "firstUnmapped ?? read.nextOffset", "read.nextOffset"]],
     violation: /came back|records are left/,
     overrides: { ...oneNode, keyMapBytes: 100 },
-  },
-  {
-    name: "no-read-lease",
-    description: "a node with stale metadata keeps serving a compacted partition",
-    edits: [
-      ["src/core/partition/compaction/read_lease.ts", "return leaseMs > 0 &&", "return false &&"],
-    ],
-    violation: /came back/,
-    overrides: { ...threeNodes, faults: "partition", faultIntervalMs: 600, durationMs: 6000 },
   },
   {
     name: "chunk-without-producer-state",
@@ -174,6 +144,39 @@ export const compactionBugs: readonly PlantedBug[] = [
     },
   },
   {
+    name: "replaced-chunks-kept",
+    description: "chunks are deleted only when their leader changes",
+    edits: [[replicas, "return compareIds(id, image.prefixOf(slot).version) > 0;", "return true;"]],
+    violation: /garbage files/,
+    overrides: oneNode,
+  },
+];
+
+/** Too few seeds reach these. */
+export const scriptedCompactionBugs: readonly ScriptedBug[] = [
+  {
+    name: "tombstones-age-by-wall-clock",
+    description: "a wall clock jump expires tombstones",
+    edits: [
+      [
+        cleaner,
+        "expiredBelow(this.#agesOf(prefix), retentionMs)",
+        "expiredBelow(prefix.tombstones, retentionMs - (wall - prefix.cleanedAt))",
+      ],
+    ],
+    test: ["test/broker/compaction.test.ts", "a jump of the wall clock"],
+    violation: /Received: "2:b"/,
+  },
+  {
+    name: "no-read-lease",
+    description: "a node with stale metadata keeps serving a compacted partition",
+    edits: [
+      ["src/core/partition/compaction/read_lease.ts", "return leaseMs > 0 &&", "return false &&"],
+    ],
+    test: ["test/broker/compaction.test.ts", "stops serving a key"],
+    violation: /Expected: 56\nReceived: 0/,
+  },
+  {
     name: "compacted-offset-out-of-range",
     description: "a replica's trimmed tail is reported to the client as deleted",
     edits: [
@@ -183,23 +186,7 @@ export const compactionBugs: readonly PlantedBug[] = [
         "false",
       ],
     ],
-    violation: /reported as out of range/,
-    overrides: {
-      ...threeNodes,
-      replicationFactor: 1,
-      strategy: "per_record_coordinator",
-      blockShift: 1,
-      thinkMs: 10,
-      durationMs: 1500,
-      faults: "partition",
-      faultIntervalMs: 250,
-    },
-  },
-  {
-    name: "replaced-chunks-kept",
-    description: "chunks are deleted only when their leader changes",
-    edits: [[replicas, "return compareIds(id, image.prefixOf(slot).version) > 0;", "return true;"]],
-    violation: /garbage files/,
-    overrides: oneNode,
+    test: ["test/broker/compaction.test.ts", "a compacted offset as out of range"],
+    violation: /Expected: 56\nReceived: 1\n/,
   },
 ];

@@ -1,6 +1,6 @@
 // Planted bugs for the Raft component simulation.
 
-import type { PlantedBug } from "./plant.ts";
+import type { PlantedBug, ScriptedBug } from "./plant.ts";
 
 export const raftBugs: readonly PlantedBug[] = [
   {
@@ -142,33 +142,6 @@ export const raftBugs: readonly PlantedBug[] = [
       ],
     ],
     violation: /terms rise|without a fault/,
-  },
-  {
-    name: "prevote-of-older-term-ignored",
-    description: "a PreVote request from an older term gets no response",
-    edits: [["src/core/raft/election.ts", "return message.pre;", "return false;"]],
-    violation: /liveness/,
-    overrides: { members: 3, changes: 12, crashes: 4, partitions: 4, safetyMs: 2000 },
-  },
-  {
-    name: "removed-never-campaigns",
-    description: "a member does not campaign while its removal is uncommitted",
-    edits: [
-      [
-        "src/core/raft/election.ts",
-        "return log.configurationIndex > commit && isVoter(log.configurationAt(commit), self);",
-        "return log.configurationIndex < commit && isVoter(log.configurationAt(commit), self);",
-      ],
-    ],
-    violation: /liveness/,
-    overrides: {
-      members: 3,
-      changes: 40,
-      crashes: 10,
-      partitions: 0,
-      transfers: 0,
-      safetyMs: 1500,
-    },
   },
   {
     name: "hung-disk-leads",
@@ -378,15 +351,6 @@ export const raftBugs: readonly PlantedBug[] = [
     overrides: { members: 3, corruption: 40, crashes: 8, safetyMs: 2000 },
   },
   {
-    name: "repair-ignores-previous-term",
-    description: "a repaired entry is acknowledge after a different predecessor",
-    edits: [
-      ["src/core/raft/repair.ts", "return prevTerm === log.termAt(index - 1);", "return true;"],
-    ],
-    violation: /log matching/,
-    overrides: { members: 3, corruption: 40, crashes: 8, safetyMs: 2000 },
-  },
-  {
     name: "repair-not-synced",
     description: "a repaired entry counts as durable before it is synced",
     edits: [
@@ -398,5 +362,38 @@ export const raftBugs: readonly PlantedBug[] = [
       ],
     ],
     violation: /corrupt/,
+  },
+];
+
+/** Too few seeds reach these. */
+export const scriptedRaftBugs: readonly ScriptedBug[] = [
+  {
+    name: "prevote-of-older-term-ignored",
+    description: "a PreVote request from an older term gets no response",
+    edits: [["src/core/raft/election.ts", "return message.pre;", "return false;"]],
+    test: ["src/core/raft/paper.test.ts", "PreVote of a voter in an older term counts"],
+    violation: /Expected: "candidate"/,
+  },
+  {
+    name: "removed-never-campaigns",
+    description: "a member does not campaign while its removal is uncommitted",
+    edits: [
+      [
+        "src/core/raft/election.ts",
+        "return log.configurationIndex > commit && isVoter(log.configurationAt(commit), self);",
+        "return log.configurationIndex < commit && isVoter(log.configurationAt(commit), self);",
+      ],
+    ],
+    test: ["src/core/raft/paper.test.ts", "campaigns until its removal commits"],
+    violation: /Received: \[\]/,
+  },
+  {
+    name: "repair-ignores-previous-term",
+    description: "a repaired entry is acknowledged after a different predecessor",
+    edits: [
+      ["src/core/raft/repair.ts", "return prevTerm === log.termAt(index - 1);", "return true;"],
+    ],
+    test: ["src/core/raft/repair.test.ts", "a committed entry with the same predecessor"],
+    violation: /error: expect\(received\)/,
   },
 ];

@@ -1,7 +1,7 @@
 // Planted bugs for the replication component simulation. Many occurred in other systems.
 // I1 to I20 are the invariants of docs/adr/0017.
 
-import type { PlantedBug } from "./plant.ts";
+import type { PlantedBug, ScriptedBug } from "./plant.ts";
 
 /** Lets the simulator's checker find a bug that the member's own assertions would catch first. */
 const skipMemberAssertions = [
@@ -296,19 +296,6 @@ export const replicationBugs: readonly PlantedBug[] = [
     violation: /I12|I7|has an owner/,
   },
   {
-    name: "high-watermark-of-the-next-epoch",
-    description: "a late batch of a sealed epoch carries the next epoch's high watermark",
-    edits: [
-      [
-        "src/core/replication/leader.ts",
-        "epoch === this.epoch ? this.highWatermark : end",
-        "this.highWatermark",
-      ],
-    ],
-    violation: /I12/,
-    overrides: { drop: 200, replace: 80, metadataStall: 40 },
-  },
-  {
     name: "recovering-is-learned",
     description: "a replica treats a recovering epoch as open",
     edits: [
@@ -430,18 +417,6 @@ export const replicationBugs: readonly PlantedBug[] = [
     overrides: { os: 1, powerCutAll: 30, assign: 80 },
   },
   {
-    name: "wait-for-an-unreachable-replica",
-    description: "recovery waits for the only replica of an uncommitted batch",
-    edits: [
-      [
-        "src/core/replication/epoch_recovery.ts",
-        "replica === null && attempts >= attemptsMax",
-        "replica === null && attempts < 0",
-      ],
-    ],
-    violation: /I20/,
-  },
-  {
     name: "wait-for-all",
     description: "recovery waits for every replica (BookKeeper #1067)",
     edits: [
@@ -479,20 +454,6 @@ export const replicationBugs: readonly PlantedBug[] = [
     violation: /I4|I20/,
   },
   {
-    name: "ack-from-old-incarnation",
-    description: "a late acknowledgment counts after its sender restarted and lost data",
-    edits: [
-      [
-        "src/core/replication/replicator.ts",
-        `case "backfilled":
-        if (this.incarnations.get(from) !== message.incarnation) return;`,
-        'case "backfilled":',
-      ],
-    ],
-    violation: /I4|I2|I13/,
-    overrides: { diskLoss: 40, delay: 80, metadataDelay: 1, metadataStall: 0 },
-  },
-  {
     name: "trim-splits-batch",
     description: "replication uses a log start offset that is inside a batch",
     edits: [
@@ -503,21 +464,6 @@ export const replicationBugs: readonly PlantedBug[] = [
       ],
     ],
     violation: /I2|I6|I13|I17|I20|never decreases|hole/,
-    overrides: { trim: 150, assign: 80, crash: 40 },
-  },
-  {
-    name: "recover-below-log-start",
-    description: "recovery starts below the log start offset",
-    edits: [
-      skipMemberAssertions,
-      [
-        "src/core/replication/epoch_recovery.ts",
-        "let from = Math.max(this.target.start, this.epochs.logStart);",
-        "let from: number = this.target.start;",
-      ],
-      ["src/core/replication/member.ts", "this.raiseHighWatermark(slot, epochs.logStart);", ""],
-    ],
-    violation: /I2|I6|I13|I20|never decreases|hole/,
     overrides: { trim: 150, assign: 80, crash: 40 },
   },
   {
@@ -602,19 +548,6 @@ export const replicationBugs: readonly PlantedBug[] = [
     violation: /I2|I3|I7|I13/,
   },
   {
-    name: "limbo-by-offset",
-    description: "a node that lost part of an epoch reports that part as absent",
-    edits: [
-      [
-        "src/core/replication/member.ts",
-        "limbo: !isConclusive || this.limboEpochOf(slot) >= target,",
-        "limbo: !isConclusive || (this.limboEpochOf(slot) >= target && digest.length === 0),",
-      ],
-    ],
-    violation: /I2|I6/,
-    overrides: { os: 1, powerCut: 60, survive: 500, drop: 200 },
-  },
-  {
     name: "stall-when-fenced",
     description: "a leader that is fenced by a lossy restart stops without bumping its epoch",
     edits: [
@@ -626,20 +559,6 @@ export const replicationBugs: readonly PlantedBug[] = [
       ["src/core/replication/leader.ts", "if (this.isFrozen && now -", "if (false && now -"],
     ],
     violation: /I20/,
-  },
-  {
-    name: "recover-below-start",
-    description: "a recovery without a high watermark starts in an older epoch (BookKeeper #2615)",
-    edits: [
-      ["src/core/replication/replicator.ts", "recovery?.assertInvariants();", ""],
-      [
-        "src/core/replication/epoch_recovery.ts",
-        "let from = Math.max(this.target.start, this.epochs.logStart);",
-        "let from = this.epochs.logStart;",
-      ],
-    ],
-    violation: /I2|I6|I13|I20|never decreases|hole/,
-    overrides: { assign: 80, metadataDelay: 60, metadataStall: 40 },
   },
   {
     name: "repair-skips-first-batch",
@@ -662,26 +581,6 @@ export const replicationBugs: readonly PlantedBug[] = [
         "for (const [base, batch] of job.missing) {",
         `job.missing.clear();
     for (const [base, batch] of job.missing) {`,
-      ],
-    ],
-    violation: /I14|I20/,
-  },
-  {
-    name: "corruption-is-no-loss",
-    description: "repair treats a corrupt batch as one that the node never stored",
-    edits: [["src/core/replication/repair.ts", "job.isCorrupt || this.member", "this.member"]],
-    violation: /I14|I20/,
-    overrides: { corruption: 40, drop: 200, partition: 15, delay: 80 },
-  },
-  {
-    name: "corruption-not-repaired",
-    description: "a corrupt batch is not repaired until the next restart",
-    edits: [
-      [
-        "src/core/replication/replicator.ts",
-        `this.repair.markSuspect(slot, epochs.current);
-    this.repair.applyEpochs(slot, epochs);`,
-        "",
       ],
     ],
     violation: /I14|I20/,
@@ -715,19 +614,6 @@ export const replicationBugs: readonly PlantedBug[] = [
     violation: /I14|I2|I20/,
   },
   {
-    name: "reassigned-before-compared",
-    description: "a node that is reassigned twice treats unchecked epochs as complete",
-    edits: [
-      [
-        "src/core/replication/repair.ts",
-        "if (isPending) return samePlacement(covered.source, source) && samePlacement(covered.target, target);",
-        "void isPending;",
-      ],
-    ],
-    violation: /I14|I20|I13/,
-    overrides: { replace: 120, diskLoss: 20, slowSync: 100 },
-  },
-  {
     name: "reassignment-keeps-progress",
     description: "a reassignment keeps its progress when its target changes",
     edits: [
@@ -738,5 +624,131 @@ export const replicationBugs: readonly PlantedBug[] = [
       ],
     ],
     violation: /I14|I2|I20/,
+  },
+];
+
+/** Too few seeds reach these. */
+export const scriptedReplicationBugs: readonly ScriptedBug[] = [
+  {
+    name: "high-watermark-of-the-next-epoch",
+    description: "a late batch of a sealed epoch carries the next epoch's high watermark",
+    edits: [
+      [
+        "src/core/replication/leader.ts",
+        "epoch === this.epoch ? this.highWatermark : end",
+        "this.highWatermark",
+      ],
+    ],
+    test: ["src/core/replication/leader.test.ts", "no high watermark of the next epoch"],
+    violation: /\+ +"highWatermark": 2/,
+  },
+  {
+    name: "ack-from-old-incarnation",
+    description: "a late acknowledgment counts after its sender restarted and lost data",
+    edits: [
+      [
+        "src/core/replication/replicator.ts",
+        `case "backfilled":
+        if (this.incarnations.get(from) !== message.incarnation) return;`,
+        'case "backfilled":',
+      ],
+    ],
+    test: ["src/core/replication/leader.test.ts", "from before a member's restart"],
+    violation: /error: expect\(received\)/,
+  },
+  {
+    name: "wait-for-an-unreachable-replica",
+    description: "recovery waits for the only replica of an uncommitted batch",
+    edits: [
+      [
+        "src/core/replication/epoch_recovery.ts",
+        "replica === null && attempts >= attemptsMax",
+        "replica === null && attempts < 0",
+      ],
+    ],
+    test: ["src/core/replication/epoch_recovery.test.ts", "its only replica becomes unreachable"],
+    violation: /error: expect\(received\)/,
+  },
+  {
+    name: "recover-below-log-start",
+    description: "recovery starts below the log start offset",
+    edits: [
+      skipMemberAssertions,
+      [
+        "src/core/replication/epoch_recovery.ts",
+        "let from = Math.max(this.target.start, this.epochs.logStart);",
+        "let from: number = this.target.start;",
+      ],
+      ["src/core/replication/member.ts", "this.raiseHighWatermark(slot, epochs.logStart);", ""],
+    ],
+    test: [
+      "src/core/replication/epoch_recovery.test.ts",
+      "the tail begins at the log start offset",
+    ],
+    violation: /\+ +"end": 0/,
+  },
+  {
+    name: "recover-below-start",
+    description: "a recovery without a high watermark starts in an older epoch (BookKeeper #2615)",
+    edits: [
+      ["src/core/replication/replicator.ts", "recovery?.assertInvariants();", ""],
+      [
+        "src/core/replication/epoch_recovery.ts",
+        "let from = Math.max(this.target.start, this.epochs.logStart);",
+        "let from = this.epochs.logStart;",
+      ],
+    ],
+    test: [
+      "src/core/replication/epoch_recovery.test.ts",
+      "the tail begins at the start of the epoch",
+    ],
+    violation: /\+ +"end": 0/,
+  },
+  {
+    name: "limbo-by-offset",
+    description: "a node that lost part of an epoch reports that part as absent",
+    edits: [
+      [
+        "src/core/replication/member.ts",
+        "limbo: !isConclusive || this.limboEpochOf(slot) >= target,",
+        "limbo: !isConclusive || (this.limboEpochOf(slot) >= target && digest.length === 0),",
+      ],
+    ],
+    test: ["src/core/replication/member.test.ts", "an epoch in limbo is uncertain"],
+    violation: /\+ +"limbo": false/,
+  },
+  {
+    name: "corruption-is-no-loss",
+    description: "repair treats a corrupt batch as one that the node never stored",
+    edits: [["src/core/replication/repair.ts", "job.isCorrupt || this.member", "this.member"]],
+    test: ["src/core/replication/repair.test.ts", "waits for its whole copyset"],
+    violation: /error: expect\(received\)/,
+  },
+  {
+    name: "corruption-not-repaired",
+    description: "a corrupt batch is not repaired until the next restart",
+    edits: [
+      [
+        "src/core/replication/replicator.ts",
+        `this.repair.markSuspect(slot, epochs.current);
+    this.repair.applyEpochs(slot, epochs);`,
+        "",
+      ],
+    ],
+    test: ["src/core/replication/repair.test.ts", "a verified epoch that turns out corrupt"],
+    violation: /error: expect\(received\)/,
+  },
+  {
+    name: "reassigned-before-compared",
+    description: "a node that is reassigned twice treats unchecked epochs as complete",
+    edits: [
+      [
+        "src/core/replication/repair.ts",
+        "if (isPending) return samePlacement(covered.source, source) && samePlacement(covered.target, target);",
+        "void isPending;",
+      ],
+    ],
+    test: ["src/core/replication/repair.test.ts", "reassigned before it was compared"],
+    violation: /\+ +"node": 1/,
   },
 ];

@@ -7,6 +7,10 @@ import type { ScriptedBug } from "./plant.ts";
 import { quorumBugs } from "./quorum.ts";
 import { pauseBugs } from "./pauses.ts";
 import { rackBugs } from "./racks.ts";
+import { scriptedClusterBugs } from "./cluster.ts";
+import { scriptedCompactionBugs } from "./compaction.ts";
+import { scriptedReplicationBugs } from "./replication.ts";
+import { scriptedRaftBugs } from "./raft.ts";
 
 const coordinatorTests = "test/broker/transaction_coordinator.test.ts";
 const ringTests = "test/sim/scaling/failure_detection.test.ts";
@@ -18,6 +22,10 @@ export const scriptedBugs: readonly ScriptedBug[] = [
   ...rackBugs,
   ...diskBugs,
   ...pauseBugs,
+  ...scriptedClusterBugs,
+  ...scriptedCompactionBugs,
+  ...scriptedReplicationBugs,
+  ...scriptedRaftBugs,
   {
     name: "removed-replica-reports-absent",
     description: "a replica that is removed during a read reports the batch as absent",
@@ -193,6 +201,19 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     ],
     test: ["test/sim/scaling/failure_detection.test.ts", "can send but not receive .3 nodes"],
     violation: /nodes \d to be fenced/,
+  },
+  {
+    name: "joining-node-stops-greeting",
+    description: "a node stops greeting its peers before it knows the controller's address",
+    edits: [
+      [
+        "src/core/controller/discovery.ts",
+        "&& (image.nodeCount > 0 || this.nodeByMember.has(leader))",
+        "",
+      ],
+    ],
+    test: ["test/sim/joining.test.ts", "loses power before it has metadata"],
+    violation: /timed out waiting for the node to register/,
   },
   {
     name: "repair-skips-gap",

@@ -1,0 +1,36 @@
+// A new node finds the controller although that is not one of its bootstrap servers.
+
+import { expect, test } from "bun:test";
+import { SteadyCluster } from "./scaling/steady_cluster.ts";
+
+/** Node 1 is the only bootstrap server, and node 2 or 3 is the controller. */
+function startCluster(): SteadyCluster {
+  const cluster = new SteadyCluster(1).start();
+  for (const node of [cluster.addNode(), cluster.addNode()]) node.start();
+  const first = cluster.node(1);
+  cluster.runUntil("three voters", () => first.process?.control.core.members.voters.length === 3);
+  cluster.runFor(500);
+  first.crash();
+  cluster.runUntil("a new controller", () => cluster.controller !== undefined);
+  first.start();
+  cluster.runUntil("node 1 to register", () => first.isReady);
+  return cluster;
+}
+
+test("joining: a node that loses power before it has metadata finds the controller again", () => {
+  const cluster = startCluster();
+  const node = cluster.addNode();
+  node.start();
+  cluster.runUntil("the node to join", () => node.drive.metadata.durable > 0);
+  node.cutPower(0);
+
+  // The controller's heartbeats reach the node before node 1 can tell it the controller's address.
+  const heal = cluster.network.partition([node.id], [1], "both");
+  node.start();
+  cluster.runFor(1000);
+  expect(node.process?.control.core.clusterId).toBe(cluster.image.clusterId);
+  expect(node.process?.control.core.image.nodeCount).toBe(0);
+  heal();
+  cluster.runUntil("the node to register", () => node.isReady);
+  expect(cluster.image.nodeOf(node.id)?.state).toBe("active");
+});
