@@ -8,6 +8,7 @@ import type { Command, Outcome, OutcomeOf } from "../../contracts/host/commands.
 import { type NodeId, none, type Slot } from "../../base/ids.ts";
 import type { Call, Effects, Input } from "../../contracts/host/node_contract.ts";
 import { Random } from "../../base/random.ts";
+import { type Budgets, createBudgets } from "../../contracts/host/memory_plan.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import type { ApiName } from "../../wire/apis.ts";
 import { readMetadata } from "../../wire/metadata_records.ts";
@@ -59,6 +60,7 @@ export interface Expiring {
 
 export class Broker implements Environment, PartitionListener {
   readonly settings: Settings;
+  readonly budgets: Budgets;
   readonly image: ClusterImage;
   readonly partitions: Partitions = new Partitions(this, this);
   readonly fetches: Fetches;
@@ -88,6 +90,7 @@ export class Broker implements Environment, PartitionListener {
 
   constructor(settings: Settings, ranges: readonly ApiRange[], rules: RulesByKey) {
     this.settings = settings;
+    this.budgets = createBudgets(settings);
     this.ranges = ranges;
     this.image = new ClusterImage(settings);
     this.random = new Random(settings.seed, 1);

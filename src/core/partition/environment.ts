@@ -3,11 +3,14 @@
 import { type Command, isOffline, type OutcomeOf } from "../../contracts/host/commands.ts";
 import type { NodeId, Slot } from "../../base/ids.ts";
 import type { Effects } from "../../contracts/host/node_contract.ts";
+import type { Budgets } from "../../contracts/host/memory_plan.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import { type ClusterImage, quorumRecoveryLevel } from "../metadata/metadata.ts";
 
 export interface Environment {
   readonly settings: Settings;
+  /** The node's memory pools, which the core and the server share. */
+  readonly budgets: Budgets;
   /** Committed metadata, as far as this node has applied it. */
   readonly image: ClusterImage;
   /** Available only during a step. */
