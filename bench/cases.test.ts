@@ -11,6 +11,7 @@ test.each([
   ["produce consume replay --nodes 1 --vs none", 5, "records_per_s"],
   ["latency --nodes 1 --vs os", 1, "p99_us"],
   ["http --workload http2,ndjson --count 20000", 2, "records_per_s"],
+  ["search --workload key,text --count 20000", 2, "search_ms"],
   ["repair --count 1200", 1, "throughput_ratio"],
   ["startup --vs none", 1, "startup_ms"],
 ])(

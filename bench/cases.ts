@@ -21,6 +21,7 @@ import { benchRegistry } from "./cases/registry.ts";
 import { benchRemote } from "./cases/remote.ts";
 import { benchRepair } from "./cases/repair.ts";
 import { benchReplay } from "./cases/replay.ts";
+import { benchSearch } from "./cases/search.ts";
 import { benchStartup } from "./cases/startup.ts";
 import { benchTls } from "./cases/tls.ts";
 import { benchTracing } from "./cases/tracing.ts";
@@ -170,6 +171,11 @@ export const cases: Readonly<Record<string, Case>> = {
   registry: {
     description: "schema lookups by ID, and the time to load 20,000 schemas",
     run: benchRegistry,
+  },
+  search: {
+    description: "a search of 1,000,000 records against kcat and grep, and produce p99 meanwhile",
+    run: benchSearch,
+    workloads: ["key", "text", "expression"],
   },
   console: {
     description: "the web console with 10,000 topics, and tailing 50,000 records/s",

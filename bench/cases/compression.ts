@@ -14,7 +14,7 @@ import { replaceTopic, type Server } from "../harness/servers.ts";
 const warmUpRuns = 4;
 
 /** Writes `count` lines of about 220 bytes. They repeat only far beyond the size of a batch. */
-function writeEvents(path: string, count: number): void {
+export function writeEvents(path: string, count: number, prefixOf = (_id: number) => ""): void {
   const lines = Array.from({ length: 50_000 }, (_, index) => {
     const draw = (field: string, range: number) => Bun.hash.xxHash32(field, index) % range;
     const event = {
@@ -29,8 +29,10 @@ function writeEvents(path: string, count: number): void {
     };
     return `${JSON.stringify(event)}\n`;
   });
-  for (let left = count; left > 0; left -= lines.length)
-    appendFileSync(path, lines.slice(0, left).join(""));
+  for (let first = 0; first < count; first += lines.length) {
+    const part = lines.slice(0, count - first).map((line, i) => prefixOf(first + i) + line);
+    appendFileSync(path, part.join(""));
+  }
 }
 
 function sideOf({ name, system }: Server, codec: string, path: string, count: number): Side {

@@ -71,7 +71,7 @@ async function produce(address: string, signal: AbortSignal): Promise<number> {
   return Math.round((1000 * acknowledged) / (performance.now() - start));
 }
 
-/** The largest renderer process, which holds the page and its worker. */
+/** The largest renderer process, which holds the page. */
 async function rendererRssMb({ page }: ConsolePage): Promise<number> {
   const devtools = await page.context().browser()?.newBrowserCDPSession();
   const { processInfo = [] } = (await devtools?.send("SystemInfo.getProcessInfo")) ?? {};

@@ -99,6 +99,9 @@ export const batchWorkersMax = 4;
 export const deferredProduceBytesMax = 64 * 1024 * 1024;
 /** Uncompressed bytes that one HTTP or RPC read decodes, unless its `maxBytes` is higher. */
 export const decodedBytesMax = 2 * 1024 * 1024;
+/** Records and headers, and their bytes, that the data thread renders itself for one response. */
+export const inlineRecordsMax = 256;
+export const inlineRenderBytesMax = 128 * 1024;
 /** Record headers that one such read decodes; each becomes an object. */
 export const decodedHeadersMax = 100_000;
 /** Groups per `__consumer_offsets` partition. Further groups get a retriable error. */

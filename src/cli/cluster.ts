@@ -27,6 +27,9 @@ const probeTimeoutMs = 2_000;
 const noticeDelayMs = 1_500;
 const notFound = 404;
 const noContent = 204;
+const tooManyRequests = 429;
+const unavailable = 503;
+const unavailableRetriesMax = 5;
 
 interface ClusterView {
   readonly clusterId: string;
@@ -107,19 +110,23 @@ interface CallOptions {
   /** Replaces the API's suggested next step with one for the CLI. */
   readonly next?: string | null;
   readonly timeoutMs?: number;
+  /** The request only reads. It is repeated while a quota or a busy node rejects it. */
+  readonly isRepeatable?: boolean;
 }
 
 export async function callApi<T>(
   target: ClusterTarget,
   address: string,
   path: string,
-  { method = "GET", json, next = null, timeoutMs = requestTimeoutMs }: CallOptions = {},
+  options: CallOptions = {},
+  unavailableCount = 0,
 ): Promise<T> {
+  const { method = "GET", json, next = null, timeoutMs = requestTimeoutMs, isRepeatable } = options;
   const credentials = await httpCredentials(credentialsOf(target), address);
   let response: Response;
   let body: unknown;
   const notice = setTimeout(
-    () => printMessage(`waiting for ${address}; a change needs a majority of the nodes`),
+    () => isRepeatable || printMessage(`waiting for ${address}; a change needs a majority of the nodes`),
     noticeDelayMs,
   );
   try {
@@ -139,6 +146,11 @@ export async function callApi<T>(
     clearTimeout(notice);
   }
   if (response.ok) return body as T; // proof: the caller names the route's response type
+  const isUnavailable = response.status === unavailable && unavailableCount < unavailableRetriesMax;
+  if (isRepeatable && (isUnavailable || response.status === tooManyRequests)) {
+    await Bun.sleep(1000 * Number(response.headers.get("retry-after") ?? 1));
+    return callApi(target, address, path, options, unavailableCount + Number(isUnavailable));
+  }
   const { message, detail = message ?? response.statusText } = body as Record<string, string>; // proof: an RFC 9457 or registry error
   const code = response.status === notFound ? CommandExit.notFound : CommandExit.rejected;
   // The first sentence is the cause; the rest is advice for HTTP clients.

@@ -10,7 +10,6 @@ import {
   type GroupConsumer,
   type GroupConsumerOptions,
   type PartitionId,
-  type Isolation,
   Time,
 } from "../client/client.ts";
 import { assignmentsOf, parseStartPosition, type StartPosition } from "./start_position.ts";
@@ -28,17 +27,14 @@ import {
   yaml,
 } from "./terminal.ts";
 import { createDecoder, type Decoder } from "./schema/serde.ts";
+import { isSearch, search, type SearchOptions } from "./search.ts";
 
-export interface ConsumeOptions {
-  readonly from?: string;
+export interface ConsumeOptions extends SearchOptions {
   readonly partition?: string;
   readonly number?: string;
-  readonly group?: string;
-  readonly follow?: boolean;
   readonly format?: string;
   readonly decode?: boolean;
   readonly raw?: boolean;
-  readonly isolation?: Isolation;
 }
 
 function displayText(bytes: Uint8Array | null): string {
@@ -130,6 +126,10 @@ export async function consume(
   const selections = names.map((each) => parseTopicPartition(each, partition));
   const topics = [...new Set(selections.map(({ topic }) => topic))];
   const decode = options.decode === true ? await createDecoder(target) : null;
+  if (isSearch(options))
+    return search(target, selections, options, max ?? Infinity, async (topic, index, records) =>
+      print(topic, index, (await decode?.(records)) ?? records),
+    );
   await withClient(target, async (client, notice) => {
     let partitions = 0;
     for (const { topic: name, partition: one } of selections) {

@@ -1,7 +1,6 @@
 import { expect, test } from "bun:test";
 import { trafficBetween } from "./cluster/traffic.ts";
 import { rangesOf } from "./placement/ranges.ts";
-import { compileFilter } from "./records/filter.ts";
 import { parseRecord, toCsv } from "./records/record.ts";
 import { merge } from "./records/scan.ts";
 import { indentJson } from "./ui/json_text.ts";
@@ -30,21 +29,6 @@ test("console: a big-endian integer is binary although it is valid UTF-8", () =>
     kind: "binary",
     text: "AAAAKg==",
   });
-});
-
-test("console: expressions compare 64-bit integers exactly, and mix them with decimals", () => {
-  const matches = (text: string) =>
-    compileFilter(text, true)(record('{"id":9007199254740993,"total":10.5,"n":2.0}'));
-  expect(matches("value.id == 9007199254740993")).toBe(true);
-  expect(matches("value.id == 9007199254740992")).toBe(false);
-  expect(
-    matches('value.total > 10 && value.n == 2 && headers.h == "x" && key.startsWith("k")'),
-  ).toBe(true);
-  expect(matches('!has(value.x) && offset == 0 && time < timestamp("2020-01-01T00:00:00Z")')).toBe(
-    true,
-  );
-  for (const text of ["value.constructor == 1", "fetch('/')", "value.id ==", "value.id"])
-    expect(() => matches(text)).toThrow();
 });
 
 test("console: merging keeps offset order when timestamps go backward, and drops repeats", () => {

@@ -327,6 +327,10 @@ export class RecordCursor {
     return isAppendTime ? batchMaxTimestamp(this.#header, 0) : this.createTime;
   }
 
+  get hasSafeIntegers(): boolean {
+    return Number.isSafeInteger(this.timestamp) && Number.isSafeInteger(this.offset);
+  }
+
   /** Advances to the next record. Returns false at the end and at a malformed record. */
   next(): boolean {
     this.index += 1;

@@ -76,7 +76,7 @@ export class BatchFilter {
   }
 }
 
-interface AbortedTransaction {
+export interface AbortedTransaction {
   readonly producerId: number;
   readonly firstOffset: number;
 }

@@ -212,30 +212,34 @@ export function readRecords(
   records: Uint8Array,
 ): readonly StoredRecord[] | DecodeRejection {
   const cursor = new RecordCursor(header, records);
-  const fields = new Varints();
-  fields.reset(records);
-  // The cursor has already checked every length.
-  const readField = (): Uint8Array | null => {
-    const length = fields.int32(cursor.end);
-    if (length === -1) return null;
-    fields.position += length;
-    return records.subarray(fields.position - length, fields.position);
-  };
   const decoded: StoredRecord[] = [];
   while (cursor.next()) {
-    const { offset, timestamp } = cursor;
-    if (!Number.isSafeInteger(timestamp) || !Number.isSafeInteger(offset))
-      return rejection("unsafe-int64");
-    fields.position = cursor.payloadStart;
-    const key = readField();
-    const value = readField();
-    const headers: RecordHeader[] = [];
-    for (let remaining = fields.int32(cursor.end); remaining > 0; remaining -= 1) {
-      headers.push({ key: decoder.decode(readField() ?? undefined), value: readField() });
-    }
-    decoded.push({ offset, timestamp, key, value, headers });
+    if (!cursor.hasSafeIntegers) return rejection("unsafe-int64");
+    decoded.push(recordAt(cursor, records));
   }
   return cursor.isMalformed ? rejection("truncated") : decoded;
+}
+
+/** Decodes the record at the cursor, which iterates over `records` and has checked every length. */
+export function recordAt(cursor: RecordCursor, records: Uint8Array): StoredRecord {
+  const fields = new Varints();
+  fields.reset(records);
+  fields.position = cursor.payloadStart;
+  const key = readField(fields, cursor.end);
+  const value = readField(fields, cursor.end);
+  const headers: RecordHeader[] = [];
+  for (let remaining = fields.int32(cursor.end); remaining > 0; remaining -= 1) {
+    const name = decoder.decode(readField(fields, cursor.end) ?? undefined);
+    headers.push({ key: name, value: readField(fields, cursor.end) });
+  }
+  return { offset: cursor.offset, timestamp: cursor.timestamp, key, value, headers };
+}
+
+function readField(fields: Varints, end: number): Uint8Array | null {
+  const length = fields.int32(end);
+  if (length === -1) return null;
+  fields.position += length;
+  return fields.bytes.subarray(fields.position - length, fields.position);
 }
 
 export interface OffsetAndTimestamp {

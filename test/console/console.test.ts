@@ -252,28 +252,35 @@ test("console: trim, add partitions and set a compatibility level", async () => 
 });
 
 test("console: a filtered tail reports its lag, and catches up without skipping", async () => {
-  const [produced, shown] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
-  await ui.page.route(/records\?/, (route) => shown.promise.then(() => route.continue()));
-  // The second request for the end offsets is the first one of the tail.
-  const tailing = Promise.withResolvers<void>();
-  let requestCount = 0;
-  await ui.page.route(/offsets\?from=latest/, async (route) => {
-    if ((requestCount += 1) === 2) {
-      tailing.resolve();
-      await produced.promise;
-    }
-    await route.continue();
-  });
   await ui.go("/topics/secret?from=live&filter=needle");
-  await tailing.promise;
+  await ui.see("Waiting for records");
+  await ui.page.waitForResponse(/search/);
+  const [produced, shown] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  // Without time to search, the node responds after one turn.
+  await ui.page.route(/search/, async (route) => {
+    const body = route.request().postDataJSON();
+    await (body.ranges === undefined ? produced : shown).promise;
+    await route.continue({ postData: { ...body, timeoutMs: 0 } });
+  });
+  await ui.page.waitForRequest(/search/);
   const records = Array.from({ length: 5000 }, (_, i) => ({ value: i % 1000 ? "hay" : "needle" }));
   await node.call("POST", "/v1/topics/secret/records?partition=1", { records });
   produced.resolve();
-  await ui.see("5,000 records behind");
-  shown.resolve();
+  await ui.see("4,900 records behind");
+  await ui.page.unrouteAll({ behavior: "ignoreErrors" }).then(shown.resolve);
   await ui.see("5 records · 5,000 scanned · 5,000 arrived");
   await ui.see(/^Live$/);
-  await ui.page.unrouteAll({ behavior: "ignoreErrors" });
+});
+
+test("console: a key lookup names its partitioner, and can search all partitions", async () => {
+  await node.call("POST", "/v1/topics/secret/records", { key: "k", value: "stray", partition: 7 });
+  await ui.go("/topics/secret");
+  await ui.fill({ Match: "key", Filter: "k" });
+  await ui.page.keyboard.press("Enter");
+  await ui.see(/Only partition [^7] is searched, assuming the murmur2 partitioner/);
+  await ui.see("No matching records");
+  await ui.click("Search all partitions");
+  await ui.see("stray");
 });
 
 test("console: delete a group, a subject, a quota, an ACL and a user", async () => {

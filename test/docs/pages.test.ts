@@ -4,7 +4,7 @@ import { expect, test } from "bun:test";
 import { posix } from "node:path";
 import type { Command } from "commander";
 import { createProgram } from "../../src/cli/program/program.ts";
-import { compileFilter } from "../../src/console/records/filter.ts";
+import { compileExpression } from "../../src/server/records/expression.ts";
 import { files } from "../tidy/tree.ts";
 import { guides, isShownOutput, stepsOf } from "./markdown.ts";
 
@@ -72,23 +72,21 @@ test("docs: the commands and options that the prose names exist", () => {
 });
 
 test("docs: each filter in the console guide selects one of two records", () => {
-  const recordOf = (key: string, value: string, offset: number) =>
-    ({
-      partition: 2,
-      offset,
-      line: "",
-      timestamp: "2026-01-01T00:00:00.000Z",
-      key: { kind: "text", text: key },
-      value: { kind: "json", text: value },
-      headers: [{ key: "source", value: { kind: "text", text: "web" } }],
-    }) as const;
+  const recordOf = (key: string, value: string, offset: number) => ({
+    offset,
+    timestamp: Date.parse("2026-01-01"),
+    key: Buffer.from(key),
+    value: Buffer.from(value),
+    headers: [{ key: "source", value: Buffer.from("web") }],
+  });
   const records = [
     recordOf("customer-42", '{"id":9007199254740993,"total":101,"error":"late"}', 1000),
     recordOf("customer-7", '{"id":9007199254740992,"total":101}', 999),
   ];
-  const filters = stepsOf(files.read("docs/operations/console.md")).flatMap(({ kind, text }) =>
+  const filters = stepsOf(files.read("docs/operations/search.md")).flatMap(({ kind, text }) =>
     kind === "tested-by" ? text.trim().split("\n") : [],
   );
   expect(filters).not.toBeEmpty();
-  for (const text of filters) expect(records.map(compileFilter(text, true))).toEqual([true, false]);
+  for (const matches of filters.map(compileExpression))
+    expect(records.map((record) => matches(2, record, () => null))).toEqual([true, false]);
 });

@@ -33,7 +33,7 @@ test("console: / redirects only browsers, and every page has a strict policy", a
 
 test("console: the bundle is under 300 KB compressed, and is revalidated", async () => {
   let size = 0;
-  for (const name of ["console.js", "console.css", "scan_worker.js"]) {
+  for (const name of ["console.js", "console.css"]) {
     const url = `${base}/console/assets/${name}`;
     const response = await fetch(url, {
       headers: { "accept-encoding": "gzip" },

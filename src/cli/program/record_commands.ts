@@ -1,6 +1,7 @@
 // The commands that produce and consume records.
 
 import { type Command, Option } from "commander";
+import { partitioners } from "../../contracts/operations/search.ts";
 import { examples, format, globals, http, positionHelp, repeatable } from "./options.ts";
 
 export function addProduce(program: Command): void {
@@ -39,6 +40,7 @@ export function addConsume(program: Command): void {
     .description("print records up to the end of a topic")
     .argument("<topics...>", "TOPIC or TOPIC/PARTITION")
     .option("--from <position>", positionHelp, "earliest")
+    .option("--to <position>", "stop before this position")
     .option("-g, --group <name>", "join this consumer group and resume at its committed offsets")
     .option("-f, --follow", "keep waiting for new records");
   const tail = program
@@ -50,6 +52,18 @@ export function addConsume(program: Command): void {
     each
       .option("-p, --partition <number>", "read only this partition")
       .option("-n, --number <count>", "exit after this many records")
+      .option("-k, --key <key>", "only records with this key; reads only the key's partition")
+      .addOption(
+        new Option(
+          "--partitioner <name>",
+          "how the producer maps --key to a partition (default: murmur2; librdkafka uses crc32)",
+        ).choices(Object.keys(partitioners)),
+      )
+      .option("--grep <text>", "only records with this text in the key, value or a header")
+      .addOption(
+        repeatable("-H, --header <name[=value]>", "only records with this header (repeatable)"),
+      )
+      .option("--where <expression>", "only records for which this CEL expression is true")
       .option(
         "--format <text>",
         "%t topic, %p partition, %o offset, %k key, %s value, %T time, %h headers",
@@ -74,6 +88,8 @@ export function addConsume(program: Command): void {
     "pyralog consume orders --from -1h -o json",
     "pyralog consume orders --raw -n 10",
     "pyralog consume orders -g billing -f",
+    "pyralog consume orders --key c-42",
+    "pyralog consume orders --where 'value.total > 100' --from -2h --to -1h",
   );
   examples(tail, "pyralog tail orders", "pyralog tail orders clicks --from latest");
 }

@@ -24,7 +24,6 @@ export interface Input<R> {
 
 const timeoutMs = { read: 15_000, write: 120_000 };
 
-/** The page and each of its workers have their own instance. */
 export const connection: { authorization: string | null; isDev: boolean } = {
   authorization: null,
   isDev: false,

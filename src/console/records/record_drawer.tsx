@@ -11,7 +11,6 @@ import { indentJson } from "../ui/json_text.ts";
 import { Badge, Card, Loaded, Notice, Stats } from "../ui/layout.tsx";
 import { Table } from "../ui/table.tsx";
 import { bytesOf, hex, hexDump, type Payload, parseRecord } from "./record.ts";
-import type { ScanRequest } from "./scan_contract.ts";
 
 /** `length` must be a multiple of four, so that a prefix of base64 can be decoded. */
 export function Preview({ payload, length = 200 }: { payload: Payload; length?: number }) {
@@ -84,7 +83,7 @@ function PayloadCard({ title, payload }: { readonly title: string; readonly payl
 export function RecordDrawer(props: {
   topic: string;
   id: string;
-  format: ScanRequest["format"];
+  format: "schema" | "auto" | "text" | "base64";
   onClose: () => void;
 }) {
   const [partition = 0, offset = 0] = props.id.split(":").map(Number);

@@ -2,7 +2,7 @@
 
 import { Download, Pause, Play, RefreshCw } from "lucide-preact";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { ApiError, connection } from "../api/request.ts";
+import { parseHeaderCondition, partitioners } from "../../contracts/operations/search.ts";
 import { count, localTime, plural } from "../ui/format.ts";
 import { download, Field, Select } from "../ui/forms.tsx";
 import { Badge, Card, Empty, Failure, Notice, Spinner } from "../ui/layout.tsx";
@@ -10,15 +10,17 @@ import { useParams } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
 import { type LogRecord, toCsv } from "./record.ts";
 import { Preview, RecordDrawer } from "./record_drawer.tsx";
-import { initialProgress, type ScanProgress, type ScanRequest } from "./scan_contract.ts";
+import { initialProgress, Scan, type ScanProgress, type ScanRequest } from "./scan.ts";
 
 const defaults = {
   from: "newest",
   at: "",
+  until: "",
   partition: "",
   limit: "100",
   filter: "",
   mode: "text",
+  partitioner: "murmur2",
   format: "schema",
   isolation: "all",
   record: "",
@@ -38,44 +40,135 @@ const starts = {
   live: "Live tail",
 };
 
-function toRequest(topic: string, view: typeof defaults): ScanRequest {
+const modes = [
+  ["text", "Text", "Search keys, values and headers"],
+  ["key", "Key", "The exact key"],
+  ["header", "Header", "name, or name=value"],
+  ["cel", "CEL", 'value.total > 100 && key.startsWith("a")'],
+] as const;
+const partitionerOptions = [
+  ["murmur2", "murmur2 (Java)"],
+  ["crc32", "crc32 (librdkafka)"],
+  ["fnv1a", "fnv1a (Sarama)"],
+  ["any", "Unknown"],
+] as const;
+
+type View = typeof defaults;
+
+function formatOf(view: View) {
+  return formats.find(([format]) => format === view.format)?.[0] ?? "schema";
+}
+
+function filterOf({ mode, filter, partitioner }: View): Partial<ScanRequest["search"]> {
+  if (filter === "") return {};
+  if (mode === "cel") return { expression: filter };
+  if (mode === "header") return { headers: [parseHeaderCondition(filter)] };
+  if (mode !== "key") return { text: filter };
+  const known = partitionerOptions.find(([name]) => name === partitioner);
+  return { key: filter, partitioner: known?.[0] ?? "murmur2" };
+}
+
+function toRequest(topic: string, view: View): ScanRequest {
+  const limit = Number(limits.includes(view.limit) ? view.limit : defaults.limit);
+  const isLive = view.from === "live";
   return {
-    authorization: connection.authorization,
     topic,
-    partition: view.partition === "" ? null : Number(view.partition),
-    from: view.from,
-    at: view.at,
-    limit: Number(limits.includes(view.limit) ? view.limit : defaults.limit),
-    filter: view.filter,
-    isExpression: view.mode === "cel",
-    format: formats.find(([format]) => format === view.format)?.[0] ?? "schema",
-    isolation: view.isolation === "committed" ? "read_committed" : "read_uncommitted",
+    isLive,
+    search: {
+      ...filterOf(view),
+      ...(view.partition !== "" && { partition: Number(view.partition) }),
+      ...(isLive && { from: `-${limit}` }),
+      ...(view.from === "offset" && { from: `offset:${Number(view.at) || 0}` }),
+      ...(view.from === "time" && { from: `time:${view.at}` }),
+      ...(view.from === "time" && view.until !== "" && { to: `time:${view.until}` }),
+      order: isLive || view.from === "newest" ? "newest" : "oldest",
+      limit,
+      keyFormat: formatOf(view),
+      valueFormat: formatOf(view),
+      isolation: view.isolation === "committed" ? "read_committed" : "read_uncommitted",
+    },
   };
 }
 
 /** Starts over whenever the request or `revision` changes. */
 function useScan(request: ScanRequest, revision: number) {
   const [progress, setProgress] = useState(initialProgress);
-  const worker = useRef<Worker>(null);
-  const stop = (error: ScanProgress["error"] = null) => {
-    worker.current?.terminate();
-    setProgress((last) => ({ ...last, isDone: true, error }));
+  const running = useRef<AbortController>(null);
+  const stop = () => {
+    running.current?.abort();
+    setProgress((last) => ({ ...last, isDone: true, error: null }));
   };
   useEffect(() => {
-    const started = new Worker("/console/assets/scan_worker.js", { type: "module" });
-    worker.current = started;
-    started.onmessage = ({ data }: MessageEvent<ScanProgress>) => setProgress(data);
-    started.onerror = () =>
-      stop({
-        status: 0,
-        title: "The search did not start",
-        detail: "Check the node, then refresh.",
-      });
-    started.postMessage(request);
+    const started = new AbortController();
+    running.current = started;
     setProgress(initialProgress());
-    return () => started.terminate();
+    void new Scan(request, setProgress, started.signal).run();
+    return () => started.abort();
   }, [JSON.stringify(request), revision]);
   return { progress, stop };
+}
+
+function TimeField(props: { label: string; value: string; onChange: (time: string) => void }) {
+  return (
+    <Field label={props.label}>
+      <input
+        type="datetime-local"
+        step={1}
+        defaultValue={props.value && localTime(props.value).slice(0, 19)}
+        onChange={({ currentTarget: { value } }) =>
+          props.onChange(value && new Date(value).toISOString())
+        }
+      />
+    </Field>
+  );
+}
+
+function FilterControls() {
+  const [view, update] = useParams(defaults);
+  return (
+    <>
+      <Select
+        label="Match"
+        options={modes.map(([mode, label]) => [mode, label])}
+        value={view.mode}
+        onChange={(mode) => update({ mode })}
+      />
+      {view.mode === "key" && (
+        <Select
+          label="Partitioner"
+          options={partitionerOptions}
+          value={view.partitioner}
+          onChange={(partitioner) => update({ partitioner })}
+        />
+      )}
+      <div class="grow">
+        <Field label="Filter">
+          <input
+            class={view.mode === "cel" ? "mono" : ""}
+            spellcheck={false}
+            placeholder={modes.find(([mode]) => mode === view.mode)?.[2]}
+            defaultValue={view.filter}
+            onChange={(event) => update({ filter: event.currentTarget.value.trim() })}
+          />
+        </Field>
+      </div>
+    </>
+  );
+}
+
+function LookupNote({ lookup }: { readonly lookup: NonNullable<ScanProgress["lookup"]> }) {
+  const [, update] = useParams(defaults);
+  return (
+    <div class="toolbar compact">
+      <span class="muted grow">
+        Only partition {lookup.partition} is searched, assuming the {lookup.partitioner} partitioner
+        ({partitioners[lookup.partitioner]}) and an unchanged partition count.
+      </span>
+      <button type="button" onClick={() => update({ partitioner: "any" })}>
+        Search all partitions
+      </button>
+    </div>
+  );
 }
 
 export function partitionOptions(partitionCount: number): string[] {
@@ -85,17 +178,13 @@ export function partitionOptions(partitionCount: number): string[] {
 function Controls({ partitionCount }: { readonly partitionCount: number }) {
   const [view, update] = useParams(defaults);
   const hourAgo = () => new Date(Date.now() - 3_600_000).toISOString();
-  const example =
-    view.mode === "cel"
-      ? 'value.total > 100 && key.startsWith("a")'
-      : "Search keys, values and headers";
   return (
     <div class="toolbar controls">
       <Select
         label="Start"
         options={Object.entries(starts)}
         value={view.from}
-        onChange={(from) => update({ from, at: from === "time" ? hourAgo() : "" })}
+        onChange={(from) => update({ from, at: from === "time" ? hourAgo() : "", until: "" })}
       />
       {view.from === "offset" && (
         <Field label="Start offset">
@@ -108,16 +197,10 @@ function Controls({ partitionCount }: { readonly partitionCount: number }) {
         </Field>
       )}
       {view.from === "time" && (
-        <Field label="Start time">
-          <input
-            type="datetime-local"
-            step={1}
-            defaultValue={localTime(view.at).slice(0, 19)}
-            onChange={({ currentTarget: { value } }) =>
-              value && update({ at: new Date(value).toISOString() })
-            }
-          />
-        </Field>
+        <>
+          <TimeField label="Start time" value={view.at} onChange={(at) => at && update({ at })} />
+          <TimeField label="End time" value={view.until} onChange={(until) => update({ until })} />
+        </>
       )}
       <Select
         label="Partition"
@@ -146,26 +229,7 @@ function Controls({ partitionCount }: { readonly partitionCount: number }) {
         value={view.isolation}
         onChange={(isolation) => update({ isolation })}
       />
-      <Select
-        label="Match"
-        options={[
-          ["text", "Text"],
-          ["cel", "CEL"],
-        ]}
-        value={view.mode}
-        onChange={(mode) => update({ mode })}
-      />
-      <div class="grow">
-        <Field label="Filter">
-          <input
-            class={view.mode === "cel" ? "mono" : ""}
-            spellcheck={false}
-            placeholder={example}
-            defaultValue={view.filter}
-            onChange={(event) => update({ filter: event.currentTarget.value.trim() })}
-          />
-        </Field>
-      </div>
+      <FilterControls />
     </div>
   );
 }
@@ -179,6 +243,8 @@ function Results({ progress }: { readonly progress: ScanProgress }) {
     if (view.from === "live")
       return <Empty title="Waiting for records">New records appear here.</Empty>;
     if (!progress.isDone) return <Spinner />;
+    if (progress.remainingCount > 0)
+      return <Empty title="Stopped before a match">Refresh to start over.</Empty>;
     if (view.filter !== "")
       return <Empty title="No matching records">Change the filter or the start.</Empty>;
     return <Empty title="No records">Produce a record, or choose an earlier start.</Empty>;
@@ -232,9 +298,10 @@ export function RecordsTab(props: { topic: string; partitionCount: number; revis
   const [refreshCount, setRefreshCount] = useState(0);
   const request = toRequest(topic, view);
   const { progress, stop } = useScan(request, props.revision + refreshCount);
-  const { records, isDone, error } = progress;
+  const { records, isDone, error, scannedCount, remainingCount } = progress;
   const isLive = view.from === "live";
-  const isBehind = !isDone && progress.behindCount > 0;
+  const isBehind = isLive && !isDone && view.filter !== "" && remainingCount > 0;
+  const isSearching = !isLive && view.filter !== "" && remainingCount > 0;
   const exportButton = (format: string, parts: () => string[]) => (
     <button
       type="button"
@@ -251,14 +318,20 @@ export function RecordsTab(props: { topic: string; partitionCount: number; revis
     <Card>
       <Controls partitionCount={props.partitionCount} />
       <div class="toolbar compact">
-        {isBehind && <Badge tone="warn">{plural(progress.behindCount, "record")} behind</Badge>}
+        {isBehind && <Badge tone="warn">{plural(remainingCount, "record")} behind</Badge>}
         {!isDone && !isBehind && <Badge tone="good">{isLive ? "Live" : "Searching"}</Badge>}
         <span class="muted grow">
           {plural(records.length, "record")}
-          {view.filter !== "" && ` · ${count(progress.scannedCount)} scanned`}
+          {view.filter !== "" && ` · ${count(scannedCount)} scanned`}
+          {isSearching && ` · ${count(remainingCount)} left`}
           {isLive && ` · ${count(progress.arrivedCount)} arrived`}
           {progress.isTruncated && " · limited to 32 MiB"}
         </span>
+        {isSearching && (
+          <span class="meter search-meter accent">
+            <progress aria-label="Searched" value={scannedCount} max={scannedCount + remainingCount} />
+          </span>
+        )}
         {isBehind && (
           <button type="button" onClick={() => setRefreshCount(refreshCount + 1)}>
             Skip to newest
@@ -275,7 +348,8 @@ export function RecordsTab(props: { topic: string; partitionCount: number; revis
         {exportButton("NDJSON", () => oldestFirst().map(({ line }) => `${line}\n`))}
         {exportButton("CSV", () => [toCsv(oldestFirst())])}
       </div>
-      <Failure error={error && new ApiError(error.status, error.title, error.detail)} />
+      {progress.lookup && <LookupNote lookup={progress.lookup} />}
+      <Failure error={error} />
       {progress.failedCount > 0 && (
         <Notice
           tone="warn"
@@ -289,7 +363,7 @@ export function RecordsTab(props: { topic: string; partitionCount: number; revis
         <RecordDrawer
           topic={topic}
           id={view.record}
-          format={request.format}
+          format={formatOf(view)}
           onClose={() => update({ record: "" })}
         />
       )}

@@ -1,190 +1,164 @@
-// Searches a topic for the first or last matching records. Partitions are read separately and merged
-// by timestamp. Without a filter, a live tail skips records that would scroll by unseen, so its cost
-// does not depend on the produce rate.
+// Finds the first or last matching records of a topic. The node searches, and this merges what it
+// returns by timestamp. A partition is done once one of its matches no longer makes the list, so the
+// cost of a live tail depends on the matches that it shows and not on the produce rate.
 
-import { httpRecordsMax } from "../../base/limits.ts";
-import { ApiError, rawRequest, request } from "../api/request.ts";
+import {
+  formatRanges,
+  type OffsetRange,
+  offsetCountOf,
+  parseRanges,
+} from "../../contracts/operations/search.ts";
+import type { SearchRequest, SearchResponse } from "../../server/listeners/http/api.ts";
+import { JsonScanner } from "../../text/json_scanner.ts";
+import { ApiError, rawRequest } from "../api/request.ts";
 import { sum } from "../ui/format.ts";
-import { compileFilter } from "./filter.ts";
 import { type LogRecord, parseRecord } from "./record.ts";
-import { initialProgress, type ScanProgress, type ScanRequest } from "./scan_contract.ts";
+
+export interface ScanRequest {
+  readonly topic: string;
+  readonly isLive: boolean;
+  readonly search: SearchRequest & { readonly limit: number };
+}
+
+export interface ScanProgress {
+  /** At most `limit` matches, in display order. */
+  records: LogRecord[];
+  isDone: boolean;
+  /** Matches were dropped to stay within the memory limit. */
+  isTruncated: boolean;
+  scannedCount: number;
+  /** Offsets that are yet to be searched. */
+  remainingCount: number;
+  /** In a live tail, how far the end offsets have advanced. */
+  arrivedCount: number;
+  /** Records on which the filter expression failed, and the last reason. */
+  failedCount: number;
+  filterError: string;
+  lookup: SearchResponse["lookup"];
+  error: Error | null;
+}
+
+export function initialProgress(): ScanProgress {
+  const counts = { scannedCount: 0, remainingCount: 0, arrivedCount: 0, failedCount: 0 };
+  const flags = { isDone: false, isTruncated: false };
+  return { records: [], filterError: "", lookup: undefined, error: null, ...flags, ...counts };
+}
 
 /** Total length of the retained records, in characters. */
 const retainedLengthMax = 32 * 1024 * 1024;
 const refreshMs = 400;
-const searchPageSize = httpRecordsMax / 5;
-/** Offsets that a filtered tail reads before it checks the end of the log again. */
-const roundSize = 20_000;
-/** Leaves some of the browser's six connections to the rest of the page. */
-const concurrency = 3;
-
-/** By partition. */
-type Offsets = Map<number, number>;
+const scanner = new JsonScanner(["records"]);
+const decoder = new TextDecoder();
 
 export class Scan {
   readonly #request: ScanRequest;
   readonly #report: (progress: ScanProgress) => void;
+  readonly #signal: AbortSignal;
   readonly #progress = initialProgress();
-  readonly #isNewestFirst: boolean;
-  #matches: (record: LogRecord) => boolean = () => true;
-  #reportedAt = performance.now();
+  /** The first end offset that a live tail saw in each partition. */
+  readonly #firstEnds = new Map<string, number>();
 
-  constructor(scanRequest: ScanRequest, report: (progress: ScanProgress) => void) {
-    this.#request = scanRequest;
-    this.#report = report;
-    this.#isNewestFirst = scanRequest.from === "newest" || scanRequest.from === "live";
+  constructor(request: ScanRequest, report: (progress: ScanProgress) => void, signal: AbortSignal) {
+    this.#request = request;
+    this.#report = (progress) => signal.aborted || report({ ...progress });
+    this.#signal = signal;
   }
 
-  /** Reports errors in the progress. A live tail runs until its worker is terminated. */
+  /** Reports errors in the progress. A live tail runs until the signal fires. */
   async run(): Promise<void> {
-    const { from, at, filter, isExpression } = this.#request;
+    const { isLive, search } = this.#request;
     try {
-      this.#matches = compileFilter(filter, isExpression);
-      const [starts, ends] = await Promise.all([
-        this.#resolve(from === "time" ? `time:${at}` : "earliest"),
-        this.#resolve("latest"),
-      ]);
-      await forEachPartition(ends, async (partition, end) => {
-        const start = Math.max(starts.get(partition) ?? 0, from === "offset" ? Number(at) || 0 : 0);
-        const { limit } = this.#request;
-        if (from === "live") await this.#read(partition, Math.max(start, end - limit), end);
-        else if (from === "newest") await this.#readBackward(partition, start, end);
-        else await this.#read(partition, start, end);
-      });
-      if (from === "live") await this.#tail(ends);
+      let end = await this.#searchFrom(search.from);
+      while (isLive) {
+        await this.#pause();
+        end = (await this.#searchFrom(end ?? search.from)) ?? end;
+      }
     } catch (error) {
-      this.#setError(error);
+      this.#progress.error = error instanceof Error ? error : new Error(String(error));
     }
     this.#report({ ...this.#progress, isDone: true });
   }
 
-  async #resolve(from: string): Promise<Offsets> {
-    const { topic, partition, isolation } = this.#request;
-    const query = { from, isolation, skipOffline: true, ...(partition !== null && { partition }) };
-    const { items } = await request("GET /v1/topics/:topic/offsets", { params: { topic }, query });
-    return new Map(items.map((each) => [each.partition, each.offset]));
+  async #pause(): Promise<void> {
+    await new Promise((resolve) => setTimeout(resolve, refreshMs));
+    this.#signal.throwIfAborted();
   }
 
-  async #tail(positions: Offsets): Promise<never> {
-    const first = new Map(positions);
+  /** Searches up to the current end of the log, and returns that position. */
+  async #searchFrom(from = "earliest"): Promise<string | undefined> {
     const progress = this.#progress;
-    for (;;) {
-      this.#flush();
-      if (progress.behindCount === 0 || progress.error !== null)
-        await new Promise((resolve) => setTimeout(resolve, refreshMs));
+    let end: string | undefined;
+    for (let ranges: OffsetRange[] | null = null; ranges?.length !== 0; ) {
+      const { page, records } = await this.#send(ranges ? { ranges: formatRanges(ranges) } : { from });
+      const finished = this.#retain(records);
+      ranges = parseRanges(page.next ?? "").filter(({ partition }) => !finished.has(partition));
+      end ??= page.end;
+      if (page.end !== undefined) this.#countArrivals(page.end);
+      progress.scannedCount += page.scanned;
+      progress.remainingCount = offsetCountOf(ranges);
+      progress.failedCount += page.failed?.count ?? 0;
+      progress.filterError = page.failed?.reason ?? progress.filterError;
+      progress.lookup = page.lookup;
+      progress.error = null;
+      this.#report(progress);
+    }
+    return end;
+  }
+
+  #countArrivals(end: string): void {
+    this.#progress.arrivedCount = sum(end.split(","), (pair) => {
+      const [partition = "", offset = ""] = pair.split(":");
+      const first = this.#firstEnds.get(partition) ?? Number(offset);
+      this.#firstEnds.set(partition, first);
+      return Number(offset) - first;
+    });
+  }
+
+  /** Waits out a quota. A live tail also continues after a failover. */
+  async #send(position: SearchRequest): Promise<{ page: SearchResponse; records: LogRecord[] }> {
+    const { topic, search, isLive } = this.#request;
+    const body = { ...search, ...position, skipOffline: true, timeoutMs: refreshMs };
+    for (; ; await this.#pause()) {
       try {
-        const ends = await this.#resolve("latest");
-        progress.arrivedCount = sum(distances(first, ends), Number);
-        await this.#advance(positions, ends);
-        progress.error = null;
+        const input = { params: { topic }, body };
+        const init = { signal: this.#signal };
+        const response = await rawRequest("POST /v1/topics/:topic/search", input, init);
+        const bytes = new Uint8Array(await response.arrayBuffer());
+        const [list = bytes] = scanner.reset(bytes).readFields() ?? [];
+        const lines = scanner.reset(list).readElements();
+        return {
+          page: JSON.parse(decoder.decode(bytes)) as SearchResponse, // proof: the route's schema
+          records: lines.map((line) => parseRecord(decoder.decode(line))),
+        };
       } catch (error) {
-        // The tail continues after a failover.
-        if (error instanceof ApiError && error.status >= 400 && error.status < 429) throw error;
-        this.#setError(error);
+        const status = error instanceof ApiError ? error.status : 0;
+        if (status !== 429 && (!isLive || (status >= 400 && status < 500))) throw error;
+        this.#progress.error = error instanceof Error ? error : null;
+        this.#report(this.#progress);
       }
     }
   }
 
-  /** With a filter, a round is bounded, so that all partitions advance and the lag stays current. */
-  async #advance(positions: Offsets, ends: Offsets): Promise<void> {
-    const isFiltered = this.#request.filter !== "";
-    const step = isFiltered ? Math.max(searchPageSize, Math.ceil(roundSize / ends.size)) : Infinity;
-    const lags = distances(positions, ends);
-    this.#progress.behindCount = lags.some((lag) => lag > step) ? sum(lags, Number) : 0;
-    if (this.#progress.behindCount > 0) this.#flush();
-    await forEachPartition(ends, async (partition, logEnd) => {
-      const start = positions.get(partition) ?? 0;
-      const end = Math.min(logEnd, start + step);
-      if (isFiltered) await this.#read(partition, start, end);
-      else await this.#readBackward(partition, start, end);
-      positions.set(partition, end);
-    });
-  }
-
-  /** The log can only be read forward, so this reads growing windows from the end. */
-  async #readBackward(partition: number, start: number, end: number): Promise<void> {
-    let size = this.#request.limit;
-    for (let to = end, found = 0; to > start && found < this.#request.limit; size *= 2) {
-      const from = Math.max(start, to - size);
-      found += await this.#read(partition, from, to);
-      to = from;
-    }
-  }
-
-  /** Reads [start, end) and returns the number of matches. A forward scan stops at the limit. */
-  async #read(partition: number, start: number, end: number): Promise<number> {
-    const { topic, format, isolation, limit, filter } = this.#request;
-    let found = 0;
-    for (let at = start; at < end && (this.#isNewestFirst || found < limit); ) {
-      const query = {
-        ...{ partition, isolation, keyFormat: format, valueFormat: format, clamp: true },
-        from: `offset:${at}`,
-        limit: Math.min(end - at, filter === "" ? limit : searchPageSize),
-      };
-      const response = await rawRequest(
-        "GET /v1/topics/:topic/records",
-        { params: { topic }, query },
-        { headers: { accept: "application/x-ndjson" } },
-      );
-      const lines = (await response.text()).split("\n").slice(0, -1);
-      const matches = lines
-        .map(parseRecord)
-        .filter((each) => each.offset < end && this.#test(each));
-      found += matches.length;
-      this.#retain(matches);
-      const next = Number(response.headers.get("pyralog-next")?.split(":")[1]);
-      if (!(next > at)) break;
-      at = next;
-    }
-    return found;
-  }
-
-  #test(record: LogRecord): boolean {
-    this.#progress.scannedCount += 1;
-    try {
-      return this.#matches(record);
-    } catch (error) {
-      this.#progress.failedCount += 1;
-      this.#progress.filterError = messageOf(error).split("\n")[0] ?? "";
-      return false;
-    }
-  }
-
-  #retain(matches: readonly LogRecord[]): void {
+  /** Returns the partitions whose further matches would not make the list either. */
+  #retain(matches: readonly LogRecord[]): Set<number> {
     const progress = this.#progress;
-    const { limit } = this.#request;
-    // A line is a slice of its whole response, which cloning releases.
-    const added = structuredClone(
-      this.#isNewestFirst ? matches.slice(-limit) : matches.slice(0, limit),
-    );
+    const { limit, order } = this.#request.search;
     let length = 0;
-    const merged = merge([...progress.records, ...added], this.#isNewestFirst ? -1 : 1, limit);
+    const merged = merge([...progress.records, ...matches], order === "newest" ? -1 : 1, Infinity);
     progress.records = merged.filter(
-      ({ line }, i) => (length += line.length) <= retainedLengthMax || i === 0,
+      ({ line }, i) => i === 0 || (i < limit && (length += line.length) <= retainedLengthMax),
     );
-    progress.isTruncated =
-      progress.records.length < merged.length || (progress.isTruncated && merged.length < limit);
-    if (performance.now() - this.#reportedAt > 2 * refreshMs) this.#flush();
+    const keptCount = progress.records.length;
+    progress.isTruncated = keptCount < limit && (progress.isTruncated || keptCount < merged.length);
+    // In a live tail, new records displace those of earlier rounds, which ends no partition.
+    const added = new Set(matches);
+    return new Set(
+      merged.slice(keptCount - 1).flatMap((each, i) => {
+        const isOut = i > 0 || keptCount === limit;
+        return isOut && added.has(each) ? [each.partition] : [];
+      }),
+    );
   }
-
-  #flush(): void {
-    this.#reportedAt = performance.now();
-    this.#report(this.#progress);
-  }
-
-  #setError(error: unknown): void {
-    const { status, title } =
-      error instanceof ApiError ? error : { status: 0, title: "The search failed" };
-    this.#progress.error = { status, title, detail: messageOf(error) };
-  }
-}
-
-function distances(from: Offsets, to: Offsets): number[] {
-  return [...to].map(([partition, offset]) => Math.max(0, offset - (from.get(partition) ?? 0)));
-}
-
-function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
 }
 
 /** Interleaves partitions by timestamp. Each stays in offset order, whatever its timestamps are. */
@@ -201,17 +175,4 @@ export function merge(records: readonly LogRecord[], sign: 1 | -1, limit: number
   });
   keyed.sort((a, b) => a.key - b.key || a.record.partition - b.record.partition);
   return keyed.slice(0, limit).map(({ record }) => record);
-}
-
-async function forEachPartition(
-  offsets: Offsets,
-  visit: (partition: number, offset: number) => Promise<void>,
-): Promise<void> {
-  const queue = offsets.entries();
-  const lanes = Array.from({ length: concurrency }, async () => {
-    for (const [partition, offset] of queue) await visit(partition, offset);
-  });
-  // No read may outlive a failure, because the caller starts over.
-  await Promise.allSettled(lanes);
-  await Promise.all(lanes);
 }

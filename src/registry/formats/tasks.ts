@@ -49,6 +49,12 @@ function describe(source: Source, normalize: boolean) {
   return { text: normalize ? normalized : text, digests, defect };
 }
 
+/** Returns a function that converts a payload to one line of JSON. Both throw for invalid input. */
+export function decoderOf(source: Source): (payload: Uint8Array) => string {
+  const parsed = parse(source);
+  return (payload) => formats[source.schemaType].decode(parsed, payload);
+}
+
 export const tasks = {
   describe,
 
@@ -70,11 +76,11 @@ export const tasks = {
 
   /** Fails the remaining payloads once the JSON exceeds `charsMax`. */
   decode(source: Source, payloads: readonly Uint8Array[], charsMax: number): Outcome<string>[] {
-    const parsed = parse(source);
+    const decode = decoderOf(source);
     let chars = 0;
     return payloads.map((payload) =>
       attempt(() => {
-        const json = chars > charsMax ? "" : formats[source.schemaType].decode(parsed, payload);
+        const json = chars > charsMax ? "" : decode(payload);
         chars += json.length;
         if (chars <= charsMax) return json;
         throw new Error(

@@ -1,5 +1,5 @@
 // A consumer for HTTP and RPC requests: tracks a position per partition, sends one Fetch at a time
-// and decodes the batches within a budget.
+// and cuts the batches to a page within a budget.
 
 import { ErrorCode } from "../../base/error_code.ts";
 import { none, noTopicId, offset, type PartitionIndex, partitionIndex } from "../../base/ids.ts";
@@ -12,22 +12,32 @@ import {
   batchHeaderBytes,
   batchLastOffsetDelta,
 } from "../../wire/batch.ts";
-import { readBatch, type StoredRecord } from "../../wire/records.ts";
-import { isRejected } from "../../wire/rejection.ts";
+import { formatPositions, Page } from "../records/page.ts";
 import { runOnWorker, tryInline } from "../validation/task_scheduler.ts";
 import type { Session } from "./session.ts";
 import { Problem, problemOf } from "./problems.ts";
 import { partitionsIn } from "./routing.ts";
-import { BatchFilter, type Isolation, IsolationLevel } from "../../wire/markers.ts";
+import { type AbortedTransaction, BatchFilter, type Isolation, IsolationLevel } from "../../wire/markers.ts";
+
+export { formatPositions };
 
 /** Next offset by partition. */
 export type Positions = Map<PartitionIndex, number>;
 
-interface FetchedPartition {
+export interface FetchedPartition {
   readonly partition: PartitionIndex;
   readonly start: number;
+  /** The high watermark, or the last stable offset for `read_committed`. */
   readonly end: number;
+  /** Stored batches. The last one may be incomplete. */
   readonly records: Uint8Array;
+  readonly aborted: readonly AbortedTransaction[] | null;
+}
+
+/** The part of a fetch that no page has taken yet. */
+interface Unread {
+  readonly partition: PartitionIndex;
+  records: Uint8Array;
   readonly filter: BatchFilter;
 }
 
@@ -77,6 +87,7 @@ export class Poll {
   readonly #clamp: boolean;
   readonly #isolation: Isolation;
   #stopped = false;
+  #unread: Unread[] = [];
   /** The partition to read first. It rotates, so that a backlog cannot starve other partitions. */
   firstPartition = 0;
 
@@ -100,6 +111,7 @@ export class Poll {
   /** Cancels the fetch in flight. Must be called when the poll is no longer needed. */
   stop(): void {
     this.#stopped = true;
+    this.#unread = [];
     this.#abort.abort();
     this.#session.gateway.polls.delete(this.#abort);
   }
@@ -117,34 +129,37 @@ export class Poll {
   }
 
   /**
-   * Passes up to `limit` records to `onRecord` and returns their count. Waits up to `waitMs` for
-   * the first record. Throws `UndecodableRecord` only if it has passed no record, so that skipping
-   * the undecodable one loses no other.
+   * Returns up to `limit` records, and waits up to `waitMs` for the first. Throws
+   * `UndecodableRecord` only if the page is empty, so that skipping that record loses no other.
    */
-  async next(
-    limit: number,
-    waitMs: number,
-    onRecord: (partition: PartitionIndex, record: StoredRecord) => void,
-  ): Promise<number> {
-    const fetched = await this.#fetch(waitMs);
+  async next(limit: number, waitMs: number): Promise<Page> {
+    if (this.#unread.length === 0 || this.#abort.signal.aborted) await this.#refill(waitMs);
     const bytes = Math.max(this.#bytesMax, decodedBytesMax);
     const budget = { records: limit, bytes, headers: decodedHeadersMax };
+    const page = new Page();
     try {
-      for (const each of fetched) await this.#decode(each, budget, onRecord);
+      for (const each of this.#unread) await this.#fill(page, each, budget);
+      this.#unread = this.#unread.filter(({ records }) => records.length > 0);
     } catch (error) {
-      if (!(error instanceof UndecodableRecord) || budget.records === limit) throw error;
+      if (!(error instanceof UndecodableRecord) || page.count === 0) throw error;
     }
-    this.firstPartition = (fetched.find(({ records }) => records.length > 0)?.partition ?? -1) + 1;
-    return limit - budget.records;
+    return page;
+  }
+
+  async #refill(waitMs: number): Promise<void> {
+    const fetched = (await this.fetch(waitMs)).filter(({ records }) => records.length > 0);
+    this.firstPartition = (fetched[0]?.partition ?? -1) + 1;
+    this.#unread = fetched.map((each) => ({ ...each, filter: new BatchFilter(each.aborted) }));
   }
 
   /** Returns the raw batch at the position of a single partition; empty at the end of the log. */
   async batch(): Promise<Uint8Array> {
-    const [found] = await this.#fetch(0);
+    const [found] = await this.fetch(0);
     return found?.records ?? new Uint8Array(0);
   }
 
-  async #fetch(waitMs: number): Promise<readonly FetchedPartition[]> {
+  /** Returns the stored batches at the positions, which change only if they are clamped. */
+  async fetch(waitMs: number): Promise<readonly FetchedPartition[]> {
     const compare = (a: number, b: number): number =>
       Number(a < this.firstPartition) - Number(b < this.firstPartition) || a - b;
     const positions = [...this.positions].sort(([a], [b]) => compare(a, b));
@@ -159,6 +174,7 @@ export class Poll {
       errorCode,
       logStartOffset,
       highWatermark,
+      lastStableOffset,
       records,
       abortedTransactions,
     } of partitions) {
@@ -167,8 +183,9 @@ export class Poll {
       if (errorCode === ErrorCode.NONE) {
         fetched.push({
           ...ends,
+          end: this.#isolation === "read_committed" ? lastStableOffset : highWatermark,
           records: records ?? new Uint8Array(0),
-          filter: new BatchFilter(abortedTransactions),
+          aborted: abortedTransactions,
         });
       } else if (errorCode === ErrorCode.OFFSET_OUT_OF_RANGE && this.#clamp) {
         this.positions.set(partitionIndex, at < ends.start ? ends.start : ends.end);
@@ -179,7 +196,7 @@ export class Poll {
     return fetched;
   }
 
-  #problem(code: number, ends: Omit<FetchedPartition, "records" | "filter">, at: number): Problem {
+  #problem(code: number, ends: Omit<FetchedPartition, "records" | "aborted">, at: number): Problem {
     const { partition, start, end } = ends;
     const where = `partition ${partition} of "${this.#topic.name}"`;
     if (code === ErrorCode.CORRUPT_MESSAGE) {
@@ -196,16 +213,19 @@ export class Poll {
     );
   }
 
-  /** Decodes whole batches from the partition's position on, until a part of `budget` runs out. */
-  async #decode(
-    { partition, records: bytes, filter }: FetchedPartition,
+  /** Adds batches from the partition's position on, until a part of `budget` runs out. */
+  async #fill(
+    page: Page,
+    unread: Unread,
     budget: { records: number; bytes: number; headers: number },
-    onRecord: (partition: PartitionIndex, record: StoredRecord) => void,
   ): Promise<void> {
+    const { partition, records: bytes, filter } = unread;
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
     for (let at = 0, end = 0; at + batchHeaderBytes <= bytes.length; at = end) {
       end = at + batchBytes(view, at);
-      if (end > bytes.length || Math.min(budget.records, budget.bytes, budget.headers) <= 0) return;
+      if (end > bytes.length) break;
+      unread.records = bytes.subarray(at);
+      if (Math.min(budget.records, budget.bytes, budget.headers) <= 0) return;
       const next = batchBaseOffset(view, at) + batchLastOffsetDelta(view, at) + 1;
       if (filter.accept(view, at)) {
         const from = this.positions.get(partition) ?? 0;
@@ -217,23 +237,18 @@ export class Poll {
           countMax: budget.records,
           bytesMax: budget.bytes,
         } as const;
-        const page = tryInline(task) ?? (await runOnWorker(task));
-        if (typeof page === "string")
-          throw new UndecodableRecord(page, this.positions, partition, next);
-        const records = readBatch(page.batch);
-        if (isRejected(records))
-          throw new UndecodableRecord("malformed", this.positions, partition, next);
-        budget.records -= records.length;
-        budget.bytes -= page.decompressedBytes;
-        for (const record of records) {
-          budget.headers -= record.headers.length;
-          this.positions.set(partition, record.offset + 1);
-          onRecord(partition, record);
-        }
-        if (page.hasMore) return;
+        const part = tryInline(task) ?? (await runOnWorker(task));
+        if (typeof part === "string")
+          throw new UndecodableRecord(part, this.positions, partition, next);
+        budget.records -= part.count;
+        budget.bytes -= part.decompressedBytes;
+        budget.headers -= part.headerCount;
+        page.add(partition, part);
+        if (part.next !== null) return void this.positions.set(partition, part.next);
       }
       this.positions.set(partition, next);
     }
+    unread.records = bytes.subarray(0, 0);
   }
 }
 
@@ -269,13 +284,6 @@ export class UndecodableRecord extends Problem {
     this.partition = partition;
     this.next = next;
   }
-}
-
-/** Formats positions as `partition:offset,...`, as used by `from` and event IDs. */
-export function formatPositions(positions: Positions): string {
-  let text = "";
-  for (const [partition, at] of positions) text += `${text === "" ? "" : ","}${partition}:${at}`;
-  return text;
 }
 
 /** Parses `partition:offset,...`. Returns null if the text is malformed. */

@@ -53,6 +53,7 @@ export async function startOf(
   partitions: readonly number[],
   from: string,
   isolation?: Isolation,
+  field = "from",
 ): Promise<(partition: number) => number> {
   if (from === "earliest" || from === "latest") {
     const found = await offsetsAt(
@@ -72,7 +73,7 @@ export async function startOf(
     };
   }
   if (from.startsWith("time:")) {
-    const ms = timeOf(from.slice("time:".length), "from");
+    const ms = timeOf(from.slice("time:".length), field);
     const [found, ends] = await Promise.all([
       offsetsAt(session, topic, ms, isolation, partitions),
       offsetsAt(session, topic, latest, isolation, partitions),
@@ -89,8 +90,8 @@ export async function startOf(
   if (!isValid) {
     throw new Problem(
       "validation",
-      `from="${from}" is not a valid position. Use earliest, latest, offset:N, time:2026-01-02T03:04:05Z, -N, or the "next" value of a response.`,
-      { pointer: "/from" },
+      `${field}="${from}" is not a valid position. Use earliest, latest, offset:N, time:2026-01-02T03:04:05Z, -N, or the "next" value of a response.`,
+      { pointer: `/${field}` },
     );
   }
   if (from.startsWith("offset:") && partitions.length > 1) {

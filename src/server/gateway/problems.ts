@@ -42,6 +42,7 @@ export const problems = {
   "invalid-record": [422, "Invalid record"],
   "idempotency-reused": [422, "The Idempotency-Key was used with a different payload"],
   "internal-topic": [422, "The topic is internal"],
+  "too-expensive": [422, "Processing a record takes too much time or memory"],
   rejected: [422, "The cluster rejected the request"],
   "quota-exceeded": [429, "Quota exceeded"],
   "login-throttled": [429, "Too many failed logins"],

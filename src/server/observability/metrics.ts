@@ -2,6 +2,7 @@
 // each metric's `collect` callback reads them during a scrape.
 
 import { Registry } from "prom-client";
+import { recordStats } from "../records/stats.ts";
 import { nodeStates } from "../../contracts/host/commands.ts";
 import { healthStatuses, statusOf } from "../../contracts/operations/health.ts";
 import type { Broker } from "../../core/broker/broker.ts";
@@ -33,6 +34,7 @@ export function createRegistry(sources: MetricSources): Registry {
     stableOffsetMetrics,
     groupMetrics,
     schemaMetrics,
+    searchMetrics,
     consumerLagMetrics,
     processMetrics,
   ])
@@ -98,6 +100,25 @@ function schemaMetrics({ schemaRegistry }: MetricSources): Metric[] {
       "registry_worker_terminations_total",
       "Schema tasks that exceeded the time or memory limit.",
       read(({ worker }) => worker.terminations),
+    ),
+  ];
+}
+
+function searchMetrics(): Metric[] {
+  return [
+    gauge("searches", "Search requests in progress.", () => recordStats.searches),
+    counter("search_records_total", "Records examined by searches.", () => recordStats.records),
+    counter("search_bytes_total", "Batch bytes read by searches.", () => recordStats.bytes),
+    counter(
+      "record_worker_tasks_total",
+      "Searches and renderings of records that ran off the data thread.",
+      () => Object.entries(recordStats.tasks),
+      "kind",
+    ),
+    counter(
+      "record_worker_terminations_total",
+      "Those tasks that exceeded the time or memory limit.",
+      () => recordStats.terminations,
     ),
   ];
 }

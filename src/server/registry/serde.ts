@@ -1,10 +1,11 @@
 // Converts keys and values between Confluent's framing and JSON, with one worker task per schema.
 
-import { latestVersion, RegistryError, registryLimits } from "../../registry/contract.ts";
+import { latestVersion, RegistryError, registryLimits, type Source } from "../../registry/contract.ts";
 import {
   frameWithSchemaId,
   noSchemaId,
   payloadOf,
+  type SchemaId,
   schemaIdOf,
 } from "../../contracts/log/schema_frame.ts";
 import { Problem } from "../gateway/problems.ts";
@@ -18,6 +19,43 @@ export type Decoded =
   | { readonly id?: number; readonly error: string }
   | null;
 
+/** What a worker needs to decode the frames with each ID. */
+export type Schemas = ReadonlyMap<
+  SchemaId,
+  { readonly id?: number } & ({ readonly source: Source } | { readonly error: string })
+>;
+
+/** Reads the registry's log only if an ID is unknown. */
+async function stateWith(session: Session, ids: readonly SchemaId[]) {
+  const registry = await loadRegistry(session.gateway);
+  const isCached = ids.every((id) => findReadable(session, registry.store.state, id) !== undefined);
+  return isCached ? registry.store.state : registry.current();
+}
+
+/** Looks up the IDs in order, until their schemas are too large. The first two always fit. */
+export async function resolveSchemas(session: Session, ids: readonly SchemaId[]): Promise<Schemas> {
+  const state = await stateWith(session, ids);
+  const schemas = new Map<SchemaId, NonNullable<ReturnType<Schemas["get"]>>>();
+  let chars = 0;
+  for (const id of ids) {
+    if (chars > registryLimits.closureBytesMax) break;
+    const version = findReadable(session, state, id);
+    const known = version?.id ?? id;
+    const label = typeof known === "number" && { id: known };
+    schemas.set(id, { ...label, error: `schema ${id} not found` });
+    try {
+      if (version === undefined) continue;
+      const source = state.sourceOf(version);
+      for (const { text } of [source, ...source.dependencies]) chars += text.length;
+      schemas.set(id, { ...label, source });
+    } catch (error) {
+      if (!(error instanceof RegistryError)) throw error;
+      schemas.set(id, { ...label, error: error.message });
+    }
+  }
+  return schemas;
+}
+
 /** Returns one result per input. An unknown ID or a malformed payload fails only its own entry. */
 export async function decodeFramed(
   session: Session,
@@ -29,10 +67,7 @@ export async function decodeFramed(
   byId.delete(noSchemaId);
   if (byId.size === 0) return results;
   const registry = await loadRegistry(session.gateway);
-  const isCached = byId
-    .keys()
-    .every((id) => findReadable(session, registry.store.state, id) !== undefined);
-  const state = isCached ? registry.store.state : await registry.current();
+  const state = await stateWith(session, [...byId.keys()]);
   let charsLeft: number = registryLimits.decodedBytesMax;
   for (const [id, group] of byId) {
     const version = findReadable(session, state, id);

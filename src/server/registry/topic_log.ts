@@ -7,6 +7,7 @@ import { schemasTopic, type Topic } from "../../core/metadata/metadata.ts";
 import { RegistryCode, RegistryError } from "../../registry/contract.ts";
 import type { LogRecord, LogSnapshot, SchemaLog } from "../../registry/registry.ts";
 import { buildBatch } from "../../wire/records.ts";
+import { recordsOf } from "../records/page.ts";
 import { Poll } from "../gateway/poll.ts";
 import { latest, offsetsAt } from "../gateway/positions.ts";
 import { Problem, problemOf } from "../gateway/problems.ts";
@@ -100,12 +101,12 @@ export class TopicLog implements SchemaLog {
     const poll = new Poll(this.#session, topic, new Map([[partition, from]]), pageBytes, true);
     const records: LogRecord[] = [];
     try {
-      await poll.next(Number.MAX_SAFE_INTEGER, 1000, (_, { key, value }) =>
+      const page = await poll.next(Number.MAX_SAFE_INTEGER, 1000);
+      for (const [, { key, value }] of recordsOf(page))
         records.push({
           key: decoder.decode(key ?? undefined),
           value: value && decoder.decode(value),
-        }),
-      );
+        });
     } finally {
       poll.stop();
     }

@@ -58,7 +58,13 @@ interface Outputs {
     readonly schemaIds: SchemaIds | null;
   };
   readonly lookup: { readonly batch: Uint8Array };
-  readonly page: { readonly batch: Uint8Array; readonly hasMore: boolean };
+  readonly page: {
+    readonly batch: Uint8Array;
+    readonly count: number;
+    readonly headerCount: number;
+    /** The offset after the page's last record, or null if the page reaches the end of the batch. */
+    readonly next: number | null;
+  };
 }
 
 export type TaskResult<T extends BatchTask = BatchTask> =
@@ -130,20 +136,28 @@ function lookUp(
 
 function readPage(task: PageTask, records: Uint8Array): TaskResult<PageTask> {
   const cursor = new RecordCursor(task.batch, records);
-  let [start, end, count, headerCount] = [0, 0, 0, 0];
+  let [start, end, count, headerCount, next] = [0, 0, 0, 0, task.from];
   while (count < task.countMax && end - start < task.bytesMax && cursor.next()) {
+    if (!cursor.hasSafeIntegers) return "malformed";
     if (cursor.offset < task.from) start = cursor.end;
-    else {
+    else if (headerCount + cursor.headerCount > decodedHeadersMax) {
+      if (count === 0) return "too-large";
+      break;
+    } else {
       headerCount += cursor.headerCount;
-      if (headerCount > decodedHeadersMax) break;
       count += 1;
+      next = cursor.offset + 1;
     }
     end = cursor.end;
   }
   if (cursor.isMalformed) return "malformed";
-  if (count === 0 && headerCount > decodedHeadersMax) return "too-large";
-  const batch = uncompressedBatch(task.batch, records.subarray(start, end), count);
-  return { batch, hasMore: end < records.length, decompressedBytes: records.length };
+  return {
+    batch: uncompressedBatch(task.batch, records.subarray(start, end), count),
+    count,
+    headerCount,
+    next: end < records.length ? next : null,
+    decompressedBytes: records.length,
+  };
 }
 
 function uncompressedBatch(header: Uint8Array, records: Uint8Array, count: number): Uint8Array {

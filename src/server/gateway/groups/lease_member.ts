@@ -13,7 +13,7 @@ import { partitionIndex } from "../../../base/ids.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import { isFenced, Membership } from "../../../membership/membership.ts";
 import type { Isolation } from "../../../wire/markers.ts";
-import type { StoredRecord } from "../../../wire/records.ts";
+import { Page } from "../../records/page.ts";
 import type { Stream } from "../gateway.ts";
 import { Poll, UndecodableRecord } from "../poll.ts";
 import { earliest, latest, offsetsAt } from "../positions.ts";
@@ -33,11 +33,11 @@ export interface PollOptions {
 
 export interface Delivery {
   readonly lease: Lease;
-  readonly records: readonly (readonly [partition: number, record: StoredRecord])[];
+  readonly page: Page;
 }
 
 interface ReadResult {
-  readonly records: Delivery["records"];
+  readonly page: Page;
   readonly positions: ReadonlyMap<number, number>;
   /** If set, `positions` skip only this record. */
   readonly undecodable?: UndecodableRecord;
@@ -145,7 +145,7 @@ export class LeaseMember implements Stream {
     const topic = this.#currentTopic(session);
     const seen = new Map(this.#grants);
     const starts = await this.#findFree(session, topic, seen);
-    const { records, positions, undecodable } = await this.#read(session, topic, starts, options);
+    const { page, positions, undecodable } = await this.#read(session, topic, starts, options);
     const moved = [...positions]
       .map(([partition, offset]) => ({ partition, offset }))
       .filter(({ partition, offset }) => offset !== starts.get(partition));
@@ -154,7 +154,7 @@ export class LeaseMember implements Stream {
       return "retry";
 
     const member = { id: this.#membership.id, epoch: this.#membership.epoch };
-    if (records.length === 0 && undecodable === undefined) {
+    if (page.count === 0 && undecodable === undefined) {
       // The position passed only markers or aborted records, or was reset.
       const grants = this.#grant(moved, httpLeaseMsMax);
       const errorCode = await commitOffsets(session, this.#group, member, [[topic, moved]]).finally(
@@ -176,7 +176,7 @@ export class LeaseMember implements Stream {
       expiresAt,
       ends: moved,
     };
-    if (undecodable === undefined) return { records, lease };
+    if (undecodable === undefined) return { page, lease };
     // The record is leased like any other, so the next polls serve the remaining partitions.
     throw new Problem(
       undecodable.slug,
@@ -223,7 +223,7 @@ export class LeaseMember implements Stream {
   ): Promise<ReadResult> {
     if (starts.size === 0) {
       await Bun.sleep(options.waitMs);
-      return { records: [], positions: starts };
+      return { page: new Page(), positions: starts };
     }
     // "latest" must be committed first, or an expired lease would resume at a later offset.
     if (starts.values().some((offset) => offset < 0)) {
@@ -234,7 +234,7 @@ export class LeaseMember implements Stream {
         options.isolation,
       );
       return {
-        records: [],
+        page: new Page(),
         positions: new Map(
           offsets.entries().filter(([partition]) => (starts.get(partition) ?? 0) < 0),
         ),
@@ -244,22 +244,22 @@ export class LeaseMember implements Stream {
       starts.entries().map(([partition, offset]) => [partitionIndex(partition), offset]),
     );
     const poll = new Poll(session, topic, positions, fetchBytes, true, options.isolation);
-    const records: Delivery["records"][number][] = [];
+    let page = new Page();
     poll.firstPartition = this.#firstPartition;
     try {
-      await poll.next(options.maxRecords, options.waitMs, (...record) => records.push(record));
+      page = await poll.next(options.maxRecords, options.waitMs);
     } catch (error) {
       if (!(error instanceof UndecodableRecord)) throw error;
       this.#firstPartition = error.partition + 1;
-      return { records, positions: new Map([[error.partition, error.next]]), undecodable: error };
+      return { page, positions: new Map([[error.partition, error.next]]), undecodable: error };
     } finally {
       poll.stop();
     }
-    if (records.length > 0) this.#firstPartition = poll.firstPartition;
+    if (page.count > 0) this.#firstPartition = poll.firstPartition;
     const rewound = new Map(
       positions.entries().filter(([partition, offset]) => offset < (starts.get(partition) ?? 0)),
     );
-    return rewound.size > 0 ? { records: [], positions: rewound } : { records, positions };
+    return rewound.size > 0 ? { page: new Page(), positions: rewound } : { page, positions };
   }
 
   #grant(ends: Lease["ends"], leaseMs: number): Grant[] {

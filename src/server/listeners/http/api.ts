@@ -27,6 +27,7 @@ import { rebalanceRoutes } from "./routes/rebalance.ts";
 import { restProxyRoutes } from "./routes/rest_proxy.ts";
 import { restoreRoutes } from "./routes/restore.ts";
 import { rpcRoutes } from "./routes/rpc.ts";
+import { searchRoutes } from "./routes/search.ts";
 import { serdeRoutes } from "./routes/serde.ts";
 import { topicGroupRoutes } from "./routes/topic_groups.ts";
 import { topicRoutes } from "./routes/topics.ts";
@@ -44,6 +45,7 @@ export type { VersionView } from "./routes/registry/protocol.ts";
 export type { RestartCheck } from "./routes/monitoring.ts";
 export type { UncleanElectionDescription } from "./routes/unclean_election.ts";
 export type { RebalanceDescription } from "./routes/rebalance.ts";
+export type { SearchRequest, SearchResponse } from "./routes/search.ts";
 export type { RecordPlacement } from "./routes/placement.ts";
 
 /** Gives a typed client with Eden: `treaty<HttpApi>(url)`. */
@@ -71,6 +73,7 @@ export function createApi(
     .onError(({ error, path }) => respond(error, path))
     .use(produceRoutes(gateway))
     .use(consumeRoutes(gateway))
+    .use(searchRoutes(gateway))
     .use(placementRoutes(gateway))
     .use(epochRoutes(gateway))
     .use(uncleanElectionRoutes(gateway))

@@ -4,7 +4,6 @@
 import { Type } from "@sinclair/typebox";
 import { addExtension, Packr } from "msgpackr/index-no-eval";
 import { jsonHeadersMax } from "../../../base/limits.ts";
-import type { StoredRecord } from "../../../wire/records.ts";
 import { Problem } from "../../gateway/problems.ts";
 import { validator } from "./errors.ts";
 import {
@@ -14,7 +13,7 @@ import {
   recordListSchema,
   recordSchema,
 } from "./record_json.ts";
-import { isoTime, nullable, strictObject } from "./schemas.ts";
+import { nullable, strictObject } from "./schemas.ts";
 
 /** Strings are rejected: older libraries send binary data as `str`, and decoding would alter it. */
 const bytesSchema = nullable(
@@ -87,21 +86,4 @@ export function parseMsgpackRecords(body: Uint8Array, nowMs: number): readonly I
     timestamp: parseTimestamp(rest.timestamp, `record ${i}`) ?? nowMs,
     partition: rest.partition ?? null,
   }));
-}
-
-/** Encodes `{ records, next }`, where `next` is the position to continue from. */
-export function encodeMsgpackPage(
-  page: readonly (readonly [partition: number, record: StoredRecord])[],
-  next: string,
-): Uint8Array<ArrayBuffer> {
-  const records = page.map(([partition, { key, value, headers, ...rest }]) => ({
-    partition,
-    // msgpackr would encode a number above 32 bits as a float.
-    offset: rest.offset > 0xffff_ffff ? BigInt(rest.offset) : rest.offset,
-    timestamp: isoTime(rest.timestamp),
-    key,
-    value,
-    ...(headers.length === 0 ? {} : { headers }),
-  }));
-  return new Uint8Array(packr.pack({ records, next }));
 }

@@ -1,25 +1,8 @@
-// Renders a stored record as JSON. A key or value that is itself JSON is embedded as stored, other text
-// becomes a string, and binary data goes in `keyBase64` or `valueBase64`. Producing the result again
-// stores the same bytes, except for line breaks in embedded JSON and whitespace around it. The `text`
-// format preserves those too.
+// The OpenAPI schemas of a consumed record and its formats. server/records renders it.
 
-import { type Static, Type } from "@sinclair/typebox";
-import { JsonScanner } from "../../../text/json_scanner.ts";
-import { httpRecordsMax, jsonDepthMax } from "../../../base/limits.ts";
-import type { RecordHeader, StoredRecord } from "../../../wire/records.ts";
-import { frameOf, type RecordPart } from "../../../contracts/log/schema_frame.ts";
-import { formatPositions, type Poll } from "../../gateway/poll.ts";
-import type { Session } from "../../gateway/session.ts";
-import { type Decoded, decodeFramed } from "../../registry/serde.ts";
+import { Type } from "@sinclair/typebox";
 import { headerSchema } from "./record_json.ts";
-import {
-  isoTime,
-  nullable,
-  offsetSchema,
-  partitionSchema,
-  strictObject,
-  timeSchema,
-} from "./schemas.ts";
+import { nullable, offsetSchema, partitionSchema, strictObject, timeSchema } from "./schemas.ts";
 
 const formatSchema = Type.Union(
   [Type.Literal("auto"), Type.Literal("text"), Type.Literal("base64"), Type.Literal("schema")],
@@ -32,7 +15,6 @@ export const formatQuery = strictObject({
   keyFormat: Type.Optional(formatSchema),
   valueFormat: Type.Optional(formatSchema),
 });
-export type Formats = Static<typeof formatQuery>;
 
 export const recordViewSchema = Type.Object({
   partition: partitionSchema,
@@ -48,119 +30,3 @@ export const recordViewSchema = Type.Object({
   valueSchemaError: Type.Optional(Type.String({ description: "Why the value was not decoded." })),
   headers: Type.Optional(Type.Array(headerSchema)),
 });
-
-const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
-const scanner = new JsonScanner();
-
-export type Page = (readonly [partition: number, record: StoredRecord])[];
-
-/** Renders each record, after decoding the keys or values whose format is `schema`. */
-export async function renderRecords(
-  session: Session,
-  page: Readonly<Page>,
-  formats: Formats,
-): Promise<string[]> {
-  const decode = async (part: RecordPart) =>
-    formats[`${part}Format`] === "schema"
-      ? decodeFramed(
-          session,
-          page.map(([, record]) => frameOf(record, part)),
-        )
-      : [];
-  const [keys, values] = [await decode("key"), await decode("value")];
-  return page.map(([partition, record], i) =>
-    renderRecord(partition, record, formats, keys[i], values[i]),
-  );
-}
-
-/** Renders a stream's next records. `positions[i]` resumes the stream after `records[i]`. */
-export async function renderNext(session: Session, poll: Poll, waitMs: number, formats: Formats) {
-  const page: Page = [];
-  const positions: string[] = [];
-  await poll.next(httpRecordsMax, waitMs, (partition, record) => {
-    page.push([partition, record]);
-    positions.push(formatPositions(poll.positions));
-  });
-  return { records: await renderRecords(session, page, formats), positions };
-}
-
-/** Returns a single line of JSON that matches `recordViewSchema`. */
-export function renderRecord(
-  partition: number,
-  record: StoredRecord,
-  formats: Formats,
-  decodedKey: Decoded = null,
-  decodedValue: Decoded = null,
-): string {
-  const timestamp = JSON.stringify(isoTime(record.timestamp));
-  const key = renderPart("key", record.key, formats.keyFormat, decodedKey);
-  const value = renderPart("value", record.value, formats.valueFormat, decodedValue);
-  const headers =
-    record.headers.length === 0 ? "" : `,"headers":[${record.headers.map(renderHeader).join(",")}]`;
-  return `{"partition":${partition},"offset":${record.offset},"timestamp":${timestamp},${key},${value}${headers}}`;
-}
-
-function renderPart(
-  part: RecordPart,
-  bytes: Uint8Array | null,
-  format: Formats["keyFormat"] = "auto",
-  decoded: Decoded,
-): string {
-  if (decoded === null) return renderField(part, bytes, format === "schema" ? "auto" : format);
-  const id = decoded.id === undefined ? "" : `,"${part}SchemaId":${decoded.id}`;
-  if ("json" in decoded) return `"${part}":${decoded.json}${id}`;
-  return `${renderField(part, bytes, "base64")}${id},"${part}SchemaError":${JSON.stringify(decoded.error)}`;
-}
-
-function renderHeader({ key, value }: RecordHeader): string {
-  return `{"key":${JSON.stringify(key)},${renderField("value", value, "text")}}`;
-}
-
-function renderField(
-  name: string,
-  bytes: Uint8Array | null,
-  format: Static<typeof formatSchema>,
-): string {
-  if (bytes === null) return `"${name}":null`;
-  const text = format === "base64" ? null : decodeUtf8(bytes);
-  if (text === null) return `"${name}Base64":"${Buffer.from(bytes).toString("base64")}"`;
-  // Line breaks in valid JSON are only whitespace, because strings escape theirs.
-  if (format === "auto" && canEmbed(text, bytes))
-    return `"${name}":${text.replace(/[\r\n]/g, " ")}`;
-  return `"${name}":${JSON.stringify(text)}`;
-}
-
-function decodeUtf8(bytes: Uint8Array): string | null {
-  try {
-    return decoder.decode(bytes);
-  } catch {
-    return null;
-  }
-}
-
-/**
- * Whether the text is JSON that can be embedded unambiguously. A JSON string cannot, because it would
- * lose its quotes, and neither can `null`, which would look like a tombstone.
- */
-function canEmbed(text: string, bytes: Uint8Array): boolean {
-  // The first character rules out most text that is not JSON.
-  if (!/^\s*[-{[0-9tf]/.test(text)) return false;
-  if (scanner.reset(bytes).measureDepth() > jsonDepthMax) return false;
-  try {
-    const value: unknown = JSON.parse(text);
-    return typeof value !== "number" || JSON.stringify(value) === text || isExact(text, value);
-  } catch {
-    return false;
-  }
-}
-
-/** Most JSON parsers read a number into a double, which preserves this many decimal digits. */
-const doubleDigits = 15;
-
-/** Whether parsing the number lost no precision. True for `1.10`, false for `9007199254740993`. */
-function isExact(text: string, value: number): boolean {
-  const [mantissa = ""] = text.trim().split(/e/i);
-  const digits = mantissa.replace(/[-.]/g, "").replace(/^0+/, "").length;
-  const isInRange = Number.isFinite(value) && (value !== 0 || digits === 0);
-  return digits <= doubleDigits && isInRange;
-}

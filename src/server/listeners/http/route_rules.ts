@@ -54,6 +54,7 @@ export const routeRules = {
 
   "POST /v1/topics/:topic/records": produce,
   "GET /v1/topics/:topic/records": consume,
+  "POST /v1/topics/:topic/search": consume,
   "DELETE /v1/topics/:topic/records": on("Topic", "Delete"),
   "GET /v1/topics/:topic/partitions/:partition/records/:offset": consume,
   "GET /v1/topics/:topic/partitions/:partition/records/:offset/copies": consume,

@@ -5,6 +5,8 @@ import { type Static, type TProperties, type TSchema, Type } from "@sinclair/typ
 import { httpPageMax } from "../../../base/limits.ts";
 import { MediaType } from "./media_types.ts";
 
+export { isoTime, timeMsMax } from "../../records/iso_time.ts";
+
 /** An object schema that rejects unknown fields. */
 export function strictObject<P extends TProperties>(properties: P) {
   return Type.Object(properties, { additionalProperties: false });
@@ -121,12 +123,4 @@ export function paginate<T>(
     .sort((a, b) => (nameOf(a) < nameOf(b) ? -1 : 1));
   const last = sorted.length > limit ? sorted[limit - 1] : undefined;
   return { items: sorted.slice(0, limit), nextCursor: last === undefined ? null : nameOf(last) };
-}
-
-/** The largest time that a Date can represent. */
-export const timeMsMax = 8.64e15;
-
-/** Formats epoch milliseconds as RFC 3339. Null if the timestamp is unset or out of range. */
-export function isoTime(ms: number): string | null {
-  return ms >= 0 && ms <= timeMsMax ? new Date(ms).toISOString() : null;
 }

@@ -1,18 +1,23 @@
 // The RPC methods. They use the same Session, limits and problem types as the HTTP API.
 
+import { setImmediate } from "node:timers/promises";
 import { create, toBinary } from "@bufbuild/protobuf";
-import { type Timestamp, timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
+import { WireType } from "@bufbuild/protobuf/wire";
+import { type Timestamp, timestampMs } from "@bufbuild/protobuf/wkt";
 import { createContextKey, type HandlerContext, type ServiceImpl } from "@connectrpc/connect";
 import { assert } from "../../../base/assert.ts";
 import { noTopicId } from "../../../base/ids.ts";
-import { eventPingMs, httpRecordsMax, httpStreamsMax } from "../../../base/limits.ts";
-import type { NewRecord, StoredRecord } from "../../../wire/records.ts";
+import { eventPingMs, httpRecordsMax, httpStreamsMax, inlineRecordsMax } from "../../../base/limits.ts";
+import type { NewRecord } from "../../../wire/records.ts";
 import type { Session } from "../../gateway/session.ts";
 import { conditionsOf } from "../../gateway/conditions.ts";
 import { Poll, formatPositions } from "../../gateway/poll.ts";
 import { positionsFrom } from "../../gateway/positions.ts";
 import { busy, Problem, problemOf } from "../../gateway/problems.ts";
 import { type ProduceResults, sendRecords, RecordBatcher } from "../../gateway/record_batcher.ts";
+import { type Page, recordsOf } from "../../records/page.ts";
+import { renderPage } from "../../records/record_workers.ts";
+import { recordMessage, timeOf } from "./record_message.ts";
 import { errorOf, messageOf } from "./errors.ts";
 import {
   Acks,
@@ -28,7 +33,6 @@ import {
   ProduceResponseSchema,
   type PyralogService,
   type Record,
-  StoredRecordSchema,
   StoredSchema,
 } from "./pyralog.gen.ts";
 
@@ -121,10 +125,6 @@ function responseOf(results: ProduceResults, isKeyed: boolean): ProduceResponse 
   return create(ProduceResponseSchema, { stored });
 }
 
-function timeOf(ms: number): Timestamp | undefined {
-  return ms < 0 ? undefined : timestampFromMs(ms);
-}
-
 async function* consume(
   session: Session,
   request: ConsumeRequest,
@@ -151,21 +151,21 @@ async function* consume(
   session.gateway.streams.add(stream);
   context.signal.addEventListener("abort", stream.end);
   clientOf(context).disableTimeout();
+  const isJson = context.requestHeader.get("content-type")?.includes("json") === true;
   let next = "";
   let remaining = request.limit === 0n ? Number.POSITIVE_INFINITY : Number(request.limit);
   try {
     while (remaining > 0) {
       if (partition === undefined) poll.addNewPartitions();
-      const response = create(ConsumeResponseSchema);
+      const start = new Map(positions);
       const waitMs = request.untilEnd ? 0 : eventPingMs;
-      const count = await poll.next(Math.min(remaining, httpRecordsMax), waitMs, (at, record) =>
-        response.records.push(viewOf(at, record)),
-      );
-      response.next = formatPositions(positions);
-      if (request.untilEnd && response.next === next) return;
-      next = response.next;
-      remaining -= count;
-      yield response;
+      const page = await poll.next(Math.min(remaining, httpRecordsMax), waitMs);
+      const previous = next;
+      next = formatPositions(positions);
+      if (request.untilEnd && next === previous) return;
+      remaining -= page.count;
+      if (isJson) yield* jsonResponses(page, start, next);
+      else yield binaryResponse(await renderPage(session, page, { kind: "protobuf" }), next);
     }
   } finally {
     context.signal.removeEventListener("abort", stream.end);
@@ -174,19 +174,29 @@ async function* consume(
   }
 }
 
-function viewOf(partition: number, record: StoredRecord) {
-  const { key, value, headers, timestamp } = record;
-  return create(StoredRecordSchema, {
-    partition,
-    offset: BigInt(record.offset),
-    timestamp: timeOf(timestamp),
-    ...(key !== null && { key }),
-    ...(value !== null && { value }),
-    headers: headers.map((header) => ({
-      key: header.key,
-      ...(header.value !== null && { value: header.value }),
-    })),
-  });
+/** Connect serializes a message on this thread, but copies its unknown fields as they are. */
+function binaryResponse(records: Uint8Array, next: string): ConsumeResponse {
+  const response = create(ConsumeResponseSchema, { next });
+  const no = ConsumeResponseSchema.field.records.number;
+  // Connect writes the one-byte tag of the first record. The others bring their own.
+  if (records.length > 0)
+    response.$unknown = [{ no, wireType: WireType.LengthDelimited, data: records.subarray(1) }];
+  return response;
+}
+
+/** JSON has no unknown fields, so a large page becomes one small response per event loop turn. */
+async function* jsonResponses(page: Page, positions: Map<number, number>, next: string) {
+  let records: ConsumeResponse["records"] = [];
+  for (const [partition, record] of recordsOf(page)) {
+    if (records.length === inlineRecordsMax) {
+      yield create(ConsumeResponseSchema, { records, next: formatPositions(positions) });
+      records = [];
+      await setImmediate();
+    }
+    records.push(recordMessage(partition, record));
+    positions.set(partition, record.offset + 1);
+  }
+  yield create(ConsumeResponseSchema, { records, next });
 }
 
 async function metadata(

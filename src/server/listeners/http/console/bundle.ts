@@ -9,7 +9,7 @@ export interface Bundle {
   readonly inputs: readonly string[];
 }
 
-const entries = ["console.tsx", "records/scan_worker.ts", "styles/console.css"];
+const entries = ["console.tsx", "styles/console.css"];
 
 export async function bundle(): Promise<Bundle> {
   const { outputs, metafile } = await Bun.build({

@@ -9,13 +9,11 @@ import { offsetRanges, partitionsOf, positionsFrom, startOf } from "../../../gat
 import { Problem } from "../../../gateway/problems.ts";
 import { partitionOf, type Session } from "../../../gateway/session.ts";
 import { MediaType, negotiate } from "../media_types.ts";
-import {
-  type Formats,
-  formatQuery,
-  type Page,
-  recordViewSchema,
-  renderRecords,
-} from "../record_view.ts";
+import { type Page, recordsOf } from "../../../records/page.ts";
+import type { Formats } from "../../../records/record_json.ts";
+import { renderPage } from "../../../records/record_workers.ts";
+import type { Layout } from "../../../records/render.ts";
+import { formatQuery, recordViewSchema } from "../record_view.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   emptyResponse,
@@ -94,14 +92,10 @@ export async function fetchPage(
   limit: number,
   waitMs: number,
 ): Promise<Page> {
-  const page: Page = [];
   const stop = (): void => poll.stop();
   signal.addEventListener("abort", stop);
   try {
-    await poll.next(limit, Math.min(waitMs, httpWaitMsMax), (partition, record) =>
-      page.push([partition, record]),
-    );
-    return page;
+    return await poll.next(limit, Math.min(waitMs, httpWaitMsMax));
   } finally {
     signal.removeEventListener("abort", stop);
     stop();
@@ -117,22 +111,10 @@ function checkFormats({ keyFormat, valueFormat }: Formats, mediaType: string): v
   );
 }
 
-async function renderPage(
-  session: Session,
-  page: Page,
-  next: string,
-  mediaType: string,
-  query: Static<typeof consumeQuery>,
-): Promise<BodyInit> {
-  if (mediaType === msgpack || mediaType === msgpackAlias)
-    return (await import("../msgpack.ts")).encodeMsgpackPage(page, next);
-  if (mediaType === binary) {
-    const delimiter = Buffer.from(query.delimiter ?? "\n");
-    return Buffer.concat(page.flatMap(([, { value }]) => [value ?? new Uint8Array(0), delimiter]));
-  }
-  const records = await renderRecords(session, page, query);
-  if (mediaType === ndjson) return records.map((record) => `${record}\n`).join("");
-  return `{"records":[${records.join(",")}],"next":"${next}"}`;
+function layoutOf(mediaType: string, next: string, query: Static<typeof consumeQuery>): Layout {
+  if (mediaType === msgpack || mediaType === msgpackAlias) return { kind: "msgpack", next };
+  if (mediaType === binary) return { kind: "values", delimiter: query.delimiter ?? "\n" };
+  return mediaType === ndjson ? { kind: "lines" } : { kind: "object", fields: { next } };
 }
 
 export function recordNotFound({ topic, partition, offset }: Static<typeof recordParams>): Problem {
@@ -148,13 +130,14 @@ export async function fetchRecord(
   request: Request,
   params: Static<typeof recordParams>,
   isolation?: Static<typeof isolationSchema>,
-): Promise<StoredRecord> {
+): Promise<{ page: Page; record: StoredRecord }> {
   const topic = session.topic(params.topic);
   const partition = partitionOf(topic, params.partition);
   const poll = new Poll(session, topic, new Map([[partition, params.offset]]), 1, true, isolation);
-  const record = (await fetchPage(poll, request, 1, 0))[0]?.[1];
+  const page = await fetchPage(poll, request, 1, 0);
+  const record = recordsOf(page)[0]?.[1];
   if (record?.offset !== params.offset) throw recordNotFound(params);
-  return record;
+  return { page, record };
 }
 
 async function getRecord(
@@ -167,13 +150,13 @@ async function getRecord(
   const partition = partitionOf(topic, params.partition);
   const mediaType = negotiate(request, recordMediaTypes);
   checkFormats(formats, mediaType);
-  const record = await fetchRecord(session, request, params, isolation);
+  const { page, record } = await fetchRecord(session, request, params, isolation);
   const body =
     mediaType === binary
       ? new Uint8Array(record.value ?? [])
-      : (await renderRecords(session, [[partition, record]], formats)).join();
+      : (await renderPage(session, page, { kind: "lines" }, formats)).subarray(0, -1);
   // A record's JSON changes when its schema is imported or deleted.
-  const variant = typeof body === "string" ? Bun.hash(body).toString(36) : "bytes";
+  const variant = mediaType === binary ? "bytes" : Bun.hash(body).toString(36);
   const etag = `"${topic.id}-${partition}-${record.offset}-${variant}"`;
   // Caches must revalidate, because the topic can be deleted and re-created under the same name.
   const headers = { etag, "cache-control": "no-cache", vary: "accept" };
@@ -214,7 +197,7 @@ export function consumeRoutes(gateway: Gateway) {
         if (isStream) return streamEvents(session, poll, query, query.partition === undefined);
         const page = await fetchPage(poll, request, limit, waitMs);
         const next = formatPositions(positions);
-        return new Response(await renderPage(session, page, next, mediaType, query), {
+        return new Response(await renderPage(session, page, layoutOf(mediaType, next, query), query), {
           headers: { "pyralog-next": next, "content-type": mediaType, vary: "accept" },
         });
       },

@@ -1,13 +1,14 @@
 // Streams records as server-sent events (WHATWG HTML, 9.2). An event's id holds the next offset of every
 // partition, so a client that reconnects with Last-Event-ID sees no gaps and no duplicates.
 
-import { eventPingMs, httpStreamsMax } from "../../../../base/limits.ts";
+import { eventPingMs, httpRecordsMax, httpStreamsMax } from "../../../../base/limits.ts";
 import { type Poll, formatPositions } from "../../../gateway/poll.ts";
 import { busy } from "../../../gateway/problems.ts";
 import type { Session } from "../../../gateway/session.ts";
 import { toProblem } from "../errors.ts";
 import { MediaType } from "../media_types.ts";
-import { type Formats, renderNext } from "../record_view.ts";
+import type { Formats } from "../../../records/record_json.ts";
+import { renderPage } from "../../../records/record_workers.ts";
 
 const encoder = new TextEncoder();
 
@@ -30,17 +31,17 @@ export function streamEvents(
     throw busy();
   }
   gateway.streams.add(stream);
-  const event = (name: string, data: string, id = formatPositions(poll.positions)) =>
-    `event: ${name}\nid: ${id}\ndata: ${data}\n\n`;
+  const first = `event: position\nid: ${formatPositions(poll.positions)}\ndata: {}\n\n`;
   const body = new ReadableStream({
     // Lets a client resume even if it disconnects before the first record.
-    start: (controller) => controller.enqueue(encoder.encode(event("position", "{}"))),
+    start: (controller) => controller.enqueue(encoder.encode(first)),
     async pull(controller) {
-      let text = "";
+      let events: Uint8Array;
       try {
         if (isWholeTopic) poll.addNewPartitions();
-        const { records, positions } = await renderNext(session, poll, eventPingMs, formats);
-        text = records.map((record, i) => event("record", record, positions[i])).join("");
+        const layout = { kind: "events", positions: new Map(poll.positions) } as const;
+        const page = await poll.next(httpRecordsMax, eventPingMs);
+        events = await renderPage(session, page, layout, formats);
       } catch (error) {
         close();
         const problem = toProblem(error, gateway.log);
@@ -51,7 +52,7 @@ export function streamEvents(
           );
         return controller.close();
       }
-      controller.enqueue(encoder.encode(text || "event: ping\ndata: {}\n\n"));
+      controller.enqueue(events.length > 0 ? events : encoder.encode("event: ping\ndata: {}\n\n"));
     },
     cancel: close,
   });

@@ -15,7 +15,8 @@ import { busy } from "../../../gateway/problems.ts";
 import type { Session } from "../../../gateway/session.ts";
 import { jsonParser } from "../json.ts";
 import { MediaType } from "../media_types.ts";
-import { formatQuery, recordViewSchema, renderRecords } from "../record_view.ts";
+import { renderPage } from "../../../records/record_workers.ts";
+import { formatQuery, recordViewSchema } from "../record_view.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   bodyErrors,
@@ -97,10 +98,11 @@ export function groupPollRoutes(gateway: Gateway) {
         const member = await memberFor(session, params.group, body.topic);
         const delivery = await member.poll(session, { ...defaults, ...body }, request.signal);
         if (delivery === null) return Response.json({ records: [], lease: null, expiresAt: null });
-        const { lease } = delivery;
-        const records = await renderRecords(session, delivery.records, query);
-        const text = `{"records":[${records.join(",")}],"lease":"${encodeLease(lease)}","expiresAt":"${isoTime(lease.expiresAt)}"}`;
-        return new Response(text, { headers: { "content-type": MediaType.json } });
+        const { lease, page } = delivery;
+        const fields = { lease: encodeLease(lease), expiresAt: isoTime(lease.expiresAt) };
+        return new Response(await renderPage(session, page, { kind: "object", fields }, query), {
+          headers: { "content-type": MediaType.json },
+        });
       },
       {
         detail: {

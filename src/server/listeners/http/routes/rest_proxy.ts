@@ -13,6 +13,7 @@ import { offsetRanges } from "../../../gateway/positions.ts";
 import type { Problem } from "../../../gateway/problems.ts";
 import { sendRecords, RecordBatcher } from "../../../gateway/record_batcher.ts";
 import { partitionOf, type Session } from "../../../gateway/session.ts";
+import { renderPage } from "../../../records/record_workers.ts";
 import { withBody } from "../body.ts";
 import { toProblem, validator } from "../errors.ts";
 import { parseJson } from "../json.ts";
@@ -98,17 +99,6 @@ function decodeField(mediaType: string, value: unknown, raw?: Uint8Array): Uint8
   throw new ProxyError(422, `Keys and values must be base64 in ${binary}. Use ${json} for JSON.`);
 }
 
-function encodeField(mediaType: string, bytes: Uint8Array | null, subject: string): string {
-  if (bytes === null) return "null";
-  if (mediaType === binary) return `"${Buffer.from(bytes).toString("base64")}"`;
-  try {
-    parseJson(bytes);
-  } catch {
-    throw new ProxyError(406, `Unable to serialize ${subject}. Accept ${binary} instead.`);
-  }
-  return Buffer.from(bytes).toString();
-}
-
 function produce(session: Session, request: Request, name: string, partition?: number) {
   const mediaType = requireContentType(request, [binary, json]);
   const topic = session.topic(name);
@@ -171,15 +161,9 @@ export function restProxyRoutes(gateway: Gateway) {
         const { topic, partition } = resolvePartition(session, params);
         if (waitMs > 0) disableTimeout();
         const poll = new Poll(session, topic, new Map([[partition, start]]), bytesMax, false);
-        const records = (await fetchPage(poll, request, httpRecordsMax, waitMs)).map(
-          ([, record]) => {
-            const subject = `record at offset ${record.offset} in topic:partition ${topic.name}:${partition}`;
-            const key = encodeField(mediaType, record.key, `key of ${subject}`);
-            const value = encodeField(mediaType, record.value, `value of ${subject}`);
-            return `{"topic":"${topic.name}","key":${key},"value":${value},"partition":${partition},"offset":${record.offset}}`;
-          },
-        );
-        return new Response(`[${records.join(",")}]`, {
+        const page = await fetchPage(poll, request, httpRecordsMax, waitMs);
+        const layout = { kind: "rest-proxy", topic: topic.name, isJson: mediaType === json } as const;
+        return new Response(await renderPage(session, page, layout), {
           headers: { "content-type": mediaType, vary: "accept" },
         });
       },

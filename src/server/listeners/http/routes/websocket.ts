@@ -14,6 +14,7 @@ import { type Static, Type } from "@sinclair/typebox";
 import { type ElysiaWS, websocket } from "elysia/ws";
 import { JsonScanner } from "../../../../text/json_scanner.ts";
 import {
+  httpRecordsMax,
   httpStreamsMax,
   httpWaitMsMax,
   jsonBytesMax,
@@ -33,7 +34,8 @@ import type { Session } from "../../../gateway/session.ts";
 import { toProblem, validator } from "../errors.ts";
 import { parseJson } from "../json.ts";
 import { parseJsonRecord } from "../record_json.ts";
-import { formatQuery, renderNext } from "../record_view.ts";
+import { renderPage } from "../../../records/record_workers.ts";
+import { formatQuery } from "../record_view.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   emptyResponse,
@@ -63,6 +65,7 @@ const validateProduce = validator(
 );
 const validateConsume = validator(consumeSchema);
 const validateStop = validator(strictObject(envelope));
+const decoder = new TextDecoder();
 const scanner = new JsonScanner(["record"]);
 
 /** Source: RFC 6455, 7.4, and the IANA close code registry. */
@@ -215,12 +218,14 @@ class Connection implements Stream {
           false,
           request.isolation,
         );
-        const page = await renderNext(this.#session, subscription.poll, httpWaitMsMax, request);
-        for (const [i, record] of page.records.entries()) {
+        const layout = { kind: "messages", id, positions: new Map(positions) } as const;
+        const page = await subscription.poll.next(httpRecordsMax, httpWaitMsMax);
+        const lines = await renderPage(this.#session, page, layout, request);
+        for (const message of decoder.decode(lines).split("\n").slice(0, -1)) {
           // Decoding can make a page larger than the socket's buffer.
           while (this.#drained !== null) await this.#drained.promise;
           if (!isActive()) return;
-          this.#send(`{"id":${id},"next":"${page.positions[i]}","record":${record}}`);
+          this.#send(message);
         }
         await this.#drained?.promise;
       }

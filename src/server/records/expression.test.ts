@@ -1,0 +1,36 @@
+import { expect, test } from "bun:test";
+import { compileExpression } from "./expression.ts";
+
+function matches(text: string, value = '{"id":9007199254740993,"total":10.5,"n":2.0,"l":[1,2]}') {
+  const headers = [{ key: "h", value: Buffer.from("x") }];
+  const record = { offset: 0, timestamp: 0, key: Buffer.from("k"), value: Buffer.from(value) };
+  return compileExpression(text)(0, { ...record, headers }, () => null);
+}
+
+test("search: expressions compare 64-bit integers exactly, and mix them with decimals", () => {
+  expect(matches("value.id == 9007199254740992")).toBe(false);
+  for (const text of [
+    "value.id == 9007199254740993",
+    'value.total > 10 && value.n == 2 && headers.h == "x" && key.startsWith("k")',
+    '!has(value.x) && offset == 0 && time < timestamp("2020-01-01T00:00:00Z")',
+    'value.l.exists(a, value.l.all(b, b <= a && key.matches("^k")))',
+  ])
+    expect(matches(text), text).toBe(true);
+  for (const text of ["value.constructor == 1", "fetch('/')", "value.id ==", "value.id", "1"])
+    expect(() => matches(text), text).toThrow();
+});
+
+test("search: matches() uses RE2, in which no pattern backtracks", () => {
+  expect(matches('value.matches("(a+)+b|c$")', `${"a".repeat(5000)}c`)).toBe(true);
+  expect(() => matches('value.matches("(?=a)")')).toThrow("the pattern is invalid");
+  expect(() => matches("key.matches(key)")).toThrow("string literal");
+});
+
+test.each([
+  "cel.bind(a, key + key, cel.bind(b, a + a, cel.bind(c, b + b, c + c))) == ''",
+  "{'a': [bytes(bytes(bytes(bytes(key).hex()).hex()).hex()).base64()]} == {}",
+  "key.split('').join(key) == ''",
+  "value.l.all(a, value.l.all(b, value.l.all(c, true)))",
+])("search: %s is rejected, because it can grow too fast", (text) => {
+  expect(() => compileExpression(text)).toThrow(/more than|not supported/);
+});

@@ -1,0 +1,123 @@
+// Search expressions in CEL (https://cel.dev). An expression is interpreted, always terminates and can
+// reach nothing but the record. Its worker is terminated if it takes too long or grows too much. That
+// cannot interrupt one huge allocation or a backtracking regex, so `restrict` rules those out.
+
+import { type ASTNode, Environment } from "@marcbachmann/cel-js";
+import type { RecordPart } from "../../contracts/log/schema_frame.ts";
+import { compileRegex, type Regex } from "../../text/regex.ts";
+import type { StoredRecord } from "../../wire/records.ts";
+import type { Decoded } from "../registry/serde.ts";
+import { decodeUtf8 } from "./record_json.ts";
+
+/** Each of these can double the size of a string or list. */
+const doublings = new Set(["+", "hex", "base64"]);
+const doublingsMax = 3;
+const loops = new Set(["all", "exists", "exists_one", "filter", "map"]);
+const loopDepthMax = 2;
+const patternsMax = 4;
+
+/** The patterns of the expression that is being evaluated. */
+let patterns = new Map<string, Regex>();
+
+const environment = new Environment({ limits: { maxAstNodes: 1000, maxDepth: 32 } })
+  .registerVariable("key", "dyn")
+  .registerVariable("value", "dyn")
+  .registerVariable("headers", "map")
+  .registerVariable("partition", "int")
+  .registerVariable("offset", "int")
+  .registerVariable("time", "dyn")
+  .registerFunction(
+    "string.matchesRe2(string): bool",
+    (text: string, pattern: string) => patterns.get(pattern)?.matches(text) === true,
+  );
+
+type Decode = (part: RecordPart) => Decoded;
+
+/** Throws if the record lacks a field that the expression uses, or has one of another type. */
+export type Predicate = (partition: number, record: StoredRecord, decode: Decode) => boolean;
+
+/** Throws if the expression is invalid. */
+export function compileExpression(text: string): Predicate {
+  const evaluate = environment.parse(text);
+  const usage: Usage = { doublings: 0, patterns: new Map(), variables: new Set() };
+  restrict(evaluate.ast, 0, usage);
+  const { error, type } = evaluate.check();
+  if (error) throw error;
+  if (type !== "bool" && type !== "dyn") throw new Error("the result is not true or false");
+  const [usesKey, usesValue, usesHeaders, usesTime] = ["key", "value", "headers", "time"].map(
+    (name) => usage.variables.has(name),
+  );
+  return (partition, { key, value, headers, offset, timestamp }, decode) => {
+    patterns = usage.patterns;
+    const result: unknown = evaluate({
+      key: usesKey && valueOf(key, decode("key")),
+      value: usesValue && valueOf(value, decode("value")),
+      headers: usesHeaders && new Map(headers.map((each) => [each.key, textOf(each.value)])),
+      partition: BigInt(partition),
+      offset: BigInt(offset),
+      time: usesTime && (timestamp < 0 ? null : new Date(timestamp)),
+    });
+    if (typeof result !== "boolean") throw new Error("the result is not true or false");
+    return result;
+  };
+}
+
+interface Usage {
+  doublings: number;
+  readonly patterns: Map<string, Regex>;
+  readonly variables: Set<string>;
+}
+
+function restrict(node: ASTNode, loopDepth: number, usage: Usage): void {
+  if (node.op === "value") return;
+  if (node.op === "id") return void usage.variables.add(node.args);
+  const name = node.op === "rcall" ? node.args[0] : node.op;
+  if (name === "join") throw new Error("join() is not supported");
+  if (doublings.has(name) && (usage.doublings += 1) > doublingsMax)
+    throw new Error(`it uses +, hex() and base64() more than ${doublingsMax} times`);
+  if (loops.has(name) && node.op === "rcall" && loopDepth >= loopDepthMax)
+    throw new Error(`its loops are nested more than ${loopDepthMax} deep`);
+  if (node.op === "rcall" && name === "matches") {
+    addPattern(node.args[2][0], usage.patterns);
+    // The library's own `matches` uses JavaScript's backtracking engine.
+    node.args[0] = "matchesRe2";
+  }
+  const children: readonly unknown[] = [node.args].flat(3);
+  for (const child of children) {
+    if (typeof child !== "object") continue;
+    const isBody = node.op === "rcall" && loops.has(name) && child !== node.args[1];
+    restrict(child as ASTNode, loopDepth + Number(isBody), usage); // proof: operands are names or nodes
+  }
+}
+
+function addPattern(node: ASTNode | undefined, known: Usage["patterns"]): void {
+  if (typeof node?.args !== "string" || node.op !== "value")
+    throw new Error("the argument of matches() must be a string literal");
+  if (known.size >= patternsMax) throw new Error(`it has more than ${patternsMax} patterns`);
+  // As CEL specifies, the pattern may match any part of the text.
+  const regex = compileRegex(`(?s:.*)(?:${node.args})(?s:.*)`);
+  if (typeof regex === "string") throw new Error(`the pattern is invalid: ${regex}`);
+  known.set(node.args, regex);
+}
+
+function textOf(bytes: Uint8Array | null): unknown {
+  return bytes && (decodeUtf8(bytes) ?? bytes);
+}
+
+/** JSON is parsed, other text is a string, and the rest is bytes. */
+function valueOf(bytes: Uint8Array | null, decoded: Decoded): unknown {
+  if (decoded !== null) return "json" in decoded ? JSON.parse(decoded.json, keepIntegers) : bytes;
+  const text = textOf(bytes);
+  if (typeof text !== "string" || !/^\s*([-{[\d]|true|false)/.test(text)) return text;
+  try {
+    return JSON.parse(text, keepIntegers);
+  } catch {
+    return text;
+  }
+}
+
+/** Integers become CEL's `int`, with all 64 bits. */
+function keepIntegers(_key: string, value: unknown, parsed?: { source?: string }): unknown {
+  const source = typeof value === "number" ? (parsed?.source ?? "") : "";
+  return /^-?\d{1,20}$/.test(source) ? BigInt(source) : value;
+}

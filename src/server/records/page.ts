@@ -1,0 +1,42 @@
+// The records of one HTTP or RPC response. They stay in uncompressed batches until they are rendered,
+// so that another thread can render them.
+
+import { elementAt } from "../../base/arrays.ts";
+import { assert } from "../../base/assert.ts";
+import { readBatch, type StoredRecord } from "../../wire/records.ts";
+import { isRejected } from "../../wire/rejection.ts";
+
+export type PageRecord = readonly [partition: number, record: StoredRecord];
+
+export class Page {
+  readonly batches: Uint8Array[] = [];
+  /** The partition of each batch. */
+  readonly partitions: number[] = [];
+  count = 0;
+  headerCount = 0;
+  size = 0;
+
+  add(partition: number, part: { batch: Uint8Array; count: number; headerCount: number }): void {
+    this.batches.push(part.batch);
+    this.partitions.push(partition);
+    this.count += part.count;
+    this.headerCount += part.headerCount;
+    this.size += part.batch.length;
+  }
+}
+
+/** Builds an object for each record. */
+export function recordsOf(page: Pick<Page, "batches" | "partitions">): PageRecord[] {
+  return page.batches.flatMap((batch, i) => {
+    const records = readBatch(batch);
+    assert(!isRejected(records), "a poll has checked the records of a page");
+    return records.map((record): PageRecord => [elementAt(page.partitions, i), record]);
+  });
+}
+
+/** Formats positions as `partition:offset,...`, as used by `from` and event IDs. */
+export function formatPositions(positions: ReadonlyMap<number, number>): string {
+  let text = "";
+  for (const [partition, at] of positions) text += `${text === "" ? "" : ","}${partition}:${at}`;
+  return text;
+}

@@ -1,0 +1,87 @@
+// The data thread's side of the record workers. Searches and renderings have separate pools, so that
+// a slow expression cannot delay a consumer.
+
+import { availableParallelism } from "node:os";
+import { inlineRecordsMax, inlineRenderBytesMax } from "../../base/limits.ts";
+import type { SchemaId } from "../../contracts/log/schema_frame.ts";
+import { libraryPath } from "../../storage/storage.ts";
+import { Problem } from "../gateway/problems.ts";
+import type { Session } from "../gateway/session.ts";
+import { WorkerError, WorkerPool } from "../process/worker_pool.ts";
+import { resolveSchemas, type Schemas } from "../registry/serde.ts";
+import { type Page, recordsOf } from "./page.ts";
+import type { Formats } from "./record_json.ts";
+import { type Layout, type Rendered, render } from "./render.ts";
+import type { ScanResult, ScanTask } from "./scan.ts";
+import { recordStats } from "./stats.ts";
+
+export interface RenderTask {
+  readonly kind: "render";
+  readonly batches: Uint8Array;
+  readonly partitions: number[];
+  readonly layout: Layout;
+  readonly formats: Formats;
+  /** Null asks for the IDs of the schemas, if the page needs any. */
+  readonly schemas: Schemas | null;
+}
+
+export type RenderResult = Rendered | { readonly missing: readonly SchemaId[] };
+
+const limits = { taskMsMax: 5000, growthBytesMax: 512 * 1024 * 1024, idleMsMax: 60_000 };
+/** Leaves most cores to the data thread and the storage engine. */
+const workersMax = Math.min(4, Math.ceil(availableParallelism() / 4));
+
+const pools: Partial<Record<"scan" | "render", WorkerPool<ScanTask | RenderTask, unknown>>> = {};
+
+/** Transfers `task.batches`. A request runs one task at a time, which bounds the queue. */
+async function run<Result>(task: ScanTask | RenderTask, remedy: string): Promise<Result> {
+  const pool = (pools[task.kind] ??= new WorkerPool("record", {
+    workersMax,
+    limits,
+    setup: libraryPath(),
+    onFailure: () => (recordStats.terminations += 1),
+  }));
+  recordStats.tasks[task.kind] += 1;
+  try {
+    return (await pool.run(task)) as Result; // proof: the worker ran that task
+  } catch (error) {
+    if (!(error instanceof WorkerError && error.hasStarted)) throw error;
+    throw new Problem("too-expensive", `a record was abandoned, because ${error.message}. ${remedy}`);
+  }
+}
+
+export async function runScan(task: ScanTask): Promise<ScanResult> {
+  const remedy = `Simplify the expression, or narrow the search. It stopped in partition ${task.partition} after offset ${task.start}.`;
+  const result = await run<ScanResult | { readonly error: string }>(task, remedy);
+  if (!("error" in result)) return result;
+  throw new Problem(
+    "validation",
+    `the expression is invalid: ${result.error}. An example is: value.total > 100 && key.startsWith("a")`,
+    { pointer: "/expression" },
+  );
+}
+
+/** Schemas are untrusted, so the `schema` format needs a worker at any size. */
+export async function renderPage(
+  session: Session,
+  page: Page,
+  layout: Layout,
+  { keyFormat, valueFormat }: Formats = {},
+): Promise<Uint8Array<ArrayBuffer>> {
+  const formats = { keyFormat, valueFormat };
+  const needsSchemas = page.count > 0 && (keyFormat === "schema" || valueFormat === "schema");
+  const isSmall =
+    page.count + page.headerCount <= inlineRecordsMax && page.size <= inlineRenderBytesMax;
+  const onWorker = (schemas: Schemas | null) => {
+    const batches = new Uint8Array(Bun.concatArrayBuffers(page.batches));
+    const { partitions } = page;
+    const task = { kind: "render", batches, partitions, layout, formats, schemas } as const;
+    return run<RenderResult>(task, "Request fewer records, or another format.");
+  };
+  let result: RenderResult = await (isSmall && !needsSchemas
+    ? render(recordsOf(page), layout, formats)
+    : onWorker(null));
+  while ("missing" in result) result = await onWorker(await resolveSchemas(session, result.missing));
+  if ("error" in result) throw new Problem("not-acceptable", result.error);
+  return result.body;
+}

@@ -1,0 +1,105 @@
+// Renders a page of records as the body of a response. A small page is rendered on the data thread,
+// and a large one by the same code on a worker.
+
+import { jsonDepthMax } from "../../base/limits.ts";
+import { JsonScanner } from "../../text/json_scanner.ts";
+import { formatPositions, type PageRecord } from "./page.ts";
+import { decodeUtf8, type Formats, renderRecord } from "./record_json.ts";
+import type { SchemaDecoder } from "./schema_decoder.ts";
+
+/** `positions` are the next offsets before the page. */
+export type Layout =
+  | { readonly kind: "object"; readonly fields: Readonly<Record<string, string | null>> }
+  | { readonly kind: "lines" }
+  | { readonly kind: "events"; readonly positions: ReadonlyMap<number, number> }
+  | {
+      readonly kind: "messages";
+      readonly id: number;
+      readonly positions: ReadonlyMap<number, number>;
+    }
+  | { readonly kind: "values"; readonly delimiter: string }
+  | { readonly kind: "msgpack"; readonly next: string }
+  | { readonly kind: "protobuf" }
+  | { readonly kind: "rest-proxy"; readonly topic: string; readonly isJson: boolean };
+
+/** `error` says why the layout cannot represent a record. */
+export type Rendered = { readonly body: Uint8Array<ArrayBuffer> } | { readonly error: string };
+
+const encoder = new TextEncoder();
+
+export async function render(
+  page: readonly PageRecord[],
+  layout: Layout,
+  formats: Formats,
+  schemas?: SchemaDecoder,
+): Promise<Rendered> {
+  const json = ([partition, record]: PageRecord): string => {
+    const key = formats.keyFormat === "schema" ? schemas?.decode(record, "key") : null;
+    const value = formats.valueFormat === "schema" ? schemas?.decode(record, "value") : null;
+    return renderRecord(partition, record, formats, key, value);
+  };
+  const text = (body: string) => ({ body: encoder.encode(body) });
+  switch (layout.kind) {
+    case "object":
+      return text(`{"records":[${page.map(json).join()}],${JSON.stringify(layout.fields).slice(1)}`);
+    case "lines":
+      return text(page.map((each) => `${json(each)}\n`).join(""));
+    case "events":
+    case "messages": {
+      const positions = new Map(layout.positions);
+      const entries = page.map((each) => {
+        const next = formatPositions(positions.set(each[0], each[1].offset + 1));
+        return layout.kind === "events"
+          ? `event: record\nid: ${next}\ndata: ${json(each)}\n\n`
+          : `{"id":${layout.id},"next":"${next}","record":${json(each)}}\n`;
+      });
+      return text(entries.join(""));
+    }
+    case "values": {
+      const delimiter = encoder.encode(layout.delimiter);
+      const parts = page.flatMap(([, { value }]) => (value ? [value, delimiter] : [delimiter]));
+      return { body: new Uint8Array(Bun.concatArrayBuffers(parts)) };
+    }
+    case "msgpack":
+      return { body: (await import("./record_msgpack.ts")).encodeMsgpackPage(page, layout.next) };
+    case "protobuf":
+      return { body: (await import("../listeners/rpc/record_message.ts")).encodeRecords(page) };
+    case "rest-proxy":
+      return renderForRestProxy(page, layout.topic, layout.isJson);
+  }
+}
+
+function renderForRestProxy(page: readonly PageRecord[], topic: string, isJson: boolean): Rendered {
+  const encode = (bytes: Uint8Array | null): string | null => {
+    if (bytes === null) return "null";
+    return isJson ? asJson(bytes) : `"${bytes.toBase64()}"`;
+  };
+  const records: string[] = [];
+  for (const [partition, record] of page) {
+    const [key, value] = [encode(record.key), encode(record.value)];
+    if (key === null || value === null) {
+      const subject = `record at offset ${record.offset} in topic:partition ${topic}:${partition}`;
+      return {
+        error: `Unable to serialize ${key === null ? "key" : "value"} of ${subject}. Accept application/vnd.kafka.binary.v2+json instead.`,
+      };
+    }
+    records.push(
+      `{"topic":"${topic}","key":${key},"value":${value},"partition":${partition},"offset":${record.offset}}`,
+    );
+  }
+  return { body: encoder.encode(`[${records.join()}]`) };
+}
+
+const scanner = new JsonScanner();
+
+/** Returns null unless the bytes are a JSON text. */
+function asJson(bytes: Uint8Array): string | null {
+  if (scanner.reset(bytes).measureDepth() > jsonDepthMax) return null;
+  const text = decodeUtf8(bytes);
+  try {
+    JSON.parse(text ?? "");
+    return text;
+  } catch {
+    return null;
+  }
+}

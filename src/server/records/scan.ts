@@ -1,0 +1,337 @@
+// Finds the records that match a filter in the stored batches of one partition. It runs on a worker.
+//
+// A record passes two stages. The first compares its bytes in place and allocates nothing. Only a
+// record that may match becomes an object, for its schemas, the expression and the rendering.
+
+import { viewOf } from "../../base/arrays.ts";
+import {
+  decodedBytesMax,
+  decodedHeadersMax,
+  decompressedBatchBytesMax,
+} from "../../base/limits.ts";
+import { type RecordPart, type SchemaId, schemaHeaders } from "../../contracts/log/schema_frame.ts";
+import { attempt } from "../../registry/formats/tasks.ts";
+import {
+  batchBaseOffset,
+  batchBytes,
+  batchEndOffset,
+  batchHeaderBytes,
+  RecordCursor,
+} from "../../wire/batch.ts";
+import { type AbortedTransaction, BatchFilter } from "../../wire/markers.ts";
+import { recordAt, type StoredRecord } from "../../wire/records.ts";
+import { Varints } from "../../wire/varints.ts";
+import type { Decoded, Schemas } from "../registry/serde.ts";
+import { decompressRecords } from "../validation/compression.ts";
+import { compileExpression, type Predicate } from "./expression.ts";
+import { type Formats, renderRecord } from "./record_json.ts";
+import { SchemaDecoder } from "./schema_decoder.ts";
+
+/** A record matches if it meets every condition that is present. */
+export interface Filter {
+  readonly key?: Uint8Array | undefined;
+  readonly text?: string | undefined;
+  readonly headers?: readonly { readonly key: string; readonly value?: string }[] | undefined;
+  readonly expression?: string | undefined;
+}
+
+export interface ScanTask {
+  readonly kind: "scan";
+  readonly partition: number;
+  /** As fetched at offset `start`. */
+  readonly batches: Uint8Array;
+  readonly aborted: readonly AbortedTransaction[] | null;
+  readonly start: number;
+  readonly end: number;
+  readonly filter: Filter;
+  readonly formats: Formats;
+  readonly schemas: Schemas;
+  readonly limit: number;
+  /** Returns the last `limit` matches in reverse, instead of stopping at the first `limit`. */
+  readonly isNewestFirst: boolean;
+}
+
+export interface ScanResult {
+  /** The matches as JSON, separated by commas. */
+  readonly body: Uint8Array<ArrayBuffer>;
+  readonly count: number;
+  /** The result covers the offsets [start, end). */
+  readonly start: number;
+  readonly end: number;
+  readonly scanned: number;
+  /** Records that could not be tested, and the last reason. */
+  readonly failed: number;
+  readonly failure: string;
+  /** Schemas that the records from `end` on need. */
+  readonly missing: readonly SchemaId[];
+}
+
+/** A task ends after this long, so that searches take turns and notice a cancellation. */
+const sliceMs = 50;
+const missingMax = 256;
+/** Text is searched in strings of this size, which stay in the CPU's cache. */
+const textWindowBytes = 256 * 1024;
+const bothParts = ["key", "value"] as const;
+const encoder = new TextEncoder();
+
+let compiled: { readonly text: string; readonly predicate: Predicate } | null = null;
+
+/** Returns `error` if the expression is invalid. */
+export function scan(task: ScanTask): ScanResult | { readonly error: string } {
+  const text = task.filter.expression;
+  if (text === undefined) return new Scan(task, null).run();
+  if (compiled?.text !== text) {
+    const outcome = attempt(() => compileExpression(text));
+    if (outcome.kind === "error") return { error: firstLine(outcome.message) };
+    compiled = { text, predicate: outcome.value };
+  }
+  return new Scan(task, compiled.predicate).run();
+}
+
+class Scan {
+  readonly #task: ScanTask;
+  readonly #predicate: Predicate | null;
+  readonly #text: TextFinder | null;
+  readonly #headers: readonly { key: Uint8Array; value: Uint8Array | undefined }[];
+  readonly #schemas: SchemaDecoder;
+  readonly #decodedParts: readonly RecordPart[];
+  readonly #fields = new Varints();
+  readonly #matches: { offset: number; json: string }[] = [];
+  #chars = 0;
+  #scanned = 0;
+  #failed = 0;
+  #failure = "";
+  /** All records below this offset have been tested. */
+  #next: number;
+  #deadline = Number.POSITIVE_INFINITY;
+
+  constructor(task: ScanTask, predicate: Predicate | null) {
+    const { text, headers = [] } = task.filter;
+    this.#task = task;
+    this.#predicate = predicate;
+    this.#text = text === undefined ? null : new TextFinder(text);
+    this.#headers = headers.map(({ key, value }) => ({
+      key: encoder.encode(key),
+      value: value === undefined ? undefined : encoder.encode(value),
+    }));
+    this.#schemas = new SchemaDecoder(task.schemas);
+    this.#decodedParts = bothParts.filter(
+      (part) => text !== undefined || predicate !== null || task.formats[`${part}Format`] === "schema",
+    );
+    this.#next = task.start;
+  }
+
+  run(): ScanResult {
+    const { batches, aborted, start, end, limit, isNewestFirst } = this.#task;
+    const view = viewOf(batches);
+    const filter = new BatchFilter(aborted);
+    for (let at = 0; at + batchHeaderBytes <= batches.length; at += batchBytes(view, at)) {
+      const batchEnd = at + batchBytes(view, at);
+      if (batchEnd > batches.length) break;
+      const isWanted = batchBaseOffset(view, at) < end && filter.accept(view, at);
+      if (isWanted && !this.#scanBatch(batches.subarray(at, batchEnd))) break;
+      this.#advance(Math.min(end, batchEndOffset(view, at)));
+      if (batchEndOffset(view, at) >= end || this.#isFull()) break;
+    }
+    const kept = this.#matches.slice(-limit);
+    const first = kept.length < this.#matches.length ? kept[0]?.offset : undefined;
+    if (isNewestFirst) kept.reverse();
+    return {
+      body: encoder.encode(kept.map(({ json }) => json).join()),
+      count: kept.length,
+      start: first ?? start,
+      end: this.#next,
+      scanned: this.#scanned,
+      failed: this.#failed,
+      failure: this.#failure,
+      missing: [...this.#schemas.missing],
+    };
+  }
+
+  /** After a record that lacks a schema, the scan only collects further IDs. */
+  #advance(offset: number): void {
+    if (this.#schemas.missing.size === 0) this.#next = Math.max(this.#next, offset);
+  }
+
+  #isFull(): boolean {
+    const { limit, isNewestFirst } = this.#task;
+    return (
+      (!isNewestFirst && this.#matches.length >= limit) ||
+      this.#chars >= decodedBytesMax ||
+      this.#schemas.isHalfSpent ||
+      this.#schemas.missing.size >= missingMax ||
+      performance.now() > this.#deadline
+    );
+  }
+
+  /** Returns false if the task ends within this batch. */
+  #scanBatch(batch: Uint8Array): boolean {
+    const { start, end } = this.#task;
+    const startedAt = performance.now();
+    const records = decompressRecords(batch, decompressedBatchBytesMax);
+    if (typeof records === "string") return this.#fail("it is in a malformed batch");
+    // The next task would decompress this batch again, so most of the time must go to records.
+    const now = performance.now();
+    this.#deadline = Math.min(this.#deadline, now + Math.max(sliceMs, 4 * (now - startedAt)));
+    const cursor = new RecordCursor(batch, records);
+    const baseOffset = batchBaseOffset(viewOf(batch), 0);
+    this.#fields.reset(records);
+    this.#text?.reset(records);
+    while (cursor.next()) {
+      const offset = baseOffset + cursor.offsetDelta;
+      if (offset < start) continue;
+      if (offset >= end) return true;
+      const mayMatch = this.#mayMatch(cursor, records);
+      if (mayMatch) this.#advance(offset);
+      if (mayMatch && cursor.headerCount > decodedHeadersMax)
+        this.#fail(`it has more than ${decodedHeadersMax} headers`);
+      else if (mayMatch) this.#test(recordAt(cursor, records));
+      if (this.#schemas.missing.size === 0) this.#scanned += 1;
+      if (!mayMatch) continue;
+      this.#advance(offset + 1);
+      if (this.#isFull()) return false;
+    }
+    return !cursor.isMalformed || this.#fail("it is in a malformed batch");
+  }
+
+  #fail(reason: string): true {
+    if (this.#schemas.missing.size > 0) return true;
+    this.#failed += 1;
+    this.#failure = reason;
+    return true;
+  }
+
+  /** Decides the key and the headers, and rules out most records for the text. */
+  #mayMatch(cursor: RecordCursor, records: Uint8Array): boolean {
+    const { key } = this.#task.filter;
+    const { keyStart, keyEnd, end } = cursor;
+    if (key !== undefined && !(cursor.hasKey && isAt(records, keyStart, keyEnd - keyStart, key)))
+      return false;
+    if (this.#text === null && this.#headers.length === 0) return true;
+    const fields = this.#fields;
+    fields.position = keyEnd;
+    const valueSize = Math.max(0, fields.int32(end));
+    const valueStart = fields.position;
+    for (const header of this.#headers)
+      if (!this.#hasHeader(valueStart + valueSize, end, header.key, header.value)) return false;
+    if (this.#text === null || this.#text.occursIn(keyStart, end)) return true;
+    // The text may appear only once the record is decoded.
+    return (
+      (keyEnd > keyStart && records[keyStart] === 0) ||
+      (valueSize > 0 && records[valueStart] === 0) ||
+      (cursor.headerCount > 0 &&
+        (this.#hasHeader(valueStart + valueSize, end, valueSchemaHeader) ||
+          this.#hasHeader(valueStart + valueSize, end, keySchemaHeader)))
+    );
+  }
+
+  #hasHeader(start: number, end: number, key: Uint8Array, value?: Uint8Array): boolean {
+    const fields = this.#fields;
+    fields.position = start;
+    for (let remaining = fields.int32(end); remaining > 0; remaining -= 1) {
+      const keySize = fields.int32(end);
+      const isKey = isAt(fields.bytes, fields.position, keySize, key);
+      fields.position += keySize;
+      const size = fields.int32(end);
+      if (isKey && (value === undefined || isAt(fields.bytes, fields.position, size, value)))
+        return true;
+      fields.position += Math.max(0, size);
+    }
+    return false;
+  }
+
+  #test(record: StoredRecord): void {
+    const { partition, formats } = this.#task;
+    this.#schemas.require(record, this.#decodedParts);
+    if (this.#schemas.missing.size > 0) return;
+    const decoded: Partial<Record<RecordPart, Decoded>> = {};
+    const decode = (part: RecordPart) => (decoded[part] ??= this.#schemas.decode(record, part));
+    if (this.#text?.isInRecord(record, decode) === false) return;
+    const outcome = attempt(() => this.#predicate?.(partition, record, decode) ?? true);
+    if (outcome.kind === "error") return void this.#fail(firstLine(outcome.message));
+    if (!outcome.value) return;
+    const [key, value] = bothParts.map((part) =>
+      formats[`${part}Format`] === "schema" ? decode(part) : null,
+    );
+    const json = renderRecord(partition, record, formats, key, value);
+    this.#matches.push({ offset: record.offset, json });
+    this.#chars += json.length;
+  }
+}
+
+const keySchemaHeader = encoder.encode(schemaHeaders.key);
+const valueSchemaHeader = encoder.encode(schemaHeaders.value);
+
+/** Whether the `size` bytes at `start` equal `expected`. */
+function isAt(bytes: Uint8Array, start: number, size: number, expected: Uint8Array): boolean {
+  if (size !== expected.length) return false;
+  // Keys often share a prefix.
+  for (let i = size - 1; i >= 0; i -= 1) if (bytes[start + i] !== expected[i]) return false;
+  return true;
+}
+
+function firstLine(message: string): string {
+  return message.split("\n", 1).join();
+}
+
+/** One character per byte, so that positions in the string are positions in the bytes. */
+function latin1(bytes: Uint8Array, start = 0, end = bytes.length): string {
+  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("latin1", start, end);
+}
+
+/** Finds text in UTF-8 bytes, ignoring case. It searches many records at a time. */
+class TextFinder {
+  readonly #pattern: RegExp;
+  #records: Uint8Array = new Uint8Array(0);
+  /** The bytes [#start, #end) of the records, and the next occurrence in them. */
+  #window = "";
+  #start = 0;
+  #end = 0;
+  #found = -1;
+
+  constructor(text: string) {
+    const escape = (char: string) => encoder.encode(char).toHex().replace(/../g, "\\x$&");
+    const parts = Array.from(text, (char) => {
+      const cases = new Set([char, char.toLowerCase(), char.toUpperCase()].map(escape));
+      return char < "\x80" ? `[${[...cases].join("")}]` : `(?:${[...cases].join("|")})`;
+    });
+    this.#pattern = new RegExp(parts.join(""), "g");
+  }
+
+  reset(records: Uint8Array): void {
+    this.#records = records;
+    this.#end = 0;
+  }
+
+  /** Whether an occurrence starts in [start, end). Successive calls must move forward. */
+  occursIn(start: number, end: number): boolean {
+    if (end > this.#end) {
+      this.#start = start;
+      this.#end = Math.min(this.#records.length, Math.max(end, start + textWindowBytes));
+      this.#window = latin1(this.#records, start, this.#end);
+      this.#found = -1;
+    }
+    if (this.#found < start) this.#found = this.#start + this.#find(this.#window, start - this.#start);
+    return this.#found < end;
+  }
+
+  /** Unlike `occursIn`, ignores an occurrence that spans two fields. */
+  isInRecord({ key, value, headers }: StoredRecord, decode: (part: RecordPart) => Decoded): boolean {
+    const has = (field: Uint8Array | string | null): boolean =>
+      field !== null &&
+      this.#find(latin1(typeof field === "string" ? Buffer.from(field) : field), 0) < Infinity;
+    const hasDecoded = (decoded: Decoded) => decoded !== null && "json" in decoded && has(decoded.json);
+    return (
+      has(key) ||
+      has(value) ||
+      headers.some((header) => has(header.key) || has(header.value)) ||
+      hasDecoded(decode("key")) ||
+      hasDecoded(decode("value"))
+    );
+  }
+
+  #find(text: string, from: number): number {
+    this.#pattern.lastIndex = from;
+    return this.#pattern.exec(text)?.index ?? Number.POSITIVE_INFINITY;
+  }
+}

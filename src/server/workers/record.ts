@@ -1,0 +1,32 @@
+// Entry point of a record worker, which searches stored batches or renders a page of records.
+
+import { library } from "../../storage/storage.ts";
+import { batchesOf } from "../../wire/batch.ts";
+import { serveTasks, transferList } from "../process/worker_pool.ts";
+import { recordsOf } from "../records/page.ts";
+import type { RenderResult, RenderTask } from "../records/record_workers.ts";
+import { render } from "../records/render.ts";
+import type { ScanTask } from "../records/scan.ts";
+import { SchemaDecoder } from "../records/schema_decoder.ts";
+
+async function renderTask(task: RenderTask): Promise<RenderResult> {
+  const { partitions, layout, formats } = task;
+  const page = recordsOf({ batches: [...batchesOf(task.batches)], partitions });
+  const schemas = new SchemaDecoder(task.schemas ?? new Map());
+  const parts = (["key", "value"] as const).filter((part) => formats[`${part}Format`] === "schema");
+  if (task.schemas === null && parts.length > 0)
+    for (const [, record] of page) schemas.require(record, parts);
+  if (schemas.missing.size > 0) return { missing: [...schemas.missing] };
+  return render(page, layout, formats, schemas);
+}
+
+async function run(task: RenderTask | ScanTask): Promise<object> {
+  return task.kind === "render" ? renderTask(task) : (await import("../records/scan.ts")).scan(task);
+}
+
+serveTasks<string, RenderTask | ScanTask, object>((libraryPath) => {
+  // For LZ4 and Snappy. The same code has already decompressed each stored batch once.
+  library(libraryPath);
+  return (task, respond) =>
+    void run(task).then((result) => respond(result, transferList(result)), reportError);
+});

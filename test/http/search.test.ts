@@ -1,0 +1,175 @@
+// POST /v1/topics/:topic/search, and the CLI on top of it.
+
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import { Client } from "../../src/client/client.ts";
+import type { SearchRequest } from "../../src/server/listeners/http/api.ts";
+import { cli } from "../harness/process/cli.ts";
+import { get, type HttpServer, send, slugOf, startHttp } from "./http.ts";
+
+let node: HttpServer;
+const count = 30_000;
+const epoch = Date.parse("2026-01-01T00:00:00Z");
+const timeOf = (id: number) => new Date(epoch + id * 1000).toISOString();
+const post = (path: string, body: unknown) => send(node.base() + path, "POST", body);
+const searchOnce = (body: SearchRequest, topic = "orders") =>
+  post(`/v1/topics/${topic}/search`, body);
+
+/** Follows `next` to the end. */
+async function search(request: SearchRequest, topic = "orders") {
+  const all = { records: [] as any[], scanned: 0, requests: 0 };
+  for (let ranges: string | null = ""; ranges !== null; all.requests += 1) {
+    const { status, body } = await searchOnce({ ...request, ...(ranges && { ranges }) }, topic);
+    expect(status, body.detail).toBe(200);
+    all.records.push(...body.records);
+    all.scanned += body.scanned;
+    ranges = body.next;
+  }
+  return { ...all, ids: all.records.map(({ value }) => value?.id).sort((a, b) => a - b) };
+}
+
+async function metric(name: string): Promise<number> {
+  const { body } = await get(`${node.base()}/metrics`);
+  const line = String(body)
+    .split("\n")
+    .find((each) => each.startsWith(`pyralog_${name}`));
+  return Number(line?.split(" ").at(-1));
+}
+
+beforeAll(async () => {
+  node = await startHttp();
+  const config = { "compression.type": "lz4", "retention.ms": -1 };
+  await post("/v1/topics", { name: "orders", partitions: 3, config });
+  await using client = new Client({ bootstrap: [node.server.address] });
+  const producer = client.producer();
+  for (let id = 0; id < count; id += 1) {
+    const note = id % 10_000 === 77 ? "Crème Brûlée" : Bun.SHA512.hash(`${id}`, "hex");
+    const headers = id % 5000 === 0 ? ([["retry", `${id % 2}${id}`]] as const) : [];
+    const value = JSON.stringify({ id, note });
+    const record = { key: `c-${id % 15_000}`, value, headers, timestamp: epoch + id * 1000 };
+    producer.enqueue({ topic: "orders", ...record }, () => {});
+  }
+  await producer.flush();
+}, 120_000);
+
+afterAll(() => node.server.dispose());
+
+test("search: a key lookup reads one partition and names its partitioner", async () => {
+  const { body } = await searchOnce({ key: "c-42", timeoutMs: 60_000 });
+  expect(body.records.map(({ value }: any) => value.id)).toEqual([42, 15_042]);
+  expect(body.lookup).toEqual({ partitioner: "murmur2", partition: body.records[0].partition });
+  expect(body.scanned).toBeWithin(count / 4, count / 2);
+  expect(await search({ keyBase64: btoa("c-42"), partitioner: "any" })).toMatchObject({
+    ids: [42, 15_042],
+    scanned: count,
+  });
+});
+
+test.each<[SearchRequest, number[]]>([
+  [{ text: "CRÈME brûlée" }, [77, 10_077, 20_077]],
+  [{ text: "C-14999" }, [14_999, 29_999]],
+  [{ text: "RETRY", to: `time:${timeOf(10_000)}` }, [0, 5000]],
+  [{ headers: [{ key: "retry", value: "025000" }] }, [25_000]],
+  [{ headers: [{ key: "retry" }], expression: "value.id > 20000" }, [25_000]],
+  [{ from: `time:${timeOf(500)}`, to: `time:${timeOf(503)}` }, [500, 501, 502]],
+  [{ text: "crème", expression: 'key.matches("^c-[0-9]{2}$")' }, [77]],
+])("search: %j finds the same records in every order", async (request, ids) => {
+  for (const order of ["any", "oldest", "newest"] as const)
+    expect((await search({ ...request, order, limit: 2 })).ids).toEqual(ids);
+});
+
+test("search: pages have every match once, in the order of each partition", async () => {
+  for (const [order, sign] of [
+    ["any", 1],
+    ["newest", -1],
+  ] as const) {
+    const { records, requests } = await search({ text: "77", order, limit: 3000, timeoutMs: 0 });
+    const expected = Array.from({ length: count }, (_, id) => id).filter((id) =>
+      `${id} ${id % 15_000} ${Bun.SHA512.hash(`${id}`, "hex")}`.includes("77"),
+    );
+    expect(records.map(({ value }) => value.id).sort((a, b) => a - b)).toEqual(expected);
+    for (const each of Map.groupBy(records, ({ partition }) => partition).values())
+      expect(each).toEqual(each.toSorted((a, b) => sign * (a.offset - b.offset)));
+    expect(requests).toBeGreaterThan(3);
+  }
+});
+
+test("search: text and expressions see decoded Avro among bytes that only look framed", async () => {
+  const schema = { type: "record", name: "P", fields: [{ name: "id", type: "long" }] };
+  await post("/registry/subjects/avro-value/versions", { schema: JSON.stringify(schema) });
+  await post("/v1/topics", { name: "avro", partitions: 1 });
+  const records = Array.from({ length: 600 }, (_, i) => ({
+    keyBase64: Uint8Array.of(0, 9, 9, i >> 8, i, 0).toBase64(),
+    value: { id: 7000 + i },
+  }));
+  await post("/v1/topics/avro/records?valueSubject=avro-value", { records });
+  await post("/v1/topics/avro/records", { value: "plain" });
+  for (const order of ["any", "newest"] as const)
+    expect(await search({ text: "7555", valueFormat: "schema", order }, "avro")).toMatchObject({
+      ids: [7555],
+      scanned: 601,
+    });
+  const { body } = await searchOnce({ expression: "value.id == 7001" }, "avro");
+  expect(body).toMatchObject({ records: [{ offset: 1 }], failed: { count: 1 } });
+  expect(body.records[0].valueBase64 ?? body.records[0].value).not.toEqual({ id: 7001 });
+});
+
+test("search: invalid requests name their cause", async () => {
+  const errorOf = async (request: SearchRequest) => {
+    const result = await searchOnce(request);
+    return `${slugOf(result)}: ${result.body.detail}`;
+  };
+  expect(await errorOf({ expression: "valu > 1", from: "latest" })).toMatch(/^validation.*valu/);
+  expect(await errorOf({ to: "soon" })).toMatch(/^validation: to="soon"/);
+  expect(await errorOf({ ranges: "7:0-1" })).toStartWith("unknown-partition");
+  expect((await search({ ranges: "0:999999-9999999", order: "any" })).ids).toEqual([]);
+});
+
+test("[system] search: an expression that takes too long is ended, and others continue", async () => {
+  await post("/v1/topics", { name: "lists", partitions: 1 });
+  await post("/v1/topics/lists/records", { value: Array.from({ length: 100_000 }, (_, i) => i) });
+  const slow = searchOnce({ expression: "value.all(a, value.all(b, a + b >= 0))" }, "lists");
+  expect((await get(`${node.base()}/v1/topics/orders/records?limit=1000`)).status).toBe(200);
+  expect(slugOf(await slow)).toBe("too-expensive");
+  expect(await metric("record_worker_terminations_total")).toBe(1);
+  expect((await search({ key: "c-1" })).ids).toEqual([1, 15_001]);
+}, 120_000);
+
+test("search: the CLI prints the matches and the assumed partitioner", async () => {
+  const consume = (...args: string[]) =>
+    cli(["consume", "orders", "--http", node.base(), "--format", "%k %h\\n", ...args]);
+  const found = await consume("--key", "c-5000", "-H", "retry", "--where", "value.id > 5000");
+  expect(found.out).toBe("c-5000 retry=020000\n");
+  expect(found.err).toMatch(/reading only orders\/\d, assuming the murmur2 partitioner/);
+  expect((await consume("--key", "none")).err).toContain("--partitioner any");
+  const limited = await consume("--grep", "c-", "--from", timeOf(9), "--to", timeOf(99), "-n", "7");
+  expect(limited.out.trim().split("\n")).toHaveLength(7);
+});
+
+test("http: only a large page is rendered on a worker, with the same result", async () => {
+  const renderings = () => metric('record_worker_tasks_total{kind="render"}');
+  const read = async (limit: number) =>
+    (await get(`${node.base()}/v1/topics/orders/records?partition=0&limit=${limit}`)).body.records;
+  const before = await renderings();
+  const small = await read(50);
+  expect(await renderings()).toBe(before);
+  expect((await read(2000)).slice(0, 50)).toEqual(small);
+  expect(await renderings()).toBe(before + 1);
+});
+
+test("http: an event stream fetches a backlog of small records once", async () => {
+  await post("/v1/topics", { name: "tiny", partitions: 1 });
+  for (let i = 0; i < 5; i += 1)
+    await post("/v1/topics/tiny/records", { records: Array(7000).fill({ value: 1 }) });
+  const response = await fetch(`${node.base()}/v1/topics/tiny/records?from=earliest`, {
+    headers: { accept: "text/event-stream" },
+  });
+  let text = "";
+  for await (const chunk of response.body ?? []) {
+    text += Buffer.from(chunk).toString();
+    if (text.slice(-500).includes("id: 0:35000")) break;
+  }
+  expect(text.match(/^event: record$/gm)).toHaveLength(35_000);
+  expect(await metric('topic_fetched_bytes_total{topic="tiny"}')).toBe(
+    await metric('topic_produced_bytes_total{topic="tiny"}'),
+  );
+});
