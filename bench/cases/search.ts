@@ -3,7 +3,12 @@
 // and compares another topic's produce latency with that of an idle node.
 
 import { join } from "node:path";
-import { freePort, output, removeScratchDir, scratchDir } from "../../test/harness/process/child.ts";
+import {
+  freePort,
+  output,
+  removeScratchDir,
+  scratchDir,
+} from "../../test/harness/process/child.ts";
 import { nodeCommand } from "../../test/harness/servers/pyralog.ts";
 import { kcat } from "../../test/harness/tools/kcat.ts";
 import { needTool } from "../../test/harness/tools/tools.ts";
@@ -69,7 +74,7 @@ function pyralogSide(target: Target, workload: string): Side {
   const download = async (): Promise<number> => {
     let bytes = 0;
     for (let ranges: string | null = ""; ranges !== null; ) {
-      const response = await fetch(`${base}/v1/topics/${topic}/search`, {
+      const response: Response = await fetch(`${base}/v1/topics/${topic}/search`, {
         method: "POST",
         headers: { "content-type": "application/json" },
         body: JSON.stringify({ [field]: value, timeoutMs: 250, ...(ranges && { ranges }) }),

@@ -126,7 +126,9 @@ export async function callApi<T>(
   let response: Response;
   let body: unknown;
   const notice = setTimeout(
-    () => isRepeatable || printMessage(`waiting for ${address}; a change needs a majority of the nodes`),
+    () =>
+      isRepeatable ||
+      printMessage(`waiting for ${address}; a change needs a majority of the nodes`),
     noticeDelayMs,
   );
   try {

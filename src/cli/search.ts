@@ -102,7 +102,10 @@ export async function search(
 ): Promise<void> {
   const request = requestOf(options);
   const run = new SearchRun(target, await findHttpAddress(target), max, print);
-  const searches = selections.map(({ topic, ...rest }) => ({ topic, json: { ...request, ...rest } }));
+  const searches = selections.map(({ topic, ...rest }) => ({
+    topic,
+    json: { ...request, ...rest },
+  }));
   try {
     for (let isFirst = true; run.matches < max; isFirst = false) {
       try {
@@ -180,7 +183,9 @@ class SearchRun {
     if (failed !== undefined && !this.#hasFailed) {
       this.#hasFailed = true;
       this.line.clear();
-      printMessage(`skipping records that cannot be tested: ${escapeControls(failed.reason, true)}`);
+      printMessage(
+        `skipping records that cannot be tested: ${escapeControls(failed.reason, true)}`,
+      );
     }
     this.line.draw(
       `▏ ${count(this.matches)} found · ${count(this.scanned)} scanned · ${count(remaining)} left · ${topic}`,

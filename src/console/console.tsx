@@ -15,7 +15,7 @@ import { GroupsPage } from "./groups/groups_page.tsx";
 import { SchemasPage } from "./schemas/schemas_page.tsx";
 import { SubjectPage } from "./schemas/subject_page.tsx";
 import { SecurityPage } from "./security/security_page.tsx";
-import { Login } from "./shell/login.tsx";
+import { handleCallback, Login } from "./shell/login.tsx";
 import { applyTheme, Sidebar } from "./shell/sidebar.tsx";
 import { TopicPage } from "./topics/topic_page.tsx";
 import { TopicsPage } from "./topics/topics_page.tsx";
@@ -79,6 +79,7 @@ function Console() {
 
 restoreCredentials();
 applyTheme();
+await handleCallback();
 render(
   <QueryClientProvider client={queryClient}>
     <LocationProvider scope="/console">

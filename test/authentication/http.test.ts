@@ -222,3 +222,11 @@ test("authentication: a WebSocket needs credentials, and streams end with their 
   }
   socket.close();
 });
+
+test("authentication: only a password starts a session", async () => {
+  const { token } = (await call("POST /v1/sessions", basic(admin))).body;
+  const session = { authorization: `Session ${token}` };
+  expect((await call("GET /v1/whoami", session)).body.principal).toBe("User:admin");
+  for (const headers of [session, bearer(await node.issuer.token())])
+    expect(slugOf(await call("POST /v1/sessions", headers))).toBe("forbidden");
+});

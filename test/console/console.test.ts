@@ -40,6 +40,10 @@ test("console: log in, create a topic and configure it", async () => {
   await ui.page.getByRole("alert").waitFor();
   await ui.logIn(admin);
   await ui.see("The cluster is healthy");
+  const stored = await ui.page.evaluate(() => JSON.stringify([sessionStorage, localStorage]));
+  expect(stored).toContain("Session ");
+  for (const secret of [admin.password, btoa(`${admin.username}:${admin.password}`)])
+    expect(stored).not.toContain(secret);
   expect(await ui.audit()).toEqual([]);
   await ui.page.keyboard.press("Control+k");
   await ui.fill({ "Page, topic, group or subject": "topics" });

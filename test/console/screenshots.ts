@@ -83,7 +83,11 @@ async function visit(ui: ConsolePage, visits: readonly Visit[]): Promise<void> {
     ["overview", "", "healthy"],
     ["topics", "/topics", "KiB"],
     ["records", "/topics/orders?mode=cel&filter=value.total > 100", "product"],
-    ["lookup", "/topics/orders?mode=key&filter=customer-4&from=time&at=2020-01-01T00:00:00Z", "assuming"],
+    [
+      "lookup",
+      "/topics/orders?mode=key&filter=customer-4&from=time&at=2020-01-01T00:00:00Z",
+      "assuming",
+    ],
     ["record", "/topics/payments?record=0:0", "orderId"],
     ["consumers", "/topics/orders/consumers", "billing"],
     ["groups", "/groups", "payments"],

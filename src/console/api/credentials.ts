@@ -1,29 +1,56 @@
 // Keeps a login across reloads, and shares it with the browser's other tabs for the same node.
-// There is no cookie, so another site cannot make the browser send an authenticated request.
+// There is no cookie, so another site cannot make the browser send an authenticated request. A login is a
+// session token or an access token, never a password.
 
 import { connection } from "./request.ts";
+import { type Login, refreshLogin } from "./single_sign_on.ts";
 
-/** Carries null to request the Authorization header, and the header in response. */
+/**
+ * Carries null to request the Authorization header, and the header in response. A refresh token stays
+ * in its tab, because an issuer ends the login if one is used twice.
+ */
 const tabs = new BroadcastChannel("login");
 
 /** Every logout changes the key, so reopening a closed tab does not restore its login. */
 function storageKey(): string {
-  return `authorization:${localStorage.getItem("loggedOutAt") ?? 0}`;
+  return `login:${localStorage.getItem("loggedOutAt") ?? 0}`;
 }
 
-/** `authorization` is the value of the Authorization header, or null to forget it. */
-export function setCredentials(authorization: string | null): void {
-  connection.authorization = authorization;
-  sessionStorage.clear();
-  if (authorization !== null) sessionStorage.setItem(storageKey(), authorization);
+const retryMs = 10_000;
+let current: Login | null = null;
+let renewal: Promise<void> | null = null;
+
+/** Null forgets the login. */
+export function setCredentials(login: Login | null): void {
+  current = login;
+  connection.authorization = login?.authorization ?? null;
+  // Earlier releases kept passwords under `authorization:`.
+  for (const key of Object.keys(sessionStorage))
+    if (/^(login|authorization):/.test(key)) sessionStorage.removeItem(key);
+  if (login !== null) sessionStorage.setItem(storageKey(), JSON.stringify(login));
+}
+
+/** Never rejects: a request with the old token shows whether the user has to log in again. */
+function renew(): Promise<void> {
+  const login = current;
+  if (login?.refresh === undefined || Date.now() < login.refresh.at) return Promise.resolve();
+  const { authorization, refresh } = login;
+  return (renewal ??= refreshLogin(refresh.token)
+    .catch(() => ({ authorization, refresh: { ...refresh, at: Date.now() + retryMs } }))
+    .then((renewed) => {
+      if (current === login) setCredentials(renewed ?? { authorization });
+      renewal = null;
+    }));
 }
 
 /** Must run before the first request. */
 export function restoreCredentials(): void {
-  setCredentials(sessionStorage.getItem(storageKey()));
+  const stored = () => JSON.parse(sessionStorage.getItem(storageKey()) ?? "null") as Login | null; // proof: stored above
+  setCredentials(stored());
+  connection.renew = renew;
   tabs.addEventListener("message", ({ data }) => {
-    const authorization = sessionStorage.getItem(storageKey());
-    if (data === null && authorization !== null) tabs.postMessage(authorization);
+    if (data === null)
+      void renew().then(() => stored() && tabs.postMessage(connection.authorization));
   });
   window.addEventListener("storage", ({ key }) => key === "loggedOutAt" && location.reload());
   // A page in the back/forward cache may have missed a logout.
@@ -34,7 +61,8 @@ export function restoreCredentials(): void {
 export function requestCredentials(use: (authorization: string) => void): () => void {
   const stop = () => tabs.removeEventListener("message", onMessage);
   const onMessage = ({ data }: MessageEvent<string | null>) => {
-    if (data === null) return;
+    // A tab of an earlier release offers its password.
+    if (data === null || data.startsWith("Basic ")) return;
     stop();
     use(data);
   };

@@ -24,8 +24,10 @@ export interface Input<R> {
 
 const timeoutMs = { read: 15_000, write: 120_000 };
 
-export const connection: { authorization: string | null; isDev: boolean } = {
-  authorization: null,
+export const connection = {
+  authorization: null as string | null, // proof: widens the initial value
+  /** Replaces `authorization` if it is about to expire. */
+  renew: (): Promise<void> => Promise.resolve(),
   isDev: false,
 };
 
@@ -50,8 +52,11 @@ export async function send(url: string, init: RequestInit): Promise<Response> {
   const headers = new Headers(init.headers);
   // Suppresses the browser's own login dialog.
   headers.set("x-requested-with", "console");
-  if (connection.authorization !== null && !headers.has("authorization"))
-    headers.set("authorization", connection.authorization);
+  // Only the API needs a login, and a renewal itself reads from /console.
+  if (!headers.has("authorization") && !url.startsWith("/console/")) {
+    await connection.renew();
+    if (connection.authorization !== null) headers.set("authorization", connection.authorization);
+  }
   const timeout = AbortSignal.timeout(init.method === "GET" ? timeoutMs.read : timeoutMs.write);
   const signal = init.signal ? AbortSignal.any([init.signal, timeout]) : timeout;
   const response = await fetch(url, { ...init, headers, signal, cache: "no-store" }).catch(() => {

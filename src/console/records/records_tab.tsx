@@ -329,7 +329,11 @@ export function RecordsTab(props: { topic: string; partitionCount: number; revis
         </span>
         {isSearching && (
           <span class="meter search-meter accent">
-            <progress aria-label="Searched" value={scannedCount} max={scannedCount + remainingCount} />
+            <progress
+              aria-label="Searched"
+              value={scannedCount}
+              max={scannedCount + remainingCount}
+            />
           </span>
         )}
         {isBehind && (

@@ -89,7 +89,9 @@ export class Scan {
     const progress = this.#progress;
     let end: string | undefined;
     for (let ranges: OffsetRange[] | null = null; ranges?.length !== 0; ) {
-      const { page, records } = await this.#send(ranges ? { ranges: formatRanges(ranges) } : { from });
+      const { page, records } = await this.#send(
+        ranges ? { ranges: formatRanges(ranges) } : { from },
+      );
       const finished = this.#retain(records);
       ranges = parseRanges(page.next ?? "").filter(({ partition }) => !finished.has(partition));
       end ??= page.end;

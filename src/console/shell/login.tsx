@@ -1,12 +1,20 @@
-// The login form, for a password or an OIDC access token.
+// The login form, for single sign-on, a password or an OIDC access token.
 
 import { useMutation } from "@tanstack/preact-query";
 import { useLayoutEffect, useState } from "preact/hooks";
+import type { LoginMethods } from "../../contracts/access/console_login.ts";
 import { requestCredentials, setCredentials } from "../api/credentials.ts";
-import { queryClient } from "../api/queries.ts";
-import { rawRequest } from "../api/request.ts";
+import { queryClient, usePolled } from "../api/queries.ts";
+import { rawRequest, type Output } from "../api/request.ts";
+import {
+  callbackPath,
+  fetchLoginMethods,
+  finishSingleSignOn,
+  type Login as Credentials,
+  startSingleSignOn,
+} from "../api/single_sign_on.ts";
 import { Field, type Fields, fieldsOf } from "../ui/forms.tsx";
-import { Failure } from "../ui/layout.tsx";
+import { Failure, Loaded } from "../ui/layout.tsx";
 import { Brand } from "./sidebar.tsx";
 
 function authorizationOf(field: Fields): string {
@@ -15,57 +23,102 @@ function authorizationOf(field: Fields): string {
   return token ? `Bearer ${token}` : `Basic ${btoa(String.fromCharCode(...pair))}`;
 }
 
+/** Checks the credentials, and exchanges a password for a session token. */
+async function accept(login: Credentials): Promise<void> {
+  const init = { headers: { authorization: login.authorization } };
+  if (login.authorization.startsWith("Basic ")) {
+    const response = await rawRequest("POST /v1/sessions", {}, init);
+    const { token } = (await response.json()) as Output<"POST /v1/sessions">; // proof: its schema
+    return setCredentials({ authorization: `Session ${token}` });
+  }
+  await rawRequest("GET /v1/whoami", {}, init);
+  setCredentials(login);
+}
+
 async function logIn(authorization: string): Promise<void> {
-  await rawRequest("GET /v1/whoami", {}, { headers: { authorization } });
-  setCredentials(authorization);
+  await accept({ authorization });
   // The cache may hold what the previous principal was allowed to see.
   await queryClient.resetQueries();
 }
 
-export function Login() {
-  const [usesToken, setUsesToken] = useState(false);
+let callbackError: Error | null = null;
+
+/** Completes a login if the issuer has just redirected here. Must finish before the first render. */
+export async function handleCallback(): Promise<void> {
+  if (location.pathname !== callbackPath) return;
+  try {
+    await accept(await finishSingleSignOn());
+  } catch (error) {
+    callbackError = error instanceof Error ? error : null;
+  }
+}
+
+function LoginForm({ hasPassword, hasToken, singleSignOn }: LoginMethods) {
+  const [wantsToken, setWantsToken] = useState(false);
+  const usesToken = wantsToken || !(hasPassword || singleSignOn);
+  const hasFields = usesToken || hasPassword;
   const login = useMutation({ mutationFn: logIn });
+  const redirect = useMutation({ mutationFn: startSingleSignOn, onMutate: () => login.reset() });
+  useLayoutEffect(() => requestCredentials(login.mutate), []);
+  return (
+    <form
+      class="card stack"
+      onSubmit={(event) => {
+        event.preventDefault();
+        login.mutate(authorizationOf(fieldsOf(event.currentTarget)));
+      }}
+    >
+      <div>
+        <h1>Log in</h1>
+        <p class="muted">Use your credentials for {location.host}.</p>
+      </div>
+      {singleSignOn && (
+        <button type="button" class="primary" onClick={() => redirect.mutate()}>
+          Log in with single sign-on
+        </button>
+      )}
+      {singleSignOn && hasFields && <p class="muted divider">or</p>}
+      {usesToken && (
+        <Field label="Access token">
+          <textarea name="token" required rows={5} />
+        </Field>
+      )}
+      {!usesToken && hasPassword && (
+        <>
+          <Field label="Username">
+            <input name="user" autocomplete="username" required autofocus={!singleSignOn} />
+          </Field>
+          <Field label="Password">
+            <input name="password" type="password" autocomplete="current-password" required />
+          </Field>
+        </>
+      )}
+      <Failure error={login.error ?? redirect.error ?? callbackError} />
+      {hasFields && (
+        <button type="submit" class={singleSignOn ? "" : "primary"} disabled={login.isPending}>
+          Log in
+        </button>
+      )}
+      {hasToken && (hasPassword || !usesToken) && (
+        <button type="button" onClick={() => setWantsToken(!usesToken)}>
+          {usesToken ? "Use a password" : "Use an access token"}
+        </button>
+      )}
+    </form>
+  );
+}
+
+export function Login() {
+  const methods = usePolled(["login methods"], fetchLoginMethods, 0);
   useLayoutEffect(() => {
     // Resending rejected credentials would count toward the limit on failed logins.
     setCredentials(null);
-    return requestCredentials(login.mutate);
+    return () => void (callbackError = null);
   }, []);
   return (
     <main class="login">
       <Brand />
-      <form
-        class="card stack"
-        onSubmit={(event) => {
-          event.preventDefault();
-          login.mutate(authorizationOf(fieldsOf(event.currentTarget)));
-        }}
-      >
-        <div>
-          <h1>Log in</h1>
-          <p class="muted">Use your credentials for {location.host}.</p>
-        </div>
-        {usesToken ? (
-          <Field label="Access token">
-            <textarea name="token" required rows={5} />
-          </Field>
-        ) : (
-          <>
-            <Field label="Username">
-              <input name="user" autocomplete="username" required autofocus />
-            </Field>
-            <Field label="Password">
-              <input name="password" type="password" autocomplete="current-password" required />
-            </Field>
-          </>
-        )}
-        <Failure error={login.error} />
-        <button type="submit" class="primary" disabled={login.isPending}>
-          Log in
-        </button>
-        <button type="button" onClick={() => setUsesToken(!usesToken)}>
-          {usesToken ? "Use a password" : "Use an access token"}
-        </button>
-      </form>
+      <Loaded query={methods}>{(each) => <LoginForm {...each} />}</Loaded>
     </main>
   );
 }

@@ -588,6 +588,10 @@ export const configKeys = {
       audience: optionalText("Required value of the aud claim."),
       jwks_url: optionalText("URL of the issuer's signing keys. By default it is discovered."),
       principal_claim: nonEmptyText("sub", "The claim that contains the user name."),
+      console_client_id: optionalText(
+        "ID of a public client at the issuer. It enables single sign-on in the web console.",
+      ),
+      console_scope: nonEmptyText("openid", "The scopes that the console requests."),
     },
     authorization: choice(
       "auto",

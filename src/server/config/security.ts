@@ -12,6 +12,8 @@ export interface OidcConfig {
   /** Null to discover it from the issuer. */
   readonly jwksUrl: string | null;
   readonly principalClaim: string;
+  /** Set if the web console offers single sign-on. */
+  readonly console?: { readonly clientId: string; readonly scope: string };
 }
 
 export interface PeerCredentials {
@@ -179,10 +181,15 @@ export function isTrustedUrl(text: string): boolean {
 
 function oidcOf({ security }: Sections): OidcConfig | null {
   const { issuer, audience, jwks_url: jwksUrl, principal_claim: principalClaim } = security.oidc;
-  if ((issuer ?? audience ?? jwksUrl) === null) return null;
+  const { console_client_id: clientId, console_scope: scope } = security.oidc;
+  if ((issuer ?? audience ?? jwksUrl ?? clientId) === null) return null;
   if (!issuer || !audience) throw new ConfigError("[security.oidc] needs both issuer and audience");
-  if (isTrustedUrl(jwksUrl ?? issuer)) return { issuer, audience, jwksUrl, principalClaim };
+  const config = { issuer, audience, jwksUrl, principalClaim };
+  const needsDiscovery = jwksUrl === null || clientId !== null;
+  const isIssuerUntrusted = needsDiscovery && !isTrustedUrl(issuer);
+  if (!isIssuerUntrusted && isTrustedUrl(jwksUrl ?? issuer))
+    return clientId === null ? config : { ...config, console: { clientId, scope } };
   throw new ConfigError(
-    `security.oidc.${jwksUrl === null ? "issuer" : "jwks_url"} must be an https URL, unless it is on loopback`,
+    `security.oidc.${isIssuerUntrusted ? "issuer" : "jwks_url"} must be an https URL, unless it is on loopback`,
   );
 }

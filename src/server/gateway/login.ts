@@ -1,4 +1,5 @@
-// Checks the Authorization header of an HTTP or gRPC request: Basic (RFC 7617) or Bearer (RFC 6750).
+// Checks the Authorization header of an HTTP or gRPC request: Basic (RFC 7617), Bearer (RFC 6750), or
+// Session, for a token from POST /v1/sessions.
 
 import { unmapAddress } from "../../base/address.ts";
 import { loginFailureDelayMs } from "../../base/limits.ts";
@@ -6,7 +7,7 @@ import type { Identity, Login } from "../access/auth/identity.ts";
 import type { SaslOptions } from "../access/auth/sasl_session.ts";
 import { Problem } from "./problems.ts";
 
-/** Any password mechanism of the listener enables Basic, and OAUTHBEARER enables Bearer. */
+/** Any password mechanism of the listener enables Basic and Session, and OAUTHBEARER enables Bearer. */
 export async function authenticate(
   { authenticator, mechanisms }: SaslOptions,
   headers: Headers,
@@ -16,12 +17,15 @@ export async function authenticate(
     ...new Set(mechanisms.map((each) => (each === "OAUTHBEARER" ? "Bearer" : "Basic"))),
   ];
   const [name = "", value = ""] = (headers.get("authorization") ?? "").split(" ", 2);
-  const mechanism = schemes.find((each) => each.toLowerCase() === name.toLowerCase());
+  const accepted = [...schemes, ...(schemes.includes("Basic") ? ["Session"] : [])];
+  const mechanism = accepted.find((each) => each.toLowerCase() === name.toLowerCase());
   if (mechanism === undefined) return challenge("authentication is required", schemes, headers);
   const attempt = { clientAddress: unmapAddress(address), mechanism, user: "" };
   let login: Login;
   if (mechanism === "Bearer") {
     login = await authenticator.checkToken(attempt, value);
+  } else if (mechanism === "Session") {
+    login = await authenticator.checkSession(attempt, value);
   } else {
     const text = Buffer.from(value, "base64").toString();
     const colon = text.indexOf(":");

@@ -17,7 +17,12 @@ import { runOnWorker, tryInline } from "../validation/task_scheduler.ts";
 import type { Session } from "./session.ts";
 import { Problem, problemOf } from "./problems.ts";
 import { partitionsIn } from "./routing.ts";
-import { type AbortedTransaction, BatchFilter, type Isolation, IsolationLevel } from "../../wire/markers.ts";
+import {
+  type AbortedTransaction,
+  BatchFilter,
+  type Isolation,
+  IsolationLevel,
+} from "../../wire/markers.ts";
 
 export { formatPositions };
 

@@ -37,6 +37,7 @@ export class Listeners {
     this.kafka = new KafkaListener(host, limitsOf(config));
     this.#authenticator = new Authenticator({
       users: host.node.broker.image.users,
+      sessionSecret: config.peerCredentials.secrets[0] ?? diskId,
       oidc: config.oidc,
       decoySecret: config.peerCredentials.secrets[0] ?? diskId,
       log,

@@ -52,11 +52,7 @@ function renderHeader({ key, value }: RecordHeader): string {
   return `{"key":${JSON.stringify(key)},${renderField("value", value, "text")}}`;
 }
 
-function renderField(
-  name: string,
-  bytes: Uint8Array | null,
-  format: Format,
-): string {
+function renderField(name: string, bytes: Uint8Array | null, format: Format): string {
   if (bytes === null) return `"${name}":null`;
   const text = format === "base64" ? null : decodeUtf8(bytes);
   if (text === null) return `"${name}Base64":"${Buffer.from(bytes).toString("base64")}"`;

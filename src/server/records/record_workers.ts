@@ -46,7 +46,10 @@ async function run<Result>(task: ScanTask | RenderTask, remedy: string): Promise
     return (await pool.run(task)) as Result; // proof: the worker ran that task
   } catch (error) {
     if (!(error instanceof WorkerError && error.hasStarted)) throw error;
-    throw new Problem("too-expensive", `a record was abandoned, because ${error.message}. ${remedy}`);
+    throw new Problem(
+      "too-expensive",
+      `a record was abandoned, because ${error.message}. ${remedy}`,
+    );
   }
 }
 
@@ -81,7 +84,8 @@ export async function renderPage(
   let result: RenderResult = await (isSmall && !needsSchemas
     ? render(recordsOf(page), layout, formats)
     : onWorker(null));
-  while ("missing" in result) result = await onWorker(await resolveSchemas(session, result.missing));
+  while ("missing" in result)
+    result = await onWorker(await resolveSchemas(session, result.missing));
   if ("error" in result) throw new Problem("not-acceptable", result.error);
   return result.body;
 }

@@ -41,7 +41,9 @@ export async function render(
   const text = (body: string) => ({ body: encoder.encode(body) });
   switch (layout.kind) {
     case "object":
-      return text(`{"records":[${page.map(json).join()}],${JSON.stringify(layout.fields).slice(1)}`);
+      return text(
+        `{"records":[${page.map(json).join()}],${JSON.stringify(layout.fields).slice(1)}`,
+      );
     case "lines":
       return text(page.map((each) => `${json(each)}\n`).join(""));
     case "events":

@@ -116,7 +116,8 @@ class Scan {
     }));
     this.#schemas = new SchemaDecoder(task.schemas);
     this.#decodedParts = bothParts.filter(
-      (part) => text !== undefined || predicate !== null || task.formats[`${part}Format`] === "schema",
+      (part) =>
+        text !== undefined || predicate !== null || task.formats[`${part}Format`] === "schema",
     );
     this.#next = task.start;
   }
@@ -311,16 +312,21 @@ class TextFinder {
       this.#window = latin1(this.#records, start, this.#end);
       this.#found = -1;
     }
-    if (this.#found < start) this.#found = this.#start + this.#find(this.#window, start - this.#start);
+    if (this.#found < start)
+      this.#found = this.#start + this.#find(this.#window, start - this.#start);
     return this.#found < end;
   }
 
   /** Unlike `occursIn`, ignores an occurrence that spans two fields. */
-  isInRecord({ key, value, headers }: StoredRecord, decode: (part: RecordPart) => Decoded): boolean {
+  isInRecord(
+    { key, value, headers }: StoredRecord,
+    decode: (part: RecordPart) => Decoded,
+  ): boolean {
     const has = (field: Uint8Array | string | null): boolean =>
       field !== null &&
       this.#find(latin1(typeof field === "string" ? Buffer.from(field) : field), 0) < Infinity;
-    const hasDecoded = (decoded: Decoded) => decoded !== null && "json" in decoded && has(decoded.json);
+    const hasDecoded = (decoded: Decoded) =>
+      decoded !== null && "json" in decoded && has(decoded.json);
     return (
       has(key) ||
       has(value) ||

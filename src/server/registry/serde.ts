@@ -1,6 +1,11 @@
 // Converts keys and values between Confluent's framing and JSON, with one worker task per schema.
 
-import { latestVersion, RegistryError, registryLimits, type Source } from "../../registry/contract.ts";
+import {
+  latestVersion,
+  RegistryError,
+  registryLimits,
+  type Source,
+} from "../../registry/contract.ts";
 import {
   frameWithSchemaId,
   noSchemaId,

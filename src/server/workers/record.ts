@@ -21,7 +21,9 @@ async function renderTask(task: RenderTask): Promise<RenderResult> {
 }
 
 async function run(task: RenderTask | ScanTask): Promise<object> {
-  return task.kind === "render" ? renderTask(task) : (await import("../records/scan.ts")).scan(task);
+  return task.kind === "render"
+    ? renderTask(task)
+    : (await import("../records/scan.ts")).scan(task);
 }
 
 serveTasks<string, RenderTask | ScanTask, object>((libraryPath) => {

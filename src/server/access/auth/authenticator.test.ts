@@ -19,7 +19,14 @@ const alice = { clientAddress: "10.0.0.1", mechanism: "PLAIN", user: "alice" };
 
 function create(issuer = ""): Authenticator {
   const oidc = { issuer, audience: "a", jwksUrl: null, principalClaim: "sub" };
-  return new Authenticator({ users, oidc, decoySecret: "s", log: { warn() {} }, onLogin() {} });
+  return new Authenticator({
+    users,
+    oidc,
+    sessionSecret: "t",
+    decoySecret: "s",
+    log: { warn() {} },
+    onLogin() {},
+  });
 }
 
 afterEach(() => jest.restoreAllMocks());
@@ -103,4 +110,23 @@ test("auth: a session survives a password change, but not a deletion and a new u
   users.set({ name: "bob", credentials: [] });
   users.set(replacement);
   expect(isValid()).toBe(false);
+});
+
+test("auth: a session works on another node, until it expires or the password changes", async () => {
+  users.set(await newUser("carol.x", "first"));
+  const attempt = { clientAddress: "10.0.0.1", mechanism: "Session", user: "" };
+  const check = (text: string) => create().checkSession(attempt, text);
+  const { token = "", expiresAt = 0 } = create().startSession("carol.x") ?? {};
+  const login = await check(token);
+  expect(login).toMatchObject({ identity: { principal: "User:carol.x", expiresAt } });
+  const [user, , signature] = token.split(".");
+  const other = Buffer.from("alice").toString("base64url");
+  for (const forged of [`${other}.${expiresAt}.${signature}`, `${user}.9e15.${signature}`, ""])
+    expect((await check(forged)).kind).toBe("rejected");
+  const clock = spyOn(Date, "now").mockReturnValue(expiresAt);
+  expect((await check(token)).kind).toBe("rejected");
+  clock.mockRestore();
+  users.set(await newUser("carol.x", "second"));
+  expect(login.kind === "accepted" && login.identity.isValid()).toBe(false);
+  expect((await check(token)).kind).toBe("rejected");
 });

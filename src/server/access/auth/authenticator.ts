@@ -10,6 +10,7 @@ import {
   loginsPendingMax,
   userNameCharsMax,
 } from "../../../base/limits.ts";
+import type { SingleSignOn } from "../../../contracts/access/console_login.ts";
 import {
   findScramMechanism,
   type ScramCredential,
@@ -23,6 +24,7 @@ import { FailureLimiter } from "./failure_limiter.ts";
 import type { Login, LoginFailure } from "./identity.ts";
 import type { TokenVerifier } from "./oidc.ts";
 import { decoyCredential, isPasswordValid } from "./scram.ts";
+import { claimsOf, isSignedWith, sessionLifetimeMs, signSession } from "./session_token.ts";
 
 export interface LoginAttempt {
   readonly clientAddress: string;
@@ -36,6 +38,8 @@ export interface AuthenticatorOptions {
   readonly oidc: OidcConfig | null;
   /** Determines the salts of unknown users, so it should be the same on all nodes. */
   readonly decoySecret: string;
+  /** Signs session tokens, so it should be the same on all nodes. */
+  readonly sessionSecret: string;
   readonly log: Pick<Log, "warn">;
   readonly onLogin: (attempt: LoginAttempt, login: Login) => void;
 }
@@ -113,13 +117,7 @@ export class Authenticator {
   /** Checks a JWT. If the attempt names a user, the token must belong to that user. */
   checkToken(attempt: LoginAttempt, token: string): Promise<Login> {
     return this.#check(attempt, token, async () => {
-      const { oidc, log } = this.#options;
-      assert(oidc !== null, "OAUTHBEARER requires an issuer");
-      this.#tokens ??= import("./oidc.ts").then(
-        ({ TokenVerifier }) =>
-          new TokenVerifier(oidc, (error) => log.warn("oidc-issuer-unreachable", { error })),
-      );
-      const result = await (await this.#tokens).verify(token);
+      const result = await (await this.#verifier()).verify(token);
       if (result.kind !== "verified") return result;
       const { user, expiresAt } = result;
       if (attempt.user !== "" && attempt.user !== user)
@@ -130,6 +128,49 @@ export class Authenticator {
         kind: "accepted",
         identity: { principal: `User:${user}`, mechanism, expiresAt, isValid },
       };
+    });
+  }
+
+  #verifier(): Promise<TokenVerifier> {
+    const { oidc, log } = this.#options;
+    assert(oidc !== null, "OAUTHBEARER requires an issuer");
+    return (this.#tokens ??= import("./oidc.ts").then(
+      ({ TokenVerifier }) =>
+        new TokenVerifier(oidc, (error) => log.warn("oidc-issuer-unreachable", { error })),
+    ));
+  }
+
+  /** Null unless the console has a client at the issuer. */
+  async singleSignOn(): Promise<SingleSignOn | null> {
+    const { oidc } = this.#options;
+    if (oidc?.console === undefined) return null;
+    const endpoints = await (await this.#verifier()).endpoints();
+    return { ...oidc.console, audience: oidc.audience, endpoints };
+  }
+
+  /** Returns a token for a user that has proved its password, or null if it no longer exists. */
+  startSession(user: string): { token: string; expiresAt: number } | null {
+    const { users, sessionSecret } = this.#options;
+    const [credential] = users.get(user)?.credentials ?? [];
+    if (credential === undefined) return null;
+    const expiresAt = Date.now() + sessionLifetimeMs;
+    return { token: signSession({ user, expiresAt }, credential, sessionSecret), expiresAt };
+  }
+
+  checkSession(attempt: LoginAttempt, token: string): Promise<Login> {
+    return this.#check(attempt, token, () => {
+      const { users, sessionSecret } = this.#options;
+      const { user, expiresAt } = claimsOf(token);
+      const credentialOf = () => users.get(user)?.credentials[0];
+      const credential = credentialOf();
+      // A decoy takes as long, so the response time does not reveal whether the user exists.
+      const decoy = this.credentialOf(user, scramMechanisms[0]);
+      if (!isSignedWith(token, credential ?? decoy, sessionSecret) || credential === undefined)
+        return Promise.resolve({ kind: "rejected", reason: "the session has ended" });
+      const isValid = (): boolean =>
+        Date.now() < expiresAt && Bun.deepEquals(credentialOf()?.serverKey, credential.serverKey);
+      const identity = { principal: `User:${user}`, mechanism: "Session", expiresAt, isValid };
+      return Promise.resolve({ kind: "accepted", identity });
     });
   }
 

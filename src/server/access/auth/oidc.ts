@@ -3,6 +3,7 @@
 
 import { createRemoteJWKSet, customFetch, errors, type JWTVerifyGetKey, jwtVerify } from "jose";
 import { userNameCharsMax } from "../../../base/limits.ts";
+import type { IssuerEndpoints } from "../../../contracts/access/console_login.ts";
 import { isTrustedUrl, type OidcConfig } from "../../config/security.ts";
 import type { LoginFailure } from "./identity.ts";
 
@@ -20,6 +21,9 @@ export class TokenVerifier {
   readonly #config: OidcConfig;
   readonly #onIssuerError: (error: string) => void;
   #keys: JWTVerifyGetKey | null = null;
+  #endpoints: IssuerEndpoints | null = null;
+  /** The last discovery document that was logged as lacking them. */
+  #unusable: unknown;
   /** The last request to each URL. Its result, even a failure, is reused during the cooldown. */
   readonly #requests = new Map<string, { at: number; document: Promise<unknown> }>();
 
@@ -62,12 +66,39 @@ export class TokenVerifier {
     return this.#keys(header, token);
   };
 
+  /** Returns null, and logs why, if the issuer is unreachable or offers no secure code flow. */
+  async endpoints(): Promise<IssuerEndpoints | null> {
+    const document = this.#endpoints ? null : await this.#discovery().catch(() => null);
+    if (document === null) return this.#endpoints;
+    const { authorization_endpoint, token_endpoint } = document;
+    const algorithms = document["id_token_signing_alg_values_supported"];
+    if (!isTrusted(authorization_endpoint) || !isTrusted(token_endpoint)) {
+      if (this.#unusable !== document)
+        this.#onIssuerError("it has no HTTPS authorization_endpoint and token_endpoint");
+      this.#unusable = document;
+      return null;
+    }
+    return (this.#endpoints = {
+      issuer: this.#config.issuer,
+      authorization_endpoint,
+      token_endpoint,
+      id_token_signing_alg_values_supported: Array.isArray(algorithms)
+        ? algorithms.map(String)
+        : ["RS256"],
+      authorization_response_iss_parameter_supported:
+        document["authorization_response_iss_parameter_supported"] === true,
+    });
+  }
+
   /** Source: OpenID Connect Discovery 1.0, section 4. */
-  async #discover(): Promise<string> {
+  async #discovery(): Promise<Readonly<Record<string, unknown>>> {
     const base = this.#config.issuer.replace(/\/$/, "");
-    const document = await this.#get(`${base}/.well-known/openid-configuration`);
-    const url = document instanceof Object && "jwks_uri" in document ? document.jwks_uri : null;
-    if (typeof url === "string" && isTrustedUrl(url)) return url;
+    return Object(await this.#get(`${base}/.well-known/openid-configuration`)) as never; // proof: any object has unknown fields
+  }
+
+  async #discover(): Promise<string> {
+    const url = (await this.#discovery())["jwks_uri"];
+    if (isTrusted(url)) return url;
     throw new IssuerError("the OIDC issuer has no HTTPS jwks_uri; set security.oidc.jwks_url");
   }
 
@@ -81,6 +112,10 @@ export class TokenVerifier {
     this.#requests.set(url, { at: performance.now(), document });
     return document;
   }
+}
+
+function isTrusted(url: unknown): url is string {
+  return typeof url === "string" && isTrustedUrl(url);
 }
 
 class IssuerError extends Error {}

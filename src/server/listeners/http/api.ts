@@ -87,7 +87,7 @@ export function createApi(
     .use(aclRoutes(gateway))
     .use(quotaRoutes(gateway))
     .use(upgradeRoutes(gateway))
-    .use(userRoutes(gateway))
+    .use(userRoutes(gateway, sasl))
     .use(clusterRoutes(gateway))
     .use(restoreRoutes(gateway))
     .use(registryRoutes(gateway, registryPrefix))
@@ -96,7 +96,7 @@ export function createApi(
     .use(rebalanceRoutes(gateway))
     .use(rpcRoutes(gateway))
     .use(metricsGuard(gateway).use(monitoringRoutes(monitoring)))
-    .use(consoleRoutes())
+    .use(consoleRoutes(sasl))
     .use(documentationRoutes(gateway.version, (): Elysia["routes"] => httpRoutes));
 
   // Elysia responds with 404 when only the method is wrong. RFC 9110, 15.5.6 calls for 405.

@@ -70,6 +70,7 @@ export const routeRules = {
   "DELETE /v1/groups/:group": on("Group", "Delete"),
 
   "GET /v1/whoami": unrestricted,
+  "POST /v1/sessions": unrestricted,
   "GET /v1/users": on("Cluster", "Describe"),
   "GET /v1/users/:name": on("Cluster", "Describe"),
   "PUT /v1/users/:name": on("Cluster", "Alter"),
@@ -162,6 +163,7 @@ export const routeRules = {
   "GET /restartz": unrestricted,
   "GET /": unrestricted,
   "GET /console": unrestricted,
+  "GET /console/login.json": unrestricted,
   "GET /console/*": unrestricted,
   "GET /console/assets/:file": unrestricted,
   "GET /openapi.json": unrestricted,

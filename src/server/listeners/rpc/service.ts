@@ -7,7 +7,12 @@ import { type Timestamp, timestampMs } from "@bufbuild/protobuf/wkt";
 import { createContextKey, type HandlerContext, type ServiceImpl } from "@connectrpc/connect";
 import { assert } from "../../../base/assert.ts";
 import { noTopicId } from "../../../base/ids.ts";
-import { eventPingMs, httpRecordsMax, httpStreamsMax, inlineRecordsMax } from "../../../base/limits.ts";
+import {
+  eventPingMs,
+  httpRecordsMax,
+  httpStreamsMax,
+  inlineRecordsMax,
+} from "../../../base/limits.ts";
 import type { NewRecord } from "../../../wire/records.ts";
 import type { Session } from "../../gateway/session.ts";
 import { conditionsOf } from "../../gateway/conditions.ts";

@@ -1,6 +1,8 @@
 // Serves the web console's static files. They contain no cluster data and need no credentials.
 
 import { Elysia } from "elysia";
+import { type LoginMethods, loginMethodsPath } from "../../../../contracts/access/console_login.ts";
+import type { SaslOptions } from "../../../access/auth/sasl_session.ts";
 import { Problem } from "../../../gateway/problems.ts";
 import type { Bundle } from "./bundle.ts";
 
@@ -18,9 +20,12 @@ const page = `<!doctype html>
 <body><noscript>The Pyralog console needs JavaScript.</noscript></body>
 </html>
 `;
+const policy =
+  "default-src 'none'; script-src 'self'; style-src 'self'; img-src data:; font-src data:; form-action 'none'; frame-ancestors 'none'; base-uri 'none'; connect-src 'self'";
+/** How long a page waits for the discovery of the OIDC issuer. Passwords must work without it. */
+const discoveryWaitMs = 1000;
 const sharedHeaders = {
-  "content-security-policy":
-    "default-src 'none'; script-src 'self'; style-src 'self'; img-src data:; font-src data:; connect-src 'self'; form-action 'none'; frame-ancestors 'none'; base-uri 'none'",
+  "content-security-policy": policy,
   "x-content-type-options": "nosniff",
   "referrer-policy": "same-origin",
   // Browsers revalidate, so an upgrade takes effect on the next load.
@@ -51,13 +56,30 @@ async function serveAsset(request: Request, name: string): Promise<Response> {
   return new Response(Bun.gunzipSync(body), { headers });
 }
 
-function servePage(): Response {
+async function loginMethods(sasl: SaslOptions | null): Promise<LoginMethods> {
+  const mechanisms = sasl?.mechanisms ?? [];
+  const hasToken = mechanisms.includes("OAUTHBEARER");
+  return {
+    hasPassword: mechanisms.some((each) => each !== "OAUTHBEARER"),
+    hasToken,
+    singleSignOn: sasl !== null && hasToken ? await sasl.authenticator.singleSignOn() : null,
+  };
+}
+
+/** The only other host that the page may contact is the issuer's token endpoint. */
+async function servePage(sasl: SaslOptions | null): Promise<Response> {
+  const methods = await Promise.race([loginMethods(sasl), Bun.sleep(discoveryWaitMs)]);
+  const endpoint = methods?.singleSignOn?.endpoints?.token_endpoint;
   return new Response(page, {
-    headers: { ...sharedHeaders, "content-type": "text/html; charset=utf-8" },
+    headers: {
+      ...sharedHeaders,
+      "content-security-policy": endpoint ? `${policy} ${new URL(endpoint).origin}` : policy,
+      "content-type": "text/html; charset=utf-8",
+    },
   });
 }
 
-export function consoleRoutes() {
+export function consoleRoutes(sasl: SaslOptions | null) {
   return new Elysia({ detail: { hide: true } })
     .get("/", ({ request }) => {
       if (request.headers.get("accept")?.includes("text/html"))
@@ -67,7 +89,8 @@ export function consoleRoutes() {
         "the API is at /v1. See /docs, or open /console in a browser.",
       );
     })
-    .get("/console", () => servePage())
+    .get("/console", async () => servePage(sasl))
+    .get(loginMethodsPath, async () => Response.json(await loginMethods(sasl)))
     .get("/console/assets/:file", async ({ request, params }) => serveAsset(request, params.file))
-    .get("/console/*", () => servePage());
+    .get("/console/*", async () => servePage(sasl));
 }

@@ -197,9 +197,12 @@ export function consumeRoutes(gateway: Gateway) {
         if (isStream) return streamEvents(session, poll, query, query.partition === undefined);
         const page = await fetchPage(poll, request, limit, waitMs);
         const next = formatPositions(positions);
-        return new Response(await renderPage(session, page, layoutOf(mediaType, next, query), query), {
-          headers: { "pyralog-next": next, "content-type": mediaType, vary: "accept" },
-        });
+        return new Response(
+          await renderPage(session, page, layoutOf(mediaType, next, query), query),
+          {
+            headers: { "pyralog-next": next, "content-type": mediaType, vary: "accept" },
+          },
+        );
       },
       {
         detail: {

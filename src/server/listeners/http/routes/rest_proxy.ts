@@ -162,7 +162,11 @@ export function restProxyRoutes(gateway: Gateway) {
         if (waitMs > 0) disableTimeout();
         const poll = new Poll(session, topic, new Map([[partition, start]]), bytesMax, false);
         const page = await fetchPage(poll, request, httpRecordsMax, waitMs);
-        const layout = { kind: "rest-proxy", topic: topic.name, isJson: mediaType === json } as const;
+        const layout = {
+          kind: "rest-proxy",
+          topic: topic.name,
+          isJson: mediaType === json,
+        } as const;
         return new Response(await renderPage(session, page, layout), {
           headers: { "content-type": mediaType, vary: "accept" },
         });

@@ -97,7 +97,8 @@ const searchRequest = strictObject({
     Type.Integer({
       minimum: 0,
       maximum: httpWaitMsMax,
-      description: "Respond after about this long, even if the search is incomplete (default 10000).",
+      description:
+        "Respond after about this long, even if the search is incomplete (default 10000).",
     }),
   ),
   skipOffline: Type.Optional(

@@ -4,6 +4,8 @@ import { Type } from "@sinclair/typebox";
 import { elementAt } from "../../../../base/arrays.ts";
 import { passwordCharsMin } from "../../../../base/limits.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
+import type { SaslOptions } from "../../../access/auth/sasl_session.ts";
+import { Problem } from "../../../gateway/problems.ts";
 import type { Session } from "../../../gateway/session.ts";
 import { jsonParser } from "../json.ts";
 import { routeGroup } from "../route_group.ts";
@@ -35,7 +37,10 @@ const userSchema = Type.Object({
 });
 const identitySchema = Type.Object({
   principal: Type.String({ examples: ["User:alice"] }),
-  mechanism: nullable(Type.String(), "Basic or Bearer; null if the listener requires no login."),
+  mechanism: nullable(
+    Type.String(),
+    "Basic, Bearer or Session; null if the listener requires no login.",
+  ),
   expiresAt: nullable(timeSchema, "When the token expires."),
 });
 
@@ -43,7 +48,7 @@ async function describeUser(session: Session, name: string): Promise<User> {
   return elementAt(await listUsers(session, name), 0);
 }
 
-export function userRoutes(gateway: Gateway) {
+export function userRoutes(gateway: Gateway, sasl: SaslOptions | null) {
   return routeGroup(gateway, { tags: ["Users"] })
     .onTransform(parseIntegers("limit"))
     .get(
@@ -56,6 +61,33 @@ export function userRoutes(gateway: Gateway) {
         detail: { summary: "Show the caller's principal" },
         query: noQuery,
         response: { 200: responseSchema(identitySchema, "The caller."), ...problems() },
+      },
+    )
+    .post(
+      "/v1/sessions",
+      ({ session: { identity } }) => {
+        // A session cannot extend itself, and a token's user need not be the SCRAM user of that name.
+        const started =
+          identity.mechanism === "Basic" &&
+          sasl?.authenticator.startSession(identity.principal.slice("User:".length));
+        if (started) return { token: started.token, expiresAt: isoTime(started.expiresAt) };
+        throw new Problem("forbidden", "a session needs a password. Send Basic credentials.");
+      },
+      {
+        detail: {
+          summary: "Exchange a password for a session token",
+          description:
+            'Send the token as "Authorization: Session TOKEN". It works on all nodes for 12 hours, or until the password changes.',
+        },
+        query: noQuery,
+        parse: "none",
+        response: {
+          200: responseSchema(
+            Type.Object({ token: Type.String(), expiresAt: nullable(timeSchema) }),
+            "The token.",
+          ),
+          ...problems(),
+        },
       },
     )
     .get(
