@@ -71,7 +71,7 @@ test("docs: the commands and options that the prose names exist", () => {
   expect(unknown).toEqual([]);
 });
 
-test("docs: each filter in the console guide selects one of two records", () => {
+test("docs: each expression in the search guide selects one of two records", () => {
   const recordOf = (key: string, value: string, offset: number) => ({
     offset,
     timestamp: Date.parse("2026-01-01"),
