@@ -44,6 +44,7 @@ const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
   "PUT /v1/topics/:topic/config/:setting": { body: { value: -1 } },
   "POST /v1/topics/:topic/partitions": { body: { count: 2 } },
   "POST /v1/topics/:topic/records": [{ body: records }, { body: records, query: "acks=none" }],
+  "POST /v1/topics/:topic/search": { body: { text: "1" } },
   "DELETE /v1/topics/:topic/records": { query: "partition=0&before=1" },
   // cluster.test.ts covers the messages of an open WebSocket, and the Consume RPC.
   "GET /v1/stream": { needs: [], status: 426 },

@@ -8,6 +8,7 @@ import { exportJWK, generateKeyPair } from "jose";
 import Provider from "oidc-provider";
 
 const resource = "urn:pyralog";
+const day = 86_400;
 const form = `<!doctype html><form><label>Account <input name="account"></label>
 <button name="action" value="continue">Continue</button>
 <button name="action" value="cancel">Cancel</button></form>`;
@@ -59,7 +60,7 @@ export async function startProvider() {
         findAccount: (_koa, accountId) => ({ accountId, claims: () => ({ sub: accountId }) }),
         issueRefreshToken: () => true,
         // The tests move the browser's clock past the access token's hour, but not the node's.
-        ttl: { AccessToken: 3600, IdToken: 86_400 },
+        ttl: { AccessToken: 3600, IdToken: day, RefreshToken: day, Grant: day, Session: day, Interaction: day },
         features: {
           devInteractions: { enabled: false },
           resourceIndicators: {

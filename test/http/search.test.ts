@@ -1,10 +1,16 @@
 // POST /v1/topics/:topic/search, and the CLI on top of it.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
+import { createClient } from "@connectrpc/connect";
+import { createConnectTransport } from "@connectrpc/connect-node";
+import { Kafka, logLevel, Partitioners } from "kafkajs";
 import { Client } from "../../src/client/client.ts";
 import type { SearchRequest } from "../../src/server/listeners/http/api.ts";
+import { PyralogService } from "../../src/server/listeners/rpc/pyralog.gen.ts";
+import { kcat } from "../harness/tools/kcat.ts";
+import { until } from "../harness/until.ts";
 import { cli } from "../harness/process/cli.ts";
-import { get, type HttpServer, send, slugOf, startHttp } from "./http.ts";
+import { get, type HttpServer, jsonType, send, slugOf, startHttp } from "./http.ts";
 
 let node: HttpServer;
 const count = 30_000;
@@ -36,7 +42,7 @@ async function metric(name: string): Promise<number> {
 }
 
 beforeAll(async () => {
-  node = await startHttp();
+  node = await startHttp({ kafka: { "transaction.state.log.num.partitions": 1 } });
   const config = { "compression.type": "lz4", "retention.ms": -1 };
   await post("/v1/topics", { name: "orders", partitions: 3, config });
   await using client = new Client({ bootstrap: [node.server.address] });
@@ -74,7 +80,7 @@ test.each<[SearchRequest, number[]]>([
   [{ text: "crème", expression: 'key.matches("^c-[0-9]{2}$")' }, [77]],
 ])("search: %j finds the same records in every order", async (request, ids) => {
   for (const order of ["any", "oldest", "newest"] as const)
-    expect((await search({ ...request, order, limit: 2 })).ids).toEqual(ids);
+    expect((await search({ ...request, order, limit: 3 })).ids).toEqual(ids);
 });
 
 test("search: pages have every match once, in the order of each partition", async () => {
@@ -82,7 +88,7 @@ test("search: pages have every match once, in the order of each partition", asyn
     ["any", 1],
     ["newest", -1],
   ] as const) {
-    const { records, requests } = await search({ text: "77", order, limit: 3000, timeoutMs: 0 });
+    const { records, requests } = await search({ text: "77", order, limit: 5000, timeoutMs: 0 });
     const expected = Array.from({ length: count }, (_, id) => id).filter((id) =>
       `${id} ${id % 15_000} ${Bun.SHA512.hash(`${id}`, "hex")}`.includes("77"),
     );
@@ -111,6 +117,62 @@ test("search: text and expressions see decoded Avro among bytes that only look f
   const { body } = await searchOnce({ expression: "value.id == 7001" }, "avro");
   expect(body).toMatchObject({ records: [{ offset: 1 }], failed: { count: 1 } });
   expect(body.records[0].valueBase64 ?? body.records[0].value).not.toEqual({ id: 7001 });
+});
+
+test("[system] search: lookups agree with librdkafka's partitioners", async () => {
+  await post("/v1/topics", { name: "keys", partitions: 7 });
+  const names = { murmur2: "murmur2", crc32: "consistent_random", fnv1a: "fnv1a" } as const;
+  for (const partitioner of ["murmur2", "crc32", "fnv1a"] as const) {
+    const keys = Array.from({ length: 12 }, (_, i) => `${partitioner}-é${i}`);
+    const flags = ["-P", "-t", "keys", "-K:", "-X", `partitioner=${names[partitioner]}`];
+    await kcat(node.server.address, flags, keys.map((key) => `${key}:1\n`).join(""));
+    for (const key of keys)
+      expect((await search({ key, partitioner }, "keys")).records).toMatchObject([{ key }]);
+  }
+});
+
+test("search: read_committed hides aborted records, and a trimmed range is skipped", async () => {
+  await post("/v1/topics", { name: "txn", partitions: 1 });
+  const kafka = new Kafka({ brokers: [node.server.address], logLevel: logLevel.NOTHING });
+  const createPartitioner = Partitioners.DefaultPartitioner;
+  const producer = kafka.producer({ transactionalId: "search", createPartitioner });
+  await producer.connect();
+  for (const id of [0, 1, 2, 3]) {
+    const transaction = await producer.transaction();
+    await transaction.send({ topic: "txn", messages: [{ value: JSON.stringify({ id }) }] });
+    await (id === 2 ? transaction.abort() : transaction.commit());
+  }
+  await producer.disconnect();
+  const committed = { isolation: "read_committed", ranges: "0:0-8", limit: 1 } as const;
+  await until("the last marker is written", async () =>
+    (await search(committed, "txn")).ids.includes(3),
+  );
+  await send(`${node.base()}/v1/topics/txn/records?partition=0&before=2`, "DELETE");
+  for (const order of ["any", "newest"] as const) {
+    expect((await search({ ...committed, order }, "txn")).ids).toEqual([1, 3]);
+    expect((await search({ order }, "txn")).ids).toEqual([1, 2, 3]);
+  }
+});
+
+test("search: a disconnect cancels a search that waits for its quota", async () => {
+  const setQuota = (consumer_byte_rate: number | null) =>
+    send(`${node.base()}/v1/quotas`, "PATCH", {
+      entity: { user: "ANONYMOUS" },
+      values: { consumer_byte_rate },
+    });
+  expect((await setQuota(100)).status).toBeLessThan(300);
+  const client = new AbortController();
+  const body = JSON.stringify({ text: "absent", timeoutMs: 60_000 });
+  const init = { method: "POST", headers: jsonType, body, signal: client.signal };
+  const before = await metric("search_bytes_total");
+  const pending = fetch(`${node.base()}/v1/topics/orders/search`, init).catch(() => "aborted");
+  await until("the search has fetched", async () => (await metric("search_bytes_total")) > before);
+  expect(await metric("searches ")).toBe(1);
+  client.abort();
+  expect(await pending).toBe("aborted");
+  await until("the search has ended", async () => (await metric("searches ")) === 0);
+  expect(slugOf(await searchOnce({ text: "absent" }))).toBe("quota-exceeded");
+  await setQuota(null);
 });
 
 test("search: invalid requests name their cause", async () => {
@@ -154,6 +216,21 @@ test("http: only a large page is rendered on a worker, with the same result", as
   expect(await renderings()).toBe(before);
   expect((await read(2000)).slice(0, 50)).toEqual(small);
   expect(await renderings()).toBe(before + 1);
+});
+
+test("rpc: a large page has the same records in Protobuf and in JSON", async () => {
+  const consume = async (useBinaryFormat: boolean) => {
+    const options = { baseUrl: node.base(), httpVersion: "1.1", useBinaryFormat } as const;
+    const client = createClient(PyralogService, createConnectTransport(options));
+    const request = { topic: "orders", partition: 0, limit: 600n };
+    const responses = await Array.fromAsync(client.consume(request));
+    for (const { records, next } of responses)
+      expect(next).toBe(`0:${Number(records.at(-1)?.offset) + 1}`);
+    return responses.flatMap(({ records }) => records.map(({ key }) => key?.toHex()));
+  };
+  const binary = await consume(true);
+  expect(new Set(binary).size).toBe(600);
+  expect(await consume(false)).toEqual(binary);
 });
 
 test("http: an event stream fetches a backlog of small records once", async () => {

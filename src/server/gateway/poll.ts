@@ -144,7 +144,9 @@ export class Poll {
     const page = new Page();
     try {
       for (const each of this.#unread) await this.#fill(page, each, budget);
-      this.#unread = this.#unread.filter(({ records }) => records.length > 0);
+      // The partition that went first goes last in the next page.
+      const rotated = [...this.#unread.slice(1), ...this.#unread.slice(0, 1)];
+      this.#unread = rotated.filter(({ records }) => records.length > 0);
     } catch (error) {
       if (!(error instanceof UndecodableRecord) || page.count === 0) throw error;
     }
