@@ -60,7 +60,14 @@ export async function startProvider() {
         findAccount: (_koa, accountId) => ({ accountId, claims: () => ({ sub: accountId }) }),
         issueRefreshToken: () => true,
         // The tests move the browser's clock past the access token's hour, but not the node's.
-        ttl: { AccessToken: 3600, IdToken: day, RefreshToken: day, Grant: day, Session: day, Interaction: day },
+        ttl: {
+          AccessToken: 3600,
+          IdToken: day,
+          RefreshToken: day,
+          Grant: day,
+          Session: day,
+          Interaction: day,
+        },
         features: {
           devInteractions: { enabled: false },
           resourceIndicators: {

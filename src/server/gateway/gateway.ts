@@ -2,6 +2,7 @@
 // requests share: routing, memory budgets and open streams. Each request runs in a `Session`.
 
 import { httpProduceBytesMax, httpRequestsMax } from "../../base/limits.ts";
+import type { Budgets } from "../../contracts/host/memory_plan.ts";
 import type { Caller } from "../../contracts/host/node_contract.ts";
 import type { Topic, Authorizer } from "../../core/metadata/metadata.ts";
 import type { Host } from "../host/host.ts";
@@ -31,6 +32,7 @@ export class Gateway {
   readonly featureLevel: () => number;
   readonly audit: AuditLog;
   readonly quotas: ClientQuotas;
+  readonly budgets: Budgets;
   readonly streams = new Set<Stream>();
   /** Open polls, which are aborted at shutdown. */
   readonly polls = new Set<AbortController>();
@@ -52,6 +54,7 @@ export class Gateway {
     this.featureLevel = () => image.featureLevel;
     this.audit = host.audit;
     this.quotas = host.quotas;
+    this.budgets = host.node.broker.budgets;
     this.#host = host;
     this.#dispatcher = dispatcher;
     const self = settings.nodeId;

@@ -4,11 +4,13 @@
 
 import { partitionIndex } from "../../base/ids.ts";
 import { decodedBytesMax } from "../../base/limits.ts";
+import { ownerOf } from "../../contracts/host/memory_plan.ts";
 import type { OffsetRange, Partitioner } from "../../contracts/operations/search.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import type { Isolation } from "../../wire/markers.ts";
 import { partitionOfKey } from "../../wire/murmur2.ts";
 import { Poll } from "../gateway/poll.ts";
+import { busy } from "../gateway/problems.ts";
 import type { Session } from "../gateway/session.ts";
 import { resolveSchemas, type Schemas } from "../registry/serde.ts";
 import type { Formats } from "./record_json.ts";
@@ -26,6 +28,8 @@ export interface SearchOptions {
 
 /** Small enough that copying it does not delay other clients. */
 const fetchBytes = 512 * 1024;
+/** The fetched batches and their copy for the worker. */
+const turnBytes = 2 * fetchBytes;
 /** Only a fetch that has to wait for remote storage or a new leader takes this long. */
 const fetchWaitMs = 500;
 const schemasMax = 1024;
@@ -71,7 +75,21 @@ export class Search {
 
   /** Ends when the response is full, when `signal` fires, or after `timeoutMs` and some progress. */
   async run(timeoutMs: number, signal: AbortSignal): Promise<void> {
-    const deadline = performance.now() + timeoutMs;
+    const { searches } = this.#session.gateway.budgets;
+    const owner = ownerOf(this.#session.caller);
+    if (!searches.canCharge(owner, turnBytes)) throw busy();
+    searches.charge(owner, turnBytes);
+    recordStats.searches += 1;
+    try {
+      await this.#takeTurns(performance.now() + timeoutMs, signal);
+    } finally {
+      recordStats.searches -= 1;
+      searches.charge(owner, -turnBytes - this.#size);
+    }
+  }
+
+  async #takeTurns(deadline: number, signal: AbortSignal): Promise<void> {
+    const { searches } = this.#session.gateway.budgets;
     // Reports an invalid expression even if there are no records.
     if (this.ranges.length === 0 && this.#options.filter.expression !== undefined)
       await this.#scan({ partition: 0, start: 0, end: 0 }, new Uint8Array(0), null);
@@ -82,7 +100,8 @@ export class Search {
       if (rest === null) continue;
       this.ranges.shift();
       if (rest.start < rest.end) this.ranges.push(rest);
-      if (performance.now() >= deadline) return;
+      const isMemoryShort = this.#size > 0 && searches.roomFor(ownerOf(this.#session.caller)) === 0;
+      if (isMemoryShort || performance.now() >= deadline) return;
     }
   }
 
@@ -156,6 +175,7 @@ export class Search {
     if (count > 0) this.parts.push(body);
     this.#count += count;
     this.#size += body.length;
+    this.#session.gateway.budgets.searches.charge(ownerOf(this.#session.caller), body.length);
     this.scanned += scanned;
     this.failed += failed;
     this.failure = failure || this.failure;

@@ -14,11 +14,10 @@ import {
 import type { Topic } from "../../../../core/metadata/metadata.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { offsetRanges, startOf } from "../../../gateway/positions.ts";
-import { busy, Problem } from "../../../gateway/problems.ts";
+import { Problem } from "../../../gateway/problems.ts";
 import { partitionOf, type Session } from "../../../gateway/session.ts";
 import { formatPositions } from "../../../records/page.ts";
 import { partitionFor, Search } from "../../../records/search.ts";
-import { recordStats } from "../../../records/stats.ts";
 import { jsonParser } from "../json.ts";
 import { MediaType } from "../media_types.ts";
 import { formatQuery, recordViewSchema } from "../record_view.ts";
@@ -34,8 +33,6 @@ import {
   strictObject,
 } from "../schemas.ts";
 import { listOnlinePartitions } from "./topics.ts";
-
-const searchesMax = 64;
 
 function optionalText(description: string, options: object = {}) {
   return Type.Optional(Type.String({ description, ...options }));
@@ -206,14 +203,8 @@ export function searchRoutes(gateway: Gateway) {
   return routeGroup(gateway, { tags: ["Records"] }).post(
     "/v1/topics/:topic/search",
     async ({ session, request, params, body, disableTimeout }) => {
-      if (recordStats.searches >= searchesMax) throw busy();
       disableTimeout();
-      recordStats.searches += 1;
-      try {
-        return await search(session, params.topic, body, request.signal);
-      } finally {
-        recordStats.searches -= 1;
-      }
+      return search(session, params.topic, body, request.signal);
     },
     {
       detail: {
