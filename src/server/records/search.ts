@@ -2,11 +2,13 @@
 // consumer quota apply, and the data thread never looks at a record. The node keeps nothing between
 // requests: the ranges that remain go back to the client (ADR 86).
 
+import { viewOf } from "../../base/arrays.ts";
 import { partitionIndex } from "../../base/ids.ts";
 import { decodedBytesMax } from "../../base/limits.ts";
 import { ownerOf } from "../../contracts/host/memory_plan.ts";
 import type { OffsetRange, Partitioner } from "../../contracts/operations/search.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
+import { batchBaseOffset } from "../../wire/batch.ts";
 import type { Isolation } from "../../wire/markers.ts";
 import { partitionOfKey } from "../../wire/murmur2.ts";
 import { Poll } from "../gateway/poll.ts";
@@ -62,7 +64,10 @@ export class Search {
   /** Offsets per turn. It grows while turns find less than their share. */
   #window: number;
   #growth = growthMax;
-  #hasRetried = false;
+  /** Whether the last turn found less than its share. */
+  #isSparse = false;
+  /** Set while a backward turn is repeated: the lowest offset that it may start at. */
+  #retryStart: number | null = null;
 
   constructor(session: Session, topic: Topic, ranges: OffsetRange[], options: SearchOptions) {
     this.#session = session;
@@ -98,6 +103,7 @@ export class Search {
         return;
       const rest = await this.#takeTurn(range, signal);
       if (rest === null) continue;
+      this.#retryStart = null;
       this.ranges.shift();
       if (rest.start < rest.end) this.ranges.push(rest);
       const isMemoryShort = this.#size > 0 && searches.roomFor(ownerOf(this.#session.caller)) === 0;
@@ -108,8 +114,8 @@ export class Search {
   /** Searches a window of the range. Returns what remains of it, or null to repeat the turn. */
   async #takeTurn(range: OffsetRange, signal: AbortSignal): Promise<OffsetRange | null> {
     const isNewestFirst = this.#options.order === "newest";
-    const window = isNewestFirst
-      ? { ...range, start: Math.max(range.start, range.end - this.#window) }
+    let window = isNewestFirst
+      ? { ...range, start: Math.max(range.start, range.end - this.#window, this.#retryStart ?? 0) }
       : { ...range, end: Math.min(range.end, range.start + this.#window) };
     const { fetched, position } = await this.#fetch(window, signal);
     // Retention has deleted the start of the window, or it starts beyond the end of the log.
@@ -118,11 +124,17 @@ export class Search {
     if (fetched === undefined) return range;
     if (fetched.records.length === 0) return { ...range, end: Math.min(range.end, fetched.end) };
     recordStats.bytes += fetched.records.length;
+    // The first batch is decompressed in any case, so the next turn should not need it again.
+    if (isNewestFirst && this.#isSparse && this.#retryStart === null) {
+      const batchStart = batchBaseOffset(viewOf(fetched.records), 0);
+      window = { ...window, start: Math.max(range.start, Math.min(window.start, batchStart)) };
+    }
     const result = await this.#scan(window, new Uint8Array(fetched.records), fetched.aborted);
     if (isNewestFirst && result.end < window.end) {
       // A log can only be read forward, so the window must fit in one fetch and one task.
-      this.#hasRetried = result.missing.length > 0 && !this.#hasRetried;
-      if (!this.#hasRetried) this.#shrink(result.end - window.start);
+      const needsOnlySchemas = result.missing.length > 0 && this.#retryStart === null;
+      if (!needsOnlySchemas) this.#shrink(result.end - window.start);
+      this.#retryStart = needsOnlySchemas ? window.start : result.end;
       return fetched.end < range.end ? { ...range, end: fetched.end } : null;
     }
     this.#accept(result);
@@ -179,8 +191,8 @@ export class Search {
     this.scanned += scanned;
     this.failed += failed;
     this.failure = failure || this.failure;
-    this.#hasRetried = false;
-    if (count >= this.#share) return;
+    this.#isSparse = count < this.#share;
+    if (!this.#isSparse) return;
     this.#growth = Math.min(growthMax, 1.005 * this.#growth);
     this.#window = Math.ceil(this.#window * this.#growth);
   }
