@@ -22,7 +22,7 @@ beforeAll(async () => {
 
 afterAll(() => Promise.all([browser.close(), node.server.dispose(), provider.stop()]));
 
-test("console: single sign-on reports a refusal, and rejects a forged callback", async () => {
+test("console: single sign-on reports a denial, and rejects a forged callback", async () => {
   await ui.click("Log in with single sign-on");
   await ui.click("Cancel");
   await ui.see("reported access_denied");

@@ -1,12 +1,13 @@
 // POST /v1/topics/:topic/search, and the CLI on top of it.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
+import { toJson } from "@bufbuild/protobuf";
 import { createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { Kafka, logLevel, Partitioners } from "kafkajs";
 import { Client } from "../../src/client/client.ts";
 import type { SearchRequest } from "../../src/server/listeners/http/api.ts";
-import { PyralogService } from "../../src/server/listeners/rpc/pyralog.gen.ts";
+import { PyralogService, StoredRecordSchema } from "../../src/server/listeners/rpc/pyralog.gen.ts";
 import { kcat } from "../harness/tools/kcat.ts";
 import { until } from "../harness/until.ts";
 import { cli } from "../harness/process/cli.ts";
@@ -94,7 +95,9 @@ test("search: pages have every match once, in the order of each partition", asyn
     );
     expect(records.map(({ value }) => value.id).sort((a, b) => a - b)).toEqual(expected);
     for (const each of Map.groupBy(records, ({ partition }) => partition).values())
-      expect(each).toEqual(each.toSorted((a, b) => sign * (a.offset - b.offset)));
+      expect(each.every(({ offset }, i) => !(sign * (offset - each[i - 1]?.offset) <= 0))).toBe(
+        true,
+      );
     expect(requests).toBeGreaterThan(3);
   }
 });
@@ -219,17 +222,25 @@ test("http: only a large page is rendered on a worker, with the same result", as
 });
 
 test("rpc: a large page has the same records in Protobuf and in JSON", async () => {
+  await post("/v1/topics", { name: "rpc", partitions: 2, config: { "retention.ms": -1 } });
+  const headers = [{ key: "a", value: "b" }, { key: "c" }];
+  const produced = Array.from({ length: 600 }, (_, i) =>
+    i % 2 ? { value: null, timestamp: epoch + i } : { key: `${i}`, value: "", headers },
+  );
+  await post("/v1/topics/rpc/records?partition=1", { records: produced });
   const consume = async (useBinaryFormat: boolean) => {
     const options = { baseUrl: node.base(), httpVersion: "1.1", useBinaryFormat } as const;
     const client = createClient(PyralogService, createConnectTransport(options));
-    const request = { topic: "orders", partition: 0, limit: 600n };
+    const request = { topic: "rpc", partition: 1, untilEnd: true };
     const responses = await Array.fromAsync(client.consume(request));
     for (const { records, next } of responses)
-      expect(next).toBe(`0:${Number(records.at(-1)?.offset) + 1}`);
-    return responses.flatMap(({ records }) => records.map(({ key }) => key?.toHex()));
+      expect(next).toBe(`1:${Number(records.at(-1)?.offset) + 1}`);
+    return responses.flatMap(({ records }) =>
+      records.map((each) => toJson(StoredRecordSchema, each)),
+    );
   };
   const binary = await consume(true);
-  expect(new Set(binary).size).toBe(600);
+  expect(binary).toHaveLength(600);
   expect(await consume(false)).toEqual(binary);
 });
 

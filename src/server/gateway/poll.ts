@@ -12,7 +12,7 @@ import {
   batchHeaderBytes,
   batchLastOffsetDelta,
 } from "../../wire/batch.ts";
-import { formatPositions, Page } from "../records/page.ts";
+import { formatPositions, Page } from "./page.ts";
 import { runOnWorker, tryInline } from "../validation/task_scheduler.ts";
 import type { Session } from "./session.ts";
 import { Problem, problemOf } from "./problems.ts";

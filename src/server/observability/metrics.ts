@@ -2,7 +2,7 @@
 // each metric's `collect` callback reads them during a scrape.
 
 import { Registry } from "prom-client";
-import { recordStats } from "../records/stats.ts";
+import { recordStats } from "./record_stats.ts";
 import { nodeStates } from "../../contracts/host/commands.ts";
 import { healthStatuses, statusOf } from "../../contracts/operations/health.ts";
 import type { Broker } from "../../core/broker/broker.ts";

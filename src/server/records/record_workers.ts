@@ -9,11 +9,11 @@ import { Problem } from "../gateway/problems.ts";
 import type { Session } from "../gateway/session.ts";
 import { WorkerError, WorkerPool } from "../process/worker_pool.ts";
 import { resolveSchemas, type Schemas } from "../registry/serde.ts";
-import { type Page, recordsOf } from "./page.ts";
+import { type Page, recordsOf } from "../gateway/page.ts";
 import type { Formats } from "./record_json.ts";
 import { type Layout, type Rendered, render } from "./render.ts";
 import type { ScanResult, ScanTask } from "./scan.ts";
-import { recordStats } from "./stats.ts";
+import { recordStats } from "../observability/record_stats.ts";
 
 export interface RenderTask {
   readonly kind: "render";

@@ -3,7 +3,7 @@
 
 import { jsonDepthMax } from "../../base/limits.ts";
 import { JsonScanner } from "../../text/json_scanner.ts";
-import { formatPositions, type PageRecord } from "./page.ts";
+import { formatPositions, type PageRecord } from "../gateway/page.ts";
 import { decodeUtf8, type Formats, renderRecord } from "./record_json.ts";
 import type { SchemaDecoder } from "./schema_decoder.ts";
 
@@ -65,7 +65,7 @@ export async function render(
     case "msgpack":
       return { body: (await import("./record_msgpack.ts")).encodeMsgpackPage(page, layout.next) };
     case "protobuf":
-      return { body: (await import("../listeners/rpc/record_message.ts")).encodeRecords(page) };
+      return { body: (await import("./record_protobuf.ts")).encodeProtobufPage(page) };
     case "rest-proxy":
       return renderForRestProxy(page, layout.topic, layout.isJson);
   }

@@ -18,7 +18,7 @@ import { resolveSchemas, type Schemas } from "../registry/serde.ts";
 import type { Formats } from "./record_json.ts";
 import { runScan } from "./record_workers.ts";
 import type { Filter, ScanResult, ScanTask } from "./scan.ts";
-import { recordStats } from "./stats.ts";
+import { recordStats } from "../observability/record_stats.ts";
 
 export interface SearchOptions {
   readonly filter: Filter;

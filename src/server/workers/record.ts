@@ -3,7 +3,7 @@
 import { library } from "../../storage/storage.ts";
 import { batchesOf } from "../../wire/batch.ts";
 import { serveTasks, transferList } from "../process/worker_pool.ts";
-import { recordsOf } from "../records/page.ts";
+import { recordsOf } from "../gateway/page.ts";
 import type { RenderResult, RenderTask } from "../records/record_workers.ts";
 import { render } from "../records/render.ts";
 import type { ScanTask } from "../records/scan.ts";

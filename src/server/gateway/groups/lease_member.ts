@@ -13,7 +13,7 @@ import { partitionIndex } from "../../../base/ids.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import { isFenced, Membership } from "../../../membership/membership.ts";
 import type { Isolation } from "../../../wire/markers.ts";
-import { Page } from "../../records/page.ts";
+import { Page } from "../page.ts";
 import type { Stream } from "../gateway.ts";
 import { Poll, UndecodableRecord } from "../poll.ts";
 import { earliest, latest, offsetsAt } from "../positions.ts";

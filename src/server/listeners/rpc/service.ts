@@ -3,7 +3,7 @@
 import { setImmediate } from "node:timers/promises";
 import { create, toBinary } from "@bufbuild/protobuf";
 import { WireType } from "@bufbuild/protobuf/wire";
-import { type Timestamp, timestampMs } from "@bufbuild/protobuf/wkt";
+import { type Timestamp, timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
 import { createContextKey, type HandlerContext, type ServiceImpl } from "@connectrpc/connect";
 import { assert } from "../../../base/assert.ts";
 import { noTopicId } from "../../../base/ids.ts";
@@ -13,16 +13,15 @@ import {
   httpStreamsMax,
   inlineRecordsMax,
 } from "../../../base/limits.ts";
-import type { NewRecord } from "../../../wire/records.ts";
+import type { NewRecord, StoredRecord } from "../../../wire/records.ts";
 import type { Session } from "../../gateway/session.ts";
 import { conditionsOf } from "../../gateway/conditions.ts";
 import { Poll, formatPositions } from "../../gateway/poll.ts";
 import { positionsFrom } from "../../gateway/positions.ts";
 import { busy, Problem, problemOf } from "../../gateway/problems.ts";
 import { type ProduceResults, sendRecords, RecordBatcher } from "../../gateway/record_batcher.ts";
-import { type Page, recordsOf } from "../../records/page.ts";
+import { type Page, recordsOf } from "../../gateway/page.ts";
 import { renderPage } from "../../records/record_workers.ts";
-import { recordMessage, timeOf } from "./record_message.ts";
 import { errorOf, messageOf } from "./errors.ts";
 import {
   Acks,
@@ -38,6 +37,7 @@ import {
   ProduceResponseSchema,
   type PyralogService,
   type Record,
+  StoredRecordSchema,
   StoredSchema,
 } from "./pyralog.gen.ts";
 
@@ -130,6 +130,10 @@ function responseOf(results: ProduceResults, isKeyed: boolean): ProduceResponse 
   return create(ProduceResponseSchema, { stored });
 }
 
+function timeOf(ms: number): Timestamp | undefined {
+  return ms < 0 ? undefined : timestampFromMs(ms);
+}
+
 async function* consume(
   session: Session,
   request: ConsumeRequest,
@@ -198,10 +202,25 @@ async function* jsonResponses(page: Page, positions: Map<number, number>, next: 
       records = [];
       await setImmediate();
     }
-    records.push(recordMessage(partition, record));
+    records.push(viewOf(partition, record));
     positions.set(partition, record.offset + 1);
   }
   yield create(ConsumeResponseSchema, { records, next });
+}
+
+function viewOf(partition: number, record: StoredRecord) {
+  const { key, value, headers, timestamp } = record;
+  return create(StoredRecordSchema, {
+    partition,
+    offset: BigInt(record.offset),
+    timestamp: timeOf(timestamp),
+    ...(key !== null && { key }),
+    ...(value !== null && { value }),
+    headers: headers.map((header) => ({
+      key: header.key,
+      ...(header.value !== null && { value: header.value }),
+    })),
+  });
 }
 
 async function metadata(

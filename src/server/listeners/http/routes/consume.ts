@@ -9,7 +9,7 @@ import { offsetRanges, partitionsOf, positionsFrom, startOf } from "../../../gat
 import { Problem } from "../../../gateway/problems.ts";
 import { partitionOf, type Session } from "../../../gateway/session.ts";
 import { MediaType, negotiate } from "../media_types.ts";
-import { type Page, recordsOf } from "../../../records/page.ts";
+import { type Page, recordsOf } from "../../../gateway/page.ts";
 import type { Formats } from "../../../records/record_json.ts";
 import { renderPage } from "../../../records/record_workers.ts";
 import type { Layout } from "../../../records/render.ts";

@@ -16,7 +16,7 @@ import type { Gateway } from "../../../gateway/gateway.ts";
 import { offsetRanges, startOf } from "../../../gateway/positions.ts";
 import { Problem } from "../../../gateway/problems.ts";
 import { partitionOf, type Session } from "../../../gateway/session.ts";
-import { formatPositions } from "../../../records/page.ts";
+import { formatPositions } from "../../../gateway/page.ts";
 import { partitionFor, Search } from "../../../records/search.ts";
 import { jsonParser } from "../json.ts";
 import { MediaType } from "../media_types.ts";
