@@ -1,10 +1,22 @@
 // Regular expressions supplied by clients. They use RE2 syntax, as in Kafka, and match in linear
 // time. JavaScript's own engine backtracks, so one pattern could stall the data thread.
+//
+// A pattern that is too large to compile in one step, such as a list of a thousand tables, is split
+// at its alternations. The pieces are compiled and matched one after the other.
 
 import type * as Re2 from "re2js";
 
-/** Parsing, compiling and matching take time in proportion to these. */
-const patternCharsMax = 4096;
+/** Kafka's limit on a string. Splitting may repeat this many more characters. */
+const patternCharsMax = 32_767;
+/** Compiling an instruction costs about as much as running it on this many characters. */
+const compileCost = 100;
+/** The cost of comparing a text with a literal prefix. */
+const prefixCost = 4;
+/** Bounds the program's size times the length of one text, which is matched in one step. */
+const matchCostMax = 2_000_000;
+
+/** Limits of one piece. Parsing, compiling and matching take time in proportion to these. */
+const pieceCharsMax = 4096;
 const instructionsMax = 5000;
 const unicodeClassesMax = 16;
 /** The parser factors out the common prefixes of alternatives in quadratic time. */
@@ -13,8 +25,11 @@ const operatorsMax = 512;
 const foldedClassesMax = 128;
 const foldedUnicodeRangesMax = 2;
 
+const tooComplex = "it is too complex; use fewer operators and smaller repetition counts";
+
 /** May overestimate, because it does not tell operators from escaped text. */
 function isCostlyToParse(pattern: string): boolean {
+  if (pattern.length > pieceCharsMax) return true;
   const countOf = (syntax: RegExp): number => pattern.match(syntax)?.length ?? 0;
   if (countOf(/[.[({?*+^$]|\\[a-zA-Z]/g) > operatorsMax) return true;
   let copies = 0;
@@ -53,29 +68,127 @@ function isCostlyToCompile(roots: readonly SyntaxNode[]): boolean {
 export interface Regex {
   /** Size of the compiled program, which bounds the work per input character. */
   readonly instructions: number;
+  /** Every match starts with this text. */
+  readonly prefix: string;
   /** Whether the whole text matches. */
   matches(text: string): boolean;
 }
 
-/** Returns the compiled pattern, or the reason why it is invalid. */
-export function compileRegex(pattern: string): Regex | string {
-  if (pattern.length > patternCharsMax) return `it is longer than ${patternCharsMax} characters`;
-  const tooComplex = "it is too complex; use fewer operators and smaller repetition counts";
-  if (isCostlyToParse(pattern)) return tooComplex;
+/** Returns the compiled pattern, the reason why it is invalid, or null if it is too large. */
+function* compile(pattern: string): Generator<number, Regex | string | null> {
+  yield pattern.length;
+  if (isCostlyToParse(pattern)) return null;
   // Loaded on first use, because most nodes never need it.
   const { RE2Set, RE2JSException } = require("re2js") as typeof Re2; // proof: its own types
+  // Unlike RE2JS.compile, a set parses and compiles separately. It also skips the one-pass
+  // optimization, which takes half a second for some anchored patterns.
+  const set = new RE2Set(RE2Set.ANCHOR_BOTH);
   try {
-    // Unlike RE2JS.compile, a set parses and compiles separately. It also skips the one-pass
-    // optimization, which takes half a second for some anchored patterns.
-    const set = new RE2Set(RE2Set.ANCHOR_BOTH);
     set.add(pattern);
-    if (isCostlyToCompile(set.regexps)) return tooComplex;
-    set.compile();
-    const instructions = set.prog.numInst();
-    if (instructions > instructionsMax) return tooComplex;
-    return { instructions, matches: (text) => set.match(text).length > 0 };
+    if (!isCostlyToCompile(set.regexps)) set.compile();
   } catch (error) {
     if (error instanceof RE2JSException) return error.message;
     throw error;
   }
+  const instructions: number = set.prog?.numInst() ?? 2 * instructionsMax;
+  // Each Unicode class and each folded range is expanded from a table.
+  const tables = pattern.match(/\\[pP]|-(\\x\{|\\?[^ -~])/g)?.length ?? 0;
+  yield (instructions + 500 * tables) * compileCost;
+  if (instructions > instructionsMax) return null;
+  const prefix = String(set.prog.prefix()[1]);
+  return { instructions, prefix, matches: (text) => set.match(text).length > 0 };
+}
+
+/** Compiles a pattern in one piece, for a worker thread. Returns the reason if that fails. */
+export function compileRegex(pattern: string): Regex | string {
+  const steps = compile(pattern);
+  for (let step = steps.next(); ; step = steps.next())
+    if (step.done) return step.value ?? tooComplex;
+}
+
+/** Quoted text, an escape, a character class, flags, the start of a group, a bar or its end. */
+const tokens =
+  /\\Q.*?(?:\\E|$)|\\.|\[\^?\]?(?:\[:\^?\w+:\]|\\.|[^\]])*\]?|\(\?[a-zA-Z-]*\)|\((?:\?(?:P?<\w*>|[a-zA-Z-]*:))?|[|)]/gs;
+/** A repetition operator, after anything that it skips to reach the preceding group. */
+const repetition = /(?:\(\?[a-zA-Z-]*\)|\\Q\\E|\?)*[*+{]/y;
+
+interface Group {
+  /** The range of its contents. */
+  readonly start: number;
+  end: number;
+  /** The flags, such as `(?i)`, that have been set directly in it so far. */
+  flags: string;
+  readonly bars: { readonly at: number; readonly flags: string }[];
+  /** The longest group in it that can be split. */
+  longest: Group | null;
+}
+
+/**
+ * Rewrites `p(a|b)s` as `p(a)s` and `p(b)s`, at the longest alternation that is not repeated. A text
+ * matches the pattern if it matches either result. Returns null if there is no such alternation.
+ */
+function split(pattern: string): readonly [string, string] | null {
+  const open = (start: number): Group => ({ start, end: 0, flags: "", bars: [], longest: null });
+  const lengthOf = (group: Group | null): number => (group === null ? -1 : group.end - group.start);
+  const close = (group: Group, end: number): Group | null =>
+    group.bars.length > 0 ? { ...group, end } : group.longest;
+  const parents: Group[] = [];
+  let group = open(0);
+  for (const { 0: token, index } of pattern.matchAll(tokens)) {
+    if (token === "|") group.bars.push({ at: index, flags: group.flags });
+    else if (token === ")") {
+      const [inner, parent] = [close(group, index), parents.pop()];
+      if (parent === undefined) return null;
+      group = parent;
+      repetition.lastIndex = index + 1;
+      if (lengthOf(inner) > lengthOf(group.longest) && !repetition.test(pattern))
+        group.longest = inner;
+    } else if (token.startsWith("(") && token.endsWith(")")) group.flags += token;
+    else if (token.startsWith("(")) {
+      parents.push(group);
+      group = open(index + token.length);
+    }
+  }
+  const found = parents.length === 0 ? close(group, pattern.length) : null;
+  const bar = found?.bars[(found.bars.length - 1) >> 1];
+  if (found === null || bar === undefined) return null;
+  return [
+    pattern.slice(0, bar.at) + pattern.slice(found.end),
+    pattern.slice(0, found.start) + bar.flags + pattern.slice(bar.at + 1),
+  ];
+}
+
+/**
+ * Returns those of `texts` that match as a whole, or the reason why the pattern is invalid. Yields
+ * the cost of each step, in which one unit is about one instruction on one character.
+ */
+export function* filterByRegex(
+  pattern: string,
+  texts: readonly string[],
+): Generator<number, Set<string> | string, void> {
+  if (pattern.length > patternCharsMax) return `it is longer than ${patternCharsMax} characters`;
+  const matches = new Set<string>();
+  const pieces = [pattern];
+  let repeatedChars = 0;
+  for (let piece = pieces.pop(); piece !== undefined; piece = pieces.pop()) {
+    const regex = yield* compile(piece);
+    if (typeof regex === "string") return regex;
+    if (regex === null) {
+      const halves = split(piece);
+      if (halves === null) return tooComplex;
+      repeatedChars += halves[0].length + halves[1].length - piece.length;
+      if (repeatedChars > patternCharsMax) return tooComplex;
+      pieces.push(...halves);
+      yield prefixCost * piece.length;
+      continue;
+    }
+    for (const text of texts) {
+      const isCandidate = text.startsWith(regex.prefix);
+      const cost = isCandidate ? regex.instructions * text.length : 0;
+      if (cost > matchCostMax) return tooComplex;
+      if (isCandidate && regex.matches(text)) matches.add(text);
+      yield prefixCost + cost;
+    }
+  }
+  return matches;
 }

@@ -38,7 +38,7 @@ import {
 } from "./transaction/shard.ts";
 import { Verifier } from "./transaction/verifier.ts";
 
-export { type Job, runSlice } from "./runtime/background_work.ts";
+export type { Job } from "./runtime/background_work.ts";
 export {
   decodeTransactionRecord,
   encodeTransactionRecord,

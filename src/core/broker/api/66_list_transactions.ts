@@ -10,17 +10,12 @@ import type {
 } from "../../../../proto/kafka/66_list_transactions.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import { compileRegex, type Regex } from "../../../text/regex.ts";
-import { type Job, runSlice, transactionStates } from "../../coordinator/transactions.ts";
+import { filterByRegex } from "../../../text/regex.ts";
+import { type Job, transactionStates } from "../../coordinator/transactions.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 /** Kafka has two more states, which exist only during a transition. */
 const knownStates = new Set([...transactionStates, "Dead", "PrepareEpochFence"]);
-/** Bounds on a pattern's size times the length of all ids, and of one id, which is matched in one step. */
-const matchStepsMax = 100_000_000;
-const matchStepsPerIdMax = 1_000_000;
-/** Requests whose pattern is being matched in the background. Each holds a list of ids. */
-const jobsMax = 16;
 
 type Listing = ListTransactionsResponse["transactionStates"][number];
 
@@ -41,8 +36,6 @@ function handle(
       transactionStates: listings,
     });
   };
-  const regex = transactionalIdPattern ? compileRegex(transactionalIdPattern) : null;
-  if (typeof regex === "string") return reply(ErrorCode.INVALID_REGULAR_EXPRESSION, []);
   broker.transactions.executeOnAll(
     (shard) => {
       const listings: Listing[] = [];
@@ -58,34 +51,24 @@ function handle(
     (code, results) => {
       if (code !== ErrorCode.NONE) return reply(code, []);
       const listings = results.flat();
-      if (regex === null) return reply(code, listings);
-      const { background } = broker.transactions;
-      if (background.size >= jobsMax) return reply(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, []);
-      const job = filterByPattern(listings, regex, reply);
-      if (!runSlice(job).done) background.start(null, job);
+      if (!transactionalIdPattern) return reply(code, listings);
+      const job = filterByPattern(listings, transactionalIdPattern, reply);
+      if (!broker.transactions.background.tryRun(null, job))
+        reply(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, []);
     },
   );
 }
 
 function* filterByPattern(
   listings: readonly Listing[],
-  regex: Regex,
+  pattern: string,
   reply: (errorCode: number, listings: readonly Listing[]) => void,
 ): Job {
-  const costOf = ({ transactionalId }: Listing): number =>
-    transactionalId.length * regex.instructions;
-  const costs = listings.map(costOf);
-  if (
-    costs.reduce((a, b) => a + b, 0) > matchStepsMax ||
-    costs.some((cost) => cost > matchStepsPerIdMax)
-  )
-    return reply(ErrorCode.INVALID_REGULAR_EXPRESSION, []);
-  const matches: Listing[] = [];
-  for (const listing of listings) {
-    if (regex.matches(listing.transactionalId)) matches.push(listing);
-    yield costOf(listing);
-  }
-  reply(ErrorCode.NONE, matches);
+  const ids = listings.map(({ transactionalId }) => transactionalId);
+  const matches = yield* filterByRegex(pattern, ids);
+  if (typeof matches === "string") return reply(ErrorCode.INVALID_REGULAR_EXPRESSION, []);
+  const matching = listings.filter(({ transactionalId }) => matches.has(transactionalId));
+  reply(ErrorCode.NONE, matching);
 }
 
 export const listTransactions = defineHandler("ListTransactions", handle);

@@ -11,6 +11,7 @@ import type {
 } from "../../../../proto/kafka/68_consumer_group_heartbeat.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
+import { filterByRegex } from "../../../text/regex.ts";
 import { assignorNames, Epoch, heartbeatError } from "../../coordinator/coordinator.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
@@ -27,8 +28,23 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
     if (!names.includes(request.serverAssignor))
       return broker.reply(call, heartbeatError(ErrorCode.UNSUPPORTED_ASSIGNOR, message));
   }
+  if (!request.subscribedTopicRegex) return execute(broker, call);
+  const job = validateRegex(broker, call, request.subscribedTopicRegex);
+  if (!broker.groups.background.tryRun(null, job))
+    broker.reply(call, heartbeatError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, null));
+}
+
+/** A long pattern takes several ticks. The shard reports the error, in the order of Kafka's checks. */
+function* validateRegex(broker: Broker, call: Call<Request, Response>, regex: string) {
+  const result = yield* filterByRegex(regex, []);
+  execute(broker, call, typeof result === "string" ? result : undefined);
+}
+
+function execute(broker: Broker, call: Call<Request, Response>, regexError?: string): void {
+  const { request } = call;
   const heartbeat = {
     ...request,
+    regexError,
     caller: { principal: call.principal, clientAddress: call.clientAddress },
     clientId: call.clientId ?? "",
     clientHost: `/${call.clientAddress}`,

@@ -7,7 +7,6 @@ import type {
 import { ErrorCode, truncateMessage } from "../../../base/error_code.ts";
 import { groupsPerShardMax } from "../../../base/limits.ts";
 import type { Caller } from "../../../contracts/host/node_contract.ts";
-import { compileRegex } from "../../../text/regex.ts";
 import { uuid } from "../group/join.ts";
 import type { Operation } from "../group/operation.ts";
 import { canGrow, createGroup, type ShardState } from "../group/state.ts";
@@ -28,6 +27,8 @@ export interface ConsumerHeartbeat extends ConsumerGroupHeartbeatRequest {
   readonly caller: Caller;
   readonly clientId: string;
   readonly clientHost: string;
+  /** Why `subscribedTopicRegex` is invalid, if it is. */
+  readonly regexError?: string | undefined;
 }
 
 const blankResponse: Response = {
@@ -66,6 +67,7 @@ export function planConsumerHeartbeat(
   }
   const metadata = mergeMetadata(member.metadata, request);
   return (
+    validateRegex(request) ??
     validateMetadata(state, operation, groupId, member, metadata) ??
     accept(writer, memberId, metadata, request)
   );
@@ -117,7 +119,8 @@ function join(state: ShardState, operation: Operation, request: ConsumerHeartbea
     );
   const existing = holder ?? entry?.consumer?.members.get(memberId);
   const metadata = mergeMetadata(existing?.metadata ?? blankMetadata, request);
-  const error = validateMetadata(state, operation, groupId, existing, metadata);
+  const error =
+    validateRegex(request) ?? validateMetadata(state, operation, groupId, existing, metadata);
   if (error !== null) return error;
 
   const writer =
@@ -150,6 +153,12 @@ function mergeMetadata(previous: MemberMetadata, request: ConsumerHeartbeat): Me
   };
 }
 
+function validateRegex({ regexError }: ConsumerHeartbeat): Response | null {
+  if (regexError === undefined) return null;
+  const message = `The subscribed regex is not valid: ${regexError}.`;
+  return heartbeatError(ErrorCode.INVALID_REGULAR_EXPRESSION, message);
+}
+
 /** Returns an error response if the metadata cannot be stored for a new or existing member. */
 export function validateMetadata(
   state: ShardState,
@@ -159,15 +168,6 @@ export function validateMetadata(
   metadata: MemberMetadata,
 ): Response | null {
   if (isSame(metadata, member?.metadata)) return null;
-  const regex = metadata.subscribedTopicRegex;
-  if (regex && !state.groups.get(groupId)?.consumer?.regexes.has(regex)) {
-    const reason = compileRegex(regex);
-    if (typeof reason === "string")
-      return heartbeatError(
-        ErrorCode.INVALID_REGULAR_EXPRESSION,
-        `The subscribed regex is not valid: ${reason}.`,
-      );
-  }
   const bytes = sizeOf(metadata);
   if (bytes > state.settings.recordBytesMax)
     return heartbeatError(

@@ -1,13 +1,11 @@
 // Matches regex subscriptions against the cluster's topic names, a slice per tick, so that neither
 // a large cluster nor an expensive pattern holds up the data thread.
 
-import { compileRegex } from "../../../text/regex.ts";
+import { filterByRegex } from "../../../text/regex.ts";
 import type { Job } from "../runtime/background_work.ts";
 import type { ClusterView } from "./cluster_view.ts";
 import type { ConsumerGroup } from "./consumer_group.ts";
 
-/** Compiling an instruction costs about as much as running it on this many characters. */
-const compileCost = 100;
 /** The cost of recording one matched topic in one group. */
 const storeCost = 100;
 
@@ -74,15 +72,9 @@ export class RegexResolver {
   }
 
   *#match(regex: string): Job<string[]> {
-    const compiled = compileRegex(regex);
-    const topics: string[] = [];
+    const names = this.#cluster.topicNames();
+    const matches = yield* filterByRegex(regex, names);
     // A version with other limits may have accepted the regex.
-    if (typeof compiled === "string") return topics;
-    yield compiled.instructions * compileCost;
-    for (const name of this.#cluster.topicNames()) {
-      if (compiled.matches(name)) topics.push(name);
-      yield compiled.instructions * name.length;
-    }
-    return topics;
+    return typeof matches === "string" ? [] : names.filter((name) => matches.has(name));
   }
 }

@@ -6,6 +6,8 @@ export type Job<T = void> = Generator<number, T, void>;
 
 /** A few milliseconds. */
 const workPerTick = 100_000;
+/** Each such job holds its request. */
+const requestJobsMax = 16;
 
 /** Runs a job for one tick's worth of work. Returns its result, or else the cost so far. */
 export function runSlice<T>(job: Job<T>): IteratorResult<number, T> {
@@ -24,12 +26,19 @@ export class BackgroundWork<Owner> {
   /** Negative after a step that overran a tick. The following ticks make up for it. */
   #budget = 0;
 
-  get size(): number {
-    return this.#jobs.size;
-  }
-
   start(owner: Owner, job: Job): void {
     this.#jobs.set(job, owner);
+  }
+
+  /**
+   * Runs a request's job at once, and continues it in the background if it is long. Returns false,
+   * and abandons it, if too many jobs are waiting.
+   */
+  tryRun(owner: Owner, job: Job): boolean {
+    if (runSlice(job).done) return true;
+    if (this.#jobs.size >= requestJobsMax) return false;
+    this.start(owner, job);
+    return true;
   }
 
   cancel(owner: Owner): void {
