@@ -22,6 +22,14 @@ export interface RecordRules {
   readonly maxDecompressedBytes: number;
 }
 
+/** The `BatchError` bits that matter to a topic. LogAppendTime replaces a timestamp of any size. */
+export function errorsOf(summaries: Float64Array, at: number, rules: RecordRules): number {
+  const errors = f64At(summaries, at + BatchSummary.errors);
+  return rules.logAppendTime && Number.isSafeInteger(summaries[at + BatchSummary.producerId])
+    ? errors & ~BatchError.unsafeInt64
+    : errors;
+}
+
 /**
  * Returns null if every record is valid. The summary at `at` decides that for a typical batch, and the
  * records are read only to list the invalid ones (KIP-467). `now` is in Unix ms. A compressed batch
@@ -35,7 +43,7 @@ export function validateRecords(
   now: number,
   records?: Uint8Array,
 ): BatchRejection | null {
-  const errors = f64At(summaries, at + BatchSummary.errors);
+  const errors = errorsOf(summaries, at, rules);
   if ((errors & BatchError.records) !== 0) {
     const batchIndex = Math.max(0, f64At(summaries, at + BatchSummary.firstBadRecord));
     const message =

@@ -143,6 +143,21 @@ describe.each([...codecs])("batch validation (%s)", (codec) => {
     ]);
   });
 
+  test("LogAppendTime replaces a timestamp of any size", async () => {
+    const createTime = await newTopic();
+    const appendTime = await newTopic({ "message.timestamp.type": "LogAppendTime" });
+    const plain = plainBatch([now, now + 1]);
+    plain.writeBigInt64BE(BigInt(now) * 1_000_000n, 27);
+    expect(await errorOf(createTime, encode(plain))).toBe(ErrorCode.INVALID_TIMESTAMP);
+    expect(await errorOf(appendTime, encode(plain))).toBe(0);
+    expect(await offsetAt(appendTime, now)).toBe(0);
+    const page = await (await fetch(`${urlOf(appendTime)}?from=earliest`)).json();
+    expect(page).toMatchObject({ records: [{ offset: 0 }, { offset: 1 }] });
+    plain.writeBigInt64BE(2n ** 53n, 43);
+    plain.writeInt32BE(0, 53);
+    expect(await errorOf(appendTime, encode(plain))).not.toBe(0);
+  });
+
   test("retention follows the records, or the append time if they have no timestamp", async () => {
     const fresh = await newTopic();
     await errorOf(fresh, encode(withMaxTimestamp(plainBatch([now, now - 8 * dayMs]), 0)));

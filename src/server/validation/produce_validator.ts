@@ -26,6 +26,7 @@ import type { Call } from "../../contracts/host/node_contract.ts";
 import type { ClusterImage, Topic } from "../../core/metadata/metadata.ts";
 import { nativeCrc32c, summarizeBatch } from "../../storage/storage.ts";
 import { batchCodec, stampMaxTimestamp } from "../../wire/batch.ts";
+import { errorsOf } from "../../wire/record_validation.ts";
 import type { SchemaIds } from "../../wire/schema_ids.ts";
 import type { TaskResult, ValidateTask } from "./batch_tasks.ts";
 import { checkSchemaIds, recheckSchemaIds, type SchemaSource } from "./schema_validation.ts";
@@ -152,7 +153,7 @@ export class ProduceValidator {
         entries.push(entry);
         const { configs: rules, maxMessageBytes: bytesMax } = topic;
         // The broker rejects these by their summary alone.
-        if (this.#summaries[at + BatchSummary.errors] !== 0 || batch.length > bytesMax) continue;
+        if (errorsOf(this.#summaries, at, rules) !== 0 || batch.length > bytesMax) continue;
         const codec = rules.compressionCodec ?? batchCodec(batch);
         const collectsSchemaIds = rules.validatesKeySchema || rules.validatesValueSchema;
         if (codec === Codec.none && batchCodec(batch) === Codec.none && !collectsSchemaIds)
