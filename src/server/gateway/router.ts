@@ -63,13 +63,13 @@ export class Router {
   produce(queue: ProduceQueue, request: ApiRequest<"Produce">): Promise<ResponseBody<"Produce">> {
     return queue.submit(
       () => routes.Produce?.split(this.#topology, request.body)[0]?.[0],
-      (beforeRetry) => this.request(request, beforeRetry),
+      (canRetry) => this.request(request, canRetry),
     );
   }
 
   async request<N extends RequestName>(
     request: ApiRequest<N>,
-    beforeRetry?: () => Promise<unknown>,
+    canRetry?: () => Promise<boolean>,
   ): Promise<ResponseBody<N>> {
     const route = routes[request.api];
     let deadline = Number.POSITIVE_INFINITY;
@@ -79,8 +79,8 @@ export class Router {
       const isSufficient = finished.some((each) => route?.isSufficient?.(unwrap(request, each)));
       if (finished.length === attempts.length || isSufficient) return merge(request, finished);
       deadline = Math.min(deadline, performance.now() + retryMsMax);
-      await Promise.all([Bun.sleep(backoffMs), beforeRetry?.()]);
-      if (performance.now() >= deadline) return merge(request, attempts);
+      const [isAllowed] = await Promise.all([canRetry?.(), Bun.sleep(backoffMs)]);
+      if (isAllowed === false || performance.now() >= deadline) return merge(request, attempts);
     }
   }
 
