@@ -55,9 +55,9 @@ export async function exportTopic(
         await sink.write(text);
         bar.update(records, `${count(records)} of ${count(total)} · ${rate(records, startedMs)}`);
       }
-      await sink.close();
     } finally {
       bar.stop();
+      await sink.close();
     }
     printMessage(`exported ${count(records)} records from ${topic} · ${rate(records, startedMs)}`);
   });

@@ -31,9 +31,9 @@ import { isRetriable, isStale, isTransient, KafkaError, UsageError } from "./err
 import { Copysets, type Source } from "./copysets.ts";
 import { backoffMs, type Network, type Purpose } from "./network.ts";
 import {
-  type FoundOffset,
   keyOf,
   leaderOf,
+  listAvailableOffsets,
   listOffsets,
   type PartitionOffset,
   Time,
@@ -58,7 +58,10 @@ export interface Assignment {
 }
 
 export interface ConsumerOptions {
-  /** Stop at the end offsets that the partitions had when the consumer started. Default false. */
+  /**
+   * Stop at the end offsets that the partitions had when the consumer started. If a partition is
+   * corrupt or stays unavailable, the iteration reads the others before it throws. Default false.
+   */
   readonly untilEnd?: boolean;
   /**
    * Like Kafka's auto.offset.reset. Default "throw". With either other value, a position beyond the
@@ -109,7 +112,7 @@ interface PartitionState {
   readonly partition: number;
   position: number;
   /** Offset at which to stop; null to follow the log. */
-  readonly end: number | null;
+  end: number | null;
   highWatermark: number;
   readonly lane: number;
   /** Leader epoch to send when fetching from a follower; -1 when fetching from the leader. */
@@ -150,6 +153,8 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
   #started: Promise<void> | null = null;
   #resumeIterator: (() => void) | null = null;
   #failure: Error | null = null;
+  /** The error of the first partition that was given up. */
+  #skipped: unknown = null;
   #timer: Timer | null = null;
   #closed = false;
 
@@ -239,6 +244,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
           continue;
         }
         if (this.#failure !== null) throw this.#failure;
+        if (!this.#closed && this.#isAtEnd && this.#skipped !== null) throw this.#skipped;
         if (this.#closed || this.#isAtEnd) return;
         const { promise, resolve } = Promise.withResolvers<void>();
         this.#resumeIterator = resolve;
@@ -272,15 +278,16 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
       }
     }
     const states = [...assigned.values()];
-    const at = (timestamp: number): Promise<readonly FoundOffset[]> =>
-      listOffsets(
+    const at = (timestamp: number) =>
+      listAvailableOffsets(
         this.#network,
         states.map(({ topic, partition }) => ({ topic, partition, timestamp })),
         this.#options.isolation,
+        (error) => this.#giveUp([], error),
       );
     const [starts, ends] = await Promise.all([at(Time.earliest), at(Time.latest)]);
-    const timed = states.flatMap(({ topic, partition, from }) =>
-      typeof from === "object" && "timestamp" in from
+    const timed = states.flatMap(({ topic, partition, from }, index) =>
+      typeof from === "object" && "timestamp" in from && ends[index] !== null
         ? [{ topic, partition, timestamp: from.timestamp }]
         : [],
     );
@@ -288,8 +295,8 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
       timed.length > 0 ? await listOffsets(this.#network, timed, this.#options.isolation) : [];
     const byTime = new Map(timed.map((query, index) => [keyOf(query), found[index]?.offset ?? -1]));
     states.forEach(({ topic, partition, from }, index) => {
-      const start = starts[index]?.offset ?? 0;
-      const end = ends[index]?.offset ?? 0;
+      const [start, end] = [starts[index]?.offset, ends[index]?.offset];
+      if (start === undefined || end === undefined) return;
       const key = keyOf({ topic, partition });
       const timeOffset = byTime.get(key) ?? -1;
       this.#partitions.set(key, {
@@ -372,7 +379,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
       const leader = await leaderOf(this.#network, state);
       return await this.#copysets.sourceOf(state, state.position, leader);
     } catch (error) {
-      if (!this.#canRetry(error, state)) throw error;
+      if (!this.#canRetry(error, state)) this.#giveUp([state], error);
       this.#backOff(state);
       return null;
     }
@@ -427,7 +434,11 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
     for (const { topic, partitions } of response.responses) {
       for (const partition of partitions) {
         const state = this.#partitions.get(keyOf({ topic, partition: partition.partitionIndex }));
-        if (state !== undefined) await this.#handlePartition(state, partition, node);
+        if (state === undefined) continue;
+        await this.#handlePartition(state, partition, node).catch((error: unknown) => {
+          if (isTransient(error)) throw error;
+          this.#giveUp([state], error);
+        });
       }
     }
   }
@@ -555,15 +566,21 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
 
   /** Handles the failure of a whole fetch request. */
   #retry({ node, states }: FetchGroup, error: unknown): void {
-    if (!states.every((state) => this.#canRetry(error, state))) {
-      this.#fail(error);
-      return;
-    }
+    if (!states.every((state) => this.#canRetry(error, state)))
+      return this.#options.untilEnd ? this.#giveUp(states, error) : this.#fail(error);
     this.#copysets.avoid(node);
     for (const state of states) {
       this.#invalidate(state);
       this.#backOff(state);
     }
+  }
+
+  /** Ends the partitions where they are. Throws if the iteration has no end at which to report it. */
+  #giveUp(states: readonly PartitionState[], error: unknown): void {
+    if (!this.#options.untilEnd) throw error;
+    this.#skipped ??= error;
+    for (const state of states) state.end = state.position;
+    this.#wake();
   }
 
   #fail(error: unknown): void {

@@ -4,7 +4,7 @@ import { ErrorCode } from "../base/error_code.ts";
 import { none, partitionIndex } from "../base/ids.ts";
 import type { Connection } from "./connection.ts";
 import { isStale, isTransient, KafkaError, UsageError } from "./errors.ts";
-import type { Network } from "./network.ts";
+import type { Network, TopicMetadata } from "./network.ts";
 import { type Isolation, IsolationLevel } from "../wire/markers.ts";
 import { keyOf, type PartitionId } from "../admin/admin.ts";
 
@@ -50,10 +50,13 @@ export async function listOffsets(
 export async function listAvailableOffsets(
   network: Network,
   queries: readonly TimeQuery[],
+  isolation: Isolation = "read_uncommitted",
+  onUnavailable: (error: unknown) => void = () => {},
 ): Promise<readonly (FoundOffset | null)[]> {
   const found = new Array<FoundOffset | null>(queries.length).fill(null);
-  await fillOffsets(network, queries, "read_uncommitted", found).catch((error: unknown) => {
+  await fillOffsets(network, queries, isolation, found).catch((error: unknown) => {
     if (!isTransient(error)) throw error;
+    onUnavailable(error);
   });
   return found;
 }
@@ -69,8 +72,19 @@ async function fillOffsets(
       .map((query, index) => ({ query, index }))
       .filter(({ index }) => found[index] === null);
     const byLeader = new Map<number, typeof pending>();
+    let leaderless: KafkaError | null = null;
+    // `leaderOf` would request the metadata again after each leaderless partition.
+    const topics = new Map<string, TopicMetadata>();
     for (const each of pending) {
-      const leader = await leaderOf(network, each.query);
+      const { topic, partition } = each.query;
+      const metadata = topics.get(topic) ?? (await network.topic(topic));
+      topics.set(topic, metadata);
+      const leader =
+        metadata.partitions[partition]?.leader ?? (await leaderOf(network, each.query));
+      if (leader < 0) {
+        leaderless ??= new KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, keyOf(each.query));
+        continue;
+      }
       const group = byLeader.get(leader);
       if (group === undefined) byLeader.set(leader, [each]);
       else group.push(each);
@@ -94,11 +108,10 @@ async function fillOffsets(
       if (failed !== null) throw failed;
     });
     const outcomes = await Promise.allSettled(requests);
-    for (const outcome of outcomes) {
-      if (outcome.status === "fulfilled") continue;
-      for (const { query } of pending) network.invalidate(query.topic);
-      throw outcome.reason;
-    }
+    const failure = outcomes.find((each) => each.status === "rejected");
+    if (failure === undefined && leaderless === null) return;
+    for (const topic of topics.keys()) network.invalidate(topic);
+    throw failure?.reason ?? leaderless;
   });
 }
 

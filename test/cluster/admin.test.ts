@@ -209,6 +209,33 @@ test("cluster: min.insync.replicas is compared with the copyset, not the nodeset
   for (const { name } of topics) await client.admin.deleteTopic(name);
 });
 
+test("cluster: a consumer that stops at the end reads the available partitions, then fails", async () => {
+  const name = "unreplicated";
+  await client.admin.createTopic({ name, partitions: ids.length, replicas: 1 });
+  const producer = client.producer();
+  await Promise.all(ids.map((id) => producer.send({ topic: name, partition: id - 1, value: "v" })));
+  const { partitions } = await client.admin.topic(name);
+  const lost = partitions.find((each) => each.partition === 0)?.leader ?? -1;
+  const bootstrap = ids.filter((id) => id !== lost).map((id) => cluster.server(id).address);
+  const reader = new Client({ bootstrap, retryMs: 3000 });
+  const consumers = [0, 1].map(() => reader.consumer([{ topic: name }], { untilEnd: true }));
+  await consumers[0]?.start();
+  await cluster.server(lost).stop();
+  for (const consumer of consumers) {
+    const read: number[] = [];
+    const readAll = async () => {
+      for await (const batch of consumer) read.push(batch.partition);
+    };
+    await expect(readAll()).rejects.toThrow();
+    const available = partitions.filter(({ leader }) => leader !== lost);
+    expect(read.sort()).toEqual(available.map((each) => each.partition));
+  }
+  await reader.close();
+  await cluster.server(lost).start();
+  await client.admin.deleteTopic(name);
+  await cluster.whenReady();
+});
+
 test("cluster: every node describes the same quorum, and a dead node can be unregistered", async () => {
   const quorum = { topicName: "__cluster_metadata", partitions: [{ partitionIndex: partition }] };
   for (const id of ids) {
