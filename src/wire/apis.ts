@@ -34,9 +34,14 @@ import { WriteTxnMarkers } from "../../proto/kafka/27_write_txn_markers.ts";
 import { TxnOffsetCommit } from "../../proto/kafka/28_txn_offset_commit.ts";
 import { DescribeConfigs } from "../../proto/kafka/32_describe_configs.ts";
 import { AlterConfigs } from "../../proto/kafka/33_alter_configs.ts";
+import { AlterReplicaLogDirs } from "../../proto/kafka/34_alter_replica_log_dirs.ts";
 import { DescribeLogDirs } from "../../proto/kafka/35_describe_log_dirs.ts";
 import { SaslAuthenticate } from "../../proto/kafka/36_sasl_authenticate.ts";
 import { CreatePartitions } from "../../proto/kafka/37_create_partitions.ts";
+import { CreateDelegationToken } from "../../proto/kafka/38_create_delegation_token.ts";
+import { RenewDelegationToken } from "../../proto/kafka/39_renew_delegation_token.ts";
+import { ExpireDelegationToken } from "../../proto/kafka/40_expire_delegation_token.ts";
+import { DescribeDelegationToken } from "../../proto/kafka/41_describe_delegation_token.ts";
 import { DeleteGroups } from "../../proto/kafka/42_delete_groups.ts";
 import { ElectLeaders } from "../../proto/kafka/43_elect_leaders.ts";
 import { IncrementalAlterConfigs } from "../../proto/kafka/44_incremental_alter_configs.ts";
@@ -95,9 +100,14 @@ export const apis = {
   DeleteAcls,
   DescribeConfigs,
   AlterConfigs,
+  AlterReplicaLogDirs,
   DescribeLogDirs,
   SaslAuthenticate,
   CreatePartitions,
+  CreateDelegationToken,
+  RenewDelegationToken,
+  ExpireDelegationToken,
+  DescribeDelegationToken,
   DeleteGroups,
   ElectLeaders,
   IncrementalAlterConfigs,

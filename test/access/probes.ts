@@ -82,6 +82,8 @@ const produce = (each: Resources, records: Uint8Array) => ({
   topics: [{ ...each, partitions: [{ records }] }],
 });
 
+const loggers = () => ({ resources: [{ resourceType: 8, resourceName: "1" }], validateOnly: true });
+
 function offsetFetch(groupId: string, topics: Request<"OffsetFetch">["topics"]) {
   return { groupId, topics, groups: [{ groupId, topics }] };
 }
@@ -105,6 +107,11 @@ export const probes: readonly Probe[] = [
   // CVE-2023-50976: Redpanda did not authorize transactions.
   probe("Produce", [topic("Write"), txn("Write")], (each) => ({
     ...produce(each, transactionalBatch()),
+    transactionalId: each.name,
+  })),
+  // The transactional id matters only to transactional batches.
+  probe("Produce", [topic("Write")], (each) => ({
+    ...produce(each, singleRecordBatch(Buffer.from("v"), Date.now())),
     transactionalId: each.name,
   })),
   probe("Fetch", [topic("Read")], fetch),
@@ -157,6 +164,7 @@ export const probes: readonly Probe[] = [
     protocolType: "consumer",
     protocolName: "range",
   })),
+  probe("SyncGroup", [], member, { since: 5 }),
   probe("DescribeGroups", [group("Describe")], ({ name }) => ({
     groups: [name],
     includeAuthorizedOperations: true,
@@ -230,6 +238,16 @@ export const probes: readonly Probe[] = [
   ...configProbes(2, topic),
   ...configProbes(4, cluster),
   ...configProbes(32, group),
+  probe("AlterConfigs", [], loggers),
+  probe("IncrementalAlterConfigs", [cluster("AlterConfigs")], loggers),
+  probe("DescribeConfigs", [cluster("DescribeConfigs")], loggers),
+  probe("AlterReplicaLogDirs", [cluster("Alter")], ({ name }) => ({
+    dirs: [{ path: "/missing", topics: [{ name, partitions: [0] }] }],
+  })),
+  probe("CreateDelegationToken", [], empty),
+  probe("RenewDelegationToken", [], empty),
+  probe("ExpireDelegationToken", [], empty),
+  probe("DescribeDelegationToken", [], empty),
   probe(
     "DescribeLogDirs",
     [cluster("Describe")],

@@ -27,6 +27,7 @@ const absentIds = new Set<unknown>(["", -1, null, "A".repeat(22)]);
 const keyFields = [
   "name",
   "topic",
+  "topicName",
   "resourceName",
   "groupId",
   "transactionalId",

@@ -4,6 +4,7 @@ import { root } from "../harness/tools/tools.ts";
 import { compatibilityDocument, compatibilityPath } from "./document.ts";
 import { families } from "./families.ts";
 import { intendedDifferences } from "./intended_differences.ts";
+import offer from "./kafka_offer.json";
 import { runDifferential } from "./runner.ts";
 
 test("differential: Pyralog differs from Apache Kafka in exactly the listed ways", async () => {
@@ -20,6 +21,7 @@ test("differential: Pyralog differs from Apache Kafka in exactly the listed ways
     shrinkSeconds: 10,
   });
   expect(report.failures.join("\n\n")).toBe("");
+  expect(report.kafkaOffer, "run `bun run differential --record`").toEqual(offer);
   // This catches both a stale entry and a comparison that has stopped seeing differences.
   const unseen = intendedDifferences.filter((each) => !report.intended.has(each));
   expect(unseen.map(({ title }) => title)).toEqual([]);

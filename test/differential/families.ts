@@ -4,6 +4,7 @@ import { accessFamily } from "./families/access.ts";
 import { brokerConfigFamily, configFamily } from "./families/configs.ts";
 import { consumerGroupFamily } from "./families/consumer_groups.ts";
 import { groupFamily } from "./families/groups.ts";
+import { optionalApiFamily } from "./families/optional_apis.ts";
 import { recordFamily } from "./families/records.ts";
 import { topicFamily } from "./families/topics.ts";
 import { transactionFamily } from "./families/transactions.ts";
@@ -18,4 +19,5 @@ export const families: readonly Family[] = [
   configFamily,
   brokerConfigFamily,
   accessFamily,
+  optionalApiFamily,
 ];

@@ -11,6 +11,7 @@ import { createAlice } from "./families/access.ts";
 import { resetBroker } from "./families/configs.ts";
 import type { Command, Family } from "./family.ts";
 import { type IntendedDifference, intendedDifferences } from "./intended_differences.ts";
+import { describeOffer, type Offer } from "./kafka_offer.ts";
 import { poll, Session, type Target } from "./session.ts";
 
 const dayMs = 86_400_000;
@@ -68,6 +69,7 @@ export interface Report {
   /** One description for each distinct failure. */
   readonly failures: string[];
   failedSequences: number;
+  kafkaOffer?: Offer;
 }
 
 interface Failure {
@@ -235,6 +237,8 @@ async function compareServers(targets: Targets, options: Options): Promise<Repor
   });
   jobs.push(...(options.extraJobs ?? []));
   const report = emptyReport();
+  const kafka = new Session(targets[0]);
+  report.kafkaOffer = await describeOffer(kafka).finally(() => kafka.close());
   const shortest = new Map<string, Job & { readonly failure: Failure }>();
   await runJobs(jobs, (job) =>
     check(job, 0, async (sequence) => {

@@ -34,9 +34,14 @@ import { createAcls } from "./api/30_create_acls.ts";
 import { deleteAcls } from "./api/31_delete_acls.ts";
 import { describeConfigs } from "./api/32_describe_configs.ts";
 import { alterConfigs } from "./api/33_alter_configs.ts";
+import { alterReplicaLogDirs } from "./api/34_alter_replica_log_dirs.ts";
 import { describeLogDirs } from "./api/35_describe_log_dirs.ts";
 import { saslAuthenticate } from "./api/36_sasl_authenticate.ts";
 import { createPartitions } from "./api/37_create_partitions.ts";
+import { createDelegationToken } from "./api/38_create_delegation_token.ts";
+import { renewDelegationToken } from "./api/39_renew_delegation_token.ts";
+import { expireDelegationToken } from "./api/40_expire_delegation_token.ts";
+import { describeDelegationToken } from "./api/41_describe_delegation_token.ts";
 import { deleteGroups } from "./api/42_delete_groups.ts";
 import { electLeaders } from "./api/43_elect_leaders.ts";
 import { incrementalAlterConfigs } from "./api/44_incremental_alter_configs.ts";
@@ -99,9 +104,14 @@ export const handlers: readonly ApiHandler[] = [
   deleteAcls,
   describeConfigs,
   alterConfigs,
+  alterReplicaLogDirs,
   describeLogDirs,
   saslAuthenticate,
   createPartitions,
+  createDelegationToken,
+  renewDelegationToken,
+  expireDelegationToken,
+  describeDelegationToken,
   deleteGroups,
   electLeaders,
   incrementalAlterConfigs,

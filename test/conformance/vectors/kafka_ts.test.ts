@@ -92,6 +92,9 @@ const requests: Limits = {
   tags: false,
   nulls: true,
   fixed: {
+    // It writes null as an empty string.
+    "CreateDelegationTokenRequest.ownerPrincipalType": "User",
+    "CreateDelegationTokenRequest.ownerPrincipalName": "bob",
     "FetchRequest.replicaId": -1,
     "JoinGroupRequest.protocols.metadata": subscription,
     "OffsetCommitRequest.retentionTimeMs": -1,

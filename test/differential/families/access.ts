@@ -27,6 +27,16 @@ class State {
   alice: Session | undefined;
 }
 
+/** A second session with the same server, logged in as alice. */
+export function aliceOf(session: Session): Session {
+  const { target } = session;
+  return (session.state(State).alice ??= new Session({
+    ...target,
+    address: target.saslAddress ?? "",
+    user: alice,
+  }));
+}
+
 /** "$" stands for the session's prefix. The resources are named "$-orders". */
 const resourceName = fc.constantFrom("$-orders", "$-orders", "$-ord", "$", "*", "$-orders2");
 const aclFields = {
@@ -104,16 +114,8 @@ const requests = probes.flatMap(
           { version: fc.integer({ min: since, max: until }) },
           async (session, { version }) => {
             const state = session.state(State);
-            state.alice ??= new Session({
-              ...session.target,
-              address: session.target.saslAddress ?? "",
-              user: alice,
-            });
-            const response = await state.alice.query(
-              api,
-              version,
-              request(state.resources, version),
-            );
+            const body = request(state.resources, version);
+            const response = await aliceOf(session).query(api, version, body);
             const { operations, ...rest } = accessOf(response, state.resources.name);
             // A listing also has the topics of other sequences.
             session.exchanges.push({
@@ -128,6 +130,36 @@ const requests = probes.flatMap(
             await awaitMetadata(session);
           },
         ),
+);
+
+/** Kafka withholds a group from a user who may not describe the topics that it is assigned. */
+const describeConsumerGroups = command(
+  "ConsumerGroupDescribe",
+  {
+    version: versionOf("ConsumerGroupDescribe"),
+    groups: fc.array(fc.constantFrom("$-orders2", "$-orders2", "$-orders", "$-missing", ""), {
+      minLength: 1,
+      maxLength: 2,
+    }),
+    hasMember: mostly(true, false),
+  },
+  async (session, { version, groups, hasMember }) => {
+    const { name } = session.state(State).resources;
+    const member = { groupId: `${name}2`, memberId: "m", rebalanceTimeoutMs: 60_000 };
+    const heartbeat = (memberEpoch: number) =>
+      session.query("ConsumerGroupHeartbeat", 1, {
+        ...member,
+        memberEpoch,
+        subscribedTopicNames: [name],
+        topicPartitions: [],
+      });
+    if (hasMember) await heartbeat(0);
+    const groupIds = [...new Set(expand(session, groups))];
+    const response = await aliceOf(session).query("ConsumerGroupDescribe", version, { groupIds });
+    const codes = response.groups.map(({ groupId, errorCode }) => [groupId, errorCode]);
+    compareUnordered(session, "ConsumerGroupDescribe", version, codes);
+    if (hasMember) await heartbeat(-1);
+  },
 );
 
 const aclCommands = fc.oneof(
@@ -234,7 +266,12 @@ export const accessFamily: Family = {
   weight: 2,
   isExclusive: true,
   setup,
-  commands: weighted([10, fc.oneof(...requests)], [1, aclCommands], [2, quotaCommands]),
+  commands: weighted(
+    [10, fc.oneof(...requests)],
+    [1, describeConsumerGroups],
+    [1, aclCommands],
+    [2, quotaCommands],
+  ),
   async cleanUp(session) {
     session.state(State).alice?.close();
     await session.query("DeleteAcls", 3, { filters: [encodeFilter({})] });

@@ -6,6 +6,7 @@ import type { RequestOf, ResponseOf } from "../../../../proto/schema.ts";
 import { type AclOperation, type Action, clusterResource } from "../../../contracts/access/acls.ts";
 import { none } from "../../../base/ids.ts";
 import type { ApiName, apis } from "../../../wire/apis.ts";
+import { lacksProtocol } from "../api/14_sync_group.ts";
 import type { GatewayApis } from "../api/gateway_apis.ts";
 import type { Rule } from "./access.ts";
 import * as deny from "./denied_responses.ts";
@@ -53,7 +54,11 @@ export const apiRules: Rules = {
   JoinGroup: { ...onGroup("Read"), denied: deny.joinGroup },
   Heartbeat: onGroup("Read"),
   LeaveGroup: onGroup("Read"),
-  SyncGroup: onGroup("Read"),
+  // As in Kafka, a request without its protocol is rejected before it is authorized.
+  SyncGroup: {
+    requires: (request, version) =>
+      lacksProtocol(request, version) ? [] : onGroup("Read").requires(request),
+  },
   DescribeGroups: { each: { Group: "Describe" } },
   ListGroups: { each: { Group: "Describe" }, orCluster: "Describe" },
   SaslHandshake: unrestricted,
@@ -96,7 +101,12 @@ export const apiRules: Rules = {
   },
   DescribeConfigs: onConfigs("DescribeConfigs"),
   AlterConfigs: { ...onConfigs("AlterConfigs"), isAudited: true },
+  AlterReplicaLogDirs: { ...onCluster("Alter"), denied: deny.alterReplicaLogDirs },
   DescribeLogDirs: onCluster("Describe"),
+  CreateDelegationToken: unrestricted,
+  RenewDelegationToken: unrestricted,
+  ExpireDelegationToken: unrestricted,
+  DescribeDelegationToken: unrestricted,
   CreatePartitions: { each: { Topic: "Alter" }, isAudited: true },
   DeleteGroups: { each: { Group: "Delete" }, isAudited: true },
   ElectLeaders: { ...alterCluster, denied: deny.electLeaders },

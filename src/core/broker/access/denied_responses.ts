@@ -2,6 +2,7 @@
 
 import type { RequestOf } from "../../../../proto/schema.ts";
 import type { ApiName, apis } from "../../../wire/apis.ts";
+import { resultsOf } from "../api/34_alter_replica_log_dirs.ts";
 import type { ApiError } from "./access.ts";
 
 type Request<N extends ApiName> = RequestOf<(typeof apis)[N]>;
@@ -70,4 +71,8 @@ export function alterReassignments(
       partitions: partitions.map(({ partitionIndex }) => ({ partitionIndex, ...error })),
     })),
   };
+}
+
+export function alterReplicaLogDirs({ dirs }: Request<"AlterReplicaLogDirs">, error: ApiError) {
+  return { results: resultsOf(dirs, () => error.errorCode) };
 }

@@ -44,7 +44,9 @@ function handle(broker: Broker, call: Call<ProduceRequest, ProduceResponse>): vo
   const pending = new PendingProduce(broker, call);
   const { transactionalId } = request;
   const transactionDenial =
-    transactionalId === null ? null : broker.access.check(call, "TransactionalId", transactionalId);
+    transactionalId !== null && hasTransactionalBatch(call)
+      ? broker.access.check(call, "TransactionalId", transactionalId)
+      : null;
   let at = 0;
   for (const requestTopic of request.topics) {
     const topic = byId
@@ -80,6 +82,14 @@ function handle(broker: Broker, call: Call<ProduceRequest, ProduceResponse>): vo
   // As in Kafka, the timeout bounds the wait for other nodes, not for the local disk.
   if (!pending.isComplete && (pending.isReplicated || pending.isLarge))
     broker.expiring.add(pending);
+}
+
+function hasTransactionalBatch({ request, summaries }: Call<ProduceRequest>): boolean {
+  let at = -summaryStride;
+  for (const { partitions } of request.topics)
+    for (const { records } of partitions)
+      if (records !== null && isTransactional(summaries, (at += summaryStride))) return true;
+  return false;
 }
 
 function newResult(index: PartitionIndex): PartitionResult {

@@ -16,6 +16,12 @@ const noBytes = new Uint8Array(0);
 
 type SyncCall = Call<SyncGroupRequest, SyncGroupResponse>;
 
+export function lacksProtocol(request: SyncGroupRequest, version: number): boolean {
+  return (
+    version >= protocolSince && (request.protocolType === null || request.protocolName === null)
+  );
+}
+
 function handle(broker: Broker, call: SyncCall): void {
   const request = syncRequest(call);
   const waiter = new Waiter<SyncResult>((code, result) => {
@@ -24,12 +30,8 @@ function handle(broker: Broker, call: SyncCall): void {
       response(result ?? { code, protocolType: null, protocol: null, assignment: noBytes }),
     );
   });
-  if (
-    call.version >= protocolSince &&
-    (request.protocolType === null || request.protocol === null)
-  ) {
+  if (lacksProtocol(call.request, call.version))
     return waiter.deliver(ErrorCode.INCONSISTENT_GROUP_PROTOCOL);
-  }
   broker.groups.run(request.groupId, waiter, (shard, operation) =>
     shard.sync(operation, waiter, request),
   );

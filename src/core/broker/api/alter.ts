@@ -51,10 +51,11 @@ export function alter(
   const changes: ConfigChange[] = [];
   const localResults = requested.map((resource): CommandResult | null => {
     if (duplicates.has(keyOf(resource))) return invalid("Duplicate resource in the request");
+    const isLogger = resource.resourceType === ResourceType.brokerLogger;
+    if (isLogger && replace) return invalid("Use IncrementalAlterConfigs to change log levels");
     const denial = checkConfigAccess(broker.access, call, resource);
     if (denial !== null) return denial;
-    if (resource.resourceType === ResourceType.brokerLogger && !replace)
-      return alterLoggers(broker, resource, validateOnly);
+    if (isLogger) return alterLoggers(broker, resource, validateOnly);
     const change = toChange(resource, replace);
     if (typeof change === "string") return invalid(change);
     changes.push(change);

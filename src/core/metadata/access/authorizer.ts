@@ -69,7 +69,12 @@ export class Authorizer {
     this.#loading = null;
   }
 
-  isAllowed(caller: Caller, operation: AclOperation, type: GuardedType, name: string): boolean {
+  isAllowed(
+    caller: Caller,
+    operation: AclOperation,
+    type: GuardedType | "User",
+    name: string,
+  ): boolean {
     if (!this.isEnabled || this.#superUsers.has(caller.principal)) return true;
     const patterns = this.acls.patternsOf(type, name);
     const needsOwnAcl = name === schemasTopic && type === "Topic" && modifications.has(operation);

@@ -160,6 +160,8 @@ export function validateType(spec: ConfigSpec, text: string): string | null {
     case "double":
       return doublePattern.test(trimmed) ? null : "not a number of type double";
     case "list":
+      // Kafka allows empty elements only among throttled replicas.
+      if (spec.name.endsWith(".throttled.replicas")) return null;
       return listOf(text).includes("") ? "an element of the list is empty" : null;
     case "string":
     case "class":

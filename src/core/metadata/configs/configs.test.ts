@@ -36,6 +36,7 @@ describe("configs: value validation", () => {
     ["flush.ms", "9223372036854775807"],
     ["leader.replication.throttled.replicas", "*"],
     ["leader.replication.throttled.replicas", "0:1,1:2"],
+    ["leader.replication.throttled.replicas", "0:1,"],
     ["max.message.bytes", "0"],
     ["min.cleanable.dirty.ratio", "0.5e0"],
     ["preallocate", " TRUE "],
