@@ -274,23 +274,6 @@ export const clusterBugs: readonly PlantedBug[] = [
     overrides: { nodes: 3, faults: "diskLoss", workloads: "" },
   },
   {
-    name: "joining-node-not-redirected",
-    description: "a joining node is not redirected to the controller",
-    edits: [
-      ["src/core/controller/discovery.ts", "return this.#redirectToController(from);", "return;"],
-    ],
-    violation: /node \d is not ready/,
-    overrides: {
-      nodes: 1,
-      durationMs: 6000,
-      addedNodesMax: 5,
-      faultIntervalMs: 600,
-      thinkMs: 500,
-      faults: "addNode,crash",
-      workloads: "",
-    },
-  },
-  {
     name: "fenced-node-stays-fenced",
     description: "the controller never unfences a node",
     edits: [
@@ -397,5 +380,14 @@ export const scriptedClusterBugs: readonly ScriptedBug[] = [
     ],
     test: ["test/broker/stale_metadata.test.ts", "does not reject the sequence"],
     violation: /Expected: 6\nReceived: 45/,
+  },
+  {
+    name: "joining-node-not-redirected",
+    description: "a joining node is not redirected to the controller",
+    edits: [
+      ["src/core/controller/discovery.ts", "return this.#redirectToController(from);", "return;"],
+    ],
+    test: ["test/sim/joining.test.ts", "loses power before it has metadata"],
+    violation: /timed out waiting for the node to join/,
   },
 ];

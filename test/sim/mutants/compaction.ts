@@ -85,6 +85,8 @@ export const compactionBugs: readonly PlantedBug[] = [
         "chunk === undefined ? this.#canBeCommitted(slot, name)",
         "chunk === undefined ? false",
       ],
+      // The assertion would catch it before the simulator's checker does.
+      [replicas, "!isCommitted && !this.#canBeCommitted(slot, chunk)", "!isCommitted"],
     ],
     violation: /under-replicated/,
     overrides: oneNode,
