@@ -79,7 +79,16 @@ export const remoteLogChange = struct({
   version: struct(chunkId),
   from: int64,
   to: int64,
-  chunks: array({ ...chunk, origin: int16, metadataIndex: int64, uploadedAt: int64 }),
+  chunks: array({
+    ...chunk,
+    origin: int16,
+    metadataIndex: int64,
+    uploadedAt: int64,
+    /** Manifests require feature level 3. */
+    level: int32.tag(0),
+    count: int64.tag(1).default(1),
+    manifestBytes: int64.tag(2),
+  }),
   compactedTo: int64,
   restoredEnds: array(int64),
 });

@@ -134,6 +134,8 @@ export const sealsPerCommandMax = 100_000;
 export const producerIdBlock = 1000;
 /** Bytes of metadata log after which a snapshot is written. */
 export const snapshotAfterBytes = 16 * 1024 * 1024;
+/** Metadata that a thread encodes or applies before it attends to other work. */
+export const metadataSliceBytes = 256 * 1024;
 /** Proposals waiting for the metadata log. Further ones are rejected. */
 export const proposalsMax = 4096;
 /**

@@ -140,7 +140,8 @@ class Node {
       const { RemoteWorker } = await import("./background/tiered_storage/remote_worker.ts");
       host.remote = new RemoteWorker(
         config.storage.remote,
-        host.node.broker.image,
+        settings,
+        () => control.copyMetadata(),
         (request, result) => {
           host.wake();
           host.input({ kind: "remote-task-done", request, result });

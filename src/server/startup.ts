@@ -1,6 +1,7 @@
 // The first phase of startup: loads the configuration, opens the data directory and starts the
 // metadata replay. The rest of the server is imported during the replay.
 
+import { manifestLimits } from "../contracts/host/remote_tasks.ts";
 import { existsSync, mkdirSync, readFileSync } from "node:fs";
 import { resolve } from "node:path";
 import { newActivityCounters } from "./process/stall_detector.ts";
@@ -226,7 +227,8 @@ export function settingsOf(config: Config, version: string, opened: Opened): Set
 
 function remoteSettingsOf({ storage: { remote }, memory }: Config): RemoteSettings {
   return {
-    chunkBytes: remote.chunk_size,
+    chunkBytes: Math.min(remote.chunk_size, Math.floor(memory.pools.uploads / 2)),
+    manifests: manifestLimits,
     cacheBytes: memory.pools.remoteCache,
     uploadIntervalMs: remote.upload_interval_ms,
     snapshotIntervalMs: remote.snapshot_interval_ms,

@@ -2,6 +2,8 @@
 // proto/records/metadata.ts defines the values.
 
 import { type MetadataRecord, metadataTables } from "../../proto/records/metadata.ts";
+import { viewOf } from "../base/arrays.ts";
+import { batchBytes, batchHeaderBytes } from "./batch.ts";
 import { buildBatch, type NewRecord, readValues } from "./records.ts";
 import { type DecodeRejection, isRejected } from "./rejection.ts";
 import { UnionCodec } from "./union_codec.ts";
@@ -33,6 +35,21 @@ export function readMetadata(
     onRecord(record, index);
     return null;
   });
+}
+
+/** Splits batches into runs that each just reach `sliceBytes`. The last one has any malformed rest. */
+export function* slicesOf(batches: Uint8Array, sliceBytes: number): Generator<Uint8Array> {
+  const view = viewOf(batches);
+  let start = 0;
+  for (let end = 0; end + batchHeaderBytes <= batches.length; ) {
+    if (end - start >= sliceBytes) {
+      yield batches.subarray(start, end);
+      start = end;
+    }
+    if (batchBytes(view, end) < batchHeaderBytes) break;
+    end += batchBytes(view, end);
+  }
+  yield batches.subarray(start);
 }
 
 /** Returns all records, or none if one of them cannot be decoded. */

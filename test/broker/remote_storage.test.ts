@@ -5,132 +5,23 @@ import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import { elementAt } from "../../src/base/arrays.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { offset, type Slot } from "../../src/base/ids.ts";
+import { offset } from "../../src/base/ids.ts";
 import { quotaChangeOf } from "../../src/contracts/access/quotas.ts";
-import type { RemoteSettings, RestoreOptions } from "../../src/contracts/host/remote_tasks.ts";
 import { snapshotOf } from "../../src/core/metadata/fixture.ts";
-import { remoteSettings } from "../sim/parameters.ts";
-import { ScriptedCluster, type ScriptedNode, type ScriptedOptions } from "../sim/scripted.ts";
 import {
   baseOffsets,
   batchOf,
-  createTopic,
   fetchPartition,
   fetchRequest,
   listOffset,
   produceBatch,
+  produceRequest,
 } from "./data_requests.ts";
 import { deleteTopic } from "./coordinator_faults.ts";
 import { commit, committedOffset, findCoordinator } from "./group_requests.ts";
+import { allRemote, slot, Tiered } from "./tiered_fixture.ts";
 
-const slot = 0 as Slot;
 const hourly = { uploadIntervalMs: 3_600_000 };
-const allRemote = { "local.retention.ms": "0" };
-let clusterCount = 0;
-
-/** A cluster with a bucket. Its first topic is "t". */
-class Tiered {
-  readonly cluster: ScriptedCluster;
-
-  constructor(settings: Partial<RemoteSettings> = {}, nodes = 1, options: ScriptedOptions = {}) {
-    clusterCount += 1;
-    this.cluster = new ScriptedCluster(nodes, {
-      clusterId: `${clusterCount}`.padEnd(22, "A"),
-      ...options,
-      remote: { ...remoteSettings, ...settings },
-      kafka: { "log.cleaner.backoff.ms": "100", "offsets.topic.num.partitions": "1" },
-    });
-  }
-
-  create(configs: Record<string, string> = {}, name = "t", partitions = 1): this {
-    const all = Object.entries({ "remote.storage.enable": "true", ...configs });
-    createTopic(
-      this.cluster.node(1),
-      name,
-      partitions,
-      all.map(([key, value]) => ({ name: key, value })),
-    );
-    return this;
-  }
-
-  get leader(): ScriptedNode {
-    return this.cluster.node(this.cluster.image.leaderOf(slot));
-  }
-
-  /** The log start, the local start and the remote end. */
-  get offsets(): number[] {
-    const { image } = this.cluster;
-    return [image.logStartOf(slot), image.localStartOf(slot), image.remoteEndOf(slot)];
-  }
-
-  get objects(): string[] {
-    return this.cluster.bucket.keys("chunks/");
-  }
-
-  get health() {
-    return this.leader.node.broker.partitions.remote.health();
-  }
-
-  /** Writes batches of one record and about 1,100 bytes, and waits after each. */
-  write(count: number, waitMs = 500, timestamp?: number): this {
-    for (let i = 0; i < count; i += 1) {
-      const batch = batchOf(["v".repeat(1000)], {}, timestamp ?? this.cluster.wall);
-      expect(produceBatch(this.leader, batch)?.errorCode).toBe(ErrorCode.NONE);
-      this.wait(waitMs);
-    }
-    return this;
-  }
-
-  read(node = this.leader): number[] {
-    const all: number[] = [];
-    for (;;) {
-      const next = (all.at(-1) ?? this.cluster.image.logStartOf(slot) - 1) + 1;
-      const response = fetchPartition(node, next, { rackId: "elsewhere" });
-      expect(response?.errorCode).toBe(ErrorCode.NONE);
-      if (!response?.records?.length) return all;
-      all.push(...baseOffsets(response.records));
-    }
-  }
-
-  wait(ms = 2000): this {
-    this.cluster.tick(ms, 50);
-    return this;
-  }
-
-  /** Returns the error message or null. */
-  configure(configs: Record<string, string>): string | null | undefined {
-    const operations = Object.entries(configs).map(([name, value]) => ({
-      name,
-      operation: "set" as const,
-      value,
-    }));
-    const changes = [{ resource: "topic", name: "t", replace: false, operations }] as const;
-    const outcome = this.cluster.commit({ kind: "alter-configs", changes, validateOnly: false });
-    return outcome?.kind === "alter-configs" ? outcome.changes[0]?.message : undefined;
-  }
-
-  deleteTopics(): this {
-    this.cluster.commit({
-      kind: "delete-topics",
-      topics: [...this.cluster.image.topics()].map(({ id }) => id),
-    });
-    return this.wait();
-  }
-
-  /** A new cluster on the same bucket. */
-  successor(settings: Partial<RemoteSettings> = {}): Tiered {
-    const next = new Tiered(settings);
-    next.cluster.bucket.objects = this.cluster.bucket.objects;
-    return next;
-  }
-
-  /** Returns "completed" or the error. */
-  restore(options: RestoreOptions = {}): string {
-    const job = this.cluster.node(1).startRestore(options);
-    this.wait(50);
-    return job.status.state === "failed" ? job.status.error : job.status.state;
-  }
-}
 
 describe("tiered storage: uploads and retention", () => {
   test("records wait for a full chunk, unless they are past local retention", () => {
@@ -348,6 +239,35 @@ describe("restore", () => {
     expect(committedOffset(third.wait().leader.powerCut())).toBe(6);
   });
 
+  test("a consumer that reconnects early, creates its topic and commits, gets its old offset", () => {
+    const old = new Tiered().create().write(3);
+    findCoordinator(old.leader);
+    expect(commit(old.leader, 9, 2)).toBe(ErrorCode.NONE);
+    const next = old.wait().successor();
+    const node = next.cluster.node(1);
+    next.cluster.createTopic("t", 2);
+    findCoordinator(node);
+    next.cluster.createTopic("unrelated", 1);
+    expect(commit(node, 9, 0)).toBe(ErrorCode.NONE);
+    expect([next.restore(), committedOffset(node)]).toEqual(["completed", 2]);
+    expect(baseOffsets(fetchPartition(node, 2)?.records)).toEqual([2]);
+    expect(next.cluster.image.topicNames()).toEqual(["__consumer_offsets", "t", "unrelated"]);
+    expect([commit(node, 9, 3), committedOffset(node.powerCut())]).toEqual([ErrorCode.NONE, 3]);
+  });
+
+  test("records that arrive while the bucket is checked are not deleted", () => {
+    const next = new Tiered().create().write(1).wait().successor();
+    const node = next.cluster.node(1);
+    next.cluster.createTopic("t", 1);
+    const propose = node.propose.bind(node);
+    node.propose = (request, command) => {
+      if (command.kind === "restore") node.send("Produce", 9, produceRequest(batchOf(["early"])));
+      propose(request, command);
+    };
+    expect([next.restore(), next.read()]).toEqual([expect.stringContaining("has records"), [0]]);
+    expect(next.deleteTopics().restore()).toBe("completed");
+  });
+
   test("an offset below the restored end is kept, and one of a deleted topic stays deleted", () => {
     const first = new Tiered().create().write(2);
     first.cluster.createTopic("gone", 1);
@@ -432,10 +352,12 @@ describe("restore", () => {
     const options = { from: old.cluster.image.clusterId, replicationFactor: 1 };
     expect(next.restore()).toContain("--replication-factor 1");
     expect(next.restore({ ...options, snapshot: 1 })).toContain("has no snapshot 1;");
-    expect(old.successor().create().restore(options)).toContain("topic t already exists");
-    expect(old.successor().create({}, "other").restore(options)).toContain(
-      "topic other already exists",
-    );
+    for (const name of ["t", "other"]) {
+      const used = old.successor().create({ "remote.storage.enable": "false" }, name);
+      produceBatch(used.leader, batchOf(["a"]), { name });
+      expect(used.restore(options)).toContain(`topic ${name} already has records`);
+      expect(used.cluster.image.restoreCount).toBe(0);
+    }
     expect(next.restore({ ...options, dryRun: true })).toBe("completed");
     expect(next.cluster.bucket.keys("holds/")).toEqual([]);
     old.cluster.bucket.objects.delete(elementAt(old.objects, 0));

@@ -4,7 +4,7 @@ import { expect, test } from "bun:test";
 import { nodeId, type Slot } from "../../src/base/ids.ts";
 import { copysetAt, copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import type { Input } from "../../src/contracts/host/node_contract.ts";
-import { snapshotBatches } from "../../src/core/controller/metadata_replica.ts";
+import { snapshotBatches } from "../../src/core/controller/image_codec.ts";
 import { ScriptedNode, type ScriptedOptions } from "../sim/scripted.ts";
 import { batchOf, createTopic, listOffset, produceBatch } from "./data_requests.ts";
 import { OperatedCluster } from "./operations_fixture.ts";

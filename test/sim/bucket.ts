@@ -21,6 +21,8 @@ export class SimBucket {
   latencyMs: () => number = () => 0;
   onChange: () => void = () => {};
   requestCount = 0;
+  readBytes = 0;
+  writtenBytes = 0;
   readonly #clock: Clock;
   readonly #random: SimRandom;
   /** An object is corrupted in transit only once, or consumers would rightly give up. */
@@ -54,6 +56,8 @@ export class SimBucket {
       put: (key, bytes) => request(() => this.#put(key, new Uint8Array(bytes))),
       get: (key, start, end) => request(() => this.#get(key, start, end)),
       list: (prefix, cursor) => request(() => this.#list(prefix, cursor)),
+      // The tasks share the data thread's image, which must not change while it is encoded.
+      *pause() {},
       delete: (keys) =>
         request(() => {
           for (const key of keys) this.objects.delete(key);
@@ -70,6 +74,7 @@ export class SimBucket {
     if (Buffer.compare(this.objects.get(key) ?? bytes, bytes) !== 0)
       fail(`S1: ${key} was overwritten`);
     this.objects.set(key, bytes);
+    this.writtenBytes += bytes.length;
     this.onChange();
     return true;
   }
@@ -78,6 +83,7 @@ export class SimBucket {
     const bytes = this.objects.get(key)?.slice(start, end);
     if (bytes === undefined || this.#isFaulty())
       return new ChunkFailure("absent", `${key} is missing`);
+    this.readBytes += bytes.length;
     if (this.#corrupted.has(key) || !this.#isFaulty()) return bytes;
     this.#corrupted.add(key);
     const at = this.#random.below(bytes.length);

@@ -107,7 +107,8 @@ export function drawParameters(
 
 export const remoteSettings: RemoteSettings = {
   chunkBytes: 4000,
-  cacheBytes: 8000,
+  cacheBytes: 12_000,
+  manifests: { entriesMax: 3, fanout: 3 },
   uploadIntervalMs: 200,
   snapshotIntervalMs: 400,
   snapshotRetentionMs: 100,
@@ -158,6 +159,7 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
     rebuildDelayMs: parameters.rebuildDelayMs,
     controlLimits: {
       snapshotAfterBytes: parameters.snapshotAfterBytes,
+      sliceBytes: parameters.snapshotAfterBytes / 3,
       journalChunkBytes: 500,
       raft: { ...controlLimits.raft, retainedBytes: 500, chunkBytes: 1000 },
     },

@@ -185,6 +185,8 @@ export interface QuorumState {
   readonly controller: NodeId | null;
   readonly term: number;
   readonly voters: readonly MemberId[];
+  /** The size of this node's metadata snapshot, or 0. */
+  readonly snapshotBytes: number;
 }
 
 export interface ControllerState {

@@ -1,17 +1,39 @@
 // The work on the bucket that the core delegates to its host.
 
-import type { ChunkError, ChunkName, ChunkQuery } from "./chunk_tasks.ts";
+import { elementAt } from "../../base/arrays.ts";
+import { isManifest, type RemoteChunk } from "../log/remote_log.ts";
+import type { ChunkError, ChunkId, ChunkName, ChunkQuery } from "./chunk_tasks.ts";
 
 export interface RemoteSettings {
   /** The target size of an object. */
   readonly chunkBytes: number;
   readonly cacheBytes: number;
+  readonly manifests: ManifestLimits;
   readonly uploadIntervalMs: number;
   readonly snapshotIntervalMs: number;
   readonly snapshotRetentionMs: number;
   readonly cleanupIntervalMs: number;
   /** The IDs of the clusters that the operator has declared gone for good. */
   readonly retiredClusters: readonly string[];
+}
+
+interface ManifestLimits {
+  /** A partition with more entries than this in the metadata folds them. At least 2. */
+  readonly entriesMax: number;
+  /** The number of entries in a full manifest. */
+  readonly fanout: number;
+}
+
+export const manifestLimits: ManifestLimits = { entriesMax: 9, fanout: 256 };
+
+/** Divides the cache between the worker's object ranges and the results that the core holds. */
+export function cacheSizesOf(cacheBytes: number) {
+  return {
+    rangeBytes: Math.ceil((2 * cacheBytes) / 3),
+    fetchBytes: Math.ceil(cacheBytes / 3),
+    /** One read, unless its first batch is larger. */
+    readBytesMax: Math.min(4 * 1024 * 1024, Math.ceil(cacheBytes / 12)),
+  };
 }
 
 /** Identifies a chunk in the bucket. A name never gets other content. */
@@ -22,6 +44,24 @@ export interface ObjectName extends ChunkName {
 
 export interface RemoteObject extends ObjectName {
   readonly bytes: number;
+}
+
+/** Consecutive entries of a remote log. The first one counts from offset `from`. */
+export interface RemoteRange extends Pick<ChunkName, "topic" | "partition"> {
+  /** The cluster IDs, indexed by `RemoteChunk.origin`. */
+  readonly clusters: readonly string[];
+  readonly from: number;
+  readonly chunks: readonly RemoteChunk[];
+}
+
+export function objectOf(
+  { clusters, topic, partition }: RemoteRange,
+  chunk: RemoteChunk,
+): RemoteObject {
+  const { origin, epoch, sequence, metadataIndex } = chunk;
+  const bytes = isManifest(chunk) ? chunk.manifestBytes : chunk.bytes;
+  const cluster = elementAt(clusters, origin);
+  return { cluster, topic, partition, epoch, sequence, metadataIndex, bytes };
 }
 
 /** The key below the path of storage.remote.url. */
@@ -87,13 +127,22 @@ export type RemoteTask =
       readonly aborted: readonly number[];
     }
   | { readonly kind: "discard"; readonly upload: number }
+  /** Queries the range's first entry. The others are for read-ahead. */
   | {
       readonly kind: "read";
-      readonly object: RemoteObject;
-      /** The objects after it, for read-ahead. */
-      readonly following: readonly RemoteObject[];
+      readonly range: RemoteRange;
       readonly query: RemoteQuery;
       readonly skipsAborted: boolean;
+    }
+  /** Opens the range's manifests until its first entry is a chunk. */
+  | { readonly kind: "open"; readonly range: RemoteRange }
+  /** Stores a manifest for the range. It takes one or more of the unused `ids`. */
+  | {
+      readonly kind: "fold";
+      readonly range: RemoteRange;
+      readonly ids: readonly ChunkId[];
+      readonly metadataIndex: number;
+      readonly fanout: number;
     }
   /** Checks that the bucket is reachable. "absent": `marker` is not empty, and is missing. */
   | { readonly kind: "probe"; readonly marker: string }
@@ -103,6 +152,9 @@ export type RemoteTask =
   /** A restore is one open-restore, check-restore until it is done, and one plan-restore. */
   | { readonly kind: "open-restore"; readonly options: RestoreOptions }
   | { readonly kind: "check-restore" | "plan-restore" };
+
+/** The tasks that need a current metadata image. */
+export const metadataTasks: readonly RemoteTask["kind"][] = ["snapshot", "cleanup", "open-restore"];
 
 export type RemoteQuery = Exclude<ChunkQuery, { kind: "file" }>;
 
@@ -121,6 +173,8 @@ export type RemoteResult =
   | { readonly kind: "put"; readonly bytes: number; readonly maxTimestamp: number }
   /** `bytes` is valid only during the step. */
   | { readonly kind: "read"; readonly bytes: Uint8Array }
+  | { readonly kind: "open"; readonly chunks: readonly RemoteChunk[] }
+  | { readonly kind: "fold"; readonly manifest: RemoteChunk }
   /** Counts objects. */
   | {
       readonly kind: "check-restore";

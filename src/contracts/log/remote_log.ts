@@ -4,11 +4,15 @@
 //   log start                 end of the prefix        remote end        high watermark
 //       | chunk     | chunk     | chunk     | chunk      |                       bucket
 //                               | tail                                    |      replicas
+//
+// An entry can also be a manifest, which stands for a run of chunks and lists them in the bucket
+// (ADR 84). Only the remote worker looks inside.
 
 import { elementAt } from "../../base/arrays.ts";
 import type { ChunkId } from "../host/chunk_tasks.ts";
-import type { Chunk } from "./prefix.ts";
+import { type Chunk, totalBytes } from "./prefix.ts";
 
+/** A manifest has the sums and maxima of its chunks, which may include some that it no longer covers. */
 export interface RemoteChunk extends Chunk {
   /** The cluster that uploaded it: 0 for this one, or its position in `ancestors`, from 1. */
   readonly origin: number;
@@ -16,7 +20,16 @@ export interface RemoteChunk extends Chunk {
   readonly metadataIndex: number;
   /** Unix ms. */
   readonly uploadedAt: number;
+  /** 0 for a chunk. A manifest is one level above the highest entry that it lists. */
+  readonly level: number;
+  /** The number of chunks. */
+  readonly count: number;
+  /** The size of a manifest's own object. */
+  readonly manifestBytes: number;
 }
+
+/** The fields that make an entry a single chunk. */
+export const singleChunk = { level: 0, count: 1, manifestBytes: 0 } as const;
 
 export interface RemoteLog {
   /** Increases with each commit. No chunk with a lower id can be added afterward. */
@@ -29,7 +42,10 @@ export interface RemoteLog {
   readonly restoredEnds: readonly number[];
 }
 
-/** Replaces the chunks that end in (from, to] with `chunks`, and all other fields. */
+/**
+ * Replaces the entries that end in (from, to] with `chunks`, and all other fields. What a manifest
+ * has below `from` stays.
+ */
 export interface RemoteLogChange extends RemoteLog {
   readonly from: number;
   readonly to: number;
@@ -69,10 +85,47 @@ export function chunkIndexAt(chunks: readonly Chunk[], offset: number): number {
   return low;
 }
 
+export function isManifest({ level }: RemoteChunk): boolean {
+  return level > 0;
+}
+
+export function chunksFrom(chunks: readonly RemoteChunk[], offset: number): readonly RemoteChunk[] {
+  return chunks.slice(chunkIndexAt(chunks, offset));
+}
+
+/**
+ * Returns the entries up to `end`. A manifest that contains `end` is cut there, so `end` must then be
+ * the end of a chunk. `start` is where the first entry begins.
+ */
+export function chunksBelow(chunks: readonly RemoteChunk[], end: number, start = 0): RemoteChunk[] {
+  const index = chunkIndexAt(chunks, end);
+  const [below, next] = [chunks.slice(0, index), chunks[index]];
+  const isCut = next !== undefined && isManifest(next) && end > (below.at(-1)?.end ?? start);
+  return isCut ? [...below, { ...next, end }] : below;
+}
+
+/** The entry of a manifest that lists `chunks`, apart from its name and size. */
+export function summarize(chunks: readonly RemoteChunk[]): RemoteChunk {
+  const maxOf = (field: keyof RemoteChunk): number =>
+    chunks.reduce((max, chunk) => Math.max(max, chunk[field]), -1);
+  return {
+    ...elementAt(chunks, chunks.length - 1),
+    bytes: totalBytes(chunks),
+    maxTimestamp: maxOf("maxTimestamp"),
+    uploadedAt: maxOf("uploadedAt"),
+    level: maxOf("level") + 1,
+    count: chunkCount(chunks),
+  };
+}
+
+export function chunkCount(chunks: readonly RemoteChunk[]): number {
+  return chunks.reduce((sum, { count }) => sum + count, 0);
+}
+
 export function applyRemoteChange(log: RemoteLog, change: RemoteLogChange): RemoteLog {
   const { from, to, version, compactedTo, restoredEnds } = change;
-  const before = log.chunks.slice(0, chunkIndexAt(log.chunks, from));
-  const after = log.chunks.slice(chunkIndexAt(log.chunks, to));
+  const before = chunksBelow(log.chunks, from);
+  const after = chunksFrom(log.chunks, to);
   return { version, chunks: before.concat(change.chunks, after), compactedTo, restoredEnds };
 }
 

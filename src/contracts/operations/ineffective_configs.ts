@@ -13,7 +13,7 @@ const ignoredConfigs: readonly (readonly [names: RegExp, reason: string])[] = [
   [/\.tiered\./, "a new replica always copies what is retained locally"],
   [/^(group\.)?(share|streams)\.|deadletterqueue/, "share and streams groups are not supported"],
   [
-    /\.threads|\.thread\.pool|\.fetchers$|cached\.buffer|buffer\.load\.factor/,
+    /\.threads|(?<!copier)\.thread\.pool|\.fetchers$|cached\.buffer|buffer\.load\.factor/,
     "Pyralog sizes its own threads and buffers",
   ],
   [/\.throttled\.replicas$/, "the throttled rates apply to all repairs and reassignments"],

@@ -13,6 +13,7 @@ import {
 } from "../../base/ids.ts";
 import {
   frameOverheadBytes,
+  metadataSnapshotBytesMax,
   proposalsMax,
   proposalWaitMs,
   proposalRetryMs,
@@ -32,8 +33,9 @@ import {
   type ControlOptions,
 } from "./controller.ts";
 import { type ControlMessage, encodeControl } from "./control_codec.ts";
-import { snapshotBatches } from "./metadata_replica.ts";
+import { snapshotBatches } from "./image_codec.ts";
 import { readSnapshot, snapshotBytes } from "./raft_values.ts";
+import { Snapshots } from "./snapshots.ts";
 
 const settings: Settings = {
   nodeId: nodeId(1),
@@ -58,7 +60,7 @@ const options: ControlOptions = {
   electionTimeoutMs: 500,
   heartbeatMs: 50,
   rebuildDelayMs: 600_000,
-  limits: controlLimits,
+  limits: { ...controlLimits, sliceBytes: Infinity },
 };
 
 const register: Command = {
@@ -97,7 +99,7 @@ function create(name: string, partitions = 1, configs: TopicToCreate["configs"] 
 
 /** A control node with an in-memory journal. The test decides when writes become durable. */
 class ControllerFixture {
-  readonly node = new ControlNode(settings, options);
+  readonly node: ControlNode;
   readonly log: { readonly offset: number; readonly batch: Uint8Array }[] = [];
   /** What the data thread received, in order: metadata, or the outcome of a request. */
   readonly delivered: ("metadata" | number)[] = [];
@@ -135,6 +137,10 @@ class ControllerFixture {
     log: () => {},
     fatal: (event) => void this.fatals.push(event),
   };
+
+  constructor(limits = options.limits) {
+    this.node = new ControlNode(settings, { ...options, limits });
+  }
 
   /** Starts a new node from an existing journal and snapshot. */
   static restart(
@@ -387,11 +393,10 @@ describe("controller", () => {
     const fixture = new ControllerFixture().start();
     fixture.propose(1, create("t"));
     fixture.grow(snapshotAfterBytes);
-    fixture.propose(2, create("held back"));
+    const committed = fixture.tail;
     fixture.propose(3, create("late"));
     expect(fixture.snapshots).toEqual([]);
-    expect(fixture.node.image.topicByName("late")).toBeUndefined();
-    fixture.progress();
+    fixture.progress(committed);
     expect(fixture.snapshots.length).toBe(1);
     expect(fixture.node.image.topicByName("late")).toBeDefined();
     fixture.snapshotDone();
@@ -406,6 +411,43 @@ describe("controller", () => {
     const restarted = ControllerFixture.restart(log, fixture.snapshot);
     expect(snapshotOf(restarted.node.image)).toEqual(snapshotOf(fixture.node.image));
     expect(snapshotOf(imageOf(restarted.committed))).toEqual(snapshotOf(fixture.node.image));
+  });
+
+  test("a snapshot is built over many ticks, while later commands commit", () => {
+    const limits = { ...controlLimits, snapshotAfterBytes: 10_000, sliceBytes: 1000 };
+    const fixture = new ControllerFixture(limits).start();
+    const createNext = (): void => {
+      fixture.propose(1, create(`t${fixture.node.image.topicCount}`, 100));
+      fixture.progress();
+    };
+    while (fixture.node.isIdle) createNext();
+    const expected = snapshotOf(fixture.node.image);
+    let ticks = 0;
+    for (; fixture.snapshots.length === 0; ticks += 1) {
+      createNext();
+      expect(fixture.outcomes.get(1)).toMatchObject({ topics: [{ code: ErrorCode.NONE }] });
+      fixture.tick(10);
+    }
+    expect(ticks).toBeGreaterThan(15);
+    fixture.snapshotDone();
+    const snapshot = readSnapshot(fixture.snapshot ?? new Uint8Array(0));
+    expect(isRejected(snapshot) ? null : snapshotOf(imageOf([snapshot.state]))).toEqual(expected);
+    const copy = imageOf([fixture.node.copyMetadata(fixture.snapshot)]);
+    expect(snapshotOf(copy)).toEqual(snapshotOf(fixture.node.image));
+  });
+
+  test("a snapshot that is too large to receive is reported, once", () => {
+    const events: string[] = [];
+    const store = {
+      snapshot() {},
+      readSnapshot: () => null,
+      log: (_: string, event: string) => void events.push(event),
+    };
+    const snapshots = new Snapshots(settings, controlLimits);
+    const configuration = { voters: [], outgoing: [], learners: [], removed: [] };
+    const mark = { index: 7, term: 1, configuration, bytes: metadataSnapshotBytesMax + 1 };
+    for (const position of [0, 1]) snapshots.receive(mark, position, Uint8Array.of(0), 0, store);
+    expect(events).toEqual(["snapshot-too-large"]);
   });
 
   test("only one snapshot is written at a time, and a failed one is retried later", () => {

@@ -4,11 +4,12 @@
 //
 //   startup    snapshot-read, replay..., start; then proposals and messages
 //   proposal   [forward to the controller] -> plan -> entry -> committed(bytes) -> outcome
-//   snapshot   after `snapshotAfterBytes` of entries: snapshot -> snapshot-done -> trim
+//   snapshot   after `snapshotAfterBytes` of entries: ticks -> snapshot -> snapshot-done -> trim
 //
 // Invariants: an outcome is delivered after the metadata that it depends on; a committed entry is
 // durable on a majority of voters; a command is planned only when the store can accept it.
 
+import { concatBytes } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import type { Command, Outcome, QuorumMember } from "../../contracts/host/commands.ts";
 import { ErrorCode } from "../../base/error_code.ts";
@@ -56,7 +57,7 @@ import { Bootstrap } from "./bootstrap.ts";
 import { Discovery } from "./discovery.ts";
 import { Journal, type Origin } from "./journal.ts";
 import { Membership } from "./membership.ts";
-import { MetadataReplica } from "./metadata_replica.ts";
+import { historyOf, MetadataReplica } from "./metadata_replica.ts";
 import {
   type Proposer,
   duplicateNode,
@@ -72,7 +73,7 @@ import { initialConfiguration } from "./raft_values.ts";
 import { Reachability } from "./reachability.ts";
 import { Snapshots } from "./snapshots.ts";
 
-export { snapshotBatches } from "./metadata_replica.ts";
+export { encodeImage } from "./image_codec.ts";
 
 export type * from "./control_contract.ts";
 export { controlLimits } from "./control_contract.ts";
@@ -112,8 +113,8 @@ export class ControlNode {
     this.#settings = settings;
     this.#options = options;
     this.#journal = new Journal(options.limits.journalChunkBytes);
-    this.#snapshots = new Snapshots(options.limits.snapshotAfterBytes);
-    this.#replica = new MetadataReplica(settings, !options.hasPeers, {
+    this.#snapshots = new Snapshots(settings, options.limits);
+    this.#replica = new MetadataReplica(settings, options.limits.sliceBytes, !options.hasPeers, {
       committed: (batches) => this.#out.committed(batches),
       readSnapshot: () => this.#out.readSnapshot(),
       changed: (change) => this.#onMetadataChange(change),
@@ -131,8 +132,9 @@ export class ControlNode {
     return this.#replica.image;
   }
 
-  /** No proposal or journal write is pending. */
+  /** No proposal, journal write or work on a snapshot is pending. */
   get isIdle(): boolean {
+    if (this.#replica.isLoading || this.#snapshots.isBuilding) return false;
     return this.#proposals.isIdle && this.#journal.isIdle;
   }
 
@@ -176,11 +178,18 @@ export class ControlNode {
   /** Returns the state of the quorum if it has changed since the last call. */
   pollQuorum(): QuorumState | null {
     const [controller, term, { voters }] = [this.leader, this.#raft?.term ?? 0, this.members];
-    const last = this.#reportedQuorum;
-    if (last?.controller === controller && last.term === term && last.voters === voters)
-      return null;
-    this.#reportedQuorum = { controller, term, voters };
+    const [last, snapshotBytes] = [this.#reportedQuorum, this.#raft?.snapshotBytes ?? 0];
+    const isSame = last?.controller === controller && last.term === term && last.voters === voters;
+    if (isSame && last.snapshotBytes === snapshotBytes) return null;
+    this.#reportedQuorum = { controller, term, voters, snapshotBytes };
     return this.#reportedQuorum;
+  }
+
+  /** Returns batches that build the committed image. `snapshot` is the durable one. */
+  copyMetadata(snapshot: Uint8Array | null): Uint8Array<ArrayBuffer> {
+    assert(this.#raft !== null, "the node is in a cluster");
+    const { state, entries } = historyOf(snapshot, this.#raft, this.#raft.applied);
+    return concatBytes([state, ...entries]);
   }
 
   step(input: ControlInput, effects: ControlEffects): void {
@@ -378,17 +387,13 @@ export class ControlNode {
     return true;
   }
 
-  /** Plans queued proposals until the store is full or a snapshot is due. */
+  /** Plans queued proposals until the store is full. */
   #plan(raft: Raft): void {
+    if (this.#replica.isLoading) return;
     const { waiting } = this.#proposals;
     const deferred: Proposal[] = [];
     let count = 0;
     for (const proposal of waiting) {
-      // A snapshot must contain only committed entries, so planning pauses until they commit.
-      if (this.#snapshots.isDue(this.#replica, raft, this.#now)) {
-        if (!this.#replica.isCommitted) break;
-        this.#snapshotIfDue(raft);
-      }
       if (this.#removeOldMember(raft, proposal)) deferred.push(proposal);
       else if (!this.#accept(raft, proposal)) break;
       count += 1;
@@ -459,7 +464,7 @@ export class ControlNode {
       const index = raft.last + 1;
       this.#stepRaft({ kind: "propose", request: index, payload });
       if (raft.last < index) return false;
-      this.#replica.append(records, base, payload.byteLength, { index, term: raft.term });
+      this.#replica.append(records, base, { index, term: raft.term });
     }
     this.#proposals.addPlanned(proposal, outcome, raft.last, raft.term, raft.applied);
     if (outcome.kind === "register" && outcome.result.code === ErrorCode.NONE)
@@ -526,6 +531,8 @@ export class ControlNode {
     assert(now >= this.#now, "monotonic time does not go backward");
     this.#now = now;
     this.#wall = wall;
+    this.#replica.tick();
+    this.#snapshots.tick(this.#out);
     // A starved node's metadata is as stale as if it had no controller.
     this.#reachability.tick(now, this.#raft?.isStarved === true ? null : this.leader);
     this.#proposals.expire(now, this.leader);
@@ -575,7 +582,7 @@ export class ControlNode {
     const raft = this.#raft;
     if (raft === null) return;
     this.#sendHeartbeats(raft);
-    if (this.#leaderTerm === 0) return;
+    if (this.#leaderTerm === 0 || this.#replica.isLoading) return;
     for (const command of this.#membership.pollCommands(this.image)) {
       const { kind, node } = command;
       if (kind === "fence")
@@ -681,10 +688,8 @@ export class ControlNode {
   // Snapshots.
 
   #snapshotIfDue(raft: Raft): void {
-    if (!this.#replica.isCommitted || !this.#snapshots.isDue(this.#replica, raft, this.#now))
-      return;
-    const bytes = this.#snapshots.take(this.#replica, raft, this.#wall, this.#out);
-    this.#out.log("info", "snapshot", { index: raft.applied, bytes });
+    if (this.#snapshots.isDue(this.#replica, raft, this.#now))
+      this.#snapshots.take(this.#replica, raft, this.#wall, this.#out);
   }
 
   #onSnapshotWritten(index: Index, isDurable: boolean): void {
@@ -697,7 +702,7 @@ export class ControlNode {
   }
 
   #receiveSnapshotChunk(mark: SnapshotMetadata, position: number, chunk: Uint8Array): void {
-    const complete = this.#snapshots.receive(mark, position, chunk, this.#now);
+    const complete = this.#snapshots.receive(mark, position, chunk, this.#now, this.#out);
     if (complete !== null) this.#out.snapshot(mark.index, complete);
   }
 

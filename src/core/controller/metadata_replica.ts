@@ -3,23 +3,25 @@
 // There is only one image. On the controller it includes uncommitted entries, so commands are
 // planned back to back and one sync commits many of them. If a later controller overwrites such an
 // entry, the image is rebuilt from the durable snapshot and the log.
+//
+// A rebuild, like the loading of the controller's snapshot, takes one slice per tick. Meanwhile entries
+// are published as usual, and the outdated image serves for heartbeats, but nothing is planned.
 
+import { noBytes } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
-import {
-  ClusterImage,
-  featureLevelMax,
-  type MetadataChange,
-  snapshotRecords,
-} from "../metadata/metadata.ts";
+import { ClusterImage, featureLevelMax, type MetadataChange } from "../metadata/metadata.ts";
 import type { Entry, Index, Raft, Term } from "../raft/raft.ts";
 import type { MetadataRecord } from "../../../proto/records/metadata.ts";
-import { encodeMetadata, readMetadata } from "../../wire/metadata_records.ts";
 import { isRejected } from "../../wire/rejection.ts";
+import { applyBatches, replay, type ReplayError, type Sliced } from "./image_codec.ts";
 import { readSnapshot, type Snapshot } from "./raft_values.ts";
 
-/** Maximum metadata records per snapshot batch. */
-const recordsPerSnapshotBatch = 64;
+/** What builds the image as of some index: a snapshot's records, and the payloads after it. */
+export interface History {
+  readonly state: Uint8Array;
+  readonly entries: Uint8Array[];
+}
 
 interface EntryId {
   readonly index: Index;
@@ -38,7 +40,7 @@ export interface ReplicaListener {
 
 export class MetadataReplica {
   image: ClusterImage;
-  /** The total size of the entries applied to the image. */
+  /** The total size of the committed entries that this process has applied. */
   bytes = 0;
   readonly #settings: Settings;
   readonly #listener: ReplicaListener;
@@ -49,18 +51,31 @@ export class MetadataReplica {
    * controller may still replace them. Null once batches are published immediately.
    */
   #unpublished: Uint8Array[] | null;
+  readonly #sliceBytes: number;
+  /** The image that will replace the current one. New entries join its history. */
+  #next: {
+    readonly image: ClusterImage;
+    readonly history: History;
+    readonly work: Sliced<ReplayError | null>;
+  } | null = null;
   #hasFailed = false;
 
-  constructor(settings: Settings, publishImmediately: boolean, listener: ReplicaListener) {
+  constructor(
+    settings: Settings,
+    sliceBytes: number,
+    publishImmediately: boolean,
+    listener: ReplicaListener,
+  ) {
+    this.#sliceBytes = sliceBytes;
     this.#settings = settings;
     this.#listener = listener;
     this.#unpublished = publishImmediately ? null : [];
     this.image = new ClusterImage(settings);
   }
 
-  /** Whether the image contains only committed entries. */
-  get isCommitted(): boolean {
-    return this.#uncommitted.length === 0;
+  /** Whether the image is outdated, and its replacement is being built. */
+  get isLoading(): boolean {
+    return this.#next !== null;
   }
 
   #fatal(event: string, reason: string): void {
@@ -72,14 +87,17 @@ export class MetadataReplica {
   /** Loads the snapshot at startup. Reports a fatal error and returns null if it is unreadable. */
   read(bytes: Uint8Array): Snapshot | null {
     const snapshot = this.#load(bytes);
-    if (snapshot !== null) this.#publish(snapshot.state);
+    // The node has no other work yet.
+    while (this.isLoading) this.tick();
+    if (snapshot === null || this.#hasFailed) return null;
+    this.#publish(snapshot.state);
     return snapshot;
   }
 
   /** Replaces the state with a durable snapshot from the controller. */
   restore(bytes: Uint8Array): void {
     const snapshot = this.#load(bytes);
-    if (snapshot === null) return;
+    if (snapshot === null || this.#hasFailed) return;
     // A running data thread applies the snapshot on top of its image.
     if (this.#unpublished === null) this.#listener.committed(snapshot.state);
     else this.#unpublished = [snapshot.state];
@@ -87,28 +105,44 @@ export class MetadataReplica {
 
   #load(bytes: Uint8Array): Snapshot | null {
     const snapshot = readSnapshot(bytes);
+    if (!isRejected(snapshot)) {
+      this.#replaceImage({ state: snapshot.state, entries: [] });
+      return snapshot;
+    }
+    this.#fatal("snapshot-unreadable", snapshot.reason);
+    return null;
+  }
+
+  #replaceImage(history: History): void {
     const image = new ClusterImage(this.#settings);
-    this.image = image;
+    const work = replay(image, history.state, history.entries, this.#sliceBytes);
+    this.#next = { image, history, work };
     this.#uncommitted = [];
-    const rejection = isRejected(snapshot)
-      ? snapshot
-      : readMetadata(snapshot.state, (record, at) => void image.apply(record, at, this.#changed));
-    // A newer level also explains any unreadable record.
-    this.#checkLevel();
-    if (rejection !== null) this.#fatal("snapshot-unreadable", rejection.reason);
-    else if (image.isLoadingSnapshot) this.#fatal("snapshot-truncated", `index ${image.index}`);
-    return this.#hasFailed || isRejected(snapshot) ? null : snapshot;
+    this.tick();
+  }
+
+  /** Continues to build the next image. */
+  tick(): void {
+    const step = this.#next?.work.next();
+    if (this.#next === null || step?.done !== true) return;
+    const nodes = [...this.image.nodes(), ...this.#next.image.nodes()].map(({ node }) => node);
+    this.image = this.#next.image;
+    this.#next = null;
+    this.#check(step.value);
+    for (const node of new Set(nodes)) this.#changed({ kind: "node-changed", node });
   }
 
   readonly #changed = (change: MetadataChange): void => this.#listener.changed(change);
 
-  #checkLevel(): void {
+  /** A newer level also explains any unreadable record. */
+  #check(error: ReplayError | null): void {
     const { featureLevel } = this.image;
     if (featureLevel > featureLevelMax)
       this.#fatal(
         "metadata-too-new",
         `the cluster is finalized at feature level ${featureLevel}, but this version supports only ${featureLevelMax}: start a newer version`,
       );
+    if (error !== null) this.#fatal(error.event, error.reason);
   }
 
   #publish(batches: Uint8Array): void {
@@ -138,10 +172,10 @@ export class MetadataReplica {
   }
 
   /** Applies records that this controller just appended to the log. */
-  append(records: readonly MetadataRecord[], base: number, bytes: number, at: EntryId): void {
+  append(records: readonly MetadataRecord[], base: number, at: EntryId): void {
+    assert(!this.isLoading, "commands are planned against the current image");
     for (const [i, record] of records.entries()) this.image.apply(record, base + i, this.#changed);
     this.#uncommitted.push(at);
-    this.bytes += bytes;
   }
 
   /** Handles the next committed entry. */
@@ -156,61 +190,33 @@ export class MetadataReplica {
       if (hasDiverged) this.#rebuild(raft, index - 1);
       if (entry.kind === "command") this.#applyPayload(entry.payload);
     }
-    if (entry.kind === "command" && !this.#hasFailed) this.#publish(entry.payload);
+    if (entry.kind !== "command" || this.#hasFailed) return;
+    this.bytes += entry.payload.byteLength;
+    this.#publish(entry.payload);
   }
 
   /** Applies a command's records to the image. */
   #applyPayload(payload: Uint8Array): void {
-    let missing = -1;
-    const rejection = readMetadata(payload, (record, at) => {
-      const applied = this.image.apply(record, at, this.#changed);
-      if (applied === "gap" && missing < 0) missing = at;
-    });
-    this.bytes += payload.byteLength;
-    if (rejection !== null) return this.#fatal("metadata-unreadable", rejection.reason);
-    if (missing >= 0) return this.#fatal("metadata-gap", `the next record has index ${missing}`);
-    this.#checkLevel();
+    if (this.#next !== null) this.#next.history.entries.push(payload);
+    else this.#check(applyBatches(this.image, payload, this.#changed));
   }
 
-  /** Rebuilds the image as of `index` from the durable snapshot and the log. */
+  /** Starts to rebuild the image as of `index`. */
   #rebuild(raft: Raft, index: Index): void {
     this.#listener.rebuilt(index);
-    const { bytes } = this;
-    this.image = new ClusterImage(this.#settings);
-    this.#uncommitted = [];
-    const stored = this.#listener.readSnapshot();
-    const snapshot = stored === null ? null : this.#load(stored);
-    for (let at = (snapshot?.mark.index ?? 0) + 1; at <= index && !this.#hasFailed; at += 1) {
-      const entry = raft.entryAt(at);
-      assert(entry !== undefined, "the log reaches back to the snapshot");
-      if (entry.kind === "command") this.#applyPayload(entry.payload);
-    }
-    this.bytes = bytes;
+    this.#replaceImage(historyOf(this.#listener.readSnapshot(), raft, index));
   }
 }
 
-/** Serializes the image as concatenated record batches. */
-export function snapshotBatches(image: ClusterImage, wall: number): Uint8Array {
-  const batches: Uint8Array[] = [];
-  let records: MetadataRecord[] = [];
-  let bytes = 0;
-  const flush = (): void => {
-    if (records.length === 0) return;
-    const batch = encodeMetadata(records, 0, wall);
-    batches.push(batch);
-    bytes += batch.byteLength;
-    records = [];
-  };
-  snapshotRecords(image, (record) => {
-    records.push(record);
-    if (records.length >= recordsPerSnapshotBatch) flush();
-  });
-  flush();
-  const joined = new Uint8Array(bytes);
-  let at = 0;
-  for (const batch of batches) {
-    joined.set(batch, at);
-    at += batch.byteLength;
+/** `stored` is the durable snapshot, if there is one. */
+export function historyOf(stored: Uint8Array | null, raft: Raft, index: Index): History {
+  const snapshot = stored === null ? null : readSnapshot(stored);
+  assert(!isRejected(snapshot), "the durable snapshot has been read before");
+  const entries: Uint8Array[] = [];
+  for (let at = (snapshot?.mark.index ?? 0) + 1; at <= index; at += 1) {
+    const entry = raft.entryAt(at);
+    assert(entry !== undefined, "the log reaches back to the snapshot");
+    if (entry.kind === "command") entries.push(entry.payload);
   }
-  return joined;
+  return { state: snapshot?.state ?? noBytes, entries };
 }

@@ -7,7 +7,7 @@ import { isRejected } from "../../wire/rejection.ts";
 import { ClusterImage, featureLevelMax } from "../metadata/metadata.ts";
 import { emptyConfiguration, type SnapshotMetadata } from "../raft/raft.ts";
 import { type Append, Journal } from "./journal.ts";
-import { snapshotBatches } from "./metadata_replica.ts";
+import { snapshotBatches } from "./image_codec.ts";
 import { initialConfiguration, readSnapshot, snapshotBytes } from "./raft_values.ts";
 
 /** Construct it with the snapshot, replay the journal into `journal`, then call `finish`. */

@@ -1,22 +1,34 @@
 // Metadata snapshots: written when the log has grown, sent to lagging followers and received from
 // the controller. See raft_values.ts for the file format.
+//
+// A new snapshot comes from a private image, which is built from the previous snapshot and the log, one
+// slice per tick. So the node's own image keeps changing, and may have uncommitted entries (ADR 85).
 
+import { noBytes } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import { incomingSnapshotMs, metadataSnapshotBytesMax } from "../../base/limits.ts";
 import type { Index, Raft, RaftInput, SnapshotMetadata } from "../raft/raft.ts";
 import { isRejected } from "../../wire/rejection.ts";
-import { type MetadataReplica, snapshotBatches } from "./metadata_replica.ts";
+import type { Settings } from "../../contracts/host/settings.ts";
+import { ClusterImage } from "../metadata/metadata.ts";
+import type { ControlEffects, ControlLimits } from "./control_contract.ts";
+import { encodeImage, replay, type Sliced } from "./image_codec.ts";
+import { type History, historyOf, type MetadataReplica } from "./metadata_replica.ts";
 import { readSnapshot, snapshotBytes } from "./raft_values.ts";
 
-interface SnapshotStore {
-  /** Replaces the snapshot file. */
-  snapshot(index: Index, bytes: Uint8Array): void;
-  readSnapshot(): Uint8Array | null;
-}
+type SnapshotStore = Pick<ControlEffects, "snapshot" | "readSnapshot" | "log">;
 
 export class Snapshots {
-  readonly #afterBytes: number;
+  readonly #settings: Settings;
+  readonly #limits: ControlLimits;
   #logBytesAtSnapshot = 0;
+  #building: {
+    readonly index: Index;
+    readonly logBytes: number;
+    readonly work: Sliced<Uint8Array>;
+  } | null = null;
+  /** The last snapshot that was too large to receive. */
+  #rejectedIndex = 0;
   /** The local snapshot that is being written. */
   #writing: { readonly index: Index; readonly size: number; readonly logBytes: number } | null =
     null;
@@ -29,13 +41,20 @@ export class Snapshots {
     receivedAt: number;
   } | null = null;
 
-  constructor(afterBytes: number) {
-    this.#afterBytes = afterBytes;
+  constructor(settings: Settings, limits: ControlLimits) {
+    this.#settings = settings;
+    this.#limits = limits;
+  }
+
+  get isBuilding(): boolean {
+    return this.#building !== null;
   }
 
   isDue(replica: MetadataReplica, raft: Raft, now: number): boolean {
-    if (replica.bytes - this.#logBytesAtSnapshot < this.#afterBytes || this.#writing !== null)
-      return false;
+    // A large image would otherwise be encoded all the time.
+    const afterBytes = Math.max(this.#limits.snapshotAfterBytes, raft.snapshotBytes / 2);
+    if (replica.bytes - this.#logBytesAtSnapshot < afterBytes) return false;
+    if (this.#writing !== null || this.isBuilding || replica.isLoading) return false;
     // The journal must reach the snapshot, or a crash would discard its later entries.
     if (!raft.isAppliedDurable) return false;
     // A new snapshot would restart a transfer that is in progress.
@@ -44,14 +63,31 @@ export class Snapshots {
     return !isReceiving && !raft.isSendingSnapshot;
   }
 
-  /** Starts writing a snapshot and returns its size in bytes. */
-  take(replica: MetadataReplica, raft: Raft, wall: number, store: SnapshotStore): number {
-    assert(replica.isCommitted, "a snapshot contains only committed entries");
+  /** Starts a snapshot of the applied entries. */
+  take(replica: MetadataReplica, raft: Raft, wall: number, store: SnapshotStore): void {
     const { index, term, configuration } = raft.appliedMetadata;
-    const bytes = snapshotBytes(index, term, configuration, snapshotBatches(replica.image, wall));
-    this.#writing = { index, size: bytes.byteLength, logBytes: replica.bytes };
-    store.snapshot(index, bytes);
-    return bytes.byteLength;
+    const header = snapshotBytes(index, term, configuration, noBytes);
+    const work = this.#build(historyOf(store.readSnapshot(), raft, index), header, wall);
+    this.#building = { index, logBytes: replica.bytes, work };
+    this.tick(store);
+  }
+
+  *#build({ state, entries }: History, header: Uint8Array, wall: number): Sliced<Uint8Array> {
+    const image = new ClusterImage(this.#settings);
+    const error = yield* replay(image, state, entries, this.#limits.sliceBytes);
+    assert(error === null, "this node has applied the same history");
+    return yield* encodeImage(image, wall, this.#limits.sliceBytes, header);
+  }
+
+  /** Continues to build the snapshot, and starts to write it once it is complete. */
+  tick(store: SnapshotStore): void {
+    const step = this.#building?.work.next();
+    if (this.#building === null || step?.done !== true) return;
+    const { index, logBytes } = this.#building;
+    this.#building = null;
+    this.#writing = { index, size: step.value.byteLength, logBytes };
+    store.snapshot(index, step.value);
+    store.log("info", "snapshot", { index, bytes: step.value.byteLength });
   }
 
   /** Handles the result of a snapshot write and returns the input for Raft, if any. */
@@ -95,8 +131,20 @@ export class Snapshots {
     position: number,
     chunk: Uint8Array,
     now: number,
+    store: SnapshotStore,
   ): Uint8Array | null {
-    if (mark.bytes > metadataSnapshotBytesMax) return null;
+    if (mark.bytes > metadataSnapshotBytesMax) {
+      if (mark.index !== this.#rejectedIndex)
+        store.log("error", "snapshot-too-large", {
+          bytes: mark.bytes,
+          limit: metadataSnapshotBytesMax,
+          remedy: 'this node cannot catch up until the metadata shrinks; see "pyralog health"',
+        });
+      this.#rejectedIndex = mark.index;
+      return null;
+    }
+    // This node's own snapshot would be older, and must not replace the received one.
+    this.#building = null;
     if (position === 0)
       this.#incoming = { mark, bytes: new Uint8Array(mark.bytes), receivedAt: now };
     if (this.#incoming === null) return null;

@@ -81,7 +81,8 @@ export class LogRebuilder {
   add(batch: Uint8Array): void {
     const view = viewOf(batch);
     const [base, epoch] = [batchBaseOffset(view, 0), batchLeaderEpoch(view, 0)];
-    if (base < this.end || epoch < Math.max(this.#highestEpoch, this.#ownerOf(base).epoch)) return;
+    const ownerEpoch = ownerOf(this.#epochs, base)?.epoch ?? 0;
+    if (base < this.end || epoch < Math.max(this.#highestEpoch, ownerEpoch)) return;
     this.#highestEpoch = epoch;
     this.skipLost(base);
     const id = batchProducerId(view, 0);
@@ -167,8 +168,9 @@ export class LogRebuilder {
     return output;
   }
 
+  /** The epochs of compacted offsets may be gone. The oldest remaining one adopts them. */
   #ownerOf(at: number): EpochRecord {
-    const owner = ownerOf(this.#epochs, at);
+    const owner = ownerOf(this.#epochs, Math.max(at, this.#epochs.epochs[0]?.start ?? 0));
     assert(owner !== undefined, "a retained offset belongs to an epoch");
     return owner;
   }

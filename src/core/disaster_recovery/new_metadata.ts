@@ -15,7 +15,7 @@ import {
 } from "../../base/ids.ts";
 import type { Prefix } from "../../contracts/log/prefix.ts";
 import { assignManually, ClusterImage, snapshotRecords } from "../metadata/metadata.ts";
-import { chunkIndexAt, inheritRemoteLog } from "../../contracts/log/remote_log.ts";
+import { chunksBelow, inheritRemoteLog } from "../../contracts/log/remote_log.ts";
 
 /** A partition of the new cluster. Its store has every offset from the prefix's end to `end`. */
 export interface RecoveredLog {
@@ -82,10 +82,8 @@ export function newClusterImage(
         // The local range is uploaded again as recovered. Group offsets are already clamped.
         const log = inheritRemoteLog(record.change, old.restoreCount + 1, 0);
         const prefix = logs.get(slot)?.prefix;
-        const chunks = log.chunks.slice(
-          0,
-          chunkIndexAt(log.chunks, prefix?.isRemote ? prefix.end : 0),
-        );
+        const localStart = prefix?.isRemote ? prefix.end : 0;
+        const chunks = chunksBelow(log.chunks, localStart, record.change.from);
         return { ...record, change: { ...record.change, ...log, chunks } };
       }
       case "out-of-sync":
@@ -134,6 +132,11 @@ function moveTo(leader: NodeId, state: PartitionState, log: RecoveredLog): Parti
     });
     end = each.start;
   }
+  // A prefix that was rebuilt from older data is part of the tail again, and needs an epoch.
+  const tailStart = offset(log.prefix?.end ?? log.logStart - log.intoBatch);
+  const oldest = sealed.pop();
+  if (oldest !== undefined)
+    sealed.push({ ...oldest, start: offset(Math.min(oldest.start, tailStart)) });
   return {
     ...state,
     leader,

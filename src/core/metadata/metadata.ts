@@ -55,6 +55,7 @@ export { inEmptiestRacks } from "./placement/racks.ts";
 export { plan } from "./plan/plan.ts";
 export { findLeaderTransfers } from "./plan/plan_partitions.ts";
 export {
+  boundedMetadataLevel,
   diskMonitorLevel,
   featureLevelMax,
   featureName,
@@ -69,7 +70,7 @@ export {
   PartitionStatuses,
 } from "./image/partition_status.ts";
 export { hasRecords, ReplicaStates } from "./image/replica_states.ts";
-export { snapshotRecords } from "./image/snapshot.ts";
+export { snapshotRecords, snapshotSteps } from "./image/snapshot.ts";
 export { topicConfigs } from "./configs/topic_configs.ts";
 export { isInternalTopic, schemasTopic, validateTopicName } from "./image/topic_names.ts";
 export { Topic } from "./image/topics.ts";

@@ -11,7 +11,7 @@ export {
   controlLimits,
   ControlNode,
   type PeerEndpoint,
-  snapshotBatches,
+  encodeImage,
 } from "../controller/controller.ts";
 export { DataNode } from "./data.ts";
 export { type GatewayApis, gatewayApiKeys } from "../broker/apis.ts";

@@ -164,12 +164,12 @@ export class Partitions {
     this.#loader = features.register(new ProducerLoader(env, peers, source, prefix));
     this.producers = features.register(new ProducerStates(env, this, this.#loader));
     const uploader = features.register(new Uploader(env, bucket, this));
-    this.remote = features.register(new RemoteStorage(env, bucket, uploader));
+    this.sizes = features.register(new ReplicaSizes(env, peers, this));
+    this.remote = features.register(new RemoteStorage(env, bucket, uploader, this.sizes));
     this.cleaner = features.register(new Cleaner(env, peers, this));
     this.followerFetch = features.register(new FollowerFetch(env, peers, this, listener));
     this.transactions = features.register(new PartitionTransactions(env, peers, this, wake));
     this.#deposed = features.register(new DeposedAppends(env));
-    this.sizes = features.register(new ReplicaSizes(env, peers, this));
   }
 
   /** Whether the metadata names this node as the leader. The partition may not be open yet. */

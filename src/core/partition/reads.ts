@@ -23,6 +23,7 @@ import { type Environment, isOnline, isResponsive, isSynced, logPartition } from
 import type { InputHandlers, PartitionFeature } from "./features.ts";
 import type { PeerChannel } from "./peer_channel.ts";
 import { RecentBatches } from "./recent_batches.ts";
+import { BucketFetches } from "./tiered_storage/bucket_fetches.ts";
 import type { TimeLookups } from "./time_lookups.ts";
 
 type OnPart = (outcome: ReadOutcome) => void;
@@ -48,9 +49,7 @@ export class Reads implements PartitionFeature {
   readonly #lookups: TimeLookups;
   /** The highest offset up to which data loss has been logged. */
   readonly #lossLoggedTo = new Map<Slot, Offset>();
-  /** Client reads that wait for the bucket. */
-  readonly #bucketReads = new Set<{ readonly deadline: number; readonly expire: () => void }>();
-  readonly #wake: (slot: Slot) => void;
+  readonly #bucket: BucketFetches;
 
   /** `wake` makes the partition's waiting fetches run again. */
   constructor(
@@ -60,7 +59,7 @@ export class Reads implements PartitionFeature {
     prefix: PrefixReads,
     wake: (slot: Slot) => void,
   ) {
-    this.#wake = wake;
+    this.#bucket = new BucketFetches(env, (part) => this.#readCompacted(part), wake);
     this.prefix = prefix;
     this.#env = env;
     this.#peers = peers;
@@ -105,7 +104,7 @@ export class Reads implements PartitionFeature {
     const id = this.local.add(
       (outcomes) => {
         if (outcomes.every(isFinal) && !parts.some(this.#isCompacted)) done(outcomes);
-        else this.#fillIn(parts, bytesMax, outcomes.map(retained), done, connection !== 0);
+        else this.#fillIn(parts, bytesMax, outcomes.map(retained), done, connection);
       },
       () => parts.map((part) => empty("failed", part)),
     );
@@ -117,14 +116,20 @@ export class Reads implements PartitionFeature {
     bytesMax: number,
     outcomes: ReadOutcome[],
     done: OnParts,
-    isClient: boolean,
+    connection: number,
   ): void {
     let pending = 1;
     const finish = (): void => {
       pending -= 1;
       if (pending === 0) done(outcomes);
     };
+    const onRead = (i: number, outcome: ReadOutcome): void => {
+      // The last outcome is consumed within this step.
+      outcomes[i] = pending === 1 ? outcome : retained(outcome);
+      this.#trackFailure(elementAt(parts, i), outcome);
+    };
     let budget = bytesMax;
+    const remote = new Map<number, ReadPart>();
     for (const [i, requested] of parts.entries()) {
       const local = elementAt(outcomes, i);
       const isCompacted = this.#isCompacted(requested);
@@ -137,6 +142,11 @@ export class Reads implements PartitionFeature {
         outcomes[i] = empty("ok", requested);
         continue;
       }
+      if (connection !== 0 && isCompacted && this.#env.image.prefixOf(requested.slot).isRemote) {
+        remote.set(i, { ...requested, bytesMax: Math.min(requested.bytesMax, bytesMax) });
+        outcomes[i] = empty("ok", requested);
+        continue;
+      }
       const part = { ...requested, bytesMax: Math.max(0, Math.min(requested.bytesMax, budget)) };
       const recent = this.recent.read(part.slot, part.offset, part.limit, part.bytesMax);
       if (recent !== null && !isCompacted) {
@@ -146,29 +156,26 @@ export class Reads implements PartitionFeature {
       }
       budget -= Math.max(1, part.bytesMax);
       pending += 1;
-      const isRemote = isCompacted && this.#env.image.prefixOf(part.slot).isRemote;
-      const onRead: OnPart = (outcome) => {
-        // The last outcome is consumed within this step.
-        outcomes[i] = pending === 1 ? outcome : retained(outcome);
-        this.#trackFailure(part, outcome);
+      run(this.#readElsewhere(part, local.status), (outcome) => {
+        onRead(i, outcome);
         finish();
-      };
-      run(
-        this.#readElsewhere(part, local.status),
-        isClient && isRemote ? this.#withDeadline(part, onRead) : onRead,
-      );
+      });
     }
-    finish();
-  }
-
-  /** A slow bucket must not hold up a fetch's other partitions. The read continues into the cache. */
-  #withDeadline(part: ReadPart, done: OnPart): OnPart {
-    const { now, image } = this.#env;
-    const waitMs = image.configs.brokerNumber("remote.fetch.max.wait.ms");
-    const deadline = now + (part.canDefer ? waitMs : Math.max(waitMs, peerRequestMsMax));
-    const read = { deadline, expire: () => done(empty(part.canDefer ? "ok" : "failed", part)) };
-    this.#bucketReads.add(read);
-    return (outcome) => (this.#bucketReads.delete(read) ? done(outcome) : this.#wake(part.slot));
+    if (remote.size === 0) return finish();
+    const indexes = [...remote.keys()];
+    this.#bucket.start({
+      parts: [...remote.values()],
+      bytesMax: budget,
+      connection,
+      done: (found) => {
+        for (const [at, outcome] of found.entries())
+          if (outcome !== undefined) onRead(elementAt(indexes, at), outcome);
+        const first = elementAt(parts, elementAt(indexes, 0));
+        if (!first.canDefer && found.every((outcome) => outcome === undefined))
+          onRead(elementAt(indexes, 0), empty("failed", first));
+        finish();
+      },
+    });
   }
 
   #trackFailure({ slot, offset: from }: ReadPart, outcome: ReadOutcome): void {
@@ -320,11 +327,7 @@ export class Reads implements PartitionFeature {
   }
 
   tick(): void {
-    for (const read of this.#bucketReads) {
-      if (this.#env.now < read.deadline) continue;
-      this.#bucketReads.delete(read);
-      read.expire();
-    }
+    this.#bucket.tick();
   }
 
   onLeadershipLost(slot: Slot): void {
@@ -333,6 +336,7 @@ export class Reads implements PartitionFeature {
 
   onRemoved(slot: Slot): void {
     this.recent.drop(slot);
+    this.#bucket.onRemoved(slot);
     this.failures.delete(slot);
     this.#lossLoggedTo.delete(slot);
     this.#peers.requests.cancel(slot, "read-response");

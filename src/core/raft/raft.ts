@@ -168,6 +168,10 @@ export class Raft {
     assert(term !== undefined, "the last applied entry is in memory");
     return { index, term, configuration: log.configurationAt(index) };
   }
+  /** The size of the durable snapshot, or 0. */
+  get snapshotBytes(): number {
+    return this.machine.log.snapshot.bytes;
+  }
   /** True during a snapshot transfer, which taking a new snapshot would restart. */
   get isSendingSnapshot(): boolean {
     const progress = this.machine.leaderState?.behind.values() ?? [];

@@ -442,7 +442,7 @@ export const configKeys = {
       chunk_size: integer(
         33_554_432,
         { min: 65_536, max: 1_073_741_824 },
-        "Size in bytes of an object. A node buffers up to two in memory.",
+        "Size in bytes of an object. An object is built in memory, so a low server.memory_limit reduces this size.",
       ),
       cache_size: optionalInteger(
         { min: 1_048_576, max: 68_719_476_736 },

@@ -20,6 +20,7 @@ import {
 import {
   connectionOutputBytesMax,
   frameOverheadBytes,
+  metadataSliceBytes,
   outputBytesMax,
   readBytesMin,
   creditRequiredMax,
@@ -42,6 +43,7 @@ import { ResponseErrors } from "../observability/response_errors.ts";
 import type { Disk } from "./disk/disk.ts";
 import { exitOnBug } from "../process/exit.ts";
 import { createRequestDuration, latencyOf } from "../observability/request_duration.ts";
+import { slicesOf } from "../../wire/metadata_records.ts";
 import { apiOf } from "../../wire/apis.ts";
 import type { Log, Fields } from "../observability/log.ts";
 import type { ProduceRequest } from "../../../proto/kafka/00_produce.ts";
@@ -217,6 +219,16 @@ export class Host implements Effects {
     } finally {
       this.#isStepping = false;
     }
+  }
+
+  /**
+   * Applies a snapshot in consecutive steps, so that the control thread sees progress. No other input
+   * runs between them, because a half-loaded image must not serve requests.
+   */
+  applyMetadata(batches: Uint8Array): void {
+    const slices = [...slicesOf(batches, metadataSliceBytes)];
+    for (const slice of slices.slice(0, -1)) this.#queue.push({ kind: "metadata", batches: slice });
+    this.input({ kind: "metadata", batches: slices.at(-1) ?? batches });
   }
 
   /**

@@ -214,6 +214,11 @@ class ControlServer implements ControlEffects, PeerSink {
     this.#step({ kind: "propose", request: message.request, command: message.command });
   }
 
+  copyMetadata(): void {
+    const batches = this.#node.copyMetadata(this.#snapshot);
+    self.postMessage({ kind: "metadata-copy", batches } satisfies FromControl, [batches.buffer]);
+  }
+
   stop(): void {
     this.#stopping = true;
     this.#stopBy = performance.now() + proposalDrainMsMax;
@@ -498,6 +503,8 @@ self.onmessage = (event: MessageEvent<ToControl>) => {
       return server?.renew(message.credentials);
     case "isolate":
       return server?.isolate(message.nodes);
+    case "copy-metadata":
+      return server?.copyMetadata();
     case "stop":
       return server?.stop();
   }

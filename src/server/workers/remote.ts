@@ -2,8 +2,10 @@
 
 import { noBytes } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
+import { metadataTasks } from "../../contracts/host/remote_tasks.ts";
 import { ClusterImage } from "../../core/metadata/metadata.ts";
-import { readMetadata } from "../../wire/metadata_records.ts";
+import { metadataSliceBytes } from "../../base/limits.ts";
+import { readMetadata, slicesOf } from "../../wire/metadata_records.ts";
 import { RemoteTasks } from "../background/tiered_storage/remote_tasks.ts";
 import type {
   RemoteRequest,
@@ -27,22 +29,38 @@ serveTasks<RemoteSetup, RemoteRequest, RemoteResponse>(({ settings, config, memo
     Bun.gc(true);
   }, idleMs);
 
+  /** Changes of the image wait for each other, and for a snapshot of it. Reads and uploads do not. */
+  let imageReady = Promise.resolve();
+
+  async function applyMetadata(batches: Uint8Array): Promise<void> {
+    for (const slice of slicesOf(batches, metadataSliceBytes)) {
+      readMetadata(slice, (record, index) => image.apply(record, index));
+      if (slice.length < batches.length) await new Promise(setImmediate);
+    }
+  }
+
   return ({ task, payload }, respond) => {
     const finish = (result: RemoteResponse["result"], bytes: RemoteResponse["payload"]) => {
       const stats = { requests: bucket.counts, cacheBytes: tasks.reads.cache.bytes };
       respond({ stats, result, payload: bytes }, transferList({ bytes }));
     };
     if (task.kind === "metadata") {
-      readMetadata(task.batches, (record, index) => image.apply(record, index));
-      return finish(null, noBytes);
+      const batches = buffers.read(payload);
+      imageReady = imageReady.then(() => applyMetadata(batches)).then(() => finish(null, noBytes));
+      return;
     }
-    const input = task.kind === "append" ? { ...task, batches: buffers.read(payload) } : task;
-    tasks.run(input, (result) => {
-      if (result.kind === "read")
-        finish({ ...result, bytes: noBytes }, buffers.write(result.bytes));
-      else finish(result, noBytes);
-      collectWhenIdle.refresh();
-    });
-    buffers.release(payload);
+    const run = (onEnd?: () => void): void => {
+      const input = task.kind === "append" ? { ...task, batches: buffers.read(payload) } : task;
+      tasks.run(input, (result) => {
+        if (result.kind === "read")
+          finish({ ...result, bytes: noBytes }, buffers.write(result.bytes));
+        else finish(result, noBytes);
+        collectWhenIdle.refresh();
+        onEnd?.();
+      });
+      buffers.release(payload);
+    };
+    if (!metadataTasks.includes(task.kind)) return run();
+    imageReady = imageReady.then(() => (task.kind === "snapshot" ? new Promise<void>(run) : run()));
   };
 });

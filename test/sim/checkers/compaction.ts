@@ -108,7 +108,10 @@ function* chunksOf(cluster: Cluster, image = cluster.image) {
       for (const { epoch, sequence, end } of image.prefixOf(slot).chunks) {
         const name = { topic: topic.id, partition: image.slotPartition(slot), epoch, sequence };
         const label = `chunk ${epoch}-${sequence} of ${topic.name}/${name.partition}`;
-        const owner = ownerOf(image.epochsOf(slot), end - 1) ?? fail(`${label} has no epoch`);
+        // The oldest epoch stands for those that compaction has removed.
+        const epochs = image.epochsOf(slot);
+        const at = Math.max(end - 1, epochs.epochs[0]?.start ?? 0);
+        const owner = ownerOf(epochs, at) ?? fail(`${label} has no epoch`);
         const copyset = replicasAt(owner.placement, end - 1);
         const { width } = owner.placement.table;
         const missing = copyset.filter((id) => !cluster.node(id).drive.chunks.has(name));

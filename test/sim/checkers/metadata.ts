@@ -1,16 +1,15 @@
 // Every node commits the same metadata log, a snapshot equals the log that it replaces, and a
 // proposal completes only after the proposing node has applied it.
 
-import { ClusterImage, snapshotRecords } from "../../../src/core/metadata/metadata.ts";
+import { snapshotBatches } from "../../../src/core/controller/image_codec.ts";
+import { ClusterImage } from "../../../src/core/metadata/metadata.ts";
 import { readMetadata } from "../../../src/wire/metadata_records.ts";
 import type { Scenario } from "../scenario.ts";
 import type { Checker } from "../simulation.ts";
 import { fail } from "../violation.ts";
 
 function serialize(image: ClusterImage): string {
-  const records: unknown[] = [];
-  snapshotRecords(image, (record) => void records.push(record));
-  return JSON.stringify(records);
+  return snapshotBatches(image, 0).toBase64();
 }
 
 export function checkMetadata(scenario: Scenario): Checker {

@@ -3,13 +3,17 @@
 //   S1  Reads do not depend on location. The workloads' own models check that.
 //   S2  At any moment, the newest snapshot restores a committed prefix of each tiered partition.
 //   S3  After the faults, everything is uploaded and all garbage is deleted.
+//   S4  After the faults, the metadata has few entries for each partition, and manifests have the rest.
 
 import type { Slot } from "../../../src/base/ids.ts";
 import { ClusterImage } from "../../../src/core/metadata/metadata.ts";
-import { committedObjects } from "../../../src/server/background/tiered_storage/snapshots.ts";
+import { decodeManifest } from "../../../src/server/background/tiered_storage/manifests.ts";
+import type { RemoteChunk } from "../../../src/contracts/log/remote_log.ts";
+import { objectKey, objectOf } from "../../../src/contracts/host/remote_tasks.ts";
 import { IsolationLevel } from "../../../src/wire/markers.ts";
 import { readMetadata } from "../../../src/wire/metadata_records.ts";
 import { Client } from "../client.ts";
+import { remoteSettings } from "../parameters.ts";
 import { Scenario, type Task } from "../scenario.ts";
 import type { Checker } from "../simulation.ts";
 import { fail } from "../violation.ts";
@@ -35,7 +39,7 @@ export function checkRemoteStorage(scenario: Scenario): Checker {
     if (key !== newest.key) {
       const snapshot = new ClusterImage(image.settings);
       readMetadata(bytes, (record, index) => snapshot.apply(record, index));
-      newest = { key, listed: [...committedObjects(snapshot).keys()] };
+      newest = { key, listed: [...committedObjects(snapshot, bucket.objects)] };
     }
     for (const object of newest.listed)
       if (!bucket.objects.has(object)) fail(`S2: ${key} lists ${object}, which is missing`);
@@ -49,6 +53,9 @@ export function checkRemoteStorage(scenario: Scenario): Checker {
         : "S3: the snapshot is stale",
     );
     scenario.count("remoteObjects", newest.listed.length);
+    for (const topic of image.topics())
+      for (const slot of topic.partitionSlots())
+        scenario.count("manifestLevels", image.remoteLogOf(slot).chunks[0]?.level ?? 0);
     for (const { process } of cluster.nodes)
       scenario.count(
         "remoteReadBytes",
@@ -63,8 +70,44 @@ export function checkRemoteStorage(scenario: Scenario): Checker {
   return { verify: () => scenario.spawn("remote storage", verify()) };
 }
 
+/** Shares only the decoder with the code under test. A missing manifest is listed without contents. */
+function committedObjects(image: ClusterImage, objects: ReadonlyMap<string, Uint8Array>) {
+  const keys = new Set<string>();
+  for (const topic of image.topics())
+    for (const slot of topic.partitionSlots()) {
+      const range = image.remoteRangeOf(slot);
+      const visit = (
+        entries: readonly RemoteChunk[],
+        start: number,
+        end: number,
+        origin: number,
+      ) => {
+        let from = start;
+        for (const entry of entries) {
+          if (entry.end <= from || from >= end) continue;
+          const object = objectOf(range, { ...entry, origin: entry.origin || origin });
+          const bytes = objects.get(objectKey(object));
+          keys.add(objectKey(object));
+          if (entry.level > 0 && bytes !== undefined)
+            visit(
+              decodeManifest(object, bytes),
+              from,
+              Math.min(end, entry.end),
+              entry.origin || origin,
+            );
+          from = entry.end;
+        }
+        if (end < Infinity && from < end)
+          fail(`S2: a manifest of ${topic.name} lacks offset ${from}`);
+      };
+      visit(range.chunks, range.from, Infinity, 0);
+    }
+  return keys;
+}
+
 function findUnfinishedWork({ cluster, createdTopics, mayHaveLostData }: Scenario): string | null {
   const { image, bucket } = cluster;
+  const { entriesMax } = remoteSettings.manifests;
   // An upload cannot pass records that were lost at the end of a log.
   if (mayHaveLostData) return null;
   for (const [id, { partitions }] of createdTopics)
@@ -72,8 +115,14 @@ function findUnfinishedWork({ cluster, createdTopics, mayHaveLostData }: Scenari
       const slot = image.topicById(id)?.slotOf(index);
       if (slot !== undefined && image.isTiered(slot) && image.remoteEndOf(slot) < highWatermark)
         return `S3: ${name} is not uploaded`;
+      if (
+        slot !== undefined &&
+        image.isTiered(slot) &&
+        image.remoteLogOf(slot).chunks.length > entriesMax
+      )
+        return `S4: ${name} is not folded`;
     }
-  const committed = committedObjects(image);
+  const committed = committedObjects(image, bucket.objects);
   const orphan = bucket.keys("chunks/").find((key) => !committed.has(key));
   return orphan === undefined ? null : `S3: ${orphan} is garbage`;
 }

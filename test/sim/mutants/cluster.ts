@@ -311,12 +311,12 @@ export const clusterBugs: readonly PlantedBug[] = [
     description: "a metadata snapshot includes uncommitted entries",
     edits: [
       [
-        "src/core/controller/controller.ts",
-        "!this.#replica.isCommitted || !this.#snapshots",
-        "!this.#snapshots",
+        "src/core/controller/snapshots.ts",
+        "historyOf(store.readSnapshot(), raft, index)",
+        "historyOf(store.readSnapshot(), raft, raft.last)",
       ],
     ],
-    violation: /snapshot/,
+    violation: /snapshot|metadata diverged/,
     overrides: { nodes: 3, snapshotAfterBytes: 1500, faults: "", workloads: "admin,topicChurn" },
   },
   {

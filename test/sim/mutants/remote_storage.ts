@@ -1,6 +1,6 @@
 // Planted bugs in tiered storage and restore, for the cluster simulator.
 
-import type { PlantedBug } from "./plant.ts";
+import type { PlantedBug, ScriptedBug } from "./plant.ts";
 
 const upload = "src/core/partition/tiered_storage/upload.ts";
 const cleanup = "src/server/background/tiered_storage/cleanup.ts";
@@ -20,7 +20,34 @@ const oneNode = {
 };
 const faulty = { ...oneNode, faults: "bucketFaults", faultIntervalMs: 250 };
 
+const manifests = "src/server/background/tiered_storage/manifests.ts";
+const manifestTests = "test/broker/remote_manifests.test.ts";
+
+export const manifestBugs: readonly ScriptedBug[] = [
+  {
+    name: "truncation-drops-whole-manifest",
+    description: "uploading a lost chunk again also forgets the offloaded chunks of its manifest",
+    edits: [["src/contracts/log/remote_log.ts", "return isCut ?", "return isCut && start > 0 ?"]],
+    test: [manifestTests, "a seal inside a manifest"],
+    violation: /expect\(received\)|not offloaded/,
+  },
+  {
+    name: "manifest-forgets-origin",
+    description: "a restored cluster looks for its ancestor's chunks under its own ID",
+    edits: [[manifests, "each.origin === 0 ?", "false ?"]],
+    test: [manifestTests, "its ancestors' manifests"],
+    violation: /objects are missing|Received: 56/,
+  },
+];
+
 export const remoteStorageBugs: readonly PlantedBug[] = [
+  {
+    name: "cleanup-ignores-manifests",
+    description: "a chunk counts as garbage once only a manifest lists it",
+    edits: [[manifests, "yield* listObjects(load, { ...range, from, chunks }, objects);", ""]],
+    violation: /S2: .* is missing/,
+    overrides: oneNode,
+  },
   {
     name: "objects-named-by-offset",
     description: "a repeated upload reuses the key of an attempt that may still complete",
@@ -50,7 +77,7 @@ export const remoteStorageBugs: readonly PlantedBug[] = [
   {
     name: "cleanup-by-current-metadata",
     description: "objects are deleted while the newest snapshot still lists them",
-    edits: [[cleanup, "committedObjects(oldest)", "committedObjects(image)"]],
+    edits: [[cleanup, "listedBy(bucket, oldest,", "listedBy(bucket, image,"]],
     violation: /S2: .* is missing/,
     overrides: { ...oneNode, workloads: "deleteRecords,topicChurn" },
   },
@@ -59,7 +86,7 @@ export const remoteStorageBugs: readonly PlantedBug[] = [
     description: "a topic that is newer than the snapshot counts as deleted",
     edits: [
       [cleanup, "return isNewerThanSnapshot;", "return false;"],
-      [cleanup, "!isInUse(image, key)", "true"],
+      [cleanup, "canBeCommitted(image, key) || (yield* isInUse(key))", "false"],
     ],
     violation: /S2: .* is missing|remote-read-failed/,
     overrides: { ...oneNode, workloads: "topicChurn" },

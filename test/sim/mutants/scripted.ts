@@ -6,6 +6,7 @@ import { availabilityBugs } from "./availability.ts";
 import type { ScriptedBug } from "./plant.ts";
 import { quorumBugs } from "./quorum.ts";
 import { pauseBugs } from "./pauses.ts";
+import { manifestBugs } from "./remote_storage.ts";
 import { rackBugs } from "./racks.ts";
 import { scriptedClusterBugs } from "./cluster.ts";
 import { scriptedCompactionBugs } from "./compaction.ts";
@@ -26,6 +27,7 @@ export const scriptedBugs: readonly ScriptedBug[] = [
   ...scriptedCompactionBugs,
   ...scriptedReplicationBugs,
   ...scriptedRaftBugs,
+  ...manifestBugs,
   {
     name: "removed-replica-reports-absent",
     description: "a replica that is removed during a read reports the batch as absent",

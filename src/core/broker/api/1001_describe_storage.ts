@@ -12,6 +12,7 @@ import type { Slot } from "../../../base/ids.ts";
 import { responseEntriesMax } from "../../../base/limits.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { totalBytes } from "../../../contracts/log/prefix.ts";
+import { chunkCount } from "../../../contracts/log/remote_log.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 function handle(broker: Broker, call: Call<DescribeStorageRequest, DescribeStorageResponse>): void {
@@ -67,7 +68,7 @@ function describeProblems({ image, availability, health }: Broker, slots: Iterab
 function describeUpload({ image, partitions }: Broker, slot: Slot) {
   const status = partitions.remote.uploader.describe(slot);
   if (status === null) return null;
-  const { chunks } = image.remoteLogOf(slot);
+  const chunks = partitions.remote.uploader.retainedChunks(slot);
   const { backlogRecords, backlogBytes, error } = status;
   return {
     partition: image.slotPartition(slot),
@@ -75,7 +76,7 @@ function describeUpload({ image, partitions }: Broker, slot: Slot) {
     localStartOffset: image.localStartOf(slot),
     remoteEndOffset: image.remoteEndOf(slot),
     remoteBytes: totalBytes(chunks),
-    objects: chunks.length,
+    objects: chunkCount(chunks),
     backlogRecords,
     backlogBytes,
     error,

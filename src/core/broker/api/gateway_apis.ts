@@ -2,6 +2,7 @@
 // with a principal, like Kafka requests. Any node can serve them, so they are never forwarded and
 // have no wire format.
 
+import { run } from "../../../base/steps.ts";
 import { assert } from "../../../base/assert.ts";
 import type {
   Command,
@@ -24,6 +25,7 @@ import {
 import type { Broker } from "../broker.ts";
 import {
   objectKey,
+  objectOf,
   type RestoreOptions,
   type RestoreStatus,
 } from "../../../contracts/host/remote_tasks.ts";
@@ -166,11 +168,11 @@ const handlers: {
     if (topic === undefined || broker.access.check(call, "Topic", topic.name) !== null)
       return broker.reply(call, null);
     const slot = topic.slotOf(partition);
-    const chunk = slot === undefined ? undefined : partitions.remote.io.chunkAt(slot, offset);
-    if (slot === undefined || chunk === undefined) return broker.reply(call, null);
-    broker.reply(call, {
-      key: objectKey(image.objectOf(slot, chunk)),
-      isLocal: offset >= image.localStartOf(slot),
+    if (slot === undefined) return broker.reply(call, null);
+    const [range, isLocal] = [image.remoteRangeOf(slot), offset >= image.localStartOf(slot)];
+    run(partitions.remote.io.open(slot, offset), (chunks) => {
+      const chunk = typeof chunks === "string" ? undefined : chunks[0];
+      broker.reply(call, chunk ? { key: objectKey(objectOf(range, chunk)), isLocal } : null);
     });
   },
   RestoreCluster(broker, call) {

@@ -10,6 +10,7 @@ import {
   type PartitionProblem,
 } from "../../../contracts/operations/partition_problems.ts";
 import { type NodeId, none, type Slot, slot as slotOf } from "../../../base/ids.ts";
+import { metadataSnapshotBytesMax } from "../../../base/limits.ts";
 import type { QuorumState } from "../../../contracts/host/node_contract.ts";
 import { plural, pluralWithExample } from "../../../text/plural.ts";
 import { type ClusterImage, type LocalFaults, ReplicaStates } from "../../metadata/metadata.ts";
@@ -98,7 +99,7 @@ export class ClusterHealth {
   /** Controller elections and fenced nodes that this process has seen. */
   readonly stats = { elections: 0, fencings: 0 };
   readonly #env: Host;
-  #quorum: QuorumState = { controller: null, term: 0, voters: [] };
+  #quorum: QuorumState = { controller: null, term: 0, voters: [], snapshotBytes: 0 };
   /** The last state that had a controller. */
   #elected = this.#quorum;
   readonly #offline = new Set<NodeId>();
@@ -204,6 +205,14 @@ export class ClusterHealth {
           remedy: `check the disk that holds server.data_dir on node ${node}; the node leads again once it has recovered`,
         };
     yield* missingListeners(image);
+    if (this.#quorum.snapshotBytes > metadataSnapshotBytesMax / 2)
+      yield {
+        code: "metadata-too-large",
+        severity: "degraded",
+        node: none,
+        message: `the metadata snapshot has ${Math.round(this.#quorum.snapshotBytes / 1e6)} MB; above ${Math.round(metadataSnapshotBytesMax / 1e6)} MB, no node can join or catch up`,
+        remedy: "finalize any upgrade with pyralog upgrade, or delete topics or ACLs",
+      };
     for (const [problem, tally] of problems)
       if (!localOnly.has(problem))
         yield {

@@ -168,7 +168,9 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
   /** Returns undefined for a partition of another topic. */
   logAt(slot: Slot): ShardLog<S, R, E> | undefined {
     const { image } = this.#host;
-    if (image.slotTopic(slot)?.name !== this.#spec.topic) return undefined;
+    const topic = image.slotTopic(slot);
+    if (topic === undefined) return this.#logs.find((log) => log.slot === slot);
+    if (topic.name !== this.#spec.topic) return undefined;
     return this.#allLogs()[image.slotPartition(slot)];
   }
 
@@ -180,6 +182,8 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
   #allLogs(): readonly ShardLog<S, R, E>[] {
     const topic = this.#host.image.topicByName(this.#spec.topic);
     if (topic === undefined) return [];
+    // A restore replaces the topic. Its deletion has unloaded the shards.
+    if (this.#logs[0]?.slot !== topic.slotOf(0)) this.#logs.length = 0;
     while (this.#logs.length < topic.slots.length) {
       const slot = topic.slotOf(this.#logs.length);
       assert(slot !== undefined, "a partition of the topic has a slot");

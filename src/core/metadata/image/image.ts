@@ -17,6 +17,7 @@ import {
   type TopicId,
 } from "../../../base/ids.ts";
 import type { MetadataRecord, MetadataRecordOf } from "../../../../proto/records/metadata.ts";
+import { boundedMetadataLevel } from "../plan/plan_features.ts";
 import { ConfigResource } from "../configs/configs.ts";
 import type { RecordedGap } from "./gaps.ts";
 import { sparesOf, type PlacementList } from "../placement/placement_table.ts";
@@ -188,6 +189,7 @@ export class ClusterImage extends MetadataView {
       case "prefix":
         return this.#eachPartition([{ ...record, partitions: [record] }], onChange, (slot) => {
           this.partitionTable.setPrefix(slot, record.prefix);
+          if (this.featureLevel >= boundedMetadataLevel) this.partitionTable.foldEpochs(slot);
           return true;
         });
       case "remote-log":

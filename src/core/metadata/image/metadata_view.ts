@@ -2,7 +2,6 @@
 // changes them.
 
 import type { NamedAddress } from "../../../base/address.ts";
-import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import {
   type NodeState,
@@ -46,11 +45,10 @@ import type { Topic } from "./topics.ts";
 import { Users } from "./users.ts";
 import {
   neverRestored,
-  type RemoteChunk,
   type RemoteLog,
   type RestoreState,
 } from "../../../contracts/log/remote_log.ts";
-import type { RemoteObject } from "../../../contracts/host/remote_tasks.ts";
+import type { RemoteRange } from "../../../contracts/host/remote_tasks.ts";
 
 export interface Node {
   readonly node: NodeId;
@@ -281,22 +279,16 @@ export abstract class MetadataView {
   isUploading(slot: Slot): boolean {
     return this.isTiered(slot) && this.slotTopic(slot)?.configs.isRemoteCopyDisabled === false;
   }
-  objectOf(slot: Slot, chunk: Omit<RemoteChunk, "maxTimestamp" | "uploadedAt">): RemoteObject {
+  /** `chunks` are the partition's entries from offset `from` on. */
+  remoteRangeOf(slot: Slot, from = 0, chunks = this.remoteLogOf(slot).chunks): RemoteRange {
     const topic = this.slotTopic(slot)?.id;
     assert(topic !== undefined, "the partition exists");
-    const { origin, epoch, sequence, bytes } = chunk;
-    const cluster =
-      origin === 0
-        ? this.values.clusterId
-        : elementAt(this.values.restoreState.ancestors, origin - 1);
     return {
-      cluster,
+      clusters: [this.values.clusterId, ...this.values.restoreState.ancestors],
       topic,
       partition: this.slotPartition(slot),
-      epoch,
-      sequence,
-      metadataIndex: chunk.metadataIndex,
-      bytes,
+      from: Math.max(from, this.logStartOf(slot)),
+      chunks,
     };
   }
   /** Whether the partition may contain transactional batches. Never reverts while it exists. */

@@ -14,7 +14,7 @@
 // Invariants: since <= epoch; target <= epoch; start offsets increase along the chain; a freed slot
 // has topic -1 and is never reused.
 
-import { f64At, ensureCapacity, i32At } from "../../../base/arrays.ts";
+import { elementAt, f64At, ensureCapacity, i32At } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import {
   type LeaderEpoch,
@@ -31,7 +31,14 @@ import {
   slot,
 } from "../../../base/ids.ts";
 import { emptyPrefix, type Prefix } from "../../../contracts/log/prefix.ts";
-import { chunkIndexAt, emptyRemoteLog, type RemoteLog } from "../../../contracts/log/remote_log.ts";
+import {
+  chunkIndexAt,
+  chunksBelow,
+  chunksFrom,
+  emptyRemoteLog,
+  isManifest,
+  type RemoteLog,
+} from "../../../contracts/log/remote_log.ts";
 
 export interface EpochStart {
   readonly epoch: LeaderEpoch;
@@ -208,13 +215,42 @@ export class PartitionTable {
     return this.#remoteLogs.get(at) ?? emptyRemoteLog;
   }
 
-  /** Leaves out the chunks below the log start offset, and those that end above `end`. */
-  setRemoteLog(at: Slot, log: RemoteLog, end = Infinity): void {
-    const chunks = log.chunks.slice(
-      chunkIndexAt(log.chunks, this.logStartOf(at)),
-      chunkIndexAt(log.chunks, end),
-    );
-    this.#remoteLogs.set(at, { ...log, chunks });
+  /** Leaves out the chunks below the log start offset. */
+  setRemoteLog(at: Slot, log: RemoteLog): void {
+    this.#remoteLogs.set(at, { ...log, chunks: chunksFrom(log.chunks, this.logStartOf(at)) });
+  }
+
+  /** Removes the chunks that end above `end`. */
+  #truncateRemoteLog(at: Slot, end: number): void {
+    const log = this.remoteLogOf(at);
+    const index = chunkIndexAt(log.chunks, end);
+    const first = log.chunks[index];
+    if (first === undefined) return;
+    if (!isManifest(first))
+      return this.setRemoteLog(at, { ...log, chunks: log.chunks.slice(0, index) });
+    // The chunk boundaries in a manifest are unknown here, so its local records are uploaded again.
+    const prefix = this.prefixOf(at);
+    const to = Math.max(log.chunks[index - 1]?.end ?? 0, prefix.isRemote ? prefix.end : 0);
+    const compactedTo = to < log.compactedTo ? 0 : log.compactedTo;
+    this.setRemoteLog(at, { ...log, compactedTo, chunks: chunksBelow(log.chunks, to) });
+  }
+
+  /**
+   * Removes the oldest epochs of a compacted partition. Offsets without an epoch take the placement of
+   * the oldest remaining one, so an epoch stays if one of its chunks would otherwise have to move.
+   */
+  foldEpochs(at: Slot): void {
+    const { end, chunks } = this.prefixOf(at);
+    const target = { start: this.targetStartOf(at), placement: this.targetPlacementOf(at) };
+    const chain = [target, ...this.#sealedOf(at)].reverse();
+    const firstChunkEnd = chunks[0]?.end ?? end;
+    let oldest = elementAt(chain, 0);
+    for (const next of chain.slice(1)) {
+      if (next.start >= end) break;
+      if (next.start >= firstChunkEnd && next.placement !== oldest.placement) break;
+      oldest = next;
+    }
+    this.#dropEpochs(at, target.start, oldest.start);
   }
 
   isOpen(at: Slot): boolean {
@@ -355,7 +391,7 @@ export class PartitionTable {
   #open(at: Slot, end: number, lossPossible: boolean): boolean {
     if (!this.#canEndAt(at, end)) return false;
     // At durability "os", a power loss may take records that were already uploaded.
-    if (this.#remoteLogs.has(at)) this.setRemoteLog(at, this.remoteLogOf(at), end);
+    this.#truncateRemoteLog(at, end);
     if (end > f64At(this.#targetStart, at)) {
       const { epoch, start } = this.#startOf(at);
       const [leader, placement] = [i32At(this.#targetLeader, at), i32At(this.#targetPlacement, at)];
@@ -479,10 +515,15 @@ export class PartitionTable {
   #dropTrimmed(at: Slot, endOfNewest: number): void {
     const prefix = this.prefixOf(at);
     const logStart = Math.max(f64At(this.#logStart, at), prefix.isRemote ? prefix.end - 1 : 0);
+    this.#dropEpochs(at, endOfNewest, logStart);
+  }
+
+  /** Removes the sealed epochs that end at or below `below`. */
+  #dropEpochs(at: Slot, endOfNewest: number, below: number): void {
     let end = endOfNewest;
     let newer = -1;
     let cell = i32At(this.#sealed, at);
-    while (cell >= 0 && end > logStart) {
+    while (cell >= 0 && end > below) {
       end = f64At(this.#cellStart, cell);
       newer = cell;
       cell = i32At(this.#cellOlder, cell);

@@ -14,6 +14,15 @@ const partitionsPerRecord = 1024;
 
 /** Emits the records of a snapshot of the image, in order. */
 export function snapshotRecords(image: ClusterImage, emit: (record: MetadataRecord) => void): void {
+  const steps = snapshotSteps(image, emit);
+  while (steps.next().done !== true);
+}
+
+/** Like `snapshotRecords`, with pauses. The image must not change until the last step. */
+export function* snapshotSteps(
+  image: ClusterImage,
+  emit: (record: MetadataRecord) => void,
+): Generator<void> {
   let records = 0;
   const count = (record: MetadataRecord): void => {
     records += 1;
@@ -26,7 +35,7 @@ export function snapshotRecords(image: ClusterImage, emit: (record: MetadataReco
   if (image.restoreCount > 0) count({ kind: "restore", state: image.restoreState });
   for (const node of image.nodes())
     count({ kind: "node", ...node, state: nodeStates.indexOf(node.state) });
-  for (const user of image.users.sorted()) count({ kind: "user", ...user });
+  for (const user of image.users.sorted()) yield count({ kind: "user", ...user });
   for (const resource of [
     ConfigResource.broker,
     ConfigResource.clientMetrics,
@@ -41,14 +50,14 @@ export function snapshotRecords(image: ClusterImage, emit: (record: MetadataReco
       });
     }
   }
-  for (const topic of image.topics()) snapshotTopic(image, topic, count);
+  for (const topic of image.topics()) yield* snapshotTopic(image, topic, count);
   if (image.rebalance.state !== "idle") count({ kind: "rebalance", status: image.rebalance });
   count({ kind: "producer-ids", first: image.nextProducerId, count: 0 });
   for (const acl of image.authorizer.acls.values())
-    count({ kind: "acls", added: [acl], removed: [] });
+    yield count({ kind: "acls", added: [acl], removed: [] });
   for (const { entity, values } of image.quotas.entries.values()) {
     const ops = Array.from(values, ([key, value]) => ({ key, value, remove: false }));
-    count({ kind: "quotas", changes: [{ entity, ops }] });
+    yield count({ kind: "quotas", changes: [{ entity, ops }] });
   }
   emit({ kind: "snapshot-end", records });
 }
@@ -57,11 +66,11 @@ function* pairs(values: ReadonlyMap<string, string>): Generator<{ name: string; 
   for (const [name, value] of values) yield { name, value };
 }
 
-function snapshotTopic(
+function* snapshotTopic(
   image: ClusterImage,
   topic: Topic,
   emit: (record: MetadataRecord) => void,
-): void {
+): Generator<void> {
   const first = topic.slotOf(0);
   if (first === undefined) return;
   const list = new PlacementListBuilder();
@@ -89,7 +98,7 @@ function snapshotTopic(
     );
     if (elections.length > 0)
       emit({ kind: "unclean-elections", topics: [{ topicId: topic.id, partitions: elections }] });
-    emit(image.statesOf(topic, partitionIndex(from), partitionsPerRecord));
+    yield emit(image.statesOf(topic, partitionIndex(from), partitionsPerRecord));
     const partitions = [...topic.slots.subarray(from, from + partitionsPerRecord)].flatMap(
       (slot, i) =>
         image.gaps.of(slotOf(slot)).map((gap) => ({ partition: partitionIndex(from + i), ...gap })),
@@ -101,7 +110,12 @@ function snapshotTopic(
     const log = image.remoteLogOf(slot);
     if (log === emptyRemoteLog) continue;
     for (const change of remoteChangesOf(log))
-      emit({ kind: "remote-log", topicId: topic.id, partition: image.slotPartition(slot), change });
+      yield emit({
+        kind: "remote-log",
+        topicId: topic.id,
+        partition: image.slotPartition(slot),
+        change,
+      });
   }
   const reassignments = image.reassignmentsOf(topic);
   if (reassignments !== null) emit(reassignments);

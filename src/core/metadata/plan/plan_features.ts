@@ -9,7 +9,7 @@
 
 import type { Command } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import type { ClusterImage } from "../image/image.ts";
+import type { MetadataView } from "../image/metadata_view.ts";
 import { errorResult, type Plan, success } from "./plan_result.ts";
 
 /** The name of the level in ApiVersions and UpdateFeatures. */
@@ -22,11 +22,13 @@ export const heartbeatRingLevel = 2;
 export const diskMonitorLevel = 3;
 /** From this level: spares, limbo of single partitions (ADR 62) and unclean elections (ADR 63). */
 export const quorumRecoveryLevel = 3;
+/** From this level, old chunks move into manifests and compaction removes old epochs (ADR 84). */
+export const boundedMetadataLevel = 3;
 /** From this level, an imported schema keeps its GUID, which older versions drop (ADR 77). */
 export const importedGuidLevel = 3;
 
 export function planFeatures(
-  image: ClusterImage,
+  image: MetadataView,
   { kind, level, validateOnly }: Extract<Command, { kind: "update-features" }>,
 ): Plan {
   const reason = validateLevel(image, level);
@@ -44,7 +46,7 @@ export function planFeatures(
   };
 }
 
-function validateLevel(image: ClusterImage, level: number): string | null {
+function validateLevel(image: MetadataView, level: number): string | null {
   if (level < image.featureLevel)
     return `level ${image.featureLevel} is finalized and cannot be lowered`;
   const outdated = [...image.nodes()].filter((node) => node.featureLevelMax < level);

@@ -4,6 +4,7 @@ import type { Command } from "../../../contracts/host/commands.ts";
 import { chunksOnly } from "../../../contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
 import { compareIds, isReplicated, replicasOf } from "../../../contracts/log/prefix.ts";
+import { chunksBelow } from "../../../contracts/log/remote_log.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { recordGaps } from "./plan_isr.ts";
 import type { Plan } from "./plan_result.ts";
@@ -55,12 +56,8 @@ function canCommit(
 
   const added = prefix.chunks.filter((chunk) => compareIds(chunk, parent) > 0);
   if (added.length > 0 && image.slotTopic(slot)?.compacts === prefix.isRemote) return false;
-  if (
-    added.length > 0 &&
-    prefix.isRemote &&
-    !image.remoteLogOf(slot).chunks.some(({ end }) => end === prefix.end)
-  )
-    return false;
+  const uploaded = chunksBelow(image.remoteLogOf(slot).chunks, prefix.end);
+  if (added.length > 0 && prefix.isRemote && uploaded.at(-1)?.end !== prefix.end) return false;
   // A node that has registered again may have a new disk.
   const valid = acks.filter((ack) => image.nodeOf(ack.node)?.incarnation === ack.incarnation);
   const epochs = image.epochsOf(slot);

@@ -4,6 +4,7 @@ import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import type { Command } from "../../../contracts/host/commands.ts";
 import { offset, type Slot } from "../../../base/ids.ts";
 import { compareIds } from "../../../contracts/log/prefix.ts";
+import { isManifest } from "../../../contracts/log/remote_log.ts";
 import type { ClusterImage } from "../image/image.ts";
 import type { Topic } from "../image/topics.ts";
 import type { Plan } from "./plan_result.ts";
@@ -30,6 +31,8 @@ function canCommit(image: ClusterImage, slot: Slot, { parent, change }: CommitUp
   if (compareIds(parent, image.remoteLogOf(slot).version) !== 0) return false;
   const isTruncation = change.chunks.length === 0 && change.from < change.to;
   if (isTruncation && change.from < image.localStartOf(slot)) return false;
+  // Disabling tiering removes chunks without a new version, and a manifest must not bring them back.
+  if (change.chunks.some(isManifest) && change.to > image.remoteEndOf(slot)) return false;
   // Tiering may have been disabled, and even enabled again, during the upload.
   return (
     (change.chunks.length === 0 || image.isTiered(slot)) && change.from <= image.remoteEndOf(slot)

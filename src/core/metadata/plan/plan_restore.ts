@@ -2,6 +2,9 @@
 //
 // The records are split into numbered entries. The split depends only on the old metadata, so any
 // node can resume an interrupted restore, and the controller accepts each entry once.
+//
+// Clients that reconnect early create empty topics. So the first entry only stops the creation of
+// topics, and the node that runs the restore adds to the second one the deletion of those that exist.
 
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import { elementAt } from "../../../base/arrays.ts";
@@ -33,12 +36,14 @@ interface Unit {
 /** Accepts an entry from `restoreEntries` if it is the next one. */
 export function planRestore(image: ClusterImage, records: readonly MetadataRecord[]): Plan {
   const [first] = records;
-  const { step, snapshot, ancestors } = image.restoreState;
+  const { step, stepCount, snapshot, ancestors } = image.restoreState;
   const isNext =
     first?.kind === "restore" &&
     first.state.step === step + 1 &&
     (step === 0 ||
-      (first.state.snapshot === snapshot && first.state.ancestors.at(-1) === ancestors.at(-1)));
+      (first.state.snapshot === snapshot &&
+        first.state.stepCount === stepCount &&
+        first.state.ancestors.at(-1) === ancestors.at(-1)));
   return { records: isNext ? records : [], outcome: { kind: "restore" } };
 }
 
@@ -60,17 +65,7 @@ export function validateRestore(
   target: ClusterImage,
   replicasMax: number,
 ): string | null {
-  // A restore must not add users, ACLs and configs to a cluster that is in use.
-  const used = [...target.topics()].find(({ internal }) => !internal);
-  if (used !== undefined && target.restoreCount === 0)
-    return `topic ${used.name} already exists; restore into a new cluster that no client has used`;
-  for (const topic of restoredTopics(source)) {
-    const { name, id, replicationFactor } = topic;
-    const hasData = [...topic.partitionSlots()].some(
-      (slot) => source.remoteLogOf(slot).chunks.length > 0,
-    );
-    if (hasData && (target.topicByName(name)?.id ?? id) !== id)
-      return `topic ${name} already exists; restore into a new cluster that no client has used`;
+  for (const { name, replicationFactor } of restoredTopics(source)) {
     if (Math.min(replicationFactor, replicasMax) > target.nodeCount)
       return `topic ${name} has ${replicationFactor} replicas, but the cluster has ${target.nodeCount} nodes; start more nodes or pass --replication-factor ${target.nodeCount}`;
   }
@@ -96,7 +91,7 @@ export function restoreEntries(
       ...topicUnits(source, target, topic, replicasMax, random),
     ]),
   ];
-  const entries: MetadataRecord[][] = [];
+  const entries: MetadataRecord[][] = [[], []];
   let rows = rowsPerEntry;
   for (const unit of units) {
     if (rows >= rowsPerEntry) {

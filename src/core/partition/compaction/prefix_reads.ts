@@ -105,25 +105,28 @@ export class PrefixReads {
 
   /** During a restore, this can be undefined for an offset in the prefix. */
   #chunkAt(slot: Slot, from: number): Chunk | undefined {
-    const { chunks, isRemote } = this.#env.image.prefixOf(slot);
-    if (!isRemote) return chunks.find(({ end }) => end > from);
-    return this.overlaps(slot, from) ? this.#remote.chunkAt(slot, from) : undefined;
+    const { chunks, isRemote, end } = this.#env.image.prefixOf(slot);
+    if (!isRemote) return chunks.find((chunk) => chunk.end > from);
+    const entry = this.overlaps(slot, from) ? this.#remote.chunkAt(slot, from) : undefined;
+    // A manifest may extend beyond the prefix.
+    return entry && { ...entry, end: Math.min(entry.end, end) };
   }
 
   /** Coordinators and the cleaner rely on a compacted topic's prefix having no aborted records. */
   #query(
     slot: Slot,
     chunk: Chunk,
-    query: RemoteQuery,
+    query: Extract<RemoteQuery, { from: number }>,
     skipsAborted = false,
   ): Steps<ChunkRead | "replaced"> {
     const { image } = this.#env;
     if (!image.prefixOf(slot).isRemote) return this.#read(slot, chunk, query);
     const isCommittedOnly = skipsAborted || image.slotTopic(slot)?.compacts === true;
+    const from = Math.max(query.from, image.logStartOf(slot));
     return this.#remote.read(
       slot,
-      chunk.end - 1,
-      query,
+      from,
+      { ...query, from },
       isCommittedOnly && image.isTransactional(slot),
     );
   }

@@ -4,7 +4,12 @@ import { elementAt, noBytes } from "../../../base/arrays.ts";
 import { Callbacks } from "../../../base/callbacks.ts";
 import type { Slot } from "../../../base/ids.ts";
 import { compareIds } from "../../../contracts/log/prefix.ts";
-import { chunkIndexAt, type RemoteChunk } from "../../../contracts/log/remote_log.ts";
+import {
+  chunkIndexAt,
+  chunksBelow,
+  isManifest,
+  type RemoteChunk,
+} from "../../../contracts/log/remote_log.ts";
 import type {
   RemoteQuery,
   RemoteResult,
@@ -33,7 +38,7 @@ export class RemoteIo implements PartitionFeature {
   readonly stats = { uploadedBytes: 0, failedUploads: 0, readBytes: 0, failedReads: 0 };
   /** The last read that found an object missing or corrupt, in monotonic ms. */
   lastUnreadable: { readonly at: number; readonly message: string } | null = null;
-  /** The chunks that a read has found missing or corrupt. */
+  /** The entries in which a read has found a missing or corrupt copy of local records. */
   readonly unreadable = new WeakSet<RemoteChunk>();
   readonly #env: Environment;
   readonly #lease: ReadLease;
@@ -83,36 +88,48 @@ export class RemoteIo implements PartitionFeature {
     return hasBucket() ? yield* this.probe() : "the controller is unavailable";
   }
 
-  /** The committed chunk that covers an offset. */
+  /** The committed chunk or manifest that covers an offset. */
   chunkAt(slot: Slot, offset: number): RemoteChunk | undefined {
     const { chunks } = this.#env.image.remoteLogOf(slot);
     return chunks[chunkIndexAt(chunks, offset)];
   }
 
-  /** Queries the chunk that covers `offset`. "absent" and "corrupt" mean that data is lost. */
+  /** Returns the contents of `chunkAt` from the chunk that covers `offset` on, or an error message. */
+  *open(slot: Slot, offset: number): Steps<readonly RemoteChunk[] | string> {
+    const entry = this.chunkAt(slot, offset);
+    if (entry === undefined || !isManifest(entry)) return entry === undefined ? [] : [entry];
+    const range = this.#env.image.remoteRangeOf(slot, offset, [entry]);
+    const result = yield* this.run({ kind: "open", range });
+    return result.kind === "error" ? result.message : result.chunks;
+  }
+
+  /** Queries the entry that covers `offset`. "absent" and "corrupt" mean that data is lost. */
   *read(slot: Slot, offset: number, query: RemoteQuery, skipsAborted = false): Steps<RemoteRead> {
     const { image } = this.#env;
-    const { chunks } = image.remoteLogOf(slot);
-    const index = chunkIndexAt(chunks, offset);
-    const [object, ...following] = chunks
-      .slice(index, index + 1 + followingMax)
-      .map((chunk) => image.objectOf(slot, chunk));
+    const log = image.remoteLogOf(slot);
+    const index = chunkIndexAt(log.chunks, offset);
+    const entries = log.chunks.slice(index, index + 1 + followingMax);
+    const localStart = image.localStartOf(slot);
+    // Neither a search nor read-ahead continues into the records that the nodes store.
+    const below = chunksBelow(entries, localStart, offset);
+    const chunks = below.length > 0 ? below : entries;
     // A restore in progress has not listed the chunk yet.
-    if (object === undefined) return failedRead;
-    const result = yield* this.run({ kind: "read", object, following, query, skipsAborted });
+    if (chunks.length === 0 || offset < image.logStartOf(slot)) return failedRead;
+    const [entry, range] = [elementAt(entries, 0), image.remoteRangeOf(slot, offset, chunks)];
+    const result = yield* this.run({ kind: "read", range, query, skipsAborted });
     if (result.kind !== "error") {
       this.stats.readBytes += result.bytes.byteLength;
       return { status: "ok", bytes: result.bytes };
     }
     const { status, message } = result;
     // In newer metadata, the object may be garbage.
-    if (status === "absent" && !(yield* this.#isStillCommitted(slot, elementAt(chunks, index))))
+    if (status === "absent" && !(yield* this.#isStillCommitted(slot, offset, entry)))
       return failedRead;
     const { now } = this.#env;
     this.stats.failedReads += 1;
     if (status !== "failed") {
       this.lastUnreadable = { at: now, message };
-      this.unreadable.add(elementAt(chunks, index));
+      if (offset >= localStart) this.unreadable.add(entry);
     }
     if (now - this.#loggedAt >= logIntervalMs) {
       this.#loggedAt = now;
@@ -124,9 +141,10 @@ export class RemoteIo implements PartitionFeature {
     return { status, message, bytes: noBytes };
   }
 
-  *#isStillCommitted(slot: Slot, chunk: RemoteChunk): Steps<boolean> {
+  *#isStillCommitted(slot: Slot, offset: number, entry: RemoteChunk): Steps<boolean> {
     if (!(yield* this.#lease.confirm())) return false;
-    const current = this.chunkAt(slot, chunk.end - 1);
-    return current !== undefined && compareIds(current, chunk) === 0;
+    const current = this.chunkAt(slot, offset);
+    const isRetained = offset >= this.#env.image.logStartOf(slot);
+    return isRetained && current !== undefined && compareIds(current, entry) === 0;
   }
 }

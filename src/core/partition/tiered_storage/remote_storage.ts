@@ -1,10 +1,11 @@
 // Tiered storage (ADR 43, KIP-405). A leader uploads its partition as immutable chunks and commits each
 // one in the metadata. That commit is the only fence: a deposed leader can leave only garbage.
 //
-//   uploader.ts    decides what to upload, offload and delete
-//   upload.ts      builds and stores the chunks
-//   remote_io.ts   reads them, for compaction/prefix_reads.ts
-//   restore.ts     restores another cluster's topics (ADR 44)
+//   uploader.ts         decides what to upload, offload, fold and delete
+//   upload.ts           builds and stores the chunks
+//   remote_io.ts        reads them, for compaction/prefix_reads.ts
+//   bucket_fetches.ts   admits the reads of clients
+//   restore.ts          restores another cluster's topics (ADR 44)
 //
 // The online node with the lowest ID also uploads metadata snapshots and deletes garbage. Both are safe
 // if several nodes do them at once.
@@ -15,6 +16,7 @@
 import { run, type Steps } from "../../../base/steps.ts";
 import { type Environment, isOnline } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
+import type { ReplicaSizes } from "../replica_sizes.ts";
 import type { RemoteIo } from "./remote_io.ts";
 import { Restore } from "./restore.ts";
 import { type Uploader, urlNotSet } from "./uploader.ts";
@@ -52,11 +54,11 @@ export class RemoteStorage implements PartitionFeature {
   #restoreCount = 0;
   #bucketMarker = "";
 
-  constructor(env: Environment, io: RemoteIo, uploader: Uploader) {
+  constructor(env: Environment, io: RemoteIo, uploader: Uploader, sizes: ReplicaSizes) {
     this.#env = env;
     this.io = io;
     this.uploader = uploader;
-    this.restore = new Restore(env, io);
+    this.restore = new Restore(env, io, sizes);
   }
 
   health(): RemoteHealth {

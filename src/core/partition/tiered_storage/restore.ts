@@ -6,17 +6,27 @@ import type {
   RestoreReport,
   RestoreStatus,
 } from "../../../contracts/host/remote_tasks.ts";
+import type { Slot } from "../../../base/ids.ts";
 import { run, type Steps, waitFor } from "../../../base/steps.ts";
+import { encodeMetadata } from "../../../wire/metadata_records.ts";
+import type { Topic } from "../../metadata/metadata.ts";
+import type { ReplicaSizes } from "../replica_sizes.ts";
+import { concatBytes } from "../../../base/arrays.ts";
 import type { Environment } from "../environment.ts";
 import type { RemoteIo } from "./remote_io.ts";
+
+/** The entry that deletes the topics that clients have created; see plan_restore.ts. */
+const deletionStep = 1;
 
 export class Restore {
   /** Of the last restore that this process started. */
   status: RestoreStatus = { state: "idle" };
   readonly #env: Environment;
   readonly #io: RemoteIo;
+  readonly #sizes: ReplicaSizes;
 
-  constructor(env: Environment, io: RemoteIo) {
+  constructor(env: Environment, io: RemoteIo, sizes: ReplicaSizes) {
+    this.#sizes = sizes;
     this.#env = env;
     this.#io = io;
   }
@@ -39,6 +49,9 @@ export class Restore {
     const unavailable =
       'the controller is unavailable; check "pyralog cluster" and run the restore again';
     if (!(yield* waitFor<boolean>((done) => metadataBarrier.wait(done)))) return unavailable;
+    const isNew = image.restoreCount === 0;
+    const inUse = isNew ? yield* this.#findRecords([]) : null;
+    if (inUse !== null) return inUse;
     const opened = yield* this.#io.run({ kind: "open-restore", options });
     if (opened.kind === "error") return opened.message;
     for (;;) {
@@ -50,11 +63,15 @@ export class Restore {
     const planned = yield* this.#io.run({ kind: "plan-restore" });
     if (planned.kind === "error") return planned.message;
     const { entries, report } = planned;
-    if (options.dryRun === true) return report;
-    for (const [step, records] of entries.entries()) {
+    const conflict = isNew ? yield* this.#findRecords(this.#replacedBy(report)) : null;
+    if (conflict !== null || options.dryRun === true) return conflict ?? report;
+    for (const [step, entry] of entries.entries()) {
+      if (image.restoreCount > 0 && !image.isRestoring) break;
       this.status = { state: "committing", done: step, total: entries.length };
-      if (image.restoreState.step <= step)
-        yield* waitFor((done) => this.#env.propose({ kind: "restore", records }, done));
+      if (image.restoreState.step > step) continue;
+      const records = step === deletionStep ? yield* this.#withDeletions(entry, report) : entry;
+      if (typeof records === "string") return records;
+      yield* waitFor((done) => this.#env.propose({ kind: "restore", records }, done));
       if (image.restoreState.step <= step) return unavailable;
     }
     const { from, snapshot } = report;
@@ -71,5 +88,48 @@ export class Restore {
       partitions: report.partitions.length,
     });
     return report;
+  }
+
+  /** An internal topic stays if the bucket has nothing for it. */
+  #replacedBy({ partitions }: RestoreReport): Topic[] {
+    const topics = partitions.flatMap(({ topic: name, bytes }) => {
+      const topic = this.#env.image.topicByName(name);
+      return topic !== undefined && (bytes > 0 || !topic.internal) ? topic : [];
+    });
+    return [...new Set(topics)];
+  }
+
+  *#withDeletions(entry: Uint8Array, report: RestoreReport): Steps<Uint8Array | string> {
+    const replaced = this.#replacedBy(report);
+    if (replaced.length === 0) return entry;
+    const records = replaced.map(({ id }) => ({ kind: "delete-topic", topicId: id }) as const);
+    return (
+      (yield* this.#findRecords(replaced)) ?? concatBytes([entry, encodeMetadata(records, 0, 0)])
+    );
+  }
+
+  /**
+   * Returns an error message if a client's topic or one of `replaced` has records. A restore must not
+   * delete them, or add users, ACLs and configs to a cluster that is in use. The state of groups does
+   * not count: without records, their offsets mean nothing.
+   */
+  *#findRecords(replaced: readonly Topic[]): Steps<string | null> {
+    const { image } = this.#env;
+    const isChecked = (topic: Topic): boolean =>
+      !topic.internal || (topic.name !== "__consumer_offsets" && replaced.includes(topic));
+    if (![...image.topics()].some(isChecked)) return null;
+    const usage =
+      [...image.nodes()].find(({ state }) => state !== "active")?.node ??
+      (yield* this.#sizes.collect());
+    if (typeof usage === "number")
+      return `cannot check that the existing topics are empty, because node ${usage} is not active; check "pyralog cluster" and run the restore again`;
+    const hasRecords = (slot: Slot): boolean =>
+      usage.partitions.has(slot) || image.remoteLogOf(slot).chunks.length > 0;
+    const used = [...image.topics()].find(
+      (topic) => isChecked(topic) && [...topic.partitionSlots()].some(hasRecords),
+    );
+    if (used !== undefined)
+      return `topic ${used.name} already has records; stop its producers and delete it, or restore into a new cluster`;
+    return null;
   }
 }

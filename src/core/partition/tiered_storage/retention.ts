@@ -2,9 +2,9 @@
 // only if the rest still reaches the limit. Records that are not uploaded never expire.
 
 import { totalBytes } from "../../../contracts/log/prefix.ts";
-import type { RemoteChunk } from "../../../contracts/log/remote_log.ts";
+import { isManifest, type RemoteChunk } from "../../../contracts/log/remote_log.ts";
 
-interface Retention {
+export interface Retention {
   /** Negative means no limit. */
   readonly ms: number;
   readonly bytes: number;
@@ -25,7 +25,9 @@ export function expiredTo(
   let end = 0;
   for (const chunk of chunks) {
     rest -= chunk.bytes;
-    if (!(bytes >= 0 && rest >= bytes) && !(ms >= 0 && wall - timeOf(chunk) > ms)) break;
+    // A manifest's timestamp does not account for chunks that have none.
+    const isOld = ms >= 0 && !isManifest(chunk) && wall - timeOf(chunk) > ms;
+    if (!isOld && !(bytes >= 0 && rest >= bytes)) break;
     end = chunk.end;
   }
   return end;

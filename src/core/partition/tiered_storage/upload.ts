@@ -7,7 +7,8 @@ import type { AbortedRange, ChunkId } from "../../../contracts/host/chunk_tasks.
 import { offset, type Slot } from "../../../base/ids.ts";
 import type { ReadOutcome, ReadPart } from "../../../contracts/host/node_contract.ts";
 import { compareIds } from "../../../contracts/log/prefix.ts";
-import type { RemoteChunk } from "../../../contracts/log/remote_log.ts";
+import { objectOf } from "../../../contracts/host/remote_tasks.ts";
+import { type RemoteChunk, singleChunk } from "../../../contracts/log/remote_log.ts";
 import { run, type Signal, type Steps, waitFor } from "../../../base/steps.ts";
 import {
   batchAttributes,
@@ -245,10 +246,12 @@ export class Upload {
       end,
       bytes: 0,
       maxTimestamp: -1,
+      uploadedAt: 0,
+      ...singleChunk,
       origin: 0,
       metadataIndex: env.image.index,
     };
-    const name = env.image.objectOf(this.#slot, draft);
+    const name = objectOf(env.image.remoteRangeOf(this.#slot), draft);
     const result = yield* io.run({
       kind: "put",
       upload: this.id,

@@ -1,23 +1,28 @@
 // Visits the tiered partitions that this node leads, about once a second. A visit applies retention,
-// has the cleaner offload the chunks that are past local retention, and uploads what is due.
+// has the cleaner offload the chunks that are past local retention, uploads what is due, and folds old
+// chunks into a manifest.
 
 import { storedFraction } from "../../../contracts/log/copyset.ts";
 import { type Offset, offset, type Slot } from "../../../base/ids.ts";
 import { compareIds } from "../../../contracts/log/prefix.ts";
 import {
-  chunkIndexAt,
+  type RemoteChunk,
   type RemoteLog,
   type RemoteLogChange,
 } from "../../../contracts/log/remote_log.ts";
 import type { RemoteSettings } from "../../../contracts/host/remote_tasks.ts";
+import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
+import { boundedMetadataLevel } from "../../metadata/metadata.ts";
+import { elementAt } from "../../../base/arrays.ts";
 import { run, Signal, type Steps } from "../../../base/steps.ts";
 import type { Cleaner } from "../compaction/cleaner.ts";
 import { type Environment, logPartition } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
 import { interrupted, type JobError, type LedPartition, Scheduler } from "../scheduler.ts";
 import { Backlog } from "./backlog.ts";
+import { ManifestCursor } from "./manifest_cursor.ts";
 import type { RemoteIo } from "./remote_io.ts";
-import { expiredTo, localTime, recordTime } from "./retention.ts";
+import { expiredTo, localTime, recordTime, type Retention } from "./retention.ts";
 import { Upload, type UploadHost } from "./upload.ts";
 
 type UploadedLogs = UploadHost["logs"] & {
@@ -43,6 +48,10 @@ interface Tiered {
   bytesPerOffset: number;
   /** The running upload, and the memory that is reserved for it. */
   running: { readonly upload: Upload; readonly bytes: number } | null;
+  /** At the log start offset and at the local one. */
+  readonly cursors: Readonly<Record<"log" | "local", ManifestCursor>>;
+  /** An unreadable manifest must not hold up uploads, so it has its own backoff. Monotonic ms. */
+  manifestRetryAt: number;
 }
 type Led = LedPartition & Tiered;
 
@@ -51,9 +60,10 @@ export const urlNotSet = "storage.remote.url is not set on this node";
 const roundIntervalMsMax = 1_000;
 /** A failing partition backs off for up to 2^this rounds. */
 const backoffExponentMax = 4;
-const jobsMax = 16;
-/** An upload is built in memory. Together they take at most this many times the chunk size. */
-const bufferedChunksMax = 2;
+/** In rounds. It exceeds the longest backoff of the partition. */
+const manifestBackoffRounds = 2 * 2 ** backoffExponentMax;
+/** One fold writes at most this many manifests. */
+const manifestsPerFoldMax = 4;
 
 export class Uploader implements PartitionFeature, UploadHost {
   readonly env: Environment;
@@ -62,7 +72,6 @@ export class Uploader implements PartitionFeature, UploadHost {
   readonly ticked = new Signal();
   readonly #scheduler: Scheduler<Tiered>;
   #nextRoundAt = 0;
-  #bufferedBytes = 0;
 
   constructor(env: Environment, io: RemoteIo, logs: UploadedLogs) {
     this.env = env;
@@ -91,6 +100,14 @@ export class Uploader implements PartitionFeature, UploadHost {
     };
   }
 
+  /** The remote log without what its first manifest has below the log start offset, if that is known. */
+  retainedChunks(slot: Slot): readonly RemoteChunk[] {
+    const { image } = this.env;
+    const log = image.remoteLogOf(slot);
+    const cursor = this.#scheduler.led.get(slot)?.cursors.log;
+    return cursor?.chunksFrom(log, image.logStartOf(slot)) ?? log.chunks;
+  }
+
   /** Whether compaction should wait, so that the result of the last pass can be uploaded. */
   needsPrefix(slot: Slot): boolean {
     const led = this.#scheduler.led.get(slot);
@@ -104,7 +121,9 @@ export class Uploader implements PartitionFeature, UploadHost {
       return void this.#scheduler.led.delete(slot);
     if (this.#scheduler.led.has(slot) || !image.isTiered(slot)) return;
     const backlog = new Backlog(this.logs.highWatermarkOf(slot));
-    this.#scheduler.add(slot, topic, { backlog, bytesPerOffset: 0, running: null });
+    const cursors = { log: new ManifestCursor(), local: new ManifestCursor() };
+    const state = { backlog, bytesPerOffset: 0, running: null, cursors, manifestRetryAt: 0 };
+    this.#scheduler.add(slot, topic, state);
   }
 
   onCommitted(slot: Slot, bytes: number): void {
@@ -127,8 +146,12 @@ export class Uploader implements PartitionFeature, UploadHost {
       for (const led of scheduler.led.values()) scheduler.queue.add(led);
     }
     scheduler.tick();
-    const bufferedBytesMax = (bufferedChunksMax - 1) * settings.chunkBytes;
-    while (scheduler.jobCount < jobsMax && this.#bufferedBytes <= bufferedBytesMax) {
+    if (scheduler.queue.size === 0) return;
+    const jobsMax = image.configs.brokerNumber("remote.log.manager.copier.thread.pool.size");
+    // An upload is built in memory.
+    const { uploads } = this.env.budgets;
+    const hasMemory = () => uploads.used === 0 || uploads.canCharge(nodeOwner, settings.chunkBytes);
+    while (scheduler.jobCount < jobsMax && hasMemory()) {
       const led = scheduler.next();
       if (led === undefined) return;
       if (now >= led.retryAt) this.#visit(led, settings);
@@ -159,9 +182,45 @@ export class Uploader implements PartitionFeature, UploadHost {
     const lostFrom = this.#lostFrom(slot);
     if (lostFrom < end) return this.#forgetLost(led, lostFrom);
     if (offloadTo > 0) return this.#offload(slot, offloadTo);
+    const manifestJob = this.#dueManifestJob(led, settings);
+    if (manifestJob !== null) return this.#withManifestBackoff(led, settings, manifestJob);
     if (this.#isPrefixDue(led)) return this.#uploadPrefix(led, chunkBytes);
     if (uploadTo <= end || this.#hasNewPrefix(slot)) return null;
     return this.#uploadTail(led, chunkBytes, uploadTo);
+  }
+
+  #dueManifestJob(led: Led, { manifests }: RemoteSettings): Steps<JobError> | null {
+    const { image, now } = this.env;
+    if (now < led.manifestRetryAt || !image.isTiered(led.slot)) return null;
+    const { chunks } = image.remoteLogOf(led.slot);
+    if (chunks.length > manifests.entriesMax && image.featureLevel >= boundedMetadataLevel)
+      return this.#fold(led, manifests.fanout);
+    for (const cursor of Object.values(led.cursors))
+      if (cursor.neededAt !== null) return cursor.open(this.io, led.slot, cursor.neededAt);
+    return null;
+  }
+
+  *#withManifestBackoff(led: Led, settings: RemoteSettings, job: Steps<JobError>): Steps<JobError> {
+    const error = yield* job;
+    if (error !== null)
+      led.manifestRetryAt = this.env.now + manifestBackoffRounds * roundIntervalOf(settings);
+    return error;
+  }
+
+  /** The last chunk stays in the metadata, because the next upload starts from its producer state. */
+  *#fold(led: Led, fanout: number): Steps<JobError> {
+    const { image } = this.env;
+    const { slot } = led;
+    const parent = image.remoteLogOf(slot);
+    const chunks = parent.chunks.slice(0, Math.min(parent.chunks.length - 1, fanout + 1));
+    const ids = Array.from({ length: manifestsPerFoldMax }, () => this.logs.chunks.nextId(slot));
+    led.lastWritten = elementAt(ids, ids.length - 1);
+    const range = image.remoteRangeOf(slot, 0, chunks);
+    const task = { kind: "fold", range, ids, metadataIndex: image.index, fanout } as const;
+    const result = yield* this.io.run(task);
+    if (result.kind === "error") return result.message;
+    const { manifest } = result;
+    return yield* this.#commit(led, parent, { from: 0, to: manifest.end, chunks: [manifest] });
   }
 
   /** The start of the first unreadable chunk that can be uploaded again, or Infinity. */
@@ -173,7 +232,7 @@ export class Uploader implements PartitionFeature, UploadHost {
     const index = chunks.findIndex(
       (chunk) => chunk.end > localStart && this.io.unreadable.has(chunk),
     );
-    return index < 0 ? Infinity : (chunks[index - 1]?.end ?? localStart);
+    return index < 0 ? Infinity : Math.max(chunks[index - 1]?.end ?? 0, localStart);
   }
 
   /** Returns the offset up to which the tail should be uploaded now. */
@@ -212,20 +271,36 @@ export class Uploader implements PartitionFeature, UploadHost {
   }
 
   /** Deletes expired chunks. Returns the offset up to which the local log has expired, or 0. */
-  #applyRetention({ slot, topic, backlog }: Led): number {
-    const { image, wall } = this.env;
+  #applyRetention(led: Led): number {
+    const { image } = this.env;
+    const { slot, topic, cursors } = led;
+    for (const cursor of Object.values(cursors)) cursor.neededAt = null;
     // The cleaner applies retention to a compacted partition, all of which stays local.
     if (topic.compacts) return 0;
-    const { chunks } = image.remoteLogOf(slot);
     const retention = { ms: topic.retentionMs, bytes: topic.retentionBytes };
     const logStart = topic.deletes
-      ? expiredTo(chunks, backlog.countedBytes, retention, wall, recordTime)
+      ? this.#expiredTo(led, cursors.log, image.logStartOf(slot), retention, recordTime)
       : 0;
     this.logs.trim(slot, offset(logStart));
     if (!image.isUploading(slot) || !this.logs.cleaner.canOffload(slot)) return 0;
-    const local = chunks.slice(chunkIndexAt(chunks, Math.max(logStart, image.localStartOf(slot))));
-    const end = expiredTo(local, backlog.countedBytes, topic.localRetention, wall, localTime);
+    const localStart = Math.max(logStart, image.localStartOf(slot));
+    const end = this.#expiredTo(led, cursors.local, localStart, topic.localRetention, localTime);
     return end >= image.prefixOf(slot).end ? end : 0;
+  }
+
+  #expiredTo(
+    { slot, backlog }: Led,
+    cursor: ManifestCursor,
+    from: number,
+    retention: Retention,
+    timeOf: (chunk: RemoteChunk) => number,
+  ): number {
+    const { image, wall } = this.env;
+    if (from === 0 && retention.ms < 0 && retention.bytes < 0) return 0;
+    const chunks = cursor.chunksFrom(image.remoteLogOf(slot), from);
+    const end = expiredTo(chunks, backlog.countedBytes, retention, wall, timeOf);
+    if (end === 0) cursor.shrink();
+    return end;
   }
 
   #start(led: Led, settings: RemoteSettings, steps: Steps<JobError>): void {
@@ -247,7 +322,7 @@ export class Uploader implements PartitionFeature, UploadHost {
 
   #beginUpload(led: Led, chunkBytes: number, bytes: number): Upload {
     led.running = { upload: new Upload(this, led.slot, chunkBytes), bytes };
-    this.#bufferedBytes += bytes;
+    this.env.budgets.uploads.charge(nodeOwner, bytes);
     return led.running.upload;
   }
 
@@ -256,7 +331,9 @@ export class Uploader implements PartitionFeature, UploadHost {
     const { upload, bytes } = led.running;
     led.running = null;
     led.lastWritten = upload.lastWritten ?? led.lastWritten;
-    run(this.io.run({ kind: "discard", upload: upload.id }), () => (this.#bufferedBytes -= bytes));
+    run(this.io.run({ kind: "discard", upload: upload.id }), () =>
+      this.env.budgets.uploads.charge(nodeOwner, -bytes),
+    );
   }
 
   /** Removes the chunks from `from` on from the metadata, so that they are uploaded again. */

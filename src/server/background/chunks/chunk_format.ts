@@ -127,6 +127,21 @@ export class ChunkWriter {
   }
 }
 
+/** The most that the index and the footer of a file of this size can take. */
+export function indexBytesMax(fileBytes: number): number {
+  return (Math.floor(fileBytes / blockBytesMin) + 2) * indexEntryBytes + footerBytes;
+}
+
+function selectBatches(bytes: Uint8Array, from: number, bytesMax: number): Uint8Array {
+  let [start, end] = [0, 0];
+  for (const batch of batchesOf(bytes)) {
+    if (end === start && batchEndOffset(viewOf(batch), 0) <= from) start += batch.length;
+    else if (end > start && end - start + batch.length > bytesMax) break;
+    end += batch.length;
+  }
+  return bytes.subarray(start, end);
+}
+
 interface Block {
   /** Positions in the file. */
   readonly start: number;
@@ -187,14 +202,25 @@ export class ChunkReader {
     const limit = first.start + blockBytesMin + bytesMax;
     const isNeeded = ({ start, end }: Block): boolean =>
       start < limit && end <= limit + 2 * blockBytesMin;
-    const bytes = this.#readBlocks([first, ...later.filter(isNeeded)]);
-    let [start, end] = [0, 0];
-    for (const batch of batchesOf(bytes)) {
-      if (end === start && batchEndOffset(viewOf(batch), 0) <= from) start += batch.length;
-      else if (end > start && end - start + batch.length > bytesMax) break;
-      end += batch.length;
-    }
-    return bytes.subarray(start, end);
+    return selectBatches(this.#readBlocks([first, ...later.filter(isNeeded)]), from, bytesMax);
+  }
+
+  /**
+   * Like `batches`, but stops at the end of a block, so that a sequential reader needs each byte once.
+   * Also returns the positions of its first block and of the next read's, which is null at the end.
+   */
+  wholeBlocks(
+    from: number,
+    bytesMax: number,
+  ): { batches: Uint8Array; start: number; next: number | null } {
+    const remaining = this.#blocks.filter((block) => block.endOffset > from);
+    if (remaining[0] === undefined) return { batches: noBytes, start: 0, next: null };
+    const { start } = remaining[0];
+    const blocks = remaining.filter(({ end }, i) => i === 0 || end - start <= bytesMax);
+    const bytes = this.#readBlocks(blocks);
+    const batches = selectBatches(bytes, from, bytesMax);
+    const isWhole = batches.byteOffset + batches.length === bytes.byteOffset + bytes.length;
+    return { batches, start, next: isWhole ? (remaining[blocks.length]?.start ?? null) : start };
   }
 
   /** Returns a batch with only the record that `findRecord` selects, or no bytes. */

@@ -11,6 +11,8 @@ export interface Bucket {
   get(key: string, start: number, end: number): Steps<Uint8Array>;
   list(prefix: string, cursor: string | null): Steps<ObjectPage>;
   delete(keys: readonly string[]): Steps;
+  /** Lets other tasks run during a long computation. */
+  pause(): Steps;
 }
 
 export function* listAll(bucket: Bucket, prefix: string): Steps<ObjectEntry[]> {

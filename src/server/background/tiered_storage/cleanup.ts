@@ -6,14 +6,20 @@
 // `holds/<old cluster ID>/<new cluster ID>`.
 
 import { elementAt } from "../../../base/arrays.ts";
-import { topicId } from "../../../base/ids.ts";
 import { compareIds } from "../../../contracts/log/prefix.ts";
 import type { RemoteSettings } from "../../../contracts/host/remote_tasks.ts";
 import type { Steps } from "../../../base/steps.ts";
 import type { ClusterImage } from "../../../core/metadata/metadata.ts";
 import type { ObjectPage } from "../../../object_store/object_store.ts";
+import { ChunkFailure } from "../chunks/chunk_format.ts";
 import { type Bucket, listAll } from "./bucket.ts";
-import { committedObjects, holdKey, listSnapshots, loadSnapshot } from "./snapshots.ts";
+import {
+  CommittedObjects,
+  holdKey,
+  listSnapshots,
+  loadSnapshot,
+  parseChunkKey,
+} from "./snapshots.ts";
 
 /** Returns the keys of the holds that prevented a deletion. */
 export function* cleanUp(
@@ -39,12 +45,14 @@ export function* cleanUp(
   );
   const oldest = yield* loadSnapshot(bucket, elementAt(snapshots, expiredCount), image.settings);
   yield* bucket.delete(snapshots.slice(0, expiredCount).map(({ key }) => key));
-  const committed = committedObjects(oldest);
-  yield* deleteWhere(
-    bucket,
-    `chunks/${clusterId}/`,
-    (key) => !committed.has(key) && !canBeCommitted(oldest, key) && !isInUse(image, key),
-  );
+  const failures = new Set<ChunkFailure>();
+  const isRetained = listedBy(bucket, oldest, failures);
+  // After all nodes were rolled back to a backup, the snapshots describe another history.
+  const isInUse = listedBy(bucket, image, failures);
+  yield* deleteUnless(bucket, `chunks/${clusterId}/`, function* (key) {
+    if (canBeCommitted(oldest, key) || (yield* isRetained(key))) return true;
+    return image.isLoadingSnapshot || canBeCommitted(image, key) || (yield* isInUse(key));
+  });
 
   const { retiredClusters } = settings;
   const foreignHolds: string[] = [];
@@ -54,28 +62,26 @@ export function* cleanUp(
     const foreign = holdsOn(ancestor).filter((key) => !ignored.includes(key));
     foreignHolds.push(...foreign);
     if (foreign.length > 0) continue;
-    yield* deleteWhere(bucket, `snapshots/${ancestor}/`, () => true);
-    yield* deleteWhere(bucket, `chunks/${ancestor}/`, (key) => !committed.has(key));
+    yield* bucket.delete((yield* listSnapshots(bucket, ancestor)).map(({ key }) => key));
+    yield* deleteUnless(bucket, `chunks/${ancestor}/`, isRetained);
   }
+  const [failure] = failures;
+  if (failure !== undefined)
+    throw new ChunkFailure("failed", `a partition keeps its expired objects: ${failure.message}`);
   return foreignHolds;
 }
 
-function parseChunkKey(image: ClusterImage, key: string) {
-  const match = /\/([\w-]{22})\/(\d+)\/(\d+)-(\d+)-(\d+)$/.exec(key);
-  if (match === null) return null;
-  return {
-    slot: image.topicById(topicId(elementAt(match, 1)))?.slotOf(Number(match[2])),
-    id: { epoch: Number(match[3]), sequence: Number(match[4]) },
-    metadataIndex: Number(match[5]),
+/** An unreadable manifest could list any object of its partition. */
+function listedBy(bucket: Bucket, image: ClusterImage, failures: Set<ChunkFailure>) {
+  const committed = new CommittedObjects(bucket, image);
+  return function* (key: string): Steps<boolean> {
+    const slot = parseChunkKey(image, key)?.slot;
+    if (slot === undefined) return false;
+    const objects = yield* committed.of(slot);
+    if (!(objects instanceof ChunkFailure)) return objects.has(key);
+    failures.add(objects);
+    return true;
   };
-}
-
-/** After all nodes were rolled back to a backup, the snapshots describe another history. */
-function isInUse(image: ClusterImage, key: string): boolean {
-  if (image.isLoadingSnapshot || canBeCommitted(image, key)) return true;
-  const name = parseChunkKey(image, key);
-  if (name?.slot === undefined) return false;
-  return image.remoteLogOf(name.slot).chunks.some((chunk) => compareIds(chunk, name.id) === 0);
 }
 
 /** Mirrors the guards of plan_remote.ts. True for a key that is not a chunk's. */
@@ -91,11 +97,17 @@ function canBeCommitted(snapshot: ClusterImage, key: string): boolean {
   );
 }
 
-function* deleteWhere(bucket: Bucket, prefix: string, isGarbage: (key: string) => boolean): Steps {
+function* deleteUnless(
+  bucket: Bucket,
+  prefix: string,
+  isNeeded: (key: string) => Steps<boolean>,
+): Steps {
   let cursor: string | null = null;
   do {
     const page: ObjectPage = yield* bucket.list(prefix, cursor);
-    yield* bucket.delete(page.objects.map(({ key }) => key).filter(isGarbage));
+    const garbage: string[] = [];
+    for (const { key } of page.objects) if (!(yield* isNeeded(key))) garbage.push(key);
+    yield* bucket.delete(garbage);
     cursor = page.cursor;
   } while (cursor !== null);
 }

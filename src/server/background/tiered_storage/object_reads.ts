@@ -1,57 +1,59 @@
 // Reads chunks from the bucket with ranged requests. `ChunkReader` is synchronous, so a query runs until
-// it needs a page that it does not have, and runs again once that page is loaded.
+// it needs bytes that it does not have, and runs again once they are loaded.
 
-import { ensureCapacity, noBytes } from "../../../base/arrays.ts";
+import { elementAt, ensureCapacity, noBytes, viewOf } from "../../../base/arrays.ts";
+import type { Steps } from "../../../base/steps.ts";
 import {
+  cacheSizesOf,
   objectKey,
+  objectOf,
   type RemoteObject,
+  type RemoteQuery,
+  type RemoteRange,
   type RemoteTask,
 } from "../../../contracts/host/remote_tasks.ts";
-import type { Steps } from "../../../base/steps.ts";
-import { ChunkFailure, ChunkReader } from "../chunks/chunk_format.ts";
+import { isManifest, type RemoteChunk } from "../../../contracts/log/remote_log.ts";
+import { batchBaseOffset, batchMaxTimestamp } from "../../../wire/batch.ts";
+import { ChunkFailure, ChunkReader, indexBytesMax } from "../chunks/chunk_format.ts";
 import { attempt, type Bucket } from "./bucket.ts";
+import { decodeManifest, type LoadManifest, openFirst, openManifest } from "./manifests.ts";
 import { decodeState, removeAborted, skipAborted } from "./object_format.ts";
-import { type LoadedPage, PageCache, type PageRange } from "./page_cache.ts";
+import { type ByteRange, type CachedRange, RangeCache, type RangeKind } from "./range_cache.ts";
+import { ReadAhead } from "./read_ahead.ts";
 
 type ReadTask = Extract<RemoteTask, { kind: "read" }>;
+type Lookup = Extract<RemoteQuery, { value: number }>;
 
-const pageBytesMax = 2 * 1024 * 1024;
-const cachedPagesMin = 16;
-/** The last page of an object is this many times smaller. It usually has the index and the state. */
-const trailerRatio = 32;
-const pagesPerReadMax = 2;
-/** Consumers that time out leave their reads behind. */
+/** The first request for an object includes this much of its state, which is usually all of it. */
+const stateBytesMax = 4096;
+/** Lets read-ahead span many small chunks. */
+const followingMax = 8;
+/** Lookups that time out leave their reads behind. */
 const readsMax = 1024;
 
 /** Interrupts a query. */
-class PageMiss extends Error {
-  readonly start: number;
-  readonly end: number;
+class RangeMiss extends Error {
+  readonly range: ByteRange;
 
-  constructor(start: number, end: number) {
+  constructor(range: ByteRange) {
     super();
-    this.start = start;
-    this.end = end;
+    this.range = range;
   }
 }
 
 export class ObjectReads {
-  readonly cache: PageCache;
-  readonly #pageBytes: number;
-  /**
-   * The partitions of the last fetches. Each reads ahead by one page per entry, so a single fetch costs
-   * little, and sequential consumers share half of the cache.
-   */
-  readonly #recent: string[] = [];
-  readonly #recentMax: number;
+  readonly cache: RangeCache;
+  readonly #readAhead: ReadAhead;
+  readonly #readBytesMax: number;
   #readCount = 0;
   /** Reused by all queries for batches. */
   #buffer: Uint8Array = noBytes;
 
   constructor(bucket: Bucket, cacheBytes: number) {
-    this.cache = new PageCache(bucket, cacheBytes);
-    this.#pageBytes = Math.min(pageBytesMax, Math.ceil(cacheBytes / cachedPagesMin));
-    this.#recentMax = Math.floor(cacheBytes / this.#pageBytes / 2);
+    const { rangeBytes, readBytesMax } = cacheSizesOf(cacheBytes);
+    this.cache = new RangeCache(bucket, rangeBytes);
+    this.#readAhead = new ReadAhead(this.cache, rangeBytes / 2, this.#trailerOf);
+    this.#readBytesMax = readBytesMax;
   }
 
   /** Returns verified bytes, which are valid until the next wait. */
@@ -59,95 +61,149 @@ export class ObjectReads {
     if (this.#readCount === readsMax)
       throw new ChunkFailure("failed", `${readsMax} reads are waiting for storage.remote.url`);
     this.#readCount += 1;
-    let result = yield* attempt(this.#run(task));
-    // The corruption may have happened in transit. It is fatal for a consumer, so it must be certain.
-    for (
-      let retries = 2;
-      result instanceof ChunkFailure && result.status === "corrupt";
-      retries -= 1
-    ) {
-      this.cache.invalidate(objectKey(task.object));
-      if (retries === 0) break;
-      result = yield* attempt(this.#run(task));
-    }
-    this.#readCount -= 1;
-    if (result instanceof ChunkFailure) throw result;
-    return result;
-  }
-
-  *#run(task: ReadTask): Steps<Uint8Array> {
-    // The cache may evict these before the query has all that it needs.
-    const pages = new Map<number, LoadedPage>();
     try {
-      return yield* this.#query(task, pages);
+      return yield* this.#query(task);
     } finally {
-      for (const page of pages.values()) page.release();
+      this.#readCount -= 1;
     }
   }
 
-  *#query(task: ReadTask, pages: Map<number, LoadedPage>): Steps<Uint8Array> {
-    const { object, query, skipsAborted } = task;
-    const files = {
-      size: () => object.bytes,
-      read: (_: string, start: number, size: number) =>
-        this.#copy(object, pages, start, start + size, query.kind === "batches"),
-    };
-    const load = <T>(read: () => T, onMiss?: (end: number) => void) =>
-      this.#withPages(object, pages, read, onMiss);
-    const reader = yield* load(
-      () => new ChunkReader(files, object, objectKey(object).replace("chunks/", "")),
+  readonly loadManifest: LoadManifest = (object) =>
+    this.#verified((held) =>
+      this.#load(held, "index", () => decodeManifest(object, this.#copy(held, wholeOf(object)))),
     );
-    const readState = () => load(() => decodeState(reader.producers()));
-    if (query.kind === "producers") return (yield* readState()).producers;
-    if (query.kind !== "batches")
-      return yield* load(() => reader.lookUp(query.kind, query.value, query.from));
-    const aborted = skipsAborted ? (yield* readState()).aborted : new Float64Array(0);
-    const bytesMax = Math.min(query.bytesMax, pagesPerReadMax * this.#pageBytes);
-    const from = skipAborted(aborted, query.from);
-    let position = object.bytes;
-    const batches = yield* load(
-      () => reader.batches(from, bytesMax),
-      (end) => (position = end),
+
+  *#query({ range, query, skipsAborted }: ReadTask): Steps<Uint8Array> {
+    const entry = elementAt(range.chunks, 0);
+    if ("value" in query) return yield* this.#lookUp(range, entry, query);
+    // Compaction and aborted transactions can leave a chunk without a batch to return.
+    for (let { from, chunks } = range; from < entry.end; from = elementAt(chunks, 0).end) {
+      chunks = yield* openFirst(this.loadManifest, { ...range, from, chunks });
+      const object = objectOf(range, elementAt(chunks, 0));
+      if (query.kind === "producers")
+        return yield* this.#verified((held) => this.#readProducers(held, object));
+      const next = chunks.slice(1, 1 + followingMax);
+      const following = next
+        .filter((_, i) => !next.slice(0, i + 1).some(isManifest))
+        .map((chunk) => objectOf(range, chunk));
+      const read = { from, bytesMax: Math.min(query.bytesMax, this.#readBytesMax), skipsAborted };
+      const batches = yield* this.#verified((held) =>
+        this.#readBatches(held, object, following, read),
+      );
+      if (batches.length > 0) return batches;
+    }
+    return noBytes;
+  }
+
+  /** Searches a manifest's entries by their timestamps, so it reads few of its chunks. */
+  *#lookUp(range: RemoteRange, entry: RemoteChunk, query: Lookup): Steps<Uint8Array> {
+    const { kind, value } = query;
+    if (!isManifest(entry))
+      return yield* this.#verified((held) => this.#lookUpIn(held, objectOf(range, entry), query));
+    const chunks = yield* openManifest(this.loadManifest, { ...range, from: query.from }, entry);
+    const candidates = chunks
+      .map((chunk, i) => ({ chunk, from: chunks[i - 1]?.end ?? query.from }))
+      .filter(({ chunk }) => chunk.maxTimestamp >= (kind === "timestamp" ? value : 0));
+    if (kind === "max-timestamp")
+      candidates.sort((a, b) => b.chunk.maxTimestamp - a.chunk.maxTimestamp);
+    let best: Uint8Array = noBytes;
+    for (const { chunk, from } of candidates) {
+      if (!isBetter(chunk.maxTimestamp, from, best)) continue;
+      const found = yield* this.#lookUp(range, chunk, { ...query, from });
+      if (found.length === 0) continue;
+      if (kind === "timestamp") return found;
+      const header = viewOf(found);
+      if (isBetter(batchMaxTimestamp(header, 0), batchBaseOffset(header, 0), best))
+        best = new Uint8Array(found);
+    }
+    return best;
+  }
+
+  /** Corruption may have happened in transit. It is fatal for a consumer, so it must be certain. */
+  *#verified<T>(read: (held: CachedRange[]) => Steps<T>): Steps<T> {
+    for (let retries = 2; ; retries -= 1) {
+      // The cache may evict these before the query has all that it needs.
+      const held: CachedRange[] = [];
+      const result = yield* attempt(read(held));
+      const isCorrupt = result instanceof ChunkFailure && result.status === "corrupt";
+      this.cache.release(held, isCorrupt);
+      if (!(result instanceof ChunkFailure)) return result;
+      if (!isCorrupt || retries === 0) throw result;
+    }
+  }
+
+  *#readProducers(held: CachedRange[], object: RemoteObject): Steps<Uint8Array> {
+    const reader = yield* this.#open(held, object, false);
+    return yield* this.#load(held, "index", () => decodeState(reader.producers()).producers);
+  }
+
+  *#lookUpIn(held: CachedRange[], object: RemoteObject, query: Lookup): Steps<Uint8Array> {
+    const reader = yield* this.#open(held, object, false);
+    return yield* this.#load(held, "read", () =>
+      reader.lookUp(query.kind, query.value, query.from),
     );
-    this.#readAhead(task, position);
+  }
+
+  *#readBatches(
+    held: CachedRange[],
+    object: RemoteObject,
+    following: readonly RemoteObject[],
+    { from, bytesMax, skipsAborted }: { from: number; bytesMax: number; skipsAborted: boolean },
+  ): Steps<Uint8Array> {
+    if (object.bytes <= bytesMax) yield* this.cache.load(wholeOf(object), "read", held);
+    const reader = yield* this.#open(held, object, true);
+    const aborted = skipsAborted
+      ? yield* this.#load(held, "index", () => decodeState(reader.producers()).aborted)
+      : new Float64Array(0);
+    const { batches, start, next } = yield* this.#load(held, "read", () =>
+      reader.wholeBlocks(skipAborted(aborted, from), bytesMax),
+    );
+    const read = { start, next: next ?? object.bytes, bytes: batches.length };
+    this.#readAhead.onRead(object, read, following);
     return removeAborted(aborted, batches);
   }
 
-  *#withPages<T>(
-    object: RemoteObject,
-    pages: Map<number, LoadedPage>,
-    read: () => T,
-    onMiss?: (end: number) => void,
-  ): Steps<T> {
+  *#open(held: CachedRange[], object: RemoteObject, reusesBuffer: boolean): Steps<ChunkReader> {
+    const key = objectKey(object);
+    const files = {
+      size: () => object.bytes,
+      read: (_: string, start: number, size: number) =>
+        this.#copy(held, { key, start, end: start + size }, reusesBuffer),
+    };
+    if (held.length === 0) yield* this.cache.load(this.#trailerOf(object), "index", held);
+    return yield* this.#load(
+      held,
+      "index",
+      () => new ChunkReader(files, object, key.replace("chunks/", "")),
+    );
+  }
+
+  readonly #trailerOf = (object: RemoteObject): ByteRange => {
+    const size = indexBytesMax(object.bytes) + Math.min(stateBytesMax, this.#readBytesMax >>> 3);
+    return { ...wholeOf(object), start: Math.max(0, object.bytes - size) };
+  };
+
+  *#load<T>(held: CachedRange[], kind: RangeKind, read: () => T): Steps<T> {
     for (;;) {
       try {
         return read();
       } catch (error) {
-        if (!(error instanceof PageMiss)) throw error;
-        onMiss?.(error.end);
-        const ranges = [...this.#pagesOf(object, error.start, error.end)].filter(
-          ({ start }) => !pages.has(start),
-        );
-        for (const range of ranges) this.cache.prefetch(range);
-        for (const range of ranges) pages.set(range.start, yield* this.cache.load(range));
+        if (!(error instanceof RangeMiss)) throw error;
+        yield* this.cache.load(error.range, kind, held);
       }
     }
   }
 
-  #copy(
-    object: RemoteObject,
-    pages: Map<number, LoadedPage>,
-    start: number,
-    end: number,
-    reusesBuffer: boolean,
-  ): Uint8Array {
-    const parts = Array.from(this.#pagesOf(object, start, end), (range) => {
-      const page = pages.get(range.start);
-      if (page === undefined) throw new PageMiss(start, end);
-      return page.bytes.subarray(Math.max(0, start - range.start), end - range.start);
-    });
+  #copy(held: readonly CachedRange[], range: ByteRange, reusesBuffer = false): Uint8Array {
+    const parts: Uint8Array[] = [];
+    for (let at = range.start; at < range.end; ) {
+      const cached = held.find(({ start, end }) => start <= at && at < end);
+      if (!(cached?.result instanceof Uint8Array)) throw new RangeMiss({ ...range, start: at });
+      parts.push(cached.result.subarray(at - cached.start, range.end - cached.start));
+      at = cached.end;
+    }
     if (!reusesBuffer) return new Uint8Array(Bun.concatArrayBuffers(parts));
-    this.#buffer = ensureCapacity(this.#buffer, end - start);
+    this.#buffer = ensureCapacity(this.#buffer, range.end - range.start);
     let size = 0;
     for (const part of parts) {
       this.#buffer.set(part, size);
@@ -155,30 +211,15 @@ export class ObjectReads {
     }
     return this.#buffer.subarray(0, size);
   }
+}
 
-  #readAhead({ object, following }: ReadTask, position: number): void {
-    const partition = `${object.topic}/${object.partition}`;
-    let count = this.#recent.filter((each) => each === partition).length;
-    if (this.#recent.push(partition) > this.#recentMax) this.#recent.shift();
-    for (const each of [object, ...following]) {
-      const trailer = this.#pagesOf(each, each.bytes - 1, each.bytes);
-      if (count > 0) for (const range of trailer) this.cache.prefetch(range);
-      for (const range of this.#pagesOf(each, each === object ? position : 0, each.bytes).take(
-        count,
-      )) {
-        this.cache.prefetch(range);
-        count -= 1;
-      }
-    }
-  }
+function wholeOf(object: RemoteObject): ByteRange {
+  return { key: objectKey(object), start: 0, end: object.bytes };
+}
 
-  /** The pages that contain bytes [start, end). */
-  *#pagesOf(object: RemoteObject, start: number, end: number): Generator<PageRange> {
-    const [key, size] = [objectKey(object), this.#pageBytes];
-    const trailerStart = Math.max(0, object.bytes - Math.ceil(size / trailerRatio));
-    if (start < trailerStart)
-      for (let at = start - (start % size); at < Math.min(end, trailerStart); at += size)
-        yield { key, start: at, end: Math.min(at + size, trailerStart) };
-    if (end > trailerStart) yield { key, start: trailerStart, end: object.bytes };
-  }
+/** Of two records with the same timestamp, the earlier one is the result. */
+function isBetter(timestamp: number, offset: number, best: Uint8Array): boolean {
+  if (best.length === 0) return true;
+  const header = viewOf(best);
+  return (timestamp - batchMaxTimestamp(header, 0) || batchBaseOffset(header, 0) - offset) > 0;
 }

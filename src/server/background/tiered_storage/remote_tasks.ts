@@ -12,6 +12,7 @@ import type { ClusterImage } from "../../../core/metadata/metadata.ts";
 import { ChunkFailure } from "../chunks/chunk_format.ts";
 import { attempt, type Bucket, listAll } from "./bucket.ts";
 import { cleanUp } from "./cleanup.ts";
+import { foldRange, openFirst } from "./manifests.ts";
 import { ObjectWriter } from "./object_format.ts";
 import { ObjectReads } from "./object_reads.ts";
 import { RestoreSource } from "./restore_source.ts";
@@ -64,6 +65,10 @@ export class RemoteTasks {
         break;
       case "read":
         return { kind: "read", bytes: yield* this.reads.read(task) };
+      case "open":
+        return { kind: "open", chunks: yield* openFirst(this.reads.loadManifest, task.range) };
+      case "fold":
+        return { kind: "fold", manifest: yield* foldRange(bucket, this.reads.loadManifest, task) };
       case "probe": {
         const markers = yield* listAll(bucket, "markers/");
         if (task.marker === "" || markers.some(({ key }) => key === task.marker)) break;
@@ -97,7 +102,7 @@ export class RemoteTasks {
       case "plan-restore": {
         const restore = started(this.#restore);
         this.#restore = null;
-        return restore.plan(image);
+        return yield* restore.plan(bucket, image);
       }
     }
     return { kind: task.kind };

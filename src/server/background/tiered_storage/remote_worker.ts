@@ -1,14 +1,16 @@
 // Runs remote tasks off the data thread. The worker starts on first use.
 //
-// Encoding the metadata for each snapshot would stall the data thread. So a worker that needs the
-// metadata gets it once, and then applies the same batches as the data thread.
+// Encoding the metadata would stall the data thread. So a worker that needs the metadata gets the
+// control thread's snapshot and log once, and then applies the same batches as the data thread.
 
 import { noBytes } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
-import type { RemoteResult, RemoteTask } from "../../../contracts/host/remote_tasks.ts";
+import {
+  metadataTasks,
+  type RemoteResult,
+  type RemoteTask,
+} from "../../../contracts/host/remote_tasks.ts";
 import type { Settings } from "../../../contracts/host/settings.ts";
-import type { ClusterImage } from "../../../core/metadata/metadata.ts";
-import { snapshotBatches } from "../../../core/node/node.ts";
 import type { StoreOptions } from "../../../object_store/object_store.ts";
 import type { RequestCounts } from "./retrying_bucket.ts";
 import { type Payload, SharedBuffers } from "./shared_buffers.ts";
@@ -27,8 +29,8 @@ export interface RemoteSetup {
 }
 
 export interface RemoteRequest {
-  readonly task: RemoteTask | { readonly kind: "metadata"; readonly batches: Uint8Array };
-  /** Replaces the batches of an append. */
+  readonly task: RemoteTask | { readonly kind: "metadata" };
+  /** The batches of an append, or of metadata. */
   readonly payload: Payload;
 }
 
@@ -51,24 +53,32 @@ interface RunningWorker {
   hasMetadata: boolean;
 }
 
-const metadataTasks: readonly RemoteTask["kind"][] = ["snapshot", "cleanup", "open-restore"];
+function sendMetadata({ pool }: RunningWorker, payload: Uint8Array): void {
+  // After a crash, the next worker gets a new copy.
+  pool.run({ task: { kind: "metadata" }, payload }).catch(() => {});
+}
 
 export class RemoteWorker {
   /** As of the last completed task. */
   stats: RemoteWorkerStats = { requests: {}, cacheBytes: 0 };
   readonly #config: RemoteConfig;
-  readonly #image: ClusterImage;
+  readonly #settings: Settings;
+  readonly #requestMetadata: () => void;
+  /** Tasks that wait for `onMetadataCopy`. */
+  readonly #deferred: (readonly [request: number, task: RemoteTask])[] = [];
   readonly #onResult: (request: number, result: RemoteResult) => void;
   /** Null until the first task, and after a crash. */
   #worker: RunningWorker | null = null;
 
   constructor(
     config: RemoteConfig,
-    image: ClusterImage,
+    settings: Settings,
+    requestMetadata: () => void,
     onResult: (request: number, result: RemoteResult) => void,
   ) {
     this.#config = config;
-    this.#image = image;
+    this.#settings = settings;
+    this.#requestMetadata = requestMetadata;
     this.#onResult = onResult;
   }
 
@@ -76,8 +86,8 @@ export class RemoteWorker {
   run(request: number, task: RemoteTask): void {
     const worker = (this.#worker ??= this.#start());
     if (!worker.hasMetadata && metadataTasks.includes(task.kind)) {
-      worker.hasMetadata = true;
-      this.onMetadata(snapshotBatches(this.#image, 0));
+      if (this.#deferred.push([request, task]) === 1) this.#requestMetadata();
+      return;
     }
     const { pool, buffers } = worker;
     const message =
@@ -102,11 +112,16 @@ export class RemoteWorker {
 
   /** Call after the data thread has applied the batches. */
   onMetadata(batches: Uint8Array): void {
-    if (this.#worker?.hasMetadata !== true) return;
-    // After a crash, the next worker gets a snapshot.
-    this.#worker.pool
-      .run({ task: { kind: "metadata", batches }, payload: noBytes })
-      .catch(() => {});
+    // The batches may be a view of a whole snapshot.
+    if (this.#worker?.hasMetadata === true) sendMetadata(this.#worker, new Uint8Array(batches));
+  }
+
+  /** Takes ownership of the batches. */
+  onMetadataCopy(batches: Uint8Array): void {
+    const worker = (this.#worker ??= this.#start());
+    worker.hasMetadata = true;
+    sendMetadata(worker, batches);
+    for (const [request, task] of this.#deferred.splice(0)) this.run(request, task);
   }
 
   /** Abandons all tasks. */
@@ -117,7 +132,7 @@ export class RemoteWorker {
 
   #start(): RunningWorker {
     const buffers = new SharedBuffers();
-    const { settings } = this.#image;
+    const settings = this.#settings;
     const setup: RemoteSetup = { settings, config: this.#config, memory: buffers.memory };
     const options = { isPipelined: true, setup, onFailure: () => this.close() };
     return { pool: new WorkerPool("remote", options), buffers, hasMetadata: false };

@@ -1,6 +1,8 @@
 // The bucket side of a restore: picks a snapshot, holds its objects and checks that they exist.
 
 import { totalBytes } from "../../../contracts/log/prefix.ts";
+import type { Slot } from "../../../base/ids.ts";
+import { chunkCount } from "../../../contracts/log/remote_log.ts";
 import { Random } from "../../../base/random.ts";
 import type { RemoteResult, RestoreOptions } from "../../../contracts/host/remote_tasks.ts";
 import type { Steps } from "../../../base/steps.ts";
@@ -12,9 +14,10 @@ import {
 } from "../../../core/metadata/metadata.ts";
 import { encodeMetadata } from "../../../wire/metadata_records.ts";
 import { ChunkFailure } from "../chunks/chunk_format.ts";
-import type { Bucket } from "./bucket.ts";
+import { type Bucket, listAll } from "./bucket.ts";
 import {
-  committedObjects,
+  CommittedObjects,
+  parseChunkKey,
   listSnapshots,
   loadSnapshot,
   type SnapshotEntry,
@@ -23,22 +26,43 @@ import {
 
 const randomStream = 3;
 
+interface Missing {
+  count: number;
+  example: string | null;
+}
+
 export class RestoreSource {
   readonly #entry: SnapshotEntry;
   readonly #source: ClusterImage;
   readonly #options: RestoreOptions;
-  readonly #missing: ReturnType<typeof committedObjects>;
-  readonly #objectCount: number;
+  readonly #committed: CommittedObjects;
+  /** The partitions with objects that the listing has not shown yet, and their number if known. */
+  readonly #incomplete = new Map<Slot, number | null>();
+  /** An estimate, because it comes from the metadata alone. */
+  readonly #chunkCount: number;
+  #foundCount = 0;
   /** The clusters whose objects remain to be listed, and the position in the first one's. */
   readonly #unlisted: string[];
   #cursor: string | null = null;
 
-  private constructor(entry: SnapshotEntry, source: ClusterImage, options: RestoreOptions) {
+  private constructor(
+    bucket: Bucket,
+    entry: SnapshotEntry,
+    source: ClusterImage,
+    options: RestoreOptions,
+  ) {
     this.#entry = entry;
     this.#source = source;
     this.#options = options;
-    this.#missing = committedObjects(source);
-    this.#objectCount = this.#missing.size;
+    this.#committed = new CommittedObjects(bucket, source);
+    let count = 0;
+    for (const topic of source.topics())
+      for (const slot of topic.partitionSlots()) {
+        const { chunks } = source.remoteLogOf(slot);
+        if (chunks.length > 0) this.#incomplete.set(slot, null);
+        count += chunkCount(chunks);
+      }
+    this.#chunkCount = count;
     this.#unlisted = [...source.restoreState.ancestors, source.clusterId];
   }
 
@@ -60,6 +84,7 @@ export class RestoreSource {
     function* load(): Steps<RestoreSource> {
       const entry = yield* findSnapshot(bucket, from, index);
       const source = new RestoreSource(
+        bucket,
         entry,
         yield* loadSnapshot(bucket, entry, target.settings),
         options,
@@ -77,29 +102,64 @@ export class RestoreSource {
   /** Lists the next page of objects. */
   *check(bucket: Bucket): Steps<RemoteResult> {
     const { objects, cursor } = yield* bucket.list(`chunks/${this.#unlisted[0]}/`, this.#cursor);
-    for (const { key, size } of objects)
-      if (this.#missing.get(key)?.size === size) this.#missing.delete(key);
+    for (const { key, size } of objects) {
+      const slot = parseChunkKey(this.#source, key)?.slot;
+      if (slot === undefined || !this.#incomplete.has(slot)) continue;
+      const listed = yield* this.#committed.of(slot);
+      if (listed instanceof ChunkFailure || listed.get(key) !== size) continue;
+      const left = (this.#incomplete.get(slot) ?? listed.size) - 1;
+      if (left > 0) this.#incomplete.set(slot, left);
+      else this.#incomplete.delete(slot);
+      this.#foundCount += 1;
+    }
     this.#cursor = cursor;
     if (cursor === null) this.#unlisted.shift();
-    const total = this.#objectCount;
     return {
       kind: "check-restore",
-      found: total - this.#missing.size,
-      total,
+      found: this.#foundCount,
+      total: Math.max(this.#foundCount, this.#chunkCount),
       isDone: this.#unlisted.length === 0,
     };
   }
 
-  plan(target: ClusterImage): RemoteResult {
+  /** An unreadable manifest counts as one object. */
+  *#findMissing(bucket: Bucket): Steps<Missing> {
+    const source = this.#source;
+    const missing: Missing = { count: 0, example: null };
+    for (const [slot, left] of this.#incomplete) {
+      const name = `${source.slotTopic(slot)?.name}/${source.slotPartition(slot)}`;
+      const listed = yield* this.#committed.of(slot);
+      if (listed instanceof ChunkFailure) {
+        if (listed.status === "failed") throw listed;
+        missing.count += 1;
+        missing.example ??= `a manifest of ${name} (${listed.message})`;
+        continue;
+      }
+      missing.count += left ?? listed.size;
+      if (missing.example !== null) continue;
+      const { clusters, topic, partition } = source.remoteRangeOf(slot);
+      const absent = new Map(listed);
+      for (const cluster of clusters)
+        for (const { key, size } of yield* listAll(
+          bucket,
+          `chunks/${cluster}/${topic}/${partition}/`,
+        ))
+          if (absent.get(key) === size) absent.delete(key);
+      const [key] = absent.keys();
+      if (key === undefined) missing.count -= left ?? listed.size;
+      else missing.example = `${key} of ${name}`;
+    }
+    return missing;
+  }
+
+  *plan(bucket: Bucket, target: ClusterImage): Steps<RemoteResult> {
     const source = this.#source;
     const { allowMissing = false, replicationFactor = Infinity } = this.#options;
-    const [missing] = this.#missing;
-    if (missing !== undefined && !allowMissing) {
-      const [key, { slot }] = missing;
+    const missing = yield* this.#findMissing(bucket);
+    if (missing.count > 0 && !allowMissing)
       reject(
-        `${this.#missing.size} of ${this.#objectCount} objects are missing or truncated, such as ${key} of ${source.slotTopic(slot)?.name}/${source.slotPartition(slot)}; put them back, or pass --allow-missing to restore the rest`,
+        `${missing.count} of ${missing.count + this.#foundCount} objects are missing or truncated, such as ${missing.example}; put them back, or pass --allow-missing to restore the rest`,
       );
-    }
     this.#validate(target);
     const { cluster: from, index: snapshot, takenAt } = this.#entry;
     const random = new Random(target.settings.seed, randomStream);
@@ -118,7 +178,7 @@ export class RestoreSource {
     return {
       kind: "plan-restore",
       entries,
-      report: { from, snapshot, takenAt, missingObjects: this.#missing.size, partitions },
+      report: { from, snapshot, takenAt, missingObjects: missing.count, partitions },
     };
   }
 

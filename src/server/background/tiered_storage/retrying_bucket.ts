@@ -12,7 +12,7 @@ import {
 import { ChunkFailure } from "../chunks/chunk_format.ts";
 import { type Bucket, waitOrThrow } from "./bucket.ts";
 
-type Operation = keyof Bucket;
+type Operation = Exclude<keyof Bucket, "pause">;
 /** Totals since the worker started, including retries. */
 export type RequestCounts = Record<Operation, { ok: number; failed: number }>;
 type Send<T> = (store: ObjectStore, signal: AbortSignal) => Promise<T>;
@@ -68,6 +68,10 @@ export class RetryingBucket implements Bucket {
       this.#request("delete", key, 0, (store, signal) => store.delete(key, signal));
     for (let at = 0; at < keys.length; at += concurrentDeletes)
       yield* settle(Promise.all(keys.slice(at, at + concurrentDeletes).map(remove)));
+  }
+
+  *pause(): Steps {
+    yield (resume) => void setImmediate(resume);
   }
 
   async #request<T>(operation: Operation, key: string, size: number, send: Send<T>): Promise<T> {

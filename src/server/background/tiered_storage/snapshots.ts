@@ -1,16 +1,22 @@
 // Metadata snapshots in the bucket: `snapshots/<cluster ID>/<metadata index>-<Unix ms>`.
 
 import { elementAt } from "../../../base/arrays.ts";
-import type { Slot } from "../../../base/ids.ts";
-import { objectKey } from "../../../contracts/host/remote_tasks.ts";
+import { type Slot, topicId } from "../../../base/ids.ts";
+import type { RemoteLog } from "../../../contracts/log/remote_log.ts";
 import type { Settings } from "../../../contracts/host/settings.ts";
 import type { Steps } from "../../../base/steps.ts";
 import { ClusterImage, featureLevelMax } from "../../../core/metadata/metadata.ts";
-import { snapshotBatches } from "../../../core/node/node.ts";
+import { metadataSliceBytes } from "../../../base/limits.ts";
+import { encodeImage } from "../../../core/node/node.ts";
 import type { ObjectEntry } from "../../../object_store/object_store.ts";
-import { readMetadata } from "../../../wire/metadata_records.ts";
+import { readMetadata, slicesOf } from "../../../wire/metadata_records.ts";
+import type { DecodeRejection } from "../../../wire/rejection.ts";
 import { ChunkFailure } from "../chunks/chunk_format.ts";
-import { type Bucket, listAll } from "./bucket.ts";
+import { attempt, type Bucket, listAll } from "./bucket.ts";
+import { listObjects, manifestsIn } from "./manifests.ts";
+
+/** Sizes by key. */
+type ListedObjects = ReadonlyMap<string, number> | ChunkFailure;
 
 export interface SnapshotEntry extends ObjectEntry {
   readonly cluster: string;
@@ -50,7 +56,10 @@ export function* writeHolds(bucket: Bucket, ancestors: readonly string[], cluste
     yield* bucket.put(holdKey(ancestor, cluster), Buffer.from(`${cluster}\n`));
 }
 
-/** Does nothing if the bucket is up to date, or the cluster has never had a topic. */
+/**
+ * Does nothing if the bucket is up to date, or the cluster has never had a topic. The image must not
+ * change while it is encoded.
+ */
 export function* uploadSnapshot(bucket: Bucket, image: ClusterImage, wall: number): Steps {
   const newest = (yield* listSnapshots(bucket, image.clusterId)).at(-1);
   // `pyralog recover` inherits objects without access to the bucket.
@@ -58,10 +67,10 @@ export function* uploadSnapshot(bucket: Bucket, image: ClusterImage, wall: numbe
     yield* writeHolds(bucket, image.restoreState.ancestors, image.clusterId);
   if (image.isLoadingSnapshot || image.isRestoring) return;
   if (newest === undefined ? image.topicCount === 0 : newest.index >= image.index) return;
-  yield* bucket.put(
-    `snapshots/${image.clusterId}/${image.index}-${wall}`,
-    snapshotBatches(image, wall),
-  );
+  const work = encodeImage(image, wall, metadataSliceBytes);
+  let step = work.next();
+  for (; step.done !== true; step = work.next()) yield* bucket.pause();
+  yield* bucket.put(`snapshots/${image.clusterId}/${image.index}-${wall}`, step.value);
 }
 
 export function* loadSnapshot(
@@ -71,7 +80,11 @@ export function* loadSnapshot(
 ): Steps<ClusterImage> {
   const bytes = yield* bucket.get(entry.key, 0, entry.size);
   const image = new ClusterImage(settings);
-  const rejection = readMetadata(bytes, (record, index) => image.apply(record, index));
+  let rejection: DecodeRejection | null = null;
+  for (const slice of slicesOf(bytes, metadataSliceBytes)) {
+    rejection ??= readMetadata(slice, (record, index) => image.apply(record, index));
+    yield* bucket.pause();
+  }
   if (rejection?.reason === "version" || image.featureLevel > featureLevelMax)
     throw new ChunkFailure(
       "failed",
@@ -82,12 +95,34 @@ export function* loadSnapshot(
   return image;
 }
 
-/** The objects that the metadata lists, by key. */
-export function committedObjects(image: ClusterImage): Map<string, { slot: Slot; size: number }> {
-  const objects = new Map<string, { slot: Slot; size: number }>();
-  for (const topic of image.topics())
-    for (const slot of topic.partitionSlots())
-      for (const chunk of image.remoteLogOf(slot).chunks)
-        objects.set(objectKey(image.objectOf(slot, chunk)), { slot, size: chunk.bytes });
-  return objects;
+export function parseChunkKey(image: ClusterImage, key: string) {
+  const match = /\/([\w-]{22})\/(\d+)\/(\d+)-(\d+)-(\d+)$/.exec(key);
+  if (match === null) return null;
+  return {
+    slot: image.topicById(topicId(elementAt(match, 1)))?.slotOf(Number(match[2])),
+    id: { epoch: Number(match[3]), sequence: Number(match[4]) },
+    metadataIndex: Number(match[5]),
+  };
+}
+
+/** Finds the objects that an image lists. It holds one partition's, which suits a sorted listing. */
+export class CommittedObjects {
+  readonly #bucket: Bucket;
+  readonly #image: ClusterImage;
+  #last: { readonly log: RemoteLog; readonly objects: ListedObjects } | null = null;
+
+  constructor(bucket: Bucket, image: ClusterImage) {
+    this.#bucket = bucket;
+    this.#image = image;
+  }
+
+  /** Returns the partition's objects as of the call, or why a manifest cannot be read. */
+  *of(slot: Slot): Steps<ListedObjects> {
+    const log = this.#image.remoteLogOf(slot);
+    if (this.#last?.log !== log) {
+      const range = this.#image.remoteRangeOf(slot);
+      this.#last = { log, objects: yield* attempt(listObjects(manifestsIn(this.#bucket), range)) };
+    }
+    return this.#last.objects;
+  }
 }

@@ -52,6 +52,8 @@ export type ToControl =
   | { readonly kind: "renew"; readonly credentials: PeerCredentials }
   /** Simulates a network partition from exactly these nodes. */
   | { readonly kind: "isolate"; readonly nodes: ReadonlySet<NodeId> }
+  /** The response is `metadata-copy`. */
+  | { readonly kind: "copy-metadata" }
   /** Starts the shutdown. The response is `stopped`, once all appends are durable. */
   | { readonly kind: "stop" };
 
@@ -59,6 +61,8 @@ export type FromControl =
   /** The metadata is replayed and the node is registered, so it can serve requests. */
   | { readonly kind: "ready" }
   | { readonly kind: "metadata"; readonly batches: Uint8Array }
+  /** Builds the same image as all `metadata` messages before it. */
+  | { readonly kind: "metadata-copy"; readonly batches: Uint8Array }
   | { readonly kind: "controller-state"; readonly state: ControllerState }
   | { readonly kind: "quorum-state"; readonly quorum: QuorumState }
   | { readonly kind: "outcome"; readonly request: number; readonly outcome: Outcome }

@@ -46,9 +46,11 @@ export class ControlThread implements ControlPort {
           case "ready":
             return resolve();
           case "metadata":
-            host.input({ kind: "metadata", batches: received.batches });
+            host.applyMetadata(received.batches);
             host.peers?.refresh();
             return host.flush();
+          case "metadata-copy":
+            return host.remote?.onMetadataCopy(received.batches);
           case "controller-state":
           case "quorum-state":
             return host.input(received);
@@ -72,6 +74,10 @@ export class ControlThread implements ControlPort {
       this.#earlyMessages = [];
       this.#post({ kind: "register", registration });
     });
+  }
+
+  copyMetadata(): void {
+    this.#post({ kind: "copy-metadata" });
   }
 
   renew(credentials: PeerCredentials): void {

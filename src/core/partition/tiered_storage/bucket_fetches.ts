@@ -1,0 +1,270 @@
+// Admits the reads that clients make from the bucket, by the memory that their results need.
+//
+// Concurrent fetches get equal shares, and wait in order if there is no room for even one read. A
+// fetch returns nothing for the partitions that do not fit its share. A read that finishes after its
+// fetch has returned is kept for the next one, so a slow bucket does not make the node download twice.
+//
+// Invariant: the reads in flight and the kept results fit `fetchBytes`, as far as their size is known.
+
+import { elementAt, freeBuffer, noBytes } from "../../../base/arrays.ts";
+import type { Slot } from "../../../base/ids.ts";
+import { peerRequestMsMax } from "../../../base/limits.ts";
+import { run, type Steps } from "../../../base/steps.ts";
+import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
+import type { ReadOutcome, ReadPart } from "../../../contracts/host/node_contract.ts";
+import { cacheSizesOf } from "../../../contracts/host/remote_tasks.ts";
+import { chunkIndexAt, type RemoteChunk } from "../../../contracts/log/remote_log.ts";
+import type { Environment } from "../environment.ts";
+
+interface BucketRead {
+  readonly part: ReadPart;
+  /** Identifies the content, which compaction or a truncation may replace. */
+  readonly chunk: RemoteChunk | undefined;
+  /** An estimate until the read has finished. */
+  bytes: number;
+  outcome: ReadOutcome | null;
+  /** Monotonic ms. Infinite while the read is in flight. */
+  finishedAt: number;
+  readonly fetches: Set<BucketFetch>;
+  /** The outcome's records are a copy. */
+  isCopy: boolean;
+}
+
+/** The parts of a client's read whose offsets are only in the bucket. */
+export interface BucketRequest {
+  readonly parts: readonly ReadPart[];
+  readonly bytesMax: number;
+  readonly connection: number;
+  /** The records are valid only during this call. A part without an outcome was not read in time. */
+  done(outcomes: readonly (ReadOutcome | undefined)[]): void;
+}
+
+interface BucketFetch extends BucketRequest {
+  readonly deadline: number;
+  /** By the index of the part. */
+  readonly reads: Map<number, BucketRead>;
+}
+
+/** Bounds the number of tiny reads. */
+const readsMax = 512;
+/** A kept result may make room for another read after the first time, and expires after the second. */
+const keepMs = { min: 3_000, max: 30_000 };
+/** A consumer that fetches again within this time is waiting for the bucket. */
+const eagerMs = 2_000;
+
+export class BucketFetches {
+  readonly #env: Environment;
+  readonly #read: (part: ReadPart) => Steps<ReadOutcome>;
+  readonly #wake: (slot: Slot) => void;
+  readonly #fetches = new Set<BucketFetch>();
+  /** The fetches without a read, in arrival order. */
+  readonly #waiting = new Set<BucketFetch>();
+  /** The reads that a fetch can join. */
+  readonly #reads = new Map<Slot, BucketRead[]>();
+  /** The reads that no fetch has received or waits for, oldest first. */
+  readonly #kept = new Set<BucketRead>();
+  /** The size of each partition's last result. Its first batch can exceed any limit. */
+  readonly #lastBytes = new Map<Slot, number>();
+  #bytes = 0;
+  #lastResponse = { connection: 0, at: 0 };
+
+  /** `wake` makes the partition's waiting fetches run again. */
+  constructor(
+    env: Environment,
+    read: (part: ReadPart) => Steps<ReadOutcome>,
+    wake: (slot: Slot) => void,
+  ) {
+    this.#env = env;
+    this.#read = read;
+    this.#wake = wake;
+  }
+
+  /** A slow bucket must not hold up a fetch's other partitions for longer than Kafka allows. */
+  start(request: BucketRequest): void {
+    const { now, image } = this.#env;
+    const waitMs = image.configs.brokerNumber("remote.fetch.max.wait.ms");
+    const { canDefer } = elementAt(request.parts, 0);
+    const deadline = now + (canDefer ? waitMs : Math.max(waitMs, peerRequestMsMax));
+    const job = { ...request, deadline, reads: new Map<number, BucketRead>() };
+    this.#fetches.add(job);
+    if (!this.#admit(job, this.#waiting.size === 0)) this.#waiting.add(job);
+    this.#admitWaiting();
+  }
+
+  tick(): void {
+    const { now } = this.#env;
+    for (const job of this.#fetches) {
+      if (now < job.deadline) continue;
+      this.#respond(job);
+      // No read will finish and wake it.
+      if (job.reads.size === 0) this.#wake(elementAt(job.parts, 0).slot);
+    }
+    for (const read of this.#kept) if (now - read.finishedAt >= keepMs.max) this.#release(read);
+    this.#admitWaiting();
+  }
+
+  onRemoved(slot: Slot): void {
+    this.#lastBytes.delete(slot);
+  }
+
+  get #sizes() {
+    return cacheSizesOf(this.#env.settings.remote?.cacheBytes ?? Infinity);
+  }
+
+  get #keptBytes(): number {
+    return this.#kept.values().reduce((sum, { bytes }) => sum + bytes, 0);
+  }
+
+  #admitWaiting(): void {
+    for (const job of this.#waiting) if (!this.#admit(job, true)) return;
+  }
+
+  /** Returns false if the fetch must wait. Its first read may exceed its share (KIP-74). */
+  #admit(job: BucketFetch, canStart: boolean): boolean {
+    const { parts, reads } = job;
+    let share = Math.min(job.bytesMax, this.#sizes.fetchBytes / Math.max(2, this.#fetches.size));
+    const fits = (bytes: number): boolean => reads.size === 0 || bytes <= share;
+    const join = (index: number, read: BucketRead): void => {
+      reads.set(index, read);
+      read.fetches.add(job);
+      this.#kept.delete(read);
+      share -= read.bytes;
+    };
+    const unread: (readonly [number, ReadPart])[] = [];
+    for (const [index, part] of parts.entries()) {
+      const read = this.#find(part);
+      if (read === undefined) unread.push([index, part]);
+      else if (fits(read.bytes)) join(index, read);
+    }
+    const started: BucketRead[] = [];
+    for (const [index, part] of canStart ? unread : []) {
+      const bytes = this.#estimate(part);
+      if (!fits(bytes) || !this.#makeRoom(bytes)) break;
+      join(index, this.#add(part, bytes, started));
+    }
+    if (reads.size === 0) return false;
+    this.#waiting.delete(job);
+    const skipped = unread.slice(started.length).map(([, part]) => part);
+    this.#addNext(job, skipped, started);
+    for (const read of started)
+      run(this.#read(read.part), (outcome) => this.#finish(read, outcome));
+    if (this.#fetches.has(job) && pendingCount(job) === 0) this.#respond(job);
+    return true;
+  }
+
+  /** A lone consumer would leave the link idle between its fetches, so its next reads start early. */
+  #addNext(job: BucketFetch, skipped: readonly ReadPart[], started: BucketRead[]): void {
+    const { connection, at } = this.#lastResponse;
+    const isEager = connection === job.connection && this.#env.now - at < eagerMs;
+    if (!isEager || this.#fetches.size > 1) return;
+    const { fetchBytes } = this.#sizes;
+    let room = Math.min(
+      fetchBytes - this.#bytes,
+      Math.min(job.bytesMax, fetchBytes / 2) - this.#keptBytes,
+    );
+    for (const part of skipped) {
+      const bytes = this.#estimate(part);
+      room -= bytes;
+      if (room < 0) return;
+      this.#kept.add(this.#add(part, bytes, started));
+    }
+  }
+
+  #chunkOf({ slot, offset }: ReadPart): RemoteChunk | undefined {
+    const { chunks } = this.#env.image.remoteLogOf(slot);
+    return chunks[chunkIndexAt(chunks, offset)];
+  }
+
+  #find(part: ReadPart): BucketRead | undefined {
+    return this.#reads
+      .get(part.slot)
+      ?.find(
+        ({ part: other, chunk }) =>
+          other.offset === part.offset &&
+          other.skipsAborted === part.skipsAborted &&
+          other.limit <= part.limit &&
+          other.bytesMax <= part.bytesMax &&
+          chunk === this.#chunkOf(part),
+      );
+  }
+
+  #estimate(part: ReadPart): number {
+    const { fetchBytes, readBytesMax } = this.#sizes;
+    const batchBytes =
+      this.#lastBytes.get(part.slot) ??
+      Math.min(readBytesMax, this.#env.image.slotTopic(part.slot)?.maxMessageBytes ?? 0);
+    const bytes = Math.max(batchBytes, Math.min(part.bytesMax, readBytesMax));
+    const storedBytes = this.#chunkOf(part)?.bytes ?? 0;
+    // Without a bucket, every read fails at once.
+    if (fetchBytes === Infinity) return 0;
+    return Math.ceil(Math.max(fetchBytes / readsMax, Math.min(bytes, storedBytes, fetchBytes / 2)));
+  }
+
+  /** Kept results may take half of the memory for as long as they last. */
+  #makeRoom(bytes: number): boolean {
+    const { fetchBytes } = this.#sizes;
+    for (const read of this.#kept) {
+      if (this.#bytes + bytes <= fetchBytes || this.#keptBytes <= fetchBytes / 2) break;
+      if (this.#env.now - read.finishedAt >= keepMs.min) this.#release(read);
+    }
+    return this.#bytes + bytes <= fetchBytes;
+  }
+
+  #add(part: ReadPart, bytes: number, started: BucketRead[]): BucketRead {
+    const state = { bytes: 0, outcome: null, finishedAt: Infinity, isCopy: false };
+    const read: BucketRead = { part, chunk: this.#chunkOf(part), fetches: new Set(), ...state };
+    this.#resize(read, bytes);
+    this.#reads.set(part.slot, [...(this.#reads.get(part.slot) ?? []), read]);
+    started.push(read);
+    return read;
+  }
+
+  #resize(read: BucketRead, bytes: number): void {
+    this.#env.budgets.remoteCache.charge(nodeOwner, bytes - read.bytes);
+    this.#bytes += bytes - read.bytes;
+    read.bytes = bytes;
+  }
+
+  #finish(read: BucketRead, outcome: ReadOutcome): void {
+    const { slot } = read.part;
+    const { status, records } = outcome;
+    const complete = [...read.fetches].filter((job) => pendingCount(job) === 1);
+    const isKept = read.fetches.size === 0;
+    read.isCopy = isKept || complete.length < read.fetches.size;
+    read.outcome = read.isCopy ? { ...outcome, records: new Uint8Array(records) } : outcome;
+    read.finishedAt = this.#env.now;
+    this.#resize(read, records.byteLength);
+    if (status === "ok") this.#lastBytes.set(slot, records.byteLength);
+    if (isKept && status !== "ok") this.#release(read);
+    for (const job of complete) this.#respond(job);
+    this.#admitWaiting();
+    if (isKept) this.#wake(slot);
+  }
+
+  #respond(job: BucketFetch): void {
+    this.#fetches.delete(job);
+    this.#waiting.delete(job);
+    this.#lastResponse = { connection: job.connection, at: this.#env.now };
+    job.done(job.parts.map((_, index) => job.reads.get(index)?.outcome ?? undefined));
+    for (const read of job.reads.values()) {
+      read.fetches.delete(job);
+      if (read.fetches.size > 0) continue;
+      if (read.outcome === null) this.#kept.add(read);
+      else this.#release(read);
+    }
+  }
+
+  #release(read: BucketRead): void {
+    const { slot } = read.part;
+    const rest = (this.#reads.get(slot) ?? []).filter((each) => each !== read);
+    if (rest.length > 0) this.#reads.set(slot, rest);
+    else this.#reads.delete(slot);
+    this.#kept.delete(read);
+    this.#resize(read, 0);
+    if (read.isCopy) freeBuffer(read.outcome?.records ?? noBytes);
+  }
+}
+
+function pendingCount({ reads }: BucketFetch): number {
+  return reads.values().reduce((count, { outcome }) => count + Number(outcome === null), 0);
+}
