@@ -276,6 +276,8 @@ export const suites: readonly Suite[] = [
       machine,
     ),
   ),
+  long.command("long-replay", "replay from MinIO", "bun test/load/remote_replay.ts", machine),
+  long.command("long-metadata", "metadata of 1 PB", "bun test/load/large_metadata.ts", machine),
   long.command(
     "long-combined-once",
     "all features at once under four faults",

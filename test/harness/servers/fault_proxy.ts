@@ -15,6 +15,8 @@ export class FaultProxy {
   readonly injected: Record<Fault, number> = { timeout: 0, "503": 0, truncation: 0 };
   /** Resets every request. */
   isDown = false;
+  /** Includes the HTTP headers. */
+  responseBytes = 0;
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();
   #requestCount = 0;
@@ -54,6 +56,7 @@ export class FaultProxy {
     });
     server.on("data", (bytes) => {
       isIdle = true;
+      this.responseBytes += bytes.length;
       if (fault === undefined) client.write(bytes);
       else if (fault === "truncation" && client.writable) client.end(bytes.slice(0, -3));
     });
