@@ -210,9 +210,9 @@ interface ReplayOptions {
 
 function fetchAll(positions: ReadonlyMap<number, number>, partitionMaxBytes: number) {
   const request = fetchRequest(0, { maxWaitMs: 500, maxBytes: 50 * partitionMaxBytes });
-  const topic = elementAt(request.topics, 0);
+  const [topic] = request.topics;
   const partitions = Array.from(positions, ([partition, fetchOffset]) => ({
-    ...elementAt(topic.partitions, 0),
+    ...topic?.partitions[0],
     partition,
     fetchOffset,
     partitionMaxBytes,
