@@ -1,249 +1,135 @@
-// Measures how hostile clients affect normal ones, and whether the node recovers afterward.
+// Runs a changing mix of hostile clients against every listener of one node of a cluster.
 //
-//   bun bench/endurance/hostile.ts [--seconds 8] [--rounds 3] [--idle 10000] [--set section.key=value]...
+//   bun bench/endurance/hostile.ts [--minutes 10] [--limit 512MB] [--nodes 3] [--no-quorum] [--seed 1]
 //
-// A native producer and consumer run the same load alternately with and without hostile clients,
-// which run in a separate low-priority process (hostile_clients.ts). Prints a JSON summary. Exits
-// with 0 if throughput stays above 80%, RSS grows by at most 256 MB, and sockets, memory and
-// throughput return to their previous levels.
+// A well-behaved user and the administrator use every listener, first alone and then during the
+// attack. With --no-quorum, the other nodes are killed after a quarter of the attack. Prints a JSON
+// summary, which includes the user's produce latency. Exits with 0 if every node stays below
+// server.memory_limit, none exits, and no request of those two fails while there is a quorum.
 
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { Child, exitOnSignals, waitUntil } from "../../test/harness/process/child.ts";
-import { KafkaClient } from "../../test/harness/kafka/client.ts";
-import { consume, produce, rdkafkaPerformance } from "../load/rdkafka.ts";
+import { parseArgs } from "node:util";
+import { produce } from "../../test/harness/kafka/apis.ts";
+import { Child, exitOnSignals } from "../../test/harness/process/child.ts";
 import { describeMachine } from "../../test/harness/process/machine.ts";
-import type { System } from "../systems/system.ts";
-import { start as startNode } from "../systems/pyralog.ts";
-import { socketCount } from "../../test/harness/process/proc.ts";
-import { median, rounded } from "../harness/stats.ts";
-import { until } from "../../test/harness/until.ts";
-import type { HostileCounts } from "./hostile_clients.ts";
+import { peakRssBytes } from "../../test/harness/process/proc.ts";
+import { Cluster } from "../../test/harness/servers/cluster.ts";
+import {
+  batchOf,
+  call,
+  ledPartition,
+  openKafka,
+  provision,
+  settingsFor,
+  type Target,
+  targetOf,
+  wellBehaved,
+} from "../../test/hostile/target.ts";
+import { rounded } from "../harness/stats.ts";
 
-const recordBytes = 1024;
-const throughputRatioMin = 0.8;
-/** Relative to the rounds without hostile clients. */
-export const growthMbMax = 256;
-/** Allows for the normal clients' sockets and for sockets awaiting garbage collection. */
-const socketsSlack = 8;
-const sampleMs = 100;
-const readyMsMax = 120_000;
-const firstCount = 20_000;
+const { values: options } = parseArgs({
+  options: {
+    minutes: { type: "string", default: "10" },
+    limit: { type: "string", default: "512MB" },
+    nodes: { type: "string", default: "3" },
+    seed: { type: "string", default: "1" },
+    "no-quorum": { type: "boolean", default: false },
+  },
+});
 
-export interface HostileOptions {
-  readonly seconds: number;
-  readonly rounds: number;
-  readonly hostileCounts: HostileCounts;
-  readonly settings: readonly string[];
-}
+const failures: string[] = [];
+let requests = 0;
 
-/** The throughput of the normal clients, in bytes per second. */
-interface Throughput {
-  readonly produced: number;
-  readonly consumed: number;
-}
-
-export interface HostileReport {
-  readonly attack_produce: number;
-  readonly attack_consume: number;
-  readonly after_produce: number;
-  readonly after_consume: number;
-  readonly produce_mb_s: readonly number[];
-  readonly consume_mb_s: readonly number[];
-  /** Peak RSS without and with hostile clients, and the final RSS. */
-  readonly rss_mb: { baseline: number; attack: number; after: number };
-  readonly sockets: { before: number; peak: number; after: number };
-}
-
-async function work(system: System, topic: string, count: number): Promise<Throughput> {
-  const { address } = system;
-  const client = await KafkaClient.connect(address);
-  await client.createTopic(topic, 1, {});
-  client.close();
-  const load = { address, topic, sizeBytes: recordBytes, count };
-  const write = await produce({ ...load, lingerMs: 5, batchRecords: 10_000, batchBytes: 65_536 });
-  const read = await consume({ address, topic, partition: 0, count });
-  return { produced: write.bytes / write.seconds, consumed: read.bytes / read.seconds };
-}
-
-/** Runs `during` while the hostile clients are connected, then kills them. */
-async function withHostiles<T>(
-  system: System,
-  topic: string,
-  hostileCounts: HostileCounts,
-  during: () => Promise<T>,
-): Promise<T> {
-  const program = join(import.meta.dir, "hostile_clients.ts");
-  const args = [system.address, topic, JSON.stringify(hostileCounts)];
-  const child = new Child({
-    command: ["nice", "-n", "19", process.execPath, program, ...args],
-    logPath: join(system.folder, "hostile.log"),
-  });
-  try {
-    await waitUntil("hostile clients are connected", child, readyMsMax, () =>
-      child.log().endsWith("ready\n") ? true : undefined,
+/** Repeats `request` until `ms` have passed, and returns its latencies in ms. */
+async function repeat(name: string, ms: number, pauseMs: number, request: () => Promise<unknown>) {
+  const latencies: number[] = [];
+  for (const end = performance.now() + ms; performance.now() < end; await Bun.sleep(pauseMs)) {
+    const start = performance.now();
+    requests += 1;
+    await request().catch((error) =>
+      failures.push(`${new Date().toISOString()} ${name}: ${error}`),
     );
-    return await during();
-  } finally {
-    child.kill("SIGKILL");
-    await child.exited;
+    latencies.push(performance.now() - start);
   }
+  return latencies.sort((a, b) => a - b);
 }
 
-class RssSampler {
-  readonly #peer: System;
-  readonly #timer: ReturnType<typeof setInterval>;
-  readonly rss = { baseline: 0, attack: 0 };
-  phase: "baseline" | "attack" = "baseline";
-
-  constructor(system: System) {
-    this.#peer = system;
-    this.#timer = setInterval(() => this.sample(), sampleMs);
-  }
-
-  sample(): void {
-    this.rss[this.phase] = Math.max(this.rss[this.phase], this.#peer.rssBytes());
-  }
-
-  stop(): void {
-    clearInterval(this.#timer);
-  }
-}
-
-function mb(bytes: number): number {
-  return Math.round(bytes / 1e6);
-}
-
-/** Runs the scenario. Throws if the node stops serving. */
-export async function hostile(options: HostileOptions): Promise<HostileReport> {
-  const system = await startNode({ settings: options.settings });
-  const sampler = new RssSampler(system);
-  try {
-    // This warms up the node, sizes the later runs, and fills the topic that hostile clients fetch.
-    const first = await work(system, "good-0", firstCount);
-    const rate = 1 / (recordBytes / first.produced + recordBytes / first.consumed);
-    const count = Math.max(firstCount, Math.round(rate * options.seconds));
-    const baseline: Throughput[] = [await work(system, "good-1", count)];
-    const before = socketCount(system.pid);
-    let peak = before;
-    const attack: Throughput[] = [];
-    for (let round = 0; round < options.rounds; round += 1) {
-      const topic = `attack-${round}`;
-      const busy = (): Promise<Throughput> => {
-        peak = Math.max(peak, socketCount(system.pid));
-        return work(system, topic, count);
-      };
-      sampler.phase = "attack";
-      attack.push(await withHostiles(system, "good-0", options.hostileCounts, busy));
-      await until("the node closes the hostile connections", () => {
-        return socketCount(system.pid) <= before + socketsSlack;
-      });
-      sampler.phase = "baseline";
-      baseline.push(await work(system, `baseline-${round}`, count));
-    }
-    sampler.sample();
-    const { rss } = sampler;
-    return summary(baseline, attack, {
-      rss_mb: { baseline: mb(rss.baseline), attack: mb(rss.attack), after: mb(system.rssBytes()) },
-      sockets: { before, peak, after: socketCount(system.pid) },
-    });
-  } finally {
-    sampler.stop();
-    await system.stop();
-  }
-}
-
-/** Each round with hostile clients is compared with those before and after it. */
-function summary(
-  baseline: readonly Throughput[],
-  attack: readonly Throughput[],
-  rest: Pick<HostileReport, "rss_mb" | "sockets">,
-): HostileReport {
-  const attackRatio = (of: (throughput: Throughput) => number): number => {
-    const ratios = attack.map((throughput, round) => {
-      const around = baseline.slice(round, round + 2).map(of);
-      return (of(throughput) * around.length) / around.reduce((sum, one) => sum + one, 0);
-    });
-    return rounded(median(ratios));
-  };
-  const recoveryRatio = (of: (throughput: Throughput) => number): number => {
-    const [first, ...others] = baseline.map(of);
-    return rounded(median(others) / (first ?? 1));
-  };
-  const produced = (throughput: Throughput): number => throughput.produced;
-  const consumed = (throughput: Throughput): number => throughput.consumed;
-  const interleaved = baseline.flatMap((throughput, round) => [
-    throughput,
-    ...attack.slice(round, round + 1),
+/** Returns the percentiles of the time that a 1 KB Kafka produce takes. */
+async function work(target: Target, ms: number) {
+  const connection = await openKafka(target);
+  let partition = await ledPartition(connection, "o-writes");
+  const [latencies] = await Promise.all([
+    repeat("produce", ms, 10, async () => {
+      const { error } = await produce(connection, "o-writes", partition, batchOf(1000));
+      if (error === 0) return;
+      partition = await ledPartition(connection, "o-writes");
+      throw new Error(`error ${error}`);
+    }),
+    ...Object.entries(wellBehaved).map(([name, use]) => repeat(name, ms, 2000, () => use(target))),
   ]);
-  return {
-    attack_produce: attackRatio(produced),
-    attack_consume: attackRatio(consumed),
-    after_produce: recoveryRatio(produced),
-    after_consume: recoveryRatio(consumed),
-    produce_mb_s: interleaved.map((throughput) => mb(throughput.produced)),
-    consume_mb_s: interleaved.map((throughput) => mb(throughput.consumed)),
-    ...rest,
-  };
+  connection.close();
+  const at = (fraction: number) => rounded(latencies[Math.floor(fraction * latencies.length)] ?? 0);
+  return { p50: at(0.5), p99: at(0.99) };
 }
 
-function isWithinLimits(report: HostileReport): boolean {
-  const { rss_mb, sockets } = report;
-  return (
-    Math.min(report.attack_produce, report.attack_consume) >= throughputRatioMin &&
-    Math.min(report.after_produce, report.after_consume) >= throughputRatioMin &&
-    rss_mb.attack - rss_mb.baseline <= growthMbMax &&
-    rss_mb.after - rss_mb.baseline <= growthMbMax / 4 &&
-    sockets.after <= sockets.before + socketsSlack
-  );
-}
-
-function parse(args: readonly string[]): HostileOptions {
-  const values = new Map<string, string>();
-  const settings: string[] = [];
-  for (let index = 0; index < args.length; index += 2) {
-    const name = args[index] ?? "";
-    const value = args[index + 1];
-    if (value === undefined) throw new Error(`${name} needs a value`);
-    if (name === "--set") settings.push(value);
-    else values.set(name, value);
-  }
-  const number = (name: string, fallback: number): number => Number(values.get(name) ?? fallback);
-  const hostileCounts = {
-    idle: number("--idle", 10_000),
-    slow: number("--slow", 300),
-    half: number("--half", 100),
-    unread: number("--unread", 50),
-    floods: number("--floods", 4),
-    malformed: number("--malformed", 20),
+async function run(cluster: Cluster): Promise<boolean> {
+  const attacked = cluster.server(1);
+  const target = targetOf(attacked);
+  const ms = Number(options.minutes) * 60_000;
+  await provision(target);
+  const metrics: string = await call(target.metrics, "admin", "GET /metrics");
+  const limit = Number(/^pyralog_memory_limit_bytes (\S+)/m.exec(metrics)?.[1]);
+  const usual = await work(target, Math.min(ms / 4, 30_000));
+  const program = join(import.meta.dir, "../../test/hostile/attacks.ts");
+  const logPath = join(tmpdir(), `pyralog-hostile-${process.pid}.log`);
+  const args = [JSON.stringify(target), options.seed, String(limit / 512e6)];
+  const attackers = new Child({
+    command: ["nice", "-n", "19", process.execPath, program, ...args],
+    logPath,
+  });
+  const peaks = new Map<number, number>();
+  const exited: number[] = [];
+  const inspect = (): void => {
+    for (const [id, server] of cluster.servers)
+      if (server.running) peaks.set(id, peakRssBytes(server.pid));
+      else if (!peaks.has(id)) exited.push(id);
   };
-  return {
-    seconds: number("--seconds", 8),
-    rounds: number("--rounds", 3),
-    hostileCounts,
-    settings,
-  };
-}
-
-async function main(args: readonly string[]): Promise<number> {
-  const options = parse(args);
-  rdkafkaPerformance();
-  const report = await hostile(options);
-  const passed = isWithinLimits(report);
-  console.log(
-    JSON.stringify({
+  try {
+    const attack = await work(target, options["no-quorum"] ? ms / 4 : ms);
+    inspect();
+    if (options["no-quorum"]) {
+      for (const [id, server] of cluster.servers)
+        if (id > 1 && server.running) await server.kill9();
+      await Bun.sleep(0.75 * ms);
+      peaks.delete(1);
+      inspect();
+    }
+    if (!attackers.running) failures.push(`the attackers exited; see ${logPath}`);
+    const passed = failures.length + exited.length === 0 && Math.max(...peaks.values()) <= limit;
+    const report = {
       case: "hostile",
       passed,
-      ...report,
-      hostileCounts: options.hostileCounts,
+      limit_mb: Math.round(limit / 1e6),
+      peak_rss_mb: [...peaks].map(([node, bytes]) => ({ node, mb: Math.round(bytes / 1e6) })),
+      exited,
+      requests,
+      failed: failures.length,
+      failures: failures.slice(0, 20),
+      produce_ms: { usual, attack, p99_ratio: rounded(attack.p99 / usual.p99) },
+      attack_log: logPath,
       ...describeMachine(tmpdir()),
-      command: ["bun bench/endurance/hostile.ts", ...args].join(" "),
-    }),
-  );
-  return passed ? 0 : 1;
+      command: ["bun bench/endurance/hostile.ts", ...process.argv.slice(2)].join(" "),
+    };
+    console.log(JSON.stringify(report));
+    for (const id of exited) console.error(cluster.server(id).logTail());
+    return passed;
+  } finally {
+    attackers.kill("SIGKILL");
+  }
 }
 
-if (import.meta.main) {
-  exitOnSignals();
-  process.exit(await main(process.argv.slice(2)));
-}
+exitOnSignals();
+const cluster = await Cluster.start(Number(options.nodes), { node: settingsFor(options.limit) });
+const passed = await run(cluster).finally(() => cluster.dispose());
+process.exit(passed ? 0 : 1);

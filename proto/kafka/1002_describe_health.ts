@@ -77,6 +77,14 @@ export const DescribeHealth = api("DescribeHealth", {
       count: int32,
       partitions: array(string),
     }).tag(0),
+    /** In bytes, except for "descriptors". Each has its five largest holders. */
+    pools: array({
+      name: string,
+      capacity: int64,
+      used: int64,
+      evictions: int64,
+      holders: array({ owner: string, held: int64 }),
+    }).tag(3),
   },
 });
 export type DescribeHealthRequest = RequestOf<typeof DescribeHealth>;

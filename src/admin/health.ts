@@ -48,6 +48,7 @@ export function combineHealth(cluster: ClusterView, responses: readonly Describe
       repairRemainingOffsets: known(response?.repairRemainingOffsets),
       repairRemainingChunkBytes: known(response?.repairRemainingChunkBytes),
       repairedBytes: known(response?.repairedBytes),
+      pools: (response?.pools ?? []).map((pool) => ({ ...pool, holders: [...pool.holders] })),
     };
   });
   reasons.push(...cluster.reasons);

@@ -48,6 +48,17 @@ test("budget: an overflow evicts the largest claim of the largest owner, for goo
   expect(evicted).toEqual(["a 30", "c 50"]);
 });
 
+test("budget: a smaller owner makes room, until the shares are equal", () => {
+  const budget = new Budget(1600);
+  const grow = (owner: string): void => {
+    while (budget.makeRoom(owner, 1)) budget.claim(owner, () => {}).resize(1);
+  };
+  grow("a");
+  expect([budget.heldBy("a"), budget.evictions]).toEqual([1200, 0]);
+  grow("b");
+  expect([budget.heldBy("a"), budget.heldBy("b")]).toEqual([667, 666]);
+});
+
 test("budget: a privileged owner keeps its reserve against many smaller owners", () => {
   const budget = new Budget(160, isAdmin);
   budget.claim("admin", () => expect.unreachable()).resize(10);

@@ -2,7 +2,7 @@
 //
 // There are two rules. An owner stops growing once it holds four times what is still free
 // (`canCharge`), so one owner can use most of an idle pool, and the next one still finds room. If
-// the pool overflows anyway, the largest owner loses its largest claim (`Claim.resize`).
+// the pool is short anyway, the largest owner loses its largest claim (`makeRoom`, `Claim.resize`).
 // Source: Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet switches".
 
 import { assert } from "./assert.ts";
@@ -66,6 +66,17 @@ export class Budget {
     return amount <= this.roomFor(owner);
   }
 
+  /** Like `canCharge`, after evicting claims of owners that hold more than this one would. */
+  makeRoom(owner: string, amount: number): boolean {
+    while (!this.canCharge(owner, amount)) {
+      const largest = this.#largestOwner();
+      if (largest === undefined || this.#excessOf(largest) <= this.#excessOf(owner) + amount)
+        return false;
+      this.#evictFrom(largest);
+    }
+    return true;
+  }
+
   /** Records state that cannot be evicted. It always succeeds, and a negative amount releases. */
   charge(owner: string, amount: number): void {
     if (amount === 0) return;
@@ -89,7 +100,11 @@ export class Budget {
         this.charge(owner, growth);
         if (claim.amount === 0) this.#accounts.get(owner)?.claims.add(claim);
         claim.amount = amount;
-        if (growth > 0) this.#evict();
+        while (growth > 0 && this.#used > this.capacity) {
+          const largest = this.#largestOwner();
+          if (largest === undefined) return;
+          this.#evictFrom(largest);
+        }
       },
       evict: () => {
         claim.resize(0);
@@ -107,27 +122,27 @@ export class Budget {
     return all.sort((a, b) => b.held - a.held);
   }
 
-  /** The owner that is evicted next. The reserve does not count against a privileged owner. */
-  largestOwner(): string | undefined {
+  /** The reserve does not count against a privileged owner. */
+  #excessOf(owner: string): number {
+    return this.heldBy(owner) - (this.#isPrivileged(owner) ? this.capacity * reserveFraction : 0);
+  }
+
+  /** Among the owners that have a claim. */
+  #largestOwner(): string | undefined {
     let largest: string | undefined;
     let excessMax = -Infinity;
     for (const [owner, { held, claims }] of this.#accounts) {
-      if (claims.size === 0 || held <= excessMax) continue;
-      const excess = this.#isPrivileged(owner) ? held - this.capacity * reserveFraction : held;
-      if (excess > excessMax) [largest, excessMax] = [owner, excess];
+      if (claims.size > 0 && held > excessMax && this.#excessOf(owner) > excessMax)
+        [largest, excessMax] = [owner, this.#excessOf(owner)];
     }
     return largest;
   }
 
-  #evict(): void {
-    while (this.#used > this.capacity) {
-      const owner = this.largestOwner();
-      if (owner === undefined) return;
-      let largest: OpenClaim | undefined;
-      for (const claim of this.#accounts.get(owner)?.claims ?? [])
-        if (claim.amount > (largest?.amount ?? 0)) largest = claim;
-      assert(largest !== undefined, "the largest owner has a claim");
-      largest.evict();
-    }
+  #evictFrom(owner: string): void {
+    let largest: OpenClaim | undefined;
+    for (const claim of this.#accounts.get(owner)?.claims ?? [])
+      if (claim.amount > (largest?.amount ?? 0)) largest = claim;
+    assert(largest !== undefined, "the owner has a claim");
+    largest.evict();
   }
 }

@@ -62,13 +62,11 @@ assert(fetchSessionPartitionsMax <= fetchSessionsPartitionsMax, "the largest ses
 export const fetchSessionIdleMs = 120_000;
 /** Unsent response bytes on a connection, above which its next request waits. */
 export const connectionOutputBytesMax = 8 * 1024 * 1024;
-/** Connections of the Kafka listener. */
-export const connectionsMax = 16_384;
 /** Timeout for a TLS handshake or an HTTP body, and for a Kafka request while memory is short. */
 export const receiveTimeoutMs = 30_000;
 /** Largest request before and during a SASL exchange. It must hold an access token. */
 export const unauthenticatedRequestBytesMax = 32 * 1024;
-/** Kafka connections that have not completed TLS and SASL. A new one evicts the oldest. */
+/** Connections of all listeners that have not logged in, unless descriptors or memory are short. */
 export const unauthenticatedConnectionsMax = 2048;
 /** Password and token checks in progress. */
 export const loginsPendingMax = 256;
@@ -95,8 +93,6 @@ export const inlineBatchBytesMax = 1024 * 1024;
 export const inlineBytesPerTurnMax = 4 * 1024 * 1024;
 /** Threads for larger batches. Each holds one decompressed batch at a time. */
 export const batchWorkersMax = 4;
-/** Bytes of Produce requests that may wait for validation before listeners hold back new ones. */
-export const deferredProduceBytesMax = 64 * 1024 * 1024;
 /** Uncompressed bytes that one HTTP or RPC read decodes, unless its `maxBytes` is higher. */
 export const decodedBytesMax = 2 * 1024 * 1024;
 /** Records and headers, and their bytes, that the data thread renders itself for one response. */
@@ -208,11 +204,9 @@ export const diskRequestsQueuedMax = 100_000;
  * fetches always have some.
  */
 export const concurrentLookupsMax = 16;
-/** Memory for unsent responses on all connections. A read returns at most half of the remainder. */
-export const outputBytesMax = 64 * 1024 * 1024;
-/** A read may return this much even when that memory is used up. Its first batch may be larger. */
+/** A read may return this much even without response memory. Its first batch may be larger. */
 export const readBytesMin = 64 * 1024;
-/** While that memory is used up, a client that reads nothing for this long is disconnected. */
+/** While its share of that memory is used up, a client that reads nothing for this long is disconnected. */
 export const outputStallMs = 10_000;
 
 /** Voters of the metadata log. */
@@ -344,14 +338,11 @@ assert(batchBytesMax <= parkedBytesMax, "the largest batch can be parked");
 
 /** Idempotency keys remembered per partition, apart from Kafka producers. The oldest is evicted. */
 export const keyedProducersPerPartitionMax = 10_000;
-/** HTTP requests in flight. Further ones get status 503. */
-export const httpRequestsMax = 16_384;
-/** Bytes of HTTP and RPC batches that are in flight or waiting for a retry; more get a 503. */
-export const httpProduceBytesMax = 128 * 1024 * 1024;
-/** HTTP produce bytes waiting for the disk. Further requests get status 503. */
-export const httpWaitingBytesMax = 64 * 1024 * 1024;
-/** Memory for all HTTP request bodies. Further requests get status 503. */
-export const httpBodiesBytesMax = 128 * 1024 * 1024;
+/** Estimated memory of an HTTP or RPC request and of a stream, apart from their bodies. */
+export const gatewayRequestBytes = 4 * 1024;
+export const streamBytes = 16 * 1024;
+/** Characters of the `delimiter` that follows each value in an HTTP response. */
+export const delimiterCharsMax = 64;
 /** One JSON body, and one line of NDJSON. */
 export const jsonBytesMax = 1024 * 1024;
 /** JSON values in the body of an admin request. */
@@ -390,11 +381,8 @@ export const eventPingMs = 15_000;
 export const rpcBytesMax = 4 * 1024 * 1024;
 /** Records plus headers per RPC message. Each one allocates an object. */
 export const rpcElementsMax = 100_000;
-/** Connections to the gRPC listener, and concurrent calls per connection. */
-export const grpcConnectionsMax = 1024;
+/** Concurrent calls per gRPC connection. */
 export const grpcCallsMax = 100;
-/** Concurrent event streams, WebSockets and group members for HTTP polls. */
-export const httpStreamsMax = 1024;
 assert(jsonBytesMax < batchBytesMax, "the record of a JSON body fits in a batch");
 
 /** Consecutive missed heartbeats after which a node is fenced. */
@@ -462,9 +450,7 @@ export const peerPingsMissedMax = 4;
 assert(repairOffsetsMax * 24 < peerFrameBytesMax, "a digest must fit in a peer frame");
 assert(peerFrameBytesMax < peerBacklogBytesMax, "the largest frame must fit in a peer queue");
 
-/** Memory for requests on all Kafka connections, from first byte to response (request_budget.ts). */
-export const requestMemoryBytesMax = 256 * 1024 * 1024;
-/** A connection that holds no more than this is exempt from that budget. */
+/** A Kafka connection that holds no more than this is never paused for request memory. */
 export const smallRequestBytesMax = 16 * 1024;
 /** One encoded metadata command. */
 export const commandBytesMax = 8 * 1024 * 1024;

@@ -69,11 +69,35 @@ export async function health(target: Target, format: Format): Promise<void> {
   });
 }
 
+/** `pyralog health --memory`. */
+export async function memory(target: Target, format: Format): Promise<void> {
+  await withClient(target, async (client) => {
+    const { nodes } = await client.admin.health(probeTimeoutMs);
+    const rows = nodes.flatMap(({ node, pools }) => pools.map((pool) => ({ node, ...pool })));
+    const amount = (name: string, value: number) => (name === "descriptors" ? count : bytes)(value);
+    await show(format, rows, rows, [
+      { header: "NODE", value: ({ node }) => node },
+      { header: "POOL", value: ({ name }) => name },
+      { header: "USED", value: ({ name, used }) => amount(name, used) },
+      { header: "CAPACITY", value: ({ name, capacity }) => amount(name, capacity) },
+      { header: "EVICTIONS", value: ({ evictions }) => evictions },
+      {
+        header: "LARGEST HOLDERS",
+        value: ({ name, holders }) =>
+          holders.map(({ owner, held }) => `${owner} ${amount(name, held)}`).join(", "),
+      },
+    ]);
+  });
+}
+
 function formatNode(node: HealthReport["nodes"][number], address: string | undefined): string {
   const { state, diskFreeBytes, repairRemainingOffsets, repairRemainingChunkBytes } = node;
   const parts = [address === undefined ? state : `${state} at ${address}`];
   if (!node.reachable) parts.push("unreachable");
   if (diskFreeBytes !== null) parts.push(`${bytes(diskFreeBytes)} free`);
+  for (const { name, used, capacity } of node.pools)
+    if (2 * used > capacity)
+      parts.push(`${name} pool ${Math.round((100 * used) / capacity)}% full`);
   if (repairRemainingOffsets) parts.push(`${count(repairRemainingOffsets)} offsets to repair`);
   if (repairRemainingChunkBytes)
     parts.push(`${bytes(repairRemainingChunkBytes)} of chunks to copy`);

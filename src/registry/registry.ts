@@ -96,15 +96,25 @@ function inherit(
   };
 }
 
+const digestsByVersion = new WeakMap<SchemaVersion, Digests>();
+const descriptorByVersion = new WeakMap<SchemaVersion, string>();
+
+/** Decides when a registration may join the queue of writes. */
+type Schedule = (write: () => Promise<SchemaVersion>) => Promise<SchemaVersion>;
+
 export class SchemaRegistry {
   readonly store: RegistryStore;
   readonly run: RunTask;
-  readonly #digests = new WeakMap<SchemaVersion, Digests>();
-  readonly #descriptors = new WeakMap<SchemaVersion, string>();
+  readonly #schedule: Schedule;
 
-  constructor(log: SchemaLog, run: RunTask) {
-    this.store = new RegistryStore(log);
+  constructor(
+    log: SchemaLog | RegistryStore,
+    run: RunTask,
+    schedule: Schedule = (write) => write(),
+  ) {
+    this.store = log instanceof RegistryStore ? log : new RegistryStore(log);
     this.run = run;
+    this.#schedule = schedule;
   }
 
   /** Returns a state with every write that any node acknowledged before this call. */
@@ -122,7 +132,9 @@ export class SchemaRegistry {
       request.id === null && (await this.#findVersion(this.store.state, candidate, false));
     return (
       existing ||
-      this.store.write((state, lineage) => this.#planRegister(state, lineage, candidate), true)
+      this.#schedule(() =>
+        this.store.write((state, lineage) => this.#planRegister(state, lineage, candidate), true),
+      )
     );
   }
 
@@ -156,9 +168,9 @@ export class SchemaRegistry {
   /** Returns a Protobuf schema as a FileDescriptorProto in base64. */
   async serialize(version: SchemaVersion): Promise<string> {
     const descriptor =
-      this.#descriptors.get(version) ??
+      descriptorByVersion.get(version) ??
       (await this.run("serialize", this.store.state.sourceOf(version)));
-    this.#descriptors.set(version, descriptor);
+    descriptorByVersion.set(version, descriptor);
     return descriptor;
   }
 
@@ -203,13 +215,13 @@ export class SchemaRegistry {
   }
 
   async #digestsOf(state: RegistryState, stored: SchemaVersion): Promise<Digests> {
-    const known = this.#digests.get(stored);
+    const known = digestsByVersion.get(stored);
     if (known !== undefined) return known;
     // A missing reference is not remembered, because it can be imported later.
     const source = await unlessInvalid(async () => state.sourceOf(stored));
     if (source === null) return null;
     const digests = await this.run("digest", source);
-    this.#digests.set(stored, digests);
+    digestsByVersion.set(stored, digests);
     return digests;
   }
 

@@ -32,6 +32,7 @@ export class DataPeers implements PeerSink, PeerNetwork {
       host: hostname,
       port,
       sink: this,
+      budget: host.budgets.peers,
       log,
     });
     this.requests = new PeerRequests(this.#peers);

@@ -25,6 +25,8 @@ import { corruptionFields } from "./host/disk/corruption.ts";
 import { Disk } from "./host/disk/disk.ts";
 import { ExitCode, FatalError } from "./process/exit.ts";
 import { attachSupervisor } from "./process/supervisor.ts";
+import { MemoryWatch } from "./process/memory_watch.ts";
+import { sizeBatchWorkers } from "./validation/task_scheduler.ts";
 import { PeriodicGc } from "./process/periodic_gc.ts";
 import { Dispatcher } from "./requests/dispatcher.ts";
 import type { PeerRequests } from "./requests/peer_requests.ts";
@@ -99,10 +101,12 @@ class Node {
   #metrics: Promise<Registry> | null = null;
   readonly #loopMonitor: EventLoopMonitor;
   readonly #periodicGc = new PeriodicGc();
+  readonly #memoryWatch: MemoryWatch;
   readonly #ticker: Ticker;
   #stop: (code: number) => void = () => {};
   #stopping = false;
   #sweptAt = 0;
+  #isScanning = false;
   #diskSpaceAt = 0;
 
   static async start(startup: Startup, stopSignal: Promise<void>): Promise<Node> {
@@ -126,6 +130,7 @@ class Node {
         reason: "the file system does not support direct I/O; using the page cache",
       });
     }
+    sizeBatchWorkers(config.memory.pools.workers);
     const disk = new Disk(directory.log);
     const chunks = new ChunkWorkers(config.server.data_dir);
     const runChunkTask = (request: number, task: ChunkTask): void =>
@@ -194,7 +199,7 @@ class Node {
     const dispatcher = new Dispatcher(host, advertisedAddress(bound));
     node.#dispatcher = dispatcher;
     node.#peerRequests = dataPeers?.requests ?? null;
-    if (dataPeers !== null) dataPeers.requests.handler = dispatcher;
+    if (dataPeers !== null) dataPeers.requests.handler = dispatcher.forwarded;
     host.validator.schemas = {
       cached: () => loadedRegistry(node.#gateway)?.store.state,
       current: async () => (await loadRegistry(await node.#loadGateway(dispatcher))).current(),
@@ -289,11 +294,21 @@ class Node {
         this.#fatal(new FatalError(ExitCode.diskFailed, diskFailure(config, number))),
       onCorruption: (completion, slot) => this.#reportCorruption(completion, slot),
     });
+    this.#memoryWatch = new MemoryWatch(config.memory.limit, () => {
+      host.sockets.scanSoon();
+      this.#periodicGc.collectNow();
+    });
     this.#ticker = new Ticker(
       (now, intervalMs) => this.#tick(now, intervalMs),
-      () => host.node.broker.partitions.hasBacklog || host.node.broker.rebalancer.isBusy,
+      () =>
+        this.#isScanning ||
+        host.node.broker.partitions.hasBacklog ||
+        host.node.broker.rebalancer.isBusy,
     );
-    host.wake = () => this.#ticker.touch();
+    host.wake = () => {
+      this.#ticker.touch();
+      this.#memoryWatch.tick(performance.now());
+    };
     // The response to the request is sent first.
     host.shutDown = () => setImmediate(() => void this.stop("api"));
     this.#ticker.start();
@@ -395,6 +410,8 @@ class Node {
   #tick(now: number, intervalMs: number): void {
     this.#loopMonitor.recordTick(now, intervalMs);
     this.#periodicGc.tick();
+    this.#memoryWatch.tick(now);
+    this.#isScanning = this.#host.sockets.tick(this.#host.now());
     countActivity(this.#host.activity, Activity.ticks);
     this.#host.input({ kind: "tick", now: Math.floor(now), wall: Date.now(), intervalMs });
     const { partitions } = this.#host.node.broker;

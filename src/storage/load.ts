@@ -33,7 +33,7 @@ function open(path: string): void {
 const defaultLoader: Loader = { override: process.env["PYRALOG_NATIVE_LIB"], embedded, open };
 
 /** glibc, then musl. */
-const libcNames = ["libc.so.6", "libc.musl-x86_64.so.1", "libc.musl-aarch64.so.1"];
+export const libcNames = ["libc.so.6", "libc.musl-x86_64.so.1", "libc.musl-aarch64.so.1"];
 const closeOnExec = 1;
 
 function memfdCreate(): number {

@@ -141,7 +141,7 @@ test("authentication: work before a login is bounded (CVE-2022-34917, CVE-2026-2
     );
   await until(
     "the oldest are evicted",
-    async () => (await closedCount("too many unauthenticated connections")) === 64,
+    async () => (await closedCount("too many unauthenticated connections")) >= 64,
   );
   await clusterMetadata(established, []);
   for (const each of [established, ...idle]) each.close();

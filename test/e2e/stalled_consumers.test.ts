@@ -18,7 +18,9 @@ let server: Server;
 const stalledSockets: Socket[] = [];
 
 beforeAll(async () => {
-  server = await Server.start({ node: { "replication.durability": "os" } });
+  server = await Server.start({
+    node: { "replication.durability": "os", "server.memory_limit": "768MiB" },
+  });
 });
 
 afterAll(async () => {

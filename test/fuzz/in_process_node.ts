@@ -134,11 +134,11 @@ export class InProcessNode {
 
   connect(peer: MemorySocket): KafkaConnection {
     // proof: a connection uses only these members of a socket
-    return new KafkaConnection(
+    const connection = new KafkaConnection(
       this.#host,
       peer as unknown as KafkaSocket,
       this.pool,
-      new RequestBudget(),
+      new RequestBudget(this.#host.budgets.requests),
       {
         listener: undefined,
         advertised: null,
@@ -147,6 +147,8 @@ export class InProcessNode {
         sasl: null,
       },
     );
+    connection.updateOwner();
+    return connection;
   }
 
   /** Delivers a copy of `chunk`, because the connection takes ownership of it. */

@@ -170,7 +170,7 @@ test("registry: Kafka clients are served while a task runs into its time limit",
 test("registry: the worker has a memory limit and a bounded queue", async () => {
   const worker = new SchemaWorker({ growthBytesMax: 16e6, taskMsMax: 60_000, queuedMax: 1 });
   const results = await Promise.allSettled(
-    [0, 1].map(() => worker.run("encode", exponential, ["1"], null)),
+    [0, 1].map(() => worker.runnerFor("a")("encode", exponential, ["1"], null)),
   );
   expect(results.map((each) => each.status === "rejected" && each.reason.message)).toEqual([
     expect.stringContaining("bytes of memory"),

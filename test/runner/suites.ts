@@ -187,6 +187,7 @@ export const suites: readonly Suite[] = [
     `test/authentication !${featureClusters}`,
     executable,
   ),
+  plain.files("isolation", "hostile clients on each listener", "test/hostile", executable),
   plain.files("server", "startup, shutdown, reload and TLS", "test/server", executable),
   system.command("counts", "instruction and system call counts", "bun run bench counts", {
     needs: ["build", "zig-build"],
@@ -292,5 +293,10 @@ export const suites: readonly Suite[] = [
     "bun bench/endurance/disk_use.ts",
     machine,
   ),
-  long.command("long-hostile", "10,000 hostile clients", "bun bench/endurance/hostile.ts", machine),
+  long.command(
+    "long-hostile",
+    "hostile clients on every listener",
+    "bun bench/endurance/hostile.ts",
+    machine,
+  ),
 ];

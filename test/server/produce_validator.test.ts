@@ -6,7 +6,8 @@ import embedded from "#native" with { type: "file" };
 import { Codec } from "../../src/contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { noTopicId, partitionIndex } from "../../src/base/ids.ts";
-import { deferredProduceBytesMax, inlineBatchBytesMax } from "../../src/base/limits.ts";
+import { inlineBatchBytesMax } from "../../src/base/limits.ts";
+import { createBudgets, planMemory } from "../../src/contracts/host/memory_plan.ts";
 import type { Call } from "../../src/contracts/host/node_contract.ts";
 import { MetadataFixture } from "../../src/core/metadata/fixture.ts";
 import { library } from "../../src/storage/storage.ts";
@@ -27,10 +28,11 @@ const batchOf = (bytes: number) =>
 const small = zstd(batchOf(10));
 const large = zstd(batchOf(2 * inlineBatchBytesMax));
 
+const budgets = createBudgets({ memory: planMemory(512e6) });
 let submitted: Call[] = [];
 let sentCount = 0;
 const validator = new ProduceValidator({
-  broker: { image: metadata.image, wall: 1 },
+  broker: { image: metadata.image, wall: 1, budgets },
   submit: (call) => submitted.push(call),
   whenWritable: (_bytes, submit) => submit(),
 });
@@ -46,7 +48,7 @@ function send(indexes: readonly number[], batch: Uint8Array, name = "plain"): vo
   const records = batch.slice();
   const partitions = indexes.map((index) => ({ index: partitionIndex(index), records }));
   const request = { topics: [{ name, topicId: noTopicId, partitions }] };
-  validator.validate({ order: sentCount, request } as never); // proof: the validator reads nothing else
+  validator.validate({ order: sentCount, principal: "User:a", request } as never); // proof: the validator reads nothing else
   sentCount += 1;
   records.fill(0);
 }
@@ -99,13 +101,14 @@ test("validator: a request stops at its budget, and others take turns with it", 
 
 test("validator: deferred requests count against the memory limit until submitted", async () => {
   send([0], large);
-  expect(validator.isFull).toBe(false);
-  send(new Array(128).fill(0), batchOf(deferredProduceBytesMax / 128));
-  expect(validator.isFull).toBe(true);
+  expect(validator.isFull("User:a")).toBe(false);
+  send(new Array(128).fill(0), batchOf(budgets.requests.capacity / 128));
+  expect(validator.isFull("User:a")).toBe(true);
+  expect(validator.isFull("User:b")).toBe(false);
   send([1], large);
   await drain();
   expect(order()).toEqual([0, 1, 2]);
-  expect(validator.isFull).toBe(false);
+  expect(validator.isFull("User:a")).toBe(false);
 });
 
 test("validator: the invalid records of a compressed batch are all listed", () => {

@@ -37,6 +37,7 @@ external:
   # Pod N gets this port plus N. It must be a multiple of 10, which allows ten pods.
   firstNodePort: 30090
 
+# A node sizes its pools for 75% of limits.memory, or without it for half of the machine's memory.
 resources:
   requests:
     cpu: "1"

@@ -123,10 +123,14 @@ export function addHealth(program: Command): void {
     .command("health")
     .description("check the controller, disks and replicas, and show repair progress");
   state.option("--node", "only check that the node responds (for liveness probes)");
-  state.action(async ({ node }: { readonly node?: boolean }) => {
-    const { health, nodeHealth } = await import("../health.ts");
-    return node === true ? nodeHealth(globals(state)) : health(globals(state), format(state));
-  });
+  state.option("--memory", "show what each memory pool holds, and for whom");
+  state.action(
+    async ({ node, ...options }: { readonly node?: boolean; readonly memory?: boolean }) => {
+      const { health, memory, nodeHealth } = await import("../health.ts");
+      if (options.memory === true) return memory(globals(state), format(state));
+      return node === true ? nodeHealth(globals(state)) : health(globals(state), format(state));
+    },
+  );
   const doctor = program
     .command("doctor")
     .description("diagnose connectivity, disk and file limit problems")

@@ -12,11 +12,13 @@ export const memoryLimitMin = 512_000_000;
 /** Percentages of what remains of the limit after the runtime and the staging ring. */
 const shares = {
   /** Client sockets and streams. */
-  connections: 8,
+  connections: 6,
+  /** Everything that belongs to clients that have not logged in. */
+  logins: 3,
   /** Requests of all listeners, from their first byte to their response. */
-  requests: 22,
+  requests: 18,
   /** Responses that their clients have not read. */
-  responses: 10,
+  responses: 14,
   /** Batches that a leader has queued or in flight, and its cache of recent batches. */
   replication: 14,
   /** Frames queued for other nodes. */
@@ -31,7 +33,7 @@ const shares = {
   /** Objects that are being uploaded. */
   uploads: 4,
   /** Decompressed batches and parsed schemas. */
-  workers: 11,
+  workers: 10,
   searches: 2,
 } as const;
 
@@ -64,6 +66,11 @@ export function planMemory(
   return { limit, staging, pools: { ...pools, remoteCache: remoteCache ?? pools.remoteCache } };
 }
 
+/** A larger request could hold a batch that fits in no owner's share of the response memory. */
+export function largestRequestOf({ pools }: MemoryPlan): number {
+  return Math.floor(0.75 * Math.min(pools.requests, pools.responses));
+}
+
 /** The owner of what the node holds for itself, or has inherited in a failover. */
 export const nodeOwner = internalCaller.principal;
 
@@ -72,7 +79,8 @@ export function ownerOf({ principal, clientAddress }: Caller): string {
   return principal === anonymous ? clientAddress : principal;
 }
 
-export type Budgets = Readonly<Record<PoolName, Budget>>;
+/** `descriptors` counts client connections. The server sets its capacity. */
+export type Budgets = Readonly<Record<PoolName | "descriptors", Budget>>;
 
 /** The node and the super users may use each pool's reserve. */
 export function createBudgets({
@@ -83,5 +91,6 @@ export function createBudgets({
   readonly authorization?: { readonly superUsers: readonly string[] };
 }): Budgets {
   const privileged = new Set([nodeOwner, ...(authorization?.superUsers ?? [])]);
-  return mapPools((name) => new Budget(memory.pools[name], (owner) => privileged.has(owner)));
+  const create = (capacity: number) => new Budget(capacity, (owner) => privileged.has(owner));
+  return { ...mapPools((name) => create(memory.pools[name])), descriptors: create(2 ** 20) };
 }

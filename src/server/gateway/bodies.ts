@@ -1,67 +1,79 @@
-// The memory budget and the deadline for request bodies that are being read.
+// The memory and the deadline of a request body while it is being read.
 
-import { receiveTimeoutMs, httpBodiesBytesMax } from "../../base/limits.ts";
+import type { Budget, Claim } from "../../base/budget.ts";
+import { gatewayRequestBytes, receiveTimeoutMs } from "../../base/limits.ts";
 import { busy, Problem } from "./problems.ts";
 
-/** A request body that has not fully arrived. */
-export interface PendingBody {
+/** A client may send one byte per chunk. */
+const chunkOverheadBytes = 128;
+
+/** The part of a `Session` that a body needs. */
+export interface BodyOwner {
+  readonly owner: string;
+  readonly gateway: {
+    readonly budgets: { readonly requests: Budget };
+    /** The bodies that have a deadline, oldest first. */
+    readonly bodies: Set<PendingBody>;
+    now(): number;
+  };
+  retain(bytes: number): void;
+}
+
+/** The caller must call `release`. */
+export class PendingBody {
   /** Monotonic ms at which the read started. */
   readonly since: number;
-  /** Called when the deadline passes. */
-  expire(): void;
-}
+  readonly #session: BodyOwner;
+  readonly #claim: Claim;
+  /** Rejects the current wait. */
+  fail: (problem: Problem) => void = () => {};
+  #isReleased = false;
 
-/** Tracks the memory and deadlines of all request bodies that are being read. */
-export class BodyBudget {
-  readonly #now: () => number;
-  #bytes = 0;
-  /** Oldest first. */
-  readonly #pending = new Set<PendingBody>();
-
-  constructor(now: () => number) {
-    this.#now = now;
+  constructor(session: BodyOwner) {
+    const { gateway, owner } = session;
+    this.#session = session;
+    this.since = gateway.now();
+    this.#claim = gateway.budgets.requests.claim(owner, () => this.fail(busy()));
   }
 
-  /** Throws `busy` if the budget is exhausted. */
-  reserve(bytes: number): void {
-    if (this.#bytes + bytes > httpBodiesBytesMax) throw busy();
-    this.#bytes += bytes;
+  /** Charges a chunk that has arrived. Throws `busy` if the owner has used its share. */
+  add(chunkBytes: number): void {
+    const bytes = chunkBytes + chunkOverheadBytes;
+    const { gateway, owner } = this.#session;
+    if (this.#isReleased) return;
+    if (!gateway.budgets.requests.makeRoom(owner, bytes)) throw busy();
+    this.#claim.resize(this.#claim.amount + bytes);
   }
 
-  release(bytes: number): void {
-    this.#bytes -= bytes;
-  }
-
-  track(pending: PendingBody): void {
-    this.#pending.add(pending);
-  }
-
-  untrack(pending: PendingBody): void {
-    this.#pending.delete(pending);
-  }
-
-  /** Rejects with `slow-body` if the body misses its deadline. */
-  withDeadline<T>(body: Promise<T>): Promise<T> {
-    return new Promise((resolve, reject) => {
-      const pending = { since: this.#now(), expire: () => reject(slowBody()) };
-      this.track(pending);
-      body.then(resolve, reject).finally(() => this.untrack(pending));
+  /**
+   * Waits for the whole body, which stays charged until the request ends. Rejects with `slow-body` if
+   * it misses its deadline, and with `busy` if it is evicted.
+   */
+  async complete<T>(read: () => Promise<T>): Promise<T> {
+    const { gateway } = this.#session;
+    this.add(gatewayRequestBytes);
+    gateway.bodies.add(this);
+    const body = await new Promise<T>((resolve, reject) => {
+      this.fail = reject;
+      read().then(resolve, reject);
     });
+    this.#session.retain(this.#claim.amount);
+    this.release();
+    return body;
   }
 
-  /** Call about once a second. Expires slow bodies, which would otherwise hold the budget. */
-  sweep(now: number): void {
-    for (const pending of this.#pending) {
-      if (now - pending.since <= receiveTimeoutMs) return;
-      this.#pending.delete(pending);
-      pending.expire();
-    }
+  release(): void {
+    this.#isReleased = true;
+    this.#session.gateway.bodies.delete(this);
+    this.#claim.resize(0);
   }
 }
 
-function slowBody(): Problem {
-  return new Problem(
-    "slow-body",
-    `the request body did not arrive within ${receiveTimeoutMs} ms. Send it faster, or in smaller requests.`,
-  );
+/** Call about once a second. */
+export function expireBodies(bodies: ReadonlySet<PendingBody>, now: number): void {
+  const detail = `the request body did not arrive within ${receiveTimeoutMs} ms. Send it faster, or in smaller requests.`;
+  for (const body of bodies) {
+    if (now - body.since <= receiveTimeoutMs) return;
+    body.fail(new Problem("slow-body", detail));
+  }
 }

@@ -1,8 +1,10 @@
 // The gateway is the only way from the HTTP and RPC listeners to the broker. It holds what their
 // requests share: routing, memory budgets and open streams. Each request runs in a `Session`.
 
-import { httpProduceBytesMax, httpRequestsMax } from "../../base/limits.ts";
+import { gatewayRequestBytes, streamBytes } from "../../base/limits.ts";
+import type { Claim } from "../../base/budget.ts";
 import type { Budgets } from "../../contracts/host/memory_plan.ts";
+import type { SocketTable } from "../access/socket_table.ts";
 import type { Caller } from "../../contracts/host/node_contract.ts";
 import type { Topic, Authorizer } from "../../core/metadata/metadata.ts";
 import type { Host } from "../host/host.ts";
@@ -11,7 +13,7 @@ import type { Log } from "../observability/log.ts";
 import type { ClientQuotas } from "../access/quotas/client_quotas.ts";
 import type { Dispatcher } from "../requests/dispatcher.ts";
 import type { PeerRequests } from "../requests/peer_requests.ts";
-import { BodyBudget } from "./bodies.ts";
+import { expireBodies, type PendingBody } from "./bodies.ts";
 import { busy, shuttingDown } from "./problems.ts";
 import { Router } from "./router.ts";
 
@@ -21,7 +23,7 @@ export interface Stream {
   end(): void;
   /** Monotonic ms of the client's last activity. Null: the stream detects dead clients itself. */
   readonly lastActive: number | null;
-  /** Ends the stream because the client exceeded the idle timeout. */
+  /** Ends the stream because the client exceeded the idle timeout, or its owner has too many. */
   expire(): void;
 }
 
@@ -33,15 +35,16 @@ export class Gateway {
   readonly audit: AuditLog;
   readonly quotas: ClientQuotas;
   readonly budgets: Budgets;
-  readonly streams = new Set<Stream>();
+  readonly sockets: SocketTable;
+  readonly #streams = new Map<Stream, Claim>();
   /** Open polls, which are aborted at shutdown. */
   readonly polls = new Set<AbortController>();
-  readonly bodies = new BodyBudget(() => this.now());
+  /** The request bodies that are being read, oldest first. */
+  readonly bodies = new Set<PendingBody>();
   readonly #host: Host;
   readonly #dispatcher: Dispatcher;
   readonly #router: Router;
   #requestsInFlight = 0;
-  #bytesInFlight = 0;
   #roundRobin = 0;
   #isStopped = false;
 
@@ -54,7 +57,8 @@ export class Gateway {
     this.featureLevel = () => image.featureLevel;
     this.audit = host.audit;
     this.quotas = host.quotas;
-    this.budgets = host.node.broker.budgets;
+    this.budgets = host.budgets;
+    this.sockets = host.sockets;
     this.#host = host;
     this.#dispatcher = dispatcher;
     const self = settings.nodeId;
@@ -76,19 +80,37 @@ export class Gateway {
     return this.#dispatcher.describeTopic({ api: "DescribeTopic", body: { name }, caller });
   }
 
-  /** Runs a request that retains `bytes` until it completes. Rejects with `busy` over the limits. */
-  async admit<T>(bytes: number, run: (router: Router) => Promise<T>): Promise<T> {
+  /** Runs a request that retains `bytes`. Rejects with `busy` if the owner has used its share. */
+  async admit<T>(owner: string, bytes: number, run: (router: Router) => Promise<T>): Promise<T> {
     if (this.#isStopped) throw shuttingDown();
-    if (this.#requestsInFlight >= httpRequestsMax) throw busy();
-    if (this.#bytesInFlight + bytes > httpProduceBytesMax) throw busy();
+    const { requests } = this.budgets;
+    const charged = gatewayRequestBytes + bytes;
+    if (!requests.makeRoom(owner, charged)) throw busy();
     this.#requestsInFlight += 1;
-    this.#bytesInFlight += bytes;
+    requests.charge(owner, charged);
     try {
       return await run(this.#router);
     } finally {
       this.#requestsInFlight -= 1;
-      this.#bytesInFlight -= bytes;
+      requests.charge(owner, -charged);
     }
+  }
+
+  /** Throws `busy` unless the owner may open another stream. */
+  admitStream(owner: string): void {
+    if (!this.budgets.connections.makeRoom(owner, streamBytes)) throw busy();
+  }
+
+  /** Call `admitStream` first, and `removeStream` when it has ended. */
+  addStream(owner: string, stream: Stream): void {
+    const claim = this.budgets.connections.claim(owner, () => stream.expire());
+    this.#streams.set(stream, claim);
+    claim.resize(streamBytes);
+  }
+
+  removeStream(stream: Stream): void {
+    this.#streams.get(stream)?.resize(0);
+    this.#streams.delete(stream);
   }
 
   get isTracing(): boolean {
@@ -106,7 +128,7 @@ export class Gateway {
   }
 
   get isIdle(): boolean {
-    return this.#requestsInFlight === 0 && this.streams.size === 0;
+    return this.#requestsInFlight === 0 && this.#streams.size === 0;
   }
 
   /** Returns consecutive numbers, which spread records without a key over the partitions. */
@@ -121,8 +143,8 @@ export class Gateway {
 
   /** Call about once a second. Expires slow request bodies and idle streams. */
   sweep(now: number, idleMsMax: number): void {
-    this.bodies.sweep(now);
-    for (const stream of this.streams) {
+    expireBodies(this.bodies, now);
+    for (const stream of this.#streams.keys()) {
       if (stream.lastActive === null || now - stream.lastActive <= idleMsMax) continue;
       this.countRejection("http stream idle", "http");
       stream.expire();
@@ -132,7 +154,7 @@ export class Gateway {
   /** Ends all long polls and streams. Other requests run to completion. */
   endStreams(): void {
     for (const poll of this.polls) poll.abort();
-    for (const stream of this.streams) stream.end();
+    for (const stream of this.#streams.keys()) stream.end();
   }
 
   /** Rejects all further requests. */

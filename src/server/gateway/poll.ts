@@ -1,9 +1,15 @@
 // A consumer for HTTP and RPC requests: tracks a position per partition, sends one Fetch at a time
 // and cuts the batches to a page within a budget.
 
+import type { Claim } from "../../base/budget.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { none, noTopicId, offset, type PartitionIndex, partitionIndex } from "../../base/ids.ts";
-import { decodedBytesMax, decodedHeadersMax } from "../../base/limits.ts";
+import {
+  decodedBytesMax,
+  decodedHeadersMax,
+  httpRecordsMax,
+  outputStallMs,
+} from "../../base/limits.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import type { FetchRequest } from "../../../proto/kafka/01_fetch.ts";
 import {
@@ -15,7 +21,7 @@ import {
 import { formatPositions, Page } from "./page.ts";
 import { runOnWorker, tryInline } from "../validation/task_scheduler.ts";
 import type { Session } from "./session.ts";
-import { Problem, problemOf } from "./problems.ts";
+import { busy, Problem, problemOf } from "./problems.ts";
 import { partitionsIn } from "./routing.ts";
 import {
   type AbortedTransaction,
@@ -47,6 +53,11 @@ interface Unread {
 }
 
 const sessionless = -1;
+/** What a decoded and rendered record takes besides its key and value. */
+const recordOverheadBytes = 256;
+/** A page is fetched, decoded, rendered and encoded. */
+const pageRatio = 4;
+const roomCheckMs = 50;
 
 function requestOf(
   topic: Topic,
@@ -91,6 +102,10 @@ export class Poll {
   /** Resets an out-of-range position to the nearest valid offset instead of failing. */
   readonly #clamp: boolean;
   readonly #isolation: Isolation;
+  /** The last page, which the caller holds until it reads the next one or stops. */
+  readonly #memory: Claim;
+  /** What the last fetch was charged. */
+  #fetchCharge = 0;
   #stopped = false;
   #unread: Unread[] = [];
   /** The partition to read first. It rotates, so that a backlog cannot starve other partitions. */
@@ -110,6 +125,7 @@ export class Poll {
     this.#bytesMax = bytesMax;
     this.#clamp = clamp;
     this.#session = session;
+    this.#memory = session.hold("responses", () => this.stop());
     session.gateway.polls.add(this.#abort);
   }
 
@@ -117,6 +133,7 @@ export class Poll {
   stop(): void {
     this.#stopped = true;
     this.#unread = [];
+    this.#memory.resize(0);
     this.#abort.abort();
     this.#session.gateway.polls.delete(this.#abort);
   }
@@ -129,6 +146,11 @@ export class Poll {
       this.positions.set(partitionIndex(i), 0);
   }
 
+  /** Records per page of a stream, in which each record carries the positions of all partitions. */
+  get streamRecordsMax(): number {
+    return Math.min(httpRecordsMax, Math.ceil((10 * httpRecordsMax) / this.positions.size));
+  }
+
   get isStopped(): boolean {
     return this.#stopped;
   }
@@ -139,7 +161,9 @@ export class Poll {
    */
   async next(limit: number, waitMs: number): Promise<Page> {
     if (this.#unread.length === 0 || this.#abort.signal.aborted) await this.#refill(waitMs);
-    const bytes = Math.max(this.#bytesMax, decodedBytesMax);
+    const fetchedBytes = Math.floor(this.#fetchCharge / pageRatio);
+    const roomBytes = Math.max(this.#session.readBytesMax, fetchedBytes);
+    const bytes = Math.min(Math.max(this.#bytesMax, decodedBytesMax), roomBytes);
     const budget = { records: limit, bytes, headers: decodedHeadersMax };
     const page = new Page();
     try {
@@ -150,13 +174,42 @@ export class Poll {
     } catch (error) {
       if (!(error instanceof UndecodableRecord) || page.count === 0) throw error;
     }
+    const pageBytes = pageRatio * page.size + recordOverheadBytes * page.count;
+    if (!this.#stopped) this.#memory.resize(Math.max(this.#fetchCharge, pageBytes));
     return page;
   }
 
   async #refill(waitMs: number): Promise<void> {
-    const fetched = (await this.fetch(waitMs)).filter(({ records }) => records.length > 0);
+    this.#memory.resize(0);
+    const fetched = (await this.#fetchWithinShare(waitMs)).filter(
+      ({ records }) => records.length > 0,
+    );
     this.firstPartition = (fetched[0]?.partition ?? -1) + 1;
     this.#unread = fetched.map((each) => ({ ...each, filter: new BatchFilter(each.aborted) }));
+  }
+
+  /** While the owner's other responses use up its share, waits and then fetches again. */
+  async #fetchWithinShare(waitMs: number): Promise<readonly FetchedPartition[]> {
+    const { owner, gateway } = this.#session;
+    const { responses } = gateway.budgets;
+    let deadline = Infinity;
+    for (;;) {
+      let fetched = await this.fetch(waitMs);
+      const size = fetched.reduce((sum, { records }) => sum + records.length, 0);
+      const bytes = Math.min(pageRatio * size, Math.floor(responses.capacity / 2));
+      if (this.#stopped) return fetched;
+      if (responses.makeRoom(owner, bytes)) {
+        this.#fetchCharge = bytes;
+        this.#memory.resize(bytes);
+        return fetched;
+      }
+      fetched = [];
+      deadline = Math.min(deadline, performance.now() + outputStallMs);
+      do {
+        if (performance.now() > deadline) throw busy();
+        await Bun.sleep(roomCheckMs * (1 + Math.random()));
+      } while (!this.#stopped && !responses.canCharge(owner, bytes));
+    }
   }
 
   /** Returns the raw batch at the position of a single partition; empty at the end of the log. */
@@ -244,7 +297,7 @@ export class Poll {
           countMax: budget.records,
           bytesMax: budget.bytes,
         } as const;
-        const part = tryInline(task) ?? (await runOnWorker(task));
+        const part = tryInline(task) ?? (await runOnWorker(task, this.#session.owner));
         if (typeof part === "string")
           throw new UndecodableRecord(part, this.positions, partition, next);
         budget.records -= part.count;

@@ -35,6 +35,10 @@ import {
   type ResponseBody,
 } from "../requests/request.ts";
 import { traceparentLength } from "../observability/tracing/trace_frame.ts";
+import type { Claim } from "../../base/budget.ts";
+import { readBytesMin } from "../../base/limits.ts";
+import { ownerOf } from "../../contracts/host/memory_plan.ts";
+import type { ClientSocket } from "../access/socket_table.ts";
 import type { Gateway } from "./gateway.ts";
 import { adminProblem, Problem, problemOf, unknownOutcome } from "./problems.ts";
 import { ProduceQueue } from "./produce_queue.ts";
@@ -54,6 +58,12 @@ export class Session implements Endpoint {
   caller: Caller;
   readonly throttle: SessionThrottle;
   readonly identity: Identity;
+  /** What the session holds is charged to its principal, or to its address. */
+  readonly owner: string;
+  /** The connection of the request, if the socket table knows it. */
+  socket: ClientSocket | null = null;
+  /** Null after `release`. */
+  #retainedBytes: number | null = 0;
   /** By slot. */
   readonly #queues = new Map<number | undefined, ProduceQueue>();
 
@@ -67,6 +77,33 @@ export class Session implements Endpoint {
     this.gateway = gateway;
     this.caller = { principal, clientAddress: unmapAddress(clientAddress) };
     this.throttle = new SessionThrottle(gateway.quotas, this.caller);
+    this.owner = ownerOf(this.caller);
+  }
+
+  /** Returns an empty claim. Evicting it calls `onEvict` and closes the client's connection. */
+  hold(pool: "requests" | "responses", onEvict: () => void): Claim {
+    return this.gateway.budgets[pool].claim(this.owner, () => {
+      onEvict();
+      this.socket?.close(`${pool === "requests" ? "request" : "response"} memory exhausted`);
+    });
+  }
+
+  /** Charges request memory until the listener calls `release`. */
+  retain(bytes: number): void {
+    if (this.#retainedBytes === null) return;
+    this.gateway.budgets.requests.charge(this.owner, bytes);
+    this.#retainedBytes += bytes;
+  }
+
+  release(): void {
+    this.retain(-(this.#retainedBytes ?? 0));
+    this.#retainedBytes = null;
+  }
+
+  /** How much one read should fetch or decode. Rendering it takes several times as much. */
+  get readBytesMax(): number {
+    const room = this.gateway.budgets.responses.roomFor(this.owner);
+    return Math.max(readBytesMin, Math.floor(room / 8));
   }
 
   /** For listings. `name` is omitted for the cluster. */
@@ -125,7 +162,9 @@ export class Session implements Endpoint {
       caller: this.caller,
       atMostOnce: api === "DeleteGroups",
     };
-    return this.gateway.admit(0, (router) => router.request(validate(request))).then(throwIfDenied);
+    return this.gateway
+      .admit(this.owner, 0, (router) => router.request(validate(request)))
+      .then(throwIfDenied);
   }
 
   newestVersion(api: ApiName): number {
@@ -154,20 +193,22 @@ export class Session implements Endpoint {
     body: RequestBody<N>,
   ): Promise<ResponseBody<N>> {
     const request = { api, body, caller: this.caller };
-    return this.gateway.admit(0, (router) => router.requestAt(node, validate(request)));
+    return this.gateway.admit(this.owner, 0, (router) => router.requestAt(node, validate(request)));
   }
 
   /** The response may omit partitions. Rejects with `shutting-down` when the signal fires. */
   async fetch(body: RequestBody<"Fetch">, signal: AbortSignal): Promise<ResponseBody<"Fetch">> {
     await this.throttle.pause("consumer_byte_rate", signal);
-    const maxBytes = Math.min(body.maxBytes, this.throttle.fetchBytesMax);
+    const maxBytes = Math.min(body.maxBytes, this.throttle.fetchBytesMax, this.readBytesMax);
     const request = {
       api: "Fetch",
       body: { ...body, maxBytes },
       caller: this.caller,
       signal,
     } as const;
-    const response = await this.gateway.admit(0, (router) => router.longPoll(validate(request)));
+    const response = await this.gateway.admit(this.owner, 0, (router) =>
+      router.longPoll(validate(request)),
+    );
     this.throttle.charge("consumer_byte_rate", recordBytesOf(response.responses));
     this.#requireValidIdentity();
     return response;
@@ -196,7 +237,7 @@ export class Session implements Endpoint {
     this.#requireValidIdentity();
     const queue = this.#queues.get(topic.slots[index]) ?? new ProduceQueue();
     this.#queues.set(topic.slots[index], queue);
-    const { topics } = await this.gateway.admit(batch.byteLength, (router) => {
+    const { topics } = await this.gateway.admit(this.owner, batch.byteLength, (router) => {
       const records = new Uint8Array(batch);
       const isIdempotent =
         records.byteLength >= batchHeaderBytes &&

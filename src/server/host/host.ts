@@ -18,10 +18,8 @@ import {
   type TopicId,
 } from "../../base/ids.ts";
 import {
-  connectionOutputBytesMax,
   frameOverheadBytes,
   metadataSliceBytes,
-  outputBytesMax,
   readBytesMin,
   creditRequiredMax,
 } from "../../base/limits.ts";
@@ -38,6 +36,9 @@ import type {
 import { DataNode } from "../../core/node/node.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import type { ReplicaStore } from "./disk/replica_store.ts";
+import { type Budgets, nodeOwner } from "../../contracts/host/memory_plan.ts";
+import { ConnectionSlots } from "../access/connection_slots.ts";
+import { SocketTable } from "../access/socket_table.ts";
 import { AuditLog } from "../access/audit_log.ts";
 import { ResponseErrors } from "../observability/response_errors.ts";
 import type { Disk } from "./disk/disk.ts";
@@ -72,6 +73,8 @@ export interface ClientConnection {
   resume(): void;
   /** The response size in bytes that the client has shown it can consume. Default 0. */
   readonly sendBudget?: number;
+  /** Whose share of the response memory limits its reads. */
+  readonly owner?: string;
 }
 
 /** Carries commands to the control thread. */
@@ -117,6 +120,9 @@ class Counters {
 export class Host implements Effects {
   readonly node: DataNode;
   readonly disk: HostDisk;
+  readonly budgets: Budgets;
+  readonly slots: ConnectionSlots;
+  readonly sockets = new SocketTable(this);
   readonly validator: ProduceValidator;
   readonly audit: AuditLog;
   readonly quotas: ClientQuotas;
@@ -131,8 +137,6 @@ export class Host implements Effects {
   /** Runs a callback on the next event loop iteration, or after `delayMs`. Tests replace it. */
   defer: (run: () => void, delayMs: number) => void = (run, delayMs) =>
     void (delayMs === 0 ? setImmediate(run) : setTimeout(run, delayMs));
-  /** Response bytes that have not been written to their sockets. */
-  readonly unsent = { bytes: 0 };
   /** Null if the node has no peer listener. */
   peers: PeerNetwork | null = null;
   /** Null unless storage.remote.url is set. */
@@ -161,6 +165,8 @@ export class Host implements Effects {
     onBug: (message: string) => never = exitOnBug,
   ) {
     this.node = new DataNode(settings);
+    this.budgets = this.node.broker.budgets;
+    this.slots = new ConnectionSlots(this.budgets);
     this.validator = new ProduceValidator({
       broker: this.node.broker,
       submit: (call) => this.input({ kind: "request", call }),
@@ -258,7 +264,7 @@ export class Host implements Effects {
   }
 
   #whenWritable(bytes: number, submit: () => void): void {
-    if (!this.#hasCredit(2 * bytes + frameOverheadBytes)) {
+    if (!this.canAppend(2 * bytes + frameOverheadBytes)) {
       return this.waitForDisk({ resume: () => this.#whenWritable(bytes, submit) });
     }
     this.wake();
@@ -291,10 +297,6 @@ export class Host implements Effects {
    * idle disk can grant.
    */
   canAppend(bytes: number): boolean {
-    return !this.validator.isFull && this.#hasCredit(bytes);
-  }
-
-  #hasCredit(bytes: number): boolean {
     const { partitions } = this.node.broker;
     return (
       partitions.disk.credit >= Math.min(bytes, creditRequiredMax) || !partitions.canWaitForDisk
@@ -360,19 +362,13 @@ export class Host implements Effects {
     this.#reads.push({ request, parts, bytesMax: Math.min(bytesMax, limit) });
   }
 
-  /** Unsent bytes above which a connection's next request waits; 0 under memory pressure. */
-  get outputMax(): number {
-    return this.unsent.bytes * 2 > outputBytesMax ? 0 : connectionOutputBytesMax;
-  }
-
   /**
-   * Limits a read to half of the remaining output memory, so that many responses fit at once.
-   * Clients that keep up retain their send budget until twice the memory limit is in use.
+   * Limits a read to half of the response memory that its owner has left, so that many responses fit
+   * at once. A client that keeps up retains its send budget.
    */
   #readBytesMax(client: ClientConnection | undefined): number {
-    const { bytes } = this.unsent;
-    const budget = bytes < 2 * outputBytesMax ? (client?.sendBudget ?? 0) : 0;
-    return Math.max(readBytesMin, budget, Math.floor((outputBytesMax - bytes) / 2));
+    const room = this.budgets.responses.roomFor(client?.owner ?? nodeOwner);
+    return Math.max(readBytesMin, client?.sendBudget ?? 0, Math.floor(room / 2));
   }
 
   produceLatency(): LatencyHistogram {

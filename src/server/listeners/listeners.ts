@@ -2,7 +2,8 @@
 // certificates, and drains them at shutdown. Optional parts are imported lazily to keep startup fast.
 
 import { isLoopback, parseAddress } from "../../base/address.ts";
-import { connectionsMax } from "../../base/limits.ts";
+import { bytesPerConnection } from "../access/connection_slots.ts";
+import { largestRequestOf } from "../../contracts/host/memory_plan.ts";
 import { anonymous } from "../../contracts/host/node_contract.ts";
 import { Authenticator, type LoginAttempt } from "../access/auth/authenticator.ts";
 import type { Login } from "../access/auth/identity.ts";
@@ -29,12 +30,14 @@ export class Listeners {
   readonly #bound = new Map<ListenerConfig, BoundEndpoint>();
   readonly #http: HttpListener[] = [];
   readonly #grpc: GrpcListener[] = [];
+  readonly #descriptorLimit = connectionLimit();
   #metrics: MetricsListener | null = null;
 
   constructor(config: Config, host: Host, diskId: string, log: Log) {
     this.#config = config;
     this.#host = host;
     this.kafka = new KafkaListener(host, limitsOf(config));
+    this.#updateDescriptorLimit();
     this.#authenticator = new Authenticator({
       users: host.node.broker.image.users,
       sessionSecret: config.peerCredentials.secrets[0] ?? diskId,
@@ -68,7 +71,16 @@ export class Listeners {
     for (const listener of this.#config.clientListeners) {
       if (listener.protocol !== protocol) continue;
       try {
-        this.#bound.set(listener, await bind(listener));
+        const bound = await bind(listener);
+        this.#bound.set(listener, bound);
+        if (protocol === "kafka") continue;
+        this.#host.sockets.watch(parseAddress(bound.address).port, {
+          requiresLogin: listener.mechanisms.length > 0,
+          connectionBytes: bytesPerConnection(
+            protocol === "grpc" ? "grpc" : "http",
+            listener.tls !== "off",
+          ),
+        });
       } catch (error) {
         throw bindFailure(listener.address, error, portSetting(listener));
       }
@@ -176,7 +188,13 @@ export class Listeners {
 
   /** Closes idle and slow connections. Call about once a second. */
   sweep(now: number): void {
-    for (const each of [this.kafka, ...this.#http]) each.sweep(now);
+    this.#updateDescriptorLimit();
+    for (const each of [this.kafka, ...this.#http, ...this.#grpc]) each.sweep(now);
+  }
+
+  #updateDescriptorLimit(): void {
+    const { nodeCount } = this.#host.node.broker.image;
+    this.#host.slots.setDescriptorLimit(reserveForPeers(this.#descriptorLimit, nodeCount));
   }
 
   get #apiListeners() {
@@ -198,12 +216,10 @@ export class Listeners {
   }
 }
 
-function limitsOf({ kafka }: Config): KafkaLimits {
-  const limit = connectionLimit();
+function limitsOf({ kafka, memory }: Config): KafkaLimits {
   return {
     idleMsMax: kafka.connections_max_idle_ms,
-    connectionsMax: (nodeCount) => Math.min(connectionsMax, reserveForPeers(limit, nodeCount)),
-    bytesMax: kafka.socket_request_max_bytes,
+    bytesMax: Math.min(kafka.socket_request_max_bytes, largestRequestOf(memory)),
   };
 }
 

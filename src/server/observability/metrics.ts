@@ -25,6 +25,7 @@ export function createRegistry(sources: MetricSources): Registry {
   for (const group of [
     requestMetrics,
     accessMetrics,
+    memoryMetrics,
     clusterMetrics,
     healthMetrics,
     repairMetrics,
@@ -40,6 +41,33 @@ export function createRegistry(sources: MetricSources): Registry {
   ])
     for (const metric of group(sources)) registry.registerMetric(metric);
   return registry;
+}
+
+function memoryMetrics({ broker: { budgets, settings } }: MetricSources): Metric[] {
+  const { descriptors, ...pools } = budgets;
+  const perPool = (field: "used" | "capacity" | "evictions") => () =>
+    Object.entries(pools).map(([name, budget]): Sample => [name, budget[field]]);
+  return [
+    gauge("memory_limit_bytes", "server.memory_limit.", () => settings.memory?.limit ?? 0),
+    gauge("memory_pool_used_bytes", "Memory that a pool holds.", perPool("used"), "pool"),
+    gauge("memory_pool_capacity_bytes", "Size of a pool.", perPool("capacity"), "pool"),
+    counter(
+      "memory_pool_evictions_total",
+      "Connections, streams and buffers that a pool has evicted.",
+      perPool("evictions"),
+      "pool",
+    ),
+    gauge(
+      "client_descriptors",
+      "Client connections of all listeners, after login.",
+      () => descriptors.used,
+    ),
+    gauge(
+      "client_descriptors_max",
+      "How many the open file limit allows.",
+      () => descriptors.capacity,
+    ),
+  ];
 }
 
 function accessMetrics({ broker, audit, quotas }: MetricSources): Metric[] {

@@ -1,6 +1,7 @@
 // Types shared by the peer transport and its connections.
 
 import type { Socket } from "bun";
+import type { Budget } from "../../base/budget.ts";
 import { isLoopback } from "../../base/address.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Log } from "../observability/log.ts";
@@ -44,6 +45,8 @@ export interface PeerOptions {
   readonly port: number;
   readonly sink: PeerSink;
   readonly log: Log;
+  /** Shares the memory for queued frames among the connections. By default each has a fixed limit. */
+  readonly budget?: Budget | undefined;
 }
 
 /** The parts of the transport that every connection uses. */
@@ -51,6 +54,7 @@ export interface TransportShared {
   readonly self: PeerSelf;
   readonly channel: Channel;
   readonly pool: AssemblyPool;
+  readonly budget: Budget | undefined;
   readonly sink: PeerSink;
   readonly log: Log;
   /** Passes a frame from an authenticated peer to the sink. */

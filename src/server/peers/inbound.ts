@@ -47,7 +47,10 @@ export class InboundConnection implements FrameSink {
   constructor(transport: InboundOwner, socket: InboundSocket) {
     this.#transport = transport;
     this.#socket = socket;
-    this.#outbox = new Outbox(transport.self.tls === null);
+    this.#outbox = new Outbox(
+      transport,
+      `responses to ${socket.remoteAddress}:${socket.remotePort}`,
+    );
     this.#decoder = new FrameDecoder(this, transport.pool, peerHelloBytesMax);
     this.#deadline = setTimeout(() => this.close(), peerHandshakeMs);
     socket.setNoDelay(true);
@@ -149,6 +152,7 @@ export class InboundConnection implements FrameSink {
     this.#closed = true;
     if (this.#deadline !== null) clearTimeout(this.#deadline);
     this.#decoder.release();
+    this.#outbox.clear();
     this.#transport.removeInbound(this);
   }
 }

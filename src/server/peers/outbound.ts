@@ -61,7 +61,7 @@ export class OutboundConnection implements FrameSink {
   isRejected = false;
   /** Errors already logged since the connection was last up. */
   readonly #loggedErrors = new Set<string>();
-  outbox: Outbox;
+  readonly outbox: Outbox;
   isDirty = false;
   /** The peer's identity while the connection is up. */
   peer: Identity | null = null;
@@ -69,7 +69,7 @@ export class OutboundConnection implements FrameSink {
   constructor(transport: OutboundOwner, address: PeerAddress) {
     this.#transport = transport;
     this.#address = address;
-    this.outbox = new Outbox(transport.self.tls === null);
+    this.outbox = new Outbox(transport, `${transport.channel} to ${address.host}:${address.port}`);
   }
 
   expect(node: NodeId | null): void {
@@ -265,7 +265,7 @@ export class OutboundConnection implements FrameSink {
     this.#attempt = null;
     this.#socket = null;
     this.peer = null;
-    this.outbox = new Outbox(this.#transport.self.tls === null);
+    this.outbox.clear();
     socket?.end();
   }
 

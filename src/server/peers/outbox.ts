@@ -5,6 +5,8 @@ import type { Socket } from "bun";
 import { assert } from "../../base/assert.ts";
 import { peerBacklogBytesMax, peerFrameBytesMax } from "../../base/limits.ts";
 import { sendTo } from "../../storage/storage.ts";
+import type { Budget } from "../../base/budget.ts";
+import type { TransportShared } from "./contract.ts";
 import { descriptorOf } from "../sockets/descriptor.ts";
 
 const bytesMin = 16 * 1024;
@@ -12,6 +14,8 @@ const bytesMin = 16 * 1024;
 const retainedBytesMax = 4 * 1024 * 1024;
 /** Parts of at least this size are written without waiting for the flush. */
 const directWriteBytesMin = 64 * 1024;
+/** A connection may always queue this much. */
+const unchargedBytesMax = 256 * 1024;
 const empty = new Uint8Array(0);
 
 export class Outbox {
@@ -21,10 +25,16 @@ export class Outbox {
   #start = 0;
   #end = 0;
   readonly #isPlaintext: boolean;
+  readonly #budget: Budget | undefined;
+  readonly #owner: string;
+  #chargedBytes = 0;
 
-  /** A TLS socket must not be written through its file descriptor. */
-  constructor(isPlaintext: boolean) {
-    this.#isPlaintext = isPlaintext;
+  /** `owner` names the connection in the budget. */
+  constructor({ self, budget }: Pick<TransportShared, "self" | "budget">, owner: string) {
+    // A TLS socket must not be written through its file descriptor.
+    this.#isPlaintext = self.tls === null;
+    this.#budget = budget;
+    this.#owner = owner;
   }
 
   get pending(): number {
@@ -39,6 +49,8 @@ export class Outbox {
     // Forwarded requests and their responses have sizes that a client chooses.
     if (length > peerFrameBytesMax) return false;
     if (this.pending + 4 + length > peerBacklogBytesMax) return false;
+    if (this.#chargedBytes > 0 && this.#budget?.canCharge(this.#owner, length) === false)
+      return false;
     this.#reserve(4);
     const bytes = this.#bytes;
     bytes[this.#end] = length >>> 24;
@@ -53,7 +65,22 @@ export class Outbox {
       this.#bytes.set(rest, this.#end);
       this.#end += rest.byteLength;
     }
+    this.#updateCharge();
     return true;
+  }
+
+  /** Discards the queued frames after the connection has closed. */
+  clear(): void {
+    this.#start = 0;
+    this.#end = 0;
+    this.#bytes = new Uint8Array(bytesMin);
+    this.#updateCharge();
+  }
+
+  #updateCharge(): void {
+    const bytes = this.pending > unchargedBytesMax ? this.pending : 0;
+    this.#budget?.charge(this.#owner, bytes - this.#chargedBytes);
+    this.#chargedBytes = bytes;
   }
 
   /** Writes the buffered bytes followed by `part`, and returns the unsent rest of `part`. */
@@ -73,6 +100,7 @@ export class Outbox {
     if (this.pending === 0) return;
     const written = socket.write(this.#bytes, this.#start, this.pending);
     if (written > 0) this.#start += written;
+    this.#updateCharge();
     if (this.#start < this.#end) return;
     this.#start = 0;
     this.#end = 0;

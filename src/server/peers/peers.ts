@@ -23,7 +23,8 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
   readonly channel: Channel;
   readonly sink: PeerSink;
   readonly log: Log;
-  readonly pool = new AssemblyPool();
+  readonly pool: AssemblyPool;
+  readonly budget: PeerOptions["budget"];
   self: PeerSelf;
   /** The configured address that turned out to be this node's own. */
   ownAddress: PeerAddress | null = null;
@@ -49,13 +50,15 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
   }
 
   private constructor(
-    { self, channel, host, port, sink, log }: PeerOptions,
+    { self, channel, host, port, sink, log, budget }: PeerOptions,
     parent: PeerTransport | null,
   ) {
     this.self = self;
     this.channel = channel;
     this.sink = sink;
     this.log = log;
+    this.budget = budget;
+    this.pool = parent?.pool ?? new AssemblyPool(4 * (budget?.capacity ?? Infinity));
     this.#unauthenticated = parent === null ? new Set() : parent.#unauthenticated;
     this.#listener = parent === null ? this.#listen(host, port) : parent.#listener;
   }
@@ -96,9 +99,9 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
 
   /** Returns a transport with its own connections to the same peers, on the same port. */
   addChannel(channel: Channel, sink: PeerSink): PeerTransport {
-    const { self, port, log } = this;
+    const { self, port, log, budget } = this;
     const transport = new PeerTransport(
-      { self, channel, host: this.#listener.hostname, port, sink, log },
+      { self, channel, host: this.#listener.hostname, port, sink, log, budget },
       this,
     );
     this.#channels.push(transport);

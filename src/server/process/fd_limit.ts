@@ -3,7 +3,7 @@
 
 import { readFileSync } from "node:fs";
 
-/** Reserved for segments, indexes, peer handshakes and HTTP connections. */
+/** Reserved for segments, indexes, peer handshakes, and HTTP connections that no scan has found yet. */
 const reservedDescriptors = 256;
 /** The control, data and request channels each have a connection in both directions. */
 const descriptorsPerPeer = 6;

@@ -33,6 +33,11 @@ export class PeriodicGc {
     this.#dueAt = this.#lastAt + largeIntervalMs;
   }
 
+  collectNow(): void {
+    this.#lastAt = this.#clock();
+    this.#collect(true);
+  }
+
   /** Call on every tick of the thread. */
   tick(): void {
     const now = this.#clock();

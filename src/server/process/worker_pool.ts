@@ -1,5 +1,6 @@
-// Runs tasks on Bun Workers, first come first served. A worker starts on first use, and the next
-// task replaces one that has crashed. `serveTasks` is the worker's side.
+// Runs tasks on Bun Workers. An owner's tasks start in order, and the owner that has recently used the
+// least worker time goes first. A worker starts on first use, and the next task replaces one that has
+// crashed. `serveTasks` is the worker's side.
 
 import { library, libraryPath } from "../../storage/storage.ts";
 import { type WorkerName, workerUrl } from "./worker_url.ts";
@@ -7,6 +8,8 @@ import { type WorkerName, workerUrl } from "./worker_url.ts";
 export interface PoolOptions<Task> {
   /** Default: 1. */
   readonly workersMax?: number;
+  /** Workers that one owner may occupy. Default: all. */
+  readonly workersPerOwnerMax?: number;
   /** Whether a worker gets each task at once, in order, instead of waiting until it is idle. */
   readonly isPipelined?: boolean;
   /** Passed to the worker's `serveTasks` when it starts. */
@@ -33,9 +36,14 @@ export class WorkerError extends Error {
   }
 }
 
+interface Job<Result> extends PromiseWithResolvers<Result> {
+  readonly owner: string;
+  startedAt: number;
+}
+
 interface Member<Result> {
   readonly worker: Worker;
-  readonly running: Map<number, PromiseWithResolvers<Result>>;
+  readonly running: Map<number, Job<Result>>;
   hasStarted: boolean;
   /** Checks the limits of the running task, or ends the idle worker. */
   timer?: Timer;
@@ -44,12 +52,17 @@ interface Member<Result> {
 /** The ID of the message that starts a worker, and of its response. */
 const setupId = 0;
 const checkIntervalMs = 10;
+/** Worker time that an owner has used counts half after this long. */
+const halfLifeMs = 10_000;
 
 export class WorkerPool<Task extends object, Result> {
   readonly #name: WorkerName;
   readonly #options: PoolOptions<Task>;
   readonly #members = new Set<Member<Result>>();
-  readonly #queue: [Task, PromiseWithResolvers<Result>][] = [];
+  /** By owner. No queue is empty. */
+  readonly #queues = new Map<string, [Task, Job<Result>][]>();
+  readonly #usedMs = new Map<string, number>();
+  #decayedAt = 0;
   #lastId = setupId;
 
   constructor(name: WorkerName, options: PoolOptions<Task> = {}) {
@@ -59,35 +72,73 @@ export class WorkerPool<Task extends object, Result> {
 
   /** Queued and running tasks. The caller must bound this. */
   get taskCount(): number {
-    return [...this.#members].reduce((sum, { running }) => sum + running.size, this.#queue.length);
+    const queued = this.#queues.values().reduce((sum, { length }) => sum + length, 0);
+    return this.#members.values().reduce((sum, { running }) => sum + running.size, queued);
   }
 
   /** Rejects with a `WorkerError`. */
-  run(task: Task): Promise<Result> {
-    const resolvers = Promise.withResolvers<Result>();
-    this.#queue.push([task, resolvers]);
+  run(task: Task, owner = ""): Promise<Result> {
+    const job = { ...Promise.withResolvers<Result>(), owner, startedAt: 0 };
+    const queue = this.#queues.get(owner) ?? [];
+    this.#queues.set(owner, queue);
+    queue.push([task, job]);
     this.#dispatch();
-    return resolvers.promise;
+    return job.promise;
   }
 
   /** Terminates the workers. Their tasks and the queued ones never settle. */
   stop(): void {
-    this.#queue.length = 0;
+    this.#queues.clear();
     for (const member of this.#members) this.#remove(member);
   }
 
   #dispatch(): void {
     const { workersMax = 1, isPipelined, prepare } = this.#options;
-    for (let next = this.#queue[0]; next !== undefined; next = this.#queue[0]) {
+    for (;;) {
       const available = this.#members.values().find((each) => isPipelined || !each.running.size);
       if (available === undefined && this.#members.size >= workersMax) return;
+      const [queued, job] = this.#takeNext() ?? [];
+      if (queued === undefined || job === undefined) return;
       const member = available ?? this.#start();
-      const task = prepare?.(next[0]) ?? next[0];
-      this.#queue.shift();
-      member.running.set(++this.#lastId, next[1]);
+      const task = prepare?.(queued) ?? queued;
+      job.startedAt = performance.now();
+      member.running.set(++this.#lastId, job);
       member.worker.postMessage([this.#lastId, task], transferList(task));
       this.#enforceLimits(member);
     }
+  }
+
+  #takeNext(): [Task, Job<Result>] | undefined {
+    const { workersPerOwnerMax } = this.#options;
+    const usedMs = (owner: string): number => this.#usedMs.get(owner) ?? 0;
+    let next: string | undefined;
+    for (const owner of this.#queues.keys()) {
+      if (next !== undefined && usedMs(owner) >= usedMs(next)) continue;
+      if (workersPerOwnerMax === undefined || this.#workersOf(owner) < workersPerOwnerMax)
+        next = owner;
+    }
+    if (next === undefined) return undefined;
+    const queue = this.#queues.get(next);
+    if (queue?.length === 1) this.#queues.delete(next);
+    return queue?.shift();
+  }
+
+  #workersOf(owner: string): number {
+    const isUsing = ({ running }: Member<Result>) =>
+      running.values().some((job) => job.owner === owner);
+    return [...this.#members].filter(isUsing).length;
+  }
+
+  #chargeTime({ owner, startedAt }: Job<Result>): void {
+    const now = performance.now();
+    if (now - this.#decayedAt > halfLifeMs) {
+      const factor = 2 ** ((this.#decayedAt - now) / halfLifeMs);
+      this.#decayedAt = now;
+      for (const [each, ms] of this.#usedMs)
+        if (ms * factor < 1) this.#usedMs.delete(each);
+        else this.#usedMs.set(each, ms * factor);
+    }
+    this.#usedMs.set(owner, (this.#usedMs.get(owner) ?? 0) + now - startedAt);
   }
 
   #start(): Member<Result> {
@@ -98,7 +149,9 @@ export class WorkerPool<Task extends object, Result> {
     worker.onmessage = ({ data: [id, result] }: MessageEvent<[number, Result]>) => {
       if (!this.#members.has(member)) return;
       member.hasStarted = true;
-      member.running.get(id)?.resolve(result);
+      const job = member.running.get(id);
+      if (job !== undefined) this.#chargeTime(job);
+      job?.resolve(result);
       member.running.delete(id);
       this.#enforceLimits(member);
       this.#dispatch();
@@ -135,7 +188,10 @@ export class WorkerPool<Task extends object, Result> {
     if (!this.#remove(member)) return;
     const error = new WorkerError(message, member.hasStarted);
     this.#options.onFailure?.(error);
-    for (const { reject } of member.running.values()) reject(error);
+    for (const job of member.running.values()) {
+      this.#chargeTime(job);
+      job.reject(error);
+    }
     this.#dispatch();
   }
 

@@ -27,35 +27,54 @@ export interface RenderTask {
 
 export type RenderResult = Rendered | { readonly missing: readonly SchemaId[] };
 
-const limits = { taskMsMax: 5000, growthBytesMax: 512 * 1024 * 1024, idleMsMax: 60_000 };
+const limits = { taskMsMax: 5000, idleMsMax: 60_000 };
+/** The range of the memory limit of one task. */
+const growthBytes = { min: 128 * 1024 * 1024, max: 512 * 1024 * 1024 };
 /** Leaves most cores to the data thread and the storage engine. */
 const workersMax = Math.min(4, Math.ceil(availableParallelism() / 4));
 
 const pools: Partial<Record<"scan" | "render", WorkerPool<ScanTask | RenderTask, unknown>>> = {};
 
 /** Transfers `task.batches`. A request runs one task at a time, which bounds the queue. */
-async function run<Result>(task: ScanTask | RenderTask, remedy: string): Promise<Result> {
+async function run<Result>(
+  session: Session,
+  task: ScanTask | RenderTask,
+  remedy: string,
+): Promise<Result> {
+  const {
+    owner,
+    gateway: { budgets },
+  } = session;
+  const growthBytesMax = Math.min(
+    Math.max(budgets.workers.capacity, growthBytes.min),
+    growthBytes.max,
+  );
   const pool = (pools[task.kind] ??= new WorkerPool("record", {
     workersMax,
-    limits,
+    limits: { ...limits, growthBytesMax },
     setup: libraryPath(),
     onFailure: () => (recordStats.terminations += 1),
   }));
   recordStats.tasks[task.kind] += 1;
+  // A page waits here after its poll has stopped, and rendering multiplies it.
+  const bytes = task.kind === "render" ? 3 * task.batches.length : 0;
+  budgets.responses.charge(owner, bytes);
   try {
-    return (await pool.run(task)) as Result; // proof: the worker ran that task
+    return (await pool.run(task, owner)) as Result; // proof: the worker ran that task
   } catch (error) {
     if (!(error instanceof WorkerError && error.hasStarted)) throw error;
     throw new Problem(
       "too-expensive",
       `a record was abandoned, because ${error.message}. ${remedy}`,
     );
+  } finally {
+    budgets.responses.charge(owner, -bytes);
   }
 }
 
-export async function runScan(task: ScanTask): Promise<ScanResult> {
+export async function runScan(session: Session, task: ScanTask): Promise<ScanResult> {
   const remedy = `Simplify the expression, or narrow the search. It stopped in partition ${task.partition} after offset ${task.start}.`;
-  const result = await run<ScanResult | { readonly error: string }>(task, remedy);
+  const result = await run<ScanResult | { readonly error: string }>(session, task, remedy);
   if (!("error" in result)) return result;
   throw new Problem(
     "validation",
@@ -79,7 +98,7 @@ export async function renderPage(
     const batches = new Uint8Array(Bun.concatArrayBuffers(page.batches));
     const { partitions } = page;
     const task = { kind: "render", batches, partitions, layout, formats, schemas } as const;
-    return run<RenderResult>(task, "Request fewer records, or another format.");
+    return run<RenderResult>(session, task, "Request fewer records, or another format.");
   };
   let result: RenderResult = await (isSmall && !needsSchemas
     ? render(recordsOf(page), layout, formats)

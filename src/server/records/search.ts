@@ -162,7 +162,7 @@ export class Search {
 
   async #scan(window: OffsetRange, batches: Uint8Array, aborted: ScanTask["aborted"]) {
     const { filter, formats, limit, order } = this.#options;
-    const result = await runScan({
+    const result = await runScan(this.#session, {
       kind: "scan",
       ...{ ...window, batches, aborted, filter, formats },
       schemas: this.#schemas,

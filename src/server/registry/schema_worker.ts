@@ -1,5 +1,7 @@
-// Runs schema tasks in a Worker, one at a time, and terminates the Worker if a task exceeds a limit.
+// Runs schema tasks in a Worker, and terminates it if a task exceeds a limit. An owner runs one task at
+// a time, and a second Worker starts if another owner would have to wait for it.
 
+import { Budget } from "../../base/budget.ts";
 import { RegistryCode, RegistryError } from "../../registry/contract.ts";
 import type { Outcome, RunTask, Tasks } from "../../registry/formats/tasks.ts";
 import { type WorkerError, WorkerPool } from "../process/worker_pool.ts";
@@ -19,25 +21,34 @@ const defaultLimits = {
 export class SchemaWorker {
   /** Tasks that exceeded a limit. */
   terminations = 0;
-  readonly #queuedMax: number;
+  readonly #tasks: Budget;
   readonly #pool: WorkerPool<SchemaTask, Outcome<unknown>>;
 
   constructor(overrides: Partial<typeof defaultLimits> = {}) {
     const limits = { ...defaultLimits, ...overrides };
-    this.#queuedMax = limits.queuedMax;
-    this.#pool = new WorkerPool("schema", { limits, onFailure: () => (this.terminations += 1) });
+    this.#tasks = new Budget(limits.queuedMax);
+    this.#pool = new WorkerPool("schema", {
+      limits,
+      workersMax: 2,
+      workersPerOwnerMax: 1,
+      onFailure: () => (this.terminations += 1),
+    });
   }
 
-  readonly run: RunTask = async (name, ...args) => {
-    if (this.#pool.taskCount >= this.#queuedMax)
-      throw new RegistryError(
-        RegistryCode.busy,
-        "Too many schemas are waiting to be parsed. Retry later.",
-      );
-    const outcome = await this.#pool.run({ name, args }).catch(outcomeOf);
-    if (outcome.kind === "ok") return outcome.value as ReturnType<Tasks[typeof name]>; // proof: the worker ran that task
-    throw new RegistryError(RegistryCode.invalidSchema, `Invalid schema: ${outcome.message}`);
-  };
+  runnerFor(owner: string): RunTask {
+    return async (name, ...args) => {
+      if (this.#tasks.heldBy(owner) > 0 && !this.#tasks.canCharge(owner, 1))
+        throw new RegistryError(
+          RegistryCode.busy,
+          "Too many schemas are waiting to be parsed. Retry later.",
+        );
+      this.#tasks.charge(owner, 1);
+      const running = this.#pool.run({ name, args }, owner);
+      const outcome = await running.finally(() => this.#tasks.charge(owner, -1)).catch(outcomeOf);
+      if (outcome.kind === "ok") return outcome.value as ReturnType<Tasks[typeof name]>; // proof: the worker ran that task
+      throw new RegistryError(RegistryCode.invalidSchema, `Invalid schema: ${outcome.message}`);
+    };
+  }
 
   /** Abandons all tasks. */
   stop(): void {

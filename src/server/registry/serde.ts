@@ -16,7 +16,7 @@ import {
 import { Problem } from "../gateway/problems.ts";
 import type { Session } from "../gateway/session.ts";
 import { findReadable } from "./access.ts";
-import { loadRegistry } from "./loader.ts";
+import { registryOf } from "./loader.ts";
 
 /** Null if the bytes are not framed. An unknown GUID has no `id`. */
 export type Decoded =
@@ -32,7 +32,7 @@ export type Schemas = ReadonlyMap<
 
 /** Reads the registry's log only if an ID is unknown. */
 async function stateWith(session: Session, ids: readonly SchemaId[]) {
-  const registry = await loadRegistry(session.gateway);
+  const registry = await registryOf(session);
   const isCached = ids.every((id) => findReadable(session, registry.store.state, id) !== undefined);
   return isCached ? registry.store.state : registry.current();
 }
@@ -71,7 +71,7 @@ export async function decodeFramed(
   const byId = Map.groupBy(entries, ({ bytes }) => schemaIdOf(bytes));
   byId.delete(noSchemaId);
   if (byId.size === 0) return results;
-  const registry = await loadRegistry(session.gateway);
+  const registry = await registryOf(session);
   const state = await stateWith(session, [...byId.keys()]);
   let charsLeft: number = registryLimits.decodedBytesMax;
   for (const [id, group] of byId) {
@@ -117,7 +117,7 @@ export async function encodeFramed(
 ) {
   const { subject, version: requested = latestVersion, message = null } = target;
   session.authorize("Describe", "Subject", subject);
-  const registry = await loadRegistry(session.gateway);
+  const registry = await registryOf(session);
   const state = await registry.current();
   const schema = state.requireVersion(subject, requested);
   const { id, version } = schema;

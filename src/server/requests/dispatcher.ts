@@ -3,7 +3,8 @@
 import type { Address } from "../../base/address.ts";
 import { assert } from "../../base/assert.ts";
 import { none } from "../../base/ids.ts";
-import { frameOverheadBytes, httpRequestsMax, httpWaitingBytesMax } from "../../base/limits.ts";
+import { frameOverheadBytes, gatewayRequestBytes } from "../../base/limits.ts";
+import { ownerOf } from "../../contracts/host/memory_plan.ts";
 import type { Call } from "../../contracts/host/node_contract.ts";
 import { gatewayApiKeys } from "../../core/node/node.ts";
 import { apis } from "../../wire/apis.ts";
@@ -33,7 +34,6 @@ export class Dispatcher implements ClientConnection, RequestHandler {
   #nextOrder = 0;
   /** Produce requests waiting for disk credit, in arrival order. */
   readonly #queue: { readonly bytes: number; readonly run: () => void }[] = [];
-  #queuedBytes = 0;
 
   /** `advertised` is the Kafka address that Metadata responses give for this node. */
   constructor(host: Host, advertised: Address) {
@@ -42,11 +42,23 @@ export class Dispatcher implements ClientConnection, RequestHandler {
     this.#connection = host.addConnection(this);
   }
 
+  /** For requests of other nodes. The gateway charges its own. */
+  readonly forwarded: RequestHandler = {
+    submit: (request) => {
+      const { requests } = this.#host.budgets;
+      const owner = ownerOf(request.caller);
+      const generic: ApiRequest = request;
+      const bytes =
+        gatewayRequestBytes + (isProduce(generic) ? recordBytesOf(generic.body.topics) : 0);
+      if (!requests.makeRoom(owner, bytes)) return Promise.resolve({ kind: "busy" });
+      requests.charge(owner, bytes);
+      return this.submit(request).finally(() => requests.charge(owner, -bytes));
+    },
+  };
+
   submit<N extends RequestName>(request: ApiRequest<N>): Promise<RequestResult<N>> {
     return new Promise((resolve) => {
       if (request.signal?.aborted) return resolve({ kind: "canceled" });
-      if (this.#pending.size + this.#queue.length >= httpRequestsMax)
-        return resolve({ kind: "busy" });
       const complete = resolve as Complete; // proof: the handler of N replies with the response of N
       if (isProduce(request)) this.#enqueue(request, complete);
       else this.#callCancelable(request, complete);
@@ -63,15 +75,12 @@ export class Dispatcher implements ClientConnection, RequestHandler {
 
   #enqueue(request: ApiRequest<"Produce">, complete: Complete): void {
     const bytes = 2 * recordBytesOf(request.body.topics) + frameOverheadBytes;
-    if (this.#queue.length > 0 && this.#queuedBytes + bytes > httpWaitingBytesMax)
-      return complete({ kind: "busy" });
     this.producesInFlight += 1;
     const run = (): void =>
       this.#call(this.#connection, request, (result) => {
         this.producesInFlight -= 1;
         complete(result);
       });
-    this.#queuedBytes += bytes;
     if (this.#queue.push({ bytes, run }) === 1) this.resume();
   }
 
@@ -79,7 +88,6 @@ export class Dispatcher implements ClientConnection, RequestHandler {
     for (let next = this.#queue[0]; next !== undefined; next = this.#queue[0]) {
       if (!this.#host.canAppend(next.bytes)) return this.#host.waitForDisk(this);
       this.#queue.shift();
-      this.#queuedBytes -= next.bytes;
       next.run();
     }
   }
@@ -90,6 +98,7 @@ export class Dispatcher implements ClientConnection, RequestHandler {
     const fail = (kind: FailureReason): void => this.#complete(order, { kind });
     const cancel = (): void => fail("canceled");
     const connection: ClientConnection = {
+      owner: ownerOf(request.caller),
       respond: (call, response) => this.respond(call, response),
       close: () => fail("too-large"),
       flush() {},

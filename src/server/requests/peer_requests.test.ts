@@ -3,6 +3,7 @@
 import { afterEach, beforeEach, expect, spyOn, test } from "bun:test";
 import { until } from "../../../test/harness/until.ts";
 import { type NodeId, nodeId, noTopicId, offset, partitionIndex } from "../../base/ids.ts";
+import { Budget } from "../../base/budget.ts";
 import { peerBacklogBytesMax, peerPingsMissedMax, peerRequestsMax } from "../../base/limits.ts";
 import { resolveLibrary, Store } from "../../storage/storage.ts";
 import { PeerTransport } from "../peers/peers.ts";
@@ -134,10 +135,12 @@ test("server: an unresponsive peer is disconnected, which cancels its side of th
   await canceled();
 });
 
-test("server: the number of requests in flight to a peer is bounded", async () => {
-  for (let i = 0; i < peerRequestsMax; i += 1) void send();
+test("server: the number of requests in flight to a peer is bounded for each owner", async () => {
+  const share = new Budget(peerRequestsMax).roomFor("any");
+  for (let i = 0; i < share; i += 1) void send();
   expect(await send()).toEqual({ kind: "busy" });
-  await arrived(peerRequestsMax);
+  void send({ ...produce(new Uint8Array(1)), caller: { principal: "User:b", clientAddress: "" } });
+  await arrived(share + 1);
 });
 
 test("server: a full request channel neither blocks nor delays replication", async () => {

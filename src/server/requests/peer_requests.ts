@@ -7,6 +7,8 @@
 
 import { PeerRequest, PeerRequestKind as Kind } from "../../../proto/records/peer_request.ts";
 import type { MessageOf } from "../../../proto/schema.ts";
+import { Budget } from "../../base/budget.ts";
+import { ownerOf } from "../../contracts/host/memory_plan.ts";
 import { assert } from "../../base/assert.ts";
 import { type NodeId, none } from "../../base/ids.ts";
 import { peerFrameBytesMax, peerPingsMissedMax, peerRequestsMax } from "../../base/limits.ts";
@@ -39,6 +41,8 @@ interface PendingRequest {
 class PeerState {
   /** Our requests to the peer, by ID. */
   readonly pending = new Map<number, PendingRequest>();
+  /** Their count by owner. */
+  readonly shares = new Budget(peerRequestsMax);
   /** The peer's requests that this node is executing, by ID. */
   readonly serving = new Map<number, AbortController>();
   /** Pings sent since the last response of any kind. */
@@ -67,7 +71,8 @@ export class PeerRequests implements PeerSink {
     return new Promise((resolve) => {
       if (signal?.aborted) return resolve({ kind: "canceled" });
       if (this.#transport.identityOf(node) === null) return resolve({ kind: "unreachable" });
-      const { pending } = this.#stateOf(node);
+      const { pending, shares } = this.#stateOf(node);
+      const owner = ownerOf(request.caller);
       const id = this.#nextId;
       this.#nextId += 1;
       const header = { apiKey: api.key, apiVersion: version, expectedEnd, atMostOnce };
@@ -79,14 +84,15 @@ export class PeerRequests implements PeerSink {
         traceparent: request.caller.traceparent ?? "",
       });
       if (frame.byteLength > peerFrameBytesMax) return resolve({ kind: "too-large" });
-      if (pending.size >= peerRequestsMax || !this.#transport.send(node, [frame]))
+      if (!shares.canCharge(owner, 1) || !this.#transport.send(node, [frame]))
         return resolve({ kind: "busy" });
       const complete = (result: RequestResult): void => {
-        pending.delete(id);
+        if (pending.delete(id)) shares.charge(owner, -1);
         signal?.removeEventListener("abort", cancel);
         resolve(result as RequestResult<N>); // proof: decoded with the table of N
       };
       const cancel = (): void => this.#cancel(node, id, "canceled");
+      shares.charge(owner, 1);
       pending.set(id, { api, version, complete });
       signal?.addEventListener("abort", cancel);
       this.#transport.flush();

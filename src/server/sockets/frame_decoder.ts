@@ -9,7 +9,13 @@ import { requestBytesMax } from "../../base/limits.ts";
 /** Buffers for frames that span chunks, shared by all connections of a listener. */
 export class AssemblyPool {
   readonly #free: Uint8Array[] = [];
+  readonly #bytesMax: number;
   #bytes = 0;
+
+  /** Keeps unused buffers of up to an eighth of `budgetBytes`. */
+  constructor(budgetBytes = Infinity) {
+    this.#bytesMax = Math.min(pooledBytesMax, budgetBytes / 8);
+  }
 
   /** Returns a buffer of at least `atLeast` bytes. Small buffers are allocated to size. */
   acquire(atLeast: number): Uint8Array {
@@ -17,6 +23,7 @@ export class AssemblyPool {
     for (let i = this.#free.length - 1; i >= 0; i -= 1) {
       const buffer = this.#free[i];
       if (buffer === undefined || buffer.byteLength < atLeast) continue;
+      if (buffer.byteLength > Math.max(4 * atLeast, roundedBytesMax)) continue;
       this.#free.splice(i, 1);
       this.#bytes -= buffer.byteLength;
       return buffer;
@@ -27,8 +34,8 @@ export class AssemblyPool {
 
   release(buffer: Uint8Array): void {
     if (buffer.byteLength < pooledBytesMin) return;
-    if (this.#bytes + buffer.byteLength > pooledBytesMax || this.#free.length >= pooledBuffersMax)
-      return;
+    if (this.#bytes + buffer.byteLength > this.#bytesMax || this.#free.length >= pooledBuffersMax)
+      return freeBuffer(buffer);
     this.#free.push(buffer);
     this.#bytes += buffer.byteLength;
   }
@@ -41,10 +48,13 @@ const pooledBytesMin = 64 * 1024;
 /** The smallest frame that is read directly from the socket, and the most read in one event. */
 const pulledFrameBytesMin = 128 * 1024;
 const pulledBytesMax = 4 * 1024 * 1024;
+/** A buffer is at most this large unless its frame needs it. Smaller ones are powers of two. */
+const roundedBytesMax = 2 * 1024 * 1024;
 /** Initial size of an assembly buffer. */
 const assemblyBytesMin = 64;
 
 function roundUp(bytes: number): number {
+  if (bytes > roundedBytesMax) return Math.ceil(bytes / roundedBytesMax) * roundedBytesMax;
   let size = pooledBytesMin;
   while (size < bytes) size *= 2;
   return size;
@@ -87,9 +97,11 @@ export class FrameDecoder {
     return this.#assembly !== null;
   }
 
-  /** Received bytes of the frame that is being assembled, without its length prefix. */
+  /** Memory that received bytes occupy. It grows with them, not with the announced length. */
   get bufferedBytes(): number {
-    return Math.max(0, this.#filled - 4);
+    let bytes = this.#assembly?.byteLength ?? 0;
+    for (const { buffer } of this.#backlog) bytes += buffer.byteLength;
+    return bytes;
   }
 
   /** Takes ownership of the chunk and its entire underlying buffer. */

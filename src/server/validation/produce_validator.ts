@@ -19,9 +19,9 @@ import { noTopicId } from "../../base/ids.ts";
 import {
   decompressedBatchBytesMax,
   decompressedRequestBytesMax,
-  deferredProduceBytesMax,
   requestBytesMax,
 } from "../../base/limits.ts";
+import { type Budgets, ownerOf } from "../../contracts/host/memory_plan.ts";
 import type { Call } from "../../contracts/host/node_contract.ts";
 import type { ClusterImage, Topic } from "../../core/metadata/metadata.ts";
 import { nativeCrc32c, summarizeBatch } from "../../storage/storage.ts";
@@ -33,7 +33,11 @@ import { checkSchemaIds, recheckSchemaIds, type SchemaSource } from "./schema_va
 import { runOnWorker, tryInline } from "./task_scheduler.ts";
 
 export interface ValidatorHost {
-  readonly broker: { readonly image: ClusterImage; readonly wall: number };
+  readonly broker: {
+    readonly image: ClusterImage;
+    readonly wall: number;
+    readonly budgets: Budgets;
+  };
   /** Hands a validated request to the broker. */
   submit(call: Call): void;
   /** Runs `submit` once the store can take `bytes`, then flushes responses and resumes listeners. */
@@ -75,7 +79,7 @@ const rejections = {
   },
   "too-large": {
     code: ErrorCode.MESSAGE_TOO_LARGE,
-    message: `the batch decompresses to more than ${decompressedBatchBytesMax / mebibyte} MiB; send smaller batches`,
+    message: `the batch decompresses to more than server.memory_limit allows, at most ${decompressedBatchBytesMax / mebibyte} MiB; send smaller batches`,
   },
   "over-budget": {
     code: ErrorCode.MESSAGE_TOO_LARGE,
@@ -94,15 +98,25 @@ export class ProduceValidator {
   /** Per slot: resolves when its newest deferred request has been submitted. */
   readonly #tails = new Map<number, Promise<void>>();
   #allSubmitted = Promise.resolve();
-  #deferredBytes = 0;
+  /** Bytes of deferred requests by owner. They count as request memory, even after a disconnect. */
+  readonly #deferredBytes = new Map<string, number>();
 
   constructor(host: ValidatorHost) {
     this.#host = host;
   }
 
-  /** While true, listeners hold back new Produce requests. */
-  get isFull(): boolean {
-    return this.#deferredBytes >= deferredProduceBytesMax;
+  /** While true, the owner's connections hold back new Produce requests. */
+  isFull(owner: string): boolean {
+    return (
+      this.#deferredBytes.has(owner) && !this.#host.broker.budgets.requests.canCharge(owner, 1)
+    );
+  }
+
+  #charge(owner: string, bytes: number): void {
+    this.#host.broker.budgets.requests.charge(owner, bytes);
+    const total = (this.#deferredBytes.get(owner) ?? 0) + bytes;
+    if (total === 0) this.#deferredBytes.delete(owner);
+    else this.#deferredBytes.set(owner, total);
   }
 
   /** Takes over `call.request`. Its batches only need to stay valid until this returns. */
@@ -196,7 +210,8 @@ export class ProduceValidator {
       entry.batch = new Uint8Array(entry.batch);
       bytes += entry.batch.length;
     }
-    this.#deferredBytes += bytes;
+    const owner = ownerOf(call);
+    this.#charge(owner, bytes);
     await Promise.all(predecessors);
 
     let budget = decompressedRequestBytesMax;
@@ -207,16 +222,16 @@ export class ProduceValidator {
         continue;
       }
       // Conversion can make a request grow, so only the oldest proceeds while memory is short.
-      if (this.isFull) await allEarlier;
+      if (this.isFull(owner)) await allEarlier;
       const { batch } = entry;
       const bytesMax = Math.min(entry.task.bytesMax, requestBytesMax - bytes + batch.length);
       const task = { ...entry.task, batch, bytesMax };
-      const result = this.tryInline(task) ?? (await runOnWorker(task));
+      const result = this.tryInline(task) ?? (await runOnWorker(task, owner));
       const worstCase = Math.min(decompressedBatchBytesMax, batch.length * compressionRatioMax);
       budget -= typeof result === "string" ? worstCase : result.decompressedBytes;
       applyResult(entry, result, call.summaries, validationResults);
       bytes += entry.batch.length - batch.length;
-      this.#deferredBytes += entry.batch.length - batch.length;
+      this.#charge(owner, entry.batch.length - batch.length);
     }
 
     // The schema may have just been registered through another node.
@@ -229,7 +244,7 @@ export class ProduceValidator {
     if (rechecks.length > 0) await Promise.all(rechecks);
 
     this.#host.whenWritable(bytes, () => {
-      this.#deferredBytes -= bytes;
+      this.#charge(owner, -bytes);
       for (const { slot } of entries) {
         if (this.#tails.get(slot) === submitted.promise) this.#tails.delete(slot);
       }

@@ -1,10 +1,16 @@
 // Decides where a batch task runs. A typical batch decompresses in less time than a round trip to
 // another thread takes, so it runs inline, within a budget per event loop turn. Everything else goes
-// to workers, which start on first use and run one task each, first come first served.
+// to workers, which start on first use and run one task each.
 
 import { availableParallelism } from "node:os";
 import { Codec } from "../../contracts/log/batch_summary.ts";
-import { batchWorkersMax, inlineBatchBytesMax, inlineBytesPerTurnMax } from "../../base/limits.ts";
+import { nodeOwner } from "../../contracts/host/memory_plan.ts";
+import {
+  batchWorkersMax,
+  decompressedBatchBytesMax,
+  inlineBatchBytesMax,
+  inlineBytesPerTurnMax,
+} from "../../base/limits.ts";
 import { batchCodec } from "../../wire/batch.ts";
 import { ExitCode } from "../process/exit.ts";
 import { type BatchTask, executeTask, type TaskResult } from "./batch_tasks.ts";
@@ -30,20 +36,38 @@ export function tryInline<T extends BatchTask>(task: T): TaskResult<T> | null {
   return result === "too-large" ? null : result;
 }
 
-const pool = new WorkerPool<BatchTask, unknown>("batch", {
-  workersMax: Math.min(batchWorkersMax, availableParallelism()),
-  // Posting a view would clone the whole buffer that it belongs to.
-  prepare: (task) => ({ ...task, batch: new Uint8Array(task.batch) }),
-  onFailure({ message }) {
-    process.stderr.write(`pyralog: bug in a batch worker: ${message}\n`);
-    process.exit(ExitCode.bug);
-  },
-});
+/** Fewer workers run if each would have less memory than this. */
+const workerBytesMin = 32 * 1024 * 1024;
+
+let pool = createPool(Infinity);
+
+/** Call before the first task. */
+export function sizeBatchWorkers(memoryBytes: number): void {
+  pool = createPool(memoryBytes);
+}
+
+function createPool(memoryBytes: number): WorkerPool<BatchTask, unknown> {
+  const affordable = Math.max(1, Math.floor(memoryBytes / workerBytesMin));
+  const workersMax = Math.min(batchWorkersMax, availableParallelism(), affordable);
+  return new WorkerPool("batch", {
+    workersMax,
+    setup: Math.min(decompressedBatchBytesMax, Math.floor(memoryBytes / workersMax)),
+    // Posting a view would clone the whole buffer that it belongs to.
+    prepare: (task) => ({ ...task, batch: new Uint8Array(task.batch) }),
+    onFailure({ message }) {
+      process.stderr.write(`pyralog: bug in a batch worker: ${message}\n`);
+      process.exit(ExitCode.bug);
+    },
+  });
+}
 
 /**
  * `task.batch` must stay unchanged until the result arrives. A request submits one task at a time,
  * which bounds the queue and makes a request with many large batches take turns with the others.
  */
-export function runOnWorker<T extends BatchTask>(task: T): Promise<TaskResult<T>> {
-  return pool.run(task) as Promise<TaskResult<T>>; // proof: the worker ran that task
+export function runOnWorker<T extends BatchTask>(
+  task: T,
+  owner = nodeOwner,
+): Promise<TaskResult<T>> {
+  return pool.run(task, owner) as Promise<TaskResult<T>>; // proof: the worker ran that task
 }

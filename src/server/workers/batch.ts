@@ -6,12 +6,14 @@ import { type BatchTask, executeTask, type TaskResult } from "../validation/batc
 
 let garbageBytes = 0;
 
-serveTasks<undefined, BatchTask, TaskResult<BatchTask>>(() => (task, respond) => {
-  const result = executeTask(task, decompressedBatchBytesMax);
+serveTasks<number, BatchTask, TaskResult<BatchTask>>((newBytesMax) => (task, respond) => {
+  // A stored batch must stay readable, even if a node with more memory accepted it.
+  const bytesMax = task.kind === "validate" ? newBytesMax : decompressedBatchBytesMax;
+  const result = executeTask(task, bytesMax);
   respond(result);
   // Left to itself, the collector lets several large outputs pile up.
-  garbageBytes += typeof result === "string" ? decompressedBatchBytesMax : result.decompressedBytes;
-  if (garbageBytes < decompressedBatchBytesMax / 2) return;
+  garbageBytes += typeof result === "string" ? bytesMax : result.decompressedBytes;
+  if (garbageBytes < newBytesMax / 2) return;
   garbageBytes = 0;
   Bun.gc(true);
 });

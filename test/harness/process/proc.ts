@@ -65,6 +65,11 @@ export function treeRssBytes(pid: number): number {
   return pages * pageBytes;
 }
 
+/** The most resident bytes that the process has had. */
+export function peakRssBytes(pid: number): number {
+  return 1024 * Number(/VmHWM:\s+(\d+)/.exec(readProc(`/proc/${pid}/status`) ?? "")?.[1]);
+}
+
 /** Open descriptors of one process. */
 export function descriptorCount(pid: number): number {
   try {

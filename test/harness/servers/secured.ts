@@ -52,6 +52,8 @@ export async function saslAuthenticate(connection: Connection, message: string) 
   };
 }
 
+const saltedPasswords = new Map<string, Buffer>();
+
 /** Returns the SCRAM-SHA-256 client-final message. `nonce` replaces the one that the server sent. */
 export function scramFinal(
   password: string,
@@ -60,7 +62,11 @@ export function scramFinal(
   nonce?: string,
 ): string {
   const [sent, salt = "", count] = serverFirst.split(",").map((each) => each.slice(2));
-  const salted = pbkdf2Sync(password, Buffer.from(salt, "base64"), Number(count), 32, "sha256");
+  const id = `${salt} ${count} ${password}`;
+  const salted =
+    saltedPasswords.get(id) ??
+    pbkdf2Sync(password, Buffer.from(salt, "base64"), Number(count), 32, "sha256");
+  saltedPasswords.set(id, salted);
   const key = createHmac("sha256", salted).update("Client Key").digest();
   const final = `c=biws,r=${nonce ?? sent}`;
   const signature = createHmac("sha256", createHash("sha256").update(key).digest())

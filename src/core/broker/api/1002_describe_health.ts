@@ -9,6 +9,8 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
+const holdersMax = 5;
+
 function handle(broker: Broker, call: Call<DescribeHealthRequest, DescribeHealthResponse>): void {
   const { health, clusterHealth, partitions, settings } = broker;
   broker.reply(call, {
@@ -20,6 +22,16 @@ function handle(broker: Broker, call: Call<DescribeHealthRequest, DescribeHealth
     ...health.repairProgress(),
     cluster: call.request.includeCluster ? clusterHealth.describe() : null,
     problems: clusterHealth.problems(call.request.includeCluster ? "cluster" : "local"),
+    pools: Object.entries(broker.budgets).map(([name, budget]) => ({
+      name,
+      capacity: budget.capacity,
+      used: Math.ceil(budget.used),
+      evictions: budget.evictions,
+      holders: budget
+        .holders()
+        .slice(0, holdersMax)
+        .map(({ owner, held }) => ({ owner, held: Math.ceil(held) })),
+    })),
   });
 }
 

@@ -20,6 +20,16 @@ const readFailureMs = 15_000;
 /** The disk is low if less than both of these is free. */
 const lowDisk = { ratio: 0.05, bytes: 2 * 1024 ** 3 };
 
+/** These pools do not drain by themselves. One owner alone cannot fill them this far. */
+const longLivedPools = [
+  "connections",
+  "descriptors",
+  "producers",
+  "groups",
+  "transactions",
+] as const;
+const fullPoolRatio = 0.85;
+
 interface Host extends Environment {
   readonly hasController: boolean;
   readonly partitions: Partitions;
@@ -206,6 +216,17 @@ export class NodeHealth {
       const example = nameOf(image, slot) + (read === undefined ? "" : ` at offset ${read.offset}`);
       const message = `${pluralWithExample(slots.length, "partition", example)} ${problem.reason}`;
       yield reason(problem.code, "unavailable", message, problem.remedy);
+    }
+    for (const name of longLivedPools) {
+      const budget = this.#host.budgets[name];
+      if (budget.used < fullPoolRatio * budget.capacity) continue;
+      const limit = name === "descriptors" ? "the open file limit" : "server.memory_limit";
+      yield reason(
+        "pool-full",
+        "degraded",
+        `the ${name} pool is nearly full; its largest holder is ${budget.holders()[0]?.owner}`,
+        `find the cause with "pyralog health --memory", or raise ${limit}`,
+      );
     }
     const { error } = partitions.remote.health();
     if (error !== null)

@@ -2,12 +2,7 @@
 // `[kafka]` section of node.toml. Every config that Kafka can update dynamically (KIP-226) can be
 // updated here too, except for listener and security configs.
 
-import {
-  connectionsMax,
-  fetchBytesMax,
-  fetchSessionsMax,
-  requestBytesMax,
-} from "../../../base/limits.ts";
+import { fetchBytesMax, fetchSessionsMax, requestBytesMax } from "../../../base/limits.ts";
 import {
   any,
   atLeast,
@@ -317,7 +312,7 @@ const dynamicConfigs: readonly ConfigSpec[] = [
     "int",
     intMax,
     atLeast(0),
-    `Maximum Kafka connections, capped at ${connectionsMax} and by the open file limit.`,
+    "Maximum Kafka connections. server.memory_limit and the open file limit also bound them.",
   ),
   dynamic("max.connections.per.ip", "int", intMax, atLeast(0), "Maximum connections per address."),
   dynamic(

@@ -96,7 +96,7 @@ export class LeaseMember implements Stream {
       },
     );
     this.#sweepTimer = setTimeout(() => void this.#sweep(), recheckMs);
-    session.gateway.streams.add(this);
+    session.gateway.addStream(session.owner, this);
   }
 
   /** Leaves the group. Waiting polls fail with `error`. */
@@ -106,7 +106,7 @@ export class LeaseMember implements Stream {
     this.#grants.clear();
     clearTimeout(this.#sweepTimer);
     this.#onEnd();
-    void this.#membership.leave().then(() => this.#session.gateway.streams.delete(this));
+    void this.#membership.leave().then(() => this.#session.gateway.removeStream(this));
   }
 
   expire(): void {

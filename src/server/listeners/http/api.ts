@@ -7,6 +7,7 @@ import { Problem } from "../../gateway/problems.ts";
 import { consoleRoutes } from "./console/routes.ts";
 import { toProblem } from "./errors.ts";
 import { documentationRoutes } from "./openapi/routes.ts";
+import { trackRequests } from "./responses.ts";
 import { metricsGuard } from "./route_group.ts";
 import type { EveryRouteHasRule } from "./route_rules.ts";
 import { aclRoutes } from "./routes/acls.ts";
@@ -109,6 +110,7 @@ export function createApi(
     };
     app.all(path, reject, { parse: "none", detail: { hide: true } });
   }
+  trackRequests(app, gateway);
   return app satisfies EveryRouteHasRule<(typeof app)["~Routes"]>;
 }
 
@@ -119,11 +121,13 @@ export function createRegistryApi(
   sasl: SaslOptions | null,
 ) {
   const respond = (error: unknown): Response => registryErrorResponse(error, gateway.log);
-  return new Elysia({ normalize: false })
+  const app = new Elysia({ normalize: false })
     .onRequest(({ request }) => {
       admit(request);
     })
     .use(authentication(sasl, respond, () => false))
     .onError(({ error }) => respond(error))
     .use(registryRoutes(gateway, ""));
+  trackRequests(app, gateway);
+  return app;
 }

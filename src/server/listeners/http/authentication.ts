@@ -4,6 +4,8 @@ import { Elysia } from "elysia";
 import { anonymousIdentity, type Identity } from "../../access/auth/identity.ts";
 import type { SaslOptions } from "../../access/auth/sasl_session.ts";
 import { authenticate } from "../../gateway/login.ts";
+import type { Gateway } from "../../gateway/gateway.ts";
+import { Session } from "../../gateway/session.ts";
 import { Problem } from "../../gateway/problems.ts";
 
 /** Probes and static content. */
@@ -24,6 +26,25 @@ function isPublicPath(path: string): boolean {
 
 /** Null marks a request for a public path on a listener that authenticates. */
 const identities = new WeakMap<Request, Identity | null>();
+
+const sessions = new WeakMap<Request, Session>();
+
+/** Creates the request's session on first use. */
+export function sessionOf(gateway: Gateway, request: Request, server: Elysia["server"]): Session {
+  const known = sessions.get(request);
+  if (known !== undefined) return known;
+  const identity = identityOf(request);
+  const peer = server?.requestIP(request) ?? null;
+  const caller = { principal: identity.principal, clientAddress: peer?.address ?? "" };
+  const session = new Session(gateway, caller, identity).continueTrace(request);
+  session.socket = gateway.sockets.identify(server?.port ?? 0, peer, session.owner);
+  sessions.set(request, session);
+  return session;
+}
+
+export function findSession(request: Request): Session | undefined {
+  return sessions.get(request);
+}
 
 /** Throws if the request was admitted as public, in case the router read its path differently. */
 export function identityOf(request: Request): Identity {

@@ -1,6 +1,7 @@
 import { expect, test } from "bun:test";
-import { receiveTimeoutMs, httpBodiesBytesMax, jsonDepthMax } from "../../../base/limits.ts";
-import { BodyBudget } from "../../gateway/bodies.ts";
+import { receiveTimeoutMs, jsonDepthMax } from "../../../base/limits.ts";
+import { Budget } from "../../../base/budget.ts";
+import { type BodyOwner, expireBodies } from "../../gateway/bodies.ts";
 import { parseJson } from "./json.ts";
 import { withBody } from "./body.ts";
 import { Problem } from "../../gateway/problems.ts";
@@ -16,22 +17,45 @@ async function slugOf(run: Promise<unknown>): Promise<string> {
   );
 }
 
-test("http: a slow body times out and releases its memory", async () => {
-  const bodies = new BodyBudget(() => 0);
-  const stalled = post(new ReadableStream({ start: (to) => to.enqueue(new Uint8Array(10)) }), {
-    "content-length": String(httpBodiesBytesMax),
-  });
-  const reading = withBody(bodies, stalled, httpBodiesBytesMax, () => {});
-  expect(await slugOf(withBody(bodies, post("more"), 100, () => {}))).toBe("busy");
-  bodies.sweep(receiveTimeoutMs);
-  expect(await Promise.race([slugOf(reading), Bun.sleep(0)])).toBeUndefined();
-  bodies.sweep(receiveTimeoutMs + 1);
-  expect(await slugOf(reading)).toBe("slow-body");
-  expect(await slugOf(withBody(bodies, post("more"), 100, () => {}))).toBe("no problem");
+function sessionsOf(capacity: number): (owner: string) => BodyOwner {
+  const gateway: BodyOwner["gateway"] = {
+    budgets: { requests: new Budget(capacity) },
+    bodies: new Set(),
+    now: () => 0,
+  };
+  return (owner) => ({ owner, gateway, retain() {} });
+}
+
+/** Announces 1 GB and sends `bytes`. */
+function stall(session: BodyOwner, bytes: number): Promise<string> {
+  const body = new ReadableStream({ start: (to) => to.enqueue(new Uint8Array(bytes)) });
+  return slugOf(withBody(session, post(body, { "content-length": "1000000000" }), 1e9, () => {}));
+}
+
+test("http: a slow body is charged what has arrived, and times out", async () => {
+  const session = sessionsOf(1e6)("a");
+  const { budgets, bodies } = session.gateway;
+  const reading = stall(session, 100_000);
+  expireBodies(bodies, receiveTimeoutMs);
+  expect(await Promise.race([reading, Bun.sleep(0)])).toBeUndefined();
+  expect(budgets.requests.used).toBeWithin(100_000, 110_000);
+  expireBodies(bodies, receiveTimeoutMs + 1);
+  expect(await reading).toBe("slow-body");
+  expect([budgets.requests.used, bodies.size]).toEqual([0, 0]);
+});
+
+test("http: an owner over its share is rejected, and gives way to a smaller one", async () => {
+  const sessionOf = sessionsOf(1e6);
+  const first = stall(sessionOf("a"), 700_000);
+  await Bun.sleep(0);
+  expect(await stall(sessionOf("a"), 100_000)).toBe("busy");
+  const body = post("x".repeat(300_000));
+  expect(await slugOf(withBody(sessionOf("b"), body, 1e6, () => {}))).toBe("no problem");
+  expect(await first).toBe("busy");
 });
 
 test("http: the size limit applies with and without Content-Length", async () => {
-  const bodies = new BodyBudget(() => 0);
+  const session = sessionsOf(1e6)("a");
   for (const [length, slug] of [
     [100, "no problem"],
     [101, "body-too-large"],
@@ -41,7 +65,7 @@ test("http: the size limit applies with and without Content-Length", async () =>
     const sized = post(text, { "content-length": String(length) });
     const chunked = post(new Blob([text]).stream());
     for (const request of [sized, chunked])
-      expect([length, await slugOf(withBody(bodies, request, 100, () => {}))]).toEqual([
+      expect([length, await slugOf(withBody(session, request, 100, () => {}))]).toEqual([
         length,
         slug,
       ]);

@@ -2,8 +2,8 @@
 // `Content-Encoding` (RFC 9110, 8.4). Size limits apply to the decoded bytes.
 
 import type { Transform } from "node:stream";
-import { bodyDrainRatio } from "../../../base/limits.ts";
-import type { BodyBudget } from "../../gateway/bodies.ts";
+import { bodyDrainRatio, smallRequestBytesMax } from "../../../base/limits.ts";
+import { type BodyOwner, PendingBody } from "../../gateway/bodies.ts";
 import { Problem } from "../../gateway/problems.ts";
 
 type Bytes = Uint8Array<ArrayBuffer>;
@@ -40,17 +40,21 @@ function codingOf(request: Request): Coding | null {
  * read. The caller must call `close`.
  */
 export class BodyReader {
-  readonly #bodies: BodyBudget;
+  readonly #pending: PendingBody;
   readonly #coding: Coding | null;
   readonly #source: ReadableStreamDefaultReader<Bytes> | undefined;
   #decoder: Transform | undefined;
   #decoded: AsyncIterator<Bytes> | undefined;
   #receivedBytes = 0;
-  #reservedBytes = 0;
   #isClosed = false;
+  #failure: Problem | null = null;
 
-  constructor(bodies: BodyBudget, request: Request) {
-    this.#bodies = bodies;
+  constructor(session: BodyOwner, request: Request) {
+    this.#pending = new PendingBody(session);
+    this.#pending.fail = (problem) => {
+      this.#failure = problem;
+      this.close();
+    };
     this.#coding = codingOf(request);
     this.#source = request.body?.getReader();
   }
@@ -60,16 +64,24 @@ export class BodyReader {
     if (this.#coding === null) return this.#receive();
     this.#decoded ??= await this.#startDecoder(this.#coding);
     const next = await this.#decoded.next().catch((error: Error) => {
-      throw new Problem(
-        "bad-parameter",
-        `the body cannot be decompressed: ${error.message}. Check that it is complete and matches its Content-Encoding.`,
+      throw (
+        this.#failure ??
+        new Problem(
+          "bad-parameter",
+          `the body cannot be decompressed: ${error.message}. Check that it is complete and matches its Content-Encoding.`,
+        )
       );
     });
+    if (this.#failure !== null) throw this.#failure;
     return next.done || this.#isClosed ? null : next.value;
   }
 
-  /** Returns the whole body, which counts against the node's budget until `close`. */
-  async readAll(bytesMax: number): Promise<Bytes> {
+  /** Returns the whole body, which counts as request memory until the request ends. */
+  readAll(bytesMax: number): Promise<Bytes> {
+    return this.#pending.complete(() => this.#collect(bytesMax));
+  }
+
+  async #collect(bytesMax: number): Promise<Bytes> {
     const chunks: Bytes[] = [];
     let length = 0;
     for (let chunk = await this.read(); chunk !== null; chunk = await this.read()) {
@@ -87,7 +99,7 @@ export class BodyReader {
           { bytesMax },
         );
       }
-      this.#reserve(chunk.byteLength);
+      this.#pending.add(chunk.byteLength);
       chunks.push(chunk);
     }
     return new Uint8Array(Bun.concatArrayBuffers(chunks));
@@ -96,16 +108,10 @@ export class BodyReader {
   close(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    this.#bodies.release(this.#reservedBytes);
+    this.#pending.release();
     this.#decoder?.destroy();
     // Canceling fails only if the client has already disconnected.
     this.#source?.cancel().catch(() => {});
-  }
-
-  #reserve(bytes: number): void {
-    if (this.#isClosed) return;
-    this.#bodies.reserve(bytes);
-    this.#reservedBytes += bytes;
   }
 
   async #receive(): Promise<Bytes | null> {
@@ -115,7 +121,7 @@ export class BodyReader {
   }
 
   async #startDecoder(coding: Coding): Promise<AsyncIterator<Bytes>> {
-    this.#reserve(decoderBytes);
+    this.#pending.add(decoderBytes);
     const decoder = (await import("node:zlib"))[coding]({ chunkSize });
     this.#decoder = decoder;
     // `read` receives errors through the iterator. An error event without a listener ends the process.
@@ -135,27 +141,31 @@ export class BodyReader {
 
 /**
  * Calls `use` with the whole decoded body. Throws a problem if the body exceeds `bytesMax` (413),
- * arrives too slowly (408), cannot be decoded (400, 415) or does not fit the node's budget (503).
+ * arrives too slowly (408), cannot be decoded (400, 415) or does not fit its owner's share (503).
  */
 export async function withBody<T>(
-  bodies: BodyBudget,
+  session: BodyOwner,
   request: Request,
   bytesMax: number,
   use: (body: Bytes) => T | Promise<T>,
 ): Promise<T> {
   const length = Number(request.headers.get("content-length") ?? Number.NaN);
   // The common case avoids the cost of creating a stream.
-  if (length <= bytesMax && !request.headers.has("content-encoding")) {
-    bodies.reserve(length);
+  if (
+    length <= Math.min(bytesMax, smallRequestBytesMax) &&
+    !request.headers.has("content-encoding")
+  ) {
+    const pending = new PendingBody(session);
     try {
-      return await use(new Uint8Array(await bodies.withDeadline(request.arrayBuffer())));
+      const body = await pending.complete(() => request.arrayBuffer());
+      return await use(new Uint8Array(body));
     } finally {
-      bodies.release(length);
+      pending.release();
     }
   }
-  const reader = new BodyReader(bodies, request);
+  const reader = new BodyReader(session, request);
   try {
-    return await use(await bodies.withDeadline(reader.readAll(bytesMax)));
+    return await use(await reader.readAll(bytesMax));
   } finally {
     reader.close();
   }

@@ -2,7 +2,10 @@
 
 import { JsonScanner } from "../../../text/json_scanner.ts";
 import { jsonBytesMax, jsonDepthMax, jsonValuesMax } from "../../../base/limits.ts";
-import type { BodyBudget } from "../../gateway/bodies.ts";
+import type { Elysia } from "elysia";
+import type { Gateway } from "../../gateway/gateway.ts";
+import { sessionOf } from "./authentication.ts";
+import { checkRoute } from "./route_rules.ts";
 import { Problem } from "../../gateway/problems.ts";
 import { withBody } from "./body.ts";
 import { MediaType, requireContentType } from "./media_types.ts";
@@ -30,15 +33,28 @@ export function parseJson(bytes: Uint8Array, depth = scanner.reset(bytes).measur
   }
 }
 
-/** The `parse` hook for routes with a JSON body. Elysia's own parser has no limits. */
+interface ParseContext {
+  readonly request: Request;
+  readonly server: Elysia["server"];
+  readonly route: string;
+  readonly params: Readonly<Record<string, unknown>> | undefined;
+}
+
+/**
+ * The `parse` hook for routes with a JSON body. Elysia's own parser has no limits, and runs before the
+ * route's access rule is checked. `ruleNameOf` is as for `routeGroup`.
+ */
 export function jsonParser(
-  bodies: BodyBudget,
+  gateway: Gateway,
   mediaTypes: readonly string[] = [MediaType.json],
   bytesMax = jsonBytesMax,
+  ruleNameOf = (route: string): string => route,
 ) {
-  return async ({ request }: { readonly request: Request }): Promise<unknown> => {
+  return async ({ request, server, route, params }: ParseContext): Promise<unknown> => {
+    const session = sessionOf(gateway, request, server);
+    checkRoute(session, request.method, ruleNameOf(route), params);
     requireContentType(request, mediaTypes);
-    const body = await withBody(bodies, request, bytesMax, (bytes) => parseJson(bytes));
+    const body = await withBody(session, request, bytesMax, (bytes) => parseJson(bytes));
     // Elysia pretty-prints an invalid body into its error, on the data thread.
     if (countValues(body) <= jsonValuesMax) return body;
     throw new Problem(

@@ -7,6 +7,7 @@ import type { ServerTls } from "../../config/certificates.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Problem } from "../../gateway/problems.ts";
 import { authentication } from "./authentication.ts";
+import { trackRequests } from "./responses.ts";
 import { metricsGuard } from "./route_group.ts";
 import { type Monitoring, monitoringRoutes } from "./routes/monitoring.ts";
 
@@ -27,16 +28,17 @@ export function startMetricsListener(
     const routes = monitoringRoutes(monitoring);
     // Elysia enables reusePort by default, which would let two nodes silently share the port. Only
     // a certificate reload needs it.
-    const { server } = new Elysia()
+    const app = new Elysia()
       .use(authentication(access?.sasl ?? null))
       .onError(({ error, path }) => (error instanceof Problem ? error.response(path) : undefined))
-      .use(access === null ? routes : metricsGuard(access.gateway).use(routes))
-      .listen({
-        hostname: address.host,
-        port,
-        reusePort: tls !== null,
-        ...(tls !== null && { tls }),
-      });
+      .use(access === null ? routes : metricsGuard(access.gateway).use(routes));
+    if (access !== null) trackRequests(app, access.gateway);
+    const { server } = app.listen({
+      hostname: address.host,
+      port,
+      reusePort: tls !== null,
+      ...(tls !== null && { tls }),
+    });
     if (server === null) throw new Error("the metrics server did not start");
     return server;
   };

@@ -1,10 +1,10 @@
 // The base of every route plugin that talks to the broker.
 
-import { type DocumentDecoration, Elysia } from "elysia";
+import { type Context, type DocumentDecoration, Elysia } from "elysia";
 import type { Gateway } from "../../gateway/gateway.ts";
-import { Session } from "../../gateway/session.ts";
 import { checkRoute } from "./route_rules.ts";
-import { identityOf } from "./authentication.ts";
+import { findSession, sessionOf } from "./authentication.ts";
+import { respond } from "./responses.ts";
 
 /**
  * Gives each handler the caller's `session`, and `disableTimeout` for long polls and streams. `detail`
@@ -17,29 +17,28 @@ export function routeGroup(
 ) {
   return new Elysia({ detail })
     .derive(({ request, server }) => ({
-      session: sessionOf(gateway, request, server?.requestIP(request)?.address ?? "").continueTrace(
-        request,
-      ),
+      session: sessionOf(gateway, request, server),
       disableTimeout: (): void => server?.timeout(request, 0),
     }))
+    .mapResponse(({ request, responseValue, set }) => serialize(request, responseValue, set))
     .onTransform(({ session, request, route, params }) =>
       checkRoute(session, request.method, ruleNameOf(route), params),
     );
+}
+
+/** Leaves everything but a plain JSON value to Elysia. */
+function serialize(request: Request, value: unknown, set: Context["set"]): Response | undefined {
+  const session = findSession(request);
+  const isJson = Array.isArray(value) || value?.constructor === Object;
+  if (session === undefined || !isJson) return undefined;
+  const type = String(set.headers["content-type"] ?? "application/json");
+  return respond(session, JSON.stringify(value), { headers: { "content-type": type } });
 }
 
 /** For the monitoring routes, whose probes are public and have no session. */
 export function metricsGuard(gateway: Gateway) {
   return new Elysia().onTransform(({ request, server, route }) => {
     if (route !== "/metrics") return;
-    checkRoute(
-      sessionOf(gateway, request, server?.requestIP(request)?.address ?? ""),
-      request.method,
-      route,
-    );
+    checkRoute(sessionOf(gateway, request, server), request.method, route);
   });
-}
-
-export function sessionOf(gateway: Gateway, request: Request, clientAddress: string): Session {
-  const identity = identityOf(request);
-  return new Session(gateway, { principal: identity.principal, clientAddress }, identity);
 }

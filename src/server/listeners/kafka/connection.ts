@@ -8,14 +8,20 @@
 // rest. A client that keeps it up is throttled to one request per millisecond.
 //
 // Reading pauses while the next request has to wait, the connection is at its in-flight limit, the
-// client is not reading responses, the disk is behind, or the request budget is exhausted.
+// client is not reading responses, the disk is behind, or its owner has used its share of the
+// request memory.
 
 import type { Socket } from "bun";
 import { type Address, unmapAddress } from "../../../base/address.ts";
+import type { Claim } from "../../../base/budget.ts";
+import { ownerOf } from "../../../contracts/host/memory_plan.ts";
+import { bytesPerConnection } from "../../access/connection_slots.ts";
 import { assert } from "../../../base/assert.ts";
 import {
   connectionBytesInFlightMax,
+  connectionOutputBytesMax,
   connectionRequestsMax,
+  requestElementsMax,
   pipelinedRequestsPerSecondMax,
   frameOverheadBytes,
   responseBytesMax,
@@ -50,6 +56,12 @@ const produceKey = 0;
 const fetchKey = 1;
 const apiVersionsKey = 18;
 const throttleWindowMs = 1000;
+/** The estimate of a connection's memory covers requests up to this size. */
+const unchargedBytesMax = 1024;
+/** A decoded request other than Produce takes about this multiple of its size, up to the maximum. */
+const decodedRatio = 8;
+const decodedBytesMax = 64 * requestElementsMax;
+const noClaim: Claim = { amount: 0, resize() {} };
 
 export interface ConnectionOptions {
   /** See `Call.listener`. */
@@ -78,6 +90,13 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   readonly #sasl: SaslSession | null;
   readonly #bytesMax: number;
   readonly peer: string;
+  /** What the connection holds is charged to its principal, or to its address. */
+  owner = "";
+  #isAdmitted = false;
+  readonly #connectionBytes: number;
+  #releaseSlot: (() => void) | null = null;
+  #requestMemory = noClaim;
+  #responseMemory = noClaim;
   /** From the client's certificate. A SASL login takes precedence. */
   certificatePrincipal = anonymous;
   /** Sequence numbers of the next request and the next response. */
@@ -97,6 +116,8 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   /** When the next request began to wait for the disk, or 0 if it has not waited. */
   #diskWaitStart = 0;
   readonly #frameBytes = new Map<number, number>();
+  /** A request has completed since the request budget was last updated. */
+  #hasFinished = false;
   #isPaused = false;
   #isClosed = false;
   #isFinishing = false;
@@ -133,7 +154,8 @@ export class KafkaConnection implements FrameSink, ClientConnection {
       pool,
       sasl === null ? bytesMax : unauthenticatedRequestBytesMax,
     );
-    this.#output = new Output(socket, host.unsent, this.#isPlaintext);
+    this.#output = new Output(socket, this.#isPlaintext);
+    this.#connectionBytes = bytesPerConnection("kafka", !isPlaintext);
     this.#advertised = advertised ?? {
       host: unmapAddress(socket.localAddress),
       port: socket.localPort,
@@ -157,6 +179,40 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   /** Whether the client has completed the TLS and SASL handshakes that its listener requires. */
   get isEstablished(): boolean {
     return !this.isHandshaking && this.#sasl?.identity !== null;
+  }
+
+  /** Charges the connection to its current login. Closes it if that owner has too many. */
+  updateOwner(): void {
+    const { peer, isEstablished } = this;
+    const principal = this.#sasl?.identity?.principal ?? this.certificatePrincipal;
+    const owner = isEstablished ? ownerOf({ principal, clientAddress: peer }) : peer;
+    if (this.#isClosed || (owner === this.owner && isEstablished === this.#isAdmitted)) return;
+    this.#releaseBudgets();
+    this.owner = owner;
+    this.#isAdmitted = isEstablished;
+    const { slots, budgets } = this.#host;
+    const close = (reason: string): void => this.close(reason);
+    this.#releaseSlot = isEstablished
+      ? slots.admit(owner, this.#connectionBytes, close)
+      : slots.admitBeforeLogin(peer, this.#connectionBytes, close);
+    if (this.#releaseSlot === null || this.#isClosed) {
+      this.#releaseSlot?.();
+      return close("too many connections");
+    }
+    const claim = (pool: "requests" | "responses", reason: string): Claim =>
+      budgets[isEstablished ? pool : "logins"].claim(owner, () => close(reason));
+    this.#requestMemory = claim("requests", "request memory exhausted");
+    this.#responseMemory = claim("responses", "response memory exhausted");
+  }
+
+  #releaseBudgets(): void {
+    this.#releaseSlot?.();
+    this.#budget.update(this, this.#requestMemory, 0);
+    this.#responseMemory.resize(0);
+  }
+
+  get hasPartialRequest(): boolean {
+    return this.#decoder.hasPartialFrame && !this.#decoder.isPaused;
   }
 
   get sendBudget(): number {
@@ -197,7 +253,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
       this.#isPlaintext &&
       this.#decoder.hasPartialFrame &&
       !this.#isClosed &&
-      !this.#budget.isExhausted
+      this.#host.budgets.requests.canCharge(this.owner, 1)
     )
       this.#decoder.pull(this.#read);
     this.updateReading();
@@ -205,8 +261,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
 
   /** Called when the socket is writable again. */
   onDrain(): void {
-    this.#output.flush();
-    this.resume();
+    this.flush();
   }
 
   /** Retries the request that had to wait, if there is one. */
@@ -240,7 +295,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     this.#isClosed = true;
     this.throttle.cancel();
     this.#decoder.release();
-    this.#budget.update(this, 0);
+    this.#releaseBudgets();
     this.#outOfOrder.clear();
     this.#output.release();
     this.#host.removeConnection(this);
@@ -267,9 +322,13 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     if (inFlight >= connectionRequestsMax) return false;
     if (this.#bytesInFlight > 0 && this.#bytesInFlight + (end - start) > connectionBytesInFlightMax)
       return false;
-    if (this.#output.pendingBytes > this.#host.outputMax) return false;
+    const { pendingBytes } = this.#output;
+    if (pendingBytes > connectionOutputBytesMax) return false;
+    if (pendingBytes > 0 && !this.#host.budgets.responses.canCharge(this.owner, pendingBytes))
+      return false;
     // For the smallest batches, frame headers double the space needed in the log.
-    if (isProduce && !this.#host.canAppend(2 * (end - start) + frameOverheadBytes)) {
+    const logBytes = 2 * (end - start) + frameOverheadBytes;
+    if (isProduce && (!this.#host.canAppend(logBytes) || this.#host.validator.isFull(this.owner))) {
       if (this.#diskWaitStart === 0) this.#diskWaitStart = performance.now();
       this.#host.waitForDisk(this);
       return false;
@@ -310,7 +369,8 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     const version = header.versionKnown ? header.apiVersion : 0;
     const request = decodeRequest(api, version, body, from, header.versionKnown ? to : from);
     if (isRejected(request)) return this.close(`malformed ${api.name} request: ${request.reason}`);
-    const order = this.#startRequest(api.key !== produceKey, end - start);
+    const decodedBytes = api.key === produceKey ? 0 : Math.min(decodedRatio * to, decodedBytesMax);
+    const order = this.#startRequest(api.key !== produceKey, end - start + decodedBytes);
     const call = {
       connection: this.id,
       order,
@@ -377,7 +437,10 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     if (this.#isClosed) return;
     if (response !== null) send(response);
     if (response?.errorCode !== ErrorCode.NONE) this.close("authentication failed");
-    else if (!sasl.isExchanging) this.#decoder.bytesMax = this.#bytesMax;
+    else if (!sasl.isExchanging) {
+      this.#decoder.bytesMax = this.#bytesMax;
+      this.updateOwner();
+    }
     this.#host.flush();
   }
 
@@ -405,6 +468,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   flush(): void {
     if (this.#isClosed) return;
     this.#output.flush();
+    this.#responseMemory.resize(this.#output.heldBytes);
     this.resume();
   }
 
@@ -412,6 +476,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     this.#nextResponse += 1;
     this.lastActive = this.#host.now();
     this.holdingSince = -1;
+    this.#hasFinished = true;
     this.#bytesInFlight -= this.#frameBytes.get(order) ?? 0;
     this.#frameBytes.delete(order);
   }
@@ -432,9 +497,15 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     const bytes = this.#decoder.bufferedBytes + this.#bytesInFlight;
     if (bytes <= smallRequestBytesMax) this.holdingSince = -1;
     else if (this.holdingSince < 0) this.holdingSince = this.#host.now();
-    this.#budget.update(this, bytes);
-    const mustPause = this.#decoder.isPaused || !this.#budget.admit(this);
-    if (mustPause === this.#isPaused) return;
+    const charged = bytes > unchargedBytesMax ? bytes : 0;
+    const hasFinished = this.#hasFinished || charged === 0;
+    this.#hasFinished = false;
+    let hasRoom = true;
+    if (!this.#isAdmitted) this.#requestMemory.resize(charged);
+    else if (charged > 0 || this.#requestMemory.amount > 0)
+      hasRoom = this.#budget.update(this, this.#requestMemory, charged, hasFinished);
+    const mustPause = this.#decoder.isPaused || !hasRoom;
+    if (this.#isClosed || mustPause === this.#isPaused) return;
     this.#isPaused = mustPause;
     if (this.#isPaused) this.#socket.pause();
     else this.#socket.resume();

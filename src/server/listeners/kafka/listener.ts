@@ -3,12 +3,7 @@
 
 import type { TCPSocketListener } from "bun";
 import { type Address, formatAddress, unmapAddress } from "../../../base/address.ts";
-import {
-  receiveTimeoutMs,
-  outputBytesMax,
-  outputStallMs,
-  unauthenticatedConnectionsMax,
-} from "../../../base/limits.ts";
+import { receiveTimeoutMs, outputStallMs, readBytesMin } from "../../../base/limits.ts";
 import {
   certificatePrincipal,
   type PrincipalSource,
@@ -20,10 +15,9 @@ import { KafkaConnection, type KafkaSocket } from "./connection.ts";
 import { AssemblyPool } from "../../sockets/frame_decoder.ts";
 import { RequestBudget } from "./request_budget.ts";
 
-/** Dynamic configs. Changes to the last two affect only new connections. */
+/** Dynamic configs. A change to the last affects only new connections. */
 export interface KafkaLimits {
   readonly idleMsMax: number;
-  readonly connectionsMax: (nodeCount: number) => number;
   /** Largest request. */
   readonly bytesMax: number;
 }
@@ -50,8 +44,8 @@ type ListenSocket = TCPSocketListener<KafkaConnection | undefined>;
 
 export class KafkaListener {
   readonly #host: Host;
-  readonly #pool = new AssemblyPool();
-  readonly #budget = new RequestBudget();
+  readonly #pool: AssemblyPool;
+  readonly #budget: RequestBudget;
   readonly #connections = new Set<KafkaConnection>();
   /** Connections that were not established at the last sweep, with their opening times. */
   readonly #unauthenticated = new Map<KafkaConnection, number>();
@@ -64,6 +58,8 @@ export class KafkaListener {
   constructor(host: Host, limits: KafkaLimits) {
     this.#host = host;
     this.limits = limits;
+    this.#pool = new AssemblyPool(host.budgets.requests.capacity);
+    this.#budget = new RequestBudget(host.budgets.requests);
   }
 
   /** `tls` is null for plaintext. Throws the system's error if the address cannot be bound. */
@@ -118,8 +114,9 @@ export class KafkaListener {
               }
               connection.certificatePrincipal = principal;
             }
-            if (success) connection.isHandshaking = false;
-            else connection.close("TLS handshake failed");
+            if (!success) return connection.close("TLS handshake failed");
+            connection.isHandshaking = false;
+            connection.updateOwner();
           },
         }),
         data: (socket, chunk) => {
@@ -172,17 +169,12 @@ export class KafkaListener {
     socket.data = connection;
     this.#connections.add(connection);
     connection.isHandshaking = !isPlaintext;
-    if (connection.isEstablished) return;
-    this.#unauthenticated.set(connection, host.now());
-    const [oldest] = this.#unauthenticated.keys();
-    if (oldest === undefined || this.#unauthenticated.size <= unauthenticatedConnectionsMax) return;
-    this.#unauthenticated.delete(oldest);
-    if (!oldest.isEstablished) oldest.close("too many unauthenticated connections");
+    if (!connection.isEstablished) this.#unauthenticated.set(connection, host.now());
+    connection.updateOwner();
   }
 
   get #connectionsMax(): number {
-    const { configs, nodeCount } = this.#host.node.broker.image;
-    return Math.min(this.limits.connectionsMax(nodeCount), configs.brokerNumber("max.connections"));
+    return this.#host.node.broker.image.configs.brokerNumber("max.connections");
   }
 
   /** The limits are dynamic broker configs. Lowering one does not close existing connections. */
@@ -212,20 +204,26 @@ export class KafkaListener {
       else if (now - openedAt > receiveTimeoutMs)
         connection.close(`${connection.isHandshaking ? "TLS" : "SASL"} handshake timed out`);
     }
+    const { requests, responses } = this.#host.budgets;
     for (const connection of this.#connections) {
-      const { holdingSince, lastActive } = connection;
+      const { holdingSince, lastActive, owner } = connection;
       // Kafka has no time limit for receiving a request, so ours applies only when memory is short.
-      if (this.#budget.isExhausted && holdingSince >= 0 && now - holdingSince > receiveTimeoutMs)
+      if (
+        holdingSince >= 0 &&
+        now - holdingSince > receiveTimeoutMs &&
+        !requests.canCharge(owner, 1)
+      )
         connection.close("request memory exhausted");
       else if (now - lastActive > this.limits.idleMsMax) connection.close("idle");
       // Slow consumers are tolerated as long as there is memory for their responses.
       else if (
         connection.stalledMs(now) > outputStallMs &&
-        this.#host.unsent.bytes > outputBytesMax
+        !responses.canCharge(owner, 2 * readBytesMin)
       )
         connection.close("response not read in time");
       if (connection.closed) this.#connections.delete(connection);
     }
+    this.#budget.sweep();
   }
 
   /** Stops accepting connections. Existing ones stay open until `closeAll`. */

@@ -26,7 +26,7 @@ async function isDeliveredIntact(sizes: readonly number[], plain: boolean): Prom
     port: 0,
     socket: {
       open(socket: Socket<undefined>) {
-        output = new Output(socket, { bytes: 0 }, plain);
+        output = new Output(socket, plain);
         for (const [i, size] of sizes.entries()) {
           const records = new Uint8Array(size).fill(i + 1);
           const writer = output.writer();
@@ -80,10 +80,9 @@ test("output: large and small records arrive intact at a slow reader", async () 
 });
 
 test("server: a large buffer is reused, but a slow client holds only what its response needs", () => {
-  const memory = { bytes: 0 };
   const outputOf = (accepted: number): Output => {
     const socket = { write: () => accepted } as unknown as Socket<unknown>; // proof: flush only writes
-    return new Output(socket, memory, false);
+    return new Output(socket, false);
   };
   const [fast, slow] = [outputOf(30e6), outputOf(0)];
   fast.append(new Uint8Array(30e6));
@@ -93,7 +92,7 @@ test("server: a large buffer is reused, but a slow client holds only what its re
   expect(slow.writer().bytes === bytes).toBe(true);
   slow.flush();
   bytes.fill(0);
-  expect(memory.bytes).toBe(3e6);
+  expect(slow.heldBytes).toBe(3e6);
   expect(
     slow
       .writer()

@@ -10,7 +10,8 @@ import { descriptorOf } from "../../sockets/descriptor.ts";
 const writerBytesMin = 16 * 1024;
 /** Larger writers are not returned to the pool. */
 const pooledBytesMax = 2 * 1024 * 1024;
-const poolMax = 64;
+const poolBytesMax = 8 * 1024 * 1024;
+let poolBytes = 0;
 const pool: Writer[] = [];
 const noBytes = new Uint8Array(0);
 
@@ -29,29 +30,22 @@ function allocate(sizeMin: number, sizeMax: number): Uint8Array {
   return bytes;
 }
 
-/** Memory held by the unsent responses of all connections. */
-export interface OutputMemory {
-  bytes: number;
-}
-
 export class Output {
   readonly #socket: Socket<unknown>;
-  readonly #memory: OutputMemory;
   readonly #isPlaintext: boolean;
   #writer: Writer | null = null;
   /** Bytes of the current writer that have been sent. */
   #sent = 0;
-  /** This connection's part of the total. */
-  #heldBytes = 0;
+  /** Memory that unsent responses hold. */
+  heldBytes = 0;
   /** Bytes sent since the connection opened. */
   sentBytes = 0;
   /** Response size that this client is expected to drain: twice its largest so far, up to a cap. */
   sendBudget = 0;
 
-  constructor(socket: Socket<unknown>, memory: OutputMemory, isPlaintext: boolean) {
+  constructor(socket: Socket<unknown>, isPlaintext: boolean) {
     this.#isPlaintext = isPlaintext;
     this.#socket = socket;
-    this.#memory = memory;
   }
 
   /** Unsent bytes. */
@@ -62,6 +56,7 @@ export class Output {
   /** Returns the writer for the next response. */
   writer(): Writer {
     if (this.#writer === null) {
+      poolBytes -= pool.at(-1)?.bytes.length ?? 0;
       this.#writer = pool.pop() ?? new Writer(writerBytesMin, allocate);
       this.#writer.reset();
       this.#sent = 0;
@@ -118,29 +113,27 @@ export class Output {
     if (this.#sent < writer.position) return this.#hold(writer);
     if (this.#sent * 2 > this.sendBudget)
       this.sendBudget = Math.min(this.#sent * 2, connectionOutputBytesMax);
-    this.#setHeldBytes(0);
+    this.heldBytes = 0;
     this.#writer = null;
     if (writer.bytes.byteLength > pooledBytesMax) spare = new WeakRef(writer.bytes);
-    else if (pool.length < poolMax) pool.push(writer);
+    else if (poolBytes < poolBytesMax) {
+      poolBytes += writer.bytes.length;
+      pool.push(writer);
+    }
   }
 
   /** Keeps unsent output. A slow client must not pin a spare buffer that is much larger than its response. */
   #hold(writer: Writer): void {
-    if (writer.bytes.length > Math.max(pooledBytesMax, 4 * writer.position)) {
-      spare = new WeakRef(writer.bytes);
+    if (writer.bytes.length > Math.max(writerBytesMin, 4 * writer.position)) {
+      if (writer.bytes.length > pooledBytesMax) spare = new WeakRef(writer.bytes);
       writer.shrink();
     }
-    this.#setHeldBytes(writer.bytes.byteLength);
+    this.heldBytes = Math.max(writer.position, Math.min(writer.bytes.length, pooledBytesMax));
   }
 
   /** Discards unsent output after the connection has closed. */
   release(): void {
-    this.#setHeldBytes(0);
+    this.heldBytes = 0;
     this.#writer = null;
-  }
-
-  #setHeldBytes(bytes: number): void {
-    this.#memory.bytes += bytes - this.#heldBytes;
-    this.#heldBytes = bytes;
   }
 }

@@ -16,14 +16,14 @@ import {
   universalResponseToNodeResponse,
 } from "@connectrpc/connect-node";
 import { formatAddress } from "../../../base/address.ts";
-import { receiveTimeoutMs, grpcCallsMax, grpcConnectionsMax } from "../../../base/limits.ts";
+import { receiveTimeoutMs, gatewayRequestBytes, grpcCallsMax } from "../../../base/limits.ts";
 import type { ServerTls } from "../../config/certificates.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Session } from "../../gateway/session.ts";
 import { Rpc } from "./rpc.ts";
 import type { SaslOptions } from "../../access/auth/sasl_session.ts";
 import { anonymousIdentity } from "../../access/auth/identity.ts";
-import { Problem } from "../../gateway/problems.ts";
+import { busy, Problem } from "../../gateway/problems.ts";
 import { authenticate } from "../../gateway/login.ts";
 import { errorOf } from "./errors.ts";
 
@@ -39,6 +39,9 @@ export interface GrpcListenerOptions {
   readonly sasl: SaslOptions | null;
 }
 
+/** Estimated memory of a call in node:http2 and Connect. */
+const callBytes = 48 * 1024;
+
 export class GrpcListener {
   readonly #hostname: string;
   readonly #server: Http2Server | Http2SecureServer;
@@ -53,7 +56,7 @@ export class GrpcListener {
     this.#sasl = sasl;
     this.#hostname = hostname;
     this.#gateway = gateway;
-    this.#rpc = new Rpc(gateway, true);
+    this.#rpc = new Rpc(true);
     const settings = { maxConcurrentStreams: grpcCallsMax };
     const handler = (request: Http2ServerRequest, response: Http2ServerResponse): void =>
       void this.#handle(request, response);
@@ -62,11 +65,6 @@ export class GrpcListener {
         ? createServer({ settings }, handler)
         : createSecureServer({ settings, handshakeTimeout: receiveTimeoutMs, ...tls }, handler);
     this.#server.on("session", (session: ServerHttp2Session) => {
-      if (this.#sessions.size >= grpcConnectionsMax) {
-        gateway.countRejection("too many gRPC connections", session.socket.remoteAddress ?? "");
-        session.destroy();
-        return;
-      }
       this.#sessions.add(session);
       session.setTimeout(idleMsMax, () => session.destroy());
       session.on("close", () => this.#sessions.delete(session));
@@ -95,6 +93,11 @@ export class GrpcListener {
   /** Uses these certificates for new connections. */
   renew(tls: ServerTls): void {
     if ("setSecureContext" in this.#server) this.#server.setSecureContext(tls);
+  }
+
+  /** Times out slow bodies. Called about once a second. */
+  sweep(now: number): void {
+    this.#gateway.sweep(now, Infinity);
   }
 
   /** Rejects new connections and calls, and ends streams. */
@@ -133,13 +136,36 @@ export class GrpcListener {
         { principal: identity.principal, clientAddress: address },
         identity,
       );
+      const { localPort = 0, remotePort: port = 0 } = request.socket;
+      session.socket = this.#gateway.sockets.identify(localPort, { address, port }, session.owner);
+      if (response.stream.destroyed) return;
+      const isRejected =
+        session.socket?.isClosed ||
+        !this.#gateway.budgets.requests.makeRoom(session.owner, callBytes);
+      if (isRejected) return rejectCall(request, response, busy());
+      const overhead = session.hold("requests", () => response.stream.destroy());
+      const unsent = session.hold("responses", () => response.stream.destroy());
+      response.once("close", () => {
+        overhead.resize(0);
+        unsent.resize(0);
+        session.release();
+      });
+      overhead.resize(callBytes);
       const result = this.#rpc.call(call, { session, disableTimeout() {} });
       if (result === null) {
         response.writeHead(404);
         response.end();
         return;
       }
-      await universalResponseToNodeResponse(await result, response);
+      const { body = [], ...head } = await result;
+      async function* charged(): AsyncGenerator<Uint8Array> {
+        for await (const chunk of body) {
+          if (!response.stream.destroyed) unsent.resize(gatewayRequestBytes + 2 * chunk.length);
+          yield chunk;
+          unsent.resize(0);
+        }
+      }
+      await universalResponseToNodeResponse({ ...head, body: charged() }, response);
     } catch (error) {
       // The client disconnected.
       if (ConnectError.from(error).code === Code.Aborted) return;

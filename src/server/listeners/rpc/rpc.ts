@@ -10,26 +10,19 @@ import {
   universalServerRequestFromFetch,
   universalServerResponseToFetch,
 } from "@connectrpc/connect/protocol";
-import {
-  receiveTimeoutMs,
-  jsonDepthMax,
-  rpcBytesMax,
-  rpcElementsMax,
-} from "../../../base/limits.ts";
-import type { BodyBudget } from "../../gateway/bodies.ts";
+import { jsonDepthMax, rpcBytesMax, rpcElementsMax } from "../../../base/limits.ts";
+import { PendingBody } from "../../gateway/bodies.ts";
 import type { Session } from "../../gateway/session.ts";
-import type { Gateway } from "../../gateway/gateway.ts";
 import { JsonScanner } from "../../../text/json_scanner.ts";
 import { errorOf } from "./errors.ts";
 import { PyralogService } from "./pyralog.gen.ts";
 import { clientKey, type RpcClient, service } from "./service.ts";
 
 export class Rpc {
-  readonly #bodies: BodyBudget;
   readonly #handlers: ReadonlyMap<string, UniversalHandler>;
 
   /** Enable `grpc` only on a server that can send trailers. */
-  constructor(gateway: Gateway, grpc: boolean) {
+  constructor(grpc: boolean) {
     const router = createConnectRouter({
       grpc,
       readMaxBytes: rpcBytesMax,
@@ -39,7 +32,6 @@ export class Rpc {
       jsonOptions: { ignoreUnknownFields: false },
     }).service(PyralogService, service);
     this.#handlers = new Map(router.handlers.map((handler) => [handler.requestPath, handler]));
-    this.#bodies = gateway.bodies;
   }
 
   /** Returns null for an unknown method. */
@@ -53,7 +45,11 @@ export class Rpc {
     if (!isStream(body)) throw new Error("an RPC body must be a byte stream");
     client.session.continueTrace({ headers: request.header });
     const contextValues = createContextValues().set(clientKey, client);
-    return handler({ ...request, contextValues, body: this.#readBounded(body, request.header) });
+    return handler({
+      ...request,
+      contextValues,
+      body: this.#readBounded(client.session, body, request.header),
+    });
   }
 
   /** Like `call`, for the Fetch API. */
@@ -71,28 +67,34 @@ export class Rpc {
 
   /** Yields the complete body after checking its size, nesting and element count. */
   async *#readBounded(
+    session: Session,
     body: AsyncIterable<Uint8Array>,
     header: Headers,
   ): AsyncGenerator<Uint8Array> {
+    const pending = new PendingBody(session);
     const chunks: Uint8Array[] = [];
-    const deadline = performance.now() + receiveTimeoutMs;
     let length = 0;
-    try {
+    let isReading = true;
+    const read = async (): Promise<Uint8Array> => {
       for await (const chunk of body) {
-        if (length + chunk.byteLength > rpcBytesMax) throw limitExceeded(`${rpcBytesMax} bytes`);
-        if (performance.now() > deadline)
-          throw new ConnectError("the request message timed out. Send it faster.", Code.Aborted);
-        this.#bodies.reserve(chunk.byteLength);
+        if (!isReading) break;
         length += chunk.byteLength;
+        if (length > rpcBytesMax) throw limitExceeded(`${rpcBytesMax} bytes`);
+        pending.add(chunk.byteLength);
         chunks.push(chunk);
       }
-      const bytes = Buffer.concat(chunks);
+      return Buffer.concat(chunks);
+    };
+    try {
+      const bytes = await pending.complete(read);
       checkLimits(bytes, header.get("content-type") ?? "");
       yield bytes;
     } catch (error) {
       throw errorOf(error);
     } finally {
-      this.#bodies.release(length);
+      isReading = false;
+      chunks.length = 0;
+      pending.release();
     }
   }
 }

@@ -7,18 +7,13 @@ import { type Timestamp, timestampFromMs, timestampMs } from "@bufbuild/protobuf
 import { createContextKey, type HandlerContext, type ServiceImpl } from "@connectrpc/connect";
 import { assert } from "../../../base/assert.ts";
 import { noTopicId } from "../../../base/ids.ts";
-import {
-  eventPingMs,
-  httpRecordsMax,
-  httpStreamsMax,
-  inlineRecordsMax,
-} from "../../../base/limits.ts";
+import { eventPingMs, httpRecordsMax, inlineRecordsMax } from "../../../base/limits.ts";
 import type { NewRecord, StoredRecord } from "../../../wire/records.ts";
 import type { Session } from "../../gateway/session.ts";
 import { conditionsOf } from "../../gateway/conditions.ts";
 import { Poll, formatPositions } from "../../gateway/poll.ts";
 import { positionsFrom } from "../../gateway/positions.ts";
-import { busy, Problem, problemOf } from "../../gateway/problems.ts";
+import { Problem, problemOf } from "../../gateway/problems.ts";
 import { type ProduceResults, sendRecords, RecordBatcher } from "../../gateway/record_batcher.ts";
 import { type Page, recordsOf } from "../../gateway/page.ts";
 import { renderPage } from "../../records/record_workers.ts";
@@ -153,12 +148,21 @@ async function* consume(
     isolation,
   );
   if (context.signal.aborted) return;
-  if (session.gateway.streams.size >= httpStreamsMax) throw busy();
+  session.gateway.admitStream(session.owner);
   const poll = new Poll(session, topic, positions, responseBytesMax, false, isolation);
+  const expire = (): void => {
+    poll.stop();
+    session.socket?.close("too many streams");
+  };
   // Empty responses act as keep-alives and detect a dead client.
-  const stream = { end: () => poll.stop(), lastActive: null, expire: () => poll.stop() };
-  session.gateway.streams.add(stream);
-  context.signal.addEventListener("abort", stream.end);
+  const stream = { end: () => poll.stop(), lastActive: null, expire };
+  session.gateway.addStream(session.owner, stream);
+  // Connect does not end the generator of a client that disconnects while a write is pending.
+  const close = (): void => {
+    session.gateway.removeStream(stream);
+    poll.stop();
+  };
+  context.signal.addEventListener("abort", close);
   clientOf(context).disableTimeout();
   const isJson = context.requestHeader.get("content-type")?.includes("json") === true;
   let next = "";
@@ -177,9 +181,8 @@ async function* consume(
       else yield binaryResponse(await renderPage(session, page, { kind: "protobuf" }), next);
     }
   } finally {
-    context.signal.removeEventListener("abort", stream.end);
-    session.gateway.streams.delete(stream);
-    poll.stop();
+    context.signal.removeEventListener("abort", close);
+    close();
   }
 }
 

@@ -4,6 +4,7 @@ import { Elysia } from "elysia";
 import { type LoginMethods, loginMethodsPath } from "../../../../contracts/access/console_login.ts";
 import type { SaslOptions } from "../../../access/auth/sasl_session.ts";
 import { Problem } from "../../../gateway/problems.ts";
+import { respondShared } from "../responses.ts";
 import type { Bundle } from "./bundle.ts";
 
 const icon = `<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 24 24'><path fill='%23f06424' d='M12 2l4 7H8zM7 11h10l2.3 4H4.7zM3.6 17h16.8l2.3 4H1.3z'/></svg>`;
@@ -24,6 +25,7 @@ const policy =
   "default-src 'none'; script-src 'self'; style-src 'self'; img-src data:; font-src data:; form-action 'none'; frame-ancestors 'none'; base-uri 'none'; connect-src 'self'";
 /** How long a page waits for the discovery of the OIDC issuer. Passwords must work without it. */
 const discoveryWaitMs = 1000;
+const pageBytes = Buffer.from(page);
 const sharedHeaders = {
   "content-security-policy": policy,
   "x-content-type-options": "nosniff",
@@ -32,7 +34,15 @@ const sharedHeaders = {
   "cache-control": "no-cache",
 };
 
-let files: Promise<Bundle["files"]> | undefined;
+/** Every response shares these bytes, so a request costs no copy. */
+interface Asset {
+  readonly type: string;
+  readonly etag: string;
+  readonly gzip: Uint8Array<ArrayBuffer>;
+  readonly plain: Uint8Array<ArrayBuffer>;
+}
+
+let assets: Promise<ReadonlyMap<string, Asset>> | undefined;
 
 /** A node that runs from source bundles on first use, off the data thread. */
 async function loadFiles(): Promise<Bundle["files"]> {
@@ -41,19 +51,26 @@ async function loadFiles(): Promise<Bundle["files"]> {
   return (await bundle()).files;
 }
 
+async function loadAssets(): Promise<ReadonlyMap<string, Asset>> {
+  const entries = Object.entries(await loadFiles()).map(([name, { type, body }]) => {
+    const gzip = Buffer.from(body, "base64");
+    const etag = `W/"${Bun.hash(body).toString(36)}"`;
+    return [name, { type, etag, gzip, plain: Bun.gunzipSync(gzip) }] as const;
+  });
+  return new Map(entries);
+}
+
 async function serveAsset(request: Request, name: string): Promise<Response> {
-  files ??= loadFiles();
-  const file = new Map(Object.entries(await files)).get(name);
-  if (file === undefined)
+  const asset = (await (assets ??= loadAssets())).get(name);
+  if (asset === undefined)
     throw new Problem("not-found", "the console has no such file. Reload the page.");
-  const etag = `W/"${Bun.hash(file.body).toString(36)}"`;
-  const headers = { ...sharedHeaders, etag, "content-type": file.type, vary: "accept-encoding" };
+  const { etag, type } = asset;
+  const headers = { ...sharedHeaders, etag, "content-type": type, vary: "accept-encoding" };
   if (request.headers.get("if-none-match") === etag)
     return new Response(null, { status: 304, headers });
-  const body = Buffer.from(file.body, "base64");
   if (request.headers.get("accept-encoding")?.includes("gzip"))
-    return new Response(body, { headers: { ...headers, "content-encoding": "gzip" } });
-  return new Response(Bun.gunzipSync(body), { headers });
+    return respondShared(asset.gzip, { headers: { ...headers, "content-encoding": "gzip" } });
+  return respondShared(asset.plain, { headers });
 }
 
 async function loginMethods(sasl: SaslOptions | null): Promise<LoginMethods> {
@@ -70,7 +87,7 @@ async function loginMethods(sasl: SaslOptions | null): Promise<LoginMethods> {
 async function servePage(sasl: SaslOptions | null): Promise<Response> {
   const methods = await Promise.race([loginMethods(sasl), Bun.sleep(discoveryWaitMs)]);
   const endpoint = methods?.singleSignOn?.endpoints?.token_endpoint;
-  return new Response(page, {
+  return respondShared(pageBytes, {
     headers: {
       ...sharedHeaders,
       "content-security-policy": endpoint ? `${policy} ${new URL(endpoint).origin}` : policy,

@@ -4,7 +4,6 @@
 
 import { isJsonWhitespace } from "../../../../text/json_scanner.ts";
 import {
-  httpStreamsMax,
   jsonBytesMax,
   streamBytesInFlightMax,
   streamLinesInFlightMax,
@@ -12,6 +11,8 @@ import {
 import type { Gateway, Stream } from "../../../gateway/gateway.ts";
 import { busy, Problem, shuttingDown } from "../../../gateway/problems.ts";
 import { ProduceResults, type RecordBatcher } from "../../../gateway/record_batcher.ts";
+import type { Claim } from "../../../../base/budget.ts";
+import type { Session } from "../../../gateway/session.ts";
 import { BodyReader } from "../body.ts";
 import { toProblem } from "../errors.ts";
 import { MediaType, negotiate } from "../media_types.ts";
@@ -23,12 +24,17 @@ const encoder = new TextEncoder();
 const summaryProblemsMax = 100;
 /** Lines parsed before yielding to the event loop. */
 const linesPerTurnMax = 2048;
+/** Estimated memory of an unacknowledged line, and what an invalid one adds. */
+const lineBytes = 32;
+const problemBytes = 1024;
 
 class LineGroup {
   /** The 1-based number of each non-blank line. */
   readonly lines: number[] = [];
   readonly results = new ProduceResults();
   readonly appends: Promise<void>[] = [];
+  /** Lines that failed before they were sent. */
+  invalidCount = 0;
 }
 
 /** Splits chunks into lines, buffering at most `jsonBytesMax` of an incomplete one. */
@@ -36,6 +42,10 @@ class LineSplitter {
   #buffer = new Uint8Array(0);
   /** Length of the incomplete line, including any part that was too long to buffer. */
   #length = 0;
+
+  get bufferedBytes(): number {
+    return this.#buffer.length;
+  }
 
   /** Yields each completed line, valid until the next one, or null for a line that is too long. */
   *split(source: Uint8Array): Generator<Uint8Array | null> {
@@ -73,6 +83,7 @@ class ProduceStream implements Stream {
   readonly #batcher: RecordBatcher;
   readonly #body: BodyReader;
   readonly #defaultPartition: number | null;
+  readonly #splitter = new LineSplitter();
   #group = new LineGroup();
   /** Groups that were sent to the broker but not yet acknowledged to the client, oldest first. */
   readonly #inFlight: LineGroup[] = [];
@@ -88,18 +99,24 @@ class ProduceStream implements Stream {
   #lastActive: number;
   #isAppending = false;
 
+  readonly #memory: Claim;
+  /** Invalid lines in `inFlight`. */
+  #problemsInFlight = 0;
+
   constructor(
-    gateway: Gateway,
+    session: Session,
     request: Request,
     batcher: RecordBatcher,
     defaultPartition: number | null,
   ) {
+    const { gateway } = session;
     this.#gateway = gateway;
+    this.#memory = session.hold("requests", () => this.#abort(busy()));
     this.#batcher = batcher;
     this.#defaultPartition = defaultPartition;
-    this.#body = new BodyReader(gateway.bodies, request);
+    this.#body = new BodyReader(session, request);
     this.#lastActive = gateway.now();
-    gateway.streams.add(this);
+    gateway.addStream(session.owner, this);
     this.#readBody().then(
       () => this.end("complete"),
       (error: unknown) => this.end(toProblem(error, gateway.log)),
@@ -117,11 +134,20 @@ class ProduceStream implements Stream {
   expire(): void {
     const problem = new Problem(
       "timed-out",
-      "the stream was idle for longer than connections.max.idle.ms. Resend the unacknowledged lines.",
+      "the stream was idle for longer than connections.max.idle.ms, or its user has too many. Resend the unacknowledged lines.",
     );
+    this.#abort(problem);
+  }
+
+  #abort(problem: Problem): void {
     this.end(problem);
-    this.#gateway.streams.delete(this);
+    this.#close();
     this.#response?.error(problem);
+  }
+
+  #close(): void {
+    this.#memory.resize(0);
+    this.#gateway.removeStream(this);
   }
 
   /** Responds with one line per record, then a line with the totals. */
@@ -138,7 +164,7 @@ class ProduceStream implements Stream {
       },
       cancel: () => {
         this.end();
-        this.#gateway.streams.delete(this);
+        this.#close();
       },
     });
     return new Response(body, { headers: { "content-type": MediaType.ndjson } });
@@ -175,7 +201,7 @@ class ProduceStream implements Stream {
   }
 
   async #readBody(): Promise<void> {
-    const splitter = new LineSplitter();
+    const splitter = this.#splitter;
     for (;;) {
       const chunk = await this.#body.read();
       this.#lastActive = this.#gateway.now();
@@ -216,6 +242,14 @@ class ProduceStream implements Stream {
   /** Sends the current group, then waits until more may be in flight. */
   async #flush(): Promise<void> {
     const group = this.#group;
+    group.invalidCount = group.results.problems.size;
+    this.#problemsInFlight += group.invalidCount;
+    if (this.#outcome === null)
+      this.#memory.resize(
+        this.#splitter.bufferedBytes +
+          lineBytes * this.#linesInFlight +
+          problemBytes * this.#problemsInFlight,
+      );
     if (group.lines.length === 0) return;
     this.#group = new LineGroup();
     this.#batcher.flush(group.results, group.appends);
@@ -236,13 +270,14 @@ class ProduceStream implements Stream {
       await new Promise<void>((resolve) => (this.#wakeWriter = resolve));
     const group = this.#inFlight.shift();
     if (group === undefined) {
-      this.#gateway.streams.delete(this);
+      this.#close();
       return null;
     }
     this.#isAppending = true;
     await Promise.all(group.appends).finally(() => (this.#isAppending = false));
     this.#lastActive = this.#gateway.now();
     this.#linesInFlight -= group.lines.length;
+    this.#problemsInFlight -= group.invalidCount;
     this.#counts.lines += group.lines.length;
     this.#counts.failed += group.results.problems.size;
     this.#wakeReader();
@@ -264,13 +299,13 @@ function renderAcks({ lines, results: { offsets, partitions, problems } }: LineG
 
 /** Acknowledges each line if the client prefers NDJSON, and otherwise responds with a JSON summary. */
 export async function produceNdjson(
-  gateway: Gateway,
+  session: Session,
   request: Request,
   batcher: RecordBatcher,
   defaultPartition: number | null,
 ): Promise<Response> {
   const mediaType = negotiate(request, [MediaType.json, MediaType.ndjson]);
-  if (gateway.streams.size >= httpStreamsMax) throw busy();
-  const stream = new ProduceStream(gateway, request, batcher, defaultPartition);
+  session.gateway.admitStream(session.owner);
+  const stream = new ProduceStream(session, request, batcher, defaultPartition);
   return mediaType === MediaType.json ? stream.respondWithSummary() : stream.respondPerLine();
 }

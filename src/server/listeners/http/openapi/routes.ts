@@ -3,6 +3,7 @@
 import { Elysia } from "elysia";
 import bundle from "swagger-ui-dist/swagger-ui-bundle.js" with { type: "file" };
 import style from "swagger-ui-dist/swagger-ui.css" with { type: "file" };
+import { respondShared } from "../responses.ts";
 import { Problem, problemTypes } from "../../../gateway/problems.ts";
 
 const page = `<!doctype html>
@@ -32,29 +33,34 @@ const startScript = `SwaggerUIBundle({
 const securityPolicy =
   "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:; connect-src 'self'; frame-ancestors 'none'; base-uri 'none'";
 
-function asset(body: string | Blob, type: string): Response {
+const assets = new Map<string, Promise<Uint8Array<ArrayBuffer>>>();
+
+/** `source` is the text, or the path of an embedded file. */
+async function asset(source: string, type: string, isFile = false): Promise<Response> {
+  const body = assets.get(source) ?? (isFile ? Bun.file(source) : new Blob([source])).bytes();
+  assets.set(source, body);
   const headers = {
     "content-type": type,
     "cache-control": "max-age=3600",
     "content-security-policy": securityPolicy,
   };
-  return new Response(body, { headers });
+  return respondShared(await body, { headers });
 }
 
 /** `routes` returns all routes of the finished application. */
 export function documentationRoutes(version: string, routes: () => Elysia["routes"]) {
-  let document: Promise<string> | undefined;
+  let document: Promise<Uint8Array<ArrayBuffer>> | undefined;
   // The swagger plugin's page loads Swagger UI from a CDN. Ours uses a copy in the executable.
   return new Elysia({ detail: { hide: true } })
     .get("/openapi.json", async () => {
       const { generateDocument } = await import("./document.ts");
-      document ??= generateDocument(routes(), version);
-      return new Response(await document, { headers: { "content-type": "application/json" } });
+      document ??= generateDocument(routes(), version).then((text) => Buffer.from(text));
+      return respondShared(await document, { headers: { "content-type": "application/json" } });
     })
-    .get("/docs", () => asset(page, "text/html; charset=utf-8"))
-    .get("/docs/start.js", () => asset(startScript, "text/javascript"))
-    .get("/docs/ui.js", () => asset(Bun.file(bundle), "text/javascript"))
-    .get("/docs/ui.css", () => asset(Bun.file(style), "text/css"))
+    .get("/docs", async () => asset(page, "text/html; charset=utf-8"))
+    .get("/docs/start.js", async () => asset(startScript, "text/javascript"))
+    .get("/docs/ui.js", async () => asset(bundle, "text/javascript", true))
+    .get("/docs/ui.css", async () => asset(style, "text/css", true))
     .get("/problems/:slug", ({ params }) => {
       const type = problemTypes.get(params.slug);
       if (type !== undefined) return type;

@@ -73,7 +73,7 @@ export function aclRoutes(gateway: Gateway) {
             "The defaults are host *, Allow and Literal. If the cluster rejects one ACL, the others are still created. The request is safe to repeat.",
         },
         query: noQuery,
-        parse: jsonParser(gateway.bodies),
+        parse: jsonParser(gateway),
         body: strictObject({
           acls: Type.Array(newAcl, { minItems: 1, maxItems: aclsPerCommandMax }),
         }),

@@ -1,7 +1,12 @@
 // Routes for reading records: a page, a stream of server-sent events, or one record by offset.
 
 import { type Static, Type } from "@sinclair/typebox";
-import { batchBytesMax, httpRecordsMax, httpWaitMsMax } from "../../../../base/limits.ts";
+import {
+  batchBytesMax,
+  delimiterCharsMax,
+  httpRecordsMax,
+  httpWaitMsMax,
+} from "../../../../base/limits.ts";
 import type { StoredRecord } from "../../../../wire/records.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { Poll, formatPositions } from "../../../gateway/poll.ts";
@@ -14,6 +19,7 @@ import type { Formats } from "../../../records/record_json.ts";
 import { renderPage } from "../../../records/record_workers.ts";
 import type { Layout } from "../../../records/render.ts";
 import { formatQuery, recordViewSchema } from "../record_view.ts";
+import { respond } from "../responses.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   emptyResponse,
@@ -66,7 +72,10 @@ const consumeQuery = strictObject({
   ),
   isolation: Type.Optional(isolationSchema),
   delimiter: Type.Optional(
-    Type.String({ description: "Follows each value in application/octet-stream." }),
+    Type.String({
+      maxLength: delimiterCharsMax,
+      description: "Follows each value in application/octet-stream.",
+    }),
   ),
   ...formatQuery.properties,
 });
@@ -162,7 +171,7 @@ async function getRecord(
   const headers = { etag, "cache-control": "no-cache", vary: "accept" };
   if (request.headers.get("if-none-match")?.split(/,\s*/).includes(etag) === true)
     return new Response(null, { status: 304, headers });
-  return new Response(body, { headers: { ...headers, "content-type": mediaType } });
+  return respond(session, body, { headers: { ...headers, "content-type": mediaType } });
 }
 
 export function consumeRoutes(gateway: Gateway) {
@@ -197,7 +206,8 @@ export function consumeRoutes(gateway: Gateway) {
         if (isStream) return streamEvents(session, poll, query, query.partition === undefined);
         const page = await fetchPage(poll, request, limit, waitMs);
         const next = formatPositions(positions);
-        return new Response(
+        return respond(
+          session,
           await renderPage(session, page, layoutOf(mediaType, next, query), query),
           {
             headers: { "pyralog-next": next, "content-type": mediaType, vary: "accept" },

@@ -1,9 +1,8 @@
 // Streams records as server-sent events (WHATWG HTML, 9.2). An event's id holds the next offset of every
 // partition, so a client that reconnects with Last-Event-ID sees no gaps and no duplicates.
 
-import { eventPingMs, httpRecordsMax, httpStreamsMax } from "../../../../base/limits.ts";
+import { eventPingMs } from "../../../../base/limits.ts";
 import { type Poll, formatPositions } from "../../../gateway/poll.ts";
-import { busy } from "../../../gateway/problems.ts";
 import type { Session } from "../../../gateway/session.ts";
 import { toProblem } from "../errors.ts";
 import { MediaType } from "../media_types.ts";
@@ -21,16 +20,25 @@ export function streamEvents(
 ): Response {
   const { gateway } = session;
   // No idle timeout: pings detect a disconnected client.
-  const stream = { end: () => poll.stop(), lastActive: null, expire: () => poll.stop() };
+  const stream = {
+    end: () => poll.stop(),
+    lastActive: null,
+    expire: () => {
+      close();
+      session.socket?.close("too many streams");
+    },
+  };
   const close = (): void => {
-    gateway.streams.delete(stream);
+    gateway.removeStream(stream);
     poll.stop();
   };
-  if (gateway.streams.size >= httpStreamsMax) {
+  try {
+    gateway.admitStream(session.owner);
+  } catch (error) {
     close();
-    throw busy();
+    throw error;
   }
-  gateway.streams.add(stream);
+  gateway.addStream(session.owner, stream);
   const first = `event: position\nid: ${formatPositions(poll.positions)}\ndata: {}\n\n`;
   const body = new ReadableStream({
     // Lets a client resume even if it disconnects before the first record.
@@ -40,7 +48,7 @@ export function streamEvents(
       try {
         if (isWholeTopic) poll.addNewPartitions();
         const layout = { kind: "events", positions: new Map(poll.positions) } as const;
-        const page = await poll.next(httpRecordsMax, eventPingMs);
+        const page = await poll.next(poll.streamRecordsMax, eventPingMs);
         events = await renderPage(session, page, layout, formats);
       } catch (error) {
         close();

@@ -1,22 +1,17 @@
 // Routes for consuming in a group: poll leases records, and ack commits them.
 
 import { Type } from "@sinclair/typebox";
-import {
-  httpLeaseMsMax,
-  httpRecordsMax,
-  httpStreamsMax,
-  httpWaitMsMax,
-} from "../../../../base/limits.ts";
+import { httpLeaseMsMax, httpRecordsMax, httpWaitMsMax } from "../../../../base/limits.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { acknowledge, encodeLease } from "../../../gateway/groups/lease.ts";
 import { LeaseMember, type PollOptions } from "../../../gateway/groups/lease_member.ts";
 import { awaitCoordinator } from "../../../gateway/groups/requests.ts";
-import { busy } from "../../../gateway/problems.ts";
 import type { Session } from "../../../gateway/session.ts";
 import { jsonParser } from "../json.ts";
 import { MediaType } from "../media_types.ts";
 import { renderPage } from "../../../records/record_workers.ts";
 import { formatQuery, recordViewSchema } from "../record_view.ts";
+import { respond } from "../responses.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   bodyErrors,
@@ -84,7 +79,7 @@ export function groupPollRoutes(gateway: Gateway) {
     if (!members.has(key)) await awaitCoordinator(session, group);
     const existing = members.get(key);
     if (existing !== undefined) return existing;
-    if (gateway.streams.size >= httpStreamsMax) throw busy();
+    gateway.admitStream(session.owner);
     const member = new LeaseMember(session, group, topic, () => members.delete(key));
     members.set(key, member);
     return member;
@@ -100,9 +95,13 @@ export function groupPollRoutes(gateway: Gateway) {
         if (delivery === null) return Response.json({ records: [], lease: null, expiresAt: null });
         const { lease, page } = delivery;
         const fields = { lease: encodeLease(lease), expiresAt: isoTime(lease.expiresAt) };
-        return new Response(await renderPage(session, page, { kind: "object", fields }, query), {
-          headers: { "content-type": MediaType.json },
-        });
+        return respond(
+          session,
+          await renderPage(session, page, { kind: "object", fields }, query),
+          {
+            headers: { "content-type": MediaType.json },
+          },
+        );
       },
       {
         detail: {
@@ -111,7 +110,7 @@ export function groupPollRoutes(gateway: Gateway) {
             "The node joins the group and returns records from its share of the partitions. No other poll reads those partitions until the lease is acknowledged or expires.",
         },
         query: formatQuery,
-        parse: jsonParser(gateway.bodies),
+        parse: jsonParser(gateway),
         body: pollBody,
         response: {
           200: responseSchema(pollResponse, "The records and their lease."),
@@ -132,7 +131,7 @@ export function groupPollRoutes(gateway: Gateway) {
             "Commits the offsets of the leased records. Any node accepts the request, and it is safe to repeat.",
         },
         query: noQuery,
-        parse: jsonParser(gateway.bodies),
+        parse: jsonParser(gateway),
         body: strictObject({ lease: Type.String({ maxLength: 1_000_000 }) }),
         response: {
           204: emptyResponse("The offsets are committed."),

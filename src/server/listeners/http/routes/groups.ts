@@ -191,7 +191,7 @@ export function groupRoutes(gateway: Gateway) {
       {
         detail: { summary: "Reset the committed offsets of an empty group" },
         query: noQuery,
-        parse: jsonParser(gateway.bodies),
+        parse: jsonParser(gateway),
         body: strictObject({ offsets: offsetsSchema }),
         response: {
           200: responseSchema(groupLag, "The lag after the reset."),

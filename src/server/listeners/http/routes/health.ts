@@ -74,6 +74,18 @@ const healthSchema = Type.Object({
       repairRemainingOffsets: measurement("Offsets that it has yet to compare or copy."),
       repairRemainingChunkBytes: measurement("Compacted data that it has yet to copy."),
       repairedBytes: measurement("Copied since the node started."),
+      pools: Type.Array(
+        Type.Object({
+          name: Type.String({ examples: ["requests"] }),
+          capacity: Type.Integer(),
+          used: Type.Integer(),
+          evictions: Type.Integer({ description: "Since the node started." }),
+          holders: Type.Array(Type.Object({ owner: Type.String(), held: Type.Integer() }), {
+            description: "The five largest. An owner is a principal or an address.",
+          }),
+        }),
+        { description: "The memory pools in bytes, and the count of `descriptors`." },
+      ),
     }),
   ),
 });

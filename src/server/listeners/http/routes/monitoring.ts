@@ -2,6 +2,8 @@
 // probes and scrapers often add.
 
 import { type Static, Type } from "@sinclair/typebox";
+import { findSession } from "../authentication.ts";
+import { respond } from "../responses.ts";
 import { Elysia } from "elysia";
 import type { Registry } from "prom-client";
 import { parseIntegers, problems, responseSchema } from "../schemas.ts";
@@ -99,10 +101,12 @@ export function monitoringRoutes(monitoring: Monitoring) {
     )
     .get(
       "/metrics",
-      async ({ set }) => {
+      async ({ request }) => {
         const registry = await monitoring.metrics();
-        set.headers["content-type"] = registry.contentType;
-        return registry.metrics();
+        const init = { headers: { "content-type": registry.contentType } };
+        const text = await registry.metrics();
+        const session = findSession(request);
+        return session === undefined ? new Response(text, init) : respond(session, text, init);
       },
       {
         detail: { summary: "Prometheus metrics" },

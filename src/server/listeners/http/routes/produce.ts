@@ -32,6 +32,7 @@ import {
   recordListSchema,
   recordSchema,
 } from "../record_json.ts";
+import { respond } from "../responses.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   bodyErrors,
@@ -49,6 +50,7 @@ import {
 
 const { json, ndjson, binary, text, msgpack, msgpackAlias, batch } = MediaType;
 const mediaTypes = [json, ndjson, binary, text, msgpack, msgpackAlias, batch];
+const jsonHeaders = { "content-type": `${json};charset=utf-8` };
 const recordHeaderPrefix = "x-record-header-";
 /** With `none`, the broker still responds to us; we just do not wait for it. */
 const kafkaAcks = { all: -1, leader: 1, none: 1 } as const;
@@ -130,7 +132,7 @@ export function produceRoutes(gateway: Gateway) {
           `keySubject and valueSubject do not apply to ${mediaType}. Send ${json}.`,
         );
       if (mediaType === binary || mediaType === text)
-        return withBody(gateway.bodies, request, topic.maxMessageBytes, (bytes) =>
+        return withBody(session, request, topic.maxMessageBytes, (bytes) =>
           produceValue(produce, bytes),
         );
       if (query.key !== undefined || query.timestamp !== undefined)
@@ -139,17 +141,17 @@ export function produceRoutes(gateway: Gateway) {
           "the key and timestamp parameters apply only to a raw value. Set them in the record instead.",
         );
       if (mediaType !== ndjson && mediaType !== batch)
-        return withBody(gateway.bodies, request, jsonBytesMax, (bytes) =>
+        return withBody(session, request, jsonBytesMax, (bytes) =>
           hasSubject ? produceEncoded(produce, bytes) : produceDocument(produce, bytes, coalescer),
         );
       rejectConditions(request, `${mediaType} bodies`);
       if (mediaType === batch)
-        return withBody(gateway.bodies, request, topic.maxMessageBytes, (bytes) =>
+        return withBody(session, request, topic.maxMessageBytes, (bytes) =>
           produceBatch(produce, bytes),
         );
       disableTimeout();
       return produceNdjson(
-        gateway,
+        session,
         request,
         new RecordBatcher(session, topic, acks),
         query.partition ?? null,
@@ -201,7 +203,7 @@ async function produceDocument(
   await done;
   const problem = results.problems.get(index);
   if (problem !== undefined) throw problem;
-  return offsetsResponse([metadataAt(results, index)]);
+  return offsetsResponse(session, [metadataAt(results, index)]);
 }
 
 /** A JSON body whose keys or values are encoded with a registered schema. */
@@ -262,10 +264,12 @@ async function produceBatch(
   const append = session.produce(topic, partition, body, acks);
   if (query.acks === "none") {
     append.catch(() => {}); // the client opted out of the result
-    return offsetsResponse([], 202);
+    return offsetsResponse(session, [], 202);
   }
   const { baseOffset, logAppendTimeMs } = await append;
-  return offsetsResponse([{ partition, offset: baseOffset, timestamp: isoTime(logAppendTimeMs) }]);
+  return offsetsResponse(session, [
+    { partition, offset: baseOffset, timestamp: isoTime(logAppendTimeMs) },
+  ]);
 }
 
 /** `payload` and the query distinguish a retry from another request with the same Idempotency-Key. */
@@ -283,7 +287,7 @@ async function produceRecords(
     records,
     query.partition,
   );
-  if (query.acks === "none") return offsetsResponse([], 202);
+  if (query.acks === "none") return offsetsResponse(session, [], 202);
   const results = await pending;
   const [firstProblem] = results.problems.values();
   if (firstProblem !== undefined && results.problems.size === records.length) throw firstProblem;
@@ -295,13 +299,13 @@ async function produceRecords(
       ? { ...metadataAt(results, i), ...override }
       : { problem: problem.body() };
   });
-  return offsetsResponse(offsets, firstProblem === undefined ? 200 : 207);
+  return offsetsResponse(session, offsets, firstProblem === undefined ? 200 : 207);
 }
 
 function metadataAt({ partitions, offsets, timestamps }: ProduceResults, i: number) {
   return { partition: partitions[i], offset: offsets[i], timestamp: isoTime(timestamps[i] ?? -1) };
 }
 
-function offsetsResponse(offsets: readonly object[], status = 200): Response {
-  return Response.json({ offsets }, { status });
+function offsetsResponse(session: Session, offsets: readonly object[], status = 200): Response {
+  return respond(session, JSON.stringify({ offsets }), { status, headers: jsonHeaders });
 }

@@ -52,7 +52,7 @@ export function quotaRoutes(gateway: Gateway) {
             "Rates are per second and per node. An ip has only connection_creation_rate. A user, a clientId or both have the other quotas.",
         },
         query: noQuery,
-        parse: jsonParser(gateway.bodies),
+        parse: jsonParser(gateway),
         body: strictObject({
           entity: entitySchema,
           values: valuesSchema(

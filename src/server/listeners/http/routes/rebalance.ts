@@ -186,7 +186,7 @@ export function rebalanceRoutes(gateway: Gateway) {
             "Existing records are copied in the background. GET /v1/cluster/health shows the progress.",
         },
         query: noQuery,
-        parse: jsonParser(gateway.bodies),
+        parse: jsonParser(gateway),
         body: factorSchema,
         response: {
           202: responseSchema(factorSchema, "The reassignments have started."),

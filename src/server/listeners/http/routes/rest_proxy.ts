@@ -18,6 +18,7 @@ import { withBody } from "../body.ts";
 import { toProblem, validator } from "../errors.ts";
 import { parseJson } from "../json.ts";
 import { negotiate, requireContentType } from "../media_types.ts";
+import { respond } from "../responses.ts";
 import { routeGroup } from "../route_group.ts";
 import { nullable, partitionSchema, strictObject } from "../schemas.ts";
 import { describeCluster } from "./cluster.ts";
@@ -102,7 +103,7 @@ function decodeField(mediaType: string, value: unknown, raw?: Uint8Array): Uint8
 function produce(session: Session, request: Request, name: string, partition?: number) {
   const mediaType = requireContentType(request, [binary, json]);
   const topic = session.topic(name);
-  return withBody(session.gateway.bodies, request, jsonBytesMax, async (body) => {
+  return withBody(session, request, jsonBytesMax, async (body) => {
     const parsed = validateBody(parseJson(body), "the body").records;
     const [list = body] = bodyScanner.reset(body).readFields() ?? [];
     const elements = bodyScanner.reset(list).readElements();
@@ -167,7 +168,7 @@ export function restProxyRoutes(gateway: Gateway) {
           topic: topic.name,
           isJson: mediaType === json,
         } as const;
-        return new Response(await renderPage(session, page, layout), {
+        return respond(session, await renderPage(session, page, layout), {
           headers: { "content-type": mediaType, vary: "accept" },
         });
       },

@@ -95,7 +95,7 @@ export function restoreRoutes(gateway: Gateway) {
           description:
             "For a new cluster with the old one's storage.remote.url. Poll the same node for the result. Repeating the request resumes an interrupted restore.",
         },
-        parse: jsonParser(gateway.bodies),
+        parse: jsonParser(gateway),
         query: noQuery,
         body: options,
         response: { 202: statusResponse, ...problems(...bodyErrors) },

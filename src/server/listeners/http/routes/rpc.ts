@@ -3,6 +3,7 @@
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { Problem } from "../../../gateway/problems.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
+import { chargeResponse } from "../responses.ts";
 import { routeGroup } from "../route_group.ts";
 
 export function rpcRoutes(gateway: Gateway) {
@@ -15,9 +16,10 @@ export function rpcRoutes(gateway: Gateway) {
           "unsupported-media-type",
           "this port serves Connect and gRPC-Web only. Set server.grpc_addr and use that port for gRPC.",
         );
-      rpc ??= import("../../rpc/rpc.ts").then(({ Rpc }) => new Rpc(gateway, false));
+      rpc ??= import("../../rpc/rpc.ts").then(({ Rpc }) => new Rpc(false));
       const response = await (await rpc).fetch(request, session, disableTimeout);
-      if (response !== null) return response;
+      if (response !== null)
+        return chargeResponse(response, (onEvict) => session.hold("responses", onEvict));
       throw new Problem("not-found", "unknown RPC method. Call Produce, Consume or GetMetadata.");
     },
     { parse: "none" },

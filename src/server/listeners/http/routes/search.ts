@@ -21,6 +21,7 @@ import { partitionFor, Search } from "../../../records/search.ts";
 import { jsonParser } from "../json.ts";
 import { MediaType } from "../media_types.ts";
 import { formatQuery, recordViewSchema } from "../record_view.ts";
+import { respond } from "../responses.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   bodyErrors,
@@ -196,7 +197,7 @@ async function search(session: Session, name: string, body: SearchRequest, signa
   };
   const records = result.parts.flatMap((part, i) => (i === 0 ? [part] : [",", part]));
   const json = new Blob(['{"records":[', ...records, `],${JSON.stringify(summary).slice(1)}\n`]);
-  return new Response(json, { headers: { "content-type": MediaType.json } });
+  return respond(session, await json.bytes(), { headers: { "content-type": MediaType.json } });
 }
 
 export function searchRoutes(gateway: Gateway) {
@@ -213,7 +214,7 @@ export function searchRoutes(gateway: Gateway) {
           "Returns the records that meet all given conditions. While `next` is not null, repeat the request with it as `ranges`. Disconnect to cancel. Text and expressions also see keys and values as the schema registry decodes them. All bytes that are read count toward consumer_byte_rate.",
       },
       query: noQuery,
-      parse: jsonParser(gateway.bodies),
+      parse: jsonParser(gateway),
       body: searchRequest,
       response: {
         200: responseSchema(searchResponse, "The matches, and the progress."),

@@ -35,7 +35,7 @@ const decodedSchema = nullable(
 );
 
 export function serdeRoutes(gateway: Gateway) {
-  const parse = jsonParser(gateway.bodies, [MediaType.json], bodyBytesMax);
+  const parse = jsonParser(gateway, [MediaType.json], bodyBytesMax);
   return routeGroup(gateway, { tags: ["Schema registry"] })
     .post(
       "/v1/schemas/decode",

@@ -302,7 +302,7 @@ async function deleteRecords(session: Session, name: string, partition: number, 
 }
 
 export function topicRoutes(gateway: Gateway) {
-  const parse = jsonParser(gateway.bodies);
+  const parse = jsonParser(gateway);
   return routeGroup(gateway, { tags: ["Topics"] })
     .onTransform(parseIntegers("limit", "partition", "before"))
     .get(

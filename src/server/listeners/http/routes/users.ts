@@ -113,7 +113,7 @@ export function userRoutes(gateway: Gateway, sasl: SaslOptions | null) {
       {
         detail: { summary: "Create a user or change its password" },
         query: noQuery,
-        parse: jsonParser(gateway.bodies),
+        parse: jsonParser(gateway),
         body: strictObject({
           password: Type.String({ minLength: passwordCharsMin, maxLength: 1024 }),
         }),

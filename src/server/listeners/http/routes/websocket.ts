@@ -14,13 +14,13 @@ import { type Static, Type } from "@sinclair/typebox";
 import { type ElysiaWS, websocket } from "elysia/ws";
 import { JsonScanner } from "../../../../text/json_scanner.ts";
 import {
-  httpRecordsMax,
-  httpStreamsMax,
   httpWaitMsMax,
   jsonBytesMax,
+  smallRequestBytesMax,
   socketProducesMax,
   socketSubscriptionsMax,
 } from "../../../../base/limits.ts";
+import type { Claim } from "../../../../base/budget.ts";
 import type { Gateway, Stream } from "../../../gateway/gateway.ts";
 import { Poll } from "../../../gateway/poll.ts";
 import { positionsFrom } from "../../../gateway/positions.ts";
@@ -68,6 +68,8 @@ const validateStop = validator(strictObject(envelope));
 const decoder = new TextDecoder();
 const scanner = new JsonScanner(["record"]);
 
+const messageBytesMax = 2 * jsonBytesMax;
+
 /** Source: RFC 6455, 7.4, and the IANA close code registry. */
 const CloseCode = { goingAway: 1001, tryAgainLater: 1013 } as const;
 
@@ -76,10 +78,12 @@ const CloseCode = { goingAway: 1001, tryAgainLater: 1013 } as const;
  * JSON.parse before any hook, which loses the source text of record values.
  */
 export const rawMessages: Bun.WebSocketHandler<unknown> = {
+  // Up to this size, an oversized message gets an error. A larger one closes the socket.
+  maxPayloadLength: messageBytesMax,
   message: (socket, message) => websocket.message(socket as never, Buffer.from(message)), // proof: Elysia redeclares the same socket type
 };
 
-type Socket = Pick<ElysiaWS, "sendText" | "close">;
+type Socket = Pick<ElysiaWS, "sendText" | "close" | "terminate"> & { readonly raw: object };
 
 /** `poll` is null until the start offsets have been looked up. */
 interface Subscription {
@@ -97,16 +101,40 @@ class Connection implements Stream {
   /** Set while the socket applies backpressure. */
   #drained: PromiseWithResolvers<void> | null = null;
 
+  /** Bun's buffers: the part of a message that has arrived, and unsent messages. */
+  readonly #input: Claim;
+  readonly #output: Claim;
+  /** Bytes of the connection that complete messages account for, with their framing. */
+  #consumedBytes = 0;
+
   constructor(session: Session) {
     this.#session = session;
+    this.#input = session.hold("requests", () => this.expire());
+    this.#output = session.hold("responses", () => this.expire());
   }
 
   onOpen(socket: Socket): void {
     this.#socket = socket;
-    this.#session.gateway.streams.add(this);
+    const { gateway, owner, socket: connection } = this.#session;
+    if (connection !== null)
+      connection.onScan = (receivedBytes) => this.#chargeInput(receivedBytes);
+    gateway.addStream(owner, this);
+  }
+
+  #chargeInput(receivedBytes: number): void {
+    if (this.#socket === null) return;
+    this.#consumedBytes = Math.min(this.#consumedBytes, receivedBytes);
+    const partialBytes = Math.min(receivedBytes - this.#consumedBytes, messageBytesMax);
+    this.#input.resize(partialBytes > smallRequestBytesMax ? partialBytes : 0);
+  }
+
+  #chargeOutput(): void {
+    const raw = this.#socket?.raw as Bun.ServerWebSocket | undefined; // proof: Elysia wraps Bun's socket
+    this.#output.resize(raw?.getBufferedAmount() ?? 0);
   }
 
   onMessage(bytes: Uint8Array): void {
+    this.#consumedBytes += bytes.byteLength + (bytes.byteLength >> 6) + 64;
     let id: number | null = null;
     try {
       if (bytes.byteLength > jsonBytesMax)
@@ -127,13 +155,15 @@ class Connection implements Stream {
   }
 
   onDrain(): void {
+    this.#chargeOutput();
     this.#drained?.resolve();
     this.#drained = null;
   }
 
   onClose(): void {
     this.#socket = null;
-    this.#session.gateway.streams.delete(this);
+    this.#session.gateway.removeStream(this);
+    this.#input.resize(0);
     this.end();
     this.onDrain();
   }
@@ -147,7 +177,7 @@ class Connection implements Stream {
   }
 
   expire(): void {
-    this.end();
+    this.#socket?.terminate();
   }
 
   #send(text: string): void {
@@ -155,7 +185,9 @@ class Connection implements Stream {
     // 0 means that Bun dropped the message. Closing makes the client resume instead of missing it.
     if (result === 0)
       this.#socket?.close(CloseCode.tryAgainLater, "the client is reading too slowly");
-    if (result === -1) this.#drained ??= Promise.withResolvers();
+    if (result !== -1) return;
+    this.#drained ??= Promise.withResolvers();
+    this.#chargeOutput();
   }
 
   #sendError(id: number | null, error: unknown): void {
@@ -219,7 +251,10 @@ class Connection implements Stream {
           request.isolation,
         );
         const layout = { kind: "messages", id, positions: new Map(positions) } as const;
-        const page = await subscription.poll.next(httpRecordsMax, httpWaitMsMax);
+        const page = await subscription.poll.next(
+          subscription.poll.streamRecordsMax,
+          httpWaitMsMax,
+        );
         const lines = await renderPage(this.#session, page, layout, request);
         for (const message of decoder.decode(lines).split("\n").slice(0, -1)) {
           // Decoding can make a page larger than the socket's buffer.
@@ -257,7 +292,7 @@ export function webSocketRoutes(gateway: Gateway) {
       },
     )
     .resolve(({ session }) => {
-      if (gateway.streams.size >= httpStreamsMax) throw busy();
+      gateway.admitStream(session.owner);
       return { connection: new Connection(session) };
     })
     .ws("/v1/stream", {

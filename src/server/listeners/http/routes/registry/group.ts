@@ -26,5 +26,5 @@ export function registryGroup(gateway: Gateway) {
 }
 
 export function registryParser(gateway: Gateway) {
-  return jsonParser(gateway.bodies, mediaTypes);
+  return jsonParser(gateway, mediaTypes, undefined, ruleNameOf);
 }

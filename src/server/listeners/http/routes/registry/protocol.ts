@@ -16,7 +16,7 @@ import {
 import type { RegistryState, SchemaRequest } from "../../../../../registry/registry.ts";
 import type { Session } from "../../../../gateway/session.ts";
 import type { Log } from "../../../../observability/log.ts";
-import { loadRegistry } from "../../../../registry/loader.ts";
+import { loadRegistry, registryOf } from "../../../../registry/loader.ts";
 import { toProblem } from "../../errors.ts";
 import { MediaType } from "../../media_types.ts";
 import { nullable, responseSchema } from "../../schemas.ts";
@@ -198,11 +198,11 @@ export function viewOf(stored: SchemaVersion): VersionView {
 
 /** Applies the `format` parameter. */
 export async function formatted(
-  { gateway }: Session,
+  session: Session,
   stored: SchemaVersion,
   query: { format?: string },
 ): Promise<SchemaVersion> {
   if (query.format !== "serialized" || stored.schemaType !== "PROTOBUF") return stored;
-  const schema = await (await loadRegistry(gateway)).serialize(stored);
+  const schema = await (await registryOf(session)).serialize(stored);
   return { ...stored, guid: guidOf(stored), schema };
 }

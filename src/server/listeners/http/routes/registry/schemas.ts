@@ -16,8 +16,8 @@ import type { Gateway } from "../../../../gateway/gateway.ts";
 import type { Session } from "../../../../gateway/session.ts";
 import { canRead, findReadable } from "../../../../registry/access.ts";
 import { loadedRegistry } from "../../../../registry/loader.ts";
-import { identityOf } from "../../authentication.ts";
-import { sessionOf } from "../../route_group.ts";
+import { identityOf, sessionOf } from "../../authentication.ts";
+import { respondShared } from "../../responses.ts";
 import { checkRoute } from "../../route_rules.ts";
 import { registryGroup, responseTypeOf, tags } from "./group.ts";
 import {
@@ -34,7 +34,6 @@ import {
   registryPrefix,
   schemaView,
   subjectPrefix,
-  v1,
   versionView,
   viewOf,
 } from "./protocol.ts";
@@ -76,7 +75,7 @@ async function readSchema(
  */
 export function lookupRoute(gateway: Gateway) {
   const path = "/schemas/ids/:id";
-  const bodies = new WeakMap<SchemaVersion, Blob>();
+  const bodies = new WeakMap<SchemaVersion, Uint8Array<ArrayBuffer>>();
   const findUnrestricted = (request: Request, id: string): SchemaVersion | undefined => {
     if (gateway.authorizer.isEnabled || gateway.quotas.isActive) return undefined;
     // Throws if the request bypassed authentication.
@@ -89,18 +88,16 @@ export function lookupRoute(gateway: Gateway) {
       const type = responseTypeOf(request);
       let version = query.format === undefined ? findUnrestricted(request, params.id) : undefined;
       if (version === undefined) {
-        const session = sessionOf(gateway, request, server?.requestIP(request)?.address ?? "");
+        const session = sessionOf(gateway, request, server);
         checkRoute(session, request.method, registryPrefix + path);
         version = await readSchema(session, Number(params.id), query);
       }
       let body = bodies.get(version);
       if (body === undefined) {
-        body = new Blob([JSON.stringify(bodyOf(version))], { type: v1 });
+        body = Buffer.from(JSON.stringify(bodyOf(version)));
         bodies.set(version, body);
       }
-      return type === v1
-        ? new Response(body)
-        : new Response(body, { headers: { "content-type": type } });
+      return respondShared(body, { headers: { "content-type": type } });
     },
     { ...documented("Get a schema by ID", schemaView), query: formatQuery },
   );

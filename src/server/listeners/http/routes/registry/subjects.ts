@@ -11,7 +11,7 @@ import {
 import type { Gateway } from "../../../../gateway/gateway.ts";
 import type { Session } from "../../../../gateway/session.ts";
 import { canRead } from "../../../../registry/access.ts";
-import { loadRegistry } from "../../../../registry/loader.ts";
+import { loadRegistry, registryOf } from "../../../../registry/loader.ts";
 import { registryGroup, registryParser } from "./group.ts";
 import {
   currentState,
@@ -74,7 +74,7 @@ async function check(
   query: Static<typeof checkQuery>,
 ) {
   const version = params.version === undefined ? null : parseVersion(params.version);
-  const registry = await loadRegistry(session.gateway);
+  const registry = await registryOf(session);
   const messages = await registry.check(
     toRequest(session, params.subject, body, query.normalize),
     version,
@@ -105,7 +105,7 @@ export function subjectRoutes(gateway: Gateway) {
       "/subjects/:subject",
       async ({ session, params, body, query }) => {
         const request = toRequest(session, params.subject, body, query.normalize);
-        const found = await (await loadRegistry(gateway)).lookUp(request, isTrue(query.deleted));
+        const found = await (await registryOf(session)).lookUp(request, isTrue(query.deleted));
         return viewOf(await formatted(session, found, query));
       },
       {
@@ -173,7 +173,7 @@ export function subjectRoutes(gateway: Gateway) {
             RegistryCode.notPermitted,
             `Importing a GUID requires feature level ${importedGuidLevel}. Run "pyralog cluster upgrade finalize" first.`,
           );
-        const stored = await (await loadRegistry(gateway)).register(request);
+        const stored = await (await registryOf(session)).register(request);
         session.audit("RegisterSchema", { subject, version: stored.version, id: stored.id });
         // Clients cache a schema in this response as theirs, so it is sent only if it adds something.
         const hasContract = stored.metadata !== undefined || stored.ruleSet !== undefined;

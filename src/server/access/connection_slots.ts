@@ -1,0 +1,59 @@
+// Shares descriptors and connection memory among the clients of all listeners. Connections that have
+// not logged in use small pools of their own, shared by address, so they cannot displace a user.
+
+import { Budget, type Claim } from "../../base/budget.ts";
+import { unauthenticatedConnectionsMax } from "../../base/limits.ts";
+import type { Budgets } from "../../contracts/host/memory_plan.ts";
+
+/** Estimated memory of an idle connection, and what TLS adds. */
+const connectionBytes = { kafka: 4096, http: 4096, grpc: 32_768, tls: 20_480 } as const;
+
+export function bytesPerConnection(protocol: "kafka" | "http" | "grpc", isTls: boolean): number {
+  return connectionBytes[protocol] + (isTls ? connectionBytes.tls : 0);
+}
+
+export class ConnectionSlots {
+  readonly #budgets: Budgets;
+  readonly #loginDescriptors = new Budget(unauthenticatedConnectionsMax);
+
+  constructor(budgets: Budgets) {
+    this.#budgets = budgets;
+  }
+
+  /** `limit` is the number of descriptors that clients may use in all. */
+  setDescriptorLimit(limit: number): void {
+    const forLogins = Math.min(unauthenticatedConnectionsMax, Math.ceil(limit / 4));
+    this.#loginDescriptors.capacity = forLogins;
+    this.#budgets.descriptors.capacity = Math.max(
+      descriptorsMin,
+      Math.min(2 ** 20, limit - forLogins),
+    );
+  }
+
+  /** Always succeeds, by closing the oldest connection of the address that has the most. */
+  admitBeforeLogin(address: string, bytes: number, close: (reason: string) => void): () => void {
+    const evict = (): void => close("too many unauthenticated connections");
+    const descriptor = this.#loginDescriptors.claim(address, evict);
+    return hold(descriptor, this.#budgets.logins.claim(address, evict), bytes);
+  }
+
+  /** Returns the function that releases the slot, or null if the owner already has its share. */
+  admit(owner: string, bytes: number, close: (reason: string) => void): (() => void) | null {
+    const { descriptors, connections } = this.#budgets;
+    if (!descriptors.makeRoom(owner, 1) || !connections.makeRoom(owner, bytes)) return null;
+    const evict = (): void => close("too many connections");
+    return hold(descriptors.claim(owner, evict), connections.claim(owner, evict), bytes);
+  }
+}
+
+/** Lets an operator connect whatever the open file limit is. */
+const descriptorsMin = 4;
+
+function hold(descriptor: Claim, memory: Claim, bytes: number): () => void {
+  descriptor.resize(1);
+  memory.resize(bytes);
+  return () => {
+    descriptor.resize(0);
+    memory.resize(0);
+  };
+}

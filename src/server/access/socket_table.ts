@@ -1,0 +1,220 @@
+// The connections of the HTTP and gRPC listeners. Bun's HTTP server has no connection events and no
+// connection limit, so this table finds the connections by scanning the process's descriptors, and
+// learns their owners from their requests. They then get the same slots and login deadline as Kafka
+// connections. On platforms other than Linux the table stays empty.
+
+import { unmapAddress } from "../../base/address.ts";
+import { receiveTimeoutMs } from "../../base/limits.ts";
+import { TcpSockets } from "../../storage/storage.ts";
+import type { ConnectionSlots } from "./connection_slots.ts";
+
+const scanIntervalMs = 1000;
+const descriptorsPerTick = 2048;
+const fallbackTableSize = 65_536;
+/** A scan starts early once this many descriptors have been opened since the last one. */
+const burstCount = 32;
+/** Bytes of small responses that a connection may have unread without being charged for them. */
+const unacknowledgedBytesMax = 16 * 1024;
+
+interface Port {
+  readonly requiresLogin: boolean;
+  readonly connectionBytes: number;
+}
+
+interface SocketHost {
+  readonly slots: ConnectionSlots;
+  now(): number;
+  countRejection(reason: string, peer: string): void;
+}
+
+export interface ClientSocket {
+  readonly address: string;
+  /** Requests that Bun had already read still arrive after `close`. */
+  readonly isClosed: boolean;
+  /** Called in each scan with the bytes that have arrived since the connection opened. */
+  onScan: ((receivedBytes: number) => void) | null;
+  /**
+   * Returns false if the client has not received the earlier responses, so that this one must be
+   * charged. Otherwise it records the response.
+   */
+  admitResponse(bytes: number): boolean;
+  close(reason: string): void;
+}
+
+interface Entry extends ClientSocket {
+  readonly key: string;
+  readonly port: Port;
+  /** Null until a request has logged in. */
+  owner: string | null;
+  /** -1 until a scan has found the connection. */
+  descriptor: number;
+  /** When it was found or last sent a request, in monotonic ms. */
+  lastActive: number;
+  /** The number of the scan that was running or had last run when the entry was created. */
+  readonly scan: number;
+  /** What the client will have acknowledged once it has the admitted responses, at least. */
+  expectedBytes: number;
+  acknowledgedBytes: number;
+  isClosed: boolean;
+  release: (() => void) | null;
+}
+
+export class SocketTable {
+  readonly #host: SocketHost;
+  #system: TcpSockets | null = null;
+  readonly #ports = new Map<number, Port>();
+  readonly #byKey = new Map<string, Entry>();
+  readonly #byDescriptor = new Map<number, Entry>();
+  #scan = 0;
+  #scanAt = 0;
+  /** The running scan has yet to visit [cursor, end). */
+  #cursor = 0;
+  #end = 0;
+  /** Descriptors are allocated lowest first, so a burst of connections opens the last of these. */
+  #unused: number[] = [];
+
+  constructor(host: SocketHost) {
+    this.#host = host;
+  }
+
+  watch(localPort: number, port: Port): void {
+    this.#system ??= TcpSockets.open();
+    this.#ports.set(localPort, port);
+  }
+
+  /** Records a request. `owner` is null if it has not logged in. */
+  identify(
+    localPort: number,
+    peer: { readonly address: string; readonly port: number } | null,
+    owner: string | null,
+  ): ClientSocket | null {
+    const port = this.#ports.get(localPort);
+    if (peer === null || port === undefined || this.#system === null) return null;
+    const address = unmapAddress(peer.address);
+    const entry = this.#entryOf(`${localPort} ${address} ${peer.port}`, address, port);
+    entry.lastActive = this.#host.now();
+    if (owner === null || owner === entry.owner) return entry;
+    entry.owner = owner;
+    if (entry.descriptor >= 0 && !entry.isClosed) this.#admit(entry);
+    return entry;
+  }
+
+  /** Starts the next scan without waiting for its interval. */
+  scanSoon(): void {
+    this.#scanAt = 0;
+  }
+
+  /** Continues the scan. Returns true while it needs frequent ticks. */
+  tick(now: number): boolean {
+    const system = this.#system;
+    if (system === null) return false;
+    const isBurst = system.isOpen(this.#unused[burstCount - 1] ?? -1);
+    if (this.#cursor >= this.#end) {
+      if (now < this.#scanAt && !isBurst) return false;
+      this.#scan += 1;
+      this.#scanAt = now + scanIntervalMs;
+      this.#cursor = 0;
+      this.#end = system.tableSize() ?? fallbackTableSize;
+      this.#unused = [];
+    }
+    const end = Math.min(this.#end, this.#cursor + descriptorsPerTick);
+    for (; this.#cursor < end; this.#cursor += 1) this.#visit(system, this.#cursor, now);
+    if (end < this.#end) return true;
+    for (let next = end; this.#unused.length < burstCount; next += 1) this.#unused.push(next);
+    for (const entry of this.#byKey.values())
+      if (entry.descriptor < 0 && entry.scan < this.#scan) this.#byKey.delete(entry.key);
+    return isBurst;
+  }
+
+  #visit(system: TcpSockets, descriptor: number, now: number): void {
+    const localPort = system.localPortOf(descriptor);
+    if (localPort === 0 && this.#unused.length < burstCount && !system.isOpen(descriptor))
+      this.#unused.push(descriptor);
+    const port = this.#ports.get(localPort);
+    const peer = port === undefined ? null : system.peerOf(descriptor);
+    const address = unmapAddress(peer?.address ?? "");
+    const key = peer === null ? "" : `${localPort} ${address} ${peer.port}`;
+    const previous = this.#byDescriptor.get(descriptor);
+    if (previous !== undefined && previous.key !== key) this.#remove(previous);
+    if (port === undefined || peer === null) return;
+    const entry = this.#entryOf(key, address, port);
+    if (entry.descriptor !== descriptor) {
+      this.#byDescriptor.delete(entry.descriptor);
+      this.#byDescriptor.set(descriptor, entry);
+      entry.descriptor = descriptor;
+      if (!entry.isClosed) this.#admit(entry);
+    }
+    if (entry.isClosed) system.shutDown(descriptor);
+    else if (entry.owner === null && now - entry.lastActive > receiveTimeoutMs)
+      entry.close("login timed out");
+    else entry.onScan?.(system.byteCountOf(descriptor, "received"));
+  }
+
+  #entryOf(key: string, address: string, port: Port): Entry {
+    const known = this.#byKey.get(key);
+    if (known !== undefined) return known;
+    const entry: Entry = {
+      key,
+      address,
+      port,
+      owner: port.requiresLogin ? null : address,
+      descriptor: -1,
+      lastActive: this.#host.now(),
+      scan: this.#scan,
+      expectedBytes: 0,
+      acknowledgedBytes: 0,
+      admitResponse: (bytes) => this.#admitResponse(entry, bytes),
+      isClosed: false,
+      release: null,
+      onScan: null,
+      close: (reason) => this.#close(entry, reason),
+    };
+    this.#byKey.set(key, entry);
+    return entry;
+  }
+
+  #admitResponse(entry: Entry, bytes: number): boolean {
+    const isBehind = () => entry.expectedBytes - entry.acknowledgedBytes > unacknowledgedBytesMax;
+    if (isBehind() && entry.descriptor >= 0 && this.#system !== null) {
+      entry.acknowledgedBytes = this.#system.byteCountOf(entry.descriptor, "acknowledged");
+      entry.expectedBytes = Math.max(entry.expectedBytes, entry.acknowledgedBytes);
+    }
+    if (entry.descriptor < 0 && isBehind()) this.scanSoon();
+    if (isBehind()) return false;
+    entry.expectedBytes += bytes;
+    return true;
+  }
+
+  #admit(entry: Entry): void {
+    const { owner, address, port, close } = entry;
+    const { slots } = this.#host;
+    entry.release?.();
+    entry.release =
+      owner === null
+        ? slots.admitBeforeLogin(address, port.connectionBytes, close)
+        : slots.admit(owner, port.connectionBytes, close);
+    if (entry.release === null) close("too many connections");
+  }
+
+  #close(entry: Entry, reason: string): void {
+    if (entry.isClosed) return;
+    entry.isClosed = true;
+    entry.release?.();
+    this.#host.countRejection(reason, entry.address);
+    const { descriptor, key } = entry;
+    const system = this.#system;
+    if (system === null || descriptor < 0) return this.scanSoon();
+    // The connection may have ended since the last scan, and its descriptor may have been reused.
+    const localPort = system.localPortOf(descriptor);
+    const peer = localPort === 0 ? null : system.peerOf(descriptor);
+    if (peer !== null && key === `${localPort} ${unmapAddress(peer.address)} ${peer.port}`)
+      system.shutDown(descriptor);
+  }
+
+  #remove(entry: Entry): void {
+    entry.isClosed = true;
+    entry.release?.();
+    this.#byDescriptor.delete(entry.descriptor);
+    this.#byKey.delete(entry.key);
+  }
+}

@@ -1,0 +1,145 @@
+// Charges HTTP responses to their owners until the clients have read them. Bun buffers an unread
+// response without telling us, but it pulls a stream only as fast as the client reads. So a large
+// response is sent as a stream, and so is a small one if its client has not read the earlier ones.
+
+import type { Elysia } from "elysia";
+import type { Claim } from "../../../base/budget.ts";
+import { gatewayRequestBytes } from "../../../base/limits.ts";
+import type { Gateway } from "../../gateway/gateway.ts";
+import type { Session } from "../../gateway/session.ts";
+import { findSession } from "./authentication.ts";
+
+/** Larger responses are streamed in chunks of this size. */
+const chunkBytes = 32 * 1024;
+/**
+ * Bun accepts a smaller chunk without backpressure and writes it later. Its last byte is therefore
+ * sent in the next turn, when Bun knows whether the client reads.
+ */
+const coalescedBytesMax = 256;
+const encoder = new TextEncoder();
+
+type Source = Pick<ReadableStreamDefaultReader<Uint8Array>, "read" | "cancel">;
+
+/** The size of the body that `respond` built for a session, or Infinity if it is charged already. */
+const bodySizes = new WeakMap<Session, number>();
+const sharedBodies = new WeakMap<Response, Uint8Array<ArrayBuffer>>();
+/** A response's headers take at least this much. */
+const headerBytes = 100;
+
+/** Use this for a response whose size depends on the client or the data. */
+export function respond(
+  session: Session,
+  body: string | Uint8Array<ArrayBuffer>,
+  init: ResponseInit,
+): Response {
+  bodySizes.set(session, body.length <= chunkBytes ? body.length : Infinity);
+  if (body.length <= chunkBytes) return new Response(body, init);
+  const bytes = typeof body === "string" ? encoder.encode(body) : body;
+  const hold = (onEvict: () => void): Claim => session.hold("responses", onEvict);
+  return new Response(chargedStream(bytes, null, hold), init);
+}
+
+/** For a body that all requests share, and that is therefore not charged. */
+export function respondShared(body: Uint8Array<ArrayBuffer>, init: ResponseInit): Response {
+  const response = new Response(body.length <= chunkBytes ? body : null, init);
+  sharedBodies.set(response, body);
+  return response;
+}
+
+/** Like `respond`, for a response that has been built already. */
+export function chargeResponse(response: Response, hold: (onEvict: () => void) => Claim): Response {
+  const { body } = response;
+  if (body === null) return response;
+  return new Response(chargedStream(null, body.getReader(), hold), response);
+}
+
+/** Nothing is charged before the first pull, because Bun drops a stream that it has not started. */
+function chargedStream(
+  first: Uint8Array | null,
+  source: Source | null,
+  hold: (onEvict: () => void) => Claim,
+  isShared = false,
+): ReadableStream<Uint8Array> {
+  let chunk = first;
+  let sent = 0;
+  let isEnded = false;
+  const end = (): void => {
+    [chunk, isEnded] = [null, true];
+    claim.resize(0);
+    // Canceling fails only if the source has failed.
+    source?.cancel().catch(() => {});
+  };
+  const claim = hold(end);
+  const pull = async (controller: ReadableStreamDefaultController<Uint8Array>): Promise<void> => {
+    while (!isEnded && (chunk === null || sent >= chunk.length)) {
+      claim.resize(gatewayRequestBytes);
+      const next = await source?.read().catch((error: unknown) => {
+        end();
+        throw error;
+      });
+      if (isEnded) break;
+      if (next?.value === undefined) {
+        end();
+        return controller.close();
+      }
+      [chunk, sent] = [next.value, 0];
+    }
+    if (sent > 0 && sent < coalescedBytesMax) await new Promise((resolve) => setImmediate(resolve));
+    if (chunk !== null)
+      claim.resize(
+        gatewayRequestBytes + (isShared ? 0 : chunk.length) + Math.min(chunk.length, chunkBytes),
+      );
+    // After an eviction the connection is closing, and the response must not look complete.
+    if (chunk === null) return;
+    const isSplit = sent === 0 && chunk.length > 1 && chunk.length < coalescedBytesMax;
+    const piece = chunk.subarray(sent, isSplit ? -1 : sent + chunkBytes);
+    sent += piece.length;
+    controller.enqueue(piece);
+  };
+  return new ReadableStream({ pull, cancel: end }, { highWaterMark: 0 });
+}
+
+type Handler = (request: Request) => Response | undefined | Promise<Response | undefined>;
+
+/** Makes every request of `app` release its memory when its handler returns. */
+export function trackRequests(
+  app: { readonly server: Elysia["server"]; wrap(wrapper: never): unknown },
+  gateway: Gateway,
+): void {
+  const { budgets, sockets } = gateway;
+  const socketOf = (request: Request) =>
+    sockets.identify(app.server?.port ?? 0, app.server?.requestIP(request) ?? null, null);
+  const finish = (request: Request, response: Response | undefined): Response | undefined => {
+    if (response === undefined) return response;
+    const session = findSession(request);
+    const socket = session === undefined ? socketOf(request) : session.socket;
+    if (socket?.isClosed === true) {
+      response.body?.cancel().catch(() => {});
+      return new Response(null, { status: 503 });
+    }
+    const shared = sharedBodies.get(response);
+    // An error repeats the path.
+    const size =
+      shared?.length ??
+      (session && bodySizes.get(session)) ??
+      2 * headerBytes + (response.ok ? 0 : request.url.length);
+    if (size === Infinity) return response;
+    if (size <= chunkBytes && socket?.admitResponse(headerBytes + size) !== false) return response;
+    const hold = (onEvict: () => void): Claim =>
+      session?.hold("responses", onEvict) ??
+      budgets.logins.claim(socket?.address ?? "", () => {
+        onEvict();
+        socket?.close("response memory exhausted");
+      });
+    if (shared === undefined) return chargeResponse(response, hold);
+    return new Response(chargedStream(shared, null, hold, true), response);
+  };
+  const wrapper = (handle: Handler) => async (request: Request) => {
+    try {
+      return finish(request, await handle(request));
+    } finally {
+      findSession(request)?.release();
+    }
+  };
+  app.wrap(wrapper as never); // proof: Elysia passes its handler, and returns what this one returns
+}

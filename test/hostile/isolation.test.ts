@@ -1,0 +1,90 @@
+// Each attack runs alone against a node with 512 MB, until it has filled its pool.
+
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import { peakRssBytes } from "../harness/process/proc.ts";
+import { basic } from "../harness/servers/secured.ts";
+import { jsonType } from "../http/http.ts";
+import { Server } from "../harness/servers/server.ts";
+import { until } from "../harness/until.ts";
+import { attacks, launch } from "./attacks.ts";
+import {
+  call,
+  poolsOf,
+  provision,
+  settingsFor,
+  type Target,
+  targetOf,
+  userOf,
+  wellBehaved,
+} from "./target.ts";
+
+const plain = ["unfinished Kafka requests", "unfinished HTTP bodies", "unread HTTP pages"];
+/** They open thousands of connections, or keep a core busy. */
+const long =
+  /(Kafka|HTTP|registry) connections of|idle (Kafka|registry|metrics)|documentation|decompress|invented|Metadata|large b/;
+
+let server: Server;
+let target: Target;
+
+beforeAll(async () => {
+  server = await Server.start({ node: settingsFor("512MB") });
+  target = targetOf(server);
+  await provision(target);
+}, 120_000);
+
+afterAll(() => server.dispose());
+
+/** What the hostile users and their address hold, by pool. */
+async function heldByAttackers(): Promise<Record<string, number>> {
+  const entries = (await poolsOf(target)).flatMap(({ name, holders }) =>
+    holders.flatMap(({ owner, held }) =>
+      /guest|tenant|127.0.0.2/.test(owner) ? [[name, held]] : [],
+    ),
+  );
+  return Object.fromEntries(entries);
+}
+
+for (const [name, attack] of Object.entries(attacks)) {
+  const tier = plain.includes(name) ? "" : long.test(name) ? "[long] " : "[system] ";
+  test(`${tier}isolation: ${name} do not harm another user`, async () => {
+    const poolOf = async () => (await poolsOf(target)).find((each) => each.name === attack.pool);
+    const evictions = (await poolOf())?.evictions ?? 0;
+    const stop = launch(target, attack);
+    try {
+      await until("the attack has filled its pool", async () => {
+        const pool = await poolOf();
+        if (pool === undefined) return Bun.sleep(500).then(() => true);
+        return pool.evictions > evictions || pool.used > 0.6 * pool.capacity;
+      });
+      for (const use of Object.values(wellBehaved)) await use(target);
+      expect(peakRssBytes(server.pid)).toBeLessThan(512e6);
+    } finally {
+      stop();
+    }
+    await until(
+      "the attack's memory is released",
+      async () => {
+        const { logins, requests, responses, connections = 0 } = await heldByAttackers();
+        // This process keeps a few connections of `tenant` alive.
+        return (logins ?? requests ?? responses) === undefined && connections < 50_000;
+      },
+      120_000,
+    );
+  }, 240_000);
+}
+
+test("isolation: a body is not read unless its route is allowed", async () => {
+  const headers = { ...basic(userOf("guest")), ...jsonType };
+  for (const url of [`${target.http}/v1/acls`, `${target.registry}/subjects/o-value/versions`]) {
+    const body = new ReadableStream({
+      start: (controller) => controller.enqueue(Buffer.from("{")),
+    });
+    const response = await fetch(`http://127.0.0.1:${url}`, { method: "POST", body, headers });
+    expect(response.status).toBe(403);
+  }
+});
+
+test("isolation: a delimiter cannot multiply the size of a response", async () => {
+  const line = `GET /v1/topics/t-reads/records?delimiter=${"x".repeat(65)}`;
+  await expect(call(target.http, "tenant", line)).rejects.toThrow("delimiter");
+});
