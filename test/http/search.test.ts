@@ -85,14 +85,14 @@ test.each<[SearchRequest, number[]]>([
 });
 
 test("search: pages have every match once, in the order of each partition", async () => {
+  const expected = Array.from({ length: count }, (_, id) => id).filter((id) =>
+    `${id} ${id % 15_000} ${Bun.SHA512.hash(`${id}`, "hex")}`.includes("77"),
+  );
   for (const [order, sign] of [
     ["any", 1],
     ["newest", -1],
   ] as const) {
-    const { records, requests } = await search({ text: "77", order, limit: 5000, timeoutMs: 0 });
-    const expected = Array.from({ length: count }, (_, id) => id).filter((id) =>
-      `${id} ${id % 15_000} ${Bun.SHA512.hash(`${id}`, "hex")}`.includes("77"),
-    );
+    const { records, requests } = await search({ text: "77", order, limit: 3000 });
     expect(records.map(({ value }) => value.id).sort((a, b) => a - b)).toEqual(expected);
     for (const each of Map.groupBy(records, ({ partition }) => partition).values())
       expect(each.every(({ offset }, i) => !(sign * (offset - each[i - 1]?.offset) <= 0))).toBe(

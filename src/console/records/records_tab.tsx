@@ -273,7 +273,7 @@ function Results({ progress }: { readonly progress: ScanProgress }) {
             <button
               type="button"
               class="row-link"
-              aria-label={`Open record ${idOf(row)}`}
+              aria-label={`Open record ${row.partition}:${count(row.offset)}`}
               onClick={() => update({ record: idOf(row) })}
             >
               {count(row.offset)}

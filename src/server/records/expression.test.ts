@@ -16,6 +16,8 @@ test("search: expressions compare 64-bit integers exactly, and mix them with dec
     'value.l.exists(a, value.l.all(b, b <= a && key.matches("^k")))',
   ])
     expect(matches(text), text).toBe(true);
+  expect(matches("value.a[0] % 2 == 1 && value.b * 2.0 == 3.0", '{"a":[7],"b":1.5}')).toBe(true);
+  expect(matches("value.a * 1.5 == 3.0", '{"a":2.0}')).toBe(true);
   for (const text of ["value.constructor == 1", "fetch('/')", "value.id ==", "value.id", "1"])
     expect(() => matches(text), text).toThrow();
 });

@@ -106,17 +106,34 @@ function textOf(bytes: Uint8Array | null): unknown {
 
 /** JSON is parsed, other text is a string, and the rest is bytes. */
 function valueOf(bytes: Uint8Array | null, decoded: Decoded): unknown {
-  if (decoded !== null) return "json" in decoded ? JSON.parse(decoded.json, keepIntegers) : bytes;
+  if (decoded !== null) return "json" in decoded ? parseJson(decoded.json) : bytes;
   const text = textOf(bytes);
   if (typeof text !== "string" || !/^\s*([-{[\d]|true|false)/.test(text)) return text;
   try {
-    return JSON.parse(text, keepIntegers);
+    return parseJson(text);
   } catch {
     return text;
   }
 }
 
-/** Integers become CEL's `int`, with all 64 bits. */
+/** A number whose double does not show whether it is an integer, or which one. */
+const ambiguousNumber =
+  /(?:^|[:,[])\s*-?(?:\d{16}|\d+(?:\.\d{9,}|\.0+|(?:\.\d+)?[eE][-+]?\d+)\s*(?:[,}\]]|$))/;
+
+/** Integers become CEL's `int`, with all 64 bits. A reviver is slow, so it is the exception. */
+function parseJson(text: string): unknown {
+  return ambiguousNumber.test(text) ? JSON.parse(text, keepIntegers) : withInts(JSON.parse(text));
+}
+
+function withInts(value: unknown): unknown {
+  if (typeof value === "number") return Number.isInteger(value) ? BigInt(value) : value;
+  if (typeof value !== "object" || value === null) return value;
+  const fields = value as Record<string, unknown>; // proof: a parsed object or array
+  for (const name of Object.keys(fields))
+    if (typeof fields[name] !== "string") fields[name] = withInts(fields[name]);
+  return fields;
+}
+
 function keepIntegers(_key: string, value: unknown, parsed?: { source?: string }): unknown {
   const source = typeof value === "number" ? (parsed?.source ?? "") : "";
   return /^-?\d{1,20}$/.test(source) ? BigInt(source) : value;

@@ -26,6 +26,7 @@ import { decompressRecords } from "../validation/compression.ts";
 import { compileExpression, type Predicate } from "./expression.ts";
 import { type Formats, renderRecord } from "./record_json.ts";
 import { SchemaDecoder } from "./schema_decoder.ts";
+import { hasBytesAt, TextFinder } from "./text_finder.ts";
 
 /** A record matches if it meets every condition that is present. */
 export interface Filter {
@@ -69,8 +70,6 @@ export interface ScanResult {
 /** A task ends after this long, so that searches take turns and notice a cancellation. */
 const sliceMs = 50;
 const missingMax = 256;
-/** Text is searched in strings of this size, which stay in the CPU's cache. */
-const textWindowBytes = 256 * 1024;
 const bothParts = ["key", "value"] as const;
 const encoder = new TextEncoder();
 
@@ -97,6 +96,8 @@ class Scan {
   readonly #decodedParts: readonly RecordPart[];
   readonly #fields = new Varints();
   readonly #matches: { offset: number; json: string }[] = [];
+  /** The next occurrence of the text in the current batch. */
+  #textAt = -1;
   #chars = 0;
   #scanned = 0;
   #failed = 0;
@@ -177,7 +178,7 @@ class Scan {
     const cursor = new RecordCursor(batch, records);
     const baseOffset = batchBaseOffset(viewOf(batch), 0);
     this.#fields.reset(records);
-    this.#text?.reset(records);
+    this.#textAt = -1;
     while (cursor.next()) {
       const offset = baseOffset + cursor.offsetDelta;
       if (offset < start) continue;
@@ -206,7 +207,10 @@ class Scan {
   #mayMatch(cursor: RecordCursor, records: Uint8Array): boolean {
     const { key } = this.#task.filter;
     const { keyStart, keyEnd, end } = cursor;
-    if (key !== undefined && !(cursor.hasKey && isAt(records, keyStart, keyEnd - keyStart, key)))
+    if (
+      key !== undefined &&
+      !(cursor.hasKey && hasBytesAt(records, keyStart, keyEnd - keyStart, key))
+    )
       return false;
     if (this.#text === null && this.#headers.length === 0) return true;
     const fields = this.#fields;
@@ -215,7 +219,9 @@ class Scan {
     const valueStart = fields.position;
     for (const header of this.#headers)
       if (!this.#hasHeader(valueStart + valueSize, end, header.key, header.value)) return false;
-    if (this.#text === null || this.#text.occursIn(keyStart, end)) return true;
+    if (this.#text === null) return true;
+    if (this.#textAt < keyStart) this.#textAt = this.#text.find(records, keyStart);
+    if (this.#textAt < end) return true;
     // The text may appear only once the record is decoded.
     return (
       (keyEnd > keyStart && records[keyStart] === 0) ||
@@ -231,10 +237,10 @@ class Scan {
     fields.position = start;
     for (let remaining = fields.int32(end); remaining > 0; remaining -= 1) {
       const keySize = fields.int32(end);
-      const isKey = isAt(fields.bytes, fields.position, keySize, key);
+      const isKey = hasBytesAt(fields.bytes, fields.position, keySize, key);
       fields.position += keySize;
       const size = fields.int32(end);
-      if (isKey && (value === undefined || isAt(fields.bytes, fields.position, size, value)))
+      if (isKey && (value === undefined || hasBytesAt(fields.bytes, fields.position, size, value)))
         return true;
       fields.position += Math.max(0, size);
     }
@@ -247,7 +253,7 @@ class Scan {
     if (this.#schemas.missing.size > 0) return;
     const decoded: Partial<Record<RecordPart, Decoded>> = {};
     const decode = (part: RecordPart) => (decoded[part] ??= this.#schemas.decode(record, part));
-    if (this.#text?.isInRecord(record, decode) === false) return;
+    if (this.#text !== null && !hasText(this.#text, record, decode)) return;
     const outcome = attempt(() => this.#predicate?.(partition, record, decode) ?? true);
     if (outcome.kind === "error") return void this.#fail(firstLine(outcome.message));
     if (!outcome.value) return;
@@ -263,81 +269,21 @@ class Scan {
 const keySchemaHeader = encoder.encode(schemaHeaders.key);
 const valueSchemaHeader = encoder.encode(schemaHeaders.value);
 
-/** Whether the `size` bytes at `start` equal `expected`. */
-function isAt(bytes: Uint8Array, start: number, size: number, expected: Uint8Array): boolean {
-  if (size !== expected.length) return false;
-  // Keys often share a prefix.
-  for (let i = size - 1; i >= 0; i -= 1) if (bytes[start + i] !== expected[i]) return false;
-  return true;
-}
-
 function firstLine(message: string): string {
   return message.split("\n", 1).join();
 }
 
-/** One character per byte, so that positions in the string are positions in the bytes. */
-function latin1(bytes: Uint8Array, start = 0, end = bytes.length): string {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("latin1", start, end);
-}
-
-/** Finds text in UTF-8 bytes, ignoring case. It searches many records at a time. */
-class TextFinder {
-  readonly #pattern: RegExp;
-  #records: Uint8Array = new Uint8Array(0);
-  /** The bytes [#start, #end) of the records, and the next occurrence in them. */
-  #window = "";
-  #start = 0;
-  #end = 0;
-  #found = -1;
-
-  constructor(text: string) {
-    const escape = (char: string) => encoder.encode(char).toHex().replace(/../g, "\\x$&");
-    const parts = Array.from(text, (char) => {
-      const cases = new Set([char, char.toLowerCase(), char.toUpperCase()].map(escape));
-      return char < "\x80" ? `[${[...cases].join("")}]` : `(?:${[...cases].join("|")})`;
-    });
-    this.#pattern = new RegExp(parts.join(""), "g");
-  }
-
-  reset(records: Uint8Array): void {
-    this.#records = records;
-    this.#end = 0;
-  }
-
-  /** Whether an occurrence starts in [start, end). Successive calls must move forward. */
-  occursIn(start: number, end: number): boolean {
-    if (end > this.#end) {
-      this.#start = start;
-      this.#end = Math.min(this.#records.length, Math.max(end, start + textWindowBytes));
-      this.#window = latin1(this.#records, start, this.#end);
-      this.#found = -1;
-    }
-    if (this.#found < start)
-      this.#found = this.#start + this.#find(this.#window, start - this.#start);
-    return this.#found < end;
-  }
-
-  /** Unlike `occursIn`, ignores an occurrence that spans two fields. */
-  isInRecord(
-    { key, value, headers }: StoredRecord,
-    decode: (part: RecordPart) => Decoded,
-  ): boolean {
-    const has = (field: Uint8Array | string | null): boolean =>
-      field !== null &&
-      this.#find(latin1(typeof field === "string" ? Buffer.from(field) : field), 0) < Infinity;
-    const hasDecoded = (decoded: Decoded) =>
-      decoded !== null && "json" in decoded && has(decoded.json);
-    return (
-      has(key) ||
-      has(value) ||
-      headers.some((header) => has(header.key) || has(header.value)) ||
-      hasDecoded(decode("key")) ||
-      hasDecoded(decode("value"))
-    );
-  }
-
-  #find(text: string, from: number): number {
-    this.#pattern.lastIndex = from;
-    return this.#pattern.exec(text)?.index ?? Number.POSITIVE_INFINITY;
-  }
+/** Unlike a search of the whole record, ignores an occurrence that spans two fields. */
+function hasText(text: TextFinder, record: StoredRecord, decode: (part: RecordPart) => Decoded) {
+  const has = (field: Uint8Array | string | null): boolean =>
+    field !== null && text.find(typeof field === "string" ? Buffer.from(field) : field) < Infinity;
+  const hasDecoded = (decoded: Decoded) =>
+    decoded !== null && "json" in decoded && has(decoded.json);
+  return (
+    has(record.key) ||
+    has(record.value) ||
+    record.headers.some((header) => has(header.key) || has(header.value)) ||
+    hasDecoded(decode("key")) ||
+    hasDecoded(decode("value"))
+  );
 }

@@ -45,6 +45,11 @@ export function partitionFor(key: Uint8Array, name: Exclude<Partitioner, "any">,
   return Math.abs(hash) % count;
 }
 
+/** The result of a local fetch already has its own buffer. */
+function transferable(bytes: Uint8Array): Uint8Array {
+  return bytes.length === bytes.buffer.byteLength ? bytes : new Uint8Array(bytes);
+}
+
 export class Search {
   /** What remains to be searched. The partitions take turns. */
   readonly ranges: OffsetRange[];
@@ -129,7 +134,7 @@ export class Search {
       const batchStart = batchBaseOffset(viewOf(fetched.records), 0);
       window = { ...window, start: Math.max(range.start, Math.min(window.start, batchStart)) };
     }
-    const result = await this.#scan(window, new Uint8Array(fetched.records), fetched.aborted);
+    const result = await this.#scan(window, transferable(fetched.records), fetched.aborted);
     if (isNewestFirst && result.end < window.end) {
       // A log can only be read forward, so the window must fit in one fetch and one task.
       const needsOnlySchemas = result.missing.length > 0 && this.#retryStart === null;
