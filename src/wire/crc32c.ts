@@ -42,3 +42,33 @@ export function crc32c(bytes: Uint8Array, start = 0, end = bytes.length, seed = 
   }
   return ~crc >>> 0;
 }
+
+/** Multiplies two polynomials modulo the CRC's. In reflected order, the top bit stands for 1. */
+function multiply(a: number, b: number): number {
+  let product = 0;
+  for (let rest = a, term = b; rest !== 0; rest <<= 1) {
+    if (rest < 0) product ^= term;
+    term = (term >>> 1) ^ ((term & 1) === 1 ? polynomial : 0);
+  }
+  return product;
+}
+
+/** powers[k] is x^(8 * 2^k): the effect of 2^k more bytes. */
+const powers = [1 << 23];
+for (let k = 0; k < 31; k += 1) powers.push(multiply(powers[k] ?? 0, powers[k] ?? 0));
+
+/**
+ * Returns the checksum of a message after its head has changed, without reading the `restBytes` that
+ * follow the head. `before` and `after` are the checksums of the head alone, whose size is unchanged.
+ */
+export function updateCrc32c(
+  crc: number,
+  before: number,
+  after: number,
+  restBytes: number,
+): number {
+  let difference = before ^ after;
+  for (let k = 0; restBytes >>> k !== 0; k += 1)
+    if (((restBytes >>> k) & 1) === 1) difference = multiply(powers[k] ?? 0, difference);
+  return (crc ^ difference) >>> 0;
+}

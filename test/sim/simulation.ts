@@ -28,6 +28,7 @@ import { consumerGroups } from "./workloads/consumer_groups.ts";
 import { consumers, deleteRecords } from "./workloads/consumers.ts";
 import { fetchSessions } from "./workloads/fetch_sessions.ts";
 import { groups } from "./workloads/groups.ts";
+import { mirror } from "./workloads/mirror.ts";
 import { offsets } from "./workloads/offsets.ts";
 import { producers } from "./workloads/producers.ts";
 import { checkRebalance, rebalance } from "./workloads/rebalance.ts";
@@ -57,6 +58,7 @@ const workloads: Readonly<Record<string, Workload>> = {
   topicChurn,
   compaction,
   transactions,
+  mirror,
 };
 
 const checkers: readonly ((scenario: Scenario) => Checker)[] = [

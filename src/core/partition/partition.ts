@@ -274,7 +274,7 @@ export class Partitions {
   }
 
   /**
-   * Appends one validated batch of `count` records and returns its base offset. Requires `checkAppend`.
+   * Appends one validated batch of `count` offsets and returns its base offset. Requires `checkAppend`.
    * `batch` is neither modified nor retained. `logAppendTime` is Unix ms, or -1 to keep CreateTime.
    */
   append(
@@ -283,12 +283,13 @@ export class Partitions {
     count: number,
     logAppendTime: number,
     waiter: CommitWaiter,
+    recordCount = count,
   ): Offset {
     const replicator = this.#started;
     if (!this.#leaders.has(slot)) this.#applyEpochs(slot);
     const assigned = this.#offsets.assign(slot, count);
     const bytes = batch.byteLength;
-    this.#listener.onAppend(slot, count, bytes);
+    this.#listener.onAppend(slot, recordCount, bytes);
     let copy = logAppendTime === -1 ? null : this.#withAppendTime(batch, logAppendTime);
     const outcome: AppendWaiter = {
       committed: (_, base, end) => {

@@ -13,7 +13,7 @@ import { ownerOf } from "../../contracts/log/epochs.ts";
 import { type LeaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
 import { retryIntervalMs, recentBytesMax, peerRequestMsMax } from "../../base/limits.ts";
 import type { ReadOutcome, ReadPart, ReadStatus } from "../../contracts/host/node_contract.ts";
-import { batchBaseOffset, batchEndOffset, batchesOf } from "../../wire/batch.ts";
+import { batchBaseOffset, batchEndOffset, batchesOf, batchHeaderBytes } from "../../wire/batch.ts";
 import { buildEmptyBatch } from "../../wire/records.ts";
 import type { MessageOf } from "./peer_messages.ts";
 import type { PrefixReads } from "./compaction/prefix_reads.ts";
@@ -28,6 +28,8 @@ import type { TimeLookups } from "./time_lookups.ts";
 
 type OnPart = (outcome: ReadOutcome) => void;
 type OnParts = (outcomes: readonly ReadOutcome[]) => void;
+
+const emptyBatchBytesMax = 64 * 1024;
 
 export class Reads implements PartitionFeature {
   /** Reads from the local store, completed by its inputs. */
@@ -93,6 +95,33 @@ export class Reads implements PartitionFeature {
         connection,
       );
     });
+  }
+
+  /**
+   * Like `read`, but continues after batches without records unless they end the range. kafkajs and
+   * kafka-go do not advance when a response has only such batches.
+   */
+  readRecords(
+    parts: readonly ReadPart[],
+    bytesMax: number,
+    done: OnParts,
+    connection: number,
+  ): void {
+    const onRead: OnParts = (outcomes) => {
+      if (!outcomes.some(hasOnlyEmptyBatches)) return done(outcomes);
+      let widest = 0;
+      const next = parts.map((part, i) => {
+        const outcome = elementAt(outcomes, i);
+        if (!hasOnlyEmptyBatches(outcome) || outcome.nextOffset >= part.limit) return part;
+        // A long run of empty batches takes few reads, however small the client's limit is.
+        const doubled = Math.min(2 * outcome.records.byteLength, emptyBatchBytesMax);
+        widest = Math.max(widest, doubled);
+        return { ...part, offset: outcome.nextOffset, bytesMax: Math.max(part.bytesMax, doubled) };
+      });
+      if (widest === 0) done(outcomes);
+      else this.readRecords(next, Math.max(bytesMax, widest), done, connection);
+    };
+    this.read(parts, bytesMax, onRead, connection);
   }
 
   /** Like `read`, for one part. The records are valid until the caller's next wait. */
@@ -384,6 +413,11 @@ function batchesBelow(bytes: Uint8Array, limit: Offset): ReadOutcome {
     next = end;
   }
   return { status: "ok", records: bytes.subarray(0, size), nextOffset: offset(next) };
+}
+
+function hasOnlyEmptyBatches({ records }: ReadOutcome): boolean {
+  if (records.byteLength === 0 || records.byteLength % batchHeaderBytes !== 0) return false;
+  return batchesOf(records).every(({ byteLength }) => byteLength === batchHeaderBytes);
 }
 
 function isFinal({ status }: ReadOutcome): boolean {

@@ -81,7 +81,8 @@ export function openWindow(job: Job, from: number, offsetsMax: number): void {
     ...job.digests.values().map(({ digest }) => endOf(digest)),
   );
   job.from = from;
-  job.to = Math.min(job.end, from + offsetsMax);
+  // A mirrored batch can span two billion offsets.
+  job.to = Math.min(job.end, Math.max(from + offsetsMax, job.nextBase));
   job.digests.clear();
   job.queried.clear();
   job.missing.clear();

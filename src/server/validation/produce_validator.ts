@@ -1,7 +1,7 @@
 // Every Produce request from every listener is validated here before it reaches the broker.
 // Each batch is summarized; a compressed one is decompressed and its records are validated; it is
 // converted to the topic's compression.type; and its header gets the true max timestamp, which the
-// time index and retention rely on. Source: Kafka's LogValidator.
+// time index and retention rely on. Source: Kafka's LogValidator. A mirrored batch is only summarized.
 //
 // A request that needs a worker is deferred, and so is every later request for one of its
 // partitions. Batches therefore reach a partition in arrival order, and other partitions do not wait.
@@ -27,6 +27,7 @@ import type { ClusterImage, Topic } from "../../core/metadata/metadata.ts";
 import { nativeCrc32c, summarizeBatch } from "../../storage/storage.ts";
 import { batchCodec, stampMaxTimestamp } from "../../wire/batch.ts";
 import { errorsOf } from "../../wire/record_validation.ts";
+import { isMirroredBatch } from "../../wire/mirrored_batches.ts";
 import type { SchemaIds } from "../../wire/schema_ids.ts";
 import type { TaskResult, ValidateTask } from "./batch_tasks.ts";
 import { checkSchemaIds, recheckSchemaIds, type SchemaSource } from "./schema_validation.ts";
@@ -165,6 +166,7 @@ export class ProduceValidator {
         }
         const entry: Entry = { partition, topic, slot, at, batch, task: null, schemaIds: null };
         entries.push(entry);
+        if (isMirroredBatch(this.#summaries, at)) continue;
         const { configs: rules, maxMessageBytes: bytesMax } = topic;
         // The broker rejects these by their summary alone.
         if (errorsOf(this.#summaries, at, rules) !== 0 || batch.length > bytesMax) continue;
@@ -260,7 +262,8 @@ export class ProduceValidator {
       const maxTimestamp = Math.max(-1, f64At(summaries, at + BatchSummary.highestTimestamp));
       if (
         summaries[at + BatchSummary.maxTimestamp] === maxTimestamp ||
-        summaries[at + BatchSummary.errors] !== 0
+        summaries[at + BatchSummary.errors] !== 0 ||
+        isMirroredBatch(summaries, at)
       )
         continue;
       if (batchCodec(batch) !== Codec.none && validationResults?.get(at) !== null) continue;

@@ -6,6 +6,7 @@ import type { SimulatorName } from "../simulators.ts";
 import { clusterBugs } from "./cluster.ts";
 import { compactionBugs } from "./compaction.ts";
 import { consumerGroupBugs } from "./consumer_groups.ts";
+import { mirrorBugs } from "./mirror.ts";
 import { operationsBugs } from "./operations.ts";
 import { outageBugs } from "./outages.ts";
 import type { PlantedBug } from "./plant.ts";
@@ -38,6 +39,7 @@ export const plantedBugs: readonly CatalogEntry[] = [
   ...entries("cluster", 1000, consumerGroupBugs),
   ...entries("cluster", 1000, transactionBugs),
   ...entries("cluster", 1000, remoteStorageBugs),
+  ...entries("cluster", 1000, mirrorBugs),
   ...entries("cluster", 1000, operationsBugs),
   ...entries("cluster", 1000, outageBugs),
   ...entries("raft", 10_000, raftBugs),

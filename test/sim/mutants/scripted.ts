@@ -5,6 +5,7 @@ import { diskBugs } from "./disks.ts";
 import { availabilityBugs } from "./availability.ts";
 import type { ScriptedBug } from "./plant.ts";
 import { quorumBugs } from "./quorum.ts";
+import { scriptedMirrorBugs } from "./mirror.ts";
 import { pauseBugs } from "./pauses.ts";
 import { manifestBugs } from "./remote_storage.ts";
 import { rackBugs } from "./racks.ts";
@@ -28,6 +29,7 @@ export const scriptedBugs: readonly ScriptedBug[] = [
   ...scriptedReplicationBugs,
   ...scriptedRaftBugs,
   ...manifestBugs,
+  ...scriptedMirrorBugs,
   {
     name: "removed-replica-reports-absent",
     description: "a replica that is removed during a read reports the batch as absent",

@@ -30,6 +30,8 @@ import {
   validateRequest,
   validateBatch,
 } from "../produce/batch_checks.ts";
+import { validateMirroredBatch } from "../produce/mirrored_checks.ts";
+import { isMirroredBatch } from "../../../wire/mirrored_batches.ts";
 
 /** The first version that identifies topics by ID (KIP-516). */
 const topicIdsSince = 13;
@@ -124,7 +126,9 @@ function planPartition(
     return;
   }
   if (records === null) return;
-  if (!validateBatch(broker, pending, topic, result, records, summaries, at)) return;
+  if (topic.isMirrored || isMirroredBatch(summaries, at)) {
+    if (!validateMirroredBatch(broker, pending, topic, result, summaries, at)) return;
+  } else if (!validateBatch(broker, pending, topic, result, records, summaries, at)) return;
   if (!broker.partitions.isLeader(slot)) {
     rejectNotLeader(broker, pending, slot, result);
     return reserveSequenceOf(broker, slot, summaries, at);
@@ -216,7 +220,9 @@ function appendBatch(
   summaries: Float64Array,
   at: number,
 ): void {
-  const count = f64At(summaries, at + BatchSummary.recordsCount);
+  // Only a mirrored batch can have more offsets than records.
+  const count = f64At(summaries, at + BatchSummary.lastOffsetDelta) + 1;
+  const isMirrored = isMirroredBatch(summaries, at);
   const producerId = f64At(summaries, at + BatchSummary.producerId);
   const inTransaction = isTransactional(summaries, at);
   const waiter = new PendingBatch(broker, pending, result, summaries, at);
@@ -264,7 +270,9 @@ function appendBatch(
       }
     }
   }
-  const { expectedEnd } = pending;
+  const expectedEnd = isMirrored
+    ? f64At(summaries, at + BatchSummary.baseOffset)
+    : pending.expectedEnd;
   if (expectedEnd !== none && expectedEnd !== broker.partitions.endOf(slot)) {
     const message = `the partition ends at ${broker.partitions.endOf(slot)}, not at ${expectedEnd}`;
     return rejectIfStillLeader(
@@ -280,13 +288,14 @@ function appendBatch(
     return reserveSequenceOf(broker, slot, summaries, at);
   const overLimit = producerId < 0 ? null : broker.partitions.producers.admit(slot, producerId);
   if (overLimit !== null) return reject(result, ErrorCode.POLICY_VIOLATION, overLimit);
-  const logAppendTime = topic.logAppendTime ? broker.wall : -1;
+  const logAppendTime = topic.logAppendTime && !isMirrored ? broker.wall : -1;
   const timestamp = topic.logAppendTime
     ? broker.wall
     : f64At(summaries, at + BatchSummary.highestTimestamp);
   waiter.markPending();
   pending.traceAppend(slot);
-  const base = broker.partitions.append(slot, batch, count, logAppendTime, waiter);
+  const recordCount = f64At(summaries, at + BatchSummary.recordsCount);
+  const base = broker.partitions.append(slot, batch, count, logAppendTime, waiter, recordCount);
   if (producerId >= 0) {
     const table = broker.partitions.producers.tableOf(slot);
     if (inTransaction) table.transactions.recordBatch(producerId, base, broker.wall);

@@ -6,7 +6,7 @@
 // where that batch begins, and reassignment and repair keep it.
 //
 // Errors per partition: OFFSET_OUT_OF_RANGE, UNKNOWN_TOPIC_OR_PARTITION, REQUEST_TIMED_OUT,
-// INVALID_TOPIC_EXCEPTION (internal topic), POLICY_VIOLATION (cleanup.policy lacks delete),
+// INVALID_TOPIC_EXCEPTION (internal topic), POLICY_VIOLATION (cleanup.policy lacks delete, unless mirrored),
 // KAFKA_STORAGE_ERROR.
 
 import type {
@@ -127,7 +127,7 @@ function validate(broker: Broker, job: Job): number {
   const topic = broker.image.slotTopic(slot);
   if (topic === undefined) return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
   if (topic.internal) return ErrorCode.INVALID_TOPIC_EXCEPTION;
-  if (topic.compacts && !topic.deletes) return ErrorCode.POLICY_VIOLATION;
+  if (topic.compacts && !topic.deletes && !topic.isMirrored) return ErrorCode.POLICY_VIOLATION;
   const target = job.requested.offset;
   if (target < highWatermark || target > broker.partitions.highWatermarkOf(slot))
     return ErrorCode.OFFSET_OUT_OF_RANGE;

@@ -247,7 +247,7 @@ export class Fetches {
       limitRecords(requested, job.bytesMax);
       this.#completeOrPark(job, failed);
     };
-    broker.partitions.reads.read(reads, job.bytesMax, found, job.call.connection);
+    broker.partitions.reads.readRecords(reads, job.bytesMax, found, job.call.connection);
   }
 
   /** The partitions that the fetch has to evaluate now. */

@@ -56,6 +56,9 @@ export class PendingProduce implements Expiring {
     return this.bytes > creditRequiredMax;
   }
 
+  get call(): Call {
+    return this.#call;
+  }
   get request(): ProduceRequest {
     return this.#call.request;
   }

@@ -90,7 +90,9 @@ export class MarkerWriter {
   }
 
   #append(slot: Slot, marker: VersionedMarker, batch: Uint8Array, done: OnDone): void {
-    const { partitions } = this.#host;
+    const { image, partitions } = this.#host;
+    // No transaction has records in a mirrored topic, and a marker would take an offset of the source.
+    if (image.slotTopic(slot)?.isMirrored === true) return done(ErrorCode.NONE);
     const groupLog = this.#groups.logAt(slot);
     if (groupLog?.canAppendMarker === false) return done(ErrorCode.NOT_LEADER_OR_FOLLOWER);
     let code = partitions.transactions.checkMarker(slot, marker, marker.transactionVersion);

@@ -9,6 +9,7 @@ import { Codec } from "../../../contracts/log/batch_summary.ts";
 import { copysetStrategies, type CopysetStrategy } from "../../../contracts/log/copyset.ts";
 import { batchBytesMax, fitsInString } from "../../../base/limits.ts";
 import { Loggers } from "../../../contracts/operations/loggers.ts";
+import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
 import type { Settings } from "../../../contracts/host/settings.ts";
 import { brokerConfigByName, brokerConfigs } from "./broker_configs.ts";
 import {
@@ -64,6 +65,7 @@ export interface TopicConfigs {
   readonly copysetStrategy: CopysetStrategy;
   readonly deleteRetentionMs: number;
   readonly durability: "fsync" | "os";
+  readonly isMirrored: boolean;
   readonly isTiered: boolean;
   readonly allowsUncleanElection: boolean;
   readonly isRemoteCopyDisabled: boolean;
@@ -136,6 +138,7 @@ const parsers: ReadonlyMap<string, (draft: Draft, text: string) => void> = new M
     "pyralog.durability",
     (draft, text) => (draft.durability = text.trim() === "os" ? "os" : "fsync"),
   ],
+  [mirrorSourceConfig, (draft, text) => (draft.isMirrored = text.trim() !== "")],
   [
     "pyralog.write.quorum.floor",
     (draft, text) => (draft.hasMajorityFloor = text.trim() !== "none"),
@@ -178,6 +181,7 @@ const blank: TopicConfigs = {
   copysetStrategy: "per_partition",
   deleteRetentionMs: 0,
   durability: "fsync",
+  isMirrored: false,
   isTiered: false,
   allowsUncleanElection: false,
   isRemoteCopyDisabled: false,
@@ -252,10 +256,14 @@ export class Configs {
     };
   }
 
-  /** As in Kafka, max.message.bytes may be set higher than the broker can accept. */
+  /**
+   * As in Kafka, max.message.bytes may be set higher than the broker can accept. It does not apply to a
+   * mirror, whose source may have batches from before the limit was lowered.
+   */
   #capBatchSize(configs: TopicConfigs): TopicConfigs {
     const storable = Math.min(batchBytesMax, this.#settings.segmentBytes / 2);
-    return { ...configs, maxMessageBytes: Math.min(configs.maxMessageBytes, storable) };
+    const limit = configs.isMirrored ? storable : configs.maxMessageBytes;
+    return { ...configs, maxMessageBytes: Math.min(limit, storable) };
   }
 
   /** Returns a copy of the broker configs with `changes` applied to the broker resource `name`. */

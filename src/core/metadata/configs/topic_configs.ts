@@ -3,6 +3,7 @@
 // topic and write them back.
 
 import { copysetStrategies } from "../../../contracts/log/copyset.ts";
+import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
 import {
   any,
   atLeast,
@@ -277,6 +278,14 @@ export const topicConfigs: readonly ConfigSpec[] = [
     oneOf("fsync", "os"),
     ["pyralog.durability"],
     "When a replica acknowledges: 'fsync' after syncing to disk, 'os' once in the page cache.",
+  ),
+  setting(
+    mirrorSourceConfig,
+    "string",
+    "",
+    any,
+    [],
+    "The cluster ID and topic ID that 'pyralog mirror' copies this topic from. While it is set, the topic rejects other producers and retention is suspended.",
   ),
   setting(
     "pyralog.write.quorum.floor",

@@ -109,11 +109,15 @@ export class Topic {
     const { minInsyncReplicas, overridesMinInsyncReplicas } = this.configs;
     return overridesMinInsyncReplicas ? minInsyncReplicas : Math.min(minInsyncReplicas, replicas);
   }
+  /** A mirrored topic has no retention of its own. The mirror deletes what the source has deleted. */
+  get isMirrored(): boolean {
+    return this.configs.isMirrored;
+  }
   get retentionBytes(): number {
-    return this.configs.retentionBytes;
+    return this.isMirrored ? -1 : this.configs.retentionBytes;
   }
   get retentionMs(): number {
-    return this.configs.retentionMs;
+    return this.isMirrored ? -1 : this.configs.retentionMs;
   }
   get segmentBytes(): number {
     return this.configs.segmentBytes;

@@ -9,6 +9,8 @@ import type {
 } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { configsPerResourceMax, configuredResourcesMax } from "../../../base/limits.ts";
+import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
+import { mirrorLevel } from "./plan_features.ts";
 import type { Random } from "../../../base/random.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import { numberOf, validateValue, validateType } from "../configs/config_spec.ts";
@@ -175,6 +177,7 @@ function validateValues(
       return invalid(
         ErrorCode.INVALID_CONFIG,
         image.configs.validateTopicConfigs(after) ??
+          validateMirrorChange(image, change.name, after) ??
           validateTieringChange(image, change.name, after),
       );
     }
@@ -201,6 +204,20 @@ function validateValues(
       return null;
     }
   }
+}
+
+/** A topic that has had producers of its own may have open transactions, and its own offsets. */
+function validateMirrorChange(
+  image: ClusterImage,
+  name: string,
+  after: ReadonlyMap<string, string>,
+): string | null {
+  const source = after.get(mirrorSourceConfig);
+  const before = image.configs.of(ConfigResource.topic, name).get(mirrorSourceConfig);
+  if (source === undefined || source === before) return null;
+  // Tools read all configs of a topic and write them back.
+  if (source === "" && image.featureLevel >= mirrorLevel) return null;
+  return `${mirrorSourceConfig} can be set only when the topic is created; "pyralog mirror" does that`;
 }
 
 /** Source: KIP-950. */

@@ -26,6 +26,8 @@ export const quorumRecoveryLevel = 3;
 export const boundedMetadataLevel = 3;
 /** From this level, an imported schema keeps its GUID, which older versions drop (ADR 77). */
 export const importedGuidLevel = 3;
+/** From this level, a topic can be mirrored. Older versions would let any producer write to it (ADR 89). */
+export const mirrorLevel = 3;
 
 export function planFeatures(
   image: MetadataView,

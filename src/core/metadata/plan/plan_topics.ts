@@ -13,6 +13,8 @@ import { topicId, type TopicId } from "../../../base/ids.ts";
 import { partitionsMax, partitionsPerCommandMax } from "../../../base/limits.ts";
 import type { Random } from "../../../base/random.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
+import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
+import { mirrorLevel } from "./plan_features.ts";
 import { internalTopicLayout } from "../configs/configs.ts";
 import type { ClusterImage } from "../image/image.ts";
 import {
@@ -176,7 +178,10 @@ function validateConfigs(image: ClusterImage, topic: TopicToCreate): CommandResu
     const message = `Null value not supported for: ${nulls.join(", ")}`;
     return { code: ErrorCode.INVALID_CONFIG, message };
   }
-  const error = image.configs.validateTopicConfigs(values);
+  const error =
+    values.has(mirrorSourceConfig) && image.featureLevel < mirrorLevel
+      ? `${mirrorSourceConfig} needs feature level ${mirrorLevel}; run "pyralog cluster upgrade finalize"`
+      : image.configs.validateTopicConfigs(values);
   return error === null ? null : { code: ErrorCode.INVALID_CONFIG, message: error };
 }
 

@@ -1,0 +1,99 @@
+// What `pyralog mirror` and the nodes of its destination share.
+//
+// The mirror reports on each topic by committing offset -1 for partition 0 to `mirrorGroup`, with a
+// `MirrorReport` as the metadata. The reports are only displayed; no copy depends on them (ADR 90).
+
+/** The topic config that marks a mirrored topic. Its value is CLUSTER_ID/TOPIC_ID of the source. */
+export const mirrorSourceConfig = "pyralog.mirror.source";
+export const mirrorGroup = "pyralog-mirror";
+/** A mirror that has not reported for this long counts as not running. */
+const reportAgeMsMax = 60_000;
+
+/** Times are Unix ms on the mirror's clock, and offsets are summed over the partitions. */
+export interface MirrorReport {
+  readonly reportedAt: number;
+  /** The destination has every record that the source had at this time. */
+  readonly syncedAt: number;
+  /** Offsets that the source retains, and those of them that remain to be copied. */
+  readonly offsets: number;
+  readonly lag: number;
+  /** Estimated from the last minute. Null unless the lag is shrinking. */
+  readonly remainingMs: number | null;
+  readonly stoppedPartitions: number;
+  /** Why the first stopped or failing partition makes no progress. */
+  readonly error: string | null;
+}
+
+export const mirrorStates = ["synced", "copying", "failing", "stopped", "not-running"] as const;
+
+/** The numbers are null until the mirror has reported on the topic. */
+export interface MirrorStatus {
+  readonly topic: string;
+  readonly source: string;
+  readonly state: (typeof mirrorStates)[number];
+  /** From 0 to 1. */
+  readonly progress: number | null;
+  readonly lag: number | null;
+  /** The age of the oldest record that a failover could lose now. */
+  readonly lagMs: number | null;
+  readonly remainingMs: number | null;
+  readonly stoppedPartitions: number;
+  readonly error: string | null;
+}
+
+/** Returns null unless the text is a report. Any client that may use the group can commit to it. */
+export function parseMirrorReport(text: string | null | undefined): MirrorReport | null {
+  let parsed: Partial<Record<keyof MirrorReport, unknown>>;
+  try {
+    parsed = Object(JSON.parse(text ?? "")) as typeof parsed; // proof: every field is checked below
+  } catch {
+    return null;
+  }
+  const { reportedAt, syncedAt, offsets, lag, remainingMs, stoppedPartitions, error } = parsed;
+  if (!isCount(reportedAt) || !isCount(syncedAt) || !isCount(stoppedPartitions)) return null;
+  if (!isCount(offsets) || !isCount(lag)) return null;
+  return {
+    reportedAt,
+    syncedAt,
+    offsets,
+    lag,
+    remainingMs: isCount(remainingMs) ? remainingMs : null,
+    stoppedPartitions,
+    error: typeof error === "string" ? error : null,
+  };
+}
+
+function isCount(value: unknown): value is number {
+  return Number.isInteger(value) && Number(value) >= 0;
+}
+
+/** `now` is in Unix ms. */
+export function mirrorStatusOf(
+  topic: string,
+  source: string,
+  report: MirrorReport | null,
+  now: number,
+): MirrorStatus {
+  const state = report === null ? "not-running" : stateOf(report, now);
+  return {
+    topic,
+    source,
+    state,
+    progress: report && Math.max(0, 1 - report.lag / Math.max(1, report.offsets)),
+    lag: report?.lag ?? null,
+    lagMs: report && Math.max(0, Math.floor(now) - report.syncedAt),
+    remainingMs: state === "copying" ? (report?.remainingMs ?? null) : null,
+    stoppedPartitions: report?.stoppedPartitions ?? 0,
+    error: report?.error ?? null,
+  };
+}
+
+/** A busy topic always has some lag, so it counts as synced while it is at most this far behind. */
+const syncedMsMax = 5000;
+
+function stateOf(report: MirrorReport, now: number): MirrorStatus["state"] {
+  if (now - report.reportedAt > reportAgeMsMax) return "not-running";
+  if (report.stoppedPartitions > 0) return "stopped";
+  if (report.error !== null) return "failing";
+  return report.reportedAt - report.syncedAt > syncedMsMax ? "copying" : "synced";
+}

@@ -1,0 +1,62 @@
+// The checks of a batch from `pyralog mirror`, and of any other batch for a mirrored topic (ADR 89).
+// The source has already applied its topic configs, so the records are trusted like those from a
+// leader: they are not decompressed, and may have sparse offsets or an append time.
+
+import { f64At } from "../../../base/arrays.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import type { Action } from "../../../contracts/access/acls.ts";
+import {
+  Attribute,
+  BatchError,
+  BatchSummary,
+  Codec,
+} from "../../../contracts/log/batch_summary.ts";
+import { isMirroredBatch } from "../../../wire/mirrored_batches.ts";
+import { errorsOf } from "../../../wire/record_validation.ts";
+import type { Topic } from "../../metadata/metadata.ts";
+import type { Broker } from "../broker.ts";
+import { fail } from "./batch_checks.ts";
+import type { PartitionResult, PendingProduce } from "./pending_produce.ts";
+
+export function validateMirroredBatch(
+  { access }: Broker,
+  { call }: PendingProduce,
+  topic: Topic,
+  result: PartitionResult,
+  summaries: Float64Array,
+  at: number,
+): boolean {
+  const field = (index: number): number => f64At(summaries, at + index);
+  if (!isMirroredBatch(summaries, at)) {
+    const message = `the topic is a read-only mirror; produce to its source, or run "pyralog mirror promote"`;
+    return fail(result, ErrorCode.POLICY_VIOLATION, message);
+  }
+  if (!topic.isMirrored)
+    return fail(result, ErrorCode.POLICY_VIOLATION, "the topic is not mirrored, or was promoted");
+  const alter: Action = ["Alter", "Topic", topic.name];
+  if (!access.isAllowed(call, alter)) {
+    const { code, message } = access.deny(call, alter);
+    return fail(result, code, message);
+  }
+  if (field(BatchSummary.bytes) > topic.maxMessageBytes) {
+    const message = `the record batch is larger than ${topic.maxMessageBytes} bytes, which is at most half of storage.segment_max_size`;
+    return fail(result, ErrorCode.MESSAGE_TOO_LARGE, message);
+  }
+  if ((field(BatchSummary.errors) & BatchError.crc) !== 0)
+    return fail(result, ErrorCode.CORRUPT_MESSAGE, "the record batch failed its CRC-32C check");
+  const [attributes, count] = [field(BatchSummary.attributes), field(BatchSummary.recordsCount)];
+  const offsets = field(BatchSummary.lastOffsetDelta) + 1;
+  const isValid =
+    (errorsOf(summaries, at, topic.configs) & ~BatchError.records) === 0 &&
+    Number.isSafeInteger(field(BatchSummary.maxTimestamp)) &&
+    (attributes & Attribute.codecMask) <= Codec.zstd &&
+    (attributes & (Attribute.transactional | Attribute.control)) === 0 &&
+    field(BatchSummary.producerId) === -1 &&
+    field(BatchSummary.baseOffset) >= 0 &&
+    count >= 0 &&
+    Math.max(1, count) <= offsets &&
+    offsets < 2 ** 31;
+  return (
+    isValid || fail(result, ErrorCode.INVALID_RECORD, "the mirrored batch has an invalid header")
+  );
+}

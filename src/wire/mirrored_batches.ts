@@ -1,0 +1,132 @@
+// Converts the batches that a mirror fetches into those that it appends at the same offsets (ADR 89).
+//
+//   source        0-4 data   5 marker   6-8 aborted   9 marker   10-11 data   (12-19 compacted)
+//   destination   0-9, with the records 0-4                      10-11 data   12-19, empty
+//
+// A log has no gaps, so the previous batch or an empty one spans the offsets without a committed
+// record. Only headers change, and each CRC is derived from the source's. The destination's CRC check
+// therefore also detects corruption in the source and in the mirror.
+
+import { viewOf } from "../base/arrays.ts";
+import { Attribute, BatchSummary } from "../contracts/log/batch_summary.ts";
+import {
+  batchAttributes,
+  batchBaseOffset,
+  batchBytes,
+  batchCrc,
+  batchEndOffset,
+  batchHeaderBytes,
+  batchLeaderEpoch,
+  batchMagic,
+  batchMagicOf,
+  batchRecordsCount,
+  hasValidCrc,
+  stampBatch,
+} from "./batch.ts";
+import { crc32c, updateCrc32c } from "./crc32c.ts";
+import { BatchFilter } from "./markers.ts";
+import { buildEmptyBatch } from "./records.ts";
+
+/**
+ * In place of the leader epoch of a produced batch, "MIRR" negated. Such a batch is appended only at
+ * its own base offset, and only to a mirrored topic.
+ */
+export const mirroredEpoch = -0x4d495252;
+
+export function isMirroredBatch(summaries: Float64Array, at: number): boolean {
+  return summaries[at + BatchSummary.partitionLeaderEpoch] === mirroredEpoch;
+}
+
+const offsetsPerBatchMax = 2 ** 31 - 1;
+/** Bounds the empty batches of one conversion. A larger gap takes several. */
+const gapOffsetsMax = 1024 * offsetsPerBatchMax;
+
+export interface Conversion {
+  /** They cover the offsets from the requested position to `end`, without gaps. */
+  readonly batches: readonly Uint8Array[];
+  readonly end: number;
+  /** The source's leader epoch of the last batch, or -1. */
+  readonly epoch: number;
+  /** Why the batch at `end` cannot be mirrored, or null. */
+  readonly error: string | null;
+}
+
+/**
+ * `fetched` is a read_committed Fetch response for `position`, and may end inside a batch. Its records
+ * are modified in place.
+ */
+export function convertBatches(
+  fetched: {
+    readonly records: Uint8Array;
+    readonly abortedTransactions: ConstructorParameters<typeof BatchFilter>[0];
+  },
+  position: number,
+): Conversion {
+  const { records } = fetched;
+  const view = viewOf(records);
+  const filter = new BatchFilter(fetched.abortedTransactions);
+  const batches: Uint8Array[] = [];
+  let [end, epoch] = [position, -1];
+  let error: string | null = null;
+  /** The last batch with records. It is added once the gap after it is known. */
+  let held: Uint8Array | null = null;
+  const coverTo = (to: number): void => {
+    let from = position;
+    if (held !== null) {
+      from = Math.min(to, batchBaseOffset(viewOf(held), 0) + offsetsPerBatchMax);
+      batches.push(rewriteHeader(held, from));
+    }
+    if (from < to) batches.push(...buildGap(from, to));
+  };
+  for (let at = 0; at + 16 < records.length; at += batchBytes(view, at)) {
+    const batch = records.subarray(at, at + batchBytes(view, at));
+    if (batchMagicOf(view, at) !== batchMagic)
+      error = "has a message format older than Kafka 0.11, which cannot be mirrored";
+    else if (batchBytes(view, at) < batchHeaderBytes) error = "is corrupt in the source";
+    if (error !== null || batch.length < batchBytes(view, at)) break;
+    const [base, next] = [batchBaseOffset(view, at), batchEndOffset(view, at)];
+    const hasRecords = filter.accept(view, at) && batchRecordsCount(view, at) > 0;
+    // The destination never sees the other batches, so it cannot check them.
+    if (!(next > base) || (!hasRecords && !hasValidCrc(batch, viewOf(batch), crc32c)))
+      error = "is corrupt in the source";
+    else if (hasRecords && base < end)
+      error = "is inside a batch of the source, which has diverged";
+    if (error !== null) break;
+    if (next - position > gapOffsetsMax + offsetsPerBatchMax) {
+      end = Math.max(end, position + gapOffsetsMax);
+      break;
+    }
+    if (hasRecords) {
+      coverTo(base);
+      held = batch;
+    }
+    [end, epoch] = [Math.max(end, next), batchLeaderEpoch(view, at)];
+  }
+  coverTo(end);
+  return { batches, end, epoch, error: error && `offset ${end} ${error}` };
+}
+
+/** Returns empty batches for the offsets [from, to), or for as many as one conversion covers. */
+export function buildGap(from: number, to: number): Uint8Array[] {
+  const batches: Uint8Array[] = [];
+  for (let base = from; base < Math.min(to, from + 2 * gapOffsetsMax); base += offsetsPerBatchMax)
+    batches.push(buildEmptyBatch(base, mirroredEpoch, Math.min(to - base, offsetsPerBatchMax)));
+  return batches;
+}
+
+/** Removes the producer and its transaction, and makes the batch span the offsets below `end`. */
+function rewriteHeader(batch: Uint8Array, end: number): Uint8Array {
+  const view = viewOf(batch);
+  const base = batchBaseOffset(view, 0);
+  const before = crc32c(batch, 21, batchHeaderBytes);
+  stampBatch(view, 0, base, mirroredEpoch);
+  view.setUint16(21, batchAttributes(view, 0) & ~Attribute.transactional);
+  view.setInt32(23, end - base - 1);
+  batch.fill(0xff, 43, 57); // Producer ID, epoch and sequence.
+  const after = crc32c(batch, 21, batchHeaderBytes);
+  view.setUint32(
+    17,
+    updateCrc32c(batchCrc(view, 0), before, after, batch.length - batchHeaderBytes),
+  );
+  return batch;
+}

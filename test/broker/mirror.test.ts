@@ -1,0 +1,183 @@
+// Mirrored topics on in-memory nodes: what they accept, and how batches that span gaps are served.
+
+import { expect, test } from "bun:test";
+import { viewOf } from "../../src/base/arrays.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { Attribute } from "../../src/contracts/log/batch_summary.ts";
+import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
+import { mirrorSourceConfig } from "../../src/contracts/operations/mirror.ts";
+import { stampCrc } from "../../src/wire/batch.ts";
+import { buildGap, convertBatches } from "../../src/wire/mirrored_batches.ts";
+import { type BatchOptions, readBatch } from "../../src/wire/records.ts";
+import { ScriptedCluster, type ScriptedOptions } from "../sim/scripted.ts";
+import {
+  baseOffsets,
+  batchOf,
+  createTopic,
+  fetchPartition,
+  fetchRequest,
+  listOffset,
+  produceBatch,
+} from "./data_requests.ts";
+import { begin, leaderOf, slotOf, TestProducer } from "./transaction_requests.ts";
+
+function start(nodes = 1, configs: Record<string, string> = {}, options: ScriptedOptions = {}) {
+  const kafka = { "transaction.state.log.num.partitions": "1" };
+  const cluster = new ScriptedCluster(nodes, { kafka, ...options });
+  const all = Object.entries({ [mirrorSourceConfig]: "cluster/topic", ...configs });
+  createTopic(
+    cluster.node(1),
+    "t",
+    1,
+    all.map(([name, value]) => ({ name, value })),
+  );
+  return cluster;
+}
+
+/** The batches that bring a copy from `position` to a record at offset `at`. */
+function mirrored(position: number, at: number, options: BatchOptions = {}, timestamp?: number) {
+  const records = batchOf([`${at}`], { baseOffset: at, ...options }, timestamp);
+  return convertBatches({ records, abortedTransactions: null }, position).batches;
+}
+
+function append(cluster: ScriptedCluster, batches: readonly Uint8Array[]): number[] {
+  const topics = [{ name: "t", partitions: batches.map((records) => ({ index: 0, records })) }];
+  const response = begin(leaderOf(cluster, "t"), "Produce", 9, {
+    acks: -1,
+    timeoutMs: 5000,
+    topics,
+  })();
+  return response.topics.flatMap(({ partitions }) => partitions.map(({ errorCode }) => errorCode));
+}
+
+function setSource(cluster: ScriptedCluster, value: string | null) {
+  const configs = [{ name: mirrorSourceConfig, configOperation: Number(value === null), value }];
+  const resources = [{ resourceType: 2, resourceName: "t", configs }];
+  return begin(cluster.node(1), "IncrementalAlterConfigs", 1, { resources })().responses[0]
+    ?.errorCode;
+}
+
+test("mirror: a batch is appended only at its own offset", () => {
+  const cluster = start();
+  expect(append(cluster, mirrored(0, 5))).toEqual([0, 0]);
+  for (const position of [0, 5, 7])
+    expect(append(cluster, mirrored(position, 9))).toEqual(
+      [1, 1].fill(ErrorCode.OFFSET_OUT_OF_RANGE),
+    );
+  expect(append(cluster, mirrored(6, 9))).toEqual([0, 0]);
+  expect(baseOffsets(fetchPartition(cluster.node(1), 0)?.records)).toEqual([0, 5, 6, 9]);
+  expect(cluster.node(1).node.broker.topicCounts.total.producedRecords).toBe(2);
+});
+
+test("mirror: producers are rejected until the promotion, and the mirror after it", () => {
+  const cluster = start();
+  append(cluster, mirrored(0, 5));
+  expect(produceBatch(cluster.node(1), batchOf(["v"]))?.errorCode).toBe(ErrorCode.POLICY_VIOLATION);
+  expect(setSource(cluster, "other/topic")).toBe(ErrorCode.INVALID_CONFIG);
+  expect(setSource(cluster, null)).toBe(ErrorCode.NONE);
+  expect(append(cluster, mirrored(6, 6))).toEqual([ErrorCode.POLICY_VIOLATION]);
+  expect(produceBatch(cluster.node(1), batchOf(["v"]))).toMatchObject({
+    errorCode: 0,
+    baseOffset: 6,
+  });
+  expect(setSource(cluster, "cluster/topic")).toBe(ErrorCode.INVALID_CONFIG);
+});
+
+test("mirror: a transaction that has added the partition leaves no marker in it", () => {
+  const cluster = start();
+  begin(cluster.node(1), "FindCoordinator", 3, { keyType: 1 })();
+  const producer = new TestProducer(cluster, 1);
+  expect(producer.produce()).toBe(ErrorCode.POLICY_VIOLATION);
+  expect(producer.end("abort")).toBe(ErrorCode.NONE);
+  cluster.tick(500);
+  expect(producer.init()).toBe(ErrorCode.NONE);
+  expect(append(cluster, mirrored(0, 0))).toEqual([0]);
+});
+
+test("mirror: appending requires Alter on the topic", () => {
+  const authorization = { mode: "on", superUsers: [], allowsUnprotected: true } as const;
+  const cluster = start(1, {}, { authorization });
+  const acl = {
+    resourceType: "Topic",
+    resourceName: "t",
+    patternType: "Literal",
+    principal: "User:*",
+    host: "*",
+    permission: "Allow",
+  } as const;
+  cluster.commit({ kind: "create-acls", acls: [{ ...acl, operation: "Write" }] });
+  expect(append(cluster, mirrored(0, 0))).toEqual([ErrorCode.TOPIC_AUTHORIZATION_FAILED]);
+  cluster.commit({ kind: "create-acls", acls: [{ ...acl, operation: "Alter" }] });
+  expect(append(cluster, mirrored(0, 0))).toEqual([0]);
+});
+
+test.each<[string, (view: DataView) => void]>([
+  ["a producer ID", (view) => view.setInt32(43, 0)],
+  ["the control flag", (view) => view.setUint16(21, Attribute.control)],
+  ["no offsets", (view) => view.setInt32(23, -1)],
+  ["2^31 offsets", (view) => view.setInt32(23, 2 ** 31 - 1)],
+  ["more records than offsets", (view) => view.setInt32(57, 2)],
+  ["an unsafe timestamp", (view) => view.setInt32(35, 2 ** 30)],
+])("mirror: a batch with %s is rejected", (_, change) => {
+  const batches = mirrored(0, 0);
+  for (const batch of batches) {
+    change(viewOf(batch));
+    stampCrc(batch, viewOf(batch), 0);
+  }
+  expect(append(start(), batches)).toEqual([ErrorCode.INVALID_RECORD]);
+});
+
+test("mirror: the topic's limits and clock do not apply, and retention waits for the promotion", () => {
+  const cluster = start(1, {
+    "message.timestamp.type": "LogAppendTime",
+    "max.message.bytes": "10",
+    "retention.ms": "1000",
+  });
+  const batches = [
+    ...mirrored(0, 3, { attributes: Attribute.logAppendTime }, 77),
+    ...buildGap(4, 9),
+  ];
+  expect(append(cluster, batches)).toEqual([0, 0, 0]);
+  const node = cluster.node(1);
+  expect(readBatch(fetchPartition(node, 3)?.records ?? new Uint8Array())).toMatchObject([
+    { offset: 3, timestamp: 77 },
+  ]);
+  for (const timestamp of [0, -3])
+    expect(listOffset(node, timestamp)).toMatchObject({ offset: 3, timestamp: 77 });
+  expect(cluster.image.topicByName("t")?.retentionMs).toBe(-1);
+  setSource(cluster, null);
+  expect(cluster.image.topicByName("t")?.retentionMs).toBe(1000);
+});
+
+test("mirror: a fetch of one byte gets past any number of empty batches", () => {
+  const cluster = start();
+  append(cluster, Array.from({ length: 1000 }, (_, at) => buildGap(at, at + 1)).flat());
+  append(cluster, [...mirrored(1000, 1000), ...buildGap(1001, 1005)]);
+  const fetchAt = (offset: number) =>
+    baseOffsets(fetchPartition(cluster.node(1), offset, { maxBytes: 1 })?.records);
+  expect(fetchAt(0)).toContain(1000);
+  expect(fetchAt(1001)).toEqual([1001]);
+});
+
+test.each([...copysetStrategies])(
+  "mirror: a replaced disk is repaired across a gap of 2^34 offsets (%s)",
+  (strategy) => {
+    const cluster = start(3, {}, { strategy });
+    expect(new Set(append(cluster, mirrored(0, 2 ** 34)))).toEqual(new Set([0]));
+    const id = (leaderOf(cluster, "t").settings.nodeId % 3) + 1;
+    const node = cluster.restart(id, { losesDisk: true });
+    cluster.tick(3000);
+    expect(cluster.image.nodeOf(node.settings.nodeId)?.isLimbo).toBe(false);
+    expect(cluster.image.gaps.of(slotOf(cluster, "t"))).toEqual([]);
+    expect(
+      [...node.machine.drive.log.streams.values()].flatMap(({ batches }) => batches),
+    ).toHaveLength(10);
+    const { responses } = begin(
+      leaderOf(cluster, "t"),
+      "Fetch",
+      12,
+      fetchRequest(0, { maxBytes: 1 }),
+    )();
+    expect(baseOffsets(responses[0]?.partitions[0]?.records)).toContain(2 ** 34);
+  },
+);
