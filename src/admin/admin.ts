@@ -6,5 +6,6 @@ export * from "./endpoint.ts";
 export * from "./groups.ts";
 export * from "./health.ts";
 export * from "./storage.ts";
+export * from "./mirrors.ts";
 export * from "./topics.ts";
 export * from "./transactions.ts";

@@ -131,6 +131,13 @@ export async function deleteGroup(node: Endpoint, group: string): Promise<void> 
  * UNSTABLE_OFFSET_COMMIT while an open transaction can change one (KIP-447).
  */
 export async function fetchOffsets(
+  ...args: Parameters<typeof fetchCommits>
+): Promise<CommittedOffset[]> {
+  return (await fetchCommits(...args)).filter(({ offset }) => offset >= 0);
+}
+
+/** Like `fetchOffsets`, including the entries whose offset is -1. */
+export async function fetchCommits(
   node: Endpoint,
   group: string,
   selected: readonly PartitionId[] | null = null,
@@ -153,10 +160,10 @@ export async function fetchOffsets(
   const response = await node.call("OffsetFetch", request, 9);
   const found = checkResult(node, isSingle ? response : response.groups[0], `group ${group}`);
   return found.topics.flatMap(({ name: topic, partitions }) =>
-    partitions.flatMap((result) => {
+    partitions.map((result) => {
       const { partitionIndex: partition, committedOffset: offset, metadata } = result;
       checkResult(node, result, `group ${group}, ${keyOf({ topic, partition })}`);
-      return offset < 0 ? [] : [{ topic, partition, offset, metadata: metadata ?? "" }];
+      return { topic, partition, offset, metadata: metadata ?? "" };
     }),
   );
 }

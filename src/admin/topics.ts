@@ -1,5 +1,7 @@
 // Topics, their configs and their partitions.
 
+import type { DescribeConfigsResponse } from "../../proto/kafka/32_describe_configs.ts";
+import { ErrorCode } from "../base/error_code.ts";
 import { none, offset, partitionIndex } from "../base/ids.ts";
 import { checkResult, type Endpoint, keyOf, type PartitionId } from "./endpoint.ts";
 
@@ -81,11 +83,39 @@ export async function describeTopicConfigs(node: Endpoint, topic: string): Promi
     includeSynonyms: false,
     includeDocumentation: true,
   });
-  return checkResult(node, results[0], `topic ${topic}`).configs.map((config) => {
-    const { name, value, configSource, readOnly, documentation } = config;
-    const source = configSources[configSource] ?? "unknown";
-    return { name, value, source, readOnly, documentation };
-  });
+  return checkResult(node, results[0], `topic ${topic}`).configs.map(entryOf);
+}
+
+const topicsPerRequest = 500;
+
+/** Returns the configs named in `keys` (null: all) by topic. Topics that do not exist are omitted. */
+export async function describeConfigsOfTopics(
+  node: Endpoint,
+  topics: readonly string[],
+  keys: readonly string[] | null = null,
+): Promise<Map<string, ConfigEntry[]>> {
+  const found = new Map<string, ConfigEntry[]>();
+  for (let from = 0; from < topics.length; from += topicsPerRequest) {
+    const resources = topics.slice(from, from + topicsPerRequest).map((name) => ({
+      resourceType: topicResource,
+      resourceName: name,
+      configurationKeys: keys,
+    }));
+    const request = { resources, includeSynonyms: false, includeDocumentation: false };
+    for (const result of (await node.call("DescribeConfigs", request)).results) {
+      const { errorCode, resourceName: topic } = result;
+      if (errorCode !== ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        found.set(topic, checkResult(node, result, `topic ${topic}`).configs.map(entryOf));
+    }
+  }
+  return found;
+}
+
+function entryOf(
+  config: DescribeConfigsResponse["results"][number]["configs"][number],
+): ConfigEntry {
+  const { name, value, configSource, readOnly, documentation } = config;
+  return { name, value, source: configSources[configSource] ?? "unknown", readOnly, documentation };
 }
 
 /** Changes the given configs and leaves the rest. Null resets a config to its default. */

@@ -23,6 +23,8 @@ export interface Credentials {
   readonly sasl: SaslOptions | undefined;
 }
 
+type Environment = Readonly<Record<string, string | undefined>>;
+
 const passwordMechanisms = ["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN"] as const;
 
 /** Cached, because a pipe such as `<(command)` can be read only once. */
@@ -37,8 +39,9 @@ function read(path: string): string {
 export function resolveCredentials(
   flags: CredentialOptions,
   saved: CredentialOptions,
+  env: Environment = process.env,
 ): Credentials {
-  return { tls: tlsOf({ ...saved, ...flags }), sasl: saslOf(flags, saved) };
+  return { tls: tlsOf({ ...saved, ...flags }), sasl: saslOf(flags, saved, env) };
 }
 
 function tlsOf({ tls = false, tlsCa, tlsCert, tlsKey }: CredentialOptions): Credentials["tls"] {
@@ -54,8 +57,12 @@ function tokenFrom(path: string): SaslOptions {
   return { mechanism: "OAUTHBEARER", token: () => readFileSync(path, "utf8").trim() };
 }
 
-function saslOf(flags: CredentialOptions, saved: CredentialOptions): SaslOptions | undefined {
-  const { PYRALOG_USER, PYRALOG_PASSWORD, PYRALOG_TOKEN } = process.env;
+function saslOf(
+  flags: CredentialOptions,
+  saved: CredentialOptions,
+  env: Environment,
+): SaslOptions | undefined {
+  const { PYRALOG_USER, PYRALOG_PASSWORD, PYRALOG_TOKEN } = env;
   if (flags.tokenFile !== undefined) return tokenFrom(flags.tokenFile);
   if (PYRALOG_TOKEN && !flags.username)
     return { mechanism: "OAUTHBEARER", token: () => PYRALOG_TOKEN };

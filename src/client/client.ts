@@ -9,9 +9,9 @@
 
 import { Admin } from "./admin.ts";
 import { type Assignment, Consumer, type ConsumerOptions } from "./consumer.ts";
-import { type KafkaError, UsageError } from "./errors.ts";
+import type { KafkaError } from "./errors.ts";
 import { GroupConsumer, type GroupConsumerOptions } from "./group_consumer.ts";
-import { Network } from "./network.ts";
+import { Network, networkOptionsOf } from "./network.ts";
 import { Producer, type ProducerOptions } from "./producer.ts";
 import type { SaslOptions } from "./sasl.ts";
 
@@ -106,17 +106,7 @@ export class Client implements AsyncDisposable {
 
   /** Connects lazily. @throws UsageError if a bootstrap address is invalid. */
   constructor(options: ClientOptions) {
-    if (options.sasl?.mechanism === "PLAIN" && !options.tls)
-      throw new UsageError("PLAIN would send the password unencrypted; use TLS or SCRAM");
-    this.#network = new Network({
-      bootstrap: options.bootstrap,
-      clientId: options.clientId ?? "pyralog-bun",
-      connectTimeoutMs: options.connectTimeoutMs ?? 5000,
-      requestTimeoutMs: options.requestTimeoutMs ?? 30_000,
-      retryMs: options.retryMs ?? 30_000,
-      tls: options.tls ?? false,
-      sasl: options.sasl,
-    });
+    this.#network = new Network(networkOptionsOf(options));
     this.admin = new Admin(this.#network);
   }
 

@@ -343,7 +343,8 @@ export class Connection implements Endpoint {
       timeout.catch(() => {});
       secured.catch(() => {});
     }
-    this.#sweep = setInterval(() => this.#expire(), sweepMs);
+    // The node may have closed the connection already, and nothing would stop the timer.
+    if (!this.isClosed) this.#sweep = setInterval(() => this.#expire(), sweepMs);
   }
 
   async #negotiate(timeoutMs: number): Promise<void> {

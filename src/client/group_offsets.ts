@@ -14,7 +14,7 @@ import { check } from "./responses.ts";
 export async function commitOffsets(
   network: Network,
   group: string,
-  offsets: readonly PartitionOffset[],
+  offsets: readonly (PartitionOffset & { readonly metadata?: string })[],
   member: { readonly id: string; readonly epoch: number },
   topicIds?: ReadonlyMap<string, TopicId>,
 ): Promise<void> {
@@ -30,11 +30,11 @@ export async function commitOffsets(
       topics: [...byTopic].map(([name, each]) => ({
         name,
         topicId: topicIds?.get(name) ?? noTopicId,
-        partitions: each.map(({ partition, offset }) => ({
+        partitions: each.map(({ partition, offset, metadata = "" }) => ({
           partitionIndex: partitionIndex(partition),
-          committedOffset: offsetId(offset),
+          committedOffset: offset === none ? none : offsetId(offset),
           committedLeaderEpoch: none,
-          committedMetadata: "",
+          committedMetadata: metadata,
         })),
       })),
     });

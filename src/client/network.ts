@@ -16,6 +16,23 @@ export interface NetworkOptions extends ConnectionOptions {
   readonly retryMs: number;
 }
 
+/** Applies the defaults of `ClientOptions`. */
+export function networkOptionsOf(
+  options: Pick<NetworkOptions, "bootstrap"> & Partial<NetworkOptions>,
+): NetworkOptions {
+  if (options.sasl?.mechanism === "PLAIN" && !options.tls)
+    throw new UsageError("PLAIN would send the password unencrypted; use TLS or SCRAM");
+  return {
+    bootstrap: options.bootstrap,
+    clientId: options.clientId ?? "pyralog-bun",
+    connectTimeoutMs: options.connectTimeoutMs ?? 5000,
+    requestTimeoutMs: options.requestTimeoutMs ?? 30_000,
+    retryMs: options.retryMs ?? 30_000,
+    tls: options.tls ?? false,
+    sasl: options.sasl,
+  };
+}
+
 /** A node as its cluster advertises it. */
 export interface NodeAddress {
   readonly id: number;

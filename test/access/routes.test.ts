@@ -57,6 +57,7 @@ const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
     { params: { method: "GetMetadata" }, body: { topics: ["$"] }, needs: describeTopic },
     { params: { method: "GetMetadata" }, body: {}, ...listing("Topic") },
   ],
+  "GET /v1/mirrors": { needs: [] },
   "GET /v1/groups": listing("Group"),
   "GET /v1/topics/:topic/groups": listing("Group"),
   "GET /": { status: 404 },

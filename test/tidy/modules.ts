@@ -23,6 +23,7 @@ export const modules: Readonly<Record<string, readonly string[]>> = {
   membership: shared,
   admin: [...shared, "wire"],
   client: [...shared, "wire", "admin", "membership"],
+  mirror: [...shared, "wire", "admin", "client"],
   registry: shared,
   object_store: shared,
   // metadata declares the `[kafka]` settings that the server's configuration validates.
@@ -31,7 +32,7 @@ export const modules: Readonly<Record<string, readonly string[]>> = {
     ...["wire", "metadata", "broker", "node", "membership", "disaster_recovery"],
     ...["admin", "storage", "registry", "object_store"],
   ],
-  cli: [...shared, "client"],
+  cli: [...shared, "client", "mirror"],
   console: shared,
   main: [...shared, "server", "cli"],
 };
@@ -56,6 +57,7 @@ const withoutEntryFile = new Set([...shared, "proto", "wire"]);
  * create a cycle or load code that the importer does not need.
  */
 const extraEntryFiles = new Set([
+  "src/client/internal.ts",
   "src/core/broker/apis.ts",
   "src/core/controller/offline.ts",
   "src/core/coordinator/groups.ts",

@@ -103,6 +103,13 @@ groups:
         annotations:
           summary: "group {{ $labels.group }} is {{ $value }} offsets behind on {{ $labels.topic }}"
           runbook: docs/operations/runbook.md#pyralogconsumerlaggrowing
+      - alert: PyralogMirrorBehind
+        expr: max by (job, topic) (pyralog_mirror_lag_seconds) > 300 or max by (job, topic) (pyralog_mirror_stopped_partitions) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "the mirror of {{ $labels.topic }} has stopped or is over five minutes behind"
+          runbook: docs/operations/runbook.md#pyralogmirrorbehind
       - alert: PyralogTransactionHanging
         expr: pyralog_open_transaction_age_seconds_max > 900
         for: 5m

@@ -3,6 +3,7 @@
 
 import { Command } from "commander";
 import { addCluster, addHealth } from "./cluster_commands.ts";
+import { addMirror } from "./mirror_commands.ts";
 import { addConfig, addDev, addInit, addRecover, addServe } from "./node_commands.ts";
 import { type CliDependencies, examples } from "./options.ts";
 import { addBench, addConsume, addProduce, addTransfer } from "./record_commands.ts";
@@ -53,6 +54,7 @@ export function createProgram(dependencies: CliDependencies): Command {
   addProduce(program);
   addConsume(program);
   addTransfer(program);
+  addMirror(program);
   program.commandsGroup("Administration:");
   addTopic(program);
   addGroup(program);

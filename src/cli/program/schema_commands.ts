@@ -91,7 +91,7 @@ function addSubcommands(parent: Command): void {
     .command("import")
     .description("copy another registry, keeping its IDs and versions")
     .argument("<url>", "https://[USER:PASSWORD@]HOST[:PORT]");
-  copy.action(async (url: string) =>
-    (await import("../schema/import.ts")).importRegistry(optionsOf(copy), url),
-  );
+  copy.action(async (url: string) => {
+    await (await import("../schema/import.ts")).importRegistry(optionsOf(copy), url);
+  });
 }

@@ -60,8 +60,13 @@ async function forEachWithProgress<T>(
   }
 }
 
-/** Returns each version after those that it references. */
-async function readVersions(read: Read, subjects: readonly string[]): Promise<VersionView[]> {
+/** Returns each version after those that it references. Versions in `known` are not read again. */
+async function readVersions(
+  read: Read,
+  subjects: readonly string[],
+  known: readonly VersionView[],
+): Promise<VersionView[]> {
+  const cached = new Map(known.map((each) => [pathOf(each.subject, each.version), each]));
   const pending = new Map<string, VersionView>();
   await forEachWithProgress(subjects, "reading subject", async (subject) => {
     const path = pathOf("subjects", subject, "versions");
@@ -69,7 +74,8 @@ async function readVersions(read: Read, subjects: readonly string[]): Promise<Ve
     const live = (await ignoreNotFound(read<number[]>(path))) ?? [];
     for (const version of all)
       pending.set(pathOf(subject, version), {
-        ...(await read<VersionView>(`${path}/${version}?deleted=true`)),
+        ...(cached.get(pathOf(subject, version)) ??
+          (await read<VersionView>(`${path}/${version}?deleted=true`))),
         deleted: !live.includes(version),
       });
   });
@@ -122,11 +128,17 @@ async function copyLevels(read: Read, call: Call, subjects: readonly string[]): 
     );
 }
 
-export async function importRegistry(target: ClusterTarget, url: string): Promise<void> {
+/** Returns the source's versions. Given those of the previous call, it imports only after a change. */
+export async function importRegistry(
+  target: ClusterTarget,
+  url: string,
+  previous?: readonly VersionView[],
+): Promise<readonly VersionView[]> {
   const read = connectSource(url);
-  const call = await connectRegistry(target);
   const subjects = await read<string[]>("/subjects?deleted=true");
-  const versions = await readVersions(read, subjects);
+  const versions = await readVersions(read, subjects, previous ?? []);
+  if (Bun.deepEquals(versions, previous)) return versions;
+  const call = await connectRegistry(target);
   const { mode } = await call<{ mode: string }>("GET", "/mode");
   // Keeps clients from taking an ID that is still to be imported.
   await call("PUT", "/mode?force=true", { mode: "IMPORT" });
@@ -135,4 +147,5 @@ export async function importRegistry(target: ClusterTarget, url: string): Promis
   // IMPORT is what an interrupted import leaves behind.
   await call("PUT", "/mode", { mode: mode === "IMPORT" ? "READWRITE" : mode });
   printMessage(`imported ${count(versions.length)} versions of ${count(subjects.length)} subjects`);
+  return versions;
 }

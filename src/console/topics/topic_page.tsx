@@ -14,6 +14,7 @@ import { Card, Empty, Loaded, Notice, Page, Stats, Tabs } from "../ui/layout.tsx
 import { href } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
 import { ConfigTab } from "./config_tab.tsx";
+import { MirrorNotice } from "./mirrors.tsx";
 import { PartitionsTab } from "./partitions_tab.tsx";
 import { useTopicSize } from "./size.ts";
 import { strategyLabel } from "./strategies.ts";
@@ -107,6 +108,7 @@ export function TopicPage({ topic, tab = "records" }: { topic: string; tab?: str
           <small>Next: {remedy}</small>
         </Notice>
       ))}
+      <MirrorNotice topic={topic} />
       <Tabs base={href("topics", topic)} names={tabs} current={tab} />
       {tab === "records" && <RecordsTab {...shared} revision={revision} />}
       {tab === "partitions" && <PartitionsTab {...shared} partitions={partitions} />}

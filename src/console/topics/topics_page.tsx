@@ -19,6 +19,7 @@ import {
 import { Card, Empty, Loaded, Page } from "../ui/layout.tsx";
 import { href, useParams } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
+import { MirrorsCard } from "./mirrors.tsx";
 import { useTopicSize } from "./size.ts";
 import { strategies, strategyLabel } from "./strategies.ts";
 
@@ -117,6 +118,7 @@ export function TopicsPage() {
         </Action>
       }
     >
+      <MirrorsCard />
       <Card>
         <div class="toolbar">
           <SearchBox label="Search topics" value={q} onInput={(text) => update({ q: text })} />

@@ -8,6 +8,10 @@ export const quotaKeys = [
 ] as const;
 export type QuotaKey = (typeof quotaKeys)[number];
 
+export function isQuotaKey(key: string): key is QuotaKey {
+  return quotaKeys.some((each) => each === key);
+}
+
 /** A user, a client id, both, or an IP address. Null is the default for all names of that type. */
 export interface QuotaEntity {
   readonly user?: string | null;

@@ -17,6 +17,7 @@ import {
   gauge,
 } from "./metric_sources.ts";
 import { storageMetrics, cleanerMetrics, remoteMetrics } from "./storage_metrics.ts";
+import { mirrorMetrics } from "./mirror_metrics.ts";
 import { processMetrics } from "./process_metrics.ts";
 
 export function createRegistry(sources: MetricSources): Registry {
@@ -37,6 +38,7 @@ export function createRegistry(sources: MetricSources): Registry {
     schemaMetrics,
     searchMetrics,
     consumerLagMetrics,
+    mirrorMetrics,
     processMetrics,
   ])
     for (const metric of group(sources)) registry.registerMetric(metric);

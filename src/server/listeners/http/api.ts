@@ -18,6 +18,7 @@ import { epochRoutes } from "./routes/epochs.ts";
 import { uncleanElectionRoutes } from "./routes/unclean_election.ts";
 import { groupRoutes } from "./routes/groups.ts";
 import { healthRoutes } from "./routes/health.ts";
+import { mirrorRoutes } from "./routes/mirrors.ts";
 import { type Monitoring, monitoringRoutes } from "./routes/monitoring.ts";
 import { placementRoutes } from "./routes/placement.ts";
 import { produceRoutes } from "./routes/produce.ts";
@@ -80,6 +81,7 @@ export function createApi(
     .use(uncleanElectionRoutes(gateway))
     .use(trafficRoutes(gateway))
     .use(topicGroupRoutes(gateway))
+    .use(mirrorRoutes(gateway))
     .use(webSocketRoutes(gateway))
     .use(topicRoutes(gateway))
     .use(groupRoutes(gateway))

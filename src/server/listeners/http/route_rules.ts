@@ -38,6 +38,7 @@ const consume: RouteRule = { ...on("Topic", "Read"), quota: "consumer_byte_rate"
 export const routeRules = {
   "GET /v1/topics": perResource,
   "POST /v1/topics": perResource,
+  "GET /v1/mirrors": perResource,
   "GET /v1/topics/:topic": on("Topic", "Describe", "DescribeConfigs"),
   "PATCH /v1/topics/:topic": on("Topic", "Describe", "AlterConfigs"),
   "DELETE /v1/topics/:topic": on("Topic", "Delete"),

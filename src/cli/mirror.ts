@@ -1,0 +1,278 @@
+// `pyralog mirror`: parses the options of src/mirror and prints its results. The global options select
+// the destination, and --from the source.
+
+import { partitionOfKey } from "../client/client.ts";
+import { type MirrorStatus, mirrorStatusOf } from "../contracts/operations/mirror.ts";
+import * as mirror from "../mirror/mirror.ts";
+import { plural } from "../text/plural.ts";
+import type { ClusterTarget } from "./cluster.ts";
+import { CommandError, CommandExit, usageError } from "./command_error.ts";
+import { resolveEndpoints } from "./connect.ts";
+import { resolveCredentials } from "./credentials.ts";
+import {
+  bytes,
+  count,
+  formatPartitions,
+  parseCount,
+  parseDuration,
+  parsePair,
+  parseSize,
+} from "./format.ts";
+import { profileNamed } from "./profiles.ts";
+import { statusPrinter } from "./progress.ts";
+import { importRegistry } from "./schema/import.ts";
+import { confirm, escapeControls, type Format, printMessage, show } from "./terminal.ts";
+
+export interface MirrorFlags extends ClusterTarget {
+  readonly from: string;
+  readonly topics?: string;
+  readonly exclude?: string;
+  readonly groups?: string;
+  readonly acls?: boolean;
+  readonly quotas?: boolean;
+  readonly schemas?: string;
+  readonly replicas?: string;
+  readonly config: readonly string[];
+  readonly rate?: string;
+  readonly shard?: string;
+  readonly allowGaps?: string;
+  readonly quietPeriod: string;
+  readonly timeout: string;
+  readonly ignoreMembers?: boolean;
+  readonly skipOffsets?: string;
+  readonly yes?: boolean;
+}
+
+const clientId = "pyralog-mirror";
+/** A running mirror retries by itself, and must not wait long for one partition. */
+const retryMs = { running: 5000, command: 15_000 };
+const exitMsMax = 3000;
+const skippedOffsetsMax = 10 ** 12;
+
+async function connectDestination(flags: MirrorFlags, ms = retryMs.command) {
+  const { bootstrap, tls, sasl } = await resolveEndpoints(flags);
+  return new mirror.Cluster({ bootstrap, tls, sasl, clientId, retryMs: ms });
+}
+
+/** The source gets only its profile's credentials, never those of the flags or the environment. */
+async function connect(flags: MirrorFlags, ms = retryMs.command) {
+  const profile = flags.from.includes(":") ? null : profileNamed(flags.from);
+  const source = new mirror.Cluster({
+    bootstrap: profile?.bootstrap ?? flags.from.split(","),
+    ...resolveCredentials({}, profile ?? {}, {}),
+    clientId,
+    retryMs: ms,
+  });
+  const destination = await connectDestination(flags, ms);
+  const close = async () => {
+    await Promise.all([source.network.close(), destination.network.close()]);
+  };
+  return { source, destination, [Symbol.asyncDispose]: close };
+}
+
+/** Commas separate the patterns, except inside a repetition such as {1,3}. */
+function selector(patterns: string | undefined, flag: string, fallback: boolean): mirror.Selector {
+  if (patterns === undefined) return () => fallback;
+  try {
+    const expression = new RegExp(`^(?:${patterns.split(/\s*,\s*(?!\d*\})/).join("|")})$`);
+    return (name) => expression.test(name);
+  } catch {
+    throw usageError(
+      `${flag} "${patterns}" is not a list of regular expressions`,
+      `use ${flag} 'orders,pay.*'`,
+    );
+  }
+}
+
+function topicsOf({ topics, exclude, shard = "1/1" }: MirrorFlags): mirror.Selector {
+  const [includes, excludes] = [
+    selector(topics, "--topics", true),
+    selector(exclude, "--exclude", false),
+  ];
+  const [index = 0, shards = 0] = /^(\d+)\/(\d+)$/.exec(shard)?.slice(1).map(Number) ?? [];
+  if (index < 1 || index > shards)
+    throw usageError(`invalid --shard "${shard}"`, "use 1/3, 2/3 and 3/3 for three processes");
+  return (name) =>
+    includes(name) && !excludes(name) && partitionOfKey(Buffer.from(name), shards) === index - 1;
+}
+
+function copyOptionsOf(flags: MirrorFlags) {
+  return {
+    topics: topicsOf(flags),
+    groups: selector(flags.groups, "--groups", true),
+    configs: Object.fromEntries(flags.config.map((each) => parsePair(each, "--config"))),
+    replicas:
+      flags.replicas === undefined ? undefined : parseCount(flags.replicas, "--replicas", 1),
+    copiesAcls: flags.acls === true,
+    copiesQuotas: flags.quotas === true,
+  };
+}
+
+export async function run(flags: MirrorFlags): Promise<void> {
+  const { schemas, rate } = flags;
+  const bytesPerSecond = rate === undefined ? Infinity : parseSize(rate);
+  if (bytesPerSecond < 1) throw usageError("--rate must be at least one byte per second");
+  let versions: Awaited<ReturnType<typeof importRegistry>> | undefined;
+  const options = {
+    ...copyOptionsOf(flags),
+    allowsGaps: selector(flags.allowGaps, "--allow-gaps", false),
+    bytesPerSecond,
+    copySchemas:
+      schemas === undefined
+        ? undefined
+        : async () => void (versions = await importRegistry(flags, schemas, versions)),
+  };
+  const stop = new AbortController();
+  for (const signal of ["SIGINT", "SIGTERM"]) process.once(signal, () => stop.abort());
+  await using clusters = await connect(flags, retryMs.running);
+  // Closing the connections ends the requests in flight. Nothing is lost by not waiting for the rest.
+  stop.signal.addEventListener("abort", () => {
+    void clusters[Symbol.asyncDispose]();
+    setTimeout(() => process.exit(0), exitMsMax).unref();
+  });
+  const log = (message: string) =>
+    printMessage(`${new Date().toISOString()} ${escapeControls(message, true)}`);
+  await new mirror.Mirror(clusters, options, log, stop.signal).run().catch((error: unknown) => {
+    if (!stop.signal.aborted) throw error;
+  });
+}
+
+export async function check(flags: MirrorFlags, format: Format): Promise<void> {
+  await using clusters = await connect(flags);
+  const result = await mirror.check(clusters, copyOptionsOf(flags));
+  const { topics, partitions, findings } = result;
+  if (findings.length > 0 || format === "json" || format === "yaml")
+    await show(format, result, findings, [
+      { header: "LEVEL", value: ({ level }) => level },
+      { header: "SUBJECT", value: ({ subject }) => escapeControls(subject) },
+      { header: "FINDING", value: ({ message }) => escapeControls(message) },
+    ]);
+  const errors = findings.filter(({ level }) => level === "error").length;
+  const size = result.bytes === null ? "" : `, ${bytes(result.bytes)} to copy`;
+  const summary = `${plural(topics, "topic")}, ${plural(partitions, "partition")}${size}: ${plural(errors, "error")}, ${plural(findings.length - errors, "warning")}`;
+  if (errors > 0) throw new CommandError(CommandExit.failed, summary);
+  printMessage(summary);
+}
+
+function duration(ms: number | null): string {
+  if (ms === null) return "-";
+  if (ms < 100_000) return `${Math.round(ms / 1000)} s`;
+  return ms < 6_000_000 ? `${Math.round(ms / 60_000)} min` : `${(ms / 3_600_000).toFixed(1)} h`;
+}
+
+async function statusesOf(
+  destination: mirror.Cluster,
+  topics: readonly { name: string; source: string }[],
+) {
+  const reports = topics.length === 0 ? null : await destination.reports();
+  return topics.map(({ name, source }) =>
+    mirrorStatusOf(name, source, reports?.get(name) ?? null, Date.now()),
+  );
+}
+
+export async function status(flags: MirrorFlags, format: Format): Promise<void> {
+  await using destination = await connectDestination(flags);
+  const rows = await statusesOf(destination, await destination.mirroredTopics(topicsOf(flags)));
+  await show<MirrorStatus>(format, rows, rows, [
+    { header: "TOPIC", value: ({ topic }) => topic },
+    { header: "STATE", value: ({ state }) => state },
+    {
+      header: "COPIED",
+      value: ({ progress }) => (progress === null ? "-" : `${Math.floor(100 * progress)}%`),
+    },
+    { header: "LAG", value: ({ lag }) => lag ?? "-" },
+    { header: "BEHIND", value: ({ lagMs }) => duration(lagMs) },
+    { header: "REMAINING", value: ({ remainingMs }) => duration(remainingMs) },
+    { header: "SOURCE", value: ({ source }) => escapeControls(source), wide: true },
+  ]);
+  for (const { error } of rows) if (error !== null) printMessage(escapeControls(error, true));
+}
+
+export async function verify(flags: MirrorFlags, format: Format): Promise<void> {
+  await using clusters = await connect(flags);
+  const print = statusPrinter();
+  const startedAt = performance.now();
+  const rows = await mirror.verify(clusters, topicsOf(flags), (done, total) => {
+    if (performance.now() - startedAt > 5000)
+      print(`compared ${count(done)} of ${plural(total, "partition")}`);
+  });
+  if (rows.length === 0)
+    throw new CommandError(CommandExit.notFound, "the source has no matching topic");
+  await show(format, rows, rows, [
+    { header: "TOPIC", value: ({ topic }) => topic },
+    { header: "PARTITION", value: ({ partition }) => partition },
+    { header: "START", value: ({ start }) => start },
+    { header: "END", value: ({ end }) => end },
+    { header: "RECORDS", value: ({ records }) => records },
+    { header: "DIFFERENCE", value: ({ difference }) => difference ?? "none" },
+  ]);
+  const differing = rows.filter(({ difference }) => difference !== null).length;
+  if (differing > 0)
+    throw new CommandError(
+      CommandExit.failed,
+      `found a difference in ${plural(differing, "partition")}`,
+      "pyralog mirror status",
+    );
+}
+
+async function selectMirrored(destination: mirror.Cluster, flags: MirrorFlags) {
+  const topics = await destination.mirroredTopics(topicsOf(flags));
+  if (topics.length > 0) return topics;
+  throw new CommandError(
+    CommandExit.notFound,
+    `no mirrored topic matches "${flags.topics}"`,
+    "pyralog mirror status",
+  );
+}
+
+function showPromoted(format: Format, rows: readonly mirror.PromotedPartition[]): Promise<void> {
+  return show(format, rows, rows, [
+    { header: "TOPIC", value: ({ topic }) => topic },
+    { header: "PARTITION", value: ({ partition }) => partition },
+    { header: "END", value: ({ end }) => end },
+  ]);
+}
+
+export async function promote(flags: MirrorFlags, format: Format): Promise<void> {
+  await using clusters = await connect(flags);
+  const topics = await selectMirrored(clusters.destination, flags);
+  const print = statusPrinter();
+  const result = await mirror.promote(clusters, topics, {
+    groups: selector(flags.groups, "--groups", true),
+    quietMs: parseDuration(flags.quietPeriod),
+    timeoutMs: parseDuration(flags.timeout),
+    ignoresMembers: flags.ignoreMembers === true,
+    onWait: (reason) => print(`waiting: ${reason}`),
+    log: printMessage,
+  });
+  if (typeof result === "string")
+    throw new CommandError(CommandExit.failed, `nothing was promoted: ${result}`);
+  await showPromoted(format, result.partitions);
+  printMessage(`promoted ${plural(topics.length, "topic")}`);
+  if (result.overtaken.length === 0) return;
+  const names = formatPartitions(
+    result.overtaken.map(({ topic, partition }) => `${topic}/${partition}`),
+  );
+  throw new CommandError(
+    CommandExit.failed,
+    `a producer wrote to ${names} in the source during the promotion, and those records may be missing here`,
+    "stop it, and move the records after the ends above with pyralog export and pyralog import",
+  );
+}
+
+export async function failover(flags: MirrorFlags, format: Format): Promise<void> {
+  const skipped = parseCount(flags.skipOffsets ?? "0", "--skip-offsets");
+  if (skipped > skippedOffsetsMax)
+    throw usageError(`--skip-offsets can be at most ${count(skippedOffsetsMax)}`);
+  await using destination = await connectDestination(flags);
+  const topics = await selectMirrored(destination, flags);
+  // An unavailable coordinator must not prevent a failover.
+  for (const { topic, lagMs } of await statusesOf(destination, topics).catch(() => []))
+    if (lagMs !== null)
+      printMessage(
+        `${topic} has the source's records up to ${new Date(Date.now() - lagMs).toISOString()}`,
+      );
+  const question = `Stop mirroring ${plural(topics.length, "topic")} for good, without the source's later records?`;
+  await confirm(question, flags.yes === true);
+  await showPromoted(format, await mirror.failOver(destination, topics, skipped));
+}

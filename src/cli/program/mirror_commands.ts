@@ -1,0 +1,96 @@
+// The `mirror` commands of the command tree.
+
+import { type Command, Option } from "commander";
+import type { MirrorFlags } from "../mirror.ts";
+import { examples, format, http, repeatable, yes } from "./options.ts";
+
+const load = () => import("../mirror.ts");
+const flagsOf = (command: Command) => command.optsWithGlobals<MirrorFlags>();
+
+const from = [
+  "--from <source>",
+  "the source: a profile, or host:port,... without a login",
+] as const;
+const groups = ["--groups <patterns>", "groups whose offsets are copied (default: all)"] as const;
+
+function withTopics(command: Command, isRequired = false): Command {
+  const help = "comma-separated regular expressions that match whole topic names";
+  return command
+    .addOption(
+      new Option(
+        "--topics <patterns>",
+        isRequired ? help : `${help} (default: all)`,
+      ).makeOptionMandatory(isRequired),
+    )
+    .option("--exclude <patterns>", "topics to leave out");
+}
+
+function withCopyOptions(command: Command): Command {
+  return withTopics(command.requiredOption(...from))
+    .option(...groups)
+    .option("--acls", "also copy ACLs")
+    .option("--quotas", "also copy client quotas")
+    .option("--replicas <count>", "replication factor of new topics (default: the destination's)")
+    .addOption(repeatable("-c, --config <name=value>", "replace a topic config (repeatable)"));
+}
+
+export function addMirror(program: Command): void {
+  const parent = program
+    .command("mirror")
+    .description("copy topics from a Kafka or Pyralog cluster, keeping every offset");
+  examples(
+    parent,
+    "pyralog mirror check --from kafka                     list what would not carry over",
+    "pyralog mirror --from kafka --topics 'orders,pay.*'   copy until stopped",
+    "pyralog mirror promote --from kafka --topics orders   cut over",
+  );
+  const run = withCopyOptions(
+    parent.command("run", { isDefault: true }).description("copy until stopped (the default)"),
+  )
+    .option("--schemas <url>", "also import this schema registry, keeping its IDs")
+    .option(...http)
+    .option("--rate <size>", "most bytes per second, such as 50MiB")
+    .option("--shard <n/count>", "copy only this share of the topics, such as 1/3")
+    .option(
+      "--allow-gaps <patterns>",
+      "topics that continue if the source deletes uncopied records",
+    );
+  run.action(async () => (await load()).run(flagsOf(run)));
+
+  const check = withCopyOptions(
+    parent.command("check").description("list what would not carry over, without copying"),
+  );
+  check.action(async () => (await load()).check(flagsOf(check), format(check)));
+
+  const status = withTopics(parent.command("status").description("show progress and lag"));
+  status.action(async () => (await load()).status(flagsOf(status), format(status)));
+
+  const verify = withTopics(
+    parent
+      .command("verify")
+      .description("compare the records of both clusters")
+      .requiredOption(...from),
+  );
+  verify.action(async () => (await load()).verify(flagsOf(verify), format(verify)));
+
+  const promote = withTopics(
+    parent
+      .command("promote")
+      .description("make topics writable once the source has stopped and is fully copied")
+      .requiredOption(...from),
+    true,
+  )
+    .option(...groups)
+    .option("--quiet-period <duration>", "how long the source must have had no writes", "2s")
+    .option("--timeout <duration>", "how long to wait for that and for the copy", "1m")
+    .option("--ignore-members", "do not wait for groups that are behind to leave the source");
+  promote.action(async () => (await load()).promote(flagsOf(promote), format(promote)));
+
+  const failover = withTopics(
+    parent.command("failover").description("make topics writable without the source"),
+    true,
+  )
+    .option("--skip-offsets <count>", "leave this many offsets unused in each partition")
+    .option(...yes);
+  failover.action(async () => (await load()).failover(flagsOf(failover), format(failover)));
+}

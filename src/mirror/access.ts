@@ -1,0 +1,74 @@
+// Copies ACLs and client quotas. The destination has entries of its own, such as the mirror's ACLs, so
+// an entry is removed only if this process has seen it disappear from the source.
+
+import { isQuotaKey, type QuotaEntity } from "../contracts/access/quotas.ts";
+import type { Acl } from "../contracts/access/acls.ts";
+import { plural } from "../text/plural.ts";
+import type { Cluster, Clusters } from "./cluster.ts";
+import type { Log } from "./partition_copy.ts";
+
+/** A kind of entry. Entries with the same key replace each other. */
+interface Kind<T> {
+  readonly noun: string;
+  list(cluster: Cluster): Promise<readonly T[]>;
+  keyOf(entry: T): string;
+  add(cluster: Cluster, entries: readonly T[]): Promise<unknown>;
+  remove(cluster: Cluster, entries: readonly T[]): Promise<unknown>;
+}
+
+const entriesPerRequest = 1000;
+
+export const acls: Kind<Acl> = {
+  noun: "ACL",
+  list: ({ admin }) => admin.acls.list(),
+  keyOf: (acl) => JSON.stringify(acl),
+  add: ({ admin }, entries) => admin.acls.create(entries),
+  remove: ({ admin }, entries) => admin.acls.delete(entries),
+};
+
+export const quotas: Kind<{ entity: QuotaEntity; key: string; value: number }> = {
+  noun: "quota",
+  list: async ({ admin }) =>
+    (await admin.quotas.list()).flatMap(({ entity, values }) =>
+      Object.entries(values).flatMap(([key, value]) =>
+        isQuotaKey(key) ? [{ entity, key, value }] : [],
+      ),
+    ),
+  keyOf: ({ entity, key }) => JSON.stringify([Object.entries(entity).sort(), key]),
+  async add({ admin }, entries) {
+    for (const { entity, key, value } of entries)
+      await admin.quotas.alter(entity, { [key]: value });
+  },
+  async remove({ admin }, entries) {
+    for (const { entity, key } of entries) await admin.quotas.alter(entity, { [key]: null });
+  },
+};
+
+/** Returns a function that copies the entries once. */
+export function entryCopier<T>(
+  kind: Kind<T>,
+  { source, destination }: Clusters,
+  log: Log,
+): () => Promise<void> {
+  let previous: ReadonlyMap<string, T> | null = null;
+  const read = async (cluster: Cluster) =>
+    new Map((await kind.list(cluster)).map((entry) => [kind.keyOf(entry), entry]));
+  return async () => {
+    const [wanted, current] = [await read(source), await read(destination)];
+    const added = [...wanted].filter(([key, entry]) => !Bun.deepEquals(entry, current.get(key)));
+    const extra = [...current].filter(([key]) => !wanted.has(key));
+    const removed = extra.filter(([key]) => previous?.has(key));
+    for (const [entries, action, verb] of [
+      [added, "add", "copied"],
+      [removed, "remove", "removed"],
+    ] as const) {
+      const all = entries.map(([, entry]) => entry);
+      for (let from = 0; from < all.length; from += entriesPerRequest)
+        await kind[action](destination, all.slice(from, from + entriesPerRequest));
+      if (all.length > 0) log(`${verb} ${plural(all.length, kind.noun)}`);
+    }
+    if (previous === null && extra.length > 0)
+      log(`keeping ${plural(extra.length, kind.noun)} that only the destination has`);
+    previous = wanted;
+  };
+}

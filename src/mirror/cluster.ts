@@ -1,0 +1,237 @@
+// One side of a mirror, and the requests that its parts share.
+
+import {
+  type ConfigEntry,
+  describeConfigsOfTopics,
+  describeMirrorSources,
+  type Endpoint,
+  fetchMirrorReports,
+  type PartitionId,
+} from "../admin/admin.ts";
+import { elementAt } from "../base/arrays.ts";
+import {
+  leaderEpoch,
+  none,
+  noTopicId,
+  offset as offsetOf,
+  type PartitionIndex,
+  partitionIndex,
+  type TopicId,
+  topicId,
+} from "../base/ids.ts";
+import { type ClientOptions, KafkaError, Time, type TopicMetadata } from "../client/client.ts";
+import { Admin, listOffsets, Network, networkOptionsOf } from "../client/internal.ts";
+import { mirrorGroup, type MirrorReport } from "../contracts/operations/mirror.ts";
+import { type Isolation, IsolationLevel } from "../wire/markers.ts";
+
+export interface Clusters {
+  readonly source: Cluster;
+  readonly destination: Cluster;
+}
+
+/** Which topics or groups a command applies to. */
+export type Selector = (name: string) => boolean;
+
+export interface OffsetRange {
+  readonly start: number;
+  readonly end: number;
+}
+
+export class Cluster implements AsyncDisposable {
+  readonly network: Network;
+  readonly admin: Admin;
+
+  constructor(options: ClientOptions) {
+    this.network = new Network(networkOptionsOf(options));
+    this.admin = new Admin(this.network);
+  }
+
+  /** The topics that can be mirrored. Schemas are copied through the registry instead of `_schemas`. */
+  async topics(selects: Selector) {
+    const { clusterId, topics } = await this.admin.cluster();
+    const selected = topics.filter(
+      ({ name, internal }) => !internal && !/^(__|_schemas$)/.test(name) && selects(name),
+    );
+    return { id: clusterId ?? "", topics: new Map(selected.map((each) => [each.name, each])) };
+  }
+
+  /** The selected topics that are mirrored to this cluster, each with the ID of its source. */
+  async mirroredTopics(selects: Selector): Promise<(TopicMetadata & { source: string })[]> {
+    const { topics } = await this.topics(selects);
+    const sources = await this.atAnyNode((node) => describeMirrorSources(node, [...topics.keys()]));
+    return [...topics.values()]
+      .flatMap((topic) => {
+        const source = sources.get(topic.name);
+        return source === undefined ? [] : [{ ...topic, source }];
+      })
+      .sort((a, b) => (a.name < b.name ? -1 : 1));
+  }
+
+  reports(): Promise<ReadonlyMap<string, MirrorReport>> {
+    return this.network.atCoordinator(mirrorGroup, fetchMirrorReports);
+  }
+
+  configs(topics: readonly string[]): Promise<ReadonlyMap<string, readonly ConfigEntry[]>> {
+    return this.atAnyNode((node) => describeConfigsOfTopics(node, topics));
+  }
+
+  async offsets(
+    ids: readonly PartitionId[],
+    timestamp: number,
+    isolation?: Isolation,
+  ): Promise<number[]> {
+    const queries = ids.map(({ topic, partition }) => ({ topic, partition, timestamp }));
+    return (await listOffsets(this.network, queries, isolation)).map(({ offset }) => offset);
+  }
+
+  /** The offsets that a read_committed consumer can read. */
+  async ranges(ids: readonly PartitionId[]): Promise<OffsetRange[]> {
+    const [starts, ends] = await Promise.all([
+      this.offsets(ids, Time.earliest),
+      this.offsets(ids, Time.latest, "read_committed"),
+    ]);
+    return starts.map((start, i) => ({ start, end: elementAt(ends, i) }));
+  }
+
+  async range(id: PartitionId): Promise<OffsetRange> {
+    return elementAt(await this.ranges([id]), 0);
+  }
+
+  atAnyNode<T>(use: (node: Endpoint) => Promise<T>): Promise<T> {
+    return this.network.withRetries(async () => use(await this.network.any()));
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.network.close();
+  }
+}
+
+export function partitionsOf({ name, partitions }: TopicMetadata): PartitionId[] {
+  return partitions.map(({ partition }) => ({ topic: name, partition }));
+}
+
+export interface FetchPart extends PartitionId {
+  /** `noTopicId` for a source older than Kafka 2.8. */
+  readonly topicId: string;
+  readonly offset: number;
+  /** The leader epoch in which the records below `offset` were last seen, or -1 (KIP-595). */
+  readonly epoch: number;
+}
+
+/** Fetches committed batches. Earlier parts have precedence when the response is full. */
+export async function fetchBatches<P extends FetchPart>(
+  node: Endpoint,
+  parts: readonly P[],
+  limits: {
+    readonly maxWaitMs: number;
+    readonly maxBytes: number;
+    readonly partitionBytes: number;
+  },
+) {
+  const version = Math.min(
+    node.newestVersion("Fetch"),
+    parts.some((part) => part.topicId === noTopicId) ? 12 : 13,
+  );
+  const partitionOf = ({ partition, offset, epoch }: P) =>
+    ({
+      partition: partitionIndex(partition),
+      currentLeaderEpoch: none,
+      fetchOffset: offsetOf(offset),
+      lastFetchedEpoch: version < 12 || epoch < 0 ? none : leaderEpoch(epoch),
+      logStartOffset: none,
+      partitionMaxBytes: limits.partitionBytes,
+      replicaDirectoryId: noTopicId,
+      highWatermark: null,
+    }) as const;
+  const topics: {
+    topic: string;
+    topicId: TopicId;
+    partitions: ReturnType<typeof partitionOf>[];
+  }[] = [];
+  for (const part of parts) {
+    if (topics.at(-1)?.topic !== part.topic)
+      topics.push({ topic: part.topic, topicId: topicId(part.topicId), partitions: [] });
+    topics.at(-1)?.partitions.push(partitionOf(part));
+  }
+  const request = {
+    clusterId: null,
+    replicaId: none,
+    replicaState: { replicaId: none, replicaEpoch: -1 },
+    maxWaitMs: limits.maxWaitMs,
+    minBytes: 1,
+    maxBytes: limits.maxBytes,
+    isolationLevel: IsolationLevel.read_committed,
+    sessionId: 0,
+    sessionEpoch: -1,
+    topics,
+    forgottenTopicsData: [],
+    rackId: "",
+  } as const;
+  const { errorCode, responses } = await node.call("Fetch", request, version);
+  if (errorCode !== 0) throw new KafkaError(errorCode, "fetch");
+  const byKey = new Map(
+    parts.map((part) => [`${version < 13 ? part.topic : part.topicId}/${part.partition}`, part]),
+  );
+  return responses.flatMap(({ topic, topicId: id, partitions }) =>
+    partitions.flatMap((response) => {
+      const part = byKey.get(`${version < 13 ? topic : id}/${response.partitionIndex}`);
+      return part === undefined ? [] : [{ part, response }];
+    }),
+  );
+}
+
+const appendTimeoutMs = 10_000;
+
+interface MirroredBatch extends PartitionId {
+  readonly topicId: string;
+  readonly batch: Uint8Array;
+}
+
+/**
+ * Returns each batch's error, or null. A request has one batch per entry, so a partition may appear
+ * many times. Once a batch fails, the later ones of its partition miss their offsets and fail too.
+ */
+export async function appendBatches(
+  node: Endpoint,
+  batches: readonly MirroredBatch[],
+): Promise<(KafkaError | null)[]> {
+  const topics: {
+    name: string;
+    topicId: TopicId;
+    partitions: { index: PartitionIndex; records: Uint8Array }[];
+  }[] = [];
+  for (const { topic, topicId: id, partition, batch } of batches) {
+    if (topics.at(-1)?.name !== topic)
+      topics.push({ name: topic, topicId: topicId(id), partitions: [] });
+    topics.at(-1)?.partitions.push({ index: partitionIndex(partition), records: batch });
+  }
+  const request = { transactionalId: null, acks: -1, timeoutMs: appendTimeoutMs, topics };
+  const results = (await node.call("Produce", request, 13)).topics.flatMap(
+    (each) => each.partitions,
+  );
+  return batches.map((_, i) => {
+    const { errorCode, errorMessage } = elementAt(results, i);
+    return errorCode === 0 ? null : new KafkaError(errorCode, "the destination", errorMessage);
+  });
+}
+
+/** Runs `use` on every element, a few at a time. After the first failure, no more are started. */
+export async function forEachConcurrently<T>(
+  elements: Iterable<T>,
+  use: (element: T) => Promise<unknown>,
+  concurrency = 16,
+): Promise<void> {
+  const queue = [...elements].reverse();
+  const run = async (): Promise<void> => {
+    for (let next = queue.pop(); next !== undefined; next = queue.pop())
+      await use(next).catch((error: unknown) => {
+        queue.length = 0;
+        throw error;
+      });
+  };
+  await Promise.all(Array.from({ length: concurrency }, run));
+}
+
+export function messageOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error);
+}

@@ -1,0 +1,202 @@
+// Moves the batches. Each source leader has one loop, which fetches all of its partitions and appends
+// the response while it fetches the next. A partition that fails leaves its loop and resumes by itself,
+// so it delays no other. Memory is bounded by two responses per loop.
+
+import { setTimeout as sleep } from "node:timers/promises";
+import { elementAt, noBytes, viewOf } from "../base/arrays.ts";
+import { ErrorCode } from "../base/error_code.ts";
+import { KafkaError } from "../client/client.ts";
+import { batchEndOffset } from "../wire/batch.ts";
+import { buildGap, convertBatches } from "../wire/mirrored_batches.ts";
+import { appendBatches, type Clusters, fetchBatches, messageOf } from "./cluster.ts";
+import type { PartitionCopy } from "./partition_copy.ts";
+
+const mebibyte = 1024 * 1024;
+const fetchBytesMax = 8 * mebibyte;
+/** With many source leaders, each fetch gets its share of this, but at least 1 MiB. */
+const allFetchesBytesMax = 64 * mebibyte;
+/** Fewer than a leader queues for one partition (`parkedBatchesMax`). */
+const requestBatchesMax = 2048;
+/** Partitions that resume or delete records at the same time. */
+const tasksMax = 64;
+const tickMs = 100;
+const trimRetryMs = 10_000;
+/** After a small response a loop pauses, because each round costs work for every partition. */
+const smallResponse = { bytes: 64 * 1024, pauseMs: 25 };
+
+interface Part {
+  readonly copy: PartitionCopy;
+  readonly attempt: number;
+}
+type Fetched = Awaited<ReturnType<typeof fetchBatches<ReturnType<typeof partOf>>>>[number];
+
+interface Append extends Part {
+  readonly batch: Uint8Array;
+}
+
+export class Copier {
+  readonly copies = new Set<PartitionCopy>();
+  /** Why the deletion of records fails, by partition. The copy continues meanwhile. */
+  readonly trimErrors = new WeakMap<PartitionCopy, string>();
+  readonly #clusters: Clusters;
+  readonly #bytesPerSecond: number;
+  readonly #signal: AbortSignal;
+  readonly #loops = new Map<number, Promise<void>>();
+  readonly #busy = new Set<PartitionCopy>();
+  /** Monotonic ms until which the bytes fetched so far use up the rate. */
+  #throttledUntil = 0;
+
+  constructor(clusters: Clusters, bytesPerSecond: number, signal: AbortSignal) {
+    this.#clusters = clusters;
+    this.#bytesPerSecond = bytesPerSecond;
+    this.#signal = signal;
+  }
+
+  /** Returns once the signal has fired. */
+  async run(): Promise<void> {
+    while (!this.#signal.aborted) {
+      for (const copy of this.copies) {
+        this.#startTask(copy);
+        const node = copy.sourceLeader;
+        if (copy.state === "copying" && !this.#loops.has(node))
+          this.#loops.set(
+            node,
+            this.#copyFrom(node).finally(() => this.#loops.delete(node)),
+          );
+      }
+      await this.#sleep(tickMs);
+    }
+  }
+
+  #startTask(copy: PartitionCopy): void {
+    const isDue =
+      copy.state === "resuming" ||
+      (copy.state === "copying" && copy.start < copy.sourceStart && copy.sourceStart <= copy.end);
+    if (!isDue || this.#busy.has(copy) || this.#busy.size >= tasksMax) return;
+    if (performance.now() < copy.retryAt) return;
+    this.#busy.add(copy);
+    void (copy.state === "resuming" ? copy.resume(this.#clusters) : this.#trim(copy))
+      .catch((error: unknown) => this.#fail({ copy, attempt: copy.attempt }, error))
+      .finally(() => this.#busy.delete(copy));
+  }
+
+  /** Follows the source's log start, which may be inside a batch. */
+  async #trim(copy: PartitionCopy): Promise<void> {
+    const { admin } = this.#clusters.destination;
+    try {
+      copy.start = await admin.deleteRecords(copy.topic, copy.partition, copy.sourceStart);
+      this.trimErrors.delete(copy);
+    } catch (error) {
+      this.trimErrors.set(copy, `cannot delete what the source has deleted: ${messageOf(error)}`);
+      copy.retryAt = performance.now() + trimRetryMs;
+    }
+  }
+
+  async #copyFrom(node: number): Promise<void> {
+    let appending: Promise<unknown> = Promise.resolve();
+    for (;;) {
+      await this.#sleep(this.#throttledUntil - performance.now());
+      const parts = [...this.copies]
+        .filter(({ state, sourceLeader }) => state === "copying" && sourceLeader === node)
+        .map(partOf);
+      if (parts.length === 0 || this.#signal.aborted) return void (await appending);
+      const fetched = await this.#fetch(node, parts).catch(async (error: unknown) => {
+        await appending;
+        for (const part of parts) this.#fail(part, error);
+        return [];
+      });
+      const bytes = fetched.reduce((sum, { response }) => sum + (response.records?.length ?? 0), 0);
+      this.#throttledUntil =
+        Math.max(this.#throttledUntil, performance.now() - 1000) +
+        (1000 * bytes) / this.#bytesPerSecond;
+      await appending;
+      const appends = fetched.flatMap((each) => this.#convert(each));
+      const byLeader = Map.groupBy(appends, ({ copy }) => copy.destinationLeader);
+      appending = Promise.all(Array.from(byLeader, ([to, each]) => this.#append(to, each)));
+      if (bytes < smallResponse.bytes) await this.#sleep(smallResponse.pauseMs);
+    }
+  }
+
+  async #fetch(node: number, parts: readonly ReturnType<typeof partOf>[]): Promise<Fetched[]> {
+    const share = Math.max(mebibyte, allFetchesBytesMax / Math.max(1, this.#loops.size));
+    const maxBytes = Math.ceil(Math.min(fetchBytesMax, share, this.#bytesPerSecond / 4));
+    const partitionBytes = Math.ceil(maxBytes / Math.min(8, parts.length));
+    const connection = await this.#clusters.source.network.node(node, "fetch mirror");
+    return fetchBatches(connection, parts, { maxWaitMs: 500, maxBytes, partitionBytes });
+  }
+
+  #convert({ part, response }: Fetched): Append[] {
+    const { copy, attempt } = part;
+    if (!this.#isCurrent(part)) return [];
+    const { errorCode, divergingEpoch, logStartOffset: start, highWatermark: end } = response;
+    if (errorCode === ErrorCode.NONE && divergingEpoch.endOffset >= part.offset) {
+      // The leader does not know the copy's epoch, but it has had no other below this offset.
+      copy.epoch = divergingEpoch.epoch;
+      return [];
+    }
+    if (errorCode !== ErrorCode.NONE || divergingEpoch.endOffset >= 0) {
+      // The source may have been truncated. `resume` compares the records to find out.
+      if (errorCode === ErrorCode.NONE) copy.suspect(divergingEpoch.endOffset);
+      this.#fail(part, new KafkaError(errorCode || ErrorCode.OFFSET_OUT_OF_RANGE, "the source"));
+      return [];
+    }
+    copy.onSourceRange({ start, end });
+    const records = response.records ?? noBytes;
+    const converted = convertBatches({ ...response, records }, copy.sentTo);
+    // A source without records still has a position. Its next batch starts there.
+    const isEmpty = records.length === 0 && start === end;
+    const batches = isEmpty ? buildGap(copy.sentTo, end) : converted.batches;
+    const last = batches.at(-1);
+    if (last === undefined) {
+      if (converted.error === null) copy.onCopied(copy.end);
+      else this.#fail(part, new Error(converted.error));
+      return [];
+    }
+    copy.sentTo = batchEndOffset(viewOf(last), 0);
+    copy.epoch = Math.max(copy.epoch, converted.epoch);
+    // Partitions that got nothing come first in the next fetch.
+    this.copies.delete(copy);
+    this.copies.add(copy);
+    return batches.map((batch) => ({ copy, attempt, batch }));
+  }
+
+  async #append(node: number, appends: readonly Append[]): Promise<void> {
+    for (let from = 0; from < appends.length; from += requestBatchesMax) {
+      const some = appends.slice(from, from + requestBatchesMax).filter(this.#isCurrent);
+      if (some.length === 0) continue;
+      const batches = some.map(({ copy: { topic, partition, of }, batch }) => ({
+        topic,
+        partition,
+        topicId: of.destinationId,
+        batch,
+      }));
+      const errors = await this.#clusters.destination.network
+        .node(node, "produce")
+        .then((connection) => appendBatches(connection, batches))
+        .catch((error: unknown) => some.map(() => error));
+      for (const [i, append] of some.entries()) {
+        const error = elementAt(errors, i);
+        if (error !== null) this.#fail(append, error);
+        else if (this.#isCurrent(append))
+          append.copy.onCopied(batchEndOffset(viewOf(append.batch), 0));
+      }
+    }
+  }
+
+  readonly #isCurrent = ({ copy, attempt }: Part): boolean =>
+    copy.attempt === attempt && this.copies.has(copy) && !this.#signal.aborted;
+
+  #fail(part: Part, error: unknown): void {
+    if (this.#isCurrent(part)) part.copy.fail(this.#clusters, error);
+  }
+
+  async #sleep(ms: number): Promise<void> {
+    if (ms > 0) await sleep(ms, undefined, { signal: this.#signal }).catch(() => {});
+  }
+}
+
+function partOf(copy: PartitionCopy) {
+  const { topic, partition, attempt, epoch, sentTo, skipTo } = copy;
+  const offset = Math.max(sentTo, skipTo);
+  return { copy, attempt, topic, partition, topicId: copy.of.sourceId, offset, epoch };
+}

@@ -1,0 +1,309 @@
+// Copies topics from a Kafka or Pyralog cluster so that every committed record keeps its offset
+// (ADRs 89 and 90). It runs in its own process, and the source sees an ordinary consumer.
+//
+//   topics    every 5 s   creates topics and partitions, and copies their configs
+//   records   always      copier.ts, with the state of each partition in partition_copy.ts
+//   groups    every 5 s   group_offsets.ts
+//   access    every 10 s  access.ts
+//   reports   every 2 s   commits each topic's progress to the destination
+//
+// Invariant: the process has no state of its own that matters. The destination marks the mirrored
+// topics, and accepts a batch only at its log end. So a mirror can be killed, or run twice.
+
+import { setTimeout as sleep } from "node:timers/promises";
+import { keyOf } from "../admin/admin.ts";
+import { ErrorCode } from "../base/error_code.ts";
+import { KafkaError, type TopicMetadata, UsageError } from "../client/client.ts";
+import { commitOffsets } from "../client/internal.ts";
+import {
+  mirrorGroup,
+  type MirrorReport,
+  mirrorSourceConfig,
+} from "../contracts/operations/mirror.ts";
+import { plural } from "../text/plural.ts";
+import { acls, entryCopier, quotas } from "./access.ts";
+import { type Clusters, forEachConcurrently, messageOf, type Selector } from "./cluster.ts";
+import { type ConfigOverrides, configChanges, isCompacted } from "./configs.ts";
+import { Copier } from "./copier.ts";
+import { GroupOffsets } from "./group_offsets.ts";
+import { type Log, type MirroredTopic, PartitionCopy } from "./partition_copy.ts";
+
+export { check, type Finding } from "./check.ts";
+export { Cluster, type Clusters, type Selector } from "./cluster.ts";
+export { failOver, promote, type PromotedPartition } from "./promotion.ts";
+export { verify } from "./verify.ts";
+
+export interface MirrorOptions {
+  readonly topics: Selector;
+  readonly groups: Selector;
+  /** The topics that continue after the source has deleted records that were not copied yet. */
+  readonly allowsGaps: Selector;
+  /** Replace the source's values in every topic. */
+  readonly configs: ConfigOverrides;
+  /** Of new topics. Default: the destination's. */
+  readonly replicas?: number | undefined;
+  /** Of fetched batches. Infinity means no limit. */
+  readonly bytesPerSecond: number;
+  readonly copiesAcls: boolean;
+  readonly copiesQuotas: boolean;
+  /** Called periodically while any topic is mirrored. */
+  readonly copySchemas?: (() => Promise<void>) | undefined;
+}
+
+const intervalsMs = { topics: 5000, configs: 30_000, groups: 5000, access: 10_000, reports: 2000 };
+/** The time remaining is estimated from how the lag has changed in this period. */
+const estimateMs = 60_000;
+const errorCharsMax = 500;
+const noticesMax = 10_000;
+
+interface Topic extends MirroredTopic {
+  readonly copies: PartitionCopy[];
+  /** The lag at recent reports, oldest first. */
+  readonly lags: { readonly at: number; readonly lag: number }[];
+  /** Until its configs are copied once, the topic gets no records. */
+  isConfigured: boolean;
+  error: string | null;
+  readonly syncedAt: number;
+}
+
+export class Mirror {
+  readonly #clusters: Clusters;
+  readonly #options: MirrorOptions;
+  readonly #log: Log;
+  readonly #signal: AbortSignal;
+  readonly #copier: Copier;
+  readonly #topics = new Map<string, Topic>();
+  readonly #notices = new Set<string>();
+  #configsCopiedAt = -Infinity;
+
+  constructor(clusters: Clusters, options: MirrorOptions, log: Log, signal: AbortSignal) {
+    this.#clusters = clusters;
+    this.#options = options;
+    this.#log = log;
+    this.#signal = signal;
+    this.#copier = new Copier(clusters, options.bytesPerSecond, signal);
+  }
+
+  /** Runs until the signal fires. Throws only if the first look at the two clusters fails. */
+  async run(): Promise<void> {
+    const { groups, copiesAcls, copiesQuotas, copySchemas } = this.#options;
+    await this.#syncTopics();
+    if (this.#topics.size === 0)
+      this.#log("no topic is mirrored yet; waiting for one that matches");
+    const offsets = new GroupOffsets(this.#clusters, this.#notify);
+    // After the last promotion, the source no longer has a say in the destination.
+    const whileMirroring = (
+      what: string,
+      ms: number,
+      task: (() => Promise<void>) | false = false,
+    ) => task && this.#repeat(what, ms, async () => this.#topics.size > 0 && task());
+    await Promise.all([
+      this.#copier.run(),
+      this.#repeat("follow the source's topics", intervalsMs.topics, () => this.#syncTopics()),
+      whileMirroring("report progress", intervalsMs.reports, () => this.#report()),
+      whileMirroring("copy group offsets", intervalsMs.groups, () =>
+        offsets.copyAll(groups, this.#ends()),
+      ),
+      whileMirroring(
+        "copy ACLs",
+        intervalsMs.access,
+        copiesAcls && entryCopier(acls, this.#clusters, this.#log),
+      ),
+      whileMirroring(
+        "copy quotas",
+        intervalsMs.access,
+        copiesQuotas && entryCopier(quotas, this.#clusters, this.#log),
+      ),
+      whileMirroring("copy schemas", intervalsMs.configs, copySchemas),
+    ]);
+  }
+
+  /** Logs the first of consecutive failures, and the recovery. */
+  async #repeat(what: string, intervalMs: number, task: () => Promise<unknown>): Promise<void> {
+    for (let isFailing = false; !this.#signal.aborted; ) {
+      const error = await task().then(() => null, messageOf);
+      if (this.#signal.aborted) return;
+      if (isFailing !== (error !== null))
+        this.#log(
+          error === null ? `can ${what} again` : `cannot ${what}, and will retry: ${error}`,
+        );
+      isFailing = error !== null;
+      await sleep(intervalMs, undefined, { signal: this.#signal }).catch(() => {});
+    }
+  }
+
+  /** Logs a message once. */
+  readonly #notify: Log = (message) => {
+    if (this.#notices.has(message)) return;
+    if (this.#notices.size >= noticesMax) this.#notices.clear();
+    this.#notices.add(message);
+    this.#log(message);
+  };
+
+  async #syncTopics(): Promise<void> {
+    const { source, destination } = this.#clusters;
+    const selects = this.#options.topics;
+    // The destination comes first, so that a failover takes effect while the source is down.
+    let mirrored = await destination.mirroredTopics(selects);
+    this.#forgetAllBut(mirrored);
+    const theirs = await source.topics(selects);
+    const ours = await destination.topics(selects);
+    if (theirs.id === ours.id)
+      throw new UsageError("the source and the destination are the same cluster");
+    const missing = [...theirs.topics.values()].filter(({ name }) => !ours.topics.has(name));
+    await forEachConcurrently(missing, (topic) => this.#create(theirs.id, topic));
+    if (missing.length > 0) mirrored = await destination.mirroredTopics(selects);
+    mirrored = mirrored.filter((topic) => topic.source.startsWith(`${theirs.id}/`));
+    const isNew = ({ name }: TopicMetadata) => !this.#topics.has(name);
+    const reports = mirrored.some(isNew) ? await destination.reports() : null;
+    for (const topic of mirrored.filter(isNew))
+      this.#add(topic, topic.source.slice(theirs.id.length + 1), reports?.get(topic.name));
+    for (const name of theirs.topics.keys())
+      if (ours.topics.has(name) && !this.#topics.has(name))
+        this.#notify(
+          `skipping ${name}: the destination's topic is not a mirror of it, or was promoted`,
+        );
+    await this.#copyConfigs(theirs.topics);
+    await forEachConcurrently(mirrored, (topic) =>
+      this.#extend(topic, theirs.topics.get(topic.name)),
+    );
+  }
+
+  async #create(clusterId: string, { name, topicId, partitions }: TopicMetadata): Promise<void> {
+    const { configs, replicas } = this.#options;
+    await this.#clusters.destination.admin
+      .createTopic({
+        name,
+        partitions: partitions.length,
+        replicas,
+        configs: { ...configs, [mirrorSourceConfig]: `${clusterId}/${topicId}` },
+      })
+      .catch(ignoring(ErrorCode.TOPIC_ALREADY_EXISTS))
+      .catch((error: unknown) => this.#notify(`cannot create ${name}: ${messageOf(error)}`));
+  }
+
+  #add(
+    { name, topicId, partitions }: TopicMetadata,
+    sourceId: string,
+    report?: MirrorReport,
+  ): void {
+    this.#topics.set(name, {
+      name,
+      sourceId,
+      destinationId: topicId,
+      allowsGaps: this.#options.allowsGaps(name),
+      isCompacted: false,
+      copies: [],
+      lags: [],
+      isConfigured: false,
+      error: null,
+      syncedAt: report?.syncedAt ?? Date.now(),
+    });
+    this.#log(`mirroring ${name} (${plural(partitions.length, "partition")})`);
+  }
+
+  #forgetAllBut(mirrored: readonly TopicMetadata[]): void {
+    const ids = new Set(mirrored.map(({ topicId }) => topicId));
+    for (const { name, destinationId, copies } of this.#topics.values()) {
+      if (ids.has(destinationId)) continue;
+      this.#topics.delete(name);
+      for (const copy of copies) this.#copier.copies.delete(copy);
+      this.#log(`stopped mirroring ${name}: it was promoted or deleted in the destination`);
+    }
+  }
+
+  async #copyConfigs(originals: ReadonlyMap<string, TopicMetadata>): Promise<void> {
+    const { source, destination } = this.#clusters;
+    const isDue = performance.now() - this.#configsCopiedAt >= intervalsMs.configs;
+    const topics = [...this.#topics.values()].filter(
+      ({ name, sourceId, isConfigured }) =>
+        (isDue || !isConfigured) && originals.get(name)?.topicId === sourceId,
+    );
+    const names = topics.map(({ name }) => name);
+    const [theirs, ours] = [await source.configs(names), await destination.configs(names)];
+    await forEachConcurrently(topics, async (topic) => {
+      const [wanted, current] = [theirs.get(topic.name), ours.get(topic.name)];
+      if (wanted === undefined || current === undefined) return;
+      const changes = configChanges(wanted, current, this.#options.configs);
+      topic.isCompacted ||= isCompacted(wanted) || isCompacted(current);
+      try {
+        if (Object.keys(changes).length > 0)
+          await destination.admin.configureTopic(topic.name, changes);
+        [topic.isConfigured, topic.error] = [true, null];
+      } catch (error) {
+        topic.error = `cannot copy the configs: ${messageOf(error)}; replace a value with --config`;
+        this.#notify(`${topic.name}: ${topic.error}`);
+      }
+    });
+    if (isDue) this.#configsCopiedAt = performance.now();
+  }
+
+  /** Starts a copy for each new partition. If the source's topic is gone, the copies report that. */
+  async #extend({ name, partitions }: TopicMetadata, original?: TopicMetadata): Promise<void> {
+    const topic = this.#topics.get(name);
+    const isIntact = original !== undefined && original.topicId === topic?.sourceId;
+    if (topic === undefined || (isIntact && !topic.isConfigured)) return;
+    const count = (isIntact ? original.partitions : partitions).length;
+    if (count > partitions.length)
+      await this.#clusters.destination.admin
+        .addPartitions(name, count)
+        .catch(ignoring(ErrorCode.INVALID_PARTITIONS));
+    const syncedAt = topic.copies[0]?.syncedAt ?? topic.syncedAt;
+    for (let index = topic.copies.length; index < count; index += 1) {
+      const copy = new PartitionCopy(topic, index, syncedAt, this.#log);
+      topic.copies.push(copy);
+      this.#copier.copies.add(copy);
+    }
+  }
+
+  #ends(): Map<string, number> {
+    const known = [...this.#copier.copies].filter(({ end }) => end >= 0);
+    return new Map(known.map((copy) => [keyOf(copy), copy.end]));
+  }
+
+  async #report(): Promise<void> {
+    const commits = [...this.#topics.values()].flatMap((topic) => {
+      // The lag is unknown until every partition has tried to resume.
+      const isStarting = topic.copies.length === 0 || topic.copies.some((each) => each.isStarting);
+      if (isStarting && topic.error === null) return [];
+      const metadata = JSON.stringify(this.#reportOn(topic));
+      return [{ topic: topic.name, partition: 0, offset: -1, metadata }];
+    });
+    const { network } = this.#clusters.destination;
+    if (commits.length > 0)
+      await commitOffsets(network, mirrorGroup, commits, { id: "", epoch: -1 });
+  }
+
+  #reportOn({ copies, lags, error, syncedAt }: Topic): MirrorReport {
+    const now = Date.now();
+    const sum = (of: (copy: PartitionCopy) => number) =>
+      copies.reduce((total, copy) => total + of(copy), 0);
+    const lag = sum((copy) => copy.lag);
+    while (now - (lags[0]?.at ?? now) > estimateMs) lags.shift();
+    const oldest = lags[0] ?? { at: now, lag };
+    lags.push({ at: now, lag });
+    const errorOf = (copy: PartitionCopy) => copy.error ?? this.#copier.trimErrors.get(copy);
+    const failed = copies.find(({ isStopped }) => isStopped) ?? copies.find(errorOf);
+    return {
+      reportedAt: now,
+      syncedAt: copies.reduce(
+        (earliest, copy) => Math.min(earliest, copy.syncedAt),
+        copies.length === 0 ? syncedAt : now,
+      ),
+      offsets: sum((copy) => Math.max(0, copy.sourceEnd - copy.sourceStart)),
+      lag,
+      remainingMs:
+        lag < oldest.lag ? Math.round((lag * (now - oldest.at)) / (oldest.lag - lag)) : null,
+      stoppedPartitions: sum((copy) => Number(copy.isStopped)),
+      error:
+        (failed ? `${keyOf(failed)}: ${errorOf(failed)}` : error)?.slice(0, errorCharsMax) ?? null,
+    };
+  }
+}
+
+/** For a change that a second mirror has made first. */
+function ignoring(code: number): (error: unknown) => void {
+  return (error) => {
+    if (!(error instanceof KafkaError && error.code === code)) throw error;
+  };
+}

@@ -1,0 +1,204 @@
+// Makes mirrored topics writable: `promote` once the source has stopped and is fully copied, and
+// `failOver` without the source. Both can be repeated after an interruption.
+
+import { describeMirrorSources, keyOf, type PartitionId } from "../admin/admin.ts";
+import { elementAt } from "../base/arrays.ts";
+import { ErrorCode } from "../base/error_code.ts";
+import { KafkaError, Time, type TopicMetadata } from "../client/client.ts";
+import { atLeader } from "../client/internal.ts";
+import { mirrorSourceConfig } from "../contracts/operations/mirror.ts";
+import { buildGap } from "../wire/mirrored_batches.ts";
+import {
+  appendBatches,
+  type Cluster,
+  type Clusters,
+  forEachConcurrently,
+  partitionsOf,
+  type Selector,
+} from "./cluster.ts";
+import { configChanges, isCompacted } from "./configs.ts";
+import { compareRecords } from "./compare.ts";
+import { type Ends, GroupOffsets, offsetsOf, selectGroups } from "./group_offsets.ts";
+import { comparedOffsets, type Log } from "./partition_copy.ts";
+
+export interface PromotedPartition extends PartitionId {
+  /** The offset of the first record that the destination accepts. */
+  readonly end: number;
+}
+
+export interface PromoteOptions {
+  readonly groups: Selector;
+  /** How long the source must have had no writes. */
+  readonly quietMs: number;
+  readonly timeoutMs: number;
+  /** Proceeds although a group that is behind still has members in the source. */
+  readonly ignoresMembers: boolean;
+  /** Receives what the promotion is waiting for. */
+  readonly onWait: (reason: string) => void;
+  readonly log: Log;
+}
+
+type Mirrored = TopicMetadata & { readonly source: string };
+
+const pollMs = 250;
+
+/** Returns why nothing was promoted, or the partitions and those that the source has written since. */
+export async function promote(
+  clusters: Clusters,
+  topics: readonly Mirrored[],
+  options: PromoteOptions,
+): Promise<string | { partitions: PromotedPartition[]; overtaken: PartitionId[] }> {
+  const { source, destination } = clusters;
+  const ids = topics.flatMap(partitionsOf);
+  const mismatch = await findMismatch(source, topics);
+  if (mismatch !== null) return mismatch;
+  const deadline = performance.now() + options.timeoutMs;
+  let quiet = { ends: new Array<number>(), since: 0, reason: "" };
+  for (; ; await Bun.sleep(pollMs)) {
+    const ends = await source.offsets(ids, Time.latest);
+    const moved = ids.find((_, i) => ends[i] !== quiet.ends[i]);
+    if (moved !== undefined) {
+      const reason = `${keyOf(moved)} still gets records in the source; stop its producers`;
+      quiet = { ends, since: performance.now(), reason: quiet.ends.length > 0 ? reason : "" };
+    }
+    const isQuiet = performance.now() - quiet.since >= options.quietMs;
+    const byKey = new Map(ids.map((id, i) => [keyOf(id), elementAt(ends, i)]));
+    const reason = isQuiet
+      ? ((await findUncopied(clusters, ids, ends)) ?? (await copyGroups(clusters, byKey, options)))
+      : quiet.reason;
+    if (reason === null) break;
+    if (reason === "") continue;
+    if (performance.now() >= deadline) return reason;
+    options.onWait(reason);
+  }
+  const difference = await compareEnds(clusters, topics, options.log);
+  if (difference !== null) return difference;
+  const partitions = await makeWritable(destination, topics);
+  const ends = await source.offsets(ids, Time.latest);
+  return { partitions, overtaken: ids.filter((_, i) => ends[i] !== quiet.ends[i]) };
+}
+
+async function findMismatch(source: Cluster, topics: readonly Mirrored[]): Promise<string | null> {
+  const theirs = await source.topics(() => true);
+  for (const { name, partitions, source: id } of topics) {
+    const original = theirs.topics.get(name);
+    if (original === undefined || id !== `${theirs.id}/${original.topicId}`)
+      return `${name} is a mirror of another cluster, or of a topic that was deleted`;
+    if (original.partitions.length !== partitions.length)
+      return `${name} has ${original.partitions.length} partitions in the source, but ${partitions.length} here`;
+  }
+  return null;
+}
+
+async function findUncopied(
+  { source, destination }: Clusters,
+  ids: readonly PartitionId[],
+  ends: readonly number[],
+): Promise<string | null> {
+  const [originals, copies] = await Promise.all([source.ranges(ids), destination.ranges(ids)]);
+  for (const [i, id] of ids.entries()) {
+    const [original, copy, end] = [
+      elementAt(originals, i),
+      elementAt(copies, i),
+      elementAt(ends, i),
+    ];
+    if (original.end < end)
+      return `${keyOf(id)} has an open transaction in the source, from offset ${original.end}`;
+    if (copy.end !== end || copy.start < original.start)
+      return `${keyOf(id)} has offsets ${original.start} to ${end} in the source, but ${copy.start} to ${copy.end} here; check "pyralog mirror status"`;
+  }
+  return null;
+}
+
+/** Copies the final offsets, unless a group may still commit later ones in the source. */
+async function copyGroups(
+  clusters: Clusters,
+  ends: Ends,
+  { groups: selects, ignoresMembers, log }: PromoteOptions,
+): Promise<string | null> {
+  const { source } = clusters;
+  const copier = new GroupOffsets(clusters, log);
+  let reason: string | null = null;
+  await forEachConcurrently(
+    selectGroups(await source.admin.groups.list(), selects),
+    async ({ group, state }) => {
+      // A transaction that stays open in an unrelated group must not hold up the promotion.
+      if (!(await offsetsOf(source, group)).some((each) => ends.has(keyOf(each)))) return;
+      const offsets = await offsetsOf(source, group, true);
+      const isBehind = offsets.some((each) => each.offset < (ends.get(keyOf(each)) ?? 0));
+      if (isBehind && !ignoresMembers && !["Empty", "Dead", ""].includes(state))
+        reason = `group ${group} is still consuming in the source; stop it, or use --ignore-members`;
+      else await copier.copy(group, offsets, ends);
+    },
+  );
+  return reason;
+}
+
+/** Returns the first difference in the last records, and logs those in the configs. */
+async function compareEnds(
+  clusters: Clusters,
+  topics: readonly Mirrored[],
+  log: Log,
+): Promise<string | null> {
+  const { source, destination } = clusters;
+  const names = topics.map(({ name }) => name);
+  const [theirs, ours] = [await source.configs(names), await destination.configs(names)];
+  for (const name of names)
+    for (const [config, value] of Object.entries(
+      configChanges(theirs.get(name) ?? [], ours.get(name) ?? []),
+    ))
+      log(`warning: ${name} has ${config}=${value} only in the source`);
+  const ids = topics.flatMap(partitionsOf);
+  let found: string | null = null;
+  await forEachConcurrently(
+    (await destination.ranges(ids)).entries(),
+    async ([i, { start, end }]) => {
+      const id = elementAt(ids, i);
+      const range = { start: Math.max(start, end - comparedOffsets), end };
+      const onCompacted = isCompacted(theirs.get(id.topic)) ? () => {} : null;
+      const { difference } = await compareRecords(clusters, id, range, onCompacted);
+      if (difference !== null) found = `${keyOf(id)} has diverged: ${difference}`;
+    },
+  );
+  return found;
+}
+
+/** `skippedOffsets` are left unused first, so that no offset of a lost record gets another one. */
+export async function failOver(
+  destination: Cluster,
+  topics: readonly TopicMetadata[],
+  skippedOffsets: number,
+): Promise<PromotedPartition[]> {
+  for (const topic of skippedOffsets > 0 ? topics : [])
+    await forEachConcurrently(partitionsOf(topic), (id) =>
+      atLeader(destination.network, id, async (node) => {
+        const { end } = await destination.range(id);
+        const gap = buildGap(end, end + skippedOffsets);
+        const batches = gap.map((batch) => ({ ...id, topicId: topic.topicId, batch }));
+        const error = (await appendBatches(node, batches)).find((each) => each !== null);
+        // A mirror that is still running has appended first.
+        if (error?.code === ErrorCode.OFFSET_OUT_OF_RANGE)
+          throw new KafkaError(error.code, keyOf(id), 'stop "pyralog mirror" first', true);
+        if (error) throw error;
+      }),
+    );
+  return makeWritable(destination, topics);
+}
+
+/** Returns once no reachable node rejects producers or accepts the mirror. */
+async function makeWritable(
+  destination: Cluster,
+  topics: readonly TopicMetadata[],
+): Promise<PromotedPartition[]> {
+  const names = topics.map(({ name }) => name);
+  await forEachConcurrently(names, (name) =>
+    destination.admin.configureTopic(name, { [mirrorSourceConfig]: null }),
+  );
+  await destination.network.eachNode(async (node, id) => {
+    if ((await describeMirrorSources(node, names)).size > 0)
+      throw new KafkaError(ErrorCode.REQUEST_TIMED_OUT, `node ${id}`, "its metadata is stale");
+  });
+  const ids = topics.flatMap(partitionsOf);
+  const ends = await destination.offsets(ids, Time.latest);
+  return ids.map((id, i) => ({ ...id, end: elementAt(ends, i) }));
+}
