@@ -17,8 +17,7 @@ import { broker } from "../harness/servers/apache_kafka.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
 import { node, nodeCommand } from "../harness/servers/pyralog.ts";
 import { Server } from "../harness/servers/server.ts";
-import { mirrorMakerLibs } from "../harness/tools/kafka_jars.ts";
-import { needJava, needTool, root } from "../harness/tools/tools.ts";
+import { needTool, root } from "../harness/tools/tools.ts";
 
 const topics = ["orders", "payments", "accounts"];
 const password = "password-of-shop";
@@ -36,14 +35,9 @@ class Guide {
   variables = "";
 
   constructor() {
-    for (const tool of ["jq", "curl"]) needTool(tool, tool);
-    const java = `${needJava(17)} -Xmx512M -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Dorg.slf4j.simpleLogger.defaultLogLevel=warn`;
-    const programs = {
-      pyralog: nodeCommand().join(" "),
-      "connect-mirror-maker.sh": `${java} -cp '${mirrorMakerLibs()}/*' org.apache.kafka.connect.mirror.MirrorMaker`,
-    };
-    for (const [name, command] of Object.entries(programs))
-      writeFileSync(join(this.folder, name), `#!/bin/sh\nexec ${command} "$@"\n`, { mode: 0o755 });
+    needTool("jq", "jq");
+    const script = `#!/bin/sh\nexec ${nodeCommand().join(" ")} "$@"\n`;
+    writeFileSync(join(this.folder, "pyralog"), script, { mode: 0o755 });
   }
 
   /** Removes and returns the next block, which must contain `text`. */
@@ -76,13 +70,18 @@ async function produce(client: Client, first: number, count: number): Promise<vo
   await Promise.all(records.map((each) => producer.send({ ...each, headers: [["trace", "1"]] })));
 }
 
-/** Returns the records of each partition, without offsets and timestamps. */
+/** Returns the records of each partition, without timestamps. */
 async function read(client: Client, topic: string): Promise<unknown[][]> {
   const partitions: unknown[][] = [];
   const options = { untilEnd: true, isolation: "read_committed" } as const;
   for await (const { partition, records } of client.consumer([{ topic }], options))
-    for (const { key, value, headers } of records)
-      (partitions[partition] ??= []).push([key?.toBase64(), value?.toBase64(), headers.length]);
+    for (const { offset, key, value, headers } of records)
+      (partitions[partition] ??= []).push([
+        offset,
+        key?.toBase64(),
+        value?.toBase64(),
+        headers.length,
+      ]);
   return partitions;
 }
 
@@ -90,7 +89,7 @@ async function fillKafka(guide: Guide, kafka: Client, address: string): Promise<
   await guide.run(`
     export PYRALOG_BOOTSTRAP=$KAFKA
     pyralog topic create orders -p 4 -c retention.ms=123456789 -c message.timestamp.type=LogAppendTime
-    pyralog topic create payments -p 2
+    pyralog topic create payments -p 2 -c flush.messages=1000
     pyralog topic create accounts -p 2 -c cleanup.policy=compact
     echo ${password} | tee shop.password | pyralog user create shop --password-stdin
     pyralog acl add shop --producer --consumer --topic 'ord*' --topic accounts --group billing
@@ -117,7 +116,11 @@ async function startServers(guide: Guide, stack: AsyncDisposableStack) {
   const own = <T extends Server | Cluster>(each: T) => stack.adopt(each, () => each.dispose());
   const kafkaOptions = {
     authorization: { superUser: "User:ANONYMOUS", allowsUnprotected: false },
-    broker: { "offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1 },
+    broker: {
+      "offsets.topic.num.partitions": 1,
+      "transaction.state.log.num.partitions": 1,
+      "log.retention.hours": 1000,
+    },
   };
   const source = own(await Server.start(kafkaOptions, broker));
   const registry = own(await Server.start({}, node));
@@ -128,6 +131,7 @@ async function startServers(guide: Guide, stack: AsyncDisposableStack) {
     "security.tls.cert": file("tls.crt"),
     "security.tls.key": file("tls.key"),
     "security.authentication": "SCRAM-SHA-256",
+    "kafka.offsets_topic_num_partitions": 1,
     "security.super_users": "User:admin",
     "security.bootstrap_password_file": file("admin.password"),
   };
@@ -151,33 +155,23 @@ async function startServers(guide: Guide, stack: AsyncDisposableStack) {
   return { cluster, kafka, pyralog, shop: logIn("shop", password) };
 }
 
-test("[long] migration: the guide moves records, groups, ACLs and schemas from Kafka, and rolls back", async () => {
+test("[long] migration: the guide moves records, groups, ACLs and schemas from Kafka, and goes back", async () => {
   await using stack = new AsyncDisposableStack();
   const guide = stack.adopt(new Guide(), ({ folder }) => removeScratchDir(folder));
   const { cluster, kafka, pyralog, shop } = await startServers(guide, stack);
-  const lagOf = async ({ admin }: Client) =>
-    (await admin.groups.lag("billing")).map(({ lag }) => lag);
 
-  for (const text of [
-    "profile create",
-    "user create",
-    "/v1/acls",
-    "schema import",
-    "mm2.properties",
-  ])
-    await guide.run(guide.next(text));
-  expect(new Set(await pyralog.admin.acls.list())).toEqual(new Set(await kafka.admin.acls.list()));
-  expect(new Set(await pyralog.admin.quotas.list())).toEqual(
-    new Set(await kafka.admin.quotas.list()),
-  );
-  expect(await guide.run("pyralog schema get orders-value")).toContain('"string"');
+  await guide.run(guide.next("profile create"));
+  const findings = await guide.run(guide.next("mirror check"));
+  expect(findings).toMatch(/warning +payments +flush.messages=1000 is not copied/);
+  expect(findings).toMatch(/warning +user shop/);
+  await guide.run(guide.next("user create"));
 
   const mirror = new Child({
-    command: guide.command(`exec ${guide.next("connect-mirror-maker.sh")}`),
+    command: guide.command(`exec ${guide.next("pyralog mirror --from")}`),
     logPath: join(guide.folder, "mirror.log"),
   });
   stack.defer(() => mirror.kill("SIGKILL"));
-  const until = (what: string, condition: () => Promise<boolean>) =>
+  const until = (what: string, condition: () => Promise<boolean> | boolean) =>
     waitUntil(
       what,
       mirror,
@@ -187,17 +181,23 @@ test("[long] migration: the guide moves records, groups, ACLs and schemas from K
   const untilCopied = async () => {
     for (const topic of topics) {
       const records = await read(kafka, topic);
-      const isCopied = async () =>
-        Bun.deepEquals(await read(pyralog, topic).catch(String), records);
-      await until(`${topic} is copied`, isCopied);
+      await until(`${topic} is copied`, async () =>
+        Bun.deepEquals(await read(pyralog, topic).catch(String), records),
+      );
     }
   };
   await untilCopied();
-  // Kafka has deleted 50 records, so its offset 200 is 150 here.
-  await until(
-    "audit is translated",
-    async () => (await pyralog.admin.groups.offsets("connect-audit"))[0]?.offset === 150,
+  await until("the rest is copied", () =>
+    /(?=.*\d ACLs)(?=.*\d quotas)(?=.*imported)/s.test(mirror.log()),
   );
+  expect(new Set(await pyralog.admin.acls.list())).toEqual(new Set(await kafka.admin.acls.list()));
+  expect(new Set(await pyralog.admin.quotas.list())).toEqual(
+    new Set(await kafka.admin.quotas.list()),
+  );
+  expect(await guide.run("pyralog schema get orders-value")).toContain('"string"');
+  expect(await guide.run("pyralog topic config orders")).toContain("123456789");
+  expect(await guide.run("pyralog topic config accounts")).toMatch(/compact[^]*3600000000/);
+
   // Node 1 stays up, because a restart would change its HTTP port.
   const victim = cluster.server(cluster.controller === 3 ? 2 : 3);
   for (let first = 600; first < 1200; first += 60) {
@@ -205,35 +205,32 @@ test("[long] migration: the guide moves records, groups, ACLs and schemas from K
     if (first === 900) await victim.kill9();
   }
   await victim.start();
-  await guide.run(
-    "pyralog --profile kafka group reset billing --topic orders --topic payments --to latest",
-  );
-
+  await kafka.admin.acls.delete([{ permission: "Deny" }]);
   await untilCopied();
-  const verify = guide.next("cmp ");
-  await guide.run(verify);
-  // 1,150 orders, 20 committed payments, and the 17 accounts whose last record is not a tombstone.
-  expect(await guide.run("wc -l < new.ndjson")).toBe("1187\n");
-  expect(await guide.run("pyralog topic config orders")).toContain("123456789");
-  expect(await guide.run("pyralog topic config accounts")).toMatch(/cleanup.policy +compact/);
-  await until("billing is at the end", async () => (await lagOf(pyralog)).join() === "0,0,0,0,0");
-  expect(await pyralog.admin.groups.lag("connect-audit")).toMatchObject([
-    { offset: 150, lag: 200 },
-  ]);
-  expect(await guide.run(guide.next("group list"))).toMatch(/billing +Empty +0/);
-  await mirror.stop();
-  const kafkaTopics = (await kafka.admin.cluster()).topics.filter(({ internal }) => !internal);
-  expect(kafkaTopics.map(({ name }) => name).sort()).toEqual(topics.toSorted());
-  for (const text of [".cutover", "group reset"]) await guide.run(guide.next(text));
+  expect(await guide.run(guide.next("mirror verify"))).toMatch(/orders +0 +50 +400 +350 +none/);
+  await until("the removed ACL is gone", () => mirror.log().includes("removed 1 ACL"));
 
+  // The group is behind: partition 0 ends at offset 400, with the keys 1194 and 1197.
+  const committed = [398, 400, 400, 0].map((offset, partition) => ({
+    topic: "orders",
+    partition,
+    offset,
+  }));
+  await kafka.admin.groups.commit("billing", committed);
+  await guide.run(guide.next("mirror promote"));
   await produce(shop, 1200, 30);
   const consume =
     "pyralog consume orders -g billing --format '%k\\n' --username shop --password-file shop.password";
-  expect(await guide.run(`${consume} | sort`)).toBe(await guide.run("seq 1200 1229"));
-  expect(await guide.run(verify).catch(String)).toContain("kafka.ndjson new.ndjson differ");
+  expect(await guide.run(`${consume} | sort`)).toBe(
+    await guide.run("seq 1194 3 1197; seq 1200 1229"),
+  );
+  expect(await pyralog.admin.groups.offsets("connect-audit")).toMatchObject([{ offset: 200 }]);
+  expect(await mirror.stop()).toBe(0);
 
   await guide.run(guide.next(".rollback"));
   for (const topic of topics) expect(await read(kafka, topic)).toEqual(await read(pyralog, topic));
-  expect(await lagOf(kafka)).toEqual([0, 0, 0, 0, 0, 0]);
+  expect((await kafka.admin.groups.lag("billing")).map(({ lag }) => lag)).toEqual([
+    0, 0, 0, 0, 0, 0,
+  ]);
   expect(guide.blocks).toEqual([]);
 }, 900_000);

@@ -254,6 +254,10 @@ export const suites: readonly Suite[] = [
     machine,
   ),
   long.command("long-powercut", "40 power losses", "bun run powercut", machine),
+  long.command("long-mirror", "2 GB from Kafka under kills", "bun test/chaos/mirror.ts", {
+    ...machine,
+    needs: ["build", "kafka-jars"],
+  }),
   long.command("long-kill", "50 kills", "bun test/chaos/kill9.ts", machine),
   long.command("long-full-disk", "20 full disks", "bun test/chaos/full_disk.ts", machine),
   long.command("long-cluster", "cluster faults", "bun test/chaos/cluster.ts", machine),

@@ -1,5 +1,5 @@
 // Drives the Java kafka-clients through the line protocol of line_driver.ts. Arguments: the
-// bootstrap address and the consumers' client.rack.
+// bootstrap address, and the consumers' client.rack and max.partition.fetch.bytes.
 
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
@@ -28,18 +28,20 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 public final class ClientDriver {
     private final String address;
     private final String rack;
+    private final String partitionBytes;
     private final BufferedReader in;
     private final PrintStream out;
 
-    private ClientDriver(String address, String rack) {
+    private ClientDriver(String address, String rack, String partitionBytes) {
         this.address = address;
         this.rack = rack;
+        this.partitionBytes = partitionBytes;
         in = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         out = new PrintStream(System.out, false, StandardCharsets.UTF_8);
     }
 
     public static void main(String[] args) throws Exception {
-        new ClientDriver(args[0], args[1]).run();
+        new ClientDriver(args[0], args[1], args[2]).run();
     }
 
     private void run() throws Exception {
@@ -104,6 +106,7 @@ public final class ClientDriver {
         settings.put("enable.auto.commit", false);
         settings.put("fetch.max.wait.ms", 200);
         settings.put("client.rack", rack);
+        settings.put("max.partition.fetch.bytes", partitionBytes);
         boolean alone = group.equals("-");
         if (!alone) {
             settings.put("group.id", group);

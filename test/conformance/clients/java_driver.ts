@@ -16,12 +16,16 @@ export async function compileJava(source: string, libs: string): Promise<string>
   });
 }
 
-/** `rack` is the consumers' client.rack. */
-export async function javaSession(address: string, rack = ""): Promise<Session> {
+/** `rack` is the consumers' client.rack, and `partitionBytes` their max.partition.fetch.bytes. */
+export async function javaSession(
+  address: string,
+  rack = "",
+  partitionBytes = 1_048_576,
+): Promise<Session> {
   const libs = kafkaLibs();
   const quiet = "-Dorg.slf4j.simpleLogger.defaultLogLevel=error";
   const classes = await compileJava(join(import.meta.dir, "ClientDriver.java"), libs);
   const classPath = `${classes}:${libs}/*`;
   const driver = [needJava(17), "-Xmx256M", quiet, "-cp", classPath, "ClientDriver"];
-  return lineSession([...driver, address, rack]);
+  return lineSession([...driver, address, rack, `${partitionBytes}`]);
 }

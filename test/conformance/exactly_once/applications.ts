@@ -30,6 +30,14 @@ export function libsOf(...artifacts: [Artifact, ...Artifact[]]): string {
   return mavenLibs(`${name}-${version}`, [...artifacts, ["org.slf4j", "slf4j-simple", "1.7.36"]]);
 }
 
+export function flinkLibs(): string {
+  return libsOf(
+    ["org.apache.flink", "flink-clients", flinkVersion],
+    ["org.apache.flink", "flink-connector-base", flinkVersion],
+    ["org.apache.flink", "flink-connector-kafka", "5.0.0-2.2"],
+  );
+}
+
 export async function java(name: string, libs: string): Promise<string[]> {
   const classes = await compileJava(join(import.meta.dir, `apps/${name}.java`), libs);
   return jvm(`${classes}:${libs}/*`, name);
@@ -78,15 +86,7 @@ export const applications = {
   },
   connect: { command: () => java("ConnectApp", mirrorMakerLibs()) },
   flink: {
-    command: () =>
-      java(
-        "FlinkApp",
-        libsOf(
-          ["org.apache.flink", "flink-clients", flinkVersion],
-          ["org.apache.flink", "flink-connector-base", flinkVersion],
-          ["org.apache.flink", "flink-connector-kafka", "5.0.0-2.2"],
-        ),
-      ),
+    command: () => java("FlinkApp", flinkLibs()),
     mustStayUp: true,
   },
 } satisfies Record<string, Application>;

@@ -2,7 +2,7 @@
 
 import { freePort } from "../process/child.ts";
 import { broker } from "./apache_kafka.ts";
-import { Server } from "./server.ts";
+import { Server, type ServerOptions } from "./server.ts";
 
 const settings = {
   // The default buffer would take half of the heap.
@@ -15,10 +15,18 @@ const settings = {
 export class KafkaCluster {
   readonly #servers = new Map<number, Server>();
   readonly #controllerPort = freePort();
+  readonly #optionsOf: (id: number) => ServerOptions;
+
+  private constructor(optionsOf: (id: number) => ServerOptions) {
+    this.#optionsOf = optionsOf;
+  }
 
   /** Starts a cluster and waits until all nodes are ready. */
-  static async start(count: number): Promise<KafkaCluster> {
-    const cluster = new KafkaCluster();
+  static async start(
+    count: number,
+    optionsOf = (_id: number): ServerOptions => ({}),
+  ): Promise<KafkaCluster> {
+    const cluster = new KafkaCluster(optionsOf);
     try {
       await (await cluster.#launch(1)).whenReady();
       for (let id = 2; id <= count; id += 1) await cluster.#launch(id);
@@ -32,7 +40,9 @@ export class KafkaCluster {
 
   async #launch(id: number): Promise<Server> {
     const kafkaNode = { id, controllerPort: this.#controllerPort };
-    const server = await Server.create({ kafkaNode, broker: settings }, broker);
+    const options = this.#optionsOf(id);
+    const all = { ...options, kafkaNode, broker: { ...settings, ...options.broker } };
+    const server = await Server.create(all, broker);
     this.#servers.set(id, server);
     await server.launch();
     return server;

@@ -30,6 +30,7 @@ public class StreamsApp {
     streams.setStateListener((state, previous) -> {
       if (state == KafkaStreams.State.ERROR) Runtime.getRuntime().halt(1);
     });
+    Runtime.getRuntime().addShutdownHook(new Thread(streams::close));
     streams.start();
   }
 }
