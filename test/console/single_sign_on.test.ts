@@ -20,7 +20,10 @@ beforeAll(async () => {
   ui = await ConsolePage.open(browser, node.base, "/console/topics?q=ord");
 }, 600_000);
 
-afterAll(() => Promise.all([browser.close(), node.server.dispose(), provider.stop()]));
+afterAll(async () => {
+  provider.stop();
+  await Promise.all([browser.close(), node.server.dispose()]);
+});
 
 test("console: single sign-on reports a denial, and rejects a forged callback", async () => {
   await ui.click("Log in with single sign-on");

@@ -13,6 +13,8 @@ import { until } from "../harness/until.ts";
 import { cli } from "../harness/process/cli.ts";
 import { get, type HttpServer, jsonType, send, slugOf, startHttp } from "./http.ts";
 
+type Match = { partition: number; offset: number; key?: string; value: { id: number } };
+
 let node: HttpServer;
 const count = 30_000;
 const epoch = Date.parse("2026-01-01T00:00:00Z");
@@ -23,7 +25,7 @@ const searchOnce = (body: SearchRequest, topic = "orders") =>
 
 /** Follows `next` to the end. */
 async function search(request: SearchRequest, topic = "orders") {
-  const all = { records: [] as any[], scanned: 0, requests: 0 };
+  const all = { records: [] as Match[], scanned: 0, requests: 0 };
   for (let ranges: string | null = ""; ranges !== null; all.requests += 1) {
     const { status, body } = await searchOnce({ ...request, ...(ranges && { ranges }) }, topic);
     expect(status, body.detail).toBe(200);
@@ -31,7 +33,7 @@ async function search(request: SearchRequest, topic = "orders") {
     all.scanned += body.scanned;
     ranges = body.next;
   }
-  return { ...all, ids: all.records.map(({ value }) => value?.id).sort((a, b) => a - b) };
+  return { ...all, ids: all.records.map(({ value }) => value.id).sort((a, b) => a - b) };
 }
 
 async function metric(name: string): Promise<number> {
@@ -62,7 +64,7 @@ afterAll(() => node.server.dispose());
 
 test("search: a key lookup reads one partition and names its partitioner", async () => {
   const { body } = await searchOnce({ key: "c-42", timeoutMs: 60_000 });
-  expect(body.records.map(({ value }: any) => value.id)).toEqual([42, 15_042]);
+  expect(body.records.map(({ value }: Match) => value.id)).toEqual([42, 15_042]);
   expect(body.lookup).toEqual({ partitioner: "murmur2", partition: body.records[0].partition });
   expect(body.scanned).toBeWithin(count / 4, count / 2);
   expect(await search({ keyBase64: btoa("c-42"), partitioner: "any" })).toMatchObject({
@@ -95,9 +97,9 @@ test("search: pages have every match once, in the order of each partition", asyn
     const { records, requests } = await search({ text: "77", order, limit: 3000 });
     expect(records.map(({ value }) => value.id).sort((a, b) => a - b)).toEqual(expected);
     for (const each of Map.groupBy(records, ({ partition }) => partition).values())
-      expect(each.every(({ offset }, i) => !(sign * (offset - each[i - 1]?.offset) <= 0))).toBe(
-        true,
-      );
+      expect(
+        each.every(({ offset }, i) => i === 0 || sign * (offset - (each[i - 1]?.offset ?? 0)) > 0),
+      ).toBe(true);
     expect(requests).toBeGreaterThan(3);
   }
 });

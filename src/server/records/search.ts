@@ -5,7 +5,6 @@
 import { viewOf } from "../../base/arrays.ts";
 import { partitionIndex } from "../../base/ids.ts";
 import { decodedBytesMax } from "../../base/limits.ts";
-import { ownerOf } from "../../contracts/host/memory_plan.ts";
 import type { OffsetRange, Partitioner } from "../../contracts/operations/search.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import { batchBaseOffset } from "../../wire/batch.ts";
@@ -86,7 +85,7 @@ export class Search {
   /** Ends when the response is full, when `signal` fires, or after `timeoutMs` and some progress. */
   async run(timeoutMs: number, signal: AbortSignal): Promise<void> {
     const { searches } = this.#session.gateway.budgets;
-    const owner = ownerOf(this.#session.caller);
+    const { owner } = this.#session;
     if (!searches.canCharge(owner, turnBytes)) throw busy();
     searches.charge(owner, turnBytes);
     recordStats.searches += 1;
@@ -111,7 +110,7 @@ export class Search {
       this.#retryStart = null;
       this.ranges.shift();
       if (rest.start < rest.end) this.ranges.push(rest);
-      const isMemoryShort = this.#size > 0 && searches.roomFor(ownerOf(this.#session.caller)) === 0;
+      const isMemoryShort = this.#size > 0 && searches.roomFor(this.#session.owner) === 0;
       if (isMemoryShort || performance.now() >= deadline) return;
     }
   }
@@ -192,7 +191,7 @@ export class Search {
     if (count > 0) this.parts.push(body);
     this.#count += count;
     this.#size += body.length;
-    this.#session.gateway.budgets.searches.charge(ownerOf(this.#session.caller), body.length);
+    this.#session.gateway.budgets.searches.charge(this.#session.owner, body.length);
     this.scanned += scanned;
     this.failed += failed;
     this.failure = failure || this.failure;

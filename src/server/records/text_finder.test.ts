@@ -3,7 +3,7 @@ import fc from "fast-check";
 import { TextFinder } from "./text_finder.ts";
 
 test("search: text is found where a search of lowercase strings finds it", () => {
-  const unit = fc.constantFrom("111", ..."aAb1éÉрРЀ😀");
+  const unit = fc.constantFrom("111", ...Array.from("aAb1éÉрРЀ😀"));
   fc.assert(
     fc.property(
       fc.string({ unit, maxLength: 40, size: "max" }),
