@@ -56,8 +56,13 @@ test("repair: a gap that starts below the log start is compared from the log sta
 test("repair: a complete replica queries no peer, even if a batch spans windows", () => {
   const node = new Fixture(epochsOf({ ends: [6] }), { repairOffsetsMax: 2 });
   node.tick();
-  for (const [index, digest] of [Float64Array.of(0, 5, 7), digestOf(), digestOf(5)].entries()) {
-    expect(node.reads).toMatchObject([{ from: 2 * index, to: 2 * index + 2 }]);
+  // The second window takes the rest of the first batch, however many offsets that is.
+  for (const [from, to, digest] of [
+    [0, 2, Float64Array.of(0, 5, 7)],
+    [2, 5, digestOf()],
+    [5, 6, digestOf(5)],
+  ] as const) {
+    expect(node.reads).toMatchObject([{ from, to }]);
     node.finishDigest(digest);
   }
   expect(node.takeSent()).toEqual([]);
