@@ -12,7 +12,7 @@ import { rangeBits } from "../contracts/access/ip_bits.ts";
 import type { Client } from "../client/client.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { type Target, withClient } from "./connect.ts";
-import { confirm, escapeControls, type Format, printMessage, show } from "./terminal.ts";
+import { confirm, type Format, printMessage, show } from "./terminal.ts";
 
 interface Options {
   readonly topic: readonly string[];
@@ -121,13 +121,13 @@ async function find(
 
 function showAcls(format: Format, acls: readonly Acl[]): Promise<void> {
   return show(format, acls, acls, [
-    { header: "PRINCIPAL", value: ({ principal }) => escapeControls(principal) },
+    { header: "PRINCIPAL", value: ({ principal }) => principal },
     { header: "PERMISSION", value: ({ permission }) => permission },
     { header: "OPERATION", value: ({ operation }) => operation },
     { header: "RESOURCE", value: ({ resourceType }) => resourceType },
-    { header: "NAME", value: ({ resourceName }) => escapeControls(resourceName) },
+    { header: "NAME", value: ({ resourceName }) => resourceName },
     { header: "PATTERN", value: ({ patternType }) => patternType },
-    { header: "HOST", value: ({ host }) => escapeControls(host) },
+    { header: "HOST", value: ({ host }) => host },
   ]);
 }
 

@@ -4,7 +4,7 @@ import { componentsOf, entityOf, type QuotaEntity, quotaKeys } from "../contract
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { type Target, withClient } from "./connect.ts";
 import { bytes, parseCount, parseSize } from "./format.ts";
-import { escapeControls, type Format, printMessage, show } from "./terminal.ts";
+import { type Format, printMessage, show } from "./terminal.ts";
 
 interface Options {
   readonly produce?: string;
@@ -29,11 +29,9 @@ function parseEntity(words: readonly string[]): QuotaEntity {
 }
 
 function formatEntity(entity: QuotaEntity): string {
-  return escapeControls(
-    componentsOf(entity)
-      .map(({ entityType, entityName }) => `${entityType}=${entityName ?? "*"}`)
-      .join(" "),
-  );
+  return componentsOf(entity)
+    .map(({ entityType, entityName }) => `${entityType}=${entityName ?? "*"}`)
+    .join(" ");
 }
 
 function parsePercent(text: string): number {

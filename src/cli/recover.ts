@@ -8,7 +8,7 @@ import type {
 } from "../contracts/operations/disaster_recovery.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { bytes, count } from "./format.ts";
-import { confirm, escapeControls, type Format, printMessage, show } from "./terminal.ts";
+import { confirm, type Format, printMessage, show } from "./terminal.ts";
 
 interface Flags {
   readonly config?: string;
@@ -73,7 +73,7 @@ async function showReport(format: Format, report: DisasterRecoveryReport): Promi
   printMessage(
     "\nRecords, topics, configs and group offsets that reached only the lost nodes are lost too, even if they were acknowledged. The other nodes can join only with empty data directories.",
   );
-  for (const warning of warnings) printMessage(`warning: ${escapeControls(warning)}`);
+  for (const warning of warnings) printMessage(`warning: ${warning}`);
 }
 
 function formatLoss({ lostOffsets, lostRanges, hasReplica }: PartitionReport): string {

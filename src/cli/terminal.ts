@@ -38,7 +38,7 @@ function ignoreErrorEvents(): void {
 export function writeOutput(text: string | Uint8Array, beforeExit?: () => unknown): Promise<void> {
   ignoreErrorEvents();
   const { promise, resolve, reject } = Promise.withResolvers<void>();
-  process.stdout.write(text, (error) => {
+  process.stdout.write(typeof text === "string" ? escapeOutput(text, process.stdout) : text, (error) => {
     if (!error) return resolve();
     // The reader closed the pipe, as in `pyralog consume orders | head`.
     if ("code" in error && error.code === "EPIPE")
@@ -50,7 +50,7 @@ export function writeOutput(text: string | Uint8Array, beforeExit?: () => unknow
 }
 
 export function printMessage(line: string): void {
-  process.stderr.write(`${line}\n`);
+  process.stderr.write(`${escapeOutput(line, process.stderr)}\n`);
 }
 
 /** Round-trips through JSON, because Bun prints a floating-point zero as "+0". */
@@ -75,7 +75,7 @@ export async function show<T>(
     cells.length > 0 && cells.every((row) => typeof row[index] === "number" || row[index] === "-");
   const text = table(
     shown.map(({ header }) => header),
-    cells.map((row) => row.map(String)),
+    cells.map((row) => row.map(escapeCell)),
     shown.map((_, index) => (isNumber(index) ? "right" : "left")),
   );
   return writeOutput(`${text}\n`);
@@ -113,6 +113,23 @@ export function escapeControls(text: string, isTerminal = process.stdout.isTTY):
   );
 }
 
+const colorCode = new RegExp(`(\u001b\\[(?:0|${Object.values(codes).join("|")})m)`);
+
+/** Everything that a command prints passes here, because any name may come from another user. */
+function escapeOutput(text: string, { isTTY }: { readonly isTTY: boolean }): string {
+  if (!isTTY) return text;
+  return text
+    .split(colorCode)
+    .map((part, i) => (i % 2 === 1 ? part : escapeControls(part, true)))
+    .join("");
+}
+
+/** A line break in a name would look like another row. */
+function escapeCell(value: string | number): string {
+  const text = escapeOutput(String(value), process.stdout);
+  return process.stdout.isTTY ? text.replaceAll("\n", "\\x0a") : text;
+}
+
 /** Prompts before a destructive action. Without a terminal, `--yes` is required. */
 export async function confirm(question: string, yes: boolean): Promise<void> {
   if (yes) return;
@@ -121,7 +138,7 @@ export async function confirm(question: string, yes: boolean): Promise<void> {
   }
   const { createInterface } = await import("node:readline/promises");
   const prompt = createInterface({ input: process.stdin, output: process.stderr });
-  const answer = await prompt.question(`${question} [y/N] `);
+  const answer = await prompt.question(`${escapeCell(question)} [y/N] `);
   prompt.close();
   if (!/^y(es)?$/i.test(answer.trim())) {
     throw new CommandError(CommandExit.failed, "nothing was changed");
@@ -139,7 +156,7 @@ export class StatusLine {
   draw(text: string): void {
     if (!this.#isEnabled) return;
     const columns = process.stderr.columns || 80;
-    process.stderr.write(`\r\u001b[K${Bun.sliceAnsi(colorize("dim", text), 0, columns - 1)}`);
+    process.stderr.write(`\r\u001b[K${Bun.sliceAnsi(colorize("dim", escapeCell(text)), 0, columns - 1)}`);
     this.#visible = true;
   }
 

@@ -1,5 +1,6 @@
 // `pyralog user ...`: manage the users that log in with a password.
 
+import { fchmodSync, fstatSync } from "node:fs";
 import { passwordCharsMin } from "../base/limits.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { type Target, withClient } from "./connect.ts";
@@ -53,6 +54,10 @@ export async function setPassword(
   });
   printMessage(`${command === "create" ? "created" : "changed the password of"} user "${name}"`);
   if (passwordStdin) return;
+  // The shell has created the file of a redirection with the default permissions.
+  const output = fstatSync(process.stdout.fd);
+  if (output.isFile() && output.size === 0 && output.uid === process.getuid?.())
+    fchmodSync(process.stdout.fd, 0o600);
   if (format === "json" || format === "yaml") await show(format, { name, password }, [], []);
   else await writeOutput(`${password}\n`);
 }

@@ -124,18 +124,19 @@ export class SchemaRegistry {
   }
 
   /** Returns the subject's version with this schema, and creates it if there is none. */
-  async register(request: SchemaRequest): Promise<SchemaVersion> {
+  /** `onWrite` is called unless the subject has the schema already. */
+  async register(request: SchemaRequest, onWrite?: (stored: SchemaVersion) => void): Promise<SchemaVersion> {
     checkSubjectName(request.subject);
     const candidate = await this.#parse(await this.current(), request);
     // Serializers register at every start, which need not wait for other writes.
     const existing =
       request.id === null && (await this.#findVersion(this.store.state, candidate, false));
-    return (
-      existing ||
-      this.#schedule(() =>
-        this.store.write((state, lineage) => this.#planRegister(state, lineage, candidate), true),
-      )
+    if (existing) return existing;
+    const stored = await this.#schedule(() =>
+      this.store.write((state, lineage) => this.#planRegister(state, lineage, candidate), true),
     );
+    onWrite?.(stored);
+    return stored;
   }
 
   async lookUp(request: SchemaRequest, includeDeleted: boolean): Promise<SchemaVersion> {

@@ -205,7 +205,7 @@ class Node {
       current: async () => (await loadRegistry(await node.#loadGateway(dispatcher))).current(),
     };
     if (loopStats !== null) await node.#startOptionalListeners(listeners, dispatcher, loopStats);
-    logCertificates(log, config);
+    reportCertificates(host, log, config);
     return node;
   }
 
@@ -338,7 +338,7 @@ class Node {
       if (applied.includes("security.tls")) this.#listeners?.renewCertificates(config);
       this.#dataPeers?.renew(peerCredentials);
       this.#control.renew(peerCredentials);
-      logCertificates(this.#log, config);
+      reportCertificates(this.#host, this.#log, config);
       this.#config = config;
       this.#log.level(observability.log_level);
       this.#host.input({ kind: "configured", configs: texts });
@@ -515,7 +515,9 @@ function certificatesOf({ certificates: client, peerCredentials: { tls: peer } }
   );
 }
 
-function logCertificates(log: Log, config: Config): void {
+function reportCertificates(host: Host, log: Log, config: Config): void {
+  const expiresAt = Math.min(...certificatesOf(config).map(({ until }) => Date.parse(until)));
+  host.input({ kind: "certificates", expiresAt });
   const remedy = "replace the certificate file and send SIGHUP";
   for (const details of certificatesOf(config)) {
     if (details.until > new Date().toISOString()) log.info("certificate", details);

@@ -2,12 +2,16 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
+import { keyedProducerIdMin } from "../../src/base/ids.ts";
+import { MediaType } from "../../src/server/listeners/http/media_types.ts";
+import { buildBatch } from "../../src/wire/records.ts";
 import { Client } from "../../src/client/client.ts";
 import { encodeFilter } from "../../src/wire/acls.ts";
 import { Session } from "../differential/session.ts";
 import { singleRecordBatch } from "../harness/kafka/batch.ts";
 import { Connection } from "../harness/kafka/connection.ts";
 import { cli } from "../harness/process/cli.ts";
+import { rejectionOf } from "../harness/rejection.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
 import { admin, basic, createUser, saslSettings, type User } from "../harness/servers/secured.ts";
 import { until } from "../harness/until.ts";
@@ -230,6 +234,61 @@ test("access: idempotency keys and fetch sessions belong to their principal", as
     errorCode: 0,
     sessionId,
   });
+});
+
+test("access: a waiting fetch of a deleted user returns no later record, on any path", async () => {
+  const { user, leader, url } = await setUp("revoked");
+  const owner = connect(user, leader);
+  await owner.query("Fetch", 12, fetchOf("revoked"));
+  const kafka = rejectionOf(owner.query("Fetch", 12, { ...fetchOf("revoked"), maxWaitMs: 30_000 }));
+  const poll = http(user, "GET", `${url}?from=earliest&wait=30s`);
+  await http(user, "GET", url);
+  await root.admin.users.delete("revoked");
+  await awaitMetadata();
+  await http(admin, "POST", url, records("later"));
+  await kafka;
+  expect((await poll).status).toBe(401);
+});
+
+test("access: no client can choose the producer ID of an idempotency key", async () => {
+  const { user, leader, url } = await setUp("keyed");
+  const batch = buildBatch([{ key: null, value: null, timestamp: 1 }], {
+    producerId: keyedProducerIdMin,
+    producerEpoch: 5,
+    baseSequence: 0,
+  });
+  const { topics } = await connect(user, leader).query("Produce", 9, {
+    acks: -1,
+    timeoutMs: 30_000,
+    topics: [{ name: "keyed", partitions: [{ index: 0, records: batch }] }],
+  });
+  expect(topics[0]?.partitions[0]?.errorMessage).toContain("reserved");
+  const headers = { ...basic(user), "content-type": MediaType.batch };
+  const response = await fetch(`${url}?partition=0`, { method: "POST", headers, body: batch });
+  expect(await response.text()).toContain("reserved");
+});
+
+test("access: permissions on the cluster neither create nor delete _schemas, nor take its name", async () => {
+  const user = await createUser(cluster.server(1), "operator");
+  await root.admin.acls.create([
+    allow("operator", ["Create", "Cluster"], "kafka-cluster"),
+    allow("operator", ["Delete", "Cluster"], "kafka-cluster"),
+  ]);
+  await http(admin, "POST", `${baseOf(1)}/registry/subjects/kept/versions`, { schema: '"int"' });
+  const session = connect(user, 1);
+  const { topics } = await session.query("CreateTopics", 7, {
+    topics: ["_schemas", "._transaction_state"].map((name) => ({
+      name,
+      numPartitions: 2,
+      replicationFactor: 1,
+    })),
+  });
+  const { responses } = await session.query("DeleteTopics", 5, { topicNames: ["_schemas"] });
+  expect([...topics, ...responses].map(({ errorCode }) => errorCode)).toEqual([
+    ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+    ErrorCode.INVALID_TOPIC_EXCEPTION,
+    ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+  ]);
 });
 
 test("access: the topics of one request succeed and fail separately, and auto-creation needs Create", async () => {

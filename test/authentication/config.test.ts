@@ -78,6 +78,16 @@ test("config: a reload cannot turn a protection off", () => {
   expect(config).toEqual(before);
 });
 
+test("config: a reload rejects a new certificate that has expired or is not valid yet", () => {
+  const before = load(tls);
+  const after = load("security.tls.cert=foreign.crt security.tls.key=foreign.key");
+  const farFuture = Date.UTC(2200, 0);
+  expect(() => planReload(before, after, farFuture)).toThrow("new client certificate expired at");
+  expect(() => planReload(before, after, 0)).toThrow("is not valid before");
+  expect(planReload(before, after).applied).toEqual(["security.tls"]);
+  expect(planReload(before, before, farFuture).applied).toEqual([]);
+});
+
 test("config: environment variables define a named listener", () => {
   const env = {
     PYRALOG_LISTENERS_MY_HOST_BIND_ADDR: "127.0.0.1:1",

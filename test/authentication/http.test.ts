@@ -19,6 +19,7 @@ let node: SecuredNode;
 beforeAll(async () => {
   node = await startSecuredNode({
     "observability.metrics_port": 0,
+    "security.super_users": "User:admin,User:ops",
     "listeners.metrics.tls": "true",
     "listeners.metrics.authentication": "PLAIN",
   });
@@ -122,6 +123,34 @@ test("authentication: a password change or a deletion takes effect on the next r
   expect(slugOf(await call("GET /v1/users/bob", basic(admin)))).toBe("unknown-user");
 });
 
+test.each([
+  ["PUT /v1/users/ops", { password: "chosen after the deletion" }, "GET /v1/users/ops"],
+  ["POST /v1/topics", { name: "late" }, "GET /v1/topics/late"],
+  ["PUT /registry/config/late", { compatibility: "NONE" }, "GET /registry/config/late"],
+])("authentication: a deleted user cannot complete %s", async (route, json, lookup) => {
+  const ops = { username: "ops", password: "ops password" };
+  await call("PUT /v1/users/ops", basic(admin), { password: ops.password });
+  const body = JSON.stringify(json);
+  const { hostname, port, host } = new URL(node.http);
+  const socket = connect({ host: hostname, port: Number(port), ca: node.pki.ca });
+  const headers = `host: ${host}\r\nauthorization: ${basic(ops).authorization}\r\ncontent-type: application/json`;
+  await once(socket, "secureConnect");
+  socket.write(`${route} HTTP/1.1\r\n${headers}\r\ncontent-length: ${body.length}\r\n\r\n`);
+  // This request shares the password check of the first one.
+  expect((await call("GET /v1/whoami", basic(ops))).status).toBe(200);
+  expect((await call("DELETE /v1/users/ops", basic(admin))).status).toBe(204);
+  socket.write(body);
+  expect(String(await once(socket, "data"))).toStartWith("HTTP/1.1 401");
+  socket.destroy();
+  expect((await call(lookup, basic(admin))).status).toBe(404);
+});
+
+test("authentication: a user that deletes itself gets the response", async () => {
+  const ops = { username: "ops", password: "ops password" };
+  await call("PUT /v1/users/ops", basic(admin), { password: ops.password });
+  expect((await call("DELETE /v1/users/ops", basic(ops))).status).toBe(204);
+});
+
 test("authentication: guessing gets 429 and does not lock out other users", async () => {
   const guesses = Array.from({ length: 60 }, (_, i) =>
     call("GET /v1/whoami", basic({ username: "root", password: `${i}` })),
@@ -152,7 +181,9 @@ test("authentication: forged tokens are rejected, and their URLs are not fetched
       { nbf: now + 600 },
       { sub: 7 },
       { sub: "" },
+      { typ: "Refresh" },
     ].map((each) => issuer.token(each)),
+    issuer.token({}, { typ: "logout+jwt" }),
     attacker.token(claims, { jku: `${attacker.url}/jwks` }),
     attacker.token(claims, { jku: bait.url.href, x5u: bait.url.href, kid: "file:///etc/passwd" }),
     new SignJWT(claims).setProtectedHeader({ alg: "HS256" }).sign(new Uint8Array(32)),

@@ -181,6 +181,17 @@ test("health: reports stalled reads, stalled syncs and disk space", () => {
   });
 });
 
+test("health: reports a certificate from its expiry until it is replaced", () => {
+  const cluster = new OperatedCluster(1);
+  const node = cluster.node(1);
+  node.node.step({ kind: "certificates", expiresAt: cluster.wall + 1000 }, node);
+  expect(cluster.reasons()).toEqual([]);
+  cluster.tick(2000, 100);
+  expect(cluster.reasons()).toEqual(["certificate-expired"]);
+  node.node.step({ kind: "certificates", expiresAt: cluster.wall + 1000 }, node);
+  expect(cluster.reasons()).toEqual([]);
+});
+
 test("health: reports records that no replica can serve", () => {
   const { cluster } = start();
   cluster.fill(2);

@@ -5,7 +5,7 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { join } from "node:path";
 import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { Client } from "../../src/client/client.ts";
-import { type CliOptions, cli, type CliRun } from "../harness/process/cli.ts";
+import { type CliOptions, cleanEnvironment, cli, type CliRun } from "../harness/process/cli.ts";
 import { kcat, kcatCommand } from "../harness/tools/kcat.ts";
 import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
@@ -387,6 +387,24 @@ test("cli: color is off without a terminal, unless forced", async () => {
   expect((await runOk(["consume", "shown"])).out).not.toContain("\u001b");
   const forced = await runOk(["consume", "shown"], { env: { CLICOLOR_FORCE: "1" } });
   expect(forced.out).toContain("\u001b[36ma\u001b[0m");
+});
+
+test("cli: a name cannot send commands to the terminal, or forge a row", async () => {
+  await runOk(["topic", "create", "escaped", "-p", "1"]);
+  await using client = new Client({ bootstrap: [server.address] });
+  const group = "a\u001b]0;title\u0007\nb";
+  await client.admin.groups.commit(group, [{ topic: "escaped", partition: 0, offset: 0 }]);
+  const { nodeCommand } = await import("../harness/servers/pyralog.ts");
+  for (const command of [["list"], ["describe", group]]) {
+    let text = "";
+    Bun.spawn([...nodeCommand(), "group", ...command, "-b", server.address], {
+      env: cleanEnvironment(),
+      terminal: { data: (_, bytes) => void (text += Buffer.from(bytes).toString()) },
+    });
+    await until("the name is printed", () => text.includes("title"));
+    expect(text).toContain(`a\\x1b]0;title\\x07${command.length === 1 ? "\\x0ab" : ""}`);
+  }
+  await client.admin.groups.delete(group);
 });
 
 test("cli: a closed output pipe is not an error", async () => {

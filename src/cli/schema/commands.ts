@@ -7,7 +7,6 @@ import { CommandError, CommandExit, usageError } from "../command_error.ts";
 import { parseCount, parsePair } from "../format.ts";
 import {
   confirm,
-  escapeControls,
   parseFormat,
   printMessage,
   show,
@@ -81,7 +80,7 @@ export async function get(
       : pathOf("schemas", "ids", parseCount(options.id, "--id"));
   const found = await (await connectRegistry(options))<{ schema: string }>("GET", path);
   if (format === "json" || format === "yaml") return showOne(format, found, []);
-  await writeOutput(`${escapeControls(found.schema.trimEnd())}\n`);
+  await writeOutput(`${found.schema.trimEnd()}\n`);
 }
 
 async function readSchema(options: SchemaOptions, file: string) {
@@ -129,7 +128,7 @@ export async function check(options: SchemaOptions, subject: string, file: strin
   const compatible = messages.length === 0;
   await showOne(format, { compatible, messages }, [
     ["compatible", compatible ? "yes" : "no"],
-    ...messages.map((each) => ["reason", escapeControls(each)] as const),
+    ...messages.map((each) => ["reason", each] as const),
   ]);
   if (!compatible)
     throw new CommandError(

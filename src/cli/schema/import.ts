@@ -7,7 +7,7 @@ import type { ClusterTarget } from "../cluster.ts";
 import { CommandError, CommandExit, usageError } from "../command_error.ts";
 import { count } from "../format.ts";
 import { progress } from "../progress.ts";
-import { escapeControls, printMessage } from "../terminal.ts";
+import { printMessage } from "../terminal.ts";
 import { type Call, connectRegistry, ignoreNotFound, pathOf } from "./connection.ts";
 
 const requestTimeoutMs = 30_000;
@@ -124,7 +124,7 @@ async function copyLevels(read: Read, call: Call, subjects: readonly string[]): 
     printMessage(
       subject === undefined
         ? "warning: the global compatibility level is now NONE, as in the source"
-        : `warning: "${escapeControls(subject, true)}" has level NONE; "pyralog schema level SUBJECT --unset" applies the global level`,
+        : `warning: "${subject}" has level NONE; "pyralog schema level SUBJECT --unset" applies the global level`,
     );
 }
 

@@ -4,7 +4,7 @@
 import type { ConsumedRecord } from "../../client/client.ts";
 import { frameOf } from "../../contracts/log/schema_frame.ts";
 import type { ClusterTarget } from "../cluster.ts";
-import { escapeControls, printMessage } from "../terminal.ts";
+import { printMessage } from "../terminal.ts";
 import { type Call, connectRegistry, parseSubjectVersion } from "./connection.ts";
 
 export interface EncodeOptions {
@@ -65,7 +65,7 @@ export async function createDecoder(target: ClusterTarget): Promise<Decoder> {
         if (json !== undefined) record[part] = Buffer.from(json);
         if (error !== undefined)
           printMessage(
-            `cannot decode the ${part} at offset ${record.offset}: ${escapeControls(error, true)}`,
+            `cannot decode the ${part} at offset ${record.offset}: ${error}`,
           );
       }
     }

@@ -90,6 +90,8 @@ export interface Call<Q = unknown, R = unknown> extends Caller {
    * resend after NOT_LEADER_OR_FOLLOWER without creating duplicates.
    */
   readonly atMostOnce?: boolean;
+  /** Produce only. The gateway sets it, because it alone derives producer ids from idempotency keys. */
+  readonly allowsKeyedProducers?: boolean;
   /** Fetch only: the most that the client's quota allows. With 0, the response is empty. */
   readonly quotaBytes?: number;
   /** Never set; ties the call to the type of its response. */
@@ -218,6 +220,8 @@ export type Input =
   | { readonly kind: "hand-over" }
   /** Reloaded broker configs, by Kafka name. Null restores the default. */
   | { readonly kind: "configured"; readonly configs: ReadonlyMap<string, string | null> }
+  /** The node has loaded its TLS certificates, and the first of them expires at this Unix time. */
+  | { readonly kind: "certificates"; readonly expiresAt: number }
   /** The outcome of a proposal, delivered after this node has applied its metadata entry. */
   | { readonly kind: "proposed"; readonly request: number; readonly outcome: Outcome }
   /** Committed metadata, to be applied in order: one Kafka record batch per index range. */

@@ -145,6 +145,9 @@ export class Broker implements Environment, PartitionListener {
         return this.handover.start();
       case "configured":
         return this.image.configs.updateStatic(input.configs);
+      case "certificates":
+        this.health.certificatesExpireAt = input.expiresAt;
+        return;
       case "proposed":
         return this.#proposals.complete(input.request, input.outcome);
       case "metadata":

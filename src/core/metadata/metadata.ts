@@ -26,7 +26,7 @@ export {
   formatValue,
   numberOf,
 } from "./configs/config_spec.ts";
-export type { Authorizer } from "./access/authorizer.ts";
+export { type Authorizer, needsOwnAcl } from "./access/authorizer.ts";
 export type { Quota } from "./access/quota_table.ts";
 export { brokerConfigByName, brokerConfigs } from "./configs/broker_configs.ts";
 export {

@@ -15,3 +15,4 @@ export {
 } from "../controller/controller.ts";
 export { DataNode } from "./data.ts";
 export { type GatewayApis, gatewayApiKeys } from "../broker/apis.ts";
+export { isWrite } from "../broker/access/api_rules.ts";

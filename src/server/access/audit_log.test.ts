@@ -1,4 +1,7 @@
 import { expect, test } from "bun:test";
+import { apiRules } from "../../core/broker/access/api_rules.ts";
+import { apis } from "../../wire/apis.ts";
+import { hasSplitter } from "./audit_changes.ts";
 import { AuditLog } from "./audit_log.ts";
 import { createLog } from "../observability/log.ts";
 
@@ -19,12 +22,16 @@ test("audit: a flood is bounded and counted, and hides neither other sources nor
   for (let i = 0; i < 10_000; i += 1)
     audit.record("authentication-failed", { ...alice, clientAddress: `::${i}` }, {});
   expect(lines.length).toBe(1501);
-  audit.recordChange(alice, "DeleteTopics", {});
+  audit.recordChange(alice, "DeleteSubject", {});
   audit.reportSuppressed();
   expect(lines.slice(1501)).toMatchObject([
     { event: "admin-change", logger: "audit", ...alice },
     { event: "audit-suppressed", count: 20_000 - 1501 },
   ]);
+});
+
+const deletions = (...results: (readonly [name: string, errorCode: number])[]) => ({
+  responses: results.map(([name, errorCode]) => ({ name, errorCode })),
 });
 
 test("audit: a change omits secrets, and a long one takes several lines", () => {
@@ -34,48 +41,65 @@ test("audit: a change omits secrets, and a long one takes several lines", () => 
     { name: "ssl.key.password", value: "secret" },
   ];
   const request = {
-    padding: "x".repeat(5000),
+    padding: new Array(5).fill("x".repeat(30_000)),
     configs,
     salt: Uint8Array.of(1),
     saltedPassword: Buffer.from("secret"),
   };
-  audit.recordChange(alice, "Alter", request, { results: [{ errorCode: 0 }, { errorCode: 29 }] });
-  expect(lines[2]).toMatchObject({ part: "3/3", result: "OK,TOPIC_AUTHORIZATION_FAILED" });
-  expect(JSON.parse(lines.map((line) => line["request"]).join(""))).toMatchObject({
-    configs: [{ value: "1" }, { value: "[redacted]" }],
-    salt: "[redacted]",
-    saltedPassword: "[redacted]",
-  });
+  audit.recordChange(alice, "Alter", request);
+  expect(lines[2]).toMatchObject({ part: "3/3", result: "OK" });
+  expect(JSON.parse(lines.map((line) => line["request"]).join(""))).toMatchObject([
+    {
+      configs: [{ value: "1" }, { value: "[redacted]" }],
+      salt: "[redacted]",
+      saltedPassword: "[redacted]",
+    },
+  ]);
 });
 
 test("audit: dry runs, empty requests and denied requests are not changes", () => {
   const { lines, audit } = setUp();
   audit.recordChange(alice, "CreateTopics", { validateOnly: true });
-  audit.recordChange(alice, "CreateTopics", {}, { topics: [{ errorCode: 29 }] });
+  audit.recordChange(alice, "DeleteTopics", {}, deletions(["t", 29]));
   audit.recordChange(alice, "RestoreCluster", { dryRun: true });
-  audit.recordChange(alice, "CreateTopics", {}, { topics: [] });
+  audit.recordChange(alice, "DeleteTopics", {}, deletions());
+  audit.recordChange(alice, "AlterNode", {}, { code: 31 });
+  // Version 0 has no top-level error, so the field has its default.
+  const replicaElectionResults = [{ topic: "t", partitionResult: [{ errorCode: 31 }] }];
+  audit.recordChange(alice, "ElectLeaders", {}, { errorCode: 0, replicaElectionResults });
   expect(lines).toEqual([]);
 });
 
-test("audit: a huge request is truncated", () => {
+test("audit: padding takes one line, and hides neither a change nor one that timed out", () => {
   const { lines, audit } = setUp();
-  audit.recordChange(alice, "DeleteTopics", new Array(3000).fill("x".repeat(30_000)));
-  expect(lines.length).toBeLessThan(1000);
-  expect(lines.at(-1)?.["request"]).toEndWith('"..."]');
-});
-
-test("audit: a flood of invalid requests does not hide a change", () => {
-  const { lines, audit } = setUp();
-  for (let i = 0; i < 8; i += 1)
-    audit.recordChange(alice, "CreateTopics", ["x".repeat(1_900_000)], { errorCode: 42 });
-  audit.recordChange(alice, "DeleteTopics", {}, { errorCode: 0 });
-  expect(lines.slice(-2)).toMatchObject([
-    { event: "admin-change-failed" },
-    { event: "admin-change", api: "DeleteTopics" },
+  const padding = new Array(3000).fill(["x".repeat(30_000), 3]);
+  audit.recordChange(alice, "DeleteTopics", {}, deletions(...padding, ["done", 0], ["late", 7]));
+  expect(lines).toMatchObject([
+    { event: "admin-change-failed", result: "UNKNOWN_TOPIC_OR_PARTITION" },
+    { event: "admin-change", result: "OK", request: '[{"name":"done"}]' },
+    { event: "admin-change", result: "REQUEST_TIMED_OUT", request: '[{"name":"late"}]' },
   ]);
 });
 
-test("audit: members' commits are not resets, and a series of commits is recorded once", () => {
+test("audit: every change of a flood is recorded, and none is split between lines", () => {
+  const { lines, audit } = setUp();
+  const names = Array.from({ length: 20_000 }, (_, i) => `topic-${i}`);
+  for (const name of names) audit.recordChange(alice, "DeleteTopics", {}, deletions([name, 0]));
+  audit.recordChange(alice, "DeleteTopics", {}, deletions(...names.map((name) => [name, 0] as const)));
+  const recorded = lines.flatMap((line) => JSON.parse(String(line["request"])));
+  expect(recorded.map(({ name }) => name)).toEqual([...names, ...names]);
+  expect(lines.length).toBeLessThan(names.length + 300);
+});
+
+test("audit: every admin API that takes a list of changes is recorded change by change", () => {
+  const audited = Object.entries(apiRules).filter(([api, rule]) => api in apis && rule.isAudited);
+  expect(audited.map(([api]) => api).filter((api) => !hasSplitter(api))).toEqual([
+    "UnregisterBroker",
+    "ShutdownNode",
+  ]);
+});
+
+test("audit: members' commits are not resets, a series is recorded once, and a flood hides no group", () => {
   const { lines, audit } = setUp();
   const commit = (
     connection: number,
@@ -83,9 +107,10 @@ test("audit: members' commits are not resets, and a series of commits is recorde
     generationIdOrMemberEpoch: number,
     errorCode = 0,
   ) => {
+    const topics = [{ name: "t", partitions: [{ errorCode }] }];
     audit.recordCommit(
-      { ...alice, connection, request: { groupId, generationIdOrMemberEpoch } },
-      { errorCode },
+      { ...alice, connection, request: { groupId, generationIdOrMemberEpoch, topics } },
+      { topics },
     );
     return lines.splice(0).length;
   };
@@ -93,4 +118,6 @@ test("audit: members' commits are not resets, and a series of commits is recorde
   expect([commit(1, "a", -1), commit(1, "a", -1), commit(1, "b", -1), commit(2, "a", -1)]).toEqual([
     1, 0, 1, 1,
   ]);
+  for (let connection = 3; connection < 1000; connection += 1) commit(connection, "a", -1);
+  expect([commit(1000, "a", -1), commit(1000, "c", -1)]).toEqual([0, 1]);
 });

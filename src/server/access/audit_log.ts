@@ -1,14 +1,15 @@
 // The audit log: failed logins, denials and admin changes, as lines of the node's log with
-// `logger=audit`. Each event type has a rate limit per source and one per node, so a flood of one
-// type, or from one source, does not hide the rest. Suppressed events are counted and reported.
+// `logger=audit`. A committed change is always recorded (ADR 80). Every other event type has a rate
+// limit per source and one per node. Suppressed events are counted and reported.
 
-import type { OffsetCommitRequest } from "../../../proto/kafka/08_offset_commit.ts";
+import type { OffsetCommitRequest, OffsetCommitResponse } from "../../../proto/kafka/08_offset_commit.ts";
 import { denialCodes } from "../../contracts/access/acls.ts";
 import { ErrorCode } from "../../base/error_code.ts";
+import { aclNameCharsMax } from "../../base/limits.ts";
 import { loggerNames } from "../../contracts/operations/loggers.ts";
 import type { AuditEvent, Call, Caller } from "../../contracts/host/node_contract.ts";
 import { brokerConfigByName, ConfigResource, specsOf } from "../../core/metadata/metadata.ts";
-import { apis } from "../../wire/apis.ts";
+import { changesOf } from "./audit_changes.ts";
 import { RateLimiter } from "./quotas/rate_limiter.ts";
 import type { Fields, Log } from "../observability/log.ts";
 
@@ -16,29 +17,28 @@ import type { Fields, Log } from "../observability/log.ts";
 const rates = {
   "authentication-failed": { source: 1, node: 50 },
   "authorization-denied": { source: 2, node: 50 },
-  "admin-change": { source: 200, node: 500 },
-  // These need few or no permissions, so they must not use up the limit of real changes.
   "admin-change-failed": { source: 2, node: 50 },
   "offsets-reset": { source: 20, node: 50 },
 } as const;
 const burstMs = 30_000;
 const summaryIntervalMs = 10_000;
 const fieldCharsMax = 2048;
-/** Holds 10,000 ACLs. Any user can send a request of 100 MiB, which JSON may expand sixfold. */
-const requestCharsMax = 2_000_000;
+/** Holds the longest name of a topic, user or ACL. */
+const stringCharsMax = aclNameCharsMax;
+const denials: ReadonlySet<number> = new Set(Object.values(denialCodes));
 /** Commits that follow each other within this time come from a running consumer. */
 const commitIntervalMsMax = 60_000;
 const committersMax = 100_000;
 
 export class AuditLog {
   /** By event type, including suppressed events. */
-  readonly counts = new Map<string, number>(Object.keys(rates).map((event) => [event, 0]));
+  readonly counts = new Map<string, number>(["admin-change", ...Object.keys(rates)].map((event) => [event, 0]));
   suppressedCount = 0;
   readonly #log: Log;
   readonly #limiter: RateLimiter;
   readonly #unreported = new Map<AuditEvent, number>();
   readonly #now: () => number;
-  /** When a client outside a group last committed, by a hash of its connection and the group. */
+  /** When a connection, or a principal, last committed for a group without being a member. */
   readonly #committedAt = new Map<number | bigint, number>();
 
   constructor(log: Log, now = () => performance.now()) {
@@ -47,14 +47,23 @@ export class AuditLog {
     this.#limiter = new RateLimiter(burstMs, now);
   }
 
-  record(event: AuditEvent, { principal, clientAddress }: Caller, fields: Fields): void {
-    this.counts.set(event, (this.counts.get(event) ?? 0) + 1);
+  record(event: AuditEvent, caller: Caller, fields: Fields): void {
+    if (this.#admit(event, caller)) this.#write(event, caller, fields);
+    else this.#suppress(event);
+  }
+
+  #admit(event: AuditEvent, { principal, clientAddress }: Caller): boolean {
+    if (event === "admin-change") return true;
     // A client that has not logged in can claim a new name each time.
     const source = `${event} ${clientAddress} ${event === "authentication-failed" ? "" : principal}`;
-    if (this.#limiter.delayMs(source) > 0 || this.#limiter.delayMs(event) > 0)
-      return this.#suppress(event);
+    if (this.#limiter.delayMs(source) > 0 || this.#limiter.delayMs(event) > 0) return false;
     this.#limiter.charge(source, 1, rates[event].source);
     this.#limiter.charge(event, 1, rates[event].node);
+    return true;
+  }
+
+  #write(event: AuditEvent, { principal, clientAddress }: Caller, fields: Fields): void {
+    this.counts.set(event, (this.counts.get(event) ?? 0) + 1);
     const entries = Object.entries<string | number>({
       logger: "audit",
       principal,
@@ -73,24 +82,19 @@ export class AuditLog {
   }
 
   /**
-   * Records an admin request without its secrets, and the error codes in its response. A long request
-   * takes several lines. Dry runs, empty requests and entirely denied ones are left out.
+   * Records the changes of an admin request, without secrets. Those that failed share one truncated
+   * line per error. Dry runs and denied changes are left out.
    */
-  recordChange(caller: Caller, api: string, request: unknown, response: unknown = null): void {
+  recordChange(caller: Caller, api: string, request: unknown, response: unknown = {}): void {
     if (isObject(request) && (request["validateOnly"] ?? request["dryRun"]) === true) return;
-    const codes = collectCodes(response, new Set());
-    if (codes.size > 0 && codes.isSubsetOf(new Set(Object.values(denialCodes)))) return;
-    if (codes.size === 0 && response !== null && api in apis) return;
-    // A change that timed out may still take effect.
-    const hasFailed =
-      codes.size > 0 && !codes.has(ErrorCode.NONE) && !codes.has(ErrorCode.REQUEST_TIMED_OUT);
-    this.#recordRequest(
-      hasFailed ? "admin-change-failed" : "admin-change",
-      caller,
-      api,
-      request,
-      codes,
-    );
+    for (const [code, changes] of changesByResult(api, request, response)) {
+      const fields = { api, result: resultOf(code) };
+      // A change that timed out may still take effect.
+      if (code === ErrorCode.NONE || code === ErrorCode.REQUEST_TIMED_OUT)
+        for (const line of linesOf(changes)) this.record("admin-change", caller, { ...fields, ...line });
+      else if (!denials.has(code))
+        this.record("admin-change-failed", caller, { ...fields, request: summarize(changes) });
+    }
   }
 
   /**
@@ -98,36 +102,26 @@ export class AuditLog {
    * assigns its own partitions sends the same request, so only the first of a series is recorded.
    */
   recordCommit(call: Caller & Pick<Call, "connection" | "request">, response: unknown): void {
-    const { groupId, generationIdOrMemberEpoch, topics } = call.request as OffsetCommitRequest; // proof: the caller checked the API key
+    const { groupId, generationIdOrMemberEpoch } = call.request as OffsetCommitRequest; // proof: the caller checked the API key
     if (generationIdOrMemberEpoch >= 0) return;
-    const codes = collectCodes(response, new Set());
-    if (!codes.has(ErrorCode.NONE)) return;
-    const key = Bun.hash(`${call.connection} ${groupId}`);
+    const isCommitted = ({ partitions }: OffsetCommitResponse["topics"][number]): boolean =>
+      partitions.some(({ errorCode }) => errorCode === ErrorCode.NONE);
+    if (!(response as OffsetCommitResponse).topics.some(isCommitted)) return; // proof: as above
+    if (!this.#startsSeries(`${call.connection} ${groupId}`)) return;
+    // No flood hides that a principal has begun to reset the offsets of a group.
+    const isFirst = this.#startsSeries(`${call.principal} ${groupId}`);
+    if (!isFirst && !this.#admit("offsets-reset", call)) return this.#suppress("offsets-reset");
+    const changes = changesByResult("OffsetCommit", call.request, response).get(ErrorCode.NONE);
+    for (const line of linesOf(changes ?? []))
+      this.#write("offsets-reset", call, { api: "OffsetCommit", result: "OK", ...line });
+  }
+
+  #startsSeries(committer: string): boolean {
+    const key = Bun.hash(committer);
     const elapsedMs = this.#now() - (this.#committedAt.get(key) ?? -Infinity);
     if (this.#committedAt.size >= committersMax) this.#committedAt.clear();
     this.#committedAt.set(key, this.#now());
-    if (elapsedMs > commitIntervalMsMax)
-      this.#recordRequest("offsets-reset", call, "OffsetCommit", { groupId, topics }, codes);
-  }
-
-  #recordRequest(
-    event: AuditEvent,
-    caller: Caller,
-    api: string,
-    request: unknown,
-    codes: ReadonlySet<unknown>,
-  ): void {
-    const results = Object.entries(ErrorCode).filter(([, code]) => codes.has(code));
-    const result = results.map(([name]) => (name === "NONE" ? "OK" : name)).join(",") || "OK";
-    const text = serialize(request);
-    const parts = Math.ceil(text.length / fieldCharsMax);
-    for (let i = 0; i < parts; i += 1)
-      this.record(event, caller, {
-        api,
-        result,
-        ...(parts > 1 && { part: `${i + 1}/${parts}` }),
-        request: text.slice(i * fieldCharsMax, (i + 1) * fieldCharsMax),
-      });
+    return elapsedMs > commitIntervalMsMax;
   }
 
   /** Logs how many events were suppressed since the last report. */
@@ -141,28 +135,61 @@ export class AuditLog {
     if (this.#unreported.size === 0)
       setTimeout(() => this.reportSuppressed(), summaryIntervalMs).unref();
     this.#unreported.set(event, (this.#unreported.get(event) ?? 0) + 1);
+    this.counts.set(event, (this.counts.get(event) ?? 0) + 1);
     this.suppressedCount += 1;
   }
 }
 
-function serialize(request: unknown): string {
-  let remaining = requestCharsMax;
-  return JSON.stringify(request, (key, value: unknown) => {
+function changesByResult(api: string, request: unknown, response: unknown): Map<number, unknown[]> {
+  const byCode = Map.groupBy(changesOf(api, request, response), ([, code]) => code);
+  return new Map(Array.from(byCode, ([code, all]) => [code, all.map(([change]) => change)]));
+}
+
+function resultOf(code: number): string {
+  if (code === ErrorCode.NONE) return "OK";
+  return Object.entries(ErrorCode).find(([, each]) => each === code)?.[0] ?? String(code);
+}
+
+/** Each line is a JSON array of whole changes. Only a change that exceeds a line is split. */
+function* linesOf(changes: readonly unknown[]): Iterable<Fields> {
+  let line = "";
+  for (const text of changes.values().map((change) => serialize(change))) {
+    if (line !== "" && line.length + text.length + 2 > fieldCharsMax) {
+      yield* partsOf(`${line}]`);
+      line = "";
+    }
+    line += `${line === "" ? "[" : ","}${text}`;
+  }
+  if (line !== "") yield* partsOf(`${line}]`);
+}
+
+function* partsOf(text: string): Iterable<Fields> {
+  const parts = Math.ceil(text.length / fieldCharsMax);
+  for (let i = 0; i < parts; i += 1)
+    yield {
+      ...(parts > 1 && { part: `${i + 1}/${parts}` }),
+      request: text.slice(i * fieldCharsMax, (i + 1) * fieldCharsMax),
+    };
+}
+
+/** About one line. A request that fails needs no permission, and may have 100 MiB. */
+function summarize(changes: readonly unknown[]): string {
+  return serialize(changes, fieldCharsMax);
+}
+
+function serialize(change: unknown, charsMax = Infinity): string {
+  let remaining = charsMax;
+  return JSON.stringify(change, (key, value: unknown) => {
+    if (remaining < 0) return undefined;
     remaining -= key.length + (typeof value === "string" ? value.length : 1);
-    return remaining < 0 ? "..." : redact(value);
+    if (Array.isArray(value) && value.length > charsMax) return value.slice(0, charsMax);
+    if (typeof value !== "string") return redact(value);
+    return value.length > stringCharsMax ? `${value.slice(0, stringCharsMax)}...` : value;
   });
 }
 
 function isObject(value: unknown): value is Record<string, unknown> {
   return typeof value === "object" && value !== null;
-}
-
-function collectCodes(value: unknown, codes: Set<unknown>): Set<unknown> {
-  if (!isObject(value)) return codes;
-  const code = value["errorCode"] ?? value["code"];
-  if (code !== undefined) codes.add(code);
-  for (const child of Object.values(value)) collectCodes(child, codes);
-  return codes;
 }
 
 const publicConfigs: ReadonlySet<unknown> = new Set(

@@ -62,6 +62,14 @@ export function describeCertificate(cert: string): { names: string; until: strin
   return { names: subjectAltName ?? subject, until: new Date(validTo).toISOString() };
 }
 
+/** Returns why clients would reject the certificate at this Unix time, or null. */
+export function validityProblem(cert: string, now: number): string | null {
+  const { X509Certificate } = process.getBuiltinModule("node:crypto");
+  const { validFromDate: from, validToDate: to } = new X509Certificate(cert);
+  if (now < from.getTime()) return `is not valid before ${from.toISOString()}`;
+  return now > to.getTime() ? `expired at ${to.toISOString()}` : null;
+}
+
 /** TLS options for Bun and Node listeners. */
 export interface ServerTls {
   readonly cert: string;

@@ -2,6 +2,8 @@
 // are logged, so the operator knows which values are in effect.
 
 import { type Config, listenerLimits, replacedKafkaConfigs } from "./config.ts";
+import { validityProblem } from "./certificates.ts";
+import { ConfigError } from "./config_error.ts";
 import { keyByPath, valueAt } from "./config_keys.ts";
 
 export interface ReloadPlan {
@@ -15,7 +17,15 @@ export interface ReloadPlan {
   readonly texts: ReadonlyMap<string, string | null>;
 }
 
-export function planReload(before: Config, after: Config): ReloadPlan {
+/** @throws ConfigError if a certificate would be replaced by one that is not valid now. */
+export function planReload(before: Config, after: Config, now = Date.now()): ReloadPlan {
+  for (const [use, old, next] of [
+    ["client", before.certificates, after.certificates],
+    ["peer", before.peerCredentials.tls, after.peerCredentials.tls],
+  ] as const) {
+    const problem = next === null || next.cert === old?.cert ? null : validityProblem(next.cert, now);
+    if (problem !== null) throw new ConfigError(`security.tls: the new ${use} certificate ${problem}`);
+  }
   const applied: string[] = [];
   const deferred: string[] = [];
   for (const [path, { reloadable }] of keyByPath) {

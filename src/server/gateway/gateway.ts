@@ -9,6 +9,7 @@ import type { Caller } from "../../contracts/host/node_contract.ts";
 import type { Topic, Authorizer } from "../../core/metadata/metadata.ts";
 import type { Host } from "../host/host.ts";
 import type { AuditLog } from "../access/audit_log.ts";
+import { isResponseWithheld } from "../access/auth/identity.ts";
 import type { Log } from "../observability/log.ts";
 import type { ClientQuotas } from "../access/quotas/client_quotas.ts";
 import type { Dispatcher } from "../requests/dispatcher.ts";
@@ -68,10 +69,14 @@ export class Gateway {
       groupSlot: (groupId: string) => groups.slotOf(groupId),
       transactionSlot: (id: string) => transactions.slotOf(id),
     };
-    this.#router = new Router(topology, (node, request) => {
-      if (this.#isStopped) return Promise.resolve({ kind: "canceled" });
+    // Every attempt of every HTTP and RPC request passes here, so this is where logins are checked.
+    this.#router = new Router(topology, async (node, request) => {
+      const { identity } = request.caller;
+      if (this.#isStopped) return { kind: "canceled" };
+      if (identity?.isValid() === false) return { kind: "revoked" };
       const isLocal = node === self || peers === null;
-      return isLocal ? dispatcher.submit(request) : peers.send(node, request);
+      const result = await (isLocal ? dispatcher.submit(request) : peers.send(node, request));
+      return isResponseWithheld(identity, request.api) ? { kind: "revoked" } : result;
     });
   }
 

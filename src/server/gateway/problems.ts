@@ -261,3 +261,10 @@ export function busy(): Problem {
     retryable: true,
   });
 }
+
+export function loginEnded(): Problem {
+  return new Problem(
+    "unauthenticated",
+    "the token has expired or the user was deleted. Reconnect with valid credentials.",
+  );
+}

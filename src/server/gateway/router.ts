@@ -12,7 +12,7 @@ import type {
   RequestResult,
   ResponseBody,
 } from "../requests/request.ts";
-import { busy, Problem, problemOf, shuttingDown, unknownOutcome } from "./problems.ts";
+import { busy, loginEnded, Problem, problemOf, shuttingDown, unknownOutcome } from "./problems.ts";
 import type { ProduceQueue } from "./produce_queue.ts";
 import { hasFetchResult, routes, type Topology } from "./routing.ts";
 
@@ -160,6 +160,7 @@ function unwrap<N extends RequestName>(
 
 function failureProblem(request: ApiRequest, node: NodeId, reason: FailureReason): Problem {
   if (reason === "canceled") return shuttingDown();
+  if (reason === "revoked") return loginEnded();
   if (reason === "busy") return busy();
   if (reason === "too-large") {
     const detail = `the ${request.api} request or its response is too large. Use smaller requests.`;

@@ -55,7 +55,7 @@ const produceTimeoutMs = 30_000;
 export class Session implements Endpoint {
   readonly timeoutMs = 30_000;
   readonly gateway: Gateway;
-  caller: Caller;
+  caller: ApiRequest["caller"];
   readonly throttle: SessionThrottle;
   readonly identity: Identity;
   /** What the session holds is charged to its principal, or to its address. */
@@ -75,7 +75,7 @@ export class Session implements Endpoint {
   ) {
     this.identity = identity;
     this.gateway = gateway;
-    this.caller = { principal, clientAddress: unmapAddress(clientAddress) };
+    this.caller = { principal, clientAddress: unmapAddress(clientAddress), identity };
     this.throttle = new SessionThrottle(gateway.quotas, this.caller);
     this.owner = ownerOf(this.caller);
   }
@@ -210,17 +210,7 @@ export class Session implements Endpoint {
       router.longPoll(validate(request)),
     );
     this.throttle.charge("consumer_byte_rate", recordBytesOf(response.responses));
-    this.#requireValidIdentity();
     return response;
-  }
-
-  /** A stream can outlive its token or its user. */
-  #requireValidIdentity(): void {
-    if (this.identity.isValid()) return;
-    throw new Problem(
-      "unauthenticated",
-      "the token has expired or the user was deleted. Reconnect with valid credentials.",
-    );
   }
 
   /**
@@ -234,7 +224,6 @@ export class Session implements Endpoint {
     acks: number,
     expectedEnd: Offset | None = none,
   ): Promise<AppendResult> {
-    this.#requireValidIdentity();
     const queue = this.#queues.get(topic.slots[index]) ?? new ProduceQueue();
     this.#queues.set(topic.slots[index], queue);
     const { topics } = await this.gateway.admit(this.owner, batch.byteLength, (router) => {

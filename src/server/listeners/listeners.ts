@@ -42,7 +42,7 @@ export class Listeners {
       users: host.node.broker.image.users,
       sessionSecret: config.peerCredentials.secrets[0] ?? diskId,
       oidc: config.oidc,
-      decoySecret: config.peerCredentials.secrets[0] ?? diskId,
+      decoySecret: () => lowestNode(host)?.memberId ?? diskId,
       log,
       onLogin: (attempt, login) => this.#recordLogin(attempt, login),
     });
@@ -214,6 +214,11 @@ export class Listeners {
     for (const each of this.#apiListeners) each.closeAll();
     this.#metrics?.stop();
   }
+}
+
+/** Its disk ID is random, the same on all nodes, and shown only to callers that may list the users. */
+function lowestNode(host: Host) {
+  return [...host.node.broker.image.nodes()].sort((a, b) => a.node - b.node)[0];
 }
 
 function limitsOf({ kafka, memory }: Config): KafkaLimits {

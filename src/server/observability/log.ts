@@ -28,6 +28,8 @@ export interface NodeLog extends Log {
 const flushTimeoutMs = 100;
 /** While the destination is stalled, lines beyond this are dropped. */
 const unwrittenBytesMax = 16 * 1024 * 1024;
+/** Committed changes may use more, so that other lines cannot crowd them out of the audit log. */
+const unwrittenChangeBytesMax = 4 * unwrittenBytesMax;
 
 /** The destination of log lines. */
 export interface Sink {
@@ -48,14 +50,28 @@ export function prettyLine(json: string, color: boolean): string {
   const clock = time.slice("2026-01-01T".length, -1);
   const rest = Object.entries(fields).map(([name, value]) => {
     const text = String(value);
-    return ` ${paint(90, `${name}=`)}${/[\s"\p{Cc}]/u.test(text) || text === "" ? JSON.stringify(text) : text}`;
+    return ` ${paint(90, `${name}=`)}${/[\s"\p{Cc}]/u.test(text) || text === "" ? quote(text) : text}`;
   });
   return `${paint(90, clock)} ${paint(colors[level] ?? 0, level.padEnd(5))} ${event}${rest.join("")}\n`;
 }
 
+/** JSON leaves DEL and the C1 controls unescaped, and terminals interpret them. */
+function quote(text: string): string {
+  return JSON.stringify(text).replace(/\p{Cc}/gu, (each) => `\\u00${each.charCodeAt(0).toString(16)}`);
+}
+
 function standardError(): Sink {
-  if (!process.stderr.isTTY)
-    return pino.destination({ dest: 2, sync: false, maxLength: unwrittenBytesMax });
+  if (!process.stderr.isTTY) {
+    const stream = pino.destination({ dest: 2, sync: false });
+    return {
+      write(line) {
+        const isChange = line.endsWith('"event":"admin-change"}\n');
+        Object.assign(stream, { maxLength: isChange ? unwrittenChangeBytesMax : unwrittenBytesMax });
+        stream.write(line);
+      },
+      once: (event, drained) => stream.once(event, drained),
+    };
+  }
   const color = (process.env["NO_COLOR"] ?? "") === "";
   return { write: (line) => void process.stderr.write(prettyLine(line, color)) };
 }

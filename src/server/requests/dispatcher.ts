@@ -137,6 +137,7 @@ export class Dispatcher implements ClientConnection, RequestHandler {
       request: body,
       expectedEnd: request.expectedEnd ?? none,
       atMostOnce: request.atMostOnce ?? false,
+      allowsKeyedProducers: true,
       receivedMs: performance.now(),
     });
     this.#host.flush();

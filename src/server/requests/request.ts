@@ -5,6 +5,7 @@ import type { None, Offset } from "../../base/ids.ts";
 import type { Caller } from "../../contracts/host/node_contract.ts";
 import type { GatewayApis } from "../../core/node/node.ts";
 import { type ApiName, apis } from "../../wire/apis.ts";
+import type { Identity } from "../access/auth/identity.ts";
 
 type Apis = GatewayApis & {
   [N in ApiName]: { request: RequestOf<(typeof apis)[N]>; response: ResponseOf<(typeof apis)[N]> };
@@ -21,7 +22,7 @@ export interface ApiRequest<N extends RequestName = RequestName> {
   readonly api: N;
   /** Byte arrays in the body must not change until the request completes. */
   readonly body: RequestBody<N>;
-  readonly caller: Caller;
+  readonly caller: Caller & { readonly identity?: Identity };
   /** Default: the newest version of the API. */
   readonly version?: number;
   /** Cancels the request and releases a parked Fetch. A Produce cannot be canceled. */
@@ -43,8 +44,9 @@ export function isKafkaApi(name: string): name is ApiName {
  * - `lost`: possibly executed; the response did not arrive.
  * - `too-large`: the request or its response exceeds a size limit.
  * - `canceled`: the caller's signal fired.
+ * - `revoked`: the caller's login has ended. A write was not executed. Never sent to a peer.
  */
-export const failureReasons = ["unreachable", "busy", "lost", "too-large", "canceled"] as const;
+export const failureReasons = ["unreachable", "busy", "lost", "too-large", "canceled", "revoked"] as const;
 export type FailureReason = (typeof failureReasons)[number];
 
 export type RequestResult<N extends RequestName = RequestName> =

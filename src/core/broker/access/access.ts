@@ -13,6 +13,7 @@ import type { Call, Caller } from "../../../contracts/host/node_contract.ts";
 import { codeOf } from "../../../wire/acls.ts";
 import { apiOf } from "../../../wire/apis.ts";
 import { defaultOf, isPresent, membersOf } from "../../../wire/layout.ts";
+import { needsOwnAcl } from "../../metadata/metadata.ts";
 import type { Environment } from "../../partition/partition.ts";
 
 export interface ApiError {
@@ -104,9 +105,8 @@ export class Access {
   ): boolean {
     const { authorizer } = this.#host.image;
     if (authorizer.isAllowed(call, operation, type, name)) return true;
-    return (
-      orCluster !== undefined && authorizer.isAllowed(call, orCluster, "Cluster", clusterResource)
-    );
+    if (orCluster === undefined || needsOwnAcl(operation, type, name)) return false;
+    return authorizer.isAllowed(call, orCluster, "Cluster", clusterResource);
   }
 
   /** Records a denial in the audit log. */

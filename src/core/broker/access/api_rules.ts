@@ -173,3 +173,8 @@ export const apiRules: Rules = {
   SetReplicationFactor: alterCluster,
   ElectUnclean: alterCluster,
 };
+
+/** Whether the API writes records or makes an admin change. */
+export function isWrite(api: string): boolean {
+  return api === "Produce" || apiRules[api as keyof Rules].isAudited === true; // proof: every API has a rule
+}

@@ -53,6 +53,8 @@ class StalledSlots {
 }
 
 export class NodeHealth {
+  /** Unix ms. */
+  certificatesExpireAt = Infinity;
   readonly #host: Host;
   #sampledAt = 0;
   /** The progress of repair, and for how many samples it has not changed. */
@@ -174,6 +176,13 @@ export class NodeHealth {
         "unavailable",
         "no active controller: topics cannot be changed and partitions cannot fail over",
         "start a majority of the nodes, or restore the network between them: the other nodes must also be able to connect to this node's peer ports; pyralog doctor shows which are reachable",
+      );
+    if (this.#host.wall > this.certificatesExpireAt)
+      yield reason(
+        "certificate-expired",
+        "unavailable",
+        "a TLS certificate has expired, so new connections fail",
+        "replace the certificate file and send SIGHUP",
       );
     const freeSpace = "delete topics or records, reduce retention, or add disk space";
     // An impaired node has handed over every partition that can do without its disk.

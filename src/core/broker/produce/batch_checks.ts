@@ -13,6 +13,7 @@ import type { Topic } from "../../metadata/metadata.ts";
 import { validateRecords } from "../../../wire/record_validation.ts";
 import type { Broker } from "../broker.ts";
 import { type PartitionResult, type PendingProduce, reject } from "./pending_produce.ts";
+import { keyedProducerIdMin, reservedProducerIdMessage } from "../../../base/ids.ts";
 
 /** The first version that allows zstd (KIP-110). */
 const zstdSince = 7;
@@ -130,6 +131,8 @@ export function validateBatch(
   ) {
     return fail(result, invalid, "a batch with a producer id needs a base sequence");
   }
+  const isKeyed = f64At(summaries, at + BatchSummary.producerId) >= keyedProducerIdMin;
+  if (isKeyed && !pending.allowsKeyedProducers) return fail(result, invalid, reservedProducerIdMessage);
   const outcome = pending.validationResults?.get(at);
   const rejection =
     outcome === undefined

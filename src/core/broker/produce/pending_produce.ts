@@ -65,6 +65,9 @@ export class PendingProduce implements Expiring {
   get validationResults(): Call["validationResults"] {
     return this.#call.validationResults;
   }
+  get allowsKeyedProducers(): boolean {
+    return this.#call.allowsKeyedProducers === true;
+  }
   get version(): number {
     return this.#call.version;
   }

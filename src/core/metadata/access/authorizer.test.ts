@@ -114,7 +114,7 @@ test("authorizer: the number of ACLs is limited per request and per cluster", ()
 
 test("authorizer: only an ACL that names _schemas allows changing it", () => {
   const caller = { principal: "User:alice", clientAddress: "10.1.2.3" };
-  const operations = ["Read", "Write", "Delete", "Alter", "AlterConfigs"] as const;
+  const operations = ["Read", "Create", "Write", "Delete", "Alter", "AlterConfigs"] as const;
   const allowedBy = (...patterns: Partial<Acl>[]) => {
     const authorizer = withAcls(
       ...patterns.map((each): Acl => ({ ...allow, operation: "All", ...each })),

@@ -23,11 +23,16 @@ const implied: Partial<Record<AclOperation, AclOperation>> = {
 
 /** On `_schemas` these bypass the registry's checks, so only an ACL that names it allows them. */
 const modifications: ReadonlySet<AclOperation> = new Set([
+  "Create",
   "Write",
   "Delete",
   "Alter",
   "AlterConfigs",
 ]);
+
+export function needsOwnAcl(operation: AclOperation, type: GuardedType, name: string): boolean {
+  return name === schemasTopic && type === "Topic" && modifications.has(operation);
+}
 
 export class Authorizer {
   /** If false, everything is allowed. */
@@ -77,15 +82,15 @@ export class Authorizer {
   ): boolean {
     if (!this.isEnabled || this.#superUsers.has(caller.principal)) return true;
     const patterns = this.acls.patternsOf(type, name);
-    const needsOwnAcl = name === schemasTopic && type === "Topic" && modifications.has(operation);
-    if (patterns.length === 0) return this.#allowsUnprotected && !needsOwnAcl;
+    const isReserved = needsOwnAcl(operation, type, name);
+    if (patterns.length === 0) return this.#allowsUnprotected && !isReserved;
     let isAllowed = false;
     for (const pattern of patterns)
       for (const principal of [caller.principal, everyone])
         for (const acl of pattern.get(principal) ?? []) {
           if (!this.#isApplicable(acl, caller, operation)) continue;
           if (acl.permission === "Deny") return false;
-          if (!needsOwnAcl || acl.resourceName === name) isAllowed = true;
+          if (!isReserved || acl.resourceName === name) isAllowed = true;
         }
     return isAllowed;
   }

@@ -40,6 +40,13 @@ export function isInternalTopic(name: string): boolean {
 /** The schema registry's log. As in Confluent Platform, clients can create, read and write it. */
 export const schemasTopic = "_schemas";
 
+/** The topic of the brokers or the registry that could no longer be created if this one existed. */
+export function reservedCollisionOf(name: string): string | undefined {
+  return [...internalTopics, schemasTopic].find(
+    (reserved) => reserved !== name && reserved === collisionKey(name),
+  );
+}
+
 /** When a topic is uploaded although it is not configured as tiered: like any other, or at once. */
 export type Backup = "periodic" | "immediate";
 

@@ -29,6 +29,7 @@ import {
   canCollide,
   collisionKey,
   isInternalTopic,
+  reservedCollisionOf,
   schemasTopic,
   validateTopicName,
 } from "../image/topic_names.ts";
@@ -155,7 +156,7 @@ function validateName(
   }
   const error = validateTopicName(name);
   if (error !== null) return { code: ErrorCode.INVALID_TOPIC_EXCEPTION, message: error };
-  const other = image.collisionOf(name) ?? pending.collisionOf(name);
+  const other = image.collisionOf(name) ?? pending.collisionOf(name) ?? reservedCollisionOf(name);
   if (other !== undefined) {
     const message = `Topic ${name} collides with ${other}: the names differ only in "." and "_"`;
     return { code: ErrorCode.INVALID_TOPIC_EXCEPTION, message };

@@ -23,7 +23,7 @@ function create(issuer = ""): Authenticator {
     users,
     oidc,
     sessionSecret: "t",
-    decoySecret: "s",
+    decoySecret: () => "s",
     log: { warn() {} },
     onLogin() {},
   });

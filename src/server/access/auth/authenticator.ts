@@ -36,8 +36,8 @@ export interface LoginAttempt {
 export interface AuthenticatorOptions {
   readonly users: Pick<ClusterImage["users"], "get" | "incarnationOf">;
   readonly oidc: OidcConfig | null;
-  /** Determines the salts of unknown users, so it should be the same on all nodes. */
-  readonly decoySecret: string;
+  /** Determines the salts of unknown users. A client can test guesses offline, so it must be random. */
+  readonly decoySecret: () => string;
   /** Signs session tokens, so it should be the same on all nodes. */
   readonly sessionSecret: string;
   readonly log: Pick<Log, "warn">;
@@ -77,10 +77,15 @@ export class Authenticator {
     this.#options = options;
   }
 
+  /** The random part keeps a user from testing guesses of the secret against its own token. */
+  get #sessionKey(): string {
+    return `${this.#options.sessionSecret} ${this.#options.decoySecret()}`;
+  }
+
   /** Returns a decoy that matches no password if the user has no such credential. */
   credentialOf(name: string, mechanism: ScramMechanism): ScramCredential {
     const { users, decoySecret } = this.#options;
-    const decoy = decoyCredential(mechanism, name, decoySecret);
+    const decoy = decoyCredential(mechanism, name, decoySecret());
     return users.get(name)?.credentials.find((each) => each.mechanism === mechanism.code) ?? decoy;
   }
 
@@ -150,22 +155,22 @@ export class Authenticator {
 
   /** Returns a token for a user that has proved its password, or null if it no longer exists. */
   startSession(user: string): { token: string; expiresAt: number } | null {
-    const { users, sessionSecret } = this.#options;
+    const { users } = this.#options;
     const [credential] = users.get(user)?.credentials ?? [];
     if (credential === undefined) return null;
     const expiresAt = Date.now() + sessionLifetimeMs;
-    return { token: signSession({ user, expiresAt }, credential, sessionSecret), expiresAt };
+    return { token: signSession({ user, expiresAt }, credential, this.#sessionKey), expiresAt };
   }
 
   checkSession(attempt: LoginAttempt, token: string): Promise<Login> {
     return this.#check(attempt, token, () => {
-      const { users, sessionSecret } = this.#options;
+      const { users } = this.#options;
       const { user, expiresAt } = claimsOf(token);
       const credentialOf = () => users.get(user)?.credentials[0];
       const credential = credentialOf();
       // A decoy takes as long, so the response time does not reveal whether the user exists.
       const decoy = this.credentialOf(user, scramMechanisms[0]);
-      if (!isSignedWith(token, credential ?? decoy, sessionSecret) || credential === undefined)
+      if (!isSignedWith(token, credential ?? decoy, this.#sessionKey) || credential === undefined)
         return Promise.resolve({ kind: "rejected", reason: "the session has ended" });
       const isValid = (): boolean =>
         Date.now() < expiresAt && Bun.deepEquals(credentialOf()?.serverKey, credential.serverKey);

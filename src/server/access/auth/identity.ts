@@ -1,6 +1,7 @@
 // The result of authenticating a client.
 
 import { anonymous } from "../../../contracts/host/node_contract.ts";
+import { isWrite } from "../../../core/node/node.ts";
 
 export interface Identity {
   /** In Kafka's `User:name` form. */
@@ -32,3 +33,11 @@ export interface LoginFailure {
 }
 
 export type Login = { readonly kind: "accepted"; readonly identity: Identity } | LoginFailure;
+
+/**
+ * Whether a response must be withheld because the client's login has ended since the request. The
+ * result of a write reveals nothing, and a client that misses it would repeat the write.
+ */
+export function isResponseWithheld(identity: Identity | null | undefined, api: string): boolean {
+  return identity?.isValid() === false && !isWrite(api);
+}

@@ -35,12 +35,13 @@ export class TokenVerifier {
   async verify(token: string): Promise<VerifiedToken> {
     const { issuer, audience, principalClaim } = this.#config;
     try {
-      const { payload } = await jwtVerify(token, this.#findKey, {
+      const { payload, protectedHeader } = await jwtVerify(token, this.#findKey, {
         issuer,
         audience,
         requiredClaims: ["exp"],
         clockTolerance: clockToleranceSeconds,
       });
+      if (!isAccessToken(protectedHeader.typ, payload["typ"])) return invalid("it is not an access token");
       const user = payload[principalClaim];
       const expiresAt = Math.floor((payload.exp ?? 0) * 1000);
       if (expiresAt <= Date.now()) return invalid("it has expired");
@@ -116,6 +117,15 @@ export class TokenVerifier {
 
 function isTrusted(url: unknown): url is string {
   return typeof url === "string" && isTrustedUrl(url);
+}
+
+/**
+ * An issuer signs its other tokens with the same keys. Most declare their type in the header (RFC 8725,
+ * section 3.11), and Keycloak does so in a claim.
+ */
+function isAccessToken(type: unknown = "JWT", claim: unknown): boolean {
+  const isOther = typeof claim === "string" && /^(id|refresh|offline|logout)$/i.test(claim);
+  return !isOther && typeof type === "string" && /^(application\/)?((at\+)?jwt|jose)$/i.test(type);
 }
 
 class IssuerError extends Error {}

@@ -18,7 +18,7 @@ import type { Stream } from "../gateway.ts";
 import { Poll, UndecodableRecord } from "../poll.ts";
 import { earliest, latest, offsetsAt } from "../positions.ts";
 import { Problem, problemOf, shuttingDown } from "../problems.ts";
-import type { Session } from "../session.ts";
+import { Session } from "../session.ts";
 import { encodeLease, type Lease } from "./lease.ts";
 import { commitOffsets, fetchStableOffsets } from "./requests.ts";
 import { checkResult } from "../../../admin/admin.ts";
@@ -60,7 +60,7 @@ const fetchBytes = 1024 * 1024;
 
 export class LeaseMember implements Stream {
   readonly lastActive = null;
-  /** The first poll's session, for heartbeats. Each poll reads with its own. */
+  /** For heartbeats, which outlast the token of any one poll. Each poll reads with its own session. */
   readonly #session: Session;
   readonly #group: string;
   readonly #topic: Topic;
@@ -77,14 +77,14 @@ export class LeaseMember implements Stream {
   #failure: { readonly error: unknown } | null = null;
 
   constructor(session: Session, group: string, topic: Topic, onEnd: () => void) {
-    this.#session = session;
+    this.#session = new Session(session.gateway, session.caller);
     this.#group = group;
     this.#topic = topic;
     this.#onEnd = onEnd;
     this.#membership = new Membership(
       { group, topics: [topic.name], rebalanceTimeoutMs: 2 * httpLeaseMsMax },
       {
-        send: (request) => session.request("ConsumerGroupHeartbeat", request),
+        send: (request) => this.#session.request("ConsumerGroupHeartbeat", request),
         toError: ({ errorCode, errorMessage }) =>
           problemOf(errorCode, errorMessage ?? `cannot join group "${group}"`),
         canRetry: (error) => error instanceof Problem && error.status === 503,

@@ -2,6 +2,7 @@
 
 import { type Context, type DocumentDecoration, Elysia } from "elysia";
 import type { Gateway } from "../../gateway/gateway.ts";
+import { loginEnded } from "../../gateway/problems.ts";
 import { checkRoute } from "./route_rules.ts";
 import { findSession, sessionOf } from "./authentication.ts";
 import { respond } from "./responses.ts";
@@ -23,7 +24,11 @@ export function routeGroup(
     .mapResponse(({ request, responseValue, set }) => serialize(request, responseValue, set))
     .onTransform(({ session, request, route, params }) =>
       checkRoute(session, request.method, ruleNameOf(route), params),
-    );
+    )
+    // The body may arrive long after the login, and some routes write as the node itself.
+    .onBeforeHandle(({ session }) => {
+      if (!session.identity.isValid()) throw loginEnded();
+    });
 }
 
 /** Leaves everything but a plain JSON value to Elysia. */

@@ -42,6 +42,7 @@ import { descriptorOf } from "../../sockets/descriptor.ts";
 import { type AssemblyPool, FrameDecoder, type FrameSink } from "../../sockets/frame_decoder.ts";
 import { Output } from "./output.ts";
 import type { RequestBudget } from "./request_budget.ts";
+import { isResponseWithheld } from "../../access/auth/identity.ts";
 import type { SaslSession } from "../../access/auth/sasl_session.ts";
 import type { SaslHandshakeRequest } from "../../../../proto/kafka/17_sasl_handshake.ts";
 import type {
@@ -449,6 +450,9 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     if (this.#isClosed) return;
     const api = apiOf(call.apiKey);
     assert(api !== undefined, "the API has a schema");
+    // During a SASL exchange, the client is replacing its login.
+    const identity = this.#sasl?.isExchanging === false ? this.#sasl.identity : null;
+    if (isResponseWithheld(identity, api.name)) return this.close("session expired");
     const isNext = call.order === this.#nextResponse;
     const writer = isNext ? this.#output.writer() : new Writer(1024);
     if (isNext && api.key === fetchKey) writer.holes = [];

@@ -3,6 +3,9 @@
 // the body itself, because JSON values are stored byte for byte and NDJSON is streamed.
 
 import { type Static, Type } from "@sinclair/typebox";
+import { viewOf } from "../../../../base/arrays.ts";
+import { ErrorCode } from "../../../../base/error_code.ts";
+import { keyedProducerIdMin, reservedProducerIdMessage } from "../../../../base/ids.ts";
 import { jsonBytesMax } from "../../../../base/limits.ts";
 import type { Topic } from "../../../../core/metadata/metadata.ts";
 import {
@@ -13,7 +16,7 @@ import {
 } from "../../../gateway/conditions.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { timeOf } from "../../../gateway/positions.ts";
-import { Problem } from "../../../gateway/problems.ts";
+import { Problem, problemOf } from "../../../gateway/problems.ts";
 import {
   type ProduceResults,
   sendRecords,
@@ -22,6 +25,7 @@ import {
 import { partitionOf, type Session } from "../../../gateway/session.ts";
 import { schemaHeaders } from "../../../../contracts/log/schema_frame.ts";
 import { encodeFramed } from "../../../registry/serde.ts";
+import { batchHeaderBytes, batchProducerId } from "../../../../wire/batch.ts";
 import { withBody } from "../body.ts";
 import { Coalescer } from "../ingest/coalescer.ts";
 import { produceNdjson } from "../ingest/ndjson.ts";
@@ -261,6 +265,8 @@ async function produceBatch(
       pointer: "/partition",
     });
   const partition = partitionOf(topic, query.partition);
+  if (body.byteLength >= batchHeaderBytes && batchProducerId(viewOf(body), 0) >= keyedProducerIdMin)
+    throw problemOf(ErrorCode.INVALID_RECORD, reservedProducerIdMessage);
   const append = session.produce(topic, partition, body, acks);
   if (query.acks === "none") {
     append.catch(() => {}); // the client opted out of the result

@@ -173,8 +173,9 @@ export function subjectRoutes(gateway: Gateway) {
             RegistryCode.notPermitted,
             `Importing a GUID requires feature level ${importedGuidLevel}. Run "pyralog cluster upgrade finalize" first.`,
           );
-        const stored = await (await registryOf(session)).register(request);
-        session.audit("RegisterSchema", { subject, version: stored.version, id: stored.id });
+        const stored = await (await registryOf(session)).register(request, ({ version, id }) =>
+          session.audit("RegisterSchema", { subject, version, id }),
+        );
         // Clients cache a schema in this response as theirs, so it is sent only if it adds something.
         const hasContract = stored.metadata !== undefined || stored.ruleSet !== undefined;
         if (hasContract) return viewOf(await formatted(session, stored, query));

@@ -1,0 +1,139 @@
+// Splits an admin request into the changes that succeed or fail independently, and pairs each with
+// its result. The audit log records the committed ones apart from the rest, so invalid entries can
+// neither hide a change nor pass for one.
+
+import type { RequestOf, ResponseOf } from "../../../proto/schema.ts";
+import { ErrorCode } from "../../base/error_code.ts";
+import type { ApiName, apis } from "../../wire/apis.ts";
+
+export type Change = readonly [change: unknown, errorCode: number];
+
+type Splitters = {
+  readonly [N in ApiName]?: (
+    request: RequestOf<(typeof apis)[N]>,
+    response: ResponseOf<(typeof apis)[N]>,
+  ) => readonly Change[];
+};
+
+interface Result {
+  readonly errorCode: number;
+}
+
+/** For a response whose results are in request order. */
+function byIndex(entries: readonly unknown[], results: readonly Result[]): Change[] {
+  return results.map(({ errorCode }, i) => [entries[i], errorCode]);
+}
+
+/** For a response with one result per name. A name that is repeated is never committed. */
+function byName(entries: readonly { name: string }[], results: readonly (Result & { name: string })[]) {
+  const entryOf = new Map(entries.map((entry) => [entry.name, entry]));
+  return results.map(({ name, errorCode }): Change => [entryOf.get(name), errorCode]);
+}
+
+const splitters: Splitters = {
+  CreateTopics: (request, response) => byName(request.topics, response.topics),
+  CreatePartitions: ({ topics }, { results }) => byName(topics, results),
+  DeleteTopics: (_, { responses }) =>
+    responses.map(({ name, topicId, errorCode }) => [{ name, topicId }, errorCode]),
+  DeleteRecords: (_, { topics }) =>
+    topics.flatMap(({ name, partitions }) =>
+      partitions.map(({ errorCode, ...partition }): Change => [{ name, ...partition }, errorCode]),
+    ),
+  CreateAcls: ({ creations }, { results }) => byIndex(creations, results),
+  DeleteAcls: ({ filters }, { filterResults }) =>
+    filterResults.flatMap(({ errorCode, matchingAcls }, i): Change[] =>
+      errorCode === ErrorCode.NONE
+        ? matchingAcls.map(({ errorCode: code, errorMessage: _, ...acl }) => [acl, code])
+        : [[filters[i], errorCode]],
+    ),
+  AlterConfigs: ({ resources }, { responses }) => byIndex(resources, responses),
+  IncrementalAlterConfigs: ({ resources }, { responses }) => byIndex(resources, responses),
+  AlterClientQuotas: (request, response) => byIndex(request.entries, response.entries),
+  AlterUserScramCredentials({ deletions, upsertions }, { results }) {
+    const deleted = Map.groupBy(deletions, ({ name }) => name);
+    const upserted = Map.groupBy(upsertions, ({ name }) => name);
+    return results.map(({ user, errorCode }) => [
+      { deletions: deleted.get(user), upsertions: upserted.get(user) },
+      errorCode,
+    ]);
+  },
+  DeleteGroups: (_, { results }) => results.map(({ groupId, errorCode }) => [{ groupId }, errorCode]),
+  OffsetDelete: ({ groupId }, response) =>
+    response.errorCode === ErrorCode.NONE
+      ? response.topics.flatMap(({ name, partitions }) =>
+          byResult(partitions, (results) => ({
+            groupId,
+            name,
+            partitions: [...new Set(results.map(({ partitionIndex }) => partitionIndex))],
+          })),
+        )
+      : [[{ groupId }, response.errorCode]],
+  OffsetCommit: ({ groupId, topics }, response) =>
+    topics.flatMap(({ name, topicId, partitions }, t) => {
+      const results = partitions.map(({ partitionIndex, committedOffset }, p) => ({
+        partition: { partitionIndex, committedOffset },
+        errorCode: response.topics[t]?.partitions[p]?.errorCode ?? ErrorCode.UNKNOWN_SERVER_ERROR,
+      }));
+      return byResult(results, (each) => ({
+        groupId,
+        ...(name === "" ? { topicId } : { name }),
+        partitions: each.map(({ partition }) => partition),
+      }));
+    }),
+  WriteTxnMarkers: (request, { markers }) =>
+    markers.flatMap(({ producerId, topics }, i) =>
+      topics.flatMap(({ name, partitions }) =>
+        byResult(partitions, (results) => ({
+          producerId,
+          isCommit: request.markers[i]?.transactionResult,
+          name,
+          partitions: results.map(({ partitionIndex }) => partitionIndex),
+        })),
+      ),
+    ),
+  ElectLeaders: ({ electionType }, { replicaElectionResults }) =>
+    replicaElectionResults.flatMap(({ topic, partitionResult }) =>
+      byResult(partitionResult, (results) => ({
+        electionType,
+        topic,
+        partitions: results.map(({ partitionId }) => partitionId),
+      })),
+    ),
+  AlterPartitionReassignments({ topics }, { responses }) {
+    const entriesOf = Map.groupBy(topics, ({ name }) => name);
+    return responses.flatMap(({ name, partitions }) => {
+      const entries = entriesOf.get(name)?.flatMap((topic) => topic.partitions) ?? [];
+      return partitions.map(({ errorCode }, i): Change => [{ name, ...entries[i] }, errorCode]);
+    });
+  },
+  // The other features are fixed, and a request that would change one fails as a whole.
+  UpdateFeatures: ({ featureUpdates }, { errorCode }) =>
+    featureUpdates.filter(({ maxVersionLevel }) => maxVersionLevel > 0).map((each) => [each, errorCode]),
+};
+
+/** One change for each error code among a topic's partitions. */
+function byResult<R extends Result>(results: readonly R[], changeOf: (results: R[]) => unknown) {
+  return Array.from(
+    Map.groupBy(results, ({ errorCode }) => errorCode),
+    ([errorCode, each]): Change => [changeOf(each), errorCode],
+  );
+}
+
+export function hasSplitter(api: string): boolean {
+  return api in splitters;
+}
+
+/** The request of any other API is one change, with the result of its response. */
+export function changesOf(api: string, request: unknown, response: unknown): readonly Change[] {
+  const split = splitters[api as ApiName]; // proof: undefined for any other name
+  if (split === undefined) return [[request, codeOf(response)]];
+  return split(request as never, response as never); // proof: the types of this API
+}
+
+/** A gateway API responds with null if there is nothing to change. */
+function codeOf(response: unknown): number {
+  if (typeof response !== "object" || response === null) return ErrorCode.INVALID_REQUEST;
+  if ("result" in response) return codeOf(response.result);
+  const code: unknown = Reflect.get(response, "errorCode") ?? Reflect.get(response, "code");
+  return typeof code === "number" ? code : ErrorCode.NONE;
+}
