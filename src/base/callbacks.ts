@@ -21,6 +21,10 @@ export class Callbacks<T> {
     return this.#lastId;
   }
 
+  get lastId(): number {
+    return this.#lastId;
+  }
+
   /** The id of the request that has been pending longest, or 0. It may have expired. */
   get oldestId(): number {
     return this.#pending.keys().next().value ?? 0;

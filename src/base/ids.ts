@@ -38,7 +38,8 @@ export type TopicId = Branded<string, "TopicId">;
  */
 export const keyedProducerIdMin = 2 ** 52;
 /** A client that chose such an id could block the key of another principal. */
-export const reservedProducerIdMessage = "producer ids from 2^52 on are reserved; get one from InitProducerId";
+export const reservedProducerIdMessage =
+  "producer ids from 2^52 on are reserved; get one from InitProducerId";
 
 /** Kafka's "none" in offset, epoch, node and producer fields. */
 export type None = -1;

@@ -38,8 +38,6 @@ export const fetchBytesMax = 57_671_680;
 export const topicNameMax = 249;
 /** Unexpired idempotent producers per partition. */
 export const producersPerPartitionMax = 400_000;
-/** The same, summed over the partitions that a node leads. Each takes about 250 bytes. */
-export const producersPerNodeMax = 2_000_000;
 /** Batches remembered per producer and partition (Kafka keeps 5). */
 export const batchesPerProducerMax = 5;
 /** New producers per partition whose rejected batch must be retried before their later ones. */
@@ -102,10 +100,6 @@ export const inlineRenderBytesMax = 128 * 1024;
 export const decodedHeadersMax = 100_000;
 /** Groups per `__consumer_offsets` partition. Further groups get a retriable error. */
 export const groupsPerShardMax = 100_000;
-/** Estimated memory for the groups, members and committed offsets that one node coordinates. */
-export const groupMemoryBytesMax = 1024 * 1024 * 1024;
-/** The part of that memory that only existing groups may use, so that they can still rebalance. */
-export const groupMemoryReserveBytes = groupMemoryBytesMax / 8;
 /** Member ids that a group has returned with MEMBER_ID_REQUIRED and that have not joined yet. */
 export const pendingMembersPerGroupMax = 10_000;
 /** Committed offsets that the expiration scan visits per tick. */
@@ -130,6 +124,11 @@ export const sealsPerCommandMax = 100_000;
 export const producerIdBlock = 1000;
 /** Bytes of metadata log after which a snapshot is written. */
 export const snapshotAfterBytes = 16 * 1024 * 1024;
+/**
+ * Small metadata gets a snapshot sooner and retains fewer entries, down to this many bytes. In memory,
+ * an entry takes several times its size.
+ */
+export const metadataLogBytesMin = 128 * 1024;
 /** Metadata that a thread encodes or applies before it attends to other work. */
 export const metadataSliceBytes = 256 * 1024;
 /** Proposals waiting for the metadata log. Further ones are rejected. */
@@ -168,10 +167,6 @@ assert(
   groupMetadataBytesMax + coordinatorBatchBytes < segmentBytesMin / 2,
   "a group's metadata fits in a batch",
 );
-/** Estimated memory for the transactional ids that one node coordinates. Further ids are rejected. */
-export const transactionMemoryBytesMax = 512 * 1024 * 1024;
-/** How far the partitions of ongoing transactions may exceed that, so that existing ids keep working. */
-export const transactionMemoryReserveBytes = transactionMemoryBytesMax / 4;
 /** Estimated memory of one transaction, which also bounds its record: about 250,000 partitions. */
 export const transactionBytesMax = 4 * 1024 * 1024;
 /** Entries in the `record_errors` of one partition. */
@@ -250,8 +245,6 @@ assert(
   "the largest entry fits the uncommitted limit",
 );
 
-/** Cache of committed batches for partitions that this node leads but does not store. */
-export const recentBytesMax = 32 * 1024 * 1024;
 /** Timeout for a timestamp lookup across replicas. */
 export const lookupWaitMsMax = 5_000;
 /** How long a Metadata response waits for a leader's ping response before listing it anyway. */
@@ -298,6 +291,8 @@ export const resendMs = 100;
 export const transferBytesPerMs = 50_000;
 /** Timeout for a read from another node. */
 export const peerRequestMsMax = 5_000;
+/** How long the slot of a deleted partition stays unused after its last I/O. */
+export const slotQuarantineMs = 20_000;
 /** The high watermark is sent separately if no batch has carried it for this long. */
 export const highWatermarkDelayMs = 5;
 /** Retry interval for peer requests and proposals during epoch recovery, repair and epoch bumps. */
@@ -336,8 +331,10 @@ export const repairTailOffsets = 4096;
 
 assert(batchBytesMax <= parkedBytesMax, "the largest batch can be parked");
 
-/** Idempotency keys remembered per partition, apart from Kafka producers. The oldest is evicted. */
+/** Idempotency keys that a partition remembers however old they are, unless memory is short. */
 export const keyedProducersPerPartitionMax = 10_000;
+/** No key is evicted before it has this age. */
+export const idempotencyKeyMsMin = 300_000;
 /** Estimated memory of an HTTP or RPC request and of a stream, apart from their bodies. */
 export const gatewayRequestBytes = 4 * 1024;
 export const streamBytes = 16 * 1024;

@@ -38,14 +38,17 @@ function ignoreErrorEvents(): void {
 export function writeOutput(text: string | Uint8Array, beforeExit?: () => unknown): Promise<void> {
   ignoreErrorEvents();
   const { promise, resolve, reject } = Promise.withResolvers<void>();
-  process.stdout.write(typeof text === "string" ? escapeOutput(text, process.stdout) : text, (error) => {
-    if (!error) return resolve();
-    // The reader closed the pipe, as in `pyralog consume orders | head`.
-    if ("code" in error && error.code === "EPIPE")
-      return void Promise.resolve(beforeExit?.()).then(() => process.exit(0), reject);
-    const next = "free up disk space, or redirect the output elsewhere";
-    reject(new CommandError(CommandExit.failed, `standard output: ${error.message}`, next));
-  });
+  process.stdout.write(
+    typeof text === "string" ? escapeOutput(text, process.stdout) : text,
+    (error) => {
+      if (!error) return resolve();
+      // The reader closed the pipe, as in `pyralog consume orders | head`.
+      if ("code" in error && error.code === "EPIPE")
+        return void Promise.resolve(beforeExit?.()).then(() => process.exit(0), reject);
+      const next = "free up disk space, or redirect the output elsewhere";
+      reject(new CommandError(CommandExit.failed, `standard output: ${error.message}`, next));
+    },
+  );
   return promise;
 }
 
@@ -156,7 +159,9 @@ export class StatusLine {
   draw(text: string): void {
     if (!this.#isEnabled) return;
     const columns = process.stderr.columns || 80;
-    process.stderr.write(`\r\u001b[K${Bun.sliceAnsi(colorize("dim", escapeCell(text)), 0, columns - 1)}`);
+    process.stderr.write(
+      `\r\u001b[K${Bun.sliceAnsi(colorize("dim", escapeCell(text)), 0, columns - 1)}`,
+    );
     this.#visible = true;
   }
 

@@ -125,7 +125,10 @@ export class SchemaRegistry {
 
   /** Returns the subject's version with this schema, and creates it if there is none. */
   /** `onWrite` is called unless the subject has the schema already. */
-  async register(request: SchemaRequest, onWrite?: (stored: SchemaVersion) => void): Promise<SchemaVersion> {
+  async register(
+    request: SchemaRequest,
+    onWrite?: (stored: SchemaVersion) => void,
+  ): Promise<SchemaVersion> {
     checkSubjectName(request.subject);
     const candidate = await this.#parse(await this.current(), request);
     // Serializers register at every start, which need not wait for other writes.

@@ -23,12 +23,10 @@ class JobShard {
   readonly node = start();
   readonly jobs: Job[] = [];
   readonly fixture: ShardFixture;
-  freeBytes = Infinity;
 
   constructor(settings: Partial<GroupSettings> = {}) {
     this.fixture = new ShardFixture({
       cluster: this.node.image,
-      freeBytes: () => this.freeBytes,
       startJob: (job) => void this.jobs.push(job),
       execute: (plan) => this.fixture.run(plan),
       ...settings,
@@ -71,7 +69,7 @@ class JobShard {
 test("consumer jobs: without memory, members keep their sessions, and the group resumes afterward", () => {
   const shard = new JobShard();
   shard.beat(byRegex("t"));
-  shard.freeBytes = 0;
+  shard.fixture.pool.capacity = 0;
   const classic = {
     requiresMemberId: false,
     protocols: [{ name: "range", metadata: subscription }],
@@ -82,7 +80,7 @@ test("consumer jobs: without memory, members keep their sessions, and the group 
   ])
     expect(code).toBe(ErrorCode.COORDINATOR_NOT_AVAILABLE);
   expect([shard.beat(), shard.settle()]).toEqual([0, []]);
-  shard.freeBytes = Infinity;
+  shard.fixture.pool.capacity = 2 ** 40;
   expect(shard.settle()).toEqual(["t"]);
 });
 
@@ -90,9 +88,9 @@ test("consumer jobs: an assignment is not stored if memory ran out while it was 
   const shard = new JobShard();
   create(shard.node, [{ name: "wide", numPartitions: 6000 }]);
   shard.beat({ subscribedTopicNames: ["wide"] });
-  shard.freeBytes = 0;
+  shard.fixture.pool.capacity = 0;
   expect(shard.settle()).toEqual([]);
-  shard.freeBytes = Infinity;
+  shard.fixture.pool.capacity = 2 ** 40;
   expect(shard.settle()).toEqual(["wide"]);
 });
 

@@ -183,6 +183,8 @@ test("health: reports stalled reads, stalled syncs and disk space", () => {
 
 test("health: reports a certificate from its expiry until it is replaced", () => {
   const cluster = new OperatedCluster(1);
+  cluster.createTopic("t", 1);
+  cluster.runUntilIdle();
   const node = cluster.node(1);
   node.node.step({ kind: "certificates", expiresAt: cluster.wall + 1000 }, node);
   expect(cluster.reasons()).toEqual([]);

@@ -4,7 +4,7 @@
 import { describe, expect, test } from "bun:test";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { noTopicId } from "../../src/base/ids.ts";
+import { noTopicId, slot } from "../../src/base/ids.ts";
 import { producerLoadRetryMs, producerLoadsMax } from "../../src/base/limits.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
@@ -326,7 +326,7 @@ describe("batches rejected for lack of space", () => {
 });
 
 test("at a producer limit, new producers are rejected and existing ones are still deduplicated", () => {
-  const limits = { partition: 3, node: 4 };
+  const limits = { partition: 3 };
   const rejected = -ErrorCode.POLICY_VIOLATION;
   let node = withTopic({ "producer.id.expiration.ms": "60000" }, 2);
   for (let restarts = 0; restarts < 2; restarts += 1) {
@@ -339,9 +339,28 @@ test("at a producer limit, new producers are rejected and existing ones are stil
       rejected,
       0,
     ]);
-    expect([5, 6, 5].map((id) => produce(node, batchOf(id, 0), 1))).toEqual([0, rejected, 0]);
   }
   expect(produce(node, batchOf(-1, -1))).toBe(3);
   node.tick(700_000);
   expect(produce(node, batchOf(4, 0))).toBe(4);
+});
+
+test.each([
+  ["have expired", 61_000, 1],
+  ["expire after it", 40_000, 11],
+])("a restart does not revive producers that %s", (_, idleMs, count) => {
+  let node = withTopic({ "producer.id.expiration.ms": "60000" });
+  const wait = (ms: number): void => {
+    for (let waited = 0; waited < ms; waited += 1000) node.tick(1000);
+  };
+  const producers = () => node.node.broker.partitions.producers.tableOf(slot(0));
+  for (let id = 0; id < 10; id += 1) produce(node, batchOf(id, 0));
+  wait(idleMs);
+  // Snapshots are not synced by themselves.
+  produce(node, batchOf(-1, -1));
+  node = node.powerCut();
+  produce(node, batchOf(99, 0));
+  expect(producers().count).toBe(count);
+  wait(30_000);
+  expect(producers().count).toBe(1);
 });

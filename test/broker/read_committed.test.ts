@@ -234,7 +234,7 @@ test("producers: a snapshot keeps open transactions past expiry, and only recent
   const marker = { producerId: 2, producerEpoch: 4, coordinatorEpoch: 9, isCommit: false };
   for (let i = 0; i <= abortedPerPartitionMax; i += 1) {
     table.transactions.recordBatch(2, 2 * i + 1, 5);
-    table.recordMarker(marker, 2 * i + 2, 88, 5);
+    table.recordMarker(marker, 2 * i + 2, 88, 90);
   }
   table.pruneAborted(0);
   const state = table.snapshot();

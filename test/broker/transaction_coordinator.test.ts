@@ -5,7 +5,7 @@ import { describe, expect, test } from "bun:test";
 import { assert } from "../../src/base/assert.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { noTopicId, partitionIndex, producerId } from "../../src/base/ids.ts";
-import { transactionBytesMax, transactionMemoryReserveBytes } from "../../src/base/limits.ts";
+import { transactionBytesMax } from "../../src/base/limits.ts";
 import { ShardOperation } from "../../src/core/coordinator/runtime/state_machine.ts";
 import { TransactionShard } from "../../src/core/coordinator/transaction/shard.ts";
 import type { ScriptedCluster } from "../sim/scripted.ts";
@@ -19,6 +19,8 @@ import {
   startCluster,
   TestProducer,
 } from "./transaction_requests.ts";
+import { Budget } from "../../src/base/budget.ts";
+import { ShardMemory } from "../../src/core/coordinator/runtime/shard_memory.ts";
 
 const unstable = `error ${ErrorCode.UNSTABLE_OFFSET_COMMIT}`;
 
@@ -212,8 +214,8 @@ describe("transactions", () => {
       new TestProducer(cluster, 2, "idle"),
       new TestProducer(cluster, 2, "busy"),
     ];
-    const { transactions } = cluster.node(1).node.broker;
-    transactions.memoryBytesMax = transactions.bytes;
+    const pool = cluster.node(1).node.broker.budgets.transactions;
+    pool.capacity = 2 * pool.used;
     const late = new TestProducer(cluster, 2, "late");
     expect([late.init(), busy.produce()]).toEqual([ErrorCode.COORDINATOR_NOT_AVAILABLE, 0]);
     cluster.tick(11_000, 1000);
@@ -225,9 +227,10 @@ describe("transactions", () => {
   test("transactions stop growing when the memory reserve is used up, and can still end", () => {
     const cluster = startCluster();
     const producer = new TestProducer(cluster, 1);
-    const { transactions } = cluster.node(1).node.broker;
-    transactions.memoryBytesMax = transactions.bytes - transactionMemoryReserveBytes + 1;
-    expect([producer.add(0), producer.add(1)]).toEqual([0, ErrorCode.COORDINATOR_NOT_AVAILABLE]);
+    expect(producer.add(0)).toBe(0);
+    const pool = cluster.node(1).node.broker.budgets.transactions;
+    pool.capacity = Math.ceil(pool.used / 0.75);
+    expect(producer.add(1)).toBe(ErrorCode.COORDINATOR_NOT_AVAILABLE);
     expect([producer.produce(0), producer.end("commit"), producer.add(1)]).toEqual([0, 0, 0]);
   });
 
@@ -256,6 +259,17 @@ describe("transactions", () => {
     expect(logOf(cluster)).toBe("data abort");
   });
 
+  test("without memory for producers, a transaction without records ends and leaves no state", () => {
+    const cluster = startCluster();
+    const producer = new TestProducer(cluster, 1);
+    const pool = cluster.node(1).node.broker.budgets.producers;
+    pool.capacity = 0;
+    expect([producer.add(0), producer.end("abort")]).toEqual([0, 0]);
+    cluster.tick(100);
+    expect([producer.state, logOf(cluster), pool.used]).toEqual(["CompleteAbort", "abort", 0]);
+    expect(producer.produce()).not.toBe(0);
+  });
+
   test("prepared transactions wait out a full disk and complete once", () => {
     const cluster = startCluster();
     const [empty, other] = [new TestProducer(cluster, 2, "a"), new TestProducer(cluster, 2, "b")];
@@ -277,7 +291,11 @@ describe("transactions", () => {
   });
 
   test("a transaction cannot outgrow its record", () => {
-    const shard = new TransactionShard({ expirationMs: 1, freeBytes: () => 1, writeMarkers() {} });
+    const shard = new TransactionShard({
+      expirationMs: 1,
+      memory: new ShardMemory(new Budget(2 ** 40)),
+      writeMarkers() {},
+    });
     const producer = { transactionalId: "tx", producerId: producerId(0), producerEpoch: 0 };
     const value = shard.initProducer(new ShardOperation(0, 0), producer, 1, producer.producerId);
     assert(typeof value === "object", "the id is created");

@@ -5,14 +5,7 @@ import type { VersionView } from "../../server/listeners/http/api.ts";
 import type { ClusterTarget } from "../cluster.ts";
 import { CommandError, CommandExit, usageError } from "../command_error.ts";
 import { parseCount, parsePair } from "../format.ts";
-import {
-  confirm,
-  parseFormat,
-  printMessage,
-  show,
-  showOne,
-  writeOutput,
-} from "../terminal.ts";
+import { confirm, parseFormat, printMessage, show, showOne, writeOutput } from "../terminal.ts";
 import { connectRegistry, ignoreNotFound, parseSubjectVersion, pathOf } from "./connection.ts";
 
 export interface SchemaOptions extends ClusterTarget {

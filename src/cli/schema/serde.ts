@@ -64,9 +64,7 @@ export async function createDecoder(target: ClusterTarget): Promise<Decoder> {
         const { json, error } = results[i] ?? {};
         if (json !== undefined) record[part] = Buffer.from(json);
         if (error !== undefined)
-          printMessage(
-            `cannot decode the ${part} at offset ${record.offset}: ${error}`,
-          );
+          printMessage(`cannot decode the ${part} at offset ${record.offset}: ${error}`);
       }
     }
     return copies;

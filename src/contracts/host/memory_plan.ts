@@ -20,10 +20,10 @@ const shares = {
   /** Responses that their clients have not read. */
   responses: 14,
   /** Batches that a leader has queued or in flight, and its cache of recent batches. */
-  replication: 14,
+  replication: 9,
   /** Frames queued for other nodes. */
   peers: 6,
-  producers: 5,
+  producers: 10,
   groups: 5,
   transactions: 2,
   /** The cleaner's key map and chunk buffers. */
@@ -77,6 +77,18 @@ export const nodeOwner = internalCaller.principal;
 /** The owner that a client's use is charged to: its principal, or its address without a login. */
 export function ownerOf({ principal, clientAddress }: Caller): string {
   return principal === anonymous ? clientAddress : principal;
+}
+
+/**
+ * Whether the owner may add producer, group or transaction state. Inherited state always loads and
+ * can fill the pool. Owners that hold little then still share a quarter of its size on top (ADR 81).
+ */
+export function canAddState(budget: Budget, owner: string, bytes: number): boolean {
+  if (budget.canCharge(owner, bytes)) return true;
+  const added = budget.used - budget.heldBy(nodeOwner);
+  return (
+    added + bytes <= budget.capacity / 4 && budget.heldBy(owner) + bytes <= budget.capacity / 32
+  );
 }
 
 /** `descriptors` counts client connections. The server sets its capacity. */

@@ -86,7 +86,7 @@ export class Broker implements Environment, PartitionListener {
   wall = 0;
 
   #effects: Effects | null = null;
-  readonly #proposals = new Callbacks<Outcome>();
+  readonly proposals = new Callbacks<Outcome>();
 
   constructor(settings: Settings, ranges: readonly ApiRange[], rules: RulesByKey) {
     this.settings = settings;
@@ -149,7 +149,7 @@ export class Broker implements Environment, PartitionListener {
         this.health.certificatesExpireAt = input.expiresAt;
         return;
       case "proposed":
-        return this.#proposals.complete(input.request, input.outcome);
+        return this.proposals.complete(input.request, input.outcome);
       case "metadata":
         return this.#applyMetadata(input.batches);
       default:
@@ -170,7 +170,7 @@ export class Broker implements Environment, PartitionListener {
   }
 
   propose<C extends Command>(command: C, done: (outcome: OutcomeOf<C>) => void): void {
-    const request = this.#proposals.add(done as (outcome: Outcome) => void); // proof: matched by id
+    const request = this.proposals.add(done as (outcome: Outcome) => void); // proof: matched by id
     this.effects.propose(request, command);
   }
 

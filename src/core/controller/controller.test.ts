@@ -18,7 +18,7 @@ import {
   proposalWaitMs,
   proposalRetryMs,
   rejoinHoldMs,
-  snapshotAfterBytes,
+  metadataLogBytesMin,
 } from "../../base/limits.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import { ClusterImage } from "../metadata/metadata.ts";
@@ -208,7 +208,7 @@ class ControllerFixture {
   }
   /** Grows the log by at least `bytes`, using trims of a nonexistent topic. */
   grow(bytes: number): void {
-    const trims = Array.from({ length: 20_000 }, (_, i) => ({
+    const trims = Array.from({ length: 500 }, (_, i) => ({
       topic: noTopicId,
       partition: partitionIndex(i),
       offset: offset(1),
@@ -389,10 +389,10 @@ describe("controller", () => {
     expect(ids[0]).not.toBe(ids[1]);
   });
 
-  test("a snapshot of the committed state is taken after 16 MiB, and the log is trimmed", () => {
+  test("a snapshot of the committed state is taken once the log has grown, and the log is trimmed", () => {
     const fixture = new ControllerFixture().start();
     fixture.propose(1, create("t"));
-    fixture.grow(snapshotAfterBytes);
+    fixture.grow(metadataLogBytesMin);
     const committed = fixture.tail;
     fixture.propose(3, create("late"));
     expect(fixture.snapshots).toEqual([]);
@@ -453,14 +453,14 @@ describe("controller", () => {
   test("only one snapshot is written at a time, and a failed one is retried later", () => {
     const fixture = new ControllerFixture().start();
     fixture.propose(1, create("t"));
-    fixture.grow(snapshotAfterBytes);
+    fixture.grow(metadataLogBytesMin);
     fixture.progress();
-    fixture.grow(snapshotAfterBytes / 2);
+    fixture.grow(metadataLogBytesMin / 2);
     fixture.progress();
     expect(fixture.snapshots.length).toBe(1);
     fixture.snapshotFailed();
     expect([fixture.snapshots.length, fixture.trims.length]).toEqual([1, 0]);
-    fixture.grow(snapshotAfterBytes / 2);
+    fixture.grow(metadataLogBytesMin / 2);
     fixture.progress();
     expect(fixture.snapshots.length).toBe(2);
   });
@@ -468,7 +468,7 @@ describe("controller", () => {
   test("replayed entries count toward the next snapshot, but a loaded snapshot does not", () => {
     const fixture = new ControllerFixture().start();
     fixture.propose(1, create("t"));
-    fixture.grow(snapshotAfterBytes);
+    fixture.grow(metadataLogBytesMin);
     const restarted = ControllerFixture.restart(fixture.written).start();
     expect(restarted.snapshots.length).toBe(1);
     restarted.snapshotDone();

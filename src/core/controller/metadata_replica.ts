@@ -132,7 +132,10 @@ export class MetadataReplica {
     for (const node of new Set(nodes)) this.#changed({ kind: "node-changed", node });
   }
 
-  readonly #changed = (change: MetadataChange): void => this.#listener.changed(change);
+  readonly #changed = (change: MetadataChange): void => {
+    this.#listener.changed(change);
+    this.image.releaseDeleted(change);
+  };
 
   /** A newer level also explains any unreadable record. */
   #check(error: ReplayError | null): void {

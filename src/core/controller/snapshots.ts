@@ -6,7 +6,11 @@
 
 import { noBytes } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
-import { incomingSnapshotMs, metadataSnapshotBytesMax } from "../../base/limits.ts";
+import {
+  incomingSnapshotMs,
+  metadataLogBytesMin,
+  metadataSnapshotBytesMax,
+} from "../../base/limits.ts";
 import type { Index, Raft, RaftInput, SnapshotMetadata } from "../raft/raft.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
@@ -51,8 +55,12 @@ export class Snapshots {
   }
 
   isDue(replica: MetadataReplica, raft: Raft, now: number): boolean {
-    // A large image would otherwise be encoded all the time.
-    const afterBytes = Math.max(this.#limits.snapshotAfterBytes, raft.snapshotBytes / 2);
+    // A large image would otherwise be encoded all the time, and a small one be dwarfed by its log.
+    const inProportion = Math.max(metadataLogBytesMin, 4 * raft.snapshotBytes);
+    const afterBytes = Math.max(
+      Math.min(this.#limits.snapshotAfterBytes, inProportion),
+      raft.snapshotBytes / 2,
+    );
     if (replica.bytes - this.#logBytesAtSnapshot < afterBytes) return false;
     if (this.#writing !== null || this.isBuilding || replica.isLoading) return false;
     // The journal must reach the snapshot, or a crash would discard its later entries.

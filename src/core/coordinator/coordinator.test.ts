@@ -147,19 +147,19 @@ test(
 
 test("coordinator: at the memory limit, only requests that add state are rejected", () => {
   const unavailable = ErrorCode.COORDINATOR_NOT_AVAILABLE;
-  let freeBytes = Number.POSITIVE_INFINITY;
-  const fixture = new ShardFixture({ freeBytes: () => freeBytes });
+  const fixture = new ShardFixture();
+  const { pool } = fixture;
   const { ids, generation } = fixture.stable(1);
   const [memberId = ""] = ids;
-  freeBytes = 0;
+  pool.capacity = 0;
   expect(fixture.commit(1, { memberId, generation })).toBe(unavailable);
 
-  freeBytes = 10_000;
+  pool.capacity = 10_000;
   expect(fixture.commit(1, { memberId, generation })).toBe(0);
+
+  pool.capacity = 0;
   expect(fixture.commit(1, { groupId: "new" })).toBe(unavailable);
   expect(fixture.join({ groupId: "new" }).result?.code).toBe(unavailable);
-
-  freeBytes = -1;
   expect(fixture.commit(2, { memberId, generation })).toBe(0);
   expect(fixture.join().result?.code).toBe(unavailable);
   const protocols = [{ name: "range", metadata: new Uint8Array(100) }];
@@ -172,7 +172,7 @@ test("coordinator: at the memory limit, only requests that add state are rejecte
 
   fixture.leave({ memberId });
   fixture.run((operation) => fixture.shard.delete(operation, "g"));
-  expect(fixture.shard.bytes).toBe(0);
+  expect(pool.used).toBe(0);
 });
 
 test("coordinator: a load repairs a consumer group operation that was only partly stored", () => {

@@ -67,10 +67,11 @@ import {
 } from "./group/rebalance.ts";
 import type { CommittedOffset, GroupMetadata, GroupRecord } from "./group/records.ts";
 import { PendingOffsets } from "./group/pending_offsets.ts";
-import { metadataBytes, offsetBytes, timerBytes } from "./group/memory.ts";
+import { metadataBytes, offsetBytes } from "./group/memory.ts";
 import {
   createGroup,
   removeIfUnused,
+  resize,
   type GroupSettings,
   logEvent,
   type ShardState,
@@ -142,16 +143,9 @@ export class Shard {
         settings.execute((operation) => storeRegex(this.#state, operation, resolution)),
       ),
       groups: new Map(),
-      pendingOffsets: new PendingOffsets(),
+      pendingOffsets: new PendingOffsets(settings.memory),
       bytes: 0,
     };
-  }
-
-  /** Estimated memory of the shard. */
-  get bytes(): number {
-    return (
-      this.#state.bytes + this.#state.pendingOffsets.bytes + this.#state.timers.size * timerBytes
-    );
   }
 
   /** Applies one record, in log order. Only the `apply` methods change durable state. */
@@ -165,7 +159,7 @@ export class Shard {
         return this.#deleteOffset(record.group, record.topic, record.partition);
       case "group-metadata": {
         const group = this.#getOrCreateGroup(record.group);
-        this.#state.bytes += metadataBytes(record.value) - metadataBytes(group.stored);
+        resize(this.#state, group.id, metadataBytes(record.value) - metadataBytes(group.stored));
         group.stored = record.value;
         group.storing = false;
         return;
@@ -181,7 +175,7 @@ export class Shard {
       case "group-tombstone": {
         const group = this.#state.groups.get(record.group);
         if (group === undefined) return;
-        this.#state.bytes -= metadataBytes(group.stored);
+        resize(this.#state, group.id, -metadataBytes(group.stored));
         group.stored = null;
         removeIfUnused(this.#state, group);
         return;
@@ -388,7 +382,11 @@ export class Shard {
   ): void {
     const offsets = this.#getOrCreateGroup(groupId).offsets;
     const partitions = offsets.get(topic);
-    this.#state.bytes += offsetBytes(topic, value) - offsetBytes(topic, partitions?.get(partition));
+    resize(
+      this.#state,
+      groupId,
+      offsetBytes(topic, value) - offsetBytes(topic, partitions?.get(partition)),
+    );
     if (partitions === undefined) offsets.set(topic, new Map([[partition, value]]));
     else partitions.set(partition, value);
   }
@@ -397,7 +395,7 @@ export class Shard {
     const group = this.#state.groups.get(groupId);
     const partitions = group?.offsets.get(topic);
     if (group === undefined || partitions === undefined) return;
-    this.#state.bytes -= offsetBytes(topic, partitions.get(partition));
+    resize(this.#state, groupId, -offsetBytes(topic, partitions.get(partition)));
     partitions.delete(partition);
     if (partitions.size === 0) group.offsets.delete(topic);
     removeIfUnused(this.#state, group);

@@ -1,12 +1,13 @@
 // The group coordinator of this node: group shards on the coordinator runtime.
 
 import type { Slot } from "../../base/ids.ts";
-import { groupMemoryBytesMax, groupMetadataBytesMax } from "../../base/limits.ts";
+import { groupMetadataBytesMax } from "../../base/limits.ts";
 import { Random } from "../../base/random.ts";
 import type { Topic } from "../metadata/metadata.ts";
 import { type GroupRecord, type GroupSettings, Shard } from "./coordinator.ts";
 import type { GroupEvent } from "./group/operation.ts";
 import { decodeGroupRecord, encodeGroupRecord, subscribedTopics } from "./group_records.ts";
+import type { ShardMemory } from "./runtime/shard_memory.ts";
 import { CoordinatorRuntime } from "./runtime/runtime.ts";
 import type { CoordinatorHost } from "./runtime/shard_log.ts";
 import { isRejected } from "../../wire/rejection.ts";
@@ -28,7 +29,9 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
     const random = new Random(host.settings.seed, randomStream);
     super(host, {
       topic: "__consumer_offsets",
-      createShard: (slot) => new Shard(this.#settings(slot), random, subscribedTopics),
+      pool: "groups",
+      createShard: (slot, memory) =>
+        new Shard(this.#settings(slot, memory), random, subscribedTopics),
       encode: encodeGroupRecord,
       decode(stored, slot) {
         const record = decodeGroupRecord(stored);
@@ -55,7 +58,7 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
     return this.loadedShards.flatMap((shard) => shard.summaries());
   }
 
-  #settings(slot: Slot): GroupSettings {
+  #settings(slot: Slot, memory: ShardMemory): GroupSettings {
     const configs = this.#host.image.configs;
     return {
       sessionTimeoutMsMin: configs.brokerNumber("group.min.session.timeout.ms"),
@@ -72,7 +75,7 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
       startJob: (job) => this.background.start(slot, job),
       execute: (plan) => this.logAt(slot)?.runInternal((_, operation) => plan(operation)),
       cluster: this.#host.image,
-      freeBytes: () => groupMemoryBytesMax - this.bytes,
+      memory,
     };
   }
 }

@@ -12,7 +12,6 @@ import type { TransactionMessage } from "../../../proto/records/transaction_mess
 import { Deadlines } from "../../base/deadlines.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { NodeId, ProducerId, Slot } from "../../base/ids.ts";
-import { transactionMemoryBytesMax } from "../../base/limits.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import type { Groups } from "./groups.ts";
 import { CoordinatorRuntime } from "./runtime/runtime.ts";
@@ -82,8 +81,6 @@ export class Transactions extends CoordinatorRuntime<
   readonly markerWriter: MarkerWriter;
   /** Transactions that this node has completed since it started. */
   readonly completed = { commit: 0, abort: 0 };
-  /** Tests lower it. */
-  memoryBytesMax = transactionMemoryBytesMax;
   readonly #host: TransactionsHost;
   readonly #order = new MessageOrder();
   readonly #markerSender: MarkerSender;
@@ -95,10 +92,11 @@ export class Transactions extends CoordinatorRuntime<
   constructor(host: TransactionsHost) {
     super(host, {
       topic: "__transaction_state",
-      createShard: (slot) =>
+      pool: "transactions",
+      createShard: (slot, memory) =>
         new TransactionShard({
           expirationMs: host.image.configs.brokerNumber("transactional.id.expiration.ms"),
-          freeBytes: () => this.memoryBytesMax - this.bytes,
+          memory,
           writeMarkers: (id, transaction) => this.#writeMarkers(slot, id, transaction),
         }),
       encode: encodeTransactionRecord,

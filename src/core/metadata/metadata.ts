@@ -8,7 +8,7 @@
 // records in the same order and therefore builds the same image. `snapshotRecords` serializes an
 // image as records.
 //
-// A slot is a dense partition handle, assigned in apply order and never reused. Slots index the
+// A slot is a dense partition handle, assigned in apply order (see `releaseSlot`). Slots index the
 // per-partition arrays of other modules. They are local to one image and are never persisted.
 //
 // A placement describes which nodes store the replicas. Each partition has the placement of its

@@ -14,5 +14,4 @@ export {
   encodeImage,
 } from "../controller/controller.ts";
 export { DataNode } from "./data.ts";
-export { type GatewayApis, gatewayApiKeys } from "../broker/apis.ts";
-export { isWrite } from "../broker/access/api_rules.ts";
+export { type GatewayApis, gatewayApiKeys, isWrite } from "../broker/apis.ts";

@@ -1,6 +1,12 @@
 // The part of the data node that every component may use: metadata, time and effects.
 
-import { type Command, isOffline, type OutcomeOf } from "../../contracts/host/commands.ts";
+import {
+  type Command,
+  isOffline,
+  type Outcome,
+  type OutcomeOf,
+} from "../../contracts/host/commands.ts";
+import type { Callbacks } from "../../base/callbacks.ts";
 import type { NodeId, Slot } from "../../base/ids.ts";
 import type { Effects } from "../../contracts/host/node_contract.ts";
 import type { Budgets } from "../../contracts/host/memory_plan.ts";
@@ -21,6 +27,8 @@ export interface Environment {
   readonly wall: number;
   /** `then` gets true once all metadata committed before the call is applied, or false on failure. */
   readonly metadataBarrier: { wait(then: (isCurrent: boolean) => void): void };
+  /** The commands whose `done` has not run yet. */
+  readonly proposals: Pick<Callbacks<Outcome>, "lastId" | "oldestId">;
   /** Proposes a metadata command. `done` runs in a later step, after the result is applied here. */
   propose<C extends Command>(command: C, done: (outcome: OutcomeOf<C>) => void): void;
 }

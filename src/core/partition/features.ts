@@ -36,6 +36,8 @@ export interface PartitionFeature {
   onLeadershipLost?(slot: Slot, code: number): void;
   /** The local replica is gone, or the topic if `code` is UNKNOWN_TOPIC_OR_PARTITION. */
   onRemoved?(slot: Slot, code: number): void;
+  /** Another partition gets the slot of a deleted one (slot_recycler.ts), unless this is true. */
+  isUsing?(slot: Slot): boolean;
 }
 
 export class Features {

@@ -32,6 +32,13 @@ export class IsrReporter {
     this.#unreported.set(key, { slot, gap: mergeGaps(gap, this.#unreported.get(key)?.gap) });
   }
 
+  /** Prepares the slot of a deleted partition for another one. */
+  reset(slot: Slot): void {
+    this.#outOfSync.delete(slot);
+    for (const [key, each] of this.#unreported)
+      if (each.slot === slot) this.#unreported.delete(key);
+  }
+
   onIsrChange(slot: Slot): void {
     const { image, settings } = this.#env;
     if (image.gaps.find(slot, settings.nodeId) === undefined) this.#outOfSync.delete(slot);

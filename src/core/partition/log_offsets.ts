@@ -55,6 +55,12 @@ export class LogOffsets {
     this.#isOpen[slot] = 0;
   }
 
+  /** Prepares the slot for another partition. */
+  reset(slot: Slot): void {
+    assert(!this.isOpen(slot), "only the slot of a closed partition is reused");
+    for (const column of [this.#epoch, this.#end, this.#highWatermark]) column[slot] = 0;
+  }
+
   /** Assigns `count` offsets and returns the first. */
   assign(slot: Slot, count: number): Offset {
     assert(this.isOpen(slot), "only an open partition assigns offsets");

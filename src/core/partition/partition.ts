@@ -55,6 +55,7 @@ import { DiskWatch } from "./disk_watch.ts";
 import { type Environment, logPartition, trimTargetOf } from "./environment.ts";
 import { Features } from "./features.ts";
 import { type FetchWaiters, FollowerFetch } from "./follower_fetch.ts";
+import { nodeOwner } from "../../contracts/host/memory_plan.ts";
 import { IsrReporter } from "./isr_reporter.ts";
 import { LogOffsets } from "./log_offsets.ts";
 import { PeerChannel } from "./peer_channel.ts";
@@ -65,6 +66,7 @@ import { ProducerStateSource } from "./producer_state_source.ts";
 import { Reads } from "./reads.ts";
 import { ReplicaSizes } from "./replica_sizes.ts";
 import { ReplicationHost } from "./replication_host.ts";
+import { type PendingRequests, SlotRecycler } from "./slot_recycler.ts";
 import { StreamStates } from "./stream_states.ts";
 import { UncleanElections } from "./unclean_elections.ts";
 import { TimeLookups } from "./time_lookups.ts";
@@ -98,6 +100,11 @@ export interface PartitionListener {
 
 /** Receives a Kafka error code. */
 type OnReady = (code: number) => void;
+
+/** A listener charges its requests after it has submitted those of one socket read. */
+const unchargedRequestBytesMax = 1024 * 1024;
+/** The heap that an uncommitted batch takes besides its bytes. */
+const batchOverheadBytes = 512;
 
 export class Partitions {
   readonly disk = new DiskCredit();
@@ -170,6 +177,7 @@ export class Partitions {
     this.followerFetch = features.register(new FollowerFetch(env, peers, this, listener));
     this.transactions = features.register(new PartitionTransactions(env, peers, this, wake));
     this.#deposed = features.register(new DeposedAppends(env));
+    features.register(new SlotRecycler(env, this));
   }
 
   /** Whether the metadata names this node as the leader. The partition may not be open yet. */
@@ -274,6 +282,20 @@ export class Partitions {
   }
 
   /**
+   * Whether the leader has the memory to keep a client's batch until it commits. The requests pool
+   * slows clients down without errors, so this rejects only an owner whose batches outlive their
+   * requests, and only in partitions that have a backlog (ADR 81).
+   */
+  canRetain(slot: Slot, bytes: number, owner: string): boolean {
+    const { replication, requests } = this.#env.budgets;
+    if (replication.canCharge(owner, bytes)) return true;
+    if (replication.used > replication.capacity + requests.capacity) return false;
+    const isPending =
+      replication.heldBy(owner) <= requests.heldBy(owner) + unchargedRequestBytesMax;
+    return isPending || this.endOf(slot) === this.highWatermarkOf(slot);
+  }
+
+  /**
    * Appends one validated batch of `count` offsets and returns its base offset. Requires `checkAppend`.
    * `batch` is neither modified nor retained. `logAppendTime` is Unix ms, or -1 to keep CreateTime.
    */
@@ -284,6 +306,7 @@ export class Partitions {
     logAppendTime: number,
     waiter: CommitWaiter,
     recordCount = count,
+    owner = nodeOwner,
   ): Offset {
     const replicator = this.#started;
     if (!this.#leaders.has(slot)) this.#applyEpochs(slot);
@@ -291,8 +314,11 @@ export class Partitions {
     const bytes = batch.byteLength;
     this.#listener.onAppend(slot, recordCount, bytes);
     let copy = logAppendTime === -1 ? null : this.#withAppendTime(batch, logAppendTime);
+    const { replication } = this.#env.budgets;
+    let charged = 0;
     const outcome: AppendWaiter = {
       committed: (_, base, end) => {
+        replication.charge(owner, -charged);
         assert(base === assigned, "the replicator assigns the same offsets");
         if (copy !== null && this.#storedElsewhere.has(slot)) {
           stampBatch(viewOf(copy), 0, base, this.epochOf(slot));
@@ -302,6 +328,7 @@ export class Partitions {
         this.#commit(slot, base, end, bytes, waiter);
       },
       failed: (_, sentIn) => {
+        replication.charge(owner, -charged);
         if (waiter.afterSeal === undefined) waiter.failed(slot);
         else if (sentIn === null) waiter.afterSeal.discarded(slot);
         else this.#deposed.add(slot, sentIn, assigned, waiter.afterSeal);
@@ -310,6 +337,8 @@ export class Partitions {
     };
     if (!replicator.produceInPlace(slot, count, copy ?? batch, outcome, this.#host)) {
       copy ??= new Uint8Array(batch);
+      charged = bytes + batchOverheadBytes;
+      replication.charge(owner, charged);
       const checksum = batchCrc(viewOf(copy), 0);
       const result = replicator.produce(slot, count, checksum, copy, outcome, this.#host);
       assert(result === "accepted", "a checked append is accepted");
@@ -453,7 +482,8 @@ export class Partitions {
     if (!this.canWaitForDisk) this.#expireDiskReads();
     this.#streams.tick();
     for (const feature of this.features.all) feature.tick?.();
-    this.#replicator.tick(now, this.#host, intervalMs);
+    const { capacity, used } = this.#env.budgets.replication;
+    this.#replicator.tick(now, this.#host, intervalMs, Math.max(capacity / 2, capacity - used));
     this.isr.tick();
     this.unclean.tick(this.#replicator);
     this.#configureThrottles();
@@ -522,6 +552,19 @@ export class Partitions {
     this.#offsets.reserve(slotCount);
     this.#streams.reserve(slotCount);
     for (const feature of this.features.all) feature.onSlotsAdded?.(slotCount);
+  }
+
+  /** All I/O whose callbacks may hold a slot. */
+  pendingRequests(): readonly PendingRequests[] {
+    const local = [this.reads, this.timeLookups, this.chunks.io].map((each) => each.local);
+    return [...local, this.remote.io.tasks, this.#env.proposals, this.#started.member];
+  }
+
+  /** Clears the columns of a deleted partition. */
+  resetSlot(slot: Slot): void {
+    this.#offsets.reset(slot);
+    this.#started.reset(slot);
+    this.isr.reset(slot);
   }
 
   onMetadataChange(change: MetadataChange): void {

@@ -1,24 +1,36 @@
 // Producer state of the partitions that this node leads. It is loaded for the first idempotent batch,
 // so startup reads no log, and saved in periodic snapshots, so a load reads little (ADR 14).
 //
+// A producer is charged to the client that wrote its first batch. Neither one client nor one topic
+// can use up the pool (ADR 81).
+//
 // No batch overtakes another. During a load, idempotent batches wait, and so does every batch that
 // arrives after one. All are released in arrival order within one step.
 
 import { ensureCapacity, u8At } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import { ErrorCode } from "../../base/error_code.ts";
-import type { LeaderEpoch, Offset, Slot } from "../../base/ids.ts";
 import {
+  keyedProducerIdMin,
+  type LeaderEpoch,
+  type Offset,
+  type Slot,
+  type TopicId,
+} from "../../base/ids.ts";
+import {
+  abortedPerPartitionMax,
   producerLoadRetryMs,
   producerLoadsMax,
-  producersPerNodeMax,
   producersPerPartitionMax,
   producerSnapshotIntervalBytes,
   producerSnapshotIntervalRatio,
+  rejectedProducersMax,
 } from "../../base/limits.ts";
+import { canAddState } from "../../contracts/host/memory_plan.ts";
 import type { Environment } from "./environment.ts";
 import type { PartitionFeature } from "./features.ts";
 import type { ProducerLoader } from "./producer_loader.ts";
+import { cellBytes, rowBytes } from "./producer_rows.ts";
 import { ProducerTable } from "./producers.ts";
 
 interface PartitionLogs {
@@ -26,6 +38,7 @@ interface PartitionLogs {
   hasStoredProducers(slot: Slot): boolean;
   epochOf(slot: Slot): LeaderEpoch;
   endOf(slot: Slot): Offset;
+  highWatermarkOf(slot: Slot): Offset;
   whenOpen(slot: Slot, then: (code: number) => void): void;
   whenCommitted(slot: Slot, end: Offset, waiter: { committed(): void; failed(): void }): void;
 }
@@ -36,17 +49,34 @@ interface Waiter {
 }
 
 /** Kafka's default for producer.id.expiration.check.interval.ms. */
-const expiryIntervalMs = 600_000;
+const expiryIntervalMsMax = 600_000;
+/** Producers that the expiry visits per tick. A table counts as 100 more. */
+const expiriesPerTick = 50_000;
+/**
+ * A load counts the producers of batches after the snapshot as active, so every batch gets a snapshot
+ * within this part of producer.id.expiration.ms. Otherwise a restart would revive expired producers.
+ */
+const snapshotDelayRatio = 1 / 24;
+/** A topic takes no new producers once a client's room is below this part of the topic's state. */
+const topicReserve = 1 / 16;
+/**
+ * Rejected batches and aborted transactions are caches, which are not charged. Once either would take
+ * about a quarter of the pool's size, a partition keeps fewer.
+ */
+const rejections = { poolBytesEach: 512, countMin: 16 } as const;
+const aborted = { poolBytesEach: 256, countMin: 64 } as const;
 /** A failed load counts as blocking until clients have had this long to retry. */
 const clientBackoffMsMax = 3000;
 
 export class ProducerStates implements PartitionFeature {
   /** A snapshot is due after `bytes` of appends, and `times` its own size. Simulations lower both. */
   snapshotInterval = { bytes: producerSnapshotIntervalBytes, times: producerSnapshotIntervalRatio };
-  /** Unexpired producers. Tests lower both. */
-  limits = { partition: producersPerPartitionMax, node: producersPerNodeMax };
-  /** Rows in all tables. */
-  #count = 0;
+  /** Unexpired producers. Tests lower it. */
+  limits = { partition: producersPerPartitionMax };
+  /** The memory of the tables. */
+  readonly #topicBytes = new Map<TopicId, number>();
+  /** Rejected batches as of the last expiry, and all that were recorded since. */
+  #rejectionCount = 0;
   readonly #env: Environment;
   readonly #logs: PartitionLogs;
   readonly #loader: ProducerLoader;
@@ -61,6 +91,8 @@ export class ProducerStates implements PartitionFeature {
   /** When a failed load may be retried. */
   readonly #retryAt = new Map<Slot, number>();
   #expireAt = 0;
+  /** The tables that the running expiry has not visited yet. */
+  #expiring: Iterator<[Slot, ProducerTable]> | null = null;
 
   constructor(env: Environment, logs: PartitionLogs, loader: ProducerLoader) {
     this.#env = env;
@@ -111,6 +143,12 @@ export class ProducerStates implements PartitionFeature {
       if (this.#env.now < retryAt + clientBackoffMsMax) yield slot;
   }
 
+  /** The aborted transactions that each partition may index. */
+  get abortedMax(): number {
+    const share = this.#env.budgets.producers.capacity / aborted.poolBytesEach / this.#tables.size;
+    return Math.min(abortedPerPartitionMax, Math.max(aborted.countMin, Math.floor(share)));
+  }
+
   /** The partitions that have a table. */
   slots(): Iterable<Slot> {
     return this.#tables.keys();
@@ -123,31 +161,56 @@ export class ProducerStates implements PartitionFeature {
   }
 
   #tableOf(slot: Slot): ProducerTable {
-    let table = this.#tables.get(slot);
-    if (table === undefined) {
-      table = new ProducerTable();
-      this.#tables.set(slot, table);
-    }
+    return this.#tables.get(slot) ?? this.#addTable(slot, new ProducerTable());
+  }
+
+  #addTable(slot: Slot, table: ProducerTable): ProducerTable {
+    const topic = this.#env.image.slotTopic(slot)?.id;
+    if (topic === undefined) return table;
+    table.chargeTo((owner, bytes) => {
+      this.#env.budgets.producers.charge(owner, bytes);
+      const total = (this.#topicBytes.get(topic) ?? 0) + bytes;
+      if (total === 0) this.#topicBytes.delete(topic);
+      else this.#topicBytes.set(topic, total);
+    });
+    this.#tables.set(slot, table);
     return table;
   }
 
+  #removeTable(slot: Slot): void {
+    this.#tables.get(slot)?.chargeTo(null);
+    this.#tables.delete(slot);
+  }
+
   /**
-   * Reserves state for the producer of a batch that is about to be appended, or returns an error
-   * message. Evicting another producer instead would let its retries be stored twice.
+   * Returns null if `owner` may append a batch of this producer, or else an error message. Evicting
+   * another producer instead would let its retries be stored twice.
    */
-  admit(slot: Slot, producerId: number): string | null {
+  admit(slot: Slot, producerId: number, owner: string): string | null {
     const table = this.tableOf(slot);
-    if (!table.wouldAddRow(producerId)) return null;
-    const scope = table.count >= this.limits.partition ? "partition" : "node";
-    if (scope === "partition" || this.#count >= this.limits.node)
-      return `the ${scope} has reached its limit of ${this.limits[scope]} idempotent producers; reuse producers or lower producer.id.expiration.ms`;
-    this.#count += 1;
-    return null;
+    if (table.has(producerId)) return null;
+    const { image, budgets, wall } = this.#env;
+    const topic = image.slotTopic(slot);
+    const reserve = topicReserve * ((topic && this.#topicBytes.get(topic.id)) ?? 0);
+    const isFull = table.count >= this.limits.partition;
+    if (!isFull && canAddState(budgets.producers, owner, rowBytes + cellBytes + reserve))
+      return null;
+    if (producerId >= keyedProducerIdMin && table.evictKey(wall)) return null;
+    const remedy = "reuse producers or lower producer.id.expiration.ms";
+    return isFull
+      ? `the partition has reached its limit of ${this.limits.partition} idempotent producers; ${remedy}`
+      : `${owner} has used up its memory for idempotent producers of this topic; ${remedy}, or raise server.memory_limit`;
   }
 
   /** Records a retriable rejection, so that the producer's later batches cannot overtake the retry. */
   onRejected(slot: Slot, producerId: number, epoch: number, sequence: number): void {
-    this.#tableOf(slot).recordRejection(producerId, epoch, sequence, this.#env.wall);
+    const { budgets, wall } = this.#env;
+    const table = this.#tableOf(slot);
+    const isShort = this.#rejectionCount * rejections.poolBytesEach > budgets.producers.capacity;
+    const countMax = isShort ? rejections.countMin : rejectedProducersMax;
+    this.#rejectionCount -= table.rejectionCount;
+    table.recordRejection(producerId, epoch, sequence, wall, countMax);
+    this.#rejectionCount += table.rejectionCount;
   }
 
   /** Call after each append, once the table reflects it. Writes a snapshot when one is due. */
@@ -155,17 +218,19 @@ export class ProducerStates implements PartitionFeature {
     const table = this.#tables.get(slot);
     if (table === undefined || !this.isLoaded(slot)) return;
     table.bytesSinceSnapshot += bytes;
-    if (
-      table.bytesSinceSnapshot <
-      Math.max(this.snapshotInterval.bytes, this.snapshotInterval.times * table.snapshotBytesMax)
-    )
-      return;
+    const { bytes: bytesMin, times } = this.snapshotInterval;
+    if (table.bytesSinceSnapshot >= Math.max(bytesMin, times * table.snapshotBytesMax))
+      this.#writeSnapshot(slot, table);
+  }
+
+  #writeSnapshot(slot: Slot, table: ProducerTable): void {
     table.bytesSinceSnapshot = 0;
+    table.snapshotDueAt = Infinity;
     const [at, state] = [this.#logs.endOf(slot), table.snapshot()];
-    this.#logs.whenCommitted(slot, at, {
-      committed: () => this.#loader.writeSnapshot(slot, this.#logs.epochOf(slot), at, state),
-      failed: () => {},
-    });
+    const committed = (): void =>
+      this.#loader.writeSnapshot(slot, this.#logs.epochOf(slot), at, state);
+    if (at === this.#logs.highWatermarkOf(slot)) committed();
+    else this.#logs.whenCommitted(slot, at, { committed, failed: () => {} });
   }
 
   /**
@@ -187,35 +252,58 @@ export class ProducerStates implements PartitionFeature {
   }
 
   onRemoved(slot: Slot, code: number): void {
-    if (code !== ErrorCode.UNKNOWN_TOPIC_OR_PARTITION) return;
-    this.#count -= this.#tables.get(slot)?.count ?? 0;
-    this.#tables.delete(slot);
+    if (code === ErrorCode.UNKNOWN_TOPIC_OR_PARTITION) this.#removeTable(slot);
+  }
+
+  get #expirationMs(): number {
+    return this.#env.image.configs.brokerNumber("producer.id.expiration.ms");
   }
 
   tick(): void {
-    if (this.#env.now < this.#expireAt) return;
-    this.#expireAt = this.#env.now + expiryIntervalMs;
-    this.#count = 0;
-    for (const [slot, table] of this.#tables) {
+    const { now } = this.#env;
+    if (this.#expiring === null) {
+      if (now < this.#expireAt) return;
+      const intervalMs = Math.max(1000, this.#expirationMs * snapshotDelayRatio);
+      this.#expireAt = now + Math.min(intervalMs, expiryIntervalMsMax);
+      this.#expiring = this.#tables.entries();
+      this.#rejectionCount = 0;
+    }
+    for (let visited = 0; visited < expiriesPerTick; ) {
+      const next = this.#expiring.next();
+      if (next.done === true) {
+        this.#expiring = null;
+        return;
+      }
+      const [slot, table] = next.value;
+      visited += table.count + 100;
       this.#expire(slot, table);
-      this.#count += table.count;
-      if (table.isEmpty) this.#tables.delete(slot);
+      this.#rejectionCount += table.rejectionCount;
+      this.#snapshotIfDue(slot, table);
+      if (table.isEmpty) this.#removeTable(slot);
     }
   }
 
+  #snapshotIfDue(slot: Slot, table: ProducerTable): void {
+    if (table.bytesSinceSnapshot === 0 || !this.isLoaded(slot)) return;
+    const { now } = this.#env;
+    table.snapshotDueAt = Math.min(
+      table.snapshotDueAt,
+      now + this.#expirationMs * snapshotDelayRatio,
+    );
+    if (now >= table.snapshotDueAt || table.isEmpty) this.#writeSnapshot(slot, table);
+  }
+
   #expire(slot: Slot, table: ProducerTable): void {
-    const { wall, image } = this.#env;
-    table.pruneAborted(image.tailStartOf(slot));
-    table.expire(wall - image.configs.brokerNumber("producer.id.expiration.ms"));
+    table.pruneAborted(this.#env.image.tailStartOf(slot), this.abortedMax);
+    table.expire(this.#env.wall - this.#expirationMs);
   }
 
   /** Rejected batches exist only in memory, so they carry over. */
   #replaceTable(slot: Slot, table: ProducerTable): void {
     const previous = this.#tables.get(slot);
-    this.#count += table.count - (previous?.count ?? 0);
     if (previous !== undefined) table.inheritRejections(previous);
-    if (table.isEmpty) this.#tables.delete(slot);
-    else this.#tables.set(slot, table);
+    this.#removeTable(slot);
+    if (!table.isEmpty) this.#addTable(slot, table);
   }
 
   #load(slot: Slot): Waiter[] {
@@ -247,6 +335,8 @@ export class ProducerStates implements PartitionFeature {
       return this.#release(slot, ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.NONE);
     }
     this.#expire(slot, table);
+    // Frequent failovers must not postpone the snapshot forever.
+    if (table.bytesSinceSnapshot > 0) table.snapshotDueAt = this.#env.now;
     this.#replaceTable(slot, table);
     this.#isLoaded[slot] = 1;
     this.#release(slot, ErrorCode.NONE, ErrorCode.NONE);

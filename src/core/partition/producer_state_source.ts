@@ -41,6 +41,7 @@ export class ProducerStateSource implements PartitionFeature {
   readonly #prefix: PrefixReads;
   /** Requests for the local store, which serves one per partition at a time. */
   readonly #queues = new Map<Slot, { readonly from: NodeId; readonly message: Request }[]>();
+  readonly #reading = new Set<Slot>();
 
   constructor(env: Environment, peers: PeerChannel, replica: LocalReplica, prefix: PrefixReads) {
     this.#env = env;
@@ -51,6 +52,10 @@ export class ProducerStateSource implements PartitionFeature {
 
   onRemoved(slot: Slot): void {
     this.#queues.delete(slot);
+  }
+
+  isUsing(slot: Slot): boolean {
+    return this.#reading.has(slot);
   }
 
   store({ slot, epoch, at, state }: MessageOf<"producer-snapshot">): void {
@@ -70,6 +75,7 @@ export class ProducerStateSource implements PartitionFeature {
   }
 
   #read(message: Request): void {
+    this.#reading.add(message.slot);
     const { effects } = this.#env;
     if (message.kind === "snapshot-request") effects.disk.readProducerSnapshot(message.slot);
     else effects.disk.readHeaders(message.slot, message.from, message.limit);
@@ -78,6 +84,7 @@ export class ProducerStateSource implements PartitionFeature {
   /** Responds to the oldest queued request. */
   #onDiskRead(input: Extract<Input, { kind: "producer-snapshot-read" | "headers-read" }>): void {
     const { slot } = input;
+    this.#reading.delete(slot);
     const isOutOfLimbo = !this.#replica.isInLimbo(slot);
     const queue = this.#queues.get(slot) ?? [];
     const served = queue.shift();

@@ -54,7 +54,7 @@ describe("partition: idempotent producers", () => {
     const keyed = (n: number): number => keyedProducerIdMin + n;
     for (let id = 0; id < manyProducers; id += 1) table.recordBatch(id, 0, 0, 1, id, 0, id);
     for (let n = 0; n <= keyedProducersPerPartitionMax; n += 1)
-      table.recordBatch(keyed(n), 0, 7, 1, n, 0, n);
+      table.recordBatch(keyed(n), 0, 7, 1, n, 0, n * 1000);
     expect(table.count).toBe(manyProducers + keyedProducersPerPartitionMax);
     expect(table.validate(0, 0, 77, 1).kind).toBe("out-of-order");
     expect(table.validate(keyed(0), 0, 77, 1).kind).toBe("append");
@@ -65,6 +65,15 @@ describe("partition: idempotent producers", () => {
     const restored = ProducerTable.fromSnapshot(table.snapshot(), 100_000);
     expect(restored?.count).toBe(table.count);
     expect(restored?.validate(keyed(1), 0, 7, 1).kind).toBe("duplicate");
+  });
+
+  test("no idempotency key is evicted before it is five minutes old", () => {
+    const table = new ProducerTable();
+    for (let n = 0; n < 2 * keyedProducersPerPartitionMax; n += 1)
+      table.recordBatch(keyedProducerIdMin + n, 0, 7, 1, n, 0, 0);
+    expect(table.count).toBe(2 * keyedProducersPerPartitionMax);
+    expect([table.evictKey(299_999), table.evictKey(300_000)]).toEqual([false, true]);
+    expect([0, 1].map((n) => table.has(keyedProducerIdMin + n))).toEqual([false, true]);
   });
 
   test("idle producers expire", () => {
@@ -149,8 +158,12 @@ describe("partition: idempotent producers", () => {
           table.validate(id, epoch, first, count),
         );
       restored?.expire(batches.length - 3);
+      let bytes = 0;
+      table.chargeTo((_, change) => (bytes += change));
       table.expire(batches.length - 3);
       expect(restored?.snapshot()).toEqual(table.snapshot());
+      table.expire(Infinity);
+      expect(bytes).toBe(0);
     };
     fc.assert(fc.property(fc.array(batch, { maxLength: 60 }), run));
   });

@@ -1,6 +1,6 @@
 // The idempotent producers of one partition (KIP-98). Like Kafka, it keeps each producer's epoch
 // and last five batches, so a retry gets its original offset and a sequence gap is rejected. Each
-// producer has a row in typed arrays until it expires; only idempotency keys are evicted earlier.
+// producer has a row (producer_rows.ts) until it expires; only idempotency keys are evicted earlier.
 //
 // An unknown producer may start at any sequence, with one exception. If its first batch got a
 // retriable error, a later in-flight batch must not be appended first, or the retry would be out of
@@ -9,7 +9,7 @@
 //
 // Snapshot format, little-endian:
 //
-//    0 version uint16 (1)     then per producer, idle longest first:
+//    0 version uint16 (1)     then per producer, keys last and oldest first:
 //    2 zero uint16             0 producer id float64     20 per batch kept, oldest first:
 //    4 producers uint32        8 last seen float64          0 base offset float64
 //                             16 epoch int16                8 highest timestamp float64
@@ -19,17 +19,20 @@
 // In version 2 a producer may have no batches, and the transaction index follows the producers.
 // Any other version or a malformed snapshot is ignored, and state is rebuilt from batch headers.
 
-import { f64At, ensureCapacity, i32At, u8At } from "../../base/arrays.ts";
+import { elementAt } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import { keyedProducerIdMin } from "../../base/ids.ts";
 import {
   abortedPerPartitionMax,
   stagingBytes,
+  idempotencyKeyMsMin,
   keyedProducersPerPartitionMax,
   batchesPerProducerMax,
   producersPerPartitionMax,
   rejectedProducersMax,
 } from "../../base/limits.ts";
+import { nodeOwner } from "../../contracts/host/memory_plan.ts";
+import { cellBytes, Narrow, noCell, ProducerRows, rowBytes, Wide } from "./producer_rows.ts";
 import type { Marker } from "../../wire/markers.ts";
 import { TransactionIndex } from "./transactions/transaction_index.ts";
 
@@ -66,13 +69,8 @@ const snapshotHeaderBytes = 8;
 const producerBytes = 20;
 const batchBytes = 24;
 
-/** Upper bound on the size of a snapshot. */
-function snapshotBytesMax(producers: number): number {
-  return snapshotHeaderBytes + producers * (producerBytes + batchesPerProducerMax * batchBytes);
-}
-
 assert(
-  snapshotBytesMax(producersPerPartitionMax) < stagingBytes,
+  producersPerPartitionMax * (producerBytes + batchesPerProducerMax * batchBytes) < stagingBytes,
   "a snapshot must fit in the ring",
 );
 
@@ -81,31 +79,28 @@ function sequenceAdd(sequence: number, count: number): number {
   return (sequence + count) % sequenceModulus;
 }
 
+/** The entry of an idempotency key in `#keyed`. */
+const keyBytes = 40;
+
+/** The low bits of a row's flags. The others are its index in `#owners`. */
+const Flag = { hasMarker: 1, endsWithMarker: 2, ownerShift: 2 } as const;
+
 export class ProducerTable {
-  /** Producer id -> row, least recently active first. */
-  readonly #rows = new Map<number, number>();
-  /** The producer ids that are derived from an idempotency key. */
+  #rows = new ProducerRows();
+  /** The producer ids that are derived from an idempotency key, oldest first. */
   readonly #keyed = new Set<number>();
-  #newestId = -1;
-  /** Rows that were ever used. Each is in either `#rows` or `#free`. */
-  #rowCount = 0;
-  #capacity = 4;
-  #epochs = new Int32Array(4);
-  #lastSeen = new Float64Array(4);
-  /** Each row is a ring of up to five batches: its length, and the next index to write. */
-  #batchCounts = new Uint8Array(4);
-  #next = new Uint8Array(4);
-  #firstSequence = new Int32Array(4 * batchesPerProducerMax);
-  #lastSequence = new Int32Array(4 * batchesPerProducerMax);
-  #baseOffset = new Float64Array(4 * batchesPerProducerMax);
-  #lastOffset = new Float64Array(4 * batchesPerProducerMax);
-  #timestamp = new Float64Array(4 * batchesPerProducerMax);
+  #batchCount = 0;
+  /** Who is charged for rows, and for how many bytes. Index 0 has the rows that were loaded. */
+  readonly #owners = [{ name: nodeOwner, bytes: 0 }];
+  #onResize: ((owner: string, bytes: number) => void) | null = null;
 
   /** By producer id, oldest first. Consulted only for producers without batches. */
   readonly #rejected = new Map<number, RejectedBatch>();
 
   /** Bytes appended to the partition since the last snapshot. May be an overestimate. */
   bytesSinceSnapshot = 0;
+  /** The monotonic ms by which those bytes get a snapshot, however few they are. */
+  snapshotDueAt = Infinity;
 
   #transactions: TransactionIndex | null = null;
 
@@ -118,60 +113,99 @@ export class ProducerTable {
     return this.#transactions?.open.has(producerId) === true;
   }
 
+  /** Reports the table's memory now, and every later change. Null takes it back. */
+  chargeTo(onResize: ((owner: string, bytes: number) => void) | null): void {
+    for (const { name, bytes } of this.#owners) {
+      this.#onResize?.(name, -bytes);
+      onResize?.(name, bytes);
+    }
+    this.#onResize = onResize;
+  }
+
+  #charge(row: number, bytes: number): void {
+    const owner = elementAt(this.#owners, this.#rows.narrow(row, Narrow.flags) >> Flag.ownerShift);
+    owner.bytes += bytes;
+    this.#onResize?.(owner.name, bytes);
+  }
+
+  #ownerIndex(name: string): number {
+    const known = this.#owners.findIndex((each) => each.name === name);
+    if (known >= 0) return known;
+    const unused = this.#owners.findIndex(({ bytes }, i) => i > 0 && bytes === 0);
+    const index = unused >= 0 ? unused : this.#owners.length;
+    this.#owners[index] = { name, bytes: 0 };
+    return index;
+  }
+
+  has(producerId: number): boolean {
+    return this.#rows.find(producerId) !== noCell;
+  }
+
   /** -1 for an unknown producer. */
   epochOf(producerId: number): number {
-    const row = this.#rows.get(producerId);
-    return row === undefined ? -1 : i32At(this.#epochs, row);
+    const row = this.#rows.find(producerId);
+    return row === noCell ? -1 : this.#rows.narrow(row, Narrow.epoch);
+  }
+
+  /** Of the producer's last marker, or -1. */
+  coordinatorEpochOf(producerId: number): number {
+    const row = this.#rows.find(producerId);
+    return row === noCell ? -1 : this.#rows.narrow(row, Narrow.coordinatorEpoch);
   }
 
   /** Whether a batch of the producer's current epoch is known. */
   hasBatches(producerId: number): boolean {
-    const row = this.#rows.get(producerId);
-    return row !== undefined && u8At(this.#batchCounts, row) > 0;
+    const row = this.#rows.find(producerId);
+    return row !== noCell && this.#rows.linkOf(row) !== noCell;
   }
 
   /** The Kafka producers, as in a DescribeProducers response (KIP-664). */
   describe() {
-    return [...this.#rows]
-      .filter(([id]) => id < keyedProducerIdMin)
-      .map(([producerId, row]) => {
-        const hasBatches = this.hasBatches(producerId);
-        const { coordinatorEpoch = -1, timestamp = -1 } =
-          this.#transactions?.lastMarkers.get(producerId) ?? {};
-        return {
-          producerId,
-          producerEpoch: i32At(this.#epochs, row),
-          lastSequence: hasBatches ? i32At(this.#lastSequence, this.#newestBatch(row)) : -1,
-          lastTimestamp:
-            hasBatches && timestamp < 0
-              ? f64At(this.#timestamp, this.#newestBatch(row))
-              : timestamp,
-          coordinatorEpoch,
-          currentTxnStartOffset: this.#transactions?.open.get(producerId)?.firstOffset ?? -1,
-        };
-      });
+    const rows = this.#rows;
+    return Array.from({ length: rows.count - this.#keyed.size }, (_, position) => {
+      const row = rows.rowAt(position);
+      const [producerId, batch] = [rows.wide(row, Wide.id), rows.linkOf(row)];
+      const markedAt = this.#markerTimestamp(row);
+      return {
+        producerId,
+        producerEpoch: rows.narrow(row, Narrow.epoch),
+        lastSequence: batch === noCell ? -1 : this.#lastSequence(batch),
+        lastTimestamp:
+          batch !== noCell && markedAt < 0 ? rows.wide(batch, Wide.timestamp) : markedAt,
+        coordinatorEpoch: rows.narrow(row, Narrow.coordinatorEpoch),
+        currentTxnStartOffset: this.#transactions?.open.get(producerId)?.firstOffset ?? -1,
+      };
+    });
   }
 
-  #newestBatch(row: number): number {
-    const index = (u8At(this.#next, row) + batchesPerProducerMax - 1) % batchesPerProducerMax;
-    return row * batchesPerProducerMax + index;
+  /** -1 unless the producer's last entry in the log is a marker. */
+  #markerTimestamp(row: number): number {
+    const isLast = (this.#rows.narrow(row, Narrow.flags) & Flag.endsWithMarker) !== 0;
+    return isLast ? this.#rows.wide(row, Wide.lastSeen) : -1;
+  }
+
+  #recordCount(batch: number): number {
+    return this.#rows.narrow(batch, Narrow.records) >>> 0;
+  }
+
+  #lastSequence(batch: number): number {
+    return sequenceAdd(
+      this.#rows.narrow(batch, Narrow.firstSequence),
+      this.#recordCount(batch) - 1,
+    );
   }
 
   get count(): number {
-    return this.#rows.size;
+    return this.#rows.count;
   }
 
-  /** Whether appending a batch of this producer adds a row. */
-  wouldAddRow(producerId: number): boolean {
-    if (this.#rows.has(producerId)) return false;
-    return producerId < keyedProducerIdMin || this.#keyed.size < keyedProducersPerPartitionMax;
+  get rejectionCount(): number {
+    return this.#rejected.size;
   }
 
   /** Whether there are no producers, rejected batches or aborted transactions. */
   get isEmpty(): boolean {
-    return (
-      this.#rows.size === 0 && this.#rejected.size === 0 && (this.#transactions?.isEmpty ?? true)
-    );
+    return this.count === 0 && this.#rejected.size === 0 && (this.#transactions?.isEmpty ?? true);
   }
 
   /**
@@ -185,30 +219,23 @@ export class ProducerTable {
     count: number,
     startsAtZero = false,
   ): SequenceCheck {
-    const row = this.#rows.get(producerId);
-    const known = row === undefined ? epoch : i32At(this.#epochs, row);
+    const rows = this.#rows;
+    const row = rows.find(producerId);
+    const known = row === noCell ? epoch : rows.narrow(row, Narrow.epoch);
+    const newest = row === noCell ? noCell : rows.linkOf(row);
     if (epoch < known) return fenced;
-    if (epoch > known || (startsAtZero && !this.hasBatches(producerId)))
+    if (epoch > known || (startsAtZero && newest === noCell))
       return firstSequence === 0 ? append : outOfOrder;
     // A producer may be known only from a marker, because retention has removed its batches.
-    if (row === undefined || u8At(this.#batchCounts, row) === 0)
-      return this.#validateUnknown(producerId, epoch, firstSequence);
-
-    const lastSequence = sequenceAdd(firstSequence, count - 1);
-    const batchCount = u8At(this.#batchCounts, row);
-    const start = row * batchesPerProducerMax;
-    for (let i = 0; i < batchCount; i += 1) {
-      if (this.#firstSequence[start + i] !== firstSequence) continue;
-      if (this.#lastSequence[start + i] !== lastSequence) continue;
-      return {
-        kind: "duplicate",
-        baseOffset: f64At(this.#baseOffset, start + i),
-        lastOffset: f64At(this.#lastOffset, start + i),
-        timestamp: f64At(this.#timestamp, start + i),
-      };
+    if (newest === noCell) return this.#validateUnknown(producerId, epoch, firstSequence);
+    for (let batch = newest; batch !== noCell; batch = rows.linkOf(batch)) {
+      if (rows.narrow(batch, Narrow.firstSequence) !== firstSequence) continue;
+      if (this.#recordCount(batch) !== count) continue;
+      const baseOffset = rows.wide(batch, Wide.baseOffset);
+      const timestamp = rows.wide(batch, Wide.timestamp);
+      return { kind: "duplicate", baseOffset, lastOffset: baseOffset + count - 1, timestamp };
     }
-    const newest = this.#newestBatch(row);
-    return isNextSequence(i32At(this.#lastSequence, newest), firstSequence) ? append : outOfOrder;
+    return isNextSequence(this.#lastSequence(newest), firstSequence) ? append : outOfOrder;
   }
 
   #validateUnknown(producerId: number, epoch: number, firstSequence: number): SequenceCheck {
@@ -218,14 +245,20 @@ export class ProducerTable {
   }
 
   /** Records a retriable rejection, keeping the producer's earliest sequence. */
-  recordRejection(producerId: number, epoch: number, firstSequence: number, wall: number): void {
+  recordRejection(
+    producerId: number,
+    epoch: number,
+    firstSequence: number,
+    wall: number,
+    countMax = rejectedProducersMax,
+  ): void {
     const known = this.#rejected.get(producerId);
     // Rejections can happen in any order.
     const isLater = known?.epoch === epoch && isAfter(known.firstSequence, firstSequence);
     const first = isLater ? known.firstSequence : firstSequence;
     this.#rejected.delete(producerId);
     this.#rejected.set(producerId, { epoch, firstSequence: first, wall });
-    if (this.#rejected.size <= rejectedProducersMax) return;
+    if (this.#rejected.size <= countMax) return;
     for (const oldest of this.#rejected.keys()) {
       this.#rejected.delete(oldest);
       return;
@@ -240,7 +273,7 @@ export class ProducerTable {
 
   /**
    * Records an appended batch. `wall` is the Unix time in ms from which the producer's expiry
-   * counts.
+   * counts. `owner` is charged for a new producer.
    */
   recordBatch(
     producerId: number,
@@ -250,100 +283,114 @@ export class ProducerTable {
     baseOffset: number,
     timestamp: number,
     wall: number,
+    owner = nodeOwner,
   ): void {
-    const row = this.#touch(producerId, epoch, wall);
+    const rows = this.#rows;
+    const row = this.#touch(producerId, epoch, wall, owner);
     if (this.#rejected.size > 0) this.#rejected.delete(producerId);
-    const next = u8At(this.#next, row);
-    const at = row * batchesPerProducerMax + next;
-    this.#firstSequence[at] = firstSequence;
-    this.#lastSequence[at] = sequenceAdd(firstSequence, count - 1);
-    this.#baseOffset[at] = baseOffset;
-    this.#lastOffset[at] = baseOffset + count - 1;
-    this.#timestamp[at] = timestamp;
-    this.#next[row] = (next + 1) % batchesPerProducerMax;
-    if (u8At(this.#batchCounts, row) < batchesPerProducerMax)
-      this.#batchCounts[row] = u8At(this.#batchCounts, row) + 1;
+    let lastKept = row;
+    for (let i = 1; i < batchesPerProducerMax && rows.linkOf(lastKept) !== noCell; i += 1)
+      lastKept = rows.linkOf(lastKept);
+    if (rows.truncate(lastKept) === 0) {
+      this.#batchCount += 1;
+      this.#charge(row, cellBytes);
+    }
+    const batch = rows.allocate();
+    rows.setWide(batch, Wide.baseOffset, baseOffset);
+    rows.setWide(batch, Wide.timestamp, timestamp);
+    rows.setNarrow(batch, Narrow.firstSequence, firstSequence);
+    rows.setNarrow(batch, Narrow.records, count);
+    rows.setNarrow(batch, Narrow.link, rows.linkOf(row));
+    rows.setNarrow(row, Narrow.link, batch);
+    rows.setNarrow(row, Narrow.flags, rows.narrow(row, Narrow.flags) & ~Flag.endsWithMarker);
   }
 
-  /** Records a marker at `offset`. A higher epoch in it fences the producer's earlier batches. */
+  /**
+   * Records a marker at `offset`. A higher epoch in it fences the producer's earlier batches. A leader
+   * has set its `timestamp`, so the producer's expiry counts from there.
+   */
   recordMarker(marker: Marker, offset: number, timestamp: number, wall: number): void {
-    const { producerId, producerEpoch, coordinatorEpoch } = marker;
-    this.#touch(producerId, producerEpoch, wall);
-    this.transactions.lastMarkers.set(producerId, { coordinatorEpoch, timestamp });
+    const row = this.#touch(marker.producerId, marker.producerEpoch, Math.min(timestamp, wall));
+    this.#setMarker(row, marker.coordinatorEpoch, true);
     this.transactions.recordMarker(marker, offset);
   }
 
-  /** Makes the producer the most recently active one, and returns its row. */
-  #touch(producerId: number, epoch: number, wall: number): number {
-    let row = this.#rows.get(producerId);
-    if (row === undefined) {
-      row = this.#newRow(producerId >= keyedProducerIdMin);
-      this.#rows.set(producerId, row);
-      if (producerId >= keyedProducerIdMin) this.#keyed.add(producerId);
-      this.#epochs[row] = epoch;
-    } else if (producerId !== this.#newestId) {
-      this.#rows.delete(producerId);
-      this.#rows.set(producerId, row);
-    }
-    this.#newestId = producerId;
-    if (i32At(this.#epochs, row) !== epoch) {
-      this.#epochs[row] = epoch;
-      this.#batchCounts[row] = 0;
-      this.#next[row] = 0;
-    }
-    this.#lastSeen[row] = wall;
+  #setMarker(row: number, coordinatorEpoch: number, isLast: boolean): void {
+    const flags = Flag.hasMarker | (isLast ? Flag.endsWithMarker : 0);
+    this.#rows.setNarrow(row, Narrow.coordinatorEpoch, coordinatorEpoch);
+    this.#rows.setNarrow(row, Narrow.flags, this.#rows.narrow(row, Narrow.flags) | flags);
+  }
+
+  /** Records that the producer is active in `epoch`, and returns its row. */
+  #touch(producerId: number, epoch: number, wall: number, owner = nodeOwner): number {
+    const rows = this.#rows;
+    let row = rows.find(producerId);
+    if (row === noCell) {
+      const isKeyed = producerId >= keyedProducerIdMin;
+      // Two at a time, so that the table shrinks after a burst.
+      for (let i = 0; isKeyed && i < 2 && this.#keyed.size >= keyedProducersPerPartitionMax; i += 1)
+        this.evictKey(wall);
+      if (isKeyed) this.#keyed.add(producerId);
+      row = rows.insert(producerId);
+      rows.setNarrow(row, Narrow.coordinatorEpoch, -1);
+      rows.setNarrow(row, Narrow.flags, this.#ownerIndex(owner) << Flag.ownerShift);
+      this.#charge(row, rowBytes + (isKeyed ? keyBytes : 0));
+    } else if (rows.narrow(row, Narrow.epoch) !== epoch) this.#dropBatches(row);
+    rows.setNarrow(row, Narrow.epoch, epoch);
+    rows.setWide(row, Wide.lastSeen, wall);
     return row;
   }
 
+  #dropBatches(row: number): void {
+    const count = this.#rows.truncate(row);
+    this.#batchCount -= count;
+    this.#charge(row, -count * cellBytes);
+  }
+
+  /** Releases all of a producer but its row. */
+  #release(row: number): void {
+    this.#dropBatches(row);
+    const wasKeyed = this.#keyed.delete(this.#rows.wide(row, Wide.id));
+    this.#charge(row, -rowBytes - (wasKeyed ? keyBytes : 0));
+  }
+
+  /** Evicts the oldest idempotency key. Returns false if there is none that is old enough. */
+  evictKey(wall: number): boolean {
+    const row = this.#rows.find(this.#keyed.values().next().value ?? -1);
+    if (row === noCell || wall - this.#rows.wide(row, Wide.lastSeen) < idempotencyKeyMsMin)
+      return false;
+    this.#release(row);
+    this.#rows.remove(row);
+    return true;
+  }
+
   /** Drops aborted transactions that end below `tailStart` or exceed the limit. */
-  pruneAborted(tailStart: number): void {
-    this.#transactions?.prune(tailStart, abortedPerPartitionMax);
+  pruneAborted(tailStart: number, countMax = abortedPerPartitionMax): void {
+    this.#transactions?.prune(tailStart, countMax);
   }
 
   /** Removes producers that were last active before `wall` (producer.id.expiration.ms). */
   expire(wall: number): void {
-    for (const [id, row] of this.#rows) {
-      if (f64At(this.#lastSeen, row) >= wall || this.isInTransaction(id)) continue;
-      this.#transactions?.lastMarkers.delete(id);
-      this.#rows.delete(id);
-      this.#keyed.delete(id);
-      this.#free.push(row);
+    const rows = this.#rows;
+    const kept: number[] = [];
+    for (let position = 0; position < rows.count; position += 1) {
+      const row = rows.rowAt(position);
+      const isActive = rows.wide(row, Wide.lastSeen) >= wall;
+      if (isActive || this.isInTransaction(rows.wide(row, Wide.id))) kept.push(row);
+      else this.#release(row);
     }
+    if (kept.length < rows.count) this.#rows = rows.copy(kept);
     for (const [id, rejected] of this.#rejected)
       if (rejected.wall < wall) this.#rejected.delete(id);
   }
 
-  readonly #free: number[] = [];
-
-  #newRow(keyed: boolean): number {
-    if (keyed && this.#keyed.size >= keyedProducersPerPartitionMax) this.#evictOldestKey();
-    assert(
-      this.#rows.size + this.#free.length === this.#rowCount,
-      "a row has at most one producer",
-    );
-    const row = this.#free.pop() ?? this.#rowCount++;
-    if (row >= this.#capacity) this.#grow();
-    this.#batchCounts[row] = 0;
-    this.#next[row] = 0;
-    return row;
-  }
-
-  #evictOldestKey(): void {
-    for (const id of this.#keyed) {
-      const row = this.#rows.get(id);
-      assert(row !== undefined, "a keyed producer has a row");
-      this.#free.push(row);
-      this.#rows.delete(id);
-      this.#keyed.delete(id);
-      return;
-    }
-  }
-
   get snapshotBytesMax(): number {
-    return snapshotBytesMax(this.#rows.size) + (this.#transactions?.encodedBytes ?? 0);
+    const rowsBytes = this.count * producerBytes + this.#batchCount * batchBytes;
+    return snapshotHeaderBytes + rowsBytes + (this.#transactions?.encodedBytes(this.count) ?? 0);
   }
 
   snapshot(): Uint8Array {
+    const rows = this.#rows;
     const bytes = new Uint8Array(this.snapshotBytesMax);
     const view = new DataView(bytes.buffer);
     view.setUint16(
@@ -351,28 +398,43 @@ export class ProducerTable {
       this.#transactions === null ? SnapshotVersion.idempotent : SnapshotVersion.transactional,
       true,
     );
-    view.setUint32(4, this.#rows.size, true);
+    view.setUint32(4, rows.count, true);
     let at = snapshotHeaderBytes;
-    for (const [id, row] of this.#rows) {
-      const batchCount = u8At(this.#batchCounts, row);
-      view.setFloat64(at, id, true);
-      view.setFloat64(at + 8, f64At(this.#lastSeen, row), true);
-      view.setInt16(at + 16, i32At(this.#epochs, row), true);
-      view.setUint16(at + 18, batchCount, true);
-      at += producerBytes;
-      const oldest = u8At(this.#next, row) + batchesPerProducerMax - batchCount;
-      for (let i = 0; i < batchCount; i += 1, at += batchBytes) {
-        const batch = row * batchesPerProducerMax + ((oldest + i) % batchesPerProducerMax);
-        const base = f64At(this.#baseOffset, batch);
-        view.setFloat64(at, base, true);
-        view.setFloat64(at + 8, f64At(this.#timestamp, batch), true);
-        view.setInt32(at + 16, i32At(this.#firstSequence, batch), true);
-        view.setUint32(at + 20, f64At(this.#lastOffset, batch) - base + 1, true);
-      }
+    const markers: number[] = [];
+    for (let position = 0; position < rows.count - this.#keyed.size; position += 1) {
+      const row = rows.rowAt(position);
+      at = this.#writeProducer(view, at, row);
+      if ((rows.narrow(row, Narrow.flags) & Flag.hasMarker) === 0) continue;
+      const coordinatorEpoch = rows.narrow(row, Narrow.coordinatorEpoch);
+      markers.push(rows.wide(row, Wide.id), coordinatorEpoch, this.#markerTimestamp(row));
     }
-    if (this.#transactions === null) return bytes.subarray(0, at);
-    bytes.set(this.#transactions.encode(), at);
-    return bytes.subarray(0, at + this.#transactions.encodedBytes);
+    for (const id of this.#keyed) at = this.#writeProducer(view, at, rows.find(id));
+    if (this.#transactions === null) return bytes;
+    const index = this.#transactions.encode(markers);
+    bytes.set(index, at);
+    return bytes.subarray(0, at + index.byteLength);
+  }
+
+  /** Returns the position after the producer. */
+  #writeProducer(view: DataView, start: number, row: number): number {
+    const rows = this.#rows;
+    let batchCount = 0;
+    for (let batch = rows.linkOf(row); batch !== noCell; batch = rows.linkOf(batch))
+      batchCount += 1;
+    view.setFloat64(start, rows.wide(row, Wide.id), true);
+    view.setFloat64(start + 8, rows.wide(row, Wide.lastSeen), true);
+    view.setInt16(start + 16, rows.narrow(row, Narrow.epoch), true);
+    view.setUint16(start + 18, batchCount, true);
+    const end = start + producerBytes + batchCount * batchBytes;
+    let at = end;
+    for (let batch = rows.linkOf(row); batch !== noCell; batch = rows.linkOf(batch)) {
+      at -= batchBytes;
+      view.setFloat64(at, rows.wide(batch, Wide.baseOffset), true);
+      view.setFloat64(at + 8, rows.wide(batch, Wide.timestamp), true);
+      view.setInt32(at + 16, rows.narrow(batch, Narrow.firstSequence), true);
+      view.setUint32(at + 20, this.#recordCount(batch), true);
+    }
+    return end;
   }
 
   /**
@@ -390,10 +452,15 @@ export class ProducerTable {
       at = table.#readProducer(view, at, end);
       if (at < 0) return null;
     }
-    if (table.count !== count) return null;
     if (version === SnapshotVersion.idempotent) return at === state.byteLength ? table : null;
     if (version === SnapshotVersion.transactional)
-      table.#transactions = TransactionIndex.decode(state.subarray(at));
+      table.#transactions = TransactionIndex.decode(
+        state.subarray(at),
+        (id, coordinatorEpoch, timestamp) => {
+          const row = table.#rows.find(id);
+          if (row !== noCell) table.#setMarker(row, coordinatorEpoch, timestamp >= 0);
+        },
+      );
     return table.#transactions === null ? null : table;
   }
 
@@ -405,7 +472,7 @@ export class ProducerTable {
     const lastSeen = view.getFloat64(start + 8, true);
     const batchCount = view.getUint16(start + 18, true);
     if (!Number.isSafeInteger(id) || id < 0 || !Number.isSafeInteger(lastSeen)) return -1;
-    if (batchCount > batchesPerProducerMax) return -1;
+    if (batchCount > batchesPerProducerMax || this.has(id)) return -1;
     if (at + batchCount * batchBytes > view.byteLength) return -1;
     const epoch = view.getInt16(start + 16, true);
     this.#touch(id, epoch, lastSeen);
@@ -420,20 +487,6 @@ export class ProducerTable {
       this.recordBatch(id, epoch, firstSequence, count, base, timestamp, lastSeen);
     }
     return at;
-  }
-
-  #grow(): void {
-    this.#capacity *= 2;
-    const batchCapacity = this.#capacity * batchesPerProducerMax;
-    this.#epochs = ensureCapacity(this.#epochs, this.#capacity);
-    this.#lastSeen = ensureCapacity(this.#lastSeen, this.#capacity);
-    this.#batchCounts = ensureCapacity(this.#batchCounts, this.#capacity);
-    this.#next = ensureCapacity(this.#next, this.#capacity);
-    this.#firstSequence = ensureCapacity(this.#firstSequence, batchCapacity);
-    this.#lastSequence = ensureCapacity(this.#lastSequence, batchCapacity);
-    this.#baseOffset = ensureCapacity(this.#baseOffset, batchCapacity);
-    this.#lastOffset = ensureCapacity(this.#lastOffset, batchCapacity);
-    this.#timestamp = ensureCapacity(this.#timestamp, batchCapacity);
   }
 }
 

@@ -11,7 +11,7 @@ import { Callbacks } from "../../base/callbacks.ts";
 import { type Placement, replicaNodesOf, replicasAt } from "../../contracts/log/copyset.ts";
 import { ownerOf } from "../../contracts/log/epochs.ts";
 import { type LeaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
-import { retryIntervalMs, recentBytesMax, peerRequestMsMax } from "../../base/limits.ts";
+import { retryIntervalMs, peerRequestMsMax } from "../../base/limits.ts";
 import type { ReadOutcome, ReadPart, ReadStatus } from "../../contracts/host/node_contract.ts";
 import { batchBaseOffset, batchEndOffset, batchesOf, batchHeaderBytes } from "../../wire/batch.ts";
 import { buildEmptyBatch } from "../../wire/records.ts";
@@ -37,7 +37,7 @@ export class Reads implements PartitionFeature {
   readonly inputs: InputHandlers = {
     "read-done": ({ request, parts }) => this.local.complete(request, parts),
   };
-  readonly recent = new RecentBatches(recentBytesMax);
+  readonly recent = new RecentBatches(() => this.#env.budgets.replication);
   readonly prefix: PrefixReads;
   /** Total bytes read from other replicas. */
   peerBytes = 0;

@@ -3,6 +3,7 @@ import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import type { Slot } from "../../base/ids.ts";
 import { RecentBatches } from "./recent_batches.ts";
+import { Budget } from "../../base/budget.ts";
 
 const bytesMax = 100;
 
@@ -20,7 +21,7 @@ describe("partition: recent batches", () => {
     });
     fc.assert(
       fc.property(fc.array(added, { maxLength: 60 }), fc.nat(), (steps, pick) => {
-        const recent = new RecentBatches(bytesMax);
+        const recent = cacheOf(bytesMax);
         const ends = [0, 0, 0, 0];
         const stored = new Map<number, Uint8Array>();
         steps.forEach(({ slot, count, size, isDropped }, i) => {
@@ -51,7 +52,7 @@ describe("partition: recent batches", () => {
 
   test("evicted and dropped batches are freed", () => {
     const megabyte = 2 ** 20;
-    const recent = new RecentBatches(megabyte);
+    const recent = cacheOf(megabyte);
     const slot = 1 as Slot;
     const before = heapStats().extraMemorySize;
     for (let at = 0; at < 600; at += 1) {
@@ -63,7 +64,7 @@ describe("partition: recent batches", () => {
   });
 
   test("a cache that never fills forgets dropped partitions and keeps its eviction order", () => {
-    const recent = new RecentBatches(bytesMax);
+    const recent = cacheOf(bytesMax);
     const [kept, dropped] = [1 as Slot, 2 as Slot];
     for (let at = 0; at < 3; at += 1) recent.add(kept, at, at + 1, new Uint8Array(40 + at));
     const [batch, cycles] = [new Uint8Array(1), 20_000];
@@ -80,7 +81,7 @@ describe("partition: recent batches", () => {
   });
 
   test("reads exclude dropped batches and those above the limit", () => {
-    const recent = new RecentBatches(bytesMax);
+    const recent = cacheOf(bytesMax);
     const slot = 1 as Slot;
     recent.add(slot, 0, 2, new Uint8Array(3));
     recent.add(slot, 2, 4, new Uint8Array(3));
@@ -94,7 +95,12 @@ describe("partition: recent batches", () => {
 });
 
 test("recent batches: tiny batches are limited by their number", () => {
-  const recent = new RecentBatches(1e9);
+  const recent = cacheOf(1e9);
   for (let i = 0; i < 40_000; i += 1) recent.add(0 as Slot, i, i + 1, new Uint8Array(1));
   expect(recent.bytes).toBe(32_768);
 });
+
+function cacheOf(bytesMax: number): RecentBatches {
+  const pool = new Budget(4 * bytesMax);
+  return new RecentBatches(() => pool);
+}

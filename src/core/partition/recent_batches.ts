@@ -5,6 +5,8 @@
 import { elementAt } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import type { Slot } from "../../base/ids.ts";
+import type { Budget } from "../../base/budget.ts";
+import { nodeOwner } from "../../contracts/host/memory_plan.ts";
 
 /** Consecutive batches of one partition. The oldest is at index `head`. */
 interface Tail {
@@ -24,7 +26,7 @@ const batchCountMax = 32_768;
 const noBytes = new Uint8Array(0);
 
 export class RecentBatches {
-  readonly #bytesMax: number;
+  readonly #pool: () => Budget;
   readonly #tails = new Map<Slot, Tail>();
   /** One entry per batch, in insertion order. Entries before `#oldest` are evicted. */
   #order: Tail[] = [];
@@ -32,8 +34,14 @@ export class RecentBatches {
   #bytes = 0;
   #batchCount = 0;
 
-  constructor(bytesMax: number) {
-    this.#bytesMax = bytesMax;
+  /** The cache takes up to a quarter of the pool. */
+  constructor(pool: () => Budget) {
+    this.#pool = pool;
+  }
+
+  #resize(bytes: number): void {
+    this.#bytes += bytes;
+    this.#pool().charge(nodeOwner, bytes);
   }
 
   get bytes(): number {
@@ -52,8 +60,9 @@ export class RecentBatches {
     tail.end = end;
     this.#order.push(tail);
     this.#batchCount += 1;
-    this.#bytes += batch.byteLength;
-    while (this.#bytes > this.#bytesMax || this.#batchCount > batchCountMax) this.#evict();
+    this.#resize(batch.byteLength);
+    const bytesMax = this.#pool().capacity / 4;
+    while (this.#bytes > bytesMax || this.#batchCount > batchCountMax) this.#evict();
   }
 
   #evict(): void {
@@ -69,7 +78,7 @@ export class RecentBatches {
   }
 
   #shift(tail: Tail): void {
-    this.#bytes -= elementAt(tail.batches, tail.head).byteLength;
+    this.#resize(-elementAt(tail.batches, tail.head).byteLength);
     tail.batches[tail.head] = noBytes;
     tail.head += 1;
     this.#batchCount -= 1;
@@ -83,7 +92,7 @@ export class RecentBatches {
   drop(slot: Slot): void {
     const tail = this.#tails.get(slot);
     if (tail === undefined) return;
-    for (const batch of tail.batches.slice(tail.head)) this.#bytes -= batch.byteLength;
+    for (const batch of tail.batches.slice(tail.head)) this.#resize(-batch.byteLength);
     this.#batchCount -= tail.batches.length - tail.head;
     tail.batches.length = 0;
     this.#tails.delete(slot);

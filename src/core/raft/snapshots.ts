@@ -4,6 +4,7 @@
 // it. After a crash in between, startup writes the reset.
 
 import { assert } from "../../base/assert.ts";
+import { metadataLogBytesMin } from "../../base/limits.ts";
 import type { MemberId } from "../../base/ids.ts";
 import type { Index, SnapshotChunk, SnapshotMetadata, SnapshotReply } from "./contract.ts";
 import { mayMatchSnapshot } from "./log.ts";
@@ -25,10 +26,15 @@ export function onSnapshotSaved(raft: RaftState, index: Index, bytes: number): v
 /** Retains some entries so that a slightly lagging follower does not need the snapshot. */
 function compactLog(raft: RaftState): void {
   const { log, settings } = raft;
+  // A follower that lags by more than the snapshot's size catches up sooner with the snapshot.
+  const bytesMax = Math.min(
+    settings.limits.retainedBytes,
+    Math.max(metadataLogBytesMin, log.snapshot.bytes),
+  );
   let upTo = log.snapshot.index;
   for (let bytes = 0; upTo > log.base; upTo -= 1) {
     bytes += raft.bytesAt(upTo);
-    if (bytes > settings.limits.retainedBytes) break;
+    if (bytes > bytesMax) break;
   }
   log.compact(upTo);
   raft.out.trim(log.base);

@@ -252,7 +252,7 @@ export class Leader {
   }
 
   /** Drops committed batches that only lagging members still need, and marks members as lagging. */
-  private evict(now: number, effects: ReplicationEffects): void {
+  private evict(now: number, effects: ReplicationEffects, heldBytesMax = Infinity): void {
     const { laggingMs, laggingBytesMax } = this.limits;
     while (this.committedCount > 0) {
       const oldest = elementAt(this.window, 0);
@@ -260,7 +260,7 @@ export class Leader {
         const nodes = unacknowledgedBy(oldest);
         const isOverdue =
           now - oldest.firstSentAt >= laggingMs + oldest.queueMs + 2 * oldest.commitMs ||
-          this.bytesHeld > laggingBytesMax;
+          this.bytesHeld > Math.min(laggingBytesMax, heldBytesMax);
         if (!isOverdue && nodes.some((node) => !this.lagging.has(node))) return;
         for (const node of nodes) {
           this.lagging.add(node);
@@ -290,11 +290,11 @@ export class Leader {
     entry.sentAt = now;
   }
 
-  tick(now: number, effects: ReplicationEffects): void {
+  tick(now: number, effects: ReplicationEffects, heldBytesMax = Infinity): void {
     if (this.state === "draining") this.freeze(now, effects);
     if (this.isFrozen && now - this.proposedAt >= this.limits.retryIntervalMs)
       this.propose(now, effects);
-    this.evict(now, effects);
+    this.evict(now, effects, heldBytesMax);
     for (const entry of this.window) {
       // Back off exponentially: the member may only be slow.
       const backoffMs = Math.max(

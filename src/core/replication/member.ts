@@ -178,6 +178,31 @@ export class Member {
     this.takeEarly(slot);
   }
 
+  /** Prepares the slot of a removed partition for another one. */
+  reset(slot: Slot): void {
+    const { fences, fenceFrames, fencePositions, highWatermarks, limboEpochs, soleEnds } = this;
+    for (const column of [
+      fences,
+      fenceFrames,
+      fencePositions,
+      highWatermarks,
+      limboEpochs,
+      soleEnds,
+      this.storedEpochs,
+    ])
+      column.fill(0, slot, slot + 1);
+  }
+
+  /** The id of the newest disk read. */
+  get lastId(): number {
+    return this.lastRequestId;
+  }
+
+  /** The id of the oldest pending disk read, or 0. */
+  get oldestId(): number {
+    return this.pending.keys().next().value ?? 0;
+  }
+
   get partitions(): ReadonlyMap<Slot, PartitionEpochs> {
     return this.metadata;
   }

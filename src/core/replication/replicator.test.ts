@@ -185,6 +185,20 @@ describe("replication: many nodes", () => {
     expect(cluster.of(0).replicator.leaderOf(slot)?.laggingCount).toBe(0);
   });
 
+  test("replication: the node's memory limit also bounds the buffer for a lagging member", () => {
+    const cluster = new Cluster(4, placementOf([[1, 2, 3]], 2));
+    cluster.unreachable.add(3);
+    for (let i = 0; i < 20; i += 1) cluster.produce(i);
+    cluster.deliver();
+    const [{ replicator }, effects] = [cluster.of(0), cluster.sink(0)];
+    const leader = replicator.leaderOf(slot);
+    const held = leader?.bytesHeld ?? 0;
+    replicator.tick(1, effects, 1, held);
+    expect([held > 0, leader?.bytesHeld, leader?.laggingCount]).toEqual([true, held, 0]);
+    replicator.tick(2, effects, 1, held - 1);
+    expect([leader?.bytesHeld, leader?.laggingCount]).toEqual([0, 1]);
+  });
+
   test("replication: a leader without a quorum resigns, not counting its own pauses", () => {
     const cluster = new Cluster(4, placementOf([[1, 2, 3]], 2));
     for (const node of [2, 3]) cluster.unreachable.add(node);

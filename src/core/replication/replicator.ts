@@ -300,6 +300,12 @@ export class Replicator {
     this.member.remove(slot);
   }
 
+  /** Prepares the slot of a removed partition for another one. */
+  reset(slot: Slot): void {
+    this.limboGaps.delete(slot);
+    this.member.reset(slot);
+  }
+
   receive(from: NodeId, message: PeerMessage, effects: ReplicationEffects): void {
     this.dispatch(from, message, effects);
     // These two arrive for every batch, and each changes only one role.
@@ -347,13 +353,20 @@ export class Replicator {
 
   /**
    * `intervalMs` is the scheduled time since the last tick. Anything beyond it counts as a pause.
+   * `heldBytesMax` limits the committed batches that all leaders retain for slower members.
    */
-  tick(time: number, effects: ReplicationEffects, intervalMs = Infinity): void {
+  tick(
+    time: number,
+    effects: ReplicationEffects,
+    intervalMs = Infinity,
+    heldBytesMax = Infinity,
+  ): void {
     const elapsedMs = Math.min(time - this.tickedAt, intervalMs + tickLateMsMax);
     this.now += elapsedMs;
     this.reads.tick(elapsedMs);
     this.tickedAt = time;
     const { now } = this;
+    const heldShare = this.heldShare(heldBytesMax);
     let gaps = 0;
     for (const slot of this.busy) {
       const leader = this.leaders.get(slot);
@@ -361,7 +374,7 @@ export class Replicator {
         this.busy.delete(slot);
         continue;
       }
-      leader.tick(now, effects);
+      leader.tick(now, effects, heldShare);
       if (gaps < gapsPerTick && leader.hasGap(now, this.offline, effects)) {
         gaps += 1;
         leader.closeGap(now, effects);
@@ -377,6 +390,18 @@ export class Replicator {
     if (this.isLimbo) this.proposeRepaired(effects);
     else this.closeLimboGaps();
     this.proposeCaughtUp(effects);
+  }
+
+  /** The committed bytes that each leader may retain. Unlimited while their sum is within `bytesMax`. */
+  private heldShare(bytesMax: number): number {
+    let total = 0;
+    let holders = 0;
+    for (const slot of this.busy) {
+      const bytes = this.leaders.get(slot)?.bytesHeld ?? 0;
+      total += bytes;
+      holders += Math.sign(bytes);
+    }
+    return total > bytesMax ? bytesMax / holders : Infinity;
   }
 
   /** Round robin: a recovery that has sent its requests moves to the back. */

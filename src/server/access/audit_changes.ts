@@ -25,7 +25,10 @@ function byIndex(entries: readonly unknown[], results: readonly Result[]): Chang
 }
 
 /** For a response with one result per name. A name that is repeated is never committed. */
-function byName(entries: readonly { name: string }[], results: readonly (Result & { name: string })[]) {
+function byName(
+  entries: readonly { name: string }[],
+  results: readonly (Result & { name: string })[],
+) {
   const entryOf = new Map(entries.map((entry) => [entry.name, entry]));
   return results.map(({ name, errorCode }): Change => [entryOf.get(name), errorCode]);
 }
@@ -57,7 +60,8 @@ const splitters: Splitters = {
       errorCode,
     ]);
   },
-  DeleteGroups: (_, { results }) => results.map(({ groupId, errorCode }) => [{ groupId }, errorCode]),
+  DeleteGroups: (_, { results }) =>
+    results.map(({ groupId, errorCode }) => [{ groupId }, errorCode]),
   OffsetDelete: ({ groupId }, response) =>
     response.errorCode === ErrorCode.NONE
       ? response.topics.flatMap(({ name, partitions }) =>
@@ -108,7 +112,9 @@ const splitters: Splitters = {
   },
   // The other features are fixed, and a request that would change one fails as a whole.
   UpdateFeatures: ({ featureUpdates }, { errorCode }) =>
-    featureUpdates.filter(({ maxVersionLevel }) => maxVersionLevel > 0).map((each) => [each, errorCode]),
+    featureUpdates
+      .filter(({ maxVersionLevel }) => maxVersionLevel > 0)
+      .map((each) => [each, errorCode]),
 };
 
 /** One change for each error code among a topic's partitions. */

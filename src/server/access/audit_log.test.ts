@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { apiRules } from "../../core/broker/access/api_rules.ts";
+import { isWrite } from "../../core/node/node.ts";
 import { apis } from "../../wire/apis.ts";
 import { hasSplitter } from "./audit_changes.ts";
 import { AuditLog } from "./audit_log.ts";
@@ -85,15 +85,20 @@ test("audit: every change of a flood is recorded, and none is split between line
   const { lines, audit } = setUp();
   const names = Array.from({ length: 20_000 }, (_, i) => `topic-${i}`);
   for (const name of names) audit.recordChange(alice, "DeleteTopics", {}, deletions([name, 0]));
-  audit.recordChange(alice, "DeleteTopics", {}, deletions(...names.map((name) => [name, 0] as const)));
+  audit.recordChange(
+    alice,
+    "DeleteTopics",
+    {},
+    deletions(...names.map((name) => [name, 0] as const)),
+  );
   const recorded = lines.flatMap((line) => JSON.parse(String(line["request"])));
   expect(recorded.map(({ name }) => name)).toEqual([...names, ...names]);
   expect(lines.length).toBeLessThan(names.length + 300);
 });
 
 test("audit: every admin API that takes a list of changes is recorded change by change", () => {
-  const audited = Object.entries(apiRules).filter(([api, rule]) => api in apis && rule.isAudited);
-  expect(audited.map(([api]) => api).filter((api) => !hasSplitter(api))).toEqual([
+  expect(Object.keys(apis).filter((api) => isWrite(api) && !hasSplitter(api))).toEqual([
+    "Produce",
     "UnregisterBroker",
     "ShutdownNode",
   ]);

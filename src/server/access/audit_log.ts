@@ -2,7 +2,10 @@
 // `logger=audit`. A committed change is always recorded (ADR 80). Every other event type has a rate
 // limit per source and one per node. Suppressed events are counted and reported.
 
-import type { OffsetCommitRequest, OffsetCommitResponse } from "../../../proto/kafka/08_offset_commit.ts";
+import type {
+  OffsetCommitRequest,
+  OffsetCommitResponse,
+} from "../../../proto/kafka/08_offset_commit.ts";
 import { denialCodes } from "../../contracts/access/acls.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { aclNameCharsMax } from "../../base/limits.ts";
@@ -32,7 +35,9 @@ const committersMax = 100_000;
 
 export class AuditLog {
   /** By event type, including suppressed events. */
-  readonly counts = new Map<string, number>(["admin-change", ...Object.keys(rates)].map((event) => [event, 0]));
+  readonly counts = new Map<string, number>(
+    ["admin-change", ...Object.keys(rates)].map((event) => [event, 0]),
+  );
   suppressedCount = 0;
   readonly #log: Log;
   readonly #limiter: RateLimiter;
@@ -91,7 +96,8 @@ export class AuditLog {
       const fields = { api, result: resultOf(code) };
       // A change that timed out may still take effect.
       if (code === ErrorCode.NONE || code === ErrorCode.REQUEST_TIMED_OUT)
-        for (const line of linesOf(changes)) this.record("admin-change", caller, { ...fields, ...line });
+        for (const line of linesOf(changes))
+          this.record("admin-change", caller, { ...fields, ...line });
       else if (!denials.has(code))
         this.record("admin-change-failed", caller, { ...fields, request: summarize(changes) });
     }

@@ -23,8 +23,10 @@ export function planReload(before: Config, after: Config, now = Date.now()): Rel
     ["client", before.certificates, after.certificates],
     ["peer", before.peerCredentials.tls, after.peerCredentials.tls],
   ] as const) {
-    const problem = next === null || next.cert === old?.cert ? null : validityProblem(next.cert, now);
-    if (problem !== null) throw new ConfigError(`security.tls: the new ${use} certificate ${problem}`);
+    const problem =
+      next === null || next.cert === old?.cert ? null : validityProblem(next.cert, now);
+    if (problem !== null)
+      throw new ConfigError(`security.tls: the new ${use} certificate ${problem}`);
   }
   const applied: string[] = [];
   const deferred: string[] = [];

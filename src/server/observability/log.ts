@@ -57,7 +57,10 @@ export function prettyLine(json: string, color: boolean): string {
 
 /** JSON leaves DEL and the C1 controls unescaped, and terminals interpret them. */
 function quote(text: string): string {
-  return JSON.stringify(text).replace(/\p{Cc}/gu, (each) => `\\u00${each.charCodeAt(0).toString(16)}`);
+  return JSON.stringify(text).replace(
+    /\p{Cc}/gu,
+    (each) => `\\u00${each.charCodeAt(0).toString(16)}`,
+  );
 }
 
 function standardError(): Sink {
@@ -66,7 +69,9 @@ function standardError(): Sink {
     return {
       write(line) {
         const isChange = line.endsWith('"event":"admin-change"}\n');
-        Object.assign(stream, { maxLength: isChange ? unwrittenChangeBytesMax : unwrittenBytesMax });
+        Object.assign(stream, {
+          maxLength: isChange ? unwrittenChangeBytesMax : unwrittenBytesMax,
+        });
         stream.write(line);
       },
       once: (event, drained) => stream.once(event, drained),

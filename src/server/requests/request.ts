@@ -46,7 +46,14 @@ export function isKafkaApi(name: string): name is ApiName {
  * - `canceled`: the caller's signal fired.
  * - `revoked`: the caller's login has ended. A write was not executed. Never sent to a peer.
  */
-export const failureReasons = ["unreachable", "busy", "lost", "too-large", "canceled", "revoked"] as const;
+export const failureReasons = [
+  "unreachable",
+  "busy",
+  "lost",
+  "too-large",
+  "canceled",
+  "revoked",
+] as const;
 export type FailureReason = (typeof failureReasons)[number];
 
 export type RequestResult<N extends RequestName = RequestName> =

@@ -34,7 +34,7 @@ serveTasks<RemoteSetup, RemoteRequest, RemoteResponse>(({ settings, config, memo
 
   async function applyMetadata(batches: Uint8Array): Promise<void> {
     for (const slice of slicesOf(batches, metadataSliceBytes)) {
-      readMetadata(slice, (record, index) => image.apply(record, index));
+      readMetadata(slice, (record, index) => image.apply(record, index, image.releaseDeleted));
       if (slice.length < batches.length) await new Promise(setImmediate);
     }
   }

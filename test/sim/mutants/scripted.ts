@@ -191,6 +191,13 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     violation: /error: expect\(received\)/,
   },
   {
+    name: "reused-slot-keeps-fence",
+    description: "a new partition inherits the fence and high watermark of a deleted one",
+    edits: [["src/core/replication/replicator.ts", "this.member.reset(slot);", ""]],
+    test: ["test/broker/slot_reuse.test.ts", "a reused slot starts without"],
+    violation: /\(fail\) slots/,
+  },
+  {
     name: "producer-replay-skips-gap",
     description: "headers count as contiguous although a batch is missing",
     edits: [["src/core/partition/producer_loader.ts", "if (base <= next) next =", "next ="]],

@@ -175,7 +175,7 @@ export const transactionBugs: readonly PlantedBug[] = [
         "range.aborted[0].lastOffset < this.#broker.image.prefixOf(slot).end",
         "false",
       ],
-      [partition, "index.prune(image.tailStartOf(slot), this.scans.limits.aborted);", ""],
+      [partition, "index.prune(image.tailStartOf(slot), ", "index.prune(0, "],
     ],
     violation: /T1/,
     overrides: calm,

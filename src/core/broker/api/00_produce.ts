@@ -286,7 +286,8 @@ function appendBatch(
   }
   if (!validateCapacity(broker, pending, slot, result, batch, count))
     return reserveSequenceOf(broker, slot, summaries, at);
-  const overLimit = producerId < 0 ? null : broker.partitions.producers.admit(slot, producerId);
+  const overLimit =
+    producerId < 0 ? null : broker.partitions.producers.admit(slot, producerId, pending.owner);
   if (overLimit !== null) return reject(result, ErrorCode.POLICY_VIOLATION, overLimit);
   const logAppendTime = topic.logAppendTime && !isMirrored ? broker.wall : -1;
   const timestamp = topic.logAppendTime
@@ -295,7 +296,15 @@ function appendBatch(
   waiter.markPending();
   pending.traceAppend(slot);
   const recordCount = f64At(summaries, at + BatchSummary.recordsCount);
-  const base = broker.partitions.append(slot, batch, count, logAppendTime, waiter, recordCount);
+  const base = broker.partitions.append(
+    slot,
+    batch,
+    count,
+    logAppendTime,
+    waiter,
+    recordCount,
+    pending.owner,
+  );
   if (producerId >= 0) {
     const table = broker.partitions.producers.tableOf(slot);
     if (inTransaction) table.transactions.recordBatch(producerId, base, broker.wall);
@@ -307,6 +316,7 @@ function appendBatch(
       base,
       timestamp,
       broker.wall,
+      pending.owner,
     );
   }
   broker.partitions.producers.onAppended(slot, batch.byteLength);
@@ -364,7 +374,15 @@ function validateCapacity(
   if (broker.partitions.endOf(slot) + count > Number.MAX_SAFE_INTEGER)
     return fail(result, ErrorCode.INVALID_RECORD, "the partition has no offsets left");
   const code = broker.partitions.checkAppend(slot, batch.byteLength, pending.isLarge);
-  if (code === ErrorCode.NONE) return true;
+  if (code === ErrorCode.NONE)
+    return (
+      broker.partitions.canRetain(slot, batch.byteLength, pending.owner) ||
+      fail(
+        result,
+        ErrorCode.NOT_ENOUGH_REPLICAS,
+        'too many batches of this client are waiting for replicas; check "pyralog health"',
+      )
+    );
   const isDisk = code === ErrorCode.KAFKA_STORAGE_ERROR;
   const message = isDisk
     ? storageMessage(broker, "the disk is overloaded or stalled")

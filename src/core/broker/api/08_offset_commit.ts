@@ -45,7 +45,7 @@ function handle(broker: Broker, call: CommitCall): void {
     };
     broker.groups.execute(
       request.groupId,
-      (shard, operation) => shard.commit(operation, fields),
+      (shard, operation) => shard.commit(operation.by(call), fields),
       done,
     );
   };

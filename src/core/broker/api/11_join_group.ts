@@ -35,7 +35,7 @@ function handle(broker: Broker, call: JoinCall): void {
   broker.groups.whenTopicExists((code) => {
     if (code !== ErrorCode.NONE) return waiter.deliver(code);
     broker.groups.run(request.groupId, waiter, (shard, operation) =>
-      shard.join(operation, waiter, request),
+      shard.join(operation.by(call), waiter, request),
     );
   });
 }

@@ -33,7 +33,7 @@ function handle(broker: Broker, call: SyncCall): void {
   if (lacksProtocol(call.request, call.version))
     return waiter.deliver(ErrorCode.INCONSISTENT_GROUP_PROTOCOL);
   broker.groups.run(request.groupId, waiter, (shard, operation) =>
-    shard.sync(operation, waiter, request),
+    shard.sync(operation.by(call), waiter, request),
   );
 }
 

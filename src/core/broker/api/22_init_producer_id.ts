@@ -37,7 +37,7 @@ function handle(broker: Broker, call: Call<InitProducerIdRequest, InitProducerId
     return broker.transactions.submit(
       transactionalId,
       (shard, operation, unusedId) =>
-        shard.initProducer(operation, producer, transactionTimeoutMs, unusedId),
+        shard.initProducer(operation.by(call), producer, transactionTimeoutMs, unusedId),
       (code, transaction) =>
         reply(
           downgradeFenced(code, call.version, producerFencedSince),

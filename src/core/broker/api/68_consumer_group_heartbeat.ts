@@ -51,7 +51,7 @@ function execute(broker: Broker, call: Call<Request, Response>, regexError?: str
   };
   broker.groups.execute(
     request.groupId,
-    (shard, operation) => shard.consumerHeartbeat(operation, heartbeat),
+    (shard, operation) => shard.consumerHeartbeat(operation.by(call), heartbeat),
     (code, response) => broker.reply(call, response ?? heartbeatError(code, null)),
   );
 }

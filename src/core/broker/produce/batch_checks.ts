@@ -132,7 +132,8 @@ export function validateBatch(
     return fail(result, invalid, "a batch with a producer id needs a base sequence");
   }
   const isKeyed = f64At(summaries, at + BatchSummary.producerId) >= keyedProducerIdMin;
-  if (isKeyed && !pending.allowsKeyedProducers) return fail(result, invalid, reservedProducerIdMessage);
+  if (isKeyed && !pending.allowsKeyedProducers)
+    return fail(result, invalid, reservedProducerIdMessage);
   const outcome = pending.validationResults?.get(at);
   const rejection =
     outcome === undefined

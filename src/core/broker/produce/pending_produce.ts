@@ -10,6 +10,7 @@ import type { CommitWaiter, SealWaiter } from "../../partition/partition.ts";
 import { isolatedProduceMsMax, creditRequiredMax } from "../../../base/limits.ts";
 import type { Broker, Expiring } from "../broker.ts";
 import { endpointsOf, hintOf } from "../api/leader_hints.ts";
+import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 
 export type PartitionResult = Mutable<ProduceResponse["topics"][number]["partitions"][number]>;
 type TopicResult = ProduceResponse["topics"][number];
@@ -19,7 +20,9 @@ export const replicationTimeoutMessage = "not enough replicas acknowledged in ti
 const leadershipLostMessage = "leadership changed before the batch committed";
 /** A request that completes when its last batch commits or its deadline passes. */
 export class PendingProduce implements Expiring {
-  readonly topics: TopicResult[] = [];
+  topics: TopicResult[] = [];
+  /** Who is charged for the batches and their producers. */
+  readonly owner: string;
   readonly #receivedAt: number;
   /** Log space for the batches seen so far. */
   bytes = 0;
@@ -35,6 +38,7 @@ export class PendingProduce implements Expiring {
   constructor(broker: Broker, call: Call<ProduceRequest, ProduceResponse>) {
     this.#broker = broker;
     this.#call = call;
+    this.owner = ownerOf(call);
     this.#receivedAt = broker.now;
   }
 
@@ -103,6 +107,9 @@ export class PendingProduce implements Expiring {
         );
       }
     this.#respond();
+    // An uncommitted batch keeps this object alive, but must not keep the whole request.
+    this.topics = [];
+    this.#call = { ...this.#call, request: { ...this.request, topics: [] } };
   }
 
   completeBatch(): void {

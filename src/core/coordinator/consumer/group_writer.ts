@@ -7,7 +7,7 @@
 import { assert } from "../../../base/assert.ts";
 import type { Group } from "../group/group.ts";
 import type { GroupEvent, Operation } from "../group/operation.ts";
-import { logEvent, type ShardState } from "../group/state.ts";
+import { logEvent, resize, type ShardState } from "../group/state.ts";
 import type { Assignment } from "./assignment.ts";
 import type { ClusterView } from "./cluster_view.ts";
 import {
@@ -22,10 +22,10 @@ import { type Change, isSame } from "./records.ts";
 export function applyChange(state: ShardState, entry: Group, change: Change): void {
   if (entry.consumer === null && change.value === null) return;
   const group = (entry.consumer ??= new ConsumerGroup(entry.id));
-  state.bytes -= group.bytes;
+  const before = group.bytes;
   group.apply(change);
   if (change.type === "epoch" && change.value === null) entry.consumer = null;
-  else state.bytes += group.bytes;
+  resize(state, entry.id, (entry.consumer?.bytes ?? 0) - before);
 }
 
 export class GroupWriter {

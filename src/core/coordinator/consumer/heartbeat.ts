@@ -177,7 +177,7 @@ export function validateMetadata(
   if (canGrow(state, operation, groupId, bytes - sizeOf(member?.metadata))) return null;
   return heartbeatError(
     ErrorCode.COORDINATOR_NOT_AVAILABLE,
-    "The coordinator has reached its group memory limit.",
+    "The client has used up its memory for groups.",
   );
 }
 

@@ -95,7 +95,7 @@ export function planDelete(state: ShardState, operation: Operation, groupId: str
  */
 export function removeGroup(state: ShardState, operation: Operation, group: Group): void {
   group.cancelTimers(state.timers);
-  group.pending.clear();
+  group.clearPending();
   GroupWriter.open(state, operation, group.id)?.deleteGroup();
   if (group.stored !== null) operation.records.push({ kind: "group-tombstone", group: group.id });
   removeIfUnused(state, group);

@@ -16,8 +16,10 @@ import {
   Waiter,
 } from "../coordinator.ts";
 import type { Reply } from "../runtime/state_machine.ts";
+import { Budget } from "../../../base/budget.ts";
+import { ShardMemory } from "../runtime/shard_memory.ts";
 
-const testSettings: GroupSettings = {
+const testSettings: Omit<GroupSettings, "memory"> = {
   sessionTimeoutMsMin: 6_000,
   sessionTimeoutMsMax: 1_800_000,
   initialRebalanceDelayMs: 3_000,
@@ -26,7 +28,6 @@ const testSettings: GroupSettings = {
   offsetsRetentionMs: 7 * 24 * 3_600_000,
   retentionCheckMs: 600_000,
   recordBytesMax: 4 * 1024 * 1024,
-  freeBytes: () => Number.POSITIVE_INFINITY,
   // Classic groups do not read the cluster's metadata or run jobs.
   startJob: () => undefined,
   execute: () => undefined,
@@ -71,6 +72,7 @@ export class PendingResult<A> {
 }
 
 export class ShardFixture {
+  readonly pool = new Budget(2 ** 40);
   settings: GroupSettings;
   shard: Shard;
   now = 1_000_000;
@@ -87,7 +89,7 @@ export class ShardFixture {
   #random = new Random([1, 2, 3, 4], 7);
 
   constructor(settings: Partial<GroupSettings> = {}) {
-    this.settings = { ...testSettings, ...settings };
+    this.settings = { ...testSettings, memory: new ShardMemory(this.pool), ...settings };
     this.shard = this.reload();
   }
 

@@ -17,7 +17,7 @@ import { assert } from "../../../base/assert.ts";
 import type { PartitionIndex } from "../../../base/ids.ts";
 import type { Deadlines } from "../../../base/deadlines.ts";
 import type { CommittedOffset, GroupMetadata } from "./records.ts";
-import { groupBytes, memberBytes, metadataBytes, offsetBytes } from "./memory.ts";
+import { groupBytes, memberBytes, metadataBytes, offsetBytes, pendingBytes } from "./memory.ts";
 import type { Waiter } from "./operation.ts";
 import type { ConsumerGroup } from "../consumer/consumer_group.ts";
 
@@ -208,18 +208,35 @@ export class Group {
   /** Durable. While the group uses the protocol of KIP-848, the classic state above stays empty. */
   consumer: ConsumerGroup | null = null;
 
-  readonly #shard: { bytes: number };
+  readonly #onResize: (bytes: number) => void;
 
-  /** The group adds the memory of its members to `shard.bytes`. */
-  constructor(id: string, shard = { bytes: 0 }) {
+  /** The group reports changes in the memory of its members and pending member ids. */
+  constructor(id: string, onResize: (bytes: number) => void = () => {}) {
     this.id = id;
-    this.#shard = shard;
+    this.#onResize = onResize;
+  }
+
+  addPending(memberId: string, timer: GroupTimer): void {
+    this.pending.set(memberId, timer);
+    this.#onResize(pendingBytes(memberId));
+  }
+
+  /** Returns true if the id was pending. The caller cancels its timer. */
+  removePending(memberId: string): boolean {
+    const wasPending = this.pending.delete(memberId);
+    if (wasPending) this.#onResize(-pendingBytes(memberId));
+    return wasPending;
+  }
+
+  clearPending(): void {
+    for (const memberId of this.pending.keys()) this.removePending(memberId);
   }
 
   /** Recomputes the group's share of `ShardState.bytes`. */
   countBytes(): number {
     let bytes = groupBytes(this.id) + metadataBytes(this.stored) + (this.consumer?.bytes ?? 0);
     for (const member of this.members.values()) bytes += memberBytes(member);
+    for (const memberId of this.pending.keys()) bytes += pendingBytes(memberId);
     for (const [topic, partitions] of this.offsets)
       for (const value of partitions.values()) bytes += offsetBytes(topic, value);
     return bytes;
@@ -242,7 +259,7 @@ export class Group {
   /** Drops the classic state. The caller must first cancel timers and complete waiting requests. */
   resetMembership(): void {
     for (const member of this.members.values()) this.remove(member);
-    this.pending.clear();
+    this.clearPending();
     this.transitionTo("Empty", -1);
     this.generation = 0;
     this.protocolType = null;
@@ -276,7 +293,7 @@ export class Group {
     if (this.members.size === 0) this.protocolType = member.protocolType;
     if (this.leader === null) this.leader = member.id;
     this.members.set(member.id, member);
-    this.pending.delete(member.id);
+    this.removePending(member.id);
     this.#count(member, 1);
     this.setJoinWaiter(member, joining);
   }
@@ -456,7 +473,7 @@ export class Group {
   }
 
   #count(member: Member, delta: 1 | -1): void {
-    this.#shard.bytes += delta * memberBytes(member);
+    this.#onResize(delta * memberBytes(member));
     for (const { name } of member.protocols) {
       const count = (this.#support.get(name) ?? 0) + delta;
       assert(count >= 0, "a member withdraws only the protocols that it added");

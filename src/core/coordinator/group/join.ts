@@ -154,7 +154,7 @@ export function removePendingMember(state: ShardState, group: Group, memberId: s
   const timer = group.pending.get(memberId);
   if (timer === undefined) return false;
   state.timers.cancel(timer);
-  return group.pending.delete(memberId);
+  return group.removePending(memberId);
 }
 
 function joinNewMember(
@@ -188,7 +188,7 @@ function joinNewMember(
     return operation.reply(waiter, joinError(ErrorCode.GROUP_MAX_SIZE_REACHED, ""));
   }
   const timer: GroupTimer = { kind: "pending", group, memberId };
-  group.pending.set(memberId, timer);
+  group.addPending(memberId, timer);
   state.timers.set(timer, operation.now + request.sessionTimeoutMs);
   operation.reply(waiter, joinError(ErrorCode.MEMBER_ID_REQUIRED, memberId));
 }

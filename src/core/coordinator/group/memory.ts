@@ -1,12 +1,14 @@
-// Estimates of the heap that group state takes, in bytes, for the node's group memory limit.
+// Estimates of the heap that group state takes, in bytes, for the node's groups pool.
 
-import { memberIdPrefixMax } from "../../../base/limits.ts";
 import { type CommittedOffset, type GroupMetadata, recordBytes } from "./records.ts";
 
 /** A small object and its map entry. */
 const entryBytes = 256;
-/** Covers a pending member id, whose only state is its timer. */
-export const timerBytes = entryBytes + 2 * memberIdPrefixMax;
+
+/** A pending member id and its timer. */
+export function pendingBytes(memberId: string): number {
+  return entryBytes + 2 * memberId.length;
+}
 
 export function groupBytes(id: string): number {
   return 4 * entryBytes + 2 * id.length;

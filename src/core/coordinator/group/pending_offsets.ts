@@ -5,6 +5,7 @@
 import { assert } from "../../../base/assert.ts";
 import { offsetBytes } from "./memory.ts";
 import type { GroupRecord } from "./records.ts";
+import type { ShardMemory } from "../runtime/shard_memory.ts";
 
 type OffsetRecord = Extract<GroupRecord, { kind: "offset-commit" }>;
 type OffsetKey = Pick<OffsetRecord, "group" | "topic" | "partition">;
@@ -26,11 +27,14 @@ function bytesOf({ group, topic, value }: OffsetRecord): number {
 }
 
 export class PendingOffsets {
-  /** Estimated memory. */
-  bytes = 0;
+  readonly #memory: ShardMemory;
   /** By group and partition, in log order, with at most one entry per producer. */
   readonly #byGroup = new Map<string, Map<string, readonly Entry[]>>();
   readonly #byProducer = new Map<number, Set<Entry>>();
+
+  constructor(memory: ShardMemory) {
+    this.#memory = memory;
+  }
 
   has(key: OffsetKey): boolean {
     return this.#entriesOf(key).length > 0;
@@ -58,7 +62,7 @@ export class PendingOffsets {
       producerId,
       (this.#byProducer.get(producerId) ?? new Set<Entry>()).add(entry),
     );
-    this.bytes += bytesOf(record);
+    this.#memory.resize(record.group, bytesOf(record));
   }
 
   /** Called for a commit outside a transaction. */
@@ -105,6 +109,6 @@ export class PendingOffsets {
     const entries = this.#byProducer.get(producerId);
     assert(entries?.delete(entry) === true, "a pending offset is indexed by its producer");
     if (entries.size === 0) this.#byProducer.delete(producerId);
-    this.bytes -= bytesOf(record);
+    this.#memory.resize(record.group, -bytesOf(record));
   }
 }

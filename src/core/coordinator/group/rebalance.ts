@@ -261,7 +261,7 @@ function onPendingMemberTimeout(
   group: Group,
   memberId: string,
 ): void {
-  assert(group.pending.delete(memberId), "only a pending member id has this timer");
+  assert(group.removePending(memberId), "only a pending member id has this timer");
   if (group.state === "PreparingRebalance" && group.allJoined())
     completeJoin(state, operation, group);
 }

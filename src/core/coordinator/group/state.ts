@@ -3,7 +3,6 @@
 import type { Job } from "../runtime/background_work.ts";
 import type { Random } from "../../../base/random.ts";
 import type { Deadlines } from "../../../base/deadlines.ts";
-import { groupMemoryReserveBytes } from "../../../base/limits.ts";
 import { type GroupTimer, Group } from "./group.ts";
 import { groupBytes } from "./memory.ts";
 import { type GroupMetadata, recordBytes } from "./records.ts";
@@ -12,6 +11,7 @@ import type { Operation } from "./operation.ts";
 import type { ClusterView } from "../consumer/cluster_view.ts";
 import type { MemberTimer } from "../consumer/consumer_group.ts";
 import type { RegexResolver } from "../consumer/regex_resolver.ts";
+import type { ShardMemory } from "../runtime/shard_memory.ts";
 
 export interface GroupSettings {
   /** Kafka: group.min.session.timeout.ms, group.max.session.timeout.ms. */
@@ -29,8 +29,7 @@ export interface GroupSettings {
   readonly retentionCheckMs: number;
   /** Limit for a group metadata record, and for the records of one OffsetCommit. */
   readonly recordBytesMax: number;
-  /** What is left of the group memory limit, which all shards of the node share. */
-  readonly freeBytes: () => number;
+  readonly memory: ShardMemory;
   readonly cluster: ClusterView;
   /** Runs the job over the next ticks, unless the shard is unloaded first. */
   readonly startJob: (job: Job) => void;
@@ -53,14 +52,20 @@ export interface ShardState {
   readonly regexResolver: RegexResolver;
   readonly groups: Map<string, Group>;
   readonly pendingOffsets: PendingOffsets;
-  /** Estimated memory of `groups`, without their timers. */
+  /** Estimated memory of `groups`. */
   bytes: number;
 }
 
+/** Records that the group's estimated memory has changed by `bytes`. */
+export function resize(state: ShardState, id: string, bytes: number): void {
+  state.bytes += bytes;
+  state.settings.memory.resize(id, bytes);
+}
+
 export function createGroup(state: ShardState, id: string): Group {
-  const group = new Group(id, state);
+  const group = new Group(id, (bytes) => resize(state, id, bytes));
   state.groups.set(id, group);
-  state.bytes += groupBytes(id);
+  resize(state, id, groupBytes(id));
   return group;
 }
 
@@ -72,9 +77,9 @@ export function canGrow(
   bytes: number,
 ): boolean {
   const group = state.groups.get(id);
-  const reserve = group === undefined ? groupMemoryReserveBytes : 0;
-  if (bytes <= 0 || bytes + reserve <= state.settings.freeBytes()) return true;
-  const reason = "this node has reached its group memory limit; delete unused groups";
+  if (state.settings.memory.admit(operation.owner, id, bytes, group === undefined)) return true;
+  const reason =
+    "the client has used up its memory for groups; delete unused groups or raise server.memory_limit";
   logEvent(operation, "group-memory-exhausted", group ?? new Group(id), reason);
   return false;
 }
@@ -104,7 +109,7 @@ export function store(operation: Operation, group: Group, value: GroupMetadata):
 export function removeIfUnused(state: ShardState, group: Group): void {
   if (!group.isUnused() || group.state !== "Empty") return;
   group.cancelTimers(state.timers);
-  if (state.groups.delete(group.id)) state.bytes -= groupBytes(group.id);
+  if (state.groups.delete(group.id)) resize(state, group.id, -groupBytes(group.id));
 }
 
 /**

@@ -50,7 +50,7 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
 
   /** Estimated memory of the loaded shards. */
   get bytes(): number {
-    return this.#logs.reduce((sum, log) => sum + log.bytes, 0);
+    return this.#host.budgets[this.#spec.pool].used;
   }
 
   /** Creates the topic if needed, then calls `then` with NONE or COORDINATOR_NOT_AVAILABLE. */

@@ -30,6 +30,7 @@ import {
   ShardOperation,
   type StateMachine,
 } from "./state_machine.ts";
+import { ShardMemory } from "./shard_memory.ts";
 
 /** What a coordinator needs from its node: metadata, time and a partition log. */
 export interface CoordinatorHost extends Environment {
@@ -90,6 +91,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   readonly #host: CoordinatorHost;
   readonly slot: Slot;
   readonly #spec: CoordinatorSpec<S, R>;
+  readonly #memory: ShardMemory;
 
   #state: "closed" | "loading" | "loaded" = "closed";
   /** Raised by `#unload`, which invalidates the callbacks of earlier loads and appends. */
@@ -120,6 +122,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     this.#host = host;
     this.slot = slot;
     this.#spec = spec;
+    this.#memory = new ShardMemory(host.budgets[spec.pool]);
   }
 
   /** Whether this node coordinates the shard, or will once the partition is open. */
@@ -129,11 +132,6 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
 
   resign(): void {
     if (this.#state !== "closed") this.#unload(ErrorCode.NOT_LEADER_OR_FOLLOWER);
-  }
-
-  /** Estimated memory of the loaded shard. */
-  get bytes(): number {
-    return this.#shard?.bytes ?? 0;
   }
 
   /** Null unless the shard is loaded. It may hold uncommitted state. */
@@ -345,6 +343,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     this.#unloadCount += 1;
     this.#state = "closed";
     this.#shard = null;
+    this.#memory.clear();
     this.#appends = [];
     this.#staged = 0;
     this.#waitingSince = Infinity;
@@ -376,7 +375,8 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     if (this.#awaitsCommit) return;
     this.#position = partitions.logStartOf(this.slot);
     this.#tailStart = this.#host.image.tailStartOf(this.slot);
-    this.#readNext(this.#spec.createShard(this.slot));
+    this.#memory.clear();
+    this.#readNext(this.#spec.createShard(this.slot, this.#memory));
   }
 
   #readNext(shard: S): void {

@@ -5,6 +5,9 @@ import type { Slot } from "../../../base/ids.ts";
 import type { Marker } from "../../../wire/markers.ts";
 import type { NewRecord, StoredRecord } from "../../../wire/records.ts";
 import type { DecodeRejection } from "../../../wire/rejection.ts";
+import { ownerOf, type PoolName } from "../../../contracts/host/memory_plan.ts";
+import type { Caller } from "../../../contracts/host/node_contract.ts";
+import type { ShardMemory } from "./shard_memory.ts";
 
 /** A response that is held back until the log is committed. */
 export interface Reply {
@@ -60,10 +63,17 @@ export class ShardOperation<R, E extends ShardEvent> {
   readonly afterCommit: (() => void)[] = [];
   /** If set, the records belong to this producer's transaction. */
   producer: Producer | null = null;
+  /** Who is charged for the memory that the operation adds. Null for the coordinator itself. */
+  owner: string | null = null;
 
   constructor(now: number, wall: number) {
     this.now = now;
     this.wall = wall;
+  }
+
+  by(caller: Caller): this {
+    this.owner = ownerOf(caller);
+    return this;
   }
 
   reply<T>(waiter: Waiter<T>, result: T): void {
@@ -73,8 +83,6 @@ export class ShardOperation<R, E extends ShardEvent> {
 }
 
 export interface StateMachine<R, E extends ShardEvent> {
-  /** Estimated memory. */
-  readonly bytes: number;
   /** Applies one record, in log order. */
   apply(record: R): void;
   /** Holds a transactional record until `applyMarker` decides it. */
@@ -91,7 +99,8 @@ export interface StateMachine<R, E extends ShardEvent> {
 
 export interface CoordinatorSpec<S, R> {
   readonly topic: "__consumer_offsets" | "__transaction_state";
-  createShard(slot: Slot): S;
+  readonly pool: PoolName;
+  createShard(slot: Slot, memory: ShardMemory): S;
   /** `wall` is the record's timestamp in Unix ms. */
   encode(record: R, wall: number): NewRecord;
   /** Returns null for a record that can be skipped. */

@@ -8,6 +8,7 @@ import type { Groups } from "../groups.ts";
 import type { CoordinatorHost } from "../runtime/shard_log.ts";
 import type { MessageOrder } from "./message_order.ts";
 import { send } from "./messages.ts";
+import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
 
 type Request = TransactionMessage<"marker-request">;
 type VersionedMarker = Marker & { readonly transactionVersion: number };
@@ -40,7 +41,7 @@ export class MarkerWriter {
     this.#host.partitions.transactions.whenReady(slot, (code) => {
       if (code !== ErrorCode.NONE) return done(code);
       // A marker creates state for an unknown producer, and the client can name any id.
-      if (this.#host.partitions.producers.admit(slot, marker.producerId) !== null)
+      if (this.#host.partitions.producers.admit(slot, marker.producerId, nodeOwner) !== null)
         return done(ErrorCode.POLICY_VIOLATION);
       this.#append(slot, marker, buildMarker(marker, this.#host.wall), done);
     });

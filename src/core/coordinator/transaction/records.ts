@@ -51,10 +51,15 @@ export interface TransactionRecord {
  */
 const lastEpochHeader = "lastProducerEpoch";
 
+/** The memory of a transactional id without partitions. */
+export function idBytes(id: string): number {
+  return 256 + 3 * id.length;
+}
+
 /** Estimates the memory of a transactional id. Its record is never larger. */
 export function transactionBytes(id: string, transaction: Transaction | null | undefined): number {
   if (!transaction) return 0;
-  let bytes = 256 + 3 * id.length;
+  let bytes = idBytes(id);
   for (const [topic, { size }] of transaction.partitions) bytes += 64 + topic.length + 16 * size;
   return bytes;
 }

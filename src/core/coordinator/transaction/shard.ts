@@ -15,9 +15,10 @@ import { assert } from "../../../base/assert.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, type PartitionIndex, type ProducerId } from "../../../base/ids.ts";
-import { transactionBytesMax, transactionMemoryReserveBytes } from "../../../base/limits.ts";
+import { transactionBytesMax } from "../../../base/limits.ts";
 import type { Producer, ShardOperation } from "../runtime/state_machine.ts";
-import { type Transaction, transactionBytes, type TransactionRecord } from "./records.ts";
+import { idBytes, type Transaction, transactionBytes, type TransactionRecord } from "./records.ts";
+import type { ShardMemory } from "../runtime/shard_memory.ts";
 
 export interface TransactionEvent {
   readonly event: "transaction-timed-out" | "transaction-rejected";
@@ -42,8 +43,7 @@ export type Result = Transaction | number | "needs-producer-id";
 interface ShardHost {
   /** Kafka: transactional.id.expiration.ms. */
   readonly expirationMs: number;
-  /** What is left of the memory limit, which all shards of the node share. */
-  freeBytes(): number;
+  readonly memory: ShardMemory;
   /** Called once a Prepare record is committed. The host calls `complete` when it is done. */
   writeMarkers(id: string, transaction: Transaction): void;
 }
@@ -107,7 +107,6 @@ function hasMissedNewId(current: Transaction, { producerId, producerEpoch }: Pro
 }
 
 export class TransactionShard {
-  bytes = 0;
   readonly #host: ShardHost;
   /** Changed only by `apply`, so an operation writes at most one record per id. */
   readonly #transactions = new Map<string, Transaction>();
@@ -126,7 +125,8 @@ export class TransactionShard {
   }
 
   apply({ id, value }: TransactionRecord): void {
-    this.bytes += transactionBytes(id, value) - transactionBytes(id, this.#transactions.get(id));
+    const before = transactionBytes(id, this.#transactions.get(id));
+    this.#host.memory.resize(id, transactionBytes(id, value) - before);
     if (value === null) this.#transactions.delete(id);
     else this.#transactions.set(id, value);
   }
@@ -185,9 +185,9 @@ export class TransactionShard {
     timeoutMs: number,
     producerId: ProducerId | null,
   ): Result {
-    if (this.#host.freeBytes() <= 0) {
+    if (!this.#host.memory.admit(operation.owner, id, idBytes(id), true)) {
       const remedy =
-        "this node has too many transactional ids; reuse them or lower transactional.id.expiration.ms";
+        "the client has used up its memory for transactional ids; reuse them, lower transactional.id.expiration.ms or raise server.memory_limit";
       operation.events.push({ event: "transaction-rejected", transactionalId: id, remedy });
       return ErrorCode.COORDINATOR_NOT_AVAILABLE;
     }
@@ -238,7 +238,8 @@ export class TransactionShard {
       operation.events.push({ event: "transaction-rejected", transactionalId: id, remedy });
       return ErrorCode.POLICY_VIOLATION;
     }
-    if (this.#host.freeBytes() + transactionMemoryReserveBytes <= 0) {
+    const growth = transactionBytes(id, next) - transactionBytes(id, current);
+    if (!this.#host.memory.admit(operation.owner, id, growth, false)) {
       const remedy = 'ongoing transactions have used up their memory; check "pyralog txn list"';
       operation.events.push({ event: "transaction-rejected", transactionalId: id, remedy });
       return ErrorCode.COORDINATOR_NOT_AVAILABLE;

@@ -30,7 +30,7 @@ const modifications: ReadonlySet<AclOperation> = new Set([
   "AlterConfigs",
 ]);
 
-export function needsOwnAcl(operation: AclOperation, type: GuardedType, name: string): boolean {
+export function needsOwnAcl(operation: AclOperation, type: string, name: string): boolean {
   return name === schemasTopic && type === "Topic" && modifications.has(operation);
 }
 

@@ -72,6 +72,20 @@ export class ClusterImage extends MetadataView {
   /** The snapshot being read is not newer than this image. */
   #isSkippingSnapshot = false;
 
+  /** The numbers of deleted topics. No slot refers to them. */
+  readonly #freeTopicNumbers: number[] = [];
+
+  /** Lets a new partition have the slot of a deleted one. The caller must no longer refer to it. */
+  releaseSlot(slot: Slot): void {
+    this.partitionTable.release(slot);
+  }
+
+  /** An `OnChange` for an image whose user keeps no slots between records. */
+  readonly releaseDeleted = (change: MetadataChange): void => {
+    if (change.kind === "topic-deleted")
+      for (const slot of change.topic.partitionSlots()) this.releaseSlot(slot);
+  };
+
   /** True between the first and the last record of a snapshot. */
   get isLoadingSnapshot(): boolean {
     return this.#snapshot !== null;
@@ -426,7 +440,7 @@ export class ClusterImage extends MetadataView {
     if (this.topicsByName.has(name) || this.topicsById.has(topicId)) return false;
     this.configs.change(ConfigResource.topic, name, record.configs);
     const configs = this.configs.topicConfigs(this.configs.of(ConfigResource.topic, name));
-    const number = this.topicsByNumber.length;
+    const number = this.#freeTopicNumbers.pop() ?? this.topicsByNumber.length;
     const topic = new Topic(
       topicId,
       name,
@@ -436,7 +450,7 @@ export class ClusterImage extends MetadataView {
       number,
     );
     topic.pendingReplicationFactor = record.pendingReplicationFactor;
-    this.topicsByNumber.push(topic);
+    this.topicsByNumber[number] = topic;
     this.topicsByName.set(name, topic);
     this.topicsById.set(topicId, topic);
     if (canCollide(name)) this.collisions.set(collisionKey(name), name);
@@ -499,6 +513,7 @@ export class ClusterImage extends MetadataView {
     this.topicsById.delete(id);
     this.topicsByName.delete(topic.name);
     this.topicsByNumber[topic.number] = undefined;
+    this.#freeTopicNumbers.push(topic.number);
     // A snapshot may add a colliding topic before this one is deleted.
     const key = collisionKey(topic.name);
     if (this.collisions.get(key) === topic.name) this.collisions.delete(key);

@@ -12,7 +12,7 @@
 // empty. Each epoch ends where the next one starts.
 //
 // Invariants: since <= epoch; target <= epoch; start offsets increase along the chain; a freed slot
-// has topic -1 and is never reused.
+// has topic -1, and is reused only after `release`.
 
 import { elementAt, f64At, ensureCapacity, i32At } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
@@ -85,6 +85,7 @@ const initialCells = 16;
 
 export class PartitionTable {
   #count = 0;
+  readonly #released: Slot[] = [];
   #topic = new Int32Array(initialSlots);
   #index = new Int32Array(initialSlots);
   #leader = new Int32Array(initialSlots);
@@ -117,7 +118,7 @@ export class PartitionTable {
   #cellCount = 0;
   #cellFree = -1;
 
-  /** The number of slots ever allocated, including those of deleted topics. */
+  /** One more than the highest slot, including those of deleted topics. */
   get count(): number {
     return this.#count;
   }
@@ -130,9 +131,8 @@ export class PartitionTable {
 
   /** Adds a partition with epoch 1 open at offset 0. */
   add(topic: number, index: number, leader: NodeId, placement: number): Slot {
-    const at = this.#count;
+    const at = this.#released.pop() ?? this.#count++;
     if (at === this.#topic.length) this.#grow();
-    this.#count += 1;
     this.#topic[at] = topic;
     this.#index[at] = index;
     this.#leader[at] = leader;
@@ -145,7 +145,6 @@ export class PartitionTable {
     this.#placement[at] = placement;
     this.#desired[at] = placement;
     this.#logStart[at] = 0;
-    this.#intoBatch.delete(slot(at));
     this.#sealed[at] = -1;
     return slot(at);
   }
@@ -154,11 +153,17 @@ export class PartitionTable {
     assert(this.topicOf(at) >= 0, "a slot is freed once");
     this.#releaseFrom(i32At(this.#sealed, at));
     this.#sealed[at] = -1;
+    this.#intoBatch.delete(at);
     this.#prefixes.delete(at);
     this.#remoteLogs.delete(at);
     this.transactional.delete(at);
     this.#topic[at] = -1;
     this.#leader[at] = -1;
+  }
+
+  release(at: Slot): void {
+    assert(this.topicOf(at) < 0, "only the slot of a deleted partition is reused");
+    this.#released.push(at);
   }
 
   /** Returns `Topic.number`, or -1 if the slot was freed. */

@@ -163,6 +163,10 @@ export class ChunkReplicas implements PartitionFeature {
     run(this.#list(), () => run(this.#scrub(), () => {}));
   }
 
+  isUsing(slot: Slot): boolean {
+    return this.#files.has(slot);
+  }
+
   onChange(slot: Slot): void {
     if (this.#files.has(slot) || this.#env.image.prefixOf(slot).chunks.length > 0)
       this.#unsettled.add(slot);

@@ -107,6 +107,10 @@ export class BucketFetches {
     this.#lastBytes.delete(slot);
   }
 
+  isUsing(slot: Slot): boolean {
+    return this.#reads.has(slot);
+  }
+
   get #sizes() {
     return cacheSizesOf(this.#env.settings.remote?.cacheBytes ?? Infinity);
   }

@@ -32,7 +32,7 @@ const logIntervalMs = 10_000;
 
 export class RemoteIo implements PartitionFeature {
   readonly inputs: InputHandlers = {
-    "remote-task-done": ({ request, result }) => this.#tasks.complete(request, result),
+    "remote-task-done": ({ request, result }) => this.tasks.complete(request, result),
   };
   /** Totals since this process started. */
   readonly stats = { uploadedBytes: 0, failedUploads: 0, readBytes: 0, failedReads: 0 };
@@ -42,7 +42,7 @@ export class RemoteIo implements PartitionFeature {
   readonly unreadable = new WeakSet<RemoteChunk>();
   readonly #env: Environment;
   readonly #lease: ReadLease;
-  readonly #tasks = new Callbacks<RemoteResult>();
+  readonly tasks = new Callbacks<RemoteResult>();
   #foundMarker: string | null = null;
   #loggedAt = -Infinity;
 
@@ -53,7 +53,7 @@ export class RemoteIo implements PartitionFeature {
 
   *run<T extends RemoteTask>(task: T): Steps<RemoteResultOf<T>> {
     const result = yield* waitFor<RemoteResult>((done) =>
-      this.#env.effects.runRemoteTask(this.#tasks.add(done), task),
+      this.#env.effects.runRemoteTask(this.tasks.add(done), task),
     );
     return result as RemoteResultOf<T>; // proof: matched by request id
   }

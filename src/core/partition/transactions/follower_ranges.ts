@@ -60,6 +60,10 @@ export class FollowerRanges {
     return { from, to, lastStable, aborted: overlapping(range?.aborted ?? [], from, to) };
   }
 
+  remove(slot: Slot): void {
+    this.#followed.delete(slot);
+  }
+
   #get(slot: Slot): Followed | undefined {
     const { image } = this.#env;
     const followed = this.#followed.get(slot);

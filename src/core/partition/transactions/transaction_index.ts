@@ -34,11 +34,6 @@ export function overlapping(
 export class TransactionIndex {
   /** By producer id, in offset order. `startedAt` is Unix ms. */
   readonly open = new Map<number, { readonly firstOffset: number; readonly startedAt: number }>();
-  /** By producer id. `timestamp` is -1 once a batch has followed the marker. */
-  readonly lastMarkers = new Map<
-    number,
-    { readonly coordinatorEpoch: number; timestamp: number }
-  >();
   /** Ordered by marker offset. Complete for retained markers at or above `abortedFrom`. */
   readonly aborted: AbortedRange[] = [];
   abortedFrom = 0;
@@ -53,14 +48,12 @@ export class TransactionIndex {
   }
 
   get #entryCount(): number {
-    return this.open.size + this.lastMarkers.size + this.aborted.length;
+    return this.open.size + this.aborted.length;
   }
 
   recordBatch(producerId: number, baseOffset: number, wall: number): void {
     if (this.open.has(producerId)) return;
     this.open.set(producerId, { firstOffset: baseOffset, startedAt: Math.floor(wall) });
-    const marker = this.lastMarkers.get(producerId);
-    if (marker !== undefined) marker.timestamp = -1;
   }
 
   /** Ends the producer's open transaction, if it has one. */
@@ -109,21 +102,26 @@ export class TransactionIndex {
     if (this.abortedFrom <= tailStart) this.abortedFrom = 0;
   }
 
-  get encodedBytes(): number {
-    return (headerNumbers + entryNumbers * this.#entryCount) * Float64Array.BYTES_PER_ELEMENT;
+  encodedBytes(markerCount: number): number {
+    const entries = this.#entryCount + markerCount;
+    return (headerNumbers + entryNumbers * entries) * Float64Array.BYTES_PER_ELEMENT;
   }
 
-  encode(): Uint8Array {
-    const { open, lastMarkers, aborted } = this;
-    const numbers = [this.abortedFrom, open.size, lastMarkers.size, aborted.length];
+  /** `markers` has the id, coordinator epoch and timestamp of each producer's last marker. */
+  encode(markers: readonly number[]): Uint8Array {
+    const { open, aborted } = this;
+    const numbers = [this.abortedFrom, open.size, markers.length / entryNumbers, aborted.length];
     for (const [id, each] of open) numbers.push(id, each.firstOffset, each.startedAt);
-    for (const [id, each] of lastMarkers) numbers.push(id, each.coordinatorEpoch, each.timestamp);
+    for (const each of markers) numbers.push(each);
     for (const each of aborted) numbers.push(each.producerId, each.firstOffset, each.lastOffset);
     return new Uint8Array(Float64Array.from(numbers).buffer);
   }
 
   /** Returns null if `bytes` is malformed. */
-  static decode(bytes: Uint8Array): TransactionIndex | null {
+  static decode(
+    bytes: Uint8Array,
+    onMarker: (id: number, coordinatorEpoch: number, timestamp: number) => void,
+  ): TransactionIndex | null {
     if (bytes.byteLength % Float64Array.BYTES_PER_ELEMENT !== 0) return null;
     const numbers = new Float64Array(new Uint8Array(bytes).buffer);
     if (numbers.length < headerNumbers || !numbers.every(Number.isSafeInteger)) return null;
@@ -139,8 +137,7 @@ export class TransactionIndex {
         f64At(numbers, at + 2),
       ];
       if (at < openEnd) index.open.set(id, { firstOffset: first, startedAt: second });
-      else if (at < markersEnd)
-        index.lastMarkers.set(id, { coordinatorEpoch: first, timestamp: second });
+      else if (at < markersEnd) onMarker(id, first, second);
       else index.aborted.push({ producerId: id, firstOffset: first, lastOffset: second });
     }
     const starts = Array.from(index.open.values(), ({ firstOffset }) => firstOffset);

@@ -28,6 +28,7 @@ import type { ProducerStates } from "../producer_state.ts";
 import { AbortScans, type ScannedLogs } from "./abort_scans.ts";
 import { FollowerRanges } from "./follower_ranges.ts";
 import { overlapping, type StableRange, type TransactionIndex } from "./transaction_index.ts";
+import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
 
 /** Receives a Kafka error code. */
 type OnReady = (code: number) => void;
@@ -159,6 +160,10 @@ export class PartitionTransactions implements PartitionFeature {
     if (this.isReady(slot)) this.#wake(slot);
   }
 
+  onRemoved(slot: Slot): void {
+    this.#follower.remove(slot);
+  }
+
   tick(): void {
     if (this.#waiters.size > 0) for (const slot of [...this.#waiters.keys()]) this.#release(slot);
     this.#follower.tick();
@@ -194,7 +199,7 @@ export class PartitionTransactions implements PartitionFeature {
       transactionVersion >= 2 && this.hasOpenTransaction(slot, producerId, producerEpoch);
     if (isLate || this.checkEpoch(slot, producerId, producerEpoch) !== ErrorCode.NONE)
       return ErrorCode.INVALID_PRODUCER_EPOCH;
-    const known = this.#indexOf(slot).lastMarkers.get(producerId)?.coordinatorEpoch ?? -1;
+    const known = this.#logs.producers.tableOf(slot).coordinatorEpochOf(producerId);
     return coordinatorEpoch < known ? ErrorCode.TRANSACTION_COORDINATOR_FENCED : ErrorCode.NONE;
   }
 
@@ -216,9 +221,13 @@ export class PartitionTransactions implements PartitionFeature {
       failed: () => waiter.failed(slot),
     });
     const view = viewOf(batch);
-    if (readMarker(batch, 0) !== null) index.holdUntilCommitted(batchProducerId(view, 0), base);
-    replayHeader(producers.tableOf(slot), view, wall, base);
-    index.prune(image.tailStartOf(slot), this.scans.limits.aborted);
+    const isMarker = readMarker(batch, 0) !== null;
+    if (isMarker) index.holdUntilCommitted(batchProducerId(view, 0), base);
+    // A marker cannot be rejected. If it is all that a producer has written and memory is short, the
+    // producer counts as expired, and only its coordinator rejects a late batch.
+    if (!isMarker || producers.admit(slot, batchProducerId(view, 0), nodeOwner) === null)
+      replayHeader(producers.tableOf(slot), view, wall, base);
+    index.prune(image.tailStartOf(slot), Math.min(this.scans.limits.aborted, producers.abortedMax));
     producers.onAppended(slot, batch.byteLength);
     return base;
   }

@@ -41,7 +41,8 @@ export class TokenVerifier {
         requiredClaims: ["exp"],
         clockTolerance: clockToleranceSeconds,
       });
-      if (!isAccessToken(protectedHeader.typ, payload["typ"])) return invalid("it is not an access token");
+      if (!isAccessToken(protectedHeader.typ, payload["typ"]))
+        return invalid("it is not an access token");
       const user = payload[principalClaim];
       const expiresAt = Math.floor((payload.exp ?? 0) * 1000);
       if (expiresAt <= Date.now()) return invalid("it has expired");

@@ -247,6 +247,9 @@ export class Disk {
   }
 
   remove(slot: Slot): void {
+    // They would apply to the next stream in this slot.
+    this.#pendingTrims.delete(slot);
+    this.replicas.cancelTruncations(slot);
     const stream = this.#streams.find(slot);
     if (stream !== null) {
       this.#streams.unbind(slot);

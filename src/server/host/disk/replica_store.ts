@@ -110,6 +110,10 @@ export class ReplicaStore {
   }
 
   /** While a truncation waits for disk space, reads would return orphaned batches. */
+  cancelTruncations(slot: Slot): void {
+    this.#truncations = this.#truncations.filter((each) => each.slot !== slot);
+  }
+
   hasPendingTruncation(slot: Slot): boolean {
     return (
       this.#truncations.length > 0 &&

@@ -16,19 +16,21 @@ export function routeGroup(
   detail: DocumentDecoration,
   ruleNameOf = (route: string): string => route,
 ) {
-  return new Elysia({ detail })
-    .derive(({ request, server }) => ({
-      session: sessionOf(gateway, request, server),
-      disableTimeout: (): void => server?.timeout(request, 0),
-    }))
-    .mapResponse(({ request, responseValue, set }) => serialize(request, responseValue, set))
-    .onTransform(({ session, request, route, params }) =>
-      checkRoute(session, request.method, ruleNameOf(route), params),
-    )
-    // The body may arrive long after the login, and some routes write as the node itself.
-    .onBeforeHandle(({ session }) => {
-      if (!session.identity.isValid()) throw loginEnded();
-    });
+  return (
+    new Elysia({ detail })
+      .derive(({ request, server }) => ({
+        session: sessionOf(gateway, request, server),
+        disableTimeout: (): void => server?.timeout(request, 0),
+      }))
+      .mapResponse(({ request, responseValue, set }) => serialize(request, responseValue, set))
+      .onTransform(({ session, request, route, params }) =>
+        checkRoute(session, request.method, ruleNameOf(route), params),
+      )
+      // The body may arrive long after the login, and some routes write as the node itself.
+      .onBeforeHandle(({ session }) => {
+        if (!session.identity.isValid()) throw loginEnded();
+      })
+  );
 }
 
 /** Leaves everything but a plain JSON value to Elysia. */

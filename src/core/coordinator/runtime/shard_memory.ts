@@ -1,0 +1,60 @@
+// Charges the estimated memory of one shard to a pool (ADR 81). What a key (a group or transactional
+// id) has grown by since the load belongs to the client that last wrote to it. The rest is inherited.
+
+import type { Budget } from "../../../base/budget.ts";
+import { canAddState, nodeOwner } from "../../../contracts/host/memory_plan.ts";
+
+/** An owner adds no keys once its room is below this part of what it holds, so its others can grow. */
+const growthReserve = 1 / 8;
+
+export class ShardMemory {
+  readonly #budget: Budget;
+  /** Only keys with a positive charge. */
+  readonly #charges = new Map<string, { readonly owner: string; readonly bytes: number }>();
+  #inheritedBytes = 0;
+  /** Set by the last `admit`. The records of an operation are applied right after it. */
+  #writer: { readonly key: string; readonly owner: string } | null = null;
+
+  constructor(budget: Budget) {
+    this.#budget = budget;
+  }
+
+  /**
+   * Whether `caller` may add `bytes` to the key. Without a caller, the key's last writer is charged,
+   * and an inherited key counts as an owner of its own.
+   */
+  admit(caller: string | null, key: string, bytes: number, isNew: boolean): boolean {
+    const owner = caller ?? this.#charges.get(key)?.owner ?? `id:${key}`;
+    const reserve = isNew ? this.#budget.heldBy(owner) * growthReserve : 0;
+    if (bytes > 0 && !canAddState(this.#budget, owner, bytes + reserve)) return false;
+    this.#writer = { key, owner };
+    return true;
+  }
+
+  /** Records that the key has grown by `bytes`, or shrunk if that is negative. */
+  resize(key: string, bytes: number): void {
+    if (bytes === 0) return;
+    const before = this.#charges.get(key);
+    const owner = this.#writer?.key === key ? this.#writer.owner : before?.owner;
+    const total = (before?.bytes ?? 0) + bytes;
+    const owned = owner === undefined ? 0 : Math.max(0, total);
+    this.#inherit(total - owned);
+    if (before !== undefined) this.#budget.charge(before.owner, -before.bytes);
+    if (owner === undefined || owned === 0) return void this.#charges.delete(key);
+    this.#budget.charge(owner, owned);
+    this.#charges.set(key, { owner, bytes: owned });
+  }
+
+  /** Releases everything, because the shard is discarded. */
+  clear(): void {
+    for (const { owner, bytes } of this.#charges.values()) this.#budget.charge(owner, -bytes);
+    this.#charges.clear();
+    this.#inherit(-this.#inheritedBytes);
+    this.#writer = null;
+  }
+
+  #inherit(bytes: number): void {
+    this.#inheritedBytes += bytes;
+    this.#budget.charge(nodeOwner, bytes);
+  }
+}

@@ -1,0 +1,77 @@
+// Returns the slots of deleted partitions to the image, so that topic churn does not grow the arrays
+// that they index. A callback that still holds a slot must not find another partition in it:
+//
+//   1. The topic is deleted, and every component drops its state for the slots.
+//   2. The recycler waits for all I/O that had started by then, however long that takes.
+//   3. It waits `slotQuarantineMs`, which outlasts every timeout of a peer request.
+//   4. It releases the slots that no feature still uses.
+
+import { ErrorCode } from "../../base/error_code.ts";
+import type { Slot } from "../../base/ids.ts";
+import { slotQuarantineMs } from "../../base/limits.ts";
+import type { Environment } from "./environment.ts";
+import type { Features, PartitionFeature } from "./features.ts";
+
+/** Requests with increasing ids. `oldestId` is 0 if none is pending. */
+export interface PendingRequests {
+  readonly lastId: number;
+  readonly oldestId: number;
+}
+
+interface Logs {
+  readonly features: Features;
+  readonly diskWatch: { readonly isStalled: boolean };
+  pendingRequests(): readonly PendingRequests[];
+  resetSlot(slot: Slot): void;
+}
+
+interface Generation {
+  readonly slots: readonly Slot[];
+  readonly awaited: readonly (readonly [PendingRequests, lastId: number])[];
+  releaseAt: number;
+}
+
+const generationMs = 1000;
+
+export class SlotRecycler implements PartitionFeature {
+  readonly #env: Environment;
+  readonly #logs: Logs;
+  #deleted: Slot[] = [];
+  /** Oldest first. */
+  #generations: Generation[] = [];
+  #nextAt = 0;
+
+  constructor(env: Environment, logs: Logs) {
+    this.#env = env;
+    this.#logs = logs;
+  }
+
+  onRemoved(slot: Slot, code: number): void {
+    if (code === ErrorCode.UNKNOWN_TOPIC_OR_PARTITION) this.#deleted.push(slot);
+  }
+
+  tick(): void {
+    const { now } = this.#env;
+    if (now < this.#nextAt || this.#logs.diskWatch.isStalled) return;
+    this.#nextAt = now + generationMs;
+    if (this.#deleted.length > 0) {
+      const awaited = this.#logs.pendingRequests().map((each) => [each, each.lastId] as const);
+      this.#generations.push({ slots: this.#deleted, awaited, releaseAt: Infinity });
+      this.#deleted = [];
+    }
+    for (const generation of this.#generations) {
+      if (generation.awaited.some(([{ oldestId }, id]) => oldestId > 0 && oldestId <= id)) break;
+      generation.releaseAt = Math.min(generation.releaseAt, now + slotQuarantineMs);
+    }
+    for (const { slots } of this.#generations.filter(({ releaseAt }) => releaseAt <= now))
+      for (const slot of slots) this.#release(slot);
+    this.#generations = this.#generations.filter(({ releaseAt }) => releaseAt > now);
+  }
+
+  #release(slot: Slot): void {
+    if (this.#logs.features.all.some((feature) => feature.isUsing?.(slot)))
+      return void this.#deleted.push(slot);
+    this.#logs.resetSlot(slot);
+    this.#env.image.releaseSlot(slot);
+  }
+}

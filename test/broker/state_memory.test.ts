@@ -1,0 +1,134 @@
+// Producers, groups, transactional ids and uncommitted batches under small memory pools: one client
+// cannot use a pool up, and a failover loads everything.
+
+import { expect, test } from "bun:test";
+import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
+import type { OffsetCommitResponse } from "../../proto/kafka/08_offset_commit.ts";
+import type { InitProducerIdResponse } from "../../proto/kafka/22_init_producer_id.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import type { PoolName } from "../../src/contracts/host/memory_plan.ts";
+import type { ApiName } from "../../src/wire/apis.ts";
+import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";
+import { batchOf, produceRequest } from "./data_requests.ts";
+import { codeOf, commitRequest, findCoordinator, roundTripRequest } from "./group_requests.ts";
+
+const kafka = { "offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1" };
+
+function sendAs(node: ScriptedNode, user: string, api: ApiName, version: number, body: unknown) {
+  const call = { ...node.createCall(api, version, body, 1), principal: `User:${user}` };
+  node.post({ kind: "request", call });
+  node.runUntilIdle();
+  return call;
+}
+
+function poolOf(node: ScriptedNode, name: PoolName, capacity: number) {
+  return Object.assign(node.node.broker.budgets[name], { capacity });
+}
+
+function produce(node: ScriptedNode, user: string, name: string, batch: Uint8Array, index = 0) {
+  const call = sendAs(node, user, "Produce", 9, produceRequest(batch, { name, index }));
+  return node.responseTo<ProduceResponse>(call)?.topics[0]?.partitions[0]?.errorCode;
+}
+
+function produceFirst(node: ScriptedNode, user: string, topic: string, producerId: number) {
+  const batch = batchOf(["v"], { producerId, producerEpoch: 0, baseSequence: 0 });
+  return produce(node, user, topic, batch);
+}
+
+/** Each adds entry `i` of the user and returns the error code. Repeating it adds nothing. */
+const entries = {
+  producers: (node: ScriptedNode, user: string, i: number) => produceFirst(node, user, user, i),
+  groups(node: ScriptedNode, user: string, i: number) {
+    const request = roundTripRequest(
+      "OffsetCommit",
+      8,
+      commitRequest(node, 8, 1, { groupId: `${user}-${i}` }),
+    );
+    return codeOf(
+      node.responseTo<OffsetCommitResponse>(sendAs(node, user, "OffsetCommit", 8, request)),
+    );
+  },
+  transactions(node: ScriptedNode, user: string, i: number) {
+    const request = {
+      transactionalId: `${user}-${i}`,
+      transactionTimeoutMs: 1000,
+      producerId: -1,
+      producerEpoch: -1,
+    };
+    const call = sendAs(node, user, "InitProducerId", 4, request);
+    return node.responseTo<InitProducerIdResponse>(call)?.errorCode;
+  },
+};
+
+function start(): ScriptedNode {
+  const cluster = new ScriptedCluster(1, { kafka });
+  for (const topic of ["t", "hog", "other"]) cluster.createTopic(topic, 1);
+  for (const keyType of [0, 1]) findCoordinator(cluster.node(1), 3, keyType);
+  return cluster.node(1);
+}
+
+function countUntilRejected(add: (i: number) => number | undefined): number {
+  let count = 0;
+  while (count < 1000 && add(count) === ErrorCode.NONE) count += 1;
+  return count;
+}
+
+test.each([
+  ["producers", 10_000],
+  ["groups", 200_000],
+  ["transactions", 30_000],
+] as const)(
+  "memory: one user cannot use up the %s, and a smaller pool loads them all",
+  (name, capacity) => {
+    const add = entries[name];
+    let node = start();
+    let pool = poolOf(node, name, capacity);
+    const count = countUntilRejected((i) => add(node, "hog", i));
+    const held = pool.heldBy("User:hog");
+    expect(held / capacity).toBeWithin(0.6, 0.76);
+    expect([add(node, "hog", 0), add(node, "other", 0)]).toEqual([0, 0]);
+
+    node = node.powerCut();
+    pool = poolOf(node, name, capacity / 2);
+    expect(add(node, "hog", count - 1)).toBe(0);
+    expect(pool.used).toBeGreaterThanOrEqual(held);
+    expect(countUntilRejected((i) => add(node, "hog", count + i))).toBeLessThan(count / 10);
+    expect(add(node, "other", 1)).toBe(0);
+  },
+);
+
+test("memory: a topic's excess of producers leaves room for the same user's other topics", () => {
+  const node = start();
+  const pool = poolOf(node, "producers", 10_000);
+  const count = countUntilRejected((i) => produceFirst(node, "job", "hog", i));
+  expect(produceFirst(node, "job", "hog", count)).toBe(ErrorCode.POLICY_VIOLATION);
+  expect(produceFirst(node, "job", "other", 0)).toBe(0);
+  const topics = ["hog", "other"].flatMap((name) => node.cluster.image.topicByName(name)?.id ?? []);
+  node.cluster.commit({ kind: "delete-topics", topics });
+  node.runUntilIdle();
+  expect(pool.used).toBe(0);
+});
+
+test("memory: a leader without a quorum retains a bounded amount for all its partitions", () => {
+  const cluster = new ScriptedCluster(3);
+  cluster.createTopic("t", 60);
+  cluster.runUntilIdle();
+  const node = cluster.node(1);
+  const pool = poolOf(node, "replication", 4_000_000);
+  poolOf(node, "requests", 4_000_000);
+  const { image } = node.node.broker;
+  const led = [...(image.topicByName("t")?.partitionSlots() ?? [])]
+    .filter((slot) => image.leaderOf(slot) === 1)
+    .map((slot) => image.slotPartition(slot));
+  for (const peer of [2, 3]) cluster.partition(1, peer);
+  const batch = batchOf(["x".repeat(100_000)]);
+  const codes = [1, 2, 3, 4, 5].flatMap(() =>
+    led.map((index) => produce(node, "hog", "t", batch, index)),
+  );
+  expect(codes.at(-1)).toBe(ErrorCode.NOT_ENOUGH_REPLICAS);
+  expect(pool.used).toBeWithin(2_000_000, 4_000_000);
+  expect(produce(node, "other", "t", batch, led[0])).toBeUndefined();
+  cluster.heal();
+  cluster.tick(500);
+  expect(pool.used).toBe(0);
+});
