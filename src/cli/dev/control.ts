@@ -43,7 +43,7 @@ export async function handleControl(nodes: DevNodes, path: string): Promise<Resp
 }
 
 /** Returns an error message, or null on success. */
-async function act(nodes: DevNodes, action: Action, node: number): Promise<string | null> {
+export async function act(nodes: DevNodes, action: Action, node: number): Promise<string | null> {
   const found = nodes.view().find((each) => each.node === node);
   if (found === undefined) return `node ${node} does not exist`;
   const { state } = found;

@@ -123,7 +123,7 @@ export async function wipe(
 async function awaitNodes({ ports }: DevNodes, shutdown: AbortSignal): Promise<readonly number[]> {
   const unreadyNodes = new Set(ports.map(({ node }) => node));
   const all = ports.map(({ node, kafka }) =>
-    awaitReady(kafka, shutdown).then(() => unreadyNodes.delete(node)),
+    awaitReady(`127.0.0.1:${kafka}`, shutdown).then(() => unreadyNodes.delete(node)),
   );
   await Promise.any(all).catch(({ errors }: AggregateError) => {
     throw errors[0];
@@ -132,14 +132,20 @@ async function awaitNodes({ ports }: DevNodes, shutdown: AbortSignal): Promise<r
   return [...unreadyNodes];
 }
 
-async function awaitReady(port: number, shutdown: AbortSignal): Promise<void> {
+/** Waits until the node at the address responds, and its list of brokers passes `isComplete`. */
+export async function awaitReady(
+  address: string,
+  shutdown: AbortSignal,
+  isComplete: (brokers: readonly number[]) => boolean = () => true,
+): Promise<void> {
   const deadline = performance.now() + readyTimeoutMs;
-  const bootstrap = [`127.0.0.1:${port}`];
+  const bootstrap = [address];
   for (;;) {
     const client = new Client({ bootstrap, connectTimeoutMs: 1000, retryMs: 0 });
     try {
-      await client.admin.cluster();
-      return;
+      const { nodes } = await client.admin.cluster([]);
+      if (isComplete(nodes.map(({ id }) => id))) return;
+      throw new Error("it does not list every running node");
     } catch (error) {
       if (shutdown.aborted || performance.now() > deadline) throw error;
       await Bun.sleep(pollIntervalMs);

@@ -35,14 +35,20 @@ export interface NodePorts {
   readonly peer: number;
 }
 
-function isFree(port: number): boolean {
+/** Returns null if the port is in use. */
+export function tryListen(port: number): { stop(force: boolean): void } | null {
   try {
-    Bun.listen({ hostname: host, port, socket: { data: () => {} } }).stop(true);
-    return true;
+    return Bun.listen({ hostname: host, port, socket: { data: () => {} } });
   } catch (error) {
-    if (error instanceof Error && "code" in error && error.code === "EADDRINUSE") return false;
+    if (error instanceof Error && "code" in error && error.code === "EADDRINUSE") return null;
     throw error;
   }
+}
+
+export function isFree(port: number): boolean {
+  const listener = tryListen(port);
+  listener?.stop(true);
+  return listener !== null;
 }
 
 /** Returns the first port at or above `preferred` that is free and not yet assigned. */
@@ -64,12 +70,20 @@ function defaultPorts(node: number, count: number): NodePorts {
   return { node, kafka: first + 9092, http: first + 8080, peer: count === 1 ? 0 : first + 7070 };
 }
 
+/** Replaces the defaults of `pyralog dev`. */
+export interface Overrides {
+  readonly ports: readonly NodePorts[];
+  /** `section.key=value`; a later one wins. */
+  readonly settings: readonly string[];
+}
+
 export class DevNodes {
   readonly directory: string;
   readonly ports: readonly NodePorts[];
   /** A message for each preferred port that was in use. */
   readonly notices: string[] = [];
   readonly #command: readonly string[];
+  readonly #overrides: Overrides | undefined;
   readonly #children = new Map<number, Bun.Subprocess>();
   readonly #states = new Map<number, DevNodeState>();
   /** Blocked links, each recorded at only one of its two nodes. */
@@ -78,7 +92,13 @@ export class DevNodes {
   onUnexpectedExit: (node: number, message: string) => void = () => {};
 
   /** A null `count` keeps the existing size, or 1 for a new cluster. A larger one adds nodes. */
-  constructor(directory: string, command: readonly string[], count: number | null) {
+  constructor(
+    directory: string,
+    command: readonly string[],
+    count: number | null,
+    overrides?: Overrides,
+  ) {
+    this.#overrides = overrides;
     this.directory = directory;
     this.#command = command;
     mkdirSync(join(directory, bucketFolder), { recursive: true });
@@ -90,7 +110,7 @@ export class DevNodes {
         "omit --nodes, use another --dir, or delete the data with --fresh",
       );
     }
-    this.ports = this.#assignPorts(saved, count ?? Math.max(saved.length, 1));
+    this.ports = overrides?.ports ?? this.#assignPorts(saved, count ?? Math.max(saved.length, 1));
     writeFileSync(this.#file, `${JSON.stringify(this.ports, null, 2)}\n`);
   }
 
@@ -232,7 +252,8 @@ export class DevNodes {
       settings["replication.replication_factor"] = replicationFactor;
       settings["replication.write_quorum"] = Math.floor(replicationFactor / 2) + 1;
     }
-    return Object.entries(settings).flatMap(([name, value]) => ["--set", `${name}=${value}`]);
+    const texts = Object.entries(settings).map(([name, value]) => `${name}=${value}`);
+    return [...texts, ...(this.#overrides?.settings ?? [])].flatMap((text) => ["--set", text]);
   }
 
   #onExit(node: number, code: number | null): void {

@@ -80,6 +80,21 @@ export function addDev(program: Command, dependencies: CliDependencies): void {
   wipe.action(async () => (await import("../dev/dev.ts")).wipe(dir(), wipe.opts()));
 }
 
+export function addTestCluster(program: Command, dependencies: CliDependencies): void {
+  const command = program
+    .command("test-cluster")
+    .description("run a temporary cluster for a test, until standard input closes")
+    .option("--nodes <count>", "number of nodes", "1")
+    .addOption(repeatable("--set <section.key=value>", "override a setting of every node"));
+  command.action(async () =>
+    (await import("../dev/test_cluster.ts")).testCluster(dependencies.command, command.opts()),
+  );
+  examples(
+    command,
+    "pyralog test-cluster --nodes 3    then type: create-topic orders 3, or: kill 2",
+  );
+}
+
 export function addInit(program: Command): void {
   const command = program
     .command("init")

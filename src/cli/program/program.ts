@@ -4,7 +4,14 @@
 import { Command } from "commander";
 import { addCluster, addHealth } from "./cluster_commands.ts";
 import { addMirror } from "./mirror_commands.ts";
-import { addConfig, addDev, addInit, addRecover, addServe } from "./node_commands.ts";
+import {
+  addConfig,
+  addDev,
+  addInit,
+  addRecover,
+  addServe,
+  addTestCluster,
+} from "./node_commands.ts";
 import { type CliDependencies, examples } from "./options.ts";
 import { addBench, addConsume, addProduce, addTransfer } from "./record_commands.ts";
 import { addSchema } from "./schema_commands.ts";
@@ -47,6 +54,7 @@ export function createServeProgram(dependencies: CliDependencies): Command {
 export function createProgram(dependencies: CliDependencies): Command {
   const program = createServeProgram(dependencies);
   addDev(program, dependencies);
+  addTestCluster(program, dependencies);
   addInit(program);
   addConfig(program, dependencies);
   addRecover(program, dependencies);
