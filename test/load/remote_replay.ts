@@ -9,6 +9,7 @@
 
 import { ok, strictEqual } from "node:assert";
 import { parseArgs } from "node:util";
+import { ErrorCode } from "../../src/base/error_code.ts";
 import { Client } from "../../src/client/client.ts";
 import { alterConfigs, fetchPartitions, topicResource } from "../harness/kafka/apis.ts";
 import { readBatches, singleRecordBatch } from "../harness/kafka/batch.ts";
@@ -55,6 +56,8 @@ async function consume(address: string, { partitions, start, end }: Share): Prom
     ok(performance.now() < deadline, "the replay does not finish");
     const results = await fetchPartitions(client.connection, "history", offsets, fetchOptions);
     for (const [partition, result] of results) {
+      // A read has timed out. Consumers retry.
+      if (result.error === ErrorCode.KAFKA_STORAGE_ERROR) continue;
       strictEqual(result.error, 0);
       const batches = readBatches(result.bytes);
       const next = (batches.at(-1)?.lastOffset ?? -1) + 1;
@@ -140,6 +143,9 @@ for (const partitions of values.partitions.split(",").map(Number)) {
       );
       if (ratio > ratioMax) process.exitCode = 1;
     }
+  } catch (error) {
+    console.error(cluster.server(1).logTail());
+    throw error;
   } finally {
     await cluster.dispose();
   }

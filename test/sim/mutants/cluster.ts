@@ -307,19 +307,6 @@ export const clusterBugs: readonly PlantedBug[] = [
     },
   },
   {
-    name: "snapshot-of-uncommitted-metadata",
-    description: "a metadata snapshot includes uncommitted entries",
-    edits: [
-      [
-        "src/core/controller/snapshots.ts",
-        "historyOf(store.readSnapshot(), raft, index)",
-        "historyOf(store.readSnapshot(), raft, raft.last)",
-      ],
-    ],
-    violation: /snapshot|metadata diverged/,
-    overrides: { nodes: 3, snapshotAfterBytes: 1500, faults: "", workloads: "admin,topicChurn" },
-  },
-  {
     name: "barrier-without-quorum",
     description: "a deposed controller confirms that stale metadata is current",
     edits: [

@@ -31,6 +31,13 @@ export const scriptedBugs: readonly ScriptedBug[] = [
   ...manifestBugs,
   ...scriptedMirrorBugs,
   {
+    name: "snapshot-of-uncommitted-metadata",
+    description: "a metadata snapshot includes uncommitted entries",
+    edits: [["src/core/controller/snapshots.ts", "raft, index), header", "raft, raft.last), header"]],
+    test: ["src/core/controller/controller.test.ts", "a snapshot of the committed state"],
+    violation: /toBeUndefined/,
+  },
+  {
     name: "removed-replica-reports-absent",
     description: "a replica that is removed during a read reports the batch as absent",
     edits: [

@@ -14,7 +14,8 @@ interface Stream {
 
 const streamsMax = 256;
 const requestBytesMax = 2 * 1024 * 1024;
-const windowBytesMax = 64 * 1024 * 1024;
+/** Its requests share the link, so a larger window would delay the bytes that are needed first. */
+const windowBytesMax = 32 * 1024 * 1024;
 /** The window is at most this many times what the consumer has read, so a short read costs little. */
 const rampFactor = 2;
 
