@@ -31,9 +31,14 @@ let clusterCount = 0;
 export class Tiered {
   readonly cluster: ScriptedCluster;
 
-  constructor(settings: Partial<RemoteSettings> = {}, nodes = 1, options: ScriptedOptions = {}) {
+  constructor(
+    settings: Partial<RemoteSettings> = {},
+    nodes = 1,
+    options: ScriptedOptions = {},
+    createCluster = (...args: [number, ScriptedOptions]) => new ScriptedCluster(...args),
+  ) {
     clusterCount += 1;
-    this.cluster = new ScriptedCluster(nodes, {
+    this.cluster = createCluster(nodes, {
       clusterId: `${clusterCount}`.padEnd(22, "A"),
       ...options,
       remote: { ...remoteSettings, manifests: manifestLimits, ...settings },

@@ -33,7 +33,9 @@ export const scriptedBugs: readonly ScriptedBug[] = [
   {
     name: "snapshot-of-uncommitted-metadata",
     description: "a metadata snapshot includes uncommitted entries",
-    edits: [["src/core/controller/snapshots.ts", "raft, index), header", "raft, raft.last), header"]],
+    edits: [
+      ["src/core/controller/snapshots.ts", "raft, index), header", "raft, raft.last), header"],
+    ],
     test: ["src/core/controller/controller.test.ts", "a snapshot of the committed state"],
     violation: /toBeUndefined/,
   },
