@@ -19,7 +19,7 @@ export interface ReplayError {
 const rowsPerBatch = 1024;
 const rowsPerRecord = 16;
 
-export function finish<T>(work: Sliced<T>): T {
+function finish<T>(work: Sliced<T>): T {
   for (;;) {
     const next = work.next();
     if (next.done === true) return next.value;

@@ -45,7 +45,7 @@ const fields = [
   "manifestBytes",
 ] as const;
 
-export function manifestBytesOf(entryCount: number): number {
+function manifestBytesOf(entryCount: number): number {
   return entryCount * fields.length * Float64Array.BYTES_PER_ELEMENT + footerBytes;
 }
 
