@@ -181,9 +181,10 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
 
   #allLogs(): readonly ShardLog<S, R, E>[] {
     const topic = this.#host.image.topicByName(this.#spec.topic);
+    // A restore deletes the topic and creates it again, and other partitions may get the old slots.
+    if (this.#logs[0]?.slot !== topic?.slotOf(0))
+      for (const log of this.#logs.splice(0)) log.resign();
     if (topic === undefined) return [];
-    // A restore replaces the topic. Its deletion has unloaded the shards.
-    if (this.#logs[0]?.slot !== topic.slotOf(0)) this.#logs.length = 0;
     while (this.#logs.length < topic.slots.length) {
       const slot = topic.slotOf(this.#logs.length);
       assert(slot !== undefined, "a partition of the topic has a slot");
