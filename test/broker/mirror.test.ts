@@ -157,6 +157,8 @@ test("mirror: a fetch of one byte gets past any number of empty batches", () => 
     baseOffsets(fetchPartition(cluster.node(1), offset, { maxBytes: 1 })?.records);
   expect(fetchAt(0)).toContain(1000);
   expect(fetchAt(1001)).toEqual([1001]);
+  // No two empty batches are adjacent in a response.
+  expect(baseOffsets(fetchPartition(cluster.node(1), 0)?.records)).toEqual([999, 1000, 1001]);
 });
 
 test.each([...copysetStrategies])(

@@ -57,7 +57,7 @@ async function stopMirrors(): Promise<void> {
 async function produce(client: Client, topic: string, values: string, partition = 0) {
   const producer = client.producer();
   await Promise.all(
-    [...values].map((value) => producer.send({ topic, partition, key: value, value })),
+    Array.from(values, (value) => producer.send({ topic, partition, key: value, value })),
   );
 }
 
@@ -67,7 +67,7 @@ async function read(client: Client, topic: string, partition = 0): Promise<strin
   const batches = await Array.fromAsync(client.consumer([{ topic, partition }], options));
   return batches
     .flatMap(({ records }) =>
-      records.map(({ offset, value }) => `${offset}${Buffer.from(value ?? "")}`),
+      records.map(({ offset, value }) => `${offset}${Buffer.from(value ?? "").toString()}`),
     )
     .join(" ");
 }

@@ -21,7 +21,7 @@ export const defaultRuns: readonly (readonly string[])[] = [
     ...filesIn("access", "audit cluster routes"),
     ...filesIn("authentication", "config http sasl"),
     ...filesIn("client", "admin_retries client faults hanging_transactions"),
-    ...filesIn("cluster", "disaster_recovery group_consumers operations tracing"),
+    ...filesIn("cluster", "disaster_recovery group_consumers mirror operations tracing"),
     ...filesIn("e2e", "executable kafka_listener metrics shutdown"),
     ...filesIn("registry", "access api formats hostile restore store"),
   ],

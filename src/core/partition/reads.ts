@@ -13,7 +13,13 @@ import { ownerOf } from "../../contracts/log/epochs.ts";
 import { type LeaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
 import { retryIntervalMs, peerRequestMsMax } from "../../base/limits.ts";
 import type { ReadOutcome, ReadPart, ReadStatus } from "../../contracts/host/node_contract.ts";
-import { batchBaseOffset, batchEndOffset, batchesOf, batchHeaderBytes } from "../../wire/batch.ts";
+import {
+  batchBaseOffset,
+  batchBytes,
+  batchEndOffset,
+  batchesOf,
+  batchHeaderBytes,
+} from "../../wire/batch.ts";
 import { buildEmptyBatch } from "../../wire/records.ts";
 import type { MessageOf } from "./peer_messages.ts";
 import type { PrefixReads } from "./compaction/prefix_reads.ts";
@@ -108,7 +114,7 @@ export class Reads implements PartitionFeature {
     connection: number,
   ): void {
     const onRead: OnParts = (outcomes) => {
-      if (!outcomes.some(hasOnlyEmptyBatches)) return done(outcomes);
+      if (!outcomes.some(hasOnlyEmptyBatches)) return done(outcomes.map(withoutEmptyRuns));
       let widest = 0;
       const next = parts.map((part, i) => {
         const outcome = elementAt(outcomes, i);
@@ -118,7 +124,7 @@ export class Reads implements PartitionFeature {
         widest = Math.max(widest, doubled);
         return { ...part, offset: outcome.nextOffset, bytesMax: Math.max(part.bytesMax, doubled) };
       });
-      if (widest === 0) done(outcomes);
+      if (widest === 0) done(outcomes.map(withoutEmptyRuns));
       else this.readRecords(next, Math.max(bytesMax, widest), done, connection);
     };
     this.read(parts, bytesMax, onRead, connection);
@@ -418,6 +424,27 @@ function batchesBelow(bytes: Uint8Array, limit: Offset): ReadOutcome {
 function hasOnlyEmptyBatches({ records }: ReadOutcome): boolean {
   if (records.byteLength === 0 || records.byteLength % batchHeaderBytes !== 0) return false;
   return batchesOf(records).every(({ byteLength }) => byteLength === batchHeaderBytes);
+}
+
+/** Keeps only the last of consecutive empty batches, because kafka-go panics at two in a row. */
+function withoutEmptyRuns(outcome: ReadOutcome): ReadOutcome {
+  const { records } = outcome;
+  if (records.byteLength < 2 * batchHeaderBytes) return outcome;
+  const view = viewOf(records);
+  let kept: Uint8Array | null = null;
+  let [size, previous] = [0, 0];
+  for (let at = 0; at + batchHeaderBytes <= records.byteLength; at += previous) {
+    const bytes = batchBytes(view, at);
+    if (bytes < batchHeaderBytes || at + bytes > records.byteLength) return outcome;
+    if (bytes === batchHeaderBytes && previous === batchHeaderBytes) {
+      kept ??= new Uint8Array(records);
+      size -= batchHeaderBytes;
+    }
+    kept?.set(records.subarray(at, at + bytes), size);
+    size += bytes;
+    previous = bytes;
+  }
+  return kept === null ? outcome : { ...outcome, records: kept.subarray(0, size) };
 }
 
 function isFinal({ status }: ReadOutcome): boolean {

@@ -152,7 +152,7 @@ function* run(scenario: Scenario): Task {
       for (const { offset, value } of isRejected(records)
         ? fail("M1: a batch is malformed")
         : records) {
-        if (!source.committed.has(offset) || `${Buffer.from(value ?? [])}` !== `${offset}`)
+        if (!source.committed.has(offset) || Buffer.from(value ?? []).toString() !== `${offset}`)
           fail(`M1: offset ${offset} has a record that the source does not have there`);
         found.add(offset);
       }
