@@ -161,6 +161,15 @@ test("mirror: a fetch of one byte gets past any number of empty batches", () => 
   expect(baseOffsets(fetchPartition(cluster.node(1), 0)?.records)).toEqual([999, 1000, 1001]);
 });
 
+test("mirror: a fetch after the last record of a batch also returns the next batch", () => {
+  const cluster = start();
+  const records = Buffer.concat([batchOf(["a"]), batchOf(["b"], { baseOffset: 5 })]);
+  append(cluster, convertBatches({ records, abortedTransactions: null }, 0).batches);
+  const fetchAt = (offset: number) =>
+    baseOffsets(fetchPartition(cluster.node(1), offset, { maxBytes: 1 })?.records);
+  expect([fetchAt(0), fetchAt(1)]).toEqual([[0], [0, 5]]);
+});
+
 test.each([...copysetStrategies])(
   "mirror: a replaced disk is repaired across a gap of 2^34 offsets (%s)",
   (strategy) => {

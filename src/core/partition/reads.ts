@@ -19,6 +19,7 @@ import {
   batchEndOffset,
   batchesOf,
   batchHeaderBytes,
+  batchRecordsCount,
 } from "../../wire/batch.ts";
 import { buildEmptyBatch } from "../../wire/records.ts";
 import type { MessageOf } from "./peer_messages.ts";
@@ -104,8 +105,8 @@ export class Reads implements PartitionFeature {
   }
 
   /**
-   * Like `read`, but continues after batches without records unless they end the range. kafkajs and
-   * kafka-go do not advance when a response has only such batches.
+   * Like `read`, but continues while the batches may have no record for the client, unless they end
+   * the range. kafkajs and kafka-go advance only by records.
    */
   readRecords(
     parts: readonly ReadPart[],
@@ -114,18 +115,24 @@ export class Reads implements PartitionFeature {
     connection: number,
   ): void {
     const onRead: OnParts = (outcomes) => {
-      if (!outcomes.some(hasOnlyEmptyBatches)) return done(outcomes.map(withoutEmptyRuns));
-      let widest = 0;
+      const isStuck = (part: ReadPart, i: number) => mayLackRecords(elementAt(outcomes, i), part);
+      if (!parts.some(isStuck)) return done(outcomes.map(withoutEmptyRuns));
+      /** Per part, a first batch that has records. Only decompressing it would show their offsets. */
+      const heads = parts.map((): Uint8Array => noBytes);
+      let widest = bytesMax;
       const next = parts.map((part, i) => {
-        const outcome = elementAt(outcomes, i);
-        if (!hasOnlyEmptyBatches(outcome) || outcome.nextOffset >= part.limit) return part;
+        if (!isStuck(part, i)) return part;
+        const { records, nextOffset } = elementAt(outcomes, i);
+        const size = batchBytes(viewOf(records), 0);
+        if (size > batchHeaderBytes) heads[i] = new Uint8Array(records.subarray(0, size));
         // A long run of empty batches takes few reads, however small the client's limit is.
-        const doubled = Math.min(2 * outcome.records.byteLength, emptyBatchBytesMax);
+        const doubled = Math.min(2 * records.byteLength, emptyBatchBytesMax);
         widest = Math.max(widest, doubled);
-        return { ...part, offset: outcome.nextOffset, bytesMax: Math.max(part.bytesMax, doubled) };
+        return { ...part, offset: nextOffset, bytesMax: Math.max(part.bytesMax, doubled) };
       });
-      if (widest === 0) done(outcomes.map(withoutEmptyRuns));
-      else this.readRecords(next, Math.max(bytesMax, widest), done, connection);
+      const prepend: OnParts = (rest) =>
+        done(rest.map((outcome, i) => withHead(elementAt(heads, i), outcome)));
+      this.readRecords(next, widest, prepend, connection);
     };
     this.read(parts, bytesMax, onRead, connection);
   }
@@ -421,9 +428,27 @@ function batchesBelow(bytes: Uint8Array, limit: Offset): ReadOutcome {
   return { status: "ok", records: bytes.subarray(0, size), nextOffset: offset(next) };
 }
 
-function hasOnlyEmptyBatches({ records }: ReadOutcome): boolean {
-  if (records.byteLength === 0 || records.byteLength % batchHeaderBytes !== 0) return false;
-  return batchesOf(records).every(({ byteLength }) => byteLength === batchHeaderBytes);
+/** Whether more follows, and the records of the outcome may all be below the requested offset. */
+function mayLackRecords({ records, nextOffset }: ReadOutcome, part: ReadPart): boolean {
+  if (records.byteLength < batchHeaderBytes || nextOffset >= part.limit) return false;
+  const view = viewOf(records);
+  const size = batchBytes(view, 0);
+  if (
+    size > batchHeaderBytes &&
+    part.offset < batchBaseOffset(view, 0) + batchRecordsCount(view, 0)
+  )
+    return false;
+  return batchesOf(records.subarray(size)).every(
+    ({ byteLength }) => byteLength === batchHeaderBytes,
+  );
+}
+
+function withHead(head: Uint8Array, outcome: ReadOutcome): ReadOutcome {
+  if (head.byteLength === 0 || outcome.status !== "ok") return outcome;
+  const records = new Uint8Array(head.byteLength + outcome.records.byteLength);
+  records.set(head);
+  records.set(outcome.records, head.byteLength);
+  return { ...outcome, records };
 }
 
 /** Keeps only the last of consecutive empty batches, because kafka-go panics at two in a row. */
