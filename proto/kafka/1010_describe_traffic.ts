@@ -1,23 +1,38 @@
 // DescribeTraffic (1010): one node's traffic counters since it started. A Pyralog extension that lets
 // any node report the throughput of the whole cluster. Flexible from v0.
 
-import { type RequestOf, type ResponseOf, api, array, float64, int16, int64 } from "../schema.ts";
+import {
+  type RequestOf,
+  type ResponseOf,
+  api,
+  array,
+  bool,
+  float64,
+  int16,
+  int64,
+} from "../schema.ts";
+
+const counters = {
+  /** Appended as leader, including internal topics. */
+  producedRecords: int64,
+  producedBytes: int64,
+  fetchedBytes: int64,
+  /** Produce requests, including those that were slower than the last bucket. */
+  produceCount: int64,
+  /** Cumulative: `count` Produce requests took at most `ms`. */
+  produceLatency: array({ ms: float64, count: int64 }),
+};
 
 export const DescribeTraffic = api("DescribeTraffic", {
   key: 1010,
   versions: [0, 0],
   flexible: 0,
-  request: {},
+  request: { includeHistory: bool.tag(0) },
   response: {
     errorCode: int16,
-    /** Appended as leader, including internal topics. */
-    producedRecords: int64,
-    producedBytes: int64,
-    fetchedBytes: int64,
-    /** Produce requests, including those that were slower than the last bucket. */
-    produceCount: int64,
-    /** Cumulative: `count` Produce requests took at most `ms`. */
-    produceLatency: array({ ms: float64, count: int64 }),
+    ...counters,
+    /** Earlier values of the counters, oldest first. `timeMs` is Unix ms. */
+    history: array({ timeMs: int64, ...counters }).tag(0),
   },
 });
 export type DescribeTrafficRequest = RequestOf<typeof DescribeTraffic>;

@@ -2,10 +2,13 @@
 // checks the response and returns plain data. The caller's `Endpoint` routes and retries it.
 
 export * from "./access.ts";
+export * from "./configs.ts";
 export * from "./endpoint.ts";
 export * from "./groups.ts";
 export * from "./health.ts";
 export * from "./storage.ts";
 export * from "./mirrors.ts";
+export * from "./lag.ts";
+export { type LagFinding, lagFindingCodes } from "./lag_rules.ts";
 export * from "./topics.ts";
 export * from "./transactions.ts";

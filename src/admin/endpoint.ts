@@ -19,6 +19,13 @@ export interface Endpoint {
   errorOf(code: number, subject: string, message: string | null): Error;
 }
 
+/** For an operation that involves several nodes. */
+export interface Cluster {
+  /** Runs `use` against every node, and omits the results of those that are unreachable. */
+  eachNode<T>(use: (node: Endpoint) => Promise<T>): Promise<readonly T[]>;
+  atCoordinator<T>(group: string, use: (node: Endpoint) => Promise<T>): Promise<T>;
+}
+
 export interface PartitionId {
   readonly topic: string;
   readonly partition: number;

@@ -169,13 +169,38 @@ export async function fetchCommits(
 }
 
 /**
- * Returns the lag of every partition that has a committed offset or is assigned, in order.
- * `endsOf` returns end offsets by `keyOf`: null without a leader, and none for a deleted topic.
+ * Deletes the group's offsets for a topic or one of its partitions, and returns them. Fails with
+ * GROUP_SUBSCRIBED_TO_TOPIC while a member subscribes to the topic (KIP-496).
  */
+export async function deleteOffsets(
+  node: Endpoint,
+  group: string,
+  { topic, partition }: { readonly topic: string; readonly partition?: number | undefined },
+): Promise<CommittedOffset[]> {
+  const offsets = (await fetchOffsets(node, group)).filter(
+    (each) => each.topic === topic && each.partition === (partition ?? each.partition),
+  );
+  const partitions = offsets.map((each) => ({ partitionIndex: partitionIndex(each.partition) }));
+  const request = { groupId: group, topics: [{ name: topic, partitions }] };
+  const response = checkResult(node, await node.call("OffsetDelete", request), `group ${group}`);
+  for (const { errorCode } of response.topics.flatMap((each) => each.partitions)) {
+    const isSubscribed = errorCode === ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC;
+    const errorMessage = isSubscribed ? `members of group ${group} subscribe to the topic` : null;
+    checkResult(node, { errorCode, errorMessage }, `topic ${topic}`);
+  }
+  return offsets;
+}
+
+/** Returns end offsets by `keyOf`: null without a leader, and none for a deleted topic. */
+export type EndsOf = (
+  partitions: readonly PartitionId[],
+) => Promise<ReadonlyMap<string, number | null>>;
+
+/** Returns the lag of every partition that has a committed offset or is assigned, in order. */
 export async function computeLag(
   committed: readonly CommittedOffset[],
   assigned: readonly PartitionId[],
-  endsOf: (partitions: readonly PartitionId[]) => Promise<ReadonlyMap<string, number | null>>,
+  endsOf: EndsOf,
 ): Promise<GroupLag[]> {
   const uncommitted = assigned.map((each) => ({ ...each, offset: null, metadata: "" }));
   const all = [

@@ -8,7 +8,7 @@ import {
 } from "../contracts/operations/mirror.ts";
 import type { Endpoint } from "./endpoint.ts";
 import { fetchCommits } from "./groups.ts";
-import { describeConfigsOfTopics } from "./topics.ts";
+import { describeConfigsOfTopics } from "./configs.ts";
 
 /** Returns CLUSTER_ID/TOPIC_ID of the source, for those of the topics that are mirrored. */
 export async function describeMirrorSources(

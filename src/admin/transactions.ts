@@ -1,6 +1,6 @@
 // The transactions of Kafka producers (KIP-664).
 
-import { none, partitionIndex } from "../base/ids.ts";
+import { none, partitionIndex, producerId as asProducerId } from "../base/ids.ts";
 import { checkResult, type Endpoint, keyOf, type PartitionId } from "./endpoint.ts";
 
 export interface TransactionSummary {
@@ -19,11 +19,14 @@ export interface TransactionDescription extends TransactionSummary {
   readonly partitions: PartitionId[];
 }
 
-/** Returns the transactional ids that the endpoint coordinates. */
-export async function listTransactions(node: Endpoint): Promise<TransactionSummary[]> {
+/** Returns the transactional ids that the endpoint coordinates, of these producers or all. */
+export async function listTransactions(
+  node: Endpoint,
+  producerIds: readonly number[] = [],
+): Promise<TransactionSummary[]> {
   const response = await node.call("ListTransactions", {
     stateFilters: [],
-    producerIdFilters: [],
+    producerIdFilters: producerIds.map((id) => asProducerId(id)),
     durationFilter: -1,
     transactionalIdPattern: null,
   });

@@ -10,6 +10,7 @@ import {
 } from "../contracts/access/acls.ts";
 import { rangeBits } from "../contracts/access/ip_bits.ts";
 import type { Client } from "../client/client.ts";
+import { unknownUserWarning } from "../text/suggestion.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { type Target, withClient } from "./connect.ts";
 import { confirm, type Format, printMessage, show } from "./terminal.ts";
@@ -148,8 +149,24 @@ export async function add(
       permission: deny ? "Deny" : "Allow",
     }),
   );
-  await withClient(target, ({ admin }) => admin.acls.create(acls));
-  await showAcls(format, acls);
+  await withClient(target, async (client) => {
+    await client.admin.acls.create(acls);
+    await showAcls(format, acls);
+    // The ACLs exist now, so a check that fails must not fail the command.
+    for (const warning of await findMistakes(client, principalOf(user), options).catch(() => []))
+      printMessage(`pyralog: warning: ${warning}`);
+  });
+}
+
+async function findMistakes({ admin }: Client, principal: string, options: Options) {
+  const users = (await admin.users.list()).map(({ name }) => name);
+  const warnings = [unknownUserWarning(principal, users)];
+  if (options.consumer && !options.deny && options.group.length === 0) {
+    const groupAcls = await admin.acls.list({ resourceType: "Group", permission: "Allow" });
+    if (!groupAcls.some((each) => [principal, "User:*"].includes(each.principal)))
+      warnings.push(`${principal} has no ACL for a group, so it cannot join one; add --group NAME`);
+  }
+  return warnings.filter((each) => each !== null);
 }
 
 export async function list(

@@ -1,7 +1,8 @@
 // `pyralog config`: writes, validates and shows a node's configuration. The server's parser is
 // passed in as `ConfigService`.
 
-import { existsSync, writeFileSync } from "node:fs";
+import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import { plural } from "../text/plural.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { type Format, writeOutput, show, printMessage } from "./terminal.ts";
 
@@ -20,6 +21,8 @@ export interface ConfigService {
   template(): string;
   /** JSON schema of the file, for editors. */
   schema(): object;
+  /** Converts the text of a server.properties file. `manualCount` configs need a person. */
+  convertProperties(text: string): { readonly toml: string; readonly manualCount: number };
   /** Every key with its effective value. Calls `warn` for settings that have no effect. */
   origins(
     file: string | null,
@@ -44,6 +47,13 @@ export async function init(
   }
   writeFileSync(file, service.template());
   printMessage(`wrote ${file}; start a node with: pyralog --config ${file}`);
+}
+
+export async function convert(service: ConfigService, file: string): Promise<void> {
+  const { toml, manualCount } = service.convertProperties(readFileSync(file, "utf8"));
+  await writeOutput(toml);
+  if (manualCount > 0)
+    warn(`convert ${plural(manualCount, "config")} by hand; see the comments at the top`);
 }
 
 export function showSchema(service: ConfigService): Promise<void> {

@@ -26,6 +26,7 @@ import {
   printMessage,
   yaml,
 } from "./terminal.ts";
+import { frameOf, schemaIdOf } from "../contracts/log/schema_frame.ts";
 import { createDecoder, type Decoder } from "./schema/serde.ts";
 import { isSearch, search, type SearchOptions } from "./search.ts";
 
@@ -103,7 +104,14 @@ function recordPrinter(format: Format, options: ConsumeOptions): PrintOne {
   if (format === "yaml") {
     return (...of) => `---\n${yaml(JSON.parse(formatLine(...of)))}\n`;
   }
+  let canHint = options.decode !== true;
   return (topic, partition, record) => {
+    const frame = canHint ? frameOf(record, "value") : null;
+    // A small big-endian number also starts with zeros.
+    if (frame !== null && schemaIdOf(frame) !== 0) {
+      canHint = false;
+      printMessage("the values seem to have a schema ID; --decode prints them as JSON");
+    }
     const selection = `${format === "wide" ? `${topic}/` : ""}${partition}@${record.offset}`;
     const headers =
       format === "wide" && record.headers.length > 0 ? `  ${formatHeaders(record.headers)}` : "";

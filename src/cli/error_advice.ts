@@ -26,6 +26,8 @@ const advice: Readonly<Record<string, string>> = {
     "raise the topic's limit: pyralog topic config NAME --set max.message.bytes=BYTES",
   INVALID_REPLICA_ASSIGNMENT: "list only existing nodes, each once: pyralog cluster",
   NON_EMPTY_GROUP: "stop its members first: pyralog group describe GROUP",
+  GROUP_SUBSCRIBED_TO_TOPIC:
+    "stop them or change their subscription first: pyralog group describe GROUP",
   UNKNOWN_MEMBER_ID: "stop its members first: pyralog group describe GROUP",
   TRANSACTIONAL_ID_NOT_FOUND: "list the transactional ids: pyralog txn list",
   OFFSET_OUT_OF_RANGE: "show the valid offsets: pyralog topic describe NAME",
@@ -64,6 +66,8 @@ function adviceFor({ codeName, subject, message }: KafkaError): string | null {
   // Kafka uses the same code for an invalid name and for an internal topic.
   if (codeName === "INVALID_TOPIC_EXCEPTION" && /^(topic )?__[\w.-]+(\/\d+)?$/.test(subject))
     return "this is an internal topic · to delete a group's offsets: pyralog group delete GROUP";
+  if (codeName === "INVALID_CONFIG" && !subject.startsWith("topic "))
+    return "list the configs: pyralog cluster config";
   if (codeName.endsWith("_AUTHORIZATION_FAILED"))
     return "an administrator can grant access: pyralog acl add --help";
   if (codeName === "INVALID_RECORD" && message.includes("schema ID"))
@@ -78,6 +82,13 @@ export function toCommandError(error: unknown): CommandError | null {
     if (error.codeName === "GROUP_ID_NOT_FOUND") {
       const next = "list the groups: pyralog group list";
       return new CommandError(CommandExit.notFound, `${error.subject} does not exist`, next);
+    }
+    // The broker checks for a Write ACL on any topic before it hands out a producer ID.
+    if (error.subject === "InitProducerId" && error.codeName === "CLUSTER_AUTHORIZATION_FAILED") {
+      const message = "not authorized to produce: the user has no Write ACL on any topic";
+      const next =
+        "an administrator can grant access: pyralog acl add USER --producer --topic TOPIC";
+      return new CommandError(CommandExit.rejected, message, next);
     }
     const code = notFound.has(error.codeName) ? CommandExit.notFound : CommandExit.rejected;
     return new CommandError(code, error.message, adviceFor(error));

@@ -1,31 +1,28 @@
-// `pyralog group ...`: list, describe with lag, reset, delete.
+// `pyralog group ...`: list, describe with lag, reset, delete-offsets, delete.
 
+import { readFileSync } from "node:fs";
 import {
+  type Assignment,
+  type PartitionOffset,
   type Client,
   type GroupDescription,
-  type GroupLag,
   type GroupSummary,
   IncompleteListError,
+  type LagReport,
   type Position,
   type StartAt,
   Time,
+  totalLag,
 } from "../client/client.ts";
 import { parseStartPosition } from "./start_position.ts";
 import { type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { count } from "./format.ts";
 import { requirePartition, parseTopicPartition } from "./topic.ts";
-import { confirm, type Format, show, printMessage } from "./terminal.ts";
-
-/** Null if the lag of any partition is unknown, or the group has no partitions. */
-function totalLag(lag: readonly GroupLag[]): number | null {
-  let sum = 0;
-  for (const each of lag) {
-    if (each.lag === null) return null;
-    sum += each.lag;
-  }
-  return lag.length === 0 ? null : sum;
-}
+import { formatTrend } from "../text/lag_summary.ts";
+import { plural } from "../text/plural.ts";
+import { roughDuration } from "../text/units.ts";
+import { colorize, confirm, escapeControls, type Format, show, printMessage } from "./terminal.ts";
 
 export async function list(target: Target, format: Format): Promise<void> {
   await withClient(target, async (client) => {
@@ -77,18 +74,17 @@ export async function describe(target: Target, format: Format, name: string): Pr
         assigned.map(({ topic, partition }) => [`${topic}/${partition}`, member] as const),
       ),
     );
-    const lag = await groups.lag(name);
-    const partitions = lag.map((each) => ({
+    const report = await groups.explainLag(group);
+    const partitions = report.partitions.map((each) => ({
       ...each,
       ...(memberOf.get(`${each.topic}/${each.partition}`) ?? noMember),
     }));
-    const total = totalLag(lag);
-    if (format === "table" || format === "wide") {
-      const lagText = total === null ? "unknown" : count(total);
+    const isTable = format === "table" || format === "wide";
+    if (isTable) {
       const epochText =
         group.epoch === undefined ? "" : ` · ${group.assignor} · epoch ${group.epoch}`;
       printMessage(
-        `${name} · ${group.state} · ${members.length} members · lag ${lagText}${epochText}`,
+        `${name} · ${group.state} · ${plural(members.length, "member")} · ${formatLag(report)}${epochText}`,
       );
       for (const { memberId, epoch } of group.members)
         if (epoch !== group.epoch)
@@ -98,26 +94,88 @@ export async function describe(target: Target, format: Format, name: string): Pr
               : `${memberId} is still in epoch ${epoch}`,
           );
     }
-    const none = { topic: null, partition: null, offset: null, end: null, lag: null };
+    const none = {
+      topic: null,
+      partition: null,
+      offset: null,
+      end: null,
+      lag: null,
+      seconds: null,
+    };
     const idle = members.filter(({ assigned }) => assigned.length === 0);
     const rows = [...partitions, ...idle.map(({ member }) => ({ ...none, ...member }))];
-    await show(format, { ...group, lag: total, partitions }, rows, [
+    await show(format, { ...group, ...report, partitions }, rows, [
       { header: "TOPIC", value: ({ topic }) => topic ?? "-" },
       { header: "PARTITION", value: ({ partition }) => partition ?? "-" },
       { header: "OFFSET", value: ({ offset }) => offset ?? "-" },
       { header: "END", value: ({ end }) => end ?? "-" },
       { header: "LAG", value: (row) => row.lag ?? "-" },
+      { header: "SECONDS", value: ({ seconds }) => seconds ?? "-" },
       { header: "CLIENT", value: ({ clientId }) => clientId },
       { header: "MEMBER", value: ({ memberId }) => memberId },
       { header: "HOST", value: ({ host }) => host, wide: true },
     ]);
+    // After the table, which may be longer than the screen.
+    if (isTable) printFindings(report);
   });
+}
+
+function formatLag(report: LagReport): string {
+  const { lag, seconds, trend } = report;
+  return [
+    lag === null ? "lag unknown" : `lag ${count(lag)}`,
+    ...(seconds ? [`${roughDuration(1000 * seconds)} behind`] : []),
+    ...(trend === null ? [] : [formatTrend(report)]),
+  ].join(" · ");
+}
+
+function printFindings({ causes, warnings }: LagReport): void {
+  for (const [label, color, findings] of [
+    ["cause", "yellow", causes],
+    ["warning", "red", warnings],
+  ] as const)
+    for (const { reason, remedy } of findings)
+      printMessage(
+        `\n${colorize(color, `${label}:`)} ${escapeControls(`${reason}\n  next: ${remedy}`, true)}`,
+      );
 }
 
 export interface ResetOptions {
   readonly topic: readonly string[];
+  readonly allTopics?: boolean;
   readonly to: string;
   readonly dryRun?: boolean;
+}
+
+type Source = StartAt | { readonly group: string } | { readonly offsets: PartitionOffset[] };
+
+/** A file has the format of `kafka-consumer-groups.sh --export`. */
+function parseSource(to: string): Source {
+  const [, kind, rest = ""] = /^(group|file):(.+)$/.exec(to) ?? [];
+  if (kind === "group") return { group: rest };
+  if (kind === "file") {
+    const lines = readFileSync(rest, "utf8").split("\n");
+    const offsets = lines.flatMap((line, i) => {
+      if (line.trim() === "") return [];
+      const [, topic, partition, offset] =
+        /^"?([\w.-]+)"?,(\d{1,9}),(\d{1,15})\s*$/.exec(line) ?? [];
+      if (topic === undefined)
+        throw usageError(`${rest}:${i + 1}: expected TOPIC,PARTITION,OFFSET`);
+      return { topic, partition: Number(partition), offset: Number(offset) };
+    });
+    return { offsets };
+  }
+  const from = parseStartPosition(to, "--to");
+  if (typeof from !== "object" || !("positions" in from)) return from;
+  throw usageError(
+    "--to takes a single position",
+    "run once per partition: --topic TOPIC/PARTITION --to offset:N",
+  );
+}
+
+/** The values of `--topic` that select the partition. */
+function namesOf({ topic, partition }: PartitionOffset): string[] {
+  return [topic, `${topic}/${partition}`];
 }
 
 /** Commits new offsets for an empty group. */
@@ -125,28 +183,40 @@ export async function reset(
   target: Target,
   format: Format,
   name: string,
-  { topic: topics, to, dryRun = false }: ResetOptions,
+  { topic: topics, allTopics = false, to, dryRun = false }: ResetOptions,
 ): Promise<void> {
-  if (topics.length === 0)
-    throw usageError("no topic given", "use --topic TOPIC or TOPIC/PARTITION");
-  const from = parseStartPosition(to, "--to");
-  if (typeof from === "object" && "positions" in from)
-    throw usageError(
-      "--to takes a single position",
-      "run once per partition: --topic TOPIC/PARTITION --to offset:N",
-    );
+  if (allTopics && topics.length > 0) throw usageError("give either --topic or --all-topics");
+  const source = parseSource(to);
+  const isListed = typeof source === "object" && ("group" in source || "offsets" in source);
+  if (!allTopics && !isListed && topics.length === 0)
+    throw usageError("no topic given", "use --topic TOPIC or TOPIC/PARTITION, or --all-topics");
   await withClient(target, async (client) => {
     const { groups } = client.admin;
     const known = (await groups.list()).some(({ group }) => group === name);
-    if (known) requireEmpty(await groups.describe(name));
+    if (known || (allTopics && !isListed)) requireEmpty(await groups.describe(name));
     else printMessage(`group ${name} does not exist yet; it will start at these offsets`);
-    const selections = topics.map((each) => parseTopicPartition(each));
-    for (const { topic, partition = 0 } of selections)
-      requirePartition(topic, (await client.admin.topic(topic)).partitions.length, partition);
+    const offsets = await groups.offsets(name);
+    let selections: readonly Assignment[];
+    if (isListed) {
+      const listed = "group" in source ? await groups.offsets(source.group) : source.offsets;
+      selections = listed
+        .filter((each) => topics.length === 0 || namesOf(each).some((one) => topics.includes(one)))
+        .map(({ topic, partition, offset }) => ({ topic, partition, from: { offset } }));
+      if (selections.length === 0)
+        throw new CommandError(CommandExit.notFound, `${to} has no offsets to copy`);
+    } else {
+      const names = allTopics ? [...new Set(offsets.map(({ topic }) => topic))].sort() : topics;
+      if (names.length === 0) throw noOffsets(name, "any topic");
+      selections = names.map((each) => ({ ...parseTopicPartition(each), from: source }));
+    }
+    for (const [topic, selected] of Map.groupBy(selections, (each) => each.topic)) {
+      const { length } = (await client.admin.topic(topic)).partitions;
+      for (const { partition = 0 } of selected) requirePartition(topic, length, partition);
+    }
     const committed = new Map(
-      (await groups.offsets(name)).map((each) => [`${each.topic}/${each.partition}`, each.offset]),
+      offsets.map((each) => [`${each.topic}/${each.partition}`, each.offset]),
     );
-    const rows = (await resolveOffsets(client, selections, from)).map(
+    const rows = (await resolveOffsets(client, selections)).map(
       ({ topic, partition, offset, end }) => ({
         topic,
         partition,
@@ -171,6 +241,36 @@ export async function reset(
   });
 }
 
+function noOffsets(group: string, what: string): CommandError {
+  const message = `group ${group} has no committed offsets for ${what}`;
+  return new CommandError(
+    CommandExit.notFound,
+    message,
+    `list them: pyralog group describe ${group}`,
+  );
+}
+
+export async function deleteOffsets(
+  target: Target,
+  name: string,
+  { topic: topics, yes = false }: { readonly topic: readonly string[]; readonly yes?: boolean },
+): Promise<void> {
+  if (topics.length === 0)
+    throw usageError("no topic given", "use --topic TOPIC or TOPIC/PARTITION");
+  await withClient(target, async ({ admin: { groups } }, notice) => {
+    await groups.describe(name);
+    const offsets = await groups.offsets(name);
+    const known = new Set(offsets.flatMap(namesOf));
+    for (const each of topics) if (!known.has(each)) throw noOffsets(name, each);
+    notice.stop();
+    await confirm(`Delete the offsets of group ${name} for ${topics.join(", ")}?`, yes);
+    for (const each of topics) {
+      const { length } = await groups.deleteOffsets(name, parseTopicPartition(each));
+      printMessage(`deleted ${plural(length, "offset")} of group ${name} for ${each}`);
+    }
+  });
+}
+
 function requireEmpty({ group, members }: GroupDescription): void {
   if (members.length === 0) return;
   const memberText = members.length === 1 ? "an active member" : `${members.length} active members`;
@@ -182,10 +282,9 @@ function requireEmpty({ group, members }: GroupDescription): void {
 /** Resolves the start position to offsets. An out-of-range offset is clamped, with a warning. */
 async function resolveOffsets(
   client: Client,
-  selections: readonly { readonly topic: string; readonly partition?: number }[],
-  from: StartAt,
+  selections: readonly Assignment[],
 ): Promise<readonly Position[]> {
-  const consumer = client.consumer(selections.map((selection) => ({ ...selection, from })));
+  const consumer = client.consumer(selections);
   await consumer.start();
   const { positions } = consumer;
   const starts = await client.admin.offsets(

@@ -4,6 +4,7 @@ import { isatty } from "node:tty";
 import { type Command, CommanderError } from "commander";
 import { nearest } from "../text/suggestion.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
+import { commandFor, optionHints } from "./kafka_habits.ts";
 import type { CliDependencies } from "./program/options.ts";
 import { createServeProgram, createProgram } from "./program/program.ts";
 import { printMessage } from "./terminal.ts";
@@ -18,7 +19,7 @@ export async function parse(
   dependencies: CliDependencies,
 ): Promise<number> {
   const program = startsNode(argv) ? createServeProgram(dependencies) : createProgram(dependencies);
-  configureErrors(program);
+  configureErrors(program, argv);
   program.hook("preAction", (_, command) => rejectIgnoredOptions(command));
   try {
     if (argv[0] === "complete") {
@@ -64,10 +65,10 @@ function requireKnownCommand(parent: Command, word: string | undefined): void {
   if (word === undefined || word.startsWith("-")) return;
   const names = [...parent.commands.flatMap((each) => [each.name(), ...each.aliases()]), "help"];
   if (names.includes(word)) return;
-  const suggestion = nearest(word, names);
-  const hint = suggestion === null ? "" : `; did you mean "${suggestion}"?`;
   const parentPath = path(parent);
   const fullName = parentPath === "pyralog" ? word : `${parent.name()} ${word}`;
+  const suggestion = commandFor(fullName)?.replace(/^/, "pyralog ") ?? nearest(word, names);
+  const hint = suggestion === null ? "" : `; did you mean "${suggestion}"?`;
   throw usageError(
     `unknown command "${fullName}"${hint}`,
     `list the commands: ${parentPath} --help`,
@@ -88,17 +89,27 @@ function rejectIgnoredOptions(command: Command): void {
 }
 
 /** Makes Commander throw instead of exiting, and formats its errors like ours. */
-function configureErrors(command: Command): void {
+function configureErrors(command: Command, argv: readonly string[]): void {
   command.exitOverride().configureOutput({
     // console.log, because initializing process.stdout would take longer than the whole command.
     writeOut: (text) => console.log(text.replace(/\n$/, "")),
     getOutHelpWidth: () => (isatty(1) ? process.stdout.columns : helpWidth),
     getOutHasColors: () => false,
     writeErr: (text) => process.stderr.write(text),
-    outputError: (text, write) => write(`pyralog: ${rewordError(text)}`),
+    outputError: (text, write) =>
+      write(`pyralog: ${rewordError(text)}${kafkaHints(command, argv)}`),
   });
   command.showHelpAfterError(`  next: ${path(command)} --help`);
-  for (const each of command.commands) configureErrors(each);
+  for (const each of command.commands) configureErrors(each, argv);
+}
+
+function kafkaHints(command: Command, argv: readonly string[]): string {
+  const flags: string[] = [];
+  for (let each: Command | null = command; each !== null; each = each.parent)
+    flags.push(...each.options.flatMap(({ long }) => long ?? []));
+  const names = command.commands.map((each) => each.name());
+  const hints = optionHints(argv, { path: path(command), flags, names });
+  return hints.map((hint) => `  ${hint}\n`).join("");
 }
 
 function rewordError(text: string): string {

@@ -13,6 +13,8 @@ test.each<[string, StartPosition]>([
   ["-10", { last: 10 }],
   ["2026-01-31T10:00:00Z", { timestamp }],
   ["2026-01-31T11:00:00.000+01:00", { timestamp }],
+  ["2026-01-31T10:00", { timestamp }],
+  ["2026-01-31", { timestamp: Date.UTC(2026, 0, 31) }],
   ["time:2026-01-31T10:00:00Z", { timestamp }],
   [
     "0:12,1:40",
@@ -39,7 +41,7 @@ test("cli: a negative duration is relative to now", () => {
 
 test.each([
   ...["latest:10", "tail:3", "last-10", "yesterday 1", "offset:", "offset:-1", "last:x", "-5w"],
-  ...["2026-01-31", "2026-01-31T10:00:00", "Jan 31 2026", "2026-01-31T10 1 Z", "time:5", ""],
+  ...["2026-01", "2026-13-01", "Jan 31 2026", "2026-01-31T10 1 Z", "time:5", ""],
 ])("cli: an invalid start position is rejected, never misread as a date (%s)", (text) => {
   let thrown: unknown = null;
   try {

@@ -16,6 +16,13 @@ export type StartPosition = StartAt | Positions;
 const forms =
   "use earliest, latest, offset:1234, last:10, -5m (five minutes ago) or 2026-01-31T10:00:00Z";
 
+/** Fills in a missing time of day, and the zone. As in Kafka's tools, the default is UTC. */
+function completeTime(text: string): string {
+  const [, date, time = "00:00", seconds = ":00", zone = "Z"] =
+    /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(:[\d.]+)?(Z|[+-]\d\d:\d\d)?)?$/.exec(text) ?? [];
+  return date === undefined ? text : `${date}T${time}${seconds}${zone}`;
+}
+
 export function parseStartPosition(text: string, option = "--from"): StartPosition {
   if (text === "earliest" || text === "latest") return text;
   const [, offset] = /^(?:offset:)?(\d+)$/.exec(text) ?? [];
@@ -24,7 +31,7 @@ export function parseStartPosition(text: string, option = "--from"): StartPositi
   if (last !== undefined) return { last: parseCount(last, option) };
   if (/^-\d+(\.\d+)?(ms|s|m|h|d)$/.test(text))
     return { timestamp: Date.now() - parseDuration(text.slice(1)) };
-  const timestamp = parseTime(text.replace(/^time:/, ""));
+  const timestamp = parseTime(completeTime(text.replace(/^time:/, "")));
   if (timestamp >= 0) return { timestamp };
   if (/^\d+:\d+(,\d+:\d+)*$/.test(text)) {
     const pairs = text.split(",").map((pair) => pair.split(":"));

@@ -1,4 +1,4 @@
-// `pyralog topic ...`: list, create, describe, config, add-partitions, move, trim, delete.
+// `pyralog topic ...`: list, create, describe, add-partitions, move, trim, delete.
 
 import {
   type Client,
@@ -11,7 +11,6 @@ import {
   type TopicStorage,
 } from "../client/client.ts";
 import { topicConfigWarning } from "../contracts/operations/ineffective_configs.ts";
-import { nearest } from "../text/suggestion.ts";
 import { type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { bytes, formatPartitions, parseCount, parsePair } from "./format.ts";
@@ -131,7 +130,7 @@ function largestBytes(replicas: readonly PartitionSize[] = []): number {
 }
 
 /** Warns about configs that are accepted but do not work as in Kafka. */
-async function warnIneffective(
+export async function warnIneffective(
   client: Client,
   settings: Readonly<Record<string, string | null>>,
   factor: number,
@@ -325,61 +324,6 @@ function formatMove({ from, to }: Reassignment): string {
   return to.length === 0 ? left : `${left} to ${to.join(",")}`;
 }
 
-export interface ConfigOptions {
-  readonly set: readonly string[];
-  readonly unset: readonly string[];
-  readonly all?: boolean;
-}
-
-export async function config(
-  target: Target,
-  format: Format,
-  name: string,
-  options: ConfigOptions,
-): Promise<void> {
-  const changes: Record<string, string | null> = Object.fromEntries(
-    options.set.map((text) => parsePair(text, "--set")),
-  );
-  for (const each of options.unset) changes[each] = null;
-  await withClient(target, async (client) => {
-    // The broker silently accepts deleting an unknown config, so check the name here.
-    const known = options.unset.length > 0 ? await client.admin.topicConfigs(name) : [];
-    for (const each of options.unset) requireConfig(each, known);
-    if (Object.keys(changes).length > 0) {
-      await client.admin.configureTopic(name, changes);
-      const [factor = 0] = await client.admin.replicationFactors([await client.admin.topic(name)]);
-      for (const [setting, value] of Object.entries(changes)) {
-        printMessage(
-          `${name}: ${setting} ${value === null ? "reset to its default" : `= ${value}`}`,
-        );
-      }
-      await warnIneffective(client, changes, factor);
-    }
-    const settings = await client.admin.topicConfigs(name);
-    const changed = Object.keys(changes);
-    const shown = settings.filter(
-      (each) => changed.length === 0 || options.all === true || changed.includes(each.name),
-    );
-    await show(format, shown, shown, [
-      { header: "CONFIG", value: (row) => row.name },
-      { header: "VALUE", value: ({ value }) => value ?? "" },
-      { header: "SOURCE", value: ({ source }) => source },
-      { header: "DESCRIPTION", value: ({ documentation }) => documentation ?? "", wide: true },
-    ]);
-  });
-}
-
-function requireConfig(name: string, known: readonly { readonly name: string }[]): void {
-  const names = known.map((each) => each.name);
-  if (names.includes(name)) return;
-  const suggestion = nearest(name, names);
-  const hint = suggestion === null ? "" : `; did you mean "${suggestion}"?`;
-  throw usageError(
-    `unknown config "${name}"${hint}`,
-    "list the configs: pyralog topic config NAME",
-  );
-}
-
 export async function addPartitions(target: Target, name: string, text: string): Promise<void> {
   const requested = parseCount(text, "the number of partitions", 1);
   await withClient(target, async (client) => {
@@ -496,6 +440,22 @@ export async function move(
   });
 }
 
+/** A topic name cannot contain "*" or "?". A pattern never matches an internal topic or `_schemas`. */
+async function expandPatterns(client: Client, patterns: readonly string[], allowsNone: boolean) {
+  const isPattern = (text: string): boolean => /[*?]/.test(text);
+  const { topics } = patterns.some(isPattern) ? await client.admin.cluster() : { topics: [] };
+  const all = topics.flatMap(({ name, internal }) => (internal || name === "_schemas" ? [] : name));
+  const names = patterns.flatMap((pattern) => {
+    if (!isPattern(pattern)) return pattern;
+    const glob = new Bun.Glob(pattern.replace(/[^\w.*?-]/g, "\\$&"));
+    const matches = all.filter((name) => glob.match(name)).sort();
+    if (matches.length > 0 || allowsNone) return matches;
+    const next = "list the topics: pyralog topic list";
+    throw new CommandError(CommandExit.notFound, `no topic matches "${pattern}"`, next);
+  });
+  return [...new Set(names)];
+}
+
 export interface RemoveOptions {
   readonly ifExists?: boolean;
   readonly yes?: boolean;
@@ -503,10 +463,12 @@ export interface RemoveOptions {
 
 export async function remove(
   target: Target,
-  names: readonly string[],
+  patterns: readonly string[],
   { ifExists = false, yes = false }: RemoveOptions,
 ): Promise<void> {
   await withClient(target, async (client) => {
+    const names = await expandPatterns(client, patterns, ifExists);
+    if (names.length === 0) return printMessage("no topic matches");
     if (!ifExists) for (const name of names) await client.admin.topic(name);
     await confirm(`Delete ${names.join(", ")} and all records?`, yes);
     for (const name of names) {

@@ -67,8 +67,8 @@ export class Admin {
     /** @throws KafkaError RESOURCE_NOT_FOUND if there is no such user. */
     delete: this.#atController(admin.deleteUser),
   };
-  /** Changes the given topic configs and leaves the rest. Null resets a config to its default. */
-  readonly configureTopic = this.#atController(admin.alterTopicConfigs);
+  /** Changes the given configs of a topic or of brokers, and leaves the rest. */
+  readonly configure = this.#atController(admin.alterConfigs);
   /** Consumer groups and their offsets. */
   readonly groups: Groups;
   /** The transactions of Kafka producers. */
@@ -135,7 +135,7 @@ export class Admin {
     const isMatch =
       (layout.partitions ?? partitions) === partitions &&
       (layout.replicas ?? replicas) === replicas &&
-      Object.entries(configs).every(([key, value]) => values.get(key) === String(value));
+      admin.configValuesOf(configs).every((each) => values.get(each.name) === each.value);
     if (!isMatch) throw error;
     return { name, topicId: topic.topicId, partitions, replicas };
   }
@@ -182,8 +182,29 @@ export class Admin {
   /** Returns all configs of a topic and their sources. */
   topicConfigs(name: string): Promise<readonly ConfigEntry[]> {
     return this.#network.withRetries(async () =>
-      admin.describeTopicConfigs(await this.#network.any(), name),
+      admin.describeConfigs(await this.#network.any(), { topic: name }),
     );
+  }
+
+  /** Changes the given topic configs and leaves the rest. Null resets a config to its default. */
+  configureTopic(topic: string, changes: admin.ConfigChanges, validateOnly = false): Promise<void> {
+    return this.configure({ topic }, changes, validateOnly);
+  }
+
+  /** Returns all broker configs of a node and their sources. */
+  brokerConfigs(node: number): Promise<readonly ConfigEntry[]> {
+    return this.#network.withRetries(async () =>
+      admin.describeConfigs(await this.#network.node(node), { node }),
+    );
+  }
+
+  /** Validates a config change, and returns what it would delete. Always null for Apache Kafka. */
+  async previewConfigs(
+    owner: admin.ConfigOwner,
+    changes: admin.ConfigChanges,
+  ): Promise<admin.Deletion | null> {
+    await this.configure(owner, changes, true);
+    return admin.previewDeletion(this.#network, owner, changes);
   }
 
   /** Starts a reassignment to these nodes, preferred leader first. Does not wait for completion. */

@@ -20,17 +20,20 @@ export type { CompactionStatus, TopicStorage } from "../admin/admin.ts";
 export type {
   CommittedOffset,
   ConfigEntry,
+  ConfigOwner,
   CreatedTopic,
   EntityQuotas,
   GroupDescription,
   GroupLag,
   GroupMember,
   GroupSummary,
+  LagReport,
   NewTopic,
   TransactionDescription,
   TransactionSummary,
   User,
 } from "../admin/admin.ts";
+export { totalLag } from "../admin/admin.ts";
 export type { Admin, Reassignment, PartitionSize } from "./admin.ts";
 export { type Compression, compressions, CorruptBatchError } from "./compression.ts";
 export type {

@@ -83,6 +83,11 @@ export class Groups {
     return admin.computeLag(committed, assigned, (all) => this.#endsOf(all));
   }
 
+  /** Like `lag`, with its age, trend and causes. For Apache Kafka, these are null or empty. */
+  explainLag(group: GroupDescription): Promise<admin.LagReport> {
+    return admin.explainLag(this.#network, group, (all) => this.#endsOf(all));
+  }
+
   async #endsOf(all: readonly PartitionId[]): Promise<ReadonlyMap<string, number | null>> {
     const { topics } = await this.#network.cluster([...new Set(all.map((each) => each.topic))]);
     const leaders = new Map(
@@ -115,6 +120,19 @@ export class Groups {
   /** Commits offsets for an empty group. @throws KafkaError UNKNOWN_MEMBER_ID if it has members. */
   commit(group: string, offsets: readonly PartitionOffset[]): Promise<void> {
     return commitOffsets(this.#network, group, offsets, { id: "", epoch: -1 });
+  }
+
+  /**
+   * Deletes the offsets of a topic or of one partition, and returns them.
+   * @throws KafkaError GROUP_SUBSCRIBED_TO_TOPIC
+   */
+  deleteOffsets(
+    group: string,
+    selection: { readonly topic: string; readonly partition?: number },
+  ): Promise<readonly CommittedOffset[]> {
+    return this.#network.atCoordinator(group, (node) =>
+      admin.deleteOffsets(node, group, selection),
+    );
   }
 
   /** Deletes an empty group and its offsets. */

@@ -8,6 +8,7 @@ import { useEffect, useErrorBoundary } from "preact/hooks";
 import { restoreCredentials } from "./api/credentials.ts";
 import { queryClient, useApi } from "./api/queries.ts";
 import { hasStatus } from "./api/request.ts";
+import { NodePage } from "./cluster/node_page.tsx";
 import { NodesPage } from "./cluster/nodes_page.tsx";
 import { OverviewPage } from "./cluster/overview_page.tsx";
 import { GroupPage } from "./groups/group_page.tsx";
@@ -44,6 +45,7 @@ function Pages() {
     <Router>
       <Route path="/console" component={OverviewPage} />
       <Route path="/console/nodes" component={NodesPage} />
+      <Route path="/console/nodes/:node" component={NodePage} />
       <Route path="/console/topics" component={TopicsPage} />
       <Route path="/console/topics/:topic/:tab?" component={TopicPage} />
       <Route path="/console/groups" component={GroupsPage} />

@@ -39,6 +39,7 @@ import { Activity, countActivity } from "./process/stall_detector.ts";
 import { Ticker } from "./process/ticker.ts";
 import { bindFailure } from "./process/ports.ts";
 import { EventLoopMonitor } from "./observability/event_loop_monitor.ts";
+import type { ListOffsetsAt } from "./observability/group_sampler.ts";
 import { planReload } from "./config/reload.ts";
 import { Listeners } from "./listeners/listeners.ts";
 import type { Gateway } from "./gateway/gateway.ts";
@@ -244,10 +245,7 @@ class Node {
       partitionBytes: (slot) => this.#host.disk.bytesOf(slot),
       remoteStats: () => this.#host.remote?.stats,
       traceSpans: this.#host.tracer?.spans ?? {},
-      request: async (node, request) =>
-        (node === this.#config.server.node_id
-          ? this.#dispatcher?.submit(request)
-          : this.#peerRequests?.send(node, request)) ?? { kind: "unreachable" },
+      request: this.#listOffsetsAt,
       storeStats: () => this.#directory.log.stats(),
       schemaRegistry: () => loadedRegistry(this.#gateway),
       connections: () => this.#listeners?.kafka.connectionCount ?? 0,
@@ -258,6 +256,11 @@ class Node {
       loopStats: loopStats,
     });
   }
+
+  readonly #listOffsetsAt: ListOffsetsAt = async (node, request) =>
+    (node === this.#config.server.node_id
+      ? this.#dispatcher?.submit(request)
+      : this.#peerRequests?.send(node, request)) ?? { kind: "unreachable" };
 
   #notReadyReasons(): readonly string[] {
     const reasons = this.#host.node.broker.health.notReadyReasons();
@@ -420,6 +423,9 @@ class Node {
     if (partitions.canWaitForDisk) this.#host.flush();
     else this.#host.onDiskProgress();
     if (now >= this.#diskSpaceAt) void this.#measureDiskSpace(now);
+    const { history } = this.#host;
+    if (history.isDue && !this.#stopping)
+      void history.sample(this.#host.produceLatency(), this.#listOffsetsAt);
     if (now < this.#sweptAt + sweepMs) return;
     this.#sweptAt = now;
     this.#host.tracer?.sweep();

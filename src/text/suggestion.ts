@@ -37,3 +37,18 @@ export function nearest(name: string, candidates: Iterable<string>): string | nu
   }
   return best;
 }
+
+/** Like `nearest`. A broker config is often its topic config with a prefix, as in log.retention.ms. */
+export function nearestConfig(name: string, candidates: readonly string[]): string | null {
+  const counterparts = [`log.${name}`, name.replace(/^log\./, "")];
+  return candidates.find((each) => counterparts.includes(each)) ?? nearest(name, candidates);
+}
+
+/** A warning about an ACL whose principal is not among the SCRAM users, if the cluster has any. */
+export function unknownUserWarning(principal: string, users: readonly string[]): string | null {
+  const name = principal.replace(/^User:/, "");
+  if (users.length === 0 || [...users, "*", "ANONYMOUS"].includes(name)) return null;
+  const suggestion = nearest(name, users);
+  if (suggestion !== null) return `there is no SCRAM user "${name}"; did you mean "${suggestion}"?`;
+  return `there is no SCRAM user "${name}"; create it, unless it logs in with a certificate or a token`;
+}

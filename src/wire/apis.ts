@@ -63,6 +63,9 @@ import { ListConfigResources } from "../../proto/kafka/74_list_config_resources.
 import { DescribeTopicPartitions } from "../../proto/kafka/75_describe_topic_partitions.ts";
 import { DescribeCopysets } from "../../proto/kafka/1000_describe_copysets.ts";
 import { DescribeTraffic } from "../../proto/kafka/1010_describe_traffic.ts";
+import { DescribeProgress } from "../../proto/kafka/1020_describe_progress.ts";
+import { DescribeBacklog } from "../../proto/kafka/1021_describe_backlog.ts";
+import { PreviewRetention } from "../../proto/kafka/1022_preview_retention.ts";
 import { DescribeStorage } from "../../proto/kafka/1001_describe_storage.ts";
 import { DescribeHealth } from "../../proto/kafka/1002_describe_health.ts";
 import { ShutdownNode } from "../../proto/kafka/1003_shutdown_node.ts";
@@ -134,6 +137,9 @@ export const apis = {
   DescribeHealth,
   ShutdownNode,
   DescribeTraffic,
+  DescribeProgress,
+  DescribeBacklog,
+  PreviewRetention,
 } as const;
 export type ApiName = keyof typeof apis;
 

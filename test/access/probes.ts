@@ -305,6 +305,15 @@ export const probes: readonly Probe[] = [
   probe("DescribeCopysets", [topic("Describe")], ({ name }) => ({ topics: [name] })),
   probe("DescribeHealth", [cluster("Describe")], empty),
   probe("DescribeTraffic", [cluster("Describe")], empty),
+  probe("DescribeProgress", [group("Describe")], ({ name }) => ({ groupId: name })),
+  probe("DescribeBacklog", [topic("Describe")], ({ name }) => ({ topics: [{ name }] }), {
+    isListing,
+  }),
+  probe("PreviewRetention", [topic("AlterConfigs")], ({ name }) => ({
+    resourceType: 2,
+    resourceName: name,
+  })),
+  probe("PreviewRetention", [cluster("AlterConfigs")], () => ({ resourceType: 4 })),
   probe("ShutdownNode", [cluster("Alter")], () => ({ nodeId: 99 })),
   probe("DescribeStorage", [topic("Describe")], ({ name }) => ({ topic: name })),
 ];

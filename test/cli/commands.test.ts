@@ -106,9 +106,9 @@ test("cli: topics are listed, described, configured, grown, trimmed and deleted"
   const described = JSON.parse((await runOk(["topic", "describe", "demo", "-o", "json"])).out);
   expect(described.partitions[1]).toMatchObject({ partition: 1, leader: 1, start: 0, end: 3 });
 
-  const set = await runOk(["topic", "config", "demo", "--set", "retention.ms=5000"]);
-  expect(set.out).toBe("CONFIG        VALUE  SOURCE\nretention.ms  5000   topic\n");
-  expect(set.err).toBe("demo: retention.ms = 5000\n");
+  const set = await runOk(["topic", "config", "demo", "--set", "retention.ms=5m"]);
+  expect(set.out).toBe("CONFIG        VALUE   SOURCE\nretention.ms  300000  topic\n");
+  expect(set.err).toBe("demo: retention.ms = 5m\n");
   const unset = await runOk(["topic", "config", "demo", "--unset", "retention.ms"]);
   expect(unset.out).toContain("604800000  default");
 
@@ -193,10 +193,11 @@ test("cli: groups are listed with lag, described and deleted", async () => {
   await client.admin.groups.commit("billing", [{ topic: "grouped", partition: 0, offset: 1 }]);
   expect((await runOk(["group", "list"])).out).toMatch(/billing +Empty +2\n/);
   const described = await runOk(["group", "describe", "billing"]);
-  expect(described.err).toBe("billing · Empty · 0 members · lag 2\n");
-  expect(described.out).toBe(
-    "TOPIC    PARTITION  OFFSET  END  LAG  CLIENT  MEMBER\n" +
-      "grouped          0       1    3    2\n",
+  expect(described.err).toMatch(
+    /^billing · Empty · 0 members · lag 2\b.*\n\ncause: the group has no members/,
+  );
+  expect(described.out).toMatch(
+    /^TOPIC {4}PARTITION {2}OFFSET {2}END {2}LAG {2}SECONDS {2}CLIENT {2}MEMBER\ngrouped +0 +1 +3 +2 +\d+\n$/,
   );
   await runOk(["group", "delete", "billing", "--yes"]);
   expect((await runCli(["group", "describe", "billing"])).code).toBe(3);
@@ -271,8 +272,10 @@ test("[system] cli: group describe shows a member's assignment, and unknown lag 
       { partition: 1, offset: null, end: 1, lag: null, memberId },
     ]);
     const described = await runOk(["group", "describe", "joiners"]);
-    expect(described.err).toBe("joiners · Stable · 1 members · lag unknown\n");
-    expect(described.out).toContain(`joined          1       -    1    -  reader-7  ${memberId}\n`);
+    expect(described.err).toBe("joiners · Stable · 1 member · lag unknown\n");
+    expect(described.out).toContain(
+      `joined          1       -    1    -        -  reader-7  ${memberId}\n`,
+    );
     expect((await runOk(["group", "list"])).out).toMatch(/joiners +Stable +unknown\n/);
     const set = await runCli([
       "group",

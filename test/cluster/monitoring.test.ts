@@ -73,6 +73,14 @@ test("alerts: each has a runbook section and a test, and uses metrics that exist
   expect(missing).toEqual([]);
 });
 
+test("docs: the metrics that replace Kafka's JMX metrics exist", async () => {
+  const scrape = await (await fetch(`http://${addressOf(1)}/metrics`)).text();
+  const missing = readFileSync(join(root, "docs/operations/jmx_metrics.md"), "utf8")
+    .match(/(pyralog|process)_\w+/g)
+    ?.filter((name) => !scrape.includes(`# TYPE ${name.replace(/_count$/, "")} `));
+  expect(missing).toEqual([]);
+});
+
 test("[system] alerts: promtool fires every alert, and none before its fault", () => {
   run([needPrometheus("promtool"), "test", "rules", "alerts_test.yaml"], folder);
 });

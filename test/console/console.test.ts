@@ -157,6 +157,32 @@ test("console: a group shows its members, and is reset to the previewed offsets"
   expect((await node.call("GET", `/v1${path}/lag`)).lag).toBe(1000);
 });
 
+test("console: a group explains its lag, and its offsets for a topic are deleted", async () => {
+  const offsets = [{ topic: "secret", partition: 0, offset: 0 }];
+  await node.call("PUT", "/v1/groups/idle/offsets", {
+    offsets: [...offsets, { ...offsets[0], topic: "orders" }],
+  });
+  await ui.go("/groups/idle");
+  await ui.see("no consumer is committing offsets for orders/0, secret/0");
+  await ui.click("Delete offsets");
+  await ui.submit({ Topic: "secret" });
+  expect((await node.call("GET", "/v1/groups/idle/lag")).items).toMatchObject([
+    { topic: "orders" },
+  ]);
+});
+
+test("console: a broker config takes a unit, and asks before it deletes records", async () => {
+  await ui.go("/nodes/1?q=log.retention.ms");
+  await ui.click("Edit");
+  await ui.fill({ Value: "0s" });
+  await ui.click("Save");
+  await ui.see(/This deletes about [\d,]+ of the [\d,]+ records of orders, secret/);
+  await ui.submit({ Value: "30d" });
+  expect((await node.call("GET", "/v1/cluster/config")).items).toMatchObject([
+    { value: "2592000000" },
+  ]);
+});
+
 test("console: abort a transaction, import a file, and delete a topic after typing its name", async () => {
   await node.call("POST", "/v1/topics", { name: "scratch" });
   await node.leaveTransactionOpen("stuck", "scratch");

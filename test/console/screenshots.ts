@@ -106,6 +106,7 @@ async function visit(ui: ConsolePage, visits: readonly Visit[]): Promise<void> {
   await ui.click("Start");
   await visit(ui, [
     ["nodes", "/nodes", "In sync"],
+    ["node", "/nodes/1", "log.cleanup.policy"],
     ["rebalance", "/nodes", "→", "Rebalance"],
   ]);
   await ui.page.close();

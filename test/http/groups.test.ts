@@ -64,7 +64,9 @@ test("[system] http: a Kafka consumer's group can be listed, described, reset an
     return (await get(`${base}/v1/groups/readers`)).body.state === "Empty";
   });
   const lag = await get(`${base}/v1/groups/readers/lag`);
-  expect(lag.body.items).toEqual([{ topic: "t", partition: 1, committed: 3, end: 3, lag: 0 }]);
+  expect(lag.body.items).toEqual([
+    { topic: "t", partition: 1, committed: 3, end: 3, lag: 0, seconds: 0 },
+  ]);
   const offsets = [{ topic: "t", partition: 1, offset: 1 }];
   const rewound = await send(`${base}/v1/groups/readers/offsets`, "PUT", { offsets });
   expect([rewound.body.lag, rewound.body.items[0].committed]).toEqual([2, 1]);
@@ -89,7 +91,7 @@ test("[system] http: the lag of a group is unknown if a member has committed not
       const { status, body } = await get(`${base}/v1/groups/idle`);
       return status === 200 && body.state === "Stable";
     });
-    expect((await get(`${base}/v1/groups/idle/lag`)).body).toEqual({
+    expect((await get(`${base}/v1/groups/idle/lag`)).body).toMatchObject({
       group: "idle",
       lag: null,
       items: [

@@ -1,12 +1,12 @@
 // The commands that inspect and operate a running cluster.
 
 import type { Command } from "commander";
-import { examples, format, globals, http, yes } from "./options.ts";
+import { configOptions, examples, format, globals, http, yes } from "./options.ts";
 
 export function addCluster(program: Command): void {
   const parent = program
     .command("cluster")
-    .description("list, rebalance, stop, drain and remove nodes")
+    .description("list, configure, rebalance, stop, drain and remove nodes")
     .option(...http);
   examples(parent, "pyralog cluster", "pyralog cluster drain 3");
   parent.addHelpText(
@@ -34,6 +34,22 @@ export function addCluster(program: Command): void {
     .option(...yes);
   remove.action(async (node: string) =>
     (await import("../cluster.ts")).remove(globals(remove), format(remove), node, remove.opts()),
+  );
+  const configs = parent
+    .command("config")
+    .description("show or alter broker configs while the nodes run")
+    .option("--node <id>", "only this node (default: change all nodes)");
+  configOptions(configs).action(async () =>
+    (await import("../configs.ts")).brokerConfigs(
+      globals(configs),
+      format(configs),
+      configs.opts(),
+    ),
+  );
+  examples(
+    configs,
+    "pyralog cluster config --set log.retention.ms=3d",
+    "pyralog cluster config --node 2 --unset max.connections",
   );
   addUpgrade(parent);
   addRebalance(parent);

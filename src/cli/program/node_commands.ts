@@ -133,6 +133,13 @@ export function addConfig(program: Command, dependencies: CliDependencies): void
     const { init: write } = await import("../config.ts");
     await write(await dependencies.configuration(), file, init.opts());
   });
+  parent
+    .command("convert")
+    .description("print a Kafka broker's server.properties as node.toml")
+    .argument("<file>")
+    .action(async (file: string) =>
+      (await import("../config.ts")).convert(await dependencies.configuration(), file),
+    );
   const check = parent
     .command("check")
     .description("validate a configuration")

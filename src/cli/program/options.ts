@@ -52,4 +52,15 @@ export const http = [
   "HTTP address of any node (PYRALOG_HTTP; default: port 8080 of the bootstrap host)",
 ] as const;
 export const yes = ["-y, --yes", "skip the confirmation prompt"] as const;
-export const positionHelp = "earliest, latest, offset:N, last:N, -5m or 2026-01-31T10:00:00Z";
+export const positionHelp =
+  "earliest, latest, offset:N, last:N, -5m, 2026-01-31 or 2026-01-31T10:00:00Z";
+
+/** The options of `topic config` and `cluster config`. */
+export function configOptions(command: Command): Command {
+  return command
+    .addOption(repeatable("--set <name=value>", "set a config; 7d and 10GiB work too (repeatable)"))
+    .addOption(repeatable("--unset <name>", "reset a config to its default (repeatable)"))
+    .option("--all", "after a change, show all configs")
+    .option("--dry-run", "only validate the change and count the records that it would delete")
+    .option("-y, --yes", "do not ask before a change deletes records");
+}

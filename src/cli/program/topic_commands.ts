@@ -1,7 +1,16 @@
 // The commands that manage topics, consumer groups and transactions.
 
 import type { Command } from "commander";
-import { examples, format, globals, http, positionHelp, repeatable, yes } from "./options.ts";
+import {
+  configOptions,
+  examples,
+  format,
+  globals,
+  http,
+  positionHelp,
+  repeatable,
+  yes,
+} from "./options.ts";
 
 export function addTopic(program: Command): void {
   const parent = program
@@ -9,7 +18,7 @@ export function addTopic(program: Command): void {
     .description("manage topics, partitions and topic configs");
   examples(
     parent,
-    "pyralog topic create orders -p 3 -c retention.ms=86400000",
+    "pyralog topic create orders -p 3 -c retention.ms=1d",
     "pyralog topic describe orders",
     "pyralog topic config orders --set cleanup.policy=compact",
   );
@@ -43,12 +52,10 @@ export function addTopic(program: Command): void {
   const settings = parent
     .command("config")
     .description("show or alter a topic's configs")
-    .argument("<topic>")
-    .addOption(repeatable("--set <name=value>", "set a config (repeatable)"))
-    .addOption(repeatable("--unset <name>", "reset a config to its default (repeatable)"))
-    .option("--all", "after a change, show all configs");
+    .argument("<topic>");
+  configOptions(settings);
   settings.action(async (name: string) =>
-    (await import("../topic.ts")).config(
+    (await import("../configs.ts")).topicConfigs(
       globals(settings),
       format(settings),
       name,
@@ -118,7 +125,7 @@ function addTopicDataCommands(parent: Command): void {
     .command("delete")
     .alias("rm")
     .description("delete topics and their records")
-    .argument("<topics...>")
+    .argument("<topics...>", "names, or quoted patterns such as 'test-*'")
     .option("--if-exists", "skip topics that do not exist")
     .option(...yes);
   remove.action(async (names: readonly string[]) =>
@@ -134,7 +141,7 @@ export function addGroup(program: Command): void {
   const describe = parent
     .command("describe")
     .alias("lag")
-    .description("show a group's members, offsets and lag")
+    .description("show a group's members, offsets and lag, and why it lags")
     .argument("<group>");
   describe.action(async (name: string) =>
     (await import("../group.ts")).describe(globals(describe), format(describe), name),
@@ -144,7 +151,8 @@ export function addGroup(program: Command): void {
     .description("reset the committed offsets of an empty group")
     .argument("<group>")
     .addOption(repeatable("--topic <topic>", "TOPIC or TOPIC/PARTITION (repeatable)"))
-    .requiredOption("--to <position>", positionHelp)
+    .option("--all-topics", "every topic for which the group has committed offsets")
+    .requiredOption("--to <position>", `${positionHelp}; or copy from group:NAME or file:CSV`)
     .option("--dry-run", "only show what would change");
   reset.action(async (name: string) =>
     (await import("../group.ts")).reset(globals(reset), format(reset), name, reset.opts()),
@@ -153,6 +161,16 @@ export function addGroup(program: Command): void {
     reset,
     "pyralog group reset billing --topic orders --to earliest --dry-run",
     "pyralog group reset billing --topic orders/0 --to offset:1234",
+    "pyralog group reset billing --all-topics --to 2026-01-31",
+  );
+  const forget = parent
+    .command("delete-offsets")
+    .description("delete a group's offsets for topics that it no longer reads")
+    .argument("<group>")
+    .addOption(repeatable("--topic <topic>", "TOPIC or TOPIC/PARTITION (repeatable)"))
+    .option(...yes);
+  forget.action(async (name: string) =>
+    (await import("../group.ts")).deleteOffsets(globals(forget), name, forget.opts()),
   );
   const remove = parent
     .command("delete")

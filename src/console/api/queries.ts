@@ -3,6 +3,7 @@
 import { QueryCache, QueryClient, useQuery } from "@tanstack/preact-query";
 import { useRef } from "preact/hooks";
 import { httpTopicPageMax } from "../../base/limits.ts";
+import { historyMs, sampleIntervalMs } from "../../contracts/operations/recent_activity.ts";
 import {
   ApiError,
   hasStatus,
@@ -63,11 +64,6 @@ export function useApi<R extends string>(
   return usePolled([route, input], (signal) => request(route, input, signal), intervalMs);
 }
 
-/** Loads a route and updates the components that show it with `useApi`. */
-export function refresh<R extends string>(route: Known<R>, input: Input<R>): Promise<Output<R>> {
-  return queryClient.fetchQuery({ queryKey: [route, input], queryFn: () => request(route, input) });
-}
-
 export function useList<R extends string>(
   route: Known<R>,
   input: Input<R> = {},
@@ -86,17 +82,21 @@ export interface Sample<T> {
   readonly value: T;
 }
 
-const historyMs = 300_000;
-
-/** Samples a value every second, and keeps `historyMs` of samples. */
+/**
+ * Samples a value every second, and keeps `historyMs` of samples. `load` returns the new ones, and
+ * should include the server's history if `isFirst`.
+ */
 export function useHistory<T>(
   key: readonly unknown[],
-  load: (signal: AbortSignal) => Promise<T>,
+  load: (signal: AbortSignal, isFirst: boolean) => Promise<{ ageMs: number; value: T }[]>,
 ): Query<Sample<T>[]> {
   const append = async (signal: AbortSignal, samples: Sample<T>[] = []) => {
-    const value = await load(signal);
-    const timeMs = Date.now();
-    return [...samples.filter((sample) => sample.timeMs > timeMs - historyMs), { timeMs, value }];
+    // The page may have been hidden or closed for a while.
+    const isFirst = Date.now() - (samples.at(-1)?.timeMs ?? 0) > sampleIntervalMs;
+    const added = await load(signal, isFirst);
+    const now = Date.now();
+    const kept = isFirst ? [] : samples.filter(({ timeMs }) => timeMs > now - historyMs);
+    return [...kept, ...added.map(({ ageMs, value }) => ({ timeMs: now - ageMs, value }))];
   };
   return usePolled(["history", ...key], append, 1000);
 }

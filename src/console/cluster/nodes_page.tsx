@@ -6,6 +6,7 @@ import { type ItemOf, type Output, request } from "../api/request.ts";
 import { bytes, plural, unknown } from "../ui/format.ts";
 import { Action, Form } from "../ui/forms.tsx";
 import { Badge, Card, Loaded, Meter, Page } from "../ui/layout.tsx";
+import { href } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
 import { Faults } from "./faults.tsx";
 import { Rebalance } from "./rebalance.tsx";
@@ -91,10 +92,12 @@ export function NodeTable() {
             columns={(column) => [
               {
                 title: "Node",
-                width: 130,
+                width: 160,
                 cell: ({ node }) => (
                   <>
-                    <b>{node}</b>{" "}
+                    <a href={href("nodes", `${node}`)} title={`Configs of node ${node}`}>
+                      Node {node}
+                    </a>{" "}
                     {node === health?.controller && <Badge tone="accent">controller</Badge>}
                   </>
                 ),
@@ -127,7 +130,7 @@ export function NodesPage() {
   return (
     <Page
       title="Nodes"
-      note="Drain a node before you remove it, and rebalance to even out the load."
+      note="Open a node to see its configs. Drain a node before you remove it, and rebalance to even out the load."
     >
       <NodeTable />
       <Rebalance />

@@ -7,8 +7,11 @@ import { bytes, count, duration, unknown } from "../ui/format.ts";
 import { trafficBetween } from "./traffic.ts";
 
 export function TrafficCharts() {
-  const load = async (signal: AbortSignal) =>
-    (await request("GET /v1/cluster/traffic", {}, signal)).items;
+  const load = async (signal: AbortSignal, history: boolean) => {
+    const now = await request("GET /v1/cluster/traffic", { query: { history } }, signal);
+    const past = now.history.filter(({ ageMs }) => ageMs >= 1000);
+    return [...past, { ageMs: 0, ...now }].map(({ ageMs, items }) => ({ ageMs, value: items }));
+  };
   const { data: samples = [], error } = useHistory(["traffic"], load);
   if (hasStatus(error, 403)) return null;
   // Spanning two intervals smooths clients that send or fetch about once a second.

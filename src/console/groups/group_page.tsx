@@ -1,30 +1,76 @@
-// One consumer group: its lag, members and committed offsets.
+// One consumer group: its lag and the causes, members and committed offsets.
 
 import { RotateCcw } from "lucide-preact";
 import { useLocation } from "preact-iso/router";
-import { refresh, useApi, useHistory } from "../api/queries.ts";
+import { useMemo } from "preact/hooks";
+import { formatTrend } from "../../text/lag_summary.ts";
+import { useApi } from "../api/queries.ts";
 import { type Output, request } from "../api/request.ts";
 import { Chart } from "../ui/chart.tsx";
 import { count, partitionList, unknown } from "../ui/format.ts";
-import { Action, Confirm } from "../ui/forms.tsx";
-import { Card, Empty, Loaded, Page, State, Stats } from "../ui/layout.tsx";
+import { Action, Confirm, type Fields, Form, Select } from "../ui/forms.tsx";
+import { Card, Empty, Loaded, Notice, Page, State, Stats } from "../ui/layout.tsx";
 import { href } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
+import { behind, findingTitles } from "./lag.ts";
 import { ResetForm } from "./reset_form.tsx";
 
 type Member = Output<"GET /v1/groups/:group">["members"][number];
 
-function LagChart({ group }: { readonly group: string }) {
-  // Shares the response with the rest of the page, so that all figures agree.
-  const load = async () => (await refresh("GET /v1/groups/:group/lag", { params: { group } })).lag;
-  const samples = useHistory(["lag", group], load).data ?? [];
+type Report = Output<"GET /v1/groups/:group/lag">;
+
+function LagChart(report: Report) {
+  const { history, trend } = report;
+  const timesMs = useMemo(() => history.map(({ ageMs }) => Date.now() - ageMs), [history]);
   return (
     <Chart
       title="Consumer lag"
-      timesMs={samples.map(({ timeMs }) => timeMs)}
-      series={{ Records: samples.map(({ value }) => value) }}
+      note={trend && formatTrend(report)}
+      timesMs={timesMs}
+      series={{ Records: history.map(({ lag }) => lag) }}
       format={count}
     />
+  );
+}
+
+function DeleteOffsets({ group, topics }: { group: string; topics: readonly string[] }) {
+  const submit = async (field: Fields) => {
+    const query = { topic: field("topic") };
+    await request("DELETE /v1/groups/:group/offsets", { params: { group }, query });
+    return `Deleted the offsets for ${query.topic}`;
+  };
+  return (
+    <Action label="Delete offsets" title="Delete a topic's offsets?">
+      <Form verb="Delete" isDestructive onSubmit={submit}>
+        <Select label="Topic" name="topic" options={topics} />
+        <p>
+          No member may subscribe to the topic. If the group reads it again, it starts at its
+          auto.offset.reset position.
+        </p>
+      </Form>
+    </Action>
+  );
+}
+
+function Findings({ group, report }: { readonly group: string; readonly report: Report }) {
+  const tones = [
+    ["warn", report.causes],
+    ["bad", report.warnings],
+  ] as const;
+  return tones.flatMap(([tone, findings]) =>
+    findings.map(({ code, reason, remedy, partitions }) => (
+      <Notice tone={tone} title={findingTitles[code]}>
+        <ul>
+          <li>
+            {reason} <small>Next: {remedy}</small>
+          </li>
+        </ul>
+        {code === "open-transaction" && <a href={href("transactions")}>Show transactions</a>}
+        {code === "unsubscribed-topic" && (
+          <DeleteOffsets group={group} topics={partitions.slice(0, 1).map(({ topic }) => topic)} />
+        )}
+      </Notice>
+    )),
   );
 }
 
@@ -56,6 +102,8 @@ export function GroupPage({ group }: { readonly group: string }) {
   const params = { group };
   const description = useApi("GET /v1/groups/:group", { params });
   const lag = useApi("GET /v1/groups/:group/lag", { params });
+  const committed = lag.data?.items.filter((each) => each.committed !== null) ?? [];
+  const topics = [...new Set(committed.map(({ topic }) => topic))];
   const remove = async () => {
     await request("DELETE /v1/groups/:group", { params });
     router.route(href("groups"));
@@ -87,14 +135,19 @@ export function GroupPage({ group }: { readonly group: string }) {
               values={{
                 State: <State value={state} />,
                 "Total lag": count(lag.data?.lag),
+                Behind: behind(lag.data?.seconds),
                 Members: members.length,
                 Protocol: type,
                 Assignor: assignor || unknown,
               }}
             />
-            <LagChart group={group} />
+            {lag.data && <Findings group={group} report={lag.data} />}
+            {lag.data && <LagChart {...lag.data} />}
             <Members members={members} />
-            <Card title="Offsets">
+            <Card
+              title="Offsets"
+              actions={topics.length > 0 && <DeleteOffsets group={group} topics={topics} />}
+            >
               <Loaded query={lag}>
                 {({ items }) => (
                   <Table
@@ -108,6 +161,7 @@ export function GroupPage({ group }: { readonly group: string }) {
                       column.optional(column.number("Committed", (row) => row.committed, 160)),
                       column.optional(column.number("End offset", (row) => row.end, 160)),
                       column.number("Lag", (row) => row.lag, 108),
+                      column.optional(column.number("Behind", (row) => row.seconds, 108, behind)),
                     ]}
                   />
                 )}

@@ -1,16 +1,31 @@
 // The list of consumer groups.
 
+import type { ComponentChildren } from "preact";
 import { useApi, useList } from "../api/queries.ts";
-import { contains, count, plural } from "../ui/format.ts";
+import type { Output } from "../api/request.ts";
+import { contains, count, plural, unknown } from "../ui/format.ts";
 import { SearchBox } from "../ui/forms.tsx";
-import { Card, Empty, Loaded, Page } from "../ui/layout.tsx";
+import { Badge, Card, Empty, Loaded, Page } from "../ui/layout.tsx";
 import { useParams } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
+import { behind, findingTitles } from "./lag.ts";
 
-function LagCell({ group, shows }: { readonly group: string; readonly shows: "lag" | "topics" }) {
+type Report = Output<"GET /v1/groups/:group/lag">;
+
+/** Each row loads its own lag, so these columns cannot be sorted. */
+function LagCell({ group, show }: { group: string; show: (report: Report) => ComponentChildren }) {
   const { data } = useApi("GET /v1/groups/:group/lag", { params: { group } }, 5000);
-  if (shows === "lag") return <>{count(data?.lag)}</>;
-  return <>{[...new Set(data?.items.map(({ topic }) => topic))].join(", ")}</>;
+  return <>{data === undefined ? unknown : show(data)}</>;
+}
+
+function topicsOf({ items }: Report): string {
+  return [...new Set(items.map(({ topic }) => topic))].join(", ");
+}
+
+function statusOf({ causes, warnings, trend }: Report) {
+  const [first] = [...causes, ...warnings];
+  if (first === undefined) return <span class="muted">{trend?.replace("-", " ")}</span>;
+  return <Badge tone={warnings.length > 0 ? "bad" : "warn"}>{findingTitles[first.code]}</Badge>;
 }
 
 export function GroupsPage() {
@@ -36,17 +51,30 @@ export function GroupsPage() {
               columns={(column) => [
                 column.link("Group", "groups", (row) => row.group),
                 column.optional(column.state((row) => row.state)),
-                column.optional(column.text("Protocol", (row) => row.type, 130)),
+                column.optional(column.text("Protocol", (row) => row.type, 100)),
                 column.optional({
                   title: "Topics",
-                  cell: (row) => <LagCell group={row.group} shows="topics" />,
+                  cell: (row) => <LagCell group={row.group} show={topicsOf} />,
                 }),
                 {
                   title: "Lag",
                   kind: "number",
-                  width: 130,
-                  cell: (row) => <LagCell group={row.group} shows="lag" />,
+                  width: 110,
+                  cell: (row) => <LagCell group={row.group} show={({ lag }) => count(lag)} />,
                 },
+                column.optional({
+                  title: "Behind",
+                  kind: "number",
+                  width: 90,
+                  cell: (row) => (
+                    <LagCell group={row.group} show={({ seconds }) => behind(seconds)} />
+                  ),
+                }),
+                column.optional({
+                  title: "Diagnosis",
+                  width: 200,
+                  cell: (row) => <LagCell group={row.group} show={statusOf} />,
+                }),
               ]}
             />
           )}

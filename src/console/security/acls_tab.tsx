@@ -2,7 +2,8 @@
 
 import { Plus } from "lucide-preact";
 import { useState } from "preact/hooks";
-import { useApi } from "../api/queries.ts";
+import { unknownUserWarning } from "../../text/suggestion.ts";
+import { useApi, useList } from "../api/queries.ts";
 import { hasStatus, type ItemOf, request } from "../api/request.ts";
 import { contains, plural } from "../ui/format.ts";
 import { Action, Confirm, Field, type Fields, Form, SearchBox, Select } from "../ui/forms.tsx";
@@ -60,11 +61,18 @@ function AclForm() {
     await request("POST /v1/acls", { body: { acls } });
     return `Created ${plural(acls.length, "ACL")}`;
   };
+  const [user, setUser] = useState("");
+  const users = useList("GET /v1/users", {}, 0).data?.map(({ name }) => name) ?? [];
   return (
     <Form verb="Create" onSubmit={create}>
       <div class="columns">
-        <Field label="User">
-          <input name="user" required placeholder="alice, or * for all" />
+        <Field label="User" hint={user && unknownUserWarning(user, users)}>
+          <input
+            name="user"
+            required
+            placeholder="alice, or * for all"
+            onBlur={(event) => setUser(event.currentTarget.value)}
+          />
         </Field>
         <Field label="Host">
           <input name="host" required defaultValue="*" />

@@ -1,11 +1,11 @@
-// A topic's configs, with overrides first.
+// The configs of a topic or a node, with overrides first.
 
 import { useState } from "preact/hooks";
-import { useList } from "../api/queries.ts";
-import { type ItemOf, request } from "../api/request.ts";
+import { type Query, useList } from "../api/queries.ts";
+import { type ItemOf, type Output, request } from "../api/request.ts";
 import { bytes, contains, duration } from "../ui/format.ts";
-import { Action, Checkbox, Field, type Fields, Form, SearchBox } from "../ui/forms.tsx";
-import { Badge, Card, Empty, Loaded } from "../ui/layout.tsx";
+import { Action, Checkbox, Field, Form, SearchBox, Select } from "../ui/forms.tsx";
+import { Badge, Card, Empty, Loaded, Notice } from "../ui/layout.tsx";
 import { useParams } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
 
@@ -20,29 +20,97 @@ function readable({ name, value }: Config): string {
   return name.endsWith(".bytes") ? bytes(number) : "";
 }
 
-function EditForm({ topic, config }: { readonly topic: string; readonly config: Config }) {
-  const [isReset, setReset] = useState(false);
-  const save = async (field: Fields) => {
-    const body = { config: { [config.name]: isReset ? null : field("value") } };
-    await request("PATCH /v1/topics/:topic", { params: { topic }, body });
+/** Where a change is stored. `source` is what a config reports while it is set there. */
+export interface Scope {
+  readonly source: string;
+  readonly label: string;
+  alter(
+    body: { config: Record<string, string | null> },
+    query: { dryRun: boolean },
+  ): Promise<Output<"PATCH /v1/cluster/config">>;
+}
+
+function EditForm({ scopes, config }: { scopes: readonly [Scope, ...Scope[]]; config: Config }) {
+  const [edit, setEdit] = useState({
+    source: config.source,
+    value: config.value ?? "",
+    isReset: false,
+  });
+  const scope = scopes.find(({ source }) => source === edit.source) ?? scopes[0];
+  const isReset = edit.isReset && scope.source === config.source;
+  // Applies only to the edit that it was computed for.
+  const [preview, setPreview] = useState<{ edit: typeof edit; summary: string } | null>(null);
+  const summary = preview?.edit === edit ? preview.summary : null;
+  const save = async () => {
+    const body = { config: { [config.name]: isReset ? null : edit.value } };
+    const { deletion } = summary === null ? await scope.alter(body, { dryRun: true }) : {};
+    if (deletion) {
+      setPreview({ edit, summary: deletion.summary });
+      return null;
+    }
+    await scope.alter(body, { dryRun: false });
     return `Updated ${config.name}`;
   };
+  const units = config.name.endsWith(".ms")
+    ? "30s, 12h or 7d"
+    : config.name.endsWith(".bytes") && "10GiB";
   return (
-    <Form verb="Save" onSubmit={save}>
-      <Field label="Value" hint={config.documentation}>
-        <input name="value" class="mono" disabled={isReset} defaultValue={config.value ?? ""} />
+    <Form
+      verb={summary === null ? "Save" : "Save and delete"}
+      isDestructive={summary !== null}
+      onSubmit={save}
+    >
+      <Field
+        label="Value"
+        hint={`${config.documentation ?? ""}${units ? ` Units work too, as in ${units}.` : ""}`}
+      >
+        <input
+          class="mono"
+          disabled={isReset}
+          value={edit.value}
+          onInput={(event) => setEdit({ ...edit, value: event.currentTarget.value })}
+        />
       </Field>
-      {config.source === "topic" && (
-        <Checkbox label="Reset to the default" isChecked={isReset} onChange={setReset} />
+      {scopes.length > 1 && (
+        <Select
+          label="Apply to"
+          value={scope.source}
+          options={scopes.map(({ source, label }) => [source, label])}
+          onChange={(source) => setEdit({ ...edit, source })}
+        />
+      )}
+      {scope.source === config.source && (
+        <Checkbox
+          label="Reset to the default"
+          isChecked={isReset}
+          onChange={(isChecked) => setEdit({ ...edit, isReset: isChecked })}
+        />
+      )}
+      {summary !== null && (
+        <Notice tone="bad" title="This change deletes records">
+          {summary}
+        </Notice>
       )}
     </Form>
   );
 }
 
 export function ConfigTab({ topic }: { readonly topic: string }) {
+  const params = { topic };
+  const alter: Scope["alter"] = (body, query) =>
+    request("PATCH /v1/topics/:topic", { params, body, query });
+  const configs = useList("GET /v1/topics/:topic/config", { params });
+  return <ConfigTable configs={configs} scopes={[{ source: "topic", label: topic, alter }]} />;
+}
+
+export function ConfigTable(props: {
+  configs: Query<Config[]>;
+  scopes: readonly [Scope, ...Scope[]];
+}) {
+  const { configs, scopes } = props;
   const [{ q }, update] = useParams({ q: "" });
-  const configs = useList("GET /v1/topics/:topic/config", { params: { topic } });
-  const rank = ({ source }: Config) => (source === "topic" ? 0 : 1);
+  const isOverride = (config: Config) => scopes.some(({ source }) => source === config.source);
+  const rank = (config: Config) => (isOverride(config) ? 0 : config.readOnly ? 2 : 1);
   return (
     <Card>
       <div class="toolbar">
@@ -82,7 +150,7 @@ export function ConfigTab({ topic }: { readonly topic: string }) {
                 title: "Source",
                 width: 100,
                 cell: (row) => (
-                  <Badge tone={row.source === "topic" ? "accent" : "neutral"}>{row.source}</Badge>
+                  <Badge tone={isOverride(row) ? "accent" : "neutral"}>{row.source}</Badge>
                 ),
               }),
               column.actions(
@@ -90,7 +158,7 @@ export function ConfigTab({ topic }: { readonly topic: string }) {
                 (row) =>
                   !row.readOnly && (
                     <Action label="Edit" title={row.name}>
-                      <EditForm topic={topic} config={row} />
+                      <EditForm scopes={scopes} config={row} />
                     </Action>
                   ),
               ),

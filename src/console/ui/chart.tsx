@@ -6,6 +6,7 @@ import { Card } from "./layout.tsx";
 
 interface Props {
   readonly title: string;
+  readonly note?: string | null;
   readonly timesMs: readonly number[];
   /** By label. Null leaves a gap. The labels must not change. */
   readonly series: Readonly<Record<string, readonly (number | null)[]>>;
@@ -19,7 +20,7 @@ const colors = ["#f06424", "#3b8eea"];
 const height = 170;
 const windowSecondsMin = 30;
 /** The line is interrupted where samples are missing, for example while the page was hidden. */
-const gapMsMin = 8000;
+const gapMsMin = 12_000;
 const powersOfTwo = Array.from({ length: 50 }, (_, i) => 2 ** i);
 
 function createPlot(element: HTMLElement, props: Props, onHover: (index: number | null) => void) {
@@ -95,6 +96,7 @@ export function Chart(props: Props) {
     <Card>
       <div class="chart-header">
         <h2>{title}</h2>
+        {props.note && <span>{props.note}</span>}
         {Object.entries(series).map(([label, values], i) => (
           <span>
             <i style={{ background: colors[i] }} />

@@ -130,8 +130,9 @@ function toast(message: string): void {
 /** Runs a change, shows the message that it returns, and refreshes what is on the screen. */
 export function useChange() {
   return useMutation({
-    mutationFn: (change: () => Promise<string>) => change(),
+    mutationFn: (change: () => Promise<string | null>) => change(),
     onSuccess(message) {
+      if (message === null) return;
       toast(message);
       void queryClient.invalidateQueries();
     },
@@ -143,8 +144,8 @@ interface FormProps {
   readonly verb: string;
   readonly isDestructive?: boolean;
   readonly isDisabled?: boolean;
-  /** Returns a confirmation for the user. An error is shown in the form. */
-  readonly onSubmit: (field: Fields, form: HTMLFormElement) => Promise<string>;
+  /** Returns a confirmation for the user, or null to stay open. An error is shown in the form. */
+  readonly onSubmit: (field: Fields, form: HTMLFormElement) => Promise<string | null>;
   readonly children: ComponentChildren;
 }
 
@@ -158,7 +159,9 @@ export function Form({ verb, isDestructive, isDisabled, onSubmit, children }: Fo
       onSubmit={(event) => {
         event.preventDefault();
         const form = event.currentTarget;
-        change.mutate(() => onSubmit(fieldsOf(form), form), { onSuccess: () => close(form) });
+        change.mutate(() => onSubmit(fieldsOf(form), form), {
+          onSuccess: (message) => message !== null && close(form),
+        });
       }}
     >
       <div class="stack padded">

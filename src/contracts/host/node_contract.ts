@@ -4,6 +4,7 @@
 // Effects are method calls rather than objects, which avoids an allocation for each. The host
 // performs or queues them, and never calls back into the node during a step.
 
+import type { RecentActivity } from "../operations/recent_activity.ts";
 import type { BatchRejection } from "../log/batch_summary.ts";
 import type { ChunkResult, ChunkTask } from "./chunk_tasks.ts";
 import type { Command, Outcome } from "./commands.ts";
@@ -371,6 +372,7 @@ export interface Effects {
   shutDown(): void;
   /** The durations of all Produce requests since startup. */
   produceLatency(): LatencyHistogram;
+  recentActivity(): RecentActivity;
   /** Closes the connection without a response. */
   close(connection: number, reason: string): void;
   /** Writes to the audit log, which limits its own rate. */

@@ -65,6 +65,9 @@ import { listConfigResources } from "./api/74_list_config_resources.ts";
 import { describeTopicPartitions } from "./api/75_describe_topic_partitions.ts";
 import { describeCopysets } from "./api/1000_describe_copysets.ts";
 import { describeTraffic } from "./api/1010_describe_traffic.ts";
+import { describeProgress } from "./api/1020_describe_progress.ts";
+import { describeBacklog } from "./api/1021_describe_backlog.ts";
+import { previewRetention } from "./api/1022_preview_retention.ts";
 import { describeStorage } from "./api/1001_describe_storage.ts";
 import { describeHealth } from "./api/1002_describe_health.ts";
 import { shutdownNode } from "./api/1003_shutdown_node.ts";
@@ -139,6 +142,9 @@ export const handlers: readonly ApiHandler[] = [
   describeHealth,
   shutdownNode,
   describeTraffic,
+  describeProgress,
+  describeBacklog,
+  previewRetention,
 ];
 
 /**

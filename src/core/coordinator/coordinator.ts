@@ -286,6 +286,16 @@ export class Shard {
     return this.#state.groups.get(groupId)?.offsets ?? new Map();
   }
 
+  /** `epoch` is the generation or the group epoch. */
+  membershipOf(groupId: string) {
+    const group = this.#state.groups.get(groupId);
+    return {
+      epoch: group?.consumer?.epoch ?? group?.generation ?? 0,
+      memberCount: (group?.consumer ?? group)?.members.size ?? 0,
+      isSubscribedTo: (topic: string) => group?.isSubscribedTo(topic) === true,
+    };
+  }
+
   groupIds(): Iterable<string> {
     return this.#state.groups.keys();
   }

@@ -61,6 +61,7 @@ export {
   featureName,
   heartbeatRingLevel,
   importedGuidLevel,
+  lagDiagnosisLevel,
   quorumRecoveryLevel,
 } from "./plan/plan_features.ts";
 export { validateUnregister } from "./plan/plan_nodes.ts";

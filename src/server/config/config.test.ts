@@ -366,3 +366,27 @@ test.each([
     `PLAINTEXT://${advertised}:9092`,
   );
 });
+
+test("server: durations and sizes take units", () => {
+  const toml = '[storage.cache]\nmax_size = "128MiB"\n[kafka]\nlog_retention_hours = "3d"';
+  const { config } = load({ toml, set: ["replication.rebuild_delay_ms=1h"] });
+  expect([config.storage.cache.max_size, config.replication.rebuild_delay_ms]).toEqual([
+    2 ** 27,
+    3_600_000,
+  ]);
+  expect(config.kafkaSettings.get("log.retention.hours")).toBe("72");
+});
+
+test("server: a Kafka config is answered with our setting, or a warning if it is not needed", () => {
+  for (const [name, setting] of [
+    ["log.dirs", "server.data_dir"],
+    ["num.partitions", "kafka.num_partitions"],
+    ["kafka.ssl_keystore_location", "[security.tls]"],
+  ])
+    expect(problem({ set: [`${name}=1`] }).message).toContain(`did you mean "${setting}"?`);
+  const env = { KAFKA_CFG_NODE_ID: "2", KAFKA_HOME: "/opt/kafka" };
+  expect(load({ set: ["kafka.replica_fetch_max_bytes=1"], env }).warnings).toEqual([
+    "KAFKA_CFG_NODE_ID is ignored; use PYRALOG_SERVER_NODE_ID",
+    "kafka.replica_fetch_max_bytes (--set) has no effect: leaders push batches to their replicas",
+  ]);
+});

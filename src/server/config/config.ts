@@ -30,6 +30,8 @@ import {
 } from "./listeners.ts";
 import { memoryPlanOf } from "./memory.ts";
 import type { MemoryPlan } from "../../contracts/host/memory_plan.ts";
+import { counterpartOf, replacedKafkaConfigs, settingFor } from "./kafka_properties.ts";
+import { withoutUnit } from "../../text/units.ts";
 import { readSecurity, type SecurityConfig } from "./security.ts";
 import { nearest } from "../../text/suggestion.ts";
 import { configWarning } from "../../contracts/operations/ineffective_configs.ts";
@@ -75,18 +77,6 @@ const otherVariables = new Set([
   ...["PYRALOG_BOOTSTRAP", "PYRALOG_HTTP", "PYRALOG_PROFILE"],
   ...["PYRALOG_USER", "PYRALOG_PASSWORD", "PYRALOG_TOKEN"],
   ...["PYRALOG_NATIVE_LIB", "PYRALOG_TRACE_FFI", "PYRALOG_ZIG"],
-]);
-
-/** Kafka configs that must be set through a Pyralog setting. */
-export const replacedKafkaConfigs: ReadonlyMap<string, string> = new Map([
-  ["advertised.listeners", "server.advertised_addr"],
-  ["broker.id", "server.node_id"],
-  ["listeners", "server.bind_addr"],
-  ["log.dirs", "server.data_dir"],
-  ["node.id", "server.node_id"],
-  ["pyralog.copyset.strategy", "replication.copyset_strategy"],
-  ["pyralog.durability", "replication.durability"],
-  ["remote.log.storage.system.enable", "storage.remote.url"],
 ]);
 
 /** Kafka configs that are accepted as aliases of a Pyralog setting. */
@@ -161,16 +151,22 @@ class ConfigBuilder {
   /** `source` is a name such as "node.toml" or "--set". */
   set(rawPath: string, raw: unknown, fromText: boolean, source: string, location: Location): void {
     const path = aliases.get(rawPath) ?? rawPath;
+    const plain = typeof raw === "string" ? withoutUnit(path, raw) : raw;
     const kafkaName = kafkaPaths.get(path);
     if (kafkaName !== undefined) {
-      this.#setKafka(rawPath, kafkaName, raw, location);
+      this.#setKafka(rawPath, kafkaName, plain, location);
       this.origins.set(path, { source, key: rawPath });
       return;
     }
     const key = keyOf(path);
-    if (key === undefined)
+    if (key === undefined) {
+      const counterpart = /^kafka\./.test(path) ? counterpartOf(kafkaNameOf(path)) : null;
+      if (counterpart?.kind === "unneeded")
+        return this.#warn(`${rawPath} (${source}) has no effect: ${counterpart.reason}`);
       throw new ConfigError(`unknown setting "${rawPath}"${hint(rawPath)}`, location);
-    const read = key.read(fromText && typeof raw === "string" ? key.fromText(raw) : raw);
+    }
+    const isText = typeof plain === "string" && (fromText || plain !== raw);
+    const read = key.read(isText ? key.fromText(plain) : raw);
     if (read.kind === "invalid") {
       throw new ConfigError(
         `${rawPath} must be ${read.expected}${key.isSecret ? "" : `, not ${formatValue(raw)}`}`,
@@ -242,21 +238,26 @@ function formatValue(raw: unknown): string {
   return typeof raw === "bigint" ? raw.toString() : (JSON.stringify(redactUrl(raw)) ?? String(raw));
 }
 
+/** "kafka.log_dirs", "KAFKA_CFG_LOG_DIRS" and "log.dirs" -> "log.dirs". */
+function kafkaNameOf(text: string): string {
+  return text
+    .toLowerCase()
+    .replaceAll("_", ".")
+    .replace(/^kafka\.(cfg\.)?/, "");
+}
+
 function hint(rawPath: string): string {
+  const setting = settingFor(kafkaNameOf(rawPath));
+  if (setting !== null) return `; did you mean "${setting}"?`;
   if (rawPath.startsWith("listeners."))
     return `; [listeners.NAME] takes ${Object.keys(listenerKeys).join(", ")}, and NAME has lowercase letters, digits and "_"`;
-  const dotted = rawPath.replace(
-    /^kafka\.(.*)$/s,
-    (_, name: string) => `kafka.${name.replaceAll(".", "_")}`,
-  );
   const last = rawPath.slice(rawPath.lastIndexOf(".") + 1);
   // Other systems have a section per listener, such as [http]. Here they are in [server].
   const listener = `server.${rawPath.slice(0, rawPath.indexOf("."))}_addr`;
   const isListener = /addr|port|listen/.test(last) && paths.includes(listener);
   const moved = paths.find((path) => path.endsWith(`.${last}`));
   const near = nearest(rawPath, paths) ?? nearest(rawPath, sections);
-  const other = isListener ? listener : (near ?? moved ?? null);
-  const best = paths.includes(dotted) ? dotted : other;
+  const best = isListener ? listener : (near ?? moved ?? null);
   return best === null
     ? "; `pyralog config init -` lists all settings"
     : `; did you mean "${best}"?`;
@@ -339,6 +340,10 @@ function readToml(file: string, input: ConfigInput, rawPath: ConfigBuilder): voi
   } catch (error) {
     throw new ConfigError(`cannot read the configuration ${file}: ${readProblem(error)}`);
   }
+  if (file.endsWith(".properties"))
+    throw new ConfigError(
+      `${file} is in Kafka's format, not TOML. Convert it: pyralog config convert ${file} > node.toml`,
+    );
   let table: Readonly<Record<string, unknown>>;
   try {
     table = parseToml(text);
@@ -360,6 +365,11 @@ function readToml(file: string, input: ConfigInput, rawPath: ConfigBuilder): voi
 
 function readEnvironment(input: ConfigInput, rawPath: ConfigBuilder): void {
   for (const [name, text] of Object.entries(input.env)) {
+    const setting = name.startsWith("KAFKA_") ? settingFor(kafkaNameOf(name)) : null;
+    if (setting !== null)
+      input.warn(
+        `${name} is ignored; use ${setting.startsWith("[") ? setting : variableOf(setting)}`,
+      );
     if (!name.startsWith("PYRALOG_") || otherVariables.has(name)) continue;
     if (text === undefined || text === "") continue;
     const path = pathByVariable.get(name) ?? listenerPathOf(name);

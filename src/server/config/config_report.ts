@@ -12,9 +12,11 @@ import {
   locate,
   type Origin,
   redactUrl,
-  replacedKafkaConfigs,
 } from "./config.ts";
 import { documentedKeys, keyByPath, listenerKeys, valueAt } from "./config_keys.ts";
+import { replacedKafkaConfigs } from "./kafka_properties.ts";
+
+export { convertProperties } from "./kafka_properties.ts";
 
 const width = 96;
 

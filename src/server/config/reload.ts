@@ -1,9 +1,10 @@
 // Splits a reloaded configuration into changes that apply now and changes that need a restart. Both
 // are logged, so the operator knows which values are in effect.
 
-import { type Config, listenerLimits, replacedKafkaConfigs } from "./config.ts";
 import { validityProblem } from "./certificates.ts";
 import { ConfigError } from "./config_error.ts";
+import { type Config, listenerLimits } from "./config.ts";
+import { replacedKafkaConfigs } from "./kafka_properties.ts";
 import { keyByPath, valueAt } from "./config_keys.ts";
 
 export interface ReloadPlan {

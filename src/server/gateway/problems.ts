@@ -167,6 +167,10 @@ const byCode: ReadonlyMap<number, Mapping> = new Map<number, Mapping>([
   ],
   [ErrorCode.KAFKA_STORAGE_ERROR, ["storage-failed", retryLater]],
   [ErrorCode.NON_EMPTY_GROUP, ["group-not-empty", "Stop its members first."]],
+  [
+    ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC,
+    ["group-not-empty", "Stop them or change their subscription first."],
+  ],
   [ErrorCode.GROUP_ID_NOT_FOUND, ["unknown-group", "GET /v1/groups lists the groups."]],
   [ErrorCode.RESOURCE_NOT_FOUND, ["unknown-user", "GET /v1/users lists the users."]],
   [ErrorCode.INVALID_GROUP_ID, ["unknown-group", "GET /v1/groups lists the groups."]],

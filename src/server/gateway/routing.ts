@@ -168,6 +168,14 @@ export const routes: { readonly [N in RequestName]?: Route<N> } = {
     split: (topology, body) => toCoordinator(topology, body.groupId, body),
     entries: ({ topics }) => partitionsIn(topics),
   },
+  OffsetDelete: {
+    split: (topology, body) => toCoordinator(topology, body.groupId, body),
+    entries: (response) => [response],
+  },
+  DescribeProgress: {
+    split: (topology, body) => toCoordinator(topology, body.groupId, body),
+    entries: (response) => [response],
+  },
   DeleteGroups: {
     split: (topology, body) => toCoordinator(topology, only(body.groupsNames), body),
     entries: ({ results }) => results,

@@ -15,13 +15,14 @@ import { ErrorCode } from "../../base/error_code.ts";
 import {
   type NodeId,
   type None,
+  nodeId,
   none,
   type Offset,
   type PartitionIndex,
   partitionIndex,
 } from "../../base/ids.ts";
 import type { Caller } from "../../contracts/host/node_contract.ts";
-import type { Topic } from "../../core/metadata/metadata.ts";
+import { lagDiagnosisLevel, type Topic } from "../../core/metadata/metadata.ts";
 import { type AnyApi, type ApiName, apis } from "../../wire/apis.ts";
 import { batchHeaderBytes, batchProducerId } from "../../wire/batch.ts";
 import { encodeRequest } from "../../wire/codec.ts";
@@ -44,15 +45,20 @@ import { adminProblem, Problem, problemOf, unknownOutcome } from "./problems.ts"
 import { ProduceQueue } from "./produce_queue.ts";
 import { SessionThrottle } from "./session_throttle.ts";
 import { anonymousIdentity, type Identity } from "../access/auth/identity.ts";
-import { type Endpoint } from "../../admin/admin.ts";
+import { type Cluster, type Endpoint } from "../../admin/admin.ts";
 
 export type AppendResult = ResponseBody<"Produce">["topics"][number]["partitions"][number];
 
 type ResourceType = GuardedType | "Subject";
 
 const produceTimeoutMs = 30_000;
+const diagnosisApis: readonly ApiName[] = [
+  "DescribeProgress",
+  "DescribeBacklog",
+  "PreviewRetention",
+];
 
-export class Session implements Endpoint {
+export class Session implements Endpoint, Cluster {
   readonly timeoutMs = 30_000;
   readonly gateway: Gateway;
   caller: ApiRequest["caller"];
@@ -168,7 +174,8 @@ export class Session implements Endpoint {
   }
 
   newestVersion(api: ApiName): number {
-    return apis[api].versions[1];
+    const isTooNew = diagnosisApis.includes(api) && this.gateway.featureLevel() < lagDiagnosisLevel;
+    return isTooNew ? -1 : apis[api].versions[1];
   }
 
   readonly call: Endpoint["call"] = (api, body, version = this.newestVersion(api)) =>
@@ -176,6 +183,38 @@ export class Session implements Endpoint {
 
   errorOf(code: number, subject: string, message: string | null): Problem {
     return adminProblem(code, subject, message);
+  }
+
+  /** Sends every request to one node, in its newest version. */
+  at(node: NodeId): Endpoint {
+    return {
+      timeoutMs: this.timeoutMs,
+      newestVersion: (api) => this.newestVersion(api),
+      call: (api, body) => this.requestAt(node, api as never, body as never), // proof: the types of this API
+      errorOf: adminProblem,
+    };
+  }
+
+  async eachNode<T>(use: (node: Endpoint) => Promise<T>): Promise<readonly T[]> {
+    const { brokers } = await this.request("DescribeCluster", {
+      includeClusterAuthorizedOperations: false,
+      endpointType: 1,
+      includeFencedBrokers: false,
+    });
+    const results = brokers.map(async ({ brokerId }) => {
+      try {
+        return [await use(this.at(nodeId(brokerId)))];
+      } catch (error) {
+        if (error instanceof Problem && error.slug === "not-leader") return [];
+        throw error;
+      }
+    });
+    return (await Promise.all(results)).flatMap((result) => result);
+  }
+
+  /** The router finds the coordinator of each request. */
+  atCoordinator<T>(_group: string, use: (node: Endpoint) => Promise<T>): Promise<T> {
+    return use(this);
   }
 
   /** Makes the session's requests part of the client's trace, if it sent one. */

@@ -14,12 +14,12 @@ const recheckMs = 250;
 
 export class SessionThrottle {
   readonly #quotas: ClientQuotas;
-  readonly #client: Pick<Call, "principal" | "clientId">;
+  readonly #client: Pick<Call, "principal" | "clientId" | "clientAddress">;
   #producePause: Promise<void> | null = null;
 
-  constructor(quotas: ClientQuotas, { principal }: Caller) {
+  constructor(quotas: ClientQuotas, { principal, clientAddress }: Caller) {
     this.#quotas = quotas;
-    this.#client = { principal, clientId: gatewayClientId };
+    this.#client = { principal, clientAddress, clientId: gatewayClientId };
   }
 
   /** Throws `quota-exceeded` if the client is over the quota. */

@@ -45,6 +45,7 @@ import type { Disk } from "./disk/disk.ts";
 import { exitOnBug } from "../process/exit.ts";
 import { createRequestDuration, latencyOf } from "../observability/request_duration.ts";
 import { slicesOf } from "../../wire/metadata_records.ts";
+import { History } from "../observability/history.ts";
 import { apiOf } from "../../wire/apis.ts";
 import type { Log, Fields } from "../observability/log.ts";
 import type { ProduceRequest } from "../../../proto/kafka/00_produce.ts";
@@ -126,6 +127,7 @@ export class Host implements Effects {
   readonly validator: ProduceValidator;
   readonly audit: AuditLog;
   readonly quotas: ClientQuotas;
+  readonly history: History;
   readonly counters = new Counters();
   readonly scramKeys = scramKeys;
   /** The server replaces these with the counters that its control thread watches. */
@@ -175,6 +177,9 @@ export class Host implements Effects {
     this.audit = new AuditLog(log);
     this.quotas = new ClientQuotas(this.node.broker.image);
     this.disk = disk;
+    this.history = new History(this.node.broker, (...client) =>
+      this.quotas.recentThrottleOf(...client),
+    );
     this.#chunks = chunks;
     this.#control = control;
     this.#log = log;
@@ -373,6 +378,10 @@ export class Host implements Effects {
 
   produceLatency(): LatencyHistogram {
     return latencyOf(this.counters.requestDuration, "Produce");
+  }
+
+  recentActivity(): History {
+    return this.history;
   }
 
   runChunkTask(request: number, task: ChunkTask): void {

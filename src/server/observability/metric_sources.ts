@@ -3,7 +3,7 @@
 import { Counter, Gauge, type Histogram } from "prom-client";
 import type { Slot } from "../../base/ids.ts";
 import type { Broker } from "../../core/broker/broker.ts";
-import type { ListOffsetsAt } from "./consumer_lag.ts";
+import type { ListOffsetsAt } from "./group_sampler.ts";
 import type { ResponseErrors } from "./response_errors.ts";
 import type { SchemaRegistry } from "../../registry/registry.ts";
 

@@ -212,6 +212,10 @@ export class DataThread implements Effects {
     return { count: 0, buckets: [] };
   }
 
+  recentActivity() {
+    return { traffic: [], progressOf: () => null, throttleOf: () => null };
+  }
+
   segmentUsage(): SegmentUsage {
     return { liveBytes: 0, reclaimableBytes: 0 }; // The simulated store has no segments.
   }

@@ -152,6 +152,9 @@ export const apiRules: Rules = {
   DescribeHealth: onCluster("Describe"),
   ShutdownNode: alterCluster,
   DescribeTraffic: onCluster("Describe"),
+  DescribeProgress: { ...onGroup("Describe"), ...describeTopics },
+  DescribeBacklog: describeTopics,
+  PreviewRetention: { each: { Topic: "AlterConfigs", Cluster: "AlterConfigs" } },
   DescribeStorage: { requires: ({ topic }) => [["Describe", "Topic", topic]] },
 
   DescribeTopic: { requires: ({ name }) => [["Describe", "Topic", name]] },

@@ -25,10 +25,12 @@ import {
 } from "../../../base/ids.ts";
 import type { Call, ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import {
+  batchAttributes,
   batchBaseOffset,
   batchLastOffsetDelta,
   batchLeaderEpoch,
   batchMaxTimestamp,
+  batchProducerId,
 } from "../../../wire/batch.ts";
 import { isRejected } from "../../../wire/rejection.ts";
 import { findRecord, type OffsetAndTimestamp } from "../../../wire/records.ts";
@@ -212,23 +214,25 @@ function byMaxTimestamp(
 }
 
 /** The result of a lookup. */
-interface FoundBatch {
+export interface FoundBatch {
   /** The matching record, ignoring those below the log start offset. */
   readonly record: OffsetAndTimestamp | null;
   /** None of its records is deleted. */
   readonly isComplete: boolean;
   readonly maxTimestamp: number;
+  readonly attributes: number;
+  readonly producerId: number;
   readonly epoch: number;
   /** Its last offset plus one. */
   readonly end: Offset;
 }
 
 /** Calls `done` with the matching batch, null if there is none, or an error code. */
-function lookup(
+export function lookup(
   broker: Broker,
   slot: Slot,
   by: "timestamp" | "max-timestamp",
-  query: RequestPartition,
+  query: { readonly timestamp: number },
   from: Offset,
   done: (found: FoundBatch | null | number) => void,
 ): void {
@@ -261,6 +265,8 @@ function foundBatch(
     record,
     isComplete: base >= logStart,
     maxTimestamp: batchMaxTimestamp(view, 0),
+    attributes: batchAttributes(view, 0),
+    producerId: batchProducerId(view, 0),
     epoch: batchLeaderEpoch(view, 0),
     end: offset(base + batchLastOffsetDelta(view, 0) + 1),
   };

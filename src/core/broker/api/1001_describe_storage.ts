@@ -55,7 +55,7 @@ function handle(broker: Broker, call: Call<DescribeStorageRequest, DescribeStora
   });
 }
 
-function describeProblems({ image, availability, health }: Broker, slots: Iterable<Slot>) {
+export function describeProblems({ image, availability, health }: Broker, slots: Iterable<Slot>) {
   const [statuses, faults] = [availability.statuses(), health.faults()];
   return [...Map.groupBy(slots, (slot) => statuses.of(slot, faults).problem)].flatMap(
     ([problem, affected]) =>

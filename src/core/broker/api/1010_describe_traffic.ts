@@ -16,6 +16,7 @@ function handle(broker: Broker, call: Call<DescribeTrafficRequest, DescribeTraff
     ...broker.topicCounts.total,
     produceCount: count,
     produceLatency: buckets,
+    history: call.request.includeHistory ? [...broker.effects.recentActivity().traffic] : [],
   });
 }
 

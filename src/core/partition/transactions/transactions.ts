@@ -275,6 +275,18 @@ export class PartitionTransactions implements PartitionFeature {
       this.#peers.send(sender, { kind: "stable-response", slot, highWatermark, range });
   }
 
+  /** The open transaction with the lowest first offset, if the producer state is loaded. */
+  oldestOpenOf(slot: Slot) {
+    if (!this.isReady(slot)) return undefined;
+    const [oldest] = this.#indexOf(slot).open;
+    return oldest && { producerId: oldest[0], ...oldest[1] };
+  }
+
+  /** The aborted transactions that are indexed. Older ones are only in the log. */
+  recentlyAbortedOf(slot: Slot): StableRange["aborted"] {
+    return this.isReady(slot) ? this.#indexOf(slot).aborted : [];
+  }
+
   /** Over the partitions whose producer state this node has loaded. `lastStableLag` is in offsets. */
   stats(): { open: number; oldestOpenMs: number; lastStableLag: number } {
     const stats = { open: 0, oldestOpenMs: 0, lastStableLag: 0 };

@@ -4,10 +4,10 @@ import { internalCaller } from "../../../contracts/host/node_contract.ts";
 import { quotaChangeOf } from "../../../contracts/access/quotas.ts";
 import type { Settings } from "../../../contracts/host/settings.ts";
 import { ClusterImage } from "../../../core/metadata/metadata.ts";
-import { ClientQuotas } from "./client_quotas.ts";
+import { ClientQuotas, throttledClientsMax } from "./client_quotas.ts";
 import { bucketsMax, RateLimiter } from "./rate_limiter.ts";
 
-const alice = { principal: "User:alice", clientId: "app" };
+const alice = { principal: "User:alice", clientId: "app", clientAddress: "10.0.0.1" };
 const key = "producer_byte_rate";
 
 function setUp(kafka: Record<string, string> = {}) {
@@ -88,4 +88,23 @@ test("quotas: a flood of keys evicts idle buckets and keeps active ones", () => 
   for (let i = 0; i < bucketsMax; i += 1)
     for (const name of ["active", `${i}`]) limiter.charge(name, 1, 1000);
   expect([limiter.delayMs("idle"), limiter.delayMs("active")]).toEqual([0, bucketsMax]);
+});
+
+test("quotas: a throttled consumer is remembered by its client id and address, for a while", () => {
+  const { clock, set, quotas } = setUp();
+  set({ user: "alice" }, { consumer_byte_rate: 1000, producer_byte_rate: 1000 });
+  const throttle = (address = alice.clientAddress) => quotas.recentThrottleOf("app", address);
+  quotas.chargeBytes(alice, "producer_byte_rate", 20_000);
+  expect(throttle()).toBeNull();
+  quotas.chargeBytes(alice, "consumer_byte_rate", 20_000);
+  clock.now += 24_000;
+  expect([throttle(), throttle("10.0.0.2")]).toEqual([
+    { quota: "consumer_byte_rate", limit: 1000 },
+    null,
+  ]);
+  for (let i = 0; i < throttledClientsMax; i += 1)
+    quotas.chargeBytes({ ...alice, clientId: `other-${i}` }, "consumer_byte_rate", 20_000);
+  expect(throttle()).toBeNull();
+  clock.now += 1e12;
+  expect(quotas.recentThrottleOf("other-1", alice.clientAddress)).toBeNull();
 });

@@ -6,7 +6,7 @@ import { type QuotaKey, quotaKeys } from "../../../contracts/access/quotas.ts";
 import type { ClusterImage, Quota } from "../../../core/metadata/metadata.ts";
 import { RateLimiter } from "./rate_limiter.ts";
 
-type Client = Pick<Call, "principal" | "clientId">;
+type Client = Pick<Call, "principal" | "clientId" | "clientAddress">;
 
 /** `throttle_time_ms` is an int32. */
 const throttleMsMax = 2 ** 31 - 1;
@@ -14,6 +14,9 @@ const throttleMsMax = 2 ** 31 - 1;
 const addressDelayMsMax = 1000;
 /** The same for max.connection.creation.rate. By then a Java client has given up. */
 const nodeDelayMsMax = 30_000;
+/** A throttled consumer is remembered for this long after its delay has ended. */
+const throttleMemoryMs = 15_000;
+export const throttledClientsMax = 10_000;
 
 export class ClientQuotas {
   /** Requests and connections that exceeded a quota. */
@@ -21,10 +24,14 @@ export class ClientQuotas {
   readonly #image: ClusterImage;
   readonly #burstSeconds: number;
   readonly #limiter: RateLimiter;
+  readonly #now: () => number;
+  /** By `clientKey`, least recently throttled first. */
+  readonly #throttled = new Map<number | bigint, { quota: string; limit: number; until: number }>();
 
   constructor(image: ClusterImage, now = () => performance.now()) {
     const windows = Math.max(1, image.configs.brokerNumber("quota.window.num") - 1);
     this.#image = image;
+    this.#now = now;
     this.#burstSeconds = windows * image.configs.brokerNumber("quota.window.size.seconds");
     this.#limiter = new RateLimiter(1000 * this.#burstSeconds, now);
   }
@@ -39,12 +46,30 @@ export class ClientQuotas {
     key: "producer_byte_rate" | "consumer_byte_rate",
     bytes: number,
   ): void {
-    this.#charge(key, this.#quotaOf(client, key), bytes);
+    this.#chargeClient(client, key, bytes);
   }
 
   /** `ms` is time on the data thread. A quota of 1% is 10 ms per second. */
   chargeTime(client: Client, ms: number): void {
-    this.#charge("request_percentage", this.#quotaOf(client, "request_percentage"), ms / 10);
+    this.#chargeClient(client, "request_percentage", ms / 10);
+  }
+
+  #chargeClient(client: Client, key: QuotaKey, amount: number): void {
+    const quota = this.#quotaOf(client, key);
+    const delayMs = this.#charge(key, quota, amount);
+    if (quota === null || delayMs === 0 || key === "producer_byte_rate") return;
+    const id = clientKey(client.clientId ?? "", client.clientAddress);
+    const until = this.#now() + delayMs + throttleMemoryMs;
+    this.#throttled.delete(id);
+    this.#throttled.set(id, { quota: key, limit: quota.limit, until });
+    if (this.#throttled.size > throttledClientsMax)
+      this.#throttled.delete(this.#throttled.keys().next().value ?? id);
+  }
+
+  /** The quota that has recently delayed the client's fetches or requests, or null. */
+  recentThrottleOf(clientId: string, address: string): { quota: string; limit: number } | null {
+    const found = this.#throttled.get(clientKey(clientId, address));
+    return found && this.#now() < found.until ? { quota: found.quota, limit: found.limit } : null;
   }
 
   /** Whole milliseconds until the client is within its quota, or 0. */
@@ -101,4 +126,9 @@ export class ClientQuotas {
 /** Includes the limit, so that correcting a quota also clears the debt that it caused. */
 function bucketOf(key: QuotaKey, { limit, group }: Quota): string {
   return `${key} ${limit} ${group}`;
+}
+
+/** A hash, because a client id can be 32 KB long. */
+function clientKey(clientId: string, address: string): number | bigint {
+  return Bun.hash(`${address} ${clientId}`);
 }

@@ -11,6 +11,7 @@ import { trackRequests } from "./responses.ts";
 import { metricsGuard } from "./route_group.ts";
 import type { EveryRouteHasRule } from "./route_rules.ts";
 import { aclRoutes } from "./routes/acls.ts";
+import { brokerConfigRoutes } from "./routes/broker_configs.ts";
 import { clusterRoutes } from "./routes/cluster.ts";
 import { consumeRoutes } from "./routes/consume.ts";
 import { groupPollRoutes } from "./routes/group_poll.ts";
@@ -92,6 +93,7 @@ export function createApi(
     .use(upgradeRoutes(gateway))
     .use(userRoutes(gateway, sasl))
     .use(clusterRoutes(gateway))
+    .use(brokerConfigRoutes(gateway))
     .use(restoreRoutes(gateway))
     .use(registryRoutes(gateway, registryPrefix))
     .use(serdeRoutes(gateway))

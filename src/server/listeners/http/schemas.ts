@@ -1,7 +1,13 @@
 // Schemas shared by several routes. Elysia validates requests and responses against them, and the
 // OpenAPI document is generated from them.
 
-import { type Static, type TProperties, type TSchema, Type } from "@sinclair/typebox";
+import {
+  type Static,
+  type TLiteral,
+  type TProperties,
+  type TSchema,
+  Type,
+} from "@sinclair/typebox";
 import { httpPageMax } from "../../../base/limits.ts";
 import { MediaType } from "./media_types.ts";
 
@@ -14,6 +20,11 @@ export function strictObject<P extends TProperties>(properties: P) {
 
 export function nullable<T extends TSchema>(schema: T, description?: string) {
   return Type.Union([schema, Type.Null()], description === undefined ? {} : { description });
+}
+
+export function oneOf<const T extends string>(values: readonly T[]) {
+  const literals: TLiteral<string>[] = values.map((value) => Type.Literal(value));
+  return Type.Unsafe<T>(Type.Union(literals, { description: `Use one of ${values.join(", ")}.` }));
 }
 
 export const noQuery = strictObject({});

@@ -1,6 +1,6 @@
 // Routes for listing, creating and deleting ACLs.
 
-import { type TLiteral, Type } from "@sinclair/typebox";
+import { Type } from "@sinclair/typebox";
 import {
   type Acl,
   aclOperations,
@@ -13,13 +13,8 @@ import type { Gateway } from "../../../gateway/gateway.ts";
 import { Problem } from "../../../gateway/problems.ts";
 import { jsonParser } from "../json.ts";
 import { routeGroup } from "../route_group.ts";
-import { bodyErrors, noQuery, problems, responseSchema, strictObject } from "../schemas.ts";
+import { bodyErrors, noQuery, oneOf, problems, responseSchema, strictObject } from "../schemas.ts";
 import { createAcls, deleteAcls, listAcls } from "../../../../admin/admin.ts";
-
-function oneOf<const T extends string>(values: readonly T[]) {
-  const literals: TLiteral<string>[] = values.map((value) => Type.Literal(value));
-  return Type.Unsafe<T>(Type.Union(literals, { description: `Use one of ${values.join(", ")}.` }));
-}
 
 function name(description: string) {
   return Type.String({

@@ -6,7 +6,9 @@ import { none } from "../../../../base/ids.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { Problem, problemOf } from "../../../gateway/problems.ts";
 import { awaitCoordinator, commitOffsets } from "../../../gateway/groups/requests.ts";
-import type { Session } from "../../../gateway/session.ts";
+import { startOf } from "../../../gateway/positions.ts";
+import { partitionOf, type Session } from "../../../gateway/session.ts";
+import { type LagTrend, lagTrends } from "../../../../text/lag_summary.ts";
 import { jsonParser } from "../json.ts";
 import { routeGroup } from "../route_group.ts";
 import {
@@ -15,6 +17,7 @@ import {
   noQuery,
   nullable,
   offsetSchema,
+  oneOf,
   pageQuery,
   pageResponses,
   paginate,
@@ -23,18 +26,24 @@ import {
   problems,
   responseSchema,
   strictObject,
+  topicNameSchema,
 } from "../schemas.ts";
-import { listEndOffsets } from "./topics.ts";
+import { dryRunQuery, listEndOffsets } from "./topics.ts";
 import {
   checkResult,
+  type CommittedOffset,
   computeLag,
+  deleteOffsets,
+  explainLag,
+  type GroupLag,
+  lagFindingCodes,
+  totalLag,
   deleteGroup,
   describeGroup,
   fetchOffsets,
   type GroupDescription,
   type GroupSummary,
   listGroups,
-  type PartitionId,
 } from "../../../../admin/admin.ts";
 
 const groupListing = Type.Object({
@@ -89,6 +98,47 @@ const groupLag = Type.Object({
   lag: nullable(offsetSchema, "Total lag, or null if it is unknown for any partition."),
   items: Type.Array(partitionLag),
 });
+const finding = Type.Object({
+  code: oneOf(lagFindingCodes),
+  reason: Type.String(),
+  remedy: Type.String(),
+  partitions: Type.Array(topicPartition),
+});
+const seconds = nullable(
+  Type.Integer(),
+  "The age of the first unread record: 0 if there is none, and null if it is unknown.",
+);
+const lagReport = Type.Object({
+  ...groupLag.properties,
+  seconds,
+  trend: Type.Unsafe<LagTrend["trend"]>(
+    nullable(oneOf(lagTrends), "null while the lag is unknown or there are too few samples."),
+  ),
+  growthRate: Type.Number({ description: "Records per second; negative while the lag shrinks." }),
+  catchUpSeconds: nullable(Type.Integer(), "null unless the lag is shrinking."),
+  causes: Type.Array(finding, { description: "Why the group lags. Empty for a healthy group." }),
+  warnings: Type.Array(finding, {
+    description: "Unread records that retention has deleted, or will delete within a day.",
+  }),
+  history: Type.Array(Type.Object({ ageMs: Type.Integer(), lag: Type.Integer() }), {
+    description: "The total lag every 5 s for up to 10 minutes, oldest first.",
+  }),
+  items: Type.Array(Type.Object({ ...partitionLag.properties, seconds })),
+});
+const resetRequest = strictObject({
+  to: Type.String({
+    pattern: "^(earliest|latest|-\\d{1,9}|time:.+)$",
+    description: "earliest, latest, -N (N records before the end) or time:2026-01-02T03:04:05Z.",
+    examples: ["earliest"],
+  }),
+  topics: Type.Optional(
+    Type.Array(topicNameSchema, {
+      minItems: 1,
+      maxItems: 1000,
+      description: "Default: every topic for which the group has committed offsets.",
+    }),
+  ),
+});
 const offsetsSchema = Type.Array(
   strictObject({ ...topicPartition.properties, offset: offsetSchema }),
   { minItems: 1, maxItems: 10_000 },
@@ -99,28 +149,23 @@ async function describe(session: Session, group: string): Promise<GroupDescripti
   return describeGroup(session, group);
 }
 
-async function describeLag(
-  session: Session,
-  group: string,
-  assigned: readonly PartitionId[],
-): Promise<Static<typeof groupLag>> {
-  const lags = await computeLag(await fetchOffsets(session, group), assigned, (partitions) =>
-    listEndOffsets(session, partitions),
-  );
-  const items = lags.map(({ topic, partition, offset, end, lag }) => ({
-    topic,
-    partition,
-    committed: offset,
-    end,
-    lag,
-  }));
-  return { group, lag: totalLag(items), items };
+function toItem({ topic, partition, offset, end, lag }: GroupLag): Static<typeof partitionLag> {
+  return { topic, partition, committed: offset, end, lag };
 }
 
-/** Null if the lag of any partition is unknown. */
-export function totalLag(partitions: readonly { readonly lag: number | null }[]): number | null {
-  const isKnown = partitions.length > 0 && partitions.every(({ lag }) => lag !== null);
-  return isKnown ? partitions.reduce((sum, { lag }) => sum + (lag ?? 0), 0) : null;
+async function describeLag(session: Session, group: string, offsets: readonly CommittedOffset[]) {
+  const lags = await computeLag(offsets, [], (all) => listEndOffsets(session, all));
+  return { group, lag: totalLag(lags), items: lags.map(toItem) };
+}
+
+async function explain(session: Session, group: string): Promise<Static<typeof lagReport>> {
+  const { partitions, ...report } = await explainLag(
+    session,
+    await describe(session, group),
+    (all) => listEndOffsets(session, all),
+  );
+  const items = partitions.map((each) => ({ ...toItem(each), seconds: each.seconds }));
+  return { group, ...report, items };
 }
 
 export async function listAllGroups(session: Session): Promise<GroupSummary[]> {
@@ -150,6 +195,24 @@ async function resetOffsets(
   checkResult(session, { errorCode }, `group ${group}`);
 }
 
+async function planReset(session: Session, group: string, request: Static<typeof resetRequest>) {
+  const names = request.topics ?? (await fetchOffsets(session, group)).map(({ topic }) => topic);
+  if (names.length === 0)
+    throw new Problem(
+      "unknown-group",
+      `group "${group}" has no offsets. Name its topics in "topics".`,
+    );
+  const offsets: CommittedOffset[] = [];
+  for (const name of new Set(names)) {
+    const topic = session.topic(name);
+    const partitions = [...topic.slots.keys()];
+    const offsetOf = await startOf(session, topic, partitions, request.to);
+    for (const partition of partitions)
+      offsets.push({ topic: name, partition, offset: offsetOf(partition), metadata: "" });
+  }
+  return offsets;
+}
+
 export function groupRoutes(gateway: Gateway) {
   return routeGroup(gateway, { tags: ["Groups"] })
     .get(
@@ -168,25 +231,17 @@ export function groupRoutes(gateway: Gateway) {
       query: noQuery,
       response: { 200: responseSchema(groupDescription, "The group."), ...problems(404) },
     })
-    .get(
-      "/v1/groups/:group/lag",
-      async ({ session, params }) => {
-        const { group, members } = await describe(session, params.group);
-        const assigned = members.flatMap((member) => member.assigned);
-        return describeLag(session, group, assigned);
-      },
-      {
-        detail: { summary: "Get a group's consumer lag" },
-        query: noQuery,
-        response: { 200: responseSchema(groupLag, "The lag in records."), ...problems(404) },
-      },
-    )
+    .get("/v1/groups/:group/lag", async ({ session, params }) => explain(session, params.group), {
+      detail: { summary: "Get a group's consumer lag, its trend and its causes" },
+      query: noQuery,
+      response: { 200: responseSchema(lagReport, "The lag."), ...problems(404) },
+    })
     .put(
       "/v1/groups/:group/offsets",
       async ({ session, params, body }) => {
         await awaitCoordinator(session, params.group);
         await resetOffsets(session, params.group, body.offsets);
-        return describeLag(session, params.group, []);
+        return describeLag(session, params.group, await fetchOffsets(session, params.group));
       },
       {
         detail: { summary: "Reset the committed offsets of an empty group" },
@@ -197,6 +252,41 @@ export function groupRoutes(gateway: Gateway) {
           200: responseSchema(groupLag, "The lag after the reset."),
           ...problems(...bodyErrors, 404, 409),
         },
+      },
+    )
+    .post(
+      "/v1/groups/:group/reset",
+      async ({ session, params: { group }, query, body }) => {
+        await awaitCoordinator(session, group);
+        const offsets = await planReset(session, group, body);
+        if (query.dryRun !== true) await resetOffsets(session, group, offsets);
+        return describeLag(session, group, offsets);
+      },
+      {
+        detail: { summary: "Reset an empty group to a position in all of its topics, or in some" },
+        query: dryRunQuery,
+        parse: jsonParser(gateway),
+        body: resetRequest,
+        response: {
+          200: responseSchema(groupLag, "The new offsets and their lag."),
+          ...problems(...bodyErrors, 404, 409),
+        },
+      },
+    )
+    .delete(
+      "/v1/groups/:group/offsets",
+      async ({ session, params, query, status }) => {
+        const topic = session.topic(query.topic);
+        if (query.partition !== undefined) partitionOf(topic, query.partition);
+        await awaitCoordinator(session, params.group);
+        await deleteOffsets(session, params.group, query);
+        return status(204, undefined);
+      },
+      {
+        detail: { summary: "Delete a group's offsets for a topic that it does not subscribe to" },
+        transform: parseIntegers("partition"),
+        query: strictObject({ topic: topicNameSchema, partition: Type.Optional(partitionSchema) }),
+        response: { 204: emptyResponse("The offsets were deleted."), ...problems(404, 409) },
       },
     )
     .delete(

@@ -5,9 +5,9 @@ import type { Gateway } from "../../../gateway/gateway.ts";
 import type { Session } from "../../../gateway/session.ts";
 import { routeGroup } from "../route_group.ts";
 import { nullable, pageQuery, pageResponses, paginate, parseIntegers } from "../schemas.ts";
-import { listAllGroups, totalLag } from "./groups.ts";
+import { listAllGroups } from "./groups.ts";
 import { listEndOffsets } from "./topics.ts";
-import { computeLag, fetchOffsets } from "../../../../admin/admin.ts";
+import { computeLag, fetchOffsets, totalLag } from "../../../../admin/admin.ts";
 
 const topicGroup = Type.Object({
   group: Type.String(),

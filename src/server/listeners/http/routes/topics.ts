@@ -1,6 +1,6 @@
 // Routes for managing topics, their configs and their partitions.
 
-import { type Static, Type } from "@sinclair/typebox";
+import { type Static, type TObject, type TProperties, Type } from "@sinclair/typebox";
 import { none, noTopicId, nodeId } from "../../../../base/ids.ts";
 import {
   httpTopicPageMax,
@@ -34,7 +34,7 @@ import {
 import { describeCluster } from "./cluster.ts";
 import * as admin from "../../../../admin/admin.ts";
 
-const dryRunQuery = strictObject({
+export const dryRunQuery = strictObject({
   dryRun: Type.Optional(Type.Boolean({ description: "Validate the request without applying it." })),
 });
 const configValue = Type.Union([
@@ -42,10 +42,17 @@ const configValue = Type.Union([
   Type.Number(),
   Type.Boolean(),
 ]);
-const configChanges = Type.Record(Type.String(), nullable(configValue), {
-  description: "Configs to change. null resets a config to its default.",
+export const configChanges = Type.Record(Type.String(), nullable(configValue), {
+  description:
+    "Configs to change. A value may have a unit, such as 7d or 10GiB. null resets a config to its default.",
   additionalProperties: false,
 });
+export const deletionSchema = Type.Optional(
+  nullable(
+    Type.Object({ records: Type.Integer(), summary: Type.String() }),
+    "Only after a dry run: the records that the change would delete, or null if there are none.",
+  ),
+);
 const newTopic = strictObject({
   name: topicNameSchema,
   partitions: Type.Optional(
@@ -132,7 +139,7 @@ const topicStorage = Type.Object({
     { description: "The unavailable partitions by cause." },
   ),
 });
-const configEntry = Type.Object({
+export const configEntry = Type.Object({
   name: Type.String(),
   value: nullable(Type.String()),
   source: Type.String(),
@@ -147,6 +154,10 @@ const partitionsResponse = responseSchema(
   "All partitions. The offsets of a partition whose leader is missing or does not respond are null.",
 );
 const updateProblems = problems(...bodyErrors, 404, 504);
+
+function withDeletion<P extends TProperties>({ properties }: TObject<P>, description: string) {
+  return responseSchema(Type.Object({ ...properties, deletion: deletionSchema }), description);
+}
 
 export async function fetchMetadata(session: Session, topic: string) {
   const { topics } = await session.request("Metadata", {
@@ -184,7 +195,7 @@ export async function listEndOffsets(
 }
 
 export function describeConfigs(session: Session, topic: string): Promise<admin.ConfigEntry[]> {
-  return admin.describeTopicConfigs(session, session.topic(topic).name);
+  return admin.describeConfigs(session, { topic: session.topic(topic).name });
 }
 
 async function describeConfig(session: Session, topic: string, name: string) {
@@ -201,10 +212,11 @@ async function alterConfigs(
   topic: string,
   changes: Static<typeof configChanges>,
   validateOnly = false,
-): Promise<void> {
-  const { name } = session.topic(topic);
+) {
+  const owner = { topic: session.topic(topic).name };
   if (Object.keys(changes).length > 0)
-    await admin.alterTopicConfigs(session, name, changes, validateOnly);
+    await admin.alterConfigs(session, owner, changes, validateOnly);
+  return validateOnly ? { deletion: await admin.previewDeletion(session, owner, changes) } : {};
 }
 
 function toListing(topic: Topic): Static<typeof topicListing> {
@@ -351,15 +363,15 @@ export function topicRoutes(gateway: Gateway) {
     .patch(
       "/v1/topics/:topic",
       async ({ session, params, query, body }) => {
-        await alterConfigs(session, params.topic, body.config, query.dryRun);
-        return describeTopic(session, params.topic);
+        const preview = await alterConfigs(session, params.topic, body.config, query.dryRun);
+        return { ...(await describeTopic(session, params.topic)), ...preview };
       },
       {
         detail: { summary: "Alter a topic's configs" },
         query: dryRunQuery,
         parse,
         body: strictObject({ config: configChanges }),
-        response: { 200: topicResponse, ...updateProblems },
+        response: { 200: withDeletion(topicDescription, "The topic."), ...updateProblems },
       },
     )
     .delete(
@@ -396,15 +408,16 @@ export function topicRoutes(gateway: Gateway) {
     .put(
       "/v1/topics/:topic/config/:setting",
       async ({ session, params, query, body }) => {
-        await alterConfigs(session, params.topic, { [params.setting]: body.value }, query.dryRun);
-        return describeConfig(session, params.topic, params.setting);
+        const { topic, setting } = params;
+        const preview = await alterConfigs(session, topic, { [setting]: body.value }, query.dryRun);
+        return { ...(await describeConfig(session, topic, setting)), ...preview };
       },
       {
         detail: { summary: "Set one config" },
         query: dryRunQuery,
         parse,
         body: strictObject({ value: configValue }),
-        response: { 200: configResponse, ...updateProblems },
+        response: { 200: withDeletion(configEntry, "The config."), ...updateProblems },
       },
     )
     .get(

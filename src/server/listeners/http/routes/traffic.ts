@@ -1,13 +1,13 @@
 // The traffic counters of all nodes in one response, for clients that can reach only one node.
 
-import { Type } from "@sinclair/typebox";
+import { type Static, Type } from "@sinclair/typebox";
 import { isOffline } from "../../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../../base/error_code.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { problemOf } from "../../../gateway/problems.ts";
 import type { Session } from "../../../gateway/session.ts";
 import { routeGroup } from "../route_group.ts";
-import { nodeSchema, noQuery, problems, responseSchema } from "../schemas.ts";
+import { nodeSchema, problems, responseSchema, strictObject } from "../schemas.ts";
 
 const nodeTraffic = Type.Object({
   node: nodeSchema,
@@ -20,34 +20,55 @@ const nodeTraffic = Type.Object({
   }),
 });
 
-async function describeTraffic(session: Session) {
+const trafficSchema = Type.Object({
+  items: Type.Array(nodeTraffic),
+  history: Type.Array(Type.Object({ ageMs: Type.Integer(), items: Type.Array(nodeTraffic) }), {
+    description: "With history=true, the counters every 5 s for up to 10 minutes, oldest first.",
+  }),
+});
+
+async function describeTraffic(session: Session, includeHistory: boolean) {
   const { nodes } = await session.request("DescribeNodes", {});
   const results = await Promise.allSettled(
     [...nodes]
       .filter(([, { state }]) => !isOffline(state))
-      .map(async ([node]) => ({ node, ...(await session.requestAt(node, "DescribeTraffic", {})) })),
+      .map(async ([node]) => ({
+        node,
+        ...(await session.requestAt(node, "DescribeTraffic", { includeHistory })),
+      })),
   );
-  const items = results.flatMap((result) => {
-    if (result.status === "rejected") return [];
-    const { errorCode, produceLatency, ...counters } = result.value;
+  const items: Static<typeof nodeTraffic>[] = [];
+  const byTime = new Map<number, typeof items>();
+  for (const result of results) {
+    if (result.status === "rejected") continue;
+    const { errorCode, history, node, ...current } = result.value;
     if (errorCode !== ErrorCode.NONE) throw problemOf(errorCode, "");
-    return [{ ...counters, produceLatency: [...produceLatency] }];
-  });
-  return { items };
+    const itemOf = (counters: typeof current) => ({
+      node,
+      ...counters,
+      produceLatency: [...counters.produceLatency],
+    });
+    items.push(itemOf(current));
+    for (const { timeMs, ...counters } of history)
+      byTime.set(timeMs, [...(byTime.get(timeMs) ?? []), itemOf(counters)]);
+  }
+  const now = session.gateway.wallMs();
+  const history = Array.from(byTime, ([timeMs, each]) => ({ ageMs: now - timeMs, items: each }));
+  return { items, history: history.sort((a, b) => b.ageMs - a.ageMs) };
 }
 
 export function trafficRoutes(gateway: Gateway) {
   return routeGroup(gateway, { tags: ["Cluster"] }).get(
     "/v1/cluster/traffic",
-    async ({ session }) => describeTraffic(session),
+    async ({ session, query }) => describeTraffic(session, query.history === true),
     {
       detail: {
         summary: "Get the traffic counters of all nodes",
         description: "A node's counters reset when it restarts. Unreachable nodes are omitted.",
       },
-      query: noQuery,
+      query: strictObject({ history: Type.Optional(Type.Boolean()) }),
       response: {
-        200: responseSchema(Type.Object({ items: Type.Array(nodeTraffic) }), "The counters."),
+        200: responseSchema(trafficSchema, "The counters."),
         ...problems(),
       },
     },

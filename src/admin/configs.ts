@@ -1,0 +1,156 @@
+// The configs of topics and brokers. A value may have a unit, such as "7d" or "10GiB".
+
+import type { DescribeConfigsResponse } from "../../proto/kafka/32_describe_configs.ts";
+import { ErrorCode } from "../base/error_code.ts";
+import { plural } from "../text/plural.ts";
+import { count, withoutUnit } from "../text/units.ts";
+import { type Cluster, checkResult, type Endpoint } from "./endpoint.ts";
+
+/** A null node stands for the defaults of all brokers. */
+export type ConfigOwner = { readonly topic: string } | { readonly node: number | null };
+/** Null resets a config to its default. */
+export type ConfigChanges = Readonly<Record<string, string | number | boolean | null>>;
+
+/** Indexed by Kafka's ConfigSource. */
+const configSources = ["unknown", "topic", "node", "cluster", "file", "default"] as const;
+const [topicResource, brokerResource] = [2, 4];
+const ConfigOperation = { set: 0, delete: 1 } as const;
+
+export interface ConfigEntry {
+  readonly name: string;
+  /** Null if the config is sensitive or unset. */
+  readonly value: string | null;
+  /** Where the value comes from. */
+  readonly source: (typeof configSources)[number];
+  readonly readOnly: boolean;
+  readonly documentation: string | null;
+}
+
+/** What a config change would delete. */
+export interface Deletion {
+  /** Offsets, which include markers. The count for retention.bytes is an estimate. */
+  readonly records: number;
+  /** A sentence for the user who must confirm the change. */
+  readonly summary: string;
+}
+
+function resourceOf(owner: ConfigOwner) {
+  if ("topic" in owner)
+    return {
+      resource: { resourceType: topicResource, resourceName: owner.topic },
+      subject: `topic ${owner.topic}`,
+    };
+  const resource = { resourceType: brokerResource, resourceName: String(owner.node ?? "") };
+  return { resource, subject: owner.node === null ? "broker configs" : `node ${owner.node}` };
+}
+
+/** The changes as they are sent to the broker. */
+export function configValuesOf(changes: ConfigChanges) {
+  return Object.entries(changes).map(([name, value]) => ({
+    name,
+    value: value === null ? null : withoutUnit(name, String(value)),
+  }));
+}
+
+/** Only a node itself can describe its configs. A null node has only those that are set. */
+export async function describeConfigs(node: Endpoint, owner: ConfigOwner): Promise<ConfigEntry[]> {
+  const { resource, subject } = resourceOf(owner);
+  const { results } = await node.call("DescribeConfigs", {
+    resources: [{ ...resource, configurationKeys: null }],
+    includeSynonyms: false,
+    includeDocumentation: true,
+  });
+  return checkResult(node, results[0], subject).configs.map(entryOf);
+}
+
+const topicsPerRequest = 500;
+
+/** Returns the configs named in `keys` (null: all) by topic. Topics that do not exist are omitted. */
+export async function describeConfigsOfTopics(
+  node: Endpoint,
+  topics: readonly string[],
+  keys: readonly string[] | null = null,
+): Promise<Map<string, ConfigEntry[]>> {
+  const found = new Map<string, ConfigEntry[]>();
+  for (let from = 0; from < topics.length; from += topicsPerRequest) {
+    const resources = topics.slice(from, from + topicsPerRequest).map((name) => ({
+      resourceType: topicResource,
+      resourceName: name,
+      configurationKeys: keys,
+    }));
+    const request = { resources, includeSynonyms: false, includeDocumentation: false };
+    for (const result of (await node.call("DescribeConfigs", request)).results) {
+      const { errorCode, resourceName: topic } = result;
+      if (errorCode !== ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        found.set(topic, checkResult(node, result, `topic ${topic}`).configs.map(entryOf));
+    }
+  }
+  return found;
+}
+
+function entryOf(
+  config: DescribeConfigsResponse["results"][number]["configs"][number],
+): ConfigEntry {
+  const { name, value, configSource, readOnly, documentation } = config;
+  return { name, value, source: configSources[configSource] ?? "unknown", readOnly, documentation };
+}
+
+/** Changes the given configs and leaves the rest. */
+export async function alterConfigs(
+  node: Endpoint,
+  owner: ConfigOwner,
+  changes: ConfigChanges,
+  validateOnly = false,
+): Promise<void> {
+  const { resource, subject } = resourceOf(owner);
+  const configs = configValuesOf(changes).map((each) => ({
+    ...each,
+    configOperation: each.value === null ? ConfigOperation.delete : ConfigOperation.set,
+  }));
+  const { responses } = await node.call("IncrementalAlterConfigs", {
+    resources: [{ ...resource, configs }],
+    validateOnly,
+  });
+  checkResult(node, responses[0], subject);
+}
+
+/** Returns null if valid changes delete no records, or if the cluster cannot tell, like Apache Kafka. */
+export async function previewDeletion(
+  cluster: Cluster,
+  owner: ConfigOwner,
+  changes: ConfigChanges,
+): Promise<Deletion | null> {
+  if (!Object.keys(changes).some((name) => /retention|cleanup\.policy/.test(name))) return null;
+  const { resource, subject } = resourceOf(owner);
+  const request = { ...resource, configs: configValuesOf(changes) };
+  const responses = await cluster.eachNode(async (node) =>
+    node.newestVersion("PreviewRetention") < 0
+      ? []
+      : checkResult(node, await node.call("PreviewRetention", request), subject).topics,
+  );
+  const parts = responses.flat();
+  type Part = (typeof parts)[number];
+  const select = (isSelected: (part: Part) => boolean) => {
+    const names = new Set(parts.filter(isSelected).map(({ name }) => name));
+    const selected = parts.filter(({ name }) => names.has(name));
+    const total = (key: "retained" | "expired") =>
+      selected.reduce((sum, each) => sum + each[key], 0);
+    const shown = [...names].sort().slice(0, 3).join(", ");
+    const topics = names.size > 3 ? `${shown} and ${plural(names.size - 3, "other topic")}` : shown;
+    return { topics, retained: count(total("retained")), expired: total("expired") };
+  };
+  const expiring = select(({ expired }) => expired > 0);
+  const compacted = select(({ startsCompaction, retained }) => startsCompaction && retained > 0);
+  const unknown = select(({ isComplete }) => !isComplete);
+  const sentences = [
+    expiring.topics &&
+      `This deletes about ${count(expiring.expired)} of the ${expiring.retained} records of ${expiring.topics}.`,
+    compacted.topics &&
+      `Compaction keeps only the last record per key among the ${compacted.retained} records of ${compacted.topics}.`,
+    unknown.topics &&
+      `Unavailable partitions of ${unknown.topics} may lose records that were not counted.`,
+  ].filter((each) => each !== "");
+  return sentences.length === 0
+    ? null
+    : { records: expiring.expired, summary: sentences.join(" ") };
+}

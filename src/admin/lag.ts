@@ -1,0 +1,178 @@
+// Explains a group's lag. It collects facts from the coordinator and all other nodes, and applies
+// lag_rules.ts. Apache Kafka does not report these facts, so there the lag is only in records.
+
+import type { DescribeBacklogResponse } from "../../proto/kafka/1021_describe_backlog.ts";
+import { partitionIndex } from "../base/ids.ts";
+import type { LagTrend } from "../text/lag_summary.ts";
+import { type Cluster, checkResult, keyOf, type PartitionId } from "./endpoint.ts";
+import {
+  computeLag,
+  type EndsOf,
+  fetchOffsets,
+  type GroupDescription,
+  type GroupLag,
+} from "./groups.ts";
+import { diagnose, isBlocked, type LagFinding, type PartitionFacts } from "./lag_rules.ts";
+import { listTransactions } from "./transactions.ts";
+
+export interface LagReport extends LagTrend {
+  /** Null if the lag of any partition is unknown, or the group has no partitions. */
+  readonly lag: number | null;
+  /** The largest `seconds` of the partitions, or null if one is unknown. */
+  readonly seconds: number | null;
+  /** Why the group lags. Empty for a healthy group. */
+  readonly causes: LagFinding[];
+  /** Unread records that retention has deleted or will delete within a day. */
+  readonly warnings: LagFinding[];
+  /** The total lag in the last minutes, oldest first. */
+  readonly history: { readonly ageMs: number; readonly lag: number }[];
+  readonly partitions: (GroupLag & {
+    /** The age of the first unread record's timestamp: 0 without such a record, null if unknown. */
+    readonly seconds: number | null;
+  })[];
+}
+
+/** Null if the lag of any partition is unknown, or there are no partitions. */
+export function totalLag(partitions: readonly { readonly lag: number | null }[]): number | null {
+  const isKnown = partitions.length > 0 && partitions.every(({ lag }) => lag !== null);
+  return isKnown ? partitions.reduce((sum, { lag }) => sum + (lag ?? 0), 0) : null;
+}
+
+/** `endsOf` is used only if the cluster cannot explain lag. */
+export async function explainLag(
+  cluster: Cluster,
+  group: GroupDescription,
+  endsOf: EndsOf,
+): Promise<LagReport> {
+  const { group: groupId, members } = group;
+  const [committed, progress] = await cluster.atCoordinator(groupId, async (node) => {
+    const offsets = await fetchOffsets(node, groupId);
+    if (node.newestVersion("DescribeProgress") < 0) return [offsets, null] as const;
+    const response = await node.call("DescribeProgress", { groupId });
+    return [offsets, checkResult(node, response, `group ${groupId}`)] as const;
+  });
+  const assigned = members.flatMap((member) => member.assigned);
+  const offsets = [...assigned.map((each) => ({ ...each, offset: -1 })), ...committed];
+  const responses = progress && (await describeBacklogs(cluster, offsets, group));
+  if (progress === null || responses === null) {
+    const lags = await computeLag(committed, assigned, endsOf);
+    const unknown = { seconds: null, trend: null, growthRate: 0, catchUpSeconds: null };
+    const partitions = lags.map((each) => ({ ...each, seconds: null }));
+    return { lag: totalLag(lags), ...unknown, causes: [], warnings: [], history: [], partitions };
+  }
+
+  const described = mergeBacklogs(responses, offsets);
+  const ends = new Map([...described].map(([key, { backlog }]) => [key, backlog?.end ?? null]));
+  const lags = await computeLag(committed, assigned, async () => ends);
+  const memberOf = new Map(members.flatMap((each) => each.assigned.map((id) => [keyOf(id), each])));
+  const progressOf = new Map(progress.partitions.map((each) => [keyOf(each), each]));
+  const partitions = lags.flatMap((each): PartitionFacts[] => {
+    const key = keyOf(each);
+    const found = described.get(key);
+    if (found === undefined) return [];
+    return [{ ...each, ...found, member: memberOf.get(key), progress: progressOf.get(key) }];
+  });
+  const retainedLag = totalLag(partitions.map(retainedLagOf));
+  const history = [
+    ...progress.history,
+    ...(retainedLag === null ? [] : [{ ageMs: 0, lag: retainedLag }]),
+  ];
+  const diagnosis = diagnose({
+    ...progress,
+    group,
+    history,
+    partitions,
+    throttled: responses.flatMap(({ throttled }) => throttled),
+    transactionalIds: await findTransactionalIds(cluster, partitions.filter(isBlocked)),
+  });
+  const ages = partitions.map(secondsOf);
+  const isKnown = ages.length > 0 && !ages.includes(null);
+  return {
+    lag: totalLag(lags),
+    seconds: isKnown ? ages.reduce<number>((most, age) => Math.max(most, age ?? 0), 0) : null,
+    ...diagnosis,
+    history,
+    partitions: lags.map((each, i) => ({ ...each, seconds: ages[i] ?? null })),
+  };
+}
+
+function secondsOf({ lag, backlog }: PartitionFacts): number | null {
+  const ageMs = backlog?.unreadAgeMs ?? -1;
+  return lag === null || ageMs < 0 ? null : Math.round(ageMs / 1000);
+}
+
+/** Like the coordinator's samples, this counts only retained records after a committed offset. */
+function retainedLagOf({ offset, lag, backlog }: PartitionFacts): { lag: number | null } {
+  if (offset === null) return { lag: 0 };
+  return { lag: backlog === undefined ? null : Math.min(lag ?? 0, backlog.end - backlog.start) };
+}
+
+/** For a repeated partition, the last offset counts. Returns null unless all nodes have the API. */
+async function describeBacklogs(
+  cluster: Cluster,
+  offsets: readonly (PartitionId & { readonly offset: number })[],
+  { members }: GroupDescription,
+): Promise<DescribeBacklogResponse[] | null> {
+  const topics = [...Map.groupBy(offsets, ({ topic }) => topic)].map(([name, ofTopic]) => ({
+    name,
+    // An assignment comes from a client, and may have any partition number.
+    partitions: ofTopic.flatMap(({ partition, offset }) =>
+      partition < 0 ? [] : { partition: partitionIndex(partition), offset },
+    ),
+  }));
+  const clients = members.map(({ clientId, host }) => ({ clientId, host }));
+  const responses = await cluster.eachNode(async (node) =>
+    node.newestVersion("DescribeBacklog") < 0
+      ? null
+      : node.call("DescribeBacklog", { topics, clients }),
+  );
+  return responses.includes(null) ? null : responses.filter((each) => each !== null);
+}
+
+/** Returns the partitions that exist, by `keyOf`. */
+function mergeBacklogs(responses: readonly DescribeBacklogResponse[], ids: readonly PartitionId[]) {
+  type Described = Pick<PartitionFacts, "backlog" | "problem" | "retentionMs" | "retentionBytes">;
+  const merged = new Map<string, { -readonly [K in keyof Described]: Described[K] }>();
+  const topics = responses.flatMap((response) => response.topics);
+  const byName = new Map(topics.map((topic) => [topic.name, topic]));
+  for (const id of ids) {
+    const {
+      partitionCount = 0,
+      retentionMs = -1,
+      retentionBytes = -1,
+    } = byName.get(id.topic) ?? {};
+    if (id.partition >= 0 && id.partition < partitionCount)
+      merged.set(keyOf(id), {
+        retentionMs,
+        retentionBytes,
+        backlog: undefined,
+        problem: undefined,
+      });
+  }
+  for (const { name: topic, partitions, problems } of topics) {
+    const entryOf = (partition: number) => merged.get(keyOf({ topic, partition }));
+    const problemOf = new Map(problems.flatMap((each) => each.partitions.map((at) => [at, each])));
+    for (const [partition, problem] of problemOf) {
+      const entry = entryOf(partition);
+      if (entry !== undefined && entry.backlog === undefined) entry.problem = problem;
+    }
+    // The leader's view of a partition replaces that of the other nodes.
+    for (const backlog of partitions)
+      Object.assign(entryOf(backlog.partition) ?? {}, {
+        backlog,
+        problem: problemOf.get(backlog.partition),
+      });
+  }
+  return merged;
+}
+
+/** Omits a transaction that hangs, that the caller may not describe, or whose coordinator is down. */
+async function findTransactionalIds(cluster: Cluster, blocked: readonly PartitionFacts[]) {
+  const producerIds = new Set(blocked.map(({ backlog }) => backlog?.transactionProducerId ?? -1));
+  if (producerIds.size === 0) return new Map<number, string>();
+  const found = await cluster.eachNode((node) =>
+    listTransactions(node, [...producerIds]).catch(() => []),
+  );
+  const ongoing = found.flat().filter(({ state }) => !/^(Complete|Empty)/.test(state));
+  return new Map(ongoing.map(({ producerId, transactionalId }) => [producerId, transactionalId]));
+}

@@ -1,0 +1,134 @@
+// `pyralog topic config` and `pyralog cluster config`: show and alter topic and broker configs.
+
+import type { Client, ConfigEntry, ConfigOwner } from "../client/client.ts";
+import { configWarning } from "../contracts/operations/ineffective_configs.ts";
+import { nearestConfig } from "../text/suggestion.ts";
+import { CommandError, CommandExit, usageError } from "./command_error.ts";
+import { type Target, withClient } from "./connect.ts";
+import { parseCount, parsePair } from "./format.ts";
+import { confirm, type Format, printMessage, show } from "./terminal.ts";
+import { warnIneffective } from "./topic.ts";
+import type { WaitNotice } from "./wait_notice.ts";
+
+interface Options {
+  readonly set: readonly string[];
+  readonly unset: readonly string[];
+  readonly all?: boolean;
+  readonly dryRun?: boolean;
+  readonly yes?: boolean;
+}
+
+type Changes = Readonly<Record<string, string | null>>;
+
+/** Brokers list these only while they are set. */
+const unlistedBrokerConfigs = /throttled\.rate$|^replica\.alter\.|^listener\.name\./;
+
+function changesOf({ set, unset }: Options): Changes {
+  return Object.fromEntries([
+    ...set.map((text) => parsePair(text, "--set")),
+    ...unset.map((name) => [name, null] as const),
+  ]);
+}
+
+function requireConfig(name: string, known: readonly ConfigEntry[], listCommand: string): void {
+  const names = known.map((each) => each.name);
+  if (names.includes(name)) return;
+  const suggestion = nearestConfig(name, names);
+  const hint = suggestion === null ? "" : `; did you mean "${suggestion}"?`;
+  throw usageError(`unknown config "${name}"${hint}`, `list the configs: ${listCommand}`);
+}
+
+/** Asks first if the changes delete records. `label` names the owner in messages. */
+async function apply(
+  { admin }: Client,
+  notice: WaitNotice,
+  { owner, label }: { readonly owner: ConfigOwner; readonly label: string },
+  options: Options,
+): Promise<void> {
+  const changes = changesOf(options);
+  const deletion = await admin.previewConfigs(owner, changes);
+  if (options.dryRun === true) {
+    if (deletion !== null) printMessage(deletion.summary);
+    return printMessage("the change is valid; nothing was changed (--dry-run)");
+  }
+  if (deletion !== null) {
+    notice.stop();
+    if (options.yes === true) printMessage(deletion.summary);
+    await confirm(`${deletion.summary} Continue?`, options.yes === true);
+  }
+  await admin.configure(owner, changes);
+  for (const [name, value] of Object.entries(changes))
+    printMessage(`${label}: ${name} ${value === null ? "reset to its default" : `= ${value}`}`);
+}
+
+function showConfigs(format: Format, all: readonly ConfigEntry[], options: Options): Promise<void> {
+  const changed = Object.keys(changesOf(options));
+  const shown = all.filter(
+    ({ name }) => changed.length === 0 || options.all === true || changed.includes(name),
+  );
+  return show(format, shown, shown, [
+    { header: "CONFIG", value: ({ name }) => name },
+    { header: "VALUE", value: ({ value }) => value ?? "" },
+    { header: "SOURCE", value: ({ source }) => source },
+    ...(all.some(({ readOnly }) => readOnly)
+      ? [{ header: "READ-ONLY", value: ({ readOnly }: ConfigEntry) => (readOnly ? "yes" : "") }]
+      : []),
+    { header: "DESCRIPTION", value: ({ documentation }) => documentation ?? "", wide: true },
+  ]);
+}
+
+export async function topicConfigs(
+  target: Target,
+  format: Format,
+  topic: string,
+  options: Options,
+): Promise<void> {
+  const changes = changesOf(options);
+  await withClient(target, async (client, notice) => {
+    const { admin } = client;
+    // The broker silently accepts deleting an unknown config, so check the name here.
+    const known = options.unset.length > 0 ? await admin.topicConfigs(topic) : [];
+    for (const name of options.unset) requireConfig(name, known, "pyralog topic config NAME");
+    if (Object.keys(changes).length > 0) {
+      await apply(client, notice, { owner: { topic }, label: topic }, options);
+      const [factor = 0] = await admin.replicationFactors([await admin.topic(topic)]);
+      await warnIneffective(client, changes, factor);
+    }
+    await showConfigs(format, await admin.topicConfigs(topic), options);
+  });
+}
+
+/** Without `--node`, a change applies to all nodes, and the values shown are those of one of them. */
+export async function brokerConfigs(
+  target: Target,
+  format: Format,
+  options: Options & { readonly node?: string },
+): Promise<void> {
+  const changes = Object.entries(changesOf(options));
+  const node = options.node === undefined ? null : parseCount(options.node, "--node");
+  await withClient(target, async (client, notice) => {
+    const { admin } = client;
+    const { nodes, controller } = await admin.cluster([]);
+    // The controller is the first to apply a change.
+    const shown = node ?? (controller < 0 ? (nodes[0]?.id ?? 0) : controller);
+    if (!nodes.some(({ id }) => id === shown)) {
+      const message = `node ${shown} does not exist or is offline`;
+      throw new CommandError(CommandExit.notFound, message, "list the nodes: pyralog cluster");
+    }
+    if (changes.length > 0) {
+      // A broker accepts any name, which may belong to a plugin.
+      const known = await admin.brokerConfigs(shown);
+      for (const [name] of changes)
+        if (!unlistedBrokerConfigs.test(name)) requireConfig(name, known, "pyralog cluster config");
+      const label = node === null ? "all nodes" : `node ${node}`;
+      await apply(client, notice, { owner: { node }, label }, options);
+      for (const [name, value] of changes) {
+        const warning = value === null ? null : configWarning(name, value);
+        if (warning !== null) printMessage(warning);
+      }
+    }
+    if (node === null && nodes.length > 1)
+      printMessage(`showing node ${shown}; select one with --node`);
+    await showConfigs(format, await admin.brokerConfigs(shown), options);
+  });
+}

@@ -1,0 +1,41 @@
+// DescribeProgress (1020), v0, a Pyralog extension: what a group's coordinator knows about its lag. A
+// group that does not exist or has not been sampled yet has no history and no partitions.
+//
+// Errors: coordinator errors.
+
+import type {
+  DescribeProgressRequest,
+  DescribeProgressResponse,
+} from "../../../../proto/kafka/1020_describe_progress.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
+import { type Broker, defineHandler } from "../broker.ts";
+
+function handle(
+  broker: Broker,
+  call: Call<DescribeProgressRequest, DescribeProgressResponse>,
+): void {
+  const { groupId } = call.request;
+  const isVisible = (topic: string): boolean => broker.access.isVisible(call, "Topic", topic);
+  broker.groups.execute(
+    groupId,
+    (shard) => {
+      const { isSubscribedTo } = shard.membershipOf(groupId);
+      return [...shard.allCommitted(groupId).keys()].filter((topic) => !isSubscribedTo(topic));
+    },
+    (errorCode, unsubscribed) => {
+      const progress = unsubscribed && broker.effects.recentActivity().progressOf(groupId);
+      const partitions = progress?.partitions.filter(({ topic }) => isVisible(topic)) ?? [];
+      broker.reply(call, {
+        errorCode,
+        coordinator: broker.settings.nodeId,
+        unsubscribedTopics: unsubscribed?.filter(isVisible) ?? [],
+        isStandalone: progress?.isStandalone ?? false,
+        rebalanceAgesMs: progress?.rebalanceAgesMs ?? [],
+        history: partitions.length === progress?.partitions.length ? progress.history : [],
+        partitions,
+      });
+    },
+  );
+}
+
+export const describeProgress = defineHandler("DescribeProgress", handle);

@@ -1,0 +1,112 @@
+// DescribeBacklog (1021), v0, a Pyralog extension: what a partition's leader knows about the lag of a
+// consumer. A client sends the request to every node, because any of them may throttle the consumer.
+//
+// It has no errors. A partition that no node describes is unavailable.
+
+import type {
+  DescribeBacklogRequest,
+  DescribeBacklogResponse,
+} from "../../../../proto/kafka/1021_describe_backlog.ts";
+import { offset, type Slot } from "../../../base/ids.ts";
+import { type Steps, waitFor } from "../../../base/steps.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
+import { Attribute } from "../../../contracts/log/batch_summary.ts";
+import { type Broker, defineHandler } from "../broker.ts";
+import { type FoundBatch, lookup } from "./02_list_offsets.ts";
+import { describeProblems } from "./1001_describe_storage.ts";
+import { surveyLogs } from "./log_survey.ts";
+
+type Backlog = DescribeBacklogResponse["topics"][number]["partitions"][number];
+
+/** Markers and aborted batches to skip before the next batch counts as unread anyway. */
+const skippedBatchesMax = 16;
+
+function handle(broker: Broker, call: Call<DescribeBacklogRequest, DescribeBacklogResponse>): void {
+  const requested = new Map(call.request.topics.map(({ name, partitions }) => [name, partitions]));
+  const targets: { slot: Slot; from: number; results: Backlog[] }[] = [];
+  const topics = [...requested].flatMap(([name, partitions]) => {
+    const topic = broker.image.topicByName(name);
+    if (topic === undefined || !broker.access.isVisible(call, "Topic", name)) return [];
+    const results: Backlog[] = [];
+    const offsets = new Map<Slot, number>();
+    for (const each of partitions) {
+      const slot = topic.slotOf(each.partition);
+      if (slot !== undefined) offsets.set(slot, each.offset);
+    }
+    for (const [slot, from] of offsets) targets.push({ slot, from, results });
+    return {
+      name,
+      partitionCount: topic.slots.length,
+      retentionMs: topic.deletes ? topic.retentionMs : -1,
+      retentionBytes: topic.deletes ? topic.retentionBytes : -1,
+      partitions: results,
+      problems: describeProblems(broker, offsets.keys()),
+    };
+  });
+  const activity = broker.effects.recentActivity();
+  const throttled = (topics.length === 0 ? [] : call.request.clients).flatMap((client) => {
+    const throttle = activity.throttleOf(client.clientId, client.host);
+    return throttle === null ? [] : { ...client, ...throttle };
+  });
+  surveyLogs(
+    broker,
+    targets,
+    function* ({ slot, from, results }, extent, canSearch) {
+      const partition = broker.image.slotPartition(slot);
+      const open = broker.partitions.transactions.oldestOpenOf(slot);
+      const at = Math.min(Math.max(from, extent.start), extent.end);
+      const unread = yield* findUnread(broker, slot, at, extent.end, canSearch);
+      results.push({
+        partition,
+        ...extent,
+        ...unread,
+        transactionOffset: open?.firstOffset ?? -1,
+        transactionProducerId: open?.producerId ?? -1,
+        transactionAgeMs: open === undefined ? 0 : ageOf(broker, open.startedAt),
+      });
+    },
+    () => broker.reply(call, { topics, throttled }),
+  );
+}
+
+/** Many consumers never commit past a trailing marker, so its offset must not count as unread. */
+function* findUnread(
+  broker: Broker,
+  slot: Slot,
+  from: number,
+  end: number,
+  canSearch: boolean,
+): Steps<Pick<Backlog, "unreadOffset" | "unreadAgeMs">> {
+  for (let at = from, skipped = 0; at < end; skipped += 1) {
+    const unknown = { unreadOffset: at, unreadAgeMs: -1 };
+    if (!canSearch) return unknown;
+    const found = yield* waitFor<FoundBatch | null | number>((done) =>
+      lookup(broker, slot, "timestamp", { timestamp: 0 }, offset(at), done),
+    );
+    // Null: the records have no timestamps.
+    if (found === null || typeof found === "number") return unknown;
+    const { record } = found;
+    if (record !== null && record.offset >= end) break;
+    if (record !== null && (skipped >= skippedBatchesMax || isDelivered(broker, slot, found)))
+      return { unreadOffset: record.offset, unreadAgeMs: ageOf(broker, record.timestamp) };
+    if (skipped > skippedBatchesMax) return unknown;
+    at = found.end;
+  }
+  return { unreadOffset: end, unreadAgeMs: 0 };
+}
+
+function isDelivered(broker: Broker, slot: Slot, batch: FoundBatch): boolean {
+  if ((batch.attributes & Attribute.control) !== 0) return false;
+  return !broker.partitions.transactions
+    .recentlyAbortedOf(slot)
+    .some(
+      ({ producerId, firstOffset, lastOffset }) =>
+        producerId === batch.producerId && firstOffset < batch.end && batch.end <= lastOffset,
+    );
+}
+
+function ageOf({ wall }: Broker, timestamp: number): number {
+  return Math.max(0, Math.floor(wall - timestamp));
+}
+
+export const describeBacklog = defineHandler("DescribeBacklog", handle);

@@ -1,0 +1,115 @@
+// PreviewRetention (1022), v0, a Pyralog extension: counts the records that a config change would
+// delete. A client validates the change first, and then sends the request to every node.
+//
+// Errors: TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED.
+
+import type {
+  PreviewRetentionRequest,
+  PreviewRetentionResponse,
+} from "../../../../proto/kafka/1022_preview_retention.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { offset, type Slot } from "../../../base/ids.ts";
+import { type Steps, waitFor } from "../../../base/steps.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
+import { ConfigResource, type Topic } from "../../metadata/metadata.ts";
+import { type Broker, defineHandler } from "../broker.ts";
+import { type FoundBatch, lookup } from "./02_list_offsets.ts";
+import { type LogExtent, surveyLogs } from "./log_survey.ts";
+
+/** Infinity if the limit does not apply. */
+interface Limits {
+  readonly ms: number;
+  readonly bytes: number;
+}
+
+function handle(
+  broker: Broker,
+  call: Call<PreviewRetentionRequest, PreviewRetentionResponse>,
+): void {
+  const { resourceType, resourceName } = call.request;
+  const denial =
+    resourceType === ConfigResource.topic
+      ? broker.access.check(call, "Topic", resourceName)
+      : broker.access.check(call, "Cluster");
+  if (denial !== null) return broker.reply(call, { errorCode: denial.code, topics: [] });
+  const statuses = broker.availability.statuses();
+  const affected = changedTopics(broker, call.request).flatMap(({ topic, next }) => {
+    const [before, limits] = [limitsOf(topic.configs), limitsOf(next)];
+    const startsCompaction = next.compacts && !topic.compacts;
+    if (!startsCompaction && !(limits.ms < before.ms || limits.bytes < before.bytes)) return [];
+    // A partition without a leader stays in the list, so that it makes the count incomplete.
+    const slots = [...topic.partitionSlots()].filter((slot) =>
+      [null, broker.settings.nodeId].includes(statuses.leaderOf(slot)),
+    );
+    const counts = { retained: 0, expired: 0, unchecked: slots.length };
+    return { name: topic.name, startsCompaction, limits, slots, counts };
+  });
+  surveyLogs(
+    broker,
+    affected.flatMap(({ slots, limits, counts }) =>
+      slots.map((slot) => ({ slot, limits, counts })),
+    ),
+    function* ({ slot, limits, counts }, extent, canSearch) {
+      const expired = canSearch ? yield* countExpired(broker, slot, extent, limits) : null;
+      counts.retained += extent.end - extent.start;
+      counts.expired += expired ?? 0;
+      if (expired !== null) counts.unchecked -= 1;
+    },
+    () =>
+      broker.reply(call, {
+        errorCode: ErrorCode.NONE,
+        topics: affected.map(({ name, startsCompaction, counts: { unchecked, ...counts } }) => ({
+          name,
+          ...counts,
+          startsCompaction,
+          isComplete: unchecked === 0,
+        })),
+      }),
+  );
+}
+
+/** The topics that the change applies to, with the configs that they would have. */
+function changedTopics({ image }: Broker, request: PreviewRetentionRequest) {
+  const { resourceType, resourceName, configs: changes } = request;
+  const overridesOf = ({ name }: Topic) => image.configs.of(ConfigResource.topic, name);
+  if (resourceType === ConfigResource.broker) {
+    const configs = image.configs.withBrokerChanges(resourceName, changes);
+    return Array.from(image.topics(), (topic) => ({
+      topic,
+      next: configs.topicConfigs(overridesOf(topic)),
+    }));
+  }
+  const topic = image.topicByName(resourceName);
+  if (resourceType !== ConfigResource.topic || topic === undefined) return [];
+  const overrides = new Map(overridesOf(topic));
+  for (const { name, value } of changes) {
+    if (value === null) overrides.delete(name);
+    else overrides.set(name, value);
+  }
+  return [{ topic, next: image.configs.topicConfigs(overrides) }];
+}
+
+function limitsOf({ deletes, retentionMs, retentionBytes }: Topic["configs"]): Limits {
+  const limit = (value: number): number => (deletes && value >= 0 ? value : Infinity);
+  return { ms: limit(retentionMs), bytes: limit(retentionBytes) };
+}
+
+/** Returns null if the lookup fails. */
+function* countExpired(
+  broker: Broker,
+  slot: Slot,
+  { start, end, bytes }: LogExtent,
+  limits: Limits,
+): Steps<number | null> {
+  const bySize = bytes > limits.bytes ? Math.floor((end - start) * (1 - limits.bytes / bytes)) : 0;
+  const timestamp = Math.floor(broker.wall - limits.ms);
+  if (timestamp < 0 || start >= end) return bySize;
+  const found = yield* waitFor<FoundBatch | null | number>((done) =>
+    lookup(broker, slot, "timestamp", { timestamp }, offset(start), done),
+  );
+  if (typeof found === "number") return null;
+  const firstRetained = found === null ? end : (found.record?.offset ?? start);
+  return Math.max(bySize, Math.min(firstRetained, end) - start);
+}
+
+export const previewRetention = defineHandler("PreviewRetention", handle);

@@ -1,0 +1,113 @@
+// Samples the groups that this node coordinates. It requests the end offsets from the partition
+// leaders, with one ListOffsets per node.
+
+import type {
+  ListOffsetsRequest,
+  ListOffsetsResponse,
+} from "../../../proto/kafka/02_list_offsets.ts";
+import { ErrorCode } from "../../base/error_code.ts";
+import { type NodeId, none, type Slot } from "../../base/ids.ts";
+import { type Caller, internalCaller } from "../../contracts/host/node_contract.ts";
+import type { Broker } from "../../core/broker/broker.ts";
+import type { ClusterImage } from "../../core/metadata/metadata.ts";
+import { IsolationLevel } from "../../wire/markers.ts";
+import type { GroupSample, OffsetSample } from "./group_tracker.ts";
+
+/** Sends a request to this node or a peer. The result has no body if the request failed. */
+export type ListOffsetsAt = (
+  node: NodeId,
+  request: { api: "ListOffsets"; body: ListOffsetsRequest; caller: Caller; signal: AbortSignal },
+) => Promise<{ readonly kind: string; readonly body?: ListOffsetsResponse }>;
+
+/** Bound the size and the duration of a sample. A series is one topic of one group. */
+const seriesMax = 2000;
+const offsetsMax = 20_000;
+const timeoutMs = 1000;
+const latestTimestamp = -1;
+
+/** Returns the groups that have committed offsets, by id. */
+export async function sampleGroups(
+  broker: Broker,
+  request: ListOffsetsAt,
+): Promise<ReadonlyMap<string, GroupSample>> {
+  const groups = committedOffsets(broker);
+  const statuses = broker.availability.statuses();
+  const slots = new Set(groups.flatMap(({ offsets }) => offsets.map(({ slot }) => slot)));
+  // A partition that cannot fail over would delay the response for the others.
+  const online = slots.values().filter((slot) => statuses.leaderOf(slot) !== null);
+  const ends = await endOffsets(broker.image, online, request);
+  for (const { offsets } of groups) for (const each of offsets) each.end = ends.get(each.slot);
+  return new Map(groups.map(({ id, ...sample }) => [id, sample]));
+}
+
+function committedOffsets({ groups, image }: Broker) {
+  type Offset = Omit<OffsetSample, "end"> & { readonly slot: Slot; end: number | undefined };
+  const found: (Omit<GroupSample, "offsets"> & { id: string; offsets: Offset[] })[] = [];
+  let [seriesCount, offsetCount] = [0, 0];
+  for (const shard of groups.loadedShards)
+    for (const id of shard.groupIds()) {
+      if (seriesCount >= seriesMax || offsetCount >= offsetsMax) return found;
+      const offsets: Offset[] = [];
+      let committedAt = 0;
+      for (const [topic, partitions] of shard.allCommitted(id)) {
+        if (seriesCount >= seriesMax || offsetCount >= offsetsMax) break;
+        seriesCount += 1;
+        offsetCount += partitions.size;
+        for (const [partition, committed] of partitions) {
+          const slot = image.topicByName(topic)?.slotOf(partition);
+          if (slot === undefined || committed.offset < 0) continue;
+          const offset = Math.max(committed.offset, image.logStartOf(slot));
+          offsets.push({ topic, partition, slot, offset, end: undefined });
+          committedAt = Math.max(committedAt, committed.commitTimestamp);
+        }
+      }
+      const { epoch, memberCount } = shard.membershipOf(id);
+      if (offsets.length > 0) found.push({ id, epoch, memberCount, committedAt, offsets });
+    }
+  return found;
+}
+
+async function endOffsets(
+  image: ClusterImage,
+  slots: Iterable<Slot>,
+  request: ListOffsetsAt,
+): Promise<ReadonlyMap<Slot, number>> {
+  const ends = new Map<Slot, number>();
+  const requests = Array.from(
+    Map.groupBy(slots, (slot) => image.leaderOf(slot)),
+    async ([leader, led]) => {
+      const topics = Array.from(
+        Map.groupBy(led, (slot) => image.slotTopic(slot)?.name ?? ""),
+        ([name, ofTopic]) => ({
+          name,
+          partitions: ofTopic.map(
+            (slot) =>
+              ({
+                partitionIndex: image.slotPartition(slot),
+                currentLeaderEpoch: none,
+                timestamp: latestTimestamp,
+              }) as const,
+          ),
+        }),
+      );
+      const result = await request(leader, {
+        api: "ListOffsets",
+        body: {
+          replicaId: none,
+          isolationLevel: IsolationLevel.read_uncommitted,
+          topics,
+          timeoutMs,
+        },
+        caller: internalCaller,
+        signal: AbortSignal.timeout(timeoutMs),
+      });
+      for (const { name, partitions } of result.body?.topics ?? [])
+        for (const { partitionIndex, errorCode, offset } of partitions) {
+          const slot = image.topicByName(name)?.slotOf(partitionIndex);
+          if (slot !== undefined && errorCode === ErrorCode.NONE) ends.set(slot, offset);
+        }
+    },
+  );
+  await Promise.all(requests);
+  return ends;
+}

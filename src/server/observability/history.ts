@@ -1,0 +1,61 @@
+// The node's recent past, in memory: its traffic counters and the progress of the groups that it
+// coordinates (ADR 88). A group's history starts over when its coordinator changes.
+
+import type { LatencyHistogram } from "../../contracts/host/node_contract.ts";
+import {
+  type GroupProgress,
+  historyMs,
+  type RecentActivity,
+  sampleIntervalMs,
+  type TrafficSample,
+} from "../../contracts/operations/recent_activity.ts";
+import type { Broker } from "../../core/broker/broker.ts";
+import { type ListOffsetsAt, sampleGroups } from "./group_sampler.ts";
+import { GroupTracker } from "./group_tracker.ts";
+
+export class History implements RecentActivity {
+  readonly traffic: TrafficSample[] = [];
+  readonly throttleOf: RecentActivity["throttleOf"];
+  readonly #broker: Broker;
+  #groups = new Map<string, GroupTracker>();
+
+  constructor(broker: Broker, throttleOf: RecentActivity["throttleOf"]) {
+    this.#broker = broker;
+    this.throttleOf = throttleOf;
+  }
+
+  /** Whether the wall clock has entered another sample interval. */
+  get isDue(): boolean {
+    return this.#timeMs !== this.traffic.at(-1)?.timeMs;
+  }
+
+  get #timeMs(): number {
+    return this.#broker.wall - (this.#broker.wall % sampleIntervalMs);
+  }
+
+  async sample({ count, buckets }: LatencyHistogram, request: ListOffsetsAt): Promise<void> {
+    const timeMs = this.#timeMs;
+    // The wall clock was set back.
+    if (timeMs < (this.traffic.at(-1)?.timeMs ?? 0)) this.traffic.length = 0;
+    const { total } = this.#broker.topicCounts;
+    this.traffic.push({ timeMs, ...total, produceCount: count, produceLatency: buckets });
+    while (timeMs - (this.traffic[0]?.timeMs ?? timeMs) > historyMs) this.traffic.shift();
+
+    // The tick that called this may be running at the start of another request.
+    await Promise.resolve();
+    const samples = await sampleGroups(this.#broker, request);
+    const previous = this.#groups;
+    this.#groups = new Map();
+    for (const [id, sample] of samples) {
+      const tracker = previous.get(id) ?? new GroupTracker();
+      tracker.add(sample, this.#broker.now);
+      this.#groups.set(id, tracker);
+    }
+  }
+
+  progressOf(groupId: string): GroupProgress | null {
+    const { groups, now } = this.#broker;
+    const epoch = groups.logOf(groupId)?.shard?.membershipOf(groupId).epoch;
+    return epoch === undefined ? null : (this.#groups.get(groupId)?.describe(now, epoch) ?? null);
+  }
+}

@@ -1,0 +1,25 @@
+// Lists of partitions in messages.
+
+/** ["t/0", "t/1", "t/2", "u/5"] -> "t/0-2, u/5". */
+export function formatPartitions(partitions: readonly string[]): string {
+  const byTopic = Map.groupBy(partitions, (each) => each.slice(0, each.lastIndexOf("/")));
+  const numberOf = (each: string): number => Number(each.slice(each.lastIndexOf("/") + 1));
+  return [...byTopic]
+    .map(([topic, each]) => `${topic}/${ranges(each.map(numberOf).sort((a, b) => a - b))}`)
+    .join(", ");
+}
+
+const rangesMax = 12;
+
+function ranges(sorted: readonly number[]): string {
+  const found: { readonly first: number; last: number }[] = [];
+  for (const number of sorted) {
+    const range = found.at(-1);
+    if (range?.last === number - 1) range.last = number;
+    else found.push({ first: number, last: number });
+  }
+  const texts = found.map(({ first, last }) => (first === last ? first : `${first}-${last}`));
+  if (texts.length <= rangesMax) return texts.join(",");
+  const omitted = sorted.filter((number) => number > (found[rangesMax - 1]?.last ?? 0)).length;
+  return `${texts.slice(0, rangesMax).join(",")} and ${omitted} more`;
+}
