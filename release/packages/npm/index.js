@@ -35,15 +35,10 @@ async function start({ nodes = 1, topics = {}, settings = {} } = {}) {
   const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
 
   // A cluster that a test forgets to stop must not keep the process alive.
-  let waiting = 0;
-  const keepAlive = (change) => {
-    waiting += change;
-    for (const handle of [child, child.stdin, child.stdout])
-      handle[waiting > 0 ? "ref" : "unref"]?.();
-  };
+  for (const handle of [child, child.stdin, child.stdout]) handle.unref?.();
   const wait = (promise) => {
-    keepAlive(1);
-    return promise.finally(() => keepAlive(-1));
+    const keepAlive = setInterval(() => {}, 60_000);
+    return promise.finally(() => clearInterval(keepAlive));
   };
   const receive = async () => {
     const { value = `error\t${failure}` } = await wait(lines.next());
