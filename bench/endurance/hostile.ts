@@ -1,11 +1,13 @@
 // Runs a changing mix of hostile clients against every listener of one node of a cluster.
 //
 //   bun bench/endurance/hostile.ts [--minutes 10] [--limit 512MB] [--nodes 3] [--no-quorum] [--seed 1]
+//     [--nice 0]
 //
 // A well-behaved user and the administrator use every listener, first alone and then during the
 // attack. With --no-quorum, the other nodes are killed after a quarter of the attack. Prints a JSON
 // summary, which includes the user's produce latency. Exits with 0 if every node stays below
-// server.memory_limit, none exits, and no request of those two fails while there is a quorum.
+// server.memory_limit, none exits, and no request of those two fails while there is a quorum. To
+// compare latencies on a small machine, give the attackers a low priority with --nice 19.
 
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -33,6 +35,7 @@ const { values: options } = parseArgs({
     minutes: { type: "string", default: "10" },
     limit: { type: "string", default: "512MB" },
     nodes: { type: "string", default: "3" },
+    nice: { type: "string", default: "0" },
     seed: { type: "string", default: "1" },
     "no-quorum": { type: "boolean", default: false },
   },
@@ -85,7 +88,7 @@ async function run(cluster: Cluster): Promise<boolean> {
   const logPath = join(tmpdir(), `pyralog-hostile-${process.pid}.log`);
   const args = [JSON.stringify(target), options.seed, String(limit / 512e6)];
   const attackers = new Child({
-    command: ["nice", "-n", "19", process.execPath, program, ...args],
+    command: ["nice", "-n", options.nice, process.execPath, program, ...args],
     logPath,
   });
   const peaks = new Map<number, number>();
@@ -130,6 +133,8 @@ async function run(cluster: Cluster): Promise<boolean> {
 }
 
 exitOnSignals();
-const cluster = await Cluster.start(Number(options.nodes), { node: settingsFor(options.limit) });
+const cluster = await Cluster.start(Number(options.nodes), {
+  node: { ...settingsFor(options.limit), "replication.replication_factor": Math.min(3, Number(options.nodes)) },
+});
 const passed = await run(cluster).finally(() => cluster.dispose());
 process.exit(passed ? 0 : 1);

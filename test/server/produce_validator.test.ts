@@ -13,6 +13,7 @@ import { MetadataFixture } from "../../src/core/metadata/fixture.ts";
 import { library } from "../../src/storage/storage.ts";
 import { batchHeaderBytes, replaceRecords } from "../../src/wire/batch.ts";
 import { buildBatch } from "../../src/wire/records.ts";
+import { runOnWorker } from "../../src/server/validation/task_scheduler.ts";
 import { ProduceValidator } from "../../src/server/validation/produce_validator.ts";
 
 library(embedded);
@@ -98,6 +99,14 @@ test("validator: a request stops at its budget, and others take turns with it", 
   expect(validationResults().filter((result) => result === null)).toHaveLength(1 + 256);
   expect(validationResults().at(-1)?.code).toBe(ErrorCode.MESSAGE_TOO_LARGE);
 }, 120_000);
+
+test("validator: an owner's backlog does not delay the batch of another owner", async () => {
+  const task = { kind: "page", batch: large, from: 0, countMax: 1, bytesMax: 1 } as const;
+  const finished: string[] = [];
+  const run = (owner: string) => runOnWorker(task, owner).then(() => finished.push(owner));
+  await Promise.all([...Array.from({ length: 40 }, () => run("busy")), run("other")]);
+  expect(finished.indexOf("other")).toBeLessThan(30);
+});
 
 test("validator: deferred requests count against the memory limit until submitted", async () => {
   send([0], large);
