@@ -134,7 +134,10 @@ async function run(cluster: Cluster): Promise<boolean> {
 
 exitOnSignals();
 const cluster = await Cluster.start(Number(options.nodes), {
-  node: { ...settingsFor(options.limit), "replication.replication_factor": Math.min(3, Number(options.nodes)) },
+  node: {
+    ...settingsFor(options.limit),
+    "replication.replication_factor": Math.min(3, Number(options.nodes)),
+  },
 });
 const passed = await run(cluster).finally(() => cluster.dispose());
 process.exit(passed ? 0 : 1);

@@ -1,6 +1,8 @@
 // Each attack runs alone against a node with 512 MB, until it has filled its pool.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
+import { cli } from "../harness/process/cli.ts";
+import { nodeCommand } from "../harness/servers/pyralog.ts";
 import { peakRssBytes } from "../harness/process/proc.ts";
 import { basic } from "../harness/servers/secured.ts";
 import { jsonType } from "../http/http.ts";
@@ -88,3 +90,33 @@ test("isolation: a delimiter cannot multiply the size of a response", async () =
   const line = `GET /v1/topics/t-reads/records?delimiter=${"x".repeat(65)}`;
   await expect(call(target.http, "tenant", line)).rejects.toThrow("delimiter");
 });
+
+test("isolation: health names the user that holds a pool", async () => {
+  const env = { PYRALOG_USER: "admin", PYRALOG_PASSWORD: userOf("admin").password };
+  const { out } = await cli(["health", "--memory", "-b", server.address], { env });
+  expect(out).toMatch(/1 +connections .* MiB +\d+ .*User:admin/);
+});
+
+test("[system] isolation: idle connections leave descriptors for the log and for users", async () => {
+  const limited = await Server.create({ node: settingsFor("512MB") });
+  limited.executable = ["sh", "-c", 'ulimit -n 1024; exec "$@"', "sh", ...nodeCommand()];
+  await limited.start();
+  const ports = targetOf(limited);
+  await provision(ports);
+  // Together they exceed the limit, and each is over the limit for clients without a login.
+  const stops = (["Kafka", "HTTP", "gRPC"] as const).map((name) =>
+    launch(ports, attacks[`idle ${name} connections`], 0.15),
+  );
+  try {
+    await until("connections are evicted", async () =>
+      /unauthenticated connections"\} \d{4}/.test(
+        await call(ports.metrics, "admin", "GET /metrics"),
+      ),
+    );
+    // This fills more than a segment.
+    for (let i = 0; i < 20; i += 1) await wellBehaved["Kafka"]?.(ports);
+  } finally {
+    for (const stop of stops) stop();
+    await limited.dispose();
+  }
+}, 120_000);

@@ -7,7 +7,9 @@ function planOf(...set: string[]): Config["memory"] {
 }
 
 test("memory: the default is 75% of a container's limit, or half of the machine", () => {
-  expect([4e9, 16e9, 2 ** 64, 0].map((container) => defaultMemoryLimit(16e9, container))).toEqual([3e9, 8e9, 8e9, 8e9]);
+  expect([4e9, 16e9, 2 ** 64, 0].map((container) => defaultMemoryLimit(16e9, container))).toEqual([
+    3e9, 8e9, 8e9, 8e9,
+  ]);
 });
 
 test("memory: the pools leave room for the runtime, also beside explicit cache sizes", () => {
@@ -27,5 +29,7 @@ test("memory: the pools leave room for the runtime, also beside explicit cache s
 
 test("memory: a limit that is too small is rejected", () => {
   expect(() => planOf("server.memory_limit=256MB")).toThrow("at least 512MB");
-  expect(() => planOf("server.memory_limit=512MB", "storage.cache.max_size=268435456")).toThrow("raise it to");
+  expect(() => planOf("server.memory_limit=512MB", "storage.cache.max_size=268435456")).toThrow(
+    "raise it to",
+  );
 });

@@ -4,7 +4,11 @@ import { MemoryWatch } from "./memory_watch.ts";
 test("memory watch: a collection needs both a high RSS and growth since the last one", () => {
   let rss = 0;
   const collectedAt: number[] = [];
-  const watch = new MemoryWatch(1000, () => collectedAt.push(rss), () => rss);
+  const watch = new MemoryWatch(
+    1000,
+    () => collectedAt.push(rss),
+    () => rss,
+  );
   for (const [i, next] of [100, 590, 610, 620, 650, 670, 670, 300, 610].entries()) {
     rss = next;
     watch.tick(1000 * i);

@@ -1,6 +1,6 @@
 // Reads the CPU time, memory and file descriptors of a process tree from /proc. Linux only.
 
-import { readdirSync, readFileSync, readlinkSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 
 /** USER_HZ: the unit of every CPU time in /proc. The kernel fixes it at 100 for user space. */
 const ticksPerSecond = 100;
@@ -77,18 +77,6 @@ export function descriptorCount(pid: number): number {
   } catch {
     return 0;
   }
-}
-
-/** Counts a process's open sockets. Reads every descriptor, so avoid calling it often. */
-export function socketCount(pid: number): number {
-  const folder = `/proc/${pid}/fd`;
-  return readdirSync(folder).filter((name) => {
-    try {
-      return readlinkSync(`${folder}/${name}`).startsWith("socket:");
-    } catch {
-      return false; // closed meanwhile
-    }
-  }).length;
 }
 
 /** Busy, idle and stolen seconds of the whole machine since it started, all CPUs added up. */
