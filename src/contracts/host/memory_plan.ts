@@ -56,8 +56,8 @@ export function planMemory(
   limit: number,
   fixed: { readonly staging?: number | null; readonly remoteCache?: number | null } = {},
 ): MemoryPlan {
-  // Code, threads and metadata, and garbage that has not been collected yet.
-  const runtime = 128 * mebibyte + limit / 8;
+  // Code, worker threads and metadata, and garbage that has not been collected yet.
+  const runtime = 176 * mebibyte + limit / 8;
   const staging = fixed.staging ?? (limit < 1024 * mebibyte ? stagingBytesMin : stagingBytes);
   const remoteCache = fixed.remoteCache ?? null;
   const rest = Math.max(0, limit - runtime - staging - (remoteCache ?? 0));

@@ -56,7 +56,7 @@ const sessionless = -1;
 /** What a decoded and rendered record takes besides its key and value. */
 const recordOverheadBytes = 256;
 /** A page is fetched, decoded, rendered and encoded. */
-const pageRatio = 4;
+const pageRatio = 5;
 const roomCheckMs = 50;
 
 function requestOf(

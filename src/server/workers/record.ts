@@ -9,6 +9,9 @@ import { render } from "../records/render.ts";
 import type { ScanTask } from "../records/scan.ts";
 import { SchemaDecoder } from "../records/schema_decoder.ts";
 
+/** A task leaves several times its input as garbage, which the data thread cannot collect. */
+const collectAfterBytes = 8 * 1024 * 1024;
+
 async function renderTask(task: RenderTask): Promise<RenderResult> {
   const { partitions, layout, formats } = task;
   const page = recordsOf({ batches: [...batchesOf(task.batches)], partitions });
@@ -29,6 +32,14 @@ async function run(task: RenderTask | ScanTask): Promise<object> {
 serveTasks<string, RenderTask | ScanTask, object>((libraryPath) => {
   // For LZ4 and Snappy. The same code has already decompressed each stored batch once.
   library(libraryPath);
-  return (task, respond) =>
-    void run(task).then((result) => respond(result, transferList(result)), reportError);
+  let inputBytes = 0;
+  return (task, respond) => {
+    inputBytes += task.batches.length;
+    void run(task).then((result) => {
+      respond(result, transferList(result));
+      if (inputBytes < collectAfterBytes) return;
+      inputBytes = 0;
+      Bun.gc(true);
+    }, reportError);
+  };
 });
