@@ -139,5 +139,9 @@ const cluster = await Cluster.start(Number(options.nodes), {
     "replication.replication_factor": Math.min(3, Number(options.nodes)),
   },
 });
-const passed = await run(cluster).finally(() => cluster.dispose());
-process.exit(passed ? 0 : 1);
+try {
+  process.exitCode = (await run(cluster)) ? 0 : 1;
+} finally {
+  await cluster.dispose();
+}
+process.exit();

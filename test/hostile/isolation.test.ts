@@ -88,7 +88,7 @@ test("isolation: a body is not read unless its route is allowed", async () => {
 
 test("isolation: a delimiter cannot multiply the size of a response", async () => {
   const line = `GET /v1/topics/t-reads/records?delimiter=${"x".repeat(65)}`;
-  await expect(call(target.http, "tenant", line)).rejects.toThrow("delimiter");
+  expect(await call(target.http, "tenant", line).catch(String)).toMatch(/: 4\d\d .*delimiter/);
 });
 
 test("isolation: health names the user that holds a pool", async () => {

@@ -38,7 +38,7 @@ export interface ClientSocket {
    * charged. Otherwise it records the response.
    */
   admitResponse(bytes: number): boolean;
-  close(reason: string): void;
+  readonly close: (reason: string) => void;
 }
 
 interface Entry extends ClientSocket {

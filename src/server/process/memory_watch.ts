@@ -14,7 +14,7 @@ export class MemoryWatch {
   #lowest = 0;
 
   /** `onShort` is called each time that RSS is above 60% of `limit` and has grown by 5% of it. */
-  constructor(limit: number, onShort: () => void, rss = process.memoryUsage.rss) {
+  constructor(limit: number, onShort: () => void, rss = () => process.memoryUsage.rss()) {
     this.#limit = limit;
     this.#onShort = onShort;
     this.#rss = rss;
