@@ -57,6 +57,8 @@ export async function exportTopic(
       }
     } finally {
       bar.stop();
+      if (consumer.incomplete.length > 0)
+        printMessage(`the export is incomplete for ${consumer.incomplete.join(", ")}`);
       await sink.close();
     }
     printMessage(`exported ${count(records)} records from ${topic} · ${rate(records, startedMs)}`);

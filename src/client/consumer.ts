@@ -155,6 +155,8 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
   #failure: Error | null = null;
   /** The error of the first partition that was given up. */
   #skipped: unknown = null;
+  /** The partitions, as `topic/partition`, that `untilEnd` could not read to their end. */
+  readonly incomplete: string[] = [];
   #timer: Timer | null = null;
   #closed = false;
 
@@ -296,7 +298,8 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
     const byTime = new Map(timed.map((query, index) => [keyOf(query), found[index]?.offset ?? -1]));
     states.forEach(({ topic, partition, from }, index) => {
       const [start, end] = [starts[index]?.offset, ends[index]?.offset];
-      if (start === undefined || end === undefined) return;
+      if (start === undefined || end === undefined)
+        return void this.incomplete.push(keyOf({ topic, partition }));
       const key = keyOf({ topic, partition });
       const timeOffset = byTime.get(key) ?? -1;
       this.#partitions.set(key, {
@@ -580,6 +583,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
     if (!this.#options.untilEnd) throw error;
     this.#skipped ??= error;
     for (const state of states) state.end = state.position;
+    this.incomplete.push(...states.map(keyOf));
     this.#wake();
   }
 

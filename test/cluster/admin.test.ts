@@ -228,6 +228,7 @@ test("cluster: a consumer that stops at the end reads the available partitions, 
     };
     await expect(readAll()).rejects.toThrow();
     const available = partitions.filter(({ leader }) => leader !== lost);
+    expect(consumer.incomplete).toHaveLength(partitions.length - available.length);
     expect(read.sort()).toEqual(available.map((each) => each.partition));
   }
   await reader.close();
