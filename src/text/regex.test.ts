@@ -127,3 +127,14 @@ test("regex: a text without the pattern's literal prefix costs almost nothing", 
 test("regex: splitting cannot multiply the size of a pattern", () => {
   expect(errorOf("(a|b)".repeat(1000))).toContain("too complex");
 });
+
+test("regex: a list of tables costs little more per topic than its name's length", () => {
+  const pattern = tables
+    .slice(0, 100)
+    .map((table) => `(^cdc[.][a-z]+[.]${table})`)
+    .join("|");
+  const names = Array.from({ length: 10_000 }, (_, i) => `cdc.eu.warehouse_table_${i}`);
+  const { result, costs } = run(pattern, names);
+  expect(result).toEqual(new Set(names.slice(0, 100)));
+  expect(costs.reduce((a, b) => a + b)).toBeLessThan(4_000_000);
+});

@@ -72,6 +72,8 @@ export interface Regex {
   readonly prefix: string;
   /** Whether the whole text matches. */
   matches(text: string): boolean;
+  /** The work of all matches so far. */
+  readonly cost: number;
 }
 
 /** Returns the compiled pattern, the reason why it is invalid, or null if it is too large. */
@@ -96,7 +98,24 @@ function* compile(pattern: string): Generator<number, Regex | string | null> {
   yield (instructions + 500 * tables) * compileCost;
   if (instructions > instructionsMax) return null;
   const prefix = String(set.prog.prefix()[1]);
-  return { instructions, prefix, matches: (text) => set.match(text).length > 0 };
+  const { dfa } = set;
+  const regex = {
+    instructions,
+    prefix,
+    cost: 0,
+    matches(text: string): boolean {
+      const isMatch = set.match(text).length > 0;
+      regex.cost += text.length * (dfa.failed ? instructions : 1);
+      return isMatch;
+    },
+  };
+  // The engine caches the transitions of a DFA. Only a new one runs the program on a character.
+  const makeState = dfa.makeState.bind(dfa);
+  dfa.makeState = (...args) => {
+    regex.cost += instructions;
+    return makeState(...args);
+  };
+  return regex;
 }
 
 /** Compiles a pattern in one piece, for a worker thread. Returns the reason if that fails. */
@@ -183,11 +202,12 @@ export function* filterByRegex(
       continue;
     }
     for (const text of texts) {
-      const isCandidate = text.startsWith(regex.prefix);
-      const cost = isCandidate ? regex.instructions * text.length : 0;
-      if (cost > matchCostMax) return tooComplex;
-      if (isCandidate && regex.matches(text)) matches.add(text);
-      yield prefixCost + cost;
+      const costBefore = regex.cost;
+      if (text.startsWith(regex.prefix)) {
+        if (regex.instructions * text.length > matchCostMax) return tooComplex;
+        if (regex.matches(text)) matches.add(text);
+      }
+      yield prefixCost + regex.cost - costBefore;
     }
   }
   return matches;

@@ -75,7 +75,7 @@ test("consumer groups: a regex follows created and deleted topics, over several 
       .assignment?.topicPartitions.map(({ topicId }) => topicId)
       .sort();
   };
-  heartbeat(node, "a", { subscribedTopicNames: [], subscribedTopicRegex: "[tT]+\\d{0,20}" });
+  heartbeat(node, "a", { subscribedTopicNames: [], subscribedTopicRegex: "t\\d{0,20}|a{800}b" });
   node.tick(10);
   expect(heartbeat(node, "a").assignment).toBeNull();
   expect(settle()).toEqual([idOf(node, "t")]);

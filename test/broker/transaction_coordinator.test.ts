@@ -403,7 +403,7 @@ test("ListTransactions: an expensive pattern is matched over several ticks, for 
   for (const letter of "abc") new TestProducer(cluster, 2, letter.repeat(1000)).add(0);
   const list = (transactionalIdPattern: string) =>
     begin(cluster.node(1), "ListTransactions", 2, { transactionalIdPattern });
-  const responses = Array.from({ length: 17 }, () => list("[ac]{100}.*")).map((response) =>
+  const responses = Array.from({ length: 5 }, () => list("[ac]{999}.*")).map((response) =>
     response(),
   );
   expect(responses.pop()?.errorCode).toBe(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);

@@ -136,6 +136,8 @@ export class Broker implements Environment, PartitionListener {
         return this.#tick(input.now, input.wall, input.intervalMs);
       case "closed":
         this.availability.onConnectionClosed(input.connection);
+        this.groups.background.onConnectionClosed(input.connection);
+        this.transactions.background.onConnectionClosed(input.connection);
         return this.fetches.onConnectionClosed(input.connection);
       case "controller-state":
         return this.availability.onControllerChange(input.state);

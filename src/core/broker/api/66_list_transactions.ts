@@ -9,6 +9,7 @@ import type {
   ListTransactionsResponse,
 } from "../../../../proto/kafka/66_list_transactions.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
+import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { filterByRegex } from "../../../text/regex.ts";
 import { type Job, transactionStates } from "../../coordinator/transactions.ts";
@@ -53,7 +54,12 @@ function handle(
       const listings = results.flat();
       if (!transactionalIdPattern) return reply(code, listings);
       const job = filterByPattern(listings, transactionalIdPattern, reply);
-      if (!broker.transactions.background.tryRun(null, job))
+      if (
+        !broker.transactions.background.tryRun(
+          { client: ownerOf(call), connection: call.connection },
+          job,
+        )
+      )
         reply(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, []);
     },
   );

@@ -10,6 +10,7 @@ import type {
   ConsumerGroupHeartbeatResponse as Response,
 } from "../../../../proto/kafka/68_consumer_group_heartbeat.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
+import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { filterByRegex } from "../../../text/regex.ts";
 import { assignorNames, Epoch, heartbeatError } from "../../coordinator/coordinator.ts";
@@ -30,7 +31,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
   }
   if (!request.subscribedTopicRegex) return execute(broker, call);
   const job = validateRegex(broker, call, request.subscribedTopicRegex);
-  if (!broker.groups.background.tryRun(null, job))
+  if (!broker.groups.background.tryRun({ client: ownerOf(call), connection: call.connection }, job))
     broker.reply(call, heartbeatError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, null));
 }
 

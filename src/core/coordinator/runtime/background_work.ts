@@ -6,8 +6,15 @@ export type Job<T = void> = Generator<number, T, void>;
 
 /** A few milliseconds. */
 const workPerTick = 100_000;
-/** Each such job holds its request. */
-const requestJobsMax = 16;
+/** Jobs of requests that are waiting, in all and for one client. Each holds its request. */
+const requestJobsMax = 32;
+const requestJobsPerClientMax = 4;
+
+/** The sender of a request. `client` is its principal, or its address without a login. */
+interface Requester {
+  readonly client: string;
+  readonly connection: number;
+}
 
 /** Runs a job for one tick's worth of work. Returns its result, or else the cost so far. */
 export function runSlice<T>(job: Job<T>): IteratorResult<number, T> {
@@ -22,7 +29,10 @@ export function runSlice<T>(job: Job<T>): IteratorResult<number, T> {
 
 export class BackgroundWork<Owner> {
   /** In the order of their next turn. */
-  readonly #jobs = new Map<Job, Owner>();
+  readonly #jobs = new Map<Job, Owner | null>();
+  readonly #requesters = new Map<Job, Requester>();
+  /** The work that requests may still do on arrival until the next tick. */
+  #immediateBudget = workPerTick;
   /** Negative after a step that overran a tick. The following ticks make up for it. */
   #budget = 0;
 
@@ -31,14 +41,31 @@ export class BackgroundWork<Owner> {
   }
 
   /**
-   * Runs a request's job at once, and continues it in the background if it is long. Returns false,
-   * and abandons it, if too many jobs are waiting.
+   * Runs a request's job at once if this tick has work to spare, and continues it in the background.
+   * Returns false if too many jobs are waiting.
    */
-  tryRun(owner: Owner, job: Job): boolean {
-    if (runSlice(job).done) return true;
-    if (this.#jobs.size >= requestJobsMax) return false;
-    this.start(owner, job);
+  tryRun(requester: Requester, job: Job): boolean {
+    const own = [...this.#requesters.values()].filter(({ client }) => client === requester.client);
+    if (own.length >= requestJobsPerClientMax) return false;
+    while (this.#immediateBudget > 0) {
+      const step = job.next();
+      if (step.done) return true;
+      this.#immediateBudget -= step.value;
+    }
+    if (this.#requesters.size >= requestJobsMax) return false;
+    this.#requesters.set(job, requester);
+    this.#jobs.set(job, null);
     return true;
+  }
+
+  onConnectionClosed(closed: number): void {
+    for (const [job, { connection }] of this.#requesters)
+      if (connection === closed) this.#finish(job);
+  }
+
+  #finish(job: Job): void {
+    this.#jobs.delete(job);
+    this.#requesters.delete(job);
   }
 
   cancel(owner: Owner): void {
@@ -47,12 +74,13 @@ export class BackgroundWork<Owner> {
 
   tick(): void {
     this.#budget = Math.min(this.#budget, 0) + workPerTick;
+    this.#immediateBudget = Math.min(this.#immediateBudget, 0) + workPerTick;
     for (const [job, owner] of this.#jobs) {
       if (this.#budget <= 0) return;
       // A step may cancel its own job.
       while (this.#budget > 0 && this.#jobs.has(job)) {
         const step = job.next();
-        if (step.done) this.#jobs.delete(job);
+        if (step.done) this.#finish(job);
         else this.#budget -= step.value;
       }
       if (this.#jobs.delete(job)) this.#jobs.set(job, owner);

@@ -30,8 +30,8 @@ export function shardOf(key: string, partitions: number): number {
 }
 
 export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends ShardEvent> {
-  /** A job belongs to the shard in a slot, or to none. */
-  readonly background = new BackgroundWork<Slot | null>();
+  /** A job belongs to the shard in a slot, or to a request. */
+  readonly background = new BackgroundWork<Slot>();
   readonly #host: CoordinatorHost;
   readonly #spec: CoordinatorSpec<S, R>;
   /** Indexed by partition. */
