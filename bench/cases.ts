@@ -2,6 +2,7 @@
 
 import { benchAcls, benchQuota } from "./cases/access.ts";
 import { benchCapacity } from "./cases/capacity.ts";
+import { benchChangelog } from "./cases/changelog.ts";
 import { benchCompaction } from "./cases/compaction.ts";
 import { benchCompression } from "./cases/compression.ts";
 import { benchConsensus } from "./cases/consensus.ts";
@@ -133,6 +134,11 @@ export const cases: Readonly<Record<string, Case>> = {
     description: "cleaner MB per CPU-second, and produce p99 meanwhile",
     run: benchCompaction,
     vs: brokers,
+  },
+  changelog: {
+    description: "bytes written for a compacted table under transactional updates",
+    run: benchChangelog,
+    vs: ["kafka"],
   },
   repair: {
     description: "consumer throughput while a node repairs single-record batches, against before",

@@ -13,7 +13,7 @@ import {
 import { Network } from "../../../src/client/network.ts";
 import { check } from "../../../src/client/responses.ts";
 import { apis } from "../../../src/wire/apis.ts";
-import { buildBatch } from "../../../src/wire/records.ts";
+import { buildBatch, type NewRecord } from "../../../src/wire/records.ts";
 
 const timeoutMs = 60_000;
 
@@ -60,12 +60,29 @@ export class TransactionalProducer {
   }
 
   /** Writes `count` copies of `value` to every partition. Call it once per topic and transaction. */
-  async write(name: string, value: Uint8Array, count: number): Promise<void> {
+  write(name: string, value: Uint8Array, count: number): Promise<void> {
     const record = { key: null, value, timestamp: Date.now() };
-    const records = buildBatch(
-      Array.from({ length: count }, () => record),
-      { ...this.#identity, baseSequence: 0, attributes: Attribute.transactional },
-    );
+    const batch = this.#batchOf(Array.from({ length: count }, () => record));
+    return this.#send(name, () => batch);
+  }
+
+  /** Like `write`, with at least one record for each partition. */
+  writeRecords(
+    name: string,
+    recordsOf: (partition: number) => readonly NewRecord[],
+  ): Promise<void> {
+    return this.#send(name, (partition) => this.#batchOf(recordsOf(partition)));
+  }
+
+  #batchOf(records: readonly NewRecord[]): Uint8Array {
+    return buildBatch(records, {
+      ...this.#identity,
+      baseSequence: 0,
+      attributes: Attribute.transactional,
+    });
+  }
+
+  async #send(name: string, batchOf: (partition: number) => Uint8Array): Promise<void> {
     const written = new Set<number>();
     await this.#network.withRetries(async () => {
       const pending = (await this.#network.topic(name)).partitions.filter(
@@ -75,7 +92,7 @@ export class TransactionalProducer {
         async ([leader, led]) => {
           const partitions = led.map(({ partition }) => ({
             index: partitionIndex(partition),
-            records,
+            records: batchOf(partition),
           }));
           const connection = await this.#network.node(leader);
           const { topics } = await connection.request(apis.Produce, 12, {

@@ -11,6 +11,8 @@ export interface ClusterOptions {
   readonly node?: Readonly<Record<string, string | number | boolean>>;
   /** Further settings of one node. */
   readonly settingsOf?: (id: number) => ClusterOptions["node"];
+  /** The data directory of one node. Default: a temporary one. */
+  readonly dataDirOf?: (id: number) => string;
   /** Puts each node in its own rack: "r1", "r2" and so on. */
   readonly hasRacks?: boolean;
   /**
@@ -55,7 +57,8 @@ export class Cluster {
   add(id: number): Promise<Server> {
     const port = this.#peerPorts.get(id) ?? freePort();
     this.#peerPorts.set(id, port);
-    return this.#launch(id, port);
+    const dataDir = this.#options.dataDirOf?.(id);
+    return this.#launch(id, port, dataDir === undefined ? {} : { dataDir });
   }
 
   /** Restarts stopped nodes on their data at new addresses, without reconfiguring their peers. */
