@@ -68,10 +68,11 @@ export const prefix = struct({
   version: struct(chunkId),
   end: int64,
   chunks: array(chunk),
-  tombstones: array({ end: int64, ageMs: int64 }),
+  tombstones: array({ end: int64, ageMs: int64, start: int64.tag(0) }),
   cleanedAt: int64,
   isRemote: bool,
   dirtyStart: int64,
+  cleanedTo: int64.tag(0),
 });
 
 /** src/contracts/log/remote_log.ts documents the fields. */

@@ -458,3 +458,6 @@ export function fitsInString(text: string): boolean {
     text.length * 3 <= stringBytesMax || new TextEncoder().encode(text).length <= stringBytesMax
   );
 }
+
+/** How long deleted records may stay in files. Each interval can rewrite the segments that hold some. */
+export const erasureIntervalMs = { min: 10_000, default: 7 * 86_400_000 } as const;

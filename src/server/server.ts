@@ -438,10 +438,21 @@ class Node {
     this.#diskSpaceAt = Infinity;
     const space = await diskSpaceOf(this.#config.server.data_dir);
     this.#diskSpaceAt = now + diskSpaceIntervalMs;
-    if (!this.#stopping) this.#host.input({ kind: "disk-space", ...space });
+    if (this.#stopping) return;
+    this.#host.input({ kind: "disk-space", ...space });
+    this.#reserveSpaceForLog(this.#host.node.broker.partitions.disk.isWritable);
+  }
+
+  /** The margin lets the log take another segment before compaction has returned its space. */
+  #reserveSpaceForLog(isWritable: boolean): void {
+    const { totalBytes } = this.#host.node.broker.partitions.disk;
+    const margin = Math.min(this.#config.storage.segment_max_size, totalBytes / 20);
+    const neededBytes = this.#directory.log.stats()["space_required"] ?? 0;
+    this.#chunks.reservedBytes = isWritable ? neededBytes + margin : 0;
   }
 
   async #logDiskState(isWritable: boolean): Promise<void> {
+    this.#reserveSpaceForLog(isWritable);
     const dataDir = resolve(this.#config.server.data_dir);
     const neededBytes = this.#directory.log.stats()["space_required"] ?? 0;
     const { freeBytes } = await diskSpaceOf(dataDir);

@@ -117,6 +117,8 @@ export function openDirectory(config: Config, libraryPath: string): Directory {
     flushIntervalMs: storage.cache.flush_interval_ms,
     retentionCheckMs: Number(config.kafka.log_retention_check_interval_ms),
     mergeBytesPerSecond: storage.merge_rate,
+    erasureIntervalMs: storage.erasure_interval_ms,
+    readerThreads: storage.reader_threads,
     scrubBytesPerSecond: storage.scrub_rate,
     scrubIntervalMs: storage.scrub_interval_ms,
   });
@@ -206,6 +208,7 @@ export function settingsOf(config: Config, version: string, opened: Opened): Set
     segmentBytes: config.storage.segment_max_size,
     scrubBytesPerSecond: config.storage.scrub_rate,
     scrubIntervalMs: config.storage.scrub_interval_ms,
+    erasureIntervalMs: config.storage.erasure_interval_ms,
     durability: config.replication.durability,
     replicationFactor: config.replication.replication_factor,
     writeQuorum: config.replication.write_quorum,

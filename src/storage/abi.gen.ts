@@ -2,7 +2,7 @@
 // change that file instead.
 
 /** The `pyralog_abi_hash()` of a compatible library. */
-export const abiHash = 0x4e568dac;
+export const abiHash = 0x9bb23175;
 
 export const Status = {
   ok: 0,
@@ -51,7 +51,7 @@ export const layouts = {
     initial_file_bytes: 80,
     spare_segments_max: 84,
     merge_bytes_per_s: 88,
-    pad: 92,
+    erasure_interval_s: 92,
     size: 96,
   },
   OpenResult: {
@@ -247,9 +247,9 @@ export const symbols = {
     args: ["u32", "u32", "buffer", "buffer_length", "buffer"],
     returns: "i32",
   },
-  // pyralog_stream_configure(store, stream, retention_ms, retention_bytes)
+  // pyralog_stream_configure(store, stream, retention_ms, retention_bytes, erasure_interval_s)
   pyralog_stream_configure: {
-    args: ["u32", "u32", "f64", "f64"],
+    args: ["u32", "u32", "f64", "f64", "u32"],
     returns: "i32",
   },
   // pyralog_stream_delete(store, stream)

@@ -45,6 +45,10 @@ export interface DirectoryOptions {
   readonly scrubIntervalMs: number;
   /** 0 disables segment merges. */
   readonly mergeBytesPerSecond: number;
+  /** Deleted batches leave the files at multiples of this time. Without it, they may stay. */
+  readonly erasureIntervalMs?: number;
+  /** Threads for reads from disk. */
+  readonly readerThreads?: number;
 }
 
 export type BootKind = "first" | "clean" | "process-crash" | "power-cut" | "failed-sync";
@@ -84,7 +88,6 @@ const metaSegmentBytes = 16 * 1024 * 1024;
 const initialFileBytes = creditRequiredMax + 2 * 1024 * 1024;
 const metaRingBytes = 16 * 1024 * 1024;
 const streamsMax = 1 << 20;
-const readers = 2;
 const prezeroMibPerSecond = 256;
 const flagMmap = 1;
 const flagDirect = 2;
@@ -153,7 +156,7 @@ function optionsStruct(options: DirectoryOptions): Uint8Array {
   view.setUint32(at.spare_segments_max, u32(options.spareSegmentsMax), true);
   view.setUint32(at.streams_max, streamsMax, true);
   view.setUint32(at.index_interval, u32(options.indexInterval), true);
-  view.setUint32(at.readers, readers, true);
+  view.setUint32(at.readers, u32(options.readerThreads ?? 2), true);
   view.setUint32(at.read_slots, readSlots, true);
   view.setUint32(at.read_slot_bytes, readSlotBytes, true);
   const flags = (options.enableMmap ? flagMmap : 0) | (options.direct ? flagDirect : 0);
@@ -163,6 +166,11 @@ function optionsStruct(options: DirectoryOptions): Uint8Array {
   view.setUint32(at.retention_check_ms, u32(options.retentionCheckMs), true);
   view.setUint32(at.scrub_bytes_per_s, u32(options.scrubBytesPerSecond), true);
   view.setUint32(at.merge_bytes_per_s, u32(options.mergeBytesPerSecond), true);
+  view.setUint32(
+    at.erasure_interval_s,
+    u32(Math.floor((options.erasureIntervalMs ?? 0) / 1000)),
+    true,
+  );
   view.setFloat64(at.scrub_interval_ms, safeInteger(options.scrubIntervalMs), true);
   return bytes;
 }

@@ -270,13 +270,20 @@ export class Store {
     return this.#view.getFloat64(layouts.StreamEntry.bytes, true);
   }
 
-  configureStream(stream: number, retentionMs: number, retentionBytes: number): void {
+  /** `erasureMs` is 0 for the directory's interval. */
+  configureStream(
+    stream: number,
+    retentionMs: number,
+    retentionBytes: number,
+    erasureMs = 0,
+  ): void {
     this.#check(
       this.#library.pyralog_stream_configure(
         this.handle,
         u32(stream),
         safeInteger(retentionMs),
         safeInteger(retentionBytes),
+        u32(Math.floor(erasureMs / 1000)),
       ),
       "failed to configure the stream",
     );

@@ -50,9 +50,10 @@ const prefix = {
   version: { epoch: 4, sequence: 2 ** 40 },
   end: 9,
   chunks: [{ epoch: 3, sequence: 7, end: 9, bytes: 2 ** 33, maxTimestamp: -1 }],
-  tombstones: [{ end: 5, ageMs: 2 ** 35 }],
+  tombstones: [{ start: 1, end: 5, ageMs: 2 ** 35 }],
   isRemote: true,
   dirtyStart: 3,
+  cleanedTo: 2,
   cleanedAt: 2 ** 41,
 };
 

@@ -5,7 +5,7 @@ import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import { elementAt } from "../../src/base/arrays.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { offset, type Slot } from "../../src/base/ids.ts";
+import type { Slot } from "../../src/base/ids.ts";
 import { batchesOf } from "../../src/wire/batch.ts";
 import {
   type BatchOptions,
@@ -13,14 +13,16 @@ import {
   readBatch,
   type StoredRecord,
 } from "../../src/wire/records.ts";
-import { ScriptedCluster, type ScriptedNode, type ScriptedOptions } from "../sim/scripted.ts";
+import { ScriptedCluster, ScriptedNode, type ScriptedOptions, startNode } from "../sim/scripted.ts";
 import {
   baseOffsets,
+  batchOf,
   createTopic,
   fetchPartition,
   fetchRequest,
   listOffset,
   produceBatch,
+  trimDue,
 } from "./data_requests.ts";
 import { commit, committedOffset, shardSlot, startCoordinator } from "./group_requests.ts";
 
@@ -62,6 +64,10 @@ class Table {
 
   get prefix() {
     return this.cluster.image.prefixOf(slot);
+  }
+
+  get stats() {
+    return this.leader.node.broker.partitions.cleaner.stats;
   }
 
   get logStart(): number {
@@ -206,17 +212,254 @@ describe("compaction: scheduling", () => {
   });
 });
 
+/** A table whose chunks hold one batch, and whose passes take a tick for each read. */
+function steppedTable(configs: Record<string, string> = {}, nodes = 1): Table {
+  const table = new Table({ "delete.retention.ms": "0", ...configs }, nodes, {
+    kafka: { "log.cleaner.io.buffer.size": "1", "log.cleaner.io.max.bytes.per.second": "200000" },
+    createNode(...args) {
+      const node = new ScriptedNode(...args);
+      node.node.broker.partitions.cleaner.limits.chunkBytes = 10_000;
+      return node;
+    },
+  });
+  for (const key of tableKeys) table.write(`${key}=${mediumValue} kept-${key}=${mediumValue}`);
+  settle(table);
+  return table;
+}
+
+const tableKeys = [..."abcdefghijkl"];
+const mediumValue = "v".repeat(10_000);
+
+function settle(table: Table): void {
+  const { partitions } = table.leader.node.broker;
+  const isDone = (): boolean =>
+    table.prefix.end === partitions.highWatermarkOf(slot) && table.prefix.dirtyStart < 0;
+  for (let ticks = 0; !isDone(); ticks += 1) {
+    expect(ticks).toBeLessThan(500);
+    table.wait(100);
+  }
+  table.wait(2000);
+}
+
+function keysOf(log: string): string[] {
+  return log
+    .split(" ")
+    .map((pair) => pair.replace(/^\d+:/, ""))
+    .sort();
+}
+
+/** Ticks until the prefix has been committed again. */
+function awaitStep(table: Table): void {
+  const { version } = table.prefix;
+  for (let ticks = 0; table.prefix.version === version; ticks += 1) {
+    expect(ticks).toBeLessThan(500);
+    table.cluster.tick(20, 20);
+  }
+}
+
+describe("compaction: steps", () => {
+  const allKeys = tableKeys.flatMap((key) => [key, `kept-${key}`]).sort();
+
+  test("a pass keeps the chunks that lose no record, and drops one that loses all", () => {
+    const table = steppedTable();
+    const before = table.prefix.chunks;
+    table.write("c=2 f=2 kept-f=2");
+    settle(table);
+    const replaced = before.flatMap((chunk, i) =>
+      table.prefix.chunks.some(({ sequence }) => sequence === chunk.sequence) ? [] : [tableKeys[i]],
+    );
+    expect(replaced).toEqual(["c", "f"]);
+    expect(table.prefix.chunks).toHaveLength(before.length);
+    expect(keysOf(table.read())).toEqual(allKeys);
+  });
+
+  test("an expired tombstone costs only its own chunk, and does not compact the tail", () => {
+    const table = steppedTable({ "delete.retention.ms": "20000" });
+    table.write("a x=1");
+    settle(table);
+    table.configure("min.cleanable.dirty.ratio", "0.5");
+    table.write("b=2");
+    const before = { ...table.stats };
+    table.wait(20_000);
+    expect(table.read()).toEndWith("23:kept-l 25:x 26:b");
+    expect(table.stats.passes).toBe(before.passes + 1);
+    expect(table.stats.readBytes - before.readBytes).toBeLessThan(1000);
+  });
+
+  test("a pass that changes every chunk needs space for one step, on every replica", () => {
+    const table = steppedTable({}, 3);
+    const sizes = () =>
+      [...table.cluster.nodes.values()].map((node) => Buffer.concat(filesOf(node)).length);
+    const [size = 0] = sizes();
+    let peak = 0;
+    table.write(tableKeys.map((key) => `${key}=2`).join(" "));
+    for (const { passes } = table.stats; table.stats.passes === passes; table.cluster.tick(20, 20))
+      peak = Math.max(peak, ...sizes());
+    expect(peak - size).toBeWithin(1, 45_000);
+  });
+
+  test("a pass that is interrupted after any step continues there, and brings no key back", () => {
+    for (let steps = 1; steps <= 2; steps += 1) {
+      const table = steppedTable();
+      table.write(
+        `a ${tableKeys
+          .slice(1)
+          .map((key) => `${key}=2`)
+          .join(" ")}`,
+      );
+      for (let step = 0; step < steps; step += 1) awaitStep(table);
+      const { cleanedTo, dirtyStart } = table.prefix;
+      expect([dirtyStart, cleanedTo > 0]).toEqual([24, true]);
+      table.write("kept-a z=1");
+      table.leader.powerCut();
+      while (table.prefix.dirtyStart >= 0) awaitStep(table);
+      // Each remaining chunk is read to its first change, and then rewritten.
+      expect(table.stats.readBytes).toBeLessThan(21_000 * (24 - cleanedTo) + 2000);
+      settle(table);
+      expect(keysOf(table.read())).toEqual([...allKeys.filter((key) => !key.endsWith("a")), "z"]);
+    }
+  });
+
+  test('at durability "os", the prefix of every step is a complete table', () => {
+    const table = new Table({ "pyralog.durability": "os" }, 1, {
+      kafka: { "log.cleaner.io.buffer.size": "1", "log.cleaner.io.max.bytes.per.second": "200000" },
+    });
+    table.leader.node.broker.partitions.cleaner.limits.chunkBytes = 10_000;
+    table.write("x=1");
+    for (const key of tableKeys) table.write(`${key}=${mediumValue}`);
+    table.write("x=2");
+    awaitStep(table);
+    expect([table.prefix.end < 13, table.read()]).toEqual([true, expect.stringMatching(/^0:x /)]);
+    settle(table);
+    expect(keysOf(table.read())).toEqual([...tableKeys, "x"]);
+  });
+
+  test("a pass waits for disk space without starting over", () => {
+    const table = new Table();
+    const { chunks } = table.leader.machine.drive;
+    chunks.isFull = true;
+    table.write("a=1 a=2");
+    table.wait(30_000);
+    chunks.isFull = false;
+    table.wait();
+    expect([table.read(), table.stats.failedPasses]).toEqual(["1:a", 0]);
+  });
+
+  test("small passes leave few chunks, and copy each byte a few times", () => {
+    const table = new Table();
+    const value = "v".repeat(200_000);
+    for (let key = 0; key < 40; key += 1) {
+      table.write(`${key}=${value}`);
+      table.wait(300);
+    }
+    expect(table.prefix.chunks.length).toBeLessThanOrEqual(4);
+    expect(table.stats.writtenBytes).toBeLessThan(7 * 40 * value.length);
+  });
+
+  test("a long pass delays neither the retention nor the compaction of another topic", () => {
+    const kafka = { "log.cleaner.io.max.bytes.per.second": "300000" };
+    const table = new Table({ "cleanup.policy": "compact,delete" }, 1, { kafka });
+    const configs = { "cleanup.policy": "compact", "segment.ms": "1" };
+    createTopic(
+      table.leader,
+      "big",
+      1,
+      Object.entries(configs).map(([name, value]) => ({ name, value })),
+    );
+    for (let key = 0; key < 20; key += 1) {
+      const records = [
+        { key: Buffer.from(`${key}`), value: Buffer.from(largeValue), timestamp: 1 },
+      ];
+      produceBatch(table.leader, buildBatch(records), { name: "big" });
+    }
+    table.wait(1000);
+    table.write("a=1 a=2");
+    table.wait(8000);
+    expect(table.read()).toBe("1:a");
+    table.configure("retention.ms", "1");
+    table.wait();
+    expect(table.logStart).toBe(2);
+    expect(table.leader.node.broker.partitions.cleaner.isCleaning(1 as Slot)).toBe(true);
+  });
+
+  test.each([0, 1, 2])(
+    "log.cleaner.threads=%d limits the passes with a large key map",
+    (threads) => {
+      const node = startNode({
+        ...fastCleaner,
+        "log.cleaner.threads": `${threads}`,
+        "log.cleaner.dedupe.buffer.size": "600",
+        "log.cleaner.io.max.bytes.per.second": "1",
+      });
+      const { cleaner } = node.node.broker.partitions;
+      cleaner.limits.chunkBytes = -1;
+      const configs = { "cleanup.policy": "compact", "segment.ms": "1" };
+      createTopic(
+        node,
+        "t",
+        3,
+        Object.entries(configs).map(([name, value]) => ({ name, value })),
+      );
+      for (const index of [0, 1, 2]) produceBatch(node, batchOf(["1", "2"]), { index });
+      node.cluster.tick(500, 100);
+      expect([0, 1, 2].filter((each) => cleaner.isCleaning(each as Slot))).toHaveLength(threads);
+    },
+  );
+
+  test("a backlog is compacted after its topic is converted, although it starts with a small record", () => {
+    const table = new Table({
+      "cleanup.policy": "delete",
+      "segment.ms": never,
+      "segment.bytes": "1048576",
+    });
+    table.write(Array(1000).fill("a=1").join(" "));
+    for (let i = 0; i < 4; i += 1) table.write(`a=${largeValue}`);
+    table.configure("cleanup.policy", "compact");
+    table.wait();
+    expect(table.read()).toBe("1003:a");
+  });
+
+  test("records that retention deletes from a chunk leave its file within max.compaction.lag.ms", () => {
+    const table = new Table({
+      "cleanup.policy": "compact,delete",
+      "max.compaction.lag.ms": "20000",
+    });
+    table.write("a=secret", 1);
+    table.write("b=1");
+    table.configure("retention.ms", "-1");
+    table.wait();
+    table.configure("retention.ms", "3600000");
+    const isStored = () => Buffer.concat(filesOf(table.leader)).includes("secret");
+    table.wait(200);
+    expect([table.read(), isStored()]).toEqual(["1:b", true]);
+    table.wait(20_500);
+    expect([table.read(), isStored()]).toEqual(["1:b", false]);
+  });
+});
+
 describe("compaction: clients", () => {
-  test("a fetch in a gap gets the next batch, or an empty one at the end of the log", () => {
+  test("a fetch in a gap gets the next batch, and the last record stays until another follows", () => {
     const table = new Table({ "delete.retention.ms": "0" });
     for (const entries of ["a=1", "a=2 b=1", "b"]) table.write(entries);
     table.wait();
     const fetchAll = () =>
       [0, 1, 2, 3].map((from) => baseOffsets(fetchPartition(table.leader, from)?.records));
-    expect([table.read(), table.logStart]).toEqual(["1:a", 0]);
-    expect(fetchAll()).toEqual([[1], [1], [3], [3]]);
+    expect([table.read(), table.logStart]).toEqual(["1:a 3:b", 0]);
+    expect(fetchAll()).toEqual([[1, 3], [1, 3], [3], [3]]);
+    const { passes } = table.stats;
+    table.wait();
+    expect(table.stats.passes).toBe(passes);
+    table.configure("segment.ms", never);
     table.write("c=1");
+    table.wait();
     expect(fetchAll()).toEqual([[1], [1], [4], [4]]);
+  });
+
+  test("a tombstone before the last record expires on an idle partition", () => {
+    const table = new Table({ "delete.retention.ms": "0" });
+    table.write("a=1 b=1 a b");
+    table.wait();
+    expect(table.read()).toBe("3:b");
   });
 
   test("ListOffsets finds only surviving records, in chunks and in the tail", () => {
@@ -272,12 +515,50 @@ describe("compaction: retention", () => {
       expect(table.read()).toBe("0:a 2:b");
       table.configure("cleanup.policy", policy);
       // The store's retention scan does not know about the chunks.
-      table.leader.post({ kind: "trim-due", slot, offset: offset(3) });
+      table.leader.post(trimDue(slot, 3));
       table.wait();
       expect([table.read(), table.logStart]).toEqual(["2:b", 1]);
       table.wait(5000);
       expect([table.logStart, filesOf(table.leader)]).toEqual([3, []]);
     });
+
+  test.each([
+    ["compact,delete", "tail", 2],
+    ["compact,delete", "chunk", 2],
+    ["delete", "tail", 20],
+  ] as const)("the log start offset advances in steps (%s, in the %s)", (policy, place, steps) => {
+    const table = new Table({
+      "cleanup.policy": policy,
+      "segment.ms": place === "chunk" ? "1" : never,
+    });
+    const startedAt = 1000 * Math.ceil(table.cluster.wall / 1000);
+    for (let second = 0; second < 100; second += 1)
+      table.write(`${second}=1`, startedAt + 1000 * second);
+    table.wait();
+    table.configure("min.cleanable.dirty.ratio", "1");
+    table.configure("segment.ms", "20000");
+    table.configure("retention.ms", "20000");
+    const starts = new Set([0]);
+    table.wait(startedAt + 20_500 - table.cluster.wall);
+    for (let second = 1; second <= 40; second += 1) {
+      table.wait(1000);
+      table.leader.post(trimDue(slot, second + 1, 100, startedAt + 1000 * table.logStart));
+      table.leader.runUntilIdle();
+      starts.add(table.logStart);
+    }
+    expect(starts.size - 1).toBe(steps);
+  });
+
+  test("a step of retention.bytes is a tenth of it", () => {
+    const table = new Table({ "cleanup.policy": "delete", "retention.bytes": "1000" });
+    for (const key of "abc") table.write(`${key}=1`);
+    const starts = [99, 100].map((bytes) => {
+      table.leader.post(trimDue(slot, 1, bytes, table.cluster.wall));
+      table.wait();
+      return table.logStart;
+    });
+    expect(starts).toEqual([0, 1]);
+  });
 
   test("retention.bytes deletes whole chunks, and keeps at least that much", () => {
     const table = new Table({
@@ -315,7 +596,7 @@ describe("compaction: retention", () => {
     const table = new Table({ "cleanup.policy": "compact,delete" }, 1, { kafka });
     for (const key of "abccc") table.write(`${key}=${largeValue}`);
     table.wait(1000);
-    table.leader.post({ kind: "trim-due", slot, offset: offset(1) });
+    table.leader.post(trimDue(slot, 1));
     table.wait(2500);
     expect(table.leader.node.broker.partitions.cleaner.stats.failedPasses).toBe(0);
     expect(table.read()).toBe("1:b 4:c");
@@ -350,9 +631,9 @@ describe("compaction: faults", () => {
       ).machine;
       table.cluster.kill(id);
       table.cluster.fence(id);
-      table.write("a");
+      table.write("a b=2");
       table.wait(3000);
-      expect([table.read(), table.read(table.cluster.restart(id))]).toEqual(["1:b", "1:b"]);
+      expect([table.read(), table.read(table.cluster.restart(id))]).toEqual(["3:b", "3:b"]);
     });
 
   test("a replica with stale metadata stops serving a key before its tombstone expires", () => {
@@ -360,9 +641,9 @@ describe("compaction: faults", () => {
     table.write("a=1 b=1");
     table.wait();
     const stale = table.freezeFollowerMetadata();
-    table.write("a");
+    table.write("a b=2");
     table.wait(3000);
-    expect(table.read()).toBe("1:b");
+    expect(table.read()).toBe("3:b");
     expect(table.awaitFetchError(stale)).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
   });
 

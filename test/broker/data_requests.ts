@@ -3,7 +3,8 @@
 import type { FetchRequest, FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import type { ListOffsetsResponse } from "../../proto/kafka/02_list_offsets.ts";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
-import { noTopicId } from "../../src/base/ids.ts";
+import { noTopicId, type Slot, offset as toOffset } from "../../src/base/ids.ts";
+import type { Input } from "../../src/contracts/host/node_contract.ts";
 import { batchBaseOffset, batchBytes } from "../../src/wire/batch.ts";
 import { type BatchOptions, buildBatch, type NewRecord } from "../../src/wire/records.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
@@ -135,6 +136,11 @@ export function baseOffsets(records: Uint8Array | null | undefined): number[] {
   for (let at = 0; at < records.byteLength; at += batchBytes(view, at))
     found.push(batchBaseOffset(view, at));
   return found;
+}
+
+/** The store's report that the records below `offset` have expired, by default long ago. */
+export function trimDue(slot: Slot, offset: number, bytes = 100, oldestTimestamp = 0): Input {
+  return { kind: "trim-due", slot, offset: toOffset(offset), expired: { bytes, oldestTimestamp } };
 }
 
 /** ListOffsets of one partition of "t". */

@@ -5,11 +5,10 @@ import type { DeleteRecordsResponse } from "../../proto/kafka/21_delete_records.
 import type { InitProducerIdResponse } from "../../proto/kafka/22_init_producer_id.ts";
 import type { OffsetForLeaderEpochResponse } from "../../proto/kafka/23_offset_for_leader_epoch.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { offset } from "../../src/base/ids.ts";
 import { retryIntervalMs, proposalWaitMs } from "../../src/base/limits.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
 import { roundTrip, versionsOf, create, withTopics, produce } from "./admin_requests.ts";
-import { batchOf, produceRequest } from "./data_requests.ts";
+import { batchOf, produceRequest, trimDue } from "./data_requests.ts";
 
 describe("producer ids, epochs and deleted records", () => {
   function init(
@@ -168,7 +167,7 @@ describe("producer ids, epochs and deleted records", () => {
     node.propose = (request) => void seals.push(request);
     node.tick(1);
     Reflect.deleteProperty(node, "propose");
-    node.node.step({ kind: "trim-due", slot, offset: offset(3) }, node);
+    node.node.step(trimDue(slot, 3), node);
     node.runUntilIdle();
     expect(trims).toEqual([3]);
     const result = { code: ErrorCode.REQUEST_TIMED_OUT, message: null };

@@ -5,7 +5,6 @@ import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import { elementAt } from "../../src/base/arrays.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { offset } from "../../src/base/ids.ts";
 import { quotaChangeOf } from "../../src/contracts/access/quotas.ts";
 import { snapshotOf } from "../../src/core/metadata/fixture.ts";
 import {
@@ -16,6 +15,7 @@ import {
   listOffset,
   produceBatch,
   produceRequest,
+  trimDue,
 } from "./data_requests.ts";
 import { deleteTopic } from "./coordinator_faults.ts";
 import { commit, committedOffset, findCoordinator } from "./group_requests.ts";
@@ -53,7 +53,7 @@ describe("tiered storage: uploads and retention", () => {
   test("during an outage nothing expires, and health shows the backlog", () => {
     const log = new Tiered().create({ "retention.ms": "100" });
     log.cluster.bucket.isDown = true;
-    log.write(3).leader.post({ kind: "trim-due", slot, offset: offset(3) });
+    log.write(3).leader.post(trimDue(slot, 3));
     expect(log.wait().read()).toEqual([0, 1, 2]);
     expect(log.health).toMatchObject({
       error: "the request timed out",

@@ -5,7 +5,7 @@ import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import type { DeleteRecordsResponse } from "../../proto/kafka/21_delete_records.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { type CopysetStrategy, copysetStrategies } from "../../src/contracts/log/copyset.ts";
-import { nodeId, noTopicId, offset, partitionIndex, type Slot } from "../../src/base/ids.ts";
+import { nodeId, noTopicId, partitionIndex, type Slot } from "../../src/base/ids.ts";
 import { lookupWaitMsMax } from "../../src/base/limits.ts";
 import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";
 import {
@@ -17,6 +17,7 @@ import {
   listOffset,
   produceBatch,
   produceRequest,
+  trimDue,
 } from "./data_requests.ts";
 
 function leaderOf(cluster: ScriptedCluster, name = "t", index = 0): ScriptedNode {
@@ -492,7 +493,7 @@ describe("replication", () => {
       const member = cluster.node(
         table.members.find((node) => node !== leader.settings.nodeId) ?? 0,
       );
-      member.post({ kind: "trim-due", slot, offset: offset(5) });
+      member.post(trimDue(slot, 5));
       cluster.tick(100);
       expect(fetchPartition(leader, 4)?.errorCode).toBe(ErrorCode.OFFSET_OUT_OF_RANGE);
       expect(fetchPartition(leader, 5)).toMatchObject({ errorCode: 0, logStartOffset: 5 });

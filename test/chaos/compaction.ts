@@ -41,7 +41,7 @@ export async function runCompactionScenario(options: Options): Promise<string> {
     "kafka.log_retention_check_interval_ms": 1000,
     "kafka.log_cleaner_backoff_ms": 200,
     // The map holds about half of a partition's keys, so passes also end early.
-    "kafka.log_cleaner_dedupe_buffer_size": Math.ceil((15 * options.keys) / partitions),
+    "kafka.log_cleaner_dedupe_buffer_size": Math.ceil((17 * options.keys) / partitions),
   };
   const cluster = await Cluster.start(nodeCount, { node });
   try {
@@ -201,9 +201,16 @@ class Scenario {
       const { compaction } = await this.#client.admin.storage(topic);
       if (compaction.some(({ dirtyBytes }) => dirtyBytes > 0)) return false;
       let count = 0;
-      for await (const { records } of this.#client.consumer([{ topic }], { untilEnd: true })) {
-        count += records.length;
-        if (count > liveCount || records.some(({ value }) => value === null)) return false;
+      for await (const { partition, records } of this.#client.consumer([{ topic }], {
+        untilEnd: true,
+      })) {
+        // The last record of a partition stays, even if it is a tombstone.
+        const kept = records.filter(
+          ({ value, offset }) =>
+            value !== null || offset + 1 < elementAt(this.#model, partition).end,
+        );
+        count += kept.length;
+        if (count > liveCount || kept.some(({ value }) => value === null)) return false;
       }
       return true;
     };

@@ -89,7 +89,7 @@ export function drawParameters(
     autoRebalanceDelayMs: number("autoRebalanceDelayMs", 300, 600_000, 600_000),
     snapshotAfterBytes: number("snapshotAfterBytes", 1500, 6000, 1 << 20),
     blockShift: number("blockShift", 1, 3, 5),
-    chunkBytes: number("chunkBytes", 600, 1 << 20),
+    chunkBytes: number("chunkBytes", 300, 600, 1 << 20),
     chunkPageBytes: number("chunkPageBytes", 500, 1 << 20),
     keyMapBytes: number("keyMapBytes", 400, 1 << 20),
     /** 1: the cluster has a bucket, and this share of the topics is tiered. */

@@ -266,11 +266,13 @@ fn stream_configure(
     stream: u32,
     retention_ms: f64,
     retention_bytes: f64,
+    erasure_interval_s: u32,
 ) callconv(.c) Status {
     const target = store_of(store) orelse return .stale;
     const ms = to_limit(retention_ms) orelse return .invalid;
     const bytes = to_limit(retention_bytes) orelse return .invalid;
-    return target.stream_configure(stream, ms, bytes);
+    const status = target.stream_set_erasure(stream, erasure_interval_s);
+    return if (status == .ok) target.stream_configure(stream, ms, bytes) else status;
 }
 
 fn stream_delete(store: u32, stream: u32) callconv(.c) Status {
@@ -629,7 +631,7 @@ pub const functions = .{
     .{ "stream_list", .{ "store", "from", "names", "names_length", "out" }, &stream_list },
     .{
         "stream_configure",
-        .{ "store", "stream", "retention_ms", "retention_bytes" },
+        .{ "store", "stream", "retention_ms", "retention_bytes", "erasure_interval_s" },
         &stream_configure,
     },
     .{ "stream_delete", .{ "store", "stream" }, &stream_delete },

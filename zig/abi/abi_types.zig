@@ -26,7 +26,8 @@ pub const OpenOptions = extern struct {
     spare_segments_max: u32 = 8,
     /// 0 disables segment merges.
     merge_bytes_per_s: u32 = 0,
-    pad: u32 = 0,
+    /// Dead batches leave the files at multiples of this time. 0 disables erasure.
+    erasure_interval_s: u32 = 0,
 };
 
 pub const OpenResult = extern struct {
@@ -126,6 +127,7 @@ pub const CompletionKind = enum(u32) {
     read = 1,
     lookup = 2,
     headers = 3,
+    /// `bytes` have expired, up to 4 GiB, and `position` is the oldest timestamp among them.
     trim_due = 4,
     snapshot = 5,
     corruption = 6,

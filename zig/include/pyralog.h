@@ -9,7 +9,7 @@
 #include <stdint.h>
 
 /* The pyralog_abi_hash() of a compatible library. */
-#define PYRALOG_ABI_HASH 0x4e568dacu
+#define PYRALOG_ABI_HASH 0x9bb23175u
 
 typedef int32_t pyralog_status;
 
@@ -58,7 +58,7 @@ struct pyralog_open_options {
   uint32_t initial_file_bytes;
   uint32_t spare_segments_max;
   uint32_t merge_bytes_per_s;
-  uint32_t pad;
+  uint32_t erasure_interval_s;
 };
 
 static_assert(offsetof(struct pyralog_open_options, log_segment_bytes) == 0, "offset");
@@ -79,7 +79,7 @@ static_assert(offsetof(struct pyralog_open_options, scrub_interval_ms) == 72, "o
 static_assert(offsetof(struct pyralog_open_options, initial_file_bytes) == 80, "offset");
 static_assert(offsetof(struct pyralog_open_options, spare_segments_max) == 84, "offset");
 static_assert(offsetof(struct pyralog_open_options, merge_bytes_per_s) == 88, "offset");
-static_assert(offsetof(struct pyralog_open_options, pad) == 92, "offset");
+static_assert(offsetof(struct pyralog_open_options, erasure_interval_s) == 92, "offset");
 static_assert(sizeof(struct pyralog_open_options) == 96, "size");
 
 struct pyralog_open_result {
@@ -384,7 +384,8 @@ pyralog_status pyralog_stream_configure(
     uint32_t store,
     uint32_t stream,
     double retention_ms,
-    double retention_bytes);
+    double retention_bytes,
+    uint32_t erasure_interval_s);
 pyralog_status pyralog_stream_delete(
     uint32_t store,
     uint32_t stream);

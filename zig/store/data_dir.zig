@@ -454,6 +454,7 @@ pub fn DataDirType(comptime IO: type) type {
                 .scrub_interval_ns = @as(u64, @trunc(options.scrub_interval_ms)) * std.time.ns_per_ms,
                 // The metadata log is one stream, so its segments die in order.
                 .merge_bytes_per_s = if (is_log) options.merge_bytes_per_s else 0,
+                .erasure_interval_s = if (is_log) options.erasure_interval_s else 0,
                 .threads = dir.threads,
                 .wall_ms = dir.wall_ms,
                 .failed = .{ .context = dir, .call = record_failure },

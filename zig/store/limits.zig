@@ -12,8 +12,9 @@ pub const unsynced_bytes_max: u64 = 64 << 20;
 /// How far recovery searches for a valid header after a bad one: past the largest frame, and past
 /// every header that may have been written without a sync.
 pub const tail_window_bytes: u32 = @max(unsynced_bytes_max, payload_bytes_max) + 2 * group_bytes_max;
-/// Segments that one store can hold at a time: 16 TiB of segments of 256 MiB.
-pub const segments_max: u32 = 1 << 16;
+/// Segments that one store can hold at a time: 256 TiB of segments of 256 MiB. The table takes
+/// memory only for the segments that exist.
+pub const segments_max: u32 = 1 << 20;
 /// Entries in one segment index. Determines how many bits of a link address an entry.
 pub const index_entries_max: u32 = 1 << 20;
 /// Segments without an index file. Recovery scans the frame headers of each.
@@ -70,6 +71,8 @@ pub const scrub_yield_ns_max: u64 = std.time.ns_per_s;
 pub const scrub_initial_delay_ns: u64 = 10 * std.time.ns_per_min;
 /// Minimum interval between passes of the usage scan.
 pub const usage_scan_interval_ns: u64 = std.time.ns_per_s;
+/// Interval between the checks of erasure deadlines.
+pub const erasure_check_ns: u64 = 2 * std.time.ns_per_s;
 /// How long merges skip a segment that one of them could not copy.
 pub const merge_blocked_ns: u64 = 5 * std.time.ns_per_min;
 /// Size of the reserve file, which is deleted when the disk is full.

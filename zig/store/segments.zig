@@ -10,6 +10,10 @@ const memory = @import("../os/memory.zig");
 
 pub const table_none: u32 = std.math.maxInt(u32);
 
+/// A deadline that is not set, and one that the next erasure pass sets.
+pub const never_ms: i64 = std.math.maxInt(i64);
+pub const unscheduled_ms: i64 = never_ms - 1;
+
 pub const State = enum(u8) {
     /// No file has this id.
     absent,
@@ -50,6 +54,8 @@ pub const Usage = struct {
     scattered: u32 = 0,
     /// It may contain truncated batches or batches of a deleted stream.
     has_obsolete: bool = false,
+    /// The earliest erasure deadline of its dead batches, if they had died now.
+    erase_at_ms: i64 = never_ms,
 };
 
 pub const Segment = struct {
@@ -95,6 +101,10 @@ pub const Segment = struct {
     clean_through: u64 = 0,
     /// Merges skip the segment until this time.
     merge_retry_ns: u64 = 0,
+    /// When its dead batches must be erased, in Unix ms (background/erasure.zig).
+    erase_at_ms: i64 = never_ms,
+    /// The same for the bytes that an earlier use of its file may have left.
+    stale_at_ms: i64 = never_ms,
 
     const none: Segment = .{
         .state = .absent,

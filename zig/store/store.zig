@@ -2,7 +2,8 @@
 //! and the lifecycle. The work is done in these folders:
 //! - write/ stages frames in a ring buffer, then writes and syncs them in commit groups.
 //! - read/ serves reads from the ring or from files, using index/.
-//! - background/ prepares, seals, recycles, merges and scrubs segments, and applies retention.
+//! - background/ prepares, seals, recycles, merges, erases and scrubs segments, and applies
+//!   retention.
 //! - recovery/ restores the state at startup.
 //!
 //! Synchronization:
@@ -57,6 +58,9 @@ pub const Options = struct {
     scrub_interval_ns: u64 = 0,
     /// 0 disables merging and the usage scan.
     merge_bytes_per_s: u64 = 0,
+    /// Dead batches leave the files at multiples of this time, unless their stream has its own.
+    /// 0 disables erasure.
+    erasure_interval_s: u32 = 0,
     segments_max: u32 = limits.segments_max,
     index_entries_max: u32 = limits.index_entries_max,
     /// Called once, on the maintenance thread, when the store fails.
@@ -115,6 +119,7 @@ pub fn StoreType(comptime IO: type) type {
         pub const Recycle = @import("background/recycle.zig").RecycleType(Store);
         pub const Retention = @import("background/retention.zig").RetentionType(Store);
         pub const Merge = @import("background/merge.zig").MergeType(Store);
+        pub const Erasure = @import("background/erasure.zig").ErasureType(Store);
         pub const UsageScan = @import("background/usage.zig").UsageScanType(Store);
         pub const Scrub = @import("background/scrub.zig").ScrubType(Store);
         pub const Prezero = @import("write/prezero.zig").PrezeroType(Store);
@@ -168,6 +173,7 @@ pub fn StoreType(comptime IO: type) type {
         scrub: Scrub,
         merge: Merge,
         usage_scan: UsageScan,
+        erasure: Erasure,
         prezero: Prezero,
         reserve_file: *Reserve,
         /// Counts trims, truncations and deletions. The recycler rescans when it changes.
@@ -297,6 +303,7 @@ pub fn StoreType(comptime IO: type) type {
             store.scrub = .{};
             store.merge = .{};
             store.usage_scan = .{};
+            store.erasure = .{};
             store.prezero = .{};
             store.changes = .init(0);
             store.change_position = 0;
@@ -335,6 +342,9 @@ pub fn StoreType(comptime IO: type) type {
             try store.retention.init(options.streams_max);
             errdefer store.retention.deinit();
 
+            try store.erasure.init(options.streams_max);
+            errdefer store.erasure.deinit();
+
             try store.prezero.init();
             errdefer store.prezero.deinit();
 
@@ -360,6 +370,7 @@ pub fn StoreType(comptime IO: type) type {
             memory.release(abi.Completion, store.completions);
             if (store.writer.aligner) |*aligner| aligner.deinit();
             store.prezero.deinit();
+            store.erasure.deinit();
             store.retention.deinit();
             store.maintenance.deinit();
             store.reader.deinit();
@@ -613,6 +624,19 @@ pub fn StoreType(comptime IO: type) type {
             const stream = store.streams.get(id) orelse return .stale;
             stream.retention_ms = retention_ms;
             stream.retention_bytes = retention_bytes;
+            return .ok;
+        }
+
+        /// 0 selects the store's interval.
+        pub fn stream_set_erasure(store: *Store, id: u32, interval_s: u32) Status {
+            store.lock.lock();
+            defer store.lock.unlock();
+
+            if (!store.open) return .closed;
+            if (store.streams.get(id) == null) return .stale;
+            // The stream may already have dead batches, which now have an earlier deadline.
+            if (store.erasure.intervals[id] != interval_s) _ = store.changes.fetchAdd(1, .release);
+            store.erasure.intervals[id] = interval_s;
             return .ok;
         }
 

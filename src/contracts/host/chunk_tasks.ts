@@ -52,9 +52,11 @@ export type ChunkTask =
     }
   /** Removes the chunk and any partial import of it. Succeeds if there is neither. */
   | { readonly kind: "delete"; readonly chunk: ChunkName }
-  | CleanerTask;
+  /** Fails unless `bytes` more fit on the disk beside the space that the log needs. */
+  | { readonly kind: "check-space"; readonly bytes: number }
+  | (CleanerTask & { readonly pass: number });
 
-/** One pass, one task at a time: begin-pass, map*, (filter*, finish-chunk)*, end-pass. */
+/** Each pass has a number, and runs one task at a time between begin-pass and end-pass. */
 export type CleanerTask =
   | {
       readonly kind: "begin-pass";
@@ -71,7 +73,9 @@ export type CleanerTask =
     }
   /** Maps each key to its highest offset. A batch is mapped completely or not at all. */
   | { readonly kind: "map"; readonly batches: Uint8Array }
-  /** Appends the surviving records to the chunk being written. Batches arrive in offset order. */
+  /** Checks whether `filter` would remove a record. */
+  | { readonly kind: "scan"; readonly batches: Uint8Array }
+  /** Appends the surviving records to the chunk being written, in offset order. */
   | { readonly kind: "filter"; readonly batches: Uint8Array }
   /** Makes the chunk being written, which may have no batches, durable under this name. */
   | { readonly kind: "finish-chunk"; readonly chunk: ChunkName; readonly producers: Uint8Array }
@@ -90,15 +94,19 @@ export type ChunkResult =
   | ChunkError
   | { readonly kind: "list"; readonly chunks: readonly ChunkName[] }
   | { readonly kind: "read"; readonly bytes: Uint8Array }
-  | { readonly kind: "verify" | "import" | "delete" | "begin-pass" | "end-pass" }
+  | { readonly kind: "verify" | "import" | "delete" | "check-space" | "begin-pass" | "end-pass" }
   /** Fewer bytes than were passed mean that the map is full. A pass's first batch always fits. */
-  | { readonly kind: "map"; readonly mappedBytes: number }
+  | {
+      readonly kind: "map";
+      readonly mappedBytes: number;
+      /** The range of the tombstones and control batches that the pass has mapped so far. */
+      readonly tombstones: { readonly start: number; readonly end: number };
+    }
+  | { readonly kind: "scan"; readonly isChanged: boolean; readonly unreadable: readonly number[] }
   | {
       readonly kind: "filter";
       /** Size of the batches that this task appended. */
       readonly retainedBytes: number;
-      /** Highest offset of a tombstone or control batch among them, or -1. */
-      readonly lastTombstone: number;
       /** Base offsets of undecodable batches. They are retained, as are all later tombstones. */
       readonly unreadable: readonly number[];
     }

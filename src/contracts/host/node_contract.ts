@@ -256,7 +256,13 @@ export type PartitionInput =
   /** The store has found corruption in the partition. */
   | { readonly kind: "corrupt"; readonly slot: Slot }
   /** Everything below `offset` has passed its retention limit. */
-  | { readonly kind: "trim-due"; readonly slot: Slot; readonly offset: Offset }
+  | {
+      readonly kind: "trim-due";
+      readonly slot: Slot;
+      readonly offset: Offset;
+      /** The local batches below `offset`: their size, and their lowest timestamp in Unix ms. */
+      readonly expired: { readonly bytes: number; readonly oldestTimestamp: number };
+    }
   /** A message from another node, in send order. The bytes are valid only during the step. */
   | { readonly kind: "peer"; readonly from: NodeId; readonly message: Uint8Array }
   | { readonly kind: "chunk-task-done"; readonly request: number; readonly result: ChunkResult }
@@ -290,8 +296,8 @@ export interface DiskEffects {
   ): void;
   /** Deletes everything below `offset`. */
   trim(slot: Slot, offset: Offset): void;
-  /** Sets the partition's retention limits; -1 means unlimited. */
-  setRetention(slot: Slot, retentionMs: number, retentionBytes: number): void;
+  /** Sets the partition's retention limits; -1 means unlimited. `erasureMs` is its erasure interval. */
+  setRetention(slot: Slot, retentionMs: number, retentionBytes: number, erasureMs: number): void;
   /** Deletes the local replica. */
   remove(slot: Slot): void;
   /**

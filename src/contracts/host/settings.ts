@@ -31,6 +31,7 @@ export interface Settings {
   /** The pace of chunk scrubbing, which is off without a rate. */
   readonly scrubBytesPerSecond?: number;
   readonly scrubIntervalMs?: number;
+  readonly erasureIntervalMs?: number;
   /** Durability of topics that do not set their own. */
   readonly durability: "fsync" | "os";
   readonly replicationFactor: number;

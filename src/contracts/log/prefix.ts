@@ -21,6 +21,8 @@ export interface Chunk extends ChunkId {
 
 /** When the prefix was committed, tombstones below `end` had been in it for at least `ageMs`. */
 export interface TombstoneAge {
+  /** The offset of the first of them that no earlier entry covers, or 0 if that is unknown. */
+  readonly start: number;
   readonly end: number;
   readonly ageMs: number;
 }
@@ -34,15 +36,20 @@ export interface Prefix {
   readonly chunks: readonly Chunk[];
   /** In offset order, and so oldest first. */
   readonly tombstones: readonly TombstoneAge[];
-  /** When the last pass finished, in Unix ms; 0 before the first. */
+  /** When a pass last extended it, in Unix ms; 0 before the first. */
   readonly cleanedAt: number;
   /**
    * The batches are only in the bucket; see remote_log.ts. The single chunk then holds nothing but the
    * producer state, and after a restore there is none.
    */
   readonly isRemote: boolean;
-  /** The first offset that came from the bucket and is not compacted yet, or -1. */
+  /**
+   * The first offset whose key may have older records in the prefix, or -1. It came from the bucket,
+   * or from a pass that is not complete.
+   */
   readonly dirtyStart: number;
+  /** No record below this offset is superseded by one in [dirtyStart, end). */
+  readonly cleanedTo: number;
 }
 
 export const emptyPrefix: Prefix = {
@@ -53,6 +60,7 @@ export const emptyPrefix: Prefix = {
   cleanedAt: 0,
   isRemote: false,
   dirtyStart: -1,
+  cleanedTo: 0,
 };
 
 /** The prefix of a new cluster whose offsets below `end` are only in the bucket. */

@@ -63,6 +63,7 @@ export {
   importedGuidLevel,
   lagDiagnosisLevel,
   quorumRecoveryLevel,
+  resumablePassLevel,
 } from "./plan/plan_features.ts";
 export { validateUnregister } from "./plan/plan_nodes.ts";
 export {

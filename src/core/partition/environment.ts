@@ -8,10 +8,11 @@ import {
 } from "../../contracts/host/commands.ts";
 import type { Callbacks } from "../../base/callbacks.ts";
 import type { NodeId, Slot } from "../../base/ids.ts";
+import { erasureIntervalMs } from "../../base/limits.ts";
 import type { Effects } from "../../contracts/host/node_contract.ts";
 import type { Budgets } from "../../contracts/host/memory_plan.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
-import { type ClusterImage, quorumRecoveryLevel } from "../metadata/metadata.ts";
+import { type ClusterImage, quorumRecoveryLevel, type Topic } from "../metadata/metadata.ts";
 
 export interface Environment {
   readonly settings: Settings;
@@ -46,6 +47,13 @@ export function logPartition(
 /** Whether the partition's batches must be synced to disk before they are acknowledged. */
 export function isSynced({ image }: Environment, slot: Slot): boolean {
   return image.slotTopic(slot)?.durability !== "os";
+}
+
+/** The topic's deleted records leave the disk at multiples of this time (ADR 83). */
+export function erasureIntervalOf({ settings }: Environment, { configs }: Topic): number {
+  const lagMs = configs.compacts ? configs.maxCompactionLagMs : Infinity;
+  const nodeMs = settings.erasureIntervalMs ?? erasureIntervalMs.default;
+  return Math.max(erasureIntervalMs.min, Math.min(nodeMs, lagMs));
 }
 
 export function isOnline({ image }: Environment, node: NodeId): boolean {

@@ -49,10 +49,11 @@ import { ChunkReplicas } from "./compaction/chunk_replicas.ts";
 import { Cleaner } from "./compaction/cleaner.ts";
 import { PrefixReads } from "./compaction/prefix_reads.ts";
 import { ReadLease } from "./compaction/read_lease.ts";
+import { isSizeStepDue, isTimeStepDue } from "./compaction/retention.ts";
 import { DeposedAppends, type SealWaiter } from "./deposed_appends.ts";
 import { DiskCredit } from "./disk_credit.ts";
 import { DiskWatch } from "./disk_watch.ts";
-import { type Environment, logPartition, trimTargetOf } from "./environment.ts";
+import { type Environment, erasureIntervalOf, logPartition, trimTargetOf } from "./environment.ts";
 import { Features } from "./features.ts";
 import { type FetchWaiters, FollowerFetch } from "./follower_fetch.ts";
 import { nodeOwner } from "../../contracts/host/memory_plan.ts";
@@ -424,16 +425,7 @@ export class Partitions {
         this.#replicator?.onCorruption(input.slot);
         return this.isr.report(input.slot, { node: this.#env.settings.nodeId, from: 0, epoch: 0 });
       case "trim-due":
-        // Records that wait for their upload do not expire.
-        if (
-          this.#env.image.isUploading(input.slot) &&
-          input.offset > this.#env.image.remoteEndOf(input.slot)
-        )
-          return;
-        // The store sees only the tail. The cleaner applies retention to the chunks before it.
-        if (this.reads.prefix.overlaps(input.slot, 0)) return;
-        if (this.#env.image.slotTopic(input.slot)?.deletes) this.trim(input.slot, input.offset);
-        return;
+        return this.#onTrimDue(input);
       case "peer": {
         const message = this.peers.decode(input.from, input.message);
         return message === null ? undefined : this.#receive(input.from, message);
@@ -441,6 +433,21 @@ export class Partitions {
       default:
         return this.features.handle(input);
     }
+  }
+
+  #onTrimDue({ slot, offset: to, expired }: Extract<PartitionInput, { kind: "trim-due" }>): void {
+    const { image, wall } = this.#env;
+    const topic = image.slotTopic(slot);
+    if (topic?.deletes !== true) return;
+    // Records that wait for their upload do not expire.
+    if (image.isUploading(slot) && to > image.remoteEndOf(slot)) return;
+    // The store sees only the tail. The cleaner applies retention to the chunks before it.
+    if (this.reads.prefix.overlaps(slot, 0)) return;
+    const isStep =
+      to >= this.highWatermarkOf(slot) ||
+      isSizeStepDue(topic, expired.bytes) ||
+      isTimeStepDue(topic, wall, expired.oldestTimestamp);
+    if (isStep) this.trim(slot, to);
   }
 
   readonly #receive = (from: NodeId, message: AnyMessage): void => {
@@ -763,6 +770,7 @@ export class Partitions {
       slot,
       retentionMs,
       retentionBytes < 0 ? none : Math.ceil(retentionBytes * share),
+      erasureIntervalOf(this.#env, topic),
     );
   }
 }

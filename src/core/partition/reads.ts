@@ -189,7 +189,12 @@ export class Reads implements PartitionFeature {
         outcomes[i] = empty("ok", requested);
         continue;
       }
-      const part = { ...requested, bytesMax: Math.max(0, Math.min(requested.bytesMax, budget)) };
+      // A read holds its share of the budget until the response, so a small chunk must hold little.
+      const stored = isCompacted ? this.prefix.bytesAt(requested.slot, requested.offset) : Infinity;
+      const part = {
+        ...requested,
+        bytesMax: Math.max(0, Math.min(requested.bytesMax, budget, stored)),
+      };
       const recent = this.recent.read(part.slot, part.offset, part.limit, part.bytesMax);
       if (recent !== null && !isCompacted) {
         outcomes[i] = { status: "ok", records: recent.records, nextOffset: offset(recent.next) };

@@ -16,4 +16,4 @@ export type { Leader } from "./leader.ts";
 export { type PeerMessage, replicationTables } from "./messages.ts";
 export { Replicator } from "./replicator.ts";
 export { replicationLimits } from "./settings.ts";
-export type { Throttle } from "./throttle.ts";
+export { Throttle } from "./throttle.ts";

@@ -4,7 +4,7 @@
 
 import { isWildcard, parseAddress } from "../../base/address.ts";
 import { copysetStrategies, type CopysetStrategy } from "../../contracts/log/copyset.ts";
-import { stagingBytesMin, segmentBytesMin } from "../../base/limits.ts";
+import { erasureIntervalMs, stagingBytesMin, segmentBytesMin } from "../../base/limits.ts";
 import { memoryLimitMin } from "../../contracts/host/memory_plan.ts";
 import { saslMechanisms } from "../../contracts/access/sasl.ts";
 
@@ -396,10 +396,20 @@ export const configKeys = {
       ["buffered", "direct"],
       "Write segments through the page cache or with O_DIRECT, which is less tested.",
     ),
+    reader_threads: integer(
+      2,
+      { min: 1, max: 16 },
+      "Threads that read segments from disk. Raise it if many consumers read old records, especially from network volumes.",
+    ),
+    erasure_interval_ms: integer(
+      erasureIntervalMs.default,
+      { min: erasureIntervalMs.min, max: 31_536_000_000 },
+      "How long deleted, expired and compacted records may stay in this node's files. A compacted topic uses its max.compaction.lag.ms if that is lower.",
+    ),
     merge_rate: integer(
       67_108_864,
       { min: 0, max: 4_294_967_295 },
-      "Bytes per second that segment merges write, unless the disk is full. 0 disables merging.",
+      "Bytes per second that segment merges write, unless the disk is full. 0 disables merging, and with it the erasure of shared segments.",
     ),
     scrub_rate: integer(
       8_388_608,

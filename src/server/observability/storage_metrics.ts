@@ -96,13 +96,17 @@ export function cleanerMetrics({ broker }: MetricSources): Metric[] {
       "Partitions whose last compaction pass failed.",
       () => cleaner.backlog().uncleanablePartitions,
     ),
-    gauge("cleaner_progress_ratio", "Progress of the running pass, or 0.", () => cleaner.progress),
+    gauge(
+      "cleaner_progress_ratio",
+      "Progress of the least advanced pass, or 0.",
+      () => cleaner.progress,
+    ),
     counter("cleaner_passes_total", "Committed compaction passes.", () => stats.passes),
     counter("cleaner_failed_passes_total", "Failed compaction passes.", () => stats.failedPasses),
     counter("cleaner_read_bytes_total", "Bytes read by the cleaner.", () => stats.readBytes),
     counter(
       "cleaner_written_bytes_total",
-      "Bytes that the cleaner kept.",
+      "Bytes that the cleaner wrote.",
       () => stats.writtenBytes,
     ),
     counter(

@@ -23,6 +23,7 @@ const batches = [
   ["zstd", "-k"],
   ["none", "-k-"],
   ["gzip", "-t"],
+  ["none", "k"],
 ] as const;
 const layout = batches.map(([, records]) => records).join("");
 const end = layout.length;
@@ -80,10 +81,7 @@ beforeAll(async () => {
         readBatches((await fetchPartition(connection, topic, partition, from)).bytes).flatMap(
           ({ codec, count }) => (count > 0 ? `${codec}:${count}` : []),
         );
-      return (
-        [...(await read(0)), ...(await read(end - 1))].join() ===
-        "gzip:1,snappy:2,lz4:1,zstd:1,none:1"
-      );
+      return (await read(0)).join() === "gzip:1,snappy:2,lz4:1,zstd:1,none:1,none:1";
     });
   }
   connection.close();
@@ -170,9 +168,9 @@ test(
   timeoutMs,
 );
 
-// kafkajs advances only by records, so a new record has to get it past the gap. This runs last.
+// This adds records, so it runs last.
 test(
-  "compaction: kafkajs reads from every offset, and on past a gap at the end",
+  "compaction: kafkajs reads from every offset, and on into the tail",
   async () => {
     const consumer = kafka.consumer({
       groupId: await createGroup("kafkajs"),

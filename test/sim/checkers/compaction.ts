@@ -3,6 +3,9 @@
 import { copysetAt, replicasAt } from "../../../src/contracts/log/copyset.ts";
 import { ownerOf } from "../../../src/contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../src/base/ids.ts";
+import { ChunkReader } from "../../../src/server/background/chunks/chunk_format.ts";
+import { batchesOf } from "../../../src/wire/batch.ts";
+import { readBatch, type StoredRecord } from "../../../src/wire/records.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Scenario } from "../scenario.ts";
 import type { Checker } from "../simulation.ts";
@@ -14,8 +17,10 @@ export interface Scan {
   readonly start: number;
   readonly end: number;
   readonly offsets: ReadonlySet<number>;
-  /** The end of the prefix afterward. Only a record below it can have replaced another. */
+  /** The end of the prefix afterward. No record from there on may be missing. */
   readonly compactedTo: number;
+  /** Only a record below this offset can have replaced another. */
+  readonly replacingTo: number;
   /** Tombstones from this offset on had been in the prefix for less than delete.retention.ms. */
   readonly unexpiredFrom: number;
   /** The consumer finished within delete.retention.ms. */
@@ -24,10 +29,11 @@ export interface Scan {
 
 /** Compares a scan with the full history, once every batch is acknowledged. Returns the live keys. */
 export function verifyScan(partition: PartitionModel, scan: Scan): number {
-  const { start, end, offsets, compactedTo, unexpiredFrom, isTimely } = scan;
+  const { start, end, offsets, compactedTo, replacingTo, unexpiredFrom, isTimely } = scan;
   const latest = new Map<string, { offset: number; isTombstone: boolean }>();
   const table = new Set<string>();
-  for (let offset = start; offset < Math.max(end, compactedTo); offset += 1) {
+  const historyEnd = Math.max(end, Math.min(replacingTo, partition.highWatermark));
+  for (let offset = start; offset < historyEnd; offset += 1) {
     const value = partition.valueAt(offset);
     if (value === undefined) {
       // A producer gives up on a batch only if DeleteRecords has removed it.
@@ -37,7 +43,10 @@ export function verifyScan(partition: PartitionModel, scan: Scan): number {
     const { key, isTombstone } = keyedRecordOf(value);
     latest.set(key, { offset, isTombstone });
     if (!offsets.has(offset))
-      partition.check(offset < compactedTo, () => `offset ${offset} is missing from the tail`);
+      partition.check(
+        offset < compactedTo || offset >= end,
+        () => `offset ${offset} is missing from the tail`,
+      );
     else if (isTombstone) table.delete(key);
     else table.add(key);
   }
@@ -54,6 +63,36 @@ export function verifyScan(partition: PartitionModel, scan: Scan): number {
     );
   }
   return table.size;
+}
+
+/**
+ * After every step of a pass, complete or not, the prefix describes its chunks truthfully: no key has
+ * two records below `dirtyStart`, and none in the prefix supersedes one below `cleanedTo`.
+ */
+export function verifyPrefix(cluster: Cluster, partition: PartitionModel, slot: Slot): void {
+  const { image } = cluster;
+  const { end, dirtyStart, cleanedTo, isRemote } = image.prefixOf(slot);
+  if (isRemote) return;
+  const cleanEnd = dirtyStart < 0 ? end : dirtyStart;
+  const offsets = new Map<string, number>();
+  for (const chunk of chunksOf(cluster)) {
+    const files = cluster.nodes
+      .map(({ drive }) => drive.chunks)
+      .find((each) => each.has(chunk.name));
+    if (chunk.slot !== slot || files === undefined) continue;
+    const bytes = new ChunkReader(files, chunk.name).batches(image.logStartOf(slot), Infinity);
+    for (const batch of batchesOf(bytes))
+      for (const { key, offset } of readBatch(batch) as StoredRecord[]) {
+        const name = Buffer.from(key ?? []).toString();
+        const previous = offsets.get(name) ?? -1;
+        partition.check(
+          previous < image.logStartOf(slot) || (offset >= cleanEnd && previous >= cleanedTo),
+          () =>
+            `${name} is left at offset ${previous} of the cleaned prefix, before offset ${offset}`,
+        );
+        offsets.set(name, offset);
+      }
+  }
 }
 
 /** Committed chunks always have enough replicas. In the end they have all, and nothing else is left. */

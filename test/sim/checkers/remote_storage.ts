@@ -166,7 +166,8 @@ function* verifyPartition(
   if (!model.topic.isCompacted) return;
   yield* scenario.waitFor(() => {
     const { dirtyStart, tombstones } = scenario.cluster.image.prefixOf(slot);
-    return dirtyStart < 0 && tombstones.length === 0 ? null : "compaction";
+    // The last record of the log stays.
+    return dirtyStart < 0 && tombstones.every((age) => age.end >= end) ? null : "compaction";
   });
   yield* verifyRange(scenario, model, start, end);
 }
@@ -195,6 +196,7 @@ function* verifyRange(scenario: Scenario, model: PartitionModel, start: number, 
       end,
       offsets,
       compactedTo: end,
+      replacingTo: end,
       unexpiredFrom: end,
       isTimely: true,
     });

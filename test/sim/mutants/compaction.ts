@@ -6,6 +6,7 @@ const cleaner = "src/core/partition/compaction/cleaner.ts";
 const replicas = "src/core/partition/compaction/chunk_replicas.ts";
 const plan = "src/core/metadata/plan/plan_prefix.ts";
 const partition = "src/core/partition/partition.ts";
+const offers = "src/core/partition/compaction/chunk_offers.ts";
 const pass = "src/core/partition/compaction/pass.ts";
 
 const oneNode = { nodes: 1, durability: "fsync", faults: "", workloads: "compaction", thinkMs: 30 };
@@ -24,7 +25,7 @@ export const compactionBugs: readonly PlantedBug[] = [
   {
     name: "tombstone-dropped-in-first-pass",
     description: "a pass removes the tombstones that it has just mapped",
-    edits: [[cleaner, "expiredBelow: expired,", "expiredBelow: limit,"]],
+    edits: [[pass, "expiredBelow: expired.at(-1)?.end ?? 0,", "expiredBelow: limit,"]],
     violation: /came back|expired early/,
     overrides: oneNode,
   },
@@ -32,8 +33,15 @@ export const compactionBugs: readonly PlantedBug[] = [
     name: "prefix-passes-full-key-map",
     description: "the prefix includes batches that did not fit in the key map",
     edits: [[pass, "firstUnmapped ?? read.nextOffset", "read.nextOffset"]],
-    violation: /came back|records are left/,
+    violation: /came back|records are left|is left at offset/,
     overrides: { ...oneNode, keyMapBytes: 100 },
+  },
+  {
+    name: "step-completes-pass",
+    description: "the first step of a pass marks the extended prefix as clean",
+    edits: [[pass, "dirtyStart: this.#mappedFrom,", "dirtyStart: -1,"]],
+    violation: /is left at offset/,
+    overrides: { ...oneNode, chunkBytes: 150, faults: "crash", faultIntervalMs: 250 },
   },
   {
     name: "chunk-without-producer-state",
@@ -48,8 +56,8 @@ export const compactionBugs: readonly PlantedBug[] = [
     edits: [
       [
         pass,
-        "const chunks = this.chunks.filter(",
-        "env.effects.disk.trim(slot, this.end); const chunks = this.chunks.filter(",
+        "const acks = yield*",
+        "host.env.effects.disk.trim(this.plan.slot, this.#draft.end); const acks = yield*",
       ],
     ],
     violation: /reported as out of range|liveness/,
@@ -115,7 +123,7 @@ export const compactionBugs: readonly PlantedBug[] = [
     description: "new chunks are not sent to the targets of a reassignment",
     edits: [
       ["src/contracts/log/prefix.ts", "&& targets.every(isStoredOn)", ""],
-      [pass, "replicasOf(epochs, chunk)", "replicasOf({ ...epochs, reassignment: null }, chunk)"],
+      [offers, "replicasOf(epochs, chunk)", "replicasOf({ ...epochs, reassignment: null }, chunk)"],
     ],
     violation: /under-replicated/,
     overrides: {
@@ -162,8 +170,8 @@ export const scriptedCompactionBugs: readonly ScriptedBug[] = [
     edits: [
       [
         cleaner,
-        "expiredBelow(this.#agesOf(prefix), retentionMs)",
-        "expiredBelow(prefix.tombstones, retentionMs - (wall - prefix.cleanedAt))",
+        "expiredOf(this.agesOf(prefix), retentionMs,",
+        "expiredOf(prefix.tombstones, retentionMs - (wall - prefix.cleanedAt),",
       ],
     ],
     test: ["test/broker/compaction.test.ts", "a jump of the wall clock"],
@@ -190,5 +198,23 @@ export const scriptedCompactionBugs: readonly ScriptedBug[] = [
     ],
     test: ["test/broker/compaction.test.ts", "a compacted offset as out of range"],
     violation: /Expected: 56\nReceived: 1\n/,
+  },
+  {
+    name: "resumed-pass-maps-new-keys",
+    description: "a resumed pass maps new keys, and still skips the chunks that it has cleaned",
+    edits: [
+      [cleaner, "|| prefix.cleanedTo > image.logStartOf(slot)", ""],
+      [pass, "cleanedTo: 0, cleanedAt", "cleanedAt"],
+    ],
+    test: ["test/broker/compaction.test.ts", "interrupted after any step"],
+    violation: /error: expect\(received\)/,
+  },
+  {
+    name: "step-relies-on-unsynced-tail",
+    description:
+      'a step drops a record in favor of one that is only in the tail, at durability "os"',
+    edits: [[pass, "isSynced(env, slot) && !env.image.isUploading(slot)", "true"]],
+    test: ["test/broker/compaction.test.ts", "every step is a complete table"],
+    violation: /error: expect\(received\)/,
   },
 ];

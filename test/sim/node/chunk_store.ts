@@ -15,6 +15,8 @@ export class ChunkStore implements ChunkFiles {
   /** All of them survive a crash: a committed file is synced, and startup removes the others. */
   readonly files = new Map<string, Uint8Array>();
   isFull = false;
+  readBytes = 0;
+  writtenBytes = 0;
 
   has(chunk: ChunkName): boolean {
     return this.files.has(chunkFileName(chunk));
@@ -29,11 +31,18 @@ export class ChunkStore implements ChunkFiles {
   }
 
   read(name: string, position: number, size: number): Uint8Array {
-    return this.#open(name).slice(position, position + size);
+    const bytes = this.#open(name).slice(position, position + size);
+    this.readBytes += bytes.byteLength;
+    return bytes;
+  }
+
+  checkSpace(): void {
+    if (this.isFull) throwSystemError("ENOSPC", "chunks");
   }
 
   write(name: string, position: number, bytes: Uint8Array): void {
-    if (this.isFull) throwSystemError("ENOSPC", name);
+    this.checkSpace();
+    this.writtenBytes += bytes.byteLength;
     const file = new Uint8Array(position + bytes.byteLength);
     if (position > 0) file.set(this.#open(name));
     file.set(bytes, position);

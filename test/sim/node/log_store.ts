@@ -62,6 +62,9 @@ export class LogStore extends Store {
   readonly #readBuffers: Uint8Array[] = [];
   /** The base offset of every header that `readHeaders` has returned. */
   readonly headersRead: number[] = [];
+  /** Of batches. */
+  readBytes = 0;
+  writtenBytes = 0;
 
   // Injected faults.
   failsOpens = false;
@@ -136,6 +139,7 @@ export class LogStore extends Store {
       const bytes = new Uint8Array(batch);
       const view = new DataView(bytes.buffer);
       stampBatch(view, 0, base, epoch);
+      this.writtenBytes += bytes.byteLength;
       const index = batches.findLastIndex((each) => each.base <= base) + 1;
       position = this.stage(bytes.byteLength, () => batches.splice(index, 1));
       batches.splice(index, 0, {
@@ -320,6 +324,7 @@ export class LogStore extends Store {
     if (chunks.length === 0) return noBytes;
     const buffer = new Uint8Array(Buffer.concat(chunks));
     this.#readBuffers.push(buffer);
+    this.readBytes += buffer.byteLength;
     return buffer;
   }
 

@@ -3,9 +3,9 @@
 
 import type { Slot } from "../../../src/base/ids.ts";
 import { minCopysetOverlap, nodesetOf } from "../../../src/contracts/log/copyset.ts";
-import { type Scan, verifyScan } from "../checkers/compaction.ts";
+import { type Scan, verifyPrefix, verifyScan } from "../checkers/compaction.ts";
 import { awaitConvergence, duringOutage } from "../checkers/convergence.ts";
-import { type PartitionModel, TopicModel } from "../checkers/topic_model.ts";
+import { keyedRecordOf, type PartitionModel, TopicModel } from "../checkers/topic_model.ts";
 import { Client } from "../client.ts";
 import type { SimNode } from "../node/node.ts";
 import type { Scenario, Task } from "../scenario.ts";
@@ -19,7 +19,7 @@ const deleteRetentionMs = 300;
 interface Table {
   readonly partition: PartitionModel;
   readonly slot: Slot;
-  /** The end of the prefix at each metadata commit, in virtual time. */
+  /** The end of the last complete pass at each change of the prefix, in virtual time. */
   readonly prefixEnds: { readonly at: number; readonly end: number }[];
 }
 
@@ -54,9 +54,18 @@ function* run(scenario: Scenario): Task {
   const anyReplica = (): SimNode => (random.chance(700) ? client.anyNode() : leader());
   const scans: Scan[] = [];
   const table: Table = { partition, slot, prefixEnds: [] };
+  let checked = cluster.image.prefixOf(slot);
   cluster.observers.push({
-    onCommitted: () =>
-      table.prefixEnds.push({ at: cluster.clock.now, end: cluster.image.prefixOf(slot).end }),
+    onCommitted() {
+      const prefix = cluster.image.prefixOf(slot);
+      if (prefix === checked) return;
+      checked = prefix;
+      // A tombstone ages from the end of its pass.
+      const end = prefix.dirtyStart < 0 ? prefix.end : prefix.dirtyStart;
+      table.prefixEnds.push({ at: cluster.clock.now, end });
+      if (prefix.dirtyStart >= 0) scenario.count("partialPasses");
+      verifyPrefix(cluster, partition, slot);
+    },
   });
   while (scenario.isActive) {
     scans.push(yield* scan(scenario, table, anyReplica));
@@ -67,16 +76,23 @@ function* run(scenario: Scenario): Task {
   if (scenario.mayHaveLostData) return;
 
   yield* scenario.waitFor(() => {
-    const { end, tombstones } = cluster.image.prefixOf(slot);
+    const { end, tombstones, dirtyStart } = cluster.image.prefixOf(slot);
     if (isPausedByOutage(scenario, slot)) return duringOutage;
     if (Math.max(end, cluster.image.logStartOf(slot)) < partition.highWatermark)
       return `the log is compacted only up to offset ${end}`;
-    return tombstones.length === 0 ? null : "tombstones do not expire";
+    if (dirtyStart >= 0) return "a pass does not complete";
+    // The last record of the log stays.
+    return tombstones.every((age) => age.end >= partition.highWatermark)
+      ? null
+      : "tombstones do not expire";
   });
   yield* awaitConvergence(scenario);
   const last = yield* scan(scenario, table, leader);
   const keyCount = verifyScan(partition, { ...last, isTimely: true });
-  if (last.offsets.size > keyCount)
+  const lastValue = partition.valueAt(last.end - 1);
+  const endsInTombstone = lastValue !== undefined && keyedRecordOf(lastValue).isTombstone;
+  if (last.start < last.end && !last.offsets.has(last.end - 1)) fail("the last record is missing");
+  if (last.offsets.size > keyCount + Number(endsInTombstone))
     fail(`${last.offsets.size} records are left for ${keyCount} keys`);
   partition.verify(last.start, last.end);
 }
@@ -115,5 +131,17 @@ function* scan(scenario: Scenario, table: Table, pickNode: () => SimNode): Task<
   const horizon = hasJumped ? Infinity : clock.now - deleteRetentionMs;
   const unexpiredFrom = prefixEnds.findLast(({ at }) => at <= horizon)?.end ?? 0;
   const isTimely = startedAt >= horizon;
-  return { start, end, offsets, compactedTo: image.prefixOf(slot).end, unexpiredFrom, isTimely };
+  const compactedTo = image.prefixOf(slot).end;
+  // A pass may rely on the tail only if no power loss can take it.
+  const isSynced = image.slotTopic(slot)?.durability !== "os";
+  const replacingTo = isSynced ? Math.max(compactedTo, storedEnd(scenario, slot)) : compactedTo;
+  return { start, end, offsets, compactedTo, replacingTo, unexpiredFrom, isTimely };
+}
+
+/** No pass has mapped beyond this offset. */
+function storedEnd({ cluster: { nodes, image } }: Scenario, slot: Slot): number {
+  const key = `${image.slotTopic(slot)?.id}/${image.slotPartition(slot)}`;
+  return Math.max(
+    ...nodes.map(({ drive }) => drive.log.streams.get(key)?.batches.at(-1)?.end ?? 0),
+  );
 }

@@ -38,12 +38,24 @@ pub fn AllocationType(comptime Store: type) type {
         /// The number of free segment files to keep for reuse.
         pub fn spares_max(store: *Store) io_layer.Error!u32 {
             const limit = store.options.spare_segments_max;
+            const wanted = @min(store.allocation.spares, limit);
+            if (store.options.which == .meta) return wanted;
+            var count: u32 = 0;
+            var bytes: u64 = 0;
             store.lock.lock();
-            const has_surplus = store.segments.count_in(.free) > store.allocation.spares;
+            for (store.segments.segments[0..store.segments.file_count]) |*segment| {
+                if (segment.state != .free) continue;
+                count += 1;
+                bytes += segment.allocated();
+            }
             store.lock.unlock();
-            // On a nearly full disk, the log could not allocate the space again.
-            if (!has_surplus or !try Store.Maintenance.has_space(store)) return limit;
-            return @min(store.allocation.spares, limit);
+            if (count <= @min(wanted, 1)) return limit;
+            const space = try Store.Maintenance.measure_space(store);
+            if (!space.is_low()) return wanted;
+            if (space.free >= space.needed) return @min(wanted, 1);
+            // On a nearly full disk, the log could not allocate the space again, unless the spares
+            // are what fills it.
+            return if (space.free + bytes >= space.needed + store.options.segment_bytes) @min(1, limit) else limit;
         }
 
         /// Bytes appended in the previous and the current window. Requires the lock.

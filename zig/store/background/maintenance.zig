@@ -1,6 +1,7 @@
 //! A store's maintenance thread. Each step does one bounded unit of work, in priority order:
 //! metadata snapshots, sealing, preparing the next segment, checkpoints, recycling, retention,
-//! merging, prezeroing and scrubbing. An error here is retried later and does not fail the store.
+//! erasure, merging, prezeroing and scrubbing. An error here is retried later and does not fail the
+//! store.
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -139,6 +140,8 @@ pub fn MaintenanceType(comptime Store: type) type {
             if (is_out_of_space) return if (Store.Merge.step(store)) true else error.NoSpace;
             if (try rebuild_index(store)) return true;
             if (try Store.Recycle.shrink(store, try Store.Allocation.spares_max(store))) return true;
+            // A file that cannot be erased must not block the work below. The next pass tries again.
+            if (Store.Erasure.step(store) catch false) return true;
             if (Store.Merge.step(store)) return true;
             if (try store.reserve_file.restore()) return true;
             if (try Store.Prezero.step(store)) return true;
@@ -213,11 +216,12 @@ pub fn MaintenanceType(comptime Store: type) type {
                 store.lock.unlock();
                 return false;
             }
-            var file_id = store.segments.first_in(.free);
+            const free = store.segments.first_in(.free);
+            var file_id = Store.Erasure.find_reusable(store);
             // Only this thread claims free segments, so the result stays valid without the lock.
-            const is_new = file_id == null;
             store.lock.unlock();
-            if (is_new and !try has_space(store)) return report_no_space(store);
+            if (file_id == null and !try has_space(store)) file_id = free orelse return report_no_space(store);
+            const is_new = file_id == null;
             store.lock.lock();
             file_id = file_id orelse store.segments.first_absent();
             const chosen = file_id orelse {
@@ -273,7 +277,9 @@ pub fn MaintenanceType(comptime Store: type) type {
             const segment = store.segments.at(file_id);
             const filled = segment.filled;
             const bytes = segment.bytes;
+            const stale_at_ms = segment.stale_at_ms;
             segment.* = .blank(file_id);
+            segment.stale_at_ms = stale_at_ms;
             segment.state = .preparing;
             segment.generation = open.generation + 1;
             segment.first_position = open.first_position + open.bytes;
@@ -318,15 +324,30 @@ pub fn MaintenanceType(comptime Store: type) type {
         /// Only the partition log observes the free space minimum.
         pub fn has_space(store: *Store) io_layer.Error!bool {
             if (store.options.which == .meta) return true;
+            const space = try measure_space(store);
+            return space.free >= space.needed;
+        }
+
+        pub const Space = struct {
+            free: u64,
+            /// The free space that a new segment requires.
+            needed: u64,
+
+            /// Compaction stops a little above `needed`, and waits for the log to return space.
+            pub fn is_low(space: Space) bool {
+                return space.free < 2 * space.needed;
+            }
+        };
+
+        pub fn measure_space(store: *Store) io_layer.Error!Space {
             var buffer: Store.PathBuffer = undefined;
             const space = try store.io.free_space(store.path_z(&buffer));
-            const minimum = Store.Merge.headroom_bytes(store, space.total);
-            const needed = minimum + store.options.segment_bytes;
+            const needed = Store.Merge.headroom_bytes(store, space.total) + store.options.segment_bytes;
             store.lock.lock();
             defer store.lock.unlock();
 
             store.stats.space_required = @floatFromInt(needed);
-            return space.free >= needed;
+            return .{ .free = space.free, .needed = needed };
         }
     };
 }

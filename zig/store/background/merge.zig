@@ -91,7 +91,7 @@ pub fn MergeType(comptime Store: type) type {
             const merge = &store.merge;
             if (!merge.may_have_work and !store.out_of_space) return false;
             var buffer: [merge_policy.inputs_max]*segments.Segment = undefined;
-            const inputs = choose(store, try usable_bytes(store), &buffer);
+            const inputs = choose(store, try Store.Maintenance.measure_space(store), &buffer);
             merge.may_have_work = inputs.len > 0;
             if (inputs.len == 0) return false;
             merge.copy = .init(store, inputs);
@@ -100,14 +100,13 @@ pub fn MergeType(comptime Store: type) type {
         }
 
         /// Free space, less what the committing checkpoint may need.
-        fn usable_bytes(store: *Store) io_layer.Error!u64 {
-            var buffer: Store.PathBuffer = undefined;
-            const space = try store.io.free_space(store.path_z(&buffer));
+        fn usable_bytes(store: *Store, space: Store.Maintenance.Space) u64 {
             const reserve = if (store.out_of_space) store.reserve_file.size() else 0;
             return (space.free + reserve) -| store.checkpoint.pending_bytes;
         }
 
-        fn choose(store: *Store, free_bytes: u64, buffer: []*segments.Segment) []*segments.Segment {
+        fn choose(store: *Store, space: Store.Maintenance.Space, buffer: []*segments.Segment) []*segments.Segment {
+            const free_bytes = usable_bytes(store, space);
             const now = store.io.now_ns();
             store.lock.lock();
             defer store.lock.unlock();
@@ -116,6 +115,8 @@ pub fn MergeType(comptime Store: type) type {
             const policy: merge_policy.Policy = .{
                 .table = table,
                 .now_ns = now,
+                .wall_ms = store.wall_ms(),
+                .is_space_low = space.is_low(),
                 .durable = store.durable.load(.seq_cst),
                 .free_bytes = free_bytes,
                 .runs_max = @intCast(store.maintenance.order.len),

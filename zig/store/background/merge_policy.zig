@@ -1,10 +1,11 @@
 //! Chooses the inputs of the next merge from the results of the usage scan. In priority order:
 //! 1. Sparse segments, emptiest first. At least half is dead, so a merge copies at most one byte
-//!    per byte freed. On a full disk, a tenth is enough.
-//! 2. A segment that keeps truncations or deleted stream ids in use, when those are running out.
-//! 3. Eight or more small merged segments, none larger than the others together. A byte is then
+//!    per byte freed. When space is low a quarter is enough, and on a full disk a tenth.
+//! 2. A segment with dead batches that have reached their erasure deadline.
+//! 3. A segment that keeps truncations or deleted stream ids in use, when those are running out.
+//! 4. Eight or more small merged segments, none larger than the others together. A byte is then
 //!    copied at most once each time its file doubles.
-//! 4. A fragmented segment, which is rewritten once, in partition order.
+//! 5. A fragmented segment, which is rewritten once, in partition order.
 
 const segments = @import("../segments.zig");
 const Segment = segments.Segment;
@@ -21,17 +22,20 @@ pub const Inputs = struct { first: u32, end: u32 };
 pub const Policy = struct {
     table: *const segments.Table,
     now_ns: u64,
+    wall_ms: i64,
     durable: u64,
     /// Disk space that the output and its index may use.
     free_bytes: u64,
     runs_max: u32,
     segment_bytes: u32,
+    is_space_low: bool,
     is_disk_full: bool,
     are_tables_filling: bool,
 
     /// Returns null if no merge is worthwhile. Requires the store's lock.
     pub fn choose(policy: *const Policy) ?Inputs {
         if (policy.find_sparse()) |inputs| return inputs;
+        if (policy.find_overdue()) |inputs| return inputs;
         if (policy.are_tables_filling) {
             if (policy.find_single(has_obsolete)) |inputs| return inputs;
         }
@@ -106,7 +110,15 @@ pub const Policy = struct {
         const bytes = policy.at(index).allocated();
         if (policy.is_disk_full) return usage.reclaimable >= bytes / 10;
         if (can_wait and usage.expiring > usage.live / 2) return false;
-        return usage.reclaimable >= bytes / 2;
+        return usage.reclaimable >= if (policy.is_space_low) bytes / 4 else bytes / 2;
+    }
+
+    fn find_overdue(policy: *const Policy) ?Inputs {
+        for (0..policy.table.live_count) |index| {
+            const single: Inputs = .{ .first = @intCast(index), .end = @intCast(index + 1) };
+            if (policy.at(index).erase_at_ms <= policy.wall_ms and policy.can_merge(single)) return single;
+        }
+        return null;
     }
 
     fn find_small(policy: *const Policy) ?Inputs {

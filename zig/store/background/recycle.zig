@@ -261,6 +261,8 @@ pub fn RecycleType(comptime Store: type) type {
 
             segment.state = .free;
             segment.used = 0;
+            segment.stale_at_ms = @min(segment.stale_at_ms, segment.erase_at_ms, segments.unscheduled_ms);
+            segment.erase_at_ms = segments.never_ms;
             // A pending checkpoint may still list the segment.
             segment.freed_at = Store.Checkpoint.count_next(store);
             store.stats.segments_recycled += 1;
@@ -274,16 +276,29 @@ pub fn RecycleType(comptime Store: type) type {
             try store.io.sync_dir(store.path_z(&buffer));
         }
 
-        /// Deletes one free segment file if there are more than `keep`. The installed checkpoint
-        /// must not list it, because recovery treats a missing listed file as corruption.
+        /// Deletes one free segment file if there are more than `keep`.
         pub fn shrink(store: *Store, keep: u32) io_layer.Error!bool {
             store.lock.lock();
-            const file_id = find_surplus(store, keep) orelse {
-                store.lock.unlock();
-                return false;
-            };
-            store.segments.segments[file_id].state = .recycling;
+            const file_id = find_surplus(store, keep);
             store.lock.unlock();
+            return delete_free(store, file_id orelse return false);
+        }
+
+        /// Returns false while the installed checkpoint lists the file, because recovery treats a
+        /// missing listed file as corruption.
+        pub fn delete_free(store: *Store, file_id: u32) io_layer.Error!bool {
+            {
+                store.lock.lock();
+                defer store.lock.unlock();
+
+                const segment = &store.segments.segments[file_id];
+                assert(segment.state == .free);
+                if (segment.freed_at >= store.checkpoint.count) {
+                    store.checkpoint.requested = true;
+                    return false;
+                }
+                segment.state = .recycling;
+            }
             var buffer: Store.PathBuffer = undefined;
             try remove(store, store.path_of(&buffer, "{d:0>10}.seg", .{file_id}));
             store.lock.lock();

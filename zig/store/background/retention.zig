@@ -18,6 +18,9 @@ const Account = extern struct {
     deducted_to: i64,
     /// The retention point so far, or -1.
     due: i64,
+    /// The size of the runs below it, and the oldest timestamp among them.
+    due_bytes: u64 = 0,
+    oldest_ms: i64 = std.math.maxInt(i64),
     /// The first offset that must be retained.
     stop: i64,
     /// Bytes still to expire to satisfy `retention.bytes`.
@@ -212,8 +215,10 @@ pub fn RetentionType(comptime Store: type) type {
             if (account.excess > 0) return true;
             const stream = store.streams.get(header.stream) orelse return false;
             if (stream.retention_ms < 0) return false;
-            if (is_expired(scan, stream.retention_ms, header.max_timestamp)) {
+            // The first runs are visited for their timestamps.
+            if (account.due >= 0 and is_expired(scan, stream.retention_ms, header.max_timestamp)) {
                 account.due = @max(account.due, header.end);
+                account.due_bytes += header.bytes;
                 return false;
             }
             return true;
@@ -258,6 +263,8 @@ pub fn RetentionType(comptime Store: type) type {
                 if (run.max_timestamp >= 0) run.max_timestamp else appended_ms(store, id, epoch, end);
             if (is_over_size or is_expired(scan, stream.retention_ms, timestamp)) {
                 account.due = @max(account.due, end);
+                account.due_bytes += bytes;
+                account.oldest_ms = @min(account.oldest_ms, timestamp);
                 return;
             }
             account.stop = @min(account.stop, base);
@@ -285,16 +292,17 @@ pub fn RetentionType(comptime Store: type) type {
         }
 
         fn emit_trim_due(store: *Store, id: u32, due: i64) void {
+            const account = &store.retention.accounts[id];
             store.complete(.{
                 .kind = @backingInt(abi.CompletionKind.trim_due),
                 .status = @backingInt(Status.ok),
                 .request = 0,
                 .slot = abi.slot_none,
                 .stream = id,
-                .bytes = 0,
+                .bytes = std.math.lossyCast(u32, account.due_bytes),
                 .first_offset = @floatFromInt(store.streams.streams[id].log_start),
                 .next_offset = @floatFromInt(due),
-                .position = 0,
+                .position = @floatFromInt(account.oldest_ms),
                 .segment = 0,
                 .batches = 0,
             });

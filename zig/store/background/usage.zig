@@ -80,6 +80,7 @@ pub fn UsageScanType(comptime Store: type) type {
                 return;
             };
             segment.usage = usage;
+            segment.erase_at_ms = @min(segment.erase_at_ms, usage.erase_at_ms);
             // A corrupt range may contain frames that the index does not list.
             const is_intact = store.corruption.count_within(segment.first_position, segment.end_position()) == 0;
             if (is_intact and !usage.has_obsolete) segment.clean_through = tail - 1;
@@ -111,16 +112,17 @@ pub fn UsageScanType(comptime Store: type) type {
         ) Error!void {
             const stream = store.copy_stream(header.stream) orelse {
                 usage.has_obsolete = true;
-                return;
+                return add_dead(store, header.stream, usage);
             };
             // A truncation shortens a run in the active index. In a segment that was indexed there,
             // truncated frames may therefore follow a run that ends exactly at the truncation.
             const reach = header.end + @intFromBool(!segment.is_merged());
             const is_truncated = store.visible_end(header.stream, reach, segment.append_position(0)) < reach;
             if (is_truncated) usage.has_obsolete = true;
+            const is_trimmed = header.first < stream.log_start;
+            if (is_trimmed or is_truncated) add_dead(store, header.stream, usage);
             if (header.end <= stream.log_start) return;
 
-            const is_trimmed = header.first < stream.log_start;
             var live = header.bytes;
             usage.runs += header.entry_count;
             if (is_trimmed or is_truncated) for (0..header.entry_count) |nth| {
@@ -141,6 +143,13 @@ pub fn UsageScanType(comptime Store: type) type {
             } else if (!segment.is_merged() and try is_scattered(entries, header)) {
                 usage.scattered += live;
             }
+        }
+
+        fn add_dead(store: *Store, id: u32, usage: *segments.Usage) void {
+            store.lock.lock();
+            defer store.lock.unlock();
+
+            usage.erase_at_ms = @min(usage.erase_at_ms, Store.Erasure.deadline_of(store, id));
         }
 
         fn is_scattered(entries: *Iterator, header: *const sealed.Header) Error!bool {

@@ -7,6 +7,7 @@ const checkpoint_file = @import("../format/checkpoint.zig");
 const corruption = @import("corruption.zig");
 const frame = @import("../format/frame.zig");
 const io_layer = @import("../../os/io.zig");
+const segments = @import("../segments.zig");
 const segment_file = @import("../format/segment_file.zig");
 
 pub fn InventoryType(comptime Store: type) type {
@@ -82,6 +83,7 @@ pub fn InventoryType(comptime Store: type) type {
                     if (header.file_id != file_id) return;
                     if (header.store != @backingInt(store.options.which)) return;
                     segment.filled = segment.bytes;
+                    segment.stale_at_ms = segments.unscheduled_ms;
                     if (header.state == .free) {
                         segment.state = .free;
                         return;

@@ -105,6 +105,72 @@ const Node = struct {
     }
 };
 
+/// Appends a batch and returns some bytes of it, by which it can be found in the files.
+fn append_marked(node: *Node, stream: *Stream) ![64]u8 {
+    const store = node.model.log();
+    try testing.expect(try node.append(stream, 300));
+    const segment = &store.segments.segments[store.open_file_id];
+    const table = &store.active_index.tables[segment.table];
+    const run = table.runs[table.count - 1];
+    var path: Store.PathBuffer = undefined;
+    const name = node.model.disk.names.find(store.path_of(&path, "{d:0>10}.seg", .{segment.file_id})).?;
+    var mark: [64]u8 = undefined;
+    try testing.expectEqual(mark.len, name.inode.?.read(.current, &mark, run.position + run.length - 100));
+    return mark;
+}
+
+fn is_on_disk(node: *Node, mark: []const u8) bool {
+    var contents: [segment_bytes]u8 = undefined;
+    for (node.model.disk.names.current.items) |name| {
+        const size = (name.inode orelse continue).read(.current, &contents, 0);
+        if (std.mem.find(u8, contents[0..size], mark) != null) return true;
+    }
+    return false;
+}
+
+test "merge: a trimmed batch leaves every file at its deadline, also after a restart" {
+    const Place = enum { active, sealed, spare, reused };
+    for (std.enums.values(Place)) |place| for ([_]bool{ false, true }) |restarts| {
+        var node: Node = undefined;
+        try node.init(1, 1 << 30);
+        defer node.model.deinit();
+
+        errdefer std.debug.print("{any}, restarts: {any}\n", .{ place, restarts });
+        const model = &node.model;
+        node.enable_merges();
+        model.log().options.prezero_bytes_per_s = 0;
+        const is_recycled = place == .spare or place == .reused;
+        for (0..3) |_| try testing.expect(try node.append(node.busy, 9000));
+        const mark = try append_marked(&node, node.slow);
+        if (place != .active) for (0..5) |_| try testing.expect(try node.append(node.busy, 9000));
+        if (is_recycled) {
+            model.log().options.merge_bytes_per_s = 0;
+            try model.trim(node.busy, node.busy.end);
+        }
+        try model.trim(node.slow, node.slow.end);
+        node.run(15);
+        // The log rolls once, and prepares the recycled file as its next segment.
+        if (place == .reused) for (0..7) |_| try testing.expect(try node.append(node.busy, 9000));
+        if (restarts) try node.restart(null);
+        node.enable_merges();
+        model.log().options.erasure_interval_s = 3600;
+        try testing.expectEqual(.ok, model.log().stream_set_erasure(node.slow.id, 60));
+        node.run(25);
+        try testing.expectEqual(true, is_on_disk(&node, &mark));
+        model.wall.store(model.wall.load(.monotonic) + 60_000, .monotonic);
+        node.run(100);
+        try testing.expectEqual(false, is_on_disk(&node, &mark));
+        // The work is not repeated at the next deadline.
+        const merges = node.stats().merges;
+        const tail = model.log().staged.load(.monotonic);
+        model.wall.store(model.wall.load(.monotonic) + 60_000, .monotonic);
+        node.run(60);
+        try testing.expectEqual(merges, node.stats().merges);
+        try testing.expectEqual(tail, model.log().staged.load(.monotonic));
+        try node.restart(.subset);
+    };
+}
+
 /// Returns whether the fault fired.
 fn interrupt(fault: faulty.ScheduledFault) !bool {
     var node: Node = undefined;

@@ -152,6 +152,7 @@ pub fn AppendType(comptime Store: type) type {
                 return status_of(failure);
             const id = store.streams.create(topic_id, partition).?;
             store.retention.reset_stream(id);
+            store.erasure.intervals[id] = 0;
             stdx.copy(claim.bytes[frame.header_bytes..], std.mem.asBytes(&name));
             var appended: abi.AppendResult = undefined;
             stage_state_frame(store, claim, .{

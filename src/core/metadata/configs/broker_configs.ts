@@ -351,7 +351,7 @@ const dynamicConfigs: readonly ConfigSpec[] = [
     "long",
     "134217728",
     any,
-    "Memory for the cleaner's key map, which takes 30 bytes per key.",
+    "Memory for the cleaner's key maps, which take 30 bytes per key. Capped by the cleaner's share of server.memory_limit.",
   ),
   dynamic("log.cleaner.io.buffer.load.factor", "double", "0.9"),
   dynamic(
@@ -382,7 +382,13 @@ const dynamicConfigs: readonly ConfigSpec[] = [
     atLeast(0),
     "How long the set of nodes must stay unchanged before that rebalance starts.",
   ),
-  dynamic("log.cleaner.threads", "int", "1", atLeast(0)),
+  dynamic(
+    "log.cleaner.threads",
+    "int",
+    "1",
+    atLeast(0),
+    "How many compaction passes with a large key map run at once. They divide its memory. 0 stops compaction.",
+  ),
   dynamic(
     "max.connection.creation.rate",
     "int",

@@ -189,7 +189,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     longMax,
     atLeast(1),
     ["log.cleaner.max.compaction.lag.ms"],
-    "Maximum time before a record becomes eligible for compaction.",
+    "Maximum time before a record becomes eligible for compaction. It also bounds how long a removed value stays in files.",
   ),
   setting(
     "max.decompressed.message.bytes",
@@ -245,7 +245,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "0",
     atLeast(0),
     ["log.cleaner.min.compaction.lag.ms"],
-    "Minimum time before a record becomes eligible for compaction.",
+    "Minimum time before a record becomes eligible for compaction. It also bounds how long a removed value stays in files.",
   ),
   setting(
     "min.insync.replicas",
@@ -361,7 +361,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "1073741824",
     atLeast(1_048_576),
     ["log.segment.bytes"],
-    "Size at which new records become eligible for compaction or upload, and a limit on the batch size. storage.segment_max_size sets the size of segment files.",
+    "Size at which new records become eligible for compaction or upload, the largest step of retention, and a limit on the batch size. storage.segment_max_size sets the size of segment files.",
   ),
   setting(
     "segment.index.bytes",
@@ -385,7 +385,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "604800000",
     atLeast(1),
     ["log.roll.ms", { name: "log.roll.hours", factor: hourMs }],
-    "Age at which new records become eligible for compaction or upload. Retention does not depend on it.",
+    "Age at which new records become eligible for compaction or upload, and the longest step of retention.",
   ),
   setting(
     "unclean.leader.election.enable",

@@ -30,6 +30,8 @@ export const importedGuidLevel = 3;
 export const mirrorLevel = 3;
 /** Nodes forward DescribeProgress, DescribeBacklog and PreviewRetention to each other. */
 export const lagDiagnosisLevel = 3;
+/** From this level, the prefix has `cleanedTo` and the start of its tombstones (ADR 82). */
+export const resumablePassLevel = 3;
 
 export function planFeatures(
   image: MetadataView,

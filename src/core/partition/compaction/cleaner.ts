@@ -1,12 +1,15 @@
 // Key compaction (ADR 34). The leader compacts a partition once, and its replicas adopt the result from the
 // metadata, so a replica that was offline cannot bring a deleted key back.
 //
-//   cleaner.ts          decides when a partition is due, and commits the new prefix
-//   pass.ts             writes and replicates the chunks
+//   cleaner.ts          decides when a partition is due, and which passes run
+//   pass.ts             writes the chunks, and commits them in steps
+//   chunk_offers.ts     replicates them before each commit
 //   chunk_replicas.ts   repairs and deletes chunk files, on every node
 //   prefix_reads.ts     reads them
 //
 // Every log.cleaner.backoff.ms the cleaner visits the partitions that this node leads, one at a time.
+// A visit applies retention, and may turn into a pass. Passes run beside the visits and each other, as
+// many as their key maps allow, so a long pass delays only the passes that need a large map too.
 //
 // Invariants: chunks and tail cover every retained offset; replaying them gives the same table as
 // replaying the full log; a tombstone stays for delete.retention.ms plus the read lease after the
@@ -23,8 +26,10 @@ import {
   type TombstoneAge,
   totalBytes,
 } from "../../../contracts/log/prefix.ts";
-import { batchBaseOffset, batchMaxTimestamp } from "../../../wire/batch.ts";
-import { type Environment, logPartition } from "../environment.ts";
+import { batchBaseOffset, batchEndOffset, batchMaxTimestamp } from "../../../wire/batch.ts";
+import { Throttle } from "../../replication/replication.ts";
+import type { DiskCredit } from "../disk_credit.ts";
+import { type Environment, erasureIntervalOf, logPartition } from "../environment.ts";
 import type { MessageHandlers, PartitionFeature } from "../features.ts";
 import type { PeerChannel } from "../peer_channel.ts";
 import type { Reads } from "../reads.ts";
@@ -32,10 +37,10 @@ import { type JobError, type LedPartition, Scheduler } from "../scheduler.ts";
 import type { TimeLookups } from "../time_lookups.ts";
 import type { ChunkReplicas } from "./chunk_replicas.ts";
 import { DirtyTail } from "./dirty_tail.ts";
-import { type Offload, Pass, type PassHost, type PassPlan } from "./pass.ts";
+import { dirtyStartOf, type Offload, Pass, type PassHost, type PassPlan } from "./pass.ts";
 import { retainedFrom } from "./retention.ts";
-import { type Steps, waitFor } from "../../../base/steps.ts";
-import { addTombstones, expiredBelow } from "./tombstones.ts";
+import { Signal, type Steps, waitFor } from "../../../base/steps.ts";
+import { expiredOf } from "./tombstones.ts";
 import type { PartitionTransactions } from "../transactions/transactions.ts";
 
 interface PartitionLogs {
@@ -43,6 +48,7 @@ interface PartitionLogs {
   readonly timeLookups: TimeLookups;
   readonly transactions: PartitionTransactions;
   readonly chunks: ChunkReplicas;
+  readonly disk: DiskCredit;
   readonly remote: { readonly uploader: { needsPrefix(slot: Slot): boolean } };
   isOpen(slot: Slot): boolean;
   highWatermarkOf(slot: Slot): Offset;
@@ -54,13 +60,30 @@ interface Cleaned {
   readonly tail: Readonly<DirtyTail>;
   /** The offload that is queued or running. */
   offload: Offload | null;
+  pass: Pass | null;
+  /** When the first chunk was last known to hold no deleted batch that is due for erasure, in Unix ms. */
+  erasedAt: number;
 }
 type Led = LedPartition & Cleaned;
 
+/** The passes whose key maps have the same size, and the partitions that wait for one, in order. */
+interface Lane {
+  readonly running: Set<Slot>;
+  readonly waiting: Set<Led>;
+}
+
+/** Passes with a small key map, and the share of the cleaner's memory that each gets. */
+const smallPassesMax = 4;
+const smallMapShare = 1 / 32;
+/** The rest of the memory pool is for buffers, and for the tables that a key map has outgrown. */
+const mapPoolShare = 0.75;
+const bytesPerKey = 30;
+
 /** The pause between rounds while there is work. log.cleaner.backoff.ms applies when there is none. */
 const busyBackoffMs = 2_000;
-/** How much of an inherited tail is read to estimate its size. */
+/** How much of an inherited tail is read to estimate its size, at evenly spaced offsets. */
 const sampleBytes = 64 * 1024;
+const sampleCount = 8;
 /** The size of each read when a whole tail is measured. */
 const measureBytes = 512 * 1024;
 /** Tombstone ages are committed this often, which bounds what a restart loses. */
@@ -70,8 +93,10 @@ const backoffExponentMax = 5;
 
 export class Cleaner implements PartitionFeature, PassHost {
   readonly messages: MessageHandlers = {
-    "chunk-request": (from, message) => this.#pass?.onMessage(from, message),
-    "chunk-stored": (from, message) => this.#pass?.onMessage(from, message),
+    "chunk-request": (from, message) =>
+      this.#passes.get(message.slot)?.offers.onMessage(from, message),
+    "chunk-stored": (from, message) =>
+      this.#passes.get(message.slot)?.offers.onMessage(from, message),
   };
   /** The target size of a chunk, and how long a pass waits for a replica. Simulations lower both. */
   limits = { chunkBytes: 64 * 1024 * 1024, replicaTimeoutMs: 10_000 };
@@ -87,6 +112,10 @@ export class Cleaner implements PartitionFeature, PassHost {
   readonly peers: PeerChannel;
   readonly reads: Reads;
   readonly chunks: ChunkReplicas;
+  readonly disk: DiskCredit;
+  /** Shared by all passes, as in Kafka. */
+  readonly throttle = new Throttle(0);
+  readonly ticked = new Signal();
   readonly #logs: PartitionLogs;
   /** Its queue is the rest of the current round. */
   readonly #scheduler: Scheduler<Cleaned>;
@@ -98,15 +127,20 @@ export class Cleaner implements PartitionFeature, PassHost {
   #roundEndedAt = 0;
   /** This round has rolled or cleaned a partition, so the next one probably has work. */
   #hasMoreWork = false;
-  /** The kind of the running job, or else of the previous one. */
+  /** The kind of the running job that is in no lane, or else of the previous one. */
   #lastJob: "visit" | "offload" = "visit";
-  #pass: Pass | null = null;
+  #tickedAt = 0;
+  /** Includes a running offload. */
+  readonly #passes = new Map<Slot, Pass>();
+  readonly #small: Lane = { running: new Set(), waiting: new Set() };
+  readonly #large: Lane = { running: new Set(), waiting: new Set() };
 
   constructor(env: Environment, peers: PeerChannel, logs: PartitionLogs) {
     this.env = env;
     this.peers = peers;
     this.reads = logs.reads;
     this.chunks = logs.chunks;
+    this.disk = logs.disk;
     this.#logs = logs;
     this.#scheduler = new Scheduler(env, logs);
   }
@@ -119,13 +153,22 @@ export class Cleaner implements PartitionFeature, PassHost {
     const led = this.#scheduler.led.get(slot);
     if (led?.topic.compacts !== true) return null;
     const dirtyBytes = Math.round(led.tail.cleanableBytes + led.tail.activeBytes);
-    const progress = this.#pass?.plan.slot === slot ? this.#pass.progress : null;
+    const progress = this.#passes.get(slot)?.progress ?? null;
     return { dirtyBytes, progress, error: led.error };
   }
 
-  /** From 0 to 1; 0 if no pass is running. */
+  /** Of the least advanced pass, from 0 to 1; 0 if none is running. */
   get progress(): number {
-    return this.#pass?.progress ?? 0;
+    const all = [...this.#passes.values()].map(({ progress }) => progress);
+    return all.length === 0 ? 0 : Math.min(...all);
+  }
+
+  isCleaning(slot: Slot): boolean {
+    return this.#passes.has(slot);
+  }
+
+  highWatermarkOf(slot: Slot): Offset {
+    return this.#logs.highWatermarkOf(slot);
   }
 
   /** Sums `describe` over all partitions. */
@@ -149,7 +192,8 @@ export class Cleaner implements PartitionFeature, PassHost {
       return void this.#scheduler.led.delete(slot);
     const [start, highWatermark] = [image.tailStartOf(slot), this.#logs.highWatermarkOf(slot)];
     if (led !== undefined) return led.tail.advanceTo(start, highWatermark);
-    this.#scheduler.add(slot, topic, { tail: new DirtyTail(start, highWatermark), offload: null });
+    const tail = new DirtyTail(start, highWatermark);
+    this.#scheduler.add(slot, topic, { tail, offload: null, pass: null, erasedAt: this.env.wall });
   }
 
   canOffload(slot: Slot): boolean {
@@ -175,11 +219,21 @@ export class Cleaner implements PartitionFeature, PassHost {
     // Between ticks, `now` can be earlier than the commit.
     for (const version of this.#newVersions) this.#appliedAt.set(version, now);
     this.#newVersions.clear();
-    this.#pass?.tick();
+    if (this.#scheduler.led.size > 0) this.#tickThrottle();
+    this.ticked.notify();
+    for (const pass of this.#passes.values()) pass.offers.tick();
     if (this.#scheduler.led.size === 0 || !this.chunks.isListed || image.isLoadingSnapshot) return;
     this.#startRoundIfDue();
     this.#scheduler.tick();
     this.#startNextJob();
+  }
+
+  #tickThrottle(): void {
+    const { now, image } = this.env;
+    const rate = image.configs.brokerNumber("log.cleaner.io.max.bytes.per.second");
+    this.throttle.bytesPerMs = Math.max(1, rate) / 1000;
+    this.throttle.tick(now - this.#tickedAt);
+    this.#tickedAt = now;
   }
 
   get #backoffMs(): number {
@@ -189,8 +243,8 @@ export class Cleaner implements PartitionFeature, PassHost {
   /** A round visits every partition once. The pause counts from the end of its last visit. */
   #startRoundIfDue(): void {
     const { now } = this.env;
-    const { queue, jobCount } = this.#scheduler;
-    const isRunning = queue.size > 0 || (jobCount > 0 && this.#lastJob === "visit");
+    const { queue } = this.#scheduler;
+    const isRunning = queue.size > 0 || (this.#isBusy && this.#lastJob === "visit");
     if (isRunning) this.#roundEndedAt = now;
     const pauseMs = this.#hasMoreWork ? Math.min(this.#backoffMs, busyBackoffMs) : this.#backoffMs;
     if (isRunning || now - this.#roundEndedAt < pauseMs) return;
@@ -201,14 +255,30 @@ export class Cleaner implements PartitionFeature, PassHost {
     for (const led of this.#scheduler.led.values()) queue.add(led);
   }
 
+  /** Whether a job is running that is in no lane. */
+  get #isBusy(): boolean {
+    return this.#scheduler.jobCount > this.#small.running.size + this.#large.running.size;
+  }
+
+  get #threads(): number {
+    return this.env.image.configs.brokerNumber("log.cleaner.threads");
+  }
+
+  #hasCapacity(lane: Lane): boolean {
+    return lane.running.size < (lane === this.#small ? smallPassesMax : this.#threads);
+  }
+
   /** Runs one job at a time. Visits and offloads alternate, so that neither starves the other. */
   #startNextJob(): void {
-    const { queue, jobCount } = this.#scheduler;
-    if (jobCount > 0) return;
-    const isOffloadTurn = this.#lastJob === "visit" || queue.size === 0;
-    const offloaded = isOffloadTurn ? this.#scheduler.next(this.#offloads) : undefined;
+    const scheduler = this.#scheduler;
+    if (this.#isBusy) return;
+    const lane = [this.#large, this.#small].find(
+      (each) => each.waiting.size > 0 && this.#hasCapacity(each),
+    );
+    const isOffloadTurn = this.#lastJob === "visit" || (scheduler.queue.size === 0 && !lane);
+    const offloaded = isOffloadTurn ? scheduler.next(this.#offloads) : undefined;
     if (offloaded?.offload) return this.#startOffload(offloaded, offloaded.offload);
-    const visited = this.#scheduler.next();
+    const visited = (lane && scheduler.next(lane.waiting)) ?? scheduler.next();
     if (visited !== undefined) this.#startVisit(visited);
   }
 
@@ -216,14 +286,18 @@ export class Cleaner implements PartitionFeature, PassHost {
     this.#lastJob = "visit";
     this.#scheduler.start(led, {
       steps: this.#visit(led),
-      isStale: this.#hasPrefixChanged,
+      isStale: () => led.pass !== null && (led.pass.isStale || !led.topic.compacts),
       cleanup: this.#endPass(led),
       backoffMs: (failures) => this.#backoffMs * 2 ** Math.min(failures - 1, backoffExponentMax),
       onFailure: (because) => {
         this.stats.failedPasses += 1;
         logPartition(this.env, led.slot, "warn", "compaction-failed", { because });
       },
-      onEnd: () => this.#startNextJob(),
+      onEnd: () => {
+        // The scheduler drops the partitions that are busy from a queue.
+        if (led.offload !== null) this.#offloads.add(led);
+        this.#startNextJob();
+      },
     });
   }
 
@@ -231,7 +305,7 @@ export class Cleaner implements PartitionFeature, PassHost {
     this.#lastJob = "offload";
     this.#scheduler.start(led, {
       steps: this.#offload(led, offload),
-      isStale: this.#hasPrefixChanged,
+      isStale: () => led.pass?.isStale === true,
       cleanup: this.#endPass(led),
       // The disks fill up in the meantime, so the backoff is short.
       backoffMs: (failures) => Math.min(this.#backoffMs, busyBackoffMs * failures),
@@ -244,18 +318,12 @@ export class Cleaner implements PartitionFeature, PassHost {
     });
   }
 
-  readonly #hasPrefixChanged = (): boolean => {
-    if (this.#pass === null) return false;
-    const { parent, plan } = this.#pass;
-    return compareIds(parent.version, this.env.image.prefixOf(plan.slot).version) !== 0;
-  };
-
   *#visit(led: Led): Steps<JobError> {
     const { slot, topic } = led;
     this.reads.prefix.lease.renewIfDue(slot);
     if (this.#needsNewVersion(led)) {
       const prefix = this.env.image.prefixOf(slot);
-      const error = yield* this.#commit(led, { ...prefix, tombstones: this.#agesOf(prefix) }, []);
+      const error = yield* this.#commit(led, { ...prefix, tombstones: this.agesOf(prefix) }, []);
       if (error !== null) return error;
     }
     const { isRemote, chunks } = this.env.image.prefixOf(slot);
@@ -266,11 +334,56 @@ export class Cleaner implements PartitionFeature, PassHost {
       if (topic.deletes) this.#logs.trim(slot, logStart);
     }
     if (this.env.now < led.retryAt || this.#logs.remote.uploader.needsPrefix(slot)) return null;
+    // The pass of a former leadership is still ending.
+    if (this.isCleaning(slot)) return null;
     const plan = (yield* this.#measureInherited(led)) ?? (yield* this.#planPass(led));
     if (plan === null || typeof plan === "string") return plan;
-    const pass = new Pass(this, plan);
-    this.#pass = pass;
-    return (yield* pass.run()) ?? (yield* this.#commitPass(led, pass));
+    return yield* this.#runPass(led, plan);
+  }
+
+  /** Queues the partition instead if the lane for its key map is full. */
+  *#runPass(led: Led, plan: PassPlan): Steps<JobError> {
+    const { image, settings, wall } = this.env;
+    const { slot, topic, tail } = led;
+    const bytes = Math.min(
+      image.configs.brokerNumber("log.cleaner.dedupe.buffer.size"),
+      (settings.memory?.pools.cleaner ?? Infinity) * mapPoolShare,
+    );
+    const smallBytes = bytes * smallMapShare;
+    const largeBytes = (bytes - smallPassesMax * smallBytes) / this.#threads;
+    const fitsSmall = (plan.limit - dirtyStartOf(this.env, slot) + 1) * bytesPerKey <= smallBytes;
+    // A full map means more passes, which cost little while the prefix is small.
+    const { chunks, isRemote } = image.prefixOf(slot);
+    const isSmall = !isRemote && totalBytes(chunks) <= this.limits.chunkBytes;
+    const lane =
+      fitsSmall || (isSmall && !this.#hasCapacity(this.#large)) ? this.#small : this.#large;
+    if (!this.#hasCapacity(lane)) {
+      lane.waiting.add(led);
+      return null;
+    }
+    for (const each of [this.#small, this.#large]) each.waiting.delete(led);
+    lane.running.add(slot);
+    const pass = this.#beginPass(led, plan);
+    this.#startNextJob();
+    const isExtended = plan.limit > tail.start;
+    const error = yield* pass.run(lane === this.#small ? smallBytes : largeBytes);
+    if (error !== null) return error;
+
+    this.stats.passes += 1;
+    this.#hasMoreWork = true;
+    if (plan.erasesFirst) led.erasedAt = wall;
+    const prefix = image.prefixOf(slot);
+    // Unless the key map filled up, the rest was too young to clean.
+    const { minCompactionLagMs } = topic.configs;
+    if (isExtended && prefix.end === plan.limit && minCompactionLagMs > 0)
+      tail.postpone(this.env.now - minCompactionLagMs);
+    const fields = {
+      end: prefix.end,
+      chunks: prefix.chunks.length,
+      bytes: totalBytes(prefix.chunks),
+    };
+    logPartition(this.env, slot, "debug", "compacted", fields);
+    return null;
   }
 
   *#offload(led: Led, offload: Offload): Steps<JobError> {
@@ -278,33 +391,24 @@ export class Cleaner implements PartitionFeature, PassHost {
     const { slot, topic } = led;
     const { end } = offload;
     if (end <= image.localStartOf(slot) || end < image.prefixOf(slot).end) return null;
-    const pass = new Pass(this, {
-      slot,
-      topic,
-      limit: end,
-      dirtyBytes: 0,
-      expiredBelow: 0,
-      aborted: [],
-    });
-    this.#pass = pass;
-    const error = yield* pass.offload(offload);
-    yield* this.#endPass(led);
-    const prefix = {
-      ...pass.parent,
-      end,
-      chunks: pass.chunks,
-      tombstones: [],
-      isRemote: true,
-      dirtyStart: 0,
-    };
-    return error ?? (yield* this.#commit(led, prefix, pass.acks));
+    if (this.isCleaning(slot)) return null;
+    const nothing = { dirtyBytes: 0, expired: [], aborted: [], erasesFirst: false };
+    return yield* this.#beginPass(led, { slot, topic, limit: end, ...nothing }).offload(offload);
+  }
+
+  #beginPass(led: Led, plan: PassPlan): Pass {
+    led.pass = new Pass(this, plan, (draft, acks) => this.#commit(led, draft, acks));
+    this.#passes.set(led.slot, led.pass);
+    return led.pass;
   }
 
   *#endPass(led: Led): Steps {
-    if (this.#pass === null) return;
-    led.lastWritten = this.#pass.lastWritten;
-    this.#pass = null;
-    yield* this.chunks.io.run({ kind: "end-pass" });
+    const { slot, pass } = led;
+    if (pass === null) return;
+    led.lastWritten = pass.lastWritten ?? led.lastWritten;
+    led.pass = null;
+    yield* pass.end();
+    for (const each of [this.#passes, this.#small.running, this.#large.running]) each.delete(slot);
   }
 
   /** Committing the same chunks again frees those of a failed pass and saves the tombstone ages. */
@@ -317,31 +421,43 @@ export class Cleaner implements PartitionFeature, PassHost {
 
   #hasGarbage(led: Led | undefined): boolean {
     if (led === undefined) return false;
-    const written = this.#pass?.plan.slot === led.slot ? this.#pass.lastWritten : led.lastWritten;
+    const written = led.pass?.lastWritten ?? led.lastWritten;
     return written !== null && compareIds(written, this.env.image.prefixOf(led.slot).version) > 0;
   }
 
-  #agesOf({ version, tombstones }: Prefix): readonly TombstoneAge[] {
+  agesOf({ version, tombstones }: Prefix): readonly TombstoneAge[] {
     const { now } = this.env;
     const elapsedMs = Math.floor(now - (this.#appliedAt.get(version) ?? now));
-    return tombstones.map(({ end, ageMs }) => ({ end, ageMs: ageMs + elapsedMs }));
+    return tombstones.map((age) => ({ ...age, ageMs: age.ageMs + elapsedMs }));
   }
 
-  /** The leader of a striped partition may store none of it, so it extrapolates from a sample. */
+  /** The leader of a striped partition may store none of it, so it extrapolates from samples. */
   *#measureInherited({ slot, tail }: Led): Steps<JobError> {
     const { image } = this.env;
-    const from = offset(Math.max(tail.start, image.logStartOf(slot)));
-    if (tail.inheritedTo <= from) return null;
-    const part = { slot, offset: from, limit: offset(tail.inheritedTo), bytesMax: sampleBytes };
-    const { status, records, nextOffset } = yield* this.reads.readOne(part);
-    if (status !== "ok") return `offset ${from} cannot be read (${status})`;
-    if (records.byteLength === 0) return null;
-    const first = viewOf(records);
-    const base = batchBaseOffset(first, 0);
-    const bytes = (records.byteLength * (part.limit - base)) / (nextOffset - base);
-    // A CreateTime may be far in the past or in the future.
-    const since = Math.max(batchMaxTimestamp(first, 0), image.prefixOf(slot).cleanedAt);
-    tail.inherit(bytes, this.env.now - Math.max(0, this.env.wall - since));
+    const from = Math.max(tail.start, image.logStartOf(slot));
+    const limit = offset(tail.inheritedTo);
+    if (limit <= from) return null;
+    const stride = Math.ceil((limit - from) / sampleCount);
+    const { cleanedAt } = image.prefixOf(slot);
+    let [bytes, since] = [0, cleanedAt];
+    for (let next = from; next < limit; ) {
+      const part = { slot, offset: offset(next), limit, bytesMax: sampleBytes };
+      const { status, records, nextOffset } = yield* this.reads.readOne(part);
+      if (status !== "ok") return `offset ${next} cannot be read (${status})`;
+      if (records.byteLength === 0) return null;
+      const first = viewOf(records);
+      // A CreateTime may be far in the past or in the future.
+      if (next === from) since = Math.max(since, batchMaxTimestamp(first, 0));
+      const end = Math.min(limit, Math.max(nextOffset, next + stride));
+      bytes += (records.byteLength * (end - next)) / (nextOffset - batchBaseOffset(first, 0));
+      next = end;
+    }
+    // Samples miss a few large batches among many small records. The store's figure includes them, but
+    // also what the last pass has trimmed, until the next retention check.
+    const { now, wall, effects } = this.env;
+    if (wall - cleanedAt > 2 * image.configs.brokerNumber("log.retention.check.interval.ms"))
+      bytes = Math.max(bytes, effects.disk.bytesOf(slot) - tail.activeBytes);
+    tail.inherit(bytes, now - Math.max(0, wall - since));
     return null;
   }
 
@@ -372,14 +488,18 @@ export class Cleaner implements PartitionFeature, PassHost {
   }
 
   /** Returns null if no pass is due. Source: Kafka's LogCleanerManager. */
-  *#planPass({ slot, topic, tail }: Led): Steps<PassPlan | JobError> {
+  *#planPass(led: Led): Steps<PassPlan | JobError> {
     const { image, now, wall } = this.env;
+    const { slot, topic, tail } = led;
     const { configs } = topic;
-    if (!configs.compacts) return null;
+    if (!configs.compacts || this.#threads === 0) return null;
+    const erasesFirst = yield* this.#isErasureDue(led);
     // What rolls now is cleaned in the next round, which gives caught-up consumers time to read it.
     let limit = tail.rolledTo;
     tail.rollIfDue(topic, this.#logs.highWatermarkOf(slot), now);
     this.#hasMoreWork ||= tail.rolledTo > limit;
+    // An interrupted pass had rolled this before.
+    if (image.prefixOf(slot).dirtyStart >= 0) limit = tail.rolledTo;
     if (configs.minCompactionLagMs > 0 && limit > tail.start) {
       const young = yield* this.#findTime(
         slot,
@@ -396,18 +516,40 @@ export class Cleaner implements PartitionFeature, PassHost {
     if (limit <= image.logStartOf(slot)) return null;
 
     const prefix = image.prefixOf(slot);
-    const dirtyBytes = limit > tail.start ? tail.bytesBelow(limit) : 0;
+    const bytesBelow = (end: number): number => (end > tail.start ? tail.bytesBelow(end) : 0);
     const isDirty =
       prefix.dirtyStart >= 0 ||
-      dirtyBytes > configs.minCleanableRatio * (dirtyBytes + totalBytes(prefix.chunks));
+      bytesBelow(limit) >
+        configs.minCleanableRatio * (bytesBelow(limit) + totalBytes(prefix.chunks));
     const isOverdue = limit > tail.start && now - tail.cleanableSince >= configs.maxCompactionLagMs;
     const retentionMs = configs.deleteRetentionMs + this.reads.prefix.lease.leaseMsOf(slot);
-    const expired = expiredBelow(this.#agesOf(prefix), retentionMs);
-    if (!isDirty && !isOverdue && expired === 0) return null;
+    const expired = expiredOf(this.agesOf(prefix), retentionMs, this.highWatermarkOf(slot));
+    if (!isDirty && !isOverdue && expired.length === 0 && !erasesFirst) return null;
+    // New keys would make the pass read every chunk, including those that it has already cleaned.
+    if ((!isDirty && !isOverdue) || prefix.cleanedTo > image.logStartOf(slot)) limit = tail.start;
     const stable = transactions.stableRange(slot, tail.start, limit);
     if (stable === null) return null;
     limit = Math.min(limit, stable.to);
-    return { slot, topic, limit, dirtyBytes, expiredBelow: expired, aborted: stable.aborted };
+    const { aborted } = stable;
+    return { slot, topic, limit, dirtyBytes: bytesBelow(limit), expired, aborted, erasesFirst };
+  }
+
+  /** Retention and DeleteRecords can move the log start offset into the first chunk. */
+  *#isErasureDue(led: Led): Steps<boolean> {
+    const { image, wall } = this.env;
+    const { slot } = led;
+    const intervalMs = erasureIntervalOf(this.env, led.topic);
+    if (Math.floor(wall / intervalMs) === Math.floor(led.erasedAt / intervalMs)) return false;
+    const { chunks, end, isRemote } = image.prefixOf(slot);
+    if (chunks.length > 0 && !isRemote && image.logStartOf(slot) > 0) {
+      const part = { slot, offset: offset(0), limit: offset(end), bytesMax: 1 };
+      const { status, bytes } = yield* this.reads.prefix.readBatches(part);
+      if (status !== "ok") return false;
+      if (bytes.byteLength > 0 && batchEndOffset(viewOf(bytes), 0) <= image.logStartOf(slot))
+        return true;
+    }
+    led.erasedAt = wall;
+    return false;
   }
 
   /** The base offset of the first batch that reaches `timestamp`, or else `limit`. Null on failure. */
@@ -417,36 +559,6 @@ export class Cleaner implements PartitionFeature, PassHost {
     );
     if (status !== "ok") return null;
     return records.byteLength === 0 ? limit : batchBaseOffset(viewOf(records), 0);
-  }
-
-  *#commitPass(led: Led, pass: Pass): Steps<JobError> {
-    const { plan, parent, end, chunks, lastTombstone, mappedFrom, mappedTo } = pass;
-    const ages = this.#agesOf(parent).filter((age) => age.end > plan.expiredBelow);
-    const tombstones =
-      lastTombstone < mappedFrom
-        ? ages
-        : addTombstones(ages, Math.min(lastTombstone + 1, mappedTo));
-    yield* this.#endPass(led);
-    const prefix = {
-      ...parent,
-      end,
-      chunks,
-      tombstones,
-      cleanedAt: Math.floor(this.env.wall),
-      isRemote: false,
-      dirtyStart: mappedTo < end ? mappedTo : -1,
-    };
-    const error = yield* this.#commit(led, prefix, pass.acks);
-    if (error !== null) return error;
-    this.stats.passes += 1;
-    this.#hasMoreWork = true;
-    const { tail, topic } = led;
-    // Unless the key map filled up, the rest was too young to clean.
-    const youngSince = this.env.now - topic.configs.minCompactionLagMs;
-    if (end === plan.limit && topic.configs.minCompactionLagMs > 0) tail.postpone(youngSince);
-    const fields = { end, chunks: chunks.length, bytes: totalBytes(chunks) };
-    logPartition(this.env, led.slot, "debug", "compacted", fields);
-    return null;
   }
 
   /** Commits `draft` under a new version. It still has the version of the prefix that it replaces. */

@@ -1,50 +1,46 @@
-// One compaction pass of one partition, on its leader:
+// One compaction pass of one partition, on its leader (ADR 82):
 //
 // 1. Map each key of the cleanable tail to its last offset. A full map ends the range early.
-// 2. Filter the old chunks and that range into new chunks.
-// 3. Offer the new chunks to their replicas.
+// 2. Extend the prefix with the records of that range that survive.
+// 3. Rewrite the older chunks that lose a record, join the small ones, and keep the others.
 //
-// The cleaner then commits them all at once. So a record is dropped only in favor of one that is synced
-// in the same prefix, and a pass that is interrupted anywhere leaves only garbage.
+// A pass commits in steps of a few chunks, so it needs little free space. Until the last step,
+// `dirtyStart` tells the next leader which keys to map again, and `cleanedTo` where to continue.
+//
+// Invariants: every step leaves a log that replays to the same table; a record is dropped only in
+// favor of one that is synced on a write quorum; a tombstone starts to age only after the last step,
+// when its key has no older record.
 
-import { viewOf } from "../../../base/arrays.ts";
+import { elementAt, viewOf } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
-import { Codec } from "../../../contracts/log/batch_summary.ts";
-import type {
-  AbortedRange,
-  ChunkId,
-  ChunkResult,
-  ChunkResultOf,
-} from "../../../contracts/host/chunk_tasks.ts";
-import type { ChunkAck } from "../../../contracts/host/commands.ts";
-import { type NodeId, offset, type Slot } from "../../../base/ids.ts";
+import { offset, type Slot } from "../../../base/ids.ts";
 import { retryIntervalMs } from "../../../base/limits.ts";
+import { run, type Signal, type Steps, waitFor } from "../../../base/steps.ts";
+import type { AbortedRange, ChunkId, ChunkResultOf } from "../../../contracts/host/chunk_tasks.ts";
+import type { ChunkAck } from "../../../contracts/host/commands.ts";
 import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
+import { Codec } from "../../../contracts/log/batch_summary.ts";
 import {
   type Chunk,
   compareIds,
-  isReplicated,
   type Prefix,
-  replicasOf,
+  type TombstoneAge,
   totalBytes,
 } from "../../../contracts/log/prefix.ts";
 import { batchBaseOffset, batchesOf, hasProducer } from "../../../wire/batch.ts";
-import type { Topic } from "../../metadata/metadata.ts";
-import type { MessageOf } from "../peer_messages.ts";
-import {
-  type Environment,
-  isOnline,
-  isResponsive,
-  isSynced,
-  logPartition,
-} from "../environment.ts";
+import { resumablePassLevel, type Topic } from "../../metadata/metadata.ts";
+import type { Throttle } from "../../replication/replication.ts";
+import type { DiskCredit } from "../disk_credit.ts";
+import { type Environment, isSynced, logPartition } from "../environment.ts";
 import type { PeerChannel } from "../peer_channel.ts";
 import { replayHeader } from "../producer_loader.ts";
 import { ProducerTable } from "../producers.ts";
 import type { Reads } from "../reads.ts";
 import type { JobError } from "../scheduler.ts";
+import { absorbedCount, joinedCount } from "./chunk_joins.ts";
+import { ChunkOffers } from "./chunk_offers.ts";
 import type { ChunkReplicas } from "./chunk_replicas.ts";
-import { run, Signal, type Steps, waitFor } from "../../../base/steps.ts";
+import { addTombstones } from "./tombstones.ts";
 
 /** What all passes of a node share. */
 export interface PassHost {
@@ -52,8 +48,14 @@ export interface PassHost {
   readonly peers: PeerChannel;
   readonly reads: Reads;
   readonly chunks: ChunkReplicas;
+  readonly disk: Readonly<DiskCredit>;
+  readonly throttle: Throttle;
+  readonly ticked: Signal;
   readonly limits: { readonly chunkBytes: number; readonly replicaTimeoutMs: number };
   readonly stats: { readBytes: number; writtenBytes: number; unreadableBatches: number };
+  /** The prefix's tombstones with their ages as of now. */
+  agesOf(prefix: Prefix): readonly TombstoneAge[];
+  highWatermarkOf(slot: Slot): number;
 }
 
 export interface PassPlan {
@@ -62,8 +64,11 @@ export interface PassPlan {
   /** The end of the tail to compact: a batch boundary at or below the last stable offset. */
   readonly limit: number;
   readonly dirtyBytes: number;
-  readonly expiredBelow: number;
+  /** The tombstones to remove, in offset order. */
+  readonly expired: readonly TombstoneAge[];
   readonly aborted: readonly AbortedRange[];
+  /** The first chunk has batches below the log start offset, which must leave the disk. */
+  readonly erasesFirst: boolean;
 }
 
 /** Replaces the log below `end`, which is in the bucket, with the producer snapshot at that offset. */
@@ -72,81 +77,85 @@ export interface Offload {
   readonly producers: Uint8Array;
 }
 
-/** The chunks of a large partition grow instead, so that their list fits in one metadata record. */
-const chunksMax = 512;
+/** Commits `draft`, which still has the version of the prefix that it replaces. */
+type Commit = (draft: Prefix, acks: readonly ChunkAck[]) => Steps<JobError>;
+
+/** The chunks of a large partition grow instead, so that their list stays short. */
+const chunksMax = 256;
+const chunksPerStep = 4;
+/** A step also ends after it has read this many times its size, which an interruption would repeat. */
+const readsPerStep = 4;
+/** A step takes at most this share of the disk, unless one chunk is larger. */
+const diskShare = 0.01;
 /** Caps log.cleaner.io.buffer.size, because each read passes through the data thread. */
 const readBytesMax = 4 * 1024 * 1024;
+/** The log returns the space of earlier steps after a checkpoint, and often after a merge. */
+const spaceTimeoutFactor = 6;
 
 export class Pass {
   readonly plan: PassPlan;
-  readonly parent: Prefix;
-  readonly chunks: Chunk[] = [];
-  /** The end of the new prefix. It advances while keys are mapped. */
-  end: number;
-  /** Keys are mapped in [mappedFrom, mappedTo). A range that came from the bucket precedes the tail. */
-  readonly mappedFrom: number;
-  mappedTo: number;
-  /** The highest offset of a retained tombstone, or -1. */
-  lastTombstone = -1;
+  /** The chunks that are written and not committed yet. */
+  readonly offers: ChunkOffers;
   /** The last chunk that may exist on disk. */
   lastWritten: ChunkId | null = null;
   readonly #host: PassHost;
-  readonly #tailStart: number;
-  readonly #startedAt: number;
-  readonly #acks = new Map<NodeId, ChunkAck>();
-  readonly #offeredAt = new Map<NodeId, number>();
-  /** The highest file position that each replica has requested of each chunk. */
-  readonly #pulledTo = new Map<string, number>();
-  readonly #changed = new Signal();
-  #producers = new ProducerTable();
+  readonly #id: number;
+  readonly #commit: Commit;
+  /** The committed prefix, and the one that the next step commits. */
+  #parent: Prefix;
+  #draft: Prefix;
+  #isCommitting = false;
+  /** Keys are mapped in [mappedFrom, mappedTo). */
+  readonly #mappedFrom: number;
+  #mappedTo: number;
+  #isMapFull = false;
+  /** Offsets from here on are in the tail, as of the draft. */
+  #tailStart: number;
+  /** The size of the tail's mapped batches that the draft does not cover yet. */
   #mappedBytes = 0;
+  /** The range of the mapped tombstones and markers; empty if there are none. */
+  readonly #tombstones = { start: Infinity, end: 0 };
+  #firstUnreadable = Infinity;
+  /** The producer state at the end of the draft. */
+  #producers = new ProducerTable();
+  readonly #expectedBytes: number;
   #readBytes = 0;
-  #writtenBytes = 0;
-  /** When a replica last requested or acknowledged data. */
-  #progressAt = 0;
+  #committedReadBytes = 0;
 
-  constructor(host: PassHost, plan: PassPlan) {
-    const { image, now } = host.env;
+  constructor(host: PassHost, plan: PassPlan, commit: Commit) {
+    const { image } = host.env;
     this.#host = host;
+    this.#id = host.chunks.nextId(plan.slot).sequence;
+    this.#commit = commit;
     this.plan = plan;
-    this.parent = image.prefixOf(plan.slot);
+    this.offers = new ChunkOffers(host, plan.slot);
+    this.#parent = image.prefixOf(plan.slot);
+    this.#draft = this.#parent;
     this.#tailStart = image.tailStartOf(plan.slot);
-    this.end = this.#tailStart;
-    const { dirtyStart } = this.parent;
-    this.mappedFrom =
-      dirtyStart < 0
-        ? this.end
-        : Math.min(this.end, Math.max(dirtyStart, image.logStartOf(plan.slot)));
-    this.mappedTo = this.mappedFrom;
-    this.#startedAt = now;
-  }
-
-  get acks(): readonly ChunkAck[] {
-    return [...this.#acks.values()];
-  }
-
-  get #parentBytes(): number {
-    const { chunks } = this.parent.isRemote
-      ? this.#host.env.image.remoteLogOf(this.plan.slot)
-      : this.parent;
-    return totalBytes(chunks);
+    this.#mappedFrom = dirtyStartOf(host.env, plan.slot);
+    this.#mappedTo = this.#mappedFrom;
+    const { chunks } = this.#parent.isRemote ? image.remoteLogOf(plan.slot) : this.#parent;
+    this.#expectedBytes = totalBytes(chunks) + 2 * plan.dirtyBytes;
   }
 
   /** From 0 to 1. The tail is read twice. */
   get progress(): number {
-    const expected = this.#parentBytes + 2 * this.plan.dirtyBytes;
-    return Math.min(1, this.#readBytes / Math.max(1, expected));
+    return Math.min(1, this.#readBytes / Math.max(1, this.#expectedBytes));
   }
 
-  /** The caller must interrupt this when leadership or the prefix changes, and then run `end-pass`. */
-  *run(): Steps<JobError> {
-    return (
-      (yield* this.#loadProducers()) ??
-      (yield* this.#begin()) ??
-      (yield* this.#mapKeys()) ??
-      (yield* this.#rewrite()) ??
-      (yield* this.#replicate())
-    );
+  /** Whether something other than this pass has changed the prefix. */
+  get isStale(): boolean {
+    const { version } = this.#host.env.image.prefixOf(this.plan.slot);
+    return !this.#isCommitting && compareIds(this.#parent.version, version) !== 0;
+  }
+
+  /** The caller must interrupt this when it `isStale` or leadership changes, and then run `end`. */
+  *run(mapBytesMax: number): Steps<JobError> {
+    const error = (yield* this.#loadProducers()) ?? (yield* this.#begin(mapBytesMax));
+    if (error !== null) return error;
+    const filteredFrom = yield* this.#extend();
+    if (typeof filteredFrom === "string") return filteredFrom;
+    return (yield* this.#rewrite(filteredFrom)) ?? (yield* this.#complete());
   }
 
   /** Runs instead of `run`, under the same rules. It writes one chunk without batches. */
@@ -154,148 +163,280 @@ export class Pass {
     const table = ProducerTable.fromSnapshot(producers, end);
     if (table === null) return "the producer snapshot in the bucket has an unknown format";
     this.#producers = table;
-    this.end = end;
-    return (yield* this.#begin()) ?? (yield* this.#finishChunk(end)) ?? (yield* this.#replicate());
+    const remote = { isRemote: true, dirtyStart: 0, cleanedTo: 0 };
+    const chunk = (yield* this.#begin(0)) ?? (yield* this.#finishChunk(end, true));
+    if (typeof chunk === "string") return chunk;
+    return yield* this.#commitStep({ ...remote, end, chunks: [chunk], tombstones: [] });
   }
 
-  tick(): void {
-    this.#changed.notify();
+  *end(): Steps {
+    yield* this.#host.chunks.io.run({ kind: "end-pass", pass: this.#id });
   }
 
-  onMessage(node: NodeId, message: MessageOf<"chunk-request" | "chunk-stored">): void {
-    if (message.slot !== this.plan.slot) return;
-    if (!this.chunks.some((chunk) => compareIds(chunk, message.chunk) === 0)) return;
-    if (message.kind === "chunk-request") return this.#onRequest(node, message);
-    const { incarnation, chunk } = message;
-    const previous = this.#acks.get(node);
-    const sequences = previous?.incarnation === incarnation ? previous.sequences : [];
-    if (sequences.includes(chunk.sequence)) return;
-    this.#acks.set(node, { node, incarnation, sequences: [...sequences, chunk.sequence] });
-    this.#progressAt = this.#host.env.now;
-    this.#offeredAt.delete(node);
-    this.#changed.notify();
+  get #logStart(): number {
+    return this.#host.env.image.logStartOf(this.plan.slot);
   }
 
-  /** A replica with a full disk starts over again and again, which is not progress. */
-  #onRequest(node: NodeId, { chunk, query }: MessageOf<"chunk-request">): void {
-    const key = `${node}/${chunk.sequence}`;
-    if (query.kind !== "file" || query.from <= (this.#pulledTo.get(key) ?? -1)) return;
-    this.#pulledTo.set(key, query.from);
-    this.#progressAt = this.#host.env.now;
+  get #chunkBytes(): number {
+    const { limits } = this.#host;
+    return Math.max(
+      Math.min(limits.chunkBytes, this.plan.topic.segmentBytes, this.#diskShareBytes),
+      (totalBytes(this.#draft.chunks) + this.#mappedBytes) / chunksMax,
+    );
+  }
+
+  get #stepBytes(): number {
+    const chunkBytes = this.#chunkBytes;
+    return Math.max(chunkBytes, Math.min(chunksPerStep * chunkBytes, this.#diskShareBytes));
+  }
+
+  get #diskShareBytes(): number {
+    const { totalBytes: size } = this.#host.disk;
+    return size > 0 ? size * diskShare : Infinity;
   }
 
   *#loadProducers(): Steps<JobError> {
-    if (this.parent.chunks.length === 0) return null;
+    if (this.#parent.chunks.length === 0) return null;
     const { status, bytes } = yield* this.#host.reads.prefix.readProducers(this.plan.slot);
-    const table = ProducerTable.fromSnapshot(bytes, this.parent.end);
+    const table = ProducerTable.fromSnapshot(bytes, this.#parent.end);
     if (table === null) return `the producer snapshot cannot be read (${status})`;
     this.#producers = table;
     return null;
   }
 
-  *#begin(): Steps<JobError> {
-    const { env, chunks } = this.#host;
-    const { topic, limit, expiredBelow, aborted } = this.plan;
-    const begun = yield* chunks.io.run({
+  *#begin(mapBytesMax: number): Steps<JobError> {
+    const { topic, limit, expired, aborted } = this.plan;
+    const begun = yield* this.#host.chunks.io.run({
       kind: "begin-pass",
-      mapBytesMax: env.image.configs.brokerNumber("log.cleaner.dedupe.buffer.size"),
-      recordsMax: limit - this.mappedFrom,
-      expiredBelow,
+      pass: this.#id,
+      mapBytesMax,
+      recordsMax: limit - this.#mappedFrom,
+      expiredBelow: expired.at(-1)?.end ?? 0,
       aborted,
       compressionLevels: Object.values(Codec).map((codec) => topic.compressionLevel(codec)),
     });
     return begun.kind === "error" ? begun.message : null;
   }
 
-  *#mapKeys(): Steps<JobError> {
+  /**
+   * Maps the keys and moves the tail into the prefix. Returns the offset from which the chunks have
+   * been filtered with the whole map, or an error message.
+   *
+   * If the whole range is mapped first, each survivor is written once, but a step may drop a record in
+   * favor of one that is still in the tail. A power loss can take that one at durability "os", and a
+   * restore from the bucket can lack it. Such a partition maps only as much as one step commits.
+   */
+  *#extend(): Steps<number | string> {
+    const { env } = this.#host;
+    const { slot, limit } = this.plan;
+    const isTailSafe = isSynced(env, slot) && !env.image.isUploading(slot);
+    let filteredFrom = Infinity;
+    for (;;) {
+      let error = yield* this.#mapKeys(isTailSafe ? Infinity : this.#stepBytes);
+      if (error !== null) return error;
+      const { chunks, isRemote } = this.#draft;
+      const end = Math.max(this.#mappedTo, this.#tailStart);
+      if (end === this.#tailStart && !isRemote) return filteredFrom;
+      // A prefix is either local or remote, so the first step copies all that is in the bucket.
+      const count = absorbedCount(chunks, this.#mappedBytes, this.#chunkBytes);
+      filteredFrom = isRemote ? 0 : (chunks.at(-count - 1)?.end ?? 0);
+      error = yield* this.#write(filteredFrom, end, isTailSafe);
+      if (error !== null) return error;
+      // A power loss at durability "os" may have taken a record that replaced another.
+      if (this.#mappedBytes !== 0 && !isSynced(env, slot)) return "the log changed during the pass";
+      this.#mappedBytes = 0;
+      if (this.#isMapFull || this.#mappedTo >= limit) return filteredFrom;
+      error = yield* this.#commitStep();
+      if (error !== null) return error;
+    }
+  }
+
+  /** Maps up to `tailBytesMax` of the tail, and the dirty part of the prefix before it. */
+  *#mapKeys(tailBytesMax: number): Steps<JobError> {
     const { chunks } = this.#host;
     const { limit } = this.plan;
-    while (this.mappedTo < limit) {
-      const isTail = this.mappedTo >= this.#tailStart;
-      const read = yield* this.#read(this.mappedTo, isTail ? limit : this.#tailStart);
+    while (this.#mappedTo < limit && this.#mappedBytes < tailBytesMax && !this.#isMapFull) {
+      const isTail = this.#mappedTo >= this.#tailStart;
+      const read = yield* this.#read(this.#mappedTo, isTail ? limit : this.#tailStart);
       if (typeof read === "string") return read;
       const batches = new Uint8Array(read.records);
       const bases = new Map<number, number>();
       for (const batch of batchesOf(batches))
         bases.set(batch.byteOffset, batchBaseOffset(viewOf(batch), 0));
-      const result = yield* chunks.io.run({ kind: "map", batches });
+      const result = yield* chunks.io.run({ kind: "map", pass: this.#id, batches });
       if (result.kind === "error") return result.message;
       if (isTail) this.#mappedBytes += result.mappedBytes;
+      Object.assign(this.#tombstones, result.tombstones);
       const firstUnmapped = bases.get(result.mappedBytes);
-      this.mappedTo = firstUnmapped ?? read.nextOffset;
-      this.end = Math.max(this.end, this.mappedTo);
-      if (firstUnmapped !== undefined) break;
+      this.#mappedTo = firstUnmapped ?? read.nextOffset;
+      this.#isMapFull = firstUnmapped !== undefined;
     }
     return null;
   }
 
-  *#rewrite(): Steps<JobError> {
-    const { env, chunks, limits } = this.#host;
-    const { slot, topic } = this.plan;
-    const chunkBytes = Math.max(
-      Math.min(limits.chunkBytes, topic.segmentBytes),
-      (this.#parentBytes + this.#mappedBytes) / chunksMax,
-    );
-    let tailBytes = 0;
-    let finishedBytes = 0;
-    for (let next = 0; next < this.end; ) {
-      // Retention may overtake the pass. A skipped marker must not leave its transaction open.
-      if (env.image.tailStartOf(slot) > Math.max(next, this.#tailStart))
-        this.#producers = new ProducerTable();
-      next = Math.max(next, env.image.logStartOf(slot));
-      const isTail = next >= this.#tailStart;
-      const read = yield* this.#read(next, isTail ? this.end : this.#tailStart);
-      if (typeof read === "string") return read;
-      if (isTail) {
-        tailBytes += read.records.byteLength;
-        for (const batch of batchesOf(read.records))
-          if (hasProducer(batch)) replayHeader(this.#producers, viewOf(batch), env.wall);
-      }
-      this.#producers.pruneAborted(this.end);
-      const result = yield* chunks.io.run({
-        kind: "filter",
-        batches: new Uint8Array(read.records),
-      });
-      if (result.kind === "error") return result.message;
-      this.#onFiltered(result);
-      next = read.nextOffset;
-      if (next < this.end && this.#writtenBytes - finishedBytes < chunkBytes) continue;
-      finishedBytes = this.#writtenBytes;
-      const error = yield* this.#finishChunk(next);
+  /** Visits the chunks below `filteredFrom` in offset order. */
+  *#rewrite(filteredFrom: number): Steps<JobError> {
+    const { expired, erasesFirst } = this.plan;
+    const hasKeys = this.#mappedTo > this.#mappedFrom;
+    const { cleanedTo } = this.#draft;
+    for (let from = 0; ; ) {
+      const start = Math.max(from, this.#logStart);
+      const rest = this.#draft.chunks.filter(({ end }) => end > start && end <= filteredFrom);
+      if (rest.length === 0) return null;
+      const { end } = elementAt(rest, 0);
+      const isDirty = hasKeys && end > cleanedTo && from < this.#mappedTo;
+      const count = isDirty ? joinedCount(rest, this.#chunkBytes) : 1;
+      const to = elementAt(rest, count - 1).end;
+      let isChanged: boolean | string = count > 1 || (erasesFirst && from === 0);
+      if (!isChanged && (isDirty || expired.some((age) => age.start < end && age.end > from)))
+        isChanged = yield* this.#scan(from, to);
+      if (typeof isChanged === "string") return isChanged;
+      let error = isChanged ? yield* this.#write(from, to, false) : null;
       if (error !== null) return error;
+      if (hasKeys) this.#advanceCleanedTo(to);
+      const hasReadMuch =
+        this.#readBytes - this.#committedReadBytes >= readsPerStep * this.#stepBytes;
+      const isStepFull = totalBytes(this.offers.chunks) >= this.#stepBytes;
+      if (rest.length > count && (isStepFull || (hasReadMuch && this.#draft !== this.#parent)))
+        error = yield* this.#commitStep();
+      if (error !== null) return error;
+      from = to;
     }
-    if (isSynced(env, slot)) return null;
-    // A power loss at durability "os" may have taken a record that replaced another.
-    return tailBytes === this.#mappedBytes ? null : "the log changed during the pass";
   }
 
-  #onFiltered(result: Extract<ChunkResult, { kind: "filter" }>): void {
+  #advanceCleanedTo(end: number): void {
+    if (this.#host.env.image.featureLevel < resumablePassLevel) return;
+    // The next leader may map more keys, and must find an unreadable batch again.
+    if (this.#mappedTo < this.#draft.end || this.#firstUnreadable < end) return;
+    if (end > this.#draft.cleanedTo) this.#draft = { ...this.#draft, cleanedTo: end };
+  }
+
+  /** Returns whether [from, to) loses a record, or an error message. */
+  *#scan(from: number, to: number): Steps<boolean | string> {
+    for (let next = from; Math.max(next, this.#logStart) < to; ) {
+      const read = yield* this.#read(next, to);
+      if (typeof read === "string") return read;
+      next = read.nextOffset;
+      const batches = new Uint8Array(read.records);
+      const result = yield* this.#host.chunks.io.run({ kind: "scan", pass: this.#id, batches });
+      if (result.kind === "error") return result.message;
+      this.#onUnreadable(result.unreadable);
+      if (result.isChanged) return true;
+    }
+    return false;
+  }
+
+  /** Replaces [from, to) in the draft with its survivors. `from` is the end of a chunk, or 0. */
+  *#write(from: number, to: number, canCommit: boolean): Steps<JobError> {
+    const { chunks, stats, throttle } = this.#host;
+    const isExtension = to > this.#tailStart || this.#draft.isRemote;
+    // Splitting a chunk that has hardly shrunk would leave a tiny one.
+    const chunkBytes = this.#chunkBytes * (isExtension ? 1 : 2);
+    const replaced = this.#draft.chunks.filter(({ end }) => end > from && end <= to);
+    let error = yield* this.#awaitSpace(totalBytes(replaced) + this.#mappedBytes);
+    const written: Chunk[] = [];
+    let pendingBytes = 0;
+    for (let next = from; next < to && error === null; ) {
+      const read = yield* this.#readToFilter(next, to);
+      if (typeof read === "string") return read;
+      next = read.nextOffset;
+      const batches = new Uint8Array(read.records);
+      const result = yield* chunks.io.run({ kind: "filter", pass: this.#id, batches });
+      if (result.kind === "error") return result.message;
+      this.#onUnreadable(result.unreadable);
+      pendingBytes += result.retainedBytes;
+      stats.writtenBytes += result.retainedBytes;
+      throttle.take(result.retainedBytes);
+      if (next < to && pendingBytes < chunkBytes) continue;
+
+      const isAtEnd = next >= Math.max(this.#draft.end, this.#tailStart);
+      const isStepFull = totalBytes(this.offers.chunks) + pendingBytes >= this.#stepBytes;
+      const endsStep = next < to && isAtEnd && canCommit && isStepFull;
+      const hasProducers = isAtEnd && (endsStep || next >= to);
+      // The range of a chunk without batches passes to the next chunk.
+      if (pendingBytes > 0 || hasProducers) {
+        const chunk = yield* this.#finishChunk(next, hasProducers);
+        if (typeof chunk === "string") return chunk;
+        written.push(chunk);
+      }
+      pendingBytes = 0;
+      if (next < to && !endsStep) continue;
+      this.#replace(from, next, written.splice(0));
+      from = next;
+      if (endsStep)
+        error = (yield* this.#commitStep()) ?? (yield* this.#awaitSpace(this.#mappedBytes));
+    }
+    return error;
+  }
+
+  /** Like `#read`, and keeps the producer state up to date. */
+  *#readToFilter(from: number, to: number): Steps<ReadOutcome | string> {
+    const { env } = this.#host;
+    // Retention may overtake the pass. A skipped marker must not leave its transaction open.
+    if (env.image.tailStartOf(this.plan.slot) > Math.max(from, this.#tailStart))
+      this.#producers = new ProducerTable();
+    const isTail = Math.max(from, this.#logStart) >= this.#tailStart;
+    const read = yield* this.#read(from, isTail ? to : Math.min(to, this.#tailStart));
+    if (typeof read === "string" || !isTail) return read;
+    this.#mappedBytes -= read.records.byteLength;
+    for (const batch of batchesOf(read.records))
+      if (hasProducer(batch)) replayHeader(this.#producers, viewOf(batch), env.wall);
+    this.#producers.pruneAborted(read.nextOffset);
+    return read;
+  }
+
+  #replace(from: number, to: number, written: readonly Chunk[]): void {
+    const { chunks, end, isRemote } = this.#draft;
+    const before = chunks.filter((chunk) => chunk.end <= from);
+    const after = chunks.filter((chunk) => chunk.end > to);
+    this.#draft = { ...this.#draft, chunks: [...before, ...written, ...after] };
+    if (to <= end && !isRemote) return;
+    this.#tailStart = to;
+    const cleanedAt = Math.floor(this.#host.env.wall);
+    const progress = { dirtyStart: this.#mappedFrom, cleanedTo: 0, cleanedAt };
+    this.#draft = { ...this.#draft, ...progress, end: to, isRemote: false };
+  }
+
+  #onUnreadable(offsets: readonly number[]): void {
     const { env, stats } = this.#host;
-    this.lastTombstone = Math.max(this.lastTombstone, result.lastTombstone);
-    this.#writtenBytes += result.retainedBytes;
-    stats.writtenBytes += result.retainedBytes;
-    stats.unreadableBatches += result.unreadable.length;
-    for (const base of result.unreadable.slice(0, 1)) {
-      const consequence = "the batch and all later tombstones are retained";
-      logPartition(env, this.plan.slot, "error", "batch-not-compacted", {
-        offset: base,
-        consequence,
-      });
+    const [first] = offsets;
+    if (first === undefined || first === this.#firstUnreadable) return;
+    this.#firstUnreadable = Math.min(this.#firstUnreadable, first);
+    stats.unreadableBatches += offsets.length;
+    const consequence = "the batch and all later tombstones are retained";
+    logPartition(env, this.plan.slot, "error", "batch-not-compacted", {
+      offset: first,
+      consequence,
+    });
+  }
+
+  /** Waits until `bytes`, or a whole step, fit on the disk beside what the log needs. */
+  *#awaitSpace(bytes: number): Steps<JobError> {
+    const { env, chunks, limits, ticked } = this.#host;
+    const task = { kind: "check-space", bytes: Math.min(bytes, this.#stepBytes) } as const;
+    for (const deadline = env.now + spaceTimeoutFactor * limits.replicaTimeoutMs; ; ) {
+      const result = yield* chunks.io.run(task);
+      if (result.kind !== "error") return null;
+      if (env.now >= deadline) return result.message;
+      // The commit frees the chunks that the draft has replaced.
+      const error = this.#draft.chunks === this.#parent.chunks ? null : yield* this.#commitStep();
+      if (error !== null) return error;
+      for (const retryAt = env.now + retryIntervalMs; env.now < retryAt; ) yield* ticked.wait();
     }
   }
 
-  *#finishChunk(end: number): Steps<JobError> {
+  /** Returns the new chunk, or an error message. */
+  *#finishChunk(end: number, hasProducers: boolean): Steps<Chunk | string> {
     const { env, chunks } = this.#host;
     const { slot } = this.plan;
     const id = chunks.nextId(slot);
-    assert(end > (this.chunks.at(-1)?.end ?? -1), "chunks are written in offset order");
-    assert(compareIds(id, this.parent.version) > 0, "a new chunk is newer than the prefix");
+    assert(compareIds(id, this.#parent.version) > 0, "a new chunk is newer than the prefix");
     this.lastWritten = id;
     const chunk = chunks.io.nameOf(slot, id);
     assert(chunk !== null, "a pass ends when its topic is deleted");
     this.#producers.expire(env.wall - env.image.configs.brokerNumber("producer.id.expiration.ms"));
-    const producers = end === this.end ? this.#producers.snapshot() : new Uint8Array(0);
-    const task = { kind: "finish-chunk", chunk, producers } as const;
+    const producers = hasProducers ? this.#producers.snapshot() : new Uint8Array(0);
+    const task = { kind: "finish-chunk", pass: this.#id, chunk, producers } as const;
     // The file must be tracked even if the pass is interrupted during this wait.
     const result = yield* waitFor<ChunkResultOf<typeof task>>((done) =>
       run(chunks.io.run(task), (written) => {
@@ -304,66 +445,66 @@ export class Pass {
       }),
     );
     if (result.kind === "error") return result.message;
-    this.chunks.push({ ...id, end, bytes: result.bytes, maxTimestamp: result.maxTimestamp });
-    return null;
+    const finished = { ...id, end, bytes: result.bytes, maxTimestamp: result.maxTimestamp };
+    this.offers.chunks.push(finished);
+    return finished;
   }
 
   /** Returns at least one batch, valid until the next wait, or an error message. */
   *#read(from: number, limit: number): Steps<ReadOutcome | string> {
-    const { env, reads, stats } = this.#host;
+    const { env, reads, stats, throttle, ticked } = this.#host;
     const { configs } = env.image;
-    const { slot } = this.plan;
-    while (this.#isThrottled()) yield* this.#changed.wait();
+    while (!throttle.hasCredit) yield* ticked.wait();
     // The log may start inside the first batch.
-    const start = Math.max(from, env.image.logStartOf(slot));
+    const start = Math.max(from, this.#logStart);
     if (start >= limit) return "the log changed during the pass";
     const bytesMax = Math.min(readBytesMax, configs.brokerNumber("log.cleaner.io.buffer.size"));
-    const part = { slot, offset: offset(start), limit: offset(limit), bytesMax };
+    const part = { slot: this.plan.slot, offset: offset(start), limit: offset(limit), bytesMax };
     const read = yield* reads.readOne(part);
     if (read.records.byteLength === 0) return `offset ${start} cannot be read (${read.status})`;
     this.#readBytes += read.records.byteLength;
     stats.readBytes += read.records.byteLength;
+    throttle.take(read.records.byteLength);
     return read;
   }
 
-  #isThrottled(): boolean {
-    const { image, now } = this.#host.env;
-    const rate = image.configs.brokerNumber("log.cleaner.io.max.bytes.per.second");
-    const dueMs = Math.floor((1000 * (this.#readBytes + this.#writtenBytes)) / rate);
-    return now - this.#startedAt < dueMs;
+  /** Commits the last step, from which the mapped tombstones age. */
+  *#complete(): Steps<JobError> {
+    const host = this.#host;
+    const { slot, expired } = this.plan;
+    const expiredBelow = expired.at(-1)?.end ?? 0;
+    const ages = host.agesOf(this.#parent).filter(({ end }) => end > expiredBelow);
+    // An unreadable batch may hold a value that a later tombstone deletes.
+    const end = Math.min(this.#tombstones.end, this.#firstUnreadable);
+    const added = addTombstones(ages, this.#tombstones.start, end, host.highWatermarkOf(slot));
+    const hasStarts = host.env.image.featureLevel >= resumablePassLevel;
+    return yield* this.#commitStep({
+      tombstones: hasStarts ? added : added.map((age) => ({ ...age, start: 0 })),
+      dirtyStart: this.#mappedTo < this.#draft.end ? this.#mappedTo : -1,
+      cleanedTo: 0,
+    });
   }
 
-  /** Waits for every responsive replica while they make progress, and then settles for a quorum. */
-  *#replicate(): Steps<JobError> {
-    const { env, peers, limits } = this.#host;
-    const { slot } = this.plan;
-    this.#progressAt = env.now;
-    for (;;) {
-      const epochs = env.image.epochsOf(slot);
-      const chunks = this.chunks.filter(({ end }) => end > env.image.logStartOf(slot));
-      const nextOffers = new Map<NodeId, Chunk>();
-      for (const chunk of chunks.toReversed())
-        for (const node of replicasOf(epochs, chunk))
-          if (isOnline(env, node) && !this.#isStored(node, chunk)) nextOffers.set(node, chunk);
-      const isOver = nextOffers.size === 0 || env.now - this.#progressAt >= limits.replicaTimeoutMs;
-      const canSettle = isOver || !nextOffers.keys().some((node) => isResponsive(env, node));
-      const hasQuorum = (chunk: Chunk): boolean =>
-        isReplicated(epochs, chunk, (node) => this.#isStored(node, chunk));
-      if (canSettle && chunks.every(hasQuorum)) return null;
-      if (isOver)
-        return 'too few replicas stored the new chunks; check "pyralog cluster" and free disk space';
-      for (const [node, chunk] of nextOffers) {
-        if (env.now - (this.#offeredAt.get(node) ?? -Infinity) < retryIntervalMs) continue;
-        this.#offeredAt.set(node, env.now);
-        peers.send(node, { kind: "chunk-offer", slot, chunk, bytes: chunk.bytes });
-      }
-      yield* this.#changed.wait();
-    }
+  *#commitStep(changes: Partial<Prefix> = {}): Steps<JobError> {
+    const host = this.#host;
+    const acks = yield* this.offers.replicate();
+    if (typeof acks === "string") return acks;
+    const tombstones = host.agesOf(this.#parent);
+    this.#isCommitting = true;
+    const error = yield* this.#commit({ ...this.#draft, tombstones, ...changes }, acks);
+    this.#isCommitting = false;
+    if (error !== null) return error;
+    this.#parent = host.env.image.prefixOf(this.plan.slot);
+    this.#draft = this.#parent;
+    this.#committedReadBytes = this.#readBytes;
+    return null;
   }
+}
 
-  #isStored(node: NodeId, { sequence }: Chunk): boolean {
-    const ack = this.#acks.get(node);
-    if (ack?.sequences.includes(sequence) !== true) return false;
-    return ack.incarnation === this.#host.env.image.nodeOf(node)?.incarnation;
-  }
+/** The first offset whose key no completed pass has mapped. */
+export function dirtyStartOf({ image }: Environment, slot: Slot): number {
+  const { dirtyStart } = image.prefixOf(slot);
+  const tailStart = image.tailStartOf(slot);
+  if (dirtyStart < 0) return tailStart;
+  return Math.min(tailStart, Math.max(dirtyStart, image.logStartOf(slot)));
 }

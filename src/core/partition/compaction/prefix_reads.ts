@@ -41,6 +41,12 @@ export class PrefixReads {
     return from < end && (isRemote ? end > image.logStartOf(slot) : chunks.length > 0);
   }
 
+  /** The most that one read at this offset of the prefix can return. */
+  bytesAt(slot: Slot, from: number): number {
+    if (this.#env.image.prefixOf(slot).isRemote) return Infinity;
+    return this.#chunkAt(slot, from)?.bytes ?? Infinity;
+  }
+
   /** Reads the first surviving batches at or above the part's offset. They may exceed its limit. */
   *readBatches({ slot, offset, limit, bytesMax, skipsAborted }: ReadPart): Steps<Search> {
     for (let from: number = offset; ; ) {

@@ -7,18 +7,43 @@ import type { TombstoneAge } from "../../../contracts/log/prefix.ts";
 /** Bounds the metadata of a partition. */
 const agesMax = 32;
 
-/** Returns the offset below which all tombstones are at least `retentionMs` old. */
-export function expiredBelow(ages: readonly TombstoneAge[], retentionMs: number): number {
-  return ages.findLast(({ ageMs }) => ageMs >= retentionMs)?.end ?? 0;
+/**
+ * Returns the tombstones that are at least `retentionMs` old, except at the end of the log. Kafka never
+ * cleans the active segment, so applications read until they see the offset before the log end offset.
+ */
+export function expiredOf(
+  ages: readonly TombstoneAge[],
+  retentionMs: number,
+  highWatermark: number,
+): readonly TombstoneAge[] {
+  const last = ages.findLastIndex(({ ageMs, end }) => ageMs >= retentionMs && end < highWatermark);
+  return ages.slice(0, last + 1);
+}
+
+/** Adds the tombstones in [start, end) with age 0. The last record of the log gets its own entry. */
+export function addTombstones(
+  ages: readonly TombstoneAge[],
+  start: number,
+  end: number,
+  highWatermark: number,
+): readonly TombstoneAge[] {
+  if (end < highWatermark) return addRange(ages, start, end);
+  return addRange(addRange(ages, start, end - 1), Math.max(start, end - 1), end);
 }
 
 /**
- * Adds the tombstones below `end` with age 0. Over the limit, the entry whose neighbors are closest in
- * age is dropped. Its tombstones then count as younger, which only delays their removal.
+ * Over the limit, the entry whose neighbors are closest in age joins the next one. Its tombstones then
+ * count as younger, which only delays their removal.
  */
-export function addTombstones(ages: readonly TombstoneAge[], end: number): readonly TombstoneAge[] {
-  const all = [...ages, { end, ageMs: 0 }];
+function addRange(
+  ages: readonly TombstoneAge[],
+  start: number,
+  end: number,
+): readonly TombstoneAge[] {
+  if (start >= end) return ages;
+  const all = [...ages, { start, end, ageMs: 0 }];
   if (all.length <= agesMax) return all;
   const gaps = all.slice(2).map(({ ageMs }, i) => elementAt(all, i).ageMs - ageMs);
-  return all.toSpliced(gaps.indexOf(Math.min(...gaps)) + 1, 1);
+  const at = gaps.indexOf(Math.min(...gaps)) + 1;
+  return all.toSpliced(at, 2, { ...elementAt(all, at + 1), start: elementAt(all, at).start });
 }

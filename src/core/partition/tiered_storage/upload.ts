@@ -122,10 +122,12 @@ export class Upload {
   *copyPrefix(): Steps<JobError> {
     const { env, logs } = this.#host;
     const slot = this.#slot;
-    const { end, chunks } = env.image.prefixOf(slot);
+    const { end, chunks, version } = env.image.prefixOf(slot);
     const isReplaced = (): boolean => {
-      const last = env.image.prefixOf(slot).chunks.at(-1);
-      return last === undefined || compareIds(last, elementAt(chunks, chunks.length - 1)) !== 0;
+      const current = env.image.prefixOf(slot);
+      const retained = chunks.filter((chunk) => chunk.end > env.image.logStartOf(slot));
+      if (retained.length === 0 || current.chunks.length !== retained.length) return true;
+      return current.chunks.some((chunk) => compareIds(chunk, version) > 0);
     };
     const state = yield* logs.reads.prefix.readProducers(slot);
     if (isReplaced()) return interrupted;

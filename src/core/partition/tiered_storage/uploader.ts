@@ -258,8 +258,10 @@ export class Uploader implements PartitionFeature, UploadHost {
   /** The tail cannot be uploaded until the compacted prefix before it is. */
   #hasNewPrefix(slot: Slot): boolean {
     const { image } = this.env;
-    const { isRemote, chunks, end } = image.prefixOf(slot);
-    return !isRemote && chunks.length > 0 && end > image.remoteLogOf(slot).compactedTo;
+    const { isRemote, chunks, end, dirtyStart } = image.prefixOf(slot);
+    if (isRemote || chunks.length === 0) return false;
+    // The result of an incomplete pass is uploaded only if the bucket lacks its offsets.
+    return end > (dirtyStart < 0 ? image.remoteLogOf(slot).compactedTo : image.remoteEndOf(slot));
   }
 
   /** With a backlog, the prefix waits until that is due, which may skip several passes. */
@@ -267,6 +269,7 @@ export class Uploader implements PartitionFeature, UploadHost {
     const { image, settings } = this.env;
     if (settings.remote === undefined || !image.isUploading(slot) || !this.#hasNewPrefix(slot))
       return false;
+    if (this.logs.cleaner.isCleaning(slot)) return false;
     return image.remoteEndOf(slot) < backlog.dueTo || backlog.since === Infinity;
   }
 
@@ -376,8 +379,8 @@ export class Uploader implements PartitionFeature, UploadHost {
 
   *#uploadPrefix(led: Led, chunkBytes: number): Steps<JobError> {
     const { image } = this.env;
-    const { end } = image.prefixOf(led.slot);
-    const parent = { ...image.remoteLogOf(led.slot), compactedTo: end };
+    const { end, dirtyStart } = image.prefixOf(led.slot);
+    const parent = { ...image.remoteLogOf(led.slot), compactedTo: dirtyStart < 0 ? end : 0 };
     const upload = this.#beginUpload(led, chunkBytes, chunkBytes);
     return (
       (yield* upload.copyPrefix()) ??

@@ -23,6 +23,8 @@ export interface ChunkFiles {
   size(name: string): number;
   /** Returns a new buffer, which is shorter than `size` only at the end of the file. */
   read(name: string, position: number, size: number): Uint8Array;
+  /** Throws "ENOSPC" unless `bytes` more may be written. */
+  checkSpace(bytes: number): void;
   /** Position 0 creates or truncates the file. */
   write(name: string, position: number, bytes: Uint8Array): void;
   /** Syncs a file, renames it atomically and syncs the directory. */
@@ -34,12 +36,14 @@ export interface ChunkFiles {
 /** The log's fsync may have to wait for a chunk's writeback, so each writeback is kept short. */
 const syncIntervalBytes = 1024 * 1024;
 /**
- * Half of the free space at which the log rejects produce requests. Compaction can therefore free
- * space on a full disk, and the other half remains for segment merges and metadata.
+ * Half of the free space at which the log rejects produce requests. Once it does, chunks may go down to
+ * this, so that compaction can free space. The other half remains for segment merges and metadata.
  */
 const headroom = { fraction: 0.025, bytesMax: 2.5 * 1024 ** 3 };
 
 export class ChunkDirectory implements ChunkFiles {
+  /** The free space that the log needs to keep accepting writes, or 0 while it rejects them. */
+  reservedBytes = 0;
   readonly #path: string;
   #isCreated = false;
 
@@ -71,14 +75,18 @@ export class ChunkDirectory implements ChunkFiles {
     });
   }
 
-  write(name: string, position: number, bytes: Uint8Array): void {
+  checkSpace(bytes: number): void {
     this.#create();
     const { bavail, blocks, bsize } = statfsSync(this.#path);
-    const reserved = Math.min(headroom.bytesMax, blocks * bsize * headroom.fraction);
-    if (bavail * bsize - bytes.length < reserved) {
-      const message = `the disk of ${this.#path} is full; free space so that compaction can continue`;
-      throw Object.assign(new Error(message), { code: "ENOSPC" });
-    }
+    const minimum = Math.min(headroom.bytesMax, blocks * bsize * headroom.fraction);
+    const needed = Math.ceil(Math.max(minimum, this.reservedBytes) + bytes);
+    if (bavail * bsize >= needed) return;
+    const message = `the disk of ${this.#path} is full: ${bavail * bsize} bytes are free, and compaction needs ${needed} to leave space for writes; free disk space`;
+    throw Object.assign(new Error(message), { code: "ENOSPC" });
+  }
+
+  write(name: string, position: number, bytes: Uint8Array): void {
+    this.checkSpace(bytes.length);
     withFile(join(this.#path, name), position === 0 ? "w" : "r+", (file) => {
       for (let at = 0; at < bytes.length; ) {
         at += writeSync(file, bytes, at, bytes.length - at, position + at);

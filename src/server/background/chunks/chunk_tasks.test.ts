@@ -39,6 +39,7 @@ const chunk = { topic: noTopicId, partition: partitionIndex(3), epoch: 1, sequen
 const producers = Uint8Array.of(1, 2, 3);
 const beginPass: Extract<ChunkTask, { kind: "begin-pass" }> = {
   kind: "begin-pass",
+  pass: 1,
   mapBytesMax: 1e6,
   recordsMax: 1e4,
   expiredBelow: 0,
@@ -67,12 +68,12 @@ const baseOffsets = (bytes: Uint8Array): number[] =>
 function clean(log: Uint8Array[], options: Partial<typeof beginPass> = {}) {
   const batches = concat(log);
   run({ ...beginPass, ...options });
-  const { mappedBytes } = run({ kind: "map", batches });
-  const filtered = run({ kind: "filter", batches: batches.subarray(0, mappedBytes) });
-  const finished = run({ kind: "finish-chunk", chunk, producers });
-  run({ kind: "end-pass" });
+  const { mappedBytes, tombstones } = run({ kind: "map", pass: 1, batches });
+  const filtered = run({ kind: "filter", pass: 1, batches: batches.subarray(0, mappedBytes) });
+  const finished = run({ kind: "finish-chunk", pass: 1, chunk, producers });
+  run({ kind: "end-pass", pass: 1 });
   const output = read({ kind: "batches", from: 0, bytesMax: 1e9 });
-  return { ...filtered, ...finished, input: batches.subarray(0, mappedBytes), output };
+  return { ...filtered, ...finished, tombstones, input: batches.subarray(0, mappedBytes), output };
 }
 
 function decode(bytes: Uint8Array): StoredRecord[] {
@@ -134,12 +135,15 @@ test("cleaner: keeps exactly the latest record of each key, in every codec and w
         key === null ||
         (latest.get(key.length) === offset && (value !== null || offset >= first + expired)),
     );
+    const tombstones = input.filter(({ key, value }) => key !== null && value === null);
     expect(input).not.toBeEmpty();
     expect(decode(result.output)).toEqual(expected);
     expect(result).toMatchObject({
       retainedBytes: result.output.length,
-      lastTombstone:
-        expected.findLast(({ key, value }) => key !== null && value === null)?.offset ?? -1,
+      tombstones: {
+        start: tombstones[0]?.offset ?? Infinity,
+        end: (tombstones.at(-1)?.offset ?? -1) + 1,
+      },
       maxTimestamp: Math.max(-1, ...expected.map(({ timestamp }) => timestamp)),
     });
     for (const batch of batchesOf(result.output)) {
@@ -182,9 +186,9 @@ test("cleaner: dirty records supersede clean ones, while the map grows and acros
   ];
   const batches = concat([update(0, 0, 2001), ...dirty]);
   run(beginPass);
-  run({ kind: "map", batches: concat(dirty) });
-  run({ kind: "filter", batches });
-  run({ kind: "finish-chunk", chunk, producers });
+  run({ kind: "map", pass: 1, batches: concat(dirty) });
+  run({ kind: "filter", pass: 1, batches });
+  run({ kind: "finish-chunk", pass: 1, chunk, producers });
   const latest = new Map(decode(batches).map(({ key, offset }) => [String(key), offset]));
   const output = decode(read({ kind: "batches", from: 0, bytesMax: 1e9 }));
   expect(output.map(({ offset }) => offset)).toEqual([...latest.values()].sort((a, b) => a - b));
@@ -208,9 +212,9 @@ test("cleaner: aborted records are removed and supersede nothing, and markers ex
     { producerId: 7, firstOffset: 7, lastOffset: 8 },
     { producerId: 7, firstOffset: 2, lastOffset: 4 },
   ];
-  const { output, lastTombstone } = clean(log, { aborted, expiredBelow: 4 });
+  const { output, tombstones } = clean(log, { aborted, expiredBelow: 4 });
   expect(baseOffsets(output)).toEqual([0, 3, 4, 5, 6, 8]);
-  expect(lastTombstone).toBe(8);
+  expect(tombstones).toEqual({ start: 1, end: 9 });
 });
 
 test.each(Object.entries(Codec))(
@@ -228,10 +232,19 @@ test.each(Object.entries(Codec))(
 test("cleaner: a batch with a wrong CRC fails the pass and leaves no file", () => {
   run(beginPass);
   const batches = concat([single(0, "a", "v".repeat(1e5)), single(1, "b", "value").fill(0, -3)]);
-  expect(() => run({ kind: "filter", batches })).toThrow("corrupt: the batch at offset 1");
-  expect(() => run({ kind: "finish-chunk", chunk, producers })).toThrow("failed");
-  run({ kind: "end-pass" });
+  expect(() => run({ kind: "filter", pass: 1, batches })).toThrow("corrupt: the batch at offset 1");
+  expect(() => run({ kind: "finish-chunk", pass: 1, chunk, producers })).toThrow("failed");
+  run({ kind: "end-pass", pass: 1 });
   expect(readdirSync(directory)).toEqual([]);
+});
+
+test("chunks: a write that would take the log's space fails", () => {
+  const files = new ChunkDirectory(directory);
+  tasks = new ChunkTasks(files);
+  run({ kind: "check-space", bytes: 1 });
+  files.reservedBytes = 2 ** 52;
+  expect(() => run({ kind: "check-space", bytes: 1 })).toThrow("to leave space for writes");
+  expect(() => clean([single(0, "a", "v")])).toThrow("to leave space for writes");
 });
 
 test("chunks: reads and timestamp lookups agree with a scan, from every offset", () => {
@@ -314,8 +327,8 @@ test("chunk workers: a crash fails the tasks in flight, and the next pass succee
     const batches = concat(offsets.map((offset) => single(offset, "a", "v")));
     await submit(beginPass);
     const results = await Promise.all([
-      submit({ kind: "filter", batches }),
-      submit({ kind: "finish-chunk", chunk, producers: noBytes }),
+      submit({ kind: "filter", pass: 1, batches }),
+      submit({ kind: "finish-chunk", pass: 1, chunk, producers: noBytes }),
     ]);
     return results.map(({ kind }) => kind);
   };

@@ -8,7 +8,7 @@ import type {
   ChunkResult,
   ChunkTask,
 } from "../../../contracts/host/chunk_tasks.ts";
-import { batchBaseOffset, batchesOf } from "../../../wire/batch.ts";
+import { batchBaseOffset, batchesOf, batchHeaderBytes } from "../../../wire/batch.ts";
 import type { ChunkFiles } from "./chunk_files.ts";
 import {
   ChunkFailure,
@@ -20,7 +20,6 @@ import {
 import { RecordFilter } from "./record_filter.ts";
 
 const temporarySuffix = ".tmp";
-const outputFile = `cleaner${temporarySuffix}`;
 
 interface Pass {
   readonly records: RecordFilter;
@@ -29,7 +28,7 @@ interface Pass {
 
 export class ChunkTasks {
   readonly #files: ChunkFiles;
-  #pass: Pass | null = null;
+  readonly #passes = new Map<number, Pass>();
 
   constructor(files: ChunkFiles) {
     this.#files = files;
@@ -65,38 +64,43 @@ export class ChunkTasks {
         files.remove(chunkFileName(task.chunk));
         files.remove(chunkFileName(task.chunk) + temporarySuffix);
         break;
+      case "check-space":
+        files.checkSpace(task.bytes);
+        break;
       case "begin-pass":
-        this.#pass = {
+        this.#passes.set(task.pass, {
           records: new RecordFilter(task),
-          writer: new ChunkWriter(files, outputFile),
-        };
+          writer: new ChunkWriter(files, outputFileOf(task.pass)),
+        });
         break;
       case "map":
-        return this.#continuePass((pass) => mapBatches(pass, task.batches));
+        return this.#continuePass(task.pass, (pass) => mapBatches(pass, task.batches));
+      case "scan":
+        return this.#continuePass(task.pass, (pass) => scanBatches(pass, task.batches));
       case "filter":
-        return this.#continuePass((pass) => filterBatches(pass, task.batches));
+        return this.#continuePass(task.pass, (pass) => filterBatches(pass, task.batches));
       case "finish-chunk":
-        return this.#continuePass((pass) => {
+        return this.#continuePass(task.pass, (pass) => {
           const summary = pass.writer.finish(task.chunk, task.producers);
-          pass.writer = new ChunkWriter(files, outputFile);
+          pass.writer = new ChunkWriter(files, outputFileOf(task.pass));
           return { kind: "finish-chunk", ...summary };
         });
       case "end-pass":
-        this.#pass = null;
-        files.remove(outputFile);
+        this.#passes.delete(task.pass);
+        files.remove(outputFileOf(task.pass));
         break;
     }
     return { kind: task.kind };
   }
 
   /** A step that throws ends the pass, so that a chunk with missing batches is never finished. */
-  #continuePass(step: (pass: Pass) => ChunkResult): ChunkResult {
-    const pass = this.#pass;
-    if (pass === null)
+  #continuePass(id: number, step: (pass: Pass) => ChunkResult): ChunkResult {
+    const pass = this.#passes.get(id);
+    if (pass === undefined)
       throw new ChunkFailure("failed", "the pass was interrupted by an earlier error");
-    this.#pass = null;
+    this.#passes.delete(id);
     const result = step(pass);
-    this.#pass = pass;
+    this.#passes.set(id, pass);
     return result;
   }
 
@@ -130,26 +134,40 @@ export class ChunkTasks {
   }
 }
 
+function outputFileOf(pass: number): string {
+  return `cleaner-${pass}${temporarySuffix}`;
+}
+
 function mapBatches({ records }: Pass, batches: Uint8Array): ChunkResult {
   let mappedBytes = 0;
   for (const batch of batchesOf(batches)) {
     if (!records.map(batch)) break;
     mappedBytes += batch.length;
   }
-  return { kind: "map", mappedBytes };
+  return { kind: "map", mappedBytes, tombstones: { ...records.tombstones } };
+}
+
+function scanBatches({ records }: Pass, batches: Uint8Array): ChunkResult {
+  const unreadable: number[] = [];
+  for (const batch of batchesOf(batches)) {
+    // A read that ends in a gap returns a batch without records, which no chunk holds.
+    if (batch.length === batchHeaderBytes) continue;
+    const retained = records.filter(batch);
+    if (retained?.batch !== batch) return { kind: "scan", isChanged: true, unreadable };
+    if (!retained.isReadable) unreadable.push(batchBaseOffset(viewOf(batch), 0));
+  }
+  return { kind: "scan", isChanged: false, unreadable };
 }
 
 function filterBatches({ records, writer }: Pass, batches: Uint8Array): ChunkResult {
   let retainedBytes = 0;
-  let lastTombstone = -1;
   const unreadable: number[] = [];
   for (const batch of batchesOf(batches)) {
     const retained = records.filter(batch);
     if (retained === null) continue;
     writer.append(retained.batch);
     retainedBytes += retained.batch.length;
-    lastTombstone = Math.max(lastTombstone, retained.lastTombstone);
     if (!retained.isReadable) unreadable.push(batchBaseOffset(viewOf(batch), 0));
   }
-  return { kind: "filter", retainedBytes, lastTombstone, unreadable };
+  return { kind: "filter", retainedBytes, unreadable };
 }

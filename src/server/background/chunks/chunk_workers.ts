@@ -6,10 +6,14 @@ import { resolve } from "node:path";
 import type { ChunkResult, ChunkTask } from "../../../contracts/host/chunk_tasks.ts";
 import { type WorkerError, WorkerPool } from "../../process/worker_pool.ts";
 
+export type ChunkWork = ChunkTask & { readonly reservedBytes: number };
+
 export class ChunkWorkers {
+  /** See `ChunkDirectory.reservedBytes`. */
+  reservedBytes = 0;
   readonly #directory: string;
-  readonly #reader: WorkerPool<ChunkTask, ChunkResult>;
-  readonly #writer: WorkerPool<ChunkTask, ChunkResult>;
+  readonly #reader: WorkerPool<ChunkWork, ChunkResult>;
+  readonly #writer: WorkerPool<ChunkWork, ChunkResult>;
   #isClosed = false;
 
   constructor(dataDirectory: string) {
@@ -26,14 +30,16 @@ export class ChunkWorkers {
     if (task.kind === "list" && isMissing(this.#directory))
       return onResult({ kind: "list", chunks: [] });
     const pool = task.kind === "read" ? this.#reader : this.#writer;
-    void pool.run(task).then(onResult, ({ message }: WorkerError) =>
-      // The worker holds only uncommitted work, so its crash does not have to stop the node.
-      onResult({
-        kind: "error",
-        status: "failed",
-        message: `the chunk worker crashed: ${message}`,
-      }),
-    );
+    void pool
+      .run({ ...task, reservedBytes: this.reservedBytes })
+      .then(onResult, ({ message }: WorkerError) =>
+        // The worker holds only uncommitted work, so its crash does not have to stop the node.
+        onResult({
+          kind: "error",
+          status: "failed",
+          message: `the chunk worker crashed: ${message}`,
+        }),
+      );
   }
 
   /** Abandons all tasks. The next start removes their temporary files. */

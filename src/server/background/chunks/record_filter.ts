@@ -28,8 +28,6 @@ type PassOptions = Extract<CleanerTask, { kind: "begin-pass" }>;
 
 interface RetainedBatch {
   readonly batch: Uint8Array;
-  /** Highest offset of a tombstone or control record in it, or -1. */
-  readonly lastTombstone: number;
   readonly isReadable: boolean;
 }
 
@@ -37,6 +35,8 @@ interface RetainedBatch {
 const supersededOffsetsMax = 2 ** 25;
 
 export class RecordFilter {
+  /** The range of the mapped tombstones and control batches. */
+  readonly tombstones = { start: Infinity, end: 0 };
   readonly #options: PassOptions;
   /** By producer id, in offset order. One producer's transactions do not overlap. */
   readonly #aborted: ReadonlyMap<number, readonly AbortedRange[]>;
@@ -46,6 +46,8 @@ export class RecordFilter {
   #superseded: OffsetSet | null = null;
   /** Start, end and offset delta of each key in the batch being mapped. */
   #batchKeys = new Int32Array(0);
+  /** The offset deltas of its first and last tombstone, or -1. */
+  #batchTombstones = { first: -1, last: -1 };
   #survivors = new Uint8Array(0);
 
   constructor(options: PassOptions) {
@@ -58,6 +60,8 @@ export class RecordFilter {
   /** Maps the keys of the next batch. Returns false, and maps none, if they might not all fit. */
   map(batch: Uint8Array): boolean {
     const header = verifiedHeader(batch);
+    const base = batchBaseOffset(header, 0);
+    if (isControl(header)) this.#addTombstones(base, base);
     if (isControl(header) || this.#isAborted(header)) return true;
     const records = decompressRecords(batch, decompressedBatchBytesMax);
     if (typeof records === "string") return true;
@@ -66,7 +70,8 @@ export class RecordFilter {
     const { recordsMax, mapBytesMax } = this.#options;
     this.#keys ??= new KeyMap(Math.max(count, Math.min(recordsMax, keyMapCapacity(mapBytesMax))));
     if (!this.#keys.reserve(count)) return false;
-    const base = batchBaseOffset(header, 0);
+    const { first, last } = this.#batchTombstones;
+    if (count > 0 && first >= 0) this.#addTombstones(base + first, base + last);
     this.#superseded ??= new OffsetSet(base, Math.min(recordsMax, supersededOffsetsMax));
     const found = this.#batchKeys;
     for (let at = 0; at < 3 * count; at += 3) {
@@ -76,13 +81,24 @@ export class RecordFilter {
     return true;
   }
 
+  #addTombstones(first: number, last: number): void {
+    this.tombstones.start = Math.min(this.tombstones.start, first);
+    this.tombstones.end = last + 1;
+  }
+
   /** Returns the number of keys. A malformed batch has none, because it must supersede nothing. */
   #collectKeys(cursor: RecordCursor, header: DataView): number {
     const deltaMax = batchLastOffsetDelta(header, 0);
+    const tombstones = { first: -1, last: -1 };
+    this.#batchTombstones = tombstones;
     let at = 0;
     for (let previous = -1; cursor.next(); previous = cursor.offsetDelta) {
       if (cursor.offsetDelta <= previous || cursor.offsetDelta > deltaMax) return 0;
       if (!cursor.hasKey) continue;
+      if (!cursor.hasValue) {
+        if (tombstones.first < 0) tombstones.first = cursor.offsetDelta;
+        tombstones.last = cursor.offsetDelta;
+      }
       if (at + 3 > this.#batchKeys.length)
         this.#batchKeys = ensureCapacity(this.#batchKeys, at + 3);
       this.#batchKeys[at] = cursor.keyStart;
@@ -93,12 +109,11 @@ export class RecordFilter {
     return cursor.isMalformed ? 0 : at / 3;
   }
 
-  /** Returns what remains of the next batch, or null if nothing does. */
+  /** Returns what remains of a batch: the same array if that is all of it, and null if nothing. */
   filter(batch: Uint8Array): RetainedBatch | null {
     const header = verifiedHeader(batch);
     const base = batchBaseOffset(header, 0);
-    if (isControl(header))
-      return base < this.#expiredBelow ? null : { batch, lastTombstone: base, isReadable: true };
+    if (isControl(header)) return base < this.#expiredBelow ? null : { batch, isReadable: true };
     if (this.#isAborted(header)) return null;
     if (this.#superseded?.hasAll(base, batchEndOffset(header, 0))) return null;
     const records = decompressRecords(batch, decompressedBatchBytesMax);
@@ -107,7 +122,7 @@ export class RecordFilter {
     if (typeof retained !== "string") return retained;
     // The batch may hold a value that a later tombstone deletes.
     this.#expiredBelow = Math.min(this.#expiredBelow, base);
-    return { batch, lastTombstone: -1, isReadable: false };
+    return { batch, isReadable: false };
   }
 
   #filterRecords(
@@ -119,7 +134,6 @@ export class RecordFilter {
     const deltaMax = batchLastOffsetDelta(header, 0);
     const cursor = new RecordCursor(batch, records);
     const fields = { count: 0, lastOffsetDelta: 0, maxTimestamp: -1 };
-    let lastTombstone = -1;
     // Survivors move to the front of a copy, which needs no view per record.
     this.#survivors = ensureCapacity(this.#survivors, records.length);
     this.#survivors.set(records);
@@ -132,7 +146,6 @@ export class RecordFilter {
       if (cursor.hasKey) {
         const latest = this.#keys?.get(records, cursor.keyStart, cursor.keyEnd) ?? -1;
         if (latest > offset || (!cursor.hasValue && offset < this.#expiredBelow)) continue;
-        if (!cursor.hasValue) lastTombstone = offset;
       }
       if (size < start) this.#survivors.copyWithin(size, start, cursor.end);
       size += cursor.end - start;
@@ -142,7 +155,7 @@ export class RecordFilter {
     }
     if (cursor.isMalformed || !Number.isSafeInteger(fields.maxTimestamp)) return "malformed";
     if (fields.count === 0) return null;
-    if (fields.count === cursor.count) return { batch, lastTombstone, isReadable: true };
+    if (fields.count === cursor.count) return { batch, isReadable: true };
     const survivors = this.#survivors.subarray(0, size);
     const codec = batchCodec(batch);
     const section = compressRecords(
@@ -152,7 +165,7 @@ export class RecordFilter {
     );
     const rebuilt = replaceRecords(batch, section, codec, { ...fields, checksum: nativeCrc32c });
     if (codec !== Codec.none) verifyRoundTrip(rebuilt, survivors);
-    return { batch: rebuilt, lastTombstone, isReadable: true };
+    return { batch: rebuilt, isReadable: true };
   }
 
   #isAborted(header: DataView): boolean {

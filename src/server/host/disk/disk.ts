@@ -242,8 +242,8 @@ export class Disk {
     }
   }
 
-  setRetention(slot: Slot, retentionMs: number, retentionBytes: number): void {
-    this.#store.configureStream(this.#streams.of(slot), retentionMs, retentionBytes);
+  setRetention(slot: Slot, retentionMs: number, retentionBytes: number, erasureMs: number): void {
+    this.#store.configureStream(this.#streams.of(slot), retentionMs, retentionBytes, erasureMs);
   }
 
   remove(slot: Slot): void {
@@ -406,8 +406,9 @@ export class Disk {
     switch (completion.kind) {
       case CompletionKind.trim_due: {
         const slot = this.#streams.slotOf(completion.stream);
+        const expired = { bytes: completion.bytes, oldestTimestamp: completion.position };
         if (slot !== null)
-          sink.input({ kind: "trim-due", slot, offset: offset(completion.nextOffset) });
+          sink.input({ kind: "trim-due", slot, offset: offset(completion.nextOffset), expired });
         return;
       }
       case CompletionKind.corruption:

@@ -1,0 +1,110 @@
+// Offers the new chunks of one step to their replicas, which pull them (chunk_replicas.ts), and
+// collects the acknowledgments that the controller requires.
+
+import type { NodeId, Slot } from "../../../base/ids.ts";
+import { retryIntervalMs } from "../../../base/limits.ts";
+import { Signal, type Steps } from "../../../base/steps.ts";
+import type { ChunkAck } from "../../../contracts/host/commands.ts";
+import { type Chunk, compareIds, isReplicated, replicasOf } from "../../../contracts/log/prefix.ts";
+import { type Environment, isOnline, isResponsive } from "../environment.ts";
+import type { PeerChannel } from "../peer_channel.ts";
+import type { MessageOf } from "../peer_messages.ts";
+
+interface OfferHost {
+  readonly env: Environment;
+  readonly peers: PeerChannel;
+  readonly limits: { readonly replicaTimeoutMs: number };
+}
+
+export class ChunkOffers {
+  /** Emptied by `replicate`. */
+  readonly chunks: Chunk[] = [];
+  readonly #host: OfferHost;
+  readonly #slot: Slot;
+  readonly #acks = new Map<NodeId, ChunkAck>();
+  readonly #offeredAt = new Map<NodeId, number>();
+  /** The highest file position that each replica has requested of each chunk. */
+  readonly #pulledTo = new Map<string, number>();
+  /** Replicas that have let a step time out. Later steps wait only for a quorum. */
+  readonly #stalled = new Set<NodeId>();
+  readonly #changed = new Signal();
+  /** When a replica last requested or acknowledged data. */
+  #progressAt = 0;
+
+  constructor(host: OfferHost, slot: Slot) {
+    this.#host = host;
+    this.#slot = slot;
+  }
+
+  tick(): void {
+    this.#changed.notify();
+  }
+
+  onMessage(node: NodeId, message: MessageOf<"chunk-request" | "chunk-stored">): void {
+    if (!this.chunks.some((chunk) => compareIds(chunk, message.chunk) === 0)) return;
+    if (message.kind === "chunk-request") return this.#onRequest(node, message);
+    const { incarnation, chunk } = message;
+    const previous = this.#acks.get(node);
+    const sequences = previous?.incarnation === incarnation ? previous.sequences : [];
+    if (sequences.includes(chunk.sequence)) return;
+    this.#acks.set(node, { node, incarnation, sequences: [...sequences, chunk.sequence] });
+    this.#progressAt = this.#host.env.now;
+    this.#offeredAt.delete(node);
+    this.#stalled.delete(node);
+    this.#changed.notify();
+  }
+
+  /** A replica with a full disk starts over again and again, which is not progress. */
+  #onRequest(node: NodeId, { chunk, query }: MessageOf<"chunk-request">): void {
+    const key = `${node}/${chunk.sequence}`;
+    if (query.kind !== "file" || query.from <= (this.#pulledTo.get(key) ?? -1)) return;
+    this.#pulledTo.set(key, query.from);
+    this.#progressAt = this.#host.env.now;
+  }
+
+  /**
+   * Waits for every responsive replica while they make progress, and then settles for a quorum.
+   * Returns the acknowledgments, or an error message.
+   */
+  *replicate(): Steps<readonly ChunkAck[] | string> {
+    const { env, peers, limits } = this.#host;
+    const slot = this.#slot;
+    this.#progressAt = env.now;
+    for (;;) {
+      const epochs = env.image.epochsOf(slot);
+      const chunks = this.chunks.filter(({ end }) => end > env.image.logStartOf(slot));
+      const nextOffers = new Map<NodeId, Chunk>();
+      for (const chunk of chunks.toReversed())
+        for (const node of replicasOf(epochs, chunk))
+          if (isOnline(env, node) && !this.#isStored(node, chunk)) nextOffers.set(node, chunk);
+      const isOver = nextOffers.size === 0 || env.now - this.#progressAt >= limits.replicaTimeoutMs;
+      if (isOver) for (const node of nextOffers.keys()) this.#stalled.add(node);
+      const isAwaited = (node: NodeId): boolean =>
+        isResponsive(env, node) && !this.#stalled.has(node);
+      const hasQuorum = (chunk: Chunk): boolean =>
+        isReplicated(epochs, chunk, (node) => this.#isStored(node, chunk));
+      if (!nextOffers.keys().some(isAwaited) && chunks.every(hasQuorum)) return this.#takeAcks();
+      if (isOver)
+        return 'too few replicas stored the new chunks; check "pyralog cluster" and free disk space';
+      for (const [node, chunk] of nextOffers) {
+        if (env.now - (this.#offeredAt.get(node) ?? -Infinity) < retryIntervalMs) continue;
+        this.#offeredAt.set(node, env.now);
+        peers.send(node, { kind: "chunk-offer", slot, chunk, bytes: chunk.bytes });
+      }
+      yield* this.#changed.wait();
+    }
+  }
+
+  #takeAcks(): readonly ChunkAck[] {
+    const acks = [...this.#acks.values()];
+    this.chunks.length = 0;
+    for (const map of [this.#acks, this.#offeredAt, this.#pulledTo]) map.clear();
+    return acks;
+  }
+
+  #isStored(node: NodeId, { sequence }: Chunk): boolean {
+    const ack = this.#acks.get(node);
+    if (ack?.sequences.includes(sequence) !== true) return false;
+    return ack.incarnation === this.#host.env.image.nodeOf(node)?.incarnation;
+  }
+}
