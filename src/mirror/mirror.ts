@@ -28,7 +28,7 @@ import { Copier } from "./copier.ts";
 import { GroupOffsets } from "./group_offsets.ts";
 import { type Log, type MirroredTopic, PartitionCopy } from "./partition_copy.ts";
 
-export { check, type Finding } from "./check.ts";
+export { check } from "./check.ts";
 export { Cluster, type Clusters, type Selector } from "./cluster.ts";
 export { failOver, promote, type PromotedPartition } from "./promotion.ts";
 export { verify } from "./verify.ts";

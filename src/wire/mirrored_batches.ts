@@ -31,7 +31,7 @@ import { buildEmptyBatch } from "./records.ts";
  * In place of the leader epoch of a produced batch, "MIRR" negated. Such a batch is appended only at
  * its own base offset, and only to a mirrored topic.
  */
-export const mirroredEpoch = -0x4d495252;
+const mirroredEpoch = -0x4d495252;
 
 export function isMirroredBatch(summaries: Float64Array, at: number): boolean {
   return summaries[at + BatchSummary.partitionLeaderEpoch] === mirroredEpoch;
