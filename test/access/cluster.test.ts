@@ -237,13 +237,13 @@ test("access: idempotency keys and fetch sessions belong to their principal", as
 });
 
 test("access: a waiting fetch of a deleted user returns no later record, on any path", async () => {
-  const { user, leader, url } = await setUp("revoked");
+  const { user, leader, url } = await setUp("deleted");
   const owner = connect(user, leader);
-  await owner.query("Fetch", 12, fetchOf("revoked"));
-  const kafka = rejectionOf(owner.query("Fetch", 12, { ...fetchOf("revoked"), maxWaitMs: 30_000 }));
+  await owner.query("Fetch", 12, fetchOf("deleted"));
+  const kafka = rejectionOf(owner.query("Fetch", 12, { ...fetchOf("deleted"), maxWaitMs: 30_000 }));
   const poll = http(user, "GET", `${url}?from=earliest&wait=30s`);
   await http(user, "GET", url);
-  await root.admin.users.delete("revoked");
+  await root.admin.users.delete("deleted");
   await awaitMetadata();
   await http(admin, "POST", url, records("later"));
   await kafka;

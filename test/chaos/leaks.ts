@@ -122,11 +122,11 @@ const kinds = {
 };
 
 async function churn(from: number, to: number): Promise<void> {
-  for (const [name, { step, run }] of Object.entries(kinds)) {
+  for (const [name, kind] of Object.entries(kinds)) {
     if (values.only?.split(",").includes(name) === false) continue;
-    let next = Math.ceil(from / step);
+    let next = Math.ceil(from / kind.step);
     const work = async (): Promise<void> => {
-      while (next < to / step) await run(next++);
+      while (next < to / kind.step) await kind.run(next++);
     };
     await Promise.all(Array.from({ length: concurrency }, work));
   }

@@ -46,7 +46,10 @@ const splitters: Splitters = {
   DeleteAcls: ({ filters }, { filterResults }) =>
     filterResults.flatMap(({ errorCode, matchingAcls }, i): Change[] =>
       errorCode === ErrorCode.NONE
-        ? matchingAcls.map(({ errorCode: code, errorMessage: _, ...acl }) => [acl, code])
+        ? matchingAcls.map((acl) => [
+            { ...acl, errorCode: undefined, errorMessage: undefined },
+            errorCode,
+          ])
         : [[filters[i], errorCode]],
     ),
   AlterConfigs: ({ resources }, { responses }) => byIndex(resources, responses),

@@ -185,7 +185,7 @@ function summarize(changes: readonly unknown[]): string {
 
 function serialize(change: unknown, charsMax = Infinity): string {
   let remaining = charsMax;
-  return JSON.stringify(change, (key, value: unknown) => {
+  return JSON.stringify(change, (key, value: unknown): unknown => {
     if (remaining < 0) return undefined;
     remaining -= key.length + (typeof value === "string" ? value.length : 1);
     if (Array.isArray(value) && value.length > charsMax) return value.slice(0, charsMax);
