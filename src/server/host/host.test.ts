@@ -42,3 +42,13 @@ test("server: a flush during a step is deferred until the step ends", () => {
   expect(child.stderr.toString()).toBe("");
   expect(child.stdout.toString()).toBe("responded\nstep over\nflushed\n");
 });
+
+test("server: a stall of the node does not count toward the timeouts of clients", () => {
+  const ticking = `
+    ${preamble}
+    host.node.step = ({ now }) => (host.node.broker.now = now);
+    for (const now of [100, 1100, 61_100, 61_200]) host.input({ kind: "tick", now });
+    console.log(String(host.now()));
+  `;
+  expect(Bun.spawnSync([process.execPath, "-e", ticking]).stdout.toString()).toBe("3200\n");
+});

@@ -57,6 +57,8 @@ import type { RemoteTask } from "../../contracts/host/remote_tasks.ts";
 import type { RemoteWorker } from "../background/tiered_storage/remote_worker.ts";
 
 const produceKey = 0;
+/** The rest of a longer time between two ticks is a stall. */
+const countedTickMsMax = 2000;
 const noSummaries = new Float64Array(0);
 
 /** A Call with its arrival time. */
@@ -155,6 +157,7 @@ export class Host implements Effects {
   /** Reads requested by steps and not yet started. */
   readonly #reads: QueuedRead[] = [];
   #isStepping = false;
+  #stalledMs = 0;
   #dirty: ClientConnection[] = [];
   #waiting: Pick<ClientConnection, "resume">[] = [];
 
@@ -186,9 +189,12 @@ export class Host implements Effects {
     this.#onBug = onBug;
   }
 
-  /** Monotonic ms at the last tick, which is precise enough for idle timeouts. */
+  /**
+   * Monotonic ms at the last tick, for the timeouts of clients. It leaves out the stalls of this
+   * thread, during which a client cannot make progress.
+   */
   now(): number {
-    return this.node.broker.now;
+    return this.node.broker.now - this.#stalledMs;
   }
 
   addConnection(client: ClientConnection): number {
@@ -211,6 +217,8 @@ export class Host implements Effects {
 
   /** Processes an input and all inputs that its effects queue. The caller must flush afterward. */
   input(input: Input): void {
+    if (input.kind === "tick")
+      this.#stalledMs += Math.max(0, input.now - this.node.broker.now - countedTickMsMax);
     this.tracer?.onInput(input);
     this.#queue.push(input);
     if (this.#isStepping) return;
