@@ -227,7 +227,7 @@ function steppedTable(configs: Record<string, string> = {}, nodes = 1): Table {
   return table;
 }
 
-const tableKeys = [..."abcdefghijkl"];
+const tableKeys = "abcdefghijkl".split("");
 const mediumValue = "v".repeat(10_000);
 
 function settle(table: Table): void {

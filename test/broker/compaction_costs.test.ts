@@ -1,4 +1,5 @@
 // The cost of compacting a table, of restoring it in a consumer, and of repairing a replica of it.
+// The run with 2,000 partitions is [long].
 
 import { expect } from "bun:test";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";

@@ -101,7 +101,8 @@ function namesOf(cost: Cost): (keyof Cost)[] {
 
 /**
  * Defines tests that run `scenario` with 1, 100 and 2,000 partitions and at two data sizes. They fail
- * if a cost per useful byte grows by over 25% from one scale to a larger one.
+ * if a cost per useful byte grows by over 25% from one scale to a larger one. The runner finds the
+ * largest only if the calling file contains its tag, "[long]".
  */
 export function testCosts(name: string, scenario: (scale: Scale) => Meter): void {
   const check = (counts: readonly number[]): void => {
@@ -129,5 +130,5 @@ export function testCosts(name: string, scenario: (scale: Scale) => Meter): void
     expect(problems).toEqual([]);
   };
   test(`costs: ${name} (1 and 100 partitions)`, () => check([1, 100]), 120_000);
-  test(`[system] costs: ${name} (up to 2,000 partitions)`, () => check([1, 100, 2000]), 600_000);
+  test(`[long] costs: ${name} (up to 2,000 partitions)`, () => check([1, 100, 2000]), 3_600_000);
 }

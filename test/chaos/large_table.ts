@@ -15,6 +15,7 @@ import { openNetwork } from "../harness/kafka/transactional_producer.ts";
 import { exitOnSignals } from "../harness/process/child.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
 import { Table } from "../harness/kafka/table.ts";
+import { needTool } from "../harness/tools/tools.ts";
 import { Volume } from "./volume.ts";
 
 const { values } = parseArgs({
@@ -42,7 +43,8 @@ function usedShare(mount: string): number {
 function fillDisk(mount: string): void {
   const { blocks, bsize } = statfsSync(mount);
   const bytes = Math.floor((0.7 - usedShare(mount)) * blocks * bsize);
-  if (bytes > 0) execFileSync("fallocate", ["-l", `${bytes}`, join(mount, "ballast")]);
+  if (bytes > 0)
+    execFileSync(needTool("fallocate", "util-linux"), ["-l", `${bytes}`, join(mount, "ballast")]);
 }
 
 async function verify(client: Client, table: Table): Promise<number> {
