@@ -9,6 +9,6 @@ export * from "./health.ts";
 export * from "./storage.ts";
 export * from "./mirrors.ts";
 export * from "./lag.ts";
-export { type LagFinding, lagFindingCodes } from "./lag_rules.ts";
+export { lagFindingCodes } from "./lag_rules.ts";
 export * from "./topics.ts";
 export * from "./transactions.ts";

@@ -76,7 +76,7 @@ const readProblems: ReadonlySet<string | undefined> = new Set([
   localProblems.chunksLost.code,
 ]);
 
-export function hasUnread({ offset, backlog }: PartitionFacts): boolean {
+function hasUnread({ offset, backlog }: PartitionFacts): boolean {
   return offset !== null && backlog !== undefined && backlog.unreadOffset < backlog.end;
 }
 
@@ -133,7 +133,7 @@ function namesOf(partitions: readonly PartitionId[]): string {
  * Fits a line to the recent lag. Commits make the lag a sawtooth, so the line counts only if it rises
  * or falls by more than the samples scatter around it.
  */
-export function trendOf({ history, partitions }: GroupFacts): LagTrend {
+function trendOf({ history, partitions }: GroupFacts): LagTrend {
   const constant = { growthRate: 0, catchUpSeconds: null };
   if (partitions.length === 0 || partitions.some(({ lag }) => lag === null))
     return { trend: null, ...constant };
