@@ -169,6 +169,7 @@ test("console: a group explains its lag, and its offsets for a topic are deleted
   expect((await node.call("GET", "/v1/groups/idle/lag")).items).toMatchObject([
     { topic: "orders" },
   ]);
+  await node.call("DELETE", "/v1/groups/idle");
 });
 
 test("console: a broker config takes a unit, and asks before it deletes records", async () => {
