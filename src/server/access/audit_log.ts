@@ -45,6 +45,7 @@ export class AuditLog {
   readonly #now: () => number;
   /** When a connection, or a principal, last committed for a group without being a member. */
   readonly #committedAt = new Map<number | bigint, number>();
+  #expiry: Timer | undefined;
 
   constructor(log: Log, now = () => performance.now()) {
     this.#log = log;
@@ -125,9 +126,19 @@ export class AuditLog {
   #startsSeries(committer: string): boolean {
     const key = Bun.hash(committer);
     const elapsedMs = this.#now() - (this.#committedAt.get(key) ?? -Infinity);
+    if (this.#committedAt.size === 0) this.#scheduleExpiry();
     if (this.#committedAt.size >= committersMax) this.#committedAt.clear();
     this.#committedAt.set(key, this.#now());
     return elapsedMs > commitIntervalMsMax;
+  }
+
+  #scheduleExpiry(): void {
+    clearTimeout(this.#expiry);
+    this.#expiry = setTimeout(() => {
+      const before = this.#now() - commitIntervalMsMax;
+      for (const [key, at] of this.#committedAt) if (at < before) this.#committedAt.delete(key);
+      if (this.#committedAt.size > 0) this.#scheduleExpiry();
+    }, summaryIntervalMs).unref();
   }
 
   /** Logs how many events were suppressed since the last report. */
