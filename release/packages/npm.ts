@@ -28,7 +28,7 @@ export async function buildNpm(
     const fields = { os: [os], cpu: [cpu], ...(os === "linux" && { libc: [libc] }) };
     await write(`pyralog-${name}`, fields, { pyralog: executable, LICENSE, NOTICE });
   }
-  const dependencies = platforms.map(({ name }) => [`pyralog-${name}`, version]);
+  const dependencies = platforms.map(({ name }) => [`pyralog-${name}`, version] as const);
   const fields = {
     main: "index.js",
     types: "index.d.ts",
@@ -36,9 +36,10 @@ export async function buildNpm(
     engines: { node: ">=18" },
     optionalDependencies: Object.fromEntries(dependencies),
   };
-  const sources = ["index.js", "index.d.ts", "cli.js"].map((file) => [file, source(`npm/${file}`)]);
   await write("pyralog", fields, {
-    ...Object.fromEntries(sources),
+    "index.js": source("npm/index.js"),
+    "index.d.ts": source("npm/index.d.ts"),
+    "cli.js": source("npm/cli.js"),
     LICENSE: source("../../LICENSE"),
   });
 }

@@ -154,7 +154,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
   #resumeIterator: (() => void) | null = null;
   #failure: Error | null = null;
   /** The error of the first partition that was given up. */
-  #skipped: unknown = null;
+  #skipped: Error | null = null;
   /** The partitions, as `topic/partition`, that `untilEnd` could not read to their end. */
   readonly incomplete: string[] = [];
   #timer: Timer | null = null;
@@ -581,7 +581,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
   /** Ends the partitions where they are. Throws if the iteration has no end at which to report it. */
   #giveUp(states: readonly PartitionState[], error: unknown): void {
     if (!this.#options.untilEnd) throw error;
-    this.#skipped ??= error;
+    this.#skipped ??= error instanceof Error ? error : new Error(String(error));
     for (const state of states) state.end = state.position;
     this.incomplete.push(...states.map(keyOf));
     this.#wake();

@@ -111,7 +111,7 @@ function* compile(pattern: string): Generator<number, Regex | string | null> {
   };
   // The engine caches the transitions of a DFA. Only a new one runs the program on a character.
   const makeState = dfa.makeState.bind(dfa);
-  dfa.makeState = (...args) => {
+  dfa.makeState = (...args): unknown => {
     regex.cost += instructions;
     return makeState(...args);
   };

@@ -10,6 +10,7 @@ import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { nodeId, type PartitionIndex } from "../../src/base/ids.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { cli } from "../harness/process/cli.ts";
+import { rejectionOf } from "../harness/rejection.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
 import { until } from "../harness/until.ts";
 
@@ -226,7 +227,7 @@ test("cluster: a consumer that stops at the end reads the available partitions, 
     const readAll = async () => {
       for await (const batch of consumer) read.push(batch.partition);
     };
-    await expect(readAll()).rejects.toThrow();
+    await rejectionOf(readAll());
     const available = partitions.filter(({ leader }) => leader !== lost);
     expect(consumer.incomplete).toHaveLength(partitions.length - available.length);
     expect(read.sort()).toEqual(available.map((each) => each.partition));

@@ -38,7 +38,7 @@ export class ProduceQueue {
     const overtakes = Promise.withResolvers<boolean>();
     let isOvertaken = Promise.resolve(false);
     this.#linkNext(overtakes.promise);
-    this.#linkNext = (next) => (isOvertaken = next);
+    this.#linkNext = (next) => void (isOvertaken = next);
     const result = send(async () => {
       this.#isDraining = true;
       overtakes.resolve(isOvertaken);
