@@ -136,7 +136,7 @@ test("group migration: Java and librdkafka read each record once through an upgr
   const [, http] = /HTTP\s+(http:\S+)/.exec(survivor.log()) ?? [];
   expect(await (await fetch(`${http}/v1/groups/${group}`)).json()).toMatchObject(before);
   const printed = await cli(["group", "describe", group, "-b", survivor.address, "-o", "table"]);
-  expect(printed.err).toContain(`3 members · lag 0 · uniform · epoch ${before.epoch}`);
+  expect(printed.err).toContain(`3 members · lag 0 · caught up · uniform · epoch ${before.epoch}`);
 
   process.kill(cluster.server(coordinator).pid, "SIGKILL");
   await expectConsuming("consumer", 3);
