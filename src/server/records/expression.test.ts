@@ -32,7 +32,9 @@ test.each([
   "cel.bind(a, key + key, cel.bind(b, a + a, cel.bind(c, b + b, c + c))) == ''",
   "{'a': [bytes(bytes(bytes(bytes(key).hex()).hex()).hex()).base64()]} == {}",
   "key.split('').join(key) == ''",
+  "duration(key) > duration('1s')",
+  `duration('${"1".repeat(40)}s') > duration('1s')`,
   "value.l.all(a, value.l.all(b, value.l.all(c, true)))",
 ])("search: %s is rejected, because it can grow too fast", (text) => {
-  expect(() => compileExpression(text)).toThrow(/more than|not supported/);
+  expect(() => compileExpression(text)).toThrow(/more than|not supported|short literal/);
 });

@@ -73,6 +73,9 @@ function restrict(node: ASTNode, loopDepth: number, usage: Usage): void {
   if (node.op === "id") return void usage.variables.add(node.args);
   const name = node.op === "rcall" ? node.args[0] : node.op;
   if (name === "join") throw new Error("join() is not supported");
+  // The library parses a duration in cubic time, and a worker cannot be interrupted meanwhile.
+  if (node.op === "call" && node.args[0] === "duration" && !isShortLiteral(node.args[1][0]))
+    throw new Error('the argument of duration() must be a short literal, such as "5m"');
   if (doublings.has(name) && (usage.doublings += 1) > doublingsMax)
     throw new Error(`it uses +, hex() and base64() more than ${doublingsMax} times`);
   if (loops.has(name) && node.op === "rcall" && loopDepth >= loopDepthMax)
@@ -88,6 +91,10 @@ function restrict(node: ASTNode, loopDepth: number, usage: Usage): void {
     const isBody = node.op === "rcall" && loops.has(name) && child !== node.args[1];
     restrict(child as ASTNode, loopDepth + Number(isBody), usage); // proof: operands are names or nodes
   }
+}
+
+function isShortLiteral(node: ASTNode | undefined): boolean {
+  return node?.op === "value" && typeof node.args === "string" && node.args.length <= 32;
 }
 
 function addPattern(node: ASTNode | undefined, known: Usage["patterns"]): void {
