@@ -214,7 +214,7 @@ const causeRules: readonly Rule[] = [
       topic,
     explain: ([{ topic }], { group }) => [
       `no member subscribes to ${topic}, but its old offsets still count as lag`,
-      `if the group is done with the topic: pyralog group delete-offsets ${group.group} --topic ${topic}`,
+      `if the group is done with the topic: pyralog group delete-offsets ${shellWord(group.group)} --topic ${topic}`,
     ],
   },
   {
@@ -244,7 +244,7 @@ const causeRules: readonly Rule[] = [
         `${name} has been open for ${age}, and read_committed consumers cannot read past it in ${namesOf(selected)}`,
         id === undefined
           ? `check whether it hangs: pyralog txn list --hanging ${topic}`
-          : `let its producer finish, or abort it: pyralog txn abort ${id}`,
+          : `let its producer finish, or abort it: pyralog txn abort ${shellWord(id)}`,
       ];
     },
   },
@@ -254,7 +254,7 @@ const causeRules: readonly Rule[] = [
       group.members.length === 0 && (isStandalone ? isStalled(each) : hasUnread(each)),
     explain: (selected, { group }) => [
       `the group has no members, and no consumer is committing offsets for ${namesOf(selected)}`,
-      `start its consumers, or delete the group if it is unused: pyralog group delete ${group.group}`,
+      `start its consumers, or delete the group if it is unused: pyralog group delete ${shellWord(group.group)}`,
     ],
   },
   {
@@ -370,7 +370,7 @@ function warningRules(stuck: ReadonlySet<string>): readonly Rule[] {
       select: (each) => deletedCount(each) > 0 && each.topic,
       explain: (selected, { group }) => [
         `${count(sum(selected, deletedCount))} offsets of ${namesOf(selected)} were deleted before the group read them`,
-        `its consumers apply auto.offset.reset, which may skip more; to prevent that: pyralog group reset ${group.group} --topic TOPIC/PARTITION --to earliest`,
+        `its consumers apply auto.offset.reset, which may skip more; to prevent that: pyralog group reset ${shellWord(group.group)} --topic TOPIC/PARTITION --to earliest`,
       ],
     },
     {
@@ -429,4 +429,9 @@ export function diagnose(
   const wanted = without(keysOf(causes, "unsubscribed-topic"));
   const warnings = warningRules(stuck).flatMap((rule) => apply(rule, wanted, facts));
   return { ...trend, causes, warnings };
+}
+
+/** Quotes a name that a client chose, so that a remedy is safe to paste into a shell. */
+function shellWord(name: string): string {
+  return /^[\w.:@/+=-]+$/.test(name) ? name : `'${name.replaceAll("'", "'\\''")}'`;
 }
