@@ -1,4 +1,5 @@
 // The cost of uploads and of a replay grows no faster than the data; see costs.ts.
+// The run with 2,000 partitions is [long].
 
 import { elementAt } from "../../src/base/arrays.ts";
 import { Meter, testCosts } from "./costs.ts";
