@@ -117,7 +117,12 @@ async function fillOffsets(
 
 /** @throws KafkaError LEADER_NOT_AVAILABLE, or UsageError if the partition does not exist. */
 export async function leaderOf(network: Network, id: PartitionId): Promise<number> {
-  const metadata = await network.topic(id.topic);
+  let metadata = await network.topic(id.topic);
+  if (id.partition >= metadata.partitions.length) {
+    // The partition may have been added since the metadata was cached.
+    network.invalidate(id.topic);
+    metadata = await network.topic(id.topic);
+  }
   const partition = metadata.partitions[id.partition];
   if (partition === undefined) {
     const last = metadata.partitions.length - 1;
