@@ -57,6 +57,7 @@ test("compaction: backlog, progress, a failure and the result are reported every
     expect((await describe("table")).out).toContain("50%");
 
     const obstacle = join(server.dataDir, "chunks");
+    rmSync(obstacle, { recursive: true, force: true });
     writeFileSync(obstacle, "");
     const connection = await Connection.open(server.address);
     await alterConfigs(connection, brokerResource, "", [[throttle, "set", "1000000000"]]);

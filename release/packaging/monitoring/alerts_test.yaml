@@ -151,6 +151,17 @@ tests:
         exp_samples: [{ labels: '{alertname="PyralogConsumerLagGrowing"}', value: 1 }]
   - interval: 1m
     input_series:
+      - series: 'pyralog_mirror_lag_seconds{job="a",instance="n",topic="t"}'
+        values: 1x30 60+60x90
+      - series: 'pyralog_mirror_stopped_partitions{job="a",instance="n",topic="u"}'
+        values: 0x30 1x90
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 45m
+        exp_samples: [{ labels: '{alertname="PyralogMirrorBehind"}', value: 2 }]
+  - interval: 1m
+    input_series:
       - series: 'pyralog_open_transaction_age_seconds_max{job="a",instance="n"}'
         values: 60x30 1000x90
     promql_expr_test:
@@ -176,17 +187,6 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 50m
         exp_samples: [{ labels: '{alertname="PyralogBucketFailing"}', value: 1 }]
-  - interval: 1m
-    input_series:
-      - series: 'pyralog_mirror_lag_seconds{job="a",instance="n",topic="t"}'
-        values: 1x30 60+60x90
-      - series: 'pyralog_mirror_stopped_partitions{job="a",instance="n",topic="u"}'
-        values: 0x30 1x90
-    promql_expr_test:
-      - { expr: ALERTS, eval_time: 29m }
-      - expr: count by (alertname) (ALERTS{alertstate="firing"})
-        eval_time: 45m
-        exp_samples: [{ labels: '{alertname="PyralogMirrorBehind"}', value: 2 }]
   - interval: 1m
     input_series:
       - series: 'pyralog_remote_backlog_seconds{job="a",instance="n"}'

@@ -285,7 +285,10 @@ export function groupRoutes(gateway: Gateway) {
       {
         detail: { summary: "Delete a group's offsets for a topic that it does not subscribe to" },
         transform: parseIntegers("partition"),
-        query: strictObject({ topic: topicNameSchema, partition: Type.Optional(partitionSchema) }),
+        query: strictObject({
+          topic: Type.String({ minLength: 1, maxLength: 249 }),
+          partition: Type.Optional(partitionSchema),
+        }),
         response: { 204: emptyResponse("The offsets were deleted."), ...problems(404, 409) },
       },
     )
