@@ -1,4 +1,6 @@
 import { expect, test } from "bun:test";
+import { rootCertificates } from "node:tls";
+import { validityProblem } from "./certificates.ts";
 import { type Config, listenerLimits, loadConfig } from "./config.ts";
 import { keyByPath } from "./config_keys.ts";
 import { planReload } from "./reload.ts";
@@ -7,7 +9,8 @@ function load(...set: readonly string[]): Config {
   return loadConfig({ file: null, set, env: {}, readFile: () => "", warn: () => {} });
 }
 
-const pem = (cert: string) => ({ cert, key: "k", clientCa: null });
+const valid = rootCertificates.filter((cert) => validityProblem(cert, Date.now()) === null);
+const pem = (index: string) => ({ cert: valid[Number(index)] ?? "", key: "k", clientCa: null });
 
 test("server: a reload applies reloadable settings and lists those that need a restart", () => {
   const after = load(
