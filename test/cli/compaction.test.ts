@@ -1,7 +1,7 @@
 // What an operator sees of compaction in the CLI, the HTTP API and the metrics.
 
 import { expect, test } from "bun:test";
-import { rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { Client } from "../../src/client/client.ts";
 import { alterConfigs } from "../harness/kafka/apis.ts";
@@ -67,6 +67,7 @@ test("compaction: backlog, progress, a failure and the result are reported every
     expect((await describe("table")).err).toMatch(/compaction of table\/0 failed: .*chunks/);
 
     rmSync(obstacle);
+    mkdirSync(obstacle);
     await until("the pass has succeeded", async () => (await status()).error === null);
     const clean = await status();
     expect(clean).toMatchObject({ firstDirtyOffset: 100, dirtyBytes: 0, progressPercent: null });
