@@ -2,6 +2,7 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { slotQuarantineMs } from "../../src/base/limits.ts";
+import type { Replicator } from "../../src/core/replication/replication.ts";
 import { batchOf, fetchPartition, produceBatch } from "./data_requests.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
 
@@ -39,6 +40,15 @@ test.each([1, 3])(
     );
     recreate(cluster, slotQuarantineMs + 3000);
     for (let id = 1; id <= count; id += 1) expect(slotsOn(cluster, id)).toEqual([0, 1, 2]);
+    // The old high watermark would not fail a write, but would expose uncommitted records.
+    for (let id = 1; id <= count; id += 1) {
+      const { broker } = cluster.node(id).node;
+      const { member } = broker.partitions.replication as Replicator;
+      for (const slot of broker.image.topicByName("t")?.partitionSlots() ?? [])
+        expect<number[]>([member.highWatermarkOf(slot), broker.image.epochOf(slot)]).toEqual([
+          0, 1,
+        ]);
+    }
     for (const index of [0, 1, 2]) {
       const result = produceBatch(cluster.leader(index), batchOf(["new"], idempotent), { index });
       expect(result).toMatchObject({ errorCode: 0, baseOffset: 0 });
