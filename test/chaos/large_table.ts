@@ -2,6 +2,9 @@
 // while one node after another is killed. No disk may fill up, and the table must equal the model.
 // Needs root, to mount an ext4 image of 1.8 times the table's size for each node.
 //
+// No cleaner keeps up with an unlimited rate. The producer writes at most as many updates as there are
+// keys, and on a slow machine it waits while more than a sixth of that number are uncompacted.
+//
 //   bun test/chaos/large_table.ts [--megabytes 5000] [--keys 20000000] [--minutes 20] [--kill-seconds 45]
 
 import { equal, ok } from "node:assert";
@@ -16,6 +19,7 @@ import { exitOnSignals } from "../harness/process/child.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
 import { Table } from "../harness/kafka/table.ts";
 import { needTool } from "../harness/tools/tools.ts";
+import { until } from "../harness/until.ts";
 import { Volume } from "./volume.ts";
 
 const { values } = parseArgs({
@@ -74,17 +78,30 @@ async function run(cluster: Cluster, mounts: readonly string[]): Promise<string>
   await using client = new Client({ bootstrap, retryMs: deadlineMs });
   await using cleanup = new AsyncDisposableStack();
   const network = cleanup.adopt(openNetwork(bootstrap, deadlineMs), (each) => each.close());
-  // With the default ratio of 0.5, the log would be twice the table, here as in Kafka.
   const configs = {
     "cleanup.policy": "compact",
-    "min.cleanable.dirty.ratio": "0.1",
     "segment.bytes": `${Math.max(mebibyte, Math.round(tableBytes / partitions / 50))}`,
     "delete.retention.ms": `${deadlineMs}`,
   };
   await client.admin.createTopic({ name: topic, partitions, replicas: 3, configs });
   const table = new Table(network, { topic, partitions, keys, valueBytes });
   await table.load();
+  // With the default ratio of 0.5, the log would grow to twice the table, here as in Kafka.
+  await client.admin.configureTopic(topic, { "min.cleanable.dirty.ratio": "0.1" });
+  const cleanOffsets = new Map<number, number>();
+  const hasSmallBacklog = (): boolean => {
+    const clean = cleanOffsets.values().reduce((sum, each) => sum + each, 0);
+    return table.records + table.transactions * partitions - clean <= keys / 6;
+  };
+  const refreshBacklog = async (): Promise<boolean> => {
+    await Bun.sleep(500);
+    for (const { partition, firstDirtyOffset } of (await client.admin.storage(topic)).compaction)
+      cleanOffsets.set(partition, firstDirtyOffset);
+    return hasSmallBacklog();
+  };
+  await until("the loaded table is compacted", refreshBacklog, 3 * deadlineMs);
   for (const mount of mounts) fillDisk(mount);
+  console.log(`loaded ${keys} keys`);
 
   const checkLog = (id: number): void => {
     ok(cluster.server(id).running, `node ${id} exited by itself`);
@@ -106,11 +123,11 @@ async function run(cluster: Cluster, mounts: readonly string[]): Promise<string>
     }
   };
   const update = async (): Promise<void> => {
-    // No cleaner keeps up with an unlimited rate. This one rewrites the table once in the run.
     const startMs = performance.now();
     while (performance.now() < endMs) {
       const dueMs = startMs + ((table.records - keys) / keys) * (endMs - startMs);
       await Bun.sleep(Math.max(0, Math.min(dueMs, endMs) - performance.now()));
+      if (!hasSmallBacklog()) await until("compaction catches up", refreshBacklog, deadlineMs);
       await table.update();
       peak = Math.max(peak, ...mounts.map(usedShare));
     }
