@@ -5,6 +5,8 @@ import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import { elementAt } from "../../src/base/arrays.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
+import { nodeId, offset } from "../../src/base/ids.ts";
+import type { Input } from "../../src/contracts/host/node_contract.ts";
 import { quotaChangeOf } from "../../src/contracts/access/quotas.ts";
 import { snapshotOf } from "../../src/core/metadata/fixture.ts";
 import {
@@ -266,6 +268,43 @@ describe("restore", () => {
     };
     expect([next.restore(), next.read()]).toEqual([expect.stringContaining("has records"), [0]]);
     expect(next.deleteTopics().restore()).toBe("completed");
+  });
+
+  test("a record that arrives between the check and the deletion is rejected", () => {
+    const next = new Tiered().create().write(1).wait().successor();
+    const node = next.cluster.node(1);
+    next.cluster.createTopic("t", 1);
+    const [propose, held] = [node.propose.bind(node), Array<() => void>()];
+    node.propose = (...args) =>
+      node.image.restoreState.step === 1
+        ? void held.push(() => propose(...args))
+        : propose(...args);
+    expect([next.restore(), held.length]).toEqual(["committing", 1]);
+    expect(produceBatch(node, batchOf(["early"]))?.errorCode).toBe(ErrorCode.NOT_ENOUGH_REPLICAS);
+    for (const release of held) release();
+    next.wait();
+    expect(produceBatch(node, batchOf(["early"]))?.baseOffset).toBe(offset(1));
+  });
+
+  test("a restore waits for a leader that has not learned of it yet", () => {
+    const next = new Tiered().create().write(1).wait().successor({}, 2);
+    const topic = {
+      name: "t",
+      partitions: -1,
+      replicationFactor: -1,
+      configs: [],
+      internal: false,
+    };
+    const topics = [{ ...topic, assignments: [{ partition: 0, nodes: [nodeId(2)] }] }];
+    next.cluster.commit({ kind: "create-topics", topics, validateOnly: false });
+    const { leader } = next.wait();
+    const [step, held] = [leader.step.bind(leader), Array<Input>()];
+    leader.step = (input) => (input.kind === "metadata" ? void held.push(input) : step(input));
+    expect(next.restore()).toBe("committing");
+    expect(produceBatch(leader, batchOf(["early"]))?.errorCode).toBe(ErrorCode.NONE);
+    leader.step = step;
+    for (const input of held) leader.post(input);
+    expect([next.restore(), next.read()]).toEqual([expect.stringContaining("has records"), [0]]);
   });
 
   test("an offset below the restored end is kept, and one of a deleted topic stays deleted", () => {

@@ -149,8 +149,8 @@ export class Tiered {
   }
 
   /** A new cluster on the same bucket. */
-  successor(settings: Partial<RemoteSettings> = {}): Tiered {
-    const next = new Tiered(settings);
+  successor(settings: Partial<RemoteSettings> = {}, nodes = 1): Tiered {
+    const next = new Tiered(settings, nodes);
     next.cluster.bucket.objects = this.cluster.bucket.objects;
     return next;
   }

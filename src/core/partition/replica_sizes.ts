@@ -1,10 +1,11 @@
-// Collects the size of every replica in the cluster. It runs only when a rebalance is planned, so that
+// Collects the size of every replica in the cluster. It runs only for a rebalance or a restore, so that
 // nothing has to be reported periodically.
 //
 // A page has one entry per non-empty replica: topic id (16 bytes), partition (u32) and size (f64).
+// An entry of size 0 is a leader's promise that the partition has no records and accepts none.
 
 import { viewOf } from "../../base/arrays.ts";
-import { type NodeId, type Slot, slot as slotOf, topicId } from "../../base/ids.ts";
+import { type NodeId, type Offset, type Slot, slot as slotOf, topicId } from "../../base/ids.ts";
 import { run, Signal, type Steps } from "../../base/steps.ts";
 import { readUuid, writeUuid } from "../../wire/text.ts";
 import type { DiskUsage } from "../metadata/metadata.ts";
@@ -17,7 +18,18 @@ import type { PeerChannel } from "./peer_channel.ts";
 const entryBytes = 28;
 const slotsPerPage = 1024;
 
-type Sizes = Map<Slot, Map<NodeId, number>>;
+interface Sizes {
+  readonly partitions: Map<Slot, Map<NodeId, number>>;
+  /** The partitions that stay empty for as long as `isReplacingTopics` holds. */
+  readonly frozen: Set<Slot>;
+}
+
+interface LocalLogs {
+  readonly disk: DiskCredit;
+  bytesOf(slot: Slot): number;
+  isOpen(slot: Slot): boolean;
+  endOf(slot: Slot): Offset;
+}
 
 export class ReplicaSizes implements PartitionFeature {
   readonly messages: MessageHandlers = {
@@ -25,35 +37,31 @@ export class ReplicaSizes implements PartitionFeature {
   };
   readonly #env: Environment;
   readonly #peers: PeerChannel;
-  readonly #local: { readonly disk: DiskCredit; bytesOf(slot: Slot): number };
+  readonly #local: LocalLogs;
   readonly #ticked = new Signal();
 
-  constructor(
-    env: Environment,
-    peers: PeerChannel,
-    local: { readonly disk: DiskCredit; bytesOf(slot: Slot): number },
-  ) {
+  constructor(env: Environment, peers: PeerChannel, local: LocalLogs) {
     this.#env = env;
     this.#peers = peers;
     this.#local = local;
   }
 
   /** Returns the usage of the active nodes, or the id of one that does not respond. */
-  *collect(): Steps<DiskUsage | NodeId> {
-    const partitions: Sizes = new Map();
+  *collect(): Steps<(DiskUsage & Sizes) | NodeId> {
+    const sizes: Sizes = { partitions: new Map(), frozen: new Set() };
     const spareBytes = new Map<NodeId, number>();
     const unresponsive: NodeId[] = [];
     const active = [...this.#env.image.nodes()].filter(({ state }) => state === "active");
     for (const { node } of active)
-      run(this.#scan(node, partitions), (bytes) =>
+      run(this.#scan(node, sizes), (bytes) =>
         bytes === null ? unresponsive.push(node) : spareBytes.set(node, bytes),
       );
     while (spareBytes.size < active.length && unresponsive.length === 0) yield* this.#ticked.wait();
-    return unresponsive[0] ?? { partitions, spareBytes };
+    return unresponsive[0] ?? { ...sizes, spareBytes };
   }
 
   /** Requests one page per tick. Returns the node's spare bytes, or null if it does not respond. */
-  *#scan(node: NodeId, partitions: Sizes): Steps<number | null> {
+  *#scan(node: NodeId, { partitions, frozen }: Sizes): Steps<number | null> {
     const { image } = this.#env;
     const anySlot = (): Slot | undefined => Iterator.from(image.topics()).next().value?.slotOf(0);
     for (let cursor = 0; ; ) {
@@ -71,8 +79,9 @@ export class ReplicaSizes implements PartitionFeature {
         const topic = image.topicById(topicId(readUuid(view, at)));
         const slot = topic?.slotOf(view.getUint32(at + 16, true));
         if (slot === undefined) continue;
-        const byNode = partitions.get(slot) ?? new Map<NodeId, number>();
-        partitions.set(slot, byNode.set(node, view.getFloat64(at + 20, true)));
+        const bytes = view.getFloat64(at + 20, true);
+        if (bytes === 0) frozen.add(slot);
+        else partitions.set(slot, (partitions.get(slot) ?? new Map()).set(node, bytes));
       }
       if (page.cursor === 0) return page.spareBytes;
       cursor = page.cursor;
@@ -93,7 +102,7 @@ export class ReplicaSizes implements PartitionFeature {
       const slot = slotOf(index);
       const topic = image.slotTopic(slot);
       const bytes = this.#local.bytesOf(slot);
-      if (topic === undefined || bytes === 0) continue;
+      if (topic === undefined || (bytes === 0 && !this.#isFrozen(slot))) continue;
       writeUuid(page, at, topic.id);
       view.setUint32(at + 16, image.slotPartition(slot), true);
       view.setFloat64(at + 20, bytes, true);
@@ -106,6 +115,16 @@ export class ReplicaSizes implements PartitionFeature {
       spareBytes: this.#spareBytes(),
       sizes: page.subarray(0, at),
     });
+  }
+
+  /**
+   * A replica's size misses the batches that are in flight, but an open leader's end offset does not.
+   * Any later leader has also applied the restore's first entry, which precedes its election.
+   */
+  #isFrozen(slot: Slot): boolean {
+    const { image } = this.#env;
+    if (!image.isReplacingTopics || !this.#local.isOpen(slot)) return false;
+    return this.#local.endOf(slot) === image.logStartOf(slot);
   }
 
   /** One round of a rebalance may fill half of the free space. */

@@ -22,8 +22,9 @@ const faulty = { ...oneNode, faults: "bucketFaults", faultIntervalMs: 250 };
 
 const manifests = "src/server/background/tiered_storage/manifests.ts";
 const manifestTests = "test/broker/remote_manifests.test.ts";
+const restoreTests = "test/broker/remote_storage.test.ts";
 
-export const manifestBugs: readonly ScriptedBug[] = [
+export const scriptedRemoteBugs: readonly ScriptedBug[] = [
   {
     name: "truncation-drops-whole-manifest",
     description: "uploading a lost chunk again also forgets the offloaded chunks of its manifest",
@@ -37,6 +38,20 @@ export const manifestBugs: readonly ScriptedBug[] = [
     edits: [[manifests, "each.origin === 0 ?", "false ?"]],
     test: [manifestTests, "its ancestors' manifests"],
     violation: /objects are missing|Received: 56/,
+  },
+  {
+    name: "restore-accepts-writes",
+    description: "a leader acknowledges a record of a topic that a restore has found empty",
+    edits: [["src/core/broker/api/00_produce.ts", "broker.image.isReplacingTopics", "false"]],
+    test: [restoreTests, "between the check and the deletion"],
+    violation: /Expected: 19/,
+  },
+  {
+    name: "restore-trusts-lagging-leader",
+    description: "a leader confirms that a partition is empty while it still accepts records",
+    edits: [["src/core/partition/replica_sizes.ts", "!image.isReplacingTopics ||", ""]],
+    test: [restoreTests, "a leader that has not learned of it"],
+    violation: /Received: "completed"/,
   },
 ];
 

@@ -7,7 +7,7 @@ import type { ScriptedBug } from "./plant.ts";
 import { quorumBugs } from "./quorum.ts";
 import { scriptedMirrorBugs } from "./mirror.ts";
 import { pauseBugs } from "./pauses.ts";
-import { manifestBugs } from "./remote_storage.ts";
+import { scriptedRemoteBugs } from "./remote_storage.ts";
 import { rackBugs } from "./racks.ts";
 import { scriptedClusterBugs } from "./cluster.ts";
 import { scriptedCompactionBugs } from "./compaction.ts";
@@ -28,7 +28,7 @@ export const scriptedBugs: readonly ScriptedBug[] = [
   ...scriptedCompactionBugs,
   ...scriptedReplicationBugs,
   ...scriptedRaftBugs,
-  ...manifestBugs,
+  ...scriptedRemoteBugs,
   ...scriptedMirrorBugs,
   {
     name: "snapshot-of-uncommitted-metadata",

@@ -362,7 +362,7 @@ function reserveSequenceOf(broker: Broker, slot: Slot, summaries: Float64Array, 
   );
 }
 
-/** Checks that there are offsets and log space for the batch. */
+/** Checks that there are offsets and log space for the batch, and that no restore would delete it. */
 function validateCapacity(
   broker: Broker,
   pending: PendingProduce,
@@ -373,6 +373,12 @@ function validateCapacity(
 ): boolean {
   if (broker.partitions.endOf(slot) + count > Number.MAX_SAFE_INTEGER)
     return fail(result, ErrorCode.INVALID_RECORD, "the partition has no offsets left");
+  if (broker.image.isReplacingTopics)
+    return fail(
+      result,
+      ErrorCode.NOT_ENOUGH_REPLICAS,
+      'a restore is in progress; if it was interrupted, run "pyralog restore" again',
+    );
   const code = broker.partitions.checkAppend(slot, batch.byteLength, pending.isLarge);
   if (code === ErrorCode.NONE)
     return (

@@ -162,6 +162,10 @@ export abstract class MetadataView {
   get isRestoring(): boolean {
     return this.values.restoreState.step < this.values.restoreState.stepCount;
   }
+  /** Whether a restore is about to delete the empty topics. No leader accepts records then. */
+  get isReplacingTopics(): boolean {
+    return this.isRestoring && this.values.restoreState.step === 1;
+  }
   get topicCount(): number {
     return this.topicsById.size;
   }

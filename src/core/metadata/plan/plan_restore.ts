@@ -4,7 +4,8 @@
 // node can resume an interrupted restore, and the controller accepts each entry once.
 //
 // Clients that reconnect early create empty topics. So the first entry only stops the creation of
-// topics, and the node that runs the restore adds to the second one the deletion of those that exist.
+// topics and all Produce requests. Once the leaders have confirmed that the existing topics are empty,
+// the node that runs the restore adds their deletion to the second entry.
 
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import { elementAt } from "../../../base/arrays.ts";

@@ -17,6 +17,8 @@ import type { RemoteIo } from "./remote_io.ts";
 
 /** The entry that deletes the topics that clients have created; see plan_restore.ts. */
 const deletionStep = 1;
+/** How long the leaders of those topics have to confirm that they are empty. */
+const confirmationTimeoutMs = 10_000;
 
 export class Restore {
   /** Of the last restore that this process started. */
@@ -118,18 +120,28 @@ export class Restore {
     const isChecked = (topic: Topic): boolean =>
       !topic.internal || (topic.name !== "__consumer_offsets" && replaced.includes(topic));
     if (![...image.topics()].some(isChecked)) return null;
-    const usage =
-      [...image.nodes()].find(({ state }) => state !== "active")?.node ??
-      (yield* this.#sizes.collect());
-    if (typeof usage === "number")
-      return `cannot check that the existing topics are empty, because node ${usage} is not active; check "pyralog cluster" and run the restore again`;
-    const hasRecords = (slot: Slot): boolean =>
-      usage.partitions.has(slot) || image.remoteLogOf(slot).chunks.length > 0;
-    const used = [...image.topics()].find(
-      (topic) => isChecked(topic) && [...topic.partitionSlots()].some(hasRecords),
-    );
-    if (used !== undefined)
-      return `topic ${used.name} already has records; stop its producers and delete it, or restore into a new cluster`;
-    return null;
+    const remedy = 'check "pyralog cluster" and run the restore again';
+    for (const deadline = this.#env.now + confirmationTimeoutMs; ; ) {
+      const usage =
+        [...image.nodes()].find(({ state }) => state !== "active")?.node ??
+        (yield* this.#sizes.collect());
+      if (typeof usage === "number")
+        return `cannot check that the existing topics are empty, because node ${usage} is not active; ${remedy}`;
+      const checked = [...image.topics()].filter(isChecked);
+      const hasRecords = (slot: Slot): boolean =>
+        usage.partitions.has(slot) || image.remoteLogOf(slot).chunks.length > 0;
+      const used = checked.find((topic) => [...topic.partitionSlots()].some(hasRecords));
+      if (used !== undefined)
+        return `topic ${used.name} already has records; stop its producers and delete it, or restore into a new cluster`;
+      if (!image.isReplacingTopics) return null;
+      const unconfirmed = checked.find(
+        (topic) =>
+          replaced.includes(topic) &&
+          ![...topic.partitionSlots()].every((slot) => usage.frozen.has(slot)),
+      );
+      if (unconfirmed === undefined) return null;
+      if (this.#env.now >= deadline)
+        return `the leaders of topic ${unconfirmed.name} did not confirm that it is empty; ${remedy}`;
+    }
   }
 }
