@@ -64,7 +64,10 @@ testCosts("compaction, restore and repair", ({ partitions, size }) => {
     return slots.every((slot) => chunks.isComplete(slot) && store.bytesOf(slot) > 0);
   };
   cluster.restart(id, { losesDisk: true });
+  const restartedAt = cluster.wall;
   meter.measure("repair", 2 * tableBytes, () => meter.runUntil(isRepaired));
+  // The network has no latency, so this counts the ticks that repair waits for.
+  expect(cluster.wall - restartedAt).toBeLessThan(2000 + 5 * partitions);
   expect(meter.results.get("repair")?.writtenBytes).toBeGreaterThan(0.4);
   return meter;
 });

@@ -39,6 +39,8 @@ interface ChunkFile {
 const jobsMax = 8;
 const repairJobsMax = 2;
 const partitionsPerTick = 64;
+/** How many partitions a finished repair searches for the next one. */
+const partitionsPerRepair = 8;
 const retryMs = 1_000;
 const lostRetryMs = 60_000;
 /** A throttled page is sent after this long regardless, before the requester times out. */
@@ -217,10 +219,20 @@ export class ChunkReplicas implements PartitionFeature {
   tick(): void {
     this.#ticked.notify();
     if (this.#unsettled.size === 0 || !this.#isListed || this.#env.image.isLoadingSnapshot) return;
-    for (const slot of this.#unsettled.values().take(partitionsPerTick).toArray()) {
-      this.#unsettled.delete(slot);
-      if (!this.#reconcile(slot)) this.#unsettled.add(slot);
-    }
+    for (const slot of this.#unsettled.values().take(partitionsPerTick).toArray())
+      this.#visit(slot);
+  }
+
+  /** Waiting for the next tick instead would limit repair to `repairJobsMax` small chunks per tick. */
+  #continueRepair(slot: Slot, file: ChunkFile): void {
+    if (file.state !== "stored" || this.#env.image.isLoadingSnapshot) return;
+    for (const next of [slot, ...this.#unsettled.values().take(partitionsPerRepair)])
+      if (this.#jobCount < repairJobsMax) this.#visit(next);
+  }
+
+  #visit(slot: Slot): void {
+    this.#unsettled.delete(slot);
+    if (!this.#reconcile(slot)) this.#unsettled.add(slot);
   }
 
   /** Starts pulls and deletions. Returns true if none is needed. */
@@ -242,7 +254,9 @@ export class ChunkReplicas implements PartitionFeature {
       if (chunk === undefined && canDelete && this.#jobCount < jobsMax)
         this.#startJob(file, this.#delete(slot, name));
       else if (chunk !== undefined && this.#jobCount < repairJobsMax)
-        this.#startJob(file, this.#pull(slot, name, chunk.bytes, this.sourcesOf(slot, chunk)));
+        this.#startJob(file, this.#pull(slot, name, chunk.bytes, this.sourcesOf(slot, chunk)), () =>
+          this.#continueRepair(slot, file),
+        );
     }
     return isSettled;
   }
