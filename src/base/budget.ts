@@ -22,6 +22,8 @@ interface Account {
   held: number;
   /** The claims that hold something, oldest first. */
   readonly claims: Set<OpenClaim>;
+  /** No claim is larger. It ends the search among thousands of equal connections at the first. */
+  claimMax: number;
 }
 
 interface OpenClaim extends Claim {
@@ -66,12 +68,12 @@ export class Budget {
     return amount <= this.roomFor(owner);
   }
 
-  /** Like `canCharge`, after evicting claims of owners that hold more than this one would. */
-  makeRoom(owner: string, amount: number): boolean {
+  /** Like `canCharge`, after evicting claims of owners that hold `margin` more than this one would. */
+  makeRoom(owner: string, amount: number, margin = 0): boolean {
     while (!this.canCharge(owner, amount)) {
+      const threshold = this.#excessOf(owner) + amount + margin;
       const largest = this.#largestOwner();
-      if (largest === undefined || this.#excessOf(largest) <= this.#excessOf(owner) + amount)
-        return false;
+      if (largest === undefined || this.#excessOf(largest) <= threshold) return false;
       this.#evictFrom(largest);
     }
     return true;
@@ -80,7 +82,7 @@ export class Budget {
   /** Records state that cannot be evicted. It always succeeds, and a negative amount releases. */
   charge(owner: string, amount: number): void {
     if (amount === 0) return;
-    const account = this.#accounts.get(owner) ?? { held: 0, claims: new Set() };
+    const account = this.#accounts.get(owner) ?? { held: 0, claims: new Set(), claimMax: 0 };
     if (account.held === 0) this.#accounts.set(owner, account);
     account.held += amount;
     this.#used += amount;
@@ -98,7 +100,9 @@ export class Budget {
         if (growth === 0 || isEvicted) return;
         if (amount === 0) this.#accounts.get(owner)?.claims.delete(claim);
         this.charge(owner, growth);
-        if (claim.amount === 0) this.#accounts.get(owner)?.claims.add(claim);
+        const account = this.#accounts.get(owner);
+        if (claim.amount === 0) account?.claims.add(claim);
+        if (account !== undefined && amount > account.claimMax) account.claimMax = amount;
         claim.amount = amount;
         while (growth > 0 && this.#used > this.capacity) {
           const largest = this.#largestOwner();
@@ -140,9 +144,14 @@ export class Budget {
 
   #evictFrom(owner: string): void {
     let largest: OpenClaim | undefined;
-    for (const claim of this.#accounts.get(owner)?.claims ?? [])
+    const account = this.#accounts.get(owner);
+    assert(account !== undefined, "the owner holds something");
+    for (const claim of account.claims) {
       if (claim.amount > (largest?.amount ?? 0)) largest = claim;
+      if (claim.amount === account.claimMax) break;
+    }
     assert(largest !== undefined, "the owner has a claim");
+    account.claimMax = largest.amount;
     largest.evict();
   }
 }

@@ -35,7 +35,7 @@ export class DataPeers implements PeerSink, PeerNetwork {
       budget: host.budgets.peers,
       log,
     });
-    this.requests = new PeerRequests(this.#peers);
+    this.requests = new PeerRequests(this.#peers, host.budgets.responses);
     host.peers = this;
   }
 

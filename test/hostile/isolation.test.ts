@@ -75,6 +75,25 @@ for (const [name, attack] of Object.entries(attacks)) {
   }, 240_000);
 }
 
+test("[system] isolation: one batch wakes hundreds of streams within the limit", async () => {
+  const topic = { name: "t-wakes", partitions: 1, config: { "max.message.bytes": "4000000" } };
+  await call(target.http, "tenant", "POST /v1/topics", topic);
+  const abort = new AbortController();
+  const headers = { ...basic(userOf("tenant")), accept: "text/event-stream" };
+  const url = `http://127.0.0.1:${target.http}/v1/topics/t-wakes/records`;
+  const streams: Response[] = [];
+  for (let i = 0; i < 240; i += 1)
+    streams.push(await fetch(url, { headers, signal: abort.signal }));
+  const binary = { ...basic(userOf("tenant")), "content-type": "application/octet-stream" };
+  await fetch(url, { method: "POST", headers: binary, body: new Uint8Array(3_000_000) });
+  await until(
+    "a stream has records",
+    async () => ((await heldByAttackers())["responses"] ?? 0) > 1e6,
+  );
+  abort.abort();
+  expect(peakRssBytes(server.pid)).toBeLessThan(512e6);
+}, 120_000);
+
 test("isolation: a body is not read unless its route is allowed", async () => {
   const headers = { ...basic(userOf("guest")), ...jsonType };
   for (const url of [`${target.http}/v1/acls`, `${target.registry}/subjects/o-value/versions`]) {

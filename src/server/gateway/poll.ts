@@ -1,15 +1,9 @@
 // A consumer for HTTP and RPC requests: tracks a position per partition, sends one Fetch at a time
 // and cuts the batches to a page within a budget.
 
-import type { Claim } from "../../base/budget.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { none, noTopicId, offset, type PartitionIndex, partitionIndex } from "../../base/ids.ts";
-import {
-  decodedBytesMax,
-  decodedHeadersMax,
-  httpRecordsMax,
-  outputStallMs,
-} from "../../base/limits.ts";
+import { decodedBytesMax, decodedHeadersMax, httpRecordsMax } from "../../base/limits.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import type { FetchRequest } from "../../../proto/kafka/01_fetch.ts";
 import {
@@ -18,10 +12,11 @@ import {
   batchHeaderBytes,
   batchLastOffsetDelta,
 } from "../../wire/batch.ts";
+import { FetchMemory } from "./fetch_memory.ts";
 import { formatPositions, Page } from "./page.ts";
 import { runOnWorker, tryInline } from "../validation/task_scheduler.ts";
 import type { Session } from "./session.ts";
-import { busy, Problem, problemOf } from "./problems.ts";
+import { Problem, problemOf } from "./problems.ts";
 import { partitionsIn } from "./routing.ts";
 import {
   type AbortedTransaction,
@@ -53,11 +48,6 @@ interface Unread {
 }
 
 const sessionless = -1;
-/** What a decoded and rendered record takes besides its key and value. */
-const recordOverheadBytes = 256;
-/** A page is fetched, decoded, rendered and encoded. */
-const pageRatio = 5;
-const roomCheckMs = 50;
 
 function requestOf(
   topic: Topic,
@@ -102,10 +92,8 @@ export class Poll {
   /** Resets an out-of-range position to the nearest valid offset instead of failing. */
   readonly #clamp: boolean;
   readonly #isolation: Isolation;
-  /** The last page, which the caller holds until it reads the next one or stops. */
-  readonly #memory: Claim;
-  /** What the last fetch was charged. */
-  #fetchCharge = 0;
+  /** The last fetch and page, which the caller holds until it reads the next one or stops. */
+  readonly #memory: FetchMemory;
   #stopped = false;
   #unread: Unread[] = [];
   /** The partition to read first. It rotates, so that a backlog cannot starve other partitions. */
@@ -125,7 +113,8 @@ export class Poll {
     this.#bytesMax = bytesMax;
     this.#clamp = clamp;
     this.#session = session;
-    this.#memory = session.hold("responses", () => this.stop());
+    const claim = session.hold("responses", () => this.stop());
+    this.#memory = new FetchMemory(session.gateway.budgets.responses, session.owner, claim);
     session.gateway.polls.add(this.#abort);
   }
 
@@ -133,7 +122,7 @@ export class Poll {
   stop(): void {
     this.#stopped = true;
     this.#unread = [];
-    this.#memory.resize(0);
+    this.#memory.close();
     this.#abort.abort();
     this.#session.gateway.polls.delete(this.#abort);
   }
@@ -161,8 +150,7 @@ export class Poll {
    */
   async next(limit: number, waitMs: number): Promise<Page> {
     if (this.#unread.length === 0 || this.#abort.signal.aborted) await this.#refill(waitMs);
-    const fetchedBytes = Math.floor(this.#fetchCharge / pageRatio);
-    const roomBytes = Math.max(this.#session.readBytesMax, fetchedBytes);
+    const roomBytes = Math.max(this.#session.readBytesMax, this.#memory.largestBytes);
     const bytes = Math.min(Math.max(this.#bytesMax, decodedBytesMax), roomBytes);
     const budget = { records: limit, bytes, headers: decodedHeadersMax };
     const page = new Page();
@@ -174,42 +162,14 @@ export class Poll {
     } catch (error) {
       if (!(error instanceof UndecodableRecord) || page.count === 0) throw error;
     }
-    const pageBytes = pageRatio * page.size + recordOverheadBytes * page.count;
-    if (!this.#stopped) this.#memory.resize(Math.max(this.#fetchCharge, pageBytes));
+    this.#memory.holdPage(page);
     return page;
   }
 
   async #refill(waitMs: number): Promise<void> {
-    this.#memory.resize(0);
-    const fetched = (await this.#fetchWithinShare(waitMs)).filter(
-      ({ records }) => records.length > 0,
-    );
+    const fetched = (await this.fetch(waitMs)).filter(({ records }) => records.length > 0);
     this.firstPartition = (fetched[0]?.partition ?? -1) + 1;
     this.#unread = fetched.map((each) => ({ ...each, filter: new BatchFilter(each.aborted) }));
-  }
-
-  /** While the owner's other responses use up its share, waits and then fetches again. */
-  async #fetchWithinShare(waitMs: number): Promise<readonly FetchedPartition[]> {
-    const { owner, gateway } = this.#session;
-    const { responses } = gateway.budgets;
-    let deadline = Infinity;
-    for (;;) {
-      let fetched = await this.fetch(waitMs);
-      const size = fetched.reduce((sum, { records }) => sum + records.length, 0);
-      const bytes = Math.min(pageRatio * size, Math.floor(responses.capacity / 2));
-      if (this.#stopped) return fetched;
-      if (responses.makeRoom(owner, bytes)) {
-        this.#fetchCharge = bytes;
-        this.#memory.resize(bytes);
-        return fetched;
-      }
-      fetched = [];
-      deadline = Math.min(deadline, performance.now() + outputStallMs);
-      do {
-        if (performance.now() > deadline) throw busy();
-        await Bun.sleep(roomCheckMs * (1 + Math.random()));
-      } while (!this.#stopped && !responses.canCharge(owner, bytes));
-    }
   }
 
   /** Returns the raw batch at the position of a single partition; empty at the end of the log. */
@@ -224,7 +184,8 @@ export class Poll {
       Number(a < this.firstPartition) - Number(b < this.firstPartition) || a - b;
     const positions = [...this.positions].sort(([a], [b]) => compare(a, b));
     const request = requestOf(this.#topic, positions, waitMs, this.#bytesMax, this.#isolation);
-    const { responses } = await this.#session.fetch(request, this.#abort.signal);
+    this.#memory.reset();
+    const { responses } = await this.#session.fetch(request, this.#abort.signal, this.#memory);
     const partitions = partitionsIn(responses).sort((a, b) =>
       compare(a.partitionIndex, b.partitionIndex),
     );

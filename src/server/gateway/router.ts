@@ -17,7 +17,7 @@ import type { ProduceQueue } from "./produce_queue.ts";
 import { hasFetchResult, routes, type Topology } from "./routing.ts";
 
 /** Failover takes about a second. After this long, the cluster has probably lost its quorum. */
-const retryMsMax = 5000;
+export const retryMsMax = 5000;
 const backoffMsMin = 25;
 const backoffMsMax = 400;
 
@@ -80,6 +80,7 @@ export class Router {
       if (finished.length === attempts.length || isSufficient) return merge(request, finished);
       deadline = Math.min(deadline, performance.now() + retryMsMax);
       const [isAllowed] = await Promise.all([canRetry?.(), Bun.sleep(backoffMs)]);
+      if (request.signal?.aborted) throw shuttingDown();
       if (isAllowed === false || performance.now() >= deadline) return merge(request, attempts);
     }
   }
@@ -95,13 +96,19 @@ export class Router {
   /**
    * A long poll over any number of leaders. It first reads from all of them without waiting, so that
    * a busy leader cannot starve the rest. If there is no data, it parks one Fetch on each leader,
-   * returns the first response and cancels the other fetches.
+   * returns the first response and cancels the other fetches. `canRetry` is awaited before a read is repeated.
    */
-  async longPoll(request: ApiRequest<"Fetch">): Promise<ResponseBody<"Fetch">> {
+  async longPoll(
+    request: ApiRequest<"Fetch">,
+    canRetry?: () => Promise<boolean>,
+  ): Promise<ResponseBody<"Fetch">> {
     const { body, signal } = request;
     const deadline = performance.now() + body.maxWaitMs;
     for (;;) {
-      const response = await this.request({ ...request, body: { ...body, maxWaitMs: 0 } });
+      const response = await this.request(
+        { ...request, body: { ...body, maxWaitMs: 0 } },
+        canRetry,
+      );
       const maxWaitMs = Math.ceil(deadline - performance.now());
       if (hasFetchResult(response) || maxWaitMs <= 0) return response;
       if (signal?.aborted) throw shuttingDown();
@@ -128,7 +135,8 @@ export class Router {
     const result = await this.#send(node, request);
     if (result.kind !== "response") {
       const canRepeat = result.kind === "lost" && !request.atMostOnce;
-      return { node, result, isRetriable: result.kind === "unreachable" || canRepeat };
+      const isRejected = result.kind === "unreachable" || result.kind === "busy";
+      return { node, result, isRetriable: isRejected || canRepeat };
     }
     const isPeer = node !== this.#topology.self;
     const isRetriable = (routes[request.api]?.entries(result.body) ?? []).some(

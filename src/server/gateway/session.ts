@@ -40,6 +40,7 @@ import type { Claim } from "../../base/budget.ts";
 import { readBytesMin } from "../../base/limits.ts";
 import { ownerOf } from "../../contracts/host/memory_plan.ts";
 import type { ClientSocket } from "../access/socket_table.ts";
+import type { FetchMemory } from "./fetch_memory.ts";
 import type { Gateway } from "./gateway.ts";
 import { adminProblem, Problem, problemOf, unknownOutcome } from "./problems.ts";
 import { ProduceQueue } from "./produce_queue.ts";
@@ -109,7 +110,7 @@ export class Session implements Endpoint, Cluster {
   /** How much one read should fetch or decode. Rendering it takes several times as much. */
   get readBytesMax(): number {
     const room = this.gateway.budgets.responses.roomFor(this.owner);
-    return Math.max(readBytesMin, Math.floor(room / 8));
+    return Math.max(readBytesMin, Math.floor(room / 16));
   }
 
   /** For listings. `name` is omitted for the cluster. */
@@ -236,7 +237,11 @@ export class Session implements Endpoint, Cluster {
   }
 
   /** The response may omit partitions. Rejects with `shutting-down` when the signal fires. */
-  async fetch(body: RequestBody<"Fetch">, signal: AbortSignal): Promise<ResponseBody<"Fetch">> {
+  async fetch(
+    body: RequestBody<"Fetch">,
+    signal: AbortSignal,
+    memory: FetchMemory,
+  ): Promise<ResponseBody<"Fetch">> {
     await this.throttle.pause("consumer_byte_rate", signal);
     const maxBytes = Math.min(body.maxBytes, this.throttle.fetchBytesMax, this.readBytesMax);
     const request = {
@@ -244,9 +249,10 @@ export class Session implements Endpoint, Cluster {
       body: { ...body, maxBytes },
       caller: this.caller,
       signal,
+      admitRecords: memory.admit,
     } as const;
     const response = await this.gateway.admit(this.owner, 0, (router) =>
-      router.longPoll(validate(request)),
+      router.longPoll(validate(request), memory.waitForRoom),
     );
     this.throttle.charge("consumer_byte_rate", recordBytesOf(response.responses));
     return response;

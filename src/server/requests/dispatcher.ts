@@ -11,6 +11,7 @@ import { apis } from "../../wire/apis.ts";
 import type { ClientConnection, Host } from "../host/host.ts";
 import { recordBytesOf } from "../access/quotas/record_bytes.ts";
 import {
+  admitResult,
   type ApiRequest,
   type FailureReason,
   isKafkaApi,
@@ -109,7 +110,7 @@ export class Dispatcher implements ClientConnection, RequestHandler {
     this.#call(id, request, (result) => {
       request.signal?.removeEventListener("abort", cancel);
       this.#host.removeConnection({ ...connection, id });
-      complete(result);
+      complete(copyRecords(request, admitResult(request, result)));
     });
   }
 
@@ -144,10 +145,7 @@ export class Dispatcher implements ClientConnection, RequestHandler {
   }
 
   respond(call: Call, response: unknown): void {
-    const body =
-      call.apiKey === apis.Fetch.key
-        ? copyRecords(response as ResponseBody<"Fetch">) // proof: the response of that API
-        : (response as ResponseBody<RequestName>); // proof: handlers reply with their response type
+    const body = response as ResponseBody<RequestName>; // proof: handlers reply with their response type
     this.#complete(call.order, { kind: "response", body });
   }
 
@@ -169,7 +167,9 @@ function isProduce(request: ApiRequest): request is ApiRequest<"Produce"> {
 }
 
 /** Fetched records are views into a buffer that the next read overwrites. */
-function copyRecords(response: ResponseBody<"Fetch">): ResponseBody<"Fetch"> {
+function copyRecords({ api }: ApiRequest, result: RequestResult): RequestResult {
+  if (api !== "Fetch" || result.kind !== "response") return result;
+  const response = result.body as ResponseBody<"Fetch">; // proof: the response of that API
   const responses = response.responses.map((topic) => ({
     ...topic,
     partitions: topic.partitions.map((partition) => ({
@@ -177,5 +177,5 @@ function copyRecords(response: ResponseBody<"Fetch">): ResponseBody<"Fetch"> {
       records: partition.records && new Uint8Array(partition.records),
     })),
   }));
-  return { ...response, responses };
+  return { kind: "response", body: { ...response, responses } };
 }

@@ -1,14 +1,17 @@
 // Two nodes' request channels over real sockets. The test plays the API handlers.
 
 import { afterEach, beforeEach, expect, spyOn, test } from "bun:test";
+import { complete } from "../../../test/differential/session.ts";
 import { until } from "../../../test/harness/until.ts";
 import { type NodeId, nodeId, noTopicId, offset, partitionIndex } from "../../base/ids.ts";
 import { Budget } from "../../base/budget.ts";
 import { peerBacklogBytesMax, peerPingsMissedMax, peerRequestsMax } from "../../base/limits.ts";
 import { resolveLibrary, Store } from "../../storage/storage.ts";
+import { apis } from "../../wire/apis.ts";
+import { defaultOf } from "../../wire/layout.ts";
 import { PeerTransport } from "../peers/peers.ts";
 import { PeerRequests } from "./peer_requests.ts";
-import type { ApiRequest, RequestName, RequestResult } from "./request.ts";
+import type { ApiRequest, RequestBody, RequestName, RequestResult } from "./request.ts";
 
 const library = resolveLibrary(".");
 if (library.kind !== "found") throw new Error(library.tried.join("\n"));
@@ -17,6 +20,7 @@ Store.of(library.path, 0); // Loads the native socket calls.
 class TestNode {
   readonly data: PeerTransport;
   readonly requests: PeerRequests;
+  readonly responses = new Budget(8_000_000);
   readonly received: { request: ApiRequest; complete(result: unknown): void }[] = [];
   /** For each replication frame, the number of requests that arrived before it. */
   readonly replicationFrames: number[] = [];
@@ -39,7 +43,7 @@ class TestNode {
       sink: { onFrame: () => void this.replicationFrames.push(this.received.length) },
       log: { debug() {}, info() {}, warn() {}, error() {} },
     });
-    this.requests = new PeerRequests(this.data);
+    this.requests = new PeerRequests(this.data, this.responses);
     this.requests.handler = this;
   }
 
@@ -77,6 +81,13 @@ function produce(records: Uint8Array = Uint8Array.of(1, 2, 3)): ApiRequest<"Prod
 
 function response(throttleTimeMs: number): RequestResult<"Produce"> {
   return { kind: "response", body: { topics: [], throttleTimeMs, nodeEndpoints: [] } };
+}
+
+const fetchRequest = defaultOf(apis.Fetch.request.root.spec) as RequestBody<"Fetch">; // proof: its defaults
+
+function fetchResponseOf(records: Uint8Array): unknown {
+  const responses = [{ partitions: [{ records }] }];
+  return complete(apis.Fetch.response.root.spec, apis.Fetch.versions[1], { responses });
 }
 
 const send = (request = produce()) => client.requests.send(target, request);
@@ -141,6 +152,38 @@ test("server: the number of requests in flight to a peer is bounded for each own
   expect(await send()).toEqual({ kind: "busy" });
   void send({ ...produce(new Uint8Array(1)), caller: { principal: "User:b", clientAddress: "" } });
   await arrived(share + 1);
+});
+
+test("server: fetched records are charged on both nodes before they are kept", async () => {
+  const records = new Uint8Array(1_000_000);
+  const fetched = { kind: "response", body: fetchResponseOf(records) };
+  const fetch = (admitRecords: (bytes: number) => boolean) =>
+    client.requests.send(target, { api: "Fetch", caller, body: fetchRequest, admitRecords });
+  const results = [
+    fetch((bytes) => bytes === records.length),
+    fetch(() => false),
+    fetch(() => true),
+  ];
+  await arrived(3);
+  const admitted = server.received.map(({ request }) => request.admitRecords?.(1_200_000));
+  expect(admitted).toEqual([true, true, false]);
+  for (const [i, each] of server.received.entries())
+    each.complete(admitted[i] ? fetched : { kind: "busy" });
+  expect((await Promise.all(results)).map(({ kind }) => kind)).toEqual([
+    "response",
+    "busy",
+    "busy",
+  ]);
+  expect(server.responses.used).toBe(0);
+});
+
+test("server: a response waits for room in the send buffer", async () => {
+  const result = send();
+  await arrived(1);
+  const reply = spyOn(server.data.ownerOf("request"), "reply");
+  reply.mockReturnValueOnce(false).mockReturnValueOnce(false);
+  server.received[0]?.complete(response(1));
+  expect(await result).toEqual(response(1));
 });
 
 test("server: a full request channel neither blocks nor delays replication", async () => {

@@ -19,6 +19,7 @@ import { isRejected } from "../../wire/rejection.ts";
 import { Writer } from "../../wire/writer.ts";
 import type { PeerTransport, PeerSink } from "../peers/peers.ts";
 import {
+  admitResult,
   type ApiRequest,
   type FailureReason,
   failureReasons,
@@ -29,6 +30,9 @@ import {
   type RequestResult,
   type ResponseBody,
 } from "./request.ts";
+
+/** How often a response is offered to a full send buffer. */
+const sendRetryMs = 5;
 
 type Envelope = MessageOf<typeof PeerRequest>;
 
@@ -55,11 +59,13 @@ export class PeerRequests implements PeerSink {
   /** Executes incoming requests. While it is null, they fail as `unreachable`. */
   handler: RequestHandler | null = null;
   readonly #transport: PeerTransport;
+  readonly #responses: Budget;
   readonly #peers = new Map<NodeId, PeerState>();
   #nextId = 1;
 
-  /** Adds the `request` channel to `listener`. */
-  constructor(listener: PeerTransport) {
+  /** Adds the `request` channel to `listener`. Unsent responses are charged to `responses`. */
+  constructor(listener: PeerTransport, responses: Budget) {
+    this.#responses = responses;
     this.#transport = listener.addChannel("request", this);
   }
 
@@ -89,7 +95,7 @@ export class PeerRequests implements PeerSink {
       const complete = (result: RequestResult): void => {
         if (pending.delete(id)) shares.charge(owner, -1);
         signal?.removeEventListener("abort", cancel);
-        resolve(result as RequestResult<N>); // proof: decoded with the table of N
+        resolve(admitResult(request, result) as RequestResult<N>); // proof: decoded with the table of N
       };
       const cancel = (): void => this.#cancel(node, id, "canceled");
       shares.charge(owner, 1);
@@ -176,29 +182,36 @@ export class PeerRequests implements PeerSink {
     const { serving } = this.#stateOf(from);
     const controller = new AbortController();
     serving.set(id, controller);
+    const caller = { principal, clientAddress, traceparent: envelope.traceparent };
+    const owner = ownerOf(caller);
+    let chargedBytes = 0;
     const result = await this.handler.submit<RequestName>({
       api: api.name,
       version,
       body: body as RequestBody<RequestName>, // proof: decoded with the table of that API
-      caller: { principal, clientAddress, traceparent: envelope.traceparent },
+      caller,
       signal: controller.signal,
       expectedEnd: envelope.expectedEnd,
       atMostOnce: envelope.atMostOnce,
+      admitRecords: (bytes) => {
+        // The records and their frame. The largest batch must be readable.
+        const charge = Math.min(2 * bytes, Math.floor(this.#responses.capacity / 2));
+        if (!this.#responses.makeRoom(owner, charge)) return false;
+        this.#responses.charge(owner, (chargedBytes = charge));
+        return true;
+      },
     });
-    // A restarted peer reuses IDs, so a result for a closed connection must not be sent.
+    const frame = responseFrameOf(api, version, id, result);
+    // Another user's responses may have filled the buffer. A restarted peer reuses IDs, so a result
+    // for a closed connection must not be sent.
+    while (!controller.signal.aborted && !this.#transport.reply(from, frame))
+      await Bun.sleep(sendRetryMs);
     if (serving.get(id) === controller) serving.delete(id);
-    if (controller.signal.aborted) return;
-    if (result.kind !== "response") return this.#fail(from, id, result.kind);
-    const frame = frameOf(Kind.response, id, { body: encode(api.response, version, result.body) });
-    if (frame.byteLength > peerFrameBytesMax) this.#fail(from, id, "too-large");
-    else if (!this.#transport.reply(from, frame)) this.#fail(from, id, "lost");
+    this.#responses.charge(owner, -chargedBytes);
   }
 
   #fail(to: NodeId, id: number, reason: FailureReason): void {
-    const frame = frameOf(Kind.failure, id, {
-      body: Uint8Array.of(failureReasons.indexOf(reason)),
-    });
-    if (!this.#transport.reply(to, frame)) this.#transport.reconnect(to);
+    if (!this.#transport.reply(to, failureFrameOf(id, reason))) this.#transport.reconnect(to);
   }
 
   #cancel(node: NodeId, id: number, reason: FailureReason): void {
@@ -227,6 +240,21 @@ const emptyEnvelope: Omit<Envelope, "kind" | "id"> = {
 
 function frameOf(kind: number, id: number, fields: Partial<Envelope> = {}): Uint8Array {
   return encode(PeerRequest, 0, { ...emptyEnvelope, kind, id, ...fields });
+}
+
+function failureFrameOf(id: number, reason: FailureReason): Uint8Array {
+  return frameOf(Kind.failure, id, { body: Uint8Array.of(failureReasons.indexOf(reason)) });
+}
+
+function responseFrameOf(
+  api: AnyApi,
+  version: number,
+  id: number,
+  result: RequestResult,
+): Uint8Array {
+  if (result.kind !== "response") return failureFrameOf(id, result.kind);
+  const frame = frameOf(Kind.response, id, { body: encode(api.response, version, result.body) });
+  return frame.byteLength > peerFrameBytesMax ? failureFrameOf(id, "too-large") : frame;
 }
 
 function encode(message: AnyMessage, version: number, value: unknown): Uint8Array {

@@ -6,6 +6,7 @@ import type { Caller } from "../../contracts/host/node_contract.ts";
 import type { GatewayApis } from "../../core/node/node.ts";
 import { type ApiName, apis } from "../../wire/apis.ts";
 import type { Identity } from "../access/auth/identity.ts";
+import { recordBytesOf } from "../access/quotas/record_bytes.ts";
 
 type Apis = GatewayApis & {
   [N in ApiName]: { request: RequestOf<(typeof apis)[N]>; response: ResponseOf<(typeof apis)[N]> };
@@ -31,6 +32,18 @@ export interface ApiRequest<N extends RequestName = RequestName> {
   readonly expectedEnd?: Offset | None;
   /** See `Call.atMostOnce`. */
   readonly atMostOnce?: boolean;
+  /** Called with the size of a Fetch response's records. If it returns false, the result is `busy`. */
+  readonly admitRecords?: (bytes: number) => boolean;
+}
+
+/** Applies `admitRecords` to a result, before anything keeps or copies its records. */
+export function admitResult(
+  { api, admitRecords }: ApiRequest,
+  result: RequestResult,
+): RequestResult {
+  if (api !== "Fetch" || result.kind !== "response") return result;
+  const bytes = recordBytesOf((result.body as ResponseBody<"Fetch">).responses); // proof: the API
+  return bytes === 0 || admitRecords?.(bytes) !== false ? result : { kind: "busy" };
 }
 
 export function isKafkaApi(name: string): name is ApiName {
@@ -40,7 +53,7 @@ export function isKafkaApi(name: string): name is ApiName {
 /**
  * Why a request has no response. The order is part of the peer protocol.
  * - `unreachable`: not executed; the node is not connected, is starting or is shutting down.
- * - `busy`: not executed; a queue is full.
+ * - `busy`: not executed, or a read whose records were dropped; a queue or pool is full.
  * - `lost`: possibly executed; the response did not arrive.
  * - `too-large`: the request or its response exceeds a size limit.
  * - `canceled`: the caller's signal fired.

@@ -7,7 +7,6 @@ import {
   type UniversalHandler,
   type UniversalServerRequest,
   type UniversalServerResponse,
-  universalServerRequestFromFetch,
   universalServerResponseToFetch,
 } from "@connectrpc/connect/protocol";
 import { jsonDepthMax, rpcBytesMax, rpcElementsMax } from "../../../base/limits.ts";
@@ -58,10 +57,11 @@ export class Rpc {
     session: Session,
     disableTimeout: () => void,
   ): Promise<Response | null> {
-    const response = this.call(universalServerRequestFromFetch(request, {}), {
-      session,
-      disableTimeout,
-    });
+    const { method, url, headers: header, signal } = request;
+    // Connect's adapter does not cancel a body that is abandoned, and Bun would go on buffering it.
+    const body = request.body ?? new Blob().stream();
+    const call = { httpVersion: "", method, url, header, body, signal };
+    const response = this.call(call, { session, disableTimeout });
     return response === null ? null : universalServerResponseToFetch(await response);
   }
 
