@@ -242,6 +242,7 @@ class Node {
       counters: this.#host.counters,
       audit: this.#host.audit,
       quotas: this.#host.quotas,
+      slices: this.#host.slices,
       partitionBytes: (slot) => this.#host.disk.bytesOf(slot),
       remoteStats: () => this.#host.remote?.stats,
       traceSpans: this.#host.tracer?.spans ?? {},
@@ -297,9 +298,9 @@ class Node {
         this.#fatal(new FatalError(ExitCode.diskFailed, diskFailure(config, number))),
       onCorruption: (completion, slot) => this.#reportCorruption(completion, slot),
     });
-    this.#memoryWatch = new MemoryWatch(config.memory.limit, () => {
+    this.#memoryWatch = new MemoryWatch(config.memory.limit, (isUrgent) => {
       host.sockets.scanSoon();
-      this.#periodicGc.collectNow();
+      this.#periodicGc.collectNow(isUrgent);
     });
     this.#ticker = new Ticker(
       (now, intervalMs) => this.#tick(now, intervalMs),

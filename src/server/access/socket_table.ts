@@ -29,6 +29,8 @@ interface SocketHost {
 
 export interface ClientSocket {
   readonly address: string;
+  /** Null until a request has logged in. */
+  readonly owner: string | null;
   /** Requests that Bun had already read still arrive after `close`. */
   readonly isClosed: boolean;
   /** Called in each scan with the bytes that have arrived since the connection opened. */
@@ -44,7 +46,6 @@ export interface ClientSocket {
 interface Entry extends ClientSocket {
   readonly key: string;
   readonly port: Port;
-  /** Null until a request has logged in. */
   owner: string | null;
   /** -1 until a scan has found the connection. */
   descriptor: number;

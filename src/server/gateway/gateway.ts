@@ -3,7 +3,7 @@
 
 import { gatewayRequestBytes, streamBytes } from "../../base/limits.ts";
 import type { Claim } from "../../base/budget.ts";
-import type { Budgets } from "../../contracts/host/memory_plan.ts";
+import { type Budgets, ownerOf } from "../../contracts/host/memory_plan.ts";
 import type { SocketTable } from "../access/socket_table.ts";
 import type { Caller } from "../../contracts/host/node_contract.ts";
 import type { Topic, Authorizer } from "../../core/metadata/metadata.ts";
@@ -72,12 +72,20 @@ export class Gateway {
     // Every attempt of every HTTP and RPC request passes here, so this is where logins are checked.
     this.#router = new Router(topology, async (node, request) => {
       const { identity } = request.caller;
+      const slice = this.nextSlice(ownerOf(request.caller));
+      if (slice !== null) await slice;
       if (this.#isStopped) return { kind: "canceled" };
       if (identity?.isValid() === false) return { kind: "revoked" };
       const isLocal = node === self || peers === null;
       const result = await (isLocal ? dispatcher.submit(request) : peers.send(node, request));
       return isResponseWithheld(identity, request.api) ? { kind: "revoked" } : result;
     });
+  }
+
+  /** Resolves when the owner may use the data thread. Null if it may now. */
+  nextSlice(owner: string): Promise<void> | null {
+    const { slices } = this.#host;
+    return slices.tryStart(owner) ? null : new Promise((resolve) => slices.wait(owner, resolve));
   }
 
   /** Sends DescribeTopic, which the local node serves synchronously. */

@@ -39,6 +39,7 @@ import type { ReplicaStore } from "./disk/replica_store.ts";
 import { type Budgets, nodeOwner } from "../../contracts/host/memory_plan.ts";
 import { ConnectionSlots } from "../access/connection_slots.ts";
 import { SocketTable } from "../access/socket_table.ts";
+import { TimeSlices } from "../access/time_slices.ts";
 import { AuditLog } from "../access/audit_log.ts";
 import { ResponseErrors } from "../observability/response_errors.ts";
 import type { Disk } from "./disk/disk.ts";
@@ -126,6 +127,7 @@ export class Host implements Effects {
   readonly budgets: Budgets;
   readonly slots: ConnectionSlots;
   readonly sockets = new SocketTable(this);
+  readonly slices = new TimeSlices(this);
   readonly validator: ProduceValidator;
   readonly audit: AuditLog;
   readonly quotas: ClientQuotas;

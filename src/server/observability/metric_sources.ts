@@ -16,6 +16,7 @@ export interface MetricSources {
     readonly counts: ReadonlyMap<string, number>;
     readonly suppressedCount: number;
   };
+  readonly slices: { readonly waits: number };
   readonly quotas: { readonly violations: ReadonlyMap<string, number> };
   readonly counters: {
     readonly requests: number;

@@ -72,7 +72,7 @@ function memoryMetrics({ broker: { budgets, settings } }: MetricSources): Metric
   ];
 }
 
-function accessMetrics({ broker, audit, quotas }: MetricSources): Metric[] {
+function accessMetrics({ broker, audit, quotas, slices }: MetricSources): Metric[] {
   return [
     gauge("acls", "ACLs in the cluster.", () => broker.image.authorizer.acls.size),
     counter(
@@ -92,6 +92,7 @@ function accessMetrics({ broker, audit, quotas }: MetricSources): Metric[] {
       () => quotas.violations,
       "quota",
     ),
+    counter("time_slice_waits_total", "Requests that waited for a time slice.", () => slices.waits),
   ];
 }
 

@@ -7,14 +7,21 @@ const intervalMs = { min: 2, max: 1000 };
 
 export class MemoryWatch {
   readonly #limit: number;
-  readonly #onShort: () => void;
+  readonly #onShort: (isUrgent: boolean) => void;
   readonly #rss: () => number;
   #sampleAt = 0;
   /** The lowest RSS since `onShort` was last called. */
   #lowest = 0;
 
-  /** `onShort` is called each time that RSS is above 60% of `limit` and has grown by 5% of it. */
-  constructor(limit: number, onShort: () => void, rss = () => process.memoryUsage.rss()) {
+  /**
+   * `onShort` is called each time that RSS is above 60% of `limit` and has grown by 5% of it.
+   * `isUrgent` is true above 80%.
+   */
+  constructor(
+    limit: number,
+    onShort: (isUrgent: boolean) => void,
+    rss = () => process.memoryUsage.rss(),
+  ) {
     this.#limit = limit;
     this.#onShort = onShort;
     this.#rss = rss;
@@ -29,7 +36,7 @@ export class MemoryWatch {
       now + Math.min(intervalMs.max, Math.max(intervalMs.min, headroom / growthBytesPerMs));
     this.#lowest = Math.min(this.#lowest, rss);
     if (headroom > 0 || rss < this.#lowest + 0.05 * this.#limit) return;
-    this.#onShort();
+    this.#onShort(rss > 0.8 * this.#limit);
     this.#lowest = this.#rss();
   }
 }

@@ -1,7 +1,7 @@
 // Forces a periodic full garbage collection. Otherwise JavaScriptCore collects mostly young
 // objects, and resident memory grows by a few percent per hour under steady load.
 
-import { heapSize } from "bun:jsc";
+import { edenGC, heapSize } from "bun:jsc";
 
 const intervalMs = 60_000;
 /** A large heap produces more garbage and is collected without a pause. */
@@ -33,7 +33,9 @@ export class PeriodicGc {
     this.#dueAt = this.#lastAt + largeIntervalMs;
   }
 
-  collectNow(): void {
+  /** Most garbage is young, and collecting only that takes a tenth of the time. */
+  collectNow(isFull: boolean): void {
+    if (!isFull) return void edenGC();
     this.#lastAt = this.#clock();
     this.#collect(true);
   }

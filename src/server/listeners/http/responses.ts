@@ -5,6 +5,7 @@
 import type { Elysia } from "elysia";
 import type { Claim } from "../../../base/budget.ts";
 import { gatewayRequestBytes } from "../../../base/limits.ts";
+import type { ClientSocket } from "../../access/socket_table.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import type { Session } from "../../gateway/session.ts";
 import { findSession } from "./authentication.ts";
@@ -99,9 +100,15 @@ function chargedStream(
   return new ReadableStream({ pull, cancel: end }, { highWaterMark: 0 });
 }
 
+/** Bun buffers a megabyte of a body that is not being read, so such a request must not wait. */
+function hasLargeBody({ method, headers }: Request): boolean {
+  if (method === "GET") return false;
+  return !(Number(headers.get("content-length") ?? Number.NaN) <= gatewayRequestBytes);
+}
+
 type Handler = (request: Request) => Response | undefined | Promise<Response | undefined>;
 
-/** Makes every request of `app` release its memory when its handler returns. */
+/** Makes every request of `app` wait for its time slice, and release its memory at the end. */
 export function trackRequests(
   app: { readonly server: Elysia["server"]; wrap(wrapper: never): unknown },
   gateway: Gateway,
@@ -109,10 +116,13 @@ export function trackRequests(
   const { budgets, sockets } = gateway;
   const socketOf = (request: Request) =>
     sockets.identify(app.server?.port ?? 0, app.server?.requestIP(request) ?? null, null);
-  const finish = (request: Request, response: Response | undefined): Response | undefined => {
+  const finish = (
+    request: Request,
+    socket: ClientSocket | null,
+    response: Response | undefined,
+  ) => {
     if (response === undefined) return response;
     const session = findSession(request);
-    const socket = session === undefined ? socketOf(request) : session.socket;
     if (socket?.isClosed === true) {
       response.body?.cancel().catch(() => {});
       return new Response(null, { status: 503 });
@@ -134,9 +144,23 @@ export function trackRequests(
     if (shared === undefined) return chargeResponse(response, hold);
     return new Response(chargedStream(shared, null, hold, true), response);
   };
+  const waitCharged = async ({ owner, address, close }: ClientSocket, slice: Promise<void>) => {
+    const pool = owner === null ? budgets.logins : budgets.requests;
+    const claim = pool.claim(owner ?? address, () => close("request memory exhausted"));
+    claim.resize(gatewayRequestBytes);
+    await slice;
+    claim.resize(0);
+  };
   const wrapper = (handle: Handler) => async (request: Request) => {
+    const socket = socketOf(request);
+    if (socket?.isClosed === false && !hasLargeBody(request)) {
+      const slice = gateway.nextSlice(socket.owner ?? socket.address);
+      if (slice !== null) await waitCharged(socket, slice);
+    }
+    // Bun starts every request that it has read, which can be thousands on a closed connection.
+    if (socket?.isClosed === true) return new Response(null, { status: 503 });
     try {
-      return finish(request, await handle(request));
+      return finish(request, socket, await handle(request));
     } finally {
       findSession(request)?.release();
     }

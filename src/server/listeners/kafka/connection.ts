@@ -108,6 +108,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   /** A request other than Produce has started in this event loop turn. */
   #hasStartedThisTurn = false;
   #isYielding = false;
+  #isWaitingForSlice = false;
   /** Yields in the current throttling window, and the window's start in monotonic ms. */
   #yieldCount = 0;
   #windowStart = 0;
@@ -313,6 +314,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
 
   admit(bytes: Uint8Array, start: number, end: number): boolean {
     if (this.#isClosed || this.#isFinishing || this.throttle.isMuted) return false;
+    if (this.#isWaitingForSlice) return false;
     const isProduce = bytes[start] === 0 && bytes[start + 1] === produceKey;
     const inFlight = this.#nextRequest - this.#nextResponse;
     if (inFlight > 0 && (this.#isExclusive || !isProduce)) return false;
@@ -334,7 +336,14 @@ export class KafkaConnection implements FrameSink, ClientConnection {
       this.#host.waitForDisk(this);
       return false;
     }
-    return true;
+    if (this.#host.slices.tryStart(this.owner)) return true;
+    this.#isWaitingForSlice = true;
+    this.#host.slices.wait(this.owner, () => {
+      this.#isWaitingForSlice = false;
+      this.resume();
+      this.#host.flush();
+    });
+    return false;
   }
 
   onInvalidLength(length: number): void {

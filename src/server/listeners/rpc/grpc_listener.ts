@@ -151,6 +151,8 @@ export class GrpcListener {
         session.release();
       });
       overhead.resize(callBytes);
+      await this.#gateway.nextSlice(session.owner);
+      if (response.stream.destroyed) return;
       const result = this.#rpc.call(call, { session, disableTimeout() {} });
       if (result === null) {
         response.writeHead(404);

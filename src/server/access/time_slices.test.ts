@@ -1,0 +1,56 @@
+import { expect, test } from "bun:test";
+import { TimeSlices } from "./time_slices.ts";
+
+/** Each request takes 1 ms. `turn` ends a turn of the event loop. */
+function setUp() {
+  let [now, clockReads] = [0, 0];
+  let deferred: (() => void)[] = [];
+  const started: string[] = [];
+  const clock = (): number => {
+    clockReads += 1;
+    return now;
+  };
+  const slices = new TimeSlices({ now: () => now, defer: (run) => deferred.push(run) }, clock);
+  const request = (name: string): void => {
+    const owner = name.charAt(0);
+    if (!slices.tryStart(owner)) return slices.wait(owner, () => request(name));
+    started.push(name);
+    now += 1;
+  };
+  const turn = (): boolean => {
+    const due = deferred;
+    deferred = [];
+    for (const run of due) run();
+    return deferred.length > 0;
+  };
+  return { request, turn, started, clockReads: () => clockReads };
+}
+
+test("time slices: a single owner never waits, and costs no clock reads", () => {
+  const { request, started, clockReads } = setUp();
+  for (let i = 0; i < 100; i += 1) request(`a${i}`);
+  expect([started.length, clockReads()]).toEqual([100, 0]);
+});
+
+test("time slices: a burst delays another owner by one slice, and completes in order", () => {
+  const { request, turn, started } = setUp();
+  const burst = Array.from({ length: 1000 }, (_, i) => `a${i}`);
+  for (const name of ["b0", ...burst, "c0"]) request(name);
+  expect(started).toEqual(["b0", "a0", "a1", "c0"]);
+  for (let i = 0; i < 10; i += 1) turn();
+  request("b1");
+  expect(started.at(-1)).toBe("b1");
+  expect(started.length).toBeLessThan(20);
+  while (turn());
+  expect(started.filter((name) => name.startsWith("a"))).toEqual(burst);
+});
+
+test("time slices: waiting owners take turns", () => {
+  const { request, turn, started } = setUp();
+  request("c0");
+  for (const owner of "ab")
+    for (let i = 0; i < (owner === "a" ? 100 : 5); i += 1) request(owner + i);
+  while (turn());
+  expect(started.indexOf("b4")).toBeLessThan(15);
+  expect(started.length).toBe(106);
+});

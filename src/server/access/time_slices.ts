@@ -1,0 +1,91 @@
+// Shares the data thread among owners. Once a turn of the event loop has used its slice, an owner
+// that has already started a request in it continues in a later turn. An owner's first request
+// therefore waits for about one slice, however many connections the others have. No time is left
+// idle, and a node with a single owner does not read the clock.
+
+const sliceMs = 2;
+/** An owner counts as active for this long after a request. */
+const activeMs = 1000;
+/** Waiting requests that one turn can start. */
+const startsPerTurn = 64;
+
+export interface SliceHost {
+  /** Monotonic ms at the last tick. */
+  now(): number;
+  defer(run: () => void, delayMs: number): void;
+}
+
+export class TimeSlices {
+  /** Requests that had to wait. */
+  waits = 0;
+  readonly #host: SliceHost;
+  readonly #clock: () => number;
+  #lastOwner: string | null = null;
+  #sharedUntil = Number.NEGATIVE_INFINITY;
+  /** The owners that have started a request in this turn. */
+  readonly #started = new Set<string>();
+  #turnStart = 0;
+  /** By owner, in the order in which the owners go next. No queue is empty. */
+  readonly #waiting = new Map<string, (() => void)[]>();
+  #waitingCount = 0;
+  #resuming: string | null = null;
+
+  /** `clock` returns monotonic ms. */
+  constructor(host: SliceHost, clock = () => performance.now()) {
+    this.#host = host;
+    this.#clock = clock;
+  }
+
+  /** Records the start of a request. If it returns false, the caller must `wait`. */
+  tryStart(owner: string): boolean {
+    if (owner !== this.#lastOwner && this.#lastOwner !== null)
+      this.#sharedUntil = this.#host.now() + activeMs;
+    this.#lastOwner = owner;
+    if (this.#waitingCount === 0 && this.#host.now() >= this.#sharedUntil) return true;
+    if (owner === this.#resuming) {
+      this.#resuming = null;
+      return true;
+    }
+    return !this.#waiting.has(owner) && this.#take(owner);
+  }
+
+  /** Calls `resume` in a later turn, in order for each owner. Its first `tryStart` succeeds. */
+  wait(owner: string, resume: () => void): void {
+    const queue = this.#waiting.get(owner) ?? [];
+    this.#waiting.set(owner, queue);
+    queue.push(resume);
+    this.#waitingCount += 1;
+    this.waits += 1;
+  }
+
+  #take(owner: string): boolean {
+    if (this.#started.has(owner)) return this.#clock() - this.#turnStart < sliceMs;
+    if (this.#started.size === 0) {
+      this.#turnStart = this.#clock();
+      this.#host.defer(this.#endTurn, 0);
+    }
+    this.#started.add(owner);
+    return true;
+  }
+
+  /** Each request resumes in a callback of its own, so that the time of its promises is counted. */
+  readonly #endTurn = (): void => {
+    this.#started.clear();
+    const count = Math.min(this.#waitingCount, startsPerTurn);
+    for (let i = 0; i < count; i += 1) this.#host.defer(this.#resumeNext, 0);
+  };
+
+  readonly #resumeNext = (): void => {
+    for (const [owner, queue] of this.#waiting) {
+      if (!this.#take(owner)) continue;
+      const resume = queue.shift();
+      this.#waitingCount -= 1;
+      this.#waiting.delete(owner);
+      if (queue.length > 0) this.#waiting.set(owner, queue);
+      this.#resuming = owner;
+      resume?.();
+      this.#resuming = null;
+      return;
+    }
+  };
+}
