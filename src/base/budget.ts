@@ -104,11 +104,7 @@ export class Budget {
         if (claim.amount === 0) account?.claims.add(claim);
         if (account !== undefined && amount > account.claimMax) account.claimMax = amount;
         claim.amount = amount;
-        while (growth > 0 && this.#used > this.capacity) {
-          const largest = this.#largestOwner();
-          if (largest === undefined) return;
-          this.#evictFrom(largest);
-        }
+        if (growth > 0) this.evictTo(this.capacity);
       },
       evict: () => {
         claim.resize(0);
@@ -118,6 +114,15 @@ export class Budget {
       },
     };
     return claim;
+  }
+
+  /** Evicts claims of the largest owners until at most `amount` is used, or no claim is left. */
+  evictTo(amount: number): void {
+    while (this.#used > amount) {
+      const largest = this.#largestOwner();
+      if (largest === undefined) return;
+      this.#evictFrom(largest);
+    }
   }
 
   /** The owners with what they hold, largest first. */

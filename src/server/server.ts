@@ -298,9 +298,13 @@ class Node {
         this.#fatal(new FatalError(ExitCode.diskFailed, diskFailure(config, number))),
       onCorruption: (completion, slot) => this.#reportCorruption(completion, slot),
     });
-    this.#memoryWatch = new MemoryWatch(config.memory.limit, (isUrgent) => {
-      host.sockets.scanSoon();
-      this.#periodicGc.collectNow(isUrgent);
+    this.#memoryWatch = new MemoryWatch(config.memory.limit, {
+      collect: (isFull) => {
+        host.sockets.scanSoon();
+        this.#periodicGc.collectNow(isFull);
+      },
+      // The caller may be in the middle of reading from a connection that is evicted.
+      shed: () => setImmediate(() => host.shedClients()),
     });
     this.#ticker = new Ticker(
       (now, intervalMs) => this.#tick(now, intervalMs),
@@ -309,9 +313,10 @@ class Node {
         host.node.broker.partitions.hasBacklog ||
         host.node.broker.rebalancer.isBusy,
     );
+    host.checkMemory = () => this.#memoryWatch.tick(performance.now());
     host.wake = () => {
       this.#ticker.touch();
-      this.#memoryWatch.tick(performance.now());
+      host.checkMemory();
     };
     // The response to the request is sent first.
     host.shutDown = () => setImmediate(() => void this.stop("api"));

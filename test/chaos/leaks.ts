@@ -129,6 +129,7 @@ async function churn(from: number, to: number): Promise<void> {
       while (next < to / kind.step) await kind.run(next++);
     };
     await Promise.all(Array.from({ length: concurrency }, work));
+    console.error(`${to} ${name} after ${Math.round(performance.now() / 1000)} s`);
   }
 }
 

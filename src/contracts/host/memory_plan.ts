@@ -57,7 +57,7 @@ export function planMemory(
   fixed: { readonly staging?: number | null; readonly remoteCache?: number | null } = {},
 ): MemoryPlan {
   // Code, worker threads and metadata, and garbage that has not been collected yet.
-  const runtime = 176 * mebibyte + limit / 8;
+  const runtime = 200 * mebibyte + limit / 8;
   const staging = fixed.staging ?? (limit < 1024 * mebibyte ? stagingBytesMin : stagingBytes);
   const remoteCache = fixed.remoteCache ?? null;
   const rest = Math.max(0, limit - runtime - staging - (remoteCache ?? 0));

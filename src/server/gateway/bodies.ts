@@ -6,6 +6,8 @@ import { busy, Problem } from "./problems.ts";
 
 /** A client may send one byte per chunk. */
 const chunkOverheadBytes = 128;
+/** Bun allocates this much for a body that is read as a stream, even before its first byte. */
+const readerBytes = 256 * 1024;
 
 /** The part of a `Session` that a body needs. */
 export interface BodyOwner {
@@ -15,6 +17,7 @@ export interface BodyOwner {
     /** The bodies that have a deadline, oldest first. */
     readonly bodies: Set<PendingBody>;
     now(): number;
+    checkMemory(): void;
   };
   retain(bytes: number): void;
 }
@@ -27,6 +30,7 @@ export class PendingBody {
   readonly #claim: Claim;
   /** Rejects the current wait. */
   fail: (problem: Problem) => void = () => {};
+  #readerBytes = 0;
   #isReleased = false;
 
   constructor(session: BodyOwner) {
@@ -36,11 +40,18 @@ export class PendingBody {
     this.#claim = gateway.budgets.requests.claim(owner, () => this.fail(busy()));
   }
 
+  /** Charges Bun's stream reader until the body is complete. Throws like `add`. */
+  addReader(): void {
+    this.add(readerBytes);
+    this.#readerBytes = readerBytes;
+  }
+
   /** Charges a chunk that has arrived. Throws `busy` if the owner has used its share. */
   add(chunkBytes: number): void {
     const bytes = chunkBytes + chunkOverheadBytes;
     const { gateway, owner } = this.#session;
     if (this.#isReleased) return;
+    gateway.checkMemory();
     if (!gateway.budgets.requests.makeRoom(owner, bytes)) throw busy();
     this.#claim.resize(this.#claim.amount + bytes);
   }
@@ -57,7 +68,7 @@ export class PendingBody {
       this.fail = reject;
       read().then(resolve, reject);
     });
-    this.#session.retain(this.#claim.amount);
+    this.#session.retain(Math.max(0, this.#claim.amount - this.#readerBytes));
     this.release();
     return body;
   }

@@ -85,7 +85,13 @@ export class Gateway {
   /** Resolves when the owner may use the data thread. Null if it may now. */
   nextSlice(owner: string): Promise<void> | null {
     const { slices } = this.#host;
+    this.checkMemory();
     return slices.tryStart(owner) ? null : new Promise((resolve) => slices.wait(owner, resolve));
+  }
+
+  /** Call after an allocation that a client causes, because one turn can make thousands. */
+  checkMemory(): void {
+    this.#host.checkMemory();
   }
 
   /** Sends DescribeTopic, which the local node serves synchronously. */

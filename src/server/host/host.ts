@@ -138,7 +138,8 @@ export class Host implements Effects {
   activity = newActivityCounters();
   /** Called before an external event is processed, so that an idle node ticks first. */
   wake: () => void = () => {};
-  /** The server replaces it. */
+  /** The server replaces these. `wake` includes `checkMemory`. */
+  checkMemory: () => void = () => {};
   shutDown: () => void = () => {};
   /** Runs a callback on the next event loop iteration, or after `delayMs`. Tests replace it. */
   defer: (run: () => void, delayMs: number) => void = (run, delayMs) =>
@@ -329,6 +330,13 @@ export class Host implements Effects {
       this.#waiting = [];
       for (const client of clients) client.resume();
     }
+    this.flush();
+  }
+
+  /** Closes connections of the largest owners until each pool of the listeners is half empty. */
+  shedClients(): void {
+    const { connections, logins, requests, responses } = this.budgets;
+    for (const pool of [connections, logins, requests, responses]) pool.evictTo(pool.capacity / 2);
     this.flush();
   }
 

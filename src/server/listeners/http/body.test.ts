@@ -22,6 +22,7 @@ function sessionsOf(capacity: number): (owner: string) => BodyOwner {
     budgets: { requests: new Budget(capacity) },
     bodies: new Set(),
     now: () => 0,
+    checkMemory() {},
   };
   return (owner) => ({ owner, gateway, retain() {} });
 }
@@ -38,19 +39,19 @@ test("http: a slow body is charged what has arrived, and times out", async () =>
   const reading = stall(session, 100_000);
   expireBodies(bodies, receiveTimeoutMs);
   expect(await Promise.race([reading, Bun.sleep(0)])).toBeUndefined();
-  expect(budgets.requests.used).toBeWithin(100_000, 110_000);
+  expect(budgets.requests.used).toBeWithin(360_000, 370_000);
   expireBodies(bodies, receiveTimeoutMs + 1);
   expect(await reading).toBe("slow-body");
   expect([budgets.requests.used, bodies.size]).toEqual([0, 0]);
 });
 
 test("http: an owner over its share is rejected, and gives way to a smaller one", async () => {
-  const sessionOf = sessionsOf(1e6);
-  const first = stall(sessionOf("a"), 700_000);
+  const sessionOf = sessionsOf(10e6);
+  const first = stall(sessionOf("a"), 7_000_000);
   await Bun.sleep(0);
-  expect(await stall(sessionOf("a"), 100_000)).toBe("busy");
-  const body = post("x".repeat(300_000));
-  expect(await slugOf(withBody(sessionOf("b"), body, 1e6, () => {}))).toBe("no problem");
+  expect(await stall(sessionOf("a"), 1_000_000)).toBe("busy");
+  const body = post("x".repeat(3_000_000));
+  expect(await slugOf(withBody(sessionOf("b"), body, 10e6, () => {}))).toBe("no problem");
   expect(await first).toBe("busy");
 });
 

@@ -56,6 +56,7 @@ export class BodyReader {
       this.close();
     };
     this.#coding = codingOf(request);
+    this.#pending.addReader();
     this.#source = request.body?.getReader();
   }
 

@@ -86,6 +86,7 @@ export class Rpc {
       return Buffer.concat(chunks);
     };
     try {
+      if (body instanceof ReadableStream) pending.addReader();
       const bytes = await pending.complete(read);
       checkLimits(bytes, header.get("content-type") ?? "");
       yield bytes;
