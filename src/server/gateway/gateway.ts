@@ -36,6 +36,8 @@ export class Gateway {
   readonly audit: AuditLog;
   readonly quotas: ClientQuotas;
   readonly budgets: Budgets;
+  /** server.memory_limit in bytes. */
+  readonly memoryLimit: number;
   readonly sockets: SocketTable;
   readonly #streams = new Map<Stream, Claim>();
   /** Open polls, which are aborted at shutdown. */
@@ -59,6 +61,7 @@ export class Gateway {
     this.audit = host.audit;
     this.quotas = host.quotas;
     this.budgets = host.budgets;
+    this.memoryLimit = settings.memory?.limit ?? Number.POSITIVE_INFINITY;
     this.sockets = host.sockets;
     this.#host = host;
     this.#dispatcher = dispatcher;

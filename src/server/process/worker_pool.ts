@@ -18,9 +18,12 @@ export interface PoolOptions<Task> {
   readonly prepare?: (task: Task) => Task;
   /**
    * For untrusted input: terminates a worker whose task exceeds a limit, or that has been idle for
-   * `idleMsMax`. Bun cannot limit a Worker's heap, so the growth is that of the process.
+   * `idleMsMax`. Bun cannot limit a Worker's heap, so the growth is that of the process. A task
+   * gets only a quarter of it if the process would come close to `memoryLimit`.
    */
-  readonly limits?: Readonly<Record<"taskMsMax" | "growthBytesMax" | "idleMsMax", number>>;
+  readonly limits?: Readonly<
+    Record<"taskMsMax" | "growthBytesMax" | "memoryLimit" | "idleMsMax", number>
+  >;
   /** Called before the worker's tasks are rejected. */
   readonly onFailure?: (error: WorkerError) => void;
 }
@@ -166,21 +169,23 @@ export class WorkerPool<Task extends object, Result> {
   #enforceLimits(member: Member<Result>): void {
     const { limits } = this.#options;
     if (limits === undefined || !member.hasStarted) return;
-    const { taskMsMax, growthBytesMax, idleMsMax } = limits;
+    const { taskMsMax, growthBytesMax, memoryLimit, idleMsMax } = limits;
     clearTimeout(member.timer);
     if (member.running.size === 0) {
       member.timer = setTimeout(() => this.#remove(member), idleMsMax).unref();
       return;
     }
-    const rssMax = process.memoryUsage.rss() + growthBytesMax;
+    const rss = process.memoryUsage.rss();
+    const room = Math.max(0.9 * memoryLimit - rss, growthBytesMax / 4);
+    const growthBytes = Math.floor(Math.min(growthBytesMax, room));
     // Counts ticks instead of reading the clock, so that a paused process does not fail the task.
     let elapsedMs = 0;
     member.timer = setInterval(() => {
       elapsedMs += checkIntervalMs;
       if (elapsedMs > taskMsMax)
         this.#fail(member, `processing it takes more than ${taskMsMax} ms`);
-      else if (process.memoryUsage.rss() > rssMax)
-        this.#fail(member, `processing it takes more than ${growthBytesMax} bytes of memory`);
+      else if (process.memoryUsage.rss() > rss + growthBytes)
+        this.#fail(member, `processing it takes more than ${growthBytes} bytes of memory`);
     }, checkIntervalMs);
   }
 

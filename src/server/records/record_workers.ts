@@ -43,7 +43,7 @@ async function run<Result>(
 ): Promise<Result> {
   const {
     owner,
-    gateway: { budgets },
+    gateway: { budgets, memoryLimit },
   } = session;
   const growthBytesMax = Math.min(
     Math.max(budgets.workers.capacity, growthBytes.min),
@@ -51,7 +51,7 @@ async function run<Result>(
   );
   const pool = (pools[task.kind] ??= new WorkerPool("record", {
     workersMax,
-    limits: { ...limits, growthBytesMax },
+    limits: { ...limits, growthBytesMax, memoryLimit },
     setup: libraryPath(),
     onFailure: () => (recordStats.terminations += 1),
   }));

@@ -20,6 +20,7 @@ export class NodeRegistry extends SchemaRegistry {
 
   constructor(gateway: Gateway) {
     const worker = new SchemaWorker({
+      memoryLimit: gateway.memoryLimit,
       growthBytesMax: Math.min(
         Math.max(gateway.budgets.workers.capacity, growthBytes.min),
         growthBytes.max,

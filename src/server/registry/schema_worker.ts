@@ -14,6 +14,7 @@ export interface SchemaTask {
 const defaultLimits = {
   taskMsMax: 5000,
   growthBytesMax: 256 * 1024 * 1024,
+  memoryLimit: Number.POSITIVE_INFINITY,
   idleMsMax: 60_000,
   queuedMax: 1024,
 };
