@@ -131,6 +131,15 @@ describe("manifests", () => {
     expect(log.read()).toEqual(range(0, 10));
   });
 
+  test("a lost manifest of local records is reported, and local retention continues", () => {
+    const log = folded(6, { "local.retention.ms": "3600000" });
+    const key = rootKeyOf(log);
+    log.cluster.bucket.objects.delete(key);
+    log.leader.powerCut();
+    expect(log.wait().health.error).toContain(key);
+    expect(log.offload(6).read(log.leader.powerCut())).toEqual(range(0, 6));
+  });
+
   test("a lost chunk of local records is uploaded again, and older chunks of its manifest stay", () => {
     const log = folded(8, { "local.retention.bytes": "5000" });
     expect(log.offsets).toEqual([0, 3, 8]);

@@ -3,6 +3,7 @@
 import { elementAt, noBytes } from "../../../base/arrays.ts";
 import { Callbacks } from "../../../base/callbacks.ts";
 import type { Slot } from "../../../base/ids.ts";
+import type { ChunkError } from "../../../contracts/host/chunk_tasks.ts";
 import { compareIds } from "../../../contracts/log/prefix.ts";
 import {
   chunkIndexAt,
@@ -100,7 +101,17 @@ export class RemoteIo implements PartitionFeature {
     if (entry === undefined || !isManifest(entry)) return entry === undefined ? [] : [entry];
     const range = this.#env.image.remoteRangeOf(slot, offset, [entry]);
     const result = yield* this.run({ kind: "open", range });
-    return result.kind === "error" ? result.message : result.chunks;
+    if (result.kind !== "error") return result.chunks;
+    return yield* this.onManifestError(slot, entry, result);
+  }
+
+  /** Reports a lost manifest, so that its local records are uploaded again. Returns the message. */
+  *onManifestError(slot: Slot, entry: RemoteChunk, { status, message }: ChunkError): Steps<string> {
+    if (status !== "failed" && (yield* this.#isStillCommitted(slot, entry.end - 1, entry))) {
+      this.lastUnreadable = { at: this.#env.now, message };
+      this.unreadable.add(entry);
+    }
+    return message;
   }
 
   /** Queries the entry that covers `offset`. "absent" and "corrupt" mean that data is lost. */

@@ -218,7 +218,8 @@ export class Uploader implements PartitionFeature, UploadHost {
     const range = image.remoteRangeOf(slot, 0, chunks);
     const task = { kind: "fold", range, ids, metadataIndex: image.index, fanout } as const;
     const result = yield* this.io.run(task);
-    if (result.kind === "error") return result.message;
+    if (result.kind === "error")
+      return yield* this.io.onManifestError(slot, elementAt(chunks, 0), result);
     const { manifest } = result;
     return yield* this.#commit(led, parent, { from: 0, to: manifest.end, chunks: [manifest] });
   }
