@@ -9,6 +9,7 @@ import { nodeId, offset } from "../../src/base/ids.ts";
 import type { Input } from "../../src/contracts/host/node_contract.ts";
 import { quotaChangeOf } from "../../src/contracts/access/quotas.ts";
 import { snapshotOf } from "../../src/core/metadata/fixture.ts";
+import { validateRestore } from "../../src/core/metadata/plan/plan_restore.ts";
 import {
   baseOffsets,
   batchOf,
@@ -406,6 +407,12 @@ describe("restore", () => {
       "completed",
       [0, 2, 2],
     ]);
+  });
+
+  test("a snapshot is not restored into a cluster at a lower feature level", () => {
+    const [source, target] = [new Tiered().cluster.image, new Tiered().cluster.image];
+    Object.defineProperty(target, "featureLevel", { value: source.featureLevel - 1 });
+    expect(validateRestore(source, target, 1)).toContain("pyralog cluster upgrade finalize");
   });
 
   test("an interrupted restore rejects new topics and can be resumed", () => {

@@ -66,6 +66,8 @@ export function validateRestore(
   target: ClusterImage,
   replicasMax: number,
 ): string | null {
+  if (source.featureLevel > target.featureLevel)
+    return `the snapshot needs feature level ${source.featureLevel}, but this cluster is at level ${target.featureLevel}; upgrade all nodes and run "pyralog cluster upgrade finalize"`;
   for (const { name, replicationFactor } of restoredTopics(source)) {
     if (Math.min(replicationFactor, replicasMax) > target.nodeCount)
       return `topic ${name} has ${replicationFactor} replicas, but the cluster has ${target.nodeCount} nodes; start more nodes or pass --replication-factor ${target.nodeCount}`;
