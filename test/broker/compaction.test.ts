@@ -320,6 +320,20 @@ describe("compaction: steps", () => {
     }
   });
 
+  test("a restart during a pass does not postpone max.compaction.lag.ms for the rest of its range", () => {
+    const table = steppedTable();
+    table.configure("segment.ms", never);
+    table.configure("max.compaction.lag.ms", "20000");
+    for (const key of tableKeys) table.write(`new-${key}=${mediumValue}`);
+    table.write("last=secret last=2");
+    table.wait(19_900);
+    awaitStep(table);
+    expect(table.prefix.end).toBeLessThan(36);
+    table.leader.powerCut();
+    table.wait(8000);
+    expect(table.read()).toEndWith("35:new-l 37:last");
+  });
+
   test('at durability "os", the prefix of every step is a complete table', () => {
     const table = new Table({ "pyralog.durability": "os" }, 1, {
       kafka: { "log.cleaner.io.buffer.size": "1", "log.cleaner.io.max.bytes.per.second": "200000" },
@@ -492,6 +506,19 @@ describe("compaction: clients", () => {
       table.leader.powerCut();
     }
     expect([send(), table.read()]).toEqual([0, "2:a"]);
+  });
+
+  test("a restart after a pass does not revive a producer that had expired before it", () => {
+    const kafka = { "producer.id.expiration.ms": "5000" };
+    const table = new Table({ "segment.ms": "10000" }, 1, { kafka });
+    const send = () => table.write("a=1", 1, { producerId: 7, producerEpoch: 0, baseSequence: 0 });
+    send();
+    table.wait(8000);
+    table.write("b=1");
+    table.wait(3000);
+    expect(table.prefix.end).toBe(2);
+    table.leader.powerCut();
+    expect(send()).toBe(2);
   });
 
   test("committed offsets survive the compaction of __consumer_offsets", () => {

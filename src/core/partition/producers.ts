@@ -369,6 +369,17 @@ export class ProducerTable {
     this.#transactions?.prune(tailStart, countMax);
   }
 
+  /** Makes no producer more recently active than in `current`. One that it lacks has expired. */
+  limitActivity(current: ProducerTable): void {
+    const rows = this.#rows;
+    for (let position = 0; position < rows.count; position += 1) {
+      const row = rows.rowAt(position);
+      const other = current.#rows.find(rows.wide(row, Wide.id));
+      const lastSeen = other === noCell ? 0 : current.#rows.wide(other, Wide.lastSeen);
+      rows.setWide(row, Wide.lastSeen, Math.min(lastSeen, rows.wide(row, Wide.lastSeen)));
+    }
+  }
+
   /** Removes producers that were last active before `wall` (producer.id.expiration.ms). */
   expire(wall: number): void {
     const rows = this.#rows;

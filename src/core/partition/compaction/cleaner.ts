@@ -32,6 +32,7 @@ import type { DiskCredit } from "../disk_credit.ts";
 import { type Environment, erasureIntervalOf, logPartition } from "../environment.ts";
 import type { MessageHandlers, PartitionFeature } from "../features.ts";
 import type { PeerChannel } from "../peer_channel.ts";
+import type { ProducerStates } from "../producer_state.ts";
 import type { Reads } from "../reads.ts";
 import { type JobError, type LedPartition, Scheduler } from "../scheduler.ts";
 import type { TimeLookups } from "../time_lookups.ts";
@@ -48,6 +49,7 @@ interface PartitionLogs {
   readonly timeLookups: TimeLookups;
   readonly transactions: PartitionTransactions;
   readonly chunks: ChunkReplicas;
+  readonly producers: ProducerStates;
   readonly disk: DiskCredit;
   readonly remote: { readonly uploader: { needsPrefix(slot: Slot): boolean } };
   isOpen(slot: Slot): boolean;
@@ -112,6 +114,7 @@ export class Cleaner implements PartitionFeature, PassHost {
   readonly peers: PeerChannel;
   readonly reads: Reads;
   readonly chunks: ChunkReplicas;
+  readonly producers: ProducerStates;
   readonly disk: DiskCredit;
   /** Shared by all passes, as in Kafka. */
   readonly throttle = new Throttle(0);
@@ -140,6 +143,7 @@ export class Cleaner implements PartitionFeature, PassHost {
     this.peers = peers;
     this.reads = logs.reads;
     this.chunks = logs.chunks;
+    this.producers = logs.producers;
     this.disk = logs.disk;
     this.#logs = logs;
     this.#scheduler = new Scheduler(env, logs);
@@ -439,15 +443,15 @@ export class Cleaner implements PartitionFeature, PassHost {
     if (limit <= from) return null;
     const stride = Math.ceil((limit - from) / sampleCount);
     const { cleanedAt } = image.prefixOf(slot);
-    let [bytes, since] = [0, cleanedAt];
+    let [bytes, since] = [0, 0];
     for (let next = from; next < limit; ) {
       const part = { slot, offset: offset(next), limit, bytesMax: sampleBytes };
       const { status, records, nextOffset } = yield* this.reads.readOne(part);
       if (status !== "ok") return `offset ${next} cannot be read (${status})`;
       if (records.byteLength === 0) return null;
       const first = viewOf(records);
-      // A CreateTime may be far in the past or in the future.
-      if (next === from) since = Math.max(since, batchMaxTimestamp(first, 0));
+      // As in Kafka. The last pass is no lower bound, because it may have left older records.
+      if (next === from) since = batchMaxTimestamp(first, 0);
       const end = Math.min(limit, Math.max(nextOffset, next + stride));
       bytes += (records.byteLength * (end - next)) / (nextOffset - batchBaseOffset(first, 0));
       next = end;
@@ -457,7 +461,7 @@ export class Cleaner implements PartitionFeature, PassHost {
     const { now, wall, effects } = this.env;
     if (wall - cleanedAt > 2 * image.configs.brokerNumber("log.retention.check.interval.ms"))
       bytes = Math.max(bytes, effects.disk.bytesOf(slot) - tail.activeBytes);
-    tail.inherit(bytes, now - Math.max(0, wall - since));
+    tail.inherit(bytes, now - Math.max(0, wall - (since < 0 ? cleanedAt : since)));
     return null;
   }
 

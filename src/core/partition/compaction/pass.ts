@@ -34,6 +34,7 @@ import type { DiskCredit } from "../disk_credit.ts";
 import { type Environment, isSynced, logPartition } from "../environment.ts";
 import type { PeerChannel } from "../peer_channel.ts";
 import { replayHeader } from "../producer_loader.ts";
+import type { ProducerStates } from "../producer_state.ts";
 import { ProducerTable } from "../producers.ts";
 import type { Reads } from "../reads.ts";
 import type { JobError } from "../scheduler.ts";
@@ -48,6 +49,7 @@ export interface PassHost {
   readonly peers: PeerChannel;
   readonly reads: Reads;
   readonly chunks: ChunkReplicas;
+  readonly producers: Pick<ProducerStates, "isLoaded" | "tableOf">;
   readonly disk: Readonly<DiskCredit>;
   readonly throttle: Throttle;
   readonly ticked: Signal;
@@ -178,10 +180,11 @@ export class Pass {
   }
 
   get #chunkBytes(): number {
-    const { limits } = this.#host;
+    const { env, limits } = this.#host;
+    const { chunks } = this.#draft.isRemote ? env.image.remoteLogOf(this.plan.slot) : this.#draft;
     return Math.max(
       Math.min(limits.chunkBytes, this.plan.topic.segmentBytes, this.#diskShareBytes),
-      (totalBytes(this.#draft.chunks) + this.#mappedBytes) / chunksMax,
+      (totalBytes(chunks) + this.#mappedBytes) / chunksMax,
     );
   }
 
@@ -434,7 +437,7 @@ export class Pass {
     this.lastWritten = id;
     const chunk = chunks.io.nameOf(slot, id);
     assert(chunk !== null, "a pass ends when its topic is deleted");
-    this.#producers.expire(env.wall - env.image.configs.brokerNumber("producer.id.expiration.ms"));
+    this.#expireProducers();
     const producers = hasProducers ? this.#producers.snapshot() : new Uint8Array(0);
     const task = { kind: "finish-chunk", pass: this.#id, chunk, producers } as const;
     // The file must be tracked even if the pass is interrupted during this wait.
@@ -448,6 +451,14 @@ export class Pass {
     const finished = { ...id, end, bytes: result.bytes, maxTimestamp: result.maxTimestamp };
     this.offers.chunks.push(finished);
     return finished;
+  }
+
+  /** The log does not say when a producer was last active, but the leader's own table does. */
+  #expireProducers(): void {
+    const { env, producers } = this.#host;
+    const { slot } = this.plan;
+    if (producers.isLoaded(slot)) this.#producers.limitActivity(producers.tableOf(slot));
+    this.#producers.expire(env.wall - env.image.configs.brokerNumber("producer.id.expiration.ms"));
   }
 
   /** Returns at least one batch, valid until the next wait, or an error message. */
