@@ -310,6 +310,7 @@ describe("compaction: steps", () => {
       for (let step = 0; step < steps; step += 1) awaitStep(table);
       const { cleanedTo, dirtyStart } = table.prefix;
       expect([dirtyStart, cleanedTo > 0]).toEqual([24, true]);
+      expect(table.leader.node.broker.partitions.cleaner.describe(slot)?.firstDirtyOffset).toBe(24);
       table.write("kept-a z=1");
       table.leader.powerCut();
       while (table.prefix.dirtyStart >= 0) awaitStep(table);

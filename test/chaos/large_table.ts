@@ -3,7 +3,7 @@
 // Needs root, to mount an ext4 image of 1.8 times the table's size for each node.
 //
 // No cleaner keeps up with an unlimited rate. The producer writes at most as many updates as there are
-// keys, and on a slow machine it waits while more than a sixth of that number are uncompacted.
+// keys, and on a slow machine it slows down while a partition's backlog exceeds a sixth of its keys.
 //
 //   bun test/chaos/large_table.ts [--megabytes 5000] [--keys 20000000] [--minutes 20] [--kill-seconds 45]
 
@@ -88,15 +88,14 @@ async function run(cluster: Cluster, mounts: readonly string[]): Promise<string>
   await table.load();
   // With the default ratio of 0.5, the log would grow to twice the table, here as in Kafka.
   await client.admin.configureTopic(topic, { "min.cleanable.dirty.ratio": "0.1" });
-  const cleanOffsets = new Map<number, number>();
+  const cleanOffsets = new Float64Array(partitions);
   const hasSmallBacklog = (): boolean => {
-    const clean = cleanOffsets.values().reduce((sum, each) => sum + each, 0);
-    return table.records + table.transactions * partitions - clean <= keys / 6;
+    const end = table.records / partitions + table.transactions;
+    return end - Math.min(...cleanOffsets) <= keys / partitions / 6;
   };
   const refreshBacklog = async (): Promise<boolean> => {
-    await Bun.sleep(500);
     for (const { partition, firstDirtyOffset } of (await client.admin.storage(topic)).compaction)
-      cleanOffsets.set(partition, firstDirtyOffset);
+      cleanOffsets[partition] = firstDirtyOffset;
     return hasSmallBacklog();
   };
   await until("the loaded table is compacted", refreshBacklog, 3 * deadlineMs);
@@ -127,7 +126,7 @@ async function run(cluster: Cluster, mounts: readonly string[]): Promise<string>
     while (performance.now() < endMs) {
       const dueMs = startMs + ((table.records - keys) / keys) * (endMs - startMs);
       await Bun.sleep(Math.max(0, Math.min(dueMs, endMs) - performance.now()));
-      if (!hasSmallBacklog()) await until("compaction catches up", refreshBacklog, deadlineMs);
+      if (!hasSmallBacklog() && !(await refreshBacklog())) await Bun.sleep(5000);
       await table.update();
       peak = Math.max(peak, ...mounts.map(usedShare));
     }

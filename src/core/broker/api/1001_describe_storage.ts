@@ -35,7 +35,7 @@ function handle(broker: Broker, call: Call<DescribeStorageRequest, DescribeStora
     const prefix = image.prefixOf(slot);
     partitions.push({
       partition: image.slotPartition(slot),
-      firstDirtyOffset: image.tailStartOf(slot),
+      firstDirtyOffset: status.firstDirtyOffset,
       cleanBytes: totalBytes(prefix.chunks),
       dirtyBytes: status.dirtyBytes,
       cleanedAt: prefix.cleanedAt === 0 ? -1 : prefix.cleanedAt,

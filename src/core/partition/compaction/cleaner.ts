@@ -150,15 +150,28 @@ export class Cleaner implements PartitionFeature, PassHost {
   }
 
   /**
-   * Returns the estimated uncompacted bytes, the progress of a running pass from 0 to 1, and why the
-   * last attempt failed. Null unless this node leads the partition and it is compacted.
+   * Returns the end of the completed passes, the estimated size of the tail, the progress of a running
+   * pass from 0 to 1, and why the last attempt failed. Null unless this node leads the partition and
+   * it is compacted.
    */
-  describe(slot: Slot): { dirtyBytes: number; progress: number | null; error: JobError } | null {
+  describe(
+    slot: Slot,
+  ): {
+    firstDirtyOffset: number;
+    dirtyBytes: number;
+    progress: number | null;
+    error: JobError;
+  } | null {
     const led = this.#scheduler.led.get(slot);
     if (led?.topic.compacts !== true) return null;
     const dirtyBytes = Math.round(led.tail.cleanableBytes + led.tail.activeBytes);
     const progress = this.#passes.get(slot)?.progress ?? null;
-    return { dirtyBytes, progress, error: led.error };
+    return {
+      firstDirtyOffset: dirtyStartOf(this.env, slot),
+      dirtyBytes,
+      progress,
+      error: led.error,
+    };
   }
 
   /** Of the least advanced pass, from 0 to 1; 0 if none is running. */
