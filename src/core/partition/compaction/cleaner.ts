@@ -154,9 +154,7 @@ export class Cleaner implements PartitionFeature, PassHost {
    * pass from 0 to 1, and why the last attempt failed. Null unless this node leads the partition and
    * it is compacted.
    */
-  describe(
-    slot: Slot,
-  ): {
+  describe(slot: Slot): {
     firstDirtyOffset: number;
     dirtyBytes: number;
     progress: number | null;
@@ -449,22 +447,24 @@ export class Cleaner implements PartitionFeature, PassHost {
   }
 
   /** The leader of a striped partition may store none of it, so it extrapolates from samples. */
-  *#measureInherited({ slot, tail }: Led): Steps<JobError> {
+  *#measureInherited({ slot, topic, tail }: Led): Steps<JobError> {
     const { image } = this.env;
     const from = Math.max(tail.start, image.logStartOf(slot));
     const limit = offset(tail.inheritedTo);
     if (limit <= from) return null;
     const stride = Math.ceil((limit - from) / sampleCount);
-    const { cleanedAt } = image.prefixOf(slot);
-    let [bytes, since] = [0, 0];
+    const { cleanedAt, dirtyStart } = image.prefixOf(slot);
+    // A CreateTime may be far in the past, so the tail counts as no older than the last pass. But a
+    // pass can leave older records, for which a deadline must hold and an incomplete pass must go on.
+    const hasDeadline = topic.configs.maxCompactionLagMs < Number.MAX_SAFE_INTEGER;
+    let [bytes, since] = [0, hasDeadline || dirtyStart >= 0 ? 0 : cleanedAt];
     for (let next = from; next < limit; ) {
       const part = { slot, offset: offset(next), limit, bytesMax: sampleBytes };
       const { status, records, nextOffset } = yield* this.reads.readOne(part);
       if (status !== "ok") return `offset ${next} cannot be read (${status})`;
       if (records.byteLength === 0) return null;
       const first = viewOf(records);
-      // As in Kafka. The last pass is no lower bound, because it may have left older records.
-      if (next === from) since = batchMaxTimestamp(first, 0);
+      if (next === from) since = Math.max(since, batchMaxTimestamp(first, 0));
       const end = Math.min(limit, Math.max(nextOffset, next + stride));
       bytes += (records.byteLength * (end - next)) / (nextOffset - batchBaseOffset(first, 0));
       next = end;
@@ -474,7 +474,7 @@ export class Cleaner implements PartitionFeature, PassHost {
     const { now, wall, effects } = this.env;
     if (wall - cleanedAt > 2 * image.configs.brokerNumber("log.retention.check.interval.ms"))
       bytes = Math.max(bytes, effects.disk.bytesOf(slot) - tail.activeBytes);
-    tail.inherit(bytes, now - Math.max(0, wall - (since < 0 ? cleanedAt : since)));
+    tail.inherit(bytes, now - Math.max(0, wall - since));
     return null;
   }
 

@@ -430,7 +430,7 @@ export class Pass {
 
   /** Returns the new chunk, or an error message. */
   *#finishChunk(end: number, hasProducers: boolean): Steps<Chunk | string> {
-    const { env, chunks } = this.#host;
+    const { chunks } = this.#host;
     const { slot } = this.plan;
     const id = chunks.nextId(slot);
     assert(compareIds(id, this.#parent.version) > 0, "a new chunk is newer than the prefix");
