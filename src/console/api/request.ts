@@ -7,8 +7,9 @@ import type { HttpApi } from "../../server/listeners/http/api.ts";
 
 type At<T, K> = K extends keyof T ? T[K] : never;
 type Walk<T, P> = P extends `${infer Head}/${infer Rest}` ? Walk<At<T, Head>, Rest> : At<T, P>;
-type Route<R> = R extends `${infer Method} /${infer Path}`
-  ? At<Walk<HttpApi["~Routes"], Path>, Lowercase<Method>>
+/** As a default, the routes are inferred before a lookup has used up part of the compiler's depth. */
+type Route<R, Routes = HttpApi["~Routes"]> = R extends `${infer Method} /${infer Path}`
+  ? At<Walk<Routes, Path>, Lowercase<Method>>
   : never;
 
 /** `never` if the API has no such route. */
