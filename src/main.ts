@@ -4,15 +4,19 @@
 import { version } from "../package.json" with { type: "json" };
 import { run } from "./cli/cli.ts";
 
+// When run from source, Bun needs the script path. A compiled executable does not.
+const command = Bun.main.startsWith("/$bunfs/") ? [process.execPath] : [process.execPath, Bun.main];
+
 process.exitCode = await run(process.argv.slice(2), {
   version,
   serve: async (options) => {
     const { start } = await import("./server/start.ts");
     // Exit explicitly: the control worker cannot be terminated and would keep the event loop alive.
-    process.exit(await start({ ...options, version }));
+    process.exit(
+      await start({ ...options, version, commandLine: [...command, ...process.argv.slice(2)] }),
+    );
   },
-  // When run from source, Bun needs the script path. A compiled executable does not.
-  command: Bun.main.startsWith("/$bunfs/") ? [process.execPath] : [process.execPath, Bun.main],
+  command,
   recover: async (options) =>
     (await import("./server/disaster_recovery/recover.ts")).recover(options),
   configuration: () => import("./server/config/config_report.ts"),

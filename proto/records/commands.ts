@@ -29,6 +29,7 @@ import {
   gap,
   spares,
   listeners,
+  machine,
   prefix,
   remoteLogChange,
   scramUser,
@@ -45,7 +46,7 @@ const offset = int64.as<Offset>();
 const partition = { topic: uuid, partition: partitionIndex };
 const noFields = {};
 const incarnationFields = { node, incarnation: int64 };
-const nodeFields = { node };
+const drainFields = { node, isMachine: bool.tag(0) };
 
 /** Type codes are never reused. */
 export const commandTables = {
@@ -61,6 +62,7 @@ export const commandTables = {
       peerPort: int32,
       dataPort: int32,
       rack: string.nullable(),
+      machine,
       version: string,
       featureLevelMax: int16,
       failedBoot: int64,
@@ -154,8 +156,8 @@ export const commandTables = {
     type: 66,
     table: singleVersion("MarkDisk", { ...incarnationFields, isImpaired: bool }),
   },
-  drain: { type: 14, table: singleVersion("Drain", nodeFields) },
-  undrain: { type: 15, table: singleVersion("Undrain", nodeFields) },
+  drain: { type: 14, table: singleVersion("Drain", drainFields) },
+  undrain: { type: 15, table: singleVersion("Undrain", drainFields) },
   unregister: { type: 16, table: singleVersion("Unregister", { node, force: bool }) },
   reassign: {
     type: 17,

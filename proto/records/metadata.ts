@@ -12,7 +12,14 @@
 
 import type { Acl } from "../../src/contracts/access/acls.ts";
 import type { RebalanceStatus } from "../../src/contracts/host/commands.ts";
-import type { LeaderEpoch, MemberId, NodeId, Offset, LogPosition } from "../../src/base/ids.ts";
+import type {
+  LeaderEpoch,
+  MemberId,
+  NodeId,
+  None,
+  Offset,
+  LogPosition,
+} from "../../src/base/ids.ts";
 import { quotaChanges } from "../kafka/49_alter_client_quotas.ts";
 import {
   type Fields,
@@ -97,6 +104,9 @@ export const remoteLogChange = struct({
 /** The Kafka listeners of a node other than the default one. */
 export const listeners = array({ name: string, host: string, port: int32 }).tag(5);
 
+/** The first node on the same machine, or -1 if that is the node itself. Feature level 3. */
+export const machine = int32.as<NodeId | None>().tag(7).default(-1);
+
 /** src/contracts/access/sasl.ts documents the fields. */
 export const scramUser = {
   name: string,
@@ -120,6 +130,7 @@ const registration = {
   peerPort: int32,
   dataPort: int32,
   rack: string.nullable(),
+  machine,
   /** The random ID of the data directory. A wiped disk is a new member. */
   memberId: string.as<MemberId>(),
   /** The release of the executable, and the highest feature level that it supports. */

@@ -416,6 +416,8 @@ export const flapWindowMs = 600_000;
 export const proposalRetryMs = 500;
 /** A voter that is offline for this long is replaced by a live node. */
 export const voterReplaceAfterMs = 60_000;
+/** The most nodes that `server.nodes` runs on one machine. */
+export const machineNodesMax = 16;
 /** How often a node without a controller announces itself to its peers. */
 export const announceIntervalMs = 100;
 /** A node that keeps announcing itself to the controller for this long cannot receive from it. */

@@ -181,6 +181,15 @@ export async function nodes(target: ClusterTarget, format: Format): Promise<void
   );
 }
 
+/** Empty unless some nodes share a machine. Older versions report no machines. */
+export function machineColumn(
+  rows: readonly { readonly node: number; readonly machine?: number }[],
+) {
+  const isShared = rows.some(({ node, machine = node }) => machine !== node);
+  const value = ({ machine }: { readonly machine: number }): number => machine;
+  return isShared ? [{ header: "MACHINE", value }] : [];
+}
+
 async function showNodes(target: ClusterTarget, address: string, format: Format): Promise<void> {
   const { items } = await callApi<{ readonly items: readonly NodeDescription[] }>(
     target,
@@ -189,6 +198,7 @@ async function showNodes(target: ClusterTarget, address: string, format: Format)
   );
   await show(format, items, items, [
     { header: "NODE", value: ({ node }) => node },
+    ...machineColumn(items),
     { header: "ADDRESS", value: ({ host, port }) => formatAddress({ host, port }) },
     { header: "RACK", value: ({ rack }) => rack ?? "", wide: true },
     { header: "STATE", value: formatState },
@@ -228,19 +238,30 @@ export async function drain(
   format: Format,
   kind: "drain" | "undrain",
   node: string,
+  { machine = false }: { readonly machine?: boolean },
 ): Promise<void> {
-  await alterNode(target, format, "POST", `${checkNodeId(node)}/${kind}`);
+  await alterNode(target, format, "POST", `${checkNodeId(node)}/${kind}${queryOf({ machine })}`);
 }
 
 export async function remove(
   target: ClusterTarget,
   format: Format,
   node: string,
-  { force = false, yes = false }: { readonly force?: boolean; readonly yes?: boolean },
+  {
+    force = false,
+    machine = false,
+    yes = false,
+  }: Partial<Record<"force" | "machine" | "yes", boolean>>,
 ): Promise<void> {
-  if (force)
-    await confirm(`Remove node ${checkNodeId(node)} and lose all records stored only on it?`, yes);
-  await alterNode(target, format, "DELETE", `${checkNodeId(node)}${force ? "?force=true" : ""}`);
+  const name = `${machine ? "the machine of " : ""}node ${checkNodeId(node)}`;
+  if (force) await confirm(`Remove ${name} and lose all records stored only on it?`, yes);
+  await alterNode(target, format, "DELETE", `${node}${queryOf({ force, machine })}`);
+}
+
+/** Leaves out the flags that are off, which an older version may not know. */
+function queryOf(flags: Readonly<Record<string, boolean>>): string {
+  const names = Object.keys(flags).filter((name) => flags[name]);
+  return names.length === 0 ? "" : `?${names.map((name) => `${name}=true`).join("&")}`;
 }
 
 export function checkNodeId(node: string): string {

@@ -1,7 +1,7 @@
 // `pyralog cluster upgrade` shows the versions of the nodes, and finalizes a rolling upgrade.
 
 import type { UpgradeStatus } from "../server/listeners/http/api.ts";
-import { callApi, type ClusterTarget, findHttpAddress } from "./cluster.ts";
+import { callApi, type ClusterTarget, findHttpAddress, machineColumn } from "./cluster.ts";
 import { confirm, type Format, printMessage, show } from "./terminal.ts";
 
 export async function status(target: ClusterTarget, format: Format): Promise<void> {
@@ -33,6 +33,7 @@ async function showStatus(format: Format, upgrade: UpgradeStatus): Promise<void>
   const { state, featureLevel, targetLevel, nodes } = upgrade;
   await show(format, upgrade, nodes, [
     { header: "NODE", value: ({ node }) => node },
+    ...machineColumn(nodes),
     { header: "STATE", value: (node) => node.state },
     { header: "VERSION", value: ({ version }) => version },
     { header: "SUPPORTED LEVEL", value: ({ featureLevelMax }) => featureLevelMax },

@@ -5,9 +5,10 @@ import { closeSync, openSync } from "node:fs";
 import { statfs } from "node:fs/promises";
 import { resolve } from "node:path";
 import { parseAddress } from "../base/address.ts";
-import { noBytes } from "../base/arrays.ts";
+import { elementAt, noBytes } from "../base/arrays.ts";
+import { assert } from "../base/assert.ts";
 import type { ChunkTask } from "../contracts/host/chunk_tasks.ts";
-import { nodeId, type NodeId, type Slot } from "../base/ids.ts";
+import { nodeId, type NodeId, none, type Slot } from "../base/ids.ts";
 import { featureLevelMax } from "../core/metadata/metadata.ts";
 import type { Completion, Directory } from "../storage/storage.ts";
 import { ChunkWorkers } from "./background/chunks/chunk_workers.ts";
@@ -16,6 +17,7 @@ import { describeCertificate } from "./config/certificates.ts";
 import {
   advertisedAddress,
   type Config,
+  isFirstOnMachine,
   replicationAddress,
   advertisedAddressOf,
 } from "./config/config.ts";
@@ -31,7 +33,7 @@ import { PeriodicGc } from "./process/periodic_gc.ts";
 import { Dispatcher } from "./requests/dispatcher.ts";
 import type { PeerRequests } from "./requests/peer_requests.ts";
 import { Host } from "./host/host.ts";
-import { createLog, type NodeLog, type Log } from "./observability/log.ts";
+import { createLog, createSharedLog, type NodeLog, type Log } from "./observability/log.ts";
 import type { Monitoring } from "./listeners/http/routes/monitoring.ts";
 import type { Registry } from "prom-client";
 import type { Startup } from "./startup.ts";
@@ -43,6 +45,8 @@ import type { ListOffsetsAt } from "./observability/group_sampler.ts";
 import { planReload } from "./config/reload.ts";
 import { Listeners } from "./listeners/listeners.ts";
 import type { Gateway } from "./gateway/gateway.ts";
+import { MachineLink, mergeMetrics } from "./machine/machine_link.ts";
+import type { StopCause } from "./machine/messages.ts";
 import { loadedRegistry, loadRegistry } from "./registry/loader.ts";
 
 /** Interval between checks for idle and slow connections. */
@@ -63,8 +67,13 @@ export async function serve(
   started: number,
   stopSignal: Promise<void>,
 ): Promise<number> {
-  const node = await Node.start(startup, stopSignal);
-  attachSupervisor(node);
+  const machine = startup.config.machineNodes.length > 1 ? new MachineLink() : null;
+  const node = await Node.start(startup, stopSignal, machine);
+  if (machine === null) attachSupervisor(node);
+  machine?.attach({
+    reload: () => node.reload(startup.read),
+    metricsText: () => node.metricsText(),
+  });
   const onTerminal = process.stderr.isTTY;
   process.on("SIGHUP", () => {
     // Closing the terminal also sends SIGHUP, and would leave the node running unattended.
@@ -93,6 +102,9 @@ class Node {
   readonly #host: Host;
   readonly #chunks: ChunkWorkers;
   readonly #control: ControlThread;
+  /** Null if this is the only node of its machine. */
+  readonly #machine: MachineLink | null;
+  readonly #loopStats: Startup["loopStats"];
   /** Null until the metadata is loaded. */
   #listeners: Listeners | null = null;
   #dispatcher: Dispatcher | null = null;
@@ -110,9 +122,14 @@ class Node {
   #isScanning = false;
   #diskSpaceAt = 0;
 
-  static async start(startup: Startup, stopSignal: Promise<void>): Promise<Node> {
-    const { config, directory, settings, control, loopStats } = startup;
-    const log = createLog(config.observability.log_level);
+  static async start(
+    startup: Startup,
+    stopSignal: Promise<void>,
+    machine: MachineLink | null,
+  ): Promise<Node> {
+    const { config, directory, settings, control } = startup;
+    const level = config.observability.log_level;
+    const log = machine === null ? createLog(level) : createSharedLog(level, settings.nodeId);
     const { opened } = directory;
     const { bootstrapPassword: password, security } = config;
     const bootstrapUsers =
@@ -156,9 +173,10 @@ class Node {
       );
     }
     host.tracer = await startTracer(config, host, log);
-    const node = new Node(startup, log, host, disk, chunks);
+    const node = new Node(startup, log, host, disk, chunks, machine);
     // Signals are handled during startup too.
     void stopSignal.then(() => node.stop());
+    void machine?.stopRequested.then((cause) => node.stop(cause));
     // The seed reproduces the core's random choices.
     log.info("starting", {
       seed: settings.seed.join(","),
@@ -178,6 +196,7 @@ class Node {
         bootstrapUsers,
         dataPort: dataPeers?.port ?? 0,
         rack: config.kafkaSettings.get("broker.rack") ?? null,
+        machine: isFirstOnMachine(config) ? none : nodeId(elementAt(config.machineNodes, 0).id),
         // Corruption does not count: the store tracks corrupt ranges and never reports them as
         // absent.
         failedBoot: opened.failedBoot,
@@ -205,21 +224,26 @@ class Node {
       cached: () => loadedRegistry(node.#gateway)?.store.state,
       current: async () => (await loadRegistry(await node.#loadGateway(dispatcher))).current(),
     };
-    if (loopStats !== null) await node.#startOptionalListeners(listeners, dispatcher, loopStats);
+    await node.#startOptionalListeners(listeners, dispatcher);
     reportCertificates(host, log, config);
     return node;
   }
 
   /** Starts the HTTP, gRPC and metrics listeners. They are imported lazily to keep startup fast. */
-  async #startOptionalListeners(
-    listeners: Listeners,
-    dispatcher: Dispatcher,
-    loopStats: Record<"data" | "control", Float64Array>,
-  ): Promise<void> {
+  async #startOptionalListeners(listeners: Listeners, dispatcher: Dispatcher): Promise<void> {
     const { server } = this.#config;
     const monitoring: Monitoring = {
-      metrics: () => (this.#metrics ??= this.#createRegistry(loopStats)),
-      notReadyReasons: () => this.#notReadyReasons(),
+      metrics: async () => {
+        if (this.#machine === null) return this.metricsText();
+        const [own, others] = await Promise.all([this.metricsText(), this.#machine.scrapeOthers()]);
+        return mergeMetrics([own, ...others]);
+      },
+      notReadyReasons: () => [
+        ...this.#notReadyReasons(),
+        ...(this.#machine?.statuses ?? []).flatMap(({ node, reasons }) =>
+          reasons.map((reason) => `node ${node}: ${reason}`),
+        ),
+      ],
       checkRestart: () => this.#host.node.broker.clusterHealth.checkRestart(nodeId(server.node_id)),
     };
     if ((server.http_addr ?? server.grpc_addr ?? server.registry_addr) !== null)
@@ -234,9 +258,19 @@ class Node {
     return this.#gateway;
   }
 
-  async #createRegistry(loopStats: Record<"data" | "control", Float64Array>): Promise<Registry> {
+  /** Loads the registry on the first scrape, to keep startup fast. */
+  async metricsText(): Promise<string> {
+    this.#metrics ??= this.#createRegistry();
+    return (await this.#metrics).metrics();
+  }
+
+  async #createRegistry(): Promise<Registry> {
+    const loopStats = this.#loopStats;
+    assert(loopStats !== null, "a node that serves metrics has event loop statistics");
     const { createRegistry } = await import("./observability/metrics.ts");
     return createRegistry({
+      labels: this.#machine === null ? {} : { node_id: this.#config.server.node_id },
+      stoppedNodeCount: () => this.#machine?.statuses.filter((each) => !each.isRunning).length ?? 0,
       version: this.#version,
       broker: this.#host.node.broker,
       counters: this.#host.counters,
@@ -275,6 +309,7 @@ class Node {
     host: Host,
     disk: Disk,
     chunks: ChunkWorkers,
+    machine: MachineLink | null,
   ) {
     const { config } = startup;
     this.#config = config;
@@ -286,6 +321,8 @@ class Node {
     this.#host.activity = startup.activity;
     this.#chunks = chunks;
     this.#control = startup.control;
+    this.#machine = machine;
+    this.#loopStats = startup.loopStats;
     this.stopped = new Promise((resolve) => {
       this.#stop = resolve;
     });
@@ -319,18 +356,22 @@ class Node {
       host.checkMemory();
     };
     // The response to the request is sent first.
-    host.shutDown = () => setImmediate(() => void this.stop("api"));
+    host.shutDown = () =>
+      setImmediate(() => (machine === null ? void this.stop("api") : machine.shutDownMachine()));
     this.#ticker.start();
   }
 
   announce(readyMs: number): void {
     const { server } = this.#config;
     const address = this.#listeners?.address ?? "";
-    process.stderr.write(
-      `  Pyralog ${this.#version} · node ${server.node_id} · data in ${server.data_dir}\n\n` +
-        (this.#listeners?.describe() ?? "") +
-        `  ready in ${readyMs.toFixed(0)} ms · press Ctrl-C to stop\n`,
-    );
+    const ids = this.#config.machineNodes.map(({ id }) => id);
+    this.#machine?.reportReadiness(this.#notReadyReasons());
+    if (isFirstOnMachine(this.#config))
+      process.stderr.write(
+        `  Pyralog ${this.#version} · ${ids.length > 1 ? "nodes" : "node"} ${ids.join(", ")} · data in ${server.data_dir}\n\n` +
+          (this.#listeners?.describe() ?? "") +
+          `  ready in ${readyMs.toFixed(0)} ms · press Ctrl-C to stop\n`,
+      );
     this.#log.info("ready", { address, ms: Math.round(readyMs) });
   }
 
@@ -369,7 +410,7 @@ class Node {
    * and marks the data directory clean. A produce that was appended but not acknowledged would be
    * resent and duplicated.
    */
-  async stop(cause: keyof typeof handoverStallMs = "signal"): Promise<void> {
+  async stop(cause: StopCause = "signal"): Promise<void> {
     if (this.#stopping) return;
     this.#stopping = true;
     if (this.#peerRequests !== null) this.#peerRequests.handler = null;
@@ -435,6 +476,7 @@ class Node {
     if (now < this.#sweptAt + sweepMs) return;
     this.#sweptAt = now;
     this.#host.tracer?.sweep();
+    this.#machine?.reportReadiness(this.#notReadyReasons());
     this.#peerRequests?.checkLiveness();
     this.#listeners?.sweep(this.#host.now());
   }

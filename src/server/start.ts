@@ -7,7 +7,7 @@ import { exitOnBug, FatalError } from "./process/exit.ts";
 import { deferJit } from "./process/jit.ts";
 import type { StartOptions } from "./startup.ts";
 
-/** Runs a node until it is stopped and returns the exit code. */
+/** Runs a node, or the nodes of a machine, until it is stopped and returns the exit code. */
 export async function start(options: StartOptions): Promise<number> {
   const started = Bun.nanoseconds();
   deferJit();
@@ -20,8 +20,14 @@ export async function start(options: StartOptions): Promise<number> {
     for (const signal of ["SIGTERM", "SIGINT"]) process.once(signal, () => resolve());
   });
   try {
-    const { open } = await import("./startup.ts");
-    const startup = open(options, control);
+    const { open, readConfig } = await import("./startup.ts");
+    const { config, isSupervised } = readConfig(options);
+    if (config.machineNodes.length > 1 && !isSupervised) {
+      control.discard();
+      const { supervise } = await import("./machine/supervisor.ts");
+      return await supervise(config, options.commandLine, stopSignal);
+    }
+    const startup = open(options, config, control);
     const { serve } = await import("./server.ts");
     return await serve(startup, started, stopSignal);
   } catch (error) {

@@ -9,7 +9,8 @@ import { parseAddress } from "../base/address.ts";
 import { nodeId } from "../base/ids.ts";
 import type { Settings } from "../contracts/host/settings.ts";
 import { Directory, type Opened, type OpenFailure, resolveLibrary } from "../storage/storage.ts";
-import { type Config, loadConfig } from "./config/config.ts";
+import { type Config, isFirstOnMachine, loadConfig } from "./config/config.ts";
+import { positionVariable } from "./config/machine.ts";
 import type { PeerConfig } from "./host/control/control_messages.ts";
 import type { ControlThread } from "./host/control/control_thread.ts";
 import { ExitCode, FatalError } from "./process/exit.ts";
@@ -25,6 +26,8 @@ export interface StartOptions {
   readonly configFile: string | null;
   readonly set: readonly string[];
   readonly version: string;
+  /** Starts this process again, with the same arguments. */
+  readonly commandLine: readonly string[];
 }
 
 /** The result of the first phase of startup. */
@@ -35,34 +38,49 @@ export interface Startup {
   readonly directory: Directory;
   readonly settings: Settings;
   readonly control: ControlThread;
-  /** Event loop statistics of both threads; null if the node has only a Kafka listener. */
+  /** Event loop statistics of both threads; null if no listener serves metrics. */
   readonly loopStats: Record<"data" | "control", Float64Array> | null;
   /** The data thread's activity counters, shared so that the control thread can detect a stall. */
   readonly activity: Float64Array;
 }
 
-export function open({ configFile, set, version }: StartOptions, control: ControlThread): Startup {
-  const read = (): Config =>
-    loadConfig({
-      file: configFile,
-      set,
-      env: process.env,
-      readFile: (path) => readFileSync(path, "utf8"),
-      warn: (line) => process.stderr.write(`pyralog: warning: ${line}\n`),
-    });
-  const config = readOrExit(read);
+function load({ configFile, set }: StartOptions, printsWarnings: boolean): Config {
+  return loadConfig({
+    file: configFile,
+    set,
+    env: process.env,
+    readFile: (path) => readFileSync(path, "utf8"),
+    warn: (line) => printsWarnings && process.stderr.write(`pyralog: warning: ${line}\n`),
+  });
+}
+
+/** `isSupervised`: this is one of several nodes, whose supervisor has printed the warnings. */
+export function readConfig(options: StartOptions) {
+  const isSupervised = process.env[positionVariable] !== undefined;
+  try {
+    return { config: load(options, !isSupervised), isSupervised };
+  } catch (error) {
+    if (error instanceof ConfigError) throw new FatalError(ExitCode.usage, error.message);
+    throw error;
+  }
+}
+
+export function open(options: StartOptions, config: Config, control: ControlThread): Startup {
+  const isFirst = isFirstOnMachine(config);
+  const read = (): Config => load(options, isFirst);
   const libraryPath = loadLibrary(config);
   probePorts(config);
   const directory = openDirectory(config, libraryPath);
-  const settings = settingsOf(config, version, directory.opened);
+  const settings = settingsOf(config, options.version, directory.opened);
   const hasOptionalListener =
     (config.server.http_addr ??
       config.server.grpc_addr ??
       config.server.registry_addr ??
       config.observability.metrics_port) !== null;
-  const loopStats = hasOptionalListener
-    ? { data: createLoopStats(), control: createLoopStats() }
-    : null;
+  const loopStats =
+    hasOptionalListener || !isFirst
+      ? { data: createLoopStats(), control: createLoopStats() }
+      : null;
   const activity = newActivityCounters();
   control.start({
     kind: "start",
@@ -78,15 +96,6 @@ export function open({ configFile, set, version }: StartOptions, control: Contro
     rebuildDelayMs: config.replication.rebuild_delay_ms,
   });
   return { config, read, directory, settings, control, loopStats, activity };
-}
-
-function readOrExit(read: () => Config): Config {
-  try {
-    return read();
-  } catch (error) {
-    if (error instanceof ConfigError) throw new FatalError(ExitCode.usage, error.message);
-    throw error;
-  }
 }
 
 export function loadLibrary(config: Config): string {

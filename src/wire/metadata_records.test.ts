@@ -28,6 +28,7 @@ const registration = {
   peerHost: "p",
   peerPort: 9192,
   dataPort: 9193,
+  machine: -1 as const,
   rack: null,
   memberId: memberId("d"),
   bootId: 5,
@@ -61,6 +62,7 @@ const samples: readonly MetadataRecord[] = [
   { kind: "cluster", clusterId: "AAAAAAAAAAAAAAAAAAAAAQ" },
   { kind: "feature-level", level: 1 },
   { kind: "register", ...registration },
+  { kind: "register", ...registration, machine: nodeId(0) },
   { kind: "user", name: "alice", credentials: [] },
   {
     kind: "topic",

@@ -3,7 +3,7 @@
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { nodeId, partitionIndex } from "../../src/base/ids.ts";
-import { findRackRisks } from "../../src/core/broker/health/rack_risks.ts";
+import { findDomainRisks } from "../../src/core/broker/health/domain_risks.ts";
 import { SteadyCluster } from "../sim/scaling/steady_cluster.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
 
@@ -28,7 +28,7 @@ test.each(["aaabbcc", "aabc", "aaabc"])(
 
 function risksOf(cluster: OperatedCluster): string[] {
   const voters = cluster.node(1).machine.process?.control.core.members.voters ?? [];
-  return findRackRisks(cluster.image, voters).map(({ message }) => message);
+  return findDomainRisks(cluster.image, voters).map(({ message }) => message);
 }
 
 test.each([...copysetStrategies])(

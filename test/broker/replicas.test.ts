@@ -44,6 +44,7 @@ function cluster(): ScriptedNode {
         peerHost: `p${other}`,
         peerPort: 9192,
         dataPort: 9193,
+        machine: -1,
         version: "test",
         featureLevelMax,
         failedBoot: 0,

@@ -109,7 +109,7 @@ test("spares: a spare that lost its disk copies its batches again", () => {
 test("spares: draining the spare moves its batches", () => {
   const { cluster, leader, spare, epochs } = failOverToSpare();
   cluster.restart(leader);
-  cluster.commit({ kind: "drain", node: spare });
+  cluster.commit({ kind: "drain", node: spare, isMachine: false });
   cluster.tickUntil(() => cluster.image.slotsOn(spare).length === 0);
   expect(epochs()[0]?.placement.spares).toBeUndefined();
   expect(cluster.readAll()).toEqual([1]);

@@ -2,68 +2,22 @@
 // It loses each rack in turn, and then freezes the controller's disk for a minute. Commits must resume
 // within 5 s each time, none may be lost, and Prometheus must fire the shipped alerts. Requires root.
 
-import { deepStrictEqual, ok } from "node:assert";
+import { ok } from "node:assert";
 import { Client } from "../../src/client/client.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
-import { openNetwork, TransactionalProducer } from "../harness/kafka/transactional_producer.ts";
 import { exitOnSignals } from "../harness/process/child.ts";
 import { needPrometheus, Prometheus } from "../harness/tools/monitoring.ts";
 import { until } from "../harness/until.ts";
 import { type Member, Members } from "./cluster/members.ts";
 import { enterNamespace, heal, isolate } from "./cluster/network.ts";
+import { retryMs, Writer } from "./cluster/writer.ts";
 
 const racks = "aabbcc";
 const partitions = 6;
 const pauseMsMax = 5000;
-const retryMs = 120_000;
-/** A lost rack sends no resets, so only a timeout makes a client try another node. */
-const timeouts = { connectTimeoutMs: 300, requestTimeoutMs: 1000 };
 const httpAddressOf = ({ host }: { readonly host: string }): string => `${host}:8080`;
 
-/** Writes each transaction to every partition of one topic, and aborts every fourth. */
-class Writer {
-  readonly topic: string;
-  readonly committed: string[] = [];
-  /** The longest time between two completed transactions. */
-  pauseMs = 0;
-  isStopping = false;
-
-  constructor(topic: string) {
-    this.topic = topic;
-  }
-
-  async run(bootstrap: readonly string[]): Promise<void> {
-    const network = openNetwork(bootstrap, retryMs, timeouts);
-    const producer = new TransactionalProducer(network, this.topic);
-    await producer.init();
-    for (let number = 1, last = performance.now(); !this.isStopping; number += 1) {
-      const outcome = number % 4 === 0 ? "abort" : "commit";
-      await producer.write(this.topic, Buffer.from(String(number)), 1);
-      await producer.end(outcome);
-      if (outcome === "commit") this.committed.push(String(number));
-      this.pauseMs = Math.max(this.pauseMs, performance.now() - last);
-      last = performance.now();
-      await Bun.sleep(200);
-    }
-    await network.close();
-  }
-
-  async verify(client: Client): Promise<void> {
-    const visible = Array.from({ length: partitions }, (): string[] => []);
-    const options = { untilEnd: true, isolation: "read_committed" } as const;
-    for await (const { partition, records } of client.consumer([{ topic: this.topic }], options))
-      for (const { value } of records)
-        visible[partition]?.push(Buffer.from(value ?? []).toString());
-    for (const [partition, values] of visible.entries())
-      deepStrictEqual(
-        values,
-        this.committed,
-        `${this.topic}/${partition} differs from the commits`,
-      );
-  }
-}
-
-const writers = copysetStrategies.map((strategy) => new Writer(strategy));
+const writers = copysetStrategies.map((strategy) => new Writer(strategy, partitions));
 /** Reported at the end, so that a slow machine does not hide the other checks. */
 const slowSteps: string[] = [];
 /** The severity of each alert that has fired. */

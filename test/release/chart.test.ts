@@ -135,3 +135,19 @@ test(
   },
   testMsMax,
 );
+
+test(
+  "release: nodesPerPod gives each node its own node port, and optionally its own volume",
+  () => {
+    const values = "nodesPerPod=3,external.host=localhost";
+    const shared = JSON.stringify(render("--set", values));
+    expect(shared).toContain("\\nnodes = 3\\n");
+    expect(shared).toContain('{"name":"external-2","port":9114,"nodePort":30111}');
+    expect(shared).not.toContain("data-1");
+    const own = JSON.stringify(render("--set", `${values},storage.volumePerNode=true`));
+    expect(own).toContain('dirs = [\\"/var/lib/pyralog-1\\",\\"/var/lib/pyralog-2\\",]');
+    expect(own).toContain('{"name":"data-2","mountPath":"/var/lib/pyralog-2"}');
+    expect(own.match(/"accessModes"/g)).toHaveLength(3);
+  },
+  testMsMax,
+);

@@ -239,6 +239,12 @@ export const suites: readonly Suite[] = [
     machine,
   ),
   long.command(
+    "long-machines",
+    "lost machines and a rolling restart with four nodes on each",
+    "bun test/chaos/machines.ts",
+    machine,
+  ),
+  long.command(
     "long-operations",
     "catching up on 1 GB, and resizing a cluster",
     "bun run operations",

@@ -23,6 +23,8 @@ export interface ClusterOptions {
   readonly rebuildDelayMs: number;
   readonly controlLimits: typeof controlLimits;
   rackOf(node: NodeId): string | null;
+  /** The first node on the same machine. */
+  machineOf(node: NodeId): NodeId;
   createDataThread(node: SimNode, settings: Settings): DataThread;
 }
 
@@ -33,6 +35,7 @@ const defaults: ClusterOptions = {
   rebuildDelayMs: 600_000,
   controlLimits,
   rackOf: () => null,
+  machineOf: (node) => node,
   createDataThread: (node, settings) => new DataThread(node, settings),
 };
 

@@ -151,7 +151,7 @@ test("disk faults: stalled disks count toward no quorum", () => {
   const { index } = cluster.image;
   for (const node of cluster.nodes) if (node !== cluster.controller) node.stallDisk();
   cluster.controller?.process?.control.propose(
-    { kind: "drain", node: cluster.follower.id },
+    { kind: "drain", node: cluster.follower.id, isMachine: false },
     () => {},
   );
   expect(cluster.produceFor(3000)).toBe(3000);

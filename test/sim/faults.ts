@@ -205,6 +205,22 @@ export function inject(name: string, node: SimNode, scenario: Scenario): ReturnT
   return repair;
 }
 
+/** The faults that can affect all nodes of a machine at once. */
+const machineFaults = ["crash", "powerCut", "suspend", "slowDisk", "stalledDisk", "diskFull"];
+
+function injectAtMachine(name: string, { id }: SimNode, scenario: Scenario): ReturnType<Fault> {
+  const { nodes, options } = scenario.cluster;
+  const repairs = nodes
+    .filter((node) => options.machineOf(node.id) === options.machineOf(id))
+    .flatMap((node) => inject(name, node, scenario) ?? []);
+  if (repairs.length === 0) return null;
+  scenario.count("machineFaults");
+  scenario.trace?.(`the next fault affects all nodes of machine ${options.machineOf(id)}`);
+  return () => {
+    for (const repair of repairs) repair();
+  };
+}
+
 /** Runs the fault phase, then ends every fault that is still in effect. */
 export function injectFaults(scenario: Scenario): void {
   const { cluster, random, parameters, trace } = scenario;
@@ -217,7 +233,8 @@ export function injectFaults(scenario: Scenario): void {
     const name = random.pick(parameters.faults);
     const node =
       (random.chance(250) ? cluster.controller : undefined) ?? random.pick(cluster.nodes);
-    const repair = inject(name, node, scenario);
+    const isMachine = parameters.machines > 0 && machineFaults.includes(name) && random.chance(600);
+    const repair = (isMachine ? injectAtMachine : inject)(name, node, scenario);
     if (!repair) continue;
     const lengthMs = Math.min(random.below(random.pick([100, 800, 3000])), endMs - 1 - clock.now);
     trace?.(`fault ${name} at node ${node.id} for ${Math.round(lengthMs)} ms`);

@@ -1,8 +1,8 @@
 // The liveness mode: after the random faults, some nodes fail and stay faulty until the workloads have
 // finished on the others. The rule that it checks is in docs/development/simulator.md.
 //
-// What must keep working follows from the run's parameters and the rack of each node, never from the
-// cluster's own status. A copyset that the cluster could have placed better is a violation.
+// What must keep working follows from the run's parameters and the location of each node, never from
+// the cluster's own status. A copyset that the cluster could have placed better is a violation.
 
 import { type NodeId, type Slot, slot as slotOf } from "../../src/base/ids.ts";
 import { proposalWaitMs } from "../../src/base/limits.ts";
@@ -153,12 +153,14 @@ class Outage {
     const { nodes, options } = cluster;
     const width = parameters.replicationFactor;
     this.#scenario = scenario;
-    if (parameters.outage === "rack") {
-      const racks = [...Map.groupBy(nodes, ({ id }) => options.rackOf(id)).values()];
-      this.faulty = random.pick(racks);
-      // The most replicas that any rack needs to hold.
+    if (parameters.outage !== "nodes") {
+      const domainOf = ({ id }: SimNode) =>
+        parameters.outage === "rack" ? options.rackOf(id) : options.machineOf(id);
+      const domains = [...Map.groupBy(nodes, domainOf).values()];
+      this.faulty = random.pick(domains);
+      // The most replicas that any domain needs to hold.
       let share = 1;
-      while (racks.reduce((sum, { length }) => sum + Math.min(length, share), 0) < width)
+      while (domains.reduce((sum, { length }) => sum + Math.min(length, share), 0) < width)
         share += 1;
       this.isTolerated = this.#survives(width, Math.min(share, this.faulty.length));
       return;
@@ -212,10 +214,10 @@ class Outage {
       return "placement: the voters are still changing";
     if (!this.#leavesController(this.faulty)) return `placement: the voters do not survive ${loss}`;
     if (!this.isTolerated) return null;
-    // A drain may have emptied a rack, and only a rebalance moves replicas back there (ADR 64).
+    // A drain may have emptied a domain, and only a rebalance moves replicas back there (ADR 64).
     const { counters, parameters } = this.#scenario;
     const isRebalanceLate = parameters.autoRebalanceDelayMs > placementTimeoutMs;
-    if (parameters.outage === "rack" && isRebalanceLate && "drains" in counters) return null;
+    if (parameters.outage !== "nodes" && isRebalanceLate && "drains" in counters) return null;
     for (const slot of slotsOf(this.#scenario)) {
       const epochs = image.epochsOf(slot);
       for (const { placement } of [epochs, unsealedEpoch(epochs) ?? epochs])

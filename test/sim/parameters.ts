@@ -1,6 +1,7 @@
 // The parameters of one cluster simulation. The seed chooses each one unless `--set` fixes it.
 
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
+import { nodeId } from "../../src/base/ids.ts";
 import { controlLimits } from "../../src/core/node/node.ts";
 import type { ClusterOptions } from "./cluster.ts";
 import { DataThread } from "./node/data_thread.ts";
@@ -41,13 +42,28 @@ export function drawParameters(
     return list === "" ? [] : list.split(",").map((each) => known(name, each, all));
   };
 
+  // Only on request, and without a random draw, so that the other runs keep their seeds.
+  const machines = Number(overrides["machines"] ?? (overrides["outage"] === "machine" ? 3 : 0));
+  unused.delete("machines");
+  if (!Number.isInteger(machines) || machines < 0) throw new Error("machines must be a count");
+
   // A run with fixed nodes, faults or workloads has an outage only on request.
   const isFixed = ["nodes", "faults", "workloads"].some((name) => name in overrides);
-  const drawnOutages = !isFixed && random.chance(outagesPerMille) ? ["nodes", "rack"] : ["none"];
-  const outage = known("outage", draw("outage", drawnOutages), ["none", "nodes", "rack"]);
+  const domain = machines > 0 ? "machine" : "rack";
+  const drawnOutages = !isFixed && random.chance(outagesPerMille) ? ["nodes", domain] : ["none"];
+  const outage = known("outage", draw("outage", drawnOutages), [
+    "none",
+    "nodes",
+    "rack",
+    "machine",
+  ]);
   const hasOutage = outage !== "none";
   const sizes = random.chance(15) ? [10, 20, 50] : [1, 1, 2, 3, 3, 3, 3, 4, 5, 5, 7];
-  const nodes = number("nodes", ...(hasOutage ? [3, 3, 4, 4, 5, 6, 7] : sizes));
+  const shared = [machines + 1, machines + 3, 2 * machines, 2 * machines, 3 * machines];
+  const separate = hasOutage ? [3, 3, 4, 4, 5, 6, 7] : sizes;
+  const nodes = number("nodes", ...(machines > 0 ? shared : separate));
+  if (nodes < machines) throw new Error("each machine needs a node");
+  if (outage === "machine" && machines < 3) throw new Error("that outage needs 3 machines");
   if (!Number.isInteger(nodes) || nodes < 1 || nodes > 50) throw new Error("nodes must be 1 to 50");
   if (hasOutage && nodes < 3) throw new Error("an outage needs at least 3 nodes");
   const factors = hasOutage ? [3, 3, 3, 3, 2, 2, nodes < 5 ? 3 : 5] : [3, 3, 3, 3, 3, 3, 2, 1];
@@ -56,6 +72,8 @@ export function drawParameters(
   const outageFaults = someOf("outageFaults", names.outageFaults, 500);
   const parameters = {
     nodes,
+    /** The nodes are distributed over this many machines, in `rackOrder`. 0: each has its own. */
+    machines,
     replicationFactor,
     writeQuorum: Math.min(replicationFactor, number("writeQuorum", ...quorums)),
     strategy: oneOf("strategy", copysetStrategies),
@@ -67,7 +85,7 @@ export function drawParameters(
     rackOrder: oneOf("rackOrder", ["alternating", "grouped"] as const),
     faults: someOf("faults", names.faults, 500),
     workloads: someOf("workloads", names.workloads, 800),
-    /** What fails for good after the fault phase: a minority of the nodes, or one rack. */
+    /** What fails for good after the fault phase: a minority of the nodes, a rack or a machine. */
     outage,
     outageFaults: outageFaults.length > 0 ? outageFaults : names.outageFaults,
     /** How long the workloads run during the outage before they must finish. */
@@ -119,7 +137,11 @@ export const remoteSettings: RemoteSettings = {
 /** Sizes and intervals are scaled down so that a few virtual seconds reach them. */
 export function clusterOptions(parameters: RunParameters, random: SimRandom): ClusterOptions {
   const { durability, replicationFactor, writeQuorum, blockShift, racks, diskMsMax } = parameters;
-  const { nodes, rackOrder } = parameters;
+  const { nodes, machines, rackOrder } = parameters;
+  const machineIndexOf = (node: number): number =>
+    rackOrder === "grouped" && node <= nodes
+      ? Math.floor(((node - 1) * machines) / nodes)
+      : (node - 1) % machines;
   const upTo = (ms: number): number => (ms * (1 + random.below(100))) / 100;
   const kafka = new Map([
     ["auto.create.topics.enable", "false"],
@@ -165,8 +187,15 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
     },
     rackOf(node) {
       if (racks === 0) return null;
+      if (machines > 0) return `r${machineIndexOf(node) % racks}`;
       const isGrouped = rackOrder === "grouped" && node <= nodes;
       return `r${isGrouped ? Math.floor(((node - 1) * racks) / nodes) : node % racks}`;
+    },
+    machineOf(node) {
+      if (machines === 0) return node;
+      let first = 1;
+      while (machineIndexOf(first) !== machineIndexOf(node)) first += 1;
+      return nodeId(first);
     },
     createDataThread: (node, settings) => {
       const thread = new DataThread(node, settings);

@@ -27,6 +27,8 @@ export interface ScriptedOptions {
   readonly hasRacks?: boolean;
   /** The rack of each node, one letter each, such as "aabc". */
   readonly racks?: string;
+  /** The machine of each node, one letter each. */
+  readonly machines?: string;
   readonly ringBytes?: number;
   readonly remote?: RemoteSettings;
   readonly authorization?: NonNullable<Settings["authorization"]>;
@@ -187,6 +189,7 @@ export class ScriptedCluster {
       strategy = "per_partition",
       hasRacks,
       racks,
+      machines,
       ringBytes,
       createNode,
       ...quorum
@@ -200,6 +203,7 @@ export class ScriptedCluster {
       },
       ...(ringBytes !== undefined && { ringBytes }),
       rackOf: (id) => (hasRacks ? `r${id}` : (racks?.[id - 1] ?? null)),
+      machineOf: (id) => nodeId(machines ? machines.indexOf(machines.charAt(id - 1)) + 1 : id),
       createDataThread: (machine, settings) => {
         const node =
           createNode?.(this, machine, settings) ?? new ScriptedNode(this, machine, settings);

@@ -41,6 +41,28 @@ test("[system] cluster: at least 30 seeds pass, and cover every strategy, durabi
   expect([...missing]).toEqual([]);
 });
 
+test("[long] cluster: nodes that share machines survive the loss of one, in every strategy", () => {
+  for (const [i, strategy] of copysetStrategies.entries()) {
+    const overrides = { outage: "machine", nodes: 6, replicationFactor: 3, writeQuorum: 2 };
+    expect(simulate(1 + i, { ...overrides, strategy, durationMs: 400 })).toMatchObject({
+      toleratedOutages: 1,
+    });
+  }
+});
+
+test("[long] cluster: 200 seeds pass with nodes that share machines", () => {
+  for (let seed = 1; seed <= 200; seed += 1) {
+    const machines = 3 + (seed % 2);
+    try {
+      simulate(seed, { machines });
+    } catch (cause) {
+      throw new Error(`reproduce: bun run sim --seed ${seed} --set machines=${machines}`, {
+        cause,
+      });
+    }
+  }
+});
+
 test("cluster: 50 nodes survive crashes and partitions", () => {
   const overrides = {
     nodes: 50,

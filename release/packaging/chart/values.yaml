@@ -4,13 +4,19 @@ image:
   # Defaults to the chart's version.
   tag: ""
 
-# The first three nodes bootstrap the cluster, and any others join it.
+# The first three pods bootstrap the cluster, and any others join it.
 replicas: 3
+
+# server.nodes: give a pod one node for every two cores and 1Gi of memory. It can be raised later.
+nodesPerPod: 1
 
 storage:
   size: 100Gi
   # Defaults to the cluster's default storage class.
   class: ""
+  # Gives each node of a pod its own volume of this size. Kubernetes cannot add volumes to a
+  # StatefulSet, so nodesPerPod is then fixed.
+  volumePerNode: false
 
 # The Secret with the keys "secret" (the cluster secret) and "admin.password". Defaults to the release
 # name. The header of share/k8s/pyralog.yaml has the two commands that create it.
@@ -34,10 +40,11 @@ external:
   # The name or address at which these clients reach the node ports. It must be in the certificate.
   # Empty disables the listener.
   host: ""
-  # Pod N gets this port plus N. It must be a multiple of 10, which allows ten pods.
+  # Pod N gets this port plus N. It must be a multiple of 10, which allows ten pods. Each further
+  # node of a pod adds 10.
   firstNodePort: 30090
 
-# A node sizes its pools for 75% of limits.memory, or without it for half of the machine's memory.
+# The nodes of a pod share 75% of limits.memory, or without it half of the machine's memory.
 resources:
   requests:
     cpu: "1"

@@ -9,6 +9,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not respond to scrapes"
           runbook: docs/operations/runbook.md#pyralognodedown
+      - alert: PyralogNodeStopped
+        expr: pyralog_machine_stopped_nodes > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} runs {{ $value }} fewer nodes than server.nodes"
+          runbook: docs/operations/runbook.md#pyralognodestopped
       - alert: PyralogNoController
         expr: pyralog_has_controller == 0
         for: 1m

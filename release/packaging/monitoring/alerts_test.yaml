@@ -15,6 +15,15 @@ tests:
         exp_samples: [{ labels: '{alertname="PyralogNodeDown"}', value: 1 }]
   - interval: 1m
     input_series:
+      - series: 'pyralog_machine_stopped_nodes{job="a",instance="n",node_id="1"}'
+        values: 0x30 1x90
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 35m
+        exp_samples: [{ labels: '{alertname="PyralogNodeStopped"}', value: 1 }]
+  - interval: 1m
+    input_series:
       - series: 'pyralog_has_controller{job="a",instance="n"}'
         values: 1x30 0x90
     promql_expr_test:

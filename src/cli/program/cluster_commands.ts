@@ -3,6 +3,8 @@
 import type { Command } from "commander";
 import { configOptions, examples, format, globals, http, yes } from "./options.ts";
 
+const machine = ["--machine", "apply to all nodes on the node's machine"] as const;
+
 export function addCluster(program: Command): void {
   const parent = program
     .command("cluster")
@@ -21,15 +23,26 @@ export function addCluster(program: Command): void {
     ["drain", "move all replicas off a node before removing it"],
     ["undrain", "allow partitions on a drained node again"],
   ] as const) {
-    const command = parent.command(kind).description(description).argument("<node>", "node id");
+    const command = parent
+      .command(kind)
+      .description(description)
+      .argument("<node>", "node id")
+      .option(...machine);
     command.action(async (node: string) =>
-      (await import("../cluster.ts")).drain(globals(command), format(command), kind, node),
+      (await import("../cluster.ts")).drain(
+        globals(command),
+        format(command),
+        kind,
+        node,
+        command.opts(),
+      ),
     );
   }
   const remove = parent
     .command("remove")
     .description("unregister a drained and permanently stopped node")
     .argument("<node>", "node id")
+    .option(...machine)
     .option("--force", "remove it even if this loses the last replica of some records")
     .option(...yes);
   remove.action(async (node: string) =>
@@ -118,7 +131,7 @@ function addRebalance(cluster: Command): void {
 function addRestart(cluster: Command): void {
   const check = cluster
     .command("restart-check")
-    .description("check whether a node can stop without breaking a quorum")
+    .description("check whether a node's machine can stop without breaking a quorum")
     .argument("<node>", "node id")
     .option("--wait <duration>", "wait this long for it to become safe");
   check.action(async (node: string) =>
@@ -126,7 +139,7 @@ function addRestart(cluster: Command): void {
   );
   const shutdown = cluster
     .command("shutdown")
-    .description("transfer a node's leaderships and stop it")
+    .description("transfer the leaderships of a node's machine and stop it")
     .argument("<node>", "node id")
     .option("--force", "stop it even if partitions become unavailable");
   shutdown.action(async (node: string) =>

@@ -55,21 +55,33 @@ function Activity({ node, health }: { readonly node: Node; readonly health: Node
   );
 }
 
-function Drain({ node, state, replicaCount }: Node) {
-  const isDrained = state === "draining" || state === "retired";
+function sumOf(nodes: readonly Node[], field: "leaderCount" | "replicaCount"): number {
+  return nodes.reduce((sum, node) => sum + node[field], 0);
+}
+
+/** Drains one node, or all nodes of a machine. */
+function Drain({ nodes }: { readonly nodes: readonly Node[] }) {
+  const [first] = nodes;
+  if (first === undefined) return null;
+  const machine = nodes.length > 1;
+  const name = machine ? `machine ${first.machine}` : `node ${first.node}`;
+  const replicaCount = sumOf(nodes, "replicaCount");
+  const isDrained = nodes.every(({ state }) => state === "draining" || state === "retired");
   const verb = isDrained ? "Undrain" : "Drain";
   const submit = async () => {
     await request(isDrained ? "POST /v1/nodes/:node/undrain" : "POST /v1/nodes/:node/drain", {
-      params: { node },
+      params: { node: first.node },
+      query: { machine },
     });
-    return isDrained ? `Node ${node} accepts partitions again` : `Draining node ${node}`;
+    const subject = machine ? `Machine ${first.machine}` : `Node ${first.node}`;
+    return isDrained ? `${subject} accepts partitions again` : `Draining ${name}`;
   };
   return (
-    <Action label={verb} title={`${verb} node ${node}?`}>
+    <Action label={verb} title={`${verb} ${name}?`}>
       <Form verb={verb} onSubmit={submit}>
         <p>
           {isDrained
-            ? "The node can lead and store partitions again."
+            ? `The ${machine ? "machine" : "node"} can lead and store partitions again.`
             : `Its leaderships and ${plural(replicaCount, "replica")} move to other nodes. A replica stays until enough other nodes are active for its replication factor.`}
         </p>
       </Form>
@@ -117,11 +129,36 @@ export function NodeTable() {
                 width: 190,
                 cell: (row) => <Activity node={row} health={healthOf(row)} />,
               },
-              column.actions(104, (row) => <Drain {...row} />),
+              column.actions(104, (row) => <Drain nodes={[row]} />),
             ]}
           />
         )}
       </Loaded>
+    </Card>
+  );
+}
+
+/** Shown only if some nodes share a machine. */
+function MachineTable() {
+  const items = useApi("GET /v1/nodes", {}, 1000).data?.items ?? [];
+  const machines = [...Map.groupBy(items, ({ machine }) => machine)];
+  if (machines.length === items.length) return null;
+  const active = (nodes: readonly Node[]) => nodes.filter(({ state }) => state === "active").length;
+  return (
+    <Card>
+      <Table
+        label="Machines"
+        rows={machines}
+        keyOf={([machine]) => machine}
+        columns={(column) => [
+          { title: "Machine", width: 160, cell: ([machine]) => <>Machine {machine}</> },
+          column.text("Nodes", ([, nodes]) => nodes.map(({ node }) => node).join(", ")),
+          column.text("Active", ([, nodes]) => `${active(nodes)} of ${nodes.length}`),
+          column.number("Leaders", ([, nodes]) => sumOf(nodes, "leaderCount"), 80),
+          column.number("Replicas", ([, nodes]) => sumOf(nodes, "replicaCount"), 80),
+          column.actions(104, ([, nodes]) => <Drain nodes={nodes} />),
+        ]}
+      />
     </Card>
   );
 }
@@ -132,6 +169,7 @@ export function NodesPage() {
       title="Nodes"
       note="Open a node to see its configs. Drain a node before you remove it, and rebalance to even out the load."
     >
+      <MachineTable />
       <NodeTable />
       <Rebalance />
       <Faults />

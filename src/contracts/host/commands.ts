@@ -144,6 +144,8 @@ export type PlannedCommand =
       readonly peerPort: number;
       readonly dataPort: number;
       readonly rack: string | null;
+      /** The first node on the same machine, or `none` if that is this node. */
+      readonly machine: NodeId | None;
       /** The release of the executable, and the highest feature level that it supports. */
       readonly version: string;
       readonly featureLevelMax: number;
@@ -274,8 +276,9 @@ export type PlannedCommand =
       readonly incarnation: number;
       readonly isImpaired: boolean;
     }
-  | { readonly kind: "drain"; readonly node: NodeId }
-  | { readonly kind: "undrain"; readonly node: NodeId }
+  /** With `isMachine`, these two apply to all nodes on the node's machine. */
+  | { readonly kind: "drain"; readonly node: NodeId; readonly isMachine: boolean }
+  | { readonly kind: "undrain"; readonly node: NodeId; readonly isMachine: boolean }
   /** With `force`, succeeds even if the node still has replicas that were not reassigned. */
   | { readonly kind: "unregister"; readonly node: NodeId; readonly force: boolean }
   /** A node has caught up on the reassignments that began at the metadata index `since`. */

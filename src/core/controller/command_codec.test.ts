@@ -52,6 +52,7 @@ const commands: ByKind<Command> = {
       peerHost: "p",
       peerPort: 7070,
       dataPort: 7071,
+      machine: -1,
       rack: null,
     },
     ...{
@@ -172,8 +173,8 @@ const commands: ByKind<Command> = {
     },
     acks: [{ ...incarnation, sequences: [7] }],
   },
-  drain: { node },
-  undrain: { node },
+  drain: { node, isMachine: true },
+  undrain: { node, isMachine: false },
   rebalance: {
     status: { ...noRebalance, moving: [{ ...partition, bytes: 2 ** 40 }] },
     moves: [{ ...partition, from: [nodeId(1)], to: [node], leader: node, copiesData: true }],

@@ -77,9 +77,12 @@ export class DiskMonitor {
     const waitMs = this.waitMsOf(node);
     if (waitMs < diskSlowMs) return false;
     let lead = 0;
-    for (const other of image.nodes())
-      if (other.node !== node && !isOffline(other.state))
-        lead += diskSlowFactor * this.waitMsOf(other.node) <= waitMs ? 1 : -1;
+    for (const other of image.nodes()) {
+      if (other.node === node || isOffline(other.state)) continue;
+      if (diskSlowFactor * this.waitMsOf(other.node) <= waitMs) lead += 1;
+      // A slow node on the same machine may well be waiting for the same disk.
+      else if (other.machine !== image.machineOf(node)) lead -= 1;
+    }
     return lead > 0;
   }
 

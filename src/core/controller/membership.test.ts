@@ -29,6 +29,7 @@ test("membership: a returned node regains its leaderships once, after a delay", 
       peerHost: "h",
       peerPort: 1,
       dataPort: 1,
+      machine: -1 as const,
       rack: null,
     };
     const lost = { version: "test", featureLevelMax: 1, failedBoot: 0, lostCache: false };

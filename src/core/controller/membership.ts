@@ -306,15 +306,21 @@ export class Membership {
     this.#nextVoterCheckAt = this.#now + proposalRetryMs;
     const rankOf = ({ node }: Node): number => (node === this.#self ? -1 : node);
     const nodes = [...image.nodes()].sort((a, b) => rankOf(a) - rankOf(b));
-    const candidates = nodes.map(({ node, state, rack, isDiskImpaired, memberId: member }) => ({
-      member,
-      rack,
-      isAlive: this.#detector.isAlive(node, this.#now) && (!isDiskImpaired || node === this.#self),
-      isGone:
-        state === "lost" ||
-        this.#detector.heartbeatAgeMs(node, this.#now) >= voterReplaceAfterMs ||
-        (isDiskImpaired && node !== this.#self && this.disks.waitMsOf(node) >= voterReplaceAfterMs),
-    }));
+    const candidates = nodes.map(
+      ({ node, state, rack, machine, isDiskImpaired, memberId: member }) => ({
+        machine,
+        member,
+        rack,
+        isAlive:
+          this.#detector.isAlive(node, this.#now) && (!isDiskImpaired || node === this.#self),
+        isGone:
+          state === "lost" ||
+          this.#detector.heartbeatAgeMs(node, this.#now) >= voterReplaceAfterMs ||
+          (isDiskImpaired &&
+            node !== this.#self &&
+            this.disks.waitMsOf(node) >= voterReplaceAfterMs),
+      }),
+    );
     return chooseMembers(configuration, candidates);
   }
 }

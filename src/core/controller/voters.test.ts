@@ -1,14 +1,15 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import { type MemberId, memberId } from "../../base/ids.ts";
+import { type MemberId, memberId, nodeId } from "../../base/ids.ts";
 import { chooseMembers } from "./voters.ts";
 
 /** Uppercase letters are voters, lowercase are learners. `-` is offline, `!` is long offline. */
 function nextMembers(cluster: string): string | null {
   const found = [...cluster.matchAll(/([A-Za-z])([-!]?)/g)];
-  const nodes = found.map(([, letter = "", mark]) => ({
+  const nodes = found.map(([, letter = "", mark], i) => ({
     member: memberId(letter.toLowerCase()),
     rack: null,
+    machine: nodeId(i),
     isAlive: mark === "",
     isGone: mark === "!",
   }));
@@ -47,6 +48,7 @@ function settle(layout: string, voters: MemberId[], gone = ""): MemberId[] {
   const nodes = Array.from(layout, (rack, i) => ({
     member: memberId(`${rack}${i}`),
     rack: rack === "-" ? null : rack,
+    machine: nodeId(i),
     isAlive: rack !== gone,
     isGone: rack === gone,
   }));
@@ -96,5 +98,26 @@ test("voters: a majority survives the loss of any of three or more racks", () =>
         expect(racks.replaceAll(rack, "").length).toBeGreaterThan(voters.length / 2);
     }),
     { numRuns: 500 },
+  );
+});
+
+test("voters: their number follows the machines, and no two share one if there are three", () => {
+  const layouts = fc.string({ unit: fc.constantFrom(..."aaabbcdef".split("")), minLength: 3 });
+  fc.assert(
+    fc.property(layouts, (layout) => {
+      const nodes = Array.from(layout, (letter, i) => ({
+        ...{ member: memberId(letter + String(i)), rack: null, isAlive: true, isGone: false },
+        machine: nodeId(layout.indexOf(letter)),
+      }));
+      const machines = new Set(layout).size;
+      const [first, ...learners] = nodes.map(({ member }) => member);
+      const grown = chooseMembers({ voters: first ? [first] : [], learners }, nodes);
+      expect(grown?.voters.length ?? 1).toBe([1, 1, 3, 3, 5, 5][machines - 1] ?? 0);
+      if (machines < 3) return;
+      const voters = firstVoters(layout);
+      const others = learners.filter((member) => !voters.includes(member));
+      const spread = chooseMembers({ voters, learners: others }, nodes)?.voters ?? voters;
+      expect(new Set(racksOf(spread)).size).toBe(spread.length);
+    }),
   );
 });

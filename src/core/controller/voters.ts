@@ -1,13 +1,12 @@
-// Chooses the voters of the metadata quorum: 1, 3 or 5 nodes, spread over the racks (ADR 64), with
-// the rest as learners. A learner replaces a voter that has been offline for too long.
+// Chooses the voters of the metadata quorum: 1, 3 or 5 nodes, spread over machines and racks (ADRs 64
+// and 94), with the rest as learners. A learner replaces a voter that has been offline for too long.
 
 import type { MemberId } from "../../base/ids.ts";
-import { inEmptiestRacks } from "../metadata/metadata.ts";
+import { leastCrowded, type Location } from "../metadata/metadata.ts";
 import type { Configuration } from "../raft/raft.ts";
 
-export interface Candidate {
+export interface Candidate extends Location {
   readonly member: MemberId;
-  readonly rack: string | null;
   readonly isAlive: boolean;
   /** Offline for long enough to be replaced. */
   readonly isGone: boolean;
@@ -16,21 +15,31 @@ export interface Candidate {
 type Members = Pick<Configuration, "voters" | "learners">;
 
 /** Always odd, because one additional voter would not tolerate an additional failure. */
-function targetVoterCount(nodes: number): number {
-  if (nodes >= 5) return 5;
-  return nodes >= 3 ? 3 : 1;
+function targetVoterCount(nodes: readonly Location[]): number {
+  const { length } = oneOnEachMachine(nodes);
+  if (length >= 5) return 5;
+  return length >= 3 ? 3 : 1;
 }
 
-/** Whether three voters survive the loss of any rack while five do not, as with racks aaabc. */
-function needsThreeVoters(racks: readonly (string | null)[]): boolean {
-  const sizes = [...Map.groupBy(racks, (rack) => rack).values()].map(({ length }) => length);
+function oneOnEachMachine(nodes: readonly Location[]): readonly Location[] {
+  return [...new Map(nodes.map((node) => [node.machine, node])).values()];
+}
+
+/**
+ * Whether five voters would share a machine while three would not, or three survive the loss of any
+ * rack while five do not, as with racks aaabc.
+ */
+function needsThreeVoters(nodes: readonly Location[]): boolean {
+  const machines = oneOnEachMachine(nodes);
+  if (machines.length < nodes.length && targetVoterCount(nodes) === 3) return true;
+  const sizes = [...Map.groupBy(machines, ({ rack }) => rack).values()].map(({ length }) => length);
   const seats = sizes.reduce((sum, size) => sum + Math.min(size, 2), 0);
-  return sizes.length >= 3 && sizes.length < racks.length && seats < 5;
+  return sizes.length >= 3 && sizes.length < machines.length && seats < 5;
 }
 
-/** The number of voters that a healthy cluster settles on. `racks` has the rack of each node. */
-export function voterCountFor(racks: readonly (string | null)[]): number {
-  return needsThreeVoters(racks) ? 3 : targetVoterCount(racks.length);
+/** The number of voters that a healthy cluster settles on. */
+export function voterCountFor(nodes: readonly Location[]): number {
+  return needsThreeVoters(nodes) ? 3 : targetVoterCount(nodes);
 }
 
 /**
@@ -53,18 +62,18 @@ export function chooseMembers(
     const chosen: Candidate[] = [];
     for (const candidates of [usable, registered])
       while (chosen.length < count) {
-        const [next] = inEmptiestRacks(chosen, candidates, ({ rack }) => rack);
+        const [next] = leastCrowded(chosen, candidates, (location) => location);
         if (next === undefined) break;
         chosen.push(next);
       }
     return chosen;
   };
 
-  const reachable = Math.min(targetVoterCount(nodes.length), voters.length + spares.length);
+  const reachable = Math.min(targetVoterCount(nodes), voters.length + spares.length);
   const count = Math.max(voters.length, reachable % 2 === 0 ? reachable - 1 : reachable);
   let chosen = choose(count - unregistered.length);
-  const racks = nodes.filter(({ isGone }) => !isGone).map(({ rack }) => rack);
-  if (unregistered.length === 0 && needsThreeVoters(racks)) {
+  const remaining = nodes.filter(({ isGone }) => !isGone);
+  if (unregistered.length === 0 && needsThreeVoters(remaining)) {
     const three = choose(3);
     // A smaller quorum has no margin for a voter that is already offline.
     if (voters.length <= 3 || three.every(({ isAlive }) => isAlive)) chosen = three;

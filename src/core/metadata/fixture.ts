@@ -51,6 +51,7 @@ export class MetadataFixture {
       peerHost: "127.0.0.1",
       peerPort: 0,
       dataPort: 0,
+      machine: -1,
       rack: null,
       version: "test",
       featureLevelMax: 1,

@@ -51,7 +51,7 @@ export {
   type DiskUsage,
   type PlannedMove,
 } from "./placement/balancer.ts";
-export { inEmptiestRacks } from "./placement/racks.ts";
+export { leastCrowded, type Location } from "./placement/failure_domains.ts";
 export { plan } from "./plan/plan.ts";
 export { findLeaderTransfers } from "./plan/plan_partitions.ts";
 export {
@@ -62,6 +62,7 @@ export {
   heartbeatRingLevel,
   importedGuidLevel,
   lagDiagnosisLevel,
+  machineLevel,
   quorumRecoveryLevel,
   resumablePassLevel,
 } from "./plan/plan_features.ts";

@@ -127,10 +127,12 @@ export class ReplicaSizes implements PartitionFeature {
     return this.#local.endOf(slot) === image.logStartOf(slot);
   }
 
-  /** One round of a rebalance may fill half of the free space. */
+  /** One round of a rebalance may fill half of the free space, which a machine's nodes may share. */
   #spareBytes(): number {
     const { isWritable, freeBytes } = this.#local.disk;
     if (!isWritable) return 0;
-    return freeBytes < 0 ? Number.MAX_SAFE_INTEGER : Math.floor(freeBytes / 2);
+    const { image, settings } = this.#env;
+    const sharers = Math.max(1, image.nodesOn(image.machineOf(settings.nodeId)).length);
+    return freeBytes < 0 ? Number.MAX_SAFE_INTEGER : Math.floor(freeBytes / 2 / sharers);
   }
 }

@@ -62,6 +62,10 @@ export class ReplicationHost implements ReplicationEffects {
     return this.#env.image.featureLevel >= quorumRecoveryLevel;
   }
 
+  machineOf(node: NodeId): NodeId {
+    return this.#env.image.machineOf(node);
+  }
+
   send(to: NodeId, message: PeerMessage): void {
     this.#peers.send(to, message);
   }

@@ -333,7 +333,9 @@ export class EpochRecovery {
   ): void {
     this.sentBytes = Math.max(this.sentBytes, replica.batch.byteLength);
     const members = copysetAt(this.target.placement, base);
-    const spares = effects.hasSparesAndLimboGaps ? this.chooseSpares(members, storedOn) : [];
+    const spares = effects.hasSparesAndLimboGaps
+      ? this.chooseSpares(members, storedOn, effects)
+      : [];
     for (const to of [...members, ...spares]) {
       if (storedOn.has(to)) continue;
       effects.send(to, {
@@ -350,14 +352,26 @@ export class EpochRecovery {
   }
 
   /** Makes up for offline members, and after several retries for unresponsive members and spares. */
-  private chooseSpares(members: readonly NodeId[], storedOn: ReadonlySet<NodeId>): NodeId[] {
+  private chooseSpares(
+    members: readonly NodeId[],
+    storedOn: ReadonlySet<NodeId>,
+    effects: ReplicationEffects,
+  ): NodeId[] {
     const round = Math.floor(this.retries / attemptsMax);
     const isUsable = (node: NodeId): boolean => !storedOn.has(node) && !this.offline.has(node);
     const expected = round === 0 ? members.filter(isUsable).length : 0;
     const missing = this.target.placement.writeQuorum - storedOn.size - expected;
-    const candidates = this.spareCandidates.filter(
-      (node) => !members.includes(node) && isUsable(node),
+    // A replica on a machine that already has one adds little, so those nodes come last.
+    const machines = new Set(
+      [...storedOn, ...members.filter(isUsable)].map((node) => effects.machineOf(node)),
     );
+    const [apart, together]: [NodeId[], NodeId[]] = [[], []];
+    for (const node of this.spareCandidates) {
+      if (members.includes(node) || !isUsable(node)) continue;
+      (machines.has(effects.machineOf(node)) ? together : apart).push(node);
+      machines.add(effects.machineOf(node));
+    }
+    const candidates = [...apart, ...together];
     const first = round % Math.max(1, candidates.length);
     return [...candidates.slice(first), ...candidates].slice(
       0,

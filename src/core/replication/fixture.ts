@@ -85,6 +85,7 @@ export class Fixture {
 
   readonly effects: ReplicationEffects = {
     hasSparesAndLimboGaps: true,
+    machineOf: (node) => node,
     send: (node, message) => this.#sent.push({ ...message, node }),
     append: (_slot, _epoch, _highWatermark, { base }) => {
       if (this.isDiskFull) return null;

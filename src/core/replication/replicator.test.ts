@@ -64,6 +64,7 @@ class Cluster {
     if (store === undefined) throw new Error("unknown node");
     return {
       hasSparesAndLimboGaps: true,
+      machineOf: (node) => node,
       send: (to, message) => this.waiting.push({ from: nodeId(node), to, message }),
       append: (...args) => store.append(...args),
       fence: (...fence) => store.fence(...fence),

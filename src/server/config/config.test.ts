@@ -38,6 +38,8 @@ test("server: without any configuration a node has its defaults", () => {
   const { config, warnings } = load({});
   expect(config.server).toEqual({
     node_id: 1,
+    nodes: 1,
+    extra_data_dirs: [],
     bind_addr: "127.0.0.1:9092",
     http_addr: "127.0.0.1:8080",
     grpc_addr: null,

@@ -5,6 +5,7 @@
 import { hostname } from "node:os";
 import { parse, TomlError } from "smol-toml";
 import { type Address, formatAddress, isWildcard, parseAddress } from "../../base/address.ts";
+import { elementAt } from "../../base/arrays.ts";
 import {
   brokerConfigByName,
   brokerConfigNames,
@@ -28,6 +29,13 @@ import {
   securityProtocolOf,
   validateListeners,
 } from "./listeners.ts";
+import {
+  type MachineNode,
+  machineNodesOf,
+  positionOf,
+  positionVariable,
+  settingsOfNode,
+} from "./machine.ts";
 import { memoryPlanOf } from "./memory.ts";
 import type { MemoryPlan } from "../../contracts/host/memory_plan.ts";
 import { counterpartOf, replacedKafkaConfigs, settingFor } from "./kafka_properties.ts";
@@ -52,7 +60,10 @@ export const listenerLimits: ReadonlySet<string> = new Set([
 ]);
 
 export interface Config extends Sections, SecurityConfig {
+  /** Of one node. */
   readonly memory: MemoryPlan;
+  /** The nodes that this machine runs. The ID of the first also identifies the machine. */
+  readonly machineNodes: readonly MachineNode[];
   /** The `[listeners.NAME]` sections as written. */
   readonly listeners: Readonly<Record<string, ListenerSection>>;
   /** Every enabled client listener, with the defaults applied. */
@@ -76,7 +87,7 @@ export interface ConfigInput {
 const otherVariables = new Set([
   ...["PYRALOG_BOOTSTRAP", "PYRALOG_HTTP", "PYRALOG_PROFILE"],
   ...["PYRALOG_USER", "PYRALOG_PASSWORD", "PYRALOG_TOKEN"],
-  ...["PYRALOG_NATIVE_LIB", "PYRALOG_TRACE_FFI", "PYRALOG_ZIG"],
+  ...["PYRALOG_NATIVE_LIB", "PYRALOG_TRACE_FFI", "PYRALOG_ZIG", positionVariable],
 ]);
 
 /** Kafka configs that are accepted as aliases of a Pyralog setting. */
@@ -483,12 +494,18 @@ export function replicationAddress({
 }
 
 /** Without this check, the bind error would blame another process. */
-function rejectPortConflicts({ server }: Sections, clients: readonly ListenerConfig[]): void {
-  const listeners = [
-    ...clients.map(({ setting, address }) => [setting, address] as const),
-    ["server.peer_addr", server.peer_addr],
-    ["server.replication_addr", replicationAddress(server)],
-  ] as const;
+function rejectPortConflicts(nodes: readonly ReturnType<typeof settingsOfNode>[]): void {
+  const listeners = nodes.flatMap(({ values, listeners: named }, index) => {
+    const { server } = values;
+    const owner = index === 0 ? "" : ` of node ${server.node_id}`;
+    return [
+      ...resolveListeners(values, named).map(
+        ({ setting, address }) => [setting + owner, address] as const,
+      ),
+      [`server.peer_addr${owner}`, server.peer_addr] as const,
+      [`server.replication_addr${owner}`, replicationAddress(server)] as const,
+    ];
+  });
   const bound: (readonly [name: string, address: string])[] = [];
   for (const [name, address] of listeners) {
     if (address === null || port(address) === 0) continue;
@@ -543,11 +560,18 @@ function derivedKafka(
   ];
 }
 
+export function isFirstOnMachine({ machineNodes, server }: Config): boolean {
+  return machineNodes[0]?.id === server.node_id;
+}
+
 export function loadConfig(input: ConfigInput): Config {
   return explainConfig(input).config;
 }
 
-/** Returns the configuration and the origin of each value. Defaults have no origin. */
+/**
+ * Returns the configuration and the origin of each value. Defaults have no origin. In a process that
+ * a supervisor has started, it is the configuration of that node, and otherwise of the machine.
+ */
 export function explainConfig(input: ConfigInput): {
   readonly config: Config;
   readonly origins: ReadonlyMap<string, Origin>;
@@ -557,14 +581,24 @@ export function explainConfig(input: ConfigInput): {
   readEnvironment(input, rawPath);
   readArguments(input, rawPath);
   rawPath.applyReplicationDefaults();
-  const values = sectionsOf(rawPath.values);
-  validate(values, rawPath.kafka);
-  const listeners = listenerSectionsOf(rawPath.values);
+  const machine = {
+    values: sectionsOf(rawPath.values),
+    listeners: listenerSectionsOf(rawPath.values),
+  };
+  validate(machine.values, rawPath.kafka);
+  const machineListeners = resolveListeners(machine.values, machine.listeners);
+  const position = positionOf(input.env[positionVariable]);
+  const machineNodes = machineNodesOf(machine.values.server, position, input.warn);
+  const count = machineNodes.length;
+  const nodes = machineNodes.map((_, index) =>
+    count === 1 ? machine : settingsOfNode(machine.values, machine.listeners, { index, count }),
+  );
+  rejectPortConflicts(nodes);
+  validateCluster(machine.values, machineListeners);
+  const security = readSecurity(machine.values, input.readFile);
+  validateListeners(machine.values, machineListeners, input.warn);
+  const { values, listeners } = position === null ? machine : elementAt(nodes, position.index);
   const clientListeners = resolveListeners(values, listeners);
-  rejectPortConflicts(values, clientListeners);
-  validateCluster(values, clientListeners);
-  const security = readSecurity(values, input.readFile);
-  validateListeners(values, clientListeners, input.warn);
   for (const [name, text] of derivedKafka(values, clientListeners)) rawPath.kafka.set(name, text);
   const number = (snake: string): number => {
     const name = kafkaPaths.get(`kafka.${snake}`) ?? "";
@@ -573,7 +607,8 @@ export function explainConfig(input: ConfigInput): {
   const config = {
     ...values,
     ...security,
-    memory: memoryPlanOf(values),
+    memory: memoryPlanOf(values, count),
+    machineNodes,
     listeners,
     clientListeners,
     kafka: {

@@ -4,7 +4,12 @@
 
 import { isWildcard, parseAddress } from "../../base/address.ts";
 import { copysetStrategies, type CopysetStrategy } from "../../contracts/log/copyset.ts";
-import { erasureIntervalMs, stagingBytesMin, segmentBytesMin } from "../../base/limits.ts";
+import {
+  erasureIntervalMs,
+  machineNodesMax,
+  stagingBytesMin,
+  segmentBytesMin,
+} from "../../base/limits.ts";
 import { memoryLimitMin } from "../../contracts/host/memory_plan.ts";
 import { saslMechanisms } from "../../contracts/access/sasl.ts";
 
@@ -125,6 +130,16 @@ function byteSize(min: number, documentation: string): Key<number | null> {
   };
   const schema = { type: ["integer", "string"] };
   return key<number | null>(null, documentation, { schema }, read, integerOfText);
+}
+
+function nodeCount(documentation: string): Key<number | "auto"> {
+  const range = { min: 1, max: machineNodesMax };
+  const read = (raw: unknown): Parsed<number | "auto"> => {
+    const count = raw === "auto" ? value<"auto">(raw) : readInteger(range, raw);
+    return count.kind === "value" ? count : invalid(`${count.expected}, or "auto"`);
+  };
+  const schema = { anyOf: [integerSchema(range), { enum: ["auto"] }] };
+  return key<number | "auto">(1, documentation, { schema }, read, integerOfText);
 }
 
 function boolean(fallback: boolean, documentation: string, options: KeyOptions = {}): Key<boolean> {
@@ -320,6 +335,9 @@ export type ListenerSection = Values<typeof listenerKeys>;
 export const configKeys = {
   server: {
     node_id: integer(1, { min: 0, max: 2_147_483_647 }, "ID of this node, unique in its cluster."),
+    nodes: nodeCount(
+      'Number of nodes to run on this machine, so that it uses more cores. "auto" runs one for every two cores and 1 GiB of memory_limit. Each further node adds 1000 to node_id, and 10 to the Kafka and peer ports.',
+    ),
     bind_addr: address(
       "127.0.0.1:9092",
       "Address of the Kafka listener. Port 0 picks a free port. Write an IPv6 host in brackets.",
@@ -346,9 +364,14 @@ export const configKeys = {
       "Address for replication and forwarded requests. Defaults to the port of peer_addr plus 1.",
     ),
     data_dir: path("./pyralog-data", "Directory for all of the node's data."),
+    extra_data_dirs: list(
+      "Data directories of the second and later nodes of this machine, in order, such as one on each disk. A node without an entry uses node-ID in data_dir.",
+      (text) => text !== "" && !text.includes("\0"),
+      "a list of directories",
+    ),
     memory_limit: byteSize(
       memoryLimitMin,
-      "Memory that the node may use, in bytes or as text such as \"2GiB\". Every pool and cache takes its size from it. Defaults to 75% of the container's limit, or half of the machine's memory, and is at least 512 MB.",
+      "Memory that the node may use, in bytes or as text such as \"2GiB\". The nodes of a machine divide it equally. Every pool and cache takes its size from it. Defaults to 75% of the container's limit, or half of the machine's memory, and is at least 512 MB per node.",
     ),
     advertised_addr: advertisedAddress(
       "Kafka address that clients receive in metadata. Defaults to bind_addr. If that is a wildcard, the node reports the address that the client connected to, and other nodes report the host of its peer_addr or its host name.",

@@ -14,15 +14,20 @@ export function defaultMemoryLimit(
   return Math.floor(isContainer ? containerBytes * 0.75 : machineBytes / 2);
 }
 
-export function memoryPlanOf({ server, storage }: Sections): MemoryPlan {
+/** Returns the plan of one node on a machine that runs `nodeCount`. */
+export function memoryPlanOf({ server, storage }: Sections, nodeCount = 1): MemoryPlan {
   const fixed = { staging: storage.cache.max_size, remoteCache: storage.remote.cache_size };
   const smallest = planMemory(memoryLimitMin);
   const extraBytes =
     Math.max(0, (fixed.staging ?? 0) - smallest.staging) +
     Math.max(0, (fixed.remoteCache ?? 0) - smallest.pools.remoteCache);
   const neededBytes = memoryLimitMin + Math.ceil((extraBytes * 8) / 7);
-  const limit = server.memory_limit ?? Math.max(neededBytes, defaultMemoryLimit());
-  if (limit >= neededBytes) return planMemory(limit, fixed);
+  const limit = server.memory_limit ?? Math.max(nodeCount * neededBytes, defaultMemoryLimit());
+  if (limit >= nodeCount * neededBytes) return planMemory(Math.floor(limit / nodeCount), fixed);
+  if (nodeCount > 1)
+    throw new ConfigError(
+      `server.memory_limit = ${limit} is too small for ${nodeCount} nodes; raise it to ${nodeCount * neededBytes}, or lower server.nodes`,
+    );
   throw new ConfigError(
     `server.memory_limit = ${limit} is too small for storage.cache.max_size and storage.remote.cache_size; raise it to ${neededBytes}, or remove those settings`,
   );

@@ -11,6 +11,7 @@ import type {
 } from "../../contracts/operations/disaster_recovery.ts";
 import type { StoredMetadata } from "../../core/disaster_recovery/disaster_recovery.ts";
 import { type Config, loadConfig } from "../config/config.ts";
+import { furtherNodesWithData } from "../config/machine.ts";
 import { ExitCode, FatalError } from "../process/exit.ts";
 import { CopyPass } from "./copy_pass.ts";
 import { finishInstall, isInstallInterrupted } from "./install.ts";
@@ -50,7 +51,7 @@ export async function recover(options: DisasterRecoveryOptions): Promise<Disaste
     const metadata = await newestMetadata(directories);
     const survivors = new Survivors(directories);
     const plan = await new CopyPass(metadata.image, survivors, null, onProgress).run();
-    if (!(await options.confirm(reportOf(metadata, directories, plan))))
+    if (!(await options.confirm(reportOf(config, metadata, directories, plan))))
       return { kind: "canceled" };
     const created = await createCluster(config, metadata.image, async (target) => {
       requireSpace(dataDir, plan);
@@ -68,8 +69,10 @@ export async function recover(options: DisasterRecoveryOptions): Promise<Disaste
 }
 
 function survivorPaths({ server }: Config, from: readonly string[]): readonly string[] {
-  const own = from.length === 0 || isDataDirectory(server.data_dir) ? [server.data_dir] : [];
-  const paths = [...new Set([...own, ...from].map((path) => resolve(path)))];
+  const further = furtherNodesWithData(server).map(({ dataDir }) => dataDir);
+  const own =
+    from.length + further.length === 0 || isDataDirectory(server.data_dir) ? [server.data_dir] : [];
+  const paths = [...new Set([...own, ...further, ...from].map((path) => resolve(path)))];
   const invalid = paths.find((path) => !isDataDirectory(path));
   if (invalid !== undefined)
     throw new FatalError(
@@ -101,6 +104,7 @@ async function newestMetadata(directories: readonly OfflineDirectory[]): Promise
 }
 
 function reportOf(
+  config: Config,
   { image, isTruncated }: StoredMetadata,
   directories: readonly OfflineDirectory[],
   plan: CopyPass,
@@ -115,6 +119,10 @@ function reportOf(
     .filter((id) => !survivors.some(({ node }) => node === id))
     .sort((a, b) => a - b);
   const warnings = [...plan.warnings];
+  for (const { id, dataDir } of furtherNodesWithData(config.server))
+    warnings.push(
+      `After the recovery, move ${dataDir} away, so that node ${id} joins the new cluster.`,
+    );
   if (isTruncated)
     warnings.push(
       `The metadata log is corrupt after index ${image.index}. Topics created after that are lost.`,

@@ -63,9 +63,16 @@ function quote(text: string): string {
   );
 }
 
-function standardError(): Sink {
+/** PIPE_BUF. Processes that share a pipe would mix the lines of longer writes. */
+const atomicWriteBytes = 4096;
+
+function standardError(isShared: boolean): Sink {
   if (!process.stderr.isTTY) {
-    const stream = pino.destination({ dest: 2, sync: false });
+    const stream = pino.destination({
+      dest: 2,
+      sync: false,
+      ...(isShared && { maxWrite: atomicWriteBytes }),
+    });
     return {
       write(line) {
         const isChange = line.endsWith('"event":"admin-change"}\n');
@@ -81,11 +88,20 @@ function standardError(): Sink {
   return { write: (line) => void process.stderr.write(prettyLine(line, color)) };
 }
 
-export function createLog(level: LogLevel, sink: Sink = standardError()): NodeLog {
+/** For one of the nodes that share a machine's standard error. Every line has its `nodeId`. */
+export function createSharedLog(level: LogLevel, nodeId: number): NodeLog {
+  return createLog(level, standardError(true), { nodeId });
+}
+
+export function createLog(
+  level: LogLevel,
+  sink: Sink = standardError(false),
+  base: Fields | null = null,
+): NodeLog {
   const logger = pino(
     {
       level: "debug",
-      base: null,
+      base,
       messageKey: "event",
       timestamp: pino.stdTimeFunctions.isoTime,
       formatters: { level: (label) => ({ level: label }) },

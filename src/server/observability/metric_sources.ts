@@ -10,6 +10,10 @@ import type { SchemaRegistry } from "../../registry/registry.ts";
 export type NodeRegistry = SchemaRegistry & { readonly worker: { readonly terminations: number } };
 
 export interface MetricSources {
+  /** Added to every sample. */
+  readonly labels: Readonly<Record<string, number>>;
+  /** On the first node of a machine: the other nodes that have exited or are still starting. */
+  readonly stoppedNodeCount: () => number;
   readonly version: string;
   readonly broker: Broker;
   readonly audit: {

@@ -22,6 +22,7 @@ import { processMetrics } from "./process_metrics.ts";
 
 export function createRegistry(sources: MetricSources): Registry {
   const registry = new Registry();
+  registry.setDefaultLabels(sources.labels);
   registry.registerMetric(sources.counters.requestDuration);
   for (const group of [
     requestMetrics,
@@ -237,7 +238,7 @@ function partitionStates({ clusterHealth }: Broker): Record<string, number> {
   return { all: total, under_replicated: underReplicated, under_min_isr: underMinIsr, ...rest };
 }
 
-function clusterMetrics({ broker }: MetricSources): Metric[] {
+function clusterMetrics({ broker, stoppedNodeCount }: MetricSources): Metric[] {
   const unavailable = () =>
     Array.from(
       broker.clusterHealth.census().problems,
@@ -255,6 +256,11 @@ function clusterMetrics({ broker }: MetricSources): Metric[] {
       "state",
     ),
     gauge("partition_problems", "Unavailable partitions by cause.", unavailable, "problem"),
+    gauge(
+      "machine_stopped_nodes",
+      "Other nodes of this machine that have exited or are still starting. Only its first node counts them.",
+      stoppedNodeCount,
+    ),
     gauge(
       "feature_level",
       "The cluster's finalized feature level, and the highest one that this node supports.",

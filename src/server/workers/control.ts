@@ -14,9 +14,10 @@ import {
   partitionIndex,
   toLogPosition,
   type LogPosition,
+  none,
 } from "../../base/ids.ts";
 import type { Outcome } from "../../contracts/host/commands.ts";
-import { featureLevelMax } from "../../core/metadata/metadata.ts";
+import { featureLevelMax, machineLevel } from "../../core/metadata/metadata.ts";
 import {
   type ControlEffects,
   type ControlInput,
@@ -188,17 +189,24 @@ class ControlServer implements ControlEffects, PeerSink {
     const { clusterId } = this.#node;
     if (this.#registrationFields === null || this.#hasFailed) return;
     if (clusterId === null || clusterId === "" || this.#registration !== "none") return;
-    this.#registration = "pending";
     if (this.#cluster === null) {
       this.#peers?.join(clusterId, this.#node.image.featureLevel);
       this.#warnAt = performance.now() + registrationWarningMs;
     }
     this.#cluster = clusterId;
+    if (this.#isWaitingForLevel) return;
+    this.#registration = "pending";
     const { settings } = this.#start;
     const { host: peerHost, port: peerPort } = this.#node.address;
     const own = { bootId: settings.bootId, peerHost, peerPort, clusterId };
     const command = { kind: "register", ...this.#registrationFields, ...own } as const;
     this.#node.step({ kind: "propose", request: registerRequest, command }, this);
+  }
+
+  /** An older controller would take this node for a machine of its own. */
+  get #isWaitingForLevel(): boolean {
+    const machine = this.#registrationFields?.machine ?? none;
+    return machine !== none && this.#node.image.featureLevel < machineLevel;
   }
 
   renew(credentials: PeerCredentials): void {
@@ -257,7 +265,13 @@ class ControlServer implements ControlEffects, PeerSink {
   #warnIfUnregistered(now: number): void {
     if (now < this.#warnAt) return;
     this.#warnAt = Number.POSITIVE_INFINITY;
-    if (this.#registration !== "done") this.#logNotRegistered("no response from a controller");
+    if (this.#registration === "done") return;
+    if (!this.#isWaitingForLevel || this.#node.image.featureLevel === 0)
+      return this.#logNotRegistered("no response from a controller");
+    this.log("warn", "not-registered", {
+      reason: `server.nodes needs feature level ${machineLevel}`,
+      remedy: "upgrade all machines, and then run pyralog cluster upgrade finalize",
+    });
   }
 
   /** A node with an empty data directory opens no client listener until it is in a cluster. */

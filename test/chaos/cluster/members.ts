@@ -4,12 +4,14 @@ import { chmodSync, chownSync, copyFileSync, existsSync, openSync, readSync } fr
 import { closeSync, fstatSync, mkdirSync, readdirSync, writeFileSync, writeSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { removeScratchDir, scratchDir } from "../../harness/process/child.ts";
+import { treeOf } from "../../harness/process/proc.ts";
 import { root } from "../../harness/tools/tools.ts";
 import { node } from "../../harness/servers/pyralog.ts";
 import { Server, type ServerKind } from "../../harness/servers/server.ts";
+import { until } from "../../harness/until.ts";
 import type { Random } from "../payload.ts";
 import { type LossMode, Volume } from "../volume.ts";
-import type { Endpoint } from "./network.ts";
+import type { Endpoint, Namespace } from "./network.ts";
 import type { ClientOptions } from "../../../src/client/client.ts";
 import { Security } from "./security.ts";
 
@@ -32,13 +34,19 @@ function sharedExecutable(folder: string): string {
 /** A node detects a power loss by a change of the kernel's boot ID. */
 const bootIdPath = "/proc/sys/kernel/random/boot_id";
 
-function kindOf(executable: string, uid: number, bootId: string): ServerKind {
+function kindOf(
+  executable: string,
+  uid: number,
+  bootId: string,
+  prefix: readonly string[],
+): ServerKind {
   return {
     name: "pyralog",
     async prepare(options, folder, dataDir) {
       const prepared = await node.prepare(options, folder, dataDir);
       const mounted = `mount --bind ${bootId} ${bootIdPath} && exec "$@"`;
       const as = [
+        ...prefix,
         ...["unshare", "--mount", "--propagation", "slave", "sh", "-c", mounted, "sh"],
         ...["setpriv", `--reuid=${uid}`, `--regid=${uid}`, "--clear-groups"],
         ...["--pdeathsig=keep", executable],
@@ -61,10 +69,17 @@ export class Member implements Endpoint {
   readonly #dataDir: string;
   readonly #bootId: string;
 
-  private constructor(id: number, server: Server, volume: Volume, dataDir: string, bootId: string) {
+  private constructor(
+    id: number,
+    host: string,
+    server: Server,
+    volume: Volume,
+    dataDir: string,
+    bootId: string,
+  ) {
     this.id = id;
     this.uid = firstUid + id;
-    this.host = hostOf(id);
+    this.host = host;
     this.server = server;
     this.volume = volume;
     this.#dataDir = dataDir;
@@ -76,12 +91,13 @@ export class Member implements Endpoint {
     executable: string,
     settings: Settings,
     volumeSize: string,
+    namespace?: Namespace,
   ): Promise<Member> {
     const volume = new Volume("ext4", volumeSize);
     const dataDir = join(volume.path, "data");
     chmodSync(dirname(volume.path), 0o755);
     const uid = firstUid + id;
-    const host = hostOf(id);
+    const host = namespace?.host ?? hostOf(id);
     const own = {
       "server.node_id": id,
       "server.bind_addr": `${host}:${ports.kafka}`,
@@ -93,9 +109,12 @@ export class Member implements Endpoint {
     };
     const bootId = join(dirname(executable), `boot-${id}`);
     writeFileSync(bootId, `${crypto.randomUUID()}\n`);
-    const server = await Server.create({ node: own, dataDir }, kindOf(executable, uid, bootId));
+    const server = await Server.create(
+      { node: own, dataDir },
+      kindOf(executable, uid, bootId, namespace?.prefix ?? []),
+    );
     chownSync(dataDir, uid, uid);
-    return new Member(id, server, volume, dataDir, bootId);
+    return new Member(id, host, server, volume, dataDir, bootId);
   }
 
   get address(): string {
@@ -103,7 +122,12 @@ export class Member implements Endpoint {
   }
 
   async kill(): Promise<void> {
-    if (this.server.running) await this.server.kill9();
+    if (!this.server.running) return;
+    // With server.nodes, the nodes are children. They would stop cleanly without their supervisor.
+    const tree = treeOf(this.server.pid);
+    for (const signal of ["SIGSTOP", "SIGKILL"]) for (const pid of tree) process.kill(pid, signal);
+    await this.server.exited;
+    await until("the nodes have exited", () => !tree.some(hasOpenFiles));
   }
 
   /**
@@ -151,8 +175,18 @@ export class Member implements Endpoint {
   async dispose(): Promise<void> {
     // A process cannot exit while it writes to a frozen volume.
     this.volume.thaw();
+    await this.kill();
     await this.server.dispose();
     this.volume.dispose();
+  }
+}
+
+/** An orphan may remain as a zombie, which no longer keeps its volume busy. */
+function hasOpenFiles(pid: number): boolean {
+  try {
+    return readdirSync(`/proc/${pid}/task`).length > 1 || readdirSync(`/proc/${pid}/fd`).length > 0;
+  } catch {
+    return false;
   }
 }
 
@@ -187,24 +221,25 @@ export class Members {
   static async start(
     count: number,
     settings: Settings | ((host: string, id: number) => Settings),
-    { isSecure = false, volumeSize = "2G" } = {},
+    { isSecure = false, volumeSize = "2G", namespaces = [] as readonly Namespace[] } = {},
   ): Promise<Members> {
     const folder = scratchDir("cluster");
     chmodSync(folder, 0o755);
     const executable = sharedExecutable(folder);
-    const initialVoters = Array.from({ length: count }, (_, i) => `${hostOf(i + 1)}:${ports.peer}`);
+    const hosts = Array.from({ length: count }, (_, i) => namespaces[i]?.host ?? hostOf(i + 1));
+    const initialVoters = hosts.map((host) => `${host}:${ports.peer}`);
     const all: Member[] = [];
     const members = new Members(folder, all);
     try {
-      const hosts = initialVoters.map((_, i) => hostOf(i + 1));
       if (isSecure) members.security = await Security.create(folder, hosts);
-      for (let id = 1; id <= count; id += 1) {
+      for (const [i, host] of hosts.entries()) {
+        const id = i + 1;
         const nodeSettings = {
           "cluster.bootstrap_servers": initialVoters.join(","),
           ...members.security?.settings,
-          ...(typeof settings === "function" ? settings(hostOf(id), id) : settings),
+          ...(typeof settings === "function" ? settings(host, id) : settings),
         };
-        all.push(await Member.create(id, executable, nodeSettings, volumeSize));
+        all.push(await Member.create(id, executable, nodeSettings, volumeSize, namespaces[i]));
       }
       await members.startAll();
       await members.security?.addUser(members.addresses);

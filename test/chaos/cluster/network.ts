@@ -2,6 +2,7 @@
 // nftables rule can match both sender and receiver. The rules live in a temporary network
 // namespace.
 
+import { mkdirSync } from "node:fs";
 import { needRoot } from "../../harness/tier.ts";
 import { needTool, run } from "../../harness/tools/tools.ts";
 
@@ -63,4 +64,43 @@ export function isolate(nodes: readonly Endpoint[]): void {
 
 export function heal(): void {
   filter(`flush chain inet ${table} out`);
+}
+
+/** A machine's own network namespace, with a cable to a bridge in this process's namespace. */
+export class Namespace {
+  readonly host: string;
+  /** Runs the command that follows it inside the namespace. */
+  readonly prefix: readonly string[];
+  readonly #cable: string;
+
+  /** Requires `enterNamespace`, whose end also removes these namespaces. */
+  static connect(count: number): readonly Namespace[] {
+    mkdirSync("/run/netns", { recursive: true });
+    run(["mount", "-t", "tmpfs", "tmpfs", "/run/netns"], ".");
+    ip("link add name switch type bridge");
+    ip("address add 10.94.0.254/24 dev switch");
+    ip("link set switch up");
+    return Array.from({ length: count }, (_, i) => new Namespace(i + 1));
+  }
+
+  private constructor(id: number) {
+    const name = `machine${id}`;
+    this.host = `10.94.0.${id}`;
+    this.prefix = ["nsenter", `--net=/run/netns/${name}`];
+    this.#cable = `cable${id}`;
+    ip(`netns add ${name}`);
+    ip(`link add name ${this.#cable} type veth peer name eth0 netns ${name}`);
+    ip(`link set ${this.#cable} master switch up`);
+    ip(`-n ${name} address add ${this.host}/24 dev eth0`);
+    for (const device of ["lo", "eth0"]) ip(`-n ${name} link set ${device} up`);
+  }
+
+  /** While the cable is unplugged, packets vanish and no connection is reset. */
+  setPlugged(isPlugged: boolean): void {
+    ip(`link set ${this.#cable} ${isPlugged ? "up" : "down"}`);
+  }
+}
+
+function ip(command: string): void {
+  run([needTool("ip", "iproute2"), ...command.split(" ")], ".");
 }

@@ -44,7 +44,9 @@ function findBusyNode({ nodes, image }: Cluster): string | null {
 }
 
 export function findMembershipProblem({ nodes, image, options }: Cluster): string | null {
-  const expectedVoters = voterCountFor(nodes.map(({ id }) => options.rackOf(id)));
+  const expectedVoters = voterCountFor(
+    nodes.map(({ id }) => ({ rack: options.rackOf(id), machine: options.machineOf(id) })),
+  );
   for (const { id, process, isReady } of nodes) {
     const registration = image.nodeOf(id);
     if (process === null || !isReady) return `node ${id} is not ready`;
@@ -66,6 +68,13 @@ export function findMembershipProblem({ nodes, image, options }: Cluster): strin
     );
     if (voterRacks < Math.min(voters.length, racksOf(nodes)))
       return `the voters are in only ${voterRacks} racks`;
+    const machinesOf = (some: typeof nodes) =>
+      new Set(some.map((each) => options.machineOf(each.id))).size;
+    const voterMachines = machinesOf(
+      nodes.filter(({ drive }) => voters.some((each) => each === drive.id)),
+    );
+    if (voterMachines < Math.min(voters.length, machinesOf(nodes)))
+      return `the voters are on only ${voterMachines} machines`;
   }
   return null;
 }

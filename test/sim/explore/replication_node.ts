@@ -61,6 +61,10 @@ export class Recorder implements ReplicationEffects {
     for (let next = this.#later.shift(); next !== undefined; next = this.#later.shift()) next();
   }
 
+  machineOf(node: NodeId): NodeId {
+    return node;
+  }
+
   /** A node's messages to itself also go through the network, so they can be reordered. */
   send(to: NodeId, message: PeerMessage): void {
     this.messages.push(this.#registry.message(this.#node, to, message));

@@ -84,7 +84,7 @@ export const operationsBugs: readonly PlantedBug[] = [
   {
     name: "rebalance-ignores-racks",
     description: "the balancer moves a replica into a rack that already has one",
-    edits: [[balancer, "if (inNewRack > inOldRack) continue;", ""]],
+    edits: [[balancer, "if (after > before) continue;", ""]],
     violation: /rebalance: /,
     overrides: { ...growth, racks: 3, partitions: 6 },
   },

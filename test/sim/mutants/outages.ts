@@ -19,6 +19,7 @@ const oneNode = {
   outageMs: 300,
 };
 const oneRack = { ...oneNode, outage: "rack", rackOrder: "grouped" };
+const oneMachine = { ...oneRack, outage: "machine", racks: 0, nodes: 6 };
 
 export const outageBugs: readonly PlantedBug[] = [
   {
@@ -32,7 +33,11 @@ export const outageBugs: readonly PlantedBug[] = [
     name: "outage-without-spares",
     description: "with two replicas, a failover waits for the dead one to store the last batches",
     edits: [
-      ["src/core/replication/epoch_recovery.ts", "this.chooseSpares(members, storedOn)", "[]"],
+      [
+        "src/core/replication/epoch_recovery.ts",
+        "this.chooseSpares(members, storedOn, effects)",
+        "[]",
+      ],
     ],
     violation: /no progress during the outage/,
     overrides: { ...oneNode, replicationFactor: 2, thinkMs: 10 },
@@ -49,9 +54,50 @@ export const outageBugs: readonly PlantedBug[] = [
   {
     name: "outage-with-stripes-in-one-rack",
     description: "a striped copyset has two members in one rack",
-    edits: [["src/core/metadata/placement/copyset_tables.ts", "racks > 1 &&", "false &&"]],
+    edits: [
+      [
+        "src/core/metadata/placement/copyset_tables.ts",
+        'isShared(request.candidates, "rack")',
+        "false",
+      ],
+    ],
     violation: /placement: events/,
     overrides: { ...oneRack, nodes: 6, strategy: "per_record_coordinator" },
+  },
+  {
+    name: "outage-with-voters-on-one-machine",
+    description: "the controller chooses the voters as if each node had its own machine",
+    edits: [
+      ["src/core/controller/membership.ts", "machine, member, rack", "machine: node, member, rack"],
+    ],
+    violation: /liveness: .*voters/,
+    overrides: oneMachine,
+  },
+  {
+    name: "outage-with-replicas-on-one-machine",
+    description: "a copyset has two members on one machine",
+    edits: [
+      [
+        "src/core/metadata/placement/copyset_tables.ts",
+        "const copyset = ring.includes(leader) ? [leader] : [];",
+        "const copyset = ring.slice(afterLeader - 1, afterLeader + 1);",
+      ],
+    ],
+    violation: /placement: events/,
+    overrides: oneMachine,
+  },
+  {
+    name: "outage-with-stripes-on-one-machine",
+    description: "a striped copyset has two members on one machine",
+    edits: [
+      [
+        "src/core/metadata/placement/copyset_tables.ts",
+        'isShared(request.candidates, "machine")',
+        "false",
+      ],
+    ],
+    violation: /placement: events/,
+    overrides: { ...oneMachine, strategy: "per_record_coordinator" },
   },
   {
     name: "outage-with-stalled-leader",

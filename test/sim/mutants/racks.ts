@@ -25,7 +25,13 @@ export const rackBugs: readonly ScriptedBug[] = [
   {
     name: "stripes-ignore-racks",
     description: "a striped copyset has two members in one rack",
-    edits: [["src/core/metadata/placement/copyset_tables.ts", "racks > 1 &&", "false &&"]],
+    edits: [
+      [
+        "src/core/metadata/placement/copyset_tables.ts",
+        'isShared(request.candidates, "rack")',
+        "false",
+      ],
+    ],
     test: [placementTests, "every generated copyset is spread .per_record"],
     violation: /Property failed/,
   },
@@ -35,8 +41,8 @@ export const rackBugs: readonly ScriptedBug[] = [
     edits: [
       [
         "src/core/metadata/plan/assignment.ts",
-        "(members, spares, this.#rackOf)",
-        "(members, spares, () => null)",
+        "(members, spares, this.#locationOf)",
+        "(members, spares, (machine) => ({ rack: null, machine }))",
       ],
     ],
     test: [placementTests, "every epoch is spread .* .per_partition"],

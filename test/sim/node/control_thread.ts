@@ -4,6 +4,7 @@
 import type { Command, Outcome } from "../../../src/contracts/host/commands.ts";
 import { memberId, type NodeId, type LogPosition } from "../../../src/base/ids.ts";
 import type { Settings } from "../../../src/contracts/host/settings.ts";
+import { machineLevel } from "../../../src/core/metadata/metadata.ts";
 import {
   type ControlEffects,
   type ControlInput,
@@ -86,6 +87,8 @@ export class ControlThread implements ControlEffects {
 
   #register(clusterId: string): void {
     const { id, drive, lostPageCache, cluster } = this.#node;
+    const machine = cluster.options.machineOf(id);
+    if (machine !== id && this.core.image.featureLevel < machineLevel) return;
     this.#needsRegistration = false;
     const command: Command = {
       kind: "register",
@@ -98,6 +101,7 @@ export class ControlThread implements ControlEffects {
       peerPort: this.core.address.port,
       dataPort: 7100 + id,
       rack: cluster.options.rackOf(id),
+      machine: machine === id ? -1 : machine,
       version: "test",
       featureLevelMax: this.#node.featureLevelMax,
       failedBoot: 0,

@@ -78,13 +78,15 @@ function* run(scenario: Scenario): Task {
         });
         break;
       }
-      case "drain":
+      case "drain": {
         scenario.count("drains");
-        propose({ kind: "drain", node: node.id });
+        const isMachine = scenario.parameters.machines > 0 && random.chance(500);
+        propose({ kind: "drain", node: node.id, isMachine });
         cluster.clock.schedule(random.below(1000), () =>
-          propose({ kind: "undrain", node: node.id }),
+          propose({ kind: "undrain", node: node.id, isMachine }),
         );
         break;
+      }
       case "describe":
         yield* client.request(node, "Metadata", 12, { topics: null });
         break;
@@ -98,7 +100,7 @@ function* run(scenario: Scenario): Task {
     const healthy = cluster.nodes.filter((node) => !scenario.faultyNodes.has(node));
     if (!healthy.every(({ process }) => process?.control.core.isIdle)) return "pending proposals";
     if (draining === undefined) return null;
-    propose({ kind: "undrain", node: draining.node });
+    propose({ kind: "undrain", node: draining.node, isMachine: false });
     return `node ${draining.node} is ${draining.state}`;
   });
 }

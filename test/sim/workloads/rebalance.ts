@@ -4,7 +4,7 @@
 import { type Command, noRebalance } from "../../../src/contracts/host/commands.ts";
 import { nodesetOf } from "../../../src/contracts/log/copyset.ts";
 import type { Slot } from "../../../src/base/ids.ts";
-import { copysetsOf } from "../../../src/core/metadata/placement/racks.ts";
+import { copysetsOf } from "../../../src/core/metadata/placement/failure_domains.ts";
 import { awaitConvergence } from "../checkers/convergence.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Scenario, Task } from "../scenario.ts";
@@ -40,7 +40,7 @@ function* run(scenario: Scenario): Task {
       case "resize": {
         // The faults assume that every topic has at least the run's replication factor. One
         // more replica can put two of four in a rack.
-        const extra = parameters.outage === "rack" ? 0 : random.below(2);
+        const extra = ["rack", "machine"].includes(parameters.outage) ? 0 : random.below(2);
         const replicationFactor = parameters.replicationFactor + extra;
         const topic = random.pick([...cluster.image.topics()]).id;
         propose(scenario, { kind: "set-replication-factor", topic, replicationFactor });
@@ -86,6 +86,9 @@ function checkBalance({ image, nodes, options }: Cluster): void {
   const rackCount = (ids: readonly (typeof nodes)[number]["id"][]): number =>
     new Set(ids.map((id) => options.rackOf(id))).size;
   const racks = rackCount(nodes.map(({ id }) => id));
+  const machineCount = (ids: readonly (typeof nodes)[number]["id"][]): number =>
+    new Set(ids.map((id) => options.machineOf(id))).size;
+  const machines = machineCount(nodes.map(({ id }) => id));
   const replicas = new Map(nodes.map(({ id }) => [id, 0]));
   for (const { name, slots } of image.topics())
     for (const slot of slots) {
@@ -93,10 +96,16 @@ function checkBalance({ image, nodes, options }: Cluster): void {
       const copysets = image.placementsOf(slot as Slot).flatMap((each) => copysetsOf(each.table));
       if (copysets.some((members) => rackCount(members) < Math.min(racks, members.length)))
         fail(`rebalance: replicas of ${name} share a rack`);
+      if (copysets.some((members) => machineCount(members) < Math.min(machines, members.length)))
+        fail(`rebalance: replicas of ${name} share a machine`);
       if (table.strategy !== "per_partition") continue;
       for (const id of nodesetOf(table)) replicas.set(id, (replicas.get(id) ?? 0) + 1);
     }
   const counts = [...replicas.values()];
-  if (racks === 1 && Math.max(...counts) > 1 + 1.15 * Math.min(...counts))
+  if (
+    racks === 1 &&
+    machines === nodes.length &&
+    Math.max(...counts) > 1 + 1.15 * Math.min(...counts)
+  )
     fail(`rebalance: the nodes have ${counts.join(", ")} replicas`);
 }

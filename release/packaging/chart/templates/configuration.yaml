@@ -17,6 +17,12 @@ data:
   node.toml: |
     [server]
     peer_addr = "0.0.0.0:7070"
+    {{- if gt (int .Values.nodesPerPod) 1 }}
+    nodes = {{ .Values.nodesPerPod }}
+    {{- if .Values.storage.volumePerNode }}
+    extra_data_dirs = [{{ range untilStep 1 (int .Values.nodesPerPod) 1 }}"/var/lib/pyralog-{{ . }}",{{ end }}]
+    {{- end }}
+    {{- end }}
 
     [cluster]
     bootstrap_servers = ["{{ .Release.Name }}-0.{{ .Release.Name }}:7070", "{{ .Release.Name }}-1.{{ .Release.Name }}:7070", "{{ .Release.Name }}-2.{{ .Release.Name }}:7070"]

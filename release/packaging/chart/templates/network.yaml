@@ -26,7 +26,7 @@ spec:
     - { name: http, port: 8080, targetPort: http }
 {{- if .Values.external.host }}
 {{- if gt (int .Values.replicas) 10 }}{{ fail "external.host supports at most 10 replicas" }}{{ end }}
-{{- range until (int .Values.replicas) }}
+{{- range $pod := until (int .Values.replicas) }}
 ---
 apiVersion: v1
 kind: Service
@@ -40,5 +40,8 @@ spec:
     statefulset.kubernetes.io/pod-name: {{ $.Release.Name }}-{{ . }}
   ports:
     - { name: external, port: 9094, nodePort: {{ add $.Values.external.firstNodePort . }} }
+    {{- range untilStep 1 (int $.Values.nodesPerPod) 1 }}
+    - { name: external-{{ . }}, port: {{ add 9094 (mul 10 .) }}, nodePort: {{ add $.Values.external.firstNodePort $pod (mul 10 .) }} }
+    {{- end }}
 {{- end }}
 {{- end }}

@@ -1,5 +1,6 @@
 {{- $scheme := ternary ", scheme: HTTPS" "" .Values.tls.enabled -}}
 {{- $secret := .Values.secret | default .Release.Name -}}
+{{- $volumes := ternary (int .Values.nodesPerPod) 1 .Values.storage.volumePerNode -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -102,6 +103,9 @@ spec:
               drop: [ALL]
           volumeMounts:
             - { name: data, mountPath: /var/lib/pyralog }
+            {{- range untilStep 1 $volumes 1 }}
+            - { name: data-{{ . }}, mountPath: /var/lib/pyralog-{{ . }} }
+            {{- end }}
             - { name: config, mountPath: /etc/pyralog }
             - { name: secret, mountPath: /etc/pyralog-secret, readOnly: true }
             {{- if .Values.tls.enabled }}
@@ -120,16 +124,18 @@ spec:
             secretName: {{ .Values.tls.secret | default $secret }}
         {{- end }}
   volumeClaimTemplates:
+    {{- range until $volumes }}
     - metadata:
-        name: data
+        name: data{{ if . }}-{{ . }}{{ end }}
       spec:
         accessModes: [ReadWriteOnce]
-        {{- with .Values.storage.class }}
+        {{- with $.Values.storage.class }}
         storageClassName: {{ . }}
         {{- end }}
         resources:
           requests:
-            storage: {{ .Values.storage.size }}
+            storage: {{ $.Values.storage.size }}
+    {{- end }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -1,4 +1,5 @@
-// ShutdownNode (1003), v0, a Pyralog extension: responds, and then shuts this node down gracefully.
+// ShutdownNode (1003), v0, a Pyralog extension: responds, and then shuts this node down gracefully,
+// together with the other nodes of its machine.
 //
 // Errors: INVALID_REQUEST (meant for another node), NOT_ENOUGH_REPLICAS (the restart check has reasons
 // or warnings).

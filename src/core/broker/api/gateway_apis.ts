@@ -33,6 +33,7 @@ import type { RestartCheck } from "../health/cluster_health.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 
 interface NodeStatus {
+  readonly machine: NodeId;
   readonly state: NodeState;
   readonly isLimbo: boolean;
   /** Partitions that the node leads. */
@@ -61,7 +62,7 @@ export interface GatewayApis {
     request: Record<string, never>;
     response: {
       featureLevel: number;
-      nodes: readonly Pick<Node, "node" | "state" | "version" | "featureLevelMax">[];
+      nodes: readonly Pick<Node, "node" | "machine" | "state" | "version" | "featureLevelMax">[];
     };
   };
   /** Null: unknown partition. */
@@ -91,7 +92,7 @@ export interface GatewayApis {
     request: Record<string, never>;
     response: { isCurrent: boolean; isRestoring: boolean; clusterId: string; restoreCount: number };
   };
-  /** Null: unknown node. */
+  /** Applies to the node's whole machine. Null: unknown node. */
   CheckRestart: { request: { node: NodeId }; response: RestartCheck | null };
   DescribeRebalance: { request: Record<string, never>; response: RebalanceStatus };
   /** A dry run. The response is a node's id if that node does not report its disk usage. */
@@ -234,8 +235,8 @@ const handlers: {
 function nodeStatuses(image: ClusterImage): ReadonlyMap<NodeId, NodeStatus> {
   const nodes = new Map<NodeId, NodeStatus>();
   const zero = { leaderCount: 0, assignedCount: 0, replicationFactorMax: 0 };
-  for (const { node, state, isLimbo } of image.nodes())
-    nodes.set(node, { state, isLimbo, replicaCount: image.slotsOn(node).length, ...zero });
+  for (const { node, machine, state, isLimbo } of image.nodes())
+    nodes.set(node, { machine, state, isLimbo, replicaCount: image.slotsOn(node).length, ...zero });
   for (const { leader, placement, count } of image.assignmentGroups()) {
     const leaderStatus = nodes.get(leader);
     if (leaderStatus !== undefined) leaderStatus.leaderCount += count;

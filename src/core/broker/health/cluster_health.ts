@@ -1,9 +1,14 @@
-// The health of the cluster as this node sees it, and whether a node is safe to restart. Both visit
-// every partition, so they run on request and are cached until their inputs change.
+// The health of the cluster as this node sees it, and whether a machine is safe to restart. Both
+// visit every partition, so they run on request and are cached until their inputs change.
 
 import { elementAt } from "../../../base/arrays.ts";
 import { isOffline } from "../../../contracts/host/commands.ts";
-import { hasMember } from "../../../contracts/log/copyset.ts";
+import {
+  hasMember,
+  minCopysetOverlap,
+  nodesetOf,
+  type Placement,
+} from "../../../contracts/log/copyset.ts";
 import type { HealthReason, PartitionCounts } from "../../../contracts/operations/health.ts";
 import {
   localProblems,
@@ -16,7 +21,7 @@ import { plural, pluralWithExample } from "../../../text/plural.ts";
 import { type ClusterImage, type LocalFaults, ReplicaStates } from "../../metadata/metadata.ts";
 import type { Environment } from "../../partition/partition.ts";
 import type { Availability } from "./availability.ts";
-import { findRackRisks } from "./rack_risks.ts";
+import { findDomainRisks } from "./domain_risks.ts";
 
 export interface RestartCheck {
   readonly safe: boolean;
@@ -105,7 +110,7 @@ export class ClusterHealth {
   readonly #offline = new Set<NodeId>();
   #cached: { readonly key: string; readonly faults: LocalFaults; readonly census: Census } | null =
     null;
-  #rackRisks: { readonly key: string; readonly reasons: readonly HealthReason[] } | null = null;
+  #domainRisks: { readonly key: string; readonly reasons: readonly HealthReason[] } | null = null;
   #impact = { key: "", atRisk: 0, notRedundant: 0 };
 
   constructor(env: Host) {
@@ -186,15 +191,7 @@ export class ClusterHealth {
     const partitions = ({ count, slots }: Tally): string =>
       `${count} of ${plural(counts.total, "partition")} (${count === 1 ? "" : "such as "}${nameOf(image, elementAt(slots, 0))})`;
     const are = (count: number): string => (count === 1 ? "is" : "are");
-    for (const { node, state } of image.nodes())
-      if (isOffline(state))
-        yield {
-          code: "node-offline",
-          severity: "degraded",
-          node,
-          message: `node ${node} is offline`,
-          remedy: `restart node ${node}, or drain and remove it; pyralog cluster lists all nodes`,
-        };
+    yield* offlineNodes(image);
     for (const { node, state, isDiskImpaired } of image.nodes())
       if (isDiskImpaired && !isOffline(state))
         yield {
@@ -222,7 +219,7 @@ export class ClusterHealth {
           message: `${partitions(tally)} ${problem.reason}`,
           remedy: problem.remedy,
         };
-    yield* this.#findRackRisks();
+    yield* this.#findDomainRisks();
     const { tooHigh, outOfSync } = minIsr;
     if (tooHigh.slots[0] !== undefined) {
       const topic = image.slotTopic(tooHigh.slots[0]);
@@ -264,31 +261,35 @@ export class ClusterHealth {
       };
   }
 
-  #findRackRisks(): readonly HealthReason[] {
+  #findDomainRisks(): readonly HealthReason[] {
     const { image } = this.#env;
     const { voters } = this.#quorum;
     const key = `${image.index} ${image.isLoadingSnapshot} ${voters.join()}`;
-    if (this.#rackRisks?.key !== key)
-      this.#rackRisks = { key, reasons: findRackRisks(image, voters) };
-    return this.#rackRisks.reasons;
+    if (this.#domainRisks?.key !== key)
+      this.#domainRisks = { key, reasons: findDomainRisks(image, voters) };
+    return this.#domainRisks.reasons;
   }
 
-  /** Whether the metadata quorum and every write quorum survive while the node is stopped. */
-  checkRestart(node: NodeId): RestartCheck {
+  /** Whether the metadata quorum and every write quorum survive while the node's machine is stopped. */
+  checkRestart(id: NodeId): RestartCheck {
     const { image, hasController } = this.#env;
     if (!hasController)
       return { safe: false, reasons: ["there is no active controller"], warnings: [] };
     const reasons: string[] = [];
     const warnings: string[] = [];
     const { voters } = this.#quorum;
+    const nodes = image.nodesOn(image.machineOf(id)).map(({ node }) => node);
     const online = [...image.nodes()].filter(
       ({ state, memberId }) => !isOffline(state) && voters.includes(memberId),
     );
-    if (online.some((voter) => voter.node === node) && 2 * (online.length - 1) <= voters.length)
-      (voters.length < 3 ? warnings : reasons).push(
-        `only ${online.length - 1} of ${voters.length} metadata voters would be online`,
+    const remaining = online.filter(({ node }) => !nodes.includes(node)).length;
+    const machines = new Set(Array.from(image.nodes(), ({ machine }) => machine));
+    const isUnavoidable = voters.length < 3 || (nodes.length > 1 && machines.size < 3);
+    if (remaining < online.length && 2 * remaining <= voters.length)
+      (isUnavoidable ? warnings : reasons).push(
+        `only ${remaining} of ${voters.length} metadata voters would be online`,
       );
-    const { atRisk, notRedundant } = this.#impactOf(node);
+    const { atRisk, notRedundant } = this.#impactOf(nodes);
     if (atRisk > 0)
       reasons.push(
         `${plural(atRisk, "partition")} would have fewer in-sync replicas than min.insync.replicas`,
@@ -300,25 +301,51 @@ export class ClusterHealth {
     return { safe: reasons.length === 0, reasons, warnings };
   }
 
-  #impactOf(node: NodeId): { readonly atRisk: number; readonly notRedundant: number } {
+  #impactOf(nodes: readonly NodeId[]): { readonly atRisk: number; readonly notRedundant: number } {
     const { image } = this.#env;
-    const key = `${node} ${image.index} ${image.isLoadingSnapshot}`;
+    const key = `${nodes.join()} ${image.index} ${image.isLoadingSnapshot}`;
     if (this.#impact.key === key) return this.#impact;
     this.#impact = { key, atRisk: 0, notRedundant: 0 };
-    const states = new ReplicaStates(image, [node]);
-    for (const slot of this.#offline.has(node) ? [] : slotsOf(image)) {
+    const running = nodes.filter((node) => !this.#offline.has(node));
+    const states = new ReplicaStates(image, running);
+    /** The most members that one copyset has among the nodes. */
+    const stopping = ({ table }: Placement): number =>
+      table.width -
+      minCopysetOverlap(
+        table,
+        nodesetOf(table).filter((node) => !running.includes(node)),
+      );
+    for (const slot of running.length === 0 ? [] : slotsOf(image)) {
       const affected = image
         .placementsOf(slot)
         .filter(
           (placement) =>
-            hasMember(placement.table, node) && states.stateOf(slot, placement).isUnderMinIsr,
+            running.some((node) => hasMember(placement.table, node)) &&
+            states.stateOf(slot, placement).isUnderMinIsr,
         );
-      // Waiting helps only if a replica other than this node is out of sync.
-      if (affected.some((placement) => states.stateOf(slot, placement).deficit > 1))
+      // Waiting helps only if a replica on another node is out of sync.
+      if (
+        affected.some((placement) => states.stateOf(slot, placement).deficit > stopping(placement))
+      )
         this.#impact.atRisk += 1;
       else if (affected.length > 0) this.#impact.notRedundant += 1;
     }
     return this.#impact;
+  }
+}
+
+function* offlineNodes(image: ClusterImage): Iterable<HealthReason> {
+  for (const { node, machine, state } of image.nodes()) {
+    if (!isOffline(state)) continue;
+    const nodes = image.nodesOn(machine);
+    const isMachine = nodes.length > 1 && nodes.every((each) => isOffline(each.state));
+    yield {
+      code: "node-offline",
+      severity: "degraded",
+      node,
+      message: `node ${node} is offline${isMachine ? `, like all of machine ${machine}` : ""}`,
+      remedy: `restart ${isMachine ? `machine ${machine}` : `node ${node}`}, or drain and remove it; pyralog cluster lists all nodes`,
+    };
   }
 }
 

@@ -60,7 +60,7 @@ export class Handover {
   }
 
   #successorOf(slot: Slot): NodeId | undefined {
-    const { image } = this.#env;
+    const { image, settings } = this.#env;
     const { table } = image.placementOf(slot);
     const candidates =
       table.strategy === "per_partition"
@@ -68,7 +68,12 @@ export class Handover {
             (node) => this.#leaders.has(node) && hasRecords(image, slot, node),
           )
         : [...this.#leaders.keys()];
-    return candidates.sort((a, b) => (this.#leaders.get(a) ?? 0) - (this.#leaders.get(b) ?? 0))[0];
+    // The other nodes of this machine are probably stopping too.
+    const machine = image.machineOf(settings.nodeId);
+    const elsewhere = candidates.filter((node) => image.machineOf(node) !== machine);
+    return (elsewhere.length > 0 ? elsewhere : candidates).sort(
+      (a, b) => (this.#leaders.get(a) ?? 0) - (this.#leaders.get(b) ?? 0),
+    )[0];
   }
 
   #count(leader: NodeId): void {

@@ -147,7 +147,7 @@ function perform(fixture: MetadataFixture, of: Action): void {
     }
     case "drain":
     case "undrain":
-      fixture.run({ kind: of.kind, node: nodeId(of.node) });
+      fixture.run({ kind: of.kind, node: nodeId(of.node), isMachine: false });
       return;
     case "unregister":
       fixture.run({ kind: of.kind, node: nodeId(of.node), force: true });

@@ -15,6 +15,8 @@ import {
   type PartitionIndex,
   type Slot,
   type TopicId,
+  none,
+  type None,
 } from "../../../base/ids.ts";
 import type { MetadataRecord, MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 import { boundedMetadataLevel } from "../plan/plan_features.ts";
@@ -633,12 +635,15 @@ function stateOf(number: number): NodeState {
 
 type Registration = Omit<Node, "incarnation" | "state" | "isDiskImpaired">;
 
-function fieldsOf(record: Registration): Registration {
+function fieldsOf(
+  record: Omit<Registration, "machine"> & { readonly machine: NodeId | None },
+): Registration {
   const { node, host, port, listeners, peerHost, peerPort, dataPort } = record;
   const { rack, memberId, bootId, bootCount, logPosition, isLimbo, isSyncedDataIntact } = record;
   return {
     ...{ node, host, port, listeners, peerHost, peerPort, dataPort },
     ...{ rack, memberId, bootId, bootCount, logPosition, isLimbo, isSyncedDataIntact },
+    machine: record.machine === none ? node : record.machine,
     version: record.version,
     featureLevelMax: record.featureLevelMax,
   };

@@ -61,6 +61,8 @@ export interface Node {
   readonly peerPort: number;
   readonly dataPort: number;
   readonly rack: string | null;
+  /** The ID of the first node on this node's machine, which may be its own (ADR 94). */
+  readonly machine: NodeId;
   readonly memberId: MemberId;
   /** The release of the executable, and the highest feature level that it supports. */
   readonly version: string;
@@ -132,6 +134,16 @@ export abstract class MetadataView {
     this.settings = settings;
     this.configs = new Configs(settings);
     this.authorizer = new Authorizer(settings);
+  }
+
+  /** The nodes of a machine, in the order of their registration. */
+  nodesOn(machine: NodeId): readonly Node[] {
+    return [...this.nodesById.values()].filter((node) => node.machine === machine);
+  }
+
+  /** An unknown node is alone on its machine. */
+  machineOf(node: NodeId): NodeId {
+    return this.nodesById.get(node)?.machine ?? node;
   }
 
   /** The index of the last applied record, or 0. */

@@ -1,7 +1,7 @@
 // Serializes an image as the records that rebuild it. Equal images produce equal snapshots.
 
 import { nodeStates } from "../../../contracts/host/commands.ts";
-import { partitionIndex, slot as slotOf } from "../../../base/ids.ts";
+import { none, partitionIndex, slot as slotOf } from "../../../base/ids.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import { ConfigResource } from "../configs/configs.ts";
 import type { ClusterImage } from "./image.ts";
@@ -33,8 +33,10 @@ export function* snapshotSteps(
   count({ kind: "feature-level", level: image.featureLevel });
   if (image.bucketMarker !== "") count({ kind: "bucket", marker: image.bucketMarker });
   if (image.restoreCount > 0) count({ kind: "restore", state: image.restoreState });
-  for (const node of image.nodes())
-    count({ kind: "node", ...node, state: nodeStates.indexOf(node.state) });
+  for (const node of image.nodes()) {
+    const machine = node.machine === node.node ? none : node.machine;
+    count({ kind: "node", ...node, machine, state: nodeStates.indexOf(node.state) });
+  }
   for (const user of image.users.sorted()) yield count({ kind: "user", ...user });
   for (const resource of [
     ConfigResource.broker,

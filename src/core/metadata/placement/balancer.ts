@@ -2,13 +2,13 @@
 // move at a time, in this order:
 //
 //   1. leaders of striped partitions, which determine their copysets, and then their bytes
-//   2. copysets that are not spread over the racks (racks.ts), in any epoch
+//   2. copysets that are not spread over machines and racks (failure_domains.ts), in any epoch
 //   3. bytes, largest partitions first
 //   4. replica counts, smallest partitions first, as far as the bytes stay even
 //   5. leaders of the other partitions, which moves no data
 //
-// Invariants: a move never changes the replication factor or makes the racks less even; only active
-// nodes receive anything; a balanced cluster needs no moves.
+// Invariants: a move never changes the replication factor or makes a copyset less spread; only
+// active nodes receive anything; a balanced cluster needs no moves.
 
 import { elementAt } from "../../../base/arrays.ts";
 import type { PartitionMove } from "../../../contracts/host/commands.ts";
@@ -23,7 +23,13 @@ import type { Random } from "../../../base/random.ts";
 import type { ClusterImage } from "../image/image.ts";
 import type { Topic } from "../image/topics.ts";
 import { placementForLeader } from "./placement.ts";
-import { countInRack, inEmptiestRacks, isSpread, rackLookup, type RackOf } from "./racks.ts";
+import {
+  crowding,
+  leastCrowded,
+  isSpread,
+  locationLookup,
+  type LocationOf,
+} from "./failure_domains.ts";
 
 export interface DiskUsage {
   /** The bytes of each partition on each node. Empty replicas may be omitted. */
@@ -65,7 +71,7 @@ interface Partition {
   readonly bytes: number;
   /** The partition is not striped, and has older epochs on other nodes. */
   readonly isScattered: boolean;
-  /** The partition is striped, and has a copyset that is not spread over the racks. */
+  /** The partition is striped, and has a copyset that is not spread. */
   readonly isCrowded: boolean;
   nodes: readonly NodeId[];
   leader: NodeId;
@@ -104,7 +110,7 @@ export class Balancer {
   readonly #nodes = new Map<NodeId, Candidate>();
   readonly #striped: Partition[] = [];
   readonly #plain: Partition[] = [];
-  readonly #rackOf: RackOf;
+  readonly #locationOf: LocationOf;
   readonly #spread = new Map<CopysetTable, boolean>();
   /** By strategy, replication factor and leader. */
   readonly #nodesets = new Map<string, readonly NodeId[]>();
@@ -114,7 +120,7 @@ export class Balancer {
     this.#image = image;
     this.#usage = usage;
     this.#random = random;
-    this.#rackOf = rackLookup(image.nodes());
+    this.#locationOf = locationLookup(image.nodes());
     const zero = { leaders: 0, replicas: 0, bytes: 0 };
     for (const { node, state } of [...image.nodes()].sort((a, b) => a.node - b.node)) {
       if (state !== "active") continue;
@@ -233,7 +239,8 @@ export class Balancer {
   }
 
   #isSpread(table: CopysetTable): boolean {
-    const known = this.#spread.get(table) ?? isSpread(table, [...this.#nodes.keys()], this.#rackOf);
+    const known =
+      this.#spread.get(table) ?? isSpread(table, [...this.#nodes.keys()], this.#locationOf);
     this.#spread.set(table, known);
     return known;
   }
@@ -343,7 +350,7 @@ export class Balancer {
     return true;
   }
 
-  /** Spreads over the racks. The result is incomplete if too few nodes have space. */
+  /** Spreads over machines and racks. The result is incomplete if too few nodes have space. */
   #lightestCopyset(partition: Partition): readonly NodeId[] {
     // The extra weight favors nodes that already have the records.
     const loadOf = ({ node, stripedBytes }: Candidate): number =>
@@ -360,7 +367,7 @@ export class Balancer {
     }
     const copyset: NodeId[] = [];
     while (copyset.length < partition.placement.table.width) {
-      const eligible = inEmptiestRacks(copyset, [...this.#nodes.keys()], this.#rackOf);
+      const eligible = leastCrowded(copyset, [...this.#nodes.keys()], this.#locationOf);
       const next = remaining.find((node) => eligible.includes(node));
       if (next === undefined) break;
       copyset.push(next);
@@ -410,18 +417,18 @@ export class Balancer {
     load: "bytes" | "replicas",
     isWanted: (partition: Partition, from: Candidate, to: Candidate, spreads: boolean) => boolean,
   ): Work {
-    const rackOf = this.#rackOf;
+    const locationOf = this.#locationOf;
     return this.#repeat(partitions, (partition) => {
       let best: { from: Candidate; to: Candidate } | null = null;
       for (const from of this.#active(partition.nodes)) {
         const staying = partition.nodes.filter((node) => node !== from.node);
-        const inOldRack = countInRack(staying, rackOf(from.node), rackOf);
+        const before = crowding(from.node, staying, locationOf);
         for (const to of this.#nodes.values()) {
           if (best !== null && from[load] - to[load] <= best.from[load] - best.to[load]) continue;
           if (partition.nodes.includes(to.node) || to.spareBytes <= partition.bytes) continue;
-          const inNewRack = countInRack(staying, rackOf(to.node), rackOf);
-          if (inNewRack > inOldRack) continue;
-          if (isWanted(partition, from, to, inNewRack < inOldRack)) best = { from, to };
+          const after = crowding(to.node, staying, locationOf);
+          if (after > before) continue;
+          if (isWanted(partition, from, to, after < before)) best = { from, to };
         }
       }
       if (best === null) return false;

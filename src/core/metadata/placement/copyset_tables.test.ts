@@ -20,6 +20,7 @@ const leader = nodeId(0);
 function tableOf(strategy: CopysetStrategy, count: number, width = 3, seed = 1, racks = 1) {
   const candidates = Array.from({ length: count }, (_, node) => ({
     node: nodeId(node),
+    machine: nodeId(node),
     rack: String(node % racks),
   }));
   const random = new Random([seed, 2, 3, 4], 0);
@@ -44,7 +45,11 @@ describe("metadata: copyset tables", () => {
   });
 
   test("hybrid leaders at the same offset write to different followers", () => {
-    const candidates = Array.from({ length: 50 }, (_, id) => ({ node: nodeId(id), rack: "" }));
+    const candidates = Array.from({ length: 50 }, (_, id) => ({
+      node: nodeId(id),
+      machine: nodeId(id),
+      rack: "",
+    }));
     const request = { strategy: "per_record_hybrid", width: 3, candidates, variant: 0 } as const;
     const random = new Random([1, 2, 3, 4], 0);
     const tables = candidates.map(({ node }) =>
@@ -87,7 +92,11 @@ describe("metadata: copyset tables", () => {
   });
 
   test("one partition per leader loads all nodes equally", () => {
-    const candidates = [1, 2, 3, 4, 5].map((node) => ({ node: nodeId(node), rack: "" }));
+    const candidates = [1, 2, 3, 4, 5].map((node) => ({
+      node: nodeId(node),
+      machine: nodeId(node),
+      rack: "",
+    }));
     const random = new Random([1, 2, 3, 4], 0);
     for (let variant = 0; variant < 4; variant += 1) {
       const request = { strategy: "per_partition", width: 3, candidates, variant } as const;

@@ -1,9 +1,9 @@
 // Generates copyset tables. This is the only place where the three strategies differ; all other
 // code just looks up a copyset in a table.
 //
-// Invariants: each copyset has `width` distinct members and is spread over the racks (racks.ts). As
-// far as the racks allow, every node of the nodeset is in the same number of copysets, except for
-// the leader of a hybrid table, which is in all of them.
+// Invariants: each copyset has `width` distinct members and is spread (failure_domains.ts). As far
+// as the machines and racks allow, every node of the nodeset is in the same number of copysets,
+// except for the leader of a hybrid table, which is in all of them.
 
 import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
@@ -11,12 +11,10 @@ import type { CopysetStrategy, CopysetTable } from "../../../contracts/log/copys
 import type { NodeId } from "../../../base/ids.ts";
 import { replicationFactorMax } from "../../../base/limits.ts";
 import type { Random } from "../../../base/random.ts";
-import { inEmptiestRacks, rackLookup } from "./racks.ts";
+import { leastCrowded, type Location, locationLookup } from "./failure_domains.ts";
 
-export interface Candidate {
+export interface Candidate extends Location {
   readonly node: NodeId;
-  /** Empty if unknown. */
-  readonly rack: string;
 }
 
 export interface TableRequest {
@@ -36,13 +34,17 @@ export function generateTable(request: TableRequest, random: Random): CopysetTab
   const { strategy, width } = request;
   assert(width >= 1 && width <= replicationFactorMax, "a copyset fits in a 32-bit mask");
   assert(request.candidates.length >= width, "there are enough nodes for one copyset");
-  const racks = new Set(request.candidates.map(({ rack }) => rack)).size;
-  // With one rack, or one for each node, every copyset is spread.
-  const hasSharedRacks = racks > 1 && racks < request.candidates.length;
+  const isUneven = isShared(request.candidates, "rack") || isShared(request.candidates, "machine");
   const generate =
-    hasSharedRacks && strategy !== "per_partition" ? stripesAcrossRacks : generators[strategy];
+    isUneven && strategy !== "per_partition" ? stripesAcrossDomains : generators[strategy];
   const members = Int32Array.from(generate(request, random));
   return { id: 0, strategy, width, members };
+}
+
+/** With one such domain, or one for each node, every copyset is spread over them. */
+function isShared(candidates: readonly Candidate[], domain: keyof Location): boolean {
+  const count = new Set(candidates.map((each) => each[domain])).size;
+  return count > 1 && count < candidates.length;
 }
 
 const generators: Readonly<
@@ -55,10 +57,10 @@ const generators: Readonly<
 
 /**
  * One copyset that contains the leader. Followers come from the ring of nodes after the leader,
- * each from a rack that has the fewest members so far.
+ * each from a machine and a rack that have the fewest members so far.
  */
 function singleCopyset({ leader, candidates, width, variant }: TableRequest): readonly NodeId[] {
-  const rackOf = rackLookup(candidates);
+  const locationOf = locationLookup(candidates);
   const ring = interleaveRacks(candidates);
   const afterLeader = ring.indexOf(leader) + 1;
   const followers = ring
@@ -67,30 +69,31 @@ function singleCopyset({ leader, candidates, width, variant }: TableRequest): re
   const remaining = followers.map((_, i) => ringAt(followers, variant + i));
   const copyset = ring.includes(leader) ? [leader] : [];
   while (copyset.length < width)
-    copyset.push(elementAt(inEmptiestRacks(copyset, remaining, rackOf), 0));
+    copyset.push(elementAt(leastCrowded(copyset, remaining, locationOf), 0));
   return copyset;
 }
 
 /**
- * Fills each copyset with the least used nodes of its emptiest racks. Racks come before the strategy:
- * a hybrid table may leave out the nodes in the leader's rack, and a coordinator table includes a
- * leader that its rack cannot do without.
+ * Fills each copyset with the least used nodes of its emptiest machines and racks. These come before
+ * the strategy: a hybrid table may leave out the nodes next to the leader, and a coordinator table
+ * includes a leader that its machine or rack cannot do without.
  */
-function stripesAcrossRacks(request: TableRequest): readonly NodeId[] {
+function stripesAcrossDomains(request: TableRequest): readonly NodeId[] {
   const { strategy, leader, candidates, width } = request;
-  const rackOf = rackLookup(candidates);
+  const locationOf = locationLookup(candidates);
   const interleaved = interleaveRacks(candidates);
   const ring = interleaved.map((_, i) => ringAt(interleaved, interleaved.indexOf(leader) + 1 + i));
   const followers = ring.filter((node) => node !== leader);
-  const byRack = [...Map.groupBy(followers, rackOf).values()];
+  const domain = isShared(candidates, "machine") ? "machine" : "rack";
+  const byDomain = [...Map.groupBy(followers, (node) => locationOf(node)[domain]).values()];
   const uses = new Map<NodeId, number>();
   const usesOf = (node: NodeId): number => (node === leader ? Infinity : (uses.get(node) ?? 0));
-  const isEven = (): boolean => byRack.every((nodes) => new Set(nodes.map(usesOf)).size === 1);
+  const isEven = (): boolean => byDomain.every((nodes) => new Set(nodes.map(usesOf)).size === 1);
   const members: NodeId[] = [];
   for (let i = 0; i < followers.length * (isEven() ? 1 : 2); i += 1) {
     const copyset = strategy === "per_record_hybrid" && ring.includes(leader) ? [leader] : [];
     while (copyset.length < width) {
-      const next = inEmptiestRacks(copyset, ring, rackOf).reduce((a, b) =>
+      const next = leastCrowded(copyset, ring, locationOf).reduce((a, b) =>
         usesOf(b) < usesOf(a) ? b : a,
       );
       uses.set(next, usesOf(next) + 1);
@@ -181,7 +184,7 @@ function shuffled(nodes: readonly NodeId[], random: Random): NodeId[] {
 
 /** Orders nodes so that neighbors are in different racks where possible. */
 function interleaveRacks(candidates: readonly Candidate[]): readonly NodeId[] {
-  const racks = new Map<string, NodeId[]>();
+  const racks = new Map<string | null, NodeId[]>();
   for (const { node, rack } of candidates.toSorted((a, b) => a.node - b.node)) {
     const sameRack = racks.get(rack);
     if (sameRack === undefined) racks.set(rack, [node]);

@@ -22,7 +22,10 @@ import type { PlacementRules } from "../image/topics.ts";
 export type Assignments = PlacementList & Pick<MetadataRecordOf<"topic">, "assignments">;
 
 /** The node properties that placement depends on. */
-export type PlacementNode = Pick<Node, "node" | "rack" | "state" | "isLimbo" | "isDiskImpaired">;
+export type PlacementNode = Pick<
+  Node,
+  "node" | "rack" | "machine" | "state" | "isLimbo" | "isDiskImpaired"
+>;
 
 /** Whether the node may be given leaderships that another node could keep. */
 export function canLead(node: PlacementNode | undefined): boolean {
@@ -38,12 +41,30 @@ export function fenceImpaired(nodes: readonly PlacementNode[]): readonly Placeme
   );
 }
 
-/** Returns the active nodes, plus as many inactive ones as are needed to reach `width`. */
-function candidatesFor(nodes: readonly PlacementNode[], width: number): readonly Candidate[] {
+/** A copyset waits for its fenced members only if both a write quorum and a majority are live. */
+export function liveMembersMin(width: number, writeQuorum: number): number {
+  return Math.max(writeQuorum, Math.floor(width / 2) + 1);
+}
+
+/**
+ * Returns the active nodes, plus as many inactive ones as are needed to reach `width`. While a
+ * machine restarts, its nodes are included too if the alternative is two replicas on one machine.
+ */
+function candidatesFor(
+  nodes: readonly PlacementNode[],
+  { width, writeQuorum }: Pick<PlacementRules, "width" | "writeQuorum">,
+): readonly Candidate[] {
   const active = nodes.filter(({ state }) => state === "active");
   const inactive = nodes.filter(({ state }) => state !== "active");
-  const chosen = [...active, ...inactive.slice(0, Math.max(0, width - active.length))];
-  return chosen.map(({ node, rack }) => ({ node, rack: rack ?? "" }));
+  if (active.length < width) return [...active, ...inactive.slice(0, width - active.length)];
+  const machines = new Set(active.map(({ machine }) => machine));
+  if (machines.size >= width || machines.size < liveMembersMin(width, writeQuorum)) return active;
+  const fenced = inactive.filter(
+    ({ state, machine }) => state === "fenced" && !machines.has(machine),
+  );
+  const missing = [...Map.groupBy(fenced, ({ machine }) => machine).values()];
+  if (machines.size + missing.length < width) return active;
+  return [...active, ...missing.slice(0, width - machines.size).flat()];
 }
 
 /** Assigns `count` new partitions. If the result is shorter, it is applied cyclically. */
@@ -54,7 +75,7 @@ export function assignRoundRobin(
   random: Random,
 ): Assignments {
   const nodes = fenceImpaired([...image.nodes()]);
-  const candidates = candidatesFor(nodes, rules.width);
+  const candidates = candidatesFor(nodes, rules);
   const active = nodes.filter(({ state }) => state === "active");
   const leaders = (active.length > 0 ? active : nodes).map(({ node }) => node);
   const from = leaders.length > 1 ? random.below(leaders.length) : 0;
@@ -106,7 +127,7 @@ export class Placer {
   }
 
   static of(image: ClusterImage, rules: PlacementRules, leader: NodeId, random: Random): Placer {
-    const candidates = candidatesFor([...image.nodes()], rules.width);
+    const candidates = candidatesFor([...image.nodes()], rules);
     return new Placer(rules, leader, candidates, random, image.settings.blockShift);
   }
 
@@ -117,7 +138,7 @@ export class Placer {
 
 /** Regenerates a striped table for a new leader. */
 export function tableForLeader(
-  table: CopysetTable,
+  { table, writeQuorum }: Placement,
   leader: NodeId,
   nodes: readonly PlacementNode[],
   random: Random,
@@ -125,7 +146,7 @@ export function tableForLeader(
   const { strategy, width } = table;
   // Never reduce the replication factor.
   if (nodes.length < width) return table;
-  const candidates = candidatesFor(nodes, width);
+  const candidates = candidatesFor(nodes, { width, writeQuorum });
   const request = { strategy, width, leader, candidates, variant: 0 };
   return generateTable(request, random);
 }
@@ -139,7 +160,7 @@ export function placementForLeader(
 ): Placement {
   const { table, salt, shift, writeQuorum } = placement;
   if (table.strategy === "per_partition") return placement;
-  const next = tableForLeader(table, leader, fenceImpaired([...image.nodes()]), random);
+  const next = tableForLeader(placement, leader, fenceImpaired([...image.nodes()]), random);
   return placementOf(next, salt, shift, writeQuorum);
 }
 

@@ -10,7 +10,7 @@ import { Random } from "../../../base/random.ts";
 import { MetadataFixture } from "../fixture.ts";
 import { Balancer } from "./balancer.ts";
 import { generateTable } from "./copyset_tables.ts";
-import { copysetsOf } from "./racks.ts";
+import { copysetsOf } from "./failure_domains.ts";
 
 setDefaultTimeout(60_000);
 
@@ -143,7 +143,11 @@ test.each([...copysetStrategies])("racks: every generated copyset is spread (%s)
   fc.assert(
     fc.property(layouts, fc.integer({ min: 1, max: 5 }), fc.nat(50), (layout, width, variant) => {
       fc.pre(width <= layout.length);
-      const candidates = Array.from(layout, (rack, i) => ({ node: nodeId(i + 1), rack }));
+      const candidates = Array.from(layout, (rack, i) => ({
+        node: nodeId(i + 1),
+        machine: nodeId(i + 1),
+        rack,
+      }));
       const best = bestSharesOf(
         layout,
         candidates.map(({ node }) => node),
@@ -170,7 +174,11 @@ test.each([
   ["per_record_coordinator", "abbcc", "4 2 2 2 2"],
   ["per_record_coordinator", "aabc", "0 1 1 1"],
 ] as const)("racks: the nodes of a rack are used equally (%s, %s)", (strategy, layout, uses) => {
-  const candidates = Array.from(layout, (rack, i) => ({ node: nodeId(i + 1), rack }));
+  const candidates = Array.from(layout, (rack, i) => ({
+    node: nodeId(i + 1),
+    machine: nodeId(i + 1),
+    rack,
+  }));
   const request = { strategy, width: 3, leader: nodeId(1), candidates, variant: 0 };
   const { members } = generateTable(request, new Random([1, 2, 3, 4], 0));
   expect(
@@ -192,10 +200,10 @@ test.each([...copysetStrategies])(
         fixture.expectSpread();
 
         const node = nodeId(1 + (pick % layout.length));
-        fixture.run({ kind: "drain", node });
+        fixture.run({ kind: "drain", node, isMachine: false });
         fixture.settle();
         fixture.expectSpread();
-        fixture.run({ kind: "undrain", node });
+        fixture.run({ kind: "undrain", node, isMachine: false });
         fixture.rebalance();
         fixture.expectSpread();
 

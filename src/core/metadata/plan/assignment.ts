@@ -20,16 +20,20 @@ import type { Random } from "../../../base/random.ts";
 import type { MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 import type { ClusterImage } from "../image/image.ts";
 import type { AssignmentGroup } from "../image/metadata_view.ts";
-import { fenceImpaired, type PlacementNode, tableForLeader } from "../placement/placement.ts";
+import {
+  fenceImpaired,
+  liveMembersMin,
+  type PlacementNode,
+  tableForLeader,
+} from "../placement/placement.ts";
 import { placementOf, PlacementListBuilder } from "../placement/placement_table.ts";
 import {
-  copysetsOf,
-  inEmptiestRacks,
+  leastCrowded,
   isSpread,
-  largestRackShare,
-  rackLookup,
-  type RackOf,
-} from "../placement/racks.ts";
+  largestShare,
+  locationLookup,
+  type LocationOf,
+} from "../placement/failure_domains.ts";
 
 interface Assignment {
   readonly leader: NodeId;
@@ -101,7 +105,7 @@ class Rebalancer {
   /** Active or draining, so replicas can be copied from them. */
   readonly #online = new Set<NodeId>();
   readonly #fenced = new Set<NodeId>();
-  readonly #rackOf: RackOf;
+  readonly #locationOf: LocationOf;
   readonly #random: Random;
   readonly #tables = new Map<string, CopysetTable>();
   readonly #spread = new Map<CopysetTable, boolean>();
@@ -110,7 +114,7 @@ class Rebalancer {
 
   constructor(nodes: readonly PlacementNode[], groups: readonly AssignmentGroup[], random: Random) {
     this.#nodes = nodes;
-    this.#rackOf = rackLookup(nodes);
+    this.#locationOf = locationLookup(nodes);
     this.#random = random;
     // If no node is active, draining nodes keep serving: they are running and have the records.
     const usableState = nodes.some(({ state }) => state === "active") ? "active" : "draining";
@@ -138,7 +142,7 @@ class Rebalancer {
     if (!nodes.some((node) => this.#online.has(node))) return [];
     if (placement.table.strategy !== "per_partition") return this.#stripedAssignments(group, nodes);
     const live = nodes.filter((node) => this.#active.has(node));
-    const canWaitForFenced = live.length >= liveMembersMin(placement);
+    const canWaitForFenced = live.length >= liveMembersMin(nodes.length, placement.writeQuorum);
     const retained = canWaitForFenced
       ? nodes.filter((node) => this.#active.has(node) || this.#fenced.has(node))
       : live;
@@ -183,8 +187,8 @@ class Rebalancer {
   }
 
   /**
-   * Replaces leaving members with spares, in the emptiest racks. A spare takes the position of the
-   * node that it replaces, so it inherits that node's preferred leaderships.
+   * Replaces leaving members with spares, keeping the copyset spread. A spare takes the position
+   * of the node that it replaces, so it inherits that node's preferred leaderships.
    */
   #replaceMembers(
     { placement, count }: AssignmentGroup,
@@ -198,7 +202,7 @@ class Rebalancer {
     const members = isMember || retained.length === 0 ? [leader] : [];
     members.push(...retained.filter((node) => node !== leader));
     while (members.length < copyset.length) {
-      const eligible = inEmptiestRacks(members, spares, this.#rackOf);
+      const eligible = leastCrowded(members, spares, this.#locationOf);
       if (eligible.length === 0) break;
       members.push(this.#replicaLoad.assignLeastLoaded(eligible, count / variants));
     }
@@ -237,20 +241,20 @@ class Rebalancer {
   }
 
   #isSpread(table: CopysetTable): boolean {
-    const known = this.#spread.get(table) ?? isSpread(table, nodesetOf(table), this.#rackOf);
+    const known = this.#spread.get(table) ?? isSpread(table, nodesetOf(table), this.#locationOf);
     this.#spread.set(table, known);
     return known;
   }
 
   #tableFor(placement: Placement, leader: NodeId): CopysetTable {
     const { table } = placement;
-    const liveMin = liveMembersMin(placement);
+    const liveMin = liveMembersMin(table.width, placement.writeQuorum);
     const key = `${table.strategy} ${table.width} ${leader} ${liveMin}`;
     let known = this.#tables.get(key);
     if (known === undefined) {
-      known = tableForLeader(table, leader, this.#nodes.map(asUnfenced), this.#random);
+      known = tableForLeader(placement, leader, this.#nodes.map(asUnfenced), this.#random);
       if (table.width - this.#fencedMembersMax(known) < liveMin)
-        known = tableForLeader(table, leader, this.#nodes, this.#random);
+        known = tableForLeader(placement, leader, this.#nodes, this.#random);
       this.#tables.set(key, known);
     }
     return known;
@@ -259,15 +263,12 @@ class Rebalancer {
   /** A bound for every table that is spread like this one, because a partition may keep its own. */
   #fencedMembersMax(table: CopysetTable): number {
     if (this.#fenced.size <= 1) return this.#fenced.size;
-    const racks = new Set(this.#fenced.values().map(this.#rackOf));
-    const shares = copysetsOf(table).map((copyset) => largestRackShare(copyset, this.#rackOf));
-    return Math.min(this.#fenced.size, racks.size * Math.max(...shares));
+    const bounds = (["rack", "machine"] as const).map((domain) => {
+      const domainOf = (node: NodeId) => this.#locationOf(node)[domain];
+      return new Set(this.#fenced.values().map(domainOf)).size * largestShare(table, domainOf);
+    });
+    return Math.min(...bounds);
   }
-}
-
-/** A copyset waits for its fenced members only if both a write quorum and a majority are live. */
-function liveMembersMin({ table, writeQuorum }: Placement): number {
-  return Math.max(writeQuorum, Math.floor(table.width / 2) + 1);
 }
 
 function asUnfenced(node: PlacementNode): PlacementNode {

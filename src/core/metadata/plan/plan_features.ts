@@ -32,6 +32,8 @@ export const mirrorLevel = 3;
 export const lagDiagnosisLevel = 3;
 /** From this level, the prefix has `cleanedTo` and the start of its tombstones (ADR 82). */
 export const resumablePassLevel = 3;
+/** From this level, several nodes can register as one machine (ADR 94). */
+export const machineLevel = 3;
 
 export function planFeatures(
   image: MetadataView,

@@ -290,7 +290,7 @@ describe("metadata: node membership", () => {
             else if (kind === "start") fixture.start(node);
             else if (kind === "unregister")
               fixture.run({ kind, node: nodeId(node), force: node % 2 === 0 });
-            else fixture.run({ kind, node: nodeId(node) });
+            else fixture.run({ kind, node: nodeId(node), isMachine: false });
             expect(assignmentErrors(fixture)).toEqual([]);
           }
           const again = buildImage(fixture.settings, fixture.log);
@@ -303,7 +303,7 @@ describe("metadata: node membership", () => {
   test("draining nodes lead if no active node can", () => {
     const fixture = new MetadataFixture(replicated, 3);
     const topic = fixture.create("t", 6)?.id ?? noTopicId;
-    for (const node of [2, 3]) fixture.run({ kind: "drain", node: nodeId(node) });
+    for (const node of [2, 3]) fixture.run({ kind: "drain", node: nodeId(node), isMachine: false });
     expect([...leaderCounts(fixture).keys()]).toEqual([1]);
     const epoch = fixture.image.epochOf(fixture.slot("t"));
     fixture.run({ kind: "resigns", resigns: [{ topic, partition: partitionIndex(0), epoch }] });
@@ -315,22 +315,28 @@ describe("metadata: node membership", () => {
   test("the only node cannot be drained", () => {
     const fixture = new MetadataFixture(replicated, 1);
     const rejected = { result: { code: ErrorCode.INVALID_REQUEST } };
-    expect(fixture.run({ kind: "drain", node: nodeId(1) })).toMatchObject(rejected);
+    expect(fixture.run({ kind: "drain", node: nodeId(1), isMachine: false })).toMatchObject(
+      rejected,
+    );
     expect(fixture.image.nodeOf(nodeId(1))?.state).toBe("active");
   });
 
   test("a draining node gets no leaders or replicas, and can be undrained", () => {
     const fixture = new MetadataFixture(replicated, 5);
     fixture.create("t", 50);
-    expect(fixture.run({ kind: "drain", node: nodeId(3) })).toMatchObject({ result: { code: 0 } });
+    expect(fixture.run({ kind: "drain", node: nodeId(3), isMachine: false })).toMatchObject({
+      result: { code: 0 },
+    });
     for (const slot of slotsOf(fixture)) expect(replicasOf(fixture, slot)).not.toContain(3);
     expect(leaderCounts(fixture).has(3)).toBe(false);
     fixture.create("u", 50);
     for (const slot of slotsOf(fixture, "u")) expect(replicasOf(fixture, slot)).not.toContain(3);
-    fixture.run({ kind: "undrain", node: nodeId(3) });
+    fixture.run({ kind: "undrain", node: nodeId(3), isMachine: false });
     expect(fixture.image.nodeOf(nodeId(3))?.state).toBe("active");
     const unknown = { result: { code: ErrorCode.BROKER_ID_NOT_REGISTERED } };
-    expect(fixture.run({ kind: "drain", node: nodeId(9) })).toMatchObject(unknown);
+    expect(fixture.run({ kind: "drain", node: nodeId(9), isMachine: false })).toMatchObject(
+      unknown,
+    );
     const unregister = { kind: "unregister", force: false } as const;
     expect(fixture.run({ ...unregister, node: nodeId(9) })).toMatchObject(unknown);
     const running = { result: { code: ErrorCode.INVALID_REQUEST } };
@@ -619,7 +625,7 @@ describe("metadata: reassignment of sealed epochs", () => {
         catchUp(fixture);
         const node = nodeId(3);
         const { length } = fixture.log;
-        fixture.run({ kind: "drain", node });
+        fixture.run({ kind: "drain", node, isMachine: false });
         // Independent of the number of partitions.
         expect(fixture.log.length - length).toBeLessThan(4);
         const unregister = () => fixture.run({ kind: "unregister", node, force: false });
@@ -641,7 +647,7 @@ describe("metadata: reassignment of sealed epochs", () => {
     fixture.create("t", 30);
     catchUp(fixture);
     fixture.start(4);
-    fixture.run({ kind: "drain", node: nodeId(1) });
+    fixture.run({ kind: "drain", node: nodeId(1), isMachine: false });
     expect(findLeaderTransfers(fixture.image, 100, () => true)).toEqual([]);
     catchUp(fixture);
     const partitions = findLeaderTransfers(fixture.image, 100, () => true);
@@ -671,7 +677,7 @@ describe("metadata: reassignment of sealed epochs", () => {
     const fixture = new MetadataFixture(replicated, 4);
     fixture.create("t", 60);
     catchUp(fixture);
-    fixture.run({ kind: "drain", node: nodeId(4) });
+    fixture.run({ kind: "drain", node: nodeId(4), isMachine: false });
     const live = (node: number) => node !== 3;
     fence(fixture, 3);
     fixture.run({ kind: "declare-lost", node: nodeId(3), incarnation: incarnation(fixture, 3) });
@@ -690,7 +696,7 @@ describe("metadata: reassignment of sealed epochs", () => {
   test("a drain survives restarts and can be undone while the node is offline", () => {
     const fixture = new MetadataFixture(replicated, 4);
     const state = () => fixture.image.nodeOf(nodeId(2))?.state;
-    fixture.run({ kind: "drain", node: nodeId(2) });
+    fixture.run({ kind: "drain", node: nodeId(2), isMachine: false });
     fixture.start(2);
     expect(state()).toBe("draining");
     fence(fixture, 2);
@@ -698,9 +704,9 @@ describe("metadata: reassignment of sealed epochs", () => {
     unfence(fixture, 2);
     expect(state()).toBe("draining");
     fence(fixture, 2);
-    fixture.run({ kind: "undrain", node: nodeId(2) });
+    fixture.run({ kind: "undrain", node: nodeId(2), isMachine: false });
     expect(state()).toBe("fenced");
-    fixture.run({ kind: "drain", node: nodeId(2) });
+    fixture.run({ kind: "drain", node: nodeId(2), isMachine: false });
     expect(state()).toBe("retired");
   });
 

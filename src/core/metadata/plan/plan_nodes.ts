@@ -11,7 +11,7 @@ import {
   type CommandResult,
 } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { memberId, type NodeId, toLogPosition } from "../../../base/ids.ts";
+import { memberId, type NodeId, none, toLogPosition } from "../../../base/ids.ts";
 import type { Random } from "../../../base/random.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import type { ClusterImage } from "../image/image.ts";
@@ -22,7 +22,7 @@ import {
   expandRecoveredTopics,
 } from "./plan_partitions.ts";
 import type { PlacementNode } from "../placement/placement.ts";
-import { featureLevelMax } from "./plan_features.ts";
+import { featureLevelMax, machineLevel } from "./plan_features.ts";
 import { rebalance } from "./assignment.ts";
 import { success, type Plan, errorResult } from "./plan_result.ts";
 
@@ -69,6 +69,9 @@ export function planRegister(
       `the data directory belongs to node ${owner.node}, not to node ${node}: set server.node_id = ${owner.node}`,
     );
   }
+  const machine = command.machine === none ? node : command.machine;
+  const conflict = machine === node ? null : findMachineConflict(image, command);
+  if (conflict !== null) return rejectRegistration(conflict);
   if (image.nodeOf(node)?.bootId === bootId)
     return { records: [], outcome: { kind: "register", result: success } };
   const records: MetadataRecord[] = [];
@@ -85,6 +88,7 @@ export function planRegister(
   records.push({
     kind: "register",
     ...{ node, host, port, peerHost, peerPort, dataPort, rack, bootId, bootCount },
+    machine: command.machine,
     listeners: command.listeners,
     memberId: memberId(command.diskId),
     version: command.version,
@@ -102,6 +106,7 @@ export function planRegister(
     const registered = {
       node,
       rack,
+      machine,
       state: stateAfter.unfence[existing],
       isLimbo,
       isDiskImpaired: false,
@@ -119,6 +124,20 @@ export function planRegister(
     );
   }
   return { records, outcome: { kind: "register", result: { code: ErrorCode.NONE, message } } };
+}
+
+/** Returns why the node cannot join the machine of another node, or null. */
+function findMachineConflict(
+  image: ClusterImage,
+  { node, machine, diskId }: CommandOf<"register">,
+): string | null {
+  if (image.featureLevel < machineLevel)
+    return `server.nodes needs feature level ${machineLevel}: run "pyralog cluster upgrade finalize"`;
+  // The ID was derived, not chosen, so the operator did not mean to replace that node's disk.
+  const existing = image.nodeOf(node);
+  if (existing === undefined || existing.machine === machine || existing.memberId === diskId)
+    return null;
+  return `machine ${machine} needs node ID ${node}, which another node has: drain and remove that node, or lower server.nodes`;
 }
 
 function rejectRegistration(message: string): Plan<OutcomeOf<CommandOf<"register">>> {
@@ -196,35 +215,42 @@ const stateAfter: Readonly<
 
 type NodeChange = Partial<Pick<Node, "state" | "isLimbo" | "isDiskImpaired">>;
 
-/** Moves partitions first. The node's state changes only once nothing is left to move. */
-function planNodeChange(
+/** Moves partitions first. The nodes' states change only once nothing is left to move. */
+function planNodeChanges(
   image: ClusterImage,
-  existing: Node,
-  to: NodeChange,
+  targets: readonly Node[],
+  changeOf: (node: Node) => NodeChange,
   random: Random,
 ): readonly MetadataRecord[] {
-  const after = { ...existing, ...to };
-  const { node, incarnation, state, isLimbo, isDiskImpaired } = after;
-  const isSame = isLimbo === existing.isLimbo && isDiskImpaired === existing.isDiskImpaired;
-  if (isSame && state === existing.state) return [];
-  const nodes = [...nodesExcept(image, node), after];
+  const changes = targets
+    .map((before) => ({ before, after: { ...before, ...changeOf(before) } }))
+    .filter(
+      ({ before, after }) =>
+        before.state !== after.state ||
+        before.isLimbo !== after.isLimbo ||
+        before.isDiskImpaired !== after.isDiskImpaired,
+    );
+  if (changes.length === 0) return [];
+  const changed = changes.map(({ after }) => after);
+  const others = [...image.nodes()].filter(
+    ({ node }) => !changed.some((each) => each.node === node),
+  );
+  const nodes = [...others, ...changed];
   const { moves, isComplete } = rebalance(image, nodes, random);
   if (!isComplete) return moves;
-  const number = nodeStates.indexOf(state);
-  const record = {
-    kind: "node-state",
-    node,
-    incarnation,
-    state: number,
-    isLimbo,
-    isDiskImpaired,
-  } as const;
+  const records = changed.map(
+    ({ node, incarnation, state, isLimbo, isDiskImpaired }): MetadataRecord => ({
+      kind: "node-state",
+      ...{ node, incarnation, state: nodeStates.indexOf(state), isLimbo, isDiskImpaired },
+    }),
+  );
   // The node may have been fenced when the last of the required nodes registered.
-  const expansions =
-    state === "active" && existing.state !== "active"
-      ? [...expandInternalTopics(image, nodes), ...expandRecoveredTopics(image, nodes, random)]
-      : [];
-  return [...moves, ...reassignFromLeavingNodes(image, nodes), ...expansions, record];
+  const expansions = changes.some(
+    ({ before, after }) => after.state === "active" && before.state !== "active",
+  )
+    ? [...expandInternalTopics(image, nodes), ...expandRecoveredTopics(image, nodes, random)]
+    : [];
+  return [...moves, ...reassignFromLeavingNodes(image, nodes), ...expansions, ...records];
 }
 
 /** Plans a change to one incarnation of a node. Does nothing if the node has registered again. */
@@ -236,7 +262,7 @@ export function planLiveness(
   const existing = image.nodeOf(node);
   if (existing?.incarnation !== incarnation) return { records: [], outcome: { kind } };
   const to = kind === "repaired" ? { isLimbo: false } : { state: stateAfter[kind][existing.state] };
-  return { records: planNodeChange(image, existing, to, random), outcome: { kind } };
+  return { records: planNodeChanges(image, [existing], () => to, random), outcome: { kind } };
 }
 
 export function planDiskMark(
@@ -246,7 +272,12 @@ export function planDiskMark(
 ): Plan {
   const existing = image.nodeOf(node);
   if (existing?.incarnation !== incarnation) return { records: [], outcome: { kind } };
-  const records = planNodeChange(image, existing, { isDiskImpaired: isImpaired }, random);
+  const records = planNodeChanges(
+    image,
+    [existing],
+    () => ({ isDiskImpaired: isImpaired }),
+    random,
+  );
   return { records, outcome: { kind } };
 }
 
@@ -256,21 +287,24 @@ function unknownNode(node: NodeId): CommandResult {
 
 export function planDrain(
   image: ClusterImage,
-  { kind, node }: CommandOf<"drain" | "undrain">,
+  { kind, node, isMachine }: CommandOf<"drain" | "undrain">,
   random: Random,
 ): Plan {
   const existing = image.nodeOf(node);
   if (existing === undefined) {
     return { records: [], outcome: { kind, result: unknownNode(node) } };
   }
-  if (kind === "drain" && nodesExcept(image, node).length === 0) {
-    const message = `node ${node} is the only node; add another one before draining it`;
+  // All at once, or the replicas of each node would first move to the next one.
+  const targets = isMachine ? image.nodesOn(existing.machine) : [existing];
+  if (kind === "drain" && targets.length === image.nodeCount) {
+    const [noun, id] = isMachine ? ["machine", existing.machine] : ["node", node];
+    const message = `${noun} ${id} is the only ${noun}; add another one before draining it`;
     const result = errorResult(ErrorCode.INVALID_REQUEST, message);
     return { records: [], outcome: { kind, result } };
   }
-  const state = stateAfter[kind][existing.state];
+  const changeOf = ({ state }: Node): NodeChange => ({ state: stateAfter[kind][state] });
   return {
-    records: planNodeChange(image, existing, { state }, random),
+    records: planNodeChanges(image, targets, changeOf, random),
     outcome: { kind, result: success },
   };
 }

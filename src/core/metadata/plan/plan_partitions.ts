@@ -36,7 +36,7 @@ import {
   type PlacementNode,
 } from "../placement/placement.ts";
 import { placementOf, PlacementListBuilder } from "../placement/placement_table.ts";
-import { inEmptiestRacks, rackLookup } from "../placement/racks.ts";
+import { leastCrowded, locationLookup } from "../placement/failure_domains.ts";
 import { hasRecords } from "../image/replica_states.ts";
 import { rulesOf, type Topic, writeQuorumOf } from "../image/topics.ts";
 import { success, type Plan, errorResult } from "./plan_result.ts";
@@ -323,7 +323,7 @@ export function expandInternalTopics(
   nodes: readonly PlacementNode[],
 ): readonly MetadataRecord[] {
   const active = nodes.filter(({ state }) => state === "active").map(({ node }) => node);
-  const rackOf = rackLookup(nodes);
+  const locationOf = locationLookup(nodes);
   const placed: PartitionName[] = [];
   const changes = new PartitionChanges();
   for (const topic of image.topics()) {
@@ -336,7 +336,8 @@ export function expandInternalTopics(
       const variant = i % Math.max(1, otherNodes.length);
       const spares = [...otherNodes.slice(variant), ...otherNodes.slice(0, variant)];
       const next = copyset.slice(0, replicas);
-      while (next.length < replicas) next.push(elementAt(inEmptiestRacks(next, spares, rackOf), 0));
+      while (next.length < replicas)
+        next.push(elementAt(leastCrowded(next, spares, locationOf), 0));
       // Rotate the members to spread the preferred leaders.
       const first = i % replicas;
       const members = [...next.slice(first), ...next.slice(0, first)];
@@ -360,9 +361,7 @@ export function expandRecoveredTopics(
   nodes: readonly PlacementNode[],
   random: Random,
 ): readonly MetadataRecord[] {
-  const candidates = nodes
-    .filter(({ state }) => state === "active")
-    .map(({ node, rack }) => ({ node, rack: rack ?? "" }));
+  const candidates = nodes.filter(({ state }) => state === "active");
   const placed: PartitionName[] = [];
   const changes = new PartitionChanges();
   for (const topic of image.topics()) {

@@ -10,7 +10,7 @@ import type { ClusterImage } from "../image/image.ts";
 import { hasRecords } from "../image/replica_states.ts";
 import { rulesOf, type Topic } from "../image/topics.ts";
 import { placementOn, Placer, validateReplicationFactor } from "../placement/placement.ts";
-import { countInRack } from "../placement/racks.ts";
+import { crowding, type LocationOf } from "../placement/failure_domains.ts";
 import { PartitionChanges, startReassignments } from "./plan_partitions.ts";
 import { errorResult, type Plan, success } from "./plan_result.ts";
 
@@ -85,13 +85,14 @@ function resize(
 ): readonly NodeId[] {
   const before = nodesetOf(image.placementOf(slot).table);
   addLoad(loads, before, -1);
-  const rackOf = (node: NodeId): string | null => image.nodeOf(node)?.rack ?? null;
+  const locationOf: LocationOf = (node) => image.nodeOf(node) ?? { rack: null, machine: node };
   const isGrowing = width > before.length;
   const chosen = before.filter((node) => isGrowing || node === image.leaderOf(slot));
   while (chosen.length < width) {
     const penalty = (node: NodeId): number => {
-      if (!isGrowing && !(loads.has(node) && hasRecords(image, slot, node))) return width;
-      return countInRack(chosen, rackOf(node), rackOf);
+      if (!isGrowing && !(loads.has(node) && hasRecords(image, slot, node)))
+        return Number.MAX_SAFE_INTEGER;
+      return crowding(node, chosen, locationOf);
     };
     const compare = (a: NodeId, b: NodeId): number =>
       penalty(a) - penalty(b) || (loads.get(a) ?? 0) - (loads.get(b) ?? 0);

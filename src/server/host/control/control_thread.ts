@@ -32,6 +32,11 @@ export class ControlThread implements ControlPort {
     this.#post(message);
   }
 
+  /** Ends the thread instead of starting it. */
+  discard(): void {
+    this.#worker.terminate();
+  }
+
   /** Resolves when the node is registered and has applied the metadata up to that point. */
   register(
     registration: Registration,

@@ -208,6 +208,7 @@ export class Metadata {
         peerHost: "h",
         peerPort: 1,
         dataPort: 1,
+        machine: -1,
         rack: null,
       },
       ...{

@@ -111,6 +111,10 @@ export class Host implements ReplicationEffects {
         this.#staleSlots.delete(slot);
   }
 
+  machineOf(node: NodeId): NodeId {
+    return node;
+  }
+
   send(to: NodeId, message: PeerMessage): void {
     this.#environment.send(this, to, message);
   }

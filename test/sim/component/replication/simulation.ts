@@ -437,7 +437,7 @@ export class Simulation implements Environment {
     }
     const { node } = random.pick(this.#hosts);
     const isDrained = this.#metadata.image.nodeOf(node)?.state === "draining";
-    this.#metadata.run({ kind: isDrained ? "undrain" : "drain", node });
+    this.#metadata.run({ kind: isDrained ? "undrain" : "drain", node, isMachine: false });
   }
 
   /** Trims up to the current leader's high watermark at most. */

@@ -25,6 +25,9 @@ const nodeDescription = Type.Object({
   host: Type.String(),
   port: Type.Integer({ description: "Advertised Kafka port." }),
   rack: nullable(Type.String()),
+  machine: Type.Integer({
+    description: "ID of the first node on the same machine, which may be this one.",
+  }),
   fenced: Type.Boolean(),
   state: Type.String({
     description:
@@ -50,6 +53,12 @@ const nodeDescription = Type.Object({
   ),
 });
 export type NodeDescription = Static<typeof nodeDescription>;
+
+const machineQuery = {
+  machine: Type.Optional(
+    Type.Boolean({ description: "Apply to all nodes on the node's machine." }),
+  ),
+};
 
 const clusterSchema = Type.Object({
   clusterId: Type.String(),
@@ -105,11 +114,21 @@ async function fetchReplicaBytes(session: Session, node: NodeId): Promise<number
 async function alterNode(
   session: Session,
   id: number,
-  change: { kind: "drain" | "undrain" } | { kind: "unregister"; force: boolean },
+  change:
+    | { kind: "drain" | "undrain"; isMachine: boolean }
+    | { kind: "unregister"; force: boolean },
 ): Promise<void> {
   const { code, message } = await session.request("AlterNode", { ...change, node: nodeId(id) });
   if (code === ErrorCode.BROKER_ID_NOT_REGISTERED) throw unknownNode(id);
   if (code !== ErrorCode.NONE) throw problemOf(code, message ?? "");
+}
+
+/** The nodes on the machine of `id`. That node comes last, so that a failed removal can be repeated. */
+async function nodesWith(session: Session, id: number): Promise<readonly number[]> {
+  const { nodes } = await session.request("DescribeNodes", {});
+  const machine = nodes.get(nodeId(id))?.machine;
+  const others = [...nodes].filter(([node, status]) => node !== id && status.machine === machine);
+  return [...others.map(([node]) => node), id];
 }
 
 export function unknownNode(id: number): Problem {
@@ -162,12 +181,13 @@ export function clusterRoutes(gateway: Gateway) {
     })
     .post(
       "/v1/nodes/:node/drain",
-      async ({ session, params }) => {
-        await alterNode(session, params.node, { kind: "drain" });
+      async ({ session, params, query }) => {
+        await alterNode(session, params.node, { kind: "drain", isMachine: query.machine === true });
         return describeNode(session, params.node);
       },
       {
         ...nodeRoute,
+        query: strictObject(machineQuery),
         detail: {
           summary: "Move all partitions off a node",
           description:
@@ -177,16 +197,26 @@ export function clusterRoutes(gateway: Gateway) {
     )
     .post(
       "/v1/nodes/:node/undrain",
-      async ({ session, params }) => {
-        await alterNode(session, params.node, { kind: "undrain" });
+      async ({ session, params, query }) => {
+        await alterNode(session, params.node, {
+          kind: "undrain",
+          isMachine: query.machine === true,
+        });
         return describeNode(session, params.node);
       },
-      { ...nodeRoute, detail: { summary: "Allow partitions on a drained node again" } },
+      {
+        ...nodeRoute,
+        query: strictObject(machineQuery),
+        detail: { summary: "Allow partitions on a drained node again" },
+      },
     )
     .delete(
       "/v1/nodes/:node",
       async ({ session, params, query, status }) => {
-        await alterNode(session, params.node, { kind: "unregister", force: query.force === true });
+        const nodes =
+          query.machine === true ? await nodesWith(session, params.node) : [params.node];
+        for (const node of nodes)
+          await alterNode(session, node, { kind: "unregister", force: query.force === true });
         return status(204, undefined);
       },
       {
@@ -196,6 +226,7 @@ export function clusterRoutes(gateway: Gateway) {
           description: "Rejected while the node has replicas that have not moved to other nodes.",
         },
         query: strictObject({
+          ...machineQuery,
           force: Type.Optional(
             Type.Boolean({
               description: "Proceed even if this loses the last replica of some records.",

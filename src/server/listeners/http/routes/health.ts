@@ -134,7 +134,10 @@ export function healthRoutes(gateway: Gateway) {
       async ({ session, params }) => checkRestart(session, params.node),
       {
         ...nodeRoute,
-        detail: { summary: "Check whether a node is safe to restart" },
+        detail: {
+          summary: "Check whether a node is safe to restart",
+          description: "Covers all nodes on the node's machine.",
+        },
         query: noQuery,
         response: { 200: responseSchema(restartCheckSchema, "The result."), ...problems(404) },
       },
@@ -148,7 +151,7 @@ export function healthRoutes(gateway: Gateway) {
         detail: {
           summary: "Shut a node down gracefully",
           description:
-            "The node completes its requests, transfers its leaderships and exits with code 0.",
+            "The node completes its requests, transfers its leaderships and exits with code 0. So do the other nodes on its machine.",
         },
         query: strictObject({
           force: Type.Optional(

@@ -1,13 +1,12 @@
 // The restart probe's wait, without a node.
 
 import { expect, test } from "bun:test";
-import { Registry } from "prom-client";
 import { monitoringRoutes } from "./monitoring.ts";
 
 test("http: /restartz holds at most 64 requests until the node is safe to stop", async () => {
   let safe = false;
   const app = monitoringRoutes({
-    metrics: () => Promise.resolve(new Registry()),
+    metrics: () => Promise.resolve(""),
     notReadyReasons: () => [],
     checkRestart: () => ({ safe, reasons: [], warnings: [] }),
   });

@@ -5,15 +5,14 @@ import { type Static, Type } from "@sinclair/typebox";
 import { findSession } from "../authentication.ts";
 import { respond } from "../responses.ts";
 import { Elysia } from "elysia";
-import type { Registry } from "prom-client";
 import { parseIntegers, problems, responseSchema } from "../schemas.ts";
 
 export interface Monitoring {
-  /** Loads the registry on the first scrape, to keep startup fast. */
-  readonly metrics: () => Promise<Registry>;
-  /** Empty when the node is ready. */
+  /** In the text exposition format. */
+  readonly metrics: () => Promise<string>;
+  /** Empty when all nodes of this machine are ready. */
   readonly notReadyReasons: () => readonly string[];
-  /** Whether this node is safe to stop. */
+  /** Whether this machine is safe to stop. */
   readonly checkRestart: () => RestartCheck;
 }
 
@@ -53,7 +52,7 @@ export function monitoringRoutes(monitoring: Monitoring) {
         response: {
           200: responseSchema(
             statusSchema,
-            "The node accepts writes, can reach the controller, and has caught up since it started.",
+            "The node accepts writes, can reach the controller, and has caught up since it started. So have the other nodes of its machine.",
           ),
           503: responseSchema(notReadySchema, "The node is not ready."),
         },
@@ -77,7 +76,7 @@ export function monitoringRoutes(monitoring: Monitoring) {
       {
         detail: {
           summary: "Check whether this node is safe to stop",
-          description: "For a Kubernetes preStop hook.",
+          description: "Covers all nodes of the machine. For a Kubernetes preStop hook.",
         },
         transform: parseIntegers("waitSeconds"),
         query: Type.Object(
@@ -102,9 +101,8 @@ export function monitoringRoutes(monitoring: Monitoring) {
     .get(
       "/metrics",
       async ({ request }) => {
-        const registry = await monitoring.metrics();
-        const init = { headers: { "content-type": registry.contentType } };
-        const text = await registry.metrics();
+        const init = { headers: { "content-type": "text/plain; version=0.0.4; charset=utf-8" } };
+        const text = await monitoring.metrics();
         const session = findSession(request);
         return session === undefined ? new Response(text, init) : respond(session, text, init);
       },

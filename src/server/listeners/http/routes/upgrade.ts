@@ -21,6 +21,7 @@ const upgradeStatus = Type.Object({
   nodes: Type.Array(
     Type.Object({
       node: nodeSchema,
+      machine: nodeSchema,
       state: Type.String(),
       version: Type.String(),
       featureLevelMax: Type.Integer(),
@@ -32,7 +33,13 @@ export type UpgradeStatus = Static<typeof upgradeStatus>;
 async function describeUpgrade(session: Session): Promise<UpgradeStatus> {
   const { featureLevel, nodes: all } = await session.request("DescribeFeatures", {});
   const nodes = all
-    .map(({ node, state, version, featureLevelMax }) => ({ node, state, version, featureLevelMax }))
+    .map(({ node, machine, state, version, featureLevelMax }) => ({
+      node,
+      machine,
+      state,
+      version,
+      featureLevelMax,
+    }))
     .sort((a, b) => a.node - b.node);
   const targetLevel = Math.max(...nodes.map((node) => node.featureLevelMax));
   const pending = nodes.every((node) => node.featureLevelMax === targetLevel) ? "ready" : "mixed";

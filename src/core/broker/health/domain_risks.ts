@@ -1,30 +1,56 @@
-// Predicts what the loss of one rack would stop, from where the voters and the copysets are.
+// Predicts what the loss of one rack or machine would stop, from where the voters and the copysets
+// are.
 //
 // A group that cannot survive the loss of a single node, such as a partition with one replica, is
-// not reported: no placement would help it. Neither is a cluster that has only one rack.
+// not reported: no placement would help it. Neither is a cluster that has only one rack
+// or machine.
 
 import { type CopysetList, minCopysetOverlap } from "../../../contracts/log/copyset.ts";
 import { negativeQuorum, type Placement } from "../../../contracts/log/copyset.ts";
 import type { HealthReason } from "../../../contracts/operations/health.ts";
 import { type MemberId, type NodeId, none, slot as slotOf } from "../../../base/ids.ts";
 import { pluralWithExample } from "../../../text/plural.ts";
-import type { ClusterImage } from "../../metadata/metadata.ts";
+import type { ClusterImage, Node } from "../../metadata/metadata.ts";
 
-/** Returns one reason for each rack that the cluster depends on. Visits every partition once. */
-export function findRackRisks(
+interface Domain {
+  readonly kind: "rack" | "machine";
+  readonly name: string;
+  readonly survivors: readonly NodeId[];
+  readonly remedy: string;
+}
+
+function domainsOf(nodes: readonly Node[], kind: Domain["kind"]): readonly Domain[] {
+  const groups = Map.groupBy(nodes, (node) => node[kind]);
+  if (groups.size < 2) return [];
+  const remedies = {
+    rack: ["add a node in a third rack", "add nodes to the other racks"],
+    machine: ["add a third machine", "add a machine"],
+  } as const;
+  const [third, more] = remedies[kind];
+  const remedy =
+    groups.size < 3
+      ? third
+      : `spread the replicas with pyralog cluster rebalance; if that moves nothing, ${more}`;
+  return [...groups]
+    .filter(([id, members]) => (kind === "rack" ? id !== null : members.length > 1))
+    .map(([id]) => ({
+      kind,
+      name: kind === "rack" ? `"${id}"` : `${id}`,
+      survivors: nodes.filter((node) => node[kind] !== id).map(({ node }) => node),
+      remedy,
+    }))
+    .sort((a, b) => (a.name < b.name ? -1 : 1));
+}
+
+/** Returns one reason for each domain that the cluster depends on. Visits every partition once. */
+export function findDomainRisks(
   image: ClusterImage,
   voters: readonly MemberId[],
 ): readonly HealthReason[] {
   const nodes = [...image.nodes()];
-  const racks = new Set(nodes.map(({ rack }) => rack));
-  if (racks.size < 2) return [];
-  const risks = [...racks]
-    .filter((rack) => rack !== null)
-    .sort()
-    .map((rack) => {
-      const survivors = nodes.filter((node) => node.rack !== rack).map(({ node }) => node);
-      return { rack, survivors, count: 0, example: "" };
-    });
+  const domains = [...domainsOf(nodes, "rack"), ...domainsOf(nodes, "machine")];
+  if (domains.length === 0) return [];
+  const risks = domains.map((domain) => ({ ...domain, count: 0, example: "" }));
 
   const byPlacement = new Map<Placement, typeof risks>();
   const risksOf = (placement: Placement): typeof risks => {
@@ -46,17 +72,14 @@ export function findRackRisks(
   const members = nodes.filter(({ memberId }) => voters.includes(memberId));
   const quorum = { width: members.length, members: Int32Array.from(members, ({ node }) => node) };
   const majority = Math.floor(members.length / 2) + 1;
-  return risks.flatMap(({ rack, survivors, count, example }) => {
+  return risks.flatMap(({ kind, name, survivors, remedy, count, example }) => {
     const stopped = [];
     if (losesQuorum(quorum, majority, survivors)) stopped.push("the controller");
     if (count > 0) stopped.push(pluralWithExample(count, "partition", example));
     if (stopped.length === 0) return [];
-    const message = `the loss of rack "${rack}" would stop ${stopped.join(" and ")}`;
-    const remedy =
-      racks.size < 3
-        ? "add a node in a third rack"
-        : "spread the replicas with pyralog cluster rebalance; if that moves nothing, add nodes to the other racks";
-    return [{ code: "rack-at-risk", severity: "degraded", node: none, message, remedy }];
+    const message = `the loss of ${kind} ${name} would stop ${stopped.join(" and ")}`;
+    const code = kind === "rack" ? "rack-at-risk" : "machine-at-risk";
+    return [{ code, severity: "degraded", node: none, message, remedy }];
   });
 }
 
