@@ -66,7 +66,7 @@ export const receiveTimeoutMs = 30_000;
 export const unauthenticatedRequestBytesMax = 32 * 1024;
 /** Connections of all listeners that have not logged in, unless descriptors or memory are short. */
 export const unauthenticatedConnectionsMax = 2048;
-/** Password and token checks in progress. */
+/** Password and token checks in progress, which the addresses share. */
 export const loginsPendingMax = 256;
 /** Successful password and token checks that are remembered. */
 export const loginsCachedMax = 10_000;

@@ -2,16 +2,19 @@
 // Session, for a token from POST /v1/sessions.
 
 import { unmapAddress } from "../../base/address.ts";
-import { loginFailureDelayMs } from "../../base/limits.ts";
 import type { Identity, Login } from "../access/auth/identity.ts";
 import type { SaslOptions } from "../access/auth/sasl_session.ts";
 import { Problem } from "./problems.ts";
 
-/** Any password mechanism of the listener enables Basic and Session, and OAUTHBEARER enables Bearer. */
+/**
+ * Any password mechanism of the listener enables Basic and Session, and OAUTHBEARER enables Bearer.
+ * `overheadBytes` is the memory of the request besides its credentials, if that is more than usual.
+ */
 export async function authenticate(
   { authenticator, mechanisms }: SaslOptions,
   headers: Headers,
   address: string,
+  overheadBytes = 0,
 ): Promise<Identity | Problem> {
   const schemes = [
     ...new Set(mechanisms.map((each) => (each === "OAUTHBEARER" ? "Bearer" : "Basic"))),
@@ -20,7 +23,9 @@ export async function authenticate(
   const accepted = [...schemes, ...(schemes.includes("Basic") ? ["Session"] : [])];
   const mechanism = accepted.find((each) => each.toLowerCase() === name.toLowerCase());
   if (mechanism === undefined) return challenge("authentication is required", schemes, headers);
-  const attempt = { clientAddress: unmapAddress(address), mechanism, user: "" };
+  // The credentials are held as a header, decoded, and split.
+  const requestBytes = overheadBytes + 3 * value.length;
+  const attempt = { clientAddress: unmapAddress(address), mechanism, user: "", requestBytes };
   let login: Login;
   if (mechanism === "Bearer") {
     login = await authenticator.checkToken(attempt, value);
@@ -34,7 +39,7 @@ export async function authenticate(
     login = await authenticator.checkPassword({ ...attempt, user }, text.slice(colon + 1));
   }
   if (login.kind === "accepted") return login.identity;
-  await Bun.sleep(loginFailureDelayMs);
+  await authenticator.delayFailure(attempt);
   if (login.kind === "rejected") return challenge(login.reason, schemes, headers);
   const slug = login.kind === "throttled" ? "login-throttled" : "busy";
   return new Problem(slug, `${login.reason}. Retry after a short delay.`, { retryable: true });

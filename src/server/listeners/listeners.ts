@@ -43,6 +43,7 @@ export class Listeners {
       sessionSecret: config.peerCredentials.secrets[0] ?? diskId,
       oidc: config.oidc,
       decoySecret: () => lowestNode(host)?.memberId ?? diskId,
+      memory: host.budgets.logins,
       log,
       onLogin: (attempt, login) => this.#recordLogin(attempt, login),
     });

@@ -1,7 +1,9 @@
 import { afterEach, expect, jest, spyOn, test } from "bun:test";
 import { X509Certificate } from "node:crypto";
 import { createAuthority, issueCertificate } from "../../../../test/harness/servers/pki.ts";
+import { Budget } from "../../../base/budget.ts";
 import {
+  gatewayRequestBytes,
   loginFailureKeysMax,
   loginFailuresPerAddress,
   loginFailuresPerUser,
@@ -11,19 +13,22 @@ import { Users } from "../../../core/metadata/metadata.ts";
 import { Authenticator, invalidCredentials } from "./authenticator.ts";
 import { certificatePrincipal } from "./certificate_principal.ts";
 import { FailureLimiter } from "./failure_limiter.ts";
-import { newUser } from "./scram.ts";
+import * as scram from "./scram.ts";
+
+const { newUser } = scram;
 
 const users = new Users();
 users.set(await newUser("alice", "right"));
 const alice = { clientAddress: "10.0.0.1", mechanism: "PLAIN", user: "alice" };
 
-function create(issuer = ""): Authenticator {
+function create(issuer = "", memory = new Budget(2 ** 30)): Authenticator {
   const oidc = { issuer, audience: "a", jwksUrl: null, principalClaim: "sub" };
   return new Authenticator({
     users,
     oidc,
     sessionSecret: "t",
     decoySecret: () => "s",
+    memory,
     log: { warn() {} },
     onLogin() {},
   });
@@ -61,6 +66,36 @@ test("auth: trying many user names throttles the address, but one failing user d
       authenticator.conclude({ ...alice, user: nameOf(i) }, invalidCredentials);
     expect((await authenticator.checkPassword(alice, "right")).kind).toBe(expected);
   }
+});
+
+test("auth: a flood of passwords neither blocks nor overtakes another address", async () => {
+  spyOn(performance, "now").mockReturnValue(0);
+  const hashes = spyOn(scram, "isPasswordValid");
+  const authenticator = create();
+  const flood = ["10.0.1.1", "10.0.1.2", "10.0.1.3", "10.0.1.4"].flatMap((clientAddress) =>
+    Array.from({ length: loginsPendingMax }, (_, i) =>
+      authenticator.checkPassword({ ...alice, clientAddress }, `${clientAddress} ${i}`),
+    ),
+  );
+  expect((await authenticator.checkPassword(alice, "right")).kind).toBe("accepted");
+  expect(hashes.mock.calls.length).toBeLessThan(8);
+  await Promise.all(flood);
+  // The rest was throttled while it was queued.
+  expect(hashes.mock.calls.length).toBeLessThan(4 * (loginFailuresPerUser.burst + 2));
+});
+
+test("auth: requests that wait for a check or for the delay are charged to their address", async () => {
+  const memory = new Budget(10 * gatewayRequestBytes);
+  const authenticator = create("", memory);
+  const other = authenticator.checkPassword({ ...alice, clientAddress: "10.0.0.2" }, "right");
+  const logins = Array.from({ length: 100 }, () => authenticator.checkPassword(alice, "right"));
+  expect(memory.used).toBe(memory.capacity);
+  expect((await other).kind).toBe("accepted");
+  expect((await Promise.all(logins)).filter(({ kind }) => kind === "accepted")).toHaveLength(9);
+  const delays = Array.from({ length: 100 }, () => authenticator.delayFailure(alice));
+  expect([memory.used, memory.evictions]).toEqual([memory.capacity, 91 + 90]);
+  await Promise.all(delays);
+  expect(memory.used).toBe(0);
 });
 
 test("auth: the failure table is bounded", () => {

@@ -3,7 +3,10 @@
 
 import { createHmac, randomBytes } from "node:crypto";
 import { assert } from "../../../base/assert.ts";
+import { Budget } from "../../../base/budget.ts";
 import {
+  gatewayRequestBytes,
+  loginFailureDelayMs,
   loginFailuresPerAddress,
   loginFailuresPerUser,
   loginsCachedMax,
@@ -21,6 +24,7 @@ import type { ClusterImage } from "../../../core/metadata/metadata.ts";
 import type { OidcConfig } from "../../config/security.ts";
 import type { Log } from "../../observability/log.ts";
 import { FailureLimiter } from "./failure_limiter.ts";
+import { HashQueue } from "./hash_queue.ts";
 import type { Login, LoginFailure } from "./identity.ts";
 import type { TokenVerifier } from "./oidc.ts";
 import { decoyCredential, isPasswordValid } from "./scram.ts";
@@ -31,7 +35,11 @@ export interface LoginAttempt {
   readonly mechanism: string;
   /** The name that the client claims, or "" if it is not known. */
   readonly user: string;
+  /** The memory that the request holds while it waits, if that is more than usual. */
+  readonly requestBytes?: number;
 }
+
+type WaitingRequest = Pick<LoginAttempt, "clientAddress" | "requestBytes">;
 
 export interface AuthenticatorOptions {
   readonly users: Pick<ClusterImage["users"], "get" | "incarnationOf">;
@@ -40,6 +48,8 @@ export interface AuthenticatorOptions {
   readonly decoySecret: () => string;
   /** Signs session tokens, so it should be the same on all nodes. */
   readonly sessionSecret: string;
+  /** The `logins` pool. */
+  readonly memory: Budget;
   readonly log: Pick<Log, "warn">;
   readonly onLogin: (attempt: LoginAttempt, login: Login) => void;
 }
@@ -54,7 +64,8 @@ const overloaded: LoginFailure = { kind: "unavailable", reason: "too many logins
 const cacheMs = 60_000;
 
 interface CachedLogin {
-  readonly login: Promise<Login>;
+  /** A promise while the check is pending. */
+  login: Login | Promise<Login>;
   /** The user's state when the check began. A new password invalidates the entry. */
   readonly user: unknown;
   readonly until: number;
@@ -68,9 +79,9 @@ export class Authenticator {
   /** Pending and successful checks by keyed hash, because HTTP repeats them with every request. */
   readonly #cache = new Map<string, CachedLogin>();
   readonly #cacheKey = randomBytes(32);
-  #pendingCount = 0;
-  /** Passwords are hashed one at a time, so a flood of logins occupies at most one core. */
-  #lastHash: Promise<unknown> = Promise.resolve();
+  /** Counts the checks in progress by address. */
+  readonly #pending = new Budget(loginsPendingMax);
+  readonly #hashes = new HashQueue();
   #tokens: Promise<TokenVerifier> | null = null;
 
   constructor(options: AuthenticatorOptions) {
@@ -104,8 +115,10 @@ export class Authenticator {
 
   /** Checks a plain password against the user's SCRAM credential. */
   checkPassword(attempt: LoginAttempt, password: string): Promise<Login> {
-    return this.#check(attempt, password, () => {
-      const login = this.#lastHash.then(async () => {
+    return this.#check(attempt, password, (signal, subject) =>
+      this.#hashes.run(attempt.clientAddress, signal, async () => {
+        // The attempts before this one may have failed in the meantime.
+        if (this.#isThrottled(attempt, subject)) return throttled;
         const [first] = this.#options.users.get(attempt.user)?.credentials ?? [];
         const mechanism = findScramMechanism(first?.mechanism ?? "") ?? scramMechanisms[0];
         const credential = this.credentialOf(attempt.user, mechanism);
@@ -113,10 +126,8 @@ export class Authenticator {
         const accepted = this.loginOf(attempt);
         const isValid = await isPasswordValid(mechanism, credential, password);
         return isValid ? accepted : invalidCredentials;
-      });
-      this.#lastHash = login;
-      return login;
-    });
+      }),
+    );
   }
 
   /** Checks a JWT. If the attempt names a user, the token must belong to that user. */
@@ -182,7 +193,7 @@ export class Authenticator {
   async #check(
     attempt: LoginAttempt,
     secret: string,
-    verify: () => Promise<Login>,
+    verify: (signal: AbortSignal, subject: string) => Promise<Login>,
   ): Promise<Login> {
     const key = createHmac("sha256", this.#cacheKey)
       .update(JSON.stringify([attempt.mechanism, attempt.user, secret]))
@@ -193,18 +204,42 @@ export class Authenticator {
     const user = this.#options.users.get(attempt.user);
     let entry = this.#cache.get(key);
     if (entry === undefined || entry.user !== user || entry.until < performance.now()) {
-      if (this.#pendingCount >= loginsPendingMax) return this.conclude(attempt, overloaded);
+      if (!this.#pending.makeRoom(attempt.clientAddress, 1))
+        return this.conclude(attempt, overloaded);
       if (this.#cache.size >= loginsCachedMax) this.#cache.clear();
-      this.#pendingCount += 1;
-      const login = verify().finally(() => (this.#pendingCount -= 1));
-      entry = { login, user, until: performance.now() + cacheMs };
-      this.#cache.set(key, entry);
+      const eviction = new AbortController();
+      const claim = { budget: this.#pending, address: attempt.clientAddress, amount: 1 };
+      const login = holdUntil(verify(eviction.signal, subject), claim, () => eviction.abort());
+      const created: CachedLogin = {
+        login: login.then((result) => {
+          if (result?.kind !== "accepted") this.#cache.delete(key);
+          return (created.login = result ?? overloaded);
+        }),
+        user,
+        until: performance.now() + cacheMs,
+      };
+      this.#cache.set(key, (entry = created));
     }
-    let login = await entry.login;
-    if (login.kind === "accepted" && !login.identity.isValid())
+    let login =
+      entry.login instanceof Promise
+        ? ((await this.#wait(attempt, entry.login)) ?? overloaded)
+        : entry.login;
+    if (login.kind === "accepted" && !login.identity.isValid()) {
       login = { kind: "rejected", reason: "the credentials have expired" };
-    if (login.kind !== "accepted") this.#cache.delete(key);
+      this.#cache.delete(key);
+    }
     return this.conclude(attempt, login, subject);
+  }
+
+  /** Delays the response to a failed login, unless the waiting requests need too much memory. */
+  async delayFailure(attempt: WaitingRequest): Promise<void> {
+    await this.#wait(attempt, Bun.sleep(loginFailureDelayMs));
+  }
+
+  /** One HTTP/2 connection can have hundreds of waiting requests. */
+  #wait<T>({ clientAddress, requestBytes = 0 }: WaitingRequest, event: Promise<T>) {
+    const amount = Math.max(gatewayRequestBytes, requestBytes);
+    return holdUntil(event, { budget: this.#options.memory, address: clientAddress, amount });
   }
 
   /**
@@ -228,6 +263,22 @@ export class Authenticator {
       this.#byUser.isThrottled(userKey(attempt, subject), now)
     );
   }
+}
+
+/** Holds a claim until `event` settles. Resolves to null as soon as the claim is evicted. */
+function holdUntil<T>(
+  event: Promise<T>,
+  { budget, address, amount }: { budget: Budget; address: string; amount: number },
+  onEvict?: () => void,
+): Promise<T | null> {
+  const { promise, resolve, reject } = Promise.withResolvers<T | null>();
+  const claim = budget.claim(address, () => {
+    onEvict?.();
+    resolve(null);
+  });
+  claim.resize(amount);
+  event.finally(() => claim.resize(0)).then(resolve, reject);
+  return promise;
 }
 
 function userKey({ clientAddress }: LoginAttempt, subject: string): string {

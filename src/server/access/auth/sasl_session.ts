@@ -9,7 +9,6 @@ import type { SaslHandshakeResponse } from "../../../../proto/kafka/17_sasl_hand
 import type { SaslAuthenticateResponse } from "../../../../proto/kafka/36_sasl_authenticate.ts";
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { loginFailureDelayMs } from "../../../base/limits.ts";
 import type { SaslMechanism } from "../../../contracts/access/sasl.ts";
 import type { Authenticator } from "./authenticator.ts";
 import type { Identity, Login } from "./identity.ts";
@@ -103,7 +102,7 @@ export class SaslSession {
     const login = this.#requireSameUser(step.login);
     if (login.kind === "accepted")
       return { ...response, sessionLifetimeMs: this.#begin(login.identity) };
-    await Bun.sleep(loginFailureDelayMs);
+    await this.#options.authenticator.delayFailure({ clientAddress: this.#clientAddress });
     if (login.kind === "unavailable") return null;
     return {
       errorCode: ErrorCode.SASL_AUTHENTICATION_FAILED,

@@ -129,7 +129,7 @@ export class GrpcListener {
       const identity =
         this.#sasl === null
           ? anonymousIdentity
-          : await authenticate(this.#sasl, call.header, address);
+          : await authenticate(this.#sasl, call.header, address, callBytes);
       if (identity instanceof Problem) return rejectCall(request, response, identity);
       const session = new Session(
         this.#gateway,
