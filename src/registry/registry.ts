@@ -31,11 +31,11 @@ import {
 } from "./plans.ts";
 import type { Lineage } from "./records.ts";
 import type { RegistryState } from "./state.ts";
-import { RegistryStore, type SchemaLog } from "./store.ts";
+import { RegistryStore, type SchemaLog, type Writer } from "./store.ts";
 
 export type { LogRecord } from "./records.ts";
 export type { RegistryState } from "./state.ts";
-export type { LogSnapshot, SchemaLog } from "./store.ts";
+export { type LogSnapshot, RegistryStore, type SchemaLog, type Writer } from "./store.ts";
 
 export interface SchemaRequest extends Schema {
   readonly subject: string;
@@ -99,22 +99,13 @@ function inherit(
 const digestsByVersion = new WeakMap<SchemaVersion, Digests>();
 const descriptorByVersion = new WeakMap<SchemaVersion, string>();
 
-/** Decides when a registration may join the queue of writes. */
-type Schedule = (write: () => Promise<SchemaVersion>) => Promise<SchemaVersion>;
-
 export class SchemaRegistry {
   readonly store: RegistryStore;
   readonly run: RunTask;
-  readonly #schedule: Schedule;
 
-  constructor(
-    log: SchemaLog | RegistryStore,
-    run: RunTask,
-    schedule: Schedule = (write) => write(),
-  ) {
+  constructor(log: SchemaLog | RegistryStore, run: RunTask) {
     this.store = log instanceof RegistryStore ? log : new RegistryStore(log);
     this.run = run;
-    this.#schedule = schedule;
   }
 
   /** Returns a state with every write that any node acknowledged before this call. */
@@ -124,22 +115,16 @@ export class SchemaRegistry {
   }
 
   /** Returns the subject's version with this schema, and creates it if there is none. */
-  /** `onWrite` is called unless the subject has the schema already. */
-  async register(
-    request: SchemaRequest,
-    onWrite?: (stored: SchemaVersion) => void,
-  ): Promise<SchemaVersion> {
+  async register(request: SchemaRequest, writer?: Writer<SchemaVersion>): Promise<SchemaVersion> {
     checkSubjectName(request.subject);
     const candidate = await this.#parse(await this.current(), request);
     // Serializers register at every start, which need not wait for other writes.
     const existing =
       request.id === null && (await this.#findVersion(this.store.state, candidate, false));
     if (existing) return existing;
-    const stored = await this.#schedule(() =>
-      this.store.write((state, lineage) => this.#planRegister(state, lineage, candidate), true),
-    );
-    onWrite?.(stored);
-    return stored;
+    const plan = (state: RegistryState, lineage: Lineage) =>
+      this.#planRegister(state, lineage, candidate);
+    return this.store.write(plan, true, writer);
   }
 
   async lookUp(request: SchemaRequest, includeDeleted: boolean): Promise<SchemaVersion> {
@@ -178,20 +163,47 @@ export class SchemaRegistry {
     return descriptor;
   }
 
-  deleteVersion(subject: string, version: number, isPermanent: boolean): Promise<number> {
-    return this.store.write((state) => planDeleteVersion(state, subject, version, isPermanent));
+  deleteVersion(
+    subject: string,
+    version: number,
+    isPermanent: boolean,
+    writer?: Writer<number>,
+  ): Promise<number> {
+    return this.store.write(
+      (state) => planDeleteVersion(state, subject, version, isPermanent),
+      false,
+      writer,
+    );
   }
 
-  deleteSubject(subject: string, isPermanent: boolean): Promise<number[]> {
-    return this.store.write((state) => planDeleteSubject(state, subject, isPermanent));
+  deleteSubject(
+    subject: string,
+    isPermanent: boolean,
+    writer?: Writer<number[]>,
+  ): Promise<number[]> {
+    return this.store.write(
+      (state) => planDeleteSubject(state, subject, isPermanent),
+      false,
+      writer,
+    );
   }
 
-  setConfig(subject: string | null, update: SubjectConfig | null) {
-    return this.store.write((state) => planConfig(state, subject, update), update !== null);
+  setConfig(subject: string | null, update: SubjectConfig | null, writer?: Writer<SubjectConfig>) {
+    const plan = (state: RegistryState) => planConfig(state, subject, update);
+    return this.store.write<ReturnType<RegistryState["configOf"]>>(plan, update !== null, writer);
   }
 
-  setMode(subject: string | null, mode: Mode | null, force = false): Promise<Mode> {
-    return this.store.write((state) => planMode(state, subject, mode, force), mode !== null);
+  setMode(
+    subject: string | null,
+    mode: Mode | null,
+    force = false,
+    writer?: Writer<Mode>,
+  ): Promise<Mode> {
+    return this.store.write(
+      (state) => planMode(state, subject, mode, force),
+      mode !== null,
+      writer,
+    );
   }
 
   async #parse(state: RegistryState, request: SchemaRequest): Promise<Candidate> {

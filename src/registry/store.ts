@@ -5,10 +5,21 @@
 //   2. The partition leader appends A's batch at offset 10 and rejects B's.
 //   3. B reads A's batch, checks compatibility again, and appends with ID 8.
 
+import { Budget } from "../base/budget.ts";
+import { nodeOwner } from "../contracts/host/memory_plan.ts";
 import { RegistryCode, RegistryError } from "./contract.ts";
+import { Holdings } from "./holdings.ts";
 import type { Plan } from "./plans.ts";
-import { decodeChange, encodeChange, type Lineage, type LogRecord } from "./records.ts";
+import {
+  type Change,
+  decodeChange,
+  encodeChange,
+  type Lineage,
+  type LogRecord,
+} from "./records.ts";
 import { RegistryState } from "./state.ts";
+
+type Outcome = "committed" | "conflict" | "unknown";
 
 export interface LogSnapshot {
   /** A change means that the log must be read again from its start. */
@@ -19,10 +30,7 @@ export interface LogSnapshot {
   /** Reads the next records from `offset` and returns the offset after them. */
   read(offset: number): Promise<{ readonly records: readonly LogRecord[]; readonly next: number }>;
   /** With `expectedEnd`, appends only at that offset. "unknown" means that the append may commit. */
-  append(
-    records: readonly LogRecord[],
-    expectedEnd: number | null,
-  ): Promise<"committed" | "conflict" | "unknown">;
+  append(records: readonly LogRecord[], expectedEnd: number | null): Promise<Outcome>;
 }
 
 /** The storage that the server provides. Methods reject if the log is unavailable. */
@@ -30,6 +38,17 @@ export interface SchemaLog {
   open(): Promise<LogSnapshot>;
   reportSkipped(count: number): void;
 }
+
+/** The client of a write whose result is a `T`. */
+export interface Writer<T> {
+  readonly owner: string;
+  /** Throws if the client may no longer make the change. Called before each plan and append. */
+  authorize(): void;
+  /** Called once if the change has committed, or if it has failed and may still commit. */
+  record(result: T, isCommitted: boolean): void;
+}
+
+const nodeWriter: Writer<unknown> = { owner: nodeOwner, authorize() {}, record() {} };
 
 const writeTimeoutMs = 30_000;
 const queuedWritesMax = 1024;
@@ -45,10 +64,15 @@ export class RegistryStore {
   #lastSync: Promise<unknown> = Promise.resolve();
   #nextSync: Promise<LogSnapshot> | null = null;
   #lastWrite: Promise<unknown> = Promise.resolve();
-  #queuedWrites = 0;
+  /** By owner: settles when its last write has ended. */
+  readonly #lastWriteOf = new Map<string, Promise<unknown>>();
+  readonly #queuedWrites = new Budget(queuedWritesMax);
+  readonly #holdings: Holdings;
 
-  constructor(log: SchemaLog) {
+  /** The contents are charged to `memory`. */
+  constructor(log: SchemaLog, memory = new Budget(Number.MAX_SAFE_INTEGER)) {
     this.#log = log;
+    this.#holdings = new Holdings(memory);
   }
 
   /** Callers share the next read. The one in progress may have started before their request. */
@@ -65,10 +89,14 @@ export class RegistryStore {
   async #catchUp(): Promise<LogSnapshot> {
     const log = await this.#log.open();
     const state = log.identity === this.#identity ? this.state : new RegistryState();
+    if (state !== this.state) this.#holdings.clear();
     while (state.end < log.end) {
       const { records, next } = await log.read(state.end);
       const changes = records.flatMap((record) => decodeChange(record) ?? []);
-      for (const change of changes) state.apply(change);
+      for (const change of changes) {
+        state.apply(change);
+        this.#holdings.apply(change);
+      }
       state.end = next;
       this.counts.skippedRecords += records.length - changes.length;
       if (changes.length < records.length) this.#log.reportSkipped(records.length - changes.length);
@@ -81,49 +109,99 @@ export class RegistryStore {
   /**
    * Commits the changes of `plan`, which runs again after each conflict. After an append with an
    * unknown outcome, only an idempotent plan runs again; otherwise the write fails with `timedOut`.
+   * An owner has only one write in the shared queue, so the owners take turns.
    */
-  async write<T>(plan: Planner<T>, isIdempotent = false): Promise<T> {
-    if (this.#queuedWrites >= queuedWritesMax)
+  async write<T>(
+    plan: Planner<T>,
+    isIdempotent: boolean,
+    writer: Writer<T> = nodeWriter,
+  ): Promise<T> {
+    const { owner } = writer;
+    if (this.#queuedWrites.heldBy(owner) > 0 && !this.#queuedWrites.canCharge(owner, 1))
       throw new RegistryError(RegistryCode.busy, "Too many writes are queued. Retry later.");
-    const deadline = performance.now() + writeTimeoutMs;
-    this.#queuedWrites += 1;
-    const done = this.#lastWrite.then(() => this.#commit(plan, isIdempotent, deadline));
-    this.#lastWrite = Promise.allSettled([done]).then(() => (this.#queuedWrites -= 1));
+    this.#queuedWrites.charge(owner, 1);
+    const done = (this.#lastWriteOf.get(owner) ?? Promise.resolve()).then(() => {
+      const deadline = performance.now() + writeTimeoutMs;
+      const committed = this.#lastWrite.then(() =>
+        this.#commit(plan, isIdempotent, writer, deadline),
+      );
+      this.#lastWrite = Promise.allSettled([committed]);
+      return committed;
+    });
+    const ended = Promise.allSettled([done]).then(() => {
+      this.#queuedWrites.charge(owner, -1);
+      if (this.#lastWriteOf.get(owner) === ended) this.#lastWriteOf.delete(owner);
+    });
+    this.#lastWriteOf.set(owner, ended);
     const result = await done;
     // Lookups by ID on this node then see a deletion. The write stands even if this read fails.
     await Promise.allSettled([this.sync()]);
     return result;
   }
 
-  async #commit<T>(plan: Planner<T>, isIdempotent: boolean, deadline: number): Promise<T> {
-    for (let attempt = 1; performance.now() < deadline; attempt += 1) {
-      const log = await this.sync();
-      const { state } = this;
-      const { end } = state;
-      const { changes, result } = await plan(state, log.lineage);
-      if (changes.length === 0) return result;
-      const idMax = changes.reduce(
-        (max, each) => Math.max(max, (each.kind === "schema" && each.value?.id) || 0),
-        state.idMax(log.lineage),
-      );
-      const marked = [...changes, { kind: "id-mark", value: { idMax, ...log.lineage } } as const];
-      const outcome = await log.append(marked.map(encodeChange), end);
-      if (outcome === "committed") {
-        this.counts.writes += 1;
-        return result;
+  async #commit<T>(
+    plan: Planner<T>,
+    isIdempotent: boolean,
+    writer: Writer<T>,
+    deadline: number,
+  ): Promise<T> {
+    /** The plan of an append that may have committed, or may still commit. */
+    let uncertain: Plan<T> | null = null;
+    try {
+      for (let attempt = 1; performance.now() < deadline; attempt += 1) {
+        writer.authorize();
+        const log = await this.sync();
+        const { state } = this;
+        const { end } = state;
+        const planned = await plan(state, log.lineage);
+        const { changes, result } = planned;
+        if (changes.length === 0 && uncertain === null) return result;
+        let outcome: Outcome = "committed";
+        if (changes.length > 0) {
+          writer.authorize();
+          this.#holdings.admit(writer.owner, changes);
+          outcome = await log
+            .append(recordsOf(changes, state, log.lineage), end)
+            .catch((error: unknown) => {
+              // The leader may have lost its role or its quorum after the append.
+              if (!(error instanceof RegistryError)) uncertain = planned;
+              throw error;
+            });
+        }
+        if (outcome === "committed") {
+          uncertain = null;
+          this.counts.writes += 1;
+          writer.record(result, true);
+          return result;
+        }
+        if (outcome === "unknown") uncertain = planned;
+        if (outcome === "unknown" && !isIdempotent) break;
+        this.counts.conflicts += 1;
+        // A busy node next to the leader would win every race. A no-op makes it back off in turn.
+        if (attempt % conflictsBeforeInterrupt === 0)
+          await log.append([encodeChange({ kind: "noop" })], null);
+        else await Bun.sleep(Math.random() * backoffMsMax);
       }
-      if (outcome === "unknown" && !isIdempotent) break;
-      this.counts.conflicts += 1;
-      // A busy node next to the leader would win every race. A no-op makes it back off in turn.
-      if (attempt % conflictsBeforeInterrupt === 0)
-        await log.append([encodeChange({ kind: "noop" })], null);
-      else await Bun.sleep(Math.random() * backoffMsMax);
+    } finally {
+      if (uncertain !== null) writer.record(uncertain.result, false);
     }
     throw new RegistryError(
       RegistryCode.timedOut,
       'The write to _schemas was not acknowledged and may still take effect. Check "pyralog health" and retry.',
     );
   }
+}
+
+function recordsOf(
+  changes: readonly Change[],
+  state: RegistryState,
+  lineage: Lineage,
+): LogRecord[] {
+  const idMax = changes.reduce(
+    (max, each) => Math.max(max, (each.kind === "schema" && each.value?.id) || 0),
+    state.idMax(lineage),
+  );
+  return [...changes, { kind: "id-mark", value: { idMax, ...lineage } } as const].map(encodeChange);
 }
 
 type Planner<T> = (state: RegistryState, lineage: Lineage) => Plan<T> | Promise<Plan<T>>;

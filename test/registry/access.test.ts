@@ -4,6 +4,7 @@ import { expect, test } from "bun:test";
 import { admin, basic, createUser, saslSettings } from "../harness/servers/secured.ts";
 import { Server } from "../harness/servers/server.ts";
 import { jsonType, send } from "../http/http.ts";
+import { until } from "../harness/until.ts";
 import { baseOf, call } from "./http.ts";
 
 test("registry: a subject has the ACLs of its topic, and users need none on _schemas", async () => {
@@ -73,6 +74,39 @@ test("registry: a subject has the ACLs of its topic, and users need none on _sch
         )
       ).status,
     ).toBe(403);
+  } finally {
+    await server.dispose();
+  }
+});
+
+test("registry: a deleted user's queued writes fail, and its WebSocket is closed", async () => {
+  const server = await Server.start({ node: saslSettings });
+  try {
+    const base = baseOf(server);
+    const asAdmin = { ...jsonType, ...basic(admin) };
+    const eve = { ...jsonType, ...basic(await createUser(server, "eve")) };
+    const acl = {
+      principal: "User:eve",
+      operation: "All",
+      resourceType: "Topic",
+      resourceName: "t",
+    };
+    await send(`${base}/v1/acls`, "POST", { acls: [acl] }, asAdmin);
+    const socket = new WebSocket(`${base.replace("http", "ws")}/v1/stream`, {
+      headers: eve,
+    } as never);
+    const closed = new Promise((resolve) => (socket.onclose = ({ code }) => resolve(code)));
+    await until("the socket is open", () => socket.readyState === WebSocket.OPEN);
+    const writes = Array.from({ length: 200 }, () =>
+      send(`${base}/registry/config/t`, "PUT", { compatibility: "NONE" }, eve),
+    );
+    await Promise.race(writes);
+    await send(`${base}/v1/users/eve`, "DELETE", undefined, asAdmin);
+    expect((await Promise.all(writes)).map(({ status }) => status)).toContain(401);
+    expect(await closed).toBe(1008);
+    // Only an append that was in flight may follow the deletion.
+    const later = server.log().split("AlterUserScramCredentials").at(-1) ?? "";
+    expect(later.split("AlterSchemaConfig").length).toBeLessThanOrEqual(2);
   } finally {
     await server.dispose();
   }

@@ -1,8 +1,10 @@
 // The write protocol on an in-memory log that loses responses, compacts, and loses its tail.
 
 import { expect, test } from "bun:test";
+import { Budget } from "../../src/base/budget.ts";
+import { nodeOwner } from "../../src/contracts/host/memory_plan.ts";
 import { guidOf } from "../../src/registry/contract.ts";
-import { type SchemaLog, SchemaRegistry } from "../../src/registry/registry.ts";
+import { RegistryStore, type SchemaLog, SchemaRegistry } from "../../src/registry/registry.ts";
 import { MemoryLog, requestOf, run } from "./memory.ts";
 import { checkRace, contender } from "./race.ts";
 import { record, source } from "./sources.ts";
@@ -128,4 +130,63 @@ test("registry: the GUID of a schema never changes, because records hold it", as
     requestOf("a", source("AVRO", '"int"')),
   );
   expect(guidOf(stored)).toBe("2fd2e6f8-faab-48a9-78d6-61cdcad27ea3");
+});
+
+function writerOf(owner: string, audit: string[] = [], authorize = () => {}) {
+  const record = (_: unknown, isCommitted: boolean) => void audit.push(`${owner} ${isCommitted}`);
+  return { owner, authorize, record };
+}
+
+test("registry: a flood of writes delays another owner by one, and ends with its permission", async () => {
+  const registry = new SchemaRegistry(new MemoryLog(), run);
+  const audit: string[] = [];
+  const eve = writerOf("eve", audit, () => {
+    if (audit.includes("bob true")) throw new Error("revoked");
+  });
+  const flood = Promise.allSettled(
+    Array.from({ length: 1100 }, () => registry.setMode("e", "READWRITE", false, eve)),
+  );
+  await registry.setConfig("b", { normalize: true }, writerOf("bob", audit));
+  const reasons = (await flood).map((each) => each.status === "rejected" && each.reason.message);
+  expect([...new Set(reasons)]).toEqual([false, "revoked", expect.stringContaining("Too many")]);
+  expect(audit).toEqual(["eve true", "bob true"]);
+});
+
+test("registry: a write is authorized after its plan, and recorded if its outcome is unknown", async () => {
+  const log = Object.assign(new MemoryLog(), { losesResponses: true });
+  const registry = new SchemaRegistry(log, run);
+  const audit: string[] = [];
+  let checks = 0;
+  const revoked = writerOf("eve", audit, () => {
+    if ((checks += 1) > 1) throw new Error("revoked");
+  });
+  await expect(registry.setMode("a", "IMPORT", false, revoked)).rejects.toThrow("revoked");
+  expect(log.records).toEqual([]);
+  for (const i of [0, 6]) await register(log, i);
+  const deletion = registry.deleteSubject("race-0", false, writerOf("bob", audit));
+  await expect(deletion).rejects.toThrow("may still take effect");
+  expect(audit).toEqual(["bob false"]);
+});
+
+test("registry: an owner's schemas and settings stop at its share, and stored ones always load", async () => {
+  const [log, memory] = [new MemoryLog(), new Budget(100_000)];
+  const registry = new SchemaRegistry(new RegistryStore(log, memory), run);
+  const add = (owner: string, i: number, size = 10_000) => {
+    const schema = source("AVRO", { ...record("a", {}), doc: `${i}`.padEnd(size) });
+    return registry.register(requestOf(owner, schema), writerOf(owner));
+  };
+  for (const i of [1, 2, 3]) await add("eve", i);
+  await expect(add("eve", 4)).rejects.toThrow("eve has used its share");
+  const settings = Array.from({ length: 10 }, (_, i) =>
+    registry.setMode(`${i}`.repeat(1000), "IMPORT", false, writerOf("eve")),
+  );
+  expect((await Promise.allSettled(settings)).at(-1)?.status).toBe("rejected");
+  await add("bob", 5, 1000);
+
+  const small = new Budget(1000);
+  await new RegistryStore(log, small).sync();
+  expect(small.holders()).toEqual([{ owner: nodeOwner, held: memory.used }]);
+  for (const isPermanent of [false, true])
+    await registry.deleteSubject("eve", isPermanent, writerOf("eve"));
+  await add("eve", 4);
 });

@@ -27,14 +27,16 @@ const shares = {
   groups: 5,
   transactions: 2,
   /** The cleaner's key map and chunk buffers. */
-  cleaner: 6,
+  cleaner: 5,
   /** The page cache of tiered storage. */
   remoteCache: 5,
   /** Objects that are being uploaded. */
-  uploads: 4,
+  uploads: 3,
   /** Decompressed batches and parsed schemas. */
   workers: 10,
   searches: 2,
+  /** The contents of the schema registry. */
+  schemas: 2,
 } as const;
 
 export type PoolName = keyof typeof shares;

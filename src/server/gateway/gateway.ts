@@ -26,6 +26,8 @@ export interface Stream {
   readonly lastActive: number | null;
   /** Ends the stream because the client exceeded the idle timeout, or its owner has too many. */
   expire(): void;
+  /** For a stream that can be idle without limit: ends it, and returns false, if its login has ended. */
+  checkLogin?(): boolean;
 }
 
 export class Gateway {
@@ -167,6 +169,7 @@ export class Gateway {
   sweep(now: number, idleMsMax: number): void {
     expireBodies(this.bodies, now);
     for (const stream of this.#streams.keys()) {
+      stream.checkLogin?.();
       if (stream.lastActive === null || now - stream.lastActive <= idleMsMax) continue;
       this.countRejection("http stream idle", "http");
       stream.expire();

@@ -42,7 +42,7 @@ import { ownerOf } from "../../contracts/host/memory_plan.ts";
 import type { ClientSocket } from "../access/socket_table.ts";
 import type { FetchMemory } from "./fetch_memory.ts";
 import type { Gateway } from "./gateway.ts";
-import { adminProblem, Problem, problemOf, unknownOutcome } from "./problems.ts";
+import { adminProblem, loginEnded, Problem, problemOf, unknownOutcome } from "./problems.ts";
 import { ProduceQueue } from "./produce_queue.ts";
 import { SessionThrottle } from "./session_throttle.ts";
 import { anonymousIdentity, type Identity } from "../access/auth/identity.ts";
@@ -113,6 +113,11 @@ export class Session implements Endpoint, Cluster {
     return Math.max(readBytesMin, Math.floor(room / 16));
   }
 
+  /** Throws `unauthenticated` if the token has expired or the user has been deleted. */
+  checkLogin(): void {
+    if (!this.identity.isValid()) throw loginEnded();
+  }
+
   /** For listings. `name` is omitted for the cluster. */
   isAllowed(operation: AclOperation, type: ResourceType, name = clusterResource): boolean {
     return this.gateway.authorizer.isAllowed(this.caller, ...actionOf(operation, type, name));
@@ -128,6 +133,7 @@ export class Session implements Endpoint, Cluster {
     name = clusterResource,
     shownName = name,
   ): void {
+    this.checkLogin();
     if (this.isAllowed(operation, type, name)) return;
     this.gateway.audit.record("authorization-denied", this.caller, {
       api: "HTTP",
@@ -139,12 +145,13 @@ export class Session implements Endpoint, Cluster {
   }
 
   /** Records an admin change that is not made through an audited API. */
-  audit(action: string, details: object): void {
-    this.gateway.audit.recordChange(this.caller, action, details);
+  audit(action: string, details: object, errorCode: number = ErrorCode.NONE): void {
+    this.gateway.audit.recordChange(this.caller, action, details, { errorCode });
   }
 
   /** Throws `forbidden` unless the caller may describe the topic, whether or not it exists. */
   findTopic(name: string): Topic | undefined {
+    this.checkLogin();
     return throwIfDenied(this.gateway.describeTopic(this.caller, name)) ?? undefined;
   }
 

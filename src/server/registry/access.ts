@@ -1,8 +1,11 @@
-// Authorization for schemas that a request names by ID or by reference, not by a subject in its path.
+// Authorization for schemas that a request names by ID or by reference, not by a subject in its path,
+// and for writes, which the node appends as itself after they have waited in a queue.
 
+import { ErrorCode } from "../../base/error_code.ts";
+import type { AclOperation } from "../../contracts/access/acls.ts";
 import type { SchemaId } from "../../contracts/log/schema_frame.ts";
 import type { SchemaVersion } from "../../registry/contract.ts";
-import type { RegistryState } from "../../registry/registry.ts";
+import type { RegistryState, Writer } from "../../registry/registry.ts";
 import type { Session } from "../gateway/session.ts";
 
 export function canRead(session: Session, subject: string): boolean {
@@ -18,4 +21,27 @@ export function findReadable(
   for (const version of state.versionsWithId(id))
     if (canRead(session, version.subject)) return version;
   return undefined;
+}
+
+/** `requires` has operations on subjects, or on the cluster for null. `api` names the audit line. */
+export function writerOf<T>(
+  session: Session,
+  requires: readonly (readonly [AclOperation, string | null])[],
+  api: string,
+  detailsOf: (result: T) => object,
+): Writer<T> {
+  return {
+    owner: session.owner,
+    authorize() {
+      for (const [operation, subject] of requires)
+        if (subject === null) session.authorize(operation, "Cluster");
+        else session.authorize(operation, "Subject", subject);
+    },
+    record: (result, isCommitted) =>
+      session.audit(
+        api,
+        detailsOf(result),
+        isCommitted ? ErrorCode.NONE : ErrorCode.REQUEST_TIMED_OUT,
+      ),
+  };
 }

@@ -13,7 +13,7 @@ export function loadedRegistry(gateway: Gateway | null): NodeRegistry | undefine
 
 /** For a client's request that may parse, compare or apply schemas. */
 export async function registryOf(session: Session): Promise<SchemaRegistry> {
-  return (await loadRegistry(session.gateway)).usedBy(session.owner);
+  return (await loadRegistry(session.gateway)).usedBy(session);
 }
 
 export async function loadRegistry(gateway: Gateway): Promise<NodeRegistry> {

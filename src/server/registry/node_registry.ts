@@ -2,7 +2,7 @@
 
 import { internalCaller } from "../../contracts/host/node_contract.ts";
 import { nodeOwner } from "../../contracts/host/memory_plan.ts";
-import { SchemaRegistry } from "../../registry/registry.ts";
+import { RegistryStore, SchemaRegistry } from "../../registry/registry.ts";
 import type { Gateway } from "../gateway/gateway.ts";
 import { Session } from "../gateway/session.ts";
 import { SchemaWorker } from "./schema_worker.ts";
@@ -15,8 +15,6 @@ const growthBytes = { min: 64 * 1024 * 1024, max: 256 * 1024 * 1024 };
 
 export class NodeRegistry extends SchemaRegistry {
   readonly worker: SchemaWorker;
-  /** By owner: settles when its last registration has left the queue of writes. */
-  readonly #registrations = new Map<string, Promise<unknown>>();
 
   constructor(gateway: Gateway) {
     const worker = new SchemaWorker({
@@ -26,25 +24,19 @@ export class NodeRegistry extends SchemaRegistry {
         growthBytes.max,
       ),
     });
-    super(new TopicLog(new Session(gateway, internalCaller)), worker.runnerFor(nodeOwner));
+    const log = new TopicLog(new Session(gateway, internalCaller));
+    super(new RegistryStore(log, gateway.budgets.schemas), worker.runnerFor(nodeOwner));
     this.worker = worker;
     // A failure is reported to the next request that needs the log.
     const refresh = () => this.store.state.end > 0 && void Promise.allSettled([this.store.sync()]);
     setInterval(refresh, refreshMs).unref();
   }
 
-  /**
-   * The same registry, with its work charged to `owner`. Compatibility is checked while other writes
-   * wait, so an owner has only one registration in their queue.
-   */
-  usedBy(owner: string): SchemaRegistry {
-    return new SchemaRegistry(this.store, this.worker.runnerFor(owner), (write) => {
-      const result = (this.#registrations.get(owner) ?? Promise.resolve()).then(write);
-      const settled = Promise.allSettled([result]).then(() => {
-        if (this.#registrations.get(owner) === settled) this.#registrations.delete(owner);
-      });
-      this.#registrations.set(owner, settled);
-      return result;
-    });
+  /** The same registry, with its tasks charged to the session's owner. A task can outlast the login. */
+  usedBy(session: Session): SchemaRegistry {
+    const run = this.worker.runnerFor(session.owner);
+    return new SchemaRegistry(this.store, (name, ...args) =>
+      run(name, ...args).finally(() => session.checkLogin()),
+    );
   }
 }

@@ -27,6 +27,7 @@ const longLivedPools = [
   "producers",
   "groups",
   "transactions",
+  "schemas",
 ] as const;
 const fullPoolRatio = 0.85;
 

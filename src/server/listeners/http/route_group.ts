@@ -2,7 +2,6 @@
 
 import { type Context, type DocumentDecoration, Elysia } from "elysia";
 import type { Gateway } from "../../gateway/gateway.ts";
-import { loginEnded } from "../../gateway/problems.ts";
 import { checkRoute } from "./route_rules.ts";
 import { findSession, sessionOf } from "./authentication.ts";
 import { respond } from "./responses.ts";
@@ -27,9 +26,7 @@ export function routeGroup(
         checkRoute(session, request.method, ruleNameOf(route), params),
       )
       // The body may arrive long after the login, and some routes write as the node itself.
-      .onBeforeHandle(({ session }) => {
-        if (!session.identity.isValid()) throw loginEnded();
-      })
+      .onBeforeHandle(({ session }) => session.checkLogin())
   );
 }
 

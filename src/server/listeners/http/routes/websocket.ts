@@ -24,7 +24,7 @@ import type { Claim } from "../../../../base/budget.ts";
 import type { Gateway, Stream } from "../../../gateway/gateway.ts";
 import { Poll } from "../../../gateway/poll.ts";
 import { positionsFrom } from "../../../gateway/positions.ts";
-import { busy, Problem, shuttingDown } from "../../../gateway/problems.ts";
+import { busy, loginEnded, Problem, shuttingDown } from "../../../gateway/problems.ts";
 import {
   type ProduceResults,
   sendRecords,
@@ -71,7 +71,7 @@ const scanner = new JsonScanner(["record"]);
 const messageBytesMax = 2 * jsonBytesMax;
 
 /** Source: RFC 6455, 7.4, and the IANA close code registry. */
-const CloseCode = { goingAway: 1001, tryAgainLater: 1013 } as const;
+const CloseCode = { goingAway: 1001, policyViolation: 1008, tryAgainLater: 1013 } as const;
 
 /**
  * Server options that hand every message to Elysia as bytes. It would run a text message through
@@ -98,6 +98,7 @@ class Connection implements Stream {
   #socket: Socket | null = null;
   #producesInFlight = 0;
   #isEnding = false;
+  #closeReason: [code: number, text: string] = [CloseCode.goingAway, "the node is shutting down"];
   /** Set while the socket applies backpressure. */
   #drained: PromiseWithResolvers<void> | null = null;
 
@@ -135,6 +136,7 @@ class Connection implements Stream {
 
   onMessage(bytes: Uint8Array): void {
     this.#consumedBytes += bytes.byteLength + (bytes.byteLength >> 6) + 64;
+    if (!this.checkLogin()) return;
     let id: number | null = null;
     try {
       if (bytes.byteLength > jsonBytesMax)
@@ -152,6 +154,16 @@ class Connection implements Stream {
     } catch (error) {
       this.#sendError(id, error);
     }
+  }
+
+  /** Closes the socket if the login has ended, once the produces in flight have their results. */
+  checkLogin(): boolean {
+    if (this.#session.identity.isValid()) return true;
+    if (this.#isEnding) return false;
+    this.#sendError(null, loginEnded());
+    this.#closeReason = [CloseCode.policyViolation, "the login has ended"];
+    this.end();
+    return false;
   }
 
   onDrain(): void {
@@ -172,8 +184,7 @@ class Connection implements Stream {
   end(): void {
     this.#isEnding = true;
     for (const id of this.#subscriptions.keys()) this.#unsubscribe(id);
-    if (this.#producesInFlight === 0)
-      this.#socket?.close(CloseCode.goingAway, "the node is shutting down");
+    if (this.#producesInFlight === 0) this.#socket?.close(...this.#closeReason);
   }
 
   expire(): void {

@@ -180,8 +180,10 @@ export function toRequest(
   };
 }
 
-export async function currentState({ gateway }: Session): Promise<RegistryState> {
-  return (await loadRegistry(gateway)).current();
+export async function currentState(session: Session): Promise<RegistryState> {
+  const state = await (await loadRegistry(session.gateway)).current();
+  session.checkLogin();
+  return state;
 }
 
 export function viewOf(stored: SchemaVersion): VersionView {

@@ -10,6 +10,7 @@ import {
 } from "../../../../../registry/contract.ts";
 import type { Gateway } from "../../../../gateway/gateway.ts";
 import type { Session } from "../../../../gateway/session.ts";
+import { writerOf } from "../../../../registry/access.ts";
 import { loadRegistry } from "../../../../registry/loader.ts";
 import { registryGroup, registryParser } from "./group.ts";
 import {
@@ -51,9 +52,11 @@ async function getConfig(session: Session, subject: string | null, canFallBack: 
 }
 
 async function setConfig(session: Session, subject: string | null, config: SubjectConfig | null) {
-  const previous = await (await loadRegistry(session.gateway)).setConfig(subject, config);
-  session.audit("AlterSchemaConfig", { subject, config });
-  return previous;
+  const writer = writerOf(session, [["AlterConfigs", subject]], "AlterSchemaConfig", () => ({
+    subject,
+    config,
+  }));
+  return (await loadRegistry(session.gateway)).setConfig(subject, config, writer);
 }
 
 async function putConfig(
@@ -99,12 +102,12 @@ async function setMode(
   force?: string,
 ) {
   const mode = text === null ? null : parseChoice(text, modes, RegistryCode.invalidMode, "mode");
-  const previous = await (await loadRegistry(session.gateway)).setMode(
+  const writer = writerOf(session, [["AlterConfigs", subject]], "AlterSchemaMode", () => ({
     subject,
     mode,
-    isTrue(force),
-  );
-  session.audit("AlterSchemaMode", { subject, mode });
+  }));
+  const registry = await loadRegistry(session.gateway);
+  const previous = await registry.setMode(subject, mode, isTrue(force), writer);
   return { mode: mode ?? previous };
 }
 

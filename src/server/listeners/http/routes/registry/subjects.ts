@@ -7,10 +7,11 @@ import {
   guidOf,
   RegistryCode,
   RegistryError,
+  type SchemaVersion,
 } from "../../../../../registry/contract.ts";
 import type { Gateway } from "../../../../gateway/gateway.ts";
 import type { Session } from "../../../../gateway/session.ts";
-import { canRead } from "../../../../registry/access.ts";
+import { canRead, writerOf } from "../../../../registry/access.ts";
 import { loadRegistry, registryOf } from "../../../../registry/loader.ts";
 import { registryGroup, registryParser } from "./group.ts";
 import {
@@ -118,9 +119,11 @@ export function subjectRoutes(gateway: Gateway) {
       "/subjects/:subject",
       async ({ session, params: { subject }, query }) => {
         const permanent = isTrue(query.permanent);
-        const versions = await (await loadRegistry(gateway)).deleteSubject(subject, permanent);
-        session.audit("DeleteSubject", { subject, permanent });
-        return versions;
+        const writer = writerOf(session, [["Delete", subject]], "DeleteSubject", () => ({
+          subject,
+          permanent,
+        }));
+        return (await loadRegistry(gateway)).deleteSubject(subject, permanent, writer);
       },
       { ...documented("Delete a subject", integers), parse: "none", query: deleteQuery },
     )
@@ -173,9 +176,13 @@ export function subjectRoutes(gateway: Gateway) {
             RegistryCode.notPermitted,
             `Importing a GUID requires feature level ${importedGuidLevel}. Run "pyralog cluster upgrade finalize" first.`,
           );
-        const stored = await (await registryOf(session)).register(request, ({ version, id }) =>
-          session.audit("RegisterSchema", { subject, version, id }),
+        const writer = writerOf(
+          session,
+          [["Write", subject], ...(request.id === null ? [] : [["AlterConfigs", null] as const])],
+          "RegisterSchema",
+          ({ version, id }: SchemaVersion) => ({ subject, version, id }),
         );
+        const stored = await (await registryOf(session)).register(request, writer);
         // Clients cache a schema in this response as theirs, so it is sent only if it adds something.
         const hasContract = stored.metadata !== undefined || stored.ruleSet !== undefined;
         if (hasContract) return viewOf(await formatted(session, stored, query));
@@ -222,13 +229,14 @@ export function subjectRoutes(gateway: Gateway) {
       "/subjects/:subject/versions/:version",
       async ({ session, params: { subject, version: text }, query }) => {
         const permanent = isTrue(query.permanent);
-        const version = await (await loadRegistry(gateway)).deleteVersion(
-          subject,
-          parseVersion(text),
-          permanent,
+        const writer = writerOf(
+          session,
+          [["Delete", subject]],
+          "DeleteSchemaVersion",
+          (version: number) => ({ subject, version, permanent }),
         );
-        session.audit("DeleteSchemaVersion", { subject, version, permanent });
-        return version;
+        const registry = await loadRegistry(gateway);
+        return registry.deleteVersion(subject, parseVersion(text), permanent, writer);
       },
       { ...documented("Delete a version", Type.Integer()), parse: "none", query: deleteQuery },
     )

@@ -1,0 +1,70 @@
+// Charges the registry's contents to the `schemas` pool. The log does not say which client wrote a
+// record, so what this node has not appended itself is charged to the node (ADR 81).
+
+import type { Budget } from "../base/budget.ts";
+import { canAddState, nodeOwner } from "../contracts/host/memory_plan.ts";
+import { attributesOf, RegistryCode, RegistryError } from "./contract.ts";
+import type { Change } from "./records.ts";
+
+/** Estimated memory of a setting, and of a version with its index entries. */
+const settingBytes = 256;
+const versionBytes = 1536;
+/** A parsed object or array, or the index entry of a reference. */
+const objectBytes = 128;
+
+/** The entry that a change sets and its new size, or null if it adds and frees nothing. */
+function entryOf(change: Change): { readonly key: string; readonly bytes: number } | null {
+  if (change.kind !== "schema" && change.kind !== "config" && change.kind !== "mode") return null;
+  const key = `${change.kind === "schema" ? change.version : change.kind}/${change.subject ?? ""}`;
+  if (change.value === null) return { key, bytes: 0 };
+  const keyBytes = 3 * Buffer.byteLength(key);
+  if (change.kind !== "schema") return { key, bytes: settingBytes + keyBytes };
+  const attributes = attributesOf(change.value);
+  const objectCount = attributes.split(/[[{]/).length;
+  // The response to a lookup by ID is cached.
+  const textBytes = 2 * (Buffer.byteLength(change.value.schema) + Buffer.byteLength(attributes));
+  return { key, bytes: versionBytes + keyBytes + textBytes + objectBytes * objectCount };
+}
+
+export class Holdings {
+  readonly #budget: Budget;
+  readonly #entries = new Map<string, { readonly owner: string; readonly bytes: number }>();
+  /** The entries of this node's last append. */
+  #appended = { owner: nodeOwner, keys: new Set<string>() };
+
+  constructor(budget: Budget) {
+    this.#budget = budget;
+  }
+
+  /** Call before an append. Throws `notPermitted` if it adds more than the owner has room for. */
+  admit(owner: string, changes: readonly Change[]): void {
+    const entries = changes.flatMap((change) => entryOf(change) ?? []);
+    const growth = entries.reduce(
+      (sum, { key, bytes }) => sum + bytes - (this.#entries.get(key)?.bytes ?? 0),
+      0,
+    );
+    if (growth > 0 && !canAddState(this.#budget, owner, growth))
+      throw new RegistryError(
+        RegistryCode.notPermitted,
+        `${owner} has used its share of the memory for schemas. Delete unused versions permanently, or raise server.memory_limit.`,
+      );
+    this.#appended = { owner, keys: new Set(entries.map(({ key }) => key)) };
+  }
+
+  /** A stored change always fits. An entry keeps the owner that created it. */
+  apply(change: Change): void {
+    const { key, bytes } = entryOf(change) ?? {};
+    if (key === undefined || bytes === undefined) return;
+    const previous = this.#entries.get(key);
+    const writer = this.#appended.keys.delete(key) ? this.#appended.owner : nodeOwner;
+    const owner = previous?.owner ?? writer;
+    this.#budget.charge(owner, bytes - (previous?.bytes ?? 0));
+    if (bytes === 0) this.#entries.delete(key);
+    else this.#entries.set(key, { owner, bytes });
+  }
+
+  clear(): void {
+    for (const { owner, bytes } of this.#entries.values()) this.#budget.charge(owner, -bytes);
+    this.#entries.clear();
+  }
+}
