@@ -1,6 +1,8 @@
 // The types, limits and errors that the registry shares with its routes and its worker. This is the
 // only part of the module that a node loads before the registry is used.
 
+import { abbreviate } from "../text/abbreviate.ts";
+
 export const schemaTypes = ["AVRO", "JSON", "PROTOBUF"] as const;
 export type SchemaType = (typeof schemaTypes)[number];
 
@@ -115,7 +117,7 @@ export class RegistryError extends Error {
   readonly errorCode: number;
 
   constructor(errorCode: number, message: string) {
-    super(message);
+    super(abbreviate(message));
     this.errorCode = errorCode;
   }
 

@@ -241,6 +241,23 @@ export const attacks = {
     http2Requests(256, { ":method": "GET", ":path": "/subjects" }),
   ),
 
+  "wrong passwords with unread bodies": {
+    listener: "http",
+    pool: "logins",
+    count: 100,
+    start: (socket) => {
+      socket.write(post(`unknown-${(nextId += 1)}`, "/v1/topics", 2 * megabyte));
+      socket.write(zeros.subarray(0, megabyte));
+    },
+  },
+  "wrong passwords over gRPC": {
+    listener: "grpc",
+    pool: "logins",
+    count: 10,
+    start: (socket) =>
+      void socket.write(http2Requests(100, rpc(`u${(nextId += 1)}`, "Produce"), envelope(""))),
+  },
+
   "Kafka connections of a user": afterLogin("connections", 3500, "guest", () => {}),
   "HTTP connections of a user": send("http", "connections", 3500, head("guest", "GET /v1/whoami")),
   "registry connections of a user": send(
@@ -311,6 +328,11 @@ export const attacks = {
   "unfinished WebSocket messages": overWebSocket("requests", 48, "guest", (socket) => {
     socket.write(messageHeader(2 * megabyte));
     socket.write(zeros.subarray(0, 2 * megabyte - 1));
+  }),
+  "completed WebSocket messages": overWebSocket("requests", 250, "guest", (socket) => {
+    // It does not respond to a close frame.
+    socket.pause().write(messageHeader(2 * megabyte));
+    socket.write(zeros.subarray(0, 2 * megabyte));
   }),
 
   "unread Kafka fetches": afterLogin("responses", 60, "tenant", (socket) =>

@@ -110,6 +110,42 @@ test("isolation: a delimiter cannot multiply the size of a response", async () =
   expect(await call(target.http, "tenant", line).catch(String)).toMatch(/: 4\d\d .*delimiter/);
 });
 
+test("isolation: an error does not repeat a long field name", async () => {
+  const name = "x".repeat(500_000);
+  for (const [port, line, type = "application/json"] of [
+    [target.http, "POST /v1/schemas/decode"],
+    [target.http, "POST /v1/topics/t-writes/records", "application/x-ndjson"],
+    [target.http, "POST /topics/t-writes", "application/vnd.kafka.json.v2+json"],
+    [target.registry, "PUT /config/t-value"],
+  ] as const) {
+    const [method = "", path] = line.split(" ");
+    const headers = { ...basic(userOf("tenant")), "content-type": type };
+    const body = JSON.stringify({ [name]: 1 });
+    const text = await (
+      await fetch(`http://127.0.0.1:${port}${path}`, { method, headers, body })
+    ).text();
+    expect(text.length).toBeLessThan(5000);
+    expect(text).toContain("x [...] x");
+  }
+});
+
+test("isolation: a large response is streamed and charged, whatever its route returns", async () => {
+  const schema = JSON.stringify({ type: "string", doc: "x".repeat(50_000) });
+  const { id } = await call(target.registry, "tenant", "POST /subjects/t-doc/versions", { schema });
+  const acl = { principal: "User:x", operation: "Read", resourceType: "Topic" };
+  const acls = Array.from({ length: 300 }, (_, i) => ({ ...acl, resourceName: `x${i}` }));
+  for (const [path, status, body] of [
+    [`/registry/schemas/ids/${id}/schema`, 200],
+    ["/v1/acls", 201, JSON.stringify({ acls })],
+  ] as const) {
+    const headers = { ...basic(userOf("admin")), ...jsonType };
+    const init = body === undefined ? { headers } : { headers, method: "POST", body };
+    const response = await fetch(`http://127.0.0.1:${target.http}${path}`, init);
+    expect([response.status, response.headers.get("content-length")]).toEqual([status, null]);
+    expect((await response.text()).length).toBeGreaterThan(32 * 1024);
+  }
+});
+
 test("isolation: health names the user that holds a pool", async () => {
   const env = { PYRALOG_USER: "admin", PYRALOG_PASSWORD: userOf("admin").password };
   const { out } = await cli(["health", "--memory", "-b", server.address], { env });

@@ -35,6 +35,8 @@ export interface ClientSocket {
   readonly isClosed: boolean;
   /** Called in each scan with the bytes that have arrived since the connection opened. */
   onScan: ((receivedBytes: number) => void) | null;
+  /** Called when the connection has been closed, or a scan has found that it has ended. */
+  onEnd: (() => void) | null;
   /**
    * Returns false if the client has not received the earlier responses, so that this one must be
    * charged. Otherwise it records the response.
@@ -123,7 +125,7 @@ export class SocketTable {
     if (end < this.#end) return true;
     for (let next = end; this.#unused.length < burstCount; next += 1) this.#unused.push(next);
     for (const entry of this.#byKey.values())
-      if (entry.descriptor < 0 && entry.scan < this.#scan) this.#byKey.delete(entry.key);
+      if (entry.descriptor < 0 && entry.scan < this.#scan) this.#forget(entry);
     return isBurst;
   }
 
@@ -168,6 +170,7 @@ export class SocketTable {
       isClosed: false,
       release: null,
       onScan: null,
+      onEnd: null,
       close: (reason) => this.#close(entry, reason),
     };
     this.#byKey.set(key, entry);
@@ -201,6 +204,7 @@ export class SocketTable {
     if (entry.isClosed) return;
     entry.isClosed = true;
     entry.release?.();
+    entry.onEnd?.();
     this.#host.countRejection(reason, entry.address);
     const { descriptor, key } = entry;
     const system = this.#system;
@@ -216,6 +220,11 @@ export class SocketTable {
     entry.isClosed = true;
     entry.release?.();
     this.#byDescriptor.delete(entry.descriptor);
+    this.#forget(entry);
+  }
+
+  #forget(entry: Entry): void {
     this.#byKey.delete(entry.key);
+    entry.onEnd?.();
   }
 }

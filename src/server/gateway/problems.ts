@@ -3,6 +3,7 @@
 
 import { denialCodes } from "../../contracts/access/acls.ts";
 import { diskFullMessage, ErrorCode } from "../../base/error_code.ts";
+import { abbreviate } from "../../text/abbreviate.ts";
 
 export const problems = {
   "malformed-json": [400, "The JSON text is malformed"],
@@ -78,7 +79,7 @@ export class Problem extends Error {
     extra: Extra = {},
     headers: Readonly<Record<string, string>> = {},
   ) {
-    super(detail);
+    super(abbreviate(detail));
     this.slug = slug;
     this.extra = extra;
     this.headers = headers;
@@ -97,11 +98,19 @@ export class Problem extends Error {
 
   response(instance: string): Response {
     const retry = this.status === 503 || this.status === 429 ? { "retry-after": "1" } : {};
-    return new Response(`${JSON.stringify({ ...this.body(), instance })}\n`, {
-      status: this.status,
-      headers: { "content-type": "application/problem+json", ...retry, ...this.headers },
-    });
+    const headers = { "content-type": "application/problem+json", ...retry, ...this.headers };
+    return errorResponse(`${JSON.stringify({ ...this.body(), instance })}\n`, this.status, headers);
   }
+}
+
+/** The HTTP listener charges an error response by its Content-Length. */
+export function errorResponse(
+  body: string,
+  status: number,
+  headers: Readonly<Record<string, string>>,
+): Response {
+  const length = String(Buffer.byteLength(body));
+  return new Response(body, { status, headers: { ...headers, "content-length": length } });
 }
 
 type Mapping = readonly [slug: Slug, remedy: string];

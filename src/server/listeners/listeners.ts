@@ -156,7 +156,8 @@ export class Listeners {
         monitoring,
         parseAddress(listener.address),
         tls,
-        sasl && { sasl, gateway: await loadGateway() },
+        await loadGateway(),
+        sasl,
       );
       return this.#metrics;
     });

@@ -216,7 +216,8 @@ export class Authenticator {
           return (created.login = result ?? overloaded);
         }),
         user,
-        until: performance.now() + cacheMs,
+        // A password is not hashed again, because the requests that wait for that can be evicted.
+        until: attempt.mechanism === "Basic" ? Infinity : performance.now() + cacheMs,
       };
       this.#cache.set(key, (entry = created));
     }

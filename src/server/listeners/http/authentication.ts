@@ -24,6 +24,15 @@ function isPublicPath(path: string): boolean {
   return publicPaths.has(path) || publicPrefixes.some((prefix) => path.startsWith(prefix));
 }
 
+/** Bun buffers this much of a body that is not being read, and does not say how much has arrived. */
+const bufferedBytesMax = 1024 * 1024;
+
+function bufferedBytesOf({ method, headers }: Request): number {
+  if (method === "GET" || method === "HEAD") return 0;
+  const length = Number(headers.get("content-length") ?? Number.NaN);
+  return length >= 0 ? Math.min(length, bufferedBytesMax) : bufferedBytesMax;
+}
+
 /** Null marks a request for a public path on a listener that authenticates. */
 const identities = new WeakMap<Request, Identity | null>();
 
@@ -68,7 +77,7 @@ export function authentication(
     const path = URL.parse(request.url, "http://localhost")?.pathname ?? "";
     if (isPublic(path)) return void identities.set(request, null);
     const address = server?.requestIP(request)?.address ?? "";
-    const result = await authenticate(options, request.headers, address);
+    const result = await authenticate(options, request.headers, address, bufferedBytesOf(request));
     return result instanceof Problem ? respond(result, path) : void identities.set(request, result);
   });
 }

@@ -8,6 +8,7 @@ import {
   ValueErrorType,
 } from "@sinclair/typebox/compiler";
 import { NotFoundError, ParseError, ValidationError } from "elysia";
+import { abbreviate } from "../../../text/abbreviate.ts";
 import { nearest } from "../../../text/suggestion.ts";
 import { RegistryError } from "../../../registry/contract.ts";
 import { Problem } from "../../gateway/problems.ts";
@@ -15,6 +16,7 @@ import type { Log } from "../../observability/log.ts";
 
 /** A body can contain an error every few bytes, so only the first ones are examined. */
 const errorsExaminedMax = 100;
+const pointerCharsMax = 256;
 
 /** Anything that the client did not cause is a bug: it is logged and becomes a 500. */
 export function toProblem(error: unknown, log: Log): Problem {
@@ -68,7 +70,9 @@ function validationProblem(all: Iterable<ValueError>, subject: string): Problem 
   const error =
     errors.find(({ type }) => type === ValueErrorType.ObjectAdditionalProperties) ?? errors[0];
   if (error === undefined) return new Problem("validation", `${subject} is invalid. See /docs.`);
-  return new Problem("validation", describeError(error, subject), { pointer: error.path });
+  return new Problem("validation", describeError(error, subject), {
+    pointer: abbreviate(error.path, pointerCharsMax),
+  });
 }
 
 function describeError({ type, path, schema, message }: ValueError, subject: string): string {

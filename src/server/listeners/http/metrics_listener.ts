@@ -17,22 +17,23 @@ export interface MetricsListener {
   stop(): void;
 }
 
-/** With `access`, /metrics needs the same login and ACL as on the HTTP port. */
+/** With `sasl`, /metrics needs the same login and ACL as on the HTTP port. */
 export function startMetricsListener(
   monitoring: Monitoring,
   address: Address,
   initialTls: ServerTls | null,
-  access: { readonly sasl: SaslOptions; readonly gateway: Gateway } | null,
+  gateway: Gateway,
+  sasl: SaslOptions | null,
 ): MetricsListener {
   const listen = (port: number, tls: ServerTls | null) => {
     const routes = monitoringRoutes(monitoring);
     // Elysia enables reusePort by default, which would let two nodes silently share the port. Only
     // a certificate reload needs it.
     const app = new Elysia()
-      .use(authentication(access?.sasl ?? null))
+      .use(authentication(sasl))
       .onError(({ error, path }) => (error instanceof Problem ? error.response(path) : undefined))
-      .use(access === null ? routes : metricsGuard(access.gateway).use(routes));
-    if (access !== null) trackRequests(app, access.gateway);
+      .use(metricsGuard(gateway, sasl !== null).use(routes));
+    trackRequests(app, gateway);
     const { server } = app.listen({
       hostname: address.host,
       port,

@@ -51,10 +51,10 @@ export function respondShared(body: Uint8Array<ArrayBuffer>, init: ResponseInit)
 export function chargeResponse(response: Response, hold: (onEvict: () => void) => Claim): Response {
   const { body } = response;
   if (body === null) return response;
+  response.headers.delete("content-length");
   return new Response(chargedStream(null, body.getReader(), hold), response);
 }
 
-/** Nothing is charged before the first pull, because Bun drops a stream that it has not started. */
 function chargedStream(
   first: Uint8Array | null,
   source: Source | null,
@@ -71,7 +71,14 @@ function chargedStream(
     source?.cancel().catch(() => {});
   };
   const claim = hold(end);
+  let isStarted = false;
+  if (first !== null && !isShared) {
+    // Many handlers can finish before the first pull, and Bun drops a stream that it has not started.
+    claim.resize(first.length);
+    setImmediate(() => isStarted || claim.resize(0));
+  }
   const pull = async (controller: ReadableStreamDefaultController<Uint8Array>): Promise<void> => {
+    isStarted = true;
     while (!isEnded && (chunk === null || sent >= chunk.length)) {
       claim.resize(gatewayRequestBytes);
       const next = await source?.read().catch((error: unknown) => {
@@ -128,11 +135,12 @@ export function trackRequests(
       return new Response(null, { status: 503 });
     }
     const shared = sharedBodies.get(response);
-    // An error repeats the path.
+    const errorLength = response.ok ? null : response.headers.get("content-length");
     const size =
       shared?.length ??
+      (errorLength === null ? undefined : Number(errorLength)) ??
       (session && bodySizes.get(session)) ??
-      2 * headerBytes + (response.ok ? 0 : request.url.length);
+      2 * headerBytes;
     if (size === Infinity) return response;
     if (size <= chunkBytes && socket?.admitResponse(headerBytes + size) !== false) return response;
     const hold = (onEvict: () => void): Claim =>

@@ -1,6 +1,6 @@
 // The base of every route plugin that talks to the broker.
 
-import { type Context, type DocumentDecoration, Elysia } from "elysia";
+import { type Context, type DocumentDecoration, Elysia, ElysiaCustomStatusResponse } from "elysia";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { checkRoute } from "./route_rules.ts";
 import { findSession, sessionOf } from "./authentication.ts";
@@ -30,19 +30,23 @@ export function routeGroup(
   );
 }
 
-/** Leaves everything but a plain JSON value to Elysia. */
-function serialize(request: Request, value: unknown, set: Context["set"]): Response | undefined {
+/** Leaves everything but a string or a plain JSON value to Elysia. */
+function serialize(request: Request, result: unknown, set: Context["set"]): Response | undefined {
   const session = findSession(request);
+  const [status, value]: [unknown, unknown] =
+    result instanceof ElysiaCustomStatusResponse ? [result.code, result.response] : [200, result];
   const isJson = Array.isArray(value) || value?.constructor === Object;
-  if (session === undefined || !isJson) return undefined;
+  if (session === undefined || (!isJson && typeof result !== "string")) return undefined;
   const type = String(set.headers["content-type"] ?? "application/json");
-  return respond(session, JSON.stringify(value), { headers: { "content-type": type } });
+  const body = typeof value === "string" ? value : JSON.stringify(value);
+  return respond(session, body, { status: Number(status), headers: { "content-type": type } });
 }
 
 /** For the monitoring routes, whose probes are public and have no session. */
-export function metricsGuard(gateway: Gateway) {
+export function metricsGuard(gateway: Gateway, isRestricted = true) {
   return new Elysia().onTransform(({ request, server, route }) => {
     if (route !== "/metrics") return;
-    checkRoute(sessionOf(gateway, request, server), request.method, route);
+    const session = sessionOf(gateway, request, server);
+    if (isRestricted) checkRoute(session, request.method, route);
   });
 }

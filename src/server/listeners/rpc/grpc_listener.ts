@@ -17,6 +17,8 @@ import {
 } from "@connectrpc/connect-node";
 import { formatAddress } from "../../../base/address.ts";
 import { receiveTimeoutMs, gatewayRequestBytes, grpcCallsMax } from "../../../base/limits.ts";
+import { abbreviate } from "../../../text/abbreviate.ts";
+import type { ClientSocket } from "../../access/socket_table.ts";
 import type { ServerTls } from "../../config/certificates.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Session } from "../../gateway/session.ts";
@@ -41,6 +43,9 @@ export interface GrpcListenerOptions {
 
 /** Estimated memory of a call in node:http2 and Connect. */
 const callBytes = 48 * 1024;
+const frameBytesMin = 10;
+const contentTypeCharsMax = 64;
+const messageCharsMax = 4096;
 
 export class GrpcListener {
   readonly #hostname: string;
@@ -126,23 +131,25 @@ export class GrpcListener {
     try {
       const call = universalRequestFromNodeRequest(request, response, undefined, undefined);
       const address = request.socket.remoteAddress ?? "";
+      const { localPort = 0, remotePort: port = 0 } = request.socket;
+      const socket = this.#gateway.sockets.identify(localPort, { address, port }, null);
+      if (socket?.isClosed === true) return void response.stream.destroy();
       const identity =
         this.#sasl === null
           ? anonymousIdentity
           : await authenticate(this.#sasl, call.header, address, callBytes);
-      if (identity instanceof Problem) return rejectCall(request, response, identity);
+      if (identity instanceof Problem) return rejectCall(request, response, socket, identity);
       const session = new Session(
         this.#gateway,
         { principal: identity.principal, clientAddress: address },
         identity,
       );
-      const { localPort = 0, remotePort: port = 0 } = request.socket;
       session.socket = this.#gateway.sockets.identify(localPort, { address, port }, session.owner);
       if (response.stream.destroyed) return;
       const isRejected =
         session.socket?.isClosed ||
         !this.#gateway.budgets.requests.makeRoom(session.owner, callBytes);
-      if (isRejected) return rejectCall(request, response, busy());
+      if (isRejected) return rejectCall(request, response, socket, busy());
       const overhead = session.hold("requests", () => response.stream.destroy());
       const unsent = session.hold("responses", () => response.stream.destroy());
       response.once("close", () => {
@@ -166,6 +173,13 @@ export class GrpcListener {
           yield chunk;
           unsent.resize(0);
         }
+        // Connect repeats the name of an unknown JSON field.
+        const message = head.trailer?.get("grpc-message") ?? "";
+        if (message.length > messageCharsMax)
+          head.trailer?.set(
+            "grpc-message",
+            encodeURIComponent(abbreviate(decodeURIComponent(message), messageCharsMax / 4)),
+          );
       }
       await universalResponseToNodeResponse({ ...head, body: charged() }, response);
     } catch (error) {
@@ -181,10 +195,13 @@ export class GrpcListener {
 function rejectCall(
   request: Http2ServerRequest,
   response: Http2ServerResponse,
+  socket: ClientSocket | null,
   problem: Problem,
 ): void {
   if (response.stream.destroyed) return;
-  const type = request.headers["content-type"] ?? "";
+  // Headers have no flow control, so they would pile up for a client that reads nothing.
+  if (socket?.admitResponse(frameBytesMin) === false) socket.close("response memory exhausted");
+  const type = (request.headers["content-type"] ?? "").slice(0, contentTypeCharsMax);
   const grpcHeaders = {
     "content-type": type,
     "grpc-status": ConnectError.from(errorOf(problem)).code,

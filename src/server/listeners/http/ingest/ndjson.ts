@@ -17,6 +17,7 @@ import { BodyReader } from "../body.ts";
 import { toProblem } from "../errors.ts";
 import { MediaType, negotiate } from "../media_types.ts";
 import { parseJsonRecord } from "../record_json.ts";
+import { respond } from "../responses.ts";
 
 const newline = 0x0a;
 const encoder = new TextEncoder();
@@ -24,7 +25,7 @@ const encoder = new TextEncoder();
 const summaryProblemsMax = 100;
 /** Lines parsed before yielding to the event loop. */
 const linesPerTurnMax = 2048;
-/** Estimated memory of an unacknowledged line, and what an invalid one adds. */
+/** Estimated memory of an unacknowledged line, and what an invalid one adds besides its message. */
 const lineBytes = 32;
 const problemBytes = 1024;
 
@@ -33,8 +34,8 @@ class LineGroup {
   readonly lines: number[] = [];
   readonly results = new ProduceResults();
   readonly appends: Promise<void>[] = [];
-  /** Lines that failed before they were sent. */
-  invalidCount = 0;
+  /** The memory of the lines that failed before they were sent. */
+  invalidBytes = 0;
 }
 
 /** Splits chunks into lines, buffering at most `jsonBytesMax` of an incomplete one. */
@@ -100,8 +101,8 @@ class ProduceStream implements Stream {
   #isAppending = false;
 
   readonly #memory: Claim;
-  /** Invalid lines in `inFlight`. */
-  #problemsInFlight = 0;
+  /** The sum of `invalidBytes` in `inFlight`. */
+  #invalidBytes = 0;
 
   constructor(
     session: Session,
@@ -171,7 +172,7 @@ class ProduceStream implements Stream {
   }
 
   /** Responds once, after the whole body has been processed. */
-  async respondWithSummary(): Promise<Response> {
+  async respondWithSummary(session: Session): Promise<Response> {
     const problems: object[] = [];
     for (
       let group = await this.#nextCompleted();
@@ -184,10 +185,10 @@ class ProduceStream implements Stream {
         problems.push({ line: group.lines[i], problem: problem.body() });
     }
     if (this.#outcome instanceof Problem) throw this.#outcome;
-    return Response.json(
-      { ...this.#totals(), problems },
-      { status: problems.length > 0 ? 207 : 200 },
-    );
+    return respond(session, JSON.stringify({ ...this.#totals(), problems }), {
+      status: problems.length > 0 ? 207 : 200,
+      headers: { "content-type": MediaType.json },
+    });
   }
 
   #totals(): object {
@@ -242,13 +243,12 @@ class ProduceStream implements Stream {
   /** Sends the current group, then waits until more may be in flight. */
   async #flush(): Promise<void> {
     const group = this.#group;
-    group.invalidCount = group.results.problems.size;
-    this.#problemsInFlight += group.invalidCount;
+    for (const { message } of group.results.problems.values())
+      group.invalidBytes += problemBytes + 2 * message.length;
+    this.#invalidBytes += group.invalidBytes;
     if (this.#outcome === null)
       this.#memory.resize(
-        this.#splitter.bufferedBytes +
-          lineBytes * this.#linesInFlight +
-          problemBytes * this.#problemsInFlight,
+        this.#splitter.bufferedBytes + lineBytes * this.#linesInFlight + this.#invalidBytes,
       );
     if (group.lines.length === 0) return;
     this.#group = new LineGroup();
@@ -277,7 +277,7 @@ class ProduceStream implements Stream {
     await Promise.all(group.appends).finally(() => (this.#isAppending = false));
     this.#lastActive = this.#gateway.now();
     this.#linesInFlight -= group.lines.length;
-    this.#problemsInFlight -= group.invalidCount;
+    this.#invalidBytes -= group.invalidBytes;
     this.#counts.lines += group.lines.length;
     this.#counts.failed += group.results.problems.size;
     this.#wakeReader();
@@ -307,5 +307,7 @@ export async function produceNdjson(
   const mediaType = negotiate(request, [MediaType.json, MediaType.ndjson]);
   session.gateway.admitStream(session.owner);
   const stream = new ProduceStream(session, request, batcher, defaultPartition);
-  return mediaType === MediaType.json ? stream.respondWithSummary() : stream.respondPerLine();
+  return mediaType === MediaType.json
+    ? stream.respondWithSummary(session)
+    : stream.respondPerLine();
 }

@@ -10,7 +10,8 @@ import { httpRecordsMax, jsonBytesMax } from "../../../../base/limits.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { Poll } from "../../../gateway/poll.ts";
 import { offsetRanges } from "../../../gateway/positions.ts";
-import type { Problem } from "../../../gateway/problems.ts";
+import { abbreviate } from "../../../../text/abbreviate.ts";
+import { errorResponse, type Problem } from "../../../gateway/problems.ts";
 import { sendRecords, RecordBatcher } from "../../../gateway/record_batcher.ts";
 import { partitionOf, type Session } from "../../../gateway/session.ts";
 import { renderPage } from "../../../records/record_workers.ts";
@@ -52,10 +53,10 @@ const recordScanner = new JsonScanner(["key", "value"]);
 
 class ProxyError extends Error {
   readonly errorCode: number;
-  readonly headers: HeadersInit;
+  readonly headers: Problem["headers"];
 
-  constructor(errorCode: number, message: string, headers: HeadersInit = {}) {
-    super(message);
+  constructor(errorCode: number, message: string, headers: Problem["headers"] = {}) {
+    super(abbreviate(message));
     this.errorCode = errorCode;
     this.headers = headers;
   }
@@ -145,9 +146,8 @@ export function restProxyRoutes(gateway: Gateway) {
       const { errorCode, message, headers } =
         error instanceof ProxyError ? error : toProxyError(toProblem(error, gateway.log));
       const status = errorCode < 1000 ? errorCode : Math.floor(errorCode / 100);
-      const response = Response.json({ error_code: errorCode, message }, { status, headers });
-      response.headers.set("content-type", "application/json");
-      return response;
+      const body = JSON.stringify({ error_code: errorCode, message });
+      return errorResponse(body, status, { ...headers, "content-type": "application/json" });
     })
     .get(
       "/topics/:topic/partitions/:partition/records",

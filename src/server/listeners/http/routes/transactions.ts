@@ -72,7 +72,15 @@ async function abort(session: Session, transactionalId: string): Promise<void> {
       "transaction-not-ongoing",
       `transaction "${transactionalId}" is ${state}. If consumers are stuck, run "pyralog txn list --hanging".`,
     );
-  await fenceProducer(session, { transactionalId, timeoutMs });
+  try {
+    await fenceProducer(session, { transactionalId, timeoutMs });
+  } catch (error) {
+    // The coordinator may have begun the abort before the request failed.
+    if (error instanceof Problem && error.slug !== "forbidden")
+      session.audit("AbortTransaction", { transactionalId }, ErrorCode.REQUEST_TIMED_OUT);
+    throw error;
+  }
+  session.audit("AbortTransaction", { transactionalId });
 }
 
 async function listProducers(
@@ -111,7 +119,6 @@ export function transactionRoutes(gateway: Gateway) {
       "/v1/transactions/:id/abort",
       async ({ session, params, status }) => {
         await abort(session, params.id);
-        session.audit("AbortTransaction", { transactionalId: params.id });
         return status(204, undefined);
       },
       {

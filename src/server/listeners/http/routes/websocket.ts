@@ -72,6 +72,8 @@ const messageBytesMax = 2 * jsonBytesMax;
 
 /** Source: RFC 6455, 7.4, and the IANA close code registry. */
 const CloseCode = { goingAway: 1001, policyViolation: 1008, tryAgainLater: 1013 } as const;
+type CloseReason = readonly [code: number, text: string];
+const shutdown: CloseReason = [CloseCode.goingAway, "the node is shutting down"];
 
 /**
  * Server options that hand every message to Elysia as bytes. It would run a text message through
@@ -97,8 +99,8 @@ class Connection implements Stream {
   readonly #subscriptions = new Map<number, Subscription>();
   #socket: Socket | null = null;
   #producesInFlight = 0;
-  #isEnding = false;
-  #closeReason: [code: number, text: string] = [CloseCode.goingAway, "the node is shutting down"];
+  /** Set once the socket is ending. */
+  #closeReason: CloseReason | null = null;
   /** Set while the socket applies backpressure. */
   #drained: PromiseWithResolvers<void> | null = null;
 
@@ -107,6 +109,10 @@ class Connection implements Stream {
   readonly #output: Claim;
   /** Bytes of the connection that complete messages account for, with their framing. */
   #consumedBytes = 0;
+  /** Bun keeps the buffer in which it assembled the largest message until the connection ends. */
+  #largestBytes = 0;
+  /** False if the socket table will not report the end of the connection. */
+  #isWatched = false;
 
   constructor(session: Session) {
     this.#session = session;
@@ -117,26 +123,56 @@ class Connection implements Stream {
   onOpen(socket: Socket): void {
     this.#socket = socket;
     const { gateway, owner, socket: connection } = this.#session;
-    if (connection !== null)
-      connection.onScan = (receivedBytes) => this.#chargeInput(receivedBytes);
+    if (connection?.isClosed === false) {
+      this.#isWatched = true;
+      connection.onScan = (receivedBytes) => this.#onScan(receivedBytes);
+      connection.onEnd = () => {
+        this.#isWatched = false;
+        if (this.#socket === null) this.#release();
+      };
+    }
     gateway.addStream(owner, this);
   }
 
-  #chargeInput(receivedBytes: number): void {
+  #onScan(receivedBytes: number): void {
     if (this.#socket === null) return;
     this.#consumedBytes = Math.min(this.#consumedBytes, receivedBytes);
     const partialBytes = Math.min(receivedBytes - this.#consumedBytes, messageBytesMax);
-    this.#input.resize(partialBytes > smallRequestBytesMax ? partialBytes : 0);
+    this.#chargeInput(Math.max(partialBytes, this.#largestBytes));
+  }
+
+  #chargeInput(bytes: number): void {
+    this.#input.resize(bytes > smallRequestBytesMax ? bytes : 0);
+  }
+
+  /** Only closing frees the buffer, so an owner's buffers must leave room for its requests. */
+  #retain(messageBytes: number): void {
+    if (this.#socket === null || messageBytes <= Math.max(this.#largestBytes, smallRequestBytesMax))
+      return;
+    this.#largestBytes = messageBytes;
+    this.#chargeInput(messageBytes);
+    const { gateway, owner } = this.#session;
+    if (gateway.budgets.requests.heldBy(owner) > gateway.budgets.requests.capacity / 2)
+      this.end([CloseCode.tryAgainLater, "too many sockets of this user have sent large messages"]);
+  }
+
+  #release(): void {
+    this.#input.resize(0);
+    this.#output.resize(0);
   }
 
   #chargeOutput(): void {
     const raw = this.#socket?.raw as Bun.ServerWebSocket | undefined; // proof: Elysia wraps Bun's socket
-    this.#output.resize(raw?.getBufferedAmount() ?? 0);
+    if (raw !== undefined) this.#output.resize(raw.getBufferedAmount());
   }
 
   onMessage(bytes: Uint8Array): void {
     this.#consumedBytes += bytes.byteLength + (bytes.byteLength >> 6) + 64;
-    if (!this.checkLogin()) return;
+    if (this.checkLogin()) this.#handle(bytes);
+    this.#retain(bytes.byteLength);
+  }
+
+  #handle(bytes: Uint8Array): void {
     let id: number | null = null;
     try {
       if (bytes.byteLength > jsonBytesMax)
@@ -146,7 +182,8 @@ class Connection implements Stream {
         );
       const message = validateEnvelope(parseJson(bytes), "the message");
       id = message.id;
-      if (this.#isEnding) throw shuttingDown();
+      if (this.#closeReason !== null)
+        throw this.#closeReason === shutdown ? shuttingDown() : busy();
       if (message.op === "produce")
         this.#produce(id, validateProduce(message, "the message").topic, bytes);
       else if (message.op === "consume") this.#subscribe(validateConsume(message, "the message"));
@@ -159,10 +196,9 @@ class Connection implements Stream {
   /** Closes the socket if the login has ended, once the produces in flight have their results. */
   checkLogin(): boolean {
     if (this.#session.identity.isValid()) return true;
-    if (this.#isEnding) return false;
+    if (this.#closeReason !== null) return false;
     this.#sendError(null, loginEnded());
-    this.#closeReason = [CloseCode.policyViolation, "the login has ended"];
-    this.end();
+    this.end([CloseCode.policyViolation, "the login has ended"]);
     return false;
   }
 
@@ -175,14 +211,16 @@ class Connection implements Stream {
   onClose(): void {
     this.#socket = null;
     this.#session.gateway.removeStream(this);
-    this.#input.resize(0);
+    // Bun keeps its buffers while it waits for the client to close the connection.
+    if (!this.#isWatched) this.#release();
+    else if (this.#input.amount + this.#output.amount > 0) this.#session.gateway.sockets.scanSoon();
     this.end();
     this.onDrain();
   }
 
   /** Closes the socket once the produces in flight have been acknowledged. */
-  end(): void {
-    this.#isEnding = true;
+  end(reason: CloseReason = shutdown): void {
+    this.#closeReason ??= reason;
     for (const id of this.#subscriptions.keys()) this.#unsubscribe(id);
     if (this.#producesInFlight === 0) this.#socket?.close(...this.#closeReason);
   }
@@ -221,7 +259,7 @@ class Connection implements Stream {
       this.#send(
         JSON.stringify({ id, partition: results.partitions[0], offset: results.offsets[0] }),
       );
-    if (this.#isEnding) this.end();
+    if (this.#closeReason !== null) this.end();
   }
 
   #subscribe(request: Static<typeof consumeSchema>): void {

@@ -14,6 +14,7 @@ import {
   type SchemaVersion,
 } from "../../../../../registry/contract.ts";
 import type { RegistryState, SchemaRequest } from "../../../../../registry/registry.ts";
+import { errorResponse } from "../../../../gateway/problems.ts";
 import type { Session } from "../../../../gateway/session.ts";
 import type { Log } from "../../../../observability/log.ts";
 import { loadRegistry, registryOf } from "../../../../registry/loader.ts";
@@ -38,10 +39,8 @@ export function registryErrorResponse(error: unknown, log: Log): Response {
     failure instanceof RegistryError
       ? [failure.errorCode, {}]
       : [status === 403 ? 40301 : status, failure.headers];
-  return Response.json(
-    { error_code: code, message },
-    { status, headers: { ...headers, "content-type": v1 } },
-  );
+  const body = JSON.stringify({ error_code: code, message });
+  return errorResponse(body, status, { ...headers, "content-type": v1 });
 }
 
 export function openObject<P extends TProperties>(properties: P) {
@@ -52,7 +51,7 @@ export function optional<T extends TSchema>(schema: T) {
   return Type.Optional(nullable(schema));
 }
 
-const errorResponse = responseSchema(
+const errorSchema = responseSchema(
   Type.Object({ error_code: Type.Integer(), message: Type.String() }),
   "An error with Confluent's code.",
   [v1],
@@ -60,7 +59,7 @@ const errorResponse = responseSchema(
 
 /** The options that every route has. */
 export function documented<T extends TSchema>(summary: string, result: T) {
-  const e = errorResponse;
+  const e = errorSchema;
   const errors = { 400: e, 403: e, 404: e, 406: e, 409: e, 413: e, 415: e, 422: e, 500: e, 503: e };
   return {
     detail: { summary },

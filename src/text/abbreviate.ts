@@ -1,0 +1,12 @@
+// Bounds error messages that repeat a client's text.
+
+const marker = " [...] ";
+
+/** Keeps the start and the end, which says what to do next. The result does not retain `text`. */
+export function abbreviate(text: string, charsMax = 4096): string {
+  if (text.length <= charsMax) return text;
+  const half = Math.floor((charsMax - marker.length) / 2);
+  const kept = text.slice(0, half) + marker + text.slice(-half);
+  // A slice would keep the whole string in memory.
+  return kept.toWellFormed().split("").join("");
+}
