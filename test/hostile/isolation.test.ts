@@ -146,6 +146,28 @@ test("isolation: a large response is streamed and charged, whatever its route re
   }
 });
 
+test("isolation: a route is charged for the results that it holds", async () => {
+  await call(target.http, "admin", "POST /v1/topics", { name: "t-wide", partitions: 200 });
+  const poll = call(target.http, "tenant", "GET /v1/topics/t-wide/records?from=latest&wait=30s");
+  await until("the offsets are charged", async () => {
+    const { requests = 0 } = await heldByAttackers();
+    return requests > 15_000;
+  });
+  await call(target.http, "tenant", "POST /v1/topics/t-wide/records", { value: 1 });
+  await poll;
+  await call(target.http, "admin", "DELETE /v1/topics/t-wide");
+});
+
+test("isolation: neither a group ID nor empty records multiply the size of a response", async () => {
+  const offsets = [{ topic: "t-empty", partition: 0, offset: 0 }];
+  await call(target.http, "tenant", `PUT /v1/groups/${"t".repeat(5000)}/offsets`, { offsets });
+  expect(await call(target.metrics, "admin", "GET /metrics")).toMatch(/group="t{238}~\w{16}"/);
+  const records = new Array(10_001).fill({});
+  const headers = { "content-type": "application/vnd.kafka.json.v2+json" };
+  const produced = call(target.http, "tenant", "POST /topics/t-writes", { records }, headers);
+  expect(await produced.catch(String)).toMatch(/: 422 .*10000/);
+});
+
 test("isolation: health names the user that holds a pool", async () => {
   const env = { PYRALOG_USER: "admin", PYRALOG_PASSWORD: userOf("admin").password };
   const { out } = await cli(["health", "--memory", "-b", server.address], { env });

@@ -37,7 +37,7 @@ import {
 } from "../requests/request.ts";
 import { traceparentLength } from "../observability/tracing/trace_frame.ts";
 import type { Claim } from "../../base/budget.ts";
-import { readBytesMin } from "../../base/limits.ts";
+import { gatewayRequestBytes, readBytesMin } from "../../base/limits.ts";
 import { ownerOf } from "../../contracts/host/memory_plan.ts";
 import type { ClientSocket } from "../access/socket_table.ts";
 import type { FetchMemory } from "./fetch_memory.ts";
@@ -71,6 +71,8 @@ export class Session implements Endpoint, Cluster {
   socket: ClientSocket | null = null;
   /** Null after `release`. */
   #retainedBytes: number | null = 0;
+  /** The part of `retainedBytes` that is for results. */
+  #resultBytes = 0;
   /** By slot. */
   readonly #queues = new Map<number | undefined, ProduceQueue>();
 
@@ -102,9 +104,26 @@ export class Session implements Endpoint, Cluster {
     this.#retainedBytes += bytes;
   }
 
+  /** A session that outlasts a request calls this at its start, and then retains nothing. */
   release(): void {
     this.retain(-(this.#retainedBytes ?? 0));
     this.#retainedBytes = null;
+  }
+
+  /**
+   * A route holds a result, such as the partitions of a topic, while it sends further requests. The
+   * largest one is charged, up to an amount that leaves a single route room for those requests.
+   */
+  #retainResult<T>(result: T): T {
+    if (this.#retainedBytes === null) return result;
+    const bytes = Math.min(
+      estimateSize(result),
+      Math.floor(this.gateway.budgets.requests.capacity / 4),
+    );
+    if (bytes <= Math.max(this.#resultBytes, gatewayRequestBytes)) return result;
+    this.retain(bytes - this.#resultBytes);
+    this.#resultBytes = bytes;
+    return result;
   }
 
   /** How much one read should fetch or decode. Rendering it takes several times as much. */
@@ -178,7 +197,7 @@ export class Session implements Endpoint, Cluster {
     };
     return this.gateway
       .admit(this.owner, 0, (router) => router.request(validate(request)))
-      .then(throwIfDenied);
+      .then((response) => this.#retainResult(throwIfDenied(response)));
   }
 
   newestVersion(api: ApiName): number {
@@ -240,7 +259,9 @@ export class Session implements Endpoint, Cluster {
     body: RequestBody<N>,
   ): Promise<ResponseBody<N>> {
     const request = { api, body, caller: this.caller };
-    return this.gateway.admit(this.owner, 0, (router) => router.requestAt(node, validate(request)));
+    return this.gateway
+      .admit(this.owner, 0, (router) => router.requestAt(node, validate(request)))
+      .then((response) => this.#retainResult(response));
   }
 
   /** The response may omit partitions. Rejects with `shutting-down` when the signal fires. */
@@ -313,6 +334,15 @@ function actionOf(operation: AclOperation, type: ResourceType, name: string): Ac
   return type === "Subject"
     ? [operation, "Topic", name.replace(/-(key|value)$/, "")]
     : [operation, type, name];
+}
+
+/** In bytes. Instances of classes, such as topics, belong to the metadata image. */
+function estimateSize(value: unknown): number {
+  if (typeof value === "string") return 16 + value.length;
+  if (typeof value !== "object" || value === null) return 8;
+  if (!Array.isArray(value) && value.constructor !== Object) return 8;
+  const children: readonly unknown[] = Array.isArray(value) ? value : Object.values(value);
+  return children.reduce((sum: number, child) => sum + estimateSize(child), 32);
 }
 
 /** A gateway API responds with a `Denial` in place of its usual response. */

@@ -33,6 +33,7 @@ export class TopicLog implements SchemaLog {
 
   constructor(session: Session) {
     this.#session = session;
+    session.release();
   }
 
   async open(): Promise<LogSnapshot> {

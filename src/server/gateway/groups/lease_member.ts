@@ -78,6 +78,7 @@ export class LeaseMember implements Stream {
 
   constructor(session: Session, group: string, topic: Topic, onEnd: () => void) {
     this.#session = new Session(session.gateway, session.caller);
+    this.#session.release();
     this.#group = group;
     this.#topic = topic;
     this.#onEnd = onEnd;

@@ -6,7 +6,7 @@
 
 import { Type } from "@sinclair/typebox";
 import { JsonScanner } from "../../../../text/json_scanner.ts";
-import { httpRecordsMax, jsonBytesMax } from "../../../../base/limits.ts";
+import { httpRecordsMax, jsonBytesMax, jsonRecordsMax } from "../../../../base/limits.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { Poll } from "../../../gateway/poll.ts";
 import { offsetRanges } from "../../../gateway/positions.ts";
@@ -46,7 +46,7 @@ const recordSchema = strictObject({
   partition: Type.Optional(nullable(partitionSchema)),
 });
 const validateBody = validator(
-  strictObject({ records: Type.Array(recordSchema, { minItems: 1 }) }),
+  strictObject({ records: Type.Array(recordSchema, { minItems: 1, maxItems: jsonRecordsMax }) }),
 );
 const bodyScanner = new JsonScanner(["records"]);
 const recordScanner = new JsonScanner(["key", "value"]);
