@@ -31,8 +31,12 @@ export const taggedFieldsMax = 64;
 export const nestingMax = 16;
 /** Bytes of a string in a message (Kafka: Short.MAX_VALUE). */
 export const stringBytesMax = 32_767;
-/** Total array elements in one request. Each is decoded to an object or a number. */
-export const requestElementsMax = 500_000;
+/** Array elements in one request, besides those for the cluster's topics and partitions. */
+export const requestElementsMax = 100_000;
+/** An element with a name counts as this many, because it is authorized, audited and reported. */
+export const namedElementWeight = 5;
+/** Memory for an element of a request, with its state in the handler and its result. */
+export const requestElementBytes = 256;
 /** Record bytes in one Fetch response, except for its first batch (Kafka: fetch.max.bytes). */
 export const fetchBytesMax = 57_671_680;
 export const topicNameMax = 249;
@@ -53,9 +57,6 @@ export const fetchWaitMsMax = 300_000;
 export const fetchSessionsMax = 10_000;
 /** Partitions in one fetch session. A client with more falls back to sessionless fetches. */
 export const fetchSessionPartitionsMax = 100_000;
-/** Partitions in all fetch sessions, at about 400 bytes each plus an index entry while idle. */
-export const fetchSessionsPartitionsMax = 250_000;
-assert(fetchSessionPartitionsMax <= fetchSessionsPartitionsMax, "the largest session must fit");
 /** A session that was idle this long may be evicted for a new one. */
 export const fetchSessionIdleMs = 120_000;
 /** Unsent response bytes on a connection, above which its next request waits. */
@@ -378,6 +379,10 @@ export const eventPingMs = 15_000;
 export const rpcBytesMax = 4 * 1024 * 1024;
 /** Records plus headers per RPC message. Each one allocates an object. */
 export const rpcElementsMax = 100_000;
+/** Fields and list entries of an RPC Produce, at any depth. */
+export const rpcFieldsMax = 400_000;
+/** The same for other RPC requests, whose only list has topic names. */
+export const rpcTopicsMax = requestElementsMax / namedElementWeight;
 /** Concurrent calls per gRPC connection. */
 export const grpcCallsMax = 100;
 assert(jsonBytesMax < batchBytesMax, "the record of a JSON body fits in a batch");

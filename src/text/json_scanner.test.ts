@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import { JsonScanner } from "./json_scanner.ts";
+import { countJsonValues, JsonScanner } from "./json_scanner.ts";
 
 const names = ["key", "value"];
 const scan = (text: string) => new JsonScanner(names).reset(Buffer.from(text));
@@ -67,4 +67,9 @@ test("json scanner: terminates without throwing on malformed input", () => {
     ),
     { numRuns: 1000 },
   );
+});
+
+test("json scanner: values are counted without parsing", () => {
+  const texts = ["1", "[ ]", "[[], {}]", '{"a": [1, 2], "b,[": "\\",{"}', "[1,2,3,4,5,6,7,8,9]"];
+  expect(texts.map((text) => countJsonValues(Buffer.from(text), 6))).toEqual([1, 1, 3, 5, 7]);
 });

@@ -16,6 +16,22 @@ export function isJsonWhitespace(byte: number | undefined): boolean {
   return byte === 0x20 || byte === 0x0a || byte === 0x0d || byte === 0x09;
 }
 
+/** The number of values that parsing a valid text would create, at any depth, up to `countMax` + 1. */
+export function countJsonValues(bytes: Uint8Array, countMax: number): number {
+  let count = 1;
+  let isFirst = false;
+  for (let at = 0; at < bytes.length && count <= countMax; at += 1) {
+    const byte = bytes[at];
+    if (isJsonWhitespace(byte)) continue;
+    if (byte === comma || (isFirst && byte !== closeBrace && byte !== closeBracket)) count += 1;
+    isFirst = byte === openBrace || byte === openBracket;
+    if (byte === quote)
+      for (at += 1; at < bytes.length && bytes[at] !== quote; at += 1)
+        if (bytes[at] === backslash) at += 1;
+  }
+  return count;
+}
+
 export class JsonScanner {
   readonly #names: readonly string[];
   #bytes: Uint8Array = new Uint8Array(0);

@@ -4,7 +4,12 @@
 import { describe, expect, test } from "bun:test";
 import { AssertionError } from "../base/assert.ts";
 import { none, noTopicId } from "../base/ids.ts";
-import { requestElementsMax, stringBytesMax, taggedFieldsMax } from "../base/limits.ts";
+import {
+  namedElementWeight,
+  requestElementsMax,
+  stringBytesMax,
+  taggedFieldsMax,
+} from "../base/limits.ts";
 import { array, int32, int8, message, string, versionMax } from "../../proto/schema.ts";
 import { OffsetCommitValue } from "../../proto/records/consumer_offsets.ts";
 import {
@@ -105,7 +110,9 @@ describe("wire: malformed input", () => {
     const numbers = { ...apis.ListConfigResources, request: Small };
     for (const count of [requestElementsMax, requestElementsMax + 1]) {
       view.setInt32(0, count);
-      const decoded = decodeRequest(numbers, 0, bytes, 0, count + 4);
+      const decoded = decodeRequest(numbers, 0, bytes, 0, count + 4, {
+        left: namedElementWeight * requestElementsMax,
+      });
       expect(isRejected(decoded)).toBe(count > requestElementsMax);
       expect(isRejected(decodeMessage(Small, 0, bytes, 0, count + 4))).toBe(false);
     }

@@ -11,7 +11,7 @@ import type { Api, Fields, Message, Struct } from "../../proto/schema.ts";
 import { decoderSource } from "./compile_decode.ts";
 import { encoderSource } from "./compile_encode.ts";
 import { type AnyMessage, checkSchema, hasVersion, isFlexible } from "./layout.ts";
-import { Reader } from "./reader.ts";
+import { Reader, unlimitedElements } from "./reader.ts";
 import { type DecodeRejection, fail, rejectionFromError, rejection } from "./rejection.ts";
 import { readString, readUuid, writeUuid } from "./text.ts";
 import { Writer } from "./writer.ts";
@@ -77,9 +77,6 @@ function compileEncode(message: AnyMessage, version: number): Encode {
 
 const reader = new Reader();
 
-/** Element limit for messages from trusted sources, which only their size bounds. */
-const unlimited = Number.MAX_SAFE_INTEGER;
-
 function decode<F extends Fields>(
   message: Message<F>,
   version: number,
@@ -120,18 +117,24 @@ export function decodeMessage<F extends Fields>(
   start = 0,
   end = bytes.length,
 ): Struct<F> | DecodeRejection {
-  return decode(message, version, bytes, start, end, unlimited);
+  return decode(message, version, bytes, start, end);
 }
 
-/** Decodes a client request. The caller has checked that `version` is supported. */
+/**
+ * Decodes a client request. The caller has checked that `version` is supported. `elements.left`
+ * limits the array elements, weighted by `namedElementWeight`, and is reduced by those decoded.
+ */
 export function decodeRequest<Q extends Fields, R extends Fields>(
   api: Api<Q, R>,
   version: number,
   bytes: Uint8Array,
   start: number,
   end: number,
+  elements = { left: unlimitedElements },
 ): Struct<Q> | DecodeRejection {
-  return decode(api.request, version, bytes, start, end);
+  const request = decode(api.request, version, bytes, start, end, elements.left);
+  elements.left = reader.elementsLeft;
+  return request;
 }
 
 export function encodeRequest<Q extends Fields, R extends Fields>(
@@ -150,7 +153,7 @@ export function decodeResponse<Q extends Fields, R extends Fields>(
   start: number,
   end: number,
 ): Struct<R> | DecodeRejection {
-  return decode(api.response, version, bytes, start, end, unlimited);
+  return decode(api.response, version, bytes, start, end);
 }
 
 export function encodeResponse<Q extends Fields, R extends Fields>(

@@ -6,7 +6,7 @@
 // element budget), `reader`, and the bindings from codec.ts: fail, readString, readUuid, noBytes,
 // noTopicId.
 
-import { taggedFieldsMax } from "../base/limits.ts";
+import { namedElementWeight, taggedFieldsMax } from "../base/limits.ts";
 import type { FieldSpec } from "../../proto/schema.ts";
 import {
   defaultOf,
@@ -26,6 +26,7 @@ const preallocatedMax = 4096;
 export function decoderSource(root: FieldSpec, version: number, flexible: boolean): string {
   const generator = new DecoderGenerator(version, flexible);
   const value = generator.struct(root);
+  generator.source.line("reader.elementsLeft = left;");
   generator.source.line(`return ${value};`);
   return [
     "function decode(reader, start, end) {",
@@ -34,6 +35,12 @@ export function decoderSource(root: FieldSpec, version: number, flexible: boolea
     generator.source.text(),
     "}",
   ].join("\n");
+}
+
+/** Partitions and nodes start with their number. Topics, groups, configs and ACLs have a name. */
+function weightOf(element: FieldSpec, version: number): number {
+  const first = element.kind === "struct" ? inlineMembers(element, version)[0]?.[1] : element;
+  return first?.kind === "int32" ? 1 : namedElementWeight;
 }
 
 class DecoderGenerator {
@@ -206,8 +213,8 @@ class DecoderGenerator {
     const { source } = this;
     const bytesMin = minBytes(element, this.#version, this.#flexible);
     source.line(`if (${count} * ${bytesMin} > end - p) fail("count");`);
-    source.line(`left -= ${count};`);
-    source.line('if (left < 0) fail("count");');
+    source.line(`left -= ${count} * ${weightOf(element, this.#version)};`);
+    source.line('if (left < 0) fail("elements");');
     source.line(`${local} = ${count} > ${preallocatedMax} ? [] : new Array(${count});`);
     const index = source.local("i");
     source.open(`for (let ${index} = 0; ${index} < ${count}; ${index} += 1) {`);

@@ -1,8 +1,11 @@
 // The input of a decoder. Compiled decoders keep their position in a local and call these methods
 // only on slow paths, passing the end of the message each time.
 
-import { requestElementsMax, taggedFieldsMax } from "../base/limits.ts";
+import { taggedFieldsMax } from "../base/limits.ts";
 import { fail } from "./rejection.ts";
+
+/** For messages from trusted sources, which only their size bounds. */
+export const unlimitedElements = Number.MAX_SAFE_INTEGER;
 
 export class Reader {
   bytes: Uint8Array = new Uint8Array(0);
@@ -13,7 +16,7 @@ export class Reader {
   elementsLeft = 0;
 
   /** Readers are reused, because allocating a DataView costs more than decoding a small message. */
-  reset(bytes: Uint8Array, elementsMax = requestElementsMax): void {
+  reset(bytes: Uint8Array, elementsMax = unlimitedElements): void {
     if (bytes !== this.bytes) {
       this.bytes = bytes;
       this.view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);

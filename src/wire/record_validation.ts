@@ -74,6 +74,17 @@ export function validateRecords(
   return listRecordErrors(new RecordCursor(batch, records), rules, now, recordBytesMax, errorsMax);
 }
 
+/** The batches of a request share `recordErrorsMax`. Beyond it, each lists only its first error. */
+export function limitRecordErrors(
+  rejection: BatchRejection,
+  request: { recordErrorCount: number },
+): BatchRejection {
+  const countMax = Math.max(1, recordErrorsMax - request.recordErrorCount);
+  const recordErrors = rejection.recordErrors?.slice(0, countMax) ?? [];
+  request.recordErrorCount += recordErrors.length;
+  return { ...rejection, recordErrors };
+}
+
 const recordBytesMin = 7;
 const missingKey = "a compacted topic requires a key in every record";
 const outOfRange =

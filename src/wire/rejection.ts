@@ -4,8 +4,10 @@
 export type RejectionReason =
   /** The input ends before the message does. */
   | "truncated"
-  /** An array count exceeds the remaining input or the element limit. */
+  /** An array count exceeds the remaining input. */
   | "count"
+  /** The arrays have more elements than the caller allows. */
+  | "elements"
   /** Null where the version does not allow it. */
   | "null"
   /** A varint is overlong or exceeds 32 bits. */
@@ -35,6 +37,7 @@ export function isRejected(value: unknown): value is DecodeRejection {
 const rejections: Readonly<Record<RejectionReason, DecodeRejection>> = {
   truncated: new DecodeRejection("truncated"),
   count: new DecodeRejection("count"),
+  elements: new DecodeRejection("elements"),
   null: new DecodeRejection("null"),
   varint: new DecodeRejection("varint"),
   string: new DecodeRejection("string"),

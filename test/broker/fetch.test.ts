@@ -7,7 +7,6 @@ import { noTopicId } from "../../src/base/ids.ts";
 import {
   fetchSessionIdleMs,
   fetchSessionPartitionsMax,
-  fetchSessionsPartitionsMax,
   fetchWaitMsMax,
   topicNameMax,
 } from "../../src/base/limits.ts";
@@ -248,7 +247,7 @@ describe("limits of fetch sessions", () => {
     expect(openSession(node, wide(fetchSessionPartitionsMax + 1, 0, 0))).toBe(0);
     const id = openSession(node, wide(fetchSessionPartitionsMax, 0, 0));
     expect(id).toBeGreaterThan(0);
-    expect(sessions.partitions).toBe(fetchSessionPartitionsMax);
+    expect(sessions.get(id)?.parts.size).toBe(fetchSessionPartitionsMax);
     const grown = node.request<FetchResponse>(
       "Fetch",
       12,
@@ -256,27 +255,62 @@ describe("limits of fetch sessions", () => {
     );
     expect(grown?.errorCode).toBe(ErrorCode.FETCH_SESSION_ID_NOT_FOUND);
     expect(grown?.responses).toEqual([]);
-    expect(sessions.partitions).toBe(0);
+    expect(node.node.broker.budgets.fetchSessions.used).toBe(0);
     expect(sessions.get(id)).toBeUndefined();
   });
 
-  test("total cached partitions are limited, and forgetting or closing frees them", () => {
+  function openAs(node: ScriptedNode, user: string, request: ReturnType<typeof wide>): number {
+    const call = { ...node.createCall("Fetch", 12, request, 1), principal: `User:${user}` };
+    node.post({ kind: "request", call });
+    node.runUntilIdle();
+    return node.responseTo<FetchResponse>(call)?.sessionId ?? -1;
+  }
+
+  test("sessions are charged with their names, and forgetting or closing releases them", () => {
     const node = withTopic();
-    const { sessions } = node.node.broker.fetches;
-    const large = fetchSessionPartitionsMax;
-    const left = fetchSessionsPartitionsMax - 2 * large;
-    const ids = [large, large, left].map((count) => openSession(node, wide(count, 0, 0)));
-    expect(ids.every((id) => id > 0)).toBe(true);
-    expect(openSession(node, wide(1, 0, 0))).toBe(0);
-    const forget = {
-      ...wide(0, ids[2] ?? 0, 1),
-      forgottenTopicsData: [{ topic: "none", topicId: noTopicId, partitions: [0] }],
-    };
-    node.request("Fetch", 12, forget);
-    expect(sessions.partitions).toBe(fetchSessionsPartitionsMax - 1);
-    expect(openSession(node, wide(1, 0, 0))).toBeGreaterThan(0);
-    expect(openSession(node, wide(large, ids[0] ?? 0, -1))).toBe(0);
-    expect(sessions.partitions).toBe(fetchSessionsPartitionsMax - large);
+    const pool = node.node.broker.budgets.fetchSessions;
+    const name = "n".repeat(topicNameMax);
+    const id = openSession(node, wide(100, 0, 0, 0, name));
+    const used = pool.used;
+    expect(used).toBeGreaterThan(100 * (400 + 2 * topicNameMax));
+    const forgottenTopicsData = [{ topic: name, topicId: noTopicId, partitions: [0] }];
+    node.request("Fetch", 12, { ...wide(0, id, 1), forgottenTopicsData });
+    expect(pool.used).toBeLessThan(used);
+    pool.capacity = 2 * used;
+    expect(node.request<FetchResponse>("Fetch", 12, wide(100, id, 2, 100, name))?.errorCode).toBe(
+      ErrorCode.FETCH_SESSION_ID_NOT_FOUND,
+    );
+    expect(pool.used).toBe(0);
+  });
+
+  test.each([
+    ["bytes", "1000", 100_000],
+    ["slots", "10", 1e9],
+  ])("a user that has taken the cache's %s gives way to others", (_, slots, capacity) => {
+    const node = withTopic({ "max.incremental.fetch.session.cache.slots": slots });
+    const pool = Object.assign(node.node.broker.budgets.fetchSessions, { capacity });
+    const ids = Array.from({ length: 30 }, () => openAs(node, "greedy", wide(10, 0, 0)));
+    expect([ids[0] === 0, ids.at(-1)]).toEqual([false, 0]);
+    for (const user of "abcde") expect(openAs(node, user, wide(10, 0, 0))).toBeGreaterThan(0);
+    expect(node.node.broker.fetches.sessions.get(ids[0] ?? 0)).toBeUndefined();
+    expect(pool.used).toBeLessThan(capacity);
+  });
+
+  test("a long poll ends when its session is closed", () => {
+    const node = withTopic();
+    const sessionId =
+      node.request<FetchResponse>("Fetch", 12, fetchRequest(0, { sessionEpoch: 0 }))?.sessionId ??
+      0;
+    const poll = node.send(
+      "Fetch",
+      12,
+      fetchRequest(0, { sessionId, sessionEpoch: 1, maxWaitMs: 60_000 }),
+    );
+    node.tick(100);
+    expect(node.responseTo(poll)).toBeUndefined();
+    node.node.broker.fetches.sessions.close(sessionId);
+    node.tick(100);
+    expect(node.responseTo(poll)).toBeDefined();
   });
 
   test("an overlong topic name is not cached", () => {
@@ -287,7 +321,7 @@ describe("limits of fetch sessions", () => {
     expect(node.request<FetchResponse>("Fetch", 12, wide(1, id, 1, 0, long))?.errorCode).toBe(
       ErrorCode.FETCH_SESSION_ID_NOT_FOUND,
     );
-    expect(node.node.broker.fetches.sessions.partitions).toBe(0);
+    expect(node.node.broker.budgets.fetchSessions.used).toBe(0);
   });
 
   test("a session rejects a second fetch while the first is in flight", () => {

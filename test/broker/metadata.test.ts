@@ -1,6 +1,6 @@
 // The Metadata API on an in-memory node.
 
-import { describe, expect, test } from "bun:test";
+import { describe, expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import {
   versionsOf,
@@ -51,6 +51,19 @@ describe("metadata", () => {
       [0, "t", 3],
     ]);
     expect(metadata(node, 0, { topics: byName("old-client") }).topics[0]?.errorCode).toBe(0);
+  });
+
+  test("an automatic creation that times out is audited, because it may still commit", () => {
+    const node = withTopics();
+    const { broker } = node.node;
+    const request = { topics: byName("late"), allowAutoTopicCreation: true };
+    const audit = spyOn(node, "recordAudit");
+    const propose = spyOn(broker.proposals, "add");
+    node.step({ kind: "request", call: node.createCall("Metadata", 4, request, 1) });
+    const result = { code: ErrorCode.REQUEST_TIMED_OUT, message: null };
+    const id = propose.mock.results[0]?.value as number;
+    node.step({ kind: "proposed", request: id, outcome: { kind: "rejected", result } });
+    expect(JSON.stringify(audit.mock.calls)).toMatch(/admin-change.*late.*REQUEST_TIMED_OUT/);
   });
 
   const rejected: readonly (readonly [string, Record<string, string>, boolean, string, number])[] =

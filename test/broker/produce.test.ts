@@ -158,6 +158,16 @@ describe("produce", () => {
     expect(result?.errorMessage).not.toBeNull();
   });
 
+  test("the batches of a request share the limit on record errors", () => {
+    const node = withTopic({}, [{ name: "cleanup.policy", value: "compact" }]);
+    const records = new Uint8Array(buildBatch(new Array(6000).fill(record("", 1, null))));
+    const request = produceRequest(records);
+    const topics = new Array(3).fill(request.topics[0]);
+    const response = node.request<ProduceResponse>("Produce", 9, { ...request, topics });
+    const counts = response?.topics.map(({ partitions }) => partitions[0]?.recordErrors.length);
+    expect(counts).toEqual([6000, 4000, 1]);
+  });
+
   test("LogAppendTime is set in the stored batch and the response", () => {
     const node = withTopic({}, [{ name: "message.timestamp.type", value: "LogAppendTime" }]);
     expect(produceBatch(node, batchOf(["a"], {}, 5))?.logAppendTimeMs).toBe(node.wall);

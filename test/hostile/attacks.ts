@@ -160,6 +160,10 @@ const largeFetch = once(() => {
 });
 /** ConsumeRequest { topic: "t-reads" } in protobuf. */
 const consumeMessage = envelope("\n\x07t-reads");
+const tooManyTopics = once(() => {
+  const body = new BodyWriter().int32(499_000);
+  return kafka(19, 2, body.raw(zeros.subarray(0, 16 * 499_000 + 5)));
+});
 let nextId = 0;
 
 function idle(listener: Listener): Attack {
@@ -401,6 +405,9 @@ export const attacks = {
   ),
   "Metadata requests": afterLogin(null, 4, "tenant", (socket) =>
     repeat(socket, () => kafka(3, 1, new BodyWriter().int32(-1))),
+  ),
+  "requests with too many names": afterLogin(null, 2, "guest", (socket) =>
+    socket.write(tooManyTopics()),
   ),
   "invalid frame lengths": send("kafka", null, 20, new BodyWriter().int32(-1).done()),
 } satisfies Record<string, Attack>;

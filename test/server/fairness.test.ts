@@ -2,7 +2,11 @@
 // clients are served in between. If it keeps going, it is throttled to one per millisecond.
 
 import { expect, test } from "bun:test";
-import { pipelinedRequestsPerSecondMax } from "../../src/base/limits.ts";
+import {
+  namedElementWeight,
+  pipelinedRequestsPerSecondMax,
+  requestElementsMax,
+} from "../../src/base/limits.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { encodeRequestFrame } from "../../src/wire/frame.ts";
 import { Writer } from "../../src/wire/writer.ts";
@@ -50,4 +54,22 @@ test("server: a flood of requests is served in order without starving other conn
     ...Array.from({ length: pipelinedRequestsPerSecondMax }, () => 0),
     ...Array.from({ length: requestCount - 1 - pipelinedRequestsPerSecondMax }, () => 1),
   ]);
+});
+
+test("server: a request with too many names closes its connection", () => {
+  const node = new InProcessNode({});
+  const send = (count: number): MemorySocket => {
+    const [peer, writer] = [new MemorySocket(), new Writer()];
+    const names = Array.from({ length: count }, String);
+    encodeRequestFrame(apis.DeleteTopics, 5, 0, "", writer, {
+      topics: [],
+      topicNames: names,
+      timeoutMs: 0,
+    });
+    node.receive(node.connect(peer), writer.written());
+    return peer;
+  };
+  const namesMax = requestElementsMax / namedElementWeight;
+  expect([send(namesMax).closed, send(namesMax + 1).closed]).toEqual([false, true]);
+  expect([...node.rejections.keys()]).toEqual(["too many elements in a DeleteTopics request"]);
 });

@@ -131,3 +131,21 @@ test("validator: the invalid records of a compressed batch are all listed", () =
     { code: ErrorCode.INVALID_TIMESTAMP, recordErrors: [{ batchIndex: 1 }, { batchIndex: 3 }] },
   ]);
 });
+
+test("validator: a deferred request is charged for its entries, and keeps no received bytes", async () => {
+  const received = new Uint8Array(100);
+  const unknown = Array.from({ length: 50_000 }, (_, index) => ({ index, records: received }));
+  const topics = [
+    { name: "plain", topicId: noTopicId, partitions: [{ index: 0, records: large.slice() }] },
+    { name: "missing", topicId: noTopicId, partitions: unknown },
+  ];
+  validator.validate({ principal: "User:a", request: { topics } } as never);
+  sentCount += 1;
+  expect(budgets.requests.heldBy("User:a")).toBeGreaterThan(50_000 * 200);
+  expect(validator.isFull("User:a")).toBe(true);
+  expect(unknown.some(({ records }) => records === received)).toBe(false);
+  await drain();
+  expect(budgets.requests.used).toBe(0);
+  send([0], batchOf(10));
+  expect(submitted.at(-1)?.summaries.byteLength).toBeLessThan(1e6);
+});

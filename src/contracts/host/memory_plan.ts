@@ -22,14 +22,15 @@ const shares = {
   /** Batches that a leader has queued or in flight, and its cache of recent batches. */
   replication: 9,
   /** Frames queued for other nodes. */
-  peers: 6,
-  producers: 10,
+  peers: 5,
+  fetchSessions: 4,
+  producers: 8,
   groups: 5,
   transactions: 2,
   /** The cleaner's key map and chunk buffers. */
   cleaner: 5,
   /** The page cache of tiered storage. */
-  remoteCache: 5,
+  remoteCache: 4,
   /** Objects that are being uploaded. */
   uploads: 3,
   /** Decompressed batches and parsed schemas. */

@@ -105,11 +105,15 @@ export class AuditLog {
   }
 
   /**
-   * Records an OffsetCommit from outside the group, which is how tools reset offsets. A consumer that
+   * Records a commit from outside the group, which is how tools reset offsets. A consumer that
    * assigns its own partitions sends the same request, so only the first of a series is recorded.
    */
-  recordCommit(call: Caller & Pick<Call, "connection" | "request">, response: unknown): void {
-    const { groupId, generationIdOrMemberEpoch } = call.request as OffsetCommitRequest; // proof: the caller checked the API key
+  recordCommit(
+    call: Caller & Pick<Call, "connection" | "request">,
+    response: unknown,
+    api = "OffsetCommit",
+  ): void {
+    const { groupId, generationIdOrMemberEpoch } = call.request as OffsetCommitRequest; // proof: both APIs have these fields
     if (generationIdOrMemberEpoch >= 0) return;
     const isCommitted = ({ partitions }: OffsetCommitResponse["topics"][number]): boolean =>
       partitions.some(({ errorCode }) => errorCode === ErrorCode.NONE);
@@ -120,7 +124,7 @@ export class AuditLog {
     if (!isFirst && !this.#admit("offsets-reset", call)) return this.#suppress("offsets-reset");
     const changes = changesByResult("OffsetCommit", call.request, response).get(ErrorCode.NONE);
     for (const line of linesOf(changes ?? []))
-      this.#write("offsets-reset", call, { api: "OffsetCommit", result: "OK", ...line });
+      this.#write("offsets-reset", call, { api, result: "OK", ...line });
   }
 
   #startsSeries(committer: string): boolean {

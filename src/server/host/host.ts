@@ -441,7 +441,8 @@ export class Host implements Effects {
     }
     const rule = this.node.broker.access.ruleOf(call);
     if (rule.isAudited) this.audit.recordChange(call, rule.api, call.request, response);
-    else if (rule.api === "OffsetCommit") this.audit.recordCommit(call, response);
+    else if (rule.api === "OffsetCommit" || rule.api === "TxnOffsetCommit")
+      this.audit.recordCommit(call, response, rule.api);
     if (call.apiKey < 0) return; // Request metrics cover Kafka APIs only.
     this.counters.errors.add(call.apiKey, response);
     if (waited) return;

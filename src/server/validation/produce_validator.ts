@@ -20,13 +20,14 @@ import {
   decompressedBatchBytesMax,
   decompressedRequestBytesMax,
   requestBytesMax,
+  requestElementBytes,
 } from "../../base/limits.ts";
 import { type Budgets, ownerOf } from "../../contracts/host/memory_plan.ts";
 import type { Call } from "../../contracts/host/node_contract.ts";
 import type { ClusterImage, Topic } from "../../core/metadata/metadata.ts";
 import { nativeCrc32c, summarizeBatch } from "../../storage/storage.ts";
 import { batchCodec, stampMaxTimestamp } from "../../wire/batch.ts";
-import { errorsOf } from "../../wire/record_validation.ts";
+import { errorsOf, limitRecordErrors } from "../../wire/record_validation.ts";
 import { isMirroredBatch } from "../../wire/mirrored_batches.ts";
 import type { SchemaIds } from "../../wire/schema_ids.ts";
 import type { TaskResult, ValidateTask } from "./batch_tasks.ts";
@@ -62,6 +63,10 @@ interface Entry {
 
 type ValidationResults = Map<number, BatchRejection | null>;
 
+/** A request with more batches gets its own array. */
+const reusedSummariesMax = 1024;
+/** Stands in for a batch that is already rejected. The broker only checks that it is not empty. */
+const rejectedBatch = new Uint8Array(1);
 const mebibyte = 1024 * 1024;
 /** zstd's limit, the highest of all codecs: four bytes encode a block of 128 KiB. */
 const compressionRatioMax = 32_768;
@@ -94,8 +99,8 @@ export class ProduceValidator {
   /** Set during startup. */
   schemas: SchemaSource | null = null;
   readonly #host: ValidatorHost;
-  /** Reused by every request that is not deferred. */
-  #summaries = new Float64Array(32 * summaryStride);
+  /** Reused by requests that are not deferred. */
+  readonly #summaries = new Float64Array(reusedSummariesMax * summaryStride);
   /** Per slot: resolves when its newest deferred request has been submitted. */
   readonly #tails = new Map<number, Promise<void>>();
   #allSubmitted = Promise.resolve();
@@ -108,9 +113,10 @@ export class ProduceValidator {
 
   /** While true, the owner's connections hold back new Produce requests. */
   isFull(owner: string): boolean {
-    return (
-      this.#deferredBytes.has(owner) && !this.#host.broker.budgets.requests.canCharge(owner, 1)
-    );
+    const bytes = this.#deferredBytes.get(owner);
+    const { requests } = this.#host.broker.budgets;
+    // Deferred requests cannot be evicted, and the next one may take half of the pool.
+    return bytes !== undefined && (bytes > requests.capacity / 4 || !requests.canCharge(owner, 1));
   }
 
   #charge(owner: string, bytes: number): void {
@@ -123,28 +129,31 @@ export class ProduceValidator {
   /** Takes over `call.request`. Its batches only need to stay valid until this returns. */
   validate(call: Omit<Call<ProduceRequest>, "summaries">): void {
     const validationResults: ValidationResults = new Map();
-    const entries = this.#summarize(call, validationResults);
+    const length = batchCount(call.request) * summaryStride;
+    const summaries = length > this.#summaries.length ? new Float64Array(length) : this.#summaries;
+    const entries = this.#summarize(call, summaries, validationResults);
     let isDeferred = false;
     for (const entry of entries) {
       const result = entry.task === null ? null : this.tryInline(entry.task);
-      if (result !== null) applyResult(entry, result, this.#summaries, validationResults);
+      if (result !== null) applyResult(entry, result, summaries, validationResults);
       isDeferred ||=
         entry.task !== null || this.#tails.has(entry.slot) || this.#hasUnknownSchemaId(entry);
     }
-    if (!isDeferred)
-      return this.#submit({ ...call, summaries: this.#summaries, validationResults }, entries);
-    const summaries = this.#summaries.slice(0, batchCount(call.request) * summaryStride);
-    void this.#defer({ ...call, summaries, validationResults }, entries, validationResults);
+    if (!isDeferred) return this.#submit({ ...call, summaries, validationResults }, entries);
+    void this.#defer(
+      { ...call, summaries: summaries.slice(0, length), validationResults },
+      entries,
+      validationResults,
+    );
   }
 
   #summarize(
     call: Omit<Call<ProduceRequest>, "summaries">,
+    summaries: Float64Array,
     validationResults: ValidationResults,
   ): Entry[] {
     const { request } = call;
     const { image, wall: now } = this.#host.broker;
-    const length = batchCount(request) * summaryStride;
-    if (length > this.#summaries.length) this.#summaries = new Float64Array(length);
     const entries: Entry[] = [];
     let at = -summaryStride;
     for (const { name, topicId, partitions } of request.topics) {
@@ -153,7 +162,7 @@ export class ProduceValidator {
         const batch = partition.records;
         if (batch === null) continue;
         at += summaryStride;
-        summarizeBatch(batch, this.#summaries, at);
+        summarizeBatch(batch, summaries, at);
         const slot = topic?.slots[partition.index];
         if (topic === undefined || slot === undefined) {
           validationResults.set(at, rejections["unknown-partition"]);
@@ -166,15 +175,15 @@ export class ProduceValidator {
         }
         const entry: Entry = { partition, topic, slot, at, batch, task: null, schemaIds: null };
         entries.push(entry);
-        if (isMirroredBatch(this.#summaries, at)) continue;
+        if (isMirroredBatch(summaries, at)) continue;
         const { configs: rules, maxMessageBytes: bytesMax } = topic;
         // The broker rejects these by their summary alone.
-        if (errorsOf(this.#summaries, at, rules) !== 0 || batch.length > bytesMax) continue;
+        if (errorsOf(summaries, at, rules) !== 0 || batch.length > bytesMax) continue;
         const codec = rules.compressionCodec ?? batchCodec(batch);
         const collectsSchemaIds = rules.validatesKeySchema || rules.validatesValueSchema;
         if (codec === Codec.none && batchCodec(batch) === Codec.none && !collectsSchemaIds)
           continue;
-        const summary = this.#summaries.slice(at, at + summaryStride);
+        const summary = summaries.slice(at, at + summaryStride);
         const level = topic.compressionLevel(codec);
         entry.task = {
           kind: "validate",
@@ -198,7 +207,7 @@ export class ProduceValidator {
   }
 
   async #defer(
-    call: Call,
+    call: Call<ProduceRequest>,
     entries: readonly Entry[],
     validationResults: ValidationResults,
   ): Promise<void> {
@@ -210,12 +219,15 @@ export class ProduceValidator {
     for (const entry of entries) {
       this.#tails.set(entry.slot, submitted.promise);
       entry.batch = new Uint8Array(entry.batch);
+      if (entry.task !== null) entry.task = { ...entry.task, batch: entry.batch };
       bytes += entry.batch.length;
     }
     const owner = ownerOf(call);
-    this.#charge(owner, bytes);
+    const decodedBytes = detachRequest(call.request);
+    this.#charge(owner, bytes + decodedBytes);
     await Promise.all(predecessors);
 
+    const listed = { recordErrorCount: 0 };
     let budget = decompressedRequestBytesMax;
     for (const entry of entries) {
       if (entry.task === null) continue;
@@ -232,6 +244,9 @@ export class ProduceValidator {
       const worstCase = Math.min(decompressedBatchBytesMax, batch.length * compressionRatioMax);
       budget -= typeof result === "string" ? worstCase : result.decompressedBytes;
       applyResult(entry, result, call.summaries, validationResults);
+      const rejection = validationResults.get(entry.at);
+      if (rejection?.recordErrors)
+        validationResults.set(entry.at, limitRecordErrors(rejection, listed));
       bytes += entry.batch.length - batch.length;
       this.#charge(owner, entry.batch.length - batch.length);
     }
@@ -246,7 +261,7 @@ export class ProduceValidator {
     if (rechecks.length > 0) await Promise.all(rechecks);
 
     this.#host.whenWritable(bytes, () => {
-      this.#charge(owner, -bytes);
+      this.#charge(owner, -bytes - decodedBytes);
       for (const { slot } of entries) {
         if (this.#tails.get(slot) === submitted.promise) this.#tails.delete(slot);
       }
@@ -276,6 +291,20 @@ export class ProduceValidator {
 
 function batchCount({ topics }: ProduceRequest): number {
   return topics.reduce((count, { partitions }) => count + partitions.length, 0);
+}
+
+/**
+ * Drops the request's views of the receive buffer, which would keep all of it alive. Returns the
+ * size of the rest, with its summaries. `#submit` puts back the batches that are not rejected.
+ */
+function detachRequest({ topics }: ProduceRequest): number {
+  let bytes = 0;
+  for (const { name, partitions } of topics) {
+    bytes += 2 * name.length + (1 + partitions.length) * requestElementBytes;
+    for (const partition of partitions as readonly Entry["partition"][]) // proof: the validator owns the request
+      if (partition.records !== null) partition.records = rejectedBatch;
+  }
+  return bytes;
 }
 
 function applyResult(

@@ -31,7 +31,7 @@ function handle(broker: Broker, call: FetchCall): void {
     if (session !== undefined) sessions.close(sessionId);
     if (isThrottled) return fetches.start(call, [], null, false);
     const parts = partsOf(call);
-    const opened = sessionEpoch === newSession ? sessions.open(call.principal, parts, now) : null;
+    const opened = sessionEpoch === newSession ? sessions.open(call, parts, now) : null;
     return fetches.start(call, parts, opened, false);
   }
   if (session === undefined) return reject(broker, call, ErrorCode.FETCH_SESSION_ID_NOT_FOUND);

@@ -17,7 +17,7 @@ export class FetchJob {
   readonly session: FetchSession | null;
   /** The response lists only partitions that changed. */
   readonly incremental: boolean;
-  readonly deadline: number;
+  deadline: number;
   /** The effective max_bytes and min_bytes. */
   readonly bytesMax: number;
   readonly bytesMin: number;

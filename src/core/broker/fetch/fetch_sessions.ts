@@ -1,8 +1,8 @@
 // Fetch sessions (KIP-227) cache a client's partitions so that its requests list only changes.
 //
 // As in Kafka, a session is independent of the connection that created it. The cache is bounded in
-// sessions and in partitions. When it is full, sessions unused for two minutes are evicted; if there
-// are none, the client fetches without a session.
+// sessions and in bytes. When it is full, sessions unused for two minutes are evicted, and then those
+// of an owner that holds more. If there are none, the client fetches without a session.
 //
 // A session's partition is *idle* if its last evaluation found nothing to report, and *active*
 // otherwise. A fetch evaluates only active partitions (ADR 56).
@@ -10,18 +10,28 @@
 // Invariant: evaluating an idle partition would find nothing to report. Every event that could
 // change this activates the partition first.
 
+import { assert } from "../../../base/assert.ts";
+import { Budget, type Claim } from "../../../base/budget.ts";
 import { noTopicId, type PartitionIndex, type Slot, type TopicId } from "../../../base/ids.ts";
 import {
   fetchSessionIdleMs,
   fetchSessionPartitionsMax,
-  fetchSessionsPartitionsMax,
   topicNameMax,
 } from "../../../base/limits.ts";
 import type { Random } from "../../../base/random.ts";
+import { ownerOf } from "../../../contracts/host/memory_plan.ts";
+import type { Caller } from "../../../contracts/host/node_contract.ts";
 import type { FetchPartition } from "./fetch_partition.ts";
 
 export function partKey(name: string, id: TopicId, partition: PartitionIndex): string {
   return id === noTopicId ? `${partition}/${name}` : `${partition}#${id}`;
+}
+
+const sessionBytes = 1024;
+
+/** With its index entries. The name is also part of its key, and a character may take two bytes. */
+function bytesOf(part: FetchPartition): number {
+  return 400 + 4 * part.name.length;
 }
 
 /** The idle partitions of all sessions, by slot. */
@@ -30,10 +40,13 @@ type IdleIndex = Map<Slot, Map<FetchPartition, FetchSession>>;
 export class FetchSession {
   readonly id: number;
   readonly principal: string;
+  readonly owner: string;
+  readonly claim: Claim;
+  bytes = sessionBytes;
   epoch = 1;
   lastUsed = 0;
-  /** Set while a fetch is in flight. Tells that fetch about each partition that becomes active. */
-  onActivated: ((part: FetchPartition) => void) | null = null;
+  /** The fetch in flight. */
+  fetch: { onActivated(part: FetchPartition): void; onClosed(): void } | null = null;
   readonly #parts = new Map<string, FetchPartition>();
   readonly #active = new Set<FetchPartition>();
   readonly #idle: IdleIndex;
@@ -41,8 +54,10 @@ export class FetchSession {
   #nextRank = 0;
   #isClosed = false;
 
-  constructor(id: number, principal: string, idle: IdleIndex) {
-    this.principal = principal;
+  constructor(id: number, caller: Caller, claim: Claim, idle: IdleIndex) {
+    this.principal = caller.principal;
+    this.owner = ownerOf(caller);
+    this.claim = claim;
     this.id = id;
     this.#idle = idle;
   }
@@ -57,12 +72,13 @@ export class FetchSession {
   }
 
   get isBusy(): boolean {
-    return this.onActivated !== null;
+    return this.fetch !== null;
   }
 
   add(part: FetchPartition): void {
     this.#parts.set(partKey(part.name, part.id, part.partition), part);
     this.#active.add(part);
+    this.bytes += bytesOf(part);
     this.moveToEnd(part);
   }
 
@@ -72,6 +88,7 @@ export class FetchSession {
     this.activate(part);
     this.#active.delete(part);
     this.#parts.delete(key);
+    this.bytes -= bytesOf(part);
   }
 
   /** A partition that returned records is read last, so that max_bytes does not starve the rest. */
@@ -103,13 +120,15 @@ export class FetchSession {
     if (idle?.delete(part) !== true) return;
     if (idle.size === 0) this.#idle.delete(slot);
     this.#active.add(part);
-    this.onActivated?.(part);
+    this.fetch?.onActivated(part);
   }
 
-  /** Leaves the idle index for good. A fetch in flight continues with all partitions active. */
+  /** Leaves the idle index for good. A fetch in flight finishes with all partitions active. */
   close(): void {
     this.#isClosed = true;
+    this.claim.resize(0);
     this.#activateAll();
+    this.fetch?.onClosed();
   }
 
   #activateAll(): void {
@@ -119,20 +138,17 @@ export class FetchSession {
 
 export class FetchSessions {
   readonly #random: Random;
-  readonly #slots: number;
+  readonly #budget: Budget;
+  /** Sessions by owner. Unlike the bytes, one owner may use all of them while no other needs one. */
+  readonly #counts: Budget;
   /** Least recently used first. */
   readonly #sessions = new Map<number, FetchSession>();
   readonly #idle: IdleIndex = new Map();
-  /** Total over all sessions. */
-  #partitions = 0;
 
-  constructor(random: Random, slots: number) {
+  constructor(random: Random, slots: number, budget: Budget) {
     this.#random = random;
-    this.#slots = slots;
-  }
-
-  get partitions(): number {
-    return this.#partitions;
+    this.#budget = budget;
+    this.#counts = new Budget(slots);
   }
 
   get(id: number): FetchSession | undefined {
@@ -153,17 +169,22 @@ export class FetchSessions {
   }
 
   /** Creates a session. Returns null if the cache has no space for it. */
-  open(principal: string, parts: readonly FetchPartition[], now: number): FetchSession | null {
+  open(caller: Caller, parts: readonly FetchPartition[], now: number): FetchSession | null {
     // Do not cache names that are too long to be topics.
     if (parts.some((part) => part.name.length > topicNameMax)) return null;
-    if (!this.#makeSpace(parts.length, now)) return null;
+    const owner = ownerOf(caller);
+    const bytes = parts.reduce((sum, part) => sum + bytesOf(part), sessionBytes);
+    if (parts.length > fetchSessionPartitionsMax) return null;
+    if (!this.#makeRoom(owner, bytes, now) || !this.#freeSlot(owner, now)) return null;
     let id = 0;
     while (id === 0 || this.#sessions.has(id)) id = this.#random.below(0x7fffffff);
-    const session = new FetchSession(id, principal, this.#idle);
+    const claim = this.#budget.claim(owner, () => this.close(id));
+    const session = new FetchSession(id, caller, claim, this.#idle);
     for (const part of parts) session.add(part);
     session.lastUsed = now;
     this.#sessions.set(id, session);
-    this.#partitions += parts.length;
+    this.#counts.charge(owner, 1);
+    claim.resize(session.bytes);
     return session;
   }
 
@@ -172,47 +193,48 @@ export class FetchSessions {
    * and drops the session, if it no longer fits in the cache.
    */
   advance(session: FetchSession, now: number, change: (session: FetchSession) => boolean): boolean {
+    const { id, owner, claim } = session;
     session.epoch = session.epoch === 0x7fffffff ? 1 : session.epoch + 1;
     session.lastUsed = now;
-    this.#sessions.delete(session.id);
-    this.#partitions -= session.parts.size;
-    if (!change(session) || !this.#makeSpace(session.parts.size, now)) {
-      session.close();
-      return false;
-    }
-    this.#sessions.set(session.id, session);
-    this.#partitions += session.parts.size;
-    return true;
+    this.#sessions.delete(id);
+    this.#sessions.set(id, session);
+    const fits =
+      change(session) &&
+      session.parts.size <= fetchSessionPartitionsMax &&
+      (session.bytes <= claim.amount || this.#makeRoom(owner, session.bytes - claim.amount, now));
+    if (fits) claim.resize(session.bytes);
+    else this.close(id);
+    return fits;
   }
 
   close(id: number): void {
     const session = this.#sessions.get(id);
     if (session === undefined) return;
     this.#sessions.delete(id);
-    this.#partitions -= session.parts.size;
+    this.#counts.charge(session.owner, -1);
     session.close();
   }
 
-  #makeSpace(partitions: number, now: number): boolean {
-    if (partitions > fetchSessionPartitionsMax) return false;
-    while (this.#isFull(partitions)) if (!this.#evict(now)) return false;
+  #makeRoom(owner: string, bytes: number, now: number): boolean {
+    while (!this.#budget.canCharge(owner, bytes))
+      if (!this.#evictUnused(now)) return this.#budget.makeRoom(owner, bytes);
     return true;
   }
 
-  /** Whether another session with this many partitions would exceed a limit. */
-  #isFull(partitions: number): boolean {
-    return (
-      this.#sessions.size >= this.#slots ||
-      this.#partitions + partitions > fetchSessionsPartitionsMax
-    );
+  #freeSlot(owner: string, now: number): boolean {
+    if (this.#sessions.size < this.#counts.capacity || this.#evictUnused(now)) return true;
+    const [largest] = this.#counts.holders();
+    if (largest === undefined || largest.held <= this.#counts.heldBy(owner) + 1) return false;
+    const oldest = this.#sessions.values().find((session) => session.owner === largest.owner);
+    assert(oldest !== undefined, "a counted owner has a session");
+    this.close(oldest.id);
+    return true;
   }
 
-  #evict(now: number): boolean {
-    for (const session of this.#sessions.values()) {
-      if (now - session.lastUsed < fetchSessionIdleMs) return false;
-      this.close(session.id);
-      return true;
-    }
-    return false;
+  #evictUnused(now: number): boolean {
+    const oldest = this.#sessions.values().next().value;
+    if (oldest === undefined || now - oldest.lastUsed < fetchSessionIdleMs) return false;
+    this.close(oldest.id);
+    return true;
   }
 }

@@ -64,7 +64,11 @@ export class Fetches {
     const { configs } = broker.image;
     this.#bytesMax = Math.min(fetchBytesMax, configs.brokerNumber("fetch.max.bytes"));
     const slots = configs.brokerNumber("max.incremental.fetch.session.cache.slots");
-    this.sessions = new FetchSessions(broker.random, Math.min(fetchSessionsMax, slots));
+    this.sessions = new FetchSessions(
+      broker.random,
+      Math.min(fetchSessionsMax, slots),
+      broker.budgets.fetchSessions,
+    );
   }
 
   /** Connections with a fetch in flight. */
@@ -89,8 +93,15 @@ export class Fetches {
       bytesMax: Math.min(Math.max(0, maxBytes), this.#bytesMax, call.quotaBytes ?? Infinity),
     });
     if (session !== null)
-      session.onActivated = (part) => {
-        if (job.isWatching) this.#watchPartition(job, part);
+      session.fetch = {
+        onActivated: (part) => {
+          if (job.isWatching) this.#watchPartition(job, part);
+        },
+        // The session's partitions are no longer charged, so the fetch must not keep them.
+        onClosed: () => {
+          job.deadline = this.#broker.now;
+          if (job.isParked) this.#deadlines.set(job, job.deadline);
+        },
       };
     // Track it even when it is not parked, because the connection may close during a read.
     const jobs = this.#byConnection.get(call.connection);
@@ -136,7 +147,7 @@ export class Fetches {
     this.#byConnection.delete(connection);
     for (const job of jobs) {
       job.isDone = true;
-      if (job.session !== null) job.session.onActivated = null;
+      if (job.session !== null) job.session.fetch = null;
       this.#unpark(job);
     }
   }
@@ -498,7 +509,7 @@ export class Fetches {
       part.lastSentLogStart = part.logStart;
       if ((part.records?.byteLength ?? 0) > 0) session.moveToEnd(part);
     }
-    if (session !== null) session.onActivated = null;
+    if (session !== null) session.fetch = null;
     const hints = responses.flatMap(({ partitions }) =>
       partitions.flatMap(({ errorCode, currentLeader }) =>
         errorCode === 0 ? [] : [currentLeader],

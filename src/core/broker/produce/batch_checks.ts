@@ -10,7 +10,7 @@ import {
 } from "../../../contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Topic } from "../../metadata/metadata.ts";
-import { validateRecords } from "../../../wire/record_validation.ts";
+import { limitRecordErrors, validateRecords } from "../../../wire/record_validation.ts";
 import type { Broker } from "../broker.ts";
 import { type PartitionResult, type PendingProduce, reject } from "./pending_produce.ts";
 import { keyedProducerIdMin, reservedProducerIdMessage } from "../../../base/ids.ts";
@@ -140,7 +140,7 @@ export function validateBatch(
       ? validateRecords(batch, summaries, at, topic.configs, broker.wall)
       : outcome;
   if (rejection !== null) {
-    result.recordErrors = rejection.recordErrors ?? noRecordErrors;
+    result.recordErrors = limitRecordErrors(rejection, pending).recordErrors ?? noRecordErrors;
     return fail(result, rejection.code, rejection.message);
   }
   if (bytes > topic.segmentBytes) {

@@ -20,7 +20,7 @@ import type { PartitionResult, PendingProduce } from "./pending_produce.ts";
 
 export function validateMirroredBatch(
   { access }: Broker,
-  { call }: PendingProduce,
+  { call, validationResults }: PendingProduce,
   topic: Topic,
   result: PartitionResult,
   summaries: Float64Array,
@@ -38,6 +38,8 @@ export function validateMirroredBatch(
     const { code, message } = access.deny(call, alter);
     return fail(result, code, message);
   }
+  const rejection = validationResults?.get(at);
+  if (rejection) return fail(result, rejection.code, rejection.message);
   if (field(BatchSummary.bytes) > topic.maxMessageBytes) {
     const message = `the record batch is larger than ${topic.maxMessageBytes} bytes, which is at most half of storage.segment_max_size`;
     return fail(result, ErrorCode.MESSAGE_TOO_LARGE, message);

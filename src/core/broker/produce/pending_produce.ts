@@ -27,6 +27,7 @@ export class PendingProduce implements Expiring {
   /** Log space for the batches seen so far. */
   bytes = 0;
   hasLeaderHint = false;
+  recordErrorCount = 0;
   /** Whether any batch depends on another node. */
   isReplicated = false;
   #broker: Broker;

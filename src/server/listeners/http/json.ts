@@ -1,6 +1,6 @@
 // Parses JSON from clients within limits on size and nesting.
 
-import { JsonScanner } from "../../../text/json_scanner.ts";
+import { countJsonValues, JsonScanner } from "../../../text/json_scanner.ts";
 import { jsonBytesMax, jsonDepthMax, jsonValuesMax } from "../../../base/limits.ts";
 import type { Elysia } from "elysia";
 import type { Gateway } from "../../gateway/gateway.ts";
@@ -54,18 +54,13 @@ export function jsonParser(
     const session = sessionOf(gateway, request, server);
     checkRoute(session, request.method, ruleNameOf(route), params);
     requireContentType(request, mediaTypes);
-    const body = await withBody(session, request, bytesMax, (bytes) => parseJson(bytes));
-    // Elysia pretty-prints an invalid body into its error, on the data thread.
-    if (countValues(body) <= jsonValuesMax) return body;
-    throw new Problem(
-      "body-too-large",
-      `the body has more than ${jsonValuesMax} JSON values. Split it into several requests.`,
-    );
+    return await withBody(session, request, bytesMax, (bytes) => {
+      // Elysia also pretty-prints an invalid body into its error, on the data thread.
+      if (countJsonValues(bytes, jsonValuesMax) <= jsonValuesMax) return parseJson(bytes);
+      throw new Problem(
+        "body-too-large",
+        `the body has more than ${jsonValuesMax} JSON values. Split it into several requests.`,
+      );
+    });
   };
-}
-
-function countValues(value: unknown): number {
-  if (typeof value !== "object" || value === null) return 1;
-  const children: readonly unknown[] = Array.isArray(value) ? value : Object.values(value);
-  return children.reduce((sum: number, child) => sum + countValues(child), 1);
 }

@@ -21,7 +21,6 @@ import {
   connectionBytesInFlightMax,
   connectionOutputBytesMax,
   connectionRequestsMax,
-  requestElementsMax,
   pipelinedRequestsPerSecondMax,
   frameOverheadBytes,
   responseBytesMax,
@@ -42,6 +41,7 @@ import { descriptorOf } from "../../sockets/descriptor.ts";
 import { type AssemblyPool, FrameDecoder, type FrameSink } from "../../sockets/frame_decoder.ts";
 import { Output } from "./output.ts";
 import type { RequestBudget } from "./request_budget.ts";
+import { bytesOfElements, elementsMaxOf } from "./request_elements.ts";
 import { isResponseWithheld } from "../../access/auth/identity.ts";
 import type { SaslSession } from "../../access/auth/sasl_session.ts";
 import type { SaslHandshakeRequest } from "../../../../proto/kafka/17_sasl_handshake.ts";
@@ -59,9 +59,6 @@ const apiVersionsKey = 18;
 const throttleWindowMs = 1000;
 /** The estimate of a connection's memory covers requests up to this size. */
 const unchargedBytesMax = 1024;
-/** A decoded request other than Produce takes about this multiple of its size, up to the maximum. */
-const decodedRatio = 8;
-const decodedBytesMax = 64 * requestElementsMax;
 const noClaim: Claim = { amount: 0, resize() {} };
 
 export interface ConnectionOptions {
@@ -377,9 +374,19 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     }
     // ApiVersions in an unknown version gets a response without its body being decoded.
     const version = header.versionKnown ? header.apiVersion : 0;
-    const request = decodeRequest(api, version, body, from, header.versionKnown ? to : from);
-    if (isRejected(request)) return this.close(`malformed ${api.name} request: ${request.reason}`);
-    const decodedBytes = api.key === produceKey ? 0 : Math.min(decodedRatio * to, decodedBytesMax);
+    if (!header.versionKnown) to = from;
+    const elementsMax = elementsMaxOf(this.#host.node.broker, api.key);
+    const elements = { left: elementsMax };
+    const request = decodeRequest(api, version, body, from, to, elements);
+    if (isRejected(request))
+      return this.close(
+        request.reason === "elements"
+          ? `too many elements in a ${api.name} request`
+          : `malformed ${api.name} request: ${request.reason}`,
+      );
+    // Strings are copied from the body, but batches are not.
+    const decodedBytes =
+      bytesOfElements(elementsMax - elements.left) + (api.key === produceKey ? 0 : to);
     const order = this.#startRequest(api.key !== produceKey, end - start + decodedBytes);
     const call = {
       connection: this.id,
@@ -465,7 +472,13 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     const isNext = call.order === this.#nextResponse;
     const writer = isNext ? this.#output.writer() : new Writer(1024);
     if (isNext && api.key === fetchKey) writer.holes = [];
-    if (response !== null && !encode(writer, api, call, this.throttle.onResponse(call, response)))
+    // A stored batch can be larger than the pool. Any other response would be evicted unread.
+    const poolBytes = api.key === fetchKey ? Infinity : this.#host.budgets.responses.capacity;
+    const bytesMax = Math.min(responseBytesMax, poolBytes);
+    if (
+      response !== null &&
+      !encode(writer, api, call, this.throttle.onResponse(call, response), bytesMax)
+    )
       return this.close("response larger than the limit");
     if (isNext) {
       this.#output.fillHoles();
@@ -525,10 +538,16 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   }
 }
 
-/** Returns false if the response exceeds `responseBytesMax`. */
-function encode(writer: Writer, api: AnyApi, call: Call, response: unknown): boolean {
+/** Returns false if the response exceeds `bytesMax`. */
+function encode(
+  writer: Writer,
+  api: AnyApi,
+  call: Call,
+  response: unknown,
+  bytesMax: number,
+): boolean {
   // An unknown ApiVersions version gets a v0 response.
   const version = call.version > api.versions[1] ? 0 : call.version;
   const value = response as Readonly<Record<string, unknown>>; // proof: built by this API's handler
-  return encodeResponseFrame(api, version, call.correlationId, writer, value, responseBytesMax);
+  return encodeResponseFrame(api, version, call.correlationId, writer, value, bytesMax);
 }

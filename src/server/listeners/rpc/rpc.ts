@@ -1,6 +1,7 @@
 // Serves proto/pyralog/v1/pyralog.proto over Connect, gRPC-Web and gRPC. The Connect library
 // implements the protocols; this file limits a message before it is decoded.
 
+import { type DescField, type DescMessage, ScalarType } from "@bufbuild/protobuf";
 import { BinaryReader, WireType } from "@bufbuild/protobuf/wire";
 import { Code, ConnectError, createConnectRouter, createContextValues } from "@connectrpc/connect";
 import {
@@ -9,12 +10,18 @@ import {
   type UniversalServerResponse,
   universalServerResponseToFetch,
 } from "@connectrpc/connect/protocol";
-import { jsonDepthMax, rpcBytesMax, rpcElementsMax } from "../../../base/limits.ts";
+import {
+  jsonDepthMax,
+  rpcBytesMax,
+  rpcElementsMax,
+  rpcFieldsMax,
+  rpcTopicsMax,
+} from "../../../base/limits.ts";
 import { PendingBody } from "../../gateway/bodies.ts";
 import type { Session } from "../../gateway/session.ts";
-import { JsonScanner } from "../../../text/json_scanner.ts";
+import { countJsonValues, JsonScanner } from "../../../text/json_scanner.ts";
 import { errorOf } from "./errors.ts";
-import { PyralogService } from "./pyralog.gen.ts";
+import { ProduceRequestSchema, PyralogService } from "./pyralog.gen.ts";
 import { clientKey, type RpcClient, service } from "./service.ts";
 
 export class Rpc {
@@ -47,7 +54,7 @@ export class Rpc {
     return handler({
       ...request,
       contextValues,
-      body: this.#readBounded(client.session, body, request.header),
+      body: this.#readBounded(client.session, body, request.header, handler.method.input),
     });
   }
 
@@ -70,6 +77,7 @@ export class Rpc {
     session: Session,
     body: AsyncIterable<Uint8Array>,
     header: Headers,
+    type: DescMessage,
   ): AsyncGenerator<Uint8Array> {
     const pending = new PendingBody(session);
     const chunks: Uint8Array[] = [];
@@ -88,7 +96,7 @@ export class Rpc {
     try {
       if (body instanceof ReadableStream) pending.addReader();
       const bytes = await pending.complete(read);
-      checkLimits(bytes, header.get("content-type") ?? "");
+      checkLimits(bytes, header.get("content-type") ?? "", type);
       yield bytes;
     } catch (error) {
       throw errorOf(error);
@@ -106,24 +114,26 @@ function isStream(body: UniversalServerRequest["body"]): body is AsyncIterable<U
 }
 
 function limitExceeded(limit: string): ConnectError {
-  const message = `a message has more than ${limit}. Send the records in several calls.`;
+  const message = `a message has more than ${limit}. Split it into several calls.`;
   return new ConnectError(message, Code.ResourceExhausted);
 }
 
 /** The flags and length that precede a message, except in a unary Connect call. */
 const envelopeBytes = 5;
 
-function checkLimits(body: Uint8Array, media: string): void {
+/** Throws a ConnectError if decoding the body as `type` would take too much time or memory. */
+export function checkLimits(body: Uint8Array, media: string, type: DescMessage): void {
   const isEnveloped = media.startsWith("application/grpc") || media.includes("connect+");
   const message = isEnveloped ? body.subarray(envelopeBytes) : body;
-  if (media.includes("json")) {
-    if (new JsonScanner().reset(message).measureDepth() > jsonDepthMax)
-      throw new ConnectError("the JSON text is nested too deeply.", Code.InvalidArgument);
-    if (bracesIn(message) > rpcElementsMax)
-      throw limitExceeded(`${rpcElementsMax} records and headers`);
-  } else if (elementsIn(message, 1) > rpcElementsMax) {
-    throw limitExceeded(`${rpcElementsMax} records and headers`);
-  }
+  const isJson = media.includes("json");
+  if (isJson && new JsonScanner().reset(message).measureDepth() > jsonDepthMax)
+    throw new ConnectError("the JSON text is nested too deeply.", Code.InvalidArgument);
+  const fieldsMax = type === ProduceRequestSchema ? rpcFieldsMax : rpcTopicsMax;
+  const { fields, elements } = isJson
+    ? { fields: countJsonValues(message, fieldsMax), elements: bracesIn(message) }
+    : countFields(message, type, fieldsMax);
+  if (elements > rpcElementsMax) throw limitExceeded(`${rpcElementsMax} records and headers`);
+  if (fields > fieldsMax) throw limitExceeded(`${fieldsMax} fields and list entries`);
 }
 
 function bracesIn(text: Uint8Array): number {
@@ -132,27 +142,37 @@ function bracesIn(text: Uint8Array): number {
   return count;
 }
 
-/** The field number of both ProduceRequest.records and Record.headers. */
-const elementsField = 3;
-
 /**
- * Counts elements down to `levels` of nesting. Malformed input is left for the decoder to report.
+ * Counts up to just past `fieldsMax`. A field that is repeated is decoded each time, even if it is not
+ * a list. Malformed input is left for the decoder to report.
  */
-function elementsIn(message: Uint8Array, levels: number): number {
+function countFields(message: Uint8Array, type: DescMessage, fieldsMax: number) {
   const reader = new BinaryReader(message);
-  let count = 0;
-  try {
-    while (reader.pos < reader.len && count <= rpcElementsMax) {
-      const [field, type] = reader.tag();
-      if (field !== elementsField || type !== WireType.LengthDelimited) {
-        reader.skip(type, field);
-        continue;
-      }
-      const element = reader.bytes();
-      count += 1 + (levels > 0 ? elementsIn(element, levels - 1) : 0);
+  const counts = { fields: 0, elements: 0 };
+  const visit = (of: DescMessage, end: number): void => {
+    while (reader.pos < end && counts.fields <= fieldsMax) {
+      const [number, wireType] = reader.tag();
+      const field = of.fields.find((each) => each.number === number);
+      counts.fields += 1;
+      if (field?.fieldKind === "list") counts.elements += 1;
+      // The decoder would read it by its declared type, and so find fields that were not counted.
+      if (field !== undefined && wireType !== wireTypeOf(field))
+        throw new ConnectError(`${field.name} has the wrong wire type.`, Code.InvalidArgument);
+      if (field?.message === undefined) reader.skip(wireType, number);
+      else visit(field.message, reader.uint32() + reader.pos);
     }
-  } catch {
-    return count;
+  };
+  try {
+    visit(type, reader.len);
+  } catch (error) {
+    if (error instanceof ConnectError) throw error;
   }
-  return count;
+  return counts;
+}
+
+/** The requests have no fixed-width or packed fields. */
+function wireTypeOf({ message, scalar }: DescField): WireType {
+  const hasLength =
+    message !== undefined || scalar === ScalarType.STRING || scalar === ScalarType.BYTES;
+  return hasLength ? WireType.LengthDelimited : WireType.Varint;
 }

@@ -1,0 +1,28 @@
+import { expect, test } from "bun:test";
+import { createBudgets, planMemory } from "../../../contracts/host/memory_plan.ts";
+import { rulesByKey } from "../../../core/broker/apis.ts";
+import { Access } from "../../../core/broker/access/access.ts";
+import { apis } from "../../../wire/apis.ts";
+import { elementsMaxOf } from "./request_elements.ts";
+
+function limitOf(
+  api: keyof typeof apis,
+  limit: number,
+  topicCount: number,
+  partitionCount: number,
+) {
+  const access = new Access({} as never, rulesByKey);
+  const budgets = createBudgets({ memory: planMemory(limit) });
+  return elementsMaxOf(
+    { access, budgets, image: { topicCount, partitionCount } } as never,
+    apis[api].key,
+  );
+}
+
+test("request elements: the limit follows the cluster's size and the memory limit", () => {
+  expect(limitOf("Fetch", 2 ** 33, 0, 0)).toBe(100_000);
+  expect(limitOf("Fetch", 2 ** 33, 100_000, 100_000)).toBeGreaterThan(1_200_000);
+  expect(limitOf("CreateTopics", 2 ** 33, 100_000, 100_000)).toBe(100_000);
+  expect(limitOf("Fetch", 2 ** 30, 10_000, 100_000)).toBeGreaterThan(150_000);
+  expect(limitOf("Fetch", 2 ** 29, 10_000, 100_000)).toBeLessThan(100_000);
+});
