@@ -7,10 +7,18 @@ import type { OffsetCommitResponse } from "../../proto/kafka/08_offset_commit.ts
 import type { InitProducerIdResponse } from "../../proto/kafka/22_init_producer_id.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import type { PoolName } from "../../src/contracts/host/memory_plan.ts";
+import { sampleGroups } from "../../src/server/observability/group_sampler.ts";
 import type { ApiName } from "../../src/wire/apis.ts";
 import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";
 import { batchOf, produceRequest } from "./data_requests.ts";
-import { codeOf, commitRequest, findCoordinator, roundTripRequest } from "./group_requests.ts";
+import {
+  codeOf,
+  commitRequest,
+  findCoordinator,
+  joinRequest,
+  syncRequest,
+  roundTripRequest,
+} from "./group_requests.ts";
 
 const kafka = { "offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1" };
 
@@ -131,4 +139,46 @@ test("memory: a leader without a quorum retains a bounded amount for all its par
   cluster.heal();
   cluster.tick(500);
   expect(pool.used).toBe(0);
+});
+
+function commitAs(node: ScriptedNode, user: string, overrides: object): void {
+  const request = roundTripRequest("OffsetCommit", 8, commitRequest(node, 8, 1, overrides));
+  expect(codeOf(node.responseTo(sendAs(node, user, "OffsetCommit", 8, request)))).toBe(0);
+}
+
+test("memory: each offset is charged for the group ID that its tombstone repeats", () => {
+  const node = start();
+  const groupId = "g".repeat(30_000);
+  commitAs(node, "hog", { groupId });
+  const before = node.node.broker.budgets.groups.used;
+  commitAs(node, "hog", { groupId, topic: "other" });
+  expect(node.node.broker.budgets.groups.used - before).toBeGreaterThan(groupId.length);
+});
+
+test("memory: a waiting JoinGroup or SyncGroup does not keep its request", () => {
+  const node = start();
+  const assignments = [{ memberId: "m", assignment: new Uint8Array(100) }];
+  const calls = [
+    sendAs(node, "hog", "JoinGroup", 3, roundTripRequest("JoinGroup", 3, joinRequest())),
+    sendAs(node, "hog", "SyncGroup", 5, syncRequest("m", 1, assignments)),
+  ];
+  expect(calls.map(({ request }) => request)).toEqual([{ memberId: "" }, {}]);
+});
+
+test("memory: one user's groups do not displace another's from the lag samples", async () => {
+  const node = start();
+  for (let i = 0; i < 2010; i += 1) commitAs(node, "hog", { groupId: `hog-${i}` });
+  commitAs(node, "other", { groupId: "late" });
+  const samples = await sampleGroups(node.node.broker, async () => ({ kind: "lost" }));
+  expect([samples.size, samples.has("late")]).toEqual([2000, true]);
+});
+
+test("memory: DescribeProducers closes the connection instead of building an oversized response", () => {
+  const node = start();
+  for (let id = 0; id < 5; id += 1) produceFirst(node, "hog", "t", id);
+  const request = { topics: [{ name: "t", partitionIndexes: [0] }] };
+  expect(node.request("DescribeProducers", 0, request)).toBeDefined();
+  poolOf(node, "responses", 1024);
+  expect(node.request("DescribeProducers", 0, request, 7)).toBeUndefined();
+  expect(node.closed.map(({ connection }) => connection)).toEqual([7]);
 });

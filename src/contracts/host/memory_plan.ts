@@ -2,7 +2,12 @@
 // takes its size from one of them, so that their sum is bounded.
 
 import { Budget } from "../../base/budget.ts";
-import { stagingBytes, stagingBytesMin } from "../../base/limits.ts";
+import {
+  requestElementBytes,
+  responseEntriesMax,
+  stagingBytes,
+  stagingBytesMin,
+} from "../../base/limits.ts";
 import { anonymous, type Caller, internalCaller } from "./node_contract.ts";
 
 const mebibyte = 1024 * 1024;
@@ -72,6 +77,11 @@ export function planMemory(
 /** A larger request could hold a batch that fits in no owner's share of the response memory. */
 export function largestRequestOf({ pools }: MemoryPlan): number {
   return Math.floor(0.75 * Math.min(pools.requests, pools.responses));
+}
+
+/** Entries that a handler may build for a response that is not bounded by its request. */
+export function responseEntriesMaxOf({ responses }: Budgets): number {
+  return Math.min(responseEntriesMax, Math.floor(responses.capacity / requestElementBytes));
 }
 
 /** The owner of what the node holds for itself, or has inherited in a failover. */

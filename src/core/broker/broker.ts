@@ -44,6 +44,17 @@ export function defineHandler<Q, R>(
   return { name, handle: (broker, call) => handle(broker, call as Call<Q, R>) }; // proof: the server decodes by this name
 }
 
+/**
+ * Replaces the request of a call that may wait for minutes. After a disconnect nothing is charged for
+ * it, so it must not keep the client's bytes alive. Only quotas need the client ID.
+ */
+export function releaseRequest<Q>(call: Call<Q, unknown>, kept: Partial<Q>): void {
+  const clientId = (call.clientId?.length ?? 0) > keptClientIdCharsMax ? null : call.clientId;
+  Object.assign(call, { request: kept, clientId });
+}
+
+const keptClientIdCharsMax = 255;
+
 /** One entry of the ApiVersions response. */
 export interface ApiRange {
   readonly apiKey: number;

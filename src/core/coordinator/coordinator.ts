@@ -296,6 +296,10 @@ export class Shard {
     };
   }
 
+  ownerOf(groupId: string): string {
+    return this.#state.settings.memory.ownerOf(groupId);
+  }
+
   groupIds(): Iterable<string> {
     return this.#state.groups.keys();
   }
@@ -395,7 +399,7 @@ export class Shard {
     resize(
       this.#state,
       groupId,
-      offsetBytes(topic, value) - offsetBytes(topic, partitions?.get(partition)),
+      offsetBytes(groupId, topic, value) - offsetBytes(groupId, topic, partitions?.get(partition)),
     );
     if (partitions === undefined) offsets.set(topic, new Map([[partition, value]]));
     else partitions.set(partition, value);
@@ -405,7 +409,7 @@ export class Shard {
     const group = this.#state.groups.get(groupId);
     const partitions = group?.offsets.get(topic);
     if (group === undefined || partitions === undefined) return;
-    resize(this.#state, groupId, -offsetBytes(topic, partitions.get(partition)));
+    resize(this.#state, groupId, -offsetBytes(groupId, topic, partitions.get(partition)));
     partitions.delete(partition);
     if (partitions.size === 0) group.offsets.delete(topic);
     removeIfUnused(this.#state, group);

@@ -1,6 +1,7 @@
 // A consumer for HTTP and RPC requests: tracks a position per partition, sends one Fetch at a time
 // and cuts the batches to a page within a budget.
 
+import type { Claim } from "../../base/budget.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { none, noTopicId, offset, type PartitionIndex, partitionIndex } from "../../base/ids.ts";
 import { decodedBytesMax, decodedHeadersMax, httpRecordsMax } from "../../base/limits.ts";
@@ -48,6 +49,9 @@ interface Unread {
 }
 
 const sessionless = -1;
+/** An entry of `Positions`. The estimate of a request or stream covers the first few. */
+const positionBytes = 64;
+const unchargedPositions = 16;
 
 function requestOf(
   topic: Topic,
@@ -94,6 +98,8 @@ export class Poll {
   readonly #isolation: Isolation;
   /** The last fetch and page, which the caller holds until it reads the next one or stops. */
   readonly #memory: FetchMemory;
+  /** The positions stay in memory while the client does not read, and no fetch is charged. */
+  readonly #positionMemory: Claim;
   #stopped = false;
   #unread: Unread[] = [];
   /** The partition to read first. It rotates, so that a backlog cannot starve other partitions. */
@@ -115,6 +121,7 @@ export class Poll {
     this.#session = session;
     const claim = session.hold("responses", () => this.stop());
     this.#memory = new FetchMemory(session.gateway.budgets.responses, session.owner, claim);
+    this.#positionMemory = session.hold("requests", () => this.stop());
     session.gateway.polls.add(this.#abort);
   }
 
@@ -123,6 +130,7 @@ export class Poll {
     this.#stopped = true;
     this.#unread = [];
     this.#memory.close();
+    this.#positionMemory.resize(0);
     this.#abort.abort();
     this.#session.gateway.polls.delete(this.#abort);
   }
@@ -185,6 +193,10 @@ export class Poll {
     const positions = [...this.positions].sort(([a], [b]) => compare(a, b));
     const request = requestOf(this.#topic, positions, waitMs, this.#bytesMax, this.#isolation);
     this.#memory.reset();
+    if (!this.#stopped)
+      this.#positionMemory.resize(
+        Math.max(0, positions.length - unchargedPositions) * positionBytes,
+      );
     const { responses } = await this.#session.fetch(request, this.#abort.signal, this.#memory);
     const partitions = partitionsIn(responses).sort((a, b) =>
       compare(a.partitionIndex, b.partitionIndex),

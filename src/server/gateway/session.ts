@@ -30,6 +30,8 @@ import { Writer } from "../../wire/writer.ts";
 import { recordBytesOf } from "../access/quotas/record_bytes.ts";
 import {
   type ApiRequest,
+  bodyBytesOf,
+  estimateSize,
   isKafkaApi,
   type RequestBody,
   type RequestName,
@@ -44,6 +46,7 @@ import type { FetchMemory } from "./fetch_memory.ts";
 import type { Gateway } from "./gateway.ts";
 import { adminProblem, loginEnded, Problem, problemOf, unknownOutcome } from "./problems.ts";
 import { ProduceQueue } from "./produce_queue.ts";
+import type { Router } from "./router.ts";
 import { SessionThrottle } from "./session_throttle.ts";
 import { anonymousIdentity, type Identity } from "../access/auth/identity.ts";
 import { type Cluster, type Endpoint } from "../../admin/admin.ts";
@@ -195,9 +198,14 @@ export class Session implements Endpoint, Cluster {
       caller: this.caller,
       atMostOnce: api === "DeleteGroups",
     };
-    return this.gateway
-      .admit(this.owner, 0, (router) => router.request(validate(request)))
-      .then((response) => this.#retainResult(throwIfDenied(response)));
+    return this.#admit(request, (router) => router.request(validate(request))).then((response) =>
+      this.#retainResult(throwIfDenied(response)),
+    );
+  }
+
+  #admit<T>(request: ApiRequest, run: (router: Router) => Promise<T>): Promise<T> {
+    const { gateway, owner } = this;
+    return gateway.admit(owner, bodyBytesOf(request, gateway.budgets.requests), run);
   }
 
   newestVersion(api: ApiName): number {
@@ -259,9 +267,9 @@ export class Session implements Endpoint, Cluster {
     body: RequestBody<N>,
   ): Promise<ResponseBody<N>> {
     const request = { api, body, caller: this.caller };
-    return this.gateway
-      .admit(this.owner, 0, (router) => router.requestAt(node, validate(request)))
-      .then((response) => this.#retainResult(response));
+    return this.#admit(request, (router) => router.requestAt(node, validate(request))).then(
+      (response) => this.#retainResult(response),
+    );
   }
 
   /** The response may omit partitions. Rejects with `shutting-down` when the signal fires. */
@@ -279,7 +287,7 @@ export class Session implements Endpoint, Cluster {
       signal,
       admitRecords: memory.admit,
     } as const;
-    const response = await this.gateway.admit(this.owner, 0, (router) =>
+    const response = await this.#admit(request, (router) =>
       router.longPoll(validate(request), memory.waitForRoom),
     );
     this.throttle.charge("consumer_byte_rate", recordBytesOf(response.responses));
@@ -334,15 +342,6 @@ function actionOf(operation: AclOperation, type: ResourceType, name: string): Ac
   return type === "Subject"
     ? [operation, "Topic", name.replace(/-(key|value)$/, "")]
     : [operation, type, name];
-}
-
-/** In bytes. Instances of classes, such as topics, belong to the metadata image. */
-function estimateSize(value: unknown): number {
-  if (typeof value === "string") return 16 + value.length;
-  if (typeof value !== "object" || value === null) return 8;
-  if (!Array.isArray(value) && value.constructor !== Object) return 8;
-  const children: readonly unknown[] = Array.isArray(value) ? value : Object.values(value);
-  return children.reduce((sum: number, child) => sum + estimateSize(child), 32);
 }
 
 /** A gateway API responds with a `Denial` in place of its usual response. */

@@ -5,8 +5,9 @@ import type {
   ListOffsetsRequest,
   ListOffsetsResponse,
 } from "../../../proto/kafka/02_list_offsets.ts";
+import { elementAt } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
-import { type NodeId, none, type Slot } from "../../base/ids.ts";
+import { type NodeId, none, type PartitionIndex, type Slot } from "../../base/ids.ts";
 import { type Caller, internalCaller } from "../../contracts/host/node_contract.ts";
 import type { Broker } from "../../core/broker/broker.ts";
 import type { ClusterImage } from "../../core/metadata/metadata.ts";
@@ -40,31 +41,70 @@ export async function sampleGroups(
   return new Map(groups.map(({ id, ...sample }) => [id, sample]));
 }
 
-function committedOffsets({ groups, image }: Broker) {
-  type Offset = Omit<OffsetSample, "end"> & { readonly slot: Slot; end: number | undefined };
-  const found: (Omit<GroupSample, "offsets"> & { id: string; offsets: Offset[] })[] = [];
-  let [seriesCount, offsetCount] = [0, 0];
+type Shard = Broker["groups"]["loadedShards"][number];
+
+interface Series {
+  readonly shard: Shard;
+  readonly id: string;
+  readonly topic: string;
+  readonly partitions: ReadonlyMap<
+    PartitionIndex,
+    { readonly offset: number; readonly commitTimestamp: number }
+  >;
+}
+
+/** Divides the limits equally among the groups' owners. What one does not need goes to the rest. */
+function selectSeries({ groups }: Broker): Series[] {
+  const owners = new Map<string, { series: Series[]; offsetCount: number }>();
   for (const shard of groups.loadedShards)
     for (const id of shard.groupIds()) {
-      if (seriesCount >= seriesMax || offsetCount >= offsetsMax) return found;
-      const offsets: Offset[] = [];
-      let committedAt = 0;
+      const owner = shard.ownerOf(id);
+      const wanted = owners.get(owner) ?? { series: [], offsetCount: 0 };
+      owners.set(owner, wanted);
+      if (wanted.series.length >= seriesMax) continue;
       for (const [topic, partitions] of shard.allCommitted(id)) {
-        if (seriesCount >= seriesMax || offsetCount >= offsetsMax) break;
-        seriesCount += 1;
-        offsetCount += partitions.size;
-        for (const [partition, committed] of partitions) {
-          const slot = image.topicByName(topic)?.slotOf(partition);
-          if (slot === undefined || committed.offset < 0) continue;
-          const offset = Math.max(committed.offset, image.logStartOf(slot));
-          offsets.push({ topic, partition, slot, offset, end: undefined });
-          committedAt = Math.max(committedAt, committed.commitTimestamp);
-        }
+        if (wanted.series.length >= seriesMax) break;
+        wanted.series.push({ shard, id, topic, partitions });
+        wanted.offsetCount += partitions.size;
       }
-      const { epoch, memberCount } = shard.membershipOf(id);
-      if (offsets.length > 0) found.push({ id, epoch, memberCount, committedAt, offsets });
     }
-  return found;
+  const demandOf = ({ series, offsetCount }: { series: Series[]; offsetCount: number }): number =>
+    Math.max(series.length / seriesMax, offsetCount / offsetsMax);
+  const selected: Series[] = [];
+  let offsetCount = 0;
+  for (const [i, { series }] of [...owners.values()]
+    .sort((a, b) => demandOf(a) - demandOf(b))
+    .entries()) {
+    const shareEnd = (used: number, max: number): number => used + (max - used) / (owners.size - i);
+    const seriesEnd = shareEnd(selected.length, seriesMax);
+    const offsetsEnd = shareEnd(offsetCount, offsetsMax);
+    for (const each of series) {
+      if (selected.length >= seriesEnd || offsetCount >= offsetsEnd) break;
+      if (offsetCount + each.partitions.size > offsetsMax) continue;
+      selected.push(each);
+      offsetCount += each.partitions.size;
+    }
+  }
+  return selected;
+}
+
+function committedOffsets(broker: Broker) {
+  type Offset = Omit<OffsetSample, "end"> & { readonly slot: Slot; end: number | undefined };
+  const { image } = broker;
+  return [...Map.groupBy(selectSeries(broker), ({ id }) => id)].flatMap(([id, series]) => {
+    const offsets: Offset[] = [];
+    let committedAt = 0;
+    for (const { topic, partitions } of series)
+      for (const [partition, committed] of partitions) {
+        const slot = image.topicByName(topic)?.slotOf(partition);
+        if (slot === undefined || committed.offset < 0) continue;
+        const offset = Math.max(committed.offset, image.logStartOf(slot));
+        offsets.push({ topic, partition, slot, offset, end: undefined });
+        committedAt = Math.max(committedAt, committed.commitTimestamp);
+      }
+    const { epoch, memberCount } = elementAt(series, 0).shard.membershipOf(id);
+    return offsets.length === 0 ? [] : { id, epoch, memberCount, committedAt, offsets };
+  });
 }
 
 async function endOffsets(

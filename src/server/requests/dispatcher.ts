@@ -13,6 +13,7 @@ import { recordBytesOf } from "../access/quotas/record_bytes.ts";
 import {
   admitResult,
   type ApiRequest,
+  bodyBytesOf,
   type FailureReason,
   isKafkaApi,
   type RequestHandler,
@@ -50,7 +51,8 @@ export class Dispatcher implements ClientConnection, RequestHandler {
       const owner = ownerOf(request.caller);
       const generic: ApiRequest = request;
       const bytes =
-        gatewayRequestBytes + (isProduce(generic) ? recordBytesOf(generic.body.topics) : 0);
+        gatewayRequestBytes +
+        (isProduce(generic) ? recordBytesOf(generic.body.topics) : bodyBytesOf(generic, requests));
       if (!requests.makeRoom(owner, bytes)) return Promise.resolve({ kind: "busy" });
       requests.charge(owner, bytes);
       return this.submit(request).finally(() => requests.charge(owner, -bytes));

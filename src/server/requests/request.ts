@@ -2,6 +2,7 @@
 
 import type { RequestOf, ResponseOf } from "../../../proto/schema.ts";
 import type { None, Offset } from "../../base/ids.ts";
+import type { Budget } from "../../base/budget.ts";
 import type { Caller } from "../../contracts/host/node_contract.ts";
 import type { GatewayApis } from "../../core/node/node.ts";
 import { type ApiName, apis } from "../../wire/apis.ts";
@@ -76,4 +77,24 @@ export type RequestResult<N extends RequestName = RequestName> =
 /** Executes requests. The promise never rejects, and the result owns its bytes. */
 export interface RequestHandler {
   submit<N extends RequestName>(request: ApiRequest<N>): Promise<RequestResult<N>>;
+}
+
+/**
+ * What a request holds until its response, apart from record batches. The charge stops at an eighth
+ * of the pool, so that a listing of a large cluster can run on a small node.
+ */
+export function bodyBytesOf({ api, body }: ApiRequest, requests: Budget): number {
+  if (!isKafkaApi(api)) return 0;
+  // The handler has state for each entry, and the router splits a parked fetch by leader.
+  const copies = api === "Fetch" ? 5 : 2;
+  return Math.min(copies * estimateSize(body), Math.floor(requests.capacity / 8));
+}
+
+/** In bytes. Instances of classes, such as topics, belong to the metadata image. */
+export function estimateSize(value: unknown): number {
+  if (typeof value === "string") return 16 + value.length;
+  if (typeof value !== "object" || value === null) return 8;
+  if (!Array.isArray(value) && value.constructor !== Object) return 8;
+  const children: readonly unknown[] = Array.isArray(value) ? value : Object.values(value);
+  return children.reduce((sum: number, child) => sum + estimateSize(child), 32);
 }

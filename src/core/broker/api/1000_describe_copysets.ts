@@ -12,7 +12,7 @@ import { type CopysetTable, samePlacement } from "../../../contracts/log/copyset
 import type { EpochRecord, PartitionEpochs } from "../../../contracts/log/epochs.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, offset, type Slot } from "../../../base/ids.ts";
-import { responseEntriesMax } from "../../../base/limits.ts";
+import { responseEntriesMaxOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
@@ -45,7 +45,7 @@ function handle(
       const epochs = image.epochsOf(slot as Slot); // proof: a topic has slots of the image
       const ranges = rangesOf(epochs, numberOf);
       rows += 1 + ranges.length;
-      if (rows > responseEntriesMax)
+      if (rows > responseEntriesMaxOf(broker.budgets))
         return broker.effects.close(call.connection, "response larger than the limit");
       partitions.push({ leaderEpoch: epochs.current, ranges });
     }

@@ -9,7 +9,7 @@ import type {
 } from "../../../../proto/kafka/1001_describe_storage.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
-import { responseEntriesMax } from "../../../base/limits.ts";
+import { responseEntriesMaxOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { totalBytes } from "../../../contracts/log/prefix.ts";
 import { chunkCount } from "../../../contracts/log/remote_log.ts";
@@ -29,7 +29,7 @@ function handle(broker: Broker, call: Call<DescribeStorageRequest, DescribeStora
     const status = cleaner.describe(slot);
     const upload = describeUpload(broker, slot);
     if (upload !== null) remote.push(upload);
-    if (partitions.length + remote.length >= responseEntriesMax)
+    if (partitions.length + remote.length >= responseEntriesMaxOf(broker.budgets))
       return effects.close(call.connection, "response larger than the limit");
     if (status === null) continue;
     const prefix = image.prefixOf(slot);

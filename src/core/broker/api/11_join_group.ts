@@ -16,7 +16,7 @@ import {
   type Protocol,
   Waiter,
 } from "../../coordinator/coordinator.ts";
-import { type Broker, defineHandler } from "../broker.ts";
+import { type Broker, defineHandler, releaseRequest } from "../broker.ts";
 import { truncateReason } from "../../coordinator/groups.ts";
 
 const rebalanceTimeoutSince = 1;
@@ -29,14 +29,20 @@ type JoinCall = Call<JoinGroupRequest, JoinGroupResponse>;
 
 function handle(broker: Broker, call: JoinCall): void {
   const request = joinRequest(call);
-  const waiter = new Waiter<JoinResult>((code, result) => {
-    broker.reply(call, result === null ? errorResponse(call, code) : response(call, result));
-  });
+  const waiter = waiterOf(broker, call);
+  releaseRequest(call, { memberId: request.memberId });
   broker.groups.whenTopicExists((code) => {
     if (code !== ErrorCode.NONE) return waiter.deliver(code);
     broker.groups.run(request.groupId, waiter, (shard, operation) =>
       shard.join(operation.by(call), waiter, request),
     );
+  });
+}
+
+/** A closure in `handle` would keep the request alive for as long as the member waits. */
+function waiterOf(broker: Broker, call: JoinCall): Waiter<JoinResult> {
+  return new Waiter((code, result) => {
+    broker.reply(call, result === null ? errorResponse(call, code) : response(call, result));
   });
 }
 

@@ -9,7 +9,7 @@ import type { SyncGroupRequest, SyncGroupResponse } from "../../../../proto/kafk
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type SyncResult, type SyncRequest, Waiter } from "../../coordinator/coordinator.ts";
-import { type Broker, defineHandler } from "../broker.ts";
+import { type Broker, defineHandler, releaseRequest } from "../broker.ts";
 
 const protocolSince = 5;
 const noBytes = new Uint8Array(0);
@@ -24,17 +24,23 @@ export function lacksProtocol(request: SyncGroupRequest, version: number): boole
 
 function handle(broker: Broker, call: SyncCall): void {
   const request = syncRequest(call);
-  const waiter = new Waiter<SyncResult>((code, result) => {
+  const waiter = waiterOf(broker, call);
+  if (lacksProtocol(call.request, call.version))
+    return waiter.deliver(ErrorCode.INCONSISTENT_GROUP_PROTOCOL);
+  releaseRequest(call, {});
+  broker.groups.run(request.groupId, waiter, (shard, operation) =>
+    shard.sync(operation.by(call), waiter, request),
+  );
+}
+
+/** A closure in `handle` would keep the request alive for as long as the member waits. */
+function waiterOf(broker: Broker, call: SyncCall): Waiter<SyncResult> {
+  return new Waiter((code, result) => {
     broker.reply(
       call,
       response(result ?? { code, protocolType: null, protocol: null, assignment: noBytes }),
     );
   });
-  if (lacksProtocol(call.request, call.version))
-    return waiter.deliver(ErrorCode.INCONSISTENT_GROUP_PROTOCOL);
-  broker.groups.run(request.groupId, waiter, (shard, operation) =>
-    shard.sync(operation.by(call), waiter, request),
-  );
 }
 
 /** Copies the assignments, which outlive the request buffer. */

@@ -12,7 +12,7 @@ import type {
 } from "../../../../proto/kafka/32_describe_configs.ts";
 import type { CommandResult } from "../../../contracts/host/commands.ts";
 import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
-import { responseEntriesMax } from "../../../base/limits.ts";
+import { responseEntriesMaxOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { ConfigResource, validateTopicName } from "../../metadata/metadata.ts";
 import { ResourceType, checkConfigAccess } from "./admin.ts";
@@ -53,7 +53,7 @@ function handle(broker: Broker, call: Call<DescribeConfigsRequest, DescribeConfi
     const error = description.kind === "rejected" ? description.error : null;
     const configs = description.kind === "entries" ? description.entries : [];
     for (const each of configs) rows += 1 + each.synonyms.length;
-    if (rows > responseEntriesMax)
+    if (rows > responseEntriesMaxOf(broker.budgets))
       return broker.effects.close(call.connection, "response larger than the limit");
     results.push({
       errorCode: error?.code ?? ErrorCode.NONE,

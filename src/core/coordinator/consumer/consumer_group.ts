@@ -207,7 +207,9 @@ export class ConsumerGroup {
   /** A member exists while any of its three keys does. */
   #update(id: string, change: (member: ConsumerMember) => void): void {
     const existing = this.members.get(id);
-    if (existing !== undefined) this.bytes -= existing.bytes;
+    // A rebalance writes records for all members in one step, and each repeats the group ID.
+    const keyBytes = 2 * this.id.length;
+    if (existing !== undefined) this.bytes -= existing.bytes + keyBytes;
     const member = existing ?? new ConsumerMember(this.id, id);
     change(member);
     const { metadata, target, current } = member;
@@ -215,7 +217,7 @@ export class ConsumerGroup {
       this.members.delete(id);
     } else {
       this.members.set(id, member);
-      this.bytes += member.bytes;
+      this.bytes += member.bytes + keyBytes;
     }
   }
 

@@ -238,7 +238,7 @@ export class Group {
     for (const member of this.members.values()) bytes += memberBytes(member);
     for (const memberId of this.pending.keys()) bytes += pendingBytes(memberId);
     for (const [topic, partitions] of this.offsets)
-      for (const value of partitions.values()) bytes += offsetBytes(topic, value);
+      for (const value of partitions.values()) bytes += offsetBytes(this.id, topic, value);
     return bytes;
   }
 

@@ -14,8 +14,14 @@ export function groupBytes(id: string): number {
   return 4 * entryBytes + 2 * id.length;
 }
 
-export function offsetBytes(topic: string, value: CommittedOffset | undefined): number {
-  return value === undefined ? 0 : entryBytes + 2 * (topic.length + value.metadata.length);
+/** Includes the group ID, which each offset's tombstone repeats when all are deleted in one step. */
+export function offsetBytes(
+  group: string,
+  topic: string,
+  value: CommittedOffset | undefined,
+): number {
+  if (value === undefined) return 0;
+  return entryBytes + 2 * (group.length + topic.length + value.metadata.length);
 }
 
 /** Includes the members' assignments. */

@@ -95,7 +95,10 @@ export function planCommit(
   let growth = 0;
   for (const { topic, partition, value } of records) {
     const previous = offsets?.get(topic)?.get(partition);
-    growth += Math.max(0, offsetBytes(topic, value) - offsetBytes(topic, previous));
+    growth += Math.max(
+      0,
+      offsetBytes(request.groupId, topic, value) - offsetBytes(request.groupId, topic, previous),
+    );
   }
   if (!canGrow(state, operation, request.groupId, growth))
     return codes.map((partitions) => partitions.fill(ErrorCode.COORDINATOR_NOT_AVAILABLE));

@@ -3,6 +3,7 @@
 // the markers, because log compaction keeps the last record.
 
 import { assert } from "../../../base/assert.ts";
+import { topicNameMax } from "../../../base/limits.ts";
 import { offsetBytes } from "./memory.ts";
 import type { GroupRecord } from "./records.ts";
 import type { ShardMemory } from "../runtime/shard_memory.ts";
@@ -23,7 +24,7 @@ function partitionKey({ topic, partition }: OffsetKey): string {
 }
 
 function bytesOf({ group, topic, value }: OffsetRecord): number {
-  return 2 * group.length + offsetBytes(topic, value);
+  return offsetBytes(group, topic, value);
 }
 
 export class PendingOffsets {
@@ -37,7 +38,8 @@ export class PendingOffsets {
   }
 
   has(key: OffsetKey): boolean {
-    return this.#entriesOf(key).length > 0;
+    // OffsetFetch may ask about many partitions under one very long name.
+    return key.topic.length <= topicNameMax && this.#entriesOf(key).length > 0;
   }
 
   hasGroup(group: string): boolean {

@@ -31,6 +31,11 @@ export class ShardMemory {
     return true;
   }
 
+  /** The client that last added to the key, or the node if none has since the load. */
+  ownerOf(key: string): string {
+    return this.#charges.get(key)?.owner ?? nodeOwner;
+  }
+
   /** Records that the key has grown by `bytes`, or shrunk if that is negative. */
   resize(key: string, bytes: number): void {
     if (bytes === 0) return;
