@@ -52,3 +52,14 @@ test("server: a stall of the node does not count toward the timeouts of clients"
   `;
   expect(Bun.spawnSync([process.execPath, "-e", ticking]).stdout.toString()).toBe("3200\n");
 });
+
+test("server: offsets that a non-member commits in a transaction are audited", () => {
+  const committing = `
+    ${preamble}
+    const topics = [{ name: "t", partitions: [{ errorCode: 0 }] }];
+    const request = { groupId: "g", generationIdOrMemberEpoch: -1, topics };
+    host.reply({ apiKey: 28, request, principal: "User:a", clientAddress: "t" }, { topics }, true);
+    console.log(String(host.audit.counts.get("offsets-reset")));
+  `;
+  expect(Bun.spawnSync([process.execPath, "-e", committing]).stdout.toString()).toBe("1\n");
+});

@@ -46,7 +46,7 @@ export class FetchSession {
   epoch = 1;
   lastUsed = 0;
   /** The fetch in flight. */
-  fetch: { onActivated(part: FetchPartition): void; onClosed(): void } | null = null;
+  poll: { onActivated(part: FetchPartition): void; onClosed(): void } | null = null;
   readonly #parts = new Map<string, FetchPartition>();
   readonly #active = new Set<FetchPartition>();
   readonly #idle: IdleIndex;
@@ -72,7 +72,7 @@ export class FetchSession {
   }
 
   get isBusy(): boolean {
-    return this.fetch !== null;
+    return this.poll !== null;
   }
 
   add(part: FetchPartition): void {
@@ -120,7 +120,7 @@ export class FetchSession {
     if (idle?.delete(part) !== true) return;
     if (idle.size === 0) this.#idle.delete(slot);
     this.#active.add(part);
-    this.fetch?.onActivated(part);
+    this.poll?.onActivated(part);
   }
 
   /** Leaves the idle index for good. A fetch in flight finishes with all partitions active. */
@@ -128,7 +128,7 @@ export class FetchSession {
     this.#isClosed = true;
     this.claim.resize(0);
     this.#activateAll();
-    this.fetch?.onClosed();
+    this.poll?.onClosed();
   }
 
   #activateAll(): void {

@@ -93,7 +93,7 @@ export class Fetches {
       bytesMax: Math.min(Math.max(0, maxBytes), this.#bytesMax, call.quotaBytes ?? Infinity),
     });
     if (session !== null)
-      session.fetch = {
+      session.poll = {
         onActivated: (part) => {
           if (job.isWatching) this.#watchPartition(job, part);
         },
@@ -147,7 +147,7 @@ export class Fetches {
     this.#byConnection.delete(connection);
     for (const job of jobs) {
       job.isDone = true;
-      if (job.session !== null) job.session.fetch = null;
+      if (job.session !== null) job.session.poll = null;
       this.#unpark(job);
     }
   }
@@ -509,7 +509,7 @@ export class Fetches {
       part.lastSentLogStart = part.logStart;
       if ((part.records?.byteLength ?? 0) > 0) session.moveToEnd(part);
     }
-    if (session !== null) session.fetch = null;
+    if (session !== null) session.poll = null;
     const hints = responses.flatMap(({ partitions }) =>
       partitions.flatMap(({ errorCode, currentLeader }) =>
         errorCode === 0 ? [] : [currentLeader],

@@ -1,7 +1,6 @@
 import { expect, test } from "bun:test";
 import { createBudgets, planMemory } from "../../../contracts/host/memory_plan.ts";
-import { rulesByKey } from "../../../core/broker/apis.ts";
-import { Access } from "../../../core/broker/access/access.ts";
+import { DataNode } from "../../../core/node/node.ts";
 import { apis } from "../../../wire/apis.ts";
 import { elementsMaxOf } from "./request_elements.ts";
 
@@ -11,7 +10,8 @@ function limitOf(
   topicCount: number,
   partitionCount: number,
 ) {
-  const access = new Access({} as never, rulesByKey);
+  const access = new DataNode({ nodeId: 1, kafka: new Map(), seed: [1, 2, 3, 4] } as never).broker
+    .access;
   const budgets = createBudgets({ memory: planMemory(limit) });
   return elementsMaxOf(
     { access, budgets, image: { topicCount, partitionCount } } as never,
