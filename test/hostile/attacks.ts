@@ -16,6 +16,8 @@ export interface Attack {
   /** The pool that it fills. */
   readonly pool: "logins" | "connections" | "requests" | "responses" | null;
   readonly count: number;
+  /** Failed logins come from a second address, or they would throttle the other attacks. */
+  readonly address?: "127.0.0.3";
   start(socket: Socket): void | Promise<void>;
 }
 
@@ -246,6 +248,7 @@ export const attacks = {
   ),
 
   "wrong passwords with unread bodies": {
+    address: "127.0.0.3",
     listener: "http",
     pool: "logins",
     count: 100,
@@ -255,6 +258,7 @@ export const attacks = {
     },
   },
   "wrong passwords over gRPC": {
+    address: "127.0.0.3",
     listener: "grpc",
     pool: "logins",
     count: 10,
@@ -417,13 +421,17 @@ const connectionsPerRound = 100;
 const roundMs = 50;
 const reconnectMs = 1000;
 
-/** Runs an attack from 127.0.0.2, and returns the function that ends it. */
+/** Runs an attack, by default from 127.0.0.2, and returns the function that ends it. */
 export function launch(target: Target, attack: Attack, scale = 1): () => void {
   const sockets = new Set<Socket>();
   let missing = Math.ceil(attack.count * scale);
   const open = (): void => {
     const port = target[attack.listener];
-    const socket = connect({ host: "127.0.0.1", localAddress: "127.0.0.2", port });
+    const socket = connect({
+      host: "127.0.0.1",
+      localAddress: attack.address ?? "127.0.0.2",
+      port,
+    });
     sockets.add(socket);
     socket.on("connect", () => void attack.start(socket.resume()));
     // The node resets connections, which also ends in `close`.

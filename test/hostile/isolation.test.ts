@@ -40,7 +40,7 @@ afterAll(() => server.dispose());
 async function heldByAttackers(): Promise<Record<string, number>> {
   const entries = (await poolsOf(target)).flatMap(({ name, holders }) =>
     holders.flatMap(({ owner, held }) =>
-      /guest|tenant|127.0.0.2/.test(owner) ? [[name, held]] : [],
+      /guest|tenant|127.0.0.[23]/.test(owner) ? [[name, held]] : [],
     ),
   );
   return Object.fromEntries(entries);

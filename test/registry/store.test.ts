@@ -160,11 +160,11 @@ test("registry: a write is authorized after its plan, and recorded if its outcom
   const revoked = writerOf("eve", audit, () => {
     if ((checks += 1) > 1) throw new Error("revoked");
   });
-  await expect(registry.setMode("a", "IMPORT", false, revoked)).rejects.toThrow("revoked");
+  expect(await registry.setMode("a", "IMPORT", false, revoked).catch(String)).toContain("revoked");
   expect(log.records).toEqual([]);
   for (const i of [0, 6]) await register(log, i);
   const deletion = registry.deleteSubject("race-0", false, writerOf("bob", audit));
-  await expect(deletion).rejects.toThrow("may still take effect");
+  expect(await deletion.catch(String)).toContain("may still take effect");
   expect(audit).toEqual(["bob false"]);
 });
 
@@ -176,7 +176,7 @@ test("registry: an owner's schemas and settings stop at its share, and stored on
     return registry.register(requestOf(owner, schema), writerOf(owner));
   };
   for (const i of [1, 2, 3]) await add("eve", i);
-  await expect(add("eve", 4)).rejects.toThrow("eve has used its share");
+  expect(await add("eve", 4).catch(String)).toContain("eve has used its share");
   const settings = Array.from({ length: 10 }, (_, i) =>
     registry.setMode(`${i}`.repeat(1000), "IMPORT", false, writerOf("eve")),
   );

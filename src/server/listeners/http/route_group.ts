@@ -33,13 +33,14 @@ export function routeGroup(
 /** Leaves everything but a string or a plain JSON value to Elysia. */
 function serialize(request: Request, result: unknown, set: Context["set"]): Response | undefined {
   const session = findSession(request);
-  const [status, value]: [unknown, unknown] =
-    result instanceof ElysiaCustomStatusResponse ? [result.code, result.response] : [200, result];
+  const hasStatus = result instanceof ElysiaCustomStatusResponse;
+  const status = hasStatus ? Number(result.code) : 200;
+  const value: unknown = hasStatus ? result.response : result;
   const isJson = Array.isArray(value) || value?.constructor === Object;
   if (session === undefined || (!isJson && typeof result !== "string")) return undefined;
   const type = String(set.headers["content-type"] ?? "application/json");
   const body = typeof value === "string" ? value : JSON.stringify(value);
-  return respond(session, body, { status: Number(status), headers: { "content-type": type } });
+  return respond(session, body, { status, headers: { "content-type": type } });
 }
 
 /** For the monitoring routes, whose probes are public and have no session. */
