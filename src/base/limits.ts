@@ -360,6 +360,8 @@ export const streamBytesInFlightMax = 4 * 1024 * 1024;
 export const streamLinesInFlightMax = 50_000;
 /** Records in one HTTP response. */
 export const httpRecordsMax = 10_000;
+/** Records that one request receives from a queue, or acknowledges. */
+export const httpReceiptsMax = 500;
 /** Partitions that one HTTP consumer reads. Their offsets must fit in a header. */
 export const httpPartitionsMax = 500;
 /** Longest HTTP long poll. */
@@ -458,6 +460,11 @@ assert(peerFrameBytesMax < peerBacklogBytesMax, "the largest frame must fit in a
 export const smallRequestBytesMax = 16 * 1024;
 /** One encoded metadata command. */
 export const commandBytesMax = 8 * 1024 * 1024;
+
+/** Delivered but unfinished records of a share group in one partition, even to complete a batch. */
+export const shareLocksMax = 10_000;
+/** Dead letters in one batch. */
+export const deadLettersPerBatchMax = 500;
 
 /** Whether the UTF-8 encoding of `text` fits in a protocol string. */
 export function fitsInString(text: string): boolean {

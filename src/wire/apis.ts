@@ -61,6 +61,14 @@ import { ConsumerGroupHeartbeat } from "../../proto/kafka/68_consumer_group_hear
 import { ConsumerGroupDescribe } from "../../proto/kafka/69_consumer_group_describe.ts";
 import { ListConfigResources } from "../../proto/kafka/74_list_config_resources.ts";
 import { DescribeTopicPartitions } from "../../proto/kafka/75_describe_topic_partitions.ts";
+import { ShareGroupHeartbeat } from "../../proto/kafka/76_share_group_heartbeat.ts";
+import { ShareGroupDescribe } from "../../proto/kafka/77_share_group_describe.ts";
+import { ShareFetch } from "../../proto/kafka/78_share_fetch.ts";
+import { ShareAcknowledge } from "../../proto/kafka/79_share_acknowledge.ts";
+import { DescribeShareGroupOffsets } from "../../proto/kafka/90_describe_share_group_offsets.ts";
+import { AlterShareGroupOffsets } from "../../proto/kafka/91_alter_share_group_offsets.ts";
+import { DeleteShareGroupOffsets } from "../../proto/kafka/92_delete_share_group_offsets.ts";
+import { DescribeShareProgress } from "../../proto/kafka/1030_describe_share_progress.ts";
 import { DescribeCopysets } from "../../proto/kafka/1000_describe_copysets.ts";
 import { DescribeTraffic } from "../../proto/kafka/1010_describe_traffic.ts";
 import { DescribeProgress } from "../../proto/kafka/1020_describe_progress.ts";
@@ -132,6 +140,13 @@ export const apis = {
   ConsumerGroupDescribe,
   ListConfigResources,
   DescribeTopicPartitions,
+  ShareGroupHeartbeat,
+  ShareGroupDescribe,
+  ShareFetch,
+  ShareAcknowledge,
+  DescribeShareGroupOffsets,
+  AlterShareGroupOffsets,
+  DeleteShareGroupOffsets,
   DescribeCopysets,
   DescribeStorage,
   DescribeHealth,
@@ -140,6 +155,7 @@ export const apis = {
   DescribeProgress,
   DescribeBacklog,
   PreviewRetention,
+  DescribeShareProgress,
 } as const;
 export type ApiName = keyof typeof apis;
 
@@ -149,4 +165,9 @@ for (const api of Object.values(apis)) byKey.set(api.key, api);
 /** Returns undefined for an unknown API key. */
 export function apiOf(key: number): AnyApi | undefined {
   return byKey.get(key);
+}
+
+/** Whether the API's responses carry record batches, in `responses[].partitions[].records`. */
+export function isFetch(key: number): boolean {
+  return key === Fetch.key || key === ShareFetch.key;
 }

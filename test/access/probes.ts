@@ -302,6 +302,21 @@ export const probes: readonly Probe[] = [
   probe("ListConfigResources", [cluster("DescribeConfigs")], () => ({ resourceTypes: [2] })),
   probe("DescribeTopicPartitions", [topic("Describe")], ({ name }) => ({ topics: [{ name }] })),
   probe("DescribeTopicPartitions", [topic("Describe")], empty, { isListing }),
+  probe("ShareGroupHeartbeat", [group("Read"), topic("Describe")], (each) => ({
+    ...member(each),
+    memberEpoch: 5,
+    subscribedTopicNames: [each.name],
+  })),
+  probe("ShareGroupDescribe", [group("Describe")], ({ name }) => ({ groupIds: [name] })),
+  // Their topics are checked only in a share session, which test/broker/share_fetch.test.ts has.
+  probe("ShareFetch", [group("Read")], (each) => ({ ...member(each), shareSessionEpoch: 5 })),
+  probe("ShareAcknowledge", [group("Read")], (each) => ({ ...member(each), shareSessionEpoch: 5 })),
+  probe("DescribeShareGroupOffsets", [group("Describe")], ({ name }) => ({
+    groups: [{ groupId: name, topics: null }],
+  })),
+  probe("AlterShareGroupOffsets", [group("Read")], ({ name }) => ({ groupId: name })),
+  probe("DeleteShareGroupOffsets", [group("Delete")], ({ name }) => ({ groupId: name })),
+  probe("DescribeShareProgress", [group("Describe")], ({ name }) => ({ groupId: name })),
   probe("DescribeCopysets", [topic("Describe")], ({ name }) => ({ topics: [name] })),
   probe("DescribeHealth", [cluster("Describe")], empty),
   probe("DescribeTraffic", [cluster("Describe")], empty),

@@ -6,6 +6,7 @@ import { consumerGroupFamily } from "./families/consumer_groups.ts";
 import { groupFamily } from "./families/groups.ts";
 import { optionalApiFamily } from "./families/optional_apis.ts";
 import { recordFamily } from "./families/records.ts";
+import { shareGroupFamily } from "./families/share_groups.ts";
 import { topicFamily } from "./families/topics.ts";
 import { transactionFamily } from "./families/transactions.ts";
 import type { Family } from "./family.ts";
@@ -20,4 +21,5 @@ export const families: readonly Family[] = [
   brokerConfigFamily,
   accessFamily,
   optionalApiFamily,
+  shareGroupFamily,
 ];

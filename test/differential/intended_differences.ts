@@ -81,6 +81,18 @@ export const intendedDifferences: readonly IntendedDifference[] = [
         (/\/(member|group)Epoch$/.test(d.path) && d.pyralog === Number(d.kafka) + 1)),
   },
   {
+    title: "A share group stores its start offset before its first fetch returns",
+    behavior:
+      "DescribeShareGroupOffsets reports a start offset and lag as soon as the group has fetched. Kafka reports -1 until a record is acknowledged.",
+    reason:
+      "With `share.auto.offset.reset=latest`, Kafka skips the records that arrive while such a group has no members.",
+    example: { family: "share-groups", seed: 16 },
+    matches: (d) =>
+      d.api === "DescribeShareGroupOffsets" &&
+      /\/(startOffset|lag)$/.test(d.path) &&
+      d.kafka === -1,
+  },
+  {
     title: "Batches that contradict themselves",
     behavior:
       "A produced batch with the LogAppendTime flag fails with INVALID_TIMESTAMP, and one whose offset deltas are not consecutive fails with INVALID_RECORD. Kafka usually accepts both.",

@@ -29,6 +29,11 @@ const serverOptions: ServerOptions = {
     "group.consumer.max.session.timeout.ms": dayMs,
     // Which partitions Kafka's uniform assignor moves depends on hash order.
     "group.consumer.assignors": "range,uniform",
+    "group.share.record.lock.duration.ms": 3_600_000,
+    "group.share.max.record.lock.duration.ms": 3_600_000,
+    "group.share.session.timeout.ms": dayMs,
+    "group.share.max.session.timeout.ms": dayMs,
+    "group.share.assignment.interval.ms": 0,
     "log.retention.check.interval.ms": dayMs,
     "log.retention.ms": -1,
     // Kafka rolls segments by record timestamps, and one Fetch reads from one segment only.

@@ -10,13 +10,16 @@ import type { Overrides } from "./simulators.ts";
 import type { RemoteSettings } from "../../src/contracts/host/remote_tasks.ts";
 
 const outagesPerMille = 200;
+export const shareLockMs = 300;
 
 export type RunParameters = ReturnType<typeof drawParameters>;
 
 export function drawParameters(
   random: SimRandom,
   overrides: Overrides,
-  names: Readonly<Record<"faults" | "outageFaults" | "workloads", readonly string[]>>,
+  names: Readonly<
+    Record<"faults" | "outageFaults" | "workloads" | "optionalWorkloads", readonly string[]>
+  >,
 ) {
   const unused = new Set(Object.keys(overrides));
   const draw = (name: string, choices: readonly (string | number)[]): string | number => {
@@ -37,9 +40,16 @@ export function drawParameters(
   const oneOf = <T extends string>(name: string, choices: readonly T[]): T =>
     known(name, draw(name, choices), choices);
   // Swarm testing: leaving some features out of each run lets the others reach deeper states.
-  const someOf = (name: string, all: readonly string[], perMille: number): string[] => {
+  const someOf = (
+    name: string,
+    all: readonly string[],
+    perMille: number,
+    optional: readonly string[] = [],
+  ): string[] => {
     const list = String(draw(name, [all.filter(() => random.chance(perMille)).join()]));
-    return list === "" ? [] : list.split(",").map((each) => known(name, each, all));
+    return list === ""
+      ? []
+      : list.split(",").map((each) => known(name, each, [...all, ...optional]));
   };
 
   // Only on request, and without a random draw, so that the other runs keep their seeds.
@@ -84,7 +94,7 @@ export function drawParameters(
     /** The racks of six nodes are abcabc or aabbcc. */
     rackOrder: oneOf("rackOrder", ["alternating", "grouped"] as const),
     faults: someOf("faults", names.faults, 500),
-    workloads: someOf("workloads", names.workloads, 800),
+    workloads: someOf("workloads", names.workloads, 800, names.optionalWorkloads),
     /** What fails for good after the fault phase: a minority of the nodes, a rack or a machine. */
     outage,
     outageFaults: outageFaults.length > 0 ? outageFaults : names.outageFaults,
@@ -153,6 +163,7 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
     ["group.min.session.timeout.ms", "100"],
     ["group.consumer.session.timeout.ms", "500"],
     ["group.consumer.assignment.interval.ms", "50"],
+    ["group.share.record.lock.duration.ms", `${shareLockMs}`],
     ["log.cleaner.backoff.ms", "50"],
     ["log.cleaner.dedupe.buffer.size", `${parameters.keyMapBytes}`],
     ["log.cleaner.io.buffer.size", "1000"],

@@ -63,6 +63,24 @@ test("[long] cluster: 200 seeds pass with nodes that share machines", () => {
   }
 });
 
+for (const [tag, seeds] of [
+  ["[system]", 5],
+  ["[long]", 2000],
+] as const)
+  test(`${tag} cluster: share groups keep their invariants in ${seeds} seeds`, () => {
+    for (let seed = 1; seed <= seeds; seed += 1) {
+      const overrides = { workloads: seed % 2 === 0 ? "share" : "share,deleteRecords,admin" };
+      try {
+        simulate(seed, overrides);
+      } catch (cause) {
+        throw new Error(
+          `reproduce: bun run sim --seed ${seed} --set workloads=${overrides.workloads}`,
+          { cause },
+        );
+      }
+    }
+  });
+
 test("cluster: 50 nodes survive crashes and partitions", () => {
   const overrides = {
     nodes: 50,

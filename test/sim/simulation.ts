@@ -32,6 +32,7 @@ import { mirror } from "./workloads/mirror.ts";
 import { offsets } from "./workloads/offsets.ts";
 import { producers } from "./workloads/producers.ts";
 import { checkRebalance, rebalance } from "./workloads/rebalance.ts";
+import { share } from "./workloads/share.ts";
 import { createTopic, topicChurn } from "./workloads/topics.ts";
 import { uncleanElections } from "./workloads/unclean_elections.ts";
 import { transactions } from "./workloads/transactions.ts";
@@ -61,6 +62,9 @@ const workloads: Readonly<Record<string, Workload>> = {
   mirror,
 };
 
+/** These run only if `--set workloads=` names them. */
+const optionalWorkloads: Readonly<Record<string, Workload>> = { share };
+
 const checkers: readonly ((scenario: Scenario) => Checker)[] = [
   checkMetadata,
   checkErrorLogs,
@@ -76,7 +80,8 @@ const checkers: readonly ((scenario: Scenario) => Checker)[] = [
 function* startWorkloads(scenario: Scenario): Task {
   yield* createTopic(scenario, scenario.topic);
   producers(scenario);
-  for (const name of scenario.parameters.workloads) workloads[name]?.(scenario);
+  for (const name of scenario.parameters.workloads)
+    (workloads[name] ?? optionalWorkloads[name])?.(scenario);
 }
 
 /** Runs one seed and returns its counters. Throws on a violation. */
@@ -86,6 +91,7 @@ export function simulate(seed: number, overrides: Overrides = {}, trace: Trace =
     faults: Object.keys(faults),
     outageFaults: Object.keys(outageFaults),
     workloads: [...Object.keys(workloads), "uncleanElections"],
+    optionalWorkloads: Object.keys(optionalWorkloads),
   });
   const scenario = new Scenario(parameters, random, trace);
   const { cluster } = scenario;

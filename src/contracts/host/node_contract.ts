@@ -93,7 +93,7 @@ export interface Call<Q = unknown, R = unknown> extends Caller {
   readonly atMostOnce?: boolean;
   /** Produce only. The gateway sets it, because it alone derives producer ids from idempotency keys. */
   readonly allowsKeyedProducers?: boolean;
-  /** Fetch only: the most that the client's quota allows. With 0, the response is empty. */
+  /** Fetch and ShareFetch only: the most that the client's quota allows. With 0, the response is empty. */
   readonly quotaBytes?: number;
   /** Never set; ties the call to the type of its response. */
   readonly response?: R;
@@ -268,7 +268,16 @@ export type PartitionInput =
   | { readonly kind: "chunk-task-done"; readonly request: number; readonly result: ChunkResult }
   | { readonly kind: "remote-task-done"; readonly request: number; readonly result: RemoteResult }
   | { readonly kind: "digest-read"; readonly request: number; readonly outcome: DigestOutcome }
+  /** An uncompressed batch, which the node may keep. Null if the records cannot be decoded. */
+  | { readonly kind: "page-read"; readonly request: number; readonly batch: Uint8Array | null }
   | { readonly kind: "batch-read"; readonly request: number; readonly outcome: BatchOutcome };
+
+/** The records of a batch from offset `from` on. The first may exceed `bytesMax`. */
+export interface PageBounds {
+  readonly from: number;
+  readonly countMax: number;
+  readonly bytesMax: number;
+}
 
 /** Operations on the log store that the host passes on unchanged. */
 export interface DiskEffects {
@@ -366,6 +375,8 @@ export interface Effects {
    * `connection` is the client that will receive them, or 0.
    */
   read(request: number, parts: readonly ReadPart[], bytesMax: number, connection: number): void;
+  /** Decompresses a part of a batch, which the host may keep. Completed by `page-read`. */
+  readPage(request: number, batch: Uint8Array, bounds: PageBounds): void;
   /** Completed by `chunk-task-done`. */
   runChunkTask(request: number, task: ChunkTask): void;
   /** Completed by `remote-task-done`. */

@@ -11,7 +11,8 @@ const ignoredConfigs: readonly (readonly [names: RegExp, reason: string])[] = [
   [/^remote\.list\.offsets/, "storage.remote.request_timeout_ms applies to each request"],
   [/^remote\..*\.second$/, "uploads and remote reads are not throttled"],
   [/\.tiered\./, "a new replica always copies what is retained locally"],
-  [/^(group\.)?(share|streams)\.|deadletterqueue/, "share and streams groups are not supported"],
+  [/^(group\.)?streams\./, "streams groups are not supported"],
+  [/share\.assignment\.interval/, "a share group is assigned in the heartbeat that changes it"],
   [
     /\.threads|(?<!copier)\.thread\.pool|\.fetchers$|cached\.buffer|buffer\.load\.factor/,
     "Pyralog sizes its own threads and buffers",

@@ -63,6 +63,14 @@ import { consumerGroupHeartbeat } from "./api/68_consumer_group_heartbeat.ts";
 import { consumerGroupDescribe } from "./api/69_consumer_group_describe.ts";
 import { listConfigResources } from "./api/74_list_config_resources.ts";
 import { describeTopicPartitions } from "./api/75_describe_topic_partitions.ts";
+import { shareGroupHeartbeat } from "./api/76_share_group_heartbeat.ts";
+import { shareGroupDescribe } from "./api/77_share_group_describe.ts";
+import { shareFetch } from "./api/78_share_fetch.ts";
+import { shareAcknowledge } from "./api/79_share_acknowledge.ts";
+import { describeShareGroupOffsets } from "./api/90_describe_share_group_offsets.ts";
+import { alterShareGroupOffsets } from "./api/91_alter_share_group_offsets.ts";
+import { deleteShareGroupOffsets } from "./api/92_delete_share_group_offsets.ts";
+import { describeShareProgress } from "./api/1030_describe_share_progress.ts";
 import { describeCopysets } from "./api/1000_describe_copysets.ts";
 import { describeTraffic } from "./api/1010_describe_traffic.ts";
 import { describeProgress } from "./api/1020_describe_progress.ts";
@@ -137,6 +145,13 @@ export const handlers: readonly ApiHandler[] = [
   consumerGroupDescribe,
   listConfigResources,
   describeTopicPartitions,
+  shareGroupHeartbeat,
+  shareGroupDescribe,
+  shareFetch,
+  shareAcknowledge,
+  describeShareGroupOffsets,
+  alterShareGroupOffsets,
+  deleteShareGroupOffsets,
   describeCopysets,
   describeStorage,
   describeHealth,
@@ -145,6 +160,7 @@ export const handlers: readonly ApiHandler[] = [
   describeProgress,
   describeBacklog,
   previewRetention,
+  describeShareProgress,
 ];
 
 /**

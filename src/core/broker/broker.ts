@@ -26,6 +26,7 @@ import { MetadataBarrier } from "./metadata_barrier.ts";
 import { ProducerIds } from "./producer_ids.ts";
 import { Handover } from "./rebalance/handover.ts";
 import { Rebalancer } from "./rebalance/rebalancer.ts";
+import { Shares } from "./share/shares.ts";
 import { TopicCounts } from "./topic_counts.ts";
 import { TransactionalBatches } from "./transactional_batches.ts";
 
@@ -78,6 +79,7 @@ export class Broker implements Environment, PartitionListener {
   readonly access: Access;
   readonly groups: Groups;
   readonly transactions: Transactions;
+  readonly shares: Shares;
   readonly producerIds: ProducerIds = new ProducerIds(this);
   readonly metadataBarrier: MetadataBarrier = new MetadataBarrier(this);
   readonly topicCounts: TopicCounts;
@@ -110,6 +112,7 @@ export class Broker implements Environment, PartitionListener {
     this.fetches = new Fetches(this);
     this.groups = new Groups(this);
     this.transactions = new Transactions(this);
+    this.shares = this.partitions.features.register(new Shares(this));
     this.partitions.features.register({
       messages: {
         transaction: (from, { slot, body }) => this.transactions.receive(from, slot, body),
@@ -149,6 +152,7 @@ export class Broker implements Environment, PartitionListener {
         this.availability.onConnectionClosed(input.connection);
         this.groups.background.onConnectionClosed(input.connection);
         this.transactions.background.onConnectionClosed(input.connection);
+        this.shares.onConnectionClosed(input.connection);
         return this.fetches.onConnectionClosed(input.connection);
       case "controller-state":
         return this.availability.onControllerChange(input.state);
@@ -173,7 +177,7 @@ export class Broker implements Environment, PartitionListener {
   end(): void {
     this.partitions.flush();
     // Delivering a message to this node can queue further ones.
-    while (this.transactions.flush()) this.partitions.flush();
+    while (this.transactions.flush() || this.shares.flush()) this.partitions.flush();
     this.access.endStep();
     this.#effects = null;
   }

@@ -8,7 +8,8 @@
 // them immediately, and releases the responses once they are committed. If an append fails, it
 // discards the shard and reloads it from the log.
 //
-// group/ implements the classic protocol and offsets, and consumer/ the protocol of KIP-848.
+// group/ implements the classic protocol and offsets, consumer/ the protocol of KIP-848, and share/
+// the share groups of KIP-932.
 //
 // To load a shard, `apply` every record in the log and then call `finishLoading`. The loaded
 // members start a new session timeout.
@@ -87,12 +88,18 @@ import {
 } from "./consumer/classic_members.ts";
 import { describeConsumerGroup } from "./consumer/describe.ts";
 import { applyChange, GroupWriter } from "./consumer/group_writer.ts";
-import { type ConsumerHeartbeat, planConsumerHeartbeat } from "./consumer/heartbeat.ts";
+import {
+  type ConsumerHeartbeat,
+  heartbeatError,
+  planConsumerHeartbeat,
+} from "./consumer/heartbeat.ts";
 import { onMemberTimeout, resumeGroup } from "./consumer/membership.ts";
 import { validateConsumerFetch } from "./consumer/offset_fencing.ts";
 import { RegexResolver } from "./consumer/regex_resolver.ts";
 import { storeRegex } from "./consumer/target.ts";
 import type { ConsumerRecord } from "./consumer/records.ts";
+import { expireShareMembers, resumeShareMembers } from "./share/membership.ts";
+import { ShareGroups } from "./share/share_groups.ts";
 
 export { assignorNames } from "./consumer/cluster_view.ts";
 export { Epoch } from "./consumer/consumer_group.ts";
@@ -120,9 +127,13 @@ export type {
 } from "./group/records.ts";
 export type { GroupSettings, SubscribedTopics } from "./group/state.ts";
 export { Operation, Waiter } from "./group/operation.ts";
+export { planShareHeartbeat } from "./share/membership.ts";
+export { planReset } from "./share/partitions.ts";
+export type { StoredPartition } from "./share/records.ts";
 export { shardOf } from "./runtime/runtime.ts";
 
 export class Shard {
+  readonly shares: ShareGroups;
   readonly #state: ShardState;
   #isLoaded = false;
   /** The last consumer group record that the load has applied. */
@@ -146,6 +157,7 @@ export class Shard {
       pendingOffsets: new PendingOffsets(settings.memory),
       bytes: 0,
     };
+    this.shares = new ShareGroups(this.#state);
   }
 
   /** Applies one record, in log order. Only the `apply` methods change durable state. */
@@ -172,6 +184,11 @@ export class Shard {
         applyChange(this.#state, group, record);
         return removeIfUnused(this.#state, group);
       }
+      case "share-group":
+      case "share-member":
+      case "share-partition":
+        // After the load, `ShareGroups.write` has applied it.
+        return this.#isLoaded ? undefined : this.shares.apply(record);
       case "group-tombstone": {
         const group = this.#state.groups.get(record.group);
         if (group === undefined) return;
@@ -210,11 +227,14 @@ export class Shard {
         resumeGroup(new GroupWriter(this.#state, operation, group), this.#lastLoaded);
       if (group.stored !== null) this.#restore(operation, group, group.stored);
     }
+    resumeShareMembers(this.shares, operation);
   }
 
   join(operation: Operation, waiter: Waiter<JoinResult>, request: JoinRequest): void {
     assert(this.#isLoaded, "shard must be loaded");
-    const code = validateJoin(this.#state, request);
+    const code = this.shares.byId.has(request.groupId)
+      ? ErrorCode.INCONSISTENT_GROUP_PROTOCOL
+      : validateJoin(this.#state, request);
     if (code !== ErrorCode.NONE) return operation.reply(waiter, joinError(code, request.memberId));
     const writer = GroupWriter.open(this.#state, operation, request.groupId);
     if (writer !== null) {
@@ -250,6 +270,10 @@ export class Shard {
 
   consumerHeartbeat(operation: Operation, request: ConsumerHeartbeat) {
     assert(this.#isLoaded, "shard must be loaded");
+    if (this.shares.byId.has(request.groupId)) {
+      const message = `Group ${request.groupId} is a share group; use another group ID.`;
+      return heartbeatError(ErrorCode.GROUP_ID_NOT_FOUND, message);
+    }
     return planConsumerHeartbeat(this.#state, operation, request);
   }
 
@@ -268,6 +292,10 @@ export class Shard {
   /** Returns error codes by topic and partition, in request order. */
   commit(operation: Operation, request: CommitRequest): readonly (readonly number[])[] {
     assert(this.#isLoaded, "shard must be loaded");
+    if (this.shares.byId.has(request.groupId))
+      return request.topics.map(({ partitions }) =>
+        partitions.map(() => ErrorCode.GROUP_ID_NOT_FOUND),
+      );
     return planCommit(this.#state, operation, request);
   }
 
@@ -309,19 +337,27 @@ export class Shard {
   }
 
   list(states: ReadonlySet<string>): readonly ListedGroup[] {
-    return listGroups(this.#state, states);
+    const shares = [...this.shares.byId.values()]
+      .filter(({ state }) => states.size === 0 || states.has(state.toLowerCase()))
+      .map(
+        ({ id, state }) => ({ groupId: id, type: "share", protocolType: "share", state }) as const,
+      );
+    return [...listGroups(this.#state, states), ...shares];
   }
 
   /** The protocol, state and size of each group. */
   summaries() {
-    return Array.from(this.#state.groups.values(), (group) => {
-      const { state, members } = group.consumer ?? group;
-      return {
-        type: group.consumer === null ? "classic" : "consumer",
-        state,
-        members: members.size,
-      };
+    const summarize = (type: string, group: { state: string; members: { size: number } }) => ({
+      type,
+      state: group.state,
+      members: group.members.size,
     });
+    return [
+      ...Array.from(this.#state.groups.values(), (group) =>
+        summarize(group.consumer === null ? "classic" : "consumer", group.consumer ?? group),
+      ),
+      ...Array.from(this.shares.byId.values(), (group) => summarize("share", group)),
+    ];
   }
 
   describe(groupId: string): DescribedGroup | null {
@@ -331,11 +367,13 @@ export class Shard {
   /** Deletes an empty group. Returns an error code. */
   delete(operation: Operation, groupId: string): number {
     assert(this.#isLoaded, "shard must be loaded");
+    if (this.shares.byId.has(groupId)) return this.shares.delete(operation, groupId);
     return planDelete(this.#state, operation, groupId);
   }
 
   onTopicDeleted(operation: Operation, topic: string, topicId: TopicId): void {
     removeTopicOffsets(this.#state, operation, topic, topicId);
+    for (const group of this.shares.byId.keys()) this.shares.deleteTopic(operation, group, topicId);
   }
 
   /** Fires the timers that are due. */
@@ -345,6 +383,7 @@ export class Shard {
     this.#state.memberTimers.advance(operation.now, (timer) =>
       onMemberTimeout(this.#state, operation, timer),
     );
+    expireShareMembers(this.shares, operation);
   }
 
   /** Whether `sweep` has work to do. */
@@ -356,6 +395,7 @@ export class Shard {
   sweep(operation: Operation): void {
     if (this.#sweep === null) {
       this.#sweep = this.#state.groups.values();
+      this.shares.sweep(operation);
       this.#nextSweep = operation.now + this.#state.settings.retentionCheckMs;
     }
     this.#continueSweep(operation, this.#sweep);

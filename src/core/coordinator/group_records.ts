@@ -14,6 +14,7 @@ import { type DecodeRejection, isRejected, rejection } from "../../wire/rejectio
 import { assertNever } from "../../base/assert.ts";
 import type { CommittedOffset, GroupMetadata, GroupRecord } from "./coordinator.ts";
 import { decodeConsumerRecord, encodeConsumerRecord } from "./consumer/records.ts";
+import { decodeShareRecord, encodeShareRecord } from "./share/records.ts";
 
 const offsetKeyVersion = 1;
 const groupKeyVersion = 2;
@@ -36,6 +37,10 @@ export function encodeGroupRecord(record: GroupRecord, wall: number): NewRecord 
       return { key: groupKey(record.group), value: null, timestamp: wall };
     case "consumer":
       return { ...encodeConsumerRecord(record), timestamp: wall };
+    case "share-group":
+    case "share-member":
+    case "share-partition":
+      return { ...encodeShareRecord(record), timestamp: wall };
     default:
       return assertNever(record);
   }
@@ -80,7 +85,7 @@ function groupValue(value: GroupMetadata): Uint8Array {
 }
 
 /**
- * Returns null for an unknown record type, such as those of share groups. Returns an error
+ * Returns null for an unknown record type, such as those of streams groups. Returns an error
  * for a malformed record or a future version, because skipping it would lose state. The result does
  * not alias the input.
  */
@@ -93,7 +98,7 @@ export function decodeGroupRecord({
   if (version === -1) return rejection("truncated");
   if (version === 0 || version === offsetKeyVersion) return decodeOffset(key, value);
   if (version === groupKeyVersion) return decodeGroup(key, value);
-  return decodeConsumerRecord(key, value);
+  return decodeConsumerRecord(key, value) ?? decodeShareRecord(key, value);
 }
 
 function decodeOffset(key: Uint8Array, bytes: Uint8Array | null): GroupRecord | DecodeRejection {

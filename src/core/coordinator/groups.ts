@@ -1,6 +1,8 @@
 // The group coordinator of this node: group shards on the coordinator runtime.
 
-import type { Slot } from "../../base/ids.ts";
+import type { ShareMessage } from "../../../proto/records/share_messages.ts";
+import { ErrorCode } from "../../base/error_code.ts";
+import { type NodeId, noTopicId, type Slot } from "../../base/ids.ts";
 import { groupMetadataBytesMax } from "../../base/limits.ts";
 import { Random } from "../../base/random.ts";
 import type { Topic } from "../metadata/metadata.ts";
@@ -12,8 +14,11 @@ import { CoordinatorRuntime } from "./runtime/runtime.ts";
 import type { CoordinatorHost } from "./runtime/shard_log.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import { clampRestoredOffset } from "./group/restored_offsets.ts";
+import { shareEnvelope } from "./share/messages.ts";
+import { planLoad, planSave } from "./share/partitions.ts";
 
 export { decodeGroupRecord, encodeGroupRecord } from "./group_records.ts";
+export { shareCodec, shareEnvelope } from "./share/messages.ts";
 export { countdown } from "./runtime/runtime.ts";
 
 const textLengthMax = 255;
@@ -51,6 +56,37 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
   /** Deletes the committed offsets of the topic. */
   onTopicDeleted(topic: Topic): void {
     this.runOnLoaded((shard, operation) => shard.onTopicDeleted(operation, topic.name, topic.id));
+  }
+
+  /** Loads or saves a share group's state for the leader of the partition in `slot`. */
+  onShareRequest(
+    from: NodeId,
+    slot: Slot,
+    message: ShareMessage<"share-load" | "share-save">,
+  ): void {
+    const { image, partitions } = this.#host;
+    const { group, request } = message;
+    const topicId = image.slotTopic(slot)?.id ?? noTopicId;
+    const key = { group, topicId, partition: image.slotPartition(slot) };
+    this.execute(
+      group,
+      ({ shares }, operation) => {
+        operation.owner = message.owner;
+        return message.kind === "share-load"
+          ? planLoad(shares, operation, key, message)
+          : planSave(shares, operation, key, message);
+      },
+      (code, result) => {
+        const outcome =
+          typeof result === "number" || result === null
+            ? { code: result ?? code, stateId: "", state: null }
+            : { code: ErrorCode.NONE, stateId: result.stateId, state: result };
+        partitions.peers.send(
+          from,
+          shareEnvelope(slot, { kind: "share-state", request, ...outcome }),
+        );
+      },
+    );
   }
 
   /** The groups of the loaded shards. */

@@ -28,6 +28,7 @@ export {
 } from "./configs/config_spec.ts";
 export { type Authorizer, needsOwnAcl } from "./access/authorizer.ts";
 export type { Quota } from "./access/quota_table.ts";
+export { shareOffsetReset } from "./configs/group_configs.ts";
 export { brokerConfigByName, brokerConfigs } from "./configs/broker_configs.ts";
 export {
   ConfigResource,
@@ -65,6 +66,7 @@ export {
   machineLevel,
   quorumRecoveryLevel,
   resumablePassLevel,
+  shareGroupLevel,
 } from "./plan/plan_features.ts";
 export { validateUnregister } from "./plan/plan_nodes.ts";
 export {

@@ -82,6 +82,13 @@ export type { PeerChannel } from "./peer_channel.ts";
 export { type PeerRequest, PeerRequests } from "./peer_requests.ts";
 export type { SealWaiter } from "./deposed_appends.ts";
 export { ProducerTable } from "./producers.ts";
+export {
+  type Acknowledgment,
+  type AcquiredRange,
+  Delivery,
+  type DeliveryRules,
+  SharePartition,
+} from "./share/share_partition.ts";
 export type { StableRange } from "./transactions/transaction_index.ts";
 
 /** Receives the outcome of one append, exactly once. */

@@ -101,6 +101,7 @@ const examples: readonly AnyMessage[] = [
   { kind: "sizes-request", slot, request, cursor: 47 },
   { kind: "sizes-response", slot, request, cursor: 47, spareBytes: 53, sizes: bytes },
   // Add the examples of new kinds here, after those that have a released encoding.
+  { kind: "share", slot, body: Uint8Array.of(1, 2) },
 ];
 
 test("peer messages: the bytes are those of version 0.2.0", () => {

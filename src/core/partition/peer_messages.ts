@@ -124,6 +124,9 @@ export const messageTables = {
     type: 34,
     fields: { request, cursor: numberAt(32), spareBytes: numberAt(40), sizes: payload },
   },
+
+  /** See proto/records/share_messages.ts. */
+  share: { type: 35, fields: { body: payload } },
 };
 
 type Tables = typeof messageTables;
@@ -141,6 +144,7 @@ export const kindsWithoutReplica: ReadonlySet<string> = new Set<keyof Tables>([
     "ping",
     "pong",
     "transaction",
+    "share",
     "sizes-request",
     "sizes-response",
   ] as const),

@@ -75,6 +75,22 @@ const splitters: Splitters = {
           })),
         )
       : [[{ groupId }, response.errorCode]],
+  AlterShareGroupOffsets: ({ groupId, topics }, response) =>
+    topics.flatMap(({ topicName, partitions }, t) => {
+      const results = partitions.map((partition, p) => ({
+        partition,
+        errorCode: response.responses[t]?.partitions[p]?.errorCode ?? response.errorCode,
+      }));
+      return byResult(results, (each) => ({
+        groupId,
+        topicName,
+        partitions: each.map(({ partition }) => partition),
+      }));
+    }),
+  DeleteShareGroupOffsets: ({ groupId }, response) =>
+    response.errorCode === ErrorCode.NONE
+      ? response.responses.map(({ topicName, errorCode }) => [{ groupId, topicName }, errorCode])
+      : [[{ groupId }, response.errorCode]],
   OffsetCommit: ({ groupId, topics }, response) =>
     topics.flatMap(({ name, topicId, partitions }, t) => {
       const results = partitions.map(({ partitionIndex, committedOffset }, p) => ({

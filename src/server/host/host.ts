@@ -29,6 +29,7 @@ import type {
   Effects,
   Input,
   LatencyHistogram,
+  PageBounds,
   ReadPart,
   AuditEvent,
   Caller,
@@ -52,6 +53,8 @@ import type { Log, Fields } from "../observability/log.ts";
 import type { ProduceRequest } from "../../../proto/kafka/00_produce.ts";
 import { ClientQuotas } from "../access/quotas/client_quotas.ts";
 import type { Tracer } from "../observability/tracing/tracer.ts";
+import type { TaskResult } from "../validation/batch_tasks.ts";
+import { runOnWorker, tryInline } from "../validation/task_scheduler.ts";
 import { ProduceValidator } from "../validation/produce_validator.ts";
 import { scramKeys } from "../access/auth/scram.ts";
 import type { RemoteTask } from "../../contracts/host/remote_tasks.ts";
@@ -400,6 +403,23 @@ export class Host implements Effects {
 
   recentActivity(): History {
     return this.history;
+  }
+
+  readPage(request: number, batch: Uint8Array, bounds: PageBounds): void {
+    const task = { kind: "page", batch, ...bounds } as const;
+    const complete = (result: TaskResult<typeof task>): void =>
+      this.input({
+        kind: "page-read",
+        request,
+        batch: typeof result === "string" ? null : result.batch,
+      });
+    const inline = tryInline(task);
+    if (inline !== null) return complete(inline);
+    void runOnWorker(task).then((result) => {
+      this.wake();
+      complete(result);
+      this.flush();
+    });
   }
 
   runChunkTask(request: number, task: ChunkTask): void {

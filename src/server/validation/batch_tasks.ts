@@ -4,7 +4,7 @@
 import { type BatchRejection, Codec, BatchSummary } from "../../contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { decodedHeadersMax } from "../../base/limits.ts";
-import type { LookupBy } from "../../contracts/host/node_contract.ts";
+import type { LookupBy, PageBounds } from "../../contracts/host/node_contract.ts";
 import { nativeCrc32c, summarizeRecords } from "../../storage/storage.ts";
 import { batchCodec, batchHeaderBytes, RecordCursor, replaceRecords } from "../../wire/batch.ts";
 import { type RecordRules, validateRecords } from "../../wire/record_validation.ts";
@@ -38,13 +38,10 @@ export interface LookupTask {
   readonly from: number;
 }
 
-/** Reduces a stored batch to a page of records from offset `from`. The first may exceed `bytesMax`. */
-interface PageTask {
+/** Reduces a stored batch to a page of its records. */
+interface PageTask extends PageBounds {
   readonly kind: "page";
   readonly batch: Uint8Array;
-  readonly from: number;
-  readonly countMax: number;
-  readonly bytesMax: number;
 }
 
 export type BatchTask = ValidateTask | LookupTask | PageTask;

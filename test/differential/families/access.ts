@@ -107,7 +107,8 @@ const setup = command(
 
 const requests = probes.flatMap(
   ({ api, request, since = apis[api].versions[0], until = apis[api].versions[1] }, index) =>
-    apis[api].key >= 1000
+    // AlterShareGroupOffsets would turn a deleted group into a share group.
+    apis[api].key >= 1000 || api === "AlterShareGroupOffsets"
       ? []
       : command(
           `${api}#${index}`,

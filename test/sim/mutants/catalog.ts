@@ -13,6 +13,7 @@ import type { PlantedBug } from "./plant.ts";
 import { raftBugs } from "./raft.ts";
 import { replicationBugs } from "./replication.ts";
 import recordedSeeds from "./seeds.json" with { type: "json" };
+import { shareBugs } from "./share.ts";
 import { transactionBugs } from "./transactions.ts";
 import { remoteStorageBugs } from "./remote_storage.ts";
 
@@ -40,6 +41,7 @@ export const plantedBugs: readonly CatalogEntry[] = [
   ...entries("cluster", 1000, transactionBugs),
   ...entries("cluster", 1000, remoteStorageBugs),
   ...entries("cluster", 1000, mirrorBugs),
+  ...entries("cluster", 1000, shareBugs),
   ...entries("cluster", 1000, operationsBugs),
   ...entries("cluster", 1000, outageBugs),
   ...entries("raft", 10_000, raftBugs),

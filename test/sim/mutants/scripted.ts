@@ -6,6 +6,7 @@ import { availabilityBugs } from "./availability.ts";
 import type { ScriptedBug } from "./plant.ts";
 import { quorumBugs } from "./quorum.ts";
 import { scriptedMirrorBugs } from "./mirror.ts";
+import { scriptedShareBugs } from "./share.ts";
 import { pauseBugs } from "./pauses.ts";
 import { scriptedRemoteBugs } from "./remote_storage.ts";
 import { rackBugs } from "./racks.ts";
@@ -30,6 +31,7 @@ export const scriptedBugs: readonly ScriptedBug[] = [
   ...scriptedRaftBugs,
   ...scriptedRemoteBugs,
   ...scriptedMirrorBugs,
+  ...scriptedShareBugs,
   {
     name: "snapshot-of-uncommitted-metadata",
     description: "a metadata snapshot includes uncommitted entries",

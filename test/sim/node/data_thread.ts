@@ -1,6 +1,8 @@
 // Runs the production DataNode (broker, replication and coordinators) on the simulated network and
 // disk. It performs the effects that src/server/host/host.ts performs in production.
 
+import { decompressedBatchBytesMax } from "../../../src/base/limits.ts";
+import { executeTask } from "../../../src/server/validation/batch_tasks.ts";
 import { summaryStride } from "../../../src/contracts/log/batch_summary.ts";
 import type { ChunkTask } from "../../../src/contracts/host/chunk_tasks.ts";
 import type { Command } from "../../../src/contracts/host/commands.ts";
@@ -18,6 +20,7 @@ import {
   type Call,
   type Effects,
   type Input,
+  type PageBounds,
   type ReadPart,
   type SegmentUsage,
   type Caller,
@@ -289,6 +292,15 @@ export class DataThread implements Effects {
         result: this.#chunkTasks.run(task),
       })),
     );
+  }
+
+  readPage(request: number, batch: Uint8Array, bounds: PageBounds): void {
+    const page = executeTask({ kind: "page", batch, ...bounds }, decompressedBatchBytesMax);
+    this.readLater(() => ({
+      kind: "page-read",
+      request,
+      batch: typeof page === "string" ? null : page.batch,
+    }));
   }
 
   runRemoteTask(request: number, task: RemoteTask): void {

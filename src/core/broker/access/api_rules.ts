@@ -21,7 +21,9 @@ function onCluster(operation: AclOperation) {
 
 function onGroup(operation: AclOperation) {
   return {
-    requires: ({ groupId }: { groupId: string }): Action[] => [[operation, "Group", groupId]],
+    requires: ({ groupId }: { groupId: string | null }): Action[] => [
+      [operation, "Group", groupId ?? ""],
+    ],
   };
 }
 
@@ -35,6 +37,17 @@ function writeTransaction({ transactionalId }: { transactionalId: string | null 
 
 function commitInTransaction(request: { transactionalId: string; groupId: string }): Action[] {
   return [...writeTransaction(request), ["Read", "Group", request.groupId]];
+}
+
+function subscribe(request: {
+  groupId: string;
+  subscribedTopicNames: readonly string[] | null;
+}): Action[] {
+  const topics = request.subscribedTopicNames ?? [];
+  return [
+    ["Read", "Group", request.groupId],
+    ...topics.map((name): Action => ["Describe", "Topic", name]),
+  ];
 }
 
 const unrestricted = {};
@@ -139,20 +152,23 @@ export const apiRules: Rules = {
   UpdateFeatures: alterCluster,
   DescribeTransactions: { each: { TransactionalId: "Describe", Topic: "Describe" } },
   ListTransactions: { each: { TransactionalId: "Describe" } },
-  ConsumerGroupHeartbeat: {
-    requires: ({ groupId, subscribedTopicNames }) => [
-      ["Read", "Group", groupId],
-      ...(subscribedTopicNames ?? []).map((name): Action => ["Describe", "Topic", name]),
-    ],
-  },
+  ConsumerGroupHeartbeat: { requires: subscribe },
   ConsumerGroupDescribe: { each: { Group: "Describe", Topic: "Describe" } },
   ListConfigResources: onCluster("DescribeConfigs"),
   DescribeTopicPartitions: describeTopics,
+  ShareGroupHeartbeat: { requires: subscribe },
+  ShareGroupDescribe: { each: { Group: "Describe", Topic: "Describe" } },
+  ShareFetch: { ...onGroup("Read"), each: { Topic: "Read" } },
+  ShareAcknowledge: { ...onGroup("Read"), each: { Topic: "Read" } },
+  DescribeShareGroupOffsets: { each: { Group: "Describe", Topic: "Describe" } },
+  AlterShareGroupOffsets: { ...onGroup("Read"), each: { Topic: "Read" }, isAudited: true },
+  DeleteShareGroupOffsets: { ...onGroup("Delete"), each: { Topic: "Read" }, isAudited: true },
   DescribeCopysets: describeTopics,
   DescribeHealth: onCluster("Describe"),
   ShutdownNode: alterCluster,
   DescribeTraffic: onCluster("Describe"),
   DescribeProgress: { ...onGroup("Describe"), ...describeTopics },
+  DescribeShareProgress: { ...onGroup("Describe"), ...describeTopics },
   DescribeBacklog: describeTopics,
   PreviewRetention: { each: { Topic: "AlterConfigs", Cluster: "AlterConfigs" } },
   DescribeStorage: { requires: ({ topic }) => [["Describe", "Topic", topic]] },

@@ -1,7 +1,7 @@
 // FindCoordinator (10), v0-6: returns the coordinator of a group or transactional id. v4+ batches
 // keys. The first request creates the coordinator's topic and waits for it.
 //
-// Errors per key: COORDINATOR_NOT_AVAILABLE, UNSUPPORTED_VERSION (share groups), INVALID_REQUEST
+// Errors per key: COORDINATOR_NOT_AVAILABLE, UNSUPPORTED_VERSION (share state), INVALID_REQUEST
 // (unknown key type).
 
 import type {
@@ -56,7 +56,11 @@ function keyTypeError(call: FindCall): { readonly code: number; readonly message
       return null;
     case KeyType.share:
       if (call.version >= shareGroupsSince)
-        return { code: ErrorCode.UNSUPPORTED_VERSION, message: "share groups are not enabled" };
+        return {
+          code: ErrorCode.UNSUPPORTED_VERSION,
+          message:
+            "there is no share coordinator; the group coordinator stores the state of share groups",
+        };
       break;
     default:
       break;

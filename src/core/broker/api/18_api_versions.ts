@@ -23,6 +23,7 @@ const featureLevelZeroSince = 4;
 /** Clients choose protocols by these levels (KIP-584). They cannot be changed. */
 export const fixedFeatures = [
   { name: "group.version", level: 1 },
+  { name: "share.version", level: 2 },
   { name: "transaction.version", level: 2 },
 ];
 
@@ -39,8 +40,11 @@ function handle(broker: Broker, call: Call<ApiVersionsRequest, ApiVersionsRespon
   }
   const code = validate(broker, call);
   if (code !== ErrorCode.NONE) return broker.reply(call, response(code, ranges));
-  const supported = call.version >= featureLevelZeroSince ? fixedFeatures : [];
-  const features = [...fixedFeatures, { name: featureName, level: broker.image.featureLevel }];
+  const fixed = fixedFeatures.filter(
+    ({ name }) => name !== "share.version" || broker.shares.isEnabled,
+  );
+  const supported = call.version >= featureLevelZeroSince ? fixed : [];
+  const features = [...fixed, { name: featureName, level: broker.image.featureLevel }];
   broker.reply(call, {
     ...response(code, ranges),
     supportedFeatures: [

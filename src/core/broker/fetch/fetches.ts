@@ -39,6 +39,7 @@ interface FetchHost extends Environment {
   readonly access: Access;
   readonly random: Random;
   readonly topicCounts: TopicCounts;
+  readonly shares: { wake(slot: Slot, bytes: number): void };
 }
 
 /** A session that starts no fetch for this long no longer makes a follower probe the leader. */
@@ -131,6 +132,7 @@ export class Fetches {
   /** Reports newly committed bytes. Number.MAX_SAFE_INTEGER wakes every fetch of the partition. */
   wake(slot: Slot, bytes: number): void {
     this.sessions.activate(slot);
+    this.#broker.shares.wake(slot, bytes);
     const waiting = this.#waiters.get(slot);
     if (waiting === undefined) return;
     // A fetch that parks again adds itself to the map, so iterate over a copy.

@@ -11,8 +11,10 @@ import type { Slot } from "../../../base/ids.ts";
 import { plural, pluralWithExample } from "../../../text/plural.ts";
 import { totalBytes } from "../../../contracts/log/prefix.ts";
 import type { Environment, Partitions } from "../../partition/partition.ts";
+import { truncateGroupId } from "../../coordinator/groups.ts";
 import type { LocalFaults } from "../../metadata/metadata.ts";
 import { type Availability, sampleMs, stallSamples } from "./availability.ts";
+import type { Shares } from "../share/shares.ts";
 import { type ClusterHealth, nameOf } from "./cluster_health.ts";
 
 /** A failed read or lookup is forgotten if no client has repeated it for this long. */
@@ -36,6 +38,7 @@ interface Host extends Environment {
   readonly partitions: Partitions;
   readonly availability: Availability;
   readonly clusterHealth: ClusterHealth;
+  readonly shares: Shares;
 }
 
 /** The partitions that appear in `stallSamples` consecutive samples. */
@@ -246,6 +249,18 @@ export class NodeHealth {
         `tiered storage is failing: ${error}`,
         "check the bucket's endpoint, credentials and permissions",
       );
+    const [stuck] = [...this.#host.shares.deadLetters.failures].filter(
+      ([, { since }]) => this.#host.now - since >= sampleMs * stallSamples,
+    );
+    if (stuck !== undefined) {
+      const [{ group, slot }, failure] = stuck;
+      yield reason(
+        "dead-letters-failing",
+        "degraded",
+        `group ${truncateGroupId(group)} cannot write the dead letters of ${nameOf(image, slot)}: ${failure.reason}`,
+        "fix the dead-letter topic, or remove the group's errors.deadletterqueue.topic.name to discard the records",
+      );
+    }
     if (this.#isCatchingUp)
       yield reason(
         "catching-up",

@@ -18,7 +18,7 @@ export interface ListedGroup {
   readonly groupId: string;
   readonly protocolType: string;
   readonly state: GroupState | ConsumerGroupState;
-  readonly type: "classic" | "consumer";
+  readonly type: "classic" | "consumer" | "share";
 }
 
 export interface DescribedGroup {

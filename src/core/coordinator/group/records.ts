@@ -3,6 +3,7 @@
 
 import type { LeaderEpoch, None, Offset, PartitionIndex, TopicId } from "../../../base/ids.ts";
 import type { ConsumerRecord } from "../consumer/records.ts";
+import type { ShareRecord } from "../share/records.ts";
 
 /** One committed offset of one group and partition. */
 export interface CommittedOffset {
@@ -47,6 +48,7 @@ export interface GroupMetadata {
 
 export type GroupRecord =
   | ConsumerRecord
+  | ShareRecord
   | {
       readonly kind: "offset-commit";
       readonly group: string;

@@ -2,6 +2,7 @@
 // get those offsets, and the group must not skip them.
 
 import { none, offset, type Slot } from "../../../base/ids.ts";
+import { truncateState } from "../../../contracts/log/share.ts";
 import type { ClusterImage } from "../../metadata/metadata.ts";
 import type { GroupRecord } from "./records.ts";
 
@@ -13,10 +14,17 @@ export function clampRestoredOffset(
   record: GroupRecord,
 ): GroupRecord {
   const restore = image.remoteLogOf(slot).restoredEnds.findIndex((end) => at < end);
-  if (restore < 0 || record.kind !== "offset-commit") return record;
-  const consumed = image.topicByName(record.topic)?.slotOf(record.partition);
-  if (consumed === undefined) return record;
-  const end = image.remoteLogOf(consumed).restoredEnds[restore] ?? 0;
+  if (restore < 0) return record;
+  const endOf = (consumed: Slot | undefined): number =>
+    consumed === undefined ? Infinity : (image.remoteLogOf(consumed).restoredEnds[restore] ?? 0);
+  if (record.kind === "share-partition" && record.value !== null) {
+    const end = endOf(image.topicById(record.topicId)?.slotOf(record.partition));
+    // The lost cluster may have used leader epochs that the restored one has yet to reach.
+    const value = { ...truncateState(record.value, end), leaderEpoch: none, logEpoch: none };
+    return { ...record, value };
+  }
+  if (record.kind !== "offset-commit") return record;
+  const end = endOf(image.topicByName(record.topic)?.slotOf(record.partition));
   if (record.value.offset < end) return record;
   return { ...record, value: { ...record.value, offset: offset(end), leaderEpoch: none } };
 }

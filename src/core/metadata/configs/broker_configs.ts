@@ -2,7 +2,12 @@
 // `[kafka]` section of node.toml. Every config that Kafka can update dynamically (KIP-226) can be
 // updated here too, except for listener and security configs.
 
-import { fetchBytesMax, fetchSessionsMax, requestBytesMax } from "../../../base/limits.ts";
+import {
+  fetchBytesMax,
+  fetchSessionsMax,
+  requestBytesMax,
+  shareLocksMax,
+} from "../../../base/limits.ts";
 import {
   any,
   atLeast,
@@ -33,6 +38,20 @@ function readOnly(
     synonyms: [],
     update: "read-only",
   };
+}
+
+/** The default and the bounds of the group config `share.NAME`. */
+function shareDefault(
+  name: string,
+  [min, value, max]: readonly [number, number, number],
+  rule: ValueRule,
+  subject: string,
+): ConfigSpec[] {
+  return [
+    readOnly(`group.share.${name}`, "int", String(value), rule, `Default ${subject}.`),
+    readOnly(`group.share.min.${name}`, "int", String(min), rule, `Minimum ${subject}.`),
+    readOnly(`group.share.max.${name}`, "int", String(max), rule, `Maximum ${subject}.`),
+  ];
 }
 
 const staticConfigs: readonly ConfigSpec[] = [
@@ -166,6 +185,50 @@ const staticConfigs: readonly ConfigSpec[] = [
       expected: "bidirectional, upgrade, downgrade or disabled",
     },
     "Directions in which a group with members may change its protocol.",
+  ),
+  ...shareDefault(
+    "delivery.count.limit",
+    [2, 5, 10],
+    between(2, 25),
+    "number of deliveries of a record in a share group",
+  ),
+  ...shareDefault(
+    "heartbeat.interval.ms",
+    [5000, 5000, 15_000],
+    atLeast(1),
+    "heartbeat interval of a share group",
+  ),
+  ...shareDefault(
+    "partition.max.record.locks",
+    [100, 2000, 4000],
+    between(100, shareLocksMax),
+    "limit of delivered but unfinished records per partition of a share group",
+  ),
+  ...shareDefault(
+    "record.lock.duration.ms",
+    [15_000, 30_000, 60_000],
+    between(1000, 3_600_000),
+    "duration of a record lock in a share group",
+  ),
+  ...shareDefault(
+    "session.timeout.ms",
+    [45_000, 45_000, 60_000],
+    atLeast(1),
+    "session timeout of a share group",
+  ),
+  readOnly(
+    "group.share.max.size",
+    "int",
+    "200",
+    between(1, 1000),
+    "Maximum number of members in a share group.",
+  ),
+  readOnly(
+    "group.share.max.share.sessions",
+    "int",
+    "2000",
+    atLeast(1),
+    "Maximum number of share sessions on a node.",
   ),
   readOnly(
     "group.initial.rebalance.delay.ms",
@@ -326,8 +389,20 @@ const dynamicConfigs: readonly ConfigSpec[] = [
   { ...dynamic("cordoned.log.dirs", "list", ""), update: "per-broker" },
   dynamic("background.threads", "int", "10", atLeast(1)),
   dynamic("config.providers", "list", ""),
-  dynamic("errors.deadletterqueue.auto.create.topics.enable", "boolean", "false"),
-  dynamic("errors.deadletterqueue.topic.name.prefix", "string", "dlq."),
+  dynamic(
+    "errors.deadletterqueue.auto.create.topics.enable",
+    "boolean",
+    "false",
+    any,
+    "Whether a missing dead-letter topic is created.",
+  ),
+  dynamic(
+    "errors.deadletterqueue.topic.name.prefix",
+    "string",
+    "dlq.",
+    any,
+    "Required prefix of a dead-letter topic.",
+  ),
   dynamic("follower.fetch.last.tiered.offset.enable", "boolean", "false"),
   dynamic(
     "group.consumer.assignment.interval.ms",

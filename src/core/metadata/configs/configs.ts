@@ -22,6 +22,7 @@ import {
   valueTooLong,
 } from "./config_spec.ts";
 import {
+  boundedGroupConfigs,
   clientMetricsConfigByName,
   clientMetricsConfigs,
   groupConfigByName,
@@ -55,6 +56,7 @@ export interface SourcedValue {
 
 /** The parsed configs of a topic. "No limit" is MAX_SAFE_INTEGER unless noted otherwise. */
 export interface TopicConfigs {
+  readonly acceptsDeadLetters: boolean;
   readonly compacts: boolean;
   readonly deletes: boolean;
   /** compression.type as a `Codec`, or null for "producer". */
@@ -115,6 +117,10 @@ const parsers: ReadonlyMap<string, (draft: Draft, text: string) => void> = new M
     (draft, text) => (draft.validatesValueSchema = text.trim().toLowerCase() === "true"),
   ],
   ["delete.retention.ms", (draft, text) => (draft.deleteRetentionMs = numberOf(text))],
+  [
+    "errors.deadletterqueue.group.enable",
+    (draft, text) => (draft.acceptsDeadLetters = booleanOf(text)),
+  ],
   ["max.compaction.lag.ms", (draft, text) => (draft.maxCompactionLagMs = numberOf(text))],
   [
     "max.decompressed.message.bytes",
@@ -172,6 +178,7 @@ function parseCleanupPolicy(draft: Draft, text: string): void {
 }
 
 const blank: TopicConfigs = {
+  acceptsDeadLetters: false,
   compacts: false,
   deletes: true,
   compressionCodec: null,
@@ -376,9 +383,15 @@ export class Configs {
     return validateLocalRetention(configs);
   }
 
-  /** Returns a group's value of a `consumer.*` config, or else the broker's default for it. */
+  /** Returns a group's value of one of the `boundedGroupConfigs`, or else the broker's default for it. */
   groupNumber(groupId: string, name: string): number {
     return this.#groupNumber(this.of(ConfigResource.group, groupId), name);
+  }
+
+  /** Returns a group's value of a config that has no broker-level default. */
+  groupValue(groupId: string, name: string): string {
+    const text = this.of(ConfigResource.group, groupId).get(name);
+    return (text ?? groupConfigByName.get(name)?.default ?? "").trim();
   }
 
   /** Returns an error message if these group overrides are invalid, otherwise null. */
@@ -386,13 +399,19 @@ export class Configs {
     const error = validateAll(groupConfigByName, overrides, "group");
     if (error !== null) return error;
     for (const [name, text] of overrides) {
-      if (name.startsWith("consumer.") && this.#groupNumber(overrides, name) !== numberOf(text))
+      if (boundedGroupConfigs.test(name) && this.#groupNumber(overrides, name) !== numberOf(text))
         return `Invalid value ${text} for ${name}: it must be between ${this.#groupBounds(name).join(" and ")}`;
     }
-    const [interval, timeout] = ["consumer.heartbeat.interval.ms", "consumer.session.timeout.ms"];
-    const isOrdered =
-      this.#groupNumber(overrides, interval) < this.#groupNumber(overrides, timeout);
-    return isOrdered ? null : `${interval} must be less than ${timeout}`;
+    for (const type of ["consumer", "share"]) {
+      const [interval, timeout] = [`${type}.heartbeat.interval.ms`, `${type}.session.timeout.ms`];
+      if (!overrides.has(interval) && !overrides.has(timeout)) continue;
+      if (this.#groupNumber(overrides, interval) >= this.#groupNumber(overrides, timeout))
+        return `${interval} must be less than ${timeout}`;
+    }
+    const deadLetterTopic = overrides.get("errors.deadletterqueue.topic.name")?.trim() ?? "";
+    return deadLetterTopic.startsWith("__")
+      ? `errors.deadletterqueue.topic.name must not start with "__", as ${deadLetterTopic} does`
+      : null;
   }
 
   /** An override is clamped, because the broker's bounds may have changed since it was set. */

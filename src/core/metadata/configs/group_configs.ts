@@ -1,5 +1,5 @@
 // Group configs and client metrics subscription configs, as Kafka 4.4 defines them. Broker configs
-// bound the `consumer.*` values. The others must stay within the default bounds of Kafka.
+// bound the values in `boundedGroupConfigs`. The others must stay within the default bounds of Kafka.
 
 import {
   any,
@@ -11,6 +11,10 @@ import {
   type ValueRule,
 } from "./config_spec.ts";
 
+/** The groups are the days, hours, minutes and seconds of an ISO 8601 duration. */
+export const shareOffsetReset =
+  /^(?:latest|earliest|by_duration:P(?!$)(?:(\d+)D)?(?:T(?!$)(?:(\d+)H)?(?:(\d+)M)?(?:(\d+(?:\.\d*)?)S)?)?)$/;
+
 /** Configs that have no broker-level default. */
 const withoutSynonym: ReadonlySet<string> = new Set([
   "errors.deadletterqueue.copy.record.enable",
@@ -18,10 +22,16 @@ const withoutSynonym: ReadonlySet<string> = new Set([
   "interval.ms",
   "match",
   "metrics",
+  "pyralog.share.retry.backoff.max.ms",
+  "pyralog.share.retry.backoff.ms",
   "share.auto.offset.reset",
   "share.isolation.level",
   "share.renew.acknowledge.enable",
 ]);
+
+/** For `a.b`, the broker has a default `group.a.b` and the bounds `group.a.min.b` and `group.a.max.b`. */
+export const boundedGroupConfigs =
+  /^(consumer\.|share\.(delivery|heartbeat|partition|record|session)\.)/;
 
 function define(
   name: string,
@@ -71,7 +81,7 @@ export const groupConfigs: readonly ConfigSpec[] = [
     "boolean",
     "false",
     any,
-    "Whether the dead letter queue gets key, value and headers.",
+    "Whether the dead letter queue gets the key and value.",
   ),
   define(
     "errors.deadletterqueue.topic.name",
@@ -79,6 +89,20 @@ export const groupConfigs: readonly ConfigSpec[] = [
     "",
     any,
     "Topic for records that a share group failed to process.",
+  ),
+  define(
+    "pyralog.share.retry.backoff.max.ms",
+    "int",
+    "900000",
+    atLeast(0),
+    "Maximum delay before a share group redelivers a record.",
+  ),
+  define(
+    "pyralog.share.retry.backoff.ms",
+    "int",
+    "0",
+    atLeast(0),
+    "Delay before a share group redelivers a record. It doubles with each delivery.",
   ),
   define(
     "share.assignment.interval.ms",
@@ -93,7 +117,7 @@ export const groupConfigs: readonly ConfigSpec[] = [
     "latest",
     {
       kind: "pattern",
-      pattern: /^(latest|earliest|by_duration:P[\dDTHMS.]+)$/,
+      pattern: shareOffsetReset,
       expected: "latest, earliest or by_duration:PnDTnHnMn.nS",
     },
     "Where a share group starts: latest, earliest or by_duration:PnDTnHnMn.nS.",
@@ -102,14 +126,14 @@ export const groupConfigs: readonly ConfigSpec[] = [
     "share.delivery.count.limit",
     "int",
     "5",
-    between(2, 10),
+    atLeast(2),
     "Maximum delivery attempts for a record in a share group.",
   ),
   define(
     "share.heartbeat.interval.ms",
     "int",
     "5000",
-    between(5_000, 15_000),
+    atLeast(1),
     "Heartbeat interval of the members of a share group.",
   ),
   define(
@@ -123,14 +147,14 @@ export const groupConfigs: readonly ConfigSpec[] = [
     "share.partition.max.record.locks",
     "int",
     "2000",
-    between(100, 4000),
+    atLeast(100),
     "Maximum record locks per partition of a share group.",
   ),
   define(
     "share.record.lock.duration.ms",
     "int",
     "30000",
-    between(15_000, 60_000),
+    atLeast(1000),
     "Duration of a record lock in a share group.",
   ),
   define(
@@ -144,7 +168,7 @@ export const groupConfigs: readonly ConfigSpec[] = [
     "share.session.timeout.ms",
     "int",
     "45000",
-    between(45_000, 60_000),
+    atLeast(1),
     "Session timeout of the members of a share group.",
   ),
   define(

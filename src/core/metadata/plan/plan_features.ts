@@ -28,6 +28,8 @@ export const boundedMetadataLevel = 3;
 export const importedGuidLevel = 3;
 /** From this level, a topic can be mirrored. Older versions would let any producer write to it (ADR 89). */
 export const mirrorLevel = 3;
+/** From this level, share groups have records and peer messages (ADR 91). */
+export const shareGroupLevel = 3;
 /** Nodes forward DescribeProgress, DescribeBacklog and PreviewRetention to each other. */
 export const lagDiagnosisLevel = 3;
 /** From this level, the prefix has `cleanedTo` and the start of its tombstones (ADR 82). */

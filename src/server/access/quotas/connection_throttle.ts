@@ -4,7 +4,7 @@
 import type { ProduceRequest } from "../../../../proto/kafka/00_produce.ts";
 import type { FetchResponse } from "../../../../proto/kafka/01_fetch.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import { apiOf, apis } from "../../../wire/apis.ts";
+import { apiOf, apis, isFetch } from "../../../wire/apis.ts";
 import { isPresent } from "../../../wire/layout.ts";
 import type { ClientQuotas } from "./client_quotas.ts";
 import { recordBytesOf } from "./record_bytes.ts";
@@ -52,7 +52,7 @@ export class ConnectionThrottle {
       // Waiting for the response would let all pipelined requests through.
       this.mute(this.#throttleMs(call));
     }
-    if (call.apiKey !== apis.Fetch.key) return call;
+    if (!isFetch(call.apiKey)) return call;
     // A throttled consumer gets no records on a new connection either.
     const isThrottled = quotas.throttleMs(call, "consumer_byte_rate") > 0;
     return { ...call, quotaBytes: isThrottled ? 0 : quotas.fetchBytesMax(call) };
@@ -61,8 +61,8 @@ export class ConnectionThrottle {
   /** Returns the response to send. */
   onResponse(call: Call, response: unknown): unknown {
     if (!this.#quotas.isActive || response === null) return response;
-    if (call.apiKey === apis.Fetch.key) {
-      const { responses } = response as FetchResponse; // proof: the API key
+    if (isFetch(call.apiKey)) {
+      const { responses } = response as FetchResponse; // proof: both APIs have these fields
       this.#quotas.chargeBytes(call, "consumer_byte_rate", recordBytesOf(responses));
     }
     // The Java client accepts an empty Fetch response only with a throttle time.
@@ -80,7 +80,7 @@ export class ConnectionThrottle {
     return Math.max(
       Math.min(requestThrottleMsMax, quotas.throttleMs(call, "request_percentage")),
       call.apiKey === apis.Produce.key ? quotas.throttleMs(call, "producer_byte_rate") : 0,
-      call.apiKey === apis.Fetch.key ? quotas.throttleMs(call, "consumer_byte_rate") : 0,
+      isFetch(call.apiKey) ? quotas.throttleMs(call, "consumer_byte_rate") : 0,
     );
   }
 }

@@ -29,7 +29,7 @@ import {
 } from "../../../base/limits.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { anonymous, type Call } from "../../../contracts/host/node_contract.ts";
-import { type AnyApi, apiOf } from "../../../wire/apis.ts";
+import { type AnyApi, apiOf, isFetch } from "../../../wire/apis.ts";
 import { decodeRequest } from "../../../wire/codec.ts";
 import { decodeRequestHeader, encodeResponseFrame } from "../../../wire/frame.ts";
 import { isRejected } from "../../../wire/rejection.ts";
@@ -54,7 +54,6 @@ import type {
 export type KafkaSocket = Socket<KafkaConnection | undefined>;
 
 const produceKey = 0;
-const fetchKey = 1;
 const apiVersionsKey = 18;
 const throttleWindowMs = 1000;
 /** The estimate of a connection's memory covers requests up to this size. */
@@ -471,9 +470,9 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     if (isResponseWithheld(identity, api.name)) return this.close("session expired");
     const isNext = call.order === this.#nextResponse;
     const writer = isNext ? this.#output.writer() : new Writer(1024);
-    if (isNext && api.key === fetchKey) writer.holes = [];
+    if (isNext && isFetch(api.key)) writer.holes = [];
     // A stored batch can be larger than the pool. Any other response would be evicted unread.
-    const poolBytes = api.key === fetchKey ? Infinity : this.#host.budgets.responses.capacity;
+    const poolBytes = isFetch(api.key) ? Infinity : this.#host.budgets.responses.capacity;
     const bytesMax = Math.min(responseBytesMax, poolBytes);
     if (
       response !== null &&

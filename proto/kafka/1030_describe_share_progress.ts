@@ -1,0 +1,42 @@
+// DescribeShareProgress (1030): counts the records of a share group by their state. A Pyralog extension.
+// Flexible from v0.
+
+import {
+  type RequestOf,
+  type ResponseOf,
+  api,
+  array,
+  int16,
+  int64,
+  partitionIndex,
+  string,
+} from "../schema.ts";
+
+export const DescribeShareProgress = api("DescribeShareProgress", {
+  key: 1030,
+  versions: [0, 0],
+  flexible: 0,
+  request: { groupId: string },
+  response: {
+    errorCode: int16,
+    /** The partitions that the group has used, in the topics that the caller may describe. */
+    partitions: array({
+      topic: string,
+      partition: partitionIndex,
+      /** The first unfinished record. */
+      startOffset: int64,
+      /** All unfinished records, or -1 if the leader did not respond. */
+      lag: int64,
+      /** Of those, the ones that a consumer holds. */
+      inFlight: int64,
+      /** The ones with a failed delivery, which are waiting or in flight again. */
+      retried: int64,
+      /** The ones whose dead letter is not written yet. */
+      archiving: int64,
+      /** The records that were rejected or ran out of deliveries since the last reset. */
+      dead: int64,
+    }),
+  },
+});
+export type DescribeShareProgressRequest = RequestOf<typeof DescribeShareProgress>;
+export type DescribeShareProgressResponse = ResponseOf<typeof DescribeShareProgress>;

@@ -1,0 +1,71 @@
+// ShareFetch (78): acquires records for a member of a share group, after applying the acknowledgments
+// that it carries (KIP-932). v2 adds the acquire mode (KIP-1206) and lock renewal (KIP-1222).
+
+import {
+  type RequestOf,
+  type ResponseOf,
+  api,
+  array,
+  bool,
+  int8,
+  int16,
+  int32,
+  int64,
+  partitionIndex,
+  records,
+  string,
+  uuid,
+} from "../schema.ts";
+import {
+  acknowledgedTopics,
+  currentLeader,
+  nodeEndpoints,
+  shareSession,
+} from "./79_share_acknowledge.ts";
+
+export const ShareFetch = api("ShareFetch", {
+  key: 78,
+  versions: [1, 2],
+  flexible: 0,
+  request: {
+    ...shareSession,
+    maxWaitMs: int32,
+    minBytes: int32,
+    /** The first batch may exceed it. */
+    maxBytes: int32.default(0x7fffffff),
+    maxRecords: int32,
+    /** The preferred length of the acquired ranges. */
+    batchSize: int32,
+    /** 0 may exceed `maxRecords` to finish a batch, and 1 may not. */
+    shareAcquireMode: int8.since(2).ignorable(),
+    /** Must be set if a lock is renewed. The request then fetches nothing. */
+    isRenewAck: bool.since(2),
+    /** These partitions are added to the session. */
+    topics: acknowledgedTopics,
+    forgottenTopicsData: array({ topicId: uuid, partitions: array(partitionIndex) }),
+  },
+  response: {
+    throttleTimeMs: int32,
+    errorCode: int16,
+    errorMessage: string.nullable(),
+    acquisitionLockTimeoutMs: int32,
+    responses: array({
+      topicId: uuid,
+      partitions: array({
+        partitionIndex,
+        errorCode: int16,
+        errorMessage: string.nullable(),
+        acknowledgeErrorCode: int16,
+        acknowledgeErrorMessage: string.nullable(),
+        currentLeader,
+        /** Whole batches. They may contain records that were not acquired. */
+        records,
+        /** The offsets that the member now holds, ascending and inclusive. */
+        acquiredRecords: array({ firstOffset: int64, lastOffset: int64, deliveryCount: int16 }),
+      }),
+    }),
+    nodeEndpoints,
+  },
+});
+export type ShareFetchRequest = RequestOf<typeof ShareFetch>;
+export type ShareFetchResponse = ResponseOf<typeof ShareFetch>;

@@ -1,0 +1,39 @@
+// AlterShareGroupOffsets (91): sets the start offsets of an empty share group (KIP-932).
+
+import {
+  type RequestOf,
+  type ResponseOf,
+  api,
+  array,
+  int16,
+  int32,
+  offsetSaturated,
+  partitionIndex,
+  string,
+  uuid,
+} from "../schema.ts";
+
+export const AlterShareGroupOffsets = api("AlterShareGroupOffsets", {
+  key: 91,
+  versions: [0, 0],
+  flexible: 0,
+  request: {
+    groupId: string,
+    topics: array({
+      topicName: string,
+      partitions: array({ partitionIndex, startOffset: offsetSaturated }),
+    }),
+  },
+  response: {
+    throttleTimeMs: int32,
+    errorCode: int16,
+    errorMessage: string.nullable(),
+    responses: array({
+      topicName: string,
+      topicId: uuid,
+      partitions: array({ partitionIndex, errorCode: int16, errorMessage: string.nullable() }),
+    }),
+  },
+});
+export type AlterShareGroupOffsetsRequest = RequestOf<typeof AlterShareGroupOffsets>;
+export type AlterShareGroupOffsetsResponse = ResponseOf<typeof AlterShareGroupOffsets>;

@@ -1,0 +1,71 @@
+// The records of share groups in `__consumer_offsets` (ADR 91). A key starts with the int16 record type,
+// and a value with its int16 version. Kafka has none of these types, and its tools skip them.
+
+import {
+  type Fields,
+  array,
+  int8,
+  int32,
+  int64,
+  message,
+  partitionIndex,
+  string,
+  uuid,
+  versionMax,
+} from "../schema.ts";
+
+function recordType<K extends Fields, V extends Fields>(
+  name: string,
+  type: number,
+  key: K,
+  value: V,
+) {
+  return {
+    type,
+    key: message(`Share${name}Key`, { versions: [type, type], flexible: versionMax, fields: key }),
+    value: message(`Share${name}Value`, { versions: [0, 0], flexible: 0, fields: value }),
+  };
+}
+
+/** See `DeliveryState` in src/contracts/log/share.ts. */
+export const deliveryState = {
+  startOffset: int64,
+  runs: array({ length: int64, state: int8, count: int8 }),
+  deadCount: int64,
+  /** The partition's leader epoch when the leader saved this state, or -1. */
+  logEpoch: int32,
+};
+
+/** Orders the loads and saves of one partition. `request` increases within a leader epoch. */
+export const fence = { leaderEpoch: int32, request: int64 };
+
+export const shareRecordTypes = {
+  "share-group": recordType("Group", 1000, { group: string }, { epoch: int32 }),
+  "share-member": recordType(
+    "Member",
+    1001,
+    { group: string, memberId: string },
+    {
+      epoch: int32,
+      previousEpoch: int32,
+      rackId: string.nullable(),
+      clientId: string,
+      clientHost: string,
+      subscribedTopicNames: array(string),
+      assignment: array({ topicId: uuid, partitions: array(int32) }),
+    },
+  ),
+  "share-partition": recordType(
+    "Partition",
+    1002,
+    { group: string, topicId: uuid, partition: partitionIndex },
+    {
+      /** Random, and replaced by a reset. A save must name it. */
+      stateId: string,
+      /** The topic's size when the group first used it. Later partitions start at offset 0. */
+      partitionCount: int32,
+      ...fence,
+      ...deliveryState,
+    },
+  ),
+};

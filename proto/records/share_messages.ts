@@ -1,0 +1,61 @@
+// Messages about share groups between partition leaders and group coordinators. The partition in the
+// envelope is the consumed one, unless a message says otherwise.
+
+import {
+  type Fields,
+  type MessageOf,
+  array,
+  bytes,
+  int16,
+  int64,
+  message,
+  partitionIndex,
+  string,
+  struct,
+  uuid,
+} from "../schema.ts";
+import { deliveryState, fence } from "./share_groups.ts";
+
+function table<F extends Fields>(type: number, name: string, fields: F) {
+  return { type, table: message(name, { versions: [0, 0], flexible: 0, fields }) };
+}
+
+/** `owner` is the client that the stored state is charged to. */
+const stateRequest = { ...fence, group: string, owner: string };
+const response = { request: int64, code: int16 };
+
+export const shareTables = {
+  /** Fences earlier leaders. Creates the group and its state for the partition if they are missing. */
+  "share-load": table(0, "ShareLoad", stateRequest),
+  /** Without a state, it only checks that a save would be accepted. */
+  "share-save": table(1, "ShareSave", {
+    ...stateRequest,
+    stateId: string,
+    state: struct(deliveryState).nullable(),
+  }),
+  /** Only a successful load returns a state. */
+  "share-state": table(2, "ShareState", {
+    ...response,
+    stateId: string,
+    state: struct(deliveryState).nullable(),
+  }),
+  /** From the coordinator to a leader. The envelope has any one of the partitions. */
+  "share-survey": table(3, "ShareSurvey", {
+    request: int64,
+    group: string,
+    partitions: array({ topicId: uuid, partition: partitionIndex }),
+  }),
+  /** In request order. `end` is the high watermark, or -1 if the partition is not open there. */
+  "share-surveyed": table(4, "ShareSurveyed", {
+    request: int64,
+    partitions: array({ end: int64, inFlight: int64 }),
+  }),
+  /** To the leader of the dead-letter partition in the envelope. */
+  "dead-letters": table(5, "DeadLetters", { request: int64, batch: bytes }),
+  "dead-letters-written": table(6, "DeadLettersWritten", response),
+};
+
+type Tables = typeof shareTables;
+export type ShareMessage<K extends keyof Tables = keyof Tables> = {
+  [Kind in K]: { readonly kind: Kind } & MessageOf<Tables[Kind]["table"]>;
+}[K];

@@ -1,0 +1,57 @@
+// The vocabulary of share groups (KIP-932) that nodes and clients have in common.
+
+/** `gap` is for an acquired offset that has no record. */
+export const AcknowledgeType = { gap: 0, accept: 1, release: 2, reject: 3, renew: 4 } as const;
+
+export const AcquireMode = { batchOptimized: 0, recordLimit: 1 } as const;
+
+export const ShareSessionEpoch = {
+  open: 0,
+  close: -1,
+  /** A Pyralog extension: the request needs no session, and its locks survive its connection (ADR 92). */
+  sessionless: -0x80000000,
+} as const;
+
+/** A `rejected` or `exhausted` record is waiting for its dead letter. Kafka calls both Archiving. */
+export const RecordState = {
+  available: 0,
+  acquired: 1,
+  finished: 2,
+  rejected: 3,
+  exhausted: 4,
+} as const;
+
+/** What survives a failover of one group's partition. No record in it is acquired. */
+export interface DeliveryState {
+  /** Every record below it is finished. -1 until the leader has applied share.auto.offset.reset. */
+  readonly startOffset: number;
+  /** Consecutive ranges from the start offset. `count` is the number of failed deliveries. */
+  readonly runs: readonly {
+    readonly length: number;
+    readonly state: number;
+    readonly count: number;
+  }[];
+  /** The records that were finished without being accepted. */
+  readonly deadCount: number;
+}
+
+/** Forgets the offsets from `end` on, because the log has lost them and will reuse them. */
+export function truncateState<S extends DeliveryState>(state: S, end: number): S {
+  let room = end - state.startOffset;
+  const runs = state.runs.flatMap((run) => {
+    const length = Math.min(run.length, room);
+    room -= length;
+    return length > 0 ? { ...run, length } : [];
+  });
+  return { ...state, startOffset: Math.min(state.startOffset, end), runs };
+}
+
+/** The headers of a dead letter, whose values are text. Source: KIP-1191. */
+export const DeadLetterHeader = {
+  topic: "__dlq.errors.topic",
+  partition: "__dlq.errors.partition",
+  offset: "__dlq.errors.offset",
+  group: "__dlq.errors.group",
+  deliveryCount: "__dlq.errors.delivery.count",
+  message: "__dlq.errors.message",
+} as const;

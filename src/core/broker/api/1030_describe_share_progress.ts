@@ -1,0 +1,28 @@
+// DescribeShareProgress (1030), v0, a Pyralog extension: counts the records of a share group by their
+// state. The group's coordinator serves it.
+//
+// Errors: coordinator errors, GROUP_ID_NOT_FOUND (also for a group of another type).
+
+import type {
+  DescribeShareProgressRequest as Request,
+  DescribeShareProgressResponse as Response,
+} from "../../../../proto/kafka/1030_describe_share_progress.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
+import { type Broker, defineHandler } from "../broker.ts";
+import { describeProgress } from "../share/progress.ts";
+
+function handle(broker: Broker, call: Call<Request, Response>): void {
+  describeProgress(broker, call.request.groupId, (code, all) => {
+    const isMissing = code === ErrorCode.NONE && all === null;
+    const partitions = (all ?? [])
+      .filter(({ topic }) => broker.access.isVisible(call, "Topic", topic))
+      .map(({ topicId: _id, leaderEpoch: _epoch, ...counts }) => counts);
+    broker.reply(call, { errorCode: isMissing ? ErrorCode.GROUP_ID_NOT_FOUND : code, partitions });
+  });
+}
+
+export const describeShareProgress = defineHandler<Request, Response>(
+  "DescribeShareProgress",
+  handle,
+);

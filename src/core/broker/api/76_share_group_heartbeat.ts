@@ -1,0 +1,45 @@
+// ShareGroupHeartbeat (76), v1: joins, stays in or leaves a share group, and returns the partitions that
+// the member should fetch from (KIP-932). Unlike in Kafka, the response to a join has the assignment.
+//
+// Errors: coordinator errors, UNSUPPORTED_VERSION (feature level), INVALID_REQUEST, GROUP_ID_NOT_FOUND
+// (also for a group of another type), UNKNOWN_MEMBER_ID, FENCED_MEMBER_EPOCH, GROUP_MAX_SIZE_REACHED.
+
+import type {
+  ShareGroupHeartbeatRequest as Request,
+  ShareGroupHeartbeatResponse as Response,
+} from "../../../../proto/kafka/76_share_group_heartbeat.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
+import { Epoch, heartbeatError, planShareHeartbeat } from "../../coordinator/coordinator.ts";
+import { type Broker, defineHandler } from "../broker.ts";
+import { sharesDisabled } from "../share/shares.ts";
+import { validateMember } from "./share_requests.ts";
+
+function handle(broker: Broker, call: Call<Request, Response>): void {
+  const { request } = call;
+  if (!broker.shares.isEnabled)
+    return broker.reply(call, heartbeatError(ErrorCode.UNSUPPORTED_VERSION, sharesDisabled));
+  const reason = validateMember(request) ?? validate(request);
+  if (reason !== null) return broker.reply(call, heartbeatError(ErrorCode.INVALID_REQUEST, reason));
+  const heartbeat = {
+    ...request,
+    clientId: call.clientId ?? "",
+    clientHost: `/${call.clientAddress}`,
+  };
+  broker.groups.execute(
+    request.groupId,
+    ({ shares }, operation) => planShareHeartbeat(shares, operation.by(call), heartbeat),
+    (code, response) => broker.reply(call, response ?? heartbeatError(code, null)),
+  );
+}
+
+/** Returns the reason why the request is invalid, or null. */
+function validate({ memberEpoch, rackId, subscribedTopicNames }: Request): string | null {
+  if (rackId?.trim() === "") return "rackId must not be empty.";
+  if (memberEpoch < Epoch.leave) return `memberEpoch ${memberEpoch} is not valid.`;
+  if (memberEpoch === Epoch.join && !subscribedTopicNames?.length)
+    return "A joining member must send topic names.";
+  return null;
+}
+
+export const shareGroupHeartbeat = defineHandler<Request, Response>("ShareGroupHeartbeat", handle);

@@ -1,0 +1,135 @@
+// ShareFetch (78), v1-2: applies acknowledgments, then acquires records from the partitions of a share
+// session (KIP-932). It checks neither membership nor assignment, as in Kafka. v2 adds the record limit
+// mode and renewal. share/share_fetches.ts reads and waits.
+//
+// Errors: UNSUPPORTED_VERSION (feature level), INVALID_REQUEST, SHARE_SESSION_NOT_FOUND,
+// INVALID_SHARE_SESSION_EPOCH, SHARE_SESSION_LIMIT_REACHED (after max_wait_ms).
+// Per partition: UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER (also if the group's
+// coordinator is unavailable), GROUP_ID_NOT_FOUND (a group of another type), KAFKA_STORAGE_ERROR,
+// CORRUPT_MESSAGE, and for acknowledgments those of ShareAcknowledge.
+
+import type {
+  ShareFetchRequest as Request,
+  ShareFetchResponse as Response,
+} from "../../../../proto/kafka/78_share_fetch.ts";
+import { noBytes } from "../../../base/arrays.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import type { PartitionIndex, TopicId } from "../../../base/ids.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
+import { AcquireMode, ShareSessionEpoch } from "../../../contracts/log/share.ts";
+import type { ApiError } from "../access/access.ts";
+import { type Broker, defineHandler } from "../broker.ts";
+import type { FetchedPartition } from "../share/share_fetches.ts";
+import { partitionKey } from "../share/share_sessions.ts";
+import type { Acknowledged } from "../share/shares.ts";
+import { endpointsOf } from "./leader_hints.ts";
+import { enterSession, hintsIn, leaderOf } from "./share_requests.ts";
+
+type FetchCall = Call<Request, Response>;
+
+/** A delayed response outlives its connection, so it cannot wait as long as a fetch. */
+const rejectionDelayMsMax = 2000;
+
+function handle(broker: Broker, call: FetchCall): void {
+  const { request } = call;
+  const { shares } = broker;
+  const session = enterSession(broker, call, validate(request));
+  if ("errorCode" in session) return reject(broker, call, session);
+  for (const { topicId, partitions } of request.topics)
+    for (const { partitionIndex } of partitions) session.add(topicId, partitionIndex);
+  for (const { topicId, partitions } of request.forgottenTopicsData)
+    for (const partition of partitions) session.partitions.delete(partitionKey(topicId, partition));
+  const isClosing = request.shareSessionEpoch === ShareSessionEpoch.close;
+  // Records are valid only during the step that reads them, so the acknowledgments come first.
+  shares.acknowledge(call, session, (acknowledged) => {
+    const done = (fetched: readonly FetchedPartition[], hasWaited: boolean): void =>
+      broker.reply(call, responseOf(broker, call, acknowledged, fetched), hasWaited);
+    if (isClosing || request.isRenewAck) done([], false);
+    else shares.fetches.start(call, session, done);
+  });
+  if (isClosing) shares.sessions.close(session);
+  else shares.sessions.charge(session);
+}
+
+/** Returns the reason why the request is invalid, or null. */
+function validate(request: Request): string | null {
+  const { maxWaitMs, minBytes, maxBytes, maxRecords, shareAcquireMode } = request;
+  if (request.isRenewAck && [maxWaitMs, minBytes, maxBytes, maxRecords].some((each) => each !== 0))
+    return "With IsRenewAck, the limits for time, bytes and records must be 0.";
+  if (!Object.values<number>(AcquireMode).includes(shareAcquireMode))
+    return `Acquire mode ${shareAcquireMode} is unknown.`;
+  const isEarly =
+    request.shareSessionEpoch === ShareSessionEpoch.open &&
+    request.topics.some(({ partitions }) =>
+      partitions.some(({ acknowledgementBatches }) => acknowledgementBatches.length > 0),
+    );
+  return isEarly ? "The request that opens a share session must not acknowledge records." : null;
+}
+
+function reject(broker: Broker, call: FetchCall, error: ApiError): void {
+  const response = {
+    ...error,
+    throttleTimeMs: 0,
+    acquisitionLockTimeoutMs: 0,
+    responses: [],
+    nodeEndpoints: [],
+  };
+  if (error.errorCode !== ErrorCode.SHARE_SESSION_LIMIT_REACHED)
+    return broker.reply(call, response);
+  // Clients retry at once.
+  const delayed = {
+    deadline: broker.now + Math.min(call.request.maxWaitMs, rejectionDelayMsMax),
+    expire(): void {
+      broker.expiring.delete(delayed);
+      broker.reply(call, response, true);
+    },
+  };
+  broker.expiring.add(delayed);
+}
+
+/** Lists the partitions of the request, and those of the session that have records or an error. */
+function responseOf(
+  broker: Broker,
+  call: FetchCall,
+  acknowledged: ReadonlyMap<string, Acknowledged>,
+  fetched: readonly FetchedPartition[],
+): Response {
+  const byTopic = new Map<TopicId, Response["responses"][number]["partitions"][number][]>();
+  const listed = new Set<string>();
+  const add = (
+    at: { topicId: TopicId; partition: PartitionIndex },
+    part?: FetchedPartition,
+  ): void => {
+    const key = partitionKey(at.topicId, at.partition);
+    if (listed.has(key)) return;
+    listed.add(key);
+    const { code = ErrorCode.NONE, message = null } = acknowledged.get(key) ?? {};
+    const errorCode = part?.code ?? ErrorCode.NONE;
+    const partitions = byTopic.get(at.topicId) ?? [];
+    byTopic.set(at.topicId, partitions);
+    partitions.push({
+      partitionIndex: at.partition,
+      errorCode,
+      errorMessage: null,
+      acknowledgeErrorCode: code,
+      acknowledgeErrorMessage: message,
+      currentLeader: leaderOf(broker, at, errorCode, code),
+      records: part?.acquisition?.records ?? noBytes,
+      acquiredRecords: part?.acquisition?.ranges ?? [],
+    });
+  };
+  for (const part of fetched)
+    if (part.code !== ErrorCode.NONE || part.acquisition?.ranges.length) add(part.source, part);
+  for (const result of acknowledged.values()) add(result);
+  const responses = Array.from(byTopic, ([topicId, partitions]) => ({ topicId, partitions }));
+  return {
+    throttleTimeMs: 0,
+    errorCode: ErrorCode.NONE,
+    errorMessage: null,
+    acquisitionLockTimeoutMs: broker.shares.lockMsOf(call.request.groupId ?? ""),
+    responses,
+    nodeEndpoints: endpointsOf(broker, call, hintsIn(responses)),
+  };
+}
+
+export const shareFetch = defineHandler<Request, Response>("ShareFetch", handle);

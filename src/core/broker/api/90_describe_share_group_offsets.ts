@@ -1,0 +1,81 @@
+// DescribeShareGroupOffsets (90), v0-1: the start offsets of share groups, and in v1 their lag. A
+// partition that the group has not used has -1 for both, as does an unknown group, topic or partition. A
+// repeated group is returned once.
+//
+// Errors per group: coordinator errors. Per partition: TOPIC_AUTHORIZATION_FAILED.
+
+import type {
+  DescribeShareGroupOffsetsRequest as Request,
+  DescribeShareGroupOffsetsResponse as Response,
+} from "../../../../proto/kafka/90_describe_share_group_offsets.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { noTopicId } from "../../../base/ids.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
+import { countdown } from "../../coordinator/groups.ts";
+import { type Broker, defineHandler } from "../broker.ts";
+import { describeProgress, type PartitionProgress } from "../share/progress.ts";
+import { checkGroupId, groupErrorOf } from "./share_requests.ts";
+
+type Group = Response["groups"][number];
+
+function handle(broker: Broker, call: Call<Request, Response>): void {
+  const requested = [
+    ...new Map(call.request.groups.map(({ groupId, topics }) => [groupId, topics])),
+  ];
+  const groups = new Array<Group>(requested.length);
+  const finishOne = countdown(groups.length, () =>
+    broker.reply(call, { throttleTimeMs: 0, groups }),
+  );
+  for (const [at, [groupId, wanted]] of requested.entries()) {
+    const finish = (code: number, progress: readonly PartitionProgress[] | null): void => {
+      const topics = code === ErrorCode.NONE ? topicsOf(broker, call, wanted, progress ?? []) : [];
+      groups[at] = { groupId, topics, ...groupErrorOf(groupId, code) };
+      finishOne();
+    };
+    const code = broker.access.check(call, "Group", groupId)?.code ?? checkGroupId(broker, groupId);
+    if (code === ErrorCode.NONE) describeProgress(broker, groupId, finish);
+    else finish(code, null);
+  }
+}
+
+function topicsOf(
+  { access, image }: Broker,
+  call: Call,
+  wanted: Request["groups"][number]["topics"],
+  progress: readonly PartitionProgress[],
+): Group["topics"] {
+  const byTopic = Map.groupBy(progress, ({ topic }) => topic);
+  const topics =
+    wanted ??
+    [...byTopic]
+      .filter(([name]) => access.isVisible(call, "Topic", name))
+      .map(([topicName, all]) => ({
+        topicName,
+        partitions: all.map(({ partition }) => partition),
+      }));
+  const byPartition = new Map(progress.map((each) => [`${each.partition}/${each.topic}`, each]));
+  return topics.map(({ topicName, partitions }) => {
+    const denial = access.check(call, "Topic", topicName);
+    return {
+      topicName,
+      topicId: (denial === null ? image.topicByName(topicName)?.id : undefined) ?? noTopicId,
+      partitions: partitions.map((partitionIndex) => {
+        const found =
+          denial === null ? byPartition.get(`${partitionIndex}/${topicName}`) : undefined;
+        return {
+          partitionIndex,
+          startOffset: found?.startOffset ?? -1,
+          leaderEpoch: found?.leaderEpoch ?? 0,
+          lag: found?.lag ?? -1,
+          errorCode: denial?.code ?? ErrorCode.NONE,
+          errorMessage: denial?.message ?? null,
+        };
+      }),
+    };
+  });
+}
+
+export const describeShareGroupOffsets = defineHandler<Request, Response>(
+  "DescribeShareGroupOffsets",
+  handle,
+);

@@ -1,0 +1,89 @@
+// What the share group APIs have in common.
+
+import { ErrorCode } from "../../../base/error_code.ts";
+import type { LeaderEpoch, NodeId, TopicId } from "../../../base/ids.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
+import { ShareSessionEpoch } from "../../../contracts/log/share.ts";
+import { truncateGroupId } from "../../coordinator/groups.ts";
+import type { ApiError } from "../access/access.ts";
+import type { Broker } from "../broker.ts";
+import type { ShareSession } from "../share/share_sessions.ts";
+import { sharesDisabled } from "../share/shares.ts";
+import { hintOf, type LeaderHint, noHint } from "./leader_hints.ts";
+
+interface Member {
+  readonly groupId: string | null;
+  readonly memberId: string | null;
+}
+
+const memberIdMax = 36;
+
+/** Returns the reason why the IDs are invalid, or null. */
+export function validateMember({ groupId, memberId }: Member): string | null {
+  if (!groupId?.trim()) return "groupId must not be empty.";
+  if (!memberId?.trim() || memberId.length > memberIdMax)
+    return `memberId must have 1 to ${memberIdMax} characters.`;
+  return null;
+}
+
+/** Opens or advances the request's session. `reason` is why the request is invalid otherwise, or null. */
+export function enterSession(
+  { shares }: Broker,
+  call: Call<Member & { readonly shareSessionEpoch: number }>,
+  reason: string | null,
+): ShareSession | ApiError {
+  const { groupId, memberId, shareSessionEpoch } = call.request;
+  if (!shares.isEnabled)
+    return { errorCode: ErrorCode.UNSUPPORTED_VERSION, errorMessage: sharesDisabled };
+  const errorMessage = validateMember(call.request) ?? reason;
+  if (errorMessage !== null) return { errorCode: ErrorCode.INVALID_REQUEST, errorMessage };
+  const session = shares.sessions.enter(call, groupId ?? "", memberId ?? "", shareSessionEpoch);
+  if (typeof session !== "number") return session;
+  return {
+    errorCode: session,
+    errorMessage:
+      shareSessionEpoch === ShareSessionEpoch.open
+        ? "The node has reached group.share.max.share.sessions; close other share consumers."
+        : `The member has no share session with epoch ${shareSessionEpoch} on this node; open a new one.`,
+  };
+}
+
+/** Kafka sends zeros where it has no hint to give. */
+const unusedHint = { leaderId: 0 as NodeId, leaderEpoch: 0 as LeaderEpoch }; // proof: ignored without the error
+
+/** The partition's leader, if one of the codes says that it is not this node. */
+export function leaderOf(
+  broker: Broker,
+  { topicId, partition }: { readonly topicId: TopicId; readonly partition: number },
+  ...codes: number[]
+): LeaderHint {
+  if (!codes.includes(ErrorCode.NOT_LEADER_OR_FOLLOWER)) return unusedHint;
+  const slot = broker.image.topicById(topicId)?.slotOf(partition);
+  return slot === undefined || broker.partitions.isLeader(slot) ? noHint : hintOf(broker, slot);
+}
+
+/** The hints that `leaderOf` has given. */
+export function hintsIn(
+  topics: readonly { partitions: readonly { currentLeader: LeaderHint }[] }[],
+) {
+  return topics
+    .flatMap(({ partitions }) => partitions.map(({ currentLeader }) => currentLeader))
+    .filter((hint) => hint !== unusedHint);
+}
+
+/** Explains the errors of operations on a whole group. */
+export function groupErrorOf(groupId: string, errorCode: number) {
+  const group = truncateGroupId(groupId);
+  const messages: Readonly<Record<number, string>> = {
+    [ErrorCode.GROUP_ID_NOT_FOUND]: `Group ${group} does not exist or is not a share group.`,
+    [ErrorCode.NON_EMPTY_GROUP]: `Group ${group} has members; stop them first.`,
+    [ErrorCode.UNSUPPORTED_VERSION]: sharesDisabled,
+  };
+  return { errorCode, errorMessage: messages[errorCode] ?? null };
+}
+
+/** Returns NONE, or why no operation on the group can run. */
+export function checkGroupId({ shares }: Broker, groupId: string): number {
+  if (!shares.isEnabled) return ErrorCode.UNSUPPORTED_VERSION;
+  return groupId === "" ? ErrorCode.INVALID_GROUP_ID : ErrorCode.NONE;
+}

@@ -1,0 +1,73 @@
+// Acquires records from the batches that a read has returned. The state may have changed since the
+// read began, so this runs in the step that delivers the bytes.
+
+import { noBytes, viewOf } from "../../../base/arrays.ts";
+import type { ReadOutcome, ReadPart } from "../../../contracts/host/node_contract.ts";
+import { Attribute } from "../../../contracts/log/batch_summary.ts";
+import {
+  batchAttributes,
+  batchBaseOffset,
+  batchBytes,
+  batchEndOffset,
+  batchProducerId,
+  batchRecordsCount,
+} from "../../../wire/batch.ts";
+import type {
+  AcquiredRange,
+  Delivery,
+  DeliveryRules,
+  SharePartition,
+  StableRange,
+} from "../../partition/partition.ts";
+
+export interface PlannedRead {
+  readonly read: ReadPart;
+  /** Empty unless the group reads committed records. */
+  readonly aborted: StableRange["aborted"];
+}
+
+export interface Acquisition {
+  /** From the first to the last batch with an acquired record. Valid only during the step. */
+  readonly records: Uint8Array;
+  readonly ranges: readonly AcquiredRange[];
+}
+
+/** Finishes the offsets that have nothing to deliver, as far as it gets. */
+export function acquireRead(
+  state: SharePartition,
+  { read: { offset: from }, aborted }: PlannedRead,
+  { records }: ReadOutcome,
+  delivery: Delivery,
+  rules: DeliveryRules,
+  now: number,
+): Acquisition {
+  const view = viewOf(records);
+  const ranges: AcquiredRange[] = [];
+  let [start, end] = [Infinity, 0];
+  let next: number = from;
+  let hasRoom = delivery.room > 0;
+  for (let at = 0; hasRoom && at < records.byteLength; at += batchBytes(view, at)) {
+    const base = batchBaseOffset(view, at);
+    const to = batchEndOffset(view, at);
+    const hasRecords = isDeliverable(view, at, aborted);
+    // Compaction leaves gaps between batches.
+    state.skip(next, hasRecords ? base : to);
+    next = to;
+    if (!hasRecords) continue;
+    const before = delivery.count;
+    hasRoom = state.acquire(Math.max(base, from), to, delivery, rules, now, ranges);
+    if (delivery.count > before) [start, end] = [Math.min(start, at), at + batchBytes(view, at)];
+  }
+  return { records: end === 0 ? noBytes : records.subarray(start, end), ranges };
+}
+
+function isDeliverable(view: DataView, at: number, aborted: StableRange["aborted"]): boolean {
+  const attributes = batchAttributes(view, at);
+  if ((attributes & Attribute.control) !== 0 || batchRecordsCount(view, at) === 0) return false;
+  if ((attributes & Attribute.transactional) === 0) return true;
+  const [producer, base] = [batchProducerId(view, at), batchBaseOffset(view, at)];
+  return !aborted.some(
+    ({ producerId, firstOffset, lastOffset }) =>
+      producerId === producer && firstOffset <= base && base <= lastOffset,
+  );
+}

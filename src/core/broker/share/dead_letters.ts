@@ -1,0 +1,247 @@
+// Dead-letter topics (KIP-1191). The leader of the consumed partition stores that records are archiving,
+// sends their dead letters to the leader of the dead-letter partition, and finishes the records once those
+// are committed. It retries until then, so a failure can repeat a dead letter but never lose one.
+
+import type { ShareMessage } from "../../../../proto/records/share_messages.ts";
+import { viewOf } from "../../../base/arrays.ts";
+import { Callbacks } from "../../../base/callbacks.ts";
+import { Deadlines } from "../../../base/deadlines.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { type NodeId, none, offset, type Slot } from "../../../base/ids.ts";
+import { deadLettersPerBatchMax } from "../../../base/limits.ts";
+import { run, type Steps, waitFor } from "../../../base/steps.ts";
+import { DeadLetterHeader } from "../../../contracts/log/share.ts";
+import {
+  batchBaseOffset,
+  batchBytes,
+  batchEndOffset,
+  batchRecordsCount,
+} from "../../../wire/batch.ts";
+import { buildBatch, type NewRecord, readBatch, type StoredRecord } from "../../../wire/records.ts";
+import { isRejected } from "../../../wire/rejection.ts";
+import { shareEnvelope } from "../../coordinator/groups.ts";
+import type { Topic } from "../../metadata/metadata.ts";
+import { logPartition, type SharePartition } from "../../partition/partition.ts";
+import type { LoadedPartition } from "./loaded_partition.ts";
+import { resendMs, type ShareHost, timeoutMs } from "./share_host.ts";
+
+type Archiving = ReturnType<SharePartition["archiving"]>;
+/** The records of a batch that were read, and the offset up to which there are no others. */
+type Page = { readonly records: readonly StoredRecord[]; readonly end: number };
+
+const enableConfig = "errors.deadletterqueue.group.enable";
+const retryMs = 1000;
+/** A batch of dead letters stops growing at this size. */
+const batchBytesTarget = 1024 * 1024;
+/** An upper bound on the framing of a batch with one record, and on the headers besides two names. */
+const overheadBytes = 400;
+const encoder = new TextEncoder();
+
+export class DeadLetters {
+  /** Dead letters of this node's partitions that were committed since it started. */
+  writtenCount = 0;
+  /** Why a partition's last attempt failed, and since when they have, in monotonic ms. */
+  readonly failures = new Map<LoadedPartition, { readonly since: number; reason: string }>();
+  /** Completed by the `page-read` input. */
+  readonly pages = new Callbacks<Uint8Array | null>();
+  readonly #host: ShareHost;
+  /** The partitions with an attempt in progress or a retry pending. */
+  readonly #active = new Set<LoadedPartition>();
+  readonly #retries = new Deadlines<LoadedPartition>();
+
+  constructor(host: ShareHost) {
+    this.#host = host;
+  }
+
+  onChange(loaded: LoadedPartition): void {
+    if (loaded.state === null) this.failures.delete(loaded);
+    if (!loaded.state?.archivingCount || this.#active.has(loaded)) return;
+    this.#active.add(loaded);
+    const onDone = (reason: string | null): void => {
+      if (reason !== null) return this.#onFailure(loaded, reason);
+      this.failures.delete(loaded);
+      this.#resume(loaded);
+    };
+    run(this.#write(loaded, loaded.state), onDone, () => (loaded.isDropped ? null : undefined));
+  }
+
+  tick(): void {
+    this.#retries.advance(this.#host.now, (loaded) => this.#resume(loaded));
+  }
+
+  /** Appends the dead letters of another leader to a partition of this node. */
+  onRequest(from: NodeId, slot: Slot, message: ShareMessage<"dead-letters">): void {
+    const work = this.#append(slot, message.request, new Uint8Array(message.batch));
+    this.#host.partitions.peers.requests.serve(from, message, work);
+  }
+
+  #resume(loaded: LoadedPartition): void {
+    this.#active.delete(loaded);
+    loaded.markChanged();
+  }
+
+  #onFailure(loaded: LoadedPartition, reason: string): void {
+    const { now } = this.#host;
+    const before = this.failures.get(loaded);
+    const fields = { group: loaded.group, reason };
+    if (before?.reason !== reason)
+      logPartition(this.#host, loaded.slot, "warn", "dead-letters-failing", fields);
+    this.failures.set(loaded, { since: before?.since ?? now, reason });
+    this.#retries.set(loaded, now + retryMs);
+  }
+
+  /** Writes one batch. Returns null, or why it failed. */
+  *#write(loaded: LoadedPartition, state: SharePartition): Steps<string | null> {
+    let pending = state.archiving(deadLettersPerBatchMax);
+    yield* waitFor<number>((done) => loaded.sync(done));
+    const name = loaded.rules.deadLetterTopic;
+    if (name !== "") {
+      const topic = yield* this.#findTopic(name);
+      if (typeof topic === "string") return topic;
+      const letters = yield* this.#compose(loaded, pending, topic.configs.maxMessageBytes);
+      if (typeof letters === "string") return letters;
+      const index = this.#host.image.slotPartition(loaded.slot) % topic.slots.length;
+      const code = yield* waitFor<number>((done) =>
+        this.#send(topic, index, buildBatch(letters), done),
+      );
+      if (code !== ErrorCode.NONE)
+        return `${name}/${index} did not commit them (error ${code}); check "pyralog health"`;
+      pending = pending.slice(0, letters.length);
+      this.writtenCount += letters.length;
+    }
+    for (const each of pending) state.archive(each.offset);
+    return null;
+  }
+
+  /** Returns the topic, or why it cannot be used. No ACL applies, so the topic has to opt in. */
+  *#findTopic(name: string): Steps<Topic | string> {
+    const { image } = this.#host;
+    const prefix = image.configs.brokerValue("errors.deadletterqueue.topic.name.prefix") ?? "";
+    if (!name.startsWith(prefix)) return `the name of topic ${name} must start with "${prefix}"`;
+    const creates = image.configs.brokerBoolean("errors.deadletterqueue.auto.create.topics.enable");
+    if (creates && image.topicByName(name) === undefined) {
+      const configs = [{ name: enableConfig, value: "true" }];
+      const layout = { partitions: -1, replicationFactor: -1, assignments: [] };
+      const topics = [{ name, ...layout, configs, internal: false }];
+      yield* waitFor((done) =>
+        this.#host.propose({ kind: "create-topics", topics, validateOnly: false }, done),
+      );
+    }
+    const topic = image.topicByName(name);
+    if (topic === undefined)
+      return `topic ${name} does not exist; create it with ${enableConfig}=true`;
+    if (!topic.configs.acceptsDeadLetters) return `topic ${name} needs ${enableConfig}=true`;
+    if (topic.isMirrored || topic.compacts || topic.internal)
+      return `topic ${name} must not be compacted, mirrored or internal`;
+    return topic;
+  }
+
+  /**
+   * Returns the dead letters for a prefix of `pending`. A letter has only its headers if the record is
+   * gone from the log or does not fit into `bytesMax`.
+   */
+  *#compose(
+    loaded: LoadedPartition,
+    pending: Archiving,
+    bytesMax: number,
+  ): Steps<NewRecord[] | string> {
+    const { image } = this.#host;
+    const { slot, group } = loaded;
+    const topic = image.slotTopic(slot)?.name ?? "";
+    const letters: NewRecord[] = [];
+    const headerBytes = overheadBytes + topic.length + 3 * group.length;
+    let page: Page = { records: [], end: loaded.rules.copiesRecords ? 0 : Infinity };
+    let bytes = 0;
+    for (const { offset: at, count, isRejected: wasRejected } of pending) {
+      if (at >= page.end) {
+        const read = yield* this.#readPage(slot, at);
+        if (read === null)
+          return `the record at offset ${at} cannot be read; check "pyralog health"`;
+        page = read;
+      }
+      const found = page.records.find((record) => record.offset === at);
+      const size = headerBytes + (found?.key?.byteLength ?? 0) + (found?.value?.byteLength ?? 0);
+      bytes += size;
+      if (letters.length > 0 && bytes > Math.min(bytesMax, batchBytesTarget)) break;
+      const copied = size <= bytesMax ? found : undefined;
+      const headers = Object.entries({
+        [DeadLetterHeader.topic]: topic,
+        [DeadLetterHeader.partition]: image.slotPartition(slot),
+        [DeadLetterHeader.offset]: at,
+        [DeadLetterHeader.group]: group,
+        [DeadLetterHeader.deliveryCount]: count,
+        [DeadLetterHeader.message]: wasRejected
+          ? "The consumer rejected the record."
+          : "The record reached share.delivery.count.limit.",
+      }).map(([key, value]) => ({ key, value: encoder.encode(String(value)) }));
+      const timestamp = Math.floor(this.#host.wall);
+      letters.push({ key: copied?.key ?? null, value: copied?.value ?? null, headers, timestamp });
+    }
+    return letters;
+  }
+
+  /** Reads records from offset `at` on. Returns null after an error that may pass. */
+  *#readPage(slot: Slot, at: number): Steps<Page | null> {
+    const { partitions } = this.#host;
+    const limit = partitions.highWatermarkOf(slot);
+    const { status, records } = yield* partitions.reads.readOne({
+      slot,
+      offset: offset(at),
+      limit,
+      bytesMax: 1,
+    });
+    if (at < partitions.logStartOf(slot)) return { records: [], end: partitions.logStartOf(slot) };
+    if (status !== "ok" || records.byteLength === 0) return null;
+    const view = viewOf(records);
+    const [base, end] = [batchBaseOffset(view, 0), batchEndOffset(view, 0)];
+    if (base > at) return { records: [], end: base };
+    const batch = new Uint8Array(records.subarray(0, batchBytes(view, 0)));
+    const bounds = { from: at, countMax: deadLettersPerBatchMax, bytesMax: batchBytesTarget };
+    const page = yield* waitFor<Uint8Array | null>((done) =>
+      this.#host.effects.readPage(this.pages.add(done), batch, bounds),
+    );
+    const decoded = page === null ? [] : readBatch(page);
+    if (isRejected(decoded) || page === null) return { records: [], end: at + 1 };
+    return { records: decoded, end: (decoded.at(-1)?.offset ?? end - 1) + 1 };
+  }
+
+  #send(topic: Topic, index: number, batch: Uint8Array, done: (code: number) => void): void {
+    const { image, partitions } = this.#host;
+    const slot = image.topicById(topic.id)?.slotOf(index);
+    if (slot === undefined) return done(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
+    const request = partitions.peers.requests.open({
+      responses: ["dead-letters-written"],
+      resendMs,
+      timeoutMs,
+      send: () => {
+        const message = { kind: "dead-letters", request: request.id, batch } as const;
+        if (image.slotTopic(slot) !== undefined)
+          partitions.peers.send(image.leaderOf(slot), shareEnvelope(slot, message));
+      },
+      onResponse: (_, { code }: ShareMessage<"dead-letters-written">) => {
+        request.end();
+        done(code);
+      },
+      onFailure: () => done(ErrorCode.REQUEST_TIMED_OUT),
+    });
+    request.send();
+  }
+
+  *#append(slot: Slot, request: number, batch: Uint8Array) {
+    const { partitions, image } = this.#host;
+    let code = yield* waitFor<number>((done) => partitions.whenOpen(slot, done));
+    if (code === ErrorCode.NONE) code = partitions.checkAppend(slot, batch.byteLength);
+    if (code === ErrorCode.NONE) {
+      const time = image.slotTopic(slot)?.configs.logAppendTime
+        ? Math.floor(this.#host.wall)
+        : none;
+      code = yield* waitFor<number>((done) =>
+        partitions.append(slot, batch, batchRecordsCount(viewOf(batch), 0), time, {
+          committed: () => done(ErrorCode.NONE),
+          failed: () => done(ErrorCode.NOT_LEADER_OR_FOLLOWER),
+        }),
+      );
+    }
+    return shareEnvelope(slot, { kind: "dead-letters-written", request, code });
+  }
+}

@@ -1,0 +1,231 @@
+// One share group's state in one partition that this node leads, and its link to the group's
+// coordinator, which stores it (ADR 91).
+//
+// Changes apply at once, and whatever depends on them waits in `sync`. One request to the coordinator
+// is in flight, and the changes made meanwhile share the next. If a request fails, the state is dropped
+// with its locks, and the next fetch loads it again.
+
+import type { ShareMessage } from "../../../../proto/records/share_messages.ts";
+import { assert } from "../../../base/assert.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { offset, type Slot } from "../../../base/ids.ts";
+import { run, type Steps, waitFor } from "../../../base/steps.ts";
+import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
+import { truncateState } from "../../../contracts/log/share.ts";
+import { batchEndOffset } from "../../../wire/batch.ts";
+import { viewOf } from "../../../base/arrays.ts";
+import { findRecord } from "../../../wire/records.ts";
+import { isRejected } from "../../../wire/rejection.ts";
+import { shareEnvelope } from "../../coordinator/groups.ts";
+import { logPartition, SharePartition } from "../../partition/partition.ts";
+import { readRules, resendMs, type ShareHost, type ShareRules, timeoutMs } from "./share_host.ts";
+
+type Response = Omit<ShareMessage<"share-state">, "kind" | "request">;
+/** The fields that loads and saves have in common. */
+type Header = Omit<ShareMessage<"share-load">, "kind">;
+
+const retryBackoffMs = 30;
+const retriableCodes: ReadonlySet<number> = new Set([
+  ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+  ErrorCode.COORDINATOR_NOT_AVAILABLE,
+  ErrorCode.NOT_COORDINATOR,
+]);
+
+export class LoadedPartition {
+  readonly group: string;
+  readonly slot: Slot;
+  /** The client whose request loaded it, which is charged for its memory. */
+  readonly owner: string;
+  /** Null until it is loaded, and after it is dropped. */
+  state: SharePartition | null = null;
+  /** The error for clients once it is dropped, and NONE until then. */
+  dropCode: number = ErrorCode.NONE;
+  /** When a request last used it, in monotonic ms. */
+  usedAt: number;
+  readonly #host: ShareHost;
+  readonly #onChange: (partition: LoadedPartition) => void;
+  #rules: { readonly index: number; readonly value: ShareRules } | null = null;
+  /** From the load. The epoch stays the same when this node bumps it. */
+  #leaderEpoch = -1;
+  #stateId = "";
+  /** Wait for the request in flight, which is null if there is none, and for the one after it. */
+  #saving: ((code: number) => void)[] | null = null;
+  #waiting: ((code: number) => void)[] = [];
+
+  /** `onChange` must lead to a call of `flush` before the step ends. */
+  constructor(
+    host: ShareHost,
+    key: { readonly group: string; readonly slot: Slot; readonly owner: string },
+    onChange: (partition: LoadedPartition) => void,
+  ) {
+    this.#host = host;
+    this.group = key.group;
+    this.slot = key.slot;
+    this.owner = key.owner;
+    this.usedAt = host.now;
+    this.#onChange = onChange;
+  }
+
+  get isDropped(): boolean {
+    return this.dropCode !== ErrorCode.NONE;
+  }
+
+  get rules(): ShareRules {
+    const { index, configs } = this.#host.image;
+    if (this.#rules?.index !== index)
+      this.#rules = { index, value: readRules(configs, this.group) };
+    return this.#rules.value;
+  }
+
+  /** Whether dropping it would lose nothing. */
+  get isIdle(): boolean {
+    const { state } = this;
+    if (state === null || state.isDirty || this.#saving !== null) return false;
+    return state.nextDeadline === Infinity && state.archivingCount === 0;
+  }
+
+  /** Call after changing `state`. */
+  markChanged(): void {
+    this.#onChange(this);
+  }
+
+  /**
+   * Calls `done` with NONE once the state is loaded, its changes so far are stored, and the coordinator
+   * has confirmed that it was not reset. Otherwise calls it with `dropCode`.
+   */
+  sync(done: (code: number) => void): void {
+    assert(!this.isDropped, "a dropped partition is not used");
+    this.#waiting.push(done);
+    this.markChanged();
+  }
+
+  load(): void {
+    const onLoaded = (code: number): void => {
+      if (code !== ErrorCode.NONE) this.drop(code);
+      this.markChanged();
+    };
+    run(this.#load(), onLoaded, () => (this.isDropped ? this.dropCode : undefined));
+  }
+
+  /** Starts the next save if one is needed. */
+  flush(): void {
+    const { state } = this;
+    if (state === null || this.#saving !== null) return;
+    if (!state.isDirty && this.#waiting.length === 0) return;
+    const logEpoch = this.#host.partitions.epochOf(this.slot);
+    const stored = state.isDirty ? { ...state.toStored(), logEpoch } : null;
+    const save = { kind: "share-save", stateId: this.#stateId, state: stored } as const;
+    state.isDirty = false;
+    const saving = this.#waiting;
+    [this.#saving, this.#waiting] = [saving, []];
+    this.#request(
+      (header) => ({ ...header, ...save }),
+      ({ code }) => {
+        if (code !== ErrorCode.NONE) return this.drop(this.#failureOf(code));
+        this.#saving = null;
+        this.markChanged();
+        for (const done of saving) done(code);
+      },
+    );
+  }
+
+  drop(code: number): void {
+    if (this.isDropped) return;
+    const waiting = [...(this.#saving ?? []), ...this.#waiting];
+    [this.dropCode, this.state, this.#saving, this.#waiting] = [code, null, null, []];
+    this.markChanged();
+    for (const done of waiting) done(code);
+  }
+
+  *#load(): Steps<number> {
+    const { partitions, groups, image } = this.#host;
+    const { slot } = this;
+    const opened = yield* waitFor<number>((done) => partitions.whenOpen(slot, done));
+    if (opened !== ErrorCode.NONE) return opened;
+    this.#leaderEpoch = partitions.epochOf(slot);
+    yield* waitFor<number>((done) => groups.whenTopicExists(done));
+    const { code, stateId, state } = yield* waitFor<Response>((done) =>
+      this.#request((header) => ({ ...header, kind: "share-load" }), done),
+    );
+    if (state === null) return this.#failureOf(code);
+    this.#stateId = stateId;
+    const startOffset = state.startOffset < 0 ? yield* this.#findStart() : state.startOffset;
+    if (startOffset === null) return ErrorCode.KAFKA_STORAGE_ERROR;
+    // An unclean election, a loss of unsynced data or a recovery can end an epoch below the state.
+    const logEnd = partitions.highWatermarkOf(slot);
+    const epochEnd = image.epochEnd(slot, state.logEpoch, logEnd).end;
+    const end = epochEnd < 0 ? logEnd : epochEnd;
+    const initial = truncateState({ ...state, startOffset }, end);
+    this.state = new SharePartition(initial, this.rules, this.#host.now);
+    this.state.isDirty = state.logEpoch !== partitions.epochOf(slot);
+    return ErrorCode.NONE;
+  }
+
+  /** Applies share.auto.offset.reset. Returns null if the log cannot be searched now. */
+  *#findStart(): Steps<number | null> {
+    const { partitions, wall } = this.#host;
+    const { slot, rules } = this;
+    const end = partitions.highWatermarkOf(slot);
+    let from = partitions.logStartOf(slot);
+    if (typeof rules.offsetReset === "string") return rules.offsetReset === "latest" ? end : from;
+    const time = Math.max(0, Math.floor(wall) - rules.offsetReset);
+    while (from < end) {
+      const { status, records } = yield* waitFor<ReadOutcome>((done) =>
+        partitions.timeLookups.find(slot, "timestamp", time, from, end, done),
+      );
+      if (status !== "ok") return null;
+      if (records.byteLength === 0) break;
+      const found = findRecord(records, "timestamp", time, from);
+      if (found !== null) return isRejected(found) ? null : found.offset;
+      from = offset(batchEndOffset(viewOf(records), 0));
+    }
+    return end;
+  }
+
+  /** Logs why the coordinator did not load or save the state, and returns the error for clients. */
+  #failureOf(code: number): number {
+    const isRoutine =
+      code === ErrorCode.FENCED_STATE_EPOCH || code === ErrorCode.GROUP_ID_NOT_FOUND;
+    const fields = { group: this.group, code };
+    logPartition(
+      this.#host,
+      this.slot,
+      isRoutine ? "debug" : "warn",
+      "share-state-dropped",
+      fields,
+    );
+    return code === ErrorCode.GROUP_ID_NOT_FOUND ? code : ErrorCode.NOT_LEADER_OR_FOLLOWER;
+  }
+
+  /** `done` is not called if the partition is dropped first. */
+  #request(messageOf: (header: Header) => ShareMessage, done: (response: Response) => void): void {
+    const { image, groups, partitions } = this.#host;
+    const { group, owner, slot } = this;
+    const finish = (response: Response): void => {
+      request.end();
+      if (!this.isDropped) done(response);
+    };
+    const request = partitions.peers.requests.open({
+      responses: ["share-state"],
+      resendMs,
+      timeoutMs,
+      route: () => {
+        const shard = groups.slotOf(group);
+        return shard === undefined ? -1 : image.epochOf(shard);
+      },
+      send: () => {
+        const shard = groups.slotOf(group);
+        if (this.isDropped) return request.end();
+        if (shard === undefined) return;
+        const header = { group, owner, leaderEpoch: this.#leaderEpoch, request: request.id };
+        partitions.peers.send(image.leaderOf(shard), shareEnvelope(slot, messageOf(header)));
+      },
+      onResponse: (_, response: ShareMessage<"share-state">) => {
+        if (retriableCodes.has(response.code)) request.resendAt = this.#host.now + retryBackoffMs;
+        else finish(response);
+      },
+      onFailure: () => finish({ code: ErrorCode.REQUEST_TIMED_OUT, stateId: "", state: null }),
+    });
+    request.send();
+  }
+}

@@ -1,0 +1,117 @@
+// The share group state that this node has loaded as a leader: its timers, memory and lifetime. The
+// state is a cache with locks, so it can be evicted. That costs redeliveries but loses no record.
+
+import type { Claim } from "../../../base/budget.ts";
+import { Deadlines } from "../../../base/deadlines.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import type { Slot } from "../../../base/ids.ts";
+import { LoadedPartition } from "./loaded_partition.ts";
+import type { ShareHost } from "./share_host.ts";
+
+/** State without locks or requests is dropped after this long. */
+const idleMs = 5 * 60_000;
+/** Estimates of the heap that a partition and each of its ranges take. */
+const partitionBytes = 2048;
+const rangeBytes = 128;
+
+export class LoadedPartitions {
+  /** Records whose lock has expired since this node started. */
+  expiredCount = 0;
+  readonly #host: ShareHost;
+  readonly #bySlot = new Map<Slot, Map<string, LoadedPartition>>();
+  readonly #byGroup = new Map<string, Set<LoadedPartition>>();
+  readonly #claims = new Map<LoadedPartition, Claim>();
+  readonly #timers = new Deadlines<LoadedPartition>();
+  #changed = new Set<LoadedPartition>();
+
+  constructor(host: ShareHost) {
+    this.#host = host;
+  }
+
+  all(): Iterable<LoadedPartition> {
+    return this.#claims.keys();
+  }
+
+  inSlot(slot: Slot): Iterable<LoadedPartition> | undefined {
+    return this.#bySlot.get(slot)?.values();
+  }
+
+  inGroup(group: string): Iterable<LoadedPartition> {
+    return this.#byGroup.get(group) ?? [];
+  }
+
+  find(group: string, slot: Slot): LoadedPartition | undefined {
+    return this.#bySlot.get(slot)?.get(group);
+  }
+
+  /** Starts the load if necessary. It may fail at once, so the result may be dropped. */
+  open(group: string, slot: Slot, owner: string): LoadedPartition {
+    const known = this.find(group, slot);
+    if (known !== undefined) return known;
+    const partition = new LoadedPartition(this.#host, { group, slot, owner }, this.#onChange);
+    this.#bySlot.set(slot, (this.#bySlot.get(slot) ?? new Map()).set(group, partition));
+    this.#byGroup.set(
+      group,
+      (this.#byGroup.get(group) ?? new Set<LoadedPartition>()).add(partition),
+    );
+    const evict = (): void => partition.drop(ErrorCode.NOT_LEADER_OR_FOLLOWER);
+    this.#claims.set(partition, this.#host.budgets.responses.claim(owner, evict));
+    partition.load();
+    return partition;
+  }
+
+  dropSlot(slot: Slot, code: number): void {
+    for (const partition of [...(this.inSlot(slot) ?? [])]) partition.drop(code);
+  }
+
+  tick(): void {
+    const { now } = this.#host;
+    this.#timers.advance(now, (partition) => {
+      this.expiredCount += partition.state?.expire(partition.rules, now) ?? 0;
+      const isUnused = now >= partition.usedAt + idleMs;
+      if (isUnused && partition.isIdle) return partition.drop(ErrorCode.NOT_LEADER_OR_FOLLOWER);
+      if (isUnused) partition.usedAt = now;
+      partition.markChanged();
+    });
+  }
+
+  /** Saves the partitions that have changed since the last call, and passes each to `then`. */
+  flush(then: (partition: LoadedPartition) => void): boolean {
+    const changed = this.#changed;
+    if (changed.size === 0) return false;
+    this.#changed = new Set();
+    for (const partition of changed) {
+      const { state, group, usedAt } = partition;
+      const bytes = partitionBytes + 2 * group.length + rangeBytes * (state?.rangeCount ?? 0);
+      if (state !== null)
+        this.#timers.set(partition, Math.min(state.nextDeadline, usedAt + idleMs));
+      this.#claims.get(partition)?.resize(bytes);
+      partition.flush();
+      then(partition);
+    }
+    return true;
+  }
+
+  readonly #onChange = (partition: LoadedPartition): void => {
+    this.#changed.add(partition);
+    const claim = this.#claims.get(partition);
+    if (!partition.isDropped || claim === undefined) return;
+    const { group, slot } = partition;
+    claim.resize(0);
+    this.#claims.delete(partition);
+    this.#timers.cancel(partition);
+    removeFrom(this.#bySlot, slot, group);
+    removeFrom(this.#byGroup, group, partition);
+  };
+}
+
+/** Removes an element from one of a map's collections, and the collection once it is empty. */
+export function removeFrom<K, E>(
+  collections: Map<K, { delete(element: E): boolean; readonly size: number }>,
+  key: K,
+  element: E,
+): void {
+  const collection = collections.get(key);
+  collection?.delete(element);
+  if (collection?.size === 0) collections.delete(key);
+}

@@ -1,0 +1,151 @@
+// Counts a share group's unfinished records. The coordinator has the stored state, and surveys the
+// partition leaders for their end offsets and for the records that are acquired.
+
+import type { ShareMessage } from "../../../../proto/records/share_messages.ts";
+import { elementAt } from "../../../base/arrays.ts";
+import type { NodeId, PartitionIndex, Slot, TopicId } from "../../../base/ids.ts";
+import { RecordState } from "../../../contracts/log/share.ts";
+import type { StoredPartition } from "../../coordinator/coordinator.ts";
+import { countdown, shareEnvelope } from "../../coordinator/groups.ts";
+import type { LoadedPartitions } from "./loaded_partitions.ts";
+import type { ShareHost } from "./share_host.ts";
+
+/** See DescribeShareProgress for the counts. */
+export interface PartitionProgress {
+  readonly topicId: TopicId;
+  readonly topic: string;
+  readonly partition: PartitionIndex;
+  readonly leaderEpoch: number;
+  readonly startOffset: number;
+  readonly lag: number;
+  readonly inFlight: number;
+  readonly retried: number;
+  readonly archiving: number;
+  readonly dead: number;
+}
+
+type Stored = {
+  readonly topicId: TopicId;
+  readonly partition: PartitionIndex;
+  readonly state: StoredPartition;
+};
+type Surveyed = ShareMessage<"share-surveyed">["partitions"][number];
+
+const surveyResendMs = 500;
+const surveyTimeoutMs = 2000;
+const unknown: Surveyed = { end: -1, inFlight: 0 };
+
+/** Calls `done` with a coordinator error, or with NONE and null if this is not a share group. */
+export function describeProgress(
+  host: ShareHost,
+  group: string,
+  done: (code: number, partitions: PartitionProgress[] | null) => void,
+): void {
+  host.groups.execute(
+    group,
+    ({ shares }) => {
+      const topics = shares.byId.get(group)?.partitions;
+      if (topics === undefined) return null;
+      return [...topics].flatMap(([topicId, partitions]) =>
+        Array.from(partitions, ([partition, state]) => ({ topicId, partition, state })),
+      );
+    },
+    (code, stored) => {
+      if (stored === null) done(code, null);
+      else survey(host, group, stored, (partitions) => done(code, partitions));
+    },
+  );
+}
+
+function survey(
+  host: ShareHost,
+  group: string,
+  stored: readonly Stored[],
+  done: (partitions: PartitionProgress[]) => void,
+): void {
+  const { image, partitions } = host;
+  const known = stored.flatMap((each) => {
+    const topic = image.topicById(each.topicId);
+    const slot = topic?.slotOf(each.partition);
+    if (topic === undefined || slot === undefined) return [];
+    const epoch = image.epochOf(slot);
+    return { ...each, slot, topic: topic.name, epoch, logStart: image.logStartOf(slot) };
+  });
+  const byLeader = Map.groupBy(known, ({ slot }) => image.leaderOf(slot));
+  const results: PartitionProgress[] = [];
+  const finishOne = countdown(byLeader.size, () =>
+    done(
+      results.sort((a, b) =>
+        a.topic === b.topic ? a.partition - b.partition : a.topic < b.topic ? -1 : 1,
+      ),
+    ),
+  );
+  for (const [leader, led] of byLeader) {
+    const finish = (surveyed: readonly Surveyed[]): void => {
+      request.end();
+      for (const [i, { topicId, topic, partition, epoch, state, logStart }] of led.entries()) {
+        const counts = count(state, logStart, surveyed[i] ?? unknown);
+        results.push({ topicId, topic, partition, leaderEpoch: epoch, ...counts });
+      }
+      finishOne();
+    };
+    const request = partitions.peers.requests.open({
+      responses: ["share-surveyed"],
+      resendMs: surveyResendMs,
+      timeoutMs: surveyTimeoutMs,
+      send: () => {
+        const message = {
+          kind: "share-survey",
+          request: request.id,
+          group,
+          partitions: led,
+        } as const;
+        partitions.peers.send(leader, shareEnvelope(elementAt(led, 0).slot, message));
+      },
+      onResponse: (_, response: ShareMessage<"share-surveyed">) => finish(response.partitions),
+      onFailure: () => finish([]),
+    });
+    request.send();
+  }
+}
+
+function count(state: StoredPartition, logStart: number, { end, inFlight }: Surveyed) {
+  const startOffset = state.startOffset < 0 ? -1 : Math.max(state.startOffset, logStart);
+  let [at, finished, retried, archiving] = [state.startOffset, 0, 0, 0];
+  for (const run of state.runs) {
+    const retained = Math.max(0, at + run.length - Math.max(at, logStart));
+    at += run.length;
+    if (run.state === RecordState.finished) finished += retained;
+    else if (run.state !== RecordState.available) archiving += run.length;
+    else if (run.count > 0) retried += retained;
+  }
+  const lag = end < 0 || startOffset < 0 ? -1 : Math.max(0, end - startOffset - finished);
+  return { startOffset, lag, inFlight, retried, archiving, dead: state.deadCount };
+}
+
+/** The leader's side of the survey. */
+export function onSurvey(
+  { image, partitions }: ShareHost,
+  loaded: LoadedPartitions,
+  from: NodeId,
+  envelope: Slot,
+  { group, request, partitions: requested }: ShareMessage<"share-survey">,
+): void {
+  const slots = requested.map(({ topicId, partition }) =>
+    image.topicById(topicId)?.slotOf(partition),
+  );
+  const onOpened = countdown(slots.length, () => {
+    const surveyed = slots.map((slot) => {
+      if (slot === undefined || !partitions.isOpen(slot)) return unknown;
+      const inFlight = loaded.find(group, slot)?.state?.inFlightCount ?? 0;
+      return { end: partitions.highWatermarkOf(slot), inFlight };
+    });
+    const response = { kind: "share-surveyed", request, partitions: surveyed } as const;
+    partitions.peers.send(from, shareEnvelope(envelope, response));
+  });
+  // A partition that is recovering its epoch would delay the others.
+  for (const slot of slots)
+    if (slot !== undefined && image.epochStateOf(slot) !== "recovering")
+      partitions.whenOpen(slot, onOpened);
+    else onOpened();
+}

@@ -1,0 +1,335 @@
+// Share fetches in flight, and those that wait for records.
+//
+// A fetch reads from the lowest available offset of its partitions, and completes as soon as it has
+// acquired anything. A partition has one read in flight per group, because a second would return the same
+// records. Whenever it may have records again, its waiting fetches run in arrival order.
+//
+// A fetch uses a partition's state only after the coordinator has confirmed it to that session. A group
+// is reset only while it has no members, so no session acquires from a state that was reset.
+
+import { elementAt, viewOf } from "../../../base/arrays.ts";
+import { Deadlines } from "../../../base/deadlines.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { offset } from "../../../base/ids.ts";
+import { fetchBytesMax, fetchWaitMsMax } from "../../../base/limits.ts";
+import { ownerOf } from "../../../contracts/host/memory_plan.ts";
+import type { Call, ReadOutcome } from "../../../contracts/host/node_contract.ts";
+import { AcquireMode } from "../../../contracts/log/share.ts";
+import type { ShareFetchRequest } from "../../../../proto/kafka/78_share_fetch.ts";
+import { batchBaseOffset } from "../../../wire/batch.ts";
+import { Delivery } from "../../partition/partition.ts";
+import { type Acquisition, acquireRead, type PlannedRead } from "./acquisition.ts";
+import type { LoadedPartition } from "./loaded_partition.ts";
+import { type LoadedPartitions, removeFrom } from "./loaded_partitions.ts";
+import { locate, type ShareHost } from "./share_host.ts";
+import type { SessionPartition, ShareSession } from "./share_sessions.ts";
+
+/** The outcome for one partition of the session. */
+export interface FetchedPartition {
+  readonly source: SessionPartition;
+  code: number;
+  /** The error is that this node does not serve the partition to the client. */
+  isRefused: boolean;
+  acquisition: Acquisition | null;
+  /** How often this fetch has requested the partition's state. */
+  attempts: number;
+}
+
+interface Job {
+  readonly call: Call<ShareFetchRequest>;
+  readonly session: ShareSession;
+  readonly parts: readonly FetchedPartition[];
+  readonly deadline: number;
+  readonly bytesMax: number;
+  readonly watched: Set<LoadedPartition>;
+  /** Null once it has been called. */
+  done: ((parts: readonly FetchedPartition[], hasWaited: boolean) => void) | null;
+  isReading: boolean;
+  hasWaited: boolean;
+  /** Bytes that must be committed before min_bytes can be reached. */
+  missingBytes: number;
+}
+
+interface Read extends PlannedRead {
+  readonly part: FetchedPartition;
+  readonly loaded: LoadedPartition;
+}
+
+/** A state that was reset is loaded again once. */
+const attemptsMax = 2;
+/** The size of a partition's first read. Later ones follow from the size of its records. */
+const firstReadBytes = 256 * 1024;
+const readBytesMin = 8 * 1024;
+/** If a fetch for 0 records has returned and its client takes none, the next returns after this long. */
+const handOverMs = 100;
+
+export class ShareFetches {
+  /** Records acquired since this node started, and how many of those were redeliveries. */
+  readonly stats = { delivered: 0, redelivered: 0 };
+  readonly #host: ShareHost;
+  readonly #loaded: LoadedPartitions;
+  readonly #deadlines = new Deadlines<Job>();
+  readonly #handOvers = new Deadlines<LoadedPartition>();
+  readonly #waiters = new Map<LoadedPartition, Set<Job>>();
+  readonly #byConnection = new Map<number, Set<Job>>();
+  readonly #reading = new Set<LoadedPartition>();
+  /** From each partition's last read. */
+  readonly #bytesPerOffset = new WeakMap<LoadedPartition, number>();
+  readonly #bytesMax: number;
+
+  constructor(host: ShareHost, loaded: LoadedPartitions) {
+    this.#host = host;
+    this.#loaded = loaded;
+    this.#bytesMax = Math.min(fetchBytesMax, host.image.configs.brokerNumber("fetch.max.bytes"));
+  }
+
+  /**
+   * Fetches from the session's partitions. The records that `done` gets are valid only during that call.
+   * With a maximum of 0 records, the fetch waits until some are available but acquires none.
+   */
+  start(call: Call<ShareFetchRequest>, session: ShareSession, done: Job["done"]): void {
+    const { maxWaitMs, maxBytes } = call.request;
+    const parts = Array.from(session.partitions.values(), (source): FetchedPartition => {
+      return { source, code: ErrorCode.NONE, isRefused: false, acquisition: null, attempts: 0 };
+    });
+    // The first partition can fill the response, so they take turns.
+    parts.push(...parts.splice(0, session.turn % Math.max(1, parts.length)));
+    session.turn += 1;
+    const job: Job = {
+      call,
+      session,
+      parts,
+      deadline: this.#host.now + Math.min(Math.max(0, maxWaitMs), fetchWaitMsMax),
+      bytesMax: Math.min(maxBytes, this.#bytesMax, call.quotaBytes ?? Infinity),
+      watched: new Set(),
+      done,
+      isReading: false,
+      hasWaited: false,
+      missingBytes: 0,
+    };
+    session.cancelFetch?.();
+    session.cancelFetch = () => this.#complete(job);
+    session.resumeFetch = () => this.#advance(job);
+    const jobs = this.#byConnection.get(call.connection) ?? new Set();
+    this.#byConnection.set(call.connection, jobs.add(job));
+    if (session.isClosed || job.bytesMax <= 0) this.#complete(job);
+    else this.#advance(job);
+  }
+
+  tick(): void {
+    this.#deadlines.advance(this.#host.now, (job) => this.#advance(job));
+    this.#handOvers.advance(this.#host.now, (loaded) => loaded.markChanged());
+  }
+
+  onConnectionClosed(connection: number): void {
+    for (const job of this.#byConnection.get(connection) ?? []) this.#complete(job);
+  }
+
+  /** The log has `bytes` more for readers. The fetches run at the end of the step. */
+  onCommitted(loaded: LoadedPartition, bytes: number): void {
+    const jobs = this.#waiters.get(loaded);
+    if (jobs === undefined) return;
+    for (const job of jobs) job.missingBytes -= bytes;
+    loaded.markChanged();
+  }
+
+  /** Runs the partition's waiting fetches while it has something for them. */
+  onChange(loaded: LoadedPartition): void {
+    const jobs = this.#waiters.get(loaded);
+    if (jobs === undefined) return;
+    if (loaded.isDropped) {
+      this.#waiters.delete(loaded);
+      for (const job of jobs) this.#advance(job);
+      return;
+    }
+    let unclaimed = this.#readableCount(loaded);
+    for (const job of jobs) {
+      if (this.#reading.has(loaded) || unclaimed <= 0) return;
+      if (job.missingBytes > 0) continue;
+      this.#advance(job);
+      if (job.done !== null || job.call.request.maxRecords > 0) continue;
+      unclaimed -= 1;
+      this.#handOvers.set(loaded, this.#host.now + handOverMs);
+    }
+  }
+
+  #readableCount({ state, rules, slot }: LoadedPartition): number {
+    const { partitions } = this.#host;
+    const end = rules.isReadCommitted
+      ? partitions.transactions.lastStableOf(slot)
+      : partitions.highWatermarkOf(slot);
+    return end - (state?.nextOffset(rules) ?? Infinity);
+  }
+
+  /** Starts a read, parks the fetch or completes it. `canRead` is false if a read just gave nothing. */
+  #advance(job: Job, canRead = true): void {
+    if (job.done === null || job.isReading) return;
+    const { maxRecords } = job.call.request;
+    const reads: Read[] = [];
+    /** A response without records would be premature. */
+    let isPending = false;
+    let wanted = Math.max(1, maxRecords);
+    for (const part of job.parts) {
+      const loaded = this.#resolve(job, part);
+      if (loaded === null) continue;
+      if (!part.source.isConfirmed || this.#reading.has(loaded)) isPending = true;
+      else if (canRead && wanted > 0) {
+        const planned = this.#plan(job, loaded, wanted);
+        if (planned === null) continue;
+        reads.push({ ...planned, part, loaded });
+        wanted -= planned.read.limit - planned.read.offset;
+      }
+    }
+    if (reads.length > 0) return maxRecords > 0 ? this.#read(job, reads) : this.#complete(job);
+    const isLate = this.#host.now >= job.deadline;
+    if ((isLate && !isPending) || this.#mustReroute(job)) return this.#complete(job);
+    job.hasWaited = true;
+    this.#deadlines.set(job, job.deadline);
+  }
+
+  /** Whether the client has to change its request. Other errors wait, so that it does not spin. */
+  #mustReroute({ parts }: Job): boolean {
+    return (
+      parts.every(({ isRefused }) => isRefused) ||
+      parts.some(({ isRefused, code }) => isRefused && code === ErrorCode.NOT_LEADER_OR_FOLLOWER)
+    );
+  }
+
+  /** Returns the partition's state, which may be loading, or null after setting its error. */
+  #resolve(job: Job, part: FetchedPartition): LoadedPartition | null {
+    const { source } = part;
+    const { slot, code } = locate(this.#host, job.call, source);
+    if (code !== ErrorCode.NONE) [part.code, part.isRefused] = [code, true];
+    if (slot === undefined || part.code !== ErrorCode.NONE) return null;
+    let { loaded } = source;
+    if (loaded === null || loaded.isDropped) {
+      if (loaded !== null && part.attempts >= attemptsMax) {
+        part.code = loaded.dropCode;
+        return null;
+      }
+      part.attempts += 1;
+      loaded = this.#loaded.open(job.session.group, slot, ownerOf(job.call));
+      [source.loaded, source.isConfirmed] = [loaded, false];
+      if (loaded.isDropped) return this.#resolve(job, part);
+      this.#confirm(job, source, loaded);
+    }
+    loaded.usedAt = this.#host.now;
+    if (!job.watched.has(loaded)) {
+      job.watched.add(loaded);
+      this.#waiters.set(loaded, (this.#waiters.get(loaded) ?? new Set<Job>()).add(job));
+    }
+    return loaded;
+  }
+
+  #confirm({ session }: Job, source: SessionPartition, loaded: LoadedPartition): void {
+    session.unconfirmedCount += 1;
+    loaded.sync((code) => {
+      session.unconfirmedCount -= 1;
+      if (code === ErrorCode.NONE && source.loaded === loaded) source.isConfirmed = true;
+      // A fetch with records to read is woken by the partition. This ends one that has none.
+      if (session.unconfirmedCount === 0) session.resumeFetch?.();
+    });
+  }
+
+  /** Returns null if the partition has nothing to read now. */
+  #plan(job: Job, loaded: LoadedPartition, wanted: number): PlannedRead | null {
+    const { partitions } = this.#host;
+    const { state, rules, slot } = loaded;
+    if (state === null) return null;
+    const logStart = partitions.logStartOf(slot);
+    if (state.startOffset < logStart) {
+      const wasDirty = state.isDirty;
+      state.skip(0, logStart);
+      if (state.isDirty !== wasDirty) loaded.markChanged();
+    }
+    const from = state.nextOffset(rules);
+    const highWatermark = partitions.highWatermarkOf(slot);
+    if (from >= highWatermark) return null;
+    const range = rules.isReadCommitted
+      ? partitions.transactions.stableRange(slot, from)
+      : { to: highWatermark, aborted: [] };
+    if (range === null || from >= range.to) return null;
+    const estimate = (this.#bytesPerOffset.get(loaded) ?? firstReadBytes / wanted) * wanted;
+    const bytes = Math.ceil(Math.max(1.125 * estimate, readBytesMin, job.call.request.minBytes));
+    const read = {
+      slot,
+      offset: offset(from),
+      limit: offset(range.to),
+      bytesMax: Math.min(bytes, job.bytesMax),
+      canDefer: job.parts.length > 1 && job.call.request.maxWaitMs > 0,
+      skipsAborted: rules.isReadCommitted,
+    };
+    return { read, aborted: range.aborted };
+  }
+
+  #read(job: Job, reads: readonly Read[]): void {
+    job.isReading = true;
+    job.missingBytes = 0;
+    for (const { loaded } of reads) this.#reading.add(loaded);
+    const onRead = (outcomes: readonly ReadOutcome[]): void => {
+      job.isReading = false;
+      for (const { loaded } of reads) {
+        this.#reading.delete(loaded);
+        loaded.markChanged();
+      }
+      if (job.done !== null) this.#onRead(job, reads, outcomes);
+    };
+    this.#host.partitions.reads.read(
+      reads.map(({ read }) => read),
+      job.bytesMax,
+      onRead,
+      job.call.connection,
+    );
+  }
+
+  #onRead(job: Job, reads: readonly Read[], outcomes: readonly ReadOutcome[]): void {
+    const { now, partitions, topicCounts } = this.#host;
+    const { minBytes, maxRecords, shareAcquireMode } = job.call.request;
+    const total = outcomes.reduce((sum, { records }) => sum + records.byteLength, 0);
+    const isAll = reads.every(({ read }, i) => elementAt(outcomes, i).nextOffset >= read.limit);
+    if (isAll && total < Math.min(minBytes, job.bytesMax) && now < job.deadline) {
+      job.missingBytes += Math.min(minBytes, job.bytesMax) - total;
+      return this.#advance(job, job.missingBytes <= 0);
+    }
+    const isExact = shareAcquireMode === AcquireMode.recordLimit;
+    const delivery = new Delivery(job.session.member, maxRecords, isExact);
+    let room = job.bytesMax;
+    for (const [i, planned] of reads.entries()) {
+      const { part, loaded, read } = planned;
+      const { slot } = read;
+      const outcome = elementAt(outcomes, i);
+      const bytes = outcome.records.byteLength;
+      if (loaded.state === null) continue;
+      if (outcome.status !== "ok" && read.offset >= partitions.logStartOf(slot))
+        part.code =
+          outcome.status === "corrupt" ? ErrorCode.CORRUPT_MESSAGE : ErrorCode.KAFKA_STORAGE_ERROR;
+      // Only the first batch may exceed max_bytes (KIP-74).
+      if (bytes === 0 || (bytes > room && delivery.count > 0)) continue;
+      this.#bytesPerOffset.set(loaded, bytesPerOffset(outcome));
+      part.acquisition = acquireRead(loaded.state, planned, outcome, delivery, loaded.rules, now);
+      room -= part.acquisition.records.byteLength;
+      topicCounts.addFetched(slot, part.acquisition.records.byteLength);
+      for (const { firstOffset, lastOffset, deliveryCount } of part.acquisition.ranges)
+        if (deliveryCount > 1) this.stats.redelivered += lastOffset + 1 - firstOffset;
+    }
+    this.stats.delivered += delivery.count;
+    if (delivery.count > 0) return this.#complete(job);
+    // An empty read was deferred or had no memory. The next is started by a wake-up or the next fetch.
+    const isEmpty = outcomes.every(({ status, records }) => status === "ok" && !records.byteLength);
+    if (isEmpty) job.missingBytes += 1;
+    this.#advance(job, job.missingBytes <= 0);
+  }
+
+  #complete(job: Job): void {
+    const { done, session } = job;
+    job.done = session.cancelFetch = session.resumeFetch = null;
+    this.#deadlines.cancel(job);
+    removeFrom(this.#byConnection, job.call.connection, job);
+    for (const loaded of job.watched) removeFrom(this.#waiters, loaded, job);
+    done?.(job.parts, job.hasWaited);
+  }
+}
+
+function bytesPerOffset({ records, nextOffset }: ReadOutcome): number {
+  return records.byteLength / Math.max(1, nextOffset - batchBaseOffset(viewOf(records), 0));
+}

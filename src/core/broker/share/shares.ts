@@ -1,0 +1,223 @@
+// The partition leader's side of share groups (KIP-932, ADR 91). The group coordinator has their members
+// and stores their state.
+//
+//   share_sessions.ts      the partitions that each member fetches
+//   share_fetches.ts       reads and long polls; acquisition.ts turns batches into locks
+//   loaded_partitions.ts   the state of each group and partition; loaded_partition.ts loads and saves one
+//   dead_letters.ts        writes the dead letters of records that were rejected or failed too often
+//   progress.ts            lag and other counts
+//
+// Invariants: an acknowledgment succeeds only after the coordinator has committed it; a record has one
+// holder at a time; a leader never delivers a record whose accept it or an earlier leader confirmed.
+
+import type { ShareAcknowledgeRequest } from "../../../../proto/kafka/79_share_acknowledge.ts";
+import { elementAt } from "../../../base/arrays.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import type { NodeId, PartitionIndex, Slot, TopicId } from "../../../base/ids.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
+import { AcknowledgeType, ShareSessionEpoch } from "../../../contracts/log/share.ts";
+import { isRejected } from "../../../wire/rejection.ts";
+import { countdown, shareCodec } from "../../coordinator/groups.ts";
+import { shareGroupLevel } from "../../metadata/metadata.ts";
+import type { Acknowledgment, PartitionFeature } from "../../partition/partition.ts";
+import { DeadLetters } from "./dead_letters.ts";
+import type { LoadedPartition } from "./loaded_partition.ts";
+import { LoadedPartitions } from "./loaded_partitions.ts";
+import { onSurvey } from "./progress.ts";
+import { ShareFetches } from "./share_fetches.ts";
+import { locate, readRules, type ShareHost } from "./share_host.ts";
+import { partitionKey, type ShareSession, ShareSessions } from "./share_sessions.ts";
+
+type AcknowledgeFields = Pick<
+  ShareAcknowledgeRequest,
+  "topics" | "isRenewAck" | "shareSessionEpoch"
+>;
+
+/** The outcome of one partition's acknowledgments. */
+export interface Acknowledged {
+  readonly topicId: TopicId;
+  readonly partition: PartitionIndex;
+  readonly batches: Acknowledgment[];
+  code: number;
+  message: string | null;
+}
+
+export const sharesDisabled = `Share groups need feature level ${shareGroupLevel}; run "pyralog cluster upgrade finalize".`;
+
+const stateErrors: Readonly<Record<number, string>> = {
+  [ErrorCode.INVALID_RECORD_STATE]:
+    "The member does not hold these records. Their lock expired, or the leader changed.",
+  [ErrorCode.INVALID_REQUEST]: "The acknowledgment includes offsets that were never acquired.",
+};
+
+export class Shares implements PartitionFeature {
+  readonly messages: NonNullable<PartitionFeature["messages"]> = {
+    share: (from, { slot, body }) => this.#receive(from, slot, body),
+  };
+  readonly inputs: NonNullable<PartitionFeature["inputs"]> = {
+    "page-read": ({ request, batch }) => this.deadLetters.pages.complete(request, batch),
+  };
+  readonly loaded: LoadedPartitions;
+  readonly sessions: ShareSessions;
+  readonly fetches: ShareFetches;
+  readonly deadLetters: DeadLetters;
+  /** Acknowledged records since this node started, indexed by `AcknowledgeType`. */
+  readonly acknowledgedCounts = Object.values(AcknowledgeType).map(() => 0);
+  readonly #host: ShareHost;
+
+  constructor(host: ShareHost) {
+    this.#host = host;
+    this.loaded = new LoadedPartitions(host);
+    this.sessions = new ShareSessions(host, (session) => this.#releaseAll(session));
+    this.fetches = new ShareFetches(host, this.loaded);
+    this.deadLetters = new DeadLetters(host);
+  }
+
+  get isEnabled(): boolean {
+    return this.#host.image.featureLevel >= shareGroupLevel;
+  }
+
+  lockMsOf(group: string): number {
+    const [loaded] = this.loaded.inGroup(group);
+    return (loaded?.rules ?? readRules(this.#host.image.configs, group)).lockMs;
+  }
+
+  /**
+   * Applies the request's acknowledgments now, and calls `done` once they are stored. The result has each
+   * partition of the request once, by `partitionKey`.
+   */
+  acknowledge(
+    call: Call<AcknowledgeFields>,
+    session: ShareSession,
+    done: (results: ReadonlyMap<string, Acknowledged>) => void,
+  ): void {
+    const results = new Map<string, Acknowledged>();
+    for (const { topicId, partitions } of call.request.topics)
+      for (const { partitionIndex: partition, acknowledgementBatches } of partitions) {
+        const key = partitionKey(topicId, partition);
+        const result: Acknowledged = results.get(key) ?? {
+          topicId,
+          partition,
+          batches: [],
+          code: 0,
+          message: null,
+        };
+        for (const batch of acknowledgementBatches) result.batches.push(batch);
+        results.set(key, result);
+      }
+    const changed = [...results.values()].filter(({ batches }) => batches.length > 0);
+    const finishOne = countdown(changed.length + 1, () => done(results));
+    for (const result of changed)
+      this.#acknowledge(call, session, result, (code, message = null) => {
+        [result.code, result.message] = [code, message];
+        finishOne();
+      });
+    finishOne();
+  }
+
+  #acknowledge(
+    call: Call<AcknowledgeFields>,
+    { group, member }: ShareSession,
+    target: Acknowledged,
+    done: (code: number, message?: string | null) => void,
+  ): void {
+    const { slot, code } = locate(this.#host, call, target);
+    if (slot === undefined || code !== ErrorCode.NONE) return done(code);
+    const loaded = this.loaded.find(group, slot);
+    const rules = loaded?.rules ?? readRules(this.#host.image.configs, group);
+    const reason = validate(target.batches, call.request.isRenewAck, rules.canRenew);
+    if (reason !== null) return done(ErrorCode.INVALID_REQUEST, reason);
+    const { now } = this.#host;
+    // Without session epochs, a client may repeat a request.
+    const isRepeatable = call.request.shareSessionEpoch === ShareSessionEpoch.sessionless;
+    const outcome =
+      loaded?.state?.acknowledge(member, target.batches, rules, now, isRepeatable) ??
+      ErrorCode.INVALID_RECORD_STATE;
+    if (loaded === undefined || outcome !== ErrorCode.NONE)
+      return done(outcome, stateErrors[outcome]);
+    for (const { firstOffset, lastOffset, acknowledgeTypes: types } of target.batches)
+      for (const type of types)
+        this.acknowledgedCounts[type] =
+          elementAt(this.acknowledgedCounts, type) + (lastOffset + 1 - firstOffset) / types.length;
+    loaded.usedAt = now;
+    loaded.sync(done);
+  }
+
+  #releaseAll({ group, member }: ShareSession): void {
+    for (const loaded of this.loaded.inGroup(group)) {
+      if (!loaded.state?.inFlightCount) continue;
+      loaded.state.releaseAll(member, loaded.rules, this.#host.now);
+      loaded.markChanged();
+    }
+  }
+
+  /** The partition has `bytes` more for readers. This is the hot path. */
+  wake(slot: Slot, bytes: number): void {
+    const groups = this.loaded.inSlot(slot);
+    if (groups !== undefined) for (const loaded of groups) this.fetches.onCommitted(loaded, bytes);
+  }
+
+  tick(): void {
+    this.loaded.tick();
+    this.fetches.tick();
+    this.deadLetters.tick();
+  }
+
+  /** Acts on this step's changes. Call it until it returns false. */
+  flush(): boolean {
+    return this.loaded.flush(this.#onChange);
+  }
+
+  readonly #onChange = (loaded: LoadedPartition): void => {
+    this.deadLetters.onChange(loaded);
+    this.fetches.onChange(loaded);
+  };
+
+  onConnectionClosed(connection: number): void {
+    this.sessions.onConnectionClosed(connection);
+    this.fetches.onConnectionClosed(connection);
+  }
+
+  onLeadershipLost(slot: Slot, code: number): void {
+    this.loaded.dropSlot(slot, code);
+  }
+
+  #receive(from: NodeId, slot: Slot, body: Uint8Array): void {
+    const message = shareCodec.decode(body);
+    if (isRejected(message))
+      return this.#host.effects.log("error", "peer-message-malformed", { from });
+    switch (message.kind) {
+      case "share-load":
+      case "share-save":
+        return this.#host.groups.onShareRequest(from, slot, message);
+      case "share-survey":
+        return onSurvey(this.#host, this.loaded, from, slot, message);
+      case "dead-letters":
+        return this.deadLetters.onRequest(from, slot, message);
+      default:
+        return this.#host.partitions.peers.requests.receive(from, message);
+    }
+  }
+}
+
+/** Returns why the acknowledgments of a partition are invalid, or null. */
+function validate(
+  batches: readonly Acknowledgment[],
+  isRenewAck: boolean,
+  canRenew: boolean,
+): string | null {
+  let next = 0;
+  for (const { firstOffset, lastOffset, acknowledgeTypes: types } of batches) {
+    if (firstOffset < next || lastOffset < firstOffset)
+      return "The ranges must be ascending and must not overlap.";
+    next = lastOffset + 1;
+    if (types.length !== 1 && types.length !== next - firstOffset)
+      return "A range needs one acknowledge type, or one for each offset.";
+    if (types.some((type) => type < AcknowledgeType.gap || type > AcknowledgeType.renew))
+      return "An acknowledge type is unknown.";
+    if (!types.includes(AcknowledgeType.renew)) continue;
+    if (!isRenewAck) return "A request that renews a lock must set IsRenewAck.";
+    if (!canRenew) return "The group has share.renew.acknowledge.enable=false.";
+  }
+  return null;
+}

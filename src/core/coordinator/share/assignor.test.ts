@@ -1,0 +1,42 @@
+import { expect, test } from "bun:test";
+import { noTopicId as topicId } from "../../../base/ids.ts";
+import { assign } from "./assignor.ts";
+
+type Members = ReturnType<typeof assign>;
+
+function resize(before: Members, memberCount: number, partitionCount: number): Members {
+  const subscribers = Array.from({ length: memberCount }, (_, i) => `m${i}`);
+  const members = new Map(subscribers.map((id) => [id, { assignment: before.get(id) ?? [] }]));
+  return assign(members, [{ topicId, partitionCount, subscribers }]);
+}
+
+function pairsOf(members: Members): [string, number][] {
+  return [...members].flatMap(([id, topics]) =>
+    topics.flatMap(({ partitions }) => partitions.map((each): [string, number] => [id, each])),
+  );
+}
+
+test("share assignor: uses every member and partition evenly, and moves little", () => {
+  for (const partitionCount of [1, 3, 7, 12]) {
+    let members: Members = new Map();
+    for (const memberCount of [1, 2, 3, 4, 5, 6, 7, 8, 20, 19, 8, 7, 6, 2]) {
+      const before = pairsOf(members);
+      const previousCount = members.size;
+      members = resize(members, memberCount, partitionCount);
+      const pairs = pairsOf(members);
+      expect(pairs).toHaveLength(Math.max(memberCount, partitionCount));
+      for (const [side, count] of [memberCount, partitionCount].entries()) {
+        const loads = Array.from(
+          Map.groupBy(pairs, (pair) => pair[side]).values(),
+          ({ length }) => length,
+        );
+        expect(loads).toHaveLength(count);
+        expect(Math.max(...loads) - Math.min(...loads)).toBeLessThanOrEqual(1);
+      }
+      const moved = before.filter((pair) => !pairs.map(String).includes(String(pair)));
+      if (memberCount === previousCount + 1)
+        expect(moved.length).toBeLessThanOrEqual(Math.ceil(partitionCount / memberCount));
+      expect(resize(members, memberCount, partitionCount)).toEqual(members);
+    }
+  }
+});

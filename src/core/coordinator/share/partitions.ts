@@ -1,0 +1,108 @@
+// The stored delivery state of share groups. A partition's leader loads it, and saves all of it after a
+// change. Messages can be late or repeated, so each stores its leader epoch and request ID as a fence:
+//
+// 1. A leader sends save 7, gets no response, and drops its state.
+// 2. It sends load 8, and later confirms an accept with save 9.
+// 3. Save 7 arrives. Without the fence, it would make the accepted record available again.
+//
+// A reset or deletion replaces the state ID, which rejects the saves of the current leader too.
+
+import type { ShareMessage } from "../../../../proto/records/share_messages.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import type { Operation } from "../group/operation.ts";
+import type { PartitionKey, StoredPartition } from "./records.ts";
+import { partitionBytes } from "./share_group.ts";
+import type { ShareGroups } from "./share_groups.ts";
+
+type Fence = Pick<StoredPartition, "leaderEpoch" | "request">;
+
+/** Returns the state, FENCED_LEADER_EPOCH, or an error of `ShareGroups.open`. */
+export function planLoad(
+  groups: ShareGroups,
+  operation: Operation,
+  key: PartitionKey,
+  { leaderEpoch, request }: Fence,
+): StoredPartition | number {
+  const stored = storedAt(groups, key);
+  if (stored !== undefined && isOlder({ leaderEpoch, request }, stored))
+    return ErrorCode.FENCED_LEADER_EPOCH;
+  const value = { ...(stored ?? initialState(groups, key)), leaderEpoch, request };
+  const code = store(groups, operation, key, value);
+  return code === ErrorCode.NONE ? value : code;
+}
+
+/** Returns NONE, FENCED_STATE_EPOCH, FENCED_LEADER_EPOCH or COORDINATOR_NOT_AVAILABLE. */
+export function planSave(
+  groups: ShareGroups,
+  operation: Operation,
+  key: PartitionKey,
+  save: ShareMessage<"share-save">,
+): number {
+  const stored = storedAt(groups, key);
+  if (stored?.stateId !== save.stateId) return ErrorCode.FENCED_STATE_EPOCH;
+  if (isOlder(save, stored)) return ErrorCode.FENCED_LEADER_EPOCH;
+  if (save.state === null || save.request === stored.request) return ErrorCode.NONE;
+  return store(groups, operation, key, { ...stored, ...save.state, request: save.request });
+}
+
+/**
+ * Moves the start offsets of a group without members, and forgets all deliveries in those partitions.
+ * Creates a missing group. Returns NONE, NON_EMPTY_GROUP, or an error of `ShareGroups.open`.
+ */
+export function planReset(
+  groups: ShareGroups,
+  operation: Operation,
+  group: string,
+  offsets: readonly (Omit<PartitionKey, "group"> & { readonly startOffset: number })[],
+): number {
+  if (groups.checkEmpty(group) === ErrorCode.NON_EMPTY_GROUP) return ErrorCode.NON_EMPTY_GROUP;
+  const added = offsets.filter((each) => storedAt(groups, { ...each, group }) === undefined);
+  const opened = groups.open(operation, group, added.length * partitionBytes({ runs: [] }));
+  if (typeof opened === "number") return opened;
+  for (const { topicId, partition, startOffset } of offsets) {
+    const key = { group, topicId, partition };
+    const { leaderEpoch, request } = storedAt(groups, key) ?? noFence;
+    const value = { ...initialState(groups, key), leaderEpoch, request, startOffset };
+    groups.write(operation, { kind: "share-partition", ...key, value });
+  }
+  return ErrorCode.NONE;
+}
+
+const noFence = { leaderEpoch: -1, request: 0 };
+
+function isOlder(a: Fence, b: Fence): boolean {
+  return a.leaderEpoch === b.leaderEpoch ? a.request < b.request : a.leaderEpoch < b.leaderEpoch;
+}
+
+function storedAt(groups: ShareGroups, key: PartitionKey): StoredPartition | undefined {
+  return groups.byId.get(key.group)?.partitions.get(key.topicId)?.get(key.partition);
+}
+
+function initialState(groups: ShareGroups, key: PartitionKey): StoredPartition {
+  const { random, settings } = groups.state;
+  const sibling = groups.byId.get(key.group)?.partitions.get(key.topicId)?.values().next().value;
+  const partitionCount =
+    sibling?.partitionCount ?? settings.cluster.topicById(key.topicId)?.slots.length ?? 0;
+  return {
+    stateId: random.id(),
+    partitionCount,
+    ...noFence,
+    startOffset: key.partition < partitionCount ? -1 : 0,
+    runs: [],
+    deadCount: 0,
+    logEpoch: -1,
+  };
+}
+
+function store(
+  groups: ShareGroups,
+  operation: Operation,
+  key: PartitionKey,
+  value: StoredPartition,
+): number {
+  const growth = partitionBytes(value) - partitionBytes(storedAt(groups, key));
+  const opened = groups.open(operation, key.group, growth);
+  if (typeof opened === "number") return opened;
+  groups.write(operation, { kind: "share-partition", ...key, value });
+  return ErrorCode.NONE;
+}

@@ -1,0 +1,123 @@
+// The share groups of one shard (KIP-932, ADR 91). They use the same IDs as its other groups.
+//
+//   membership.ts   heartbeats and session timeouts
+//   partitions.ts   the delivery state that partition leaders load and save, and its administration
+//
+// An operation applies each record as it emits it, so it must validate its request before it writes.
+// A share group does not expire, as in Kafka.
+
+import { Deadlines } from "../../../base/deadlines.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import type { TopicId } from "../../../base/ids.ts";
+import { groupsPerShardMax } from "../../../base/limits.ts";
+import { withTopicNames } from "../consumer/cluster_view.ts";
+import { Assignment } from "../consumer/assignment.ts";
+import { groupBytes } from "../group/memory.ts";
+import type { GroupEvent, Operation } from "../group/operation.ts";
+import { canGrow, type ShardState } from "../group/state.ts";
+import type { ShareRecord } from "./records.ts";
+import { type SessionTimer, ShareGroup } from "./share_group.ts";
+
+export class ShareGroups {
+  readonly state: ShardState;
+  readonly byId = new Map<string, ShareGroup>();
+  readonly timers = new Deadlines<SessionTimer>();
+
+  constructor(state: ShardState) {
+    this.state = state;
+  }
+
+  /** Compaction can leave a group's own record after those of its members and partitions. */
+  apply(record: ShareRecord): void {
+    const known = this.byId.get(record.group);
+    if (known === undefined && record.value === null) return;
+    const before = known?.bytes ?? 0;
+    const group = known ?? new ShareGroup(record.group);
+    group.apply(record);
+    const isDeleted = record.kind === "share-group" && record.value === null;
+    if (isDeleted) this.byId.delete(group.id);
+    else this.byId.set(group.id, group);
+    this.state.settings.memory.resize(group.id, (isDeleted ? 0 : group.bytes) - before);
+  }
+
+  write(operation: Operation, record: ShareRecord): void {
+    operation.records.push(record);
+    this.apply(record);
+  }
+
+  /**
+   * Returns the group if it may grow by `bytes`, and creates it if it is missing. Otherwise returns
+   * GROUP_ID_NOT_FOUND for a group of another type, or COORDINATOR_NOT_AVAILABLE for lack of memory.
+   */
+  open(operation: Operation, id: string, bytes: number): ShareGroup | number {
+    const { groups, pendingOffsets, settings } = this.state;
+    const group = this.byId.get(id);
+    if (group !== undefined && settings.memory.admit(operation.owner, id, bytes, false))
+      return group;
+    if (groups.has(id) || pendingOffsets.hasGroup(id)) return ErrorCode.GROUP_ID_NOT_FOUND;
+    const hasRoom = canGrow(this.state, operation, id, bytes + groupBytes(id));
+    if (!hasRoom || this.byId.size >= groupsPerShardMax) return ErrorCode.COORDINATOR_NOT_AVAILABLE;
+    this.write(operation, { kind: "share-group", group: id, value: { epoch: 1 } });
+    return this.open(operation, id, 0);
+  }
+
+  log(operation: Operation, event: GroupEvent["event"], group: ShareGroup, reason: string): void {
+    const { id, epoch: generation, members } = group;
+    operation.events.push({ event, group: id, generation, members: members.size, reason });
+  }
+
+  /** Returns null unless this is a share group. */
+  describe(id: string) {
+    const group = this.byId.get(id);
+    if (group === undefined) return null;
+    const { cluster } = this.state.settings;
+    return {
+      groupState: group.state,
+      groupEpoch: group.epoch,
+      assignmentEpoch: group.epoch,
+      assignorName: "simple",
+      members: Array.from(group.members, ([memberId, member]) => ({
+        memberId,
+        rackId: member.rackId,
+        memberEpoch: member.epoch,
+        clientId: member.clientId,
+        clientHost: member.clientHost,
+        subscribedTopicNames: member.subscribedTopicNames,
+        assignment: { topicPartitions: withTopicNames(cluster, new Assignment(member.assignment)) },
+      })),
+    };
+  }
+
+  /** Returns NONE, GROUP_ID_NOT_FOUND or NON_EMPTY_GROUP. */
+  checkEmpty(id: string): number {
+    const group = this.byId.get(id);
+    if (group === undefined) return ErrorCode.GROUP_ID_NOT_FOUND;
+    return group.members.size === 0 ? ErrorCode.NONE : ErrorCode.NON_EMPTY_GROUP;
+  }
+
+  /** Deletes an empty group and its delivery state. Returns an error code. */
+  delete(operation: Operation, id: string): number {
+    const code = this.checkEmpty(id);
+    if (code !== ErrorCode.NONE) return code;
+    for (const topicId of this.byId.get(id)?.partitions.keys() ?? [])
+      this.deleteTopic(operation, id, topicId);
+    this.write(operation, { kind: "share-group", group: id, value: null });
+    return code;
+  }
+
+  /** Deletes the group's delivery state for a topic. Returns false if it had none. */
+  deleteTopic(operation: Operation, group: string, topicId: TopicId): boolean {
+    const partitions = this.byId.get(group)?.partitions.get(topicId);
+    for (const partition of partitions?.keys() ?? [])
+      this.write(operation, { kind: "share-partition", group, topicId, partition, value: null });
+    return partitions !== undefined;
+  }
+
+  /** Deletes the delivery state of the topics that no longer exist. */
+  sweep(operation: Operation): void {
+    for (const { id, partitions } of this.byId.values())
+      for (const topicId of partitions.keys())
+        if (this.state.settings.cluster.topicById(topicId) === undefined)
+          this.deleteTopic(operation, id, topicId);
+  }
+}

@@ -1,0 +1,384 @@
+// The delivery state of one share group in one partition (KIP-932). It does no I/O, and time comes with
+// each call.
+//
+//   available -> acquired              a fetch; raises the delivery count
+//   acquired  -> finished              accept or gap
+//   acquired  -> available             release, lock expiry or a closed session, below the limit
+//   acquired  -> rejected | exhausted  reject, or one of the above at the limit
+//   rejected | exhausted -> finished   the dead letter is committed; at once without a dead-letter topic
+//   available -> finished              there is nothing to deliver: a marker, aborted, compacted, trimmed
+//
+// Invariants: the ranges cover [start offset, infinity) without overlap; adjacent ranges differ; the
+// first is not finished; the last has never been delivered. Finished ranges merge, so there are about two
+// ranges per unfinished record at most, however far a slow record falls behind.
+
+import { elementAt } from "../../../base/arrays.ts";
+import { assert } from "../../../base/assert.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { shareLocksMax } from "../../../base/limits.ts";
+import { AcknowledgeType, type DeliveryState, RecordState } from "../../../contracts/log/share.ts";
+
+/** From the group's configs. */
+export interface DeliveryRules {
+  readonly lockMs: number;
+  readonly deliveryLimit: number;
+  /** New records are acquired only while fewer than this many are delivered but unfinished. */
+  readonly locksMax: number;
+  /** The delay before the second delivery. It doubles each time, up to `backoffMsMax`. */
+  readonly backoffMs: number;
+  readonly backoffMsMax: number;
+  /** Empty if the group has none. */
+  readonly deadLetterTopic: string;
+}
+
+interface Status {
+  readonly state: number;
+  /** Deliveries so far, including the current one. 0 once finished. */
+  readonly count: number;
+  /** The member that has acquired the records, otherwise empty. */
+  readonly holder: string;
+  /** When the lock or the backoff ends, in monotonic ms. Infinite if there is neither. */
+  readonly until: number;
+}
+
+/** Offsets [from, to). */
+interface Range {
+  readonly from: number;
+  readonly to: number;
+  readonly status: Status;
+}
+
+/** Inclusive offsets, with one `AcknowledgeType` for all of them or one for each. */
+export interface Acknowledgment {
+  readonly firstOffset: number;
+  readonly lastOffset: number;
+  readonly acknowledgeTypes: readonly number[];
+}
+
+export interface AcquiredRange {
+  readonly firstOffset: number;
+  lastOffset: number;
+  readonly deliveryCount: number;
+}
+
+/** The records that one response acquires, over all of its partitions. */
+export class Delivery {
+  readonly holder: string;
+  /** How many more records it may take. */
+  room: number;
+  /** If false, it may exceed `room` and the lock limit to finish a batch. */
+  isExact: boolean;
+  count = 0;
+  /** It consists of records that have failed repeatedly. */
+  isThrottled = false;
+
+  constructor(holder: string, recordsMax: number, isExact: boolean) {
+    this.holder = holder;
+    this.room = recordsMax;
+    this.isExact = isExact;
+  }
+}
+
+const finished = unowned(RecordState.finished, 0);
+const undelivered = unowned(RecordState.available, 0);
+
+export class SharePartition {
+  /** The state has changed in a way that must be stored. The caller clears it. */
+  isDirty = false;
+  /** No lock or backoff ends before this time. */
+  nextDeadline = Infinity;
+  /** Records that are acquired. */
+  inFlightCount = 0;
+  /** Records that are rejected or exhausted. */
+  archivingCount = 0;
+  #deadCount: number;
+  /** Records that have been delivered and are not finished. */
+  #unfinishedCount = 0;
+  readonly #ranges: Range[];
+
+  /** A backoff is not stored, so it starts again. */
+  constructor({ startOffset, runs, deadCount }: DeliveryState, rules: DeliveryRules, now: number) {
+    assert(startOffset >= 0, "the start offset is resolved");
+    this.#deadCount = deadCount;
+    this.#ranges = [{ from: startOffset, to: Infinity, status: undelivered }];
+    let at = startOffset;
+    for (const { length, state, count } of runs) {
+      const isRetry = state === RecordState.available && count > 0;
+      this.#set(at, at + length, isRetry ? retry(count, rules, now) : unowned(state, count));
+      at += length;
+    }
+  }
+
+  get startOffset(): number {
+    return elementAt(this.#ranges, 0).from;
+  }
+
+  get rangeCount(): number {
+    return this.#ranges.length;
+  }
+
+  /** A delivery in progress is left out, so that a failover does not count against its records. */
+  toStored(): DeliveryState {
+    const runs: { length: number; state: number; count: number }[] = [];
+    for (const { from, to, status } of this.#ranges) {
+      const isAcquired = status.state === RecordState.acquired;
+      const state = isAcquired ? RecordState.available : status.state;
+      const count = isAcquired ? status.count - 1 : status.count;
+      const last = runs.at(-1);
+      if (last?.state === state && last.count === count) last.length += to - from;
+      else runs.push({ length: to - from, state, count });
+    }
+    return { startOffset: this.startOffset, runs: runs.slice(0, -1), deadCount: this.#deadCount };
+  }
+
+  /** The offsets in [from, to) that are available, now or after a backoff. */
+  countAvailable(from: number, to: number): number {
+    return this.#overlapping(from, to)
+      .filter(({ status }) => status.state === RecordState.available)
+      .reduce((sum, range) => sum + Math.min(to, range.to) - Math.max(from, range.from), 0);
+  }
+
+  /** The lowest offset that can be acquired once the log has it. Infinite if there is none. */
+  nextOffset({ locksMax }: DeliveryRules): number {
+    const hasLocks = this.#unfinishedCount < locksMax;
+    for (const { from, status } of this.#ranges)
+      if (isReady(status) && (hasLocks || status.count > 0)) return from;
+    return Infinity;
+  }
+
+  /**
+   * Acquires what is available of the batch [from, to), and adds it to `acquired`. Returns false if the
+   * delivery can take nothing more from this partition.
+   */
+  acquire(
+    from: number,
+    to: number,
+    delivery: Delivery,
+    rules: DeliveryRules,
+    now: number,
+    acquired: AcquiredRange[],
+  ): boolean {
+    for (const range of this.#overlapping(from, to)) {
+      if (!isReady(range.status)) continue;
+      const first = Math.max(from, range.from);
+      const available = Math.min(to, range.to) - first;
+      const length = Math.min(available, this.#allowance(range, delivery, rules));
+      if (length <= 0) return false;
+      const count = range.status.count + 1;
+      this.#set(first, first + length, locked(delivery.holder, count, rules, now));
+      delivery.room -= length;
+      delivery.count += length;
+      const last = acquired.at(-1);
+      if (last?.lastOffset === first - 1 && last.deliveryCount === count) last.lastOffset += length;
+      else
+        acquired.push({ firstOffset: first, lastOffset: first + length - 1, deliveryCount: count });
+      if (length < available) return false;
+    }
+    return delivery.room > 0;
+  }
+
+  /**
+   * How many records of an available range the delivery may take. A record that crashes its consumer
+   * fails everything that was delivered with it. So repeated failures are delivered in ever smaller
+   * groups, and the last attempt alone.
+   */
+  #allowance({ from, to, status }: Range, delivery: Delivery, rules: DeliveryRules): number {
+    const halvings = status.count + 1 - Math.max(2, Math.ceil(rules.deliveryLimit / 2));
+    if (halvings > 0) {
+      const isLast = status.count + 1 >= rules.deliveryLimit;
+      if (delivery.count > 0 && (isLast || !delivery.isThrottled)) return 0;
+      const share = isLast ? 1 : Math.max(1, Math.floor((to - from) / 2 ** halvings));
+      if (!delivery.isThrottled) delivery.room = Math.min(delivery.room, share);
+      delivery.isThrottled = delivery.isExact = true;
+    }
+    const room = delivery.isExact ? delivery.room : Infinity;
+    if (status.count > 0) return room;
+    if (this.#unfinishedCount >= rules.locksMax) return 0;
+    const locksMax = delivery.isExact ? rules.locksMax : shareLocksMax;
+    return Math.min(room, locksMax - this.#unfinishedCount);
+  }
+
+  /** Finishes the available offsets in [from, to), which have no record to deliver. */
+  skip(from: number, to: number): void {
+    for (const range of this.#overlapping(from, to))
+      if (range.status.state === RecordState.available)
+        this.#change(Math.max(from, range.from), Math.min(to, range.to), finished);
+  }
+
+  /**
+   * Applies all acknowledgments or none. They must be ascending, with valid types. Offsets below the
+   * start offset are ignored. Returns NONE, INVALID_RECORD_STATE if the member does not hold a record, or
+   * INVALID_REQUEST for an offset after all that were delivered. With `isRepeatable`, every finished
+   * offset is ignored, and the only error is INVALID_RECORD_STATE.
+   */
+  acknowledge(
+    holder: string,
+    acknowledgments: readonly Acknowledgment[],
+    rules: DeliveryRules,
+    now: number,
+    isRepeatable = false,
+  ): number {
+    const isAllowed = ({ status }: Range): boolean =>
+      status.holder === holder || (isRepeatable && status.state === RecordState.finished);
+    for (const { firstOffset, lastOffset } of acknowledgments) {
+      const ranges = this.#overlapping(firstOffset, lastOffset + 1);
+      if (ranges.at(-1)?.to === Infinity && this.#ranges.length > 1 && !isRepeatable)
+        return ErrorCode.INVALID_REQUEST;
+      if (!ranges.every(isAllowed)) return ErrorCode.INVALID_RECORD_STATE;
+    }
+    for (const { firstOffset, lastOffset, acknowledgeTypes: types } of acknowledgments)
+      for (let first = 0, next = 1; first < types.length; first = next, next += 1) {
+        while (types[next] === types[first]) next += 1;
+        const to = next === types.length ? lastOffset + 1 : firstOffset + next;
+        this.#apply(firstOffset + first, to, elementAt(types, first), rules, now);
+      }
+    return ErrorCode.NONE;
+  }
+
+  #apply(from: number, to: number, type: number, rules: DeliveryRules, now: number): void {
+    for (const range of this.#overlapping(from, to)) {
+      const { state, holder, count } = range.status;
+      if (state === RecordState.finished) continue;
+      const part = { ...range, from: Math.max(from, range.from), to: Math.min(to, range.to) };
+      if (type === AcknowledgeType.renew)
+        this.#set(part.from, part.to, locked(holder, count, rules, now));
+      else if (type === AcknowledgeType.release) this.#release(part, rules, now);
+      else if (type === AcknowledgeType.reject) this.#giveUp(part, RecordState.rejected, rules);
+      else this.#change(part.from, part.to, finished);
+    }
+  }
+
+  /** Releases everything that the member holds. */
+  releaseAll(holder: string, rules: DeliveryRules, now: number): void {
+    for (const range of this.#ranges.filter(({ status }) => status.holder === holder))
+      this.#release(range, rules, now);
+  }
+
+  /** Ends the locks and backoffs that are due. Returns the number of records whose lock expired. */
+  expire(rules: DeliveryRules, now: number): number {
+    const before = this.inFlightCount;
+    for (const range of this.#ranges.filter(({ status }) => status.until <= now)) {
+      const { state, count } = range.status;
+      if (state === RecordState.acquired) this.#release(range, rules, now);
+      else this.#set(range.from, range.to, unowned(state, count));
+    }
+    this.nextDeadline = this.#ranges.reduce(
+      (min, { status }) => Math.min(min, status.until),
+      Infinity,
+    );
+    return before - this.inFlightCount;
+  }
+
+  /** The first records that wait for a dead letter, in offset order. */
+  archiving(countMax: number): { offset: number; count: number; isRejected: boolean }[] {
+    const records = [];
+    for (const { from, to, status } of this.#ranges.filter((each) => isArchiving(each.status))) {
+      const isRejected = status.state === RecordState.rejected;
+      for (let offset = from; offset < to && records.length < countMax; offset += 1)
+        records.push({ offset, count: status.count, isRejected });
+    }
+    return records;
+  }
+
+  /** Finishes a record whose dead letter is committed. */
+  archive(offset: number): void {
+    const { status } = elementAt(this.#ranges, this.#indexOf(offset));
+    assert(offset >= this.startOffset && isArchiving(status), "the record is archiving");
+    this.#deadCount += 1;
+    this.#change(offset, offset + 1, finished);
+  }
+
+  #release(range: Range, rules: DeliveryRules, now: number): void {
+    const { count } = range.status;
+    if (count >= rules.deliveryLimit) this.#giveUp(range, RecordState.exhausted, rules);
+    else this.#change(range.from, range.to, retry(count, rules, now));
+  }
+
+  #giveUp({ from, to, status }: Range, state: number, rules: DeliveryRules): void {
+    if (rules.deadLetterTopic !== "") return this.#change(from, to, unowned(state, status.count));
+    this.#deadCount += to - from;
+    this.#change(from, to, finished);
+  }
+
+  #change(from: number, to: number, status: Status): void {
+    this.isDirty = true;
+    this.#set(from, to, status);
+  }
+
+  /** [from, to) must be inside one range. */
+  #set(from: number, to: number, status: Status): void {
+    const ranges = this.#ranges;
+    const index = this.#indexOf(from);
+    const old = elementAt(ranges, index);
+    assert(old.from <= from && from < to && to <= old.to, "a change is inside one range");
+    this.#count(old.status, from - to);
+    this.#count(status, to - from);
+    this.nextDeadline = Math.min(this.nextDeadline, status.until);
+    const first = Math.max(0, index - 1);
+    const after = ranges[index + 1];
+    const pieces: Range[] = index > 0 ? [elementAt(ranges, first)] : [];
+    extend(pieces, old.from, from, old.status);
+    extend(pieces, from, to, status);
+    extend(pieces, to, old.to, old.status);
+    if (after !== undefined) extend(pieces, after.from, after.to, after.status);
+    ranges.splice(first, index + 2 - first, ...pieces);
+    if (elementAt(ranges, 0).status.state === RecordState.finished) ranges.shift();
+  }
+
+  #count(status: Status, records: number): void {
+    if (status.count > 0) this.#unfinishedCount += records;
+    if (status.state === RecordState.acquired) this.inFlightCount += records;
+    else if (isArchiving(status)) this.archivingCount += records;
+  }
+
+  /** A copy, so the caller may change the ranges while it iterates. */
+  #overlapping(from: number, to: number): Range[] {
+    if (to <= Math.max(from, this.startOffset)) return [];
+    return this.#ranges.slice(this.#indexOf(from), this.#indexOf(to - 1) + 1);
+  }
+
+  /** The range that contains the offset, or the first if the offset is below it. */
+  #indexOf(offset: number): number {
+    let [low, high] = [0, this.#ranges.length - 1];
+    while (low < high) {
+      const middle = (low + high) >> 1;
+      if (elementAt(this.#ranges, middle).to <= offset) low = middle + 1;
+      else high = middle;
+    }
+    return low;
+  }
+}
+
+function unowned(state: number, count: number): Status {
+  return { state, count, holder: "", until: Infinity };
+}
+
+function locked(holder: string, count: number, { lockMs }: DeliveryRules, now: number): Status {
+  return { state: RecordState.acquired, count, holder, until: now + lockMs };
+}
+
+function retry(count: number, rules: DeliveryRules, now: number): Status {
+  const delayMs = Math.min(rules.backoffMs * 2 ** (count - 1), rules.backoffMsMax);
+  const until = delayMs > 0 ? now + delayMs : Infinity;
+  return { state: RecordState.available, count, holder: "", until };
+}
+
+function isReady({ state, until }: Status): boolean {
+  return state === RecordState.available && until === Infinity;
+}
+
+function isArchiving({ state }: Status): boolean {
+  return state === RecordState.rejected || state === RecordState.exhausted;
+}
+
+/** Appends a range, or merges it into the last one. */
+function extend(ranges: Range[], from: number, to: number, status: Status): void {
+  if (from === to) return;
+  const last = ranges.at(-1);
+  if (last === undefined || !isSame(last.status, status)) ranges.push({ from, to, status });
+  else ranges[ranges.length - 1] = { from: last.from, to, status };
+}
+
+function isSame(a: Status, b: Status): boolean {
+  return a.state === b.state && a.count === b.count && a.holder === b.holder && a.until === b.until;
+}

@@ -1,0 +1,246 @@
+// The state that partition leaders store at the group coordinator, and dead letters, under faults.
+
+import { expect, test } from "bun:test";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { slot } from "../../src/base/ids.ts";
+import { decodeMessage } from "../../src/core/partition/peer_messages.ts";
+import { batchesOf } from "../../src/wire/batch.ts";
+import { readBatch, type StoredRecord } from "../../src/wire/records.ts";
+import type { ScriptedCluster, ScriptedNode } from "../sim/scripted.ts";
+import { failOver } from "./coordinator_faults.ts";
+import { batchOf, createTopic, fetchRequest } from "./data_requests.ts";
+import {
+  ask,
+  configure,
+  coordinatorOf,
+  earliest,
+  enqueue,
+  otherPartition,
+  progressOf,
+  startQueue,
+  Worker,
+} from "./share_requests.ts";
+import { begin, leaderOf, slotOf } from "./transaction_requests.ts";
+
+/** Holds back the node's share messages. `stop` lets new ones through, and `deliver` sends the held. */
+function holdMessages(node: ScriptedNode) {
+  const transmit = node.transmit.bind(node);
+  const held: Parameters<typeof transmit>[] = [];
+  node.transmit = (to, head, payload) => {
+    if (decodeMessage(head, slot(0))?.kind === "share")
+      held.push([to, head.slice(), payload.slice()]);
+    else transmit(to, head, payload);
+  };
+  return {
+    held,
+    stop: () => void (node.transmit = transmit),
+    deliver(): void {
+      for (const message of held) transmit(...message);
+      node.runUntilIdle();
+    },
+  };
+}
+
+/** Three nodes, and a worker that holds ten records of a partition that the coordinator does not lead. */
+function startApart(configs: Record<string, string> = {}) {
+  const cluster = startQueue({ ...earliest, ...configs }, 3);
+  const index = otherPartition(cluster);
+  enqueue(cluster, 10, index);
+  const worker = new Worker(cluster, "a", index);
+  expect(worker.take()).toBe("0-9");
+  return { cluster, index, worker };
+}
+
+test("share state: acknowledgments wait for their save, and share the next one", () => {
+  const { cluster, index, worker } = startApart();
+  const messages = holdMessages(worker.node);
+  const polls = [0, 1, 2, 3].map((offset) => worker.startSettle(offset, offset, "accept"));
+  expect([messages.held.length, ...polls.map((poll) => poll())]).toEqual([
+    1,
+    undefined,
+    undefined,
+    undefined,
+    undefined,
+  ]);
+  messages.deliver();
+  expect([messages.held.length, ...polls.map((poll) => poll())]).toEqual([
+    2,
+    0,
+    undefined,
+    undefined,
+    undefined,
+  ]);
+  messages.deliver();
+  expect(polls.map((poll) => poll())).toEqual([0, 0, 0, 0]);
+  messages.stop();
+  expect(progressOf(cluster, index)?.startOffset).toBe(4);
+});
+
+test("share state: locks and acknowledgments survive a failover of the coordinator", () => {
+  const { cluster, index, worker } = startApart();
+  const { nodeId } = coordinatorOf(cluster).settings;
+  cluster.kill(nodeId);
+  const poll = worker.startSettle(0, 4, "accept");
+  cluster.fence(nodeId);
+  expect([worker.await(poll), new Worker(cluster, "b", index).take(), worker.settle(5, 9)]).toEqual(
+    [0, "", 0],
+  );
+});
+
+test("share state: late loads and saves do not undo a confirmed accept", () => {
+  const { cluster, index, worker } = startApart();
+  const messages = holdMessages(worker.node);
+  expect(worker.settle(0, 0)).toBe(ErrorCode.NOT_LEADER_OR_FOLLOWER);
+  expect(worker.fetch().responses[0]?.partitions[0]?.errorCode).toBe(
+    ErrorCode.NOT_LEADER_OR_FOLLOWER,
+  );
+  messages.stop();
+  expect([worker.take(), worker.settle(0, 8)]).toEqual(["0-9", 0]);
+  messages.deliver();
+  expect([progressOf(cluster, index)?.startOffset, worker.settle(9, 9)]).toEqual([9, 0]);
+});
+
+test("share state: a save of the previous leader is rejected", () => {
+  const { cluster, index, worker } = startApart();
+  const messages = holdMessages(worker.node);
+  const poll = worker.startSettle(0, 0, "accept");
+  const { nodeId } = worker.node.settings;
+  cluster.fence(nodeId);
+  expect(worker.await(poll)).toBe(ErrorCode.NOT_LEADER_OR_FOLLOWER);
+  const next = new Worker(cluster, "b", index);
+  expect([next.take(), next.settle(0, 9)]).toEqual(["0-9", 0]);
+  messages.deliver();
+  expect(progressOf(cluster, index)?.startOffset).toBe(10);
+});
+
+test("share state: an epoch bump that keeps the leader keeps the locks", () => {
+  const { cluster, index, worker } = startApart();
+  const at = slotOf(cluster, "t", index);
+  const epoch = cluster.image.epochOf(at);
+  worker.node.node.broker.begin(worker.node);
+  worker.node.node.broker.partitions.makeTransactional(at);
+  worker.node.node.broker.end();
+  worker.await(() => (cluster.image.epochOf(at) > epoch ? true : undefined));
+  expect(worker.settle(0, 9)).toBe(0);
+});
+
+test("share state: offsets that the log lost and reused are delivered", () => {
+  const cluster = startQueue(earliest, 3, { replicationFactor: 1, writeQuorum: 1 });
+  const index = otherPartition(cluster);
+  configure(cluster, { "pyralog.durability": "os" }, 2, "t");
+  enqueue(cluster, 2, index);
+  const worker = new Worker(cluster, "a", index);
+  worker.node.autoSync = false;
+  enqueue(cluster, 4, index);
+  expect([worker.take(), worker.settle(0, 5)]).toEqual(["0-5", 0]);
+  worker.node.autoSync = true;
+  worker.node.powerCut();
+  enqueue(cluster, 10, index);
+  expect(new Worker(cluster, "b", index).take()).toBe("2-11");
+});
+
+test("share state: lag is unknown while the leader does not respond", () => {
+  const { cluster, index, worker } = startApart();
+  holdMessages(worker.node);
+  expect(progressOf(cluster, index)).toMatchObject({ startOffset: 0, lag: -1 });
+});
+
+const deadLetters = {
+  "errors.deadletterqueue.topic.name": "dlq.t",
+  "share.delivery.count.limit": "2",
+};
+const copies = { ...earliest, ...deadLetters, "errors.deadletterqueue.copy.record.enable": "true" };
+const enabled = { name: "errors.deadletterqueue.group.enable", value: "true" };
+
+function lettersOf(cluster: ScriptedCluster) {
+  const { responses } = begin(
+    leaderOf(cluster, "dlq.t"),
+    "Fetch",
+    12,
+    fetchRequest(0, { name: "dlq.t" }),
+  )();
+  const text = (bytes: Uint8Array | null) => bytes && new TextDecoder().decode(bytes);
+  return [...batchesOf(responses[0]?.partitions[0]?.records ?? new Uint8Array(0))]
+    .flatMap((batch) => readBatch(batch) as StoredRecord[])
+    .map(({ key, value, headers }) => ({
+      key: text(key),
+      value: text(value),
+      ...Object.fromEntries(
+        headers.map((each) => [each.key.replace("__dlq.errors.", ""), text(each.value)]),
+      ),
+    }));
+}
+
+test("dead letters: name the record, and copy it if the group asks for that", () => {
+  const { cluster, index, worker } = startApart(deadLetters);
+  createTopic(cluster.node(1), "dlq.t", 1, [enabled]);
+  worker.settle(3, 3, "reject");
+  configure(cluster, copies);
+  worker.settle(5, 5, "release");
+  worker.take();
+  worker.settle(5, 5, "release");
+  const source = { topic: "t", partition: `${index}`, group: "g" };
+  expect(lettersOf(cluster)).toMatchObject([
+    { ...source, offset: "3", "delivery.count": "1", key: null, value: null },
+    { ...source, offset: "5", "delivery.count": "2", key: "k", value: "job 5" },
+  ]);
+  expect(progressOf(cluster, index)).toMatchObject({ dead: 2, archiving: 0, lag: 8 });
+});
+
+test("dead letters: wait until the topic is usable, across a failover, and show in health", () => {
+  const { cluster, index, worker } = startApart(copies);
+  worker.settle(0, 9, "reject");
+  const problem = () => {
+    cluster.tick(8000, 250);
+    const reasons = [...leaderOf(cluster, "t", index).node.broker.health.reasons()];
+    return reasons.find(({ code }) => code === "dead-letters-failing")?.message;
+  };
+  expect(problem()).toContain("topic dlq.t does not exist");
+  createTopic(cluster.node(1), "dlq.t", 1);
+  expect(problem()).toContain("needs errors.deadletterqueue.group.enable=true");
+  configure(cluster, { [enabled.name]: "true", "cleanup.policy": "compact" }, 2, "dlq.t");
+  expect(problem()).toContain("must not be compacted");
+  failOver(worker.node);
+  expect(new Worker(cluster, "b", index).take()).toBe("");
+  expect(progressOf(cluster, index)).toMatchObject({ startOffset: 0, archiving: 10, dead: 0 });
+  configure(cluster, { "cleanup.policy": "delete" }, 2, "dlq.t");
+  expect(problem()).toBeUndefined();
+  expect(lettersOf(cluster).map(({ value }) => value)).toEqual(
+    Array.from({ length: 10 }, (_, i) => `job ${i}`),
+  );
+  expect(progressOf(cluster, index)).toMatchObject({ startOffset: 10, archiving: 0, dead: 10 });
+});
+
+test("dead letters: have only headers for a record that is deleted or too large", () => {
+  const cluster = startQueue(copies);
+  enqueue(cluster, batchOf(["deleted", "x".repeat(2000), "y".repeat(400), "z".repeat(400)]));
+  const worker = new Worker(cluster, "a");
+  worker.take();
+  worker.settle(0, 3, "reject");
+  ask(worker.node, "DeleteRecords", {
+    topics: [{ name: "t", partitions: [{ offset: 1 }] }],
+    timeoutMs: 1000,
+  });
+  createTopic(worker.node, "dlq.t", 1, [enabled, { name: "max.message.bytes", value: "1000" }]);
+  cluster.tick(1500, 250);
+  expect(lettersOf(cluster).map(({ value }) => value?.length)).toEqual([
+    undefined,
+    undefined,
+    400,
+    400,
+  ]);
+});
+
+test("dead letters: the topic needs its prefix, and can be created automatically", () => {
+  const cluster = startQueue({ ...copies, "errors.deadletterqueue.topic.name": "other" });
+  configure(cluster, { "errors.deadletterqueue.auto.create.topics.enable": "true" }, 4, "");
+  enqueue(cluster, 1);
+  const worker = new Worker(cluster, "a");
+  worker.take();
+  worker.settle(0, 0, "reject");
+  cluster.tick(1500, 250);
+  expect(cluster.image.topicByName("other")).toBeUndefined();
+  configure(cluster, copies);
+  cluster.tick(1500, 250);
+  expect(lettersOf(cluster)).toHaveLength(1);
+});

@@ -1,0 +1,95 @@
+// Planted bugs in share groups.
+
+import type { PlantedBug, ScriptedBug } from "./plant.ts";
+
+const stateMachine = "src/core/partition/share/share_partition.ts";
+const loadedPartition = "src/core/broker/share/loaded_partition.ts";
+const storedState = "src/core/coordinator/share/partitions.ts";
+const stateTests = "test/broker/share_state.test.ts";
+const calm = { nodes: 1, faults: "", workloads: "share" };
+
+export const shareBugs: readonly PlantedBug[] = [
+  {
+    name: "share-confirms-before-save",
+    description: "an accept is confirmed before the coordinator has stored it",
+    edits: [
+      [
+        "src/core/broker/share/shares.ts",
+        "loaded.sync(done);",
+        "loaded.markChanged();\n    done(outcome);",
+      ],
+    ],
+    violation: /Q1/,
+    overrides: { nodes: 3, faults: "crash", workloads: "share", durability: "fsync" },
+  },
+  {
+    name: "share-renewal-frees-record",
+    description: "a renewed lock ends at once",
+    edits: [
+      [
+        stateMachine,
+        "part.to, locked(holder, count, rules, now)",
+        "part.to, locked(holder, count, rules, now - rules.lockMs)",
+      ],
+    ],
+    violation: /Q2/,
+    overrides: calm,
+  },
+  {
+    name: "share-stores-acquired-as-finished",
+    description: "a record that is acquired during a save is stored as finished",
+    edits: [
+      [stateMachine, "isAcquired ? RecordState.available :", "isAcquired ? RecordState.finished :"],
+    ],
+    violation: /Q3/,
+    overrides: { nodes: 3, faults: "crash", workloads: "share", durability: "fsync" },
+  },
+  {
+    name: "share-archives-without-dead-letter",
+    description: "a record is archived although its dead-letter topic is unusable",
+    edits: [
+      [
+        "src/core/broker/share/dead_letters.ts",
+        'if (name !== "") {',
+        "if (this.#host.image.topicByName(name) !== undefined) {",
+      ],
+    ],
+    violation: /Q3/,
+    overrides: calm,
+  },
+  {
+    name: "share-dead-letter-of-other-record",
+    description: "a dead letter copies the first record of its page",
+    edits: [
+      ["src/core/broker/share/dead_letters.ts", "record.offset === at", "record.offset <= at"],
+    ],
+    violation: /Q4/,
+    overrides: calm,
+  },
+];
+
+export const scriptedShareBugs: readonly ScriptedBug[] = [
+  {
+    name: "share-late-save-accepted",
+    description: "the coordinator accepts a save that is older than the stored state",
+    edits: [
+      [storedState, "if (isOlder(save, stored))", "if (save.leaderEpoch < stored.leaderEpoch)"],
+    ],
+    test: [stateTests, "late loads and saves"],
+    violation: /- +9,/,
+  },
+  {
+    name: "share-old-leader-saves",
+    description: "the coordinator accepts a save of the previous leader",
+    edits: [[storedState, ": a.leaderEpoch < b.leaderEpoch", ": false"]],
+    test: [stateTests, "previous leader is rejected"],
+    violation: /Expected: 10/,
+  },
+  {
+    name: "share-state-beyond-lost-log",
+    description: "a new leader keeps the state of offsets that the log lost",
+    edits: [[loadedPartition, "epochEnd < 0 ? logEnd : epochEnd", "logEnd"]],
+    test: [stateTests, "lost and reused"],
+    violation: /Received: "6-11"/,
+  },
+];
