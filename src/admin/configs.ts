@@ -1,4 +1,4 @@
-// The configs of topics and brokers. A value may have a unit, such as "7d" or "10GiB".
+// The configs of topics, groups and brokers. A value may have a unit, such as "7d" or "10GiB".
 
 import type { DescribeConfigsResponse } from "../../proto/kafka/32_describe_configs.ts";
 import { ErrorCode } from "../base/error_code.ts";
@@ -7,13 +7,17 @@ import { count, withoutUnit } from "../text/units.ts";
 import { type Cluster, checkResult, type Endpoint } from "./endpoint.ts";
 
 /** A null node stands for the defaults of all brokers. */
-export type ConfigOwner = { readonly topic: string } | { readonly node: number | null };
+export type ConfigOwner =
+  | { readonly topic: string }
+  | { readonly group: string }
+  | { readonly node: number | null };
 /** Null resets a config to its default. */
 export type ConfigChanges = Readonly<Record<string, string | number | boolean | null>>;
 
 /** Indexed by Kafka's ConfigSource. */
 const configSources = ["unknown", "topic", "node", "cluster", "file", "default"] as const;
-const [topicResource, brokerResource] = [2, 4];
+const groupSource = 8;
+const [topicResource, brokerResource, groupResource] = [2, 4, 32];
 const ConfigOperation = { set: 0, delete: 1 } as const;
 
 export interface ConfigEntry {
@@ -21,7 +25,7 @@ export interface ConfigEntry {
   /** Null if the config is sensitive or unset. */
   readonly value: string | null;
   /** Where the value comes from. */
-  readonly source: (typeof configSources)[number];
+  readonly source: (typeof configSources)[number] | "group";
   readonly readOnly: boolean;
   readonly documentation: string | null;
 }
@@ -39,6 +43,11 @@ function resourceOf(owner: ConfigOwner) {
     return {
       resource: { resourceType: topicResource, resourceName: owner.topic },
       subject: `topic ${owner.topic}`,
+    };
+  if ("group" in owner)
+    return {
+      resource: { resourceType: groupResource, resourceName: owner.group },
+      subject: `group ${owner.group}`,
     };
   const resource = { resourceType: brokerResource, resourceName: String(owner.node ?? "") };
   return { resource, subject: owner.node === null ? "broker configs" : `node ${owner.node}` };
@@ -92,7 +101,9 @@ function entryOf(
   config: DescribeConfigsResponse["results"][number]["configs"][number],
 ): ConfigEntry {
   const { name, value, configSource, readOnly, documentation } = config;
-  return { name, value, source: configSources[configSource] ?? "unknown", readOnly, documentation };
+  const source =
+    configSource === groupSource ? "group" : (configSources[configSource] ?? "unknown");
+  return { name, value, source, readOnly, documentation };
 }
 
 /** Changes the given configs and leaves the rest. */

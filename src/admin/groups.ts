@@ -4,6 +4,7 @@ import { ErrorCode } from "../base/error_code.ts";
 import { noTopicId, partitionIndex } from "../base/ids.ts";
 import { assignmentOf, describedPartitions } from "../wire/assignment.ts";
 import { checkResult, type Endpoint, keyOf, type PartitionId } from "./endpoint.ts";
+import { deleteShareOffsets, describeShareProgress, type ShareProgress } from "./share_groups.ts";
 
 export interface GroupSummary {
   readonly group: string;
@@ -71,7 +72,7 @@ export async function listGroups(
   };
 }
 
-/** Describes a classic or a KIP-848 group. Fails with GROUP_ID_NOT_FOUND. */
+/** Describes a classic, a KIP-848 or a share group. Fails with GROUP_ID_NOT_FOUND. */
 export async function describeGroup(node: Endpoint, group: string): Promise<GroupDescription> {
   const request = { groups: [group], includeAuthorizedOperations: false };
   const [result] = (await node.call("DescribeGroups", request)).groups;
@@ -99,6 +100,9 @@ async function describeConsumerGroup(node: Endpoint, group: string): Promise<Gro
     throw node.errorOf(ErrorCode.GROUP_ID_NOT_FOUND, `group ${group}`, null);
   const request = { groupIds: [group], includeAuthorizedOperations: false };
   const { groups } = await node.call("ConsumerGroupDescribe", request);
+  const isOther = groups[0]?.errorCode === ErrorCode.GROUP_ID_NOT_FOUND;
+  if (isOther && node.newestVersion("ShareGroupDescribe") >= 0)
+    return describeShareGroup(node, group);
   const found = checkResult(node, groups[0], `group ${group}`);
   return {
     group,
@@ -118,6 +122,51 @@ async function describeConsumerGroup(node: Endpoint, group: string): Promise<Gro
       type: member.memberType === 0 ? "classic" : "consumer",
     })),
   };
+}
+
+async function describeShareGroup(node: Endpoint, group: string): Promise<GroupDescription> {
+  const request = { groupIds: [group], includeAuthorizedOperations: false };
+  const { groups } = await node.call("ShareGroupDescribe", request);
+  const found = checkResult(node, groups[0], `group ${group}`);
+  return {
+    group,
+    state: found.groupState,
+    type: "share",
+    protocol: "share",
+    assignor: found.assignorName,
+    members: found.members.map((member) => ({
+      memberId: member.memberId,
+      instanceId: null,
+      clientId: member.clientId,
+      host: member.clientHost.replace(/^\//, ""),
+      assigned: describedPartitions(member.assignment),
+    })),
+  };
+}
+
+/** A share group's start offsets take the place of committed offsets. */
+export function startOffsetsOf(progress: ShareProgress): CommittedOffset[] {
+  return progress.flatMap(({ topic, partition, startOffset: offset }) =>
+    offset < 0 ? [] : { topic, partition, offset, metadata: "" },
+  );
+}
+
+/** Returns all committed offsets of a consumer group, or the start offsets of a share group. */
+export async function groupOffsets(node: Endpoint, group: string): Promise<CommittedOffset[]> {
+  const committed = await fetchOffsets(node, group);
+  return committed.length > 0
+    ? committed
+    : startOffsetsOf((await describeShareProgress(node, group)) ?? []);
+}
+
+/** The lag of a share group counts only its unfinished records. */
+export async function computeShareLag(
+  progress: ShareProgress,
+  endsOf: EndsOf,
+): Promise<GroupLag[]> {
+  const lagOf = new Map(progress.map((each) => [keyOf(each), each.lag < 0 ? null : each.lag]));
+  const lags = await computeLag(startOffsetsOf(progress), [], endsOf);
+  return lags.map((each) => ({ ...each, lag: lagOf.get(keyOf(each)) ?? null }));
 }
 
 /** Deletes an empty group and its offsets. */
@@ -177,9 +226,17 @@ export async function deleteOffsets(
   group: string,
   { topic, partition }: { readonly topic: string; readonly partition?: number | undefined },
 ): Promise<CommittedOffset[]> {
-  const offsets = (await fetchOffsets(node, group)).filter(
+  const progress = await describeShareProgress(node, group);
+  const offsets = (progress ? startOffsetsOf(progress) : await fetchOffsets(node, group)).filter(
     (each) => each.topic === topic && each.partition === (partition ?? each.partition),
   );
+  if (progress !== null) {
+    const message = "a share group's offsets can be deleted only for a whole topic";
+    if (partition !== undefined)
+      throw node.errorOf(ErrorCode.INVALID_REQUEST, `group ${group}`, message);
+    await deleteShareOffsets(node, group, topic);
+    return offsets;
+  }
   const partitions = offsets.map((each) => ({ partitionIndex: partitionIndex(each.partition) }));
   const request = { groupId: group, topics: [{ name: topic, partitions }] };
   const response = checkResult(node, await node.call("OffsetDelete", request), `group ${group}`);

@@ -7,12 +7,15 @@ import type { LagTrend } from "../text/lag_summary.ts";
 import { type Cluster, checkResult, keyOf, type PartitionId } from "./endpoint.ts";
 import {
   computeLag,
+  computeShareLag,
   type EndsOf,
   fetchOffsets,
   type GroupDescription,
   type GroupLag,
+  startOffsetsOf,
 } from "./groups.ts";
 import { diagnose, isBlocked, type LagFinding, type PartitionFacts } from "./lag_rules.ts";
+import { countQueue, describeShareProgress, type QueueCounts } from "./share_groups.ts";
 import { listTransactions } from "./transactions.ts";
 
 export interface LagReport extends LagTrend {
@@ -26,7 +29,10 @@ export interface LagReport extends LagTrend {
   readonly warnings: LagFinding[];
   /** The total lag in the last minutes, oldest first. */
   readonly history: { readonly ageMs: number; readonly lag: number }[];
+  /** Only for a share group, here and in each partition. */
+  readonly queue?: QueueCounts;
   readonly partitions: (GroupLag & {
+    readonly queue?: QueueCounts;
     /** The age of the first unread record's timestamp: 0 without such a record, null if unknown. */
     readonly seconds: number | null;
   })[];
@@ -45,6 +51,7 @@ export async function explainLag(
   endsOf: EndsOf,
 ): Promise<LagReport> {
   const { group: groupId, members } = group;
+  if (group.type === "share") return explainShareLag(cluster, group, endsOf);
   const [committed, progress] = await cluster.atCoordinator(groupId, async (node) => {
     const offsets = await fetchOffsets(node, groupId);
     if (node.newestVersion("DescribeProgress") < 0) return [offsets, null] as const;
@@ -86,17 +93,48 @@ export async function explainLag(
     transactionalIds: await findTransactionalIds(cluster, partitions.filter(isBlocked)),
   });
   const ages = partitions.map(secondsOf);
-  const isKnown = ages.length > 0 && !ages.includes(null);
   return {
     lag: totalLag(lags),
-    seconds: isKnown ? ages.reduce<number>((most, age) => Math.max(most, age ?? 0), 0) : null,
+    seconds: oldestOf(ages),
     ...diagnosis,
     history,
     partitions: lags.map((each, i) => ({ ...each, seconds: ages[i] ?? null })),
   };
 }
 
-function secondsOf({ lag, backlog }: PartitionFacts): number | null {
+/** A share group has no samples, so its report has no trend or causes. */
+async function explainShareLag(
+  cluster: Cluster,
+  group: GroupDescription,
+  endsOf: EndsOf,
+): Promise<LagReport> {
+  const progress =
+    (await cluster.atCoordinator(group.group, (node) =>
+      describeShareProgress(node, group.group),
+    )) ?? [];
+  const offsets = startOffsetsOf(progress);
+  const backlogs = mergeBacklogs((await describeBacklogs(cluster, offsets, group)) ?? [], offsets);
+  const progressOf = Map.groupBy(progress, keyOf);
+  const partitions = (await computeShareLag(progress, endsOf)).map((each) => ({
+    ...each,
+    seconds: secondsOf({ lag: each.lag, backlog: backlogs.get(keyOf(each))?.backlog }),
+    queue: countQueue(progressOf.get(keyOf(each)) ?? []),
+  }));
+  return {
+    lag: totalLag(partitions),
+    seconds: oldestOf(partitions.map(({ seconds }) => seconds)),
+    ...{ trend: null, growthRate: 0, catchUpSeconds: null, causes: [], warnings: [], history: [] },
+    queue: countQueue(progress),
+    partitions,
+  };
+}
+
+function oldestOf(ages: readonly (number | null)[]): number | null {
+  const isKnown = ages.length > 0 && !ages.includes(null);
+  return isKnown ? ages.reduce<number>((most, age) => Math.max(most, age ?? 0), 0) : null;
+}
+
+function secondsOf({ lag, backlog }: Pick<PartitionFacts, "lag" | "backlog">): number | null {
   const ageMs = backlog?.unreadAgeMs ?? -1;
   return lag === null || ageMs < 0 ? null : Math.round(ageMs / 1000);
 }

@@ -1,4 +1,4 @@
-// `pyralog topic config` and `pyralog cluster config`: show and alter topic and broker configs.
+// `pyralog topic config`, `pyralog group config` and `pyralog cluster config`: show and alter configs.
 
 import type { Client, ConfigEntry, ConfigOwner } from "../client/client.ts";
 import { configWarning } from "../contracts/operations/ineffective_configs.ts";
@@ -95,6 +95,24 @@ export async function topicConfigs(
       await warnIneffective(client, changes, factor);
     }
     await showConfigs(format, await admin.topicConfigs(topic), options);
+  });
+}
+
+export async function groupConfigs(
+  target: Target,
+  format: Format,
+  group: string,
+  options: Options,
+): Promise<void> {
+  await withClient(target, async (client, notice) => {
+    const { groups } = client.admin;
+    const names = Object.keys(changesOf(options));
+    if (names.length > 0) {
+      const known = await groups.configs(group);
+      for (const name of names) requireConfig(name, known, "pyralog group config NAME");
+      await apply(client, notice, { owner: { group }, label: group }, options);
+    }
+    await showConfigs(format, await groups.configs(group), options);
   });
 }
 

@@ -10,6 +10,7 @@ import {
   type GroupConsumer,
   type GroupConsumerOptions,
   type PartitionId,
+  type SharedRecord,
   Time,
 } from "../client/client.ts";
 import { assignmentsOf, parseStartPosition, type StartPosition } from "./start_position.ts";
@@ -36,6 +37,7 @@ export interface ConsumeOptions extends SearchOptions {
   readonly format?: string;
   readonly decode?: boolean;
   readonly raw?: boolean;
+  readonly share?: boolean;
 }
 
 function displayText(bytes: Uint8Array | null): string {
@@ -134,6 +136,10 @@ export async function consume(
   const selections = names.map((each) => parseTopicPartition(each, partition));
   const topics = [...new Set(selections.map(({ topic }) => topic))];
   const decode = options.decode === true ? await createDecoder(target) : null;
+  if (options.share === true)
+    return consumeShared(target, selections, options, max ?? Infinity, async (job) =>
+      print(job.topic, job.partition, (await decode?.([job])) ?? [job]),
+    );
   if (isSearch(options))
     return search(target, selections, options, max ?? Infinity, async (topic, index, records) =>
       print(topic, index, (await decode?.(records)) ?? records),
@@ -179,6 +185,52 @@ export async function consume(
 }
 
 type Selection = ReturnType<typeof parseTopicPartition>;
+
+/** Accepts each record once it is printed. */
+async function consumeShared(
+  target: Target,
+  selections: readonly Selection[],
+  options: ConsumeOptions,
+  max: number,
+  format: (job: SharedRecord) => Promise<string | Uint8Array>,
+): Promise<void> {
+  const { group, follow = false } = options;
+  if (group === undefined) throw usageError("--share needs a group", "add --group NAME");
+  const hasPosition =
+    (options.from ?? "earliest") !== "earliest" || options.isolation !== undefined;
+  if (
+    hasPosition ||
+    isSearch(options) ||
+    selections.some(({ partition }) => partition !== undefined)
+  )
+    throw usageError(
+      "--share cannot be combined with partitions, positions, filters or --isolation",
+      `the group's configs select the records: pyralog group config ${group}`,
+    );
+  await withClient(target, async (client, notice) => {
+    const topics = selections.map(({ topic }) => topic);
+    for (const topic of topics) await client.admin.topic(topic);
+    notice.pause();
+    const consumer = client.shareConsumer(group, topics, {
+      maxRecords: Math.min(max, 500),
+      untilEmpty: !follow,
+      ...(follow && { retryMs: followRetryMs }),
+    });
+    const stop = (): void => consumer.stop();
+    process.once("SIGINT", stop).once("SIGTERM", stop);
+    const line = new StatusLine();
+    let left = max;
+    try {
+      for await (const job of consumer) {
+        await line.printAbove(await format(job), () => consumer.close());
+        left -= 1;
+        if (left === 0) stop();
+      }
+    } finally {
+      process.off("SIGINT", stop).off("SIGTERM", stop);
+    }
+  });
+}
 
 async function assign(
   client: Client,

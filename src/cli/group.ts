@@ -1,4 +1,4 @@
-// `pyralog group ...`: list, describe with lag, reset, delete-offsets, delete.
+// `pyralog group ...`: list, describe with lag, reset, delete-offsets, delete, redrive.
 
 import { readFileSync } from "node:fs";
 import {
@@ -17,7 +17,9 @@ import {
 import { parseStartPosition } from "./start_position.ts";
 import { type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
-import { count } from "./format.ts";
+import type { RedriveResult } from "../server/listeners/http/api.ts";
+import { callApi, type ClusterTarget, findHttpAddress } from "./cluster.ts";
+import { count, parseCount } from "./format.ts";
 import { requirePartition, parseTopicPartition } from "./topic.ts";
 import { formatTrend } from "../text/lag_summary.ts";
 import { plural } from "../text/plural.ts";
@@ -65,6 +67,7 @@ export async function describe(target: Target, format: Format, name: string): Pr
   await withClient(target, async (client) => {
     const { groups } = client.admin;
     const group = await groups.describe(name);
+    if (group.type === "share") return showQueue(format, group, await groups.explainLag(group));
     const members = group.members.map(({ assigned, memberId, clientId, host }) => ({
       assigned,
       member: { memberId, clientId, host },
@@ -118,6 +121,51 @@ export async function describe(target: Target, format: Format, name: string): Pr
     // After the table, which may be longer than the screen.
     if (isTable) printFindings(report);
   });
+}
+
+async function showQueue(
+  format: Format,
+  group: GroupDescription,
+  report: LagReport,
+): Promise<void> {
+  if (format === "table" || format === "wide")
+    printMessage(
+      `${group.group} · share group · ${plural(group.members.length, "member")} · ${formatLag(report)}`,
+    );
+  await show(format, { ...group, ...report }, report.partitions, [
+    { header: "TOPIC", value: ({ topic }) => topic },
+    { header: "PARTITION", value: ({ partition }) => partition },
+    { header: "START", value: ({ offset }) => offset ?? "-" },
+    { header: "END", value: ({ end }) => end ?? "-", wide: true },
+    { header: "WAITING", value: ({ queue }) => queue?.waiting ?? "-" },
+    { header: "IN FLIGHT", value: ({ queue }) => queue?.inFlight ?? "-" },
+    { header: "RETRIED", value: ({ queue }) => queue?.retried ?? "-" },
+    { header: "DEAD", value: ({ queue }) => queue?.dead ?? "-" },
+    { header: "SECONDS", value: ({ seconds }) => seconds ?? "-" },
+  ]);
+}
+
+/** Sending a record back waits for a read and a commit. */
+const redriveTimeoutMs = 10 * 60_000;
+
+export async function redrive(
+  target: ClusterTarget,
+  name: string,
+  { number, yes = false }: { readonly number: string; readonly yes?: boolean },
+): Promise<void> {
+  const json = { maxRecords: parseCount(number, "-n", 1) };
+  const address = await findHttpAddress(target);
+  await confirm(
+    `Append the dead letters of ${name} to their topic? Every group will get them.`,
+    yes,
+  );
+  const path = `/v1/groups/${encodeURIComponent(name)}/redrive`;
+  const options = { method: "POST", json, timeoutMs: redriveTimeoutMs } as const;
+  const { sent, missing, remaining } = await callApi<RedriveResult>(target, address, path, options);
+  printMessage(`sent ${plural(sent, "record")} back`);
+  if (missing > 0)
+    printMessage(`skipped ${plural(missing, "dead letter")} whose record no longer exists`);
+  if (remaining > 0) printMessage(`${count(remaining)} more to examine; run the command again`);
 }
 
 function formatLag(report: LagReport): string {

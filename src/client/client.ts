@@ -14,6 +14,7 @@ import { GroupConsumer, type GroupConsumerOptions } from "./group_consumer.ts";
 import { Network, networkOptionsOf } from "./network.ts";
 import { Producer, type ProducerOptions } from "./producer.ts";
 import type { SaslOptions } from "./sasl.ts";
+import { ShareConsumer, type ShareConsumerOptions } from "./share_consumer.ts";
 
 export type { HealthReport } from "./health.ts";
 export type { CompactionStatus, TopicStorage } from "../admin/admin.ts";
@@ -70,6 +71,8 @@ export {
   type TimeQuery,
 } from "./offsets.ts";
 export type { GroupConsumer, GroupConsumerOptions } from "./group_consumer.ts";
+export type { ShareConsumer, ShareConsumerOptions, SharedRecord } from "./share_consumer.ts";
+export type { Acknowledgment } from "./share_session.ts";
 export type { Acl, AclFilter } from "../contracts/access/acls.ts";
 export type { QuotaEntity } from "../contracts/access/quotas.ts";
 export { murmur2, partitionOfKey } from "../wire/murmur2.ts";
@@ -105,7 +108,7 @@ export class Client implements AsyncDisposable {
   readonly #network: Network;
   readonly #producers = new Set<Producer>();
   readonly #consumers = new Set<Consumer>();
-  readonly #groupConsumers = new Set<GroupConsumer>();
+  readonly #groupConsumers = new Set<GroupConsumer | ShareConsumer>();
 
   /** Connects lazily. @throws UsageError if a bootstrap address is invalid. */
   constructor(options: ClientOptions) {
@@ -140,6 +143,17 @@ export class Client implements AsyncDisposable {
     options: GroupConsumerOptions = {},
   ): GroupConsumer {
     const consumer = new GroupConsumer(this.#network, group, topics, options);
+    this.#groupConsumers.add(consumer);
+    return consumer;
+  }
+
+  /** Creates a member of a share group (KIP-932). Iterate over it to join and to handle its records. */
+  shareConsumer(
+    group: string,
+    topics: readonly string[],
+    options: ShareConsumerOptions = {},
+  ): ShareConsumer {
+    const consumer = new ShareConsumer(this.#network, group, topics, options);
     this.#groupConsumers.add(consumer);
     return consumer;
   }

@@ -6,7 +6,7 @@
 // connections (lanes). Its fetches move from node to node and would otherwise queue behind the long
 // polls of other partitions.
 
-import { elementAt } from "../base/arrays.ts";
+import { elementAt, viewOf } from "../base/arrays.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { Attribute } from "../contracts/log/batch_summary.ts";
 import { leaderEpoch, noTopicId, none, offset as offsetId, partitionIndex } from "../base/ids.ts";
@@ -528,20 +528,8 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
     size: number,
   ): void {
     const location = `${keyOf(state)} at offset ${batchBaseOffset(view, at)}`;
-    if (batchMagicOf(view, at) !== batchMagic) {
-      throw new CorruptBatchError(
-        `${location}: message formats older than Kafka 0.11 are not supported`,
-      );
-    }
-    if (batchCrc(view, at) !== crc32c(bytes, at + 21, at + size)) {
-      throw new CorruptBatchError(`${location}: the batch failed its CRC check`);
-    }
-    const attributes = batchAttributes(view, at);
-    const section = bytes.subarray(at + batchHeaderBytes, at + size);
-    const decompressed = decompressAt(location, section, attributes & Attribute.codecMask);
-    const all = readRecords(bytes.subarray(at), decompressed);
-    if (all instanceof DecodeRejection)
-      throw new CorruptBatchError(`${location}: a record is malformed`);
+    checkBatch(location, bytes.subarray(at, at + size));
+    const all = decodeBatch(location, bytes.subarray(at, at + size));
     const { position, end } = state;
     const outside = (offset: number): boolean =>
       offset < position || (end !== null && offset >= end);
@@ -599,6 +587,29 @@ function positionOf(from: StartAt, start: number, end: number, atTime: number): 
   if ("offset" in from) return from.offset;
   if ("last" in from) return Math.max(start, end - from.last);
   return atTime;
+}
+
+/** `location` names the batch in errors. @throws CorruptBatchError */
+export function checkBatch(location: string, batch: Uint8Array): void {
+  const view = viewOf(batch);
+  if (batchMagicOf(view, 0) !== batchMagic)
+    throw new CorruptBatchError(
+      `${location}: message formats older than Kafka 0.11 are not supported`,
+    );
+  if (batchCrc(view, 0) !== crc32c(batch, 21, batch.length))
+    throw new CorruptBatchError(`${location}: the batch failed its CRC check`);
+}
+
+/** Returns the records of a checked batch. @throws CorruptBatchError */
+export function decodeBatch(location: string, batch: Uint8Array): readonly ConsumedRecord[] {
+  const codec = batchAttributes(viewOf(batch), 0) & Attribute.codecMask;
+  const records = readRecords(
+    batch,
+    decompressAt(location, batch.subarray(batchHeaderBytes), codec),
+  );
+  if (records instanceof DecodeRejection)
+    throw new CorruptBatchError(`${location}: a record is malformed`);
+  return records;
 }
 
 function decompressAt(location: string, section: Uint8Array, codec: number): Uint8Array {

@@ -69,9 +69,14 @@ export class Groups {
     return this.#network.atCoordinator(group, (node) => admin.describeGroup(node, group));
   }
 
-  /** Returns all committed offsets of the group. */
+  /** The group need not exist. `admin.configure({ group }, changes)` changes them. */
+  configs(group: string): Promise<readonly admin.ConfigEntry[]> {
+    return this.#network.atController((node) => admin.describeConfigs(node, { group }));
+  }
+
+  /** Returns all committed offsets of the group, or the start offsets of a share group. */
   offsets(group: string): Promise<readonly CommittedOffset[]> {
-    return this.#network.atCoordinator(group, (node) => admin.fetchOffsets(node, group));
+    return this.#network.atCoordinator(group, (node) => admin.groupOffsets(node, group));
   }
 
   /**
@@ -79,6 +84,8 @@ export class Groups {
    * Deleted topics are omitted.
    */
   async lag(group: string): Promise<readonly GroupLag[]> {
+    const progress = await this.#shareProgress(group);
+    if (progress !== null) return admin.computeShareLag(progress, (all) => this.#endsOf(all));
     const [committed, assigned] = await Promise.all([this.offsets(group), this.#assigned(group)]);
     return admin.computeLag(committed, assigned, (all) => this.#endsOf(all));
   }
@@ -86,6 +93,10 @@ export class Groups {
   /** Like `lag`, with its age, trend and causes. For Apache Kafka, these are null or empty. */
   explainLag(group: GroupDescription): Promise<admin.LagReport> {
     return admin.explainLag(this.#network, group, (all) => this.#endsOf(all));
+  }
+
+  #shareProgress(group: string): Promise<admin.ShareProgress | null> {
+    return this.#network.atCoordinator(group, (node) => admin.describeShareProgress(node, group));
   }
 
   async #endsOf(all: readonly PartitionId[]): Promise<ReadonlyMap<string, number | null>> {
@@ -117,8 +128,15 @@ export class Groups {
     }
   }
 
-  /** Commits offsets for an empty group. @throws KafkaError UNKNOWN_MEMBER_ID if it has members. */
-  commit(group: string, offsets: readonly PartitionOffset[]): Promise<void> {
+  /**
+   * Commits offsets for an empty group, or sets the start offsets of an empty share group.
+   * @throws KafkaError UNKNOWN_MEMBER_ID, or NON_EMPTY_GROUP for a share group, if it has members.
+   */
+  async commit(group: string, offsets: readonly PartitionOffset[]): Promise<void> {
+    if ((await this.#shareProgress(group)) !== null)
+      return this.#network.atCoordinator(group, (node) =>
+        admin.alterShareOffsets(node, group, offsets),
+      );
     return commitOffsets(this.#network, group, offsets, { id: "", epoch: -1 });
   }
 

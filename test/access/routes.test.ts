@@ -34,6 +34,10 @@ const records = { records: [{ value: 1 }] };
 const proxyType = "application/vnd.kafka.json.v2+json";
 const proxyProduce = { body: records, headers: { "content-type": proxyType } };
 const schema = { body: { schema: '{"type":"enum","name":"$","symbols":["$"]}' } };
+const unknownReceipt = {
+  body: { receipts: [`${"0".repeat(16)}.${"A".repeat(21)}Q.0.0`] },
+  status: 404,
+};
 const unknownNode = { params: { node: "99" }, status: 404 };
 
 /** A route that is not listed is requested without a query or a body. */
@@ -72,6 +76,14 @@ const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
   "PATCH /v1/nodes/:node/config": { body: { config: { "log.retention.ms": null } } },
   "POST /v1/groups/:group/poll": { body: { topic: "$" }, needs: readTopic },
   "POST /v1/groups/:group/ack": { body: { lease: "forged" }, status: 422 },
+  // The group has committed offsets, so it is not a share group.
+  "POST /v1/groups/:group/receive": { body: { topic: "$" }, needs: readTopic, status: 422 },
+  "POST /v1/groups/:group/accept": unknownReceipt,
+  "POST /v1/groups/:group/release": unknownReceipt,
+  "POST /v1/groups/:group/reject": unknownReceipt,
+  "POST /v1/groups/:group/renew": unknownReceipt,
+  "POST /v1/groups/:group/redrive": { body: {}, status: 404 },
+  "PATCH /v1/groups/:group/config": { body: { config: { "share.auto.offset.reset": null } } },
   "GET /v1/transactions": listing("TransactionalId"),
   "POST /v1/transactions/:id/abort": { status: 409 },
   "POST /v1/nodes/:node/drain": unknownNode,

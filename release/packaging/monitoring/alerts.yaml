@@ -110,6 +110,13 @@ groups:
         annotations:
           summary: "group {{ $labels.group }} is {{ $value }} offsets behind on {{ $labels.topic }}"
           runbook: docs/operations/runbook.md#pyralogconsumerlaggrowing
+      - alert: PyralogDeadLettersStuck
+        expr: sum by (job, group, topic) (min_over_time(pyralog_share_records{state="archiving"}[5m])) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "share group {{ $labels.group }} cannot write the dead letters of {{ $labels.topic }}"
+          runbook: docs/operations/runbook.md#pyralogdeadlettersstuck
       - alert: PyralogMirrorBehind
         expr: max by (job, topic) (pyralog_mirror_lag_seconds) > 300 or max by (job, topic) (pyralog_mirror_stopped_partitions) > 0
         for: 5m

@@ -160,6 +160,15 @@ tests:
         exp_samples: [{ labels: '{alertname="PyralogConsumerLagGrowing"}', value: 1 }]
   - interval: 1m
     input_series:
+      - series: 'pyralog_share_records{job="a",instance="n",group="g",topic="t",state="archiving"}'
+        values: 0x10 5 0x19 5x90
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 45m
+        exp_samples: [{ labels: '{alertname="PyralogDeadLettersStuck"}', value: 1 }]
+  - interval: 1m
+    input_series:
       - series: 'pyralog_mirror_lag_seconds{job="a",instance="n",topic="t"}'
         values: 1x30 60+60x90
       - series: 'pyralog_mirror_stopped_partitions{job="a",instance="n",topic="u"}'

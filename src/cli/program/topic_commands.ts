@@ -134,7 +134,7 @@ function addTopicDataCommands(parent: Command): void {
 }
 
 export function addGroup(program: Command): void {
-  const parent = program.command("group").description("manage consumer groups");
+  const parent = program.command("group").description("manage consumer groups and share groups");
   examples(parent, "pyralog group list", "pyralog group describe billing");
   const list = parent.command("list").alias("ls").description("list groups with their lag");
   list.action(async () => (await import("../group.ts")).list(globals(list), format(list)));
@@ -171,6 +171,29 @@ export function addGroup(program: Command): void {
     .option(...yes);
   forget.action(async (name: string) =>
     (await import("../group.ts")).deleteOffsets(globals(forget), name, forget.opts()),
+  );
+  const settings = parent
+    .command("config")
+    .description("show or alter a group's configs")
+    .argument("<group>");
+  configOptions(settings).action(async (name: string) =>
+    (await import("../configs.ts")).groupConfigs(
+      globals(settings),
+      format(settings),
+      name,
+      settings.opts(),
+    ),
+  );
+  examples(settings, "pyralog group config workers --set share.auto.offset.reset=earliest");
+  const redrive = parent
+    .command("redrive")
+    .description("send a share group's dead letters back to their topic")
+    .argument("<group>")
+    .option("-n, --number <count>", "examine at most this many dead letters", "10000")
+    .option(...http)
+    .option(...yes);
+  redrive.action(async (name: string) =>
+    (await import("../group.ts")).redrive(globals(redrive), name, redrive.opts()),
   );
   const remove = parent
     .command("delete")

@@ -4,6 +4,7 @@ import { RotateCcw } from "lucide-preact";
 import { useLocation } from "preact-iso/router";
 import { useMemo } from "preact/hooks";
 import { formatTrend } from "../../text/lag_summary.ts";
+import { plural } from "../../text/plural.ts";
 import { useApi } from "../api/queries.ts";
 import { type Output, request } from "../api/request.ts";
 import { Chart } from "../ui/chart.tsx";
@@ -49,6 +50,47 @@ function DeleteOffsets({ group, topics }: { group: string; topics: readonly stri
         </p>
       </Form>
     </Action>
+  );
+}
+
+function Redrive({ group }: { readonly group: string }) {
+  const submit = async () => {
+    const { sent, remaining } = await request("POST /v1/groups/:group/redrive", {
+      params: { group },
+      body: {},
+    });
+    return `Sent ${plural(sent, "record")} back${remaining > 0 ? `; ${count(remaining)} remain` : ""}`;
+  };
+  return (
+    <Action label="Send dead letters back" title="Send dead letters back?">
+      <Form verb="Send" onSubmit={submit}>
+        <p>
+          Up to 1,000 records are appended to their topic again. Every group that reads the topic
+          gets them.
+        </p>
+      </Form>
+    </Action>
+  );
+}
+
+function Queue({
+  group,
+  queue,
+}: {
+  readonly group: string;
+  readonly queue: NonNullable<Report["queue"]>;
+}) {
+  return (
+    <Card title="Records" actions={queue.dead > 0 && <Redrive group={group} />}>
+      <Stats
+        values={{
+          Waiting: count(queue.waiting),
+          "In flight": count(queue.inFlight),
+          Retried: count(queue.retried),
+          Dead: count(queue.dead),
+        }}
+      />
+    </Card>
   );
 }
 
@@ -142,7 +184,8 @@ export function GroupPage({ group }: { readonly group: string }) {
               }}
             />
             {lag.data && <Findings group={group} report={lag.data} />}
-            {lag.data && <LagChart {...lag.data} />}
+            {lag.data?.queue && <Queue group={group} queue={lag.data.queue} />}
+            {lag.data && !lag.data.queue && <LagChart {...lag.data} />}
             <Members members={members} />
             <Card
               title="Offsets"
@@ -158,7 +201,13 @@ export function GroupPage({ group }: { readonly group: string }) {
                     columns={(column) => [
                       column.link("Topic", "topics", (row) => row.topic),
                       column.number("Partition", (row) => row.partition, 84),
-                      column.optional(column.number("Committed", (row) => row.committed, 160)),
+                      column.optional(
+                        column.number(
+                          type === "share" ? "Start offset" : "Committed",
+                          (row) => row.committed,
+                          160,
+                        ),
+                      ),
                       column.optional(column.number("End offset", (row) => row.end, 160)),
                       column.number("Lag", (row) => row.lag, 108),
                       column.optional(column.number("Behind", (row) => row.seconds, 108, behind)),

@@ -1,6 +1,7 @@
 // The gateway is the only way from the HTTP and RPC listeners to the broker. It holds what their
 // requests share: routing, memory budgets and open streams. Each request runs in a `Session`.
 
+import type { NodeId, Slot } from "../../base/ids.ts";
 import { gatewayRequestBytes, streamBytes } from "../../base/limits.ts";
 import type { Claim } from "../../base/budget.ts";
 import { type Budgets, ownerOf } from "../../contracts/host/memory_plan.ts";
@@ -35,6 +36,8 @@ export class Gateway {
   readonly version: string;
   readonly authorizer: Authorizer;
   readonly featureLevel: () => number;
+  /** Only for choosing the node that a request goes to. */
+  readonly leaderOf: (slot: Slot) => NodeId;
   readonly audit: AuditLog;
   readonly quotas: ClientQuotas;
   readonly budgets: Budgets;
@@ -60,6 +63,7 @@ export class Gateway {
     this.version = settings.version;
     this.authorizer = image.authorizer;
     this.featureLevel = () => image.featureLevel;
+    this.leaderOf = (slot) => image.leaderOf(slot);
     this.audit = host.audit;
     this.quotas = host.quotas;
     this.budgets = host.budgets;

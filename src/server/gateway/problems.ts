@@ -26,6 +26,7 @@ export const problems = {
   "offset-mismatch": [409, "The log end offset is not the expected offset"],
   "group-not-empty": [409, "The group has members"],
   "lease-expired": [409, "The lease has ended"],
+  "lock-lost": [409, "The lock on a record has ended"],
   "transaction-not-ongoing": [409, "The transaction is not ongoing"],
   "restart-unsafe": [409, "The node is not safe to stop"],
   "body-too-large": [413, "The body is too large"],

@@ -93,6 +93,13 @@ function byTopicName<N extends "ListOffsets" | "DeleteRecords">(): Route<N> {
   };
 }
 
+function byGroupId<Q extends { readonly groupId: string }>() {
+  return {
+    split: (topology: Topology, body: Q) => toCoordinator(topology, body.groupId, body),
+    entries: (response: { readonly errorCode: number }) => [response],
+  };
+}
+
 export const routes: { readonly [N in RequestName]?: Route<N> } = {
   Produce: {
     split(topology, body) {
@@ -160,6 +167,20 @@ export const routes: { readonly [N in RequestName]?: Route<N> } = {
     split: (topology, body) => toCoordinator(topology, body.groupId, body),
     entries: (response) => [response],
   },
+  ShareGroupDescribe: {
+    split: (topology, body) => toCoordinator(topology, only(body.groupIds), body),
+    entries: ({ groups }) => groups,
+  },
+  ShareAcknowledge: {
+    split(topology, body) {
+      const topic = topology.image.topicById(only(body.topics).topicId);
+      return byLeader(topology, body, topic, ({ partitionIndex }) => partitionIndex);
+    },
+    entries: ({ responses }) => partitionsIn(responses),
+  },
+  AlterShareGroupOffsets: byGroupId(),
+  DeleteShareGroupOffsets: byGroupId(),
+  DescribeShareProgress: byGroupId(),
   OffsetFetch: {
     split: (topology, body) => toCoordinator(topology, only(body.groups).groupId, body),
     entries: ({ groups }) => groups,

@@ -22,7 +22,7 @@ import {
   partitionIndex,
 } from "../../base/ids.ts";
 import type { Caller } from "../../contracts/host/node_contract.ts";
-import { lagDiagnosisLevel, type Topic } from "../../core/metadata/metadata.ts";
+import { lagDiagnosisLevel, shareGroupLevel, type Topic } from "../../core/metadata/metadata.ts";
 import { type AnyApi, type ApiName, apis } from "../../wire/apis.ts";
 import { batchHeaderBytes, batchProducerId } from "../../wire/batch.ts";
 import { encodeRequest } from "../../wire/codec.ts";
@@ -56,11 +56,15 @@ export type AppendResult = ResponseBody<"Produce">["topics"][number]["partitions
 type ResourceType = GuardedType | "Subject";
 
 const produceTimeoutMs = 30_000;
-const diagnosisApis: readonly ApiName[] = [
-  "DescribeProgress",
-  "DescribeBacklog",
-  "PreviewRetention",
-];
+/** The feature level from which other nodes understand an API. */
+const apiLevels: Partial<Record<ApiName, number>> = {
+  DescribeProgress: lagDiagnosisLevel,
+  DescribeBacklog: lagDiagnosisLevel,
+  PreviewRetention: lagDiagnosisLevel,
+  ShareFetch: shareGroupLevel,
+  ShareGroupDescribe: shareGroupLevel,
+  DescribeShareProgress: shareGroupLevel,
+};
 
 export class Session implements Endpoint, Cluster {
   readonly timeoutMs = 30_000;
@@ -209,7 +213,7 @@ export class Session implements Endpoint, Cluster {
   }
 
   newestVersion(api: ApiName): number {
-    const isTooNew = diagnosisApis.includes(api) && this.gateway.featureLevel() < lagDiagnosisLevel;
+    const isTooNew = this.gateway.featureLevel() < (apiLevels[api] ?? 0);
     return isTooNew ? -1 : apis[api].versions[1];
   }
 
@@ -265,8 +269,9 @@ export class Session implements Endpoint, Cluster {
     node: NodeId,
     api: N,
     body: RequestBody<N>,
+    signal?: AbortSignal,
   ): Promise<ResponseBody<N>> {
-    const request = { api, body, caller: this.caller };
+    const request = { api, body, caller: this.caller, ...(signal && { signal }) };
     return this.#admit(request, (router) => router.requestAt(node, validate(request))).then(
       (response) => this.#retainResult(response),
     );

@@ -18,6 +18,7 @@ import {
 } from "./metric_sources.ts";
 import { storageMetrics, cleanerMetrics, remoteMetrics } from "./storage_metrics.ts";
 import { mirrorMetrics } from "./mirror_metrics.ts";
+import { shareMetrics } from "./share_metrics.ts";
 import { processMetrics } from "./process_metrics.ts";
 
 export function createRegistry(sources: MetricSources): Registry {
@@ -40,6 +41,7 @@ export function createRegistry(sources: MetricSources): Registry {
     searchMetrics,
     consumerLagMetrics,
     mirrorMetrics,
+    shareMetrics,
     processMetrics,
   ])
     for (const metric of group(sources)) registry.registerMetric(metric);

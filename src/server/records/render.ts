@@ -7,9 +7,16 @@ import { formatPositions, type PageRecord } from "../gateway/page.ts";
 import { decodeUtf8, type Formats, renderRecord } from "./record_json.ts";
 import type { SchemaDecoder } from "./schema_decoder.ts";
 
+/** By partition: what the receipts of its records start with, and their delivery counts by offset. */
+export type Receipts = Map<
+  number,
+  { readonly prefix: string; readonly counts: Map<number, number> }
+>;
+
 /** `positions` are the next offsets before the page. */
 export type Layout =
   | { readonly kind: "object"; readonly fields: Readonly<Record<string, string | null>> }
+  | { readonly kind: "receipts"; readonly receipts: Receipts; readonly expiresAt: string | null }
   | { readonly kind: "lines" }
   | { readonly kind: "events"; readonly positions: ReadonlyMap<number, number> }
   | {
@@ -44,6 +51,23 @@ export async function render(
       return text(
         `{"records":[${page.map(json).join()}],${JSON.stringify(layout.fields).slice(1)}`,
       );
+    case "receipts": {
+      // In a compacted batch, the records read for one range can reach into the next.
+      const rendered = new Map<string, string>();
+      for (const each of page) {
+        const [partition, { offset }] = each;
+        const own = layout.receipts.get(partition);
+        const count = own?.counts.get(offset);
+        const receipt = `${own?.prefix}${offset}`;
+        if (count !== undefined)
+          rendered.set(
+            receipt,
+            `${json(each).slice(0, -1)},"deliveryCount":${count},"receipt":"${receipt}"}`,
+          );
+      }
+      const records = [...rendered.values()].join();
+      return text(`{"records":[${records}],"expiresAt":${JSON.stringify(layout.expiresAt)}}`);
+    }
     case "lines":
       return text(page.map((each) => `${json(each)}\n`).join(""));
     case "events":

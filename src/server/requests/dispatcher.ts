@@ -170,8 +170,8 @@ function isProduce(request: ApiRequest): request is ApiRequest<"Produce"> {
 
 /** Fetched records are views into a buffer that the next read overwrites. */
 function copyRecords({ api }: ApiRequest, result: RequestResult): RequestResult {
-  if (api !== "Fetch" || result.kind !== "response") return result;
-  const response = result.body as ResponseBody<"Fetch">; // proof: the response of that API
+  if ((api !== "Fetch" && api !== "ShareFetch") || result.kind !== "response") return result;
+  const response = result.body as ResponseBody<"Fetch">; // proof: both have the fields that are read
   const responses = response.responses.map((topic) => ({
     ...topic,
     partitions: topic.partitions.map((partition) => ({

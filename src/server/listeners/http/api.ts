@@ -23,6 +23,7 @@ import { mirrorRoutes } from "./routes/mirrors.ts";
 import { type Monitoring, monitoringRoutes } from "./routes/monitoring.ts";
 import { placementRoutes } from "./routes/placement.ts";
 import { produceRoutes } from "./routes/produce.ts";
+import { queueRoutes } from "./routes/queues.ts";
 import { quotaRoutes } from "./routes/quotas.ts";
 import { registryErrorResponse, registryPrefix } from "./routes/registry/protocol.ts";
 import { registryRoutes } from "./routes/registry/registry.ts";
@@ -48,6 +49,7 @@ export type { VersionView } from "./routes/registry/protocol.ts";
 export type { RestartCheck } from "./routes/monitoring.ts";
 export type { UncleanElectionDescription } from "./routes/unclean_election.ts";
 export type { RebalanceDescription } from "./routes/rebalance.ts";
+export type { RedriveResult } from "./routes/queues.ts";
 export type { SearchRequest, SearchResponse } from "./routes/search.ts";
 export type { RecordPlacement } from "./routes/placement.ts";
 
@@ -85,8 +87,13 @@ export function createApi(
     .use(mirrorRoutes(gateway))
     .use(webSocketRoutes(gateway))
     .use(topicRoutes(gateway))
-    .use(groupRoutes(gateway))
-    .use(groupPollRoutes(gateway))
+    // Nested, because each link of this chain deepens a type that is near TypeScript's limit.
+    .use(
+      new Elysia()
+        .use(groupRoutes(gateway))
+        .use(groupPollRoutes(gateway))
+        .use(queueRoutes(gateway)),
+    )
     .use(transactionRoutes(gateway))
     .use(aclRoutes(gateway))
     .use(quotaRoutes(gateway))

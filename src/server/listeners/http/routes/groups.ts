@@ -28,9 +28,13 @@ import {
   strictObject,
   topicNameSchema,
 } from "../schemas.ts";
-import { dryRunQuery, listEndOffsets } from "./topics.ts";
+import { configChanges, configEntry, dryRunQuery, listEndOffsets } from "./topics.ts";
 import {
+  alterConfigs,
+  alterShareOffsets,
   checkResult,
+  describeConfigs,
+  describeShareProgress,
   type CommittedOffset,
   computeLag,
   deleteOffsets,
@@ -40,7 +44,7 @@ import {
   totalLag,
   deleteGroup,
   describeGroup,
-  fetchOffsets,
+  groupOffsets,
   type GroupDescription,
   type GroupSummary,
   listGroups,
@@ -58,7 +62,7 @@ const groupDescription = Type.Object({
   state: Type.String(),
   protocol: Type.String(),
   assignor: Type.String(),
-  type: Type.String({ description: "`classic`, or `consumer` for a KIP-848 group." }),
+  type: Type.String({ description: "`classic`, `share`, or `consumer` for a KIP-848 group." }),
   epoch: Type.Optional(Type.Integer({ description: "The epoch of a KIP-848 group." })),
   members: Type.Array(
     Type.Object({
@@ -108,6 +112,19 @@ const seconds = nullable(
   Type.Integer(),
   "The age of the first unread record: 0 if there is none, and null if it is unknown.",
 );
+const queue = Type.Optional(
+  Type.Object(
+    {
+      waiting: nullable(Type.Integer(), "null while a leader does not respond."),
+      inFlight: Type.Integer(),
+      retried: Type.Integer({
+        description: "Waiting or in-flight records with a failed delivery.",
+      }),
+      dead: Type.Integer({ description: "Rejected or out of deliveries, since the last reset." }),
+    },
+    { description: "The records of a share group by state." },
+  ),
+);
 const lagReport = Type.Object({
   ...groupLag.properties,
   seconds,
@@ -123,7 +140,8 @@ const lagReport = Type.Object({
   history: Type.Array(Type.Object({ ageMs: Type.Integer(), lag: Type.Integer() }), {
     description: "The total lag every 5 s for up to 10 minutes, oldest first.",
   }),
-  items: Type.Array(Type.Object({ ...partitionLag.properties, seconds })),
+  queue,
+  items: Type.Array(Type.Object({ ...partitionLag.properties, seconds, queue })),
 });
 const resetRequest = strictObject({
   to: Type.String({
@@ -164,7 +182,11 @@ async function explain(session: Session, group: string): Promise<Static<typeof l
     await describe(session, group),
     (all) => listEndOffsets(session, all),
   );
-  const items = partitions.map((each) => ({ ...toItem(each), seconds: each.seconds }));
+  const items = partitions.map((each) => ({
+    ...toItem(each),
+    seconds: each.seconds,
+    ...(each.queue && { queue: each.queue }),
+  }));
   return { group, ...report, items };
 }
 
@@ -182,6 +204,8 @@ async function resetOffsets(
   group: string,
   offsets: Static<typeof offsetsSchema>,
 ): Promise<void> {
+  if ((await describeShareProgress(session, group)) !== null)
+    return alterShareOffsets(session, group, offsets);
   const errorCode = await commitOffsets(
     session,
     group,
@@ -196,7 +220,7 @@ async function resetOffsets(
 }
 
 async function planReset(session: Session, group: string, request: Static<typeof resetRequest>) {
-  const names = request.topics ?? (await fetchOffsets(session, group)).map(({ topic }) => topic);
+  const names = request.topics ?? (await groupOffsets(session, group)).map(({ topic }) => topic);
   if (names.length === 0)
     throw new Problem(
       "unknown-group",
@@ -236,12 +260,40 @@ export function groupRoutes(gateway: Gateway) {
       query: noQuery,
       response: { 200: responseSchema(lagReport, "The lag."), ...problems(404) },
     })
+    .get(
+      "/v1/groups/:group/config",
+      async ({ session, params: { group }, query }) =>
+        paginate(await describeConfigs(session, { group }), ({ name }) => name, query),
+      {
+        detail: { summary: "List a group's configs" },
+        transform: parseIntegers("limit"),
+        query: pageQuery,
+        response: pageResponses(configEntry, "configs"),
+      },
+    )
+    .patch(
+      "/v1/groups/:group/config",
+      async ({ session, params: { group }, query, body, status }) => {
+        await alterConfigs(session, { group }, body.config, query.dryRun);
+        return status(204, undefined);
+      },
+      {
+        detail: { summary: "Alter a group's configs", description: "The group need not exist." },
+        query: dryRunQuery,
+        parse: jsonParser(gateway),
+        body: strictObject({ config: configChanges }),
+        response: {
+          204: emptyResponse("The configs were changed."),
+          ...problems(...bodyErrors, 504),
+        },
+      },
+    )
     .put(
       "/v1/groups/:group/offsets",
       async ({ session, params, body }) => {
         await awaitCoordinator(session, params.group);
         await resetOffsets(session, params.group, body.offsets);
-        return describeLag(session, params.group, await fetchOffsets(session, params.group));
+        return describeLag(session, params.group, await groupOffsets(session, params.group));
       },
       {
         detail: { summary: "Reset the committed offsets of an empty group" },

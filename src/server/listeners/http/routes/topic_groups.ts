@@ -7,7 +7,13 @@ import { routeGroup } from "../route_group.ts";
 import { nullable, pageQuery, pageResponses, paginate, parseIntegers } from "../schemas.ts";
 import { listAllGroups } from "./groups.ts";
 import { listEndOffsets } from "./topics.ts";
-import { computeLag, fetchOffsets, totalLag } from "../../../../admin/admin.ts";
+import {
+  computeLag,
+  computeShareLag,
+  describeShareProgress,
+  fetchOffsets,
+  totalLag,
+} from "../../../../admin/admin.ts";
 
 const topicGroup = Type.Object({
   group: Type.String(),
@@ -24,13 +30,15 @@ async function listGroups(session: Session, name: string, query: Static<typeof p
   const page = paginate(await listAllGroups(session), ({ group }) => group, query);
   const ends = await listEndOffsets(session, partitions);
   const items: Static<typeof topicGroup>[] = [];
-  for (const { group, state } of page.items) {
+  for (const { group, state, type } of page.items) {
     if (!session.isAllowed("Describe", "Group", group)) continue;
-    const lags = await computeLag(
-      await fetchOffsets(session, group, partitions),
-      [],
-      async () => ends,
-    );
+    const lags =
+      type === "share"
+        ? await computeShareLag(
+            (await describeShareProgress(session, group)) ?? [],
+            async () => ends,
+          )
+        : await computeLag(await fetchOffsets(session, group, partitions), [], async () => ends);
     if (lags.length > 0) items.push({ group, state, partitions: lags.length, lag: totalLag(lags) });
   }
   return { ...page, items };

@@ -1,0 +1,80 @@
+// Share groups (KIP-932): their members, the states of their records, and their start offsets.
+
+import type { DescribeShareProgressResponse } from "../../proto/kafka/1030_describe_share_progress.ts";
+import { ErrorCode } from "../base/error_code.ts";
+import { offset as offsetOf, partitionIndex } from "../base/ids.ts";
+import { checkResult, type Endpoint, keyOf, type PartitionId } from "./endpoint.ts";
+
+export type ShareProgress = DescribeShareProgressResponse["partitions"];
+
+/** Counts of records in a share group. */
+export interface QueueCounts {
+  /** Unfinished records that no consumer holds. Null if a leader did not respond. */
+  readonly waiting: number | null;
+  readonly inFlight: number;
+  /** Waiting or in-flight records with a failed delivery. */
+  readonly retried: number;
+  /** Records that were rejected or ran out of deliveries, since the last reset. */
+  readonly dead: number;
+}
+
+/** Returns null if this is not a share group, or the cluster cannot tell, like Apache Kafka. */
+export async function describeShareProgress(
+  node: Endpoint,
+  group: string,
+): Promise<ShareProgress | null> {
+  if (node.newestVersion("DescribeShareProgress") < 0) return null;
+  const response = await node.call("DescribeShareProgress", { groupId: group });
+  if (response.errorCode === ErrorCode.GROUP_ID_NOT_FOUND) return null;
+  return checkResult(node, response, `group ${group}`).partitions;
+}
+
+/** Adds up the partitions. A record counts as dead while its dead letter is being written. */
+export function countQueue(partitions: ShareProgress): QueueCounts {
+  const sum = (of: (each: ShareProgress[number]) => number): number =>
+    partitions.reduce((total, each) => total + of(each), 0);
+  const isKnown = partitions.every(({ lag }) => lag >= 0);
+  return {
+    waiting: isKnown
+      ? sum(({ lag, inFlight, archiving }) => Math.max(0, lag - inFlight - archiving))
+      : null,
+    inFlight: sum(({ inFlight }) => inFlight),
+    retried: sum(({ retried }) => retried),
+    dead: sum(({ dead, archiving }) => dead + archiving),
+  };
+}
+
+/** Sets the start offsets of a share group without members. */
+export async function alterShareOffsets(
+  node: Endpoint,
+  group: string,
+  offsets: readonly (PartitionId & { readonly offset: number })[],
+): Promise<void> {
+  const topics = [...Map.groupBy(offsets, ({ topic }) => topic)].map(([topicName, all]) => ({
+    topicName,
+    partitions: all.map((each) => ({
+      partitionIndex: partitionIndex(each.partition),
+      startOffset: offsetOf(each.offset),
+    })),
+  }));
+  const response = await node.call("AlterShareGroupOffsets", { groupId: group, topics });
+  for (const { topicName: topic, partitions } of checkResult(node, response, `group ${group}`)
+    .responses)
+    for (const result of partitions)
+      checkResult(node, result, keyOf({ topic, partition: result.partitionIndex }));
+}
+
+/** Deletes the state of a share group without members for a topic. */
+export async function deleteShareOffsets(
+  node: Endpoint,
+  group: string,
+  topicName: string,
+): Promise<void> {
+  const response = await node.call("DeleteShareGroupOffsets", {
+    groupId: group,
+    topics: [{ topicName }],
+  });
+  const [result] = checkResult(node, response, `group ${group}`).responses;
+  if (result?.errorCode !== ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+    checkResult(node, result, `topic ${topicName}`);
+}

@@ -1,0 +1,282 @@
+// A member of a share group (KIP-932). Heartbeats give it its partitions, and it runs one loop per leader
+// that fetches records, waits until the caller has handled them, and acknowledges them. Delivery is at
+// least once.
+
+import { ErrorCode } from "../base/error_code.ts";
+import type { TopicId } from "../base/ids.ts";
+import { AcknowledgeType } from "../contracts/log/share.ts";
+import { apis } from "../wire/apis.ts";
+import type { Connection } from "./connection.ts";
+import { isTransient, KafkaError, UsageError } from "./errors.ts";
+import { backoffMs, type Network } from "./network.ts";
+import type { PartitionId } from "./offsets.ts";
+import type { ConsumedRecord } from "./records.ts";
+import { check } from "./responses.ts";
+import {
+  type Acknowledgment,
+  type Acquired,
+  type AssignedPartition,
+  ShareSession,
+} from "./share_session.ts";
+
+export interface ShareConsumerOptions {
+  /** The most records to hold from one leader. They must be handled before their lock ends. Default 100. */
+  readonly maxRecords?: number;
+  /** End the iteration once no assigned partition has an available record. Default false. */
+  readonly untilEmpty?: boolean;
+  /** How long to retry before the iteration throws. Default: the client's `retryMs`. */
+  readonly retryMs?: number;
+  /** Reports, for each fetch and partition, whether the outcomes of its records were stored. */
+  readonly onAcknowledgment?: (result: Acknowledgment) => void;
+}
+
+/** The last call of `accept`, `release` or `reject` counts. Outcomes are sent with the next fetch. */
+export interface SharedRecord extends ConsumedRecord, PartitionId {
+  /** 1 for the first delivery. */
+  readonly deliveryCount: number;
+  accept(): void;
+  /** Delivers the record again, unless it has reached share.delivery.count.limit. */
+  release(): void;
+  /** Sends the record to the group's dead-letter topic, if it has one. */
+  reject(): void;
+  /** Restarts the record's lock. @throws KafkaError INVALID_RECORD_STATE if it has already ended. */
+  renew(): Promise<void>;
+}
+
+/** One fetch. `handled` resumes its leader's loop. */
+interface Fetched {
+  readonly session: ShareSession;
+  readonly handled: () => void;
+}
+
+const maxWaitMs = 500;
+const sessionErrors: ReadonlySet<number> = new Set([
+  ErrorCode.SHARE_SESSION_NOT_FOUND,
+  ErrorCode.INVALID_SHARE_SESSION_EPOCH,
+  ErrorCode.SHARE_SESSION_LIMIT_REACHED,
+]);
+const fencingErrors: ReadonlySet<number> = new Set([
+  ErrorCode.UNKNOWN_MEMBER_ID,
+  ErrorCode.FENCED_MEMBER_EPOCH,
+  ErrorCode.GROUP_ID_NOT_FOUND,
+]);
+
+export class ShareConsumer implements AsyncIterable<SharedRecord> {
+  readonly #network: Network;
+  readonly #member: { readonly groupId: string; readonly memberId: string };
+  readonly #topics: readonly string[];
+  readonly #options: ShareConsumerOptions;
+  #epoch = 0;
+  #assignment: readonly { readonly topicId: TopicId; readonly partitions: readonly number[] }[] =
+    [];
+  /** The running loop of each leader. */
+  readonly #loops = new Map<number, Promise<void>>();
+  /** With `untilEmpty`, the leaders that had no more records. */
+  readonly #drained = new Set<number>();
+  /** The first is being handled by the caller. */
+  readonly #fetched: Fetched[] = [];
+  #heartbeats: Promise<void> | null = null;
+  #wake = (): void => undefined;
+  #wakeHeartbeats = (): void => undefined;
+  #failure: { readonly error: unknown } | null = null;
+  #isStopped = false;
+  #closed: Promise<void> | null = null;
+
+  constructor(
+    network: Network,
+    group: string,
+    topics: readonly string[],
+    options: ShareConsumerOptions,
+  ) {
+    if (topics.length === 0) throw new UsageError("subscribe to at least one topic");
+    this.#network = network;
+    this.#member = { groupId: group, memberId: crypto.randomUUID() };
+    this.#topics = topics;
+    this.#options = options;
+  }
+
+  /**
+   * Joins the group and yields its records. A record without an outcome is accepted when the loop
+   * requests the next one, so it is released after `break` or an exception. Leaving the loop calls `close`.
+   * @throws KafkaError on a non-retriable error, UnreachableError when `retryMs` expires.
+   */
+  async *[Symbol.asyncIterator](): AsyncGenerator<SharedRecord, void, undefined> {
+    this.#heartbeats ??= this.#runHeartbeats().catch((error: unknown) => this.#fail(error));
+    try {
+      while (!this.#isStopped) {
+        const [next] = this.#fetched;
+        if (next === undefined) {
+          await new Promise<void>((resolve) => (this.#wake = resolve));
+          continue;
+        }
+        for (const held of next.session.acquired) {
+          if (this.#isStopped || held.record === undefined) continue;
+          yield sharedRecordOf(next.session, held, held.record);
+          held.type ??= AcknowledgeType.accept;
+        }
+        this.#fetched.shift()?.handled();
+      }
+      if (this.#failure !== null) throw this.#failure.error;
+    } finally {
+      await this.close();
+    }
+  }
+
+  /** Ends the iteration after the current record, which is then accepted unless it has an outcome. */
+  stop(): void {
+    this.#isStopped = true;
+    this.#wake();
+    this.#wakeHeartbeats();
+  }
+
+  /** Stops, sends the outcomes so far, releases the other records and leaves the group. */
+  close(): Promise<void> {
+    this.stop();
+    for (const { handled } of this.#fetched.splice(0)) handled();
+    this.#closed ??= (async () => {
+      await this.#heartbeats;
+      await Promise.all(this.#loops.values());
+      // If this fails, the member's session times out.
+      if (this.#epoch > 0) await Promise.allSettled([this.#heartbeat(-1)]);
+    })();
+    return this.#closed;
+  }
+
+  #fail(error: unknown): void {
+    this.#failure ??= { error };
+    this.stop();
+  }
+
+  #heartbeat(memberEpoch: number) {
+    const { groupId } = this.#member;
+    const request = {
+      ...this.#member,
+      memberEpoch,
+      rackId: null,
+      subscribedTopicNames: this.#topics,
+    };
+    return this.#network.atCoordinator(groupId, async (connection) => {
+      if (connection.newestVersion("ShareFetch") < 2)
+        throw new UsageError(
+          `${connection.address} does not support share groups; use Pyralog or Kafka 4.2`,
+        );
+      const response = await connection.request(apis.ShareGroupHeartbeat, 1, request);
+      if (memberEpoch === 0 || !fencingErrors.has(response.errorCode))
+        check(response.errorCode, `group ${groupId}`, response.errorMessage);
+      return response;
+    });
+  }
+
+  async #runHeartbeats(): Promise<void> {
+    const { retryMs, untilEmpty } = this.#options;
+    while (!this.#isStopped) {
+      const response = await this.#network.withRetries(() => this.#heartbeat(this.#epoch), retryMs);
+      this.#epoch = response.errorCode === ErrorCode.NONE ? response.memberEpoch : 0;
+      if (this.#epoch === 0) continue;
+      this.#assignment = response.assignment?.topicPartitions ?? this.#assignment;
+      await this.#network.withRetries(() => this.#startLoops(), retryMs);
+      if (untilEmpty && this.#assignment.length > 0 && this.#loops.size === 0) this.stop();
+      if (this.#isStopped) return;
+      const { promise, resolve } = Promise.withResolvers<void>();
+      const timer = setTimeout(resolve, response.heartbeatIntervalMs);
+      this.#wakeHeartbeats = resolve;
+      await promise;
+      clearTimeout(timer);
+    }
+  }
+
+  /** Starts a loop for each leader that has none. Returns the assigned partitions by leader. */
+  async #startLoops(): Promise<Map<number, AssignedPartition[]>> {
+    const topics = await Promise.allSettled(this.#topics.map((name) => this.#network.topic(name)));
+    const assigned = this.#assignment.flatMap(({ topicId, partitions }) => {
+      const topic = topics
+        .flatMap((each) => (each.status === "fulfilled" ? each.value : []))
+        .find((each) => each.topicId === topicId);
+      return partitions.map((partition) => {
+        const leader = topic?.partitions[partition]?.leader ?? -1;
+        return { topic: topic?.name ?? "", topicId, partition, leader };
+      });
+    });
+    const byLeader = Map.groupBy(assigned, ({ leader }) => leader);
+    for (const leader of byLeader.keys())
+      if (!this.#isStopped && !this.#loops.has(leader) && !this.#drained.has(leader))
+        this.#loops.set(leader, this.#runLoop(leader));
+    return byLeader;
+  }
+
+  /** Leader -1 stands for the partitions without one, and its loop only refreshes the metadata. */
+  async #runLoop(leader: number): Promise<void> {
+    const { maxRecords = 100, untilEmpty, onAcknowledgment = () => {} } = this.#options;
+    let connection: Connection | null = null;
+    let session: ShareSession | null = null;
+    let failing = { since: Infinity, count: 0 };
+    // The loop must be registered before it looks for other leaders.
+    await Promise.resolve();
+    while (!this.#isStopped) {
+      try {
+        const partitions = (await this.#startLoops()).get(leader);
+        if (partitions === undefined) break;
+        if (leader < 0) throw new KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, this.#topics.join());
+        if (session === null) {
+          connection = await this.#network.node(leader, `fetch${this.#member.memberId}`);
+          session = new ShareSession(connection, this.#member, onAcknowledgment);
+        }
+        const current: ShareSession = session;
+        session = null;
+        const error = await current.fetch(partitions, maxRecords, untilEmpty ? 0 : maxWaitMs);
+        session = current;
+        if (current.acquired.length > 0) await this.#handOver(current);
+        else if (untilEmpty && error === null) {
+          this.#drained.add(leader);
+          break;
+        }
+        if (error !== null) throw error;
+        failing = { since: Infinity, count: 0 };
+      } catch (error) {
+        failing = { since: Math.min(failing.since, performance.now()), count: failing.count + 1 };
+        await this.#backOff(error, failing);
+      }
+    }
+    // `onAcknowledgment` reports a failure.
+    await Promise.allSettled([session?.close()]);
+    connection?.close();
+    this.#loops.delete(leader);
+    if (untilEmpty && this.#loops.size === 0) this.stop();
+  }
+
+  async #backOff(error: unknown, failing: { since: number; count: number }): Promise<void> {
+    const { retryMs = this.#network.options.retryMs } = this.#options;
+    const isRetriable =
+      isTransient(error) || (error instanceof KafkaError && sessionErrors.has(error.code));
+    if (!isRetriable || performance.now() - failing.since > retryMs) return this.#fail(error);
+    for (const topic of this.#topics) this.#network.invalidate(topic);
+    await Bun.sleep(backoffMs(failing.count - 1));
+  }
+
+  /** Resolves when the caller has handled the session's records, or the consumer is closed. */
+  #handOver(session: ShareSession): Promise<void> {
+    const { promise, resolve: handled } = Promise.withResolvers<void>();
+    if (this.#isStopped) handled();
+    else this.#fetched.push({ session, handled });
+    this.#wake();
+    return promise;
+  }
+}
+
+function sharedRecordOf(
+  session: ShareSession,
+  held: Acquired,
+  record: ConsumedRecord,
+): SharedRecord {
+  const setter = (type: number) => (): void => void (held.type = type);
+  return {
+    ...record,
+    topic: held.source.topic,
+    partition: held.source.partition,
+    deliveryCount: held.deliveryCount,
+    accept: setter(AcknowledgeType.accept),
+    release: setter(AcknowledgeType.release),
+    reject: setter(AcknowledgeType.reject),
+    renew: () => session.renew(held),
+  };
+}

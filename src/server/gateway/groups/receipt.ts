@@ -1,0 +1,98 @@
+// A receipt names one delivery of a record from a share group, and acknowledges it through any node. It
+// grants nothing: the caller still needs Read on the group and the topic (ADR 92).
+
+import { ErrorCode } from "../../../base/error_code.ts";
+import { offset, partitionIndex, type TopicId, topicId } from "../../../base/ids.ts";
+import { AcknowledgeType, ShareSessionEpoch } from "../../../contracts/log/share.ts";
+import { checkResult } from "../../../admin/admin.ts";
+import { Problem } from "../problems.ts";
+import type { Session } from "../session.ts";
+
+/** The member ID that acquired a record, and the record's partition. */
+export interface Holding {
+  readonly holder: string;
+  readonly topicId: TopicId;
+  readonly partition: number;
+}
+
+/** The record's offset completes it to a receipt. */
+export function receiptPrefix({ holder, topicId: id, partition }: Holding): string {
+  return `${holder}.${id}.${partition}.`;
+}
+
+export const receiptPattern = "^[0-9a-f]{16}\\.[\\w-]{21}[AQgw]\\.\\d{1,9}\\.\\d{1,15}$";
+
+/** Throws `rejected` unless every node supports share groups. */
+export function requireShareGroups(session: Session): void {
+  if (session.newestVersion("ShareFetch") >= 0) return;
+  throw new Problem(
+    "rejected",
+    'queues need a finalized upgrade. Run "pyralog cluster upgrade finalize".',
+  );
+}
+
+/** Acknowledges ascending offsets of one partition. Returns the error and the group's lock duration. */
+export async function acknowledgeOffsets(
+  session: Session,
+  group: string,
+  { holder, topicId: id, partition }: Holding,
+  offsets: readonly (readonly [at: number, type: number])[],
+) {
+  const acknowledgementBatches = offsets.map(([at, type]) => ({
+    firstOffset: offset(at),
+    lastOffset: offset(at),
+    acknowledgeTypes: [type],
+  }));
+  const response = await session.request("ShareAcknowledge", {
+    groupId: group,
+    memberId: holder,
+    shareSessionEpoch: ShareSessionEpoch.sessionless,
+    isRenewAck: offsets.some(([, type]) => type === AcknowledgeType.renew),
+    topics: [
+      {
+        topicId: id,
+        partitions: [{ partitionIndex: partitionIndex(partition), acknowledgementBatches }],
+      },
+    ],
+  });
+  const { responses, acquisitionLockTimeoutMs } = checkResult(session, response, `group ${group}`);
+  return { result: responses[0]?.partitions[0], lockMs: acquisitionLockTimeoutMs };
+}
+
+/**
+ * Applies one type to receipts that match `receiptPattern`, and returns the group's lock duration in ms.
+ * Throws `lock-lost` with the receipts that failed; the others have taken effect.
+ */
+export async function acknowledgeReceipts(
+  session: Session,
+  group: string,
+  receipts: readonly string[],
+  type: number,
+): Promise<number> {
+  requireShareGroups(session);
+  const offsetOf = (receipt: string): number => Number(receipt.slice(receipt.lastIndexOf(".") + 1));
+  const byPrefix = Map.groupBy(receipts, (each) => each.slice(0, each.lastIndexOf(".")));
+  const outcomes = await Promise.all(
+    Array.from(byPrefix, async ([prefix, own]) => {
+      const [holder = "", id = "", partition] = prefix.split(".");
+      const holding = { holder, topicId: topicId(id), partition: Number(partition) };
+      const offsets = [...new Set(own.map(offsetOf))].sort((a, b) => a - b);
+      const { result, lockMs } = await acknowledgeOffsets(
+        session,
+        group,
+        holding,
+        offsets.map((at) => [at, type]),
+      );
+      if (result?.errorCode === ErrorCode.INVALID_RECORD_STATE) return { lost: own, lockMs };
+      checkResult(session, result, `group ${group}`);
+      return { lost: [], lockMs };
+    }),
+  );
+  const lost = outcomes.flatMap((each) => each.lost);
+  if (lost.length === 0) return Math.min(...outcomes.map(({ lockMs }) => lockMs));
+  throw new Problem(
+    "lock-lost",
+    `${lost.length} of ${receipts.length} receipts are no longer valid, so their records may be delivered again. Renew a lock before it expires.`,
+    { kafkaCode: ErrorCode.INVALID_RECORD_STATE, receipts: lost },
+  );
+}

@@ -1,0 +1,271 @@
+// Receives records from a share group for one HTTP request, without a member or a session (ADR 92).
+//
+// Records that were acquired and then dropped would stay locked and lose a delivery. So the request
+// reserves its memory first, acquires from one leader at a time, and waits with fetches that acquire nothing.
+
+import type {
+  ShareFetchRequest,
+  ShareFetchResponse,
+} from "../../../../proto/kafka/78_share_fetch.ts";
+import { checkResult } from "../../../admin/admin.ts";
+import { elementAt, viewOf } from "../../../base/arrays.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { type NodeId, type PartitionIndex, partitionIndex, slot } from "../../../base/ids.ts";
+import { decodedBytesMax, decodedHeadersMax } from "../../../base/limits.ts";
+import { AcknowledgeType, AcquireMode, ShareSessionEpoch } from "../../../contracts/log/share.ts";
+import type { Topic } from "../../../core/metadata/metadata.ts";
+import {
+  batchBaseOffset,
+  batchEndOffset,
+  batchesOf,
+  batchHeaderBytes,
+  RecordCursor,
+} from "../../../wire/batch.ts";
+import { recordBytesOf } from "../../access/quotas/record_bytes.ts";
+import type { Receipts } from "../../records/render.ts";
+import { runOnWorker, tryInline } from "../../validation/task_scheduler.ts";
+import { FetchMemory } from "../fetch_memory.ts";
+import { Page } from "../page.ts";
+import { busy, Problem, problemOf, shuttingDown } from "../problems.ts";
+import { retryMsMax } from "../router.ts";
+import { partitionsIn } from "../routing.ts";
+import type { Session } from "../session.ts";
+import { acknowledgeOffsets, receiptPrefix, requireShareGroups } from "./receipt.ts";
+
+type Fetched = ShareFetchResponse["responses"][number]["partitions"][number];
+
+export interface Received {
+  /** It may have further records, which have no receipt. */
+  readonly page: Page;
+  readonly receipts: Receipts;
+  /** Unix ms. */
+  readonly expiresAt: number;
+}
+
+const fetchBytes = 256 * 1024;
+const backoffMs = 50;
+/** A partition with one of these errors does not keep the others from being read. */
+const transientCodes: ReadonlySet<number> = new Set([
+  ErrorCode.NOT_LEADER_OR_FOLLOWER,
+  ErrorCode.UNKNOWN_TOPIC_ID,
+  ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+  ErrorCode.KAFKA_STORAGE_ERROR,
+]);
+
+export class Receive {
+  readonly #session: Session;
+  readonly #group: string;
+  readonly #topicName: string;
+  readonly #holder = crypto.getRandomValues(new Uint8Array(8)).toHex();
+  readonly #abort = new AbortController();
+  readonly #memory: FetchMemory;
+  /** Whether a leader has served a partition in this round, and the last failure. */
+  #isServed = false;
+  #failure: Problem | null = null;
+
+  constructor(session: Session, group: string, topicName: string) {
+    this.#session = session;
+    this.#group = group;
+    this.#topicName = topicName;
+    const claim = session.hold("responses", () => this.stop());
+    this.#memory = new FetchMemory(session.gateway.budgets.responses, session.owner, claim);
+    session.gateway.polls.add(this.#abort);
+  }
+
+  /** Must be called when the request has ended. */
+  stop(): void {
+    this.#memory.close();
+    this.#abort.abort();
+    this.#session.gateway.polls.delete(this.#abort);
+  }
+
+  /** Returns null if no record becomes available within `waitMs`. */
+  async next(maxRecords: number, waitMs: number): Promise<Received | null> {
+    const session = this.#session;
+    requireShareGroups(session);
+    session.authorize("Read", "Topic", this.#topicName);
+    const start = performance.now();
+    for (;;) {
+      await session.throttle.pause("consumer_byte_rate", this.#abort.signal);
+      const topic = session.topic(this.#topicName);
+      const leaders = this.#leadersOf(topic);
+      [this.#isServed, this.#failure] = [false, null];
+      for (const [leader, partitions] of leaders) {
+        if (this.#abort.signal.aborted) throw shuttingDown();
+        const received = await this.#acquire(leader, topic, partitions, maxRecords);
+        if (received !== null) return received;
+      }
+      this.#memory.reset();
+      const elapsedMs = performance.now() - start;
+      if (this.#isServed && elapsedMs >= waitMs) return null;
+      if (elapsedMs >= Math.max(waitMs, retryMsMax)) throw this.#failure ?? busy();
+      if (this.#failure !== null) await Bun.sleep(4 * backoffMs);
+      else await this.#wait(leaders, topic, Math.ceil(waitMs - elapsedMs));
+    }
+  }
+
+  /** Requests start at different partitions, so that a backlog in one cannot starve the others. */
+  #leadersOf({ slots }: Topic): Map<NodeId, PartitionIndex[]> {
+    const { gateway } = this.#session;
+    const first = Math.floor(Math.random() * slots.length);
+    const order = Array.from(slots, (_, i) => partitionIndex((first + i) % slots.length));
+    return Map.groupBy(order, (index) => gateway.leaderOf(slot(elementAt(slots, index))));
+  }
+
+  #request(
+    topic: Topic,
+    partitions: readonly PartitionIndex[],
+    maxRecords: number,
+    maxWaitMs: number,
+  ): ShareFetchRequest {
+    return {
+      groupId: this.#group,
+      memberId: this.#holder,
+      shareSessionEpoch: ShareSessionEpoch.sessionless,
+      maxWaitMs,
+      minBytes: 1,
+      maxBytes: Math.max(1, Math.min(fetchBytes, this.#session.throttle.fetchBytesMax)),
+      maxRecords,
+      batchSize: maxRecords,
+      shareAcquireMode: AcquireMode.recordLimit,
+      isRenewAck: false,
+      topics: [
+        {
+          topicId: topic.id,
+          partitions: partitions.map((index) => ({
+            partitionIndex: index,
+            acknowledgementBatches: [],
+          })),
+        },
+      ],
+      forgottenTopicsData: [],
+    };
+  }
+
+  /** Returns when a leader has records, fails or times out. */
+  async #wait(leaders: Map<NodeId, PartitionIndex[]>, topic: Topic, waitMs: number): Promise<void> {
+    const parked = new AbortController();
+    const signal = AbortSignal.any([parked.signal, this.#abort.signal]);
+    const probes = Array.from(leaders, ([leader, partitions]) =>
+      this.#session.requestAt(
+        leader,
+        "ShareFetch",
+        this.#request(topic, partitions, 0, waitMs),
+        signal,
+      ),
+    );
+    try {
+      await Promise.race(probes);
+    } catch (error) {
+      if (!(error instanceof Problem)) throw error;
+      await Bun.sleep(backoffMs);
+    } finally {
+      parked.abort();
+    }
+  }
+
+  async #acquire(
+    leader: NodeId,
+    topic: Topic,
+    partitions: readonly PartitionIndex[],
+    maxRecords: number,
+  ): Promise<Received | null> {
+    const session = this.#session;
+    this.#memory.reset();
+    if (!this.#memory.admit(fetchBytes) && !(await this.#memory.waitForRoom())) throw busy();
+    const sentAt = Date.now();
+    const request = this.#request(topic, partitions, maxRecords, 0);
+    const response = await session
+      .requestAt(leader, "ShareFetch", request, this.#abort.signal)
+      .catch((error: unknown) => {
+        if (!(error instanceof Problem) || error.slug !== "not-leader") throw error;
+        this.#failure = error;
+        return null;
+      });
+    if (response === null) return null;
+    const { responses, acquisitionLockTimeoutMs } = checkResult(
+      session,
+      response,
+      `group ${this.#group}`,
+    );
+    session.throttle.charge("consumer_byte_rate", recordBytesOf(responses));
+    const page = new Page();
+    const receipts: Receipts = new Map();
+    for (const fetched of partitionsIn(responses)) await this.#fill(page, receipts, topic, fetched);
+    this.#memory.holdPage(page);
+    if (receipts.size > 0) return { page, receipts, expiresAt: sentAt + acquisitionLockTimeoutMs };
+    for (const { errorCode, partitionIndex: index } of partitionsIn(responses))
+      this.#note(errorCode, index);
+    return null;
+  }
+
+  #note(code: number, partition: number): void {
+    if (code === ErrorCode.NONE) return void (this.#isServed = true);
+    if (code === ErrorCode.GROUP_ID_NOT_FOUND)
+      throw new Problem(
+        "rejected",
+        `group "${this.#group}" is not a share group. Use another name.`,
+        { kafkaCode: code },
+      );
+    const detail = `partition ${partition} of "${this.#topicName}" cannot be read`;
+    if (code === ErrorCode.CORRUPT_MESSAGE)
+      this.#failure = new Problem("records-corrupt", `${detail}. Retry after repair.`, {
+        kafkaCode: code,
+        partition,
+      });
+    else if (transientCodes.has(code)) this.#failure = problemOf(code, detail);
+    else throw problemOf(code, detail);
+  }
+
+  /** Decodes the acquired records. Offsets without a record are finished, and those left over released. */
+  async #fill(page: Page, receipts: Receipts, topic: Topic, fetched: Fetched): Promise<void> {
+    const { partitionIndex: partition, acquiredRecords } = fetched;
+    const counts = new Map<number, number>();
+    const unused: [number, number][] = [];
+    const batches = [...batchesOf(fetched.records)];
+    for (const { firstOffset, lastOffset, deliveryCount } of acquiredRecords) {
+      const { found, end } = await this.#decode(
+        page,
+        partition,
+        batches,
+        firstOffset,
+        lastOffset + 1,
+      );
+      for (let at = firstOffset; at <= lastOffset; at += 1) {
+        if (found.has(at)) counts.set(at, deliveryCount);
+        else unused.push([at, at < end ? AcknowledgeType.gap : AcknowledgeType.release]);
+      }
+    }
+    const holding = { holder: this.#holder, topicId: topic.id, partition };
+    if (counts.size > 0) receipts.set(partition, { prefix: receiptPrefix(holding), counts });
+    // If this fails, their locks expire.
+    if (unused.length > 0)
+      await Promise.allSettled([acknowledgeOffsets(this.#session, this.#group, holding, unused)]);
+  }
+
+  /** Adds the records in [from, to) to the page. `end` is how far it got before the page was full. */
+  async #decode(
+    page: Page,
+    partition: number,
+    batches: readonly Uint8Array[],
+    from: number,
+    to: number,
+  ) {
+    const found = new Set<number>();
+    for (const batch of batches) {
+      const first = Math.max(from, batchBaseOffset(viewOf(batch), 0));
+      const countMax = Math.min(to, batchEndOffset(viewOf(batch), 0)) - first;
+      if (countMax <= 0) continue;
+      const bytesMax = Math.min(decodedBytesMax, this.#session.readBytesMax) - page.size;
+      if (bytesMax <= 0 || page.headerCount >= decodedHeadersMax) return { found, end: first };
+      const task = { kind: "page", batch, from: first, countMax, bytesMax } as const;
+      const part = tryInline(task) ?? (await runOnWorker(task, this.#session.owner));
+      if (typeof part === "string") return { found, end: first };
+      const cursor = new RecordCursor(part.batch, part.batch.subarray(batchHeaderBytes));
+      while (cursor.next()) found.add(cursor.offset);
+      page.add(partition, part);
+      if (part.next !== null && part.next < first + countMax) return { found, end: part.next };
+    }
+    return { found, end: to };
+  }
+}

@@ -1,0 +1,140 @@
+// Sends the dead letters of a share group back to the partitions that they came from, as new records.
+// The committed offsets of the consumer group GROUP.redrive record how far that has got, so a failure can
+// repeat a record but not skip one.
+
+import { checkResult, describeConfigs, describeShareProgress } from "../../../admin/admin.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { none, partitionIndex } from "../../../base/ids.ts";
+import { DeadLetterHeader } from "../../../contracts/log/share.ts";
+import type { Topic } from "../../../core/metadata/metadata.ts";
+import { buildBatch, type StoredRecord } from "../../../wire/records.ts";
+import { recordsOf } from "../page.ts";
+import { Poll } from "../poll.ts";
+import { startOf } from "../positions.ts";
+import { Problem } from "../problems.ts";
+import { partitionOf, type Session } from "../session.ts";
+import { awaitCoordinator, commitOffsets, fetchStableOffsets } from "./requests.ts";
+
+export interface RedriveResult {
+  /** Records that were appended to their topic. */
+  sent: number;
+  /** Dead letters without a copy whose record is no longer in its topic. */
+  missing: number;
+  /** Dead letters of any group that are left. */
+  remaining: number;
+}
+
+const topicConfig = "errors.deadletterqueue.topic.name";
+const pageBytes = 1024 * 1024;
+const pageRecords = 100;
+const decoder = new TextDecoder();
+
+/** Examines up to `lettersMax` dead letters, and no more than existed when it started. */
+export async function redrive(
+  session: Session,
+  group: string,
+  lettersMax: number,
+): Promise<RedriveResult> {
+  await awaitCoordinator(session, group);
+  const progress = await describeShareProgress(session, group);
+  if (progress === null)
+    throw session.errorOf(ErrorCode.GROUP_ID_NOT_FOUND, `group ${group}`, null);
+  // Anyone who can write a dead letter could otherwise name a topic that only the caller may write.
+  const sources = new Set(progress.map(({ topic }) => topic));
+  const name = (await describeConfigs(session, { group })).find(
+    (each) => each.name === topicConfig,
+  )?.value;
+  if (!name)
+    throw new Problem("rejected", `group "${group}" has no dead-letter topic. Set ${topicConfig}.`);
+  const topic = session.topic(name);
+  const cursor = `${group}.redrive`;
+  session.authorize("Read", "Group", cursor);
+  await awaitCoordinator(session, cursor);
+  const partitions = Array.from(topic.slots, (_, index) => partitionIndex(index));
+  const committed = await fetchStableOffsets(session, cursor, topic, partitions);
+  const [firstOf, endOf] = [
+    await startOf(session, topic, partitions, "earliest"),
+    await startOf(session, topic, partitions, "latest"),
+  ];
+  const positions = new Map(
+    partitions.map((each) => [each, Math.max(committed.get(each) ?? 0, firstOf(each))]),
+  );
+  const backlog = (): number =>
+    partitions.reduce(
+      (sum, each) => sum + Math.max(0, endOf(each) - (positions.get(each) ?? 0)),
+      0,
+    );
+  const result = { sent: 0, missing: 0, remaining: 0 };
+  const poll = new Poll(session, topic, positions, pageBytes, true);
+  try {
+    for (let left = Math.min(lettersMax, backlog()); left > 0; ) {
+      const letters = recordsOf(await poll.next(Math.min(left, pageRecords), 0));
+      if (letters.length === 0) break;
+      left -= letters.length;
+      for (const [, letter] of letters) {
+        const source = sourceOf(letter);
+        if (source.group !== group || !sources.has(source.topic)) continue;
+        result[(await sendBack(session, letter, source)) ? "sent" : "missing"] += 1;
+      }
+      const offsets = Array.from(positions, ([partition, offset]) => ({ partition, offset }));
+      const errorCode = await commitOffsets(session, cursor, { id: "", epoch: none }, [
+        [topic, offsets],
+      ]);
+      checkResult(session, { errorCode }, `group ${cursor}`);
+    }
+  } finally {
+    poll.stop();
+  }
+  return { ...result, remaining: backlog() };
+}
+
+function sourceOf({ headers }: StoredRecord) {
+  const text = (name: string): string =>
+    decoder.decode(headers.find(({ key }) => key === name)?.value ?? undefined);
+  const number = (name: string): number =>
+    /^\d{1,15}$/.test(text(name)) ? Number(text(name)) : -1;
+  return {
+    group: text(DeadLetterHeader.group),
+    topic: text(DeadLetterHeader.topic),
+    partition: number(DeadLetterHeader.partition),
+    offset: number(DeadLetterHeader.offset),
+  };
+}
+
+/** Prefers the original, because a dead letter lacks its headers. Returns false if there is no record. */
+async function sendBack(
+  session: Session,
+  letter: StoredRecord,
+  source: ReturnType<typeof sourceOf>,
+): Promise<boolean> {
+  const topic = session.topic(source.topic);
+  if (topic.slots[source.partition] === undefined || source.offset < 0) return false;
+  // In a compacted topic, a record that is gone has a newer value, which the copy would overwrite.
+  const canUseCopy = !topic.compacts && (letter.key !== null || letter.value !== null);
+  const copy = canUseCopy ? { key: letter.key, value: letter.value } : null;
+  const record = (await readOriginal(session, topic, source)) ?? copy;
+  if (record === null) return false;
+  const batch = buildBatch([{ ...record, timestamp: Date.now() }]);
+  await session.produce(topic, partitionOf(topic, source.partition), batch, -1);
+  return true;
+}
+
+async function readOriginal(
+  session: Session,
+  topic: Topic,
+  { partition, offset }: ReturnType<typeof sourceOf>,
+) {
+  const poll = new Poll(
+    session,
+    topic,
+    new Map([[partitionOf(topic, partition), offset]]),
+    1,
+    true,
+  );
+  try {
+    const [[, record] = []] = recordsOf(await poll.next(1, 0));
+    return record?.offset === offset ? record : null;
+  } finally {
+    poll.stop();
+  }
+}

@@ -1,0 +1,199 @@
+// Routes for using a share group as a work queue: receive records, then acknowledge their receipts.
+
+import { Type } from "@sinclair/typebox";
+import { httpReceiptsMax, httpRecordsMax, httpWaitMsMax } from "../../../../base/limits.ts";
+import { AcknowledgeType } from "../../../../contracts/log/share.ts";
+import type { Gateway } from "../../../gateway/gateway.ts";
+import { acknowledgeReceipts, receiptPattern } from "../../../gateway/groups/receipt.ts";
+import { Receive } from "../../../gateway/groups/receive.ts";
+import { redrive } from "../../../gateway/groups/redrive.ts";
+import type { Session } from "../../../gateway/session.ts";
+import { renderPage } from "../../../records/record_workers.ts";
+import { jsonParser } from "../json.ts";
+import { MediaType } from "../media_types.ts";
+import { formatQuery, recordViewSchema } from "../record_view.ts";
+import { respond } from "../responses.ts";
+import { routeGroup } from "../route_group.ts";
+import {
+  bodyErrors,
+  emptyResponse,
+  isoTime,
+  noQuery,
+  nullable,
+  problems,
+  responseSchema,
+  strictObject,
+  timeSchema,
+  topicNameSchema,
+} from "../schemas.ts";
+
+export type { RedriveResult } from "../../../gateway/groups/redrive.ts";
+
+const receiveBody = strictObject({
+  topic: topicNameSchema,
+  maxRecords: Type.Optional(
+    Type.Integer({ minimum: 1, maximum: httpReceiptsMax, description: "Default 1." }),
+  ),
+  waitMs: Type.Optional(
+    Type.Integer({
+      minimum: 0,
+      maximum: httpWaitMsMax,
+      description: "How long to wait for the first record (default 0).",
+    }),
+  ),
+});
+const received = Type.Object({
+  records: Type.Array(
+    Type.Object({
+      ...recordViewSchema.properties,
+      deliveryCount: Type.Integer({ description: "1 for the first delivery." }),
+      receipt: Type.String({
+        description: "Accepts, releases or rejects the record, or renews its lock.",
+      }),
+    }),
+  ),
+  expiresAt: nullable(timeSchema, "When the locks end; null if there are no records."),
+});
+const receiptsBody = strictObject({
+  receipts: Type.Array(Type.String({ pattern: receiptPattern }), {
+    minItems: 1,
+    maxItems: httpReceiptsMax,
+  }),
+});
+const redriveBody = strictObject({
+  maxRecords: Type.Optional(
+    Type.Integer({
+      minimum: 1,
+      maximum: httpRecordsMax,
+      description: "The most dead letters to examine (default 1000).",
+    }),
+  ),
+});
+const redriven = Type.Object({
+  sent: Type.Integer(),
+  missing: Type.Integer({ description: "Dead letters without a copy whose record is gone." }),
+  remaining: Type.Integer({ description: "Dead letters of any group that were not examined." }),
+});
+
+export function queueRoutes(gateway: Gateway) {
+  const parse = jsonParser(gateway);
+  const acknowledgeProblems = problems(...bodyErrors, 404, 409);
+  const settling = (summary: string, description: string) => ({
+    detail: { summary, description },
+    query: noQuery,
+    parse,
+    body: receiptsBody,
+    response: { 204: emptyResponse("The outcome is stored."), ...acknowledgeProblems },
+  });
+  const settle = async (
+    session: Session,
+    group: string,
+    receipts: readonly string[],
+    type: number,
+  ) => void (await acknowledgeReceipts(session, group, receipts, type));
+
+  return routeGroup(gateway, { tags: ["Groups"] })
+    .post(
+      "/v1/groups/:group/receive",
+      async ({ session, request, params, query, body, disableTimeout }) => {
+        disableTimeout();
+        const receive = new Receive(session, params.group, body.topic);
+        request.signal.addEventListener("abort", () => receive.stop());
+        try {
+          const result = await receive.next(body.maxRecords ?? 1, body.waitMs ?? 0);
+          if (result === null) return Response.json({ records: [], expiresAt: null });
+          const { page, receipts, expiresAt } = result;
+          const layout = { kind: "receipts", receipts, expiresAt: isoTime(expiresAt) } as const;
+          const headers = { "content-type": MediaType.json };
+          return respond(session, await renderPage(session, page, layout, query), { headers });
+        } finally {
+          receive.stop();
+        }
+      },
+      {
+        detail: {
+          summary: "Receive records from a share group",
+          description:
+            "Locks the records for share.record.lock.duration.ms. Any number of workers can receive from the same partition. A new group starts at share.auto.offset.reset, which is latest by default.",
+        },
+        query: formatQuery,
+        parse,
+        body: receiveBody,
+        response: {
+          200: responseSchema(received, "The records and their receipts."),
+          ...problems(...bodyErrors, 404),
+        },
+      },
+    )
+    .post(
+      "/v1/groups/:group/accept",
+      async ({ session, params, body, status }) =>
+        status(204, await settle(session, params.group, body.receipts, AcknowledgeType.accept)),
+      settling(
+        "Accept received records",
+        "They are not delivered again. Any node accepts the request.",
+      ),
+    )
+    .post(
+      "/v1/groups/:group/release",
+      async ({ session, params, body, status }) =>
+        status(204, await settle(session, params.group, body.receipts, AcknowledgeType.release)),
+      settling(
+        "Release received records",
+        "They are delivered again, unless they have reached share.delivery.count.limit.",
+      ),
+    )
+    .post(
+      "/v1/groups/:group/reject",
+      async ({ session, params, body, status }) =>
+        status(204, await settle(session, params.group, body.receipts, AcknowledgeType.reject)),
+      settling(
+        "Reject received records",
+        "They go to the group's dead-letter topic, if it has one.",
+      ),
+    )
+    .post(
+      "/v1/groups/:group/renew",
+      async ({ session, params, body }) => {
+        const sentAt = Date.now();
+        const lockMs = await acknowledgeReceipts(
+          session,
+          params.group,
+          body.receipts,
+          AcknowledgeType.renew,
+        );
+        return { expiresAt: new Date(sentAt + lockMs).toISOString() };
+      },
+      {
+        detail: { summary: "Renew the locks on received records" },
+        query: noQuery,
+        parse,
+        body: receiptsBody,
+        response: {
+          200: responseSchema(Type.Object({ expiresAt: timeSchema }), "When the locks end."),
+          ...acknowledgeProblems,
+        },
+      },
+    )
+    .post(
+      "/v1/groups/:group/redrive",
+      async ({ session, params, body, disableTimeout }) => {
+        disableTimeout();
+        return redrive(session, params.group, body.maxRecords ?? 1000);
+      },
+      {
+        detail: {
+          summary: "Send a share group's dead letters back to their topic",
+          description:
+            "Appends the records again, so every group that reads the topic gets them. The consumer group `{group}.redrive` stores the progress.",
+        },
+        query: noQuery,
+        parse,
+        body: redriveBody,
+        response: {
+          200: responseSchema(redriven, "What was sent."),
+          ...problems(...bodyErrors, 404, 504),
+        },
+      },
+    );
+}

@@ -1,0 +1,241 @@
+// A share group as a work queue on three nodes: over HTTP, with the Bun client and with the CLI.
+
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import { Client } from "../../src/client/client.ts";
+import { cli } from "../harness/process/cli.ts";
+import { Cluster } from "../harness/servers/cluster.ts";
+import { until } from "../harness/until.ts";
+import { get, send, slugOf } from "../http/http.ts";
+
+let cluster: Cluster;
+let client: Client;
+const timeoutMs = 120_000;
+const text = (bytes: Uint8Array | null) => new TextDecoder().decode(bytes ?? undefined);
+
+beforeAll(async () => {
+  cluster = await Cluster.start(3, {
+    node: {
+      "server.http_addr": "127.0.0.1:0",
+      "kafka.offsets_topic_num_partitions": 1,
+      "kafka.group_share_min_record_lock_duration_ms": 1000,
+    },
+  });
+  client = new Client({
+    bootstrap: [...cluster.servers.values()].map(({ address }) => address),
+    retryMs: timeoutMs,
+  });
+}, timeoutMs);
+
+afterAll(async () => {
+  await client.close();
+  await cluster.dispose();
+});
+
+const http = (node: number, path: string) =>
+  `${/HTTP\s+(http:\S+)/.exec(cluster.server(node).log())?.[1]}/v1${path}`;
+
+/** Creates a topic, a dead-letter topic and a group, all named after the queue. */
+async function createQueue(name: string, config: Record<string, string | number> = {}) {
+  await client.admin.createTopic({ name, partitions: 3, replicas: 3 });
+  const configs = { "errors.deadletterqueue.group.enable": "true" };
+  await client.admin.createTopic({ name: `dlq.${name}`, partitions: 1, replicas: 3, configs });
+  const defaults = {
+    "share.auto.offset.reset": "earliest",
+    "errors.deadletterqueue.topic.name": `dlq.${name}`,
+  };
+  expect(
+    (await send(http(1, `/groups/${name}/config`), "PATCH", { config: { ...defaults, ...config } }))
+      .status,
+  ).toBe(204);
+  for (const node of cluster.servers.keys())
+    await until("the group's configs", async () =>
+      JSON.stringify((await get(http(node, `/groups/${name}/config`))).body).includes(
+        `dlq.${name}`,
+      ),
+    );
+  const post = (node: number, verb: string, body: object) =>
+    send(http(node, `/groups/${name}/${verb}`), "POST", body);
+  return {
+    post,
+    receive: async (node: number, options = {}) =>
+      (await post(node, "receive", { topic: name, ...options })).body.records,
+    counts: async () => (await get(http(2, `/groups/${name}/lag`))).body.queue,
+    async produce(count: number, partitions = 3) {
+      const producer = client.producer({ compression: "zstd" });
+      const values = Array.from({ length: count }, (_, i) => `job-${i}`);
+      await Promise.all(
+        values.map((value, i) =>
+          producer.send({
+            topic: name,
+            partition: i % partitions,
+            value,
+            headers: [["n", `${i}`]],
+          }),
+        ),
+      );
+      await producer.close();
+      return values;
+    },
+  };
+}
+
+test(
+  "queues: an HTTP worker receives, releases, renews, rejects and accepts through any node",
+  async () => {
+    const { post, receive, counts, produce } = await createQueue("curl");
+    expect(await receive(1)).toEqual([]);
+    const waiting = receive(2, { waitMs: 30_000 });
+    await produce(3, 1);
+    const [first] = await waiting;
+    expect(first).toMatchObject({ offset: 0, value: "job-0", deliveryCount: 1 });
+    const [second, third] = await receive(3, { maxRecords: 10 });
+    expect((await post(1, "release", { receipts: [first.receipt] })).status).toBe(204);
+    const lost = await post(2, "accept", { receipts: [first.receipt, second.receipt] });
+    expect([slugOf(lost), lost.body.receipts]).toEqual(["lock-lost", [first.receipt]]);
+    expect((await post(3, "accept", { receipts: [second.receipt] })).status).toBe(204);
+    expect(
+      Date.parse((await post(1, "renew", { receipts: [third.receipt] })).body.expiresAt),
+    ).toBeGreaterThan(Date.now());
+    expect(await counts()).toEqual({ waiting: 1, inFlight: 1, retried: 1, dead: 0 });
+    const [again] = await receive(1);
+    expect(again).toMatchObject({ offset: 0, deliveryCount: 2 });
+    await post(2, "reject", { receipts: [again.receipt] });
+    await post(2, "accept", { receipts: [third.receipt] });
+    await until(
+      "the dead letter",
+      async () => (await get(http(1, "/groups/curl/lag"))).body.lag === 0,
+    );
+    expect(await counts()).toEqual({ waiting: 0, inFlight: 0, retried: 0, dead: 1 });
+    expect(slugOf(await post(1, "accept", { receipts: ["forged"] }))).toBe("validation");
+
+    expect((await post(3, "redrive", {})).body).toEqual({ sent: 1, missing: 0, remaining: 0 });
+    expect((await post(1, "redrive", {})).body).toEqual({ sent: 0, missing: 0, remaining: 0 });
+    expect(await receive(1)).toMatchObject([
+      { offset: 3, value: "job-0", headers: [{ key: "n", value: "0" }] },
+    ]);
+    expect((await get(http(1, "/topics/curl/groups"))).body.items).toMatchObject([
+      { group: "curl", lag: 1 },
+    ]);
+    await post(1, "reset", { to: "earliest" });
+    expect(await receive(2, { maxRecords: 10 })).toHaveLength(4);
+    const metrics = await Promise.all([1, 2, 3].map((node) => cluster.metrics(node)));
+    const sum = (name: string) => metrics.reduce((total, each) => total + (each.get(name) ?? 0), 0);
+    expect([
+      sum("pyralog_share_dead_letters_total"),
+      sum('pyralog_share_records{group="curl",topic="curl",state="in-flight"}'),
+    ]).toEqual([1, 4]);
+  },
+  timeoutMs,
+);
+
+test(
+  "queues: concurrent HTTP workers get each record once, and an abandoned one again",
+  async () => {
+    const { post, receive, produce } = await createQueue("many");
+    const done: string[] = [];
+    const work = async (node: number): Promise<void> => {
+      while (done.length < 200) {
+        const records: { value: string; receipt: string }[] = await receive(node, {
+          maxRecords: 7,
+          waitMs: 300,
+        });
+        if (records.length === 0) continue;
+        expect(
+          (
+            await post((node % 3) + 1, "accept", {
+              receipts: records.map(({ receipt }) => receipt),
+            })
+          ).status,
+        ).toBe(204);
+        done.push(...records.map(({ value }) => value));
+      }
+    };
+    const [values] = await Promise.all([produce(200), ...[1, 2, 3, 1, 2, 3].map(work)]);
+    expect(done.sort()).toEqual(values.sort());
+
+    const short = await createQueue("short", { "share.record.lock.duration.ms": 1000 });
+    await short.produce(1);
+    await short.receive(1);
+    expect(await short.receive(2, { waitMs: 30_000 })).toMatchObject([{ deliveryCount: 2 }]);
+  },
+  timeoutMs,
+);
+
+test(
+  "queues: the CLI consumes, describes, redrives and resets a share group",
+  async () => {
+    const { post, receive, produce } = await createQueue("shell");
+    const run = async (args: string) => {
+      const result = await cli([...args.split(" "), "-b", cluster.server(1).address]);
+      expect(result.code, result.err).toBe(0);
+      return result;
+    };
+    const values = await produce(9);
+    const [rejected] = await receive(1);
+    await post(1, "reject", { receipts: [rejected.receipt] });
+    const consume = async (args = "") =>
+      (await run(`consume shell -g shell --share --raw${args}`)).out.split("\n").filter(Boolean);
+    const some = await consume(" -n 2");
+    expect([some.length, [rejected.value, ...some, ...(await consume())].sort()]).toEqual([
+      2,
+      values,
+    ]);
+    expect((await run("group describe shell -o table")).out).toMatch(
+      /WAITING +IN FLIGHT +RETRIED +DEAD/,
+    );
+    expect(JSON.parse((await run("group describe shell -o json")).out).queue).toEqual({
+      waiting: 0,
+      inFlight: 0,
+      retried: 0,
+      dead: 1,
+    });
+    expect(
+      (await run(`group redrive shell --yes --http ${http(1, "").slice(0, -3)}`)).err,
+    ).toContain("sent 1 record back");
+    expect(await consume()).toEqual([rejected.value]);
+    await run("group reset shell --all-topics --to earliest");
+    expect(await consume()).toHaveLength(10);
+    await run("group config shell --set share.auto.offset.reset=latest");
+    await run("group delete-offsets shell --topic shell --yes");
+    expect(await consume()).toEqual([]);
+    await run("group delete shell --yes");
+  },
+  timeoutMs,
+);
+
+test(
+  "queues: Bun workers finish every job across the loss of a node",
+  async () => {
+    const { produce, counts } = await createQueue("bun");
+    const values = await produce(600);
+    const accepted = new Set<string>();
+    const consumers = [1, 2, 3, 4].map(() =>
+      client.shareConsumer("bun", ["bun"], { maxRecords: 10 }),
+    );
+    let killed: Promise<void> | null = null;
+    const workers = consumers.map(async (consumer) => {
+      for await (const job of consumer) {
+        if (text(job.value) === "job-7") job.release();
+        else if (text(job.value) === "job-8") job.reject();
+        else accepted.add(text(job.value));
+        if (accepted.size === 50 && killed === null) await job.renew();
+        if (accepted.size > 200) killed ??= cluster.server(1).kill9();
+      }
+    });
+    const isDone = async () =>
+      Bun.deepEquals(await counts(), { waiting: 0, inFlight: 0, retried: 0, dead: 2 });
+    await Promise.race([
+      Promise.all(workers),
+      until(
+        "an empty queue",
+        async () => killed !== null && accepted.size === 598 && isDone(),
+        timeoutMs,
+      ),
+    ]);
+    for (const consumer of consumers) consumer.stop();
+    await Promise.all([...workers, killed]);
+    expect([...accepted, "job-7", "job-8"].sort()).toEqual(values.sort());
+    expect((await client.admin.groups.describe("bun")).members).toEqual([]);
+  },
+  timeoutMs,
+);
