@@ -98,7 +98,11 @@ function* run(queue: Queue): Task {
   // Until the topic exists, rejected records wait for it.
   const createsEarly = random.chance(700);
   const create = () =>
-    createTopic(scenario, letters, { "errors.deadletterqueue.group.enable": "true" });
+    createTopic(scenario, letters, {
+      "errors.deadletterqueue.group.enable": "true",
+      // A batch must fit into the smallest staging ring.
+      "max.message.bytes": "2000",
+    });
   if (createsEarly) yield* create();
   for (const partition of scenario.topic.partitions)
     for (let i = 2 + random.below(2); i > 0; i -= 1)
