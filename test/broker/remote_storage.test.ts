@@ -22,6 +22,7 @@ import {
 } from "./data_requests.ts";
 import { deleteTopic } from "./coordinator_faults.ts";
 import { commit, committedOffset, findCoordinator } from "./group_requests.ts";
+import { configure, earliest, Worker } from "./share_requests.ts";
 import { allRemote, slot, Tiered } from "./tiered_fixture.ts";
 
 const hourly = { uploadIntervalMs: 3_600_000 };
@@ -240,6 +241,18 @@ describe("restore", () => {
     expect([third.read(), committedOffset(third.leader)]).toEqual([[0, 1, 2, 3, 4], 2]);
     commit(third.write(1).leader, 9, 6);
     expect(committedOffset(third.wait().leader.powerCut())).toBe(6);
+  });
+
+  test("a share group gets the new records at offsets that it had finished in the lost cluster", () => {
+    const first = new Tiered().create().write(2);
+    first.configure({ "remote.log.copy.disable": "true" });
+    findCoordinator(first.write(2).leader);
+    expect(configure(first.cluster, earliest)).toBe(ErrorCode.NONE);
+    const worker = new Worker(first.cluster, "a");
+    expect([worker.take(), worker.settle(0, 3)]).toEqual(["0-3", ErrorCode.NONE]);
+    const second = first.wait().successor();
+    expect(second.restore()).toBe("completed");
+    expect(new Worker(second.write(3).cluster, "b").take()).toBe("2-4");
   });
 
   test("a consumer that reconnects early, creates its topic and commits, gets its old offset", () => {

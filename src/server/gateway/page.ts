@@ -6,6 +6,12 @@ import { assert } from "../../base/assert.ts";
 import { readBatch, type StoredRecord } from "../../wire/records.ts";
 import { isRejected } from "../../wire/rejection.ts";
 
+/** By partition: what the receipts of its records start with, and their delivery counts by offset. */
+export type Receipts = Map<
+  number,
+  { readonly prefix: string; readonly counts: Map<number, number> }
+>;
+
 export type PageRecord = readonly [partition: number, record: StoredRecord];
 
 export class Page {

@@ -3,15 +3,9 @@
 
 import { jsonDepthMax } from "../../base/limits.ts";
 import { JsonScanner } from "../../text/json_scanner.ts";
-import { formatPositions, type PageRecord } from "../gateway/page.ts";
+import { formatPositions, type PageRecord, type Receipts } from "../gateway/page.ts";
 import { decodeUtf8, type Formats, renderRecord } from "./record_json.ts";
 import type { SchemaDecoder } from "./schema_decoder.ts";
-
-/** By partition: what the receipts of its records start with, and their delivery counts by offset. */
-export type Receipts = Map<
-  number,
-  { readonly prefix: string; readonly counts: Map<number, number> }
->;
 
 /** `positions` are the next offsets before the page. */
 export type Layout =

@@ -22,10 +22,9 @@ import {
   RecordCursor,
 } from "../../../wire/batch.ts";
 import { recordBytesOf } from "../../access/quotas/record_bytes.ts";
-import type { Receipts } from "../../records/render.ts";
 import { runOnWorker, tryInline } from "../../validation/task_scheduler.ts";
 import { FetchMemory } from "../fetch_memory.ts";
-import { Page } from "../page.ts";
+import { Page, type Receipts } from "../page.ts";
 import { busy, Problem, problemOf, shuttingDown } from "../problems.ts";
 import { retryMsMax } from "../router.ts";
 import { partitionsIn } from "../routing.ts";
