@@ -22,11 +22,13 @@ import { benchRegistry } from "./cases/registry.ts";
 import { benchRemote } from "./cases/remote.ts";
 import { benchRepair } from "./cases/repair.ts";
 import { benchReplay } from "./cases/replay.ts";
+import { benchSaturation, saturationBatches } from "./cases/saturation.ts";
 import { benchSearch } from "./cases/search.ts";
 import { benchStartup } from "./cases/startup.ts";
 import { benchTls } from "./cases/tls.ts";
 import { benchTracing } from "./cases/tracing.ts";
 import { benchTransactions } from "./cases/transactions.ts";
+import { benchTypical, typicalGroups } from "./cases/typical.ts";
 import type { Choices, Options } from "./harness/options.ts";
 import type { Server } from "./harness/servers.ts";
 import { workloads } from "./harness/workloads.ts";
@@ -47,6 +49,20 @@ export const cases: Readonly<Record<string, Case>> = {
     runOn: benchProduce,
     // The workload with the most requests goes first, because it warms up the JVMs fastest.
     workloads: Object.keys(workloads).toReversed(),
+    nodes: [1, 3],
+    vs: brokers,
+  },
+  typical: {
+    description: "server CPU and end-to-end latency with Java clients at 10,000 records/s of 1 KB",
+    runOn: benchTypical,
+    workloads: Object.keys(typicalGroups),
+    nodes: [1, 3],
+    vs: brokers,
+  },
+  saturation: {
+    description: "records/s, and CPU of the data threads, under prepared batches at full speed",
+    runOn: benchSaturation,
+    workloads: Object.keys(saturationBatches),
     nodes: [1, 3],
     vs: brokers,
   },

@@ -14,7 +14,7 @@ const retainedBytesMax = 150e6;
 export const replicationLagMs = 150;
 
 /** Waits up to 2.4 s for deletion and compilation to end. Each interval spans a retention check. */
-async function waitForIdle(system: System): Promise<void> {
+export async function waitForIdle(system: System): Promise<void> {
   for (let tries = 0; tries < 4; tries += 1) {
     const start = system.cpuSeconds();
     await Bun.sleep(600);

@@ -1,5 +1,5 @@
-// Produces prebuilt batches on a fixed schedule, so that batch counts and sizes are exact and the
-// generator needs little CPU.
+// Produces prebuilt batches on a fixed schedule or at full speed, so that batch counts and sizes are
+// exact and the generator needs little CPU.
 
 import { elementAt } from "../../src/base/arrays.ts";
 import * as api from "../../test/harness/kafka/apis.ts";
@@ -10,13 +10,17 @@ import type { Load } from "../capacity/model.ts";
 
 /** A slow cluster delays the schedule instead of building a backlog. */
 const burstsInFlightMax = 16;
+/** Kafka's default max.in.flight.requests.per.connection. */
+const requestsInFlightMax = 5;
 /** Time for a fenced node to return, or for metadata to reach all nodes. */
 const settleMs = 1_000;
 
-/** Encoding a large batch on every run would add the nodes' idle time to the measurement. */
-const batches = new WeakMap<Load, Uint8Array>();
+type BatchShape = Pick<Load, "recordsPerBatch" | "recordBytes">;
 
-function batchOf(load: Load): Uint8Array {
+/** Encoding a large batch on every run would add the nodes' idle time to the measurement. */
+const batches = new WeakMap<BatchShape, Uint8Array>();
+
+function batchOf(load: BatchShape): Uint8Array {
   const record = {
     key: null,
     value: new Uint8Array(load.recordBytes).fill(120),
@@ -82,11 +86,7 @@ export class BurstProducer implements Disposable {
       const partition = burst % this.leaders.length;
       const connection = elementAt(this.#connections, partition);
       const body = api.produceBody(this.#topic, partition, batch, -1);
-      const send = async (): Promise<void> => {
-        const { error } = api.resultFor(await api.sendProduce(connection, body), partition);
-        if (error !== 0)
-          throw new Error(`Produce to ${this.#topic}/${partition} returned error ${error}`);
-      };
+      const send = (): Promise<void> => this.#send(partition, body);
       inFlight.push(
         Promise.all(
           connection.inOneWrite(() => Array.from({ length: load.batchesPerBurst }, send)),
@@ -98,6 +98,30 @@ export class BurstProducer implements Disposable {
     }
     await Promise.all(inFlight);
     if (errors.length > 0) throw errors[0];
+  }
+
+  /**
+   * Sends `count` batches to each partition as fast as they are acknowledged. Returns the elapsed time
+   * and this process's CPU time. Throws if a batch is rejected.
+   */
+  async saturate(shape: BatchShape, count: number) {
+    const bodies = this.leaders.map((_, i) => api.produceBody(this.#topic, i, batchOf(shape), -1));
+    const [startMs, startCpu] = [performance.now(), process.cpuUsage()];
+    const senders = bodies.flatMap((body, partition) =>
+      Array.from({ length: requestsInFlightMax }, async (_, first) => {
+        for (let i = first; i < count; i += requestsInFlightMax) await this.#send(partition, body);
+      }),
+    );
+    await Promise.all(senders);
+    const { user, system } = process.cpuUsage(startCpu);
+    return { seconds: (performance.now() - startMs) / 1000, cpuSeconds: (user + system) / 1e6 };
+  }
+
+  async #send(partition: number, body: ReturnType<typeof api.produceBody>): Promise<void> {
+    const connection = elementAt(this.#connections, partition);
+    const { error } = api.resultFor(await api.sendProduce(connection, body), partition);
+    if (error !== 0)
+      throw new Error(`Produce to ${this.#topic}/${partition} returned error ${error}`);
   }
 
   /** Like `run` on a one-partition topic, while one consumer reads every new record. */

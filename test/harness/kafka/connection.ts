@@ -4,6 +4,9 @@
 import { connect, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
 
+/** Copying a larger request would cost a load generator more than a second write. */
+const copiedBytesMax = 256 * 1024;
+
 /** The connection closed, so the outcome of in-flight requests is unknown. */
 export class ConnectionLost extends Error {
   override readonly name = "ConnectionLost";
@@ -122,7 +125,11 @@ export class Connection {
     header.int16(key).int16(version).int32(this.#lastCorrelationId).string("pyralog-tests");
     const head = header.done();
     const size = new BodyWriter().int32(head.length + body.length).done();
-    this.#socket.write(Buffer.concat([size, head, body]));
+    const parts =
+      body.length < copiedBytesMax
+        ? [Buffer.concat([size, head, body])]
+        : [Buffer.concat([size, head]), body];
+    for (const part of parts) this.#socket.write(part);
     return this.#lastCorrelationId;
   }
 

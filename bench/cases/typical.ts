@@ -1,0 +1,79 @@
+// Measures the workload that most users have: Java clients with default settings, records of 1 KB
+// at a steady rate over 100 partitions, and consumer groups at the tail.
+
+import { join } from "node:path";
+import { createInterface } from "node:readline";
+import { Readable } from "node:stream";
+import { kafkaLibs } from "../../test/harness/tools/kafka_jars.ts";
+import { needJava, needTool } from "../../test/harness/tools/tools.ts";
+import { startCpuMeter } from "../harness/cpu.ts";
+import type { Options } from "../harness/options.ts";
+import { compare, type Side, warmUpJit } from "../harness/rounds.ts";
+import { type Server, withTopic } from "../harness/servers.ts";
+
+const partitions = 100;
+export const typicalGroups: Readonly<Record<string, number>> = { "1-group": 1, "4-groups": 4 };
+
+/** One JVM for each server. It stays up through all rounds, so that the clients are warm too. */
+class JavaClients implements AsyncDisposable {
+  readonly #process: Bun.Subprocess<"pipe", "pipe", "inherit">;
+  readonly #lines: AsyncIterator<string>;
+
+  constructor(address: string, topic: string, groups: number) {
+    // Running a source file needs the compiler.
+    needTool("javac", "openjdk-17-jdk-headless");
+    const java = [needJava(17), "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"];
+    const program = ["-cp", `${kafkaLibs()}/*`, join(import.meta.dir, "../load/Typical.java")];
+    this.#process = Bun.spawn([...java, ...program, address, topic, `${groups}`], {
+      stdio: ["pipe", "pipe", "inherit"],
+    });
+    this.#lines = createInterface(Readable.from(this.#process.stdout))[Symbol.asyncIterator]();
+  }
+
+  async nextLine(): Promise<string> {
+    const line = await this.#lines.next();
+    if (line.done === true) throw new Error("the Java clients have exited");
+    return line.value;
+  }
+
+  /** Returns once every group has received the records. */
+  async run(rate: number, count: number) {
+    await this.#process.stdin.write(`${rate} ${count}\n`);
+    await this.#process.stdin.flush();
+    const [p50 = NaN, p99 = NaN] = (await this.nextLine()).split(" ").map(Number);
+    return { end_to_end_p50_us: p50, end_to_end_p99_us: p99 };
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#process.kill("SIGKILL");
+    await this.#process.exited;
+  }
+}
+
+export async function benchTypical(servers: readonly Server[], options: Options): Promise<void> {
+  const rate = options.quick ? 500 : 10_000;
+  const count = options.count ?? (options.quick ? 1 : 5) * rate;
+  for (const workload of options.workloads) {
+    const [topic, groups = 1] = [`typical-${workload}`, typicalGroups[workload]];
+    await withTopic(servers, topic, partitions, async () => {
+      await using cleanup = new AsyncDisposableStack();
+      const sides: Side[] = [];
+      for (const { name, system } of servers) {
+        const clients = cleanup.use(new JavaClients(system.address, topic, groups));
+        await clients.nextLine();
+        sides.push({
+          name,
+          fillsBytes: count * 1000 * (system.replicationFactor ?? 1),
+          async measure() {
+            const meter = startCpuMeter(system);
+            const latency = await clients.run(rate, count);
+            const cpu = meter();
+            return { cores: (cpu.seconds * rate) / count, ...latency, jit_share: cpu.jitShare };
+          },
+        });
+      }
+      await warmUpJit(sides, options, 30 * options.nodes);
+      await compare(sides, options, { workload, rate, count, partitions, groups });
+    });
+  }
+}

@@ -1,0 +1,115 @@
+// A producer and consumer groups with the Java client's default settings.
+//
+// Arguments: BOOTSTRAP TOPIC GROUPS. Prints "ready" once every group has all partitions. For each
+// input line "RECORDS_PER_SECOND COUNT", it produces that many records of 1 KB, waits until every
+// group has them, and prints the median and p99 of the end-to-end latency in microseconds.
+
+import java.io.BufferedReader;
+import java.io.InputStreamReader;
+import java.nio.ByteBuffer;
+import java.time.Duration;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Map;
+import java.util.Random;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.locks.LockSupport;
+import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.producer.KafkaProducer;
+import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.serialization.ByteArrayDeserializer;
+import org.apache.kafka.common.serialization.ByteArraySerializer;
+
+public class Typical {
+  static final int RECORD_BYTES = 1000;
+  static final int TIMEOUT_SECONDS = 120;
+
+  /** Gets a permit when a group is ready, and for each record that a group receives. */
+  static final Semaphore progress = new Semaphore(0);
+  static final AtomicInteger received = new AtomicInteger();
+  static volatile long[] latencies;
+
+  public static void main(String[] args) throws Exception {
+    Thread.setDefaultUncaughtExceptionHandler((thread, error) -> fail(error));
+    String bootstrap = args[0];
+    String topic = args[1];
+    int groups = Integer.parseInt(args[2]);
+    for (int i = 0; i < groups; i++) {
+      String group = topic + "-" + i;
+      new Thread(() -> consume(bootstrap, topic, group)).start();
+    }
+    var producer =
+        new KafkaProducer<>(
+            Map.<String, Object>of("bootstrap.servers", bootstrap),
+            new ByteArraySerializer(),
+            new ByteArraySerializer());
+    producer.partitionsFor(topic);
+    await(groups);
+    System.out.println("ready");
+    var input = new BufferedReader(new InputStreamReader(System.in));
+    for (String line; (line = input.readLine()) != null; ) {
+      int rate = Integer.parseInt(line.split(" ")[0]);
+      int count = Integer.parseInt(line.split(" ")[1]);
+      latencies = new long[count * groups];
+      received.set(0);
+      produce(producer, topic, rate, count);
+      await(latencies.length);
+      Arrays.sort(latencies);
+      System.out.println(percentile(0.5) + " " + percentile(0.99));
+    }
+    Runtime.getRuntime().halt(0);
+  }
+
+  /** A record carries the time at which it was due, so a producer that falls behind counts too. */
+  static void produce(KafkaProducer<byte[], byte[]> producer, String topic, int rate, int count) {
+    byte[] filler = new byte[RECORD_BYTES];
+    new Random(1).nextBytes(filler);
+    long start = System.nanoTime();
+    for (int i = 0; i < count; i++) {
+      long due = start + i * 1_000_000_000L / rate;
+      while (System.nanoTime() < due) LockSupport.parkNanos(due - System.nanoTime());
+      byte[] value = ByteBuffer.wrap(filler.clone()).putLong(due).array();
+      producer.send(
+          new ProducerRecord<>(topic, value),
+          (metadata, error) -> {
+            if (error != null) fail(error);
+          });
+    }
+  }
+
+  static void consume(String bootstrap, String topic, String group) {
+    var consumer =
+        new KafkaConsumer<>(
+            Map.<String, Object>of("bootstrap.servers", bootstrap, "group.id", group),
+            new ByteArrayDeserializer(),
+            new ByteArrayDeserializer());
+    consumer.subscribe(List.of(topic));
+    while (consumer.assignment().isEmpty()) consumer.poll(Duration.ofMillis(100));
+    // A group starts at the end of the log, so it must find that before the first record.
+    consumer.assignment().forEach(consumer::position);
+    progress.release();
+    while (true) {
+      var records = consumer.poll(Duration.ofSeconds(1));
+      long now = System.nanoTime();
+      for (var record : records)
+        latencies[received.getAndIncrement()] = now - ByteBuffer.wrap(record.value()).getLong();
+      progress.release(records.count());
+    }
+  }
+
+  static long percentile(double fraction) {
+    return latencies[(int) Math.ceil(fraction * latencies.length) - 1] / 1000;
+  }
+
+  static void await(int permits) throws InterruptedException {
+    if (!progress.tryAcquire(permits, TIMEOUT_SECONDS, TimeUnit.SECONDS))
+      fail(new IllegalStateException("the consumer groups made no progress"));
+  }
+
+  static void fail(Throwable error) {
+    error.printStackTrace();
+    Runtime.getRuntime().halt(1);
+  }
+}
