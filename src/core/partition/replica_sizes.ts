@@ -81,7 +81,11 @@ export class ReplicaSizes implements PartitionFeature {
         if (slot === undefined) continue;
         const bytes = view.getFloat64(at + 20, true);
         if (bytes === 0) frozen.add(slot);
-        else partitions.set(slot, (partitions.get(slot) ?? new Map()).set(node, bytes));
+        else
+          partitions.set(
+            slot,
+            (partitions.get(slot) ?? new Map<NodeId, number>()).set(node, bytes),
+          );
       }
       if (page.cursor === 0) return page.spareBytes;
       cursor = page.cursor;
