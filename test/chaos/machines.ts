@@ -1,10 +1,11 @@
-// `bun test/chaos/machines.ts [--nodes 4] [--set KEY=VALUE]` runs transactions in every copyset
-// strategy on three machines, each a network namespace with several nodes and one volume. It cuts the
-// cable and the power of each machine in turn, and then restarts them one at a time. Commits must
-// continue without each machine, and none may be lost. Requires root.
+// `bun test/chaos/machines.ts [--nodes 4] [--only ID] [--set KEY=VALUE]` runs transactions in every
+// copyset strategy on three machines, each a network namespace with several nodes and one volume. It
+// cuts the cable and the power of each machine in turn, and then restarts them one at a time. Commits
+// must continue without each machine, and none may be lost. Requires root.
 
 import { deepStrictEqual, equal } from "node:assert";
 import { parseArgs } from "node:util";
+import { elementAt } from "../../src/base/arrays.ts";
 import { Client } from "../../src/client/client.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { exitOnSignals } from "../harness/process/child.ts";
@@ -16,6 +17,10 @@ import { retryMs, Writer } from "./cluster/writer.ts";
 const { values: options } = parseArgs({
   options: {
     nodes: { type: "string", default: "4" },
+    /** The pause after each transaction. A slow machine needs a longer one. */
+    rest: { type: "string", default: "200" },
+    /** The machines to lose and to restart. */
+    only: { type: "string", default: "1,2,3" },
     set: { type: "string", multiple: true, default: [] },
   },
 });
@@ -55,18 +60,20 @@ async function awaitHealth(member: Member): Promise<void> {
 
 async function injectFaults(members: Members, namespaces: readonly Namespace[]): Promise<void> {
   await step("start", async () => {});
-  for (const [i, member] of members.all.entries()) {
+  const targets = members.all.filter(({ id }) => options.only.split(",").includes(`${id}`));
+  for (const member of targets) {
+    const namespace = elementAt(namespaces, member.id - 1);
     await step(`machine ${member.id} is lost`, async () => {
-      namespaces[i]?.setPlugged(false);
+      namespace.setPlugged(false);
       await member.cutPower("everything");
     });
     await step(`machine ${member.id} returns`, async () => {
-      namespaces[i]?.setPlugged(true);
+      namespace.setPlugged(true);
       await members.startAll();
       await awaitHealth(member);
     });
   }
-  for (const member of members.all)
+  for (const member of targets)
     await step(`machine ${member.id} restarts`, async () => {
       const shutDown = async () =>
         (await call(member, `/v1/nodes/${member.id}/shutdown`, "POST")).ok;
@@ -100,7 +107,7 @@ try {
   }
   await Promise.all([
     injectFaults(members, namespaces),
-    ...writers.map((writer) => writer.run(members.addresses)),
+    ...writers.map((writer) => writer.run(members.addresses, Number(options.rest))),
   ]);
   for (const writer of writers) await writer.verify(client);
   const logs = members.all.flatMap(({ server }) => server.runs.map((run) => run.log()));

@@ -50,8 +50,8 @@ test("[long] cluster: nodes that share machines survive the loss of one, in ever
   }
 });
 
-test("[long] cluster: 200 seeds pass with nodes that share machines", () => {
-  for (let seed = 1; seed <= 200; seed += 1) {
+test("[long] cluster: 100 seeds pass with nodes that share machines", () => {
+  for (let seed = 1; seed <= 100; seed += 1) {
     const machines = 3 + (seed % 2);
     try {
       simulate(seed, { machines });

@@ -22,7 +22,7 @@ export class Writer {
     this.#partitions = partitions;
   }
 
-  async run(bootstrap: readonly string[]): Promise<void> {
+  async run(bootstrap: readonly string[], restMs = 200): Promise<void> {
     const network = openNetwork(bootstrap, retryMs, timeouts);
     const producer = new TransactionalProducer(network, this.topic);
     await producer.init();
@@ -33,7 +33,7 @@ export class Writer {
       if (outcome === "commit") this.committed.push(String(number));
       this.pauseMs = Math.max(this.pauseMs, performance.now() - last);
       last = performance.now();
-      await Bun.sleep(200);
+      await Bun.sleep(restMs);
     }
     await network.close();
   }
