@@ -386,6 +386,7 @@ class Node {
       const { config, applied, deferred, texts } = planReload(this.#config, read());
       const { observability, peerCredentials } = config;
       if (applied.includes("security.tls")) this.#listeners?.renewCertificates(config);
+      this.#listeners?.renewSecrets(config);
       this.#dataPeers?.renew(peerCredentials);
       this.#control.renew(peerCredentials);
       reportCertificates(this.#host, this.#log, config);

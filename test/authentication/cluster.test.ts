@@ -9,7 +9,7 @@ import { Connection } from "../harness/kafka/connection.ts";
 import { freePorts, removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
 import { Pki } from "../harness/servers/pki.ts";
-import { admin, basic, createUser, login } from "../harness/servers/secured.ts";
+import { admin, basic, createUser, login, saslSettings } from "../harness/servers/secured.ts";
 import { until } from "../harness/until.ts";
 import { send } from "../http/http.ts";
 
@@ -69,6 +69,24 @@ async function read(client: Client, topic: string, count: number): Promise<strin
   }
   return values.sort();
 }
+
+/** Starts a session on each node, and returns the status of each token on each node. */
+async function trySessions(target: Cluster): Promise<number[]> {
+  const call = (id: number, method: string, path: string, headers: Record<string, string>) => {
+    const base = /HTTP +(\S+)/.exec(target.server(id).log())?.[1];
+    return send(`${base}${path}`, method, undefined, headers, { ca: pki.ca });
+  };
+  const statuses: number[] = [];
+  for (const issuer of ids) {
+    const { token } = (await call(issuer, "POST", "/v1/sessions", basic(admin))).body;
+    for (const id of ids)
+      statuses.push(
+        (await call(id, "GET", "/v1/whoami", { authorization: `Session ${token}` })).status,
+      );
+  }
+  return statuses;
+}
+const allAccepted = Array<number>(ids.length ** 2).fill(200);
 
 test("listeners: clients on both sides of a port mapping produce and consume", async () => {
   await using near = insideClient();
@@ -156,9 +174,21 @@ test("peers: the CA, the certificates and the secret rotate while records flow",
       process.kill(cluster.server(id).pid, "SIGHUP");
       await Promise.all([produce(), until("the node has reloaded", () => reloads(id) > before)]);
     }
+    expect(await trySessions(cluster)).toEqual(allAccepted);
   }
   await using trustingOnlyNewCa = insideClient(pki.read("ca.crt"));
   expect(await read(trustingOnlyNewCa, "rotation", sent.length)).toEqual(sent.sort());
   for (const line of ["needsRestart", "rejected-by-peer", ...pki.secrets])
     expect(cluster.hasLogged(line)).toBe(false);
+});
+
+test("authentication: a session works on every node of a cluster without a secret", async () => {
+  const plain = await Cluster.start(3, {
+    node: { ...saslSettings, "server.http_addr": "127.0.0.1:0" },
+  });
+  try {
+    expect(await trySessions(plain)).toEqual(allAccepted);
+  } finally {
+    await plain.dispose();
+  }
 });

@@ -31,16 +31,18 @@ export class Listeners {
   readonly #http: HttpListener[] = [];
   readonly #grpc: GrpcListener[] = [];
   readonly #descriptorLimit = connectionLimit();
+  #clusterSecrets: readonly string[];
   #metrics: MetricsListener | null = null;
 
   constructor(config: Config, host: Host, diskId: string, log: Log) {
     this.#config = config;
     this.#host = host;
+    this.#clusterSecrets = config.peerCredentials.secrets;
     this.kafka = new KafkaListener(host, limitsOf(config));
     this.#updateDescriptorLimit();
     this.#authenticator = new Authenticator({
       users: host.node.broker.image.users,
-      sessionSecret: config.peerCredentials.secrets[0] ?? diskId,
+      clusterSecrets: () => this.#clusterSecrets,
       oidc: config.oidc,
       decoySecret: () => lowestNode(host)?.memberId ?? diskId,
       memory: host.budgets.logins,
@@ -174,6 +176,10 @@ export class Listeners {
     return [...this.#bound]
       .map(([listener, { address }]) => `  ${describe(listener, address)}\n`)
       .join("");
+  }
+
+  renewSecrets({ peerCredentials }: Config): void {
+    this.#clusterSecrets = peerCredentials.secrets;
   }
 
   renewCertificates({ certificates }: Config): void {

@@ -26,7 +26,7 @@ function create(issuer = "", memory = new Budget(2 ** 30)): Authenticator {
   return new Authenticator({
     users,
     oidc,
-    sessionSecret: "t",
+    clusterSecrets: () => ["t"],
     decoySecret: () => "s",
     memory,
     log: { warn() {} },

@@ -46,10 +46,10 @@ export interface AuthenticatorOptions {
   readonly oidc: OidcConfig | null;
   /** Determines the salts of unknown users. A client can test guesses offline, so it must be random. */
   readonly decoySecret: () => string;
-  /** Signs session tokens, so it should be the same on all nodes. */
-  readonly sessionSecret: string;
   /** The `logins` pool. */
   readonly memory: Budget;
+  /** The first signs session tokens, and all verify them, so that they work during a rotation. */
+  readonly clusterSecrets: () => readonly string[];
   readonly log: Pick<Log, "warn">;
   readonly onLogin: (attempt: LoginAttempt, login: Login) => void;
 }
@@ -89,8 +89,10 @@ export class Authenticator {
   }
 
   /** The random part keeps a user from testing guesses of the secret against its own token. */
-  get #sessionKey(): string {
-    return `${this.#options.sessionSecret} ${this.#options.decoySecret()}`;
+  get #sessionKeys(): readonly [string, ...string[]] {
+    const [first = "", ...rest] = this.#options.clusterSecrets();
+    const keyOf = (secret: string): string => `${secret} ${this.#options.decoySecret()}`;
+    return [keyOf(first), ...rest.map(keyOf)];
   }
 
   /** Returns a decoy that matches no password if the user has no such credential. */
@@ -170,7 +172,7 @@ export class Authenticator {
     const [credential] = users.get(user)?.credentials ?? [];
     if (credential === undefined) return null;
     const expiresAt = Date.now() + sessionLifetimeMs;
-    return { token: signSession({ user, expiresAt }, credential, this.#sessionKey), expiresAt };
+    return { token: signSession({ user, expiresAt }, credential, this.#sessionKeys[0]), expiresAt };
   }
 
   checkSession(attempt: LoginAttempt, token: string): Promise<Login> {
@@ -181,7 +183,10 @@ export class Authenticator {
       const credential = credentialOf();
       // A decoy takes as long, so the response time does not reveal whether the user exists.
       const decoy = this.credentialOf(user, scramMechanisms[0]);
-      if (!isSignedWith(token, credential ?? decoy, this.#sessionKey) || credential === undefined)
+      const isSigned = this.#sessionKeys.some((key) =>
+        isSignedWith(token, credential ?? decoy, key),
+      );
+      if (!isSigned || credential === undefined)
         return Promise.resolve({ kind: "rejected", reason: "the session has ended" });
       const isValid = (): boolean =>
         Date.now() < expiresAt && Bun.deepEquals(credentialOf()?.serverKey, credential.serverKey);
