@@ -27,7 +27,7 @@ export const PreviewRetention = api("PreviewRetention", {
   response: {
     /** NONE or an authorization error. */
     errorCode: int16,
-    /** The topics whose retention becomes stricter, or whose compaction begins. */
+    /** The topics whose retention becomes stricter, whose compaction begins, or whose tiering ends. */
     topics: array({
       name: string,
       /** All counts are offsets, and the one for retention.bytes is an estimate. */

@@ -125,13 +125,15 @@ export async function alterConfigs(
   checkResult(node, responses[0], subject);
 }
 
+const deletingConfigs = /retention|cleanup\.policy|remote\.storage\.enable/;
+
 /** Returns null if valid changes delete no records, or if the cluster cannot tell, like Apache Kafka. */
 export async function previewDeletion(
   cluster: Cluster,
   owner: ConfigOwner,
   changes: ConfigChanges,
 ): Promise<Deletion | null> {
-  if (!Object.keys(changes).some((name) => /retention|cleanup\.policy/.test(name))) return null;
+  if (!Object.keys(changes).some((name) => deletingConfigs.test(name))) return null;
   const { resource, subject } = resourceOf(owner);
   const request = { ...resource, configs: configValuesOf(changes) };
   const responses = await cluster.eachNode(async (node) =>

@@ -24,6 +24,7 @@ import { deleteTopic } from "./coordinator_faults.ts";
 import { commit, committedOffset, findCoordinator } from "./group_requests.ts";
 import { configure, earliest, Worker } from "./share_requests.ts";
 import { allRemote, slot, Tiered } from "./tiered_fixture.ts";
+import { begin } from "./transaction_requests.ts";
 
 const hourly = { uploadIntervalMs: 3_600_000 };
 
@@ -96,6 +97,11 @@ describe("tiered storage: uploads and retention", () => {
       [0, 1, 2],
     ]);
     expect(log.configure({ "remote.storage.enable": "false" })).toContain("confirm");
+    const configs = [{ name: "remote.storage.enable", value: "false" }];
+    const change = { resourceType: 2, resourceName: "t", configs };
+    expect(begin(log.leader, "PreviewRetention", 0, change)().topics).toMatchObject([
+      { retained: 3, expired: 2, isComplete: true },
+    ]);
     log.configure({ "remote.storage.enable": "false", "remote.log.delete.on.disable": "true" });
     expect([log.wait().read(), log.objects]).toEqual([[2], []]);
   });

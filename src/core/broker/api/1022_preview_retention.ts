@@ -36,23 +36,24 @@ function handle(
   const affected = changedTopics(broker, call.request).flatMap(({ topic, next }) => {
     const [before, limits] = [limitsOf(topic.configs), limitsOf(next)];
     const startsCompaction = next.compacts && !topic.compacts;
-    if (!startsCompaction && !(limits.ms < before.ms || limits.bytes < before.bytes)) return [];
+    const endsTiering = topic.configs.isTiered && !next.isTiered;
+    const isStricter = limits.ms < before.ms || limits.bytes < before.bytes;
+    if (!startsCompaction && !endsTiering && !isStricter) return [];
     // A partition without a leader stays in the list, so that it makes the count incomplete.
     const slots = [...topic.partitionSlots()].filter((slot) =>
       [null, broker.settings.nodeId].includes(statuses.leaderOf(slot)),
     );
     const counts = { retained: 0, expired: 0, unchecked: slots.length };
-    return { name: topic.name, startsCompaction, limits, slots, counts };
+    return { name: topic.name, startsCompaction, endsTiering, limits, slots, counts };
   });
   surveyLogs(
     broker,
-    affected.flatMap(({ slots, limits, counts }) =>
-      slots.map((slot) => ({ slot, limits, counts })),
-    ),
-    function* ({ slot, limits, counts }, extent, canSearch) {
+    affected.flatMap(({ slots, ...change }) => slots.map((slot) => ({ slot, ...change }))),
+    function* ({ slot, endsTiering, limits, counts }, extent, canSearch) {
       const expired = canSearch ? yield* countExpired(broker, slot, extent, limits) : null;
       counts.retained += extent.end - extent.start;
-      counts.expired += expired ?? 0;
+      const remoteOnly = endsTiering ? broker.image.localStartOf(slot) - extent.start : 0;
+      counts.expired += Math.max(expired ?? 0, remoteOnly);
       if (expired !== null) counts.unchecked -= 1;
     },
     () =>
