@@ -21,7 +21,7 @@ import { listTransactions } from "./transactions.ts";
 export interface LagReport extends LagTrend {
   /** Null if the lag of any partition is unknown, or the group has no partitions. */
   readonly lag: number | null;
-  /** The largest `seconds` of the partitions, or null if one is unknown. */
+  /** The largest `seconds` of the partitions with a committed offset, or null if one is unknown. */
   readonly seconds: number | null;
   /** Why the group lags. Empty for a healthy group. */
   readonly causes: LagFinding[];
@@ -95,7 +95,7 @@ export async function explainLag(
   const ages = partitions.map(secondsOf);
   return {
     lag: totalLag(lags),
-    seconds: oldestOf(ages),
+    seconds: oldestOf(partitions.filter(({ offset }) => offset !== null).map(secondsOf)),
     ...diagnosis,
     history,
     partitions: lags.map((each, i) => ({ ...each, seconds: ages[i] ?? null })),

@@ -86,6 +86,13 @@ const cases: readonly Case[] = [
     {},
     { ...behind, lag: 900, produceRate: 0 },
   ],
+  [
+    "a backlog in one partition of a topic that gets no records",
+    [],
+    { ...behind, produceRate: 0 },
+    {},
+    { lag: 0, produceRate: 0, consumeRate: 0 },
+  ],
   ["a member that has only just got its partitions", [], { ...behind, consumeRate: 0 }],
   ["a short transaction", [], { ...open, transactionAgeMs: 500 }],
   ["a consumer that has read past a transaction", [], { ...open, transactionOffset: 900 }],
@@ -191,4 +198,13 @@ test("admin: the trend of lag ignores the sawtooth of commits", () => {
   expect(trend((s) => 40 * s)).toMatchObject({ growthRate: expect.closeTo(40) });
   expect(trend((s) => 18_001 - 50 * s)).toMatchObject({ trend: "shrinking", catchUpSeconds: 241 });
   expect(trend((s) => 40 * s, 5).trend).toBeNull();
+});
+
+test("admin: the time to catch up includes the partitions that a new group has not started", () => {
+  const unstarted = { ...partition(1, { end: 5000 }), offset: null, lag: null };
+  const history = historyOf((s) => 18_001 - 50 * s);
+  const beside = (first: Overrides) =>
+    explain({}, { history, partitions: [partition(0, first), unstarted] });
+  expect(beside({})).toMatchObject({ trend: "shrinking", catchUpSeconds: 341 });
+  expect(beside({ lag: 0 }).trend).toBeNull();
 });

@@ -135,9 +135,12 @@ function namesOf(partitions: readonly PartitionId[]): string {
  */
 function trendOf({ history, partitions }: GroupFacts): LagTrend {
   const constant = { growthRate: 0, catchUpSeconds: null };
-  if (partitions.length === 0 || partitions.some(({ lag }) => lag === null))
+  if (partitions.length === 0 || partitions.some(({ end }) => end === null))
     return { trend: null, ...constant };
-  if (!partitions.some(hasUnread)) return { trend: "caught-up", ...constant };
+  // A new group often reads one partition after another, and has no offset for the rest.
+  const unstarted = partitions.filter(({ lag }) => lag === null);
+  if (!partitions.some(hasUnread))
+    return { trend: unstarted.length === 0 ? "caught-up" : null, ...constant };
   if (history.length < 4) return { trend: null, ...constant };
   const commitIntervalMs = max(partitions, ({ progress }) => progress?.commitIntervalMs);
   const noise = trendShareMin * sum(partitions, ({ progress }) => progress?.produceRate);
@@ -154,7 +157,8 @@ function trendOf({ history, partitions }: GroupFacts): LagTrend {
     const growthRate = 1000 * slope;
     if (!(change > Math.max(1, 1.5 * scatter) && Math.abs(growthRate) > noise)) continue;
     if (growthRate > 0) return { trend: "growing", growthRate, catchUpSeconds: null };
-    const catchUpSeconds = Math.ceil((history.at(-1)?.lag ?? 0) / -growthRate);
+    const unstartedCount = sum(unstarted, ({ backlog }) => backlog && backlog.end - backlog.start);
+    const catchUpSeconds = Math.ceil(((history.at(-1)?.lag ?? 0) + unstartedCount) / -growthRate);
     return { trend: "shrinking", growthRate, catchUpSeconds };
   }
   return { trend: "steady", ...constant };
@@ -311,6 +315,7 @@ const causeRules: readonly Rule[] = [
       if (total === undefined || total.count < 2 || !isSlow(each) || !isSettled(facts))
         return false;
       const rate = each.progress?.produceRate ?? 0;
+      if (rate < (1 - trendShareMin) * (each.progress?.consumeRate ?? 0)) return false;
       const othersRate = (total.produceRate - rate) / (total.count - 1);
       return (
         (each.lag ?? 0) >= hotShareMin * total.lag && rate >= hotRateFactor * othersRate && each

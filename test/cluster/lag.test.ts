@@ -82,7 +82,8 @@ test("[long] cluster: each cause of lag is named, and a healthy group gets no wa
           unexpected.add(`${group}: ${code}: ${reason}`);
     }
     await Bun.sleep(3000);
-    return missing.size === 0;
+    // A false finding can appear only after a minute, so the healthy groups are watched for longer.
+    return missing.size === 0 && (reports.get("backlog")?.seconds ?? 0) > 100;
   };
   await until("each cause is named", observe, 400_000).catch((error: unknown) => {
     const found = [...missing.keys()].map((group) => [group, reports.get(group)?.causes]);

@@ -135,7 +135,9 @@ start(write, "churning", 100)
 start(read, "churning", rate=20)
 start(restart_forever, "churning")
 start(write, "hot", 200, partition_of=lambda i: 0 if i % 50 > 1 else 1 + i % 50)
-start(read, "hot", rate=20)
+# With one member, the other partitions would wait behind the hot one.
+for _ in range(3):
+    start(read, "hot", rate=20)
 start(write, "slow", 200)
 start(read, "slow", rate=20)
 start(write, "throttled", 50, size=1000)

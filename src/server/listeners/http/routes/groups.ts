@@ -129,7 +129,7 @@ const lagReport = Type.Object({
   ...groupLag.properties,
   seconds,
   trend: Type.Unsafe<LagTrend["trend"]>(
-    nullable(oneOf(lagTrends), "null while the lag is unknown or there are too few samples."),
+    nullable(oneOf(lagTrends), "null while an end offset is unknown or there are too few samples."),
   ),
   growthRate: Type.Number({ description: "Records per second; negative while the lag shrinks." }),
   catchUpSeconds: nullable(Type.Integer(), "null unless the lag is shrinking."),
