@@ -125,12 +125,11 @@ export async function callApi<T>(
   const credentials = await httpCredentials(credentialsOf(target), address);
   let response: Response;
   let body: unknown;
-  const notice = setTimeout(
-    () =>
-      isRepeatable ||
-      printMessage(`waiting for ${address}; a change needs a majority of the nodes`),
-    noticeDelayMs,
-  );
+  const hint = method === "GET" ? "" : "; a change needs a majority of the nodes";
+  // A search has its own status line.
+  const notice = isRepeatable
+    ? undefined
+    : setTimeout(() => printMessage(`waiting for ${address}${hint}`), noticeDelayMs);
   try {
     const signal = AbortSignal.timeout(timeoutMs);
     const content =
