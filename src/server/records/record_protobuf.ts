@@ -1,16 +1,25 @@
-// Renders stored records as the `records` of a ConsumeResponse (proto/pyralog/v1/pyralog.proto).
+// Renders stored records as a ConsumeResponse (proto/pyralog/v1/pyralog.proto).
 
 import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
 import type { PageRecord } from "../gateway/page.ts";
 
 const { Varint, LengthDelimited } = WireType;
+/** A google.protobuf.Timestamp ends with the year 9999. */
+const timestampMsEnd = Date.UTC(10_000, 0);
 
-export function encodeProtobufPage(page: readonly PageRecord[]): Uint8Array<ArrayBuffer> {
+function isRepresentable(timestamp: number): boolean {
+  return timestamp >= 0 && timestamp < timestampMsEnd;
+}
+
+export function encodeProtobufPage(
+  page: readonly PageRecord[],
+  next: string,
+): Uint8Array<ArrayBuffer> {
   const writer = new BinaryWriter();
   for (const [partition, { offset, timestamp, key, value, headers }] of page) {
     writer.tag(1, LengthDelimited).fork();
     writer.tag(1, Varint).int32(partition).tag(2, Varint).int64(offset);
-    if (timestamp >= 0) {
+    if (isRepresentable(timestamp)) {
       const [seconds, nanos] = [Math.floor(timestamp / 1000), (timestamp % 1000) * 1e6];
       writer.tag(3, LengthDelimited).fork();
       writer.tag(1, Varint).int64(seconds).tag(2, Varint).int32(nanos).join();
@@ -24,5 +33,23 @@ export function encodeProtobufPage(page: readonly PageRecord[]): Uint8Array<Arra
     }
     writer.join();
   }
-  return writer.finish();
+  return writer.tag(2, LengthDelimited).string(next).finish();
+}
+
+/** Omits zero values, and writes 64-bit integers as strings. Source: the ProtoJSON format. */
+export function encodeJsonPage(page: readonly PageRecord[], next: string): string {
+  const records = page.map(([partition, { offset, timestamp, key, value, headers }]) => ({
+    partition: partition || undefined,
+    offset: offset === 0 ? undefined : String(offset),
+    timestamp: isRepresentable(timestamp)
+      ? new Date(timestamp).toISOString().replace(".000", "")
+      : undefined,
+    key: key?.toBase64(),
+    value: value?.toBase64(),
+    headers:
+      headers.length === 0
+        ? undefined
+        : headers.map((each) => ({ key: each.key || undefined, value: each.value?.toBase64() })),
+  }));
+  return JSON.stringify({ records: page.length === 0 ? undefined : records, next });
 }

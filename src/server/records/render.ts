@@ -20,7 +20,7 @@ export type Layout =
     }
   | { readonly kind: "values"; readonly delimiter: string }
   | { readonly kind: "msgpack"; readonly next: string }
-  | { readonly kind: "protobuf" }
+  | { readonly kind: "rpc"; readonly next: string; readonly isJson: boolean }
   | { readonly kind: "rest-proxy"; readonly topic: string; readonly isJson: boolean };
 
 /** `error` says why the layout cannot represent a record. */
@@ -82,8 +82,12 @@ export async function render(
     }
     case "msgpack":
       return { body: (await import("./record_msgpack.ts")).encodeMsgpackPage(page, layout.next) };
-    case "protobuf":
-      return { body: (await import("./record_protobuf.ts")).encodeProtobufPage(page) };
+    case "rpc": {
+      const { encodeJsonPage, encodeProtobufPage } = await import("./record_protobuf.ts");
+      return layout.isJson
+        ? text(encodeJsonPage(page, layout.next))
+        : { body: encodeProtobufPage(page, layout.next) };
+    }
     case "rest-proxy":
       return renderForRestProxy(page, layout.topic, layout.isJson);
   }

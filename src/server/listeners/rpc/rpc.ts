@@ -5,6 +5,7 @@ import { type DescField, type DescMessage, ScalarType } from "@bufbuild/protobuf
 import { BinaryReader, WireType } from "@bufbuild/protobuf/wire";
 import { Code, ConnectError, createConnectRouter, createContextValues } from "@connectrpc/connect";
 import {
+  encodeEnvelope,
   type UniversalHandler,
   type UniversalServerRequest,
   type UniversalServerResponse,
@@ -50,12 +51,17 @@ export class Rpc {
     const { body } = request;
     if (!isStream(body)) throw new Error("an RPC body must be a byte stream");
     client.session.continueTrace({ headers: request.header });
-    const contextValues = createContextValues().set(clientKey, client);
+    const rendered: Uint8Array[] = [];
+    const contextValues = createContextValues().set(clientKey, { ...client, rendered });
     return handler({
       ...request,
       contextValues,
       body: this.#readBounded(client.session, body, request.header, handler.method.input),
-    });
+    }).then((response) =>
+      response.body === undefined || handler.method.methodKind === "unary"
+        ? response
+        : { ...response, body: withRendered(response.body, rendered) },
+    );
   }
 
   /** Like `call`, for the Fetch API. */
@@ -105,6 +111,14 @@ export class Rpc {
       chunks.length = 0;
       pending.release();
     }
+  }
+}
+
+/** Connect yields one envelope per message, and then possibly one with the status. */
+async function* withRendered(envelopes: AsyncIterable<Uint8Array>, rendered: Uint8Array[]) {
+  for await (const envelope of envelopes) {
+    const message = rendered.shift();
+    yield message === undefined ? envelope : encodeEnvelope(0, message);
   }
 }
 

@@ -1,27 +1,23 @@
 // The RPC methods. They use the same Session, limits and problem types as the HTTP API.
 
-import { setImmediate } from "node:timers/promises";
 import { create, toBinary } from "@bufbuild/protobuf";
-import { WireType } from "@bufbuild/protobuf/wire";
 import { type Timestamp, timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
 import { createContextKey, type HandlerContext, type ServiceImpl } from "@connectrpc/connect";
 import { assert } from "../../../base/assert.ts";
 import { noTopicId } from "../../../base/ids.ts";
-import { eventPingMs, httpRecordsMax, inlineRecordsMax } from "../../../base/limits.ts";
-import type { NewRecord, StoredRecord } from "../../../wire/records.ts";
+import { eventPingMs, httpRecordsMax } from "../../../base/limits.ts";
+import type { NewRecord } from "../../../wire/records.ts";
 import type { Session } from "../../gateway/session.ts";
 import { conditionsOf } from "../../gateway/conditions.ts";
 import { Poll, formatPositions } from "../../gateway/poll.ts";
 import { positionsFrom } from "../../gateway/positions.ts";
 import { Problem, problemOf } from "../../gateway/problems.ts";
 import { type ProduceResults, sendRecords, RecordBatcher } from "../../gateway/record_batcher.ts";
-import { type Page, recordsOf } from "../../gateway/page.ts";
 import { renderPage } from "../../records/record_workers.ts";
 import { errorOf, messageOf } from "./errors.ts";
 import {
   Acks,
   type ConsumeRequest,
-  type ConsumeResponse,
   ConsumeResponseSchema,
   type GetMetadataRequest,
   type GetMetadataResponse,
@@ -32,7 +28,6 @@ import {
   ProduceResponseSchema,
   type PyralogService,
   type Record,
-  StoredRecordSchema,
   StoredSchema,
 } from "./pyralog.gen.ts";
 
@@ -45,9 +40,17 @@ export interface RpcClient {
   readonly disableTimeout: () => void;
 }
 
-export const clientKey = createContextKey<RpcClient | null>(null);
+interface RpcCall extends RpcClient {
+  /**
+   * Connect would serialize a page on the data thread. A stream therefore queues each rendered message
+   * here and yields an empty one, which the listener replaces.
+   */
+  readonly rendered: Uint8Array[];
+}
 
-function clientOf(context: HandlerContext): RpcClient {
+export const clientKey = createContextKey<RpcCall | null>(null);
+
+function clientOf(context: HandlerContext): RpcCall {
   const client = context.values.get(clientKey);
   assert(client !== null, "every RPC call has a client");
   return client;
@@ -62,7 +65,11 @@ export const service: ServiceImpl<typeof PyralogService> = {
     produce(clientOf(context).session, request, context).catch(rethrow),
   async *consume(request, context) {
     try {
-      yield* consume(clientOf(context).session, request, context);
+      const { session, rendered } = clientOf(context);
+      for await (const message of consume(session, request, context)) {
+        rendered.push(message);
+        yield create(ConsumeResponseSchema);
+      }
     } catch (error) {
       rethrow(error);
     }
@@ -129,11 +136,12 @@ function timeOf(ms: number): Timestamp | undefined {
   return ms < 0 ? undefined : timestampFromMs(ms);
 }
 
+/** Yields serialized ConsumeResponses. */
 async function* consume(
   session: Session,
   request: ConsumeRequest,
   context: HandlerContext,
-): AsyncGenerator<ConsumeResponse> {
+): AsyncGenerator<Uint8Array> {
   const topic = session.topic(request.topic);
   session.throttle.admit("consumer_byte_rate");
   if (request.limit < 0n)
@@ -170,60 +178,18 @@ async function* consume(
   try {
     while (remaining > 0) {
       if (partition === undefined) poll.addNewPartitions();
-      const start = new Map(positions);
       const waitMs = request.untilEnd ? 0 : eventPingMs;
       const page = await poll.next(Math.min(remaining, httpRecordsMax), waitMs);
       const previous = next;
       next = formatPositions(positions);
       if (request.untilEnd && next === previous) return;
       remaining -= page.count;
-      if (isJson) yield* jsonResponses(page, start, next);
-      else yield binaryResponse(await renderPage(session, page, { kind: "protobuf" }), next);
+      yield await renderPage(session, page, { kind: "rpc", next, isJson });
     }
   } finally {
     context.signal.removeEventListener("abort", close);
     close();
   }
-}
-
-/** Connect serializes a message on this thread, but copies its unknown fields as they are. */
-function binaryResponse(records: Uint8Array, next: string): ConsumeResponse {
-  const response = create(ConsumeResponseSchema, { next });
-  const no = ConsumeResponseSchema.field.records.number;
-  // Connect writes the one-byte tag of the first record. The others bring their own.
-  if (records.length > 0)
-    response.$unknown = [{ no, wireType: WireType.LengthDelimited, data: records.subarray(1) }];
-  return response;
-}
-
-/** JSON has no unknown fields, so a large page becomes one small response per event loop turn. */
-async function* jsonResponses(page: Page, positions: Map<number, number>, next: string) {
-  let records: ConsumeResponse["records"] = [];
-  for (const [partition, record] of recordsOf(page)) {
-    if (records.length === inlineRecordsMax) {
-      yield create(ConsumeResponseSchema, { records, next: formatPositions(positions) });
-      records = [];
-      await setImmediate();
-    }
-    records.push(viewOf(partition, record));
-    positions.set(partition, record.offset + 1);
-  }
-  yield create(ConsumeResponseSchema, { records, next });
-}
-
-function viewOf(partition: number, record: StoredRecord) {
-  const { key, value, headers, timestamp } = record;
-  return create(StoredRecordSchema, {
-    partition,
-    offset: BigInt(record.offset),
-    timestamp: timeOf(timestamp),
-    ...(key !== null && { key }),
-    ...(value !== null && { value }),
-    headers: headers.map((header) => ({
-      key: header.key,
-      ...(header.value !== null && { value: header.value }),
-    })),
-  });
 }
 
 async function metadata(
