@@ -10,12 +10,14 @@ import type { SearchRequest } from "../../src/server/listeners/http/api.ts";
 import { PyralogService, StoredRecordSchema } from "../../src/server/listeners/rpc/pyralog.gen.ts";
 import { kcat } from "../harness/tools/kcat.ts";
 import { until } from "../harness/until.ts";
+import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { cli } from "../harness/process/cli.ts";
 import { get, type HttpServer, jsonType, send, slugOf, startHttp } from "./http.ts";
 
 type Match = { partition: number; offset: number; key?: string; value: { id: number } };
 
 let node: HttpServer;
+const bucket = scratchDir("bucket");
 const count = 30_000;
 const epoch = Date.parse("2026-01-01T00:00:00Z");
 const timeOf = (id: number) => new Date(epoch + id * 1000).toISOString();
@@ -44,8 +46,17 @@ async function metric(name: string): Promise<number> {
   return Number(line?.split(" ").at(-1));
 }
 
+const renderings = () => metric('record_worker_tasks_total{kind="render"}');
+
 beforeAll(async () => {
-  node = await startHttp({ kafka: { "transaction.state.log.num.partitions": 1 } });
+  node = await startHttp({
+    node: { "storage.remote.url": `file://${bucket}`, "storage.remote.upload_interval_ms": 100 },
+    kafka: {
+      "transaction.state.log.num.partitions": 1,
+      "log.cleaner.backoff.ms": 50,
+      "log.retention.check.interval.ms": 100,
+    },
+  });
   const config = { "compression.type": "lz4", "retention.ms": -1 };
   await post("/v1/topics", { name: "orders", partitions: 3, config });
   await using client = new Client({ bootstrap: [node.server.address] });
@@ -60,7 +71,10 @@ beforeAll(async () => {
   await producer.flush();
 }, 120_000);
 
-afterAll(() => node.server.dispose());
+afterAll(async () => {
+  await node.server.dispose();
+  removeScratchDir(bucket);
+});
 
 test("search: a key lookup reads one partition and names its partitioner", async () => {
   const { body } = await searchOnce({ key: "c-42", timeoutMs: 60_000 });
@@ -124,6 +138,31 @@ test("search: text and expressions see decoded Avro among bytes that only look f
   expect(body.records[0].valueBase64 ?? body.records[0].value).not.toEqual({ id: 7001 });
 });
 
+test("search: text is found behind JSON escapes", async () => {
+  await post("/v1/topics", { name: "escapes", partitions: 1 });
+  const notes = [
+    String.raw`caf\u00E9 \ud83d\ude00`,
+    String.raw`https:\/\/a\/b`,
+    String.raw`say \"hi\"\tC:\\new`,
+    String.raw`{\"inner\":\"Caf\\u00e9 \\u003cb\\u003e\"}`,
+    "café",
+  ];
+  const records = notes.map((note, id) => ({
+    valueBase64: Buffer.from(`{"id":${id},"note":"${note}"}`).toBase64(),
+  }));
+  await post("/v1/topics/escapes/records", { records });
+  for (const [text, ids] of [
+    ["CAFÉ", [0, 3, 4]],
+    ["😀", [0]],
+    [String.raw`caf\u00e9`, [0, 3]],
+    ["https://a/b", [1]],
+    ['"hi"\tC:\\new', [2]],
+    ['"inner":"café <b>"', [3]],
+    ["cafe", []],
+  ] as const)
+    expect((await search({ text }, "escapes")).ids, text).toEqual([...ids]);
+});
+
 test("[system] search: lookups agree with librdkafka's partitioners", async () => {
   await post("/v1/topics", { name: "keys", partitions: 7 });
   const names = { murmur2: "murmur2", crc32: "consistent_random", fnv1a: "fnv1a" } as const;
@@ -157,6 +196,84 @@ test("search: read_committed hides aborted records, and a trimmed range is skipp
     expect((await search({ ...committed, order }, "txn")).ids).toEqual([1, 3]);
     expect((await search({ order }, "txn")).ids).toEqual([1, 2, 3]);
   }
+});
+
+/** Produces `{ id }` for each ID in [start, end), in batches of 500. */
+async function produceIds(
+  topic: string,
+  start: number,
+  end: number,
+  keyOf: (id: number) => string,
+) {
+  for (let first = start; first < end; first += 500) {
+    const records = range(first, Math.min(end, first + 500)).map((id) => ({
+      key: keyOf(id),
+      value: { id },
+    }));
+    expect((await post(`/v1/topics/${topic}/records`, { records })).status).toBeLessThan(300);
+  }
+}
+
+const range = (start: number, end: number) =>
+  Array.from({ length: end - start }, (_, i) => start + i);
+const storageOf = async (topic: string) =>
+  (await get(`${node.base()}/v1/topics/${topic}/storage`)).body;
+
+test("search: a compacted topic has only the surviving records, also across long gaps", async () => {
+  const config = { "cleanup.policy": "compact", "segment.ms": 1, "min.cleanable.dirty.ratio": 0 };
+  await post("/v1/topics", { name: "table", partitions: 1, config });
+  await produceIds("table", 0, 6000, (id) => (id % 2500 === 700 ? `once-${id}` : `k${id % 2}`));
+  await until(
+    "the topic is compacted",
+    async () => (await storageOf("table")).compaction[0].firstDirtyOffset === 6000,
+  );
+  for (const order of ["any", "oldest", "newest"] as const) {
+    const idsOf = async (request: SearchRequest) =>
+      (await search({ ...request, order, limit: 2 }, "table")).ids;
+    expect(await idsOf({})).toEqual([700, 3200, 5700, 5998, 5999]);
+    expect(await idsOf({ key: "k1" })).toEqual([5999]);
+    expect(await idsOf({ text: "once", from: "offset:701", to: "offset:5700" })).toEqual([3200]);
+    expect(await idsOf({ from: "offset:1000", to: "offset:3000" })).toEqual([]);
+  }
+});
+
+test("search: a tiered topic is searched in the bucket, and ending its tiering asks first", async () => {
+  const config = { "remote.storage.enable": true, "local.retention.ms": 0 };
+  await post("/v1/topics", { name: "tiered", partitions: 1, config });
+  await produceIds("tiered", 0, 3000, (id) => `k${id % 1000}`);
+  await until(
+    "the records are only in the bucket",
+    async () => (await storageOf("tiered")).remote[0].localStartOffset === 3000,
+  );
+  const configure = (...args: string[]) =>
+    cli(["topic", "config", "tiered", "-b", node.server.address, ...args]);
+  await configure("--set", "local.retention.ms=1d");
+  await produceIds("tiered", 3000, 4000, (id) => `k${id % 1000}`);
+  for (const order of ["any", "oldest", "newest"] as const) {
+    expect((await search({ key: "k7", order, limit: 3 }, "tiered")).ids).toEqual([
+      7, 1007, 2007, 3007,
+    ]);
+    expect((await search({ order, limit: 900 }, "tiered")).ids).toEqual(range(0, 4000));
+  }
+  const ending = ["remote.storage.enable=false", "remote.log.delete.on.disable=true"];
+  const { code, err } = await configure(...ending.flatMap((each) => ["--set", each]));
+  expect(err).toContain("deletes about 3,000 of the 4,000 records of tiered");
+  expect(code).not.toBe(0);
+});
+
+test("[system] search: 1,000 partitions are each read once", async () => {
+  await post("/v1/topics", { name: "wide", partitions: 1000 });
+  await produceIds("wide", 0, 5000, (id) => `k${id}`);
+  const stored = await metric('topic_produced_bytes_total{topic="wide"}');
+  const before = await metric("search_bytes_total");
+  expect(await search({ text: "k499", timeoutMs: 50 }, "wide")).toMatchObject({
+    ids: [499, ...range(4990, 5000)],
+    scanned: 5000,
+  });
+  expect((await metric("search_bytes_total")) - before).toBe(stored);
+  expect((await search({ order: "newest", limit: 2000 }, "wide")).ids).toEqual(range(0, 5000));
+  const { ids, scanned } = await search({ key: "k4321" }, "wide");
+  expect([ids, scanned < 30]).toEqual([[4321], true]);
 });
 
 test("search: a disconnect cancels a search that waits for its quota", async () => {
@@ -213,7 +330,6 @@ test("search: the CLI prints the matches and the assumed partitioner", async () 
 });
 
 test("http: only a large page is rendered on a worker, with the same result", async () => {
-  const renderings = () => metric('record_worker_tasks_total{kind="render"}');
   const read = async (limit: number) =>
     (await get(`${node.base()}/v1/topics/orders/records?partition=0&limit=${limit}`)).body.records;
   const before = await renderings();
@@ -223,18 +339,25 @@ test("http: only a large page is rendered on a worker, with the same result", as
   expect(await renderings()).toBe(before + 1);
 });
 
-test("rpc: a large page has the same records in Protobuf and in JSON", async () => {
-  await post("/v1/topics", { name: "rpc", partitions: 2, config: { "retention.ms": -1 } });
+test("rpc: a large page is rendered on a worker, with the same records in Protobuf and JSON", async () => {
+  const config = { "retention.ms": -1, "message.timestamp.after.max.ms": 2 ** 52 };
+  await post("/v1/topics", { name: "rpc", partitions: 2, config });
   const headers = [{ key: "a", value: "b" }, { key: "c" }];
   const produced = Array.from({ length: 600 }, (_, i) =>
     i % 2 ? { value: null, timestamp: epoch + i } : { key: `${i}`, value: "", headers },
   );
   await post("/v1/topics/rpc/records?partition=1", { records: produced });
+  await post("/v1/topics/rpc/records?partition=1", {
+    value: "late",
+    timestamp: Date.UTC(10_000, 0),
+  });
   const consume = async (useBinaryFormat: boolean) => {
     const options = { baseUrl: node.base(), httpVersion: "1.1", useBinaryFormat } as const;
     const client = createClient(PyralogService, createConnectTransport(options));
     const request = { topic: "rpc", partition: 1, untilEnd: true };
+    const before = await renderings();
     const responses = await Array.fromAsync(client.consume(request));
+    expect(await renderings()).toBe(before + 1);
     for (const { records, next } of responses)
       expect(next).toBe(`1:${Number(records.at(-1)?.offset) + 1}`);
     return responses.flatMap(({ records }) =>
@@ -242,7 +365,7 @@ test("rpc: a large page has the same records in Protobuf and in JSON", async () 
     );
   };
   const binary = await consume(true);
-  expect(binary).toHaveLength(600);
+  expect(binary).toHaveLength(601);
   expect(await consume(false)).toEqual(binary);
 });
 

@@ -96,8 +96,9 @@ class Scan {
   readonly #decodedParts: readonly RecordPart[];
   readonly #fields = new Varints();
   readonly #matches: { offset: number; json: string }[] = [];
-  /** The next occurrence of the text in the current batch. */
+  /** The next occurrence of the text in the current batch, and the next escape that may hide it. */
   #textAt = -1;
+  #escapeAt = -1;
   #chars = 0;
   #scanned = 0;
   #failed = 0;
@@ -179,6 +180,7 @@ class Scan {
     const baseOffset = batchBaseOffset(viewOf(batch), 0);
     this.#fields.reset(records);
     this.#textAt = -1;
+    this.#escapeAt = -1;
     while (cursor.next()) {
       const offset = baseOffset + cursor.offsetDelta;
       if (offset < start) continue;
@@ -221,7 +223,8 @@ class Scan {
       if (!this.#hasHeader(valueStart + valueSize, end, header.key, header.value)) return false;
     if (this.#text === null) return true;
     if (this.#textAt < keyStart) this.#textAt = this.#text.find(records, keyStart);
-    if (this.#textAt < end) return true;
+    if (this.#escapeAt < keyStart) this.#escapeAt = this.#text.findEscape(records, keyStart);
+    if (this.#textAt < end || this.#escapeAt < end) return true;
     // The text may appear only once the record is decoded.
     return (
       (keyEnd > keyStart && records[keyStart] === 0) ||
@@ -276,7 +279,7 @@ function firstLine(message: string): string {
 /** Unlike a search of the whole record, ignores an occurrence that spans two fields. */
 function hasText(text: TextFinder, record: StoredRecord, decode: (part: RecordPart) => Decoded) {
   const has = (field: Uint8Array | string | null): boolean =>
-    field !== null && text.find(typeof field === "string" ? Buffer.from(field) : field) < Infinity;
+    field !== null && text.isIn(typeof field === "string" ? Buffer.from(field) : field);
   const hasDecoded = (decoded: Decoded) =>
     decoded !== null && "json" in decoded && has(decoded.json);
   return (

@@ -3,6 +3,11 @@
 
 const encoder = new TextEncoder();
 const caselessRun = /[ -@[-`{-~]{3,}/g;
+const jsonEscape = /\\(?:u[0-9a-fA-F]{4}|["\\/bfnrt])/g;
+/** The characters that have an escape besides \uXXXX. */
+const shortEscaped = /["\\/\b\f\n\r\t]/;
+/** JSON is often embedded in a string of other JSON. */
+const escapeLevelsMax = 3;
 
 export class TextFinder {
   /** The cases of each character. They are equally long, so "ß" does not match "SS". */
@@ -13,8 +18,11 @@ export class TextFinder {
   readonly #anchorStart: number;
   /** How far the text may move, by the byte under its end. 0 means that it may match there. */
   readonly #shifts = new Int32Array(256);
+  /** How an escape starts that may stand for a character of the text. */
+  readonly #escape: Uint8Array;
 
   constructor(text: string) {
+    this.#escape = Buffer.from(shortEscaped.test(text) ? "\\" : "\\u");
     this.#characters = Array.from(text, (char) => {
       const cases = new Set([char, char.toLowerCase(), char.toUpperCase()]);
       const size = Buffer.byteLength(char);
@@ -49,8 +57,24 @@ export class TextFinder {
     return Number.POSITIVE_INFINITY;
   }
 
+  /** Like `find`, for a JSON escape that may hide the text. */
+  findEscape(bytes: Uint8Array, from = 0): number {
+    const at = bufferOf(bytes).indexOf(this.#escape, from);
+    return at < 0 ? Number.POSITIVE_INFINITY : at;
+  }
+
+  /** Whether the text occurs in the bytes as they are, or once their JSON escapes are undone. */
+  isIn(field: Uint8Array): boolean {
+    for (let bytes = field, level = 0; this.find(bytes) === Infinity; level += 1) {
+      if (level === escapeLevelsMax || this.findEscape(bytes) === Infinity) return false;
+      const text = bufferOf(bytes).toString();
+      bytes = Buffer.from(text.replace(jsonEscape, (each) => String(JSON.parse(`"${each}"`))));
+    }
+    return true;
+  }
+
   #findByAnchor(bytes: Uint8Array, from: number): number {
-    const buffer = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
+    const buffer = bufferOf(bytes);
     for (let start = from; ; start += 1) {
       start = buffer.indexOf(this.#anchor, start + this.#anchorStart) - this.#anchorStart;
       if (start < from) return Number.POSITIVE_INFINITY;
@@ -68,6 +92,10 @@ export class TextFinder {
     }
     return true;
   }
+}
+
+function bufferOf(bytes: Uint8Array): Buffer {
+  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
 }
 
 /** Whether the `size` bytes at `start` equal `expected`. */
