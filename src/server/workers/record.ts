@@ -9,7 +9,7 @@ import { render } from "../records/render.ts";
 import type { ScanTask } from "../records/scan.ts";
 import { SchemaDecoder } from "../records/schema_decoder.ts";
 
-/** A task leaves several times its input as garbage, which the data thread cannot collect. */
+/** Records that become objects leave several times their size as garbage. */
 const collectAfterBytes = 8 * 1024 * 1024;
 
 async function renderTask(task: RenderTask): Promise<RenderResult> {
@@ -23,7 +23,7 @@ async function renderTask(task: RenderTask): Promise<RenderResult> {
   return render(page, layout, formats, schemas);
 }
 
-async function run(task: RenderTask | ScanTask): Promise<object> {
+async function run(task: RenderTask | ScanTask) {
   return task.kind === "render"
     ? renderTask(task)
     : (await import("../records/scan.ts")).scan(task);
@@ -32,13 +32,17 @@ async function run(task: RenderTask | ScanTask): Promise<object> {
 serveTasks<string, RenderTask | ScanTask, object>((libraryPath) => {
   // For LZ4 and Snappy. The same code has already decompressed each stored batch once.
   library(libraryPath);
-  let inputBytes = 0;
+  let decodedBytes = 0;
   return (task, respond) => {
-    inputBytes += task.batches.length;
     void run(task).then((result) => {
+      // A collection takes several cores, which delays other clients. Without an expression, a scan
+      // builds objects only for its matches, so it rarely needs one if its input is freed here.
+      const isInPlace = task.kind === "scan" && task.filter.expression === undefined;
+      decodedBytes += (isInPlace && "body" in result ? result.body : task.batches).length;
+      for (const buffer of transferList(task)) buffer.transfer(0);
       respond(result, transferList(result));
-      if (inputBytes < collectAfterBytes) return;
-      inputBytes = 0;
+      if (decodedBytes < collectAfterBytes) return;
+      decodedBytes = 0;
       Bun.gc(true);
     }, reportError);
   };
