@@ -114,6 +114,11 @@ interface CallOptions {
   readonly isRepeatable?: boolean;
 }
 
+const adviceByProblem = new Map([
+  ["unknown-topic", "list the topics: pyralog topic list"],
+  ["unauthenticated", "check --username and --password-file, --token-file, or the profile"],
+]);
+
 export async function callApi<T>(
   target: ClusterTarget,
   address: string,
@@ -152,11 +157,16 @@ export async function callApi<T>(
     await Bun.sleep(1000 * Number(response.headers.get("retry-after") ?? 1));
     return callApi(target, address, path, options, unavailableCount + Number(isUnavailable));
   }
-  const { message, detail = message ?? response.statusText } = body as Record<string, string>; // proof: an RFC 9457 or registry error
+  const {
+    type = "",
+    message,
+    detail = message ?? response.statusText,
+  } = body as Record<string, string>; // proof: an RFC 9457 or registry error
   const code = response.status === notFound ? CommandExit.notFound : CommandExit.rejected;
   // The first sentence is the cause; the rest is advice for HTTP clients.
-  const [what] = next === null ? [detail] : detail.split(". ", 1);
-  throw new CommandError(code, what ?? detail, next);
+  const advice = adviceByProblem.get(type.split(/[/#:]/).at(-1) ?? "") ?? next;
+  const [what] = advice === null ? [detail] : detail.split(". ", 1);
+  throw new CommandError(code, what ?? detail, advice);
 }
 
 /** An "empty" node is safe to stop and remove. */

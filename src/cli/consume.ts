@@ -16,7 +16,7 @@ import {
 import { assignmentsOf, parseStartPosition, type StartPosition } from "./start_position.ts";
 import { type Target, withClient } from "./connect.ts";
 import { usageError } from "./command_error.ts";
-import { bytes, count, parseCount, timeOfDay } from "./format.ts";
+import { bytes, count, localTime, parseCount } from "./format.ts";
 import { formatLine, toDisplayText } from "./lines.ts";
 import { requirePartition, parseTopicPartition } from "./topic.ts";
 import {
@@ -119,7 +119,7 @@ function recordPrinter(format: Format, options: ConsumeOptions): PrintOne {
       format === "wide" && record.headers.length > 0 ? `  ${formatHeaders(record.headers)}` : "";
     const value = record.value === null ? colorize("red", "(null)") : displayText(record.value);
     const key = colorize("cyan", displayText(record.key));
-    return `${colorize("dim", `${timeOfDay(record.timestamp)}  ${selection}`)}  ${key}  ${value}${headers}\n`;
+    return `${colorize("dim", `${localTime(record.timestamp)}  ${selection}`)}  ${key}  ${value}${headers}\n`;
   };
 }
 

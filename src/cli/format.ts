@@ -24,13 +24,16 @@ export function milliseconds(value: number): string {
   return value < 10 ? value.toFixed(1) : value.toFixed(0);
 }
 
-/** Local time, such as "10:00:00.112". */
-export function timeOfDay(timestamp: number): string {
-  if (timestamp < 0) return "--:--:--.---";
+/** Local time, such as "10:00:00.112" today and "2026-01-31 10:00:00.112" on another day. */
+export function localTime(timestamp: number): string {
   const date = new Date(timestamp);
+  if (timestamp < 0 || Number.isNaN(date.getTime())) return "--:--:--.---";
   const two = (value: number): string => String(value).padStart(2, "0");
   const clock = [date.getHours(), date.getMinutes(), date.getSeconds()].map(two).join(":");
-  return `${clock}.${String(date.getMilliseconds()).padStart(3, "0")}`;
+  const dayOf = (each: Date): string =>
+    [each.getFullYear(), each.getMonth() + 1, each.getDate()].map(two).join("-");
+  const day = dayOf(date) === dayOf(new Date()) ? "" : `${dayOf(date)} `;
+  return `${day}${clock}.${String(date.getMilliseconds()).padStart(3, "0")}`;
 }
 
 /** "1KiB", "64k", "100". */

@@ -74,7 +74,7 @@ test("cli: consume prints text, JSON, YAML, a custom format and raw values", asy
     { topic: "shown", partition: 0, offset: 1, timestamp: 1000 },
   ]);
   expect((await runOk(["consume", "shown"])).out).toMatch(
-    /^\d\d:\d\d:01\.000 {2}0@0 {2}a {2}one\n\d\d:\d\d:01\.000 {2}0@1 {2}b {2}zwölf\n$/,
+    /^\d{4}-\d\d-\d\d \d\d:\d\d:01\.000 {2}0@0 {2}a {2}one\n[\d-]{10} \d\d:\d\d:01\.000 {2}0@1 {2}b {2}zwölf\n$/,
   );
   for (const from of ["1", "offset:1", "-1", "0:1"])
     expect((await runOk(["consume", "shown", "--raw", "--from", from])).out).toBe("zwölf\n");

@@ -122,7 +122,7 @@ export function isShownOutput(
   const normalize = (text: string): string =>
     text
       .replace(/^\{"level".*\n/gm, "")
-      .replace(/(\d{4}-\d\d-\d\dT)?\d\d:\d\d:\d\d\.\d{3}Z?|\b\d[\d.,]* (µs|ms|s)\b/g, "TIME")
+      .replace(/(\d{4}-\d\d-\d\d[T ])?\d\d:\d\d:\d\d\.\d{3}Z?|\b\d[\d.,]* (µs|ms|s)\b/g, "TIME")
       .replace(/\d+([.,]\d+)*/g, (number) => (step.flags.includes("numbers-vary") ? "N" : number))
       .replace(/\s+/g, " ")
       .trim();

@@ -325,6 +325,8 @@ test("search: the CLI prints the matches and the assumed partitioner", async () 
   expect(found.out).toBe("c-5000 retry=020000\n");
   expect(found.err).toMatch(/reading only orders\/\d, assuming the murmur2 partitioner/);
   expect((await consume("--key", "none")).err).toContain("--partitioner any");
+  const missing = await cli(["consume", "ordrs", "--http", node.base(), "--grep", "x"]);
+  expect(missing.err).toMatch(/does not exist\n.*pyralog topic list/);
   const limited = await consume("--grep", "c-", "--from", timeOf(9), "--to", timeOf(99), "-n", "7");
   expect(limited.out.trim().split("\n")).toHaveLength(7);
 });
