@@ -4,6 +4,7 @@ import { roughDuration, withoutUnit } from "./units.ts";
 test.each([
   ["retention.ms", "7d", "604800000"],
   ["retention.ms", "7 d", "604800000"],
+  ["retention.ms", "7days", "604800000"],
   ["retention.ms", "1.5min", "90000"],
   ["kafka.log_retention_hours", "3d", "72"],
   ["retention.bytes", "10GiB", "10737418240"],

@@ -7,6 +7,10 @@ const msPerUnit: ReadonlyMap<string, number> = new Map([
   ["min", 60_000],
   ["h", 3_600_000],
   ["d", 86_400_000],
+  ["second", 1000],
+  ["minute", 60_000],
+  ["hour", 3_600_000],
+  ["day", 86_400_000],
 ]);
 
 const bytesPerUnit: ReadonlyMap<string, number> = new Map([
@@ -21,14 +25,14 @@ const bytesPerUnit: ReadonlyMap<string, number> = new Map([
 
 function parse(text: string, unitOf: (name: string) => number | undefined): number | null {
   const [, digits, name = ""] =
-    /^(\d{1,20}(?:\.\d{1,20})?) ?([a-z]{0,3})$/i.exec(text.trim()) ?? [];
+    /^(\d{1,20}(?:\.\d{1,20})?) ?([a-z]{0,7})$/i.exec(text.trim()) ?? [];
   const unit = unitOf(name);
   return digits === undefined || unit === undefined ? null : Math.round(Number(digits) * unit);
 }
 
-/** Returns the ms of "500ms", "10s", "5m", "2h" or "7d", or null. "1M" could mean a month. */
+/** Returns the ms of "500ms", "10s", "5m", "2h", "7d" or "7 days", or null. "1M" could mean a month. */
 export function msOf(text: string): number | null {
-  return parse(text, (name) => msPerUnit.get(name));
+  return parse(text, (name) => msPerUnit.get(name.replace(/(?<=.{3})s$/, "")));
 }
 
 /** Returns the bytes of "100", "64k", "10GiB" or "2GB", or null. */
