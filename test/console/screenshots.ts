@@ -7,6 +7,7 @@ import { admin } from "../harness/servers/secured.ts";
 import { cacheDir, root } from "../harness/tools/tools.ts";
 import { ConsolePage, launch } from "./browser.ts";
 import { startDemo } from "./demo.ts";
+import { startProvider } from "./oidc_provider.ts";
 import { startSecured } from "./secured.ts";
 
 const folder = join(cacheDir, "console");
@@ -50,7 +51,9 @@ async function visit(ui: ConsolePage, visits: readonly Visit[]): Promise<void> {
 {
   await using browser = await launch();
   {
-    await using node = await startSecured();
+    const provider = await startProvider();
+    await using node = await startSecured(provider.settings);
+    provider.register(node.base);
     const ui = await ConsolePage.open(browser, node.base);
     await node.call("POST", "/v1/topics", { name: "orders" });
     await node.leaveTransactionOpen("checkout-1", "orders");
@@ -62,7 +65,7 @@ async function visit(ui: ConsolePage, visits: readonly Visit[]): Promise<void> {
     await node.call("POST", "/v1/acls", {
       acls: [{ ...acl, resourceType: "Topic", resourceName: "orders", patternType: "Literal" }],
     });
-    await capture(ui, "login", "Username");
+    await capture(ui, "login", "Log in with single sign-on");
     await ui.logIn(admin);
     await visit(ui, [
       ["users", "/security", "Password"],
@@ -74,6 +77,7 @@ async function visit(ui: ConsolePage, visits: readonly Visit[]): Promise<void> {
       ["config", "/topics/orders/configuration", "cleanup.policy"],
     ]);
     await ui.page.close();
+    provider.stop();
   }
   await using demo = await startDemo();
   const ui = await ConsolePage.open(browser, demo.base);
