@@ -25,6 +25,7 @@ const requestTimeoutMs = 20_000;
 /** Timeout per node while looking for a reachable one. */
 const probeTimeoutMs = 2_000;
 const noticeDelayMs = 1_500;
+const unauthorized = 401;
 const notFound = 404;
 const noContent = 204;
 const tooManyRequests = 429;
@@ -114,10 +115,12 @@ interface CallOptions {
   readonly isRepeatable?: boolean;
 }
 
-const adviceByProblem = new Map([
-  ["unknown-topic", "list the topics: pyralog topic list"],
-  ["unauthenticated", "check --username and --password-file, --token-file, or the profile"],
-]);
+/** For the errors that any route can return. */
+function adviceFor(status: number, type: string): string | null {
+  if (status === unauthorized)
+    return "check --username and --password-file, --token-file, or the profile";
+  return type.endsWith("unknown-topic") ? "list the topics: pyralog topic list" : null;
+}
 
 export async function callApi<T>(
   target: ClusterTarget,
@@ -164,7 +167,7 @@ export async function callApi<T>(
   } = body as Record<string, string>; // proof: an RFC 9457 or registry error
   const code = response.status === notFound ? CommandExit.notFound : CommandExit.rejected;
   // The first sentence is the cause; the rest is advice for HTTP clients.
-  const advice = adviceByProblem.get(type.split(/[/#:]/).at(-1) ?? "") ?? next;
+  const advice = adviceFor(response.status, type) ?? next;
   const [what] = advice === null ? [detail] : detail.split(". ", 1);
   throw new CommandError(code, what ?? detail, advice);
 }
