@@ -32,6 +32,8 @@ const { server, base } = await startHttp({
     "transaction.state.log.num.partitions": 2,
   },
 });
+/** `base` reads the whole log, which grows with every audited change. */
+const url = base();
 const session = new Session({ name: "pyralog", address: server.address });
 
 function check(what: string, results: readonly { readonly errorCode: number }[]): void {
@@ -112,7 +114,7 @@ const kinds = {
     async run(id: number) {
       if (id % 2 === 0)
         return void (await (
-          await fetch(`${base()}/v1/topics/kept/offsets`, { keepalive: false })
+          await fetch(`${url}/v1/topics/kept/offsets`, { keepalive: false })
         ).text());
       const connection = await Connection.open(server.address);
       await apiVersions(connection);
@@ -141,7 +143,7 @@ async function measureHeaps(): Promise<{ data: number; control: number }> {
     performance.now() < end;
     await Bun.sleep(2000)
   ) {
-    const text = await (await fetch(`${base()}/metrics`)).text();
+    const text = await (await fetch(`${url}/metrics`)).text();
     for (const thread of ["data", "control"] as const) {
       const bytes = new RegExp(`heap_bytes{thread="${thread}"} (\\d+)`).exec(text)?.[1];
       heaps[thread] = Math.min(heaps[thread], Number(bytes));
