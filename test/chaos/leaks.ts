@@ -21,7 +21,11 @@ const partitionsPerTopic = 10;
 const expirationMs = 5000;
 /** Each thread collects its whole heap once a minute. */
 const collectionMs = 62_000;
+/** The audit log remembers a group's committer for up to 70 s. */
+const auditMemoryMs = 70_000;
 
+// The heap includes optimized code, which keeps growing for minutes by a tenth of the control heap.
+process.env["BUN_JSC_useDFGJIT"] = "0";
 exitOnSignals();
 const { server, base } = await startHttp({
   kafka: {
@@ -165,6 +169,7 @@ try {
     await churn((round - 1) * perRound, round * perRound);
     await Bun.sleep(slotQuarantineMs + expirationMs);
     if (round > 1 && round < rounds) continue;
+    await Bun.sleep(auditMemoryMs - slotQuarantineMs);
     samples.push(await measureHeaps());
     console.log(JSON.stringify({ count: round * perRound, ...samples.at(-1) }));
   }

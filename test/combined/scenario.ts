@@ -64,7 +64,7 @@ const settings = {
   "storage.remote.snapshot_retention_ms": 40_000,
   "storage.remote.cleanup_interval_ms": 60_000,
   // These fill within minutes, so that they cannot hide a memory leak.
-  "storage.cache.max_size": 32 * 1024 ** 2,
+  "server.memory_limit": "512MiB",
   "storage.remote.cache_size": 8 * 1024 ** 2,
   // A paused node must not report a bucket failure.
   "storage.remote.request_timeout_ms": 60_000,
