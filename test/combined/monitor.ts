@@ -8,8 +8,8 @@ import type { Child } from "../harness/process/child.ts";
 import { treeRssBytes } from "../harness/process/proc.ts";
 import type { Fixture } from "./workload.ts";
 
-/** Per node, whatever the length of the run. */
-const rssMegabytesMax = 600;
+/** Per node, whatever the length of the run. The first is the scenario's server.memory_limit. */
+const rssMegabytesMax = 536;
 const diskMegabytesMax = 200;
 
 /** After SIGTERM and SIGKILL. */

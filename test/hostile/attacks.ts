@@ -302,9 +302,9 @@ export const attacks = {
   "unfinished HTTP bodies": send(
     "http",
     "requests",
-    16,
+    32,
     post("guest", "/v1/schemas/decode", 8 * megabyte),
-    zeros.subarray(0, 7 * megabyte),
+    zeros.subarray(0, 3 * megabyte),
   ),
   "unfinished registry bodies": send(
     "registry",
