@@ -145,6 +145,22 @@ test.each([
   expect((await call(lookup, basic(admin))).status).toBe(404);
 });
 
+test("[system] authentication: a deleted user's lease ends", async () => {
+  const ops = { username: "ops", password: "ops password" };
+  await call("PUT /v1/users/ops", basic(admin), { password: ops.password });
+  await call("POST /v1/topics", basic(admin), { name: "leased", partitions: 1 });
+  await call("POST /v1/topics/leased/records", basic(admin), { value: 1 });
+  const poll = async (user: typeof ops) => {
+    const request = { topic: "leased", from: "earliest", leaseMs: 300_000, waitMs: 1000 };
+    return (
+      (await call("POST /v1/groups/leased/poll", basic(user), request)).body.records.length > 0
+    );
+  };
+  await until("the user has the record", () => poll(ops));
+  await call("DELETE /v1/users/ops", basic(admin));
+  await until("another user gets it", () => poll(admin));
+}, 120_000);
+
 test("authentication: a user that deletes itself gets the response", async () => {
   const ops = { username: "ops", password: "ops password" };
   await call("PUT /v1/users/ops", basic(admin), { password: ops.password });

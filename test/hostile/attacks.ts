@@ -362,6 +362,15 @@ export const attacks = {
     socket.pause().write(messageHeader(subscription.length));
     socket.write(subscription);
   }),
+  "unread pongs": overWebSocket("responses", 20, "guest", (socket) => {
+    const ping = Buffer.concat([Uint8Array.of(0x89, 0x80 + 125), Buffer.alloc(4 + 125)]);
+    socket.pause().write(Buffer.alloc(100_000 * ping.length, ping));
+  }),
+  "stopped subscriptions": overWebSocket(null, 4, "tenant", async (socket) => {
+    for (socket.pause(); !socket.destroyed; await Bun.sleep(20))
+      for (const text of ['{"op":"stop","id":1}', subscription])
+        socket.write(Buffer.concat([messageHeader(text.length), Buffer.from(text)]));
+  }),
   "unread Connect streams": send(
     "http",
     "responses",
@@ -413,6 +422,10 @@ export const attacks = {
   "requests with too many names": afterLogin(null, 2, "guest", (socket) =>
     socket.write(tooManyTopics()),
   ),
+  "invalid WebSocket messages": overWebSocket(null, 4, "guest", (socket) => {
+    const message = Buffer.concat([messageHeader(1), Buffer.from("x")]);
+    socket.write(Buffer.alloc(100_000 * message.length, message));
+  }),
   "invalid frame lengths": send("kafka", null, 20, new BodyWriter().int32(-1).done()),
 } satisfies Record<string, Attack>;
 

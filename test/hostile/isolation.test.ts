@@ -23,7 +23,7 @@ import {
 const plain = ["unfinished Kafka requests", "unfinished HTTP bodies", "unread HTTP pages"];
 /** They open thousands of connections, or keep a core busy. */
 const long =
-  /(Kafka|HTTP|registry) connections of|idle (Kafka|registry|metrics)|documentation|decompress|invented|Metadata|large b/;
+  /(Kafka|HTTP|registry) connections of|idle (Kafka|registry|metrics)|documentation|decompress|invented|Metadata|large b|pongs/;
 
 let server: Server;
 let target: Target;

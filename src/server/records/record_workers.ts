@@ -105,6 +105,7 @@ export async function renderPage(
     : onWorker(null));
   while ("missing" in result)
     result = await onWorker(await resolveSchemas(session, result.missing));
+  session.checkLogin();
   if ("error" in result) throw new Problem("not-acceptable", result.error);
   return result.body;
 }

@@ -17,7 +17,7 @@ import { Page } from "../page.ts";
 import type { Stream } from "../gateway.ts";
 import { Poll, UndecodableRecord } from "../poll.ts";
 import { earliest, latest, offsetsAt } from "../positions.ts";
-import { Problem, problemOf, shuttingDown } from "../problems.ts";
+import { loginEnded, Problem, problemOf, shuttingDown } from "../problems.ts";
 import { Session } from "../session.ts";
 import { encodeLease, type Lease } from "./lease.ts";
 import { commitOffsets, fetchStableOffsets } from "./requests.ts";
@@ -62,6 +62,8 @@ export class LeaseMember implements Stream {
   readonly lastActive = null;
   /** For heartbeats, which outlast the token of any one poll. Each poll reads with its own session. */
   readonly #session: Session;
+  /** The login of the latest poll. */
+  #identity: Session["identity"];
   readonly #group: string;
   readonly #topic: Topic;
   readonly #membership: Membership;
@@ -79,6 +81,7 @@ export class LeaseMember implements Stream {
   constructor(session: Session, group: string, topic: Topic, onEnd: () => void) {
     this.#session = new Session(session.gateway, session.caller);
     this.#session.release();
+    this.#identity = session.identity;
     this.#group = group;
     this.#topic = topic;
     this.#onEnd = onEnd;
@@ -114,6 +117,13 @@ export class LeaseMember implements Stream {
     this.end();
   }
 
+  /** Leaves if the user was deleted. A lease outlasts a token that has only expired. */
+  checkLogin(): boolean {
+    const isRevoked = !this.#identity.isValid() && Date.now() < this.#identity.expiresAt;
+    if (isRevoked) this.end(loginEnded());
+    return !isRevoked;
+  }
+
   /** Returns null if no free partition has records within `waitMs`, or if `signal` fires. */
   async poll(
     session: Session,
@@ -122,6 +132,7 @@ export class LeaseMember implements Stream {
   ): Promise<Delivery | null> {
     const deadline = performance.now() + options.waitMs;
     this.#polls += 1;
+    this.#identity = session.identity;
     try {
       if (this.#membership.epoch === 0) await this.#membership.settledEpoch();
       while (!signal.aborted) {

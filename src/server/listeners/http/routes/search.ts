@@ -186,6 +186,7 @@ async function search(session: Session, name: string, body: SearchRequest, signa
     ...{ isolation, order, limit },
   });
   await result.run(timeoutMs, signal);
+  session.checkLogin();
   const ends = new Map(ranges.map(({ partition, end }) => [partition, end]));
   const summary: Omit<SearchResponse, "records"> = {
     next: formatRanges(result.ranges) || null,

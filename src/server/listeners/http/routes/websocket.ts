@@ -69,6 +69,9 @@ const decoder = new TextDecoder();
 const scanner = new JsonScanner(["record"]);
 
 const messageBytesMax = 2 * jsonBytesMax;
+/** Messages that may wait for a time slice. Bun cannot pause a WebSocket, so one more closes it. */
+const waitingMax = socketProducesMax + 2 * socketSubscriptionsMax;
+const waitingMessageBytes = 512;
 
 /** Source: RFC 6455, 7.4, and the IANA close code registry. */
 const CloseCode = { goingAway: 1001, policyViolation: 1008, tryAgainLater: 1013 } as const;
@@ -107,6 +110,9 @@ class Connection implements Stream {
   /** Bun's buffers: the part of a message that has arrived, and unsent messages. */
   readonly #input: Claim;
   readonly #output: Claim;
+  /** Messages that wait for a time slice, and their number. */
+  readonly #waiting: Claim;
+  #waitingCount = 0;
   /** Bytes of the connection that complete messages account for, with their framing. */
   #consumedBytes = 0;
   /** Bun keeps the buffer in which it assembled the largest message until the connection ends. */
@@ -117,6 +123,7 @@ class Connection implements Stream {
   constructor(session: Session) {
     this.#session = session;
     this.#input = session.hold("requests", () => this.expire());
+    this.#waiting = session.hold("requests", () => this.expire());
     this.#output = session.hold("responses", () => this.expire());
   }
 
@@ -168,11 +175,31 @@ class Connection implements Stream {
 
   onMessage(bytes: Uint8Array): void {
     this.#consumedBytes += bytes.byteLength + (bytes.byteLength >> 6) + 64;
-    if (this.checkLogin()) this.#handle(bytes);
+    if (this.#socket === null) return;
+    if (this.#waitingCount >= waitingMax) return this.expire();
+    const slice = this.#session.gateway.nextSlice(this.#session.owner);
+    if (slice === null) this.#handle(bytes);
+    else void this.#handleAfter(slice, bytes);
     this.#retain(bytes.byteLength);
   }
 
+  /** Bun has queued the pong, whether or not the client reads. */
+  onPing(): void {
+    this.#chargeOutput();
+  }
+
+  async #handleAfter(slice: Promise<void>, bytes: Uint8Array): Promise<void> {
+    const charge = bytes.byteLength + waitingMessageBytes;
+    this.#waitingCount += 1;
+    this.#waiting.resize(this.#waiting.amount + charge);
+    await slice;
+    this.#waitingCount -= 1;
+    this.#waiting.resize(Math.max(0, this.#waiting.amount - charge));
+    if (this.#socket !== null) this.#handle(bytes);
+  }
+
   #handle(bytes: Uint8Array): void {
+    if (!this.checkLogin()) return;
     let id: number | null = null;
     try {
       if (bytes.byteLength > jsonBytesMax)
@@ -275,6 +302,9 @@ class Connection implements Stream {
   #unsubscribe(id: number): void {
     this.#subscriptions.get(id)?.poll?.stop();
     this.#subscriptions.delete(id);
+    // Its page is no longer charged, so it must stop waiting for the client.
+    this.#drained?.resolve();
+    this.#drained &&= Promise.withResolvers();
   }
 
   async #consume({ id, from = "latest", ...request }: Static<typeof consumeSchema>): Promise<void> {
@@ -307,11 +337,11 @@ class Connection implements Stream {
         const lines = await renderPage(this.#session, page, layout, request);
         for (const message of decoder.decode(lines).split("\n").slice(0, -1)) {
           // Decoding can make a page larger than the socket's buffer.
-          while (this.#drained !== null) await this.#drained.promise;
+          while (this.#drained !== null && isActive()) await this.#drained.promise;
           if (!isActive()) return;
           this.#send(message);
         }
-        await this.#drained?.promise;
+        while (this.#drained !== null && isActive()) await this.#drained.promise;
       }
     } catch (error) {
       // Stopping a subscription fails its pending poll, which is not an error for the client.
@@ -349,6 +379,7 @@ export function webSocketRoutes(gateway: Gateway) {
       body: Type.Uint8Array(),
       open: (socket) => socket.data.connection.onOpen(socket),
       message: (socket, bytes) => socket.data.connection.onMessage(bytes),
+      ping: (socket) => socket.data.connection.onPing(),
       drain: (socket) => socket.data.connection.onDrain(),
       close: (socket) => socket.data.connection.onClose(),
     });
