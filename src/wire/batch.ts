@@ -15,6 +15,7 @@
 // Accessors require a complete header at `at`. An int64 that is not a safe integer reads as NaN;
 // validation keeps such batches out of the log.
 
+import { viewOf } from "../base/arrays.ts";
 import { assert } from "../base/assert.ts";
 import {
   Attribute,
@@ -375,4 +376,16 @@ export class RecordCursor {
     const length = this.#varints.int32(this.end);
     return !this.#varints.failed && this.#varints.skip(length, this.end, lengthMin);
   }
+}
+
+/** Whether the records of these whole batches may all be below `offset`. False without a batch. */
+export function mayLackRecords(batches: Uint8Array, offset: number): boolean {
+  if (batches.byteLength < batchHeaderBytes) return false;
+  const view = viewOf(batches);
+  const size = batchBytes(view, 0);
+  if (size > batchHeaderBytes && offset < batchBaseOffset(view, 0) + batchRecordsCount(view, 0))
+    return false;
+  return batchesOf(batches.subarray(size)).every(
+    ({ byteLength }) => byteLength === batchHeaderBytes,
+  );
 }

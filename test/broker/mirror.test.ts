@@ -170,6 +170,31 @@ test("mirror: a fetch after the last record of a batch also returns the next bat
   expect([fetchAt(0), fetchAt(1)]).toEqual([[0], [0, 5]]);
 });
 
+test.each([
+  ["kafka-go", 10, -1, { bases: [], waits: [true, true] }],
+  ["kafkajs", 11, -1, { bases: [5], waits: [true, true] }],
+  ["Java 2.1", 10, 0, { bases: [5], waits: [false, false] }],
+  ["franz-go", 12, -1, { bases: [5], waits: [false, false] }],
+])(
+  "mirror: unused offsets at the end neither rewind a client nor make it spin (%s)",
+  (_, version, sessionEpoch, expected) => {
+    const cluster = start();
+    const records = Buffer.concat([batchOf(["a"]), buildGap(1, 5)[0] ?? new Uint8Array()]);
+    append(cluster, convertBatches({ records, abortedTransactions: null }, 0).batches);
+    append(cluster, buildGap(5, 9));
+    const fetchAt = (offset: number) => {
+      const request = fetchRequest(offset, { maxWaitMs: 500, sessionEpoch });
+      const finish = begin(cluster.node(1), "Fetch", version, request);
+      const waits = cluster.node(1).node.broker.fetches.parkedCount > 0;
+      return { waits, bases: baseOffsets(finish().responses[0]?.partitions[0]?.records) };
+    };
+    expect(fetchAt(0)).toEqual({ waits: false, bases: [0, 5] });
+    const [inBatch, inGap] = [fetchAt(1), fetchAt(5)];
+    expect(inBatch.bases).toEqual([0, 5]);
+    expect({ bases: inGap.bases, waits: [inBatch.waits, inGap.waits] }).toEqual(expected);
+  },
+);
+
 test.each([...copysetStrategies])(
   "mirror: a replaced disk is repaired across a gap of 2^34 offsets (%s)",
   (strategy) => {

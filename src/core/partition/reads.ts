@@ -19,7 +19,7 @@ import {
   batchEndOffset,
   batchesOf,
   batchHeaderBytes,
-  batchRecordsCount,
+  mayLackRecords,
 } from "../../wire/batch.ts";
 import { buildEmptyBatch } from "../../wire/records.ts";
 import type { MessageOf } from "./peer_messages.ts";
@@ -115,7 +115,10 @@ export class Reads implements PartitionFeature {
     connection: number,
   ): void {
     const onRead: OnParts = (outcomes) => {
-      const isStuck = (part: ReadPart, i: number) => mayLackRecords(elementAt(outcomes, i), part);
+      const isStuck = (part: ReadPart, i: number): boolean => {
+        const { records, nextOffset } = elementAt(outcomes, i);
+        return nextOffset < part.limit && mayLackRecords(records, part.offset);
+      };
       if (!parts.some(isStuck)) return done(outcomes.map(withoutEmptyRuns));
       /** Per part, a first batch that has records. Only decompressing it would show their offsets. */
       const heads = parts.map((): Uint8Array => noBytes);
@@ -431,21 +434,6 @@ function batchesBelow(bytes: Uint8Array, limit: Offset): ReadOutcome {
     next = end;
   }
   return { status: "ok", records: bytes.subarray(0, size), nextOffset: offset(next) };
-}
-
-/** Whether more follows, and the records of the outcome may all be below the requested offset. */
-function mayLackRecords({ records, nextOffset }: ReadOutcome, part: ReadPart): boolean {
-  if (records.byteLength < batchHeaderBytes || nextOffset >= part.limit) return false;
-  const view = viewOf(records);
-  const size = batchBytes(view, 0);
-  if (
-    size > batchHeaderBytes &&
-    part.offset < batchBaseOffset(view, 0) + batchRecordsCount(view, 0)
-  )
-    return false;
-  return batchesOf(records.subarray(size)).every(
-    ({ byteLength }) => byteLength === batchHeaderBytes,
-  );
 }
 
 function withHead(head: Uint8Array, outcome: ReadOutcome): ReadOutcome {

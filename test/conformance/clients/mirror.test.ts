@@ -12,7 +12,7 @@ import { stampBatch } from "../../../src/wire/batch.ts";
 import { buildMarker } from "../../../src/wire/markers.ts";
 import { convertBatches } from "../../../src/wire/mirrored_batches.ts";
 import { buildBatch } from "../../../src/wire/records.ts";
-import { output, scratchDir } from "../../harness/process/child.ts";
+import { Child, output, scratchDir } from "../../harness/process/child.ts";
 import { Server } from "../../harness/servers/server.ts";
 import { kcat } from "../../harness/tools/kcat.ts";
 import { needTool } from "../../harness/tools/tools.ts";
@@ -21,21 +21,13 @@ import { javaSession } from "./java_driver.ts";
 
 /** The source's log, one string per Fetch response: "r" is a record, and "-" a marker. */
 const responses = ["--", "rr--", "r", "-", "--", "-rr-", "r-", "--"];
-const layout = responses.join("");
-const last = layout.lastIndexOf("r");
-const starts = Array.from({ length: last + 1 }, (_, start) => start);
-const topic = "mirrored";
+/** Appended one at a time, while a client waits at the end of the log. */
+const laterResponses = ["r--", "-r", "-", "r"];
+const starts = Array.from({ length: responses.join("").length + 1 }, (_, start) => start);
 const timeoutMs = 300_000;
 const valueAt = (offset: number): string => `value-${offset}.`.repeat(20);
 const line = (partition: number, offset: number | string, value: Uint8Array | string | null) =>
   `${partition} ${offset} ${Buffer.from(value ?? "").toString()}`;
-const expected = starts
-  .flatMap((start) =>
-    starts
-      .filter((at) => at >= start && layout[at] === "r")
-      .map((at) => line(start, at, valueAt(at))),
-  )
-  .toSorted();
 
 let server: Server;
 let cluster: Cluster;
@@ -55,30 +47,52 @@ function sourceBatch(text: string, base: number): Uint8Array {
   return batch;
 }
 
-beforeAll(async () => {
-  server = await Server.start({ kafka: { "group.initial.rebalance.delay.ms": 0 } });
-  cluster = new Cluster({ bootstrap: [server.address] });
+/** Creates a topic with `responses`, and a group of the same name that is at the start offsets. */
+async function createLog(topic: string) {
   const configs = { [mirrorSourceConfig]: "cluster/topic" };
-  const { topicId } = await cluster.admin.createTopic({
-    name: topic,
-    partitions: starts.length,
-    configs,
-  });
-  let position = 0;
-  for (const response of responses) {
+  const { admin, network } = cluster;
+  const { topicId } = await admin.createTopic({ name: topic, partitions: starts.length, configs });
+  let layout = "";
+  const append = async (response: string) => {
     const fetched = response
       .matchAll(/r+|-/g)
-      .map((match) => sourceBatch(match[0], position + match.index));
-    const { batches, end } = convertBatches(
+      .map((match) => sourceBatch(match[0], layout.length + match.index));
+    const { batches } = convertBatches(
       { records: Buffer.concat([...fetched]), abortedTransactions: null },
-      position,
+      layout.length,
     );
     const all = starts.flatMap((partition) =>
       batches.map((batch) => ({ topic, topicId, partition, batch })),
     );
-    expect(new Set(await appendBatches(await cluster.network.any(), all))).toEqual(new Set([null]));
-    position = end;
-  }
+    expect(new Set(await appendBatches(await network.any(), all))).toEqual(new Set([null]));
+    layout += response;
+  };
+  for (const response of responses) await append(response);
+  await admin.groups.commit(
+    topic,
+    starts.map((start) => ({ topic, partition: start, offset: start })),
+  );
+  const expected = (prefixes = [""]) =>
+    Array.from(layout.matchAll(/r/g), ({ index }) => index)
+      .flatMap((at) => starts.slice(0, at + 1).map((start) => line(start, at, valueAt(at))))
+      .flatMap((each) => prefixes.map((prefix) => prefix + each))
+      .toSorted();
+  /** Checks the lines of clients that keep polling, before and after each of `laterResponses`. */
+  const follow = async (found: () => string[], prefixes?: string[]) => {
+    for (const response of [...laterResponses, ""]) {
+      await until("the records are read", () => found().length >= expected(prefixes).length);
+      // Gives a client the time to mishandle the unused offsets at the end.
+      await Bun.sleep(1200);
+      expect(found().toSorted()).toEqual(expected(prefixes));
+      if (response !== "") await append(response);
+    }
+  };
+  return { topic, expected, follow };
+}
+
+beforeAll(async () => {
+  server = await Server.start({ kafka: { "group.initial.rebalance.delay.ms": 0 } });
+  cluster = new Cluster({ bootstrap: [server.address] });
 }, timeoutMs);
 
 afterAll(async () => {
@@ -87,16 +101,10 @@ afterAll(async () => {
 });
 
 describe.each([1_048_576, 1])("mirror: with a fetch limit of %d bytes", (limit) => {
-  /** Creates a group that is positioned at the start offsets. */
-  async function createGroup(client: string): Promise<string> {
-    const offsets = starts.map((start) => ({ topic, partition: start, offset: start }));
-    await cluster.admin.groups.commit(`${client}-${limit}`, offsets);
-    return `${client}-${limit}`;
-  }
-
   test(
     "librdkafka reaches the end of every partition",
     async () => {
+      const { topic, expected } = await createLog(`kcat-${limit}`);
       const flags = [
         "-e",
         "-q",
@@ -107,15 +115,8 @@ describe.each([1_048_576, 1])("mirror: with a fetch limit of %d bytes", (limit) 
         "-X",
         "fetch.wait.max.ms=50",
       ];
-      const text = await kcat(server.address, [
-        "-G",
-        await createGroup("kcat"),
-        ...flags,
-        "-f",
-        "%p %o %s\\n",
-        topic,
-      ]);
-      expect(text.toString().trimEnd().split("\n").toSorted()).toEqual(expected);
+      const text = await kcat(server.address, ["-G", topic, ...flags, "-f", "%p %o %s\\n", topic]);
+      expect(text.toString().trimEnd().split("\n").toSorted()).toEqual(expected());
     },
     timeoutMs,
   );
@@ -123,15 +124,16 @@ describe.each([1_048_576, 1])("mirror: with a fetch limit of %d bytes", (limit) 
   test(
     "the Java consumer's position reaches the end of every partition",
     async () => {
+      const { topic, expected } = await createLog(`java-${limit}`);
       const session = await javaSession(server.address, "", limit);
       try {
         const records = await session.consume(topic, {
-          group: await createGroup("java"),
+          group: topic,
           count: -1,
         });
         expect(
           records.map(({ partition, offset, value }) => line(partition, offset, value)).toSorted(),
-        ).toEqual(expected);
+        ).toEqual(expected());
       } finally {
         await session.close();
       }
@@ -140,13 +142,14 @@ describe.each([1_048_576, 1])("mirror: with a fetch limit of %d bytes", (limit) 
   );
 
   test(
-    "kafkajs reads every record",
+    "kafkajs reads every record once",
     async () => {
+      const { topic, follow } = await createLog(`kafkajs-${limit}`);
       const consumer = new Kafka({
         brokers: [server.address],
         logLevel: logLevel.NOTHING,
       }).consumer({
-        groupId: await createGroup("kafkajs"),
+        groupId: topic,
         maxWaitTimeInMs: 200,
         maxBytesPerPartition: limit,
       });
@@ -157,8 +160,7 @@ describe.each([1_048_576, 1])("mirror: with a fetch limit of %d bytes", (limit) 
           eachMessage: async ({ partition, message }) =>
             void found.push(line(partition, message.offset, message.value)),
         });
-        await until("kafkajs has the records", () => found.length >= expected.length);
-        expect(found.toSorted()).toEqual(expected);
+        await follow(() => found);
       } finally {
         await consumer.disconnect();
       }
@@ -167,7 +169,7 @@ describe.each([1_048_576, 1])("mirror: with a fetch limit of %d bytes", (limit) 
   );
 
   test(
-    "[long] franz-go, sarama and kafka-go read every record",
+    "[long] franz-go, sarama and kafka-go read every record once",
     async () => {
       const program = join(scratchDir("go"), "readers");
       const build = [
@@ -178,15 +180,19 @@ describe.each([1_048_576, 1])("mirror: with a fetch limit of %d bytes", (limit) 
         program,
       ];
       await output(build, { cwd: join(import.meta.dir, "go_readers") });
-      const text = await output(
-        [program, server.address, topic, ...[starts.length, last, limit].map(String)],
-        { timeoutMs: 90_000 },
-      );
-      expect(text.trimEnd().split("\n").toSorted()).toEqual(
-        ["franz-go", "kafka-go", "sarama"].flatMap((client) =>
-          expected.map((each) => `${client} ${each}`),
-        ),
-      );
+      const { topic, follow } = await createLog(`go-${limit}`);
+      const readers = new Child({
+        command: [program, server.address, topic, `${starts.length}`, `${limit}`],
+        logPath: `${program}.log`,
+      });
+      try {
+        await follow(
+          () => readers.log().split("\n").slice(0, -1),
+          ["franz-go ", "kafka-go ", "sarama "],
+        );
+      } finally {
+        await readers.stop();
+      }
     },
     timeoutMs,
   );

@@ -34,4 +34,13 @@ export const scriptedMirrorBugs: readonly ScriptedBug[] = [
     test: [tests, "leaves no marker"],
     violation: /\+ +1,/,
   },
+  {
+    name: "lone-empty-batch-for-kafka-go",
+    description: "kafka-go gets a response with only an empty batch, and reads the log again",
+    edits: [
+      ["src/core/broker/fetch/fetches.ts", "job.acceptsLoneEmptyBatch ||", "job !== null ||"],
+    ],
+    test: [tests, "neither rewind a client"],
+    violation: /\+ +5,/,
+  },
 ];

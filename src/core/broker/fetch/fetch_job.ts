@@ -9,6 +9,9 @@ import type { FetchSession } from "./fetch_sessions.ts";
 
 export type FetchCall = Call<FetchRequest, FetchResponse>;
 
+/** Neither client opens a session, which tells them from a Java consumer of the same version. */
+const newestVersions = { kafkaGo: 10, kafkajs: 11 };
+
 export class FetchJob {
   isDone = false;
   readonly call: FetchCall;
@@ -47,6 +50,19 @@ export class FetchJob {
     this.bytesMax = limits.bytesMax;
     // A larger min_bytes could never be satisfied.
     this.bytesMin = Math.min(call.request.minBytes, limits.bytesMax);
+  }
+
+  /**
+   * Whether the client advances past unused offsets at the end of a log. kafkajs and kafka-go repeat
+   * the fetch at once, so batches without a new record do not count toward their min_bytes.
+   */
+  get skipsUnusedOffsets(): boolean {
+    return this.call.version > newestVersions.kafkajs || this.call.request.sessionEpoch >= 0;
+  }
+
+  /** After a response with only an empty batch, kafka-go reads the log again from offset 1. */
+  get acceptsLoneEmptyBatch(): boolean {
+    return this.call.version > newestVersions.kafkaGo || this.call.request.sessionEpoch >= 0;
   }
 
   /** Includes idle partitions. */

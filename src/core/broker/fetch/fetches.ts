@@ -32,6 +32,7 @@ import { type FetchCall, FetchJob } from "./fetch_job.ts";
 import { type FetchPartition, hasChanged } from "./fetch_partition.ts";
 import { type PartitionResponse, partitionResponse } from "./partition_response.ts";
 import { type FetchSession, FetchSessions } from "./fetch_sessions.ts";
+import { batchHeaderBytes, mayLackRecords } from "../../../wire/batch.ts";
 import { IsolationLevel } from "../../../wire/markers.ts";
 
 interface FetchHost extends Environment {
@@ -251,12 +252,12 @@ export class Fetches {
       // The session's partitions may already belong to another fetch.
       if (job.isDone) return;
       for (const [i, part] of requested.entries())
-        failed = this.#onRead(part, outcomes[i]) || failed;
+        failed = this.#onRead(job, part, outcomes[i]) || failed;
       if (job.ranges !== null && !this.#narrowRanges(job.ranges, requested, outcomes)) {
         for (const part of requested) part.records = null;
         return this.#read(job);
       }
-      job.availableBytes = availableBytes(requested, outcomes, reads);
+      job.availableBytes = availableBytes(job, requested, outcomes, reads);
       limitRecords(requested, job.bytesMax);
       this.#completeOrPark(job, failed);
     };
@@ -342,11 +343,12 @@ export class Fetches {
   }
 
   /** Stores the outcome of a read. Returns true if it is an error. */
-  #onRead(part: FetchPartition, outcome: ReadOutcome | undefined): boolean {
+  #onRead(job: FetchJob, part: FetchPartition, outcome: ReadOutcome | undefined): boolean {
     assert(outcome !== undefined, "a read returns an outcome for each part");
     switch (outcome.status) {
       case "ok":
-        part.records = outcome.records;
+        if (job.acceptsLoneEmptyBatch || outcome.records.byteLength !== batchHeaderBytes)
+          part.records = outcome.records;
         return false;
       case "out-of-range":
         part.code = ErrorCode.OFFSET_OUT_OF_RANGE;
@@ -534,12 +536,15 @@ export class Fetches {
  * partition counts as full.
  */
 function availableBytes(
+  job: FetchJob,
   parts: readonly FetchPartition[],
   outcomes: readonly ReadOutcome[],
   reads: readonly ReadPart[],
 ): number {
   if (outcomes.every(({ records }) => records.byteLength === 0)) return 0;
-  return parts.reduce((sum, { records, bytesMax }, i) => {
+  return parts.reduce((sum, { records, bytesMax, fetchOffset }, i) => {
+    if (!job.skipsUnusedOffsets && mayLackRecords(elementAt(outcomes, i).records, fetchOffset))
+      return sum;
     const isComplete = outcomes[i]?.nextOffset === reads[i]?.limit;
     return sum + Math.max(records?.byteLength ?? 0, isComplete ? 0 : bytesMax);
   }, 0);
