@@ -4,11 +4,16 @@
 //
 //   bun test/chaos/mirror.ts [--megabytes 2000] [--strategy NAME]
 
-import { match, ok, strictEqual } from "node:assert";
+import { deepStrictEqual, match, ok, strictEqual } from "node:assert";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
+import { viewOf } from "../../src/base/arrays.ts";
 import { Client, Time } from "../../src/client/client.ts";
+import { leaderOf } from "../../src/client/internal.ts";
+import { Attribute } from "../../src/contracts/log/batch_summary.ts";
+import { fetchBatches, Cluster as Side } from "../../src/mirror/cluster.ts";
+import { batchAttributes } from "../../src/wire/batch.ts";
 import { openNetwork, TransactionalProducer } from "../harness/kafka/transactional_producer.ts";
 import { Child, exitOnSignals, freePort, output, scratchDir } from "../harness/process/child.ts";
 import { cli } from "../harness/process/cli.ts";
@@ -117,7 +122,11 @@ stack.defer(() => network.close());
 const producers = [0, 1, 2].map((id) => new TransactionalProducer(network, `payments-${id}`));
 for (const producer of producers) await producer.init();
 
+/** The first offset of each round in stamped/0. */
+const roundStarts: number[] = [];
+
 async function write(round: number): Promise<void> {
+  roundStarts.push((await offsetsOf(source, Time.latest, ["stamped"]))[0] ?? 0);
   const options = ["-P", "-K:", "-Z", "-H", `round=${round}`, "-X", "enable.idempotence=true"];
   for (const [i, topic] of ["events", "stamped", "table"].entries()) {
     const codec = codecs[(round + i) % codecs.length] ?? "none";
@@ -159,6 +168,22 @@ async function deleteRecords(): Promise<void> {
     await source.admin.deleteRecords("events", partition, Math.floor(end / 3));
 }
 
+/** librdkafka silently stops compressing if it doubts that a broker has the codec. */
+async function copiedCodecs(): Promise<Set<string | undefined>> {
+  await using side = new Side({ bootstrap: secured, sasl, tls: { ca: pki.ca } });
+  const id = { topic: "stamped", partition: 0 };
+  const { topicId } = await side.admin.topic(id.topic);
+  const node = await side.network.node(await leaderOf(side.network, id));
+  const limits = { maxWaitMs: 0, maxBytes: 1, partitionBytes: 1 };
+  const found = new Set<string | undefined>();
+  for (const offset of roundStarts) {
+    const [first] = await fetchBatches(node, [{ ...id, topicId, offset, epoch: -1 }], limits);
+    const batch = first?.response.records;
+    if (batch?.length) found.add(codecs[batchAttributes(viewOf(batch), 0) & Attribute.codecMask]);
+  }
+  return found;
+}
+
 async function killLeader(client: Client, cluster: Cluster | KafkaCluster): Promise<void> {
   const { partitions } = await client.admin.topic("events");
   // Node 1 is the only controller of the source.
@@ -195,6 +220,7 @@ try {
 const verified = await cli(["mirror", "verify", "--from", "kafka"], { env });
 console.log(verified.out, verified.err);
 strictEqual(verified.code, 0);
+deepStrictEqual(await copiedCodecs(), new Set(codecs));
 const kcatLogin = Object.entries({
   "security.protocol": "SASL_SSL",
   "ssl.ca.location": pki.path("trust.crt"),

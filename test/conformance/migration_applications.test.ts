@@ -14,6 +14,7 @@ import { applications, flinkLibs, java } from "./exactly_once/applications.ts";
 
 const keyCount = 10;
 const deadlineMs = 600_000;
+const restoreLogger = "org.apache.kafka.streams.processor.internals.StoreChangelogReader";
 
 async function produce(client: Client, from: number, to: number): Promise<void> {
   const producer = client.producer();
@@ -36,7 +37,11 @@ test("[long] migration: Kafka Streams and Flink process every record once across
   await using stack = new AsyncDisposableStack();
   const folder = scratchDir("applications");
   const commands = [
-    await applications.streams.command(),
+    (await applications.streams.command()).toSpliced(
+      1,
+      0,
+      `-Dorg.slf4j.simpleLogger.log.${restoreLogger}=info`,
+    ),
     await java("MovingFlinkApp", flinkLibs()),
   ];
   const options = {
@@ -72,16 +77,28 @@ test("[long] migration: Kafka Streams and Flink process every record once across
         deadlineMs,
         async () => (await read(client, topic)).length >= count || void (await Bun.sleep(500)),
       );
+    const stoppedAt = performance.now();
     writeFileSync(join(folder, "stop"), "");
     await Promise.all([children[0]?.stop(deadlineMs), children[1]?.exited]);
+    return { stoppedAt, streamsLog: children[0]?.log() ?? "" };
   };
   await produce(kafka.client, 0, 500);
-  await run(kafka, 500);
+  const before = await run(kafka, 500);
   await produce(kafka.client, 500, 700);
   const promoted = await cli(["mirror", "promote", "--topics", ".*", "--ignore-members", ...sides]);
   expect(promoted).toMatchObject({ code: 0, out: expect.stringContaining("changelog") });
   await produce(pyralog.client, 700, 1000);
-  await run(pyralog, 1000);
+  const writableAt = performance.now();
+  const after = await run(pyralog, 1000);
+  const since = (at: number) => `${((at - before.stoppedAt) / 1000).toFixed(1)} s`;
+  console.log(
+    `after the stop, producers wrote again in ${since(writableAt)}, and both applications had caught up in ${since(after.stoppedAt)}`,
+  );
+  // Kafka Streams has kept its local state, and has not rebuilt it from the changelog.
+  expect(after.streamsLog.match(/(?<=Finished restoring .* total number of )\d+/g)).toEqual([
+    "0",
+    "0",
+  ]);
 
   const values = Array.from({ length: 1000 }, (_, n) => n);
   const sumUpTo = (n: number): number => (n < 0 ? 0 : n + sumUpTo(n - keyCount));
