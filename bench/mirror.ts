@@ -2,7 +2,7 @@
 // the speed and the CPU time of each. The speed is measured from the first copied record, so that it
 // leaves out the start of the JVM. The CPU time is shown with and without that start.
 //
-//   bun bench/mirror.ts [--megabytes 2000] [--codec lz4]
+//   bun bench/mirror.ts [--megabytes 2000] [--codec lz4] [--pairs 1]
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -21,6 +21,7 @@ const { values: flags } = parseArgs({
   options: {
     megabytes: { type: "string", default: "2000" },
     codec: { type: "string", default: "lz4" },
+    pairs: { type: "string", default: "1" },
   },
 });
 const topic = "events";
@@ -85,7 +86,8 @@ const copiers = {
   ],
   "MirrorMaker 2": mirrorMaker,
 };
-for (const [name, commandOf] of Object.entries(copiers)) {
+const runs = Array.from({ length: Number(flags.pairs) }, () => Object.entries(copiers)).flat();
+for (const [name, commandOf] of runs) {
   const destination = await Server.start({}, node);
   await using client = new Client({ bootstrap: [destination.address] });
   const child = new Child({ command: commandOf(destination.address), logPath: join(folder, name) });
@@ -96,6 +98,8 @@ for (const [name, commandOf] of Object.entries(copiers)) {
       const copied = ends.reduce((sum, { offset }) => sum + offset, 0);
       if (copied >= records)
         return { copied, ms: performance.now(), cpu: treeCpuSeconds(child.pid) };
+      // Polling must leave the CPU to the copy.
+      await Bun.sleep(50);
       return undefined;
     });
   const first = await sampleAt(1);
@@ -103,7 +107,8 @@ for (const [name, commandOf] of Object.entries(copiers)) {
   const speed = (last.copied - first.copied) / (last.ms - first.ms);
   const cpu = `${(last.cpu - first.cpu).toFixed(1)} CPU-s, ${last.cpu.toFixed(1)} with its start`;
   console.log(`${name}: ${speed.toFixed(1)} MB/s before compression, ${cpu}`);
-  await child.stop();
+  child.kill("SIGKILL");
+  await child.exited;
   await destination.dispose();
 }
 await source.dispose();
