@@ -37,8 +37,12 @@ export class ClusterFixture {
   }
 
   /** Starts nodes that rebuild a dead node's replicas after one second. */
-  static async start(nodes: number, partitions: number): Promise<ClusterFixture> {
-    const node = { "server.http_addr": "127.0.0.1:0", "replication.rebuild_delay_ms": 1000 };
+  static async start(nodes: number, partitions: number, settings = {}): Promise<ClusterFixture> {
+    const node = {
+      "server.http_addr": "127.0.0.1:0",
+      "replication.rebuild_delay_ms": 1000,
+      ...settings,
+    };
     return new ClusterFixture(await Cluster.start(nodes, { node }), partitions);
   }
 
