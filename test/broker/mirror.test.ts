@@ -94,7 +94,7 @@ test("mirror: a transaction that has added the partition leaves no marker in it"
   expect(append(cluster, mirrored(0, 0))).toEqual([0]);
 });
 
-test("mirror: appending requires Alter on the topic", () => {
+test("mirror: appending requires ClusterAction, not only permissions on the topic", () => {
   const authorization = { mode: "on", superUsers: [], allowsUnprotected: true } as const;
   const cluster = start(1, {}, { authorization });
   const acl = {
@@ -105,9 +105,16 @@ test("mirror: appending requires Alter on the topic", () => {
     host: "*",
     permission: "Allow",
   } as const;
-  cluster.commit({ kind: "create-acls", acls: [{ ...acl, operation: "Write" }] });
-  expect(append(cluster, mirrored(0, 0))).toEqual([ErrorCode.TOPIC_AUTHORIZATION_FAILED]);
-  cluster.commit({ kind: "create-acls", acls: [{ ...acl, operation: "Alter" }] });
+  const onCluster = { ...acl, resourceType: "Cluster", resourceName: "kafka-cluster" } as const;
+  cluster.commit({
+    kind: "create-acls",
+    acls: [
+      { ...acl, operation: "All" },
+      { ...onCluster, operation: "Alter" },
+    ],
+  });
+  expect(append(cluster, mirrored(0, 0))).toEqual([ErrorCode.CLUSTER_AUTHORIZATION_FAILED]);
+  cluster.commit({ kind: "create-acls", acls: [{ ...onCluster, operation: "ClusterAction" }] });
   expect(append(cluster, mirrored(0, 0))).toEqual([0]);
 });
 

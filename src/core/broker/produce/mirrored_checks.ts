@@ -4,7 +4,7 @@
 
 import { f64At } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import type { Action } from "../../../contracts/access/acls.ts";
+import { type Action, clusterResource } from "../../../contracts/access/acls.ts";
 import {
   Attribute,
   BatchError,
@@ -33,9 +33,10 @@ export function validateMirroredBatch(
   }
   if (!topic.isMirrored)
     return fail(result, ErrorCode.POLICY_VIOLATION, "the topic is not mirrored, or was promoted");
-  const alter: Action = ["Alter", "Topic", topic.name];
-  if (!access.isAllowed(call, alter)) {
-    const { code, message } = access.deny(call, alter);
+  // The records are not validated, so permissions on the topic are not enough.
+  const replicate: Action = ["ClusterAction", "Cluster", clusterResource];
+  if (!access.isAllowed(call, replicate)) {
+    const { code, message } = access.deny(call, replicate);
     return fail(result, code, message);
   }
   const rejection = validationResults?.get(at);
