@@ -3,8 +3,10 @@
 import { afterAll, afterEach, beforeAll, expect, test } from "bun:test";
 import type { Browser } from "playwright-core";
 import { Client } from "../../src/client/client.ts";
+import { RunningCli } from "../harness/process/cli.ts";
 import { startIssuer } from "../harness/servers/oidc_issuer.ts";
 import { admin } from "../harness/servers/secured.ts";
+import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
 import { get, jsonType, send } from "../http/http.ts";
 import { ConsolePage, launch } from "./browser.ts";
@@ -312,6 +314,27 @@ test("console: a key lookup names its partitioner, and can search all partitions
   await ui.see("No matching records");
   await ui.click("Search all partitions");
   await ui.see("stray");
+});
+
+test("console: a mirrored topic shows its progress, and why it has stopped", async () => {
+  await using stack = new AsyncDisposableStack();
+  const source = stack.adopt(await Server.start(), (each) => each.dispose());
+  const client = stack.use(new Client({ bootstrap: [source.address] }));
+  await client.admin.createTopic({ name: "standby" });
+  await client.producer().send({ topic: "standby", value: "copied" });
+  const mirror = new RunningCli(
+    ["mirror", "--from", source.address, "-b", node.server.address, "--username", admin.username],
+    { env: { PYRALOG_PASSWORD: admin.password } },
+  );
+  stack.defer(() => mirror.signal("SIGKILL"));
+  await ui.go("/topics");
+  await ui.see("synced", ui.page.getByLabel("Mirrored topics"));
+  expect(await ui.audit()).toEqual([]);
+  await client.admin.deleteTopic("standby");
+  await ui.go("/topics/standby");
+  await ui.see("Read-only mirror: stopped");
+  await ui.see("the topic was deleted in the source");
+  await node.call("DELETE", "/v1/topics/standby");
 });
 
 test("console: delete a group, a subject, a quota, an ACL and a user", async () => {

@@ -36,12 +36,12 @@ export class RunningCli {
   out = "";
   err = "";
 
-  constructor(args: readonly string[]) {
+  constructor(args: readonly string[], { env = {} } = {}) {
     this.#child = Bun.spawn([...nodeCommand(), ...args], {
       stdin: "pipe",
       stdout: "pipe",
       stderr: "pipe",
-      env: cleanEnvironment(),
+      env: { ...cleanEnvironment(), ...env },
       timeout: runMsMax,
     });
     this.#reads = Promise.all([
