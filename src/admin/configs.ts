@@ -74,11 +74,15 @@ export async function describeConfigs(node: Endpoint, owner: ConfigOwner): Promi
 
 const topicsPerRequest = 500;
 
-/** Returns the configs named in `keys` (null: all) by topic. Topics that do not exist are omitted. */
+/**
+ * Returns the configs named in `keys` (null: all) by topic. Topics that do not exist are omitted. With
+ * `onDenied`, so are those that the user may not describe.
+ */
 export async function describeConfigsOfTopics(
   node: Endpoint,
   topics: readonly string[],
   keys: readonly string[] | null = null,
+  onDenied?: (topic: string) => void,
 ): Promise<Map<string, ConfigEntry[]>> {
   const found = new Map<string, ConfigEntry[]>();
   for (let from = 0; from < topics.length; from += topicsPerRequest) {
@@ -90,7 +94,8 @@ export async function describeConfigsOfTopics(
     const request = { resources, includeSynonyms: false, includeDocumentation: false };
     for (const result of (await node.call("DescribeConfigs", request)).results) {
       const { errorCode, resourceName: topic } = result;
-      if (errorCode !== ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+      if (errorCode === ErrorCode.TOPIC_AUTHORIZATION_FAILED && onDenied) onDenied(topic);
+      else if (errorCode !== ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
         found.set(topic, checkResult(node, result, `topic ${topic}`).configs.map(entryOf));
     }
   }

@@ -2,7 +2,7 @@
 // the destination, and --from the source.
 
 import { partitionOfKey } from "../client/client.ts";
-import { type MirrorStatus, mirrorStatusOf } from "../contracts/operations/mirror.ts";
+import { isSkipped, type MirrorStatus, mirrorStatusOf } from "../contracts/operations/mirror.ts";
 import * as mirror from "../mirror/mirror.ts";
 import { plural } from "../text/plural.ts";
 import type { ClusterTarget } from "./cluster.ts";
@@ -27,7 +27,9 @@ export interface MirrorFlags extends ClusterTarget {
   readonly from: string;
   readonly topics?: string;
   readonly exclude?: string;
-  readonly groups?: string;
+  /** False with --no-groups. */
+  readonly groups?: string | false;
+  readonly excludeGroups?: string;
   readonly acls?: boolean;
   readonly quotas?: boolean;
   readonly schemas?: string;
@@ -96,10 +98,17 @@ function topicsOf({ topics, exclude, shard = "1/1" }: MirrorFlags): mirror.Selec
     includes(name) && !excludes(name) && partitionOfKey(Buffer.from(name), shards) === index - 1;
 }
 
+function groupsOf({ groups, excludeGroups }: MirrorFlags): mirror.Selector {
+  if (groups === false) return mirror.noGroups;
+  const includes = selector(groups, "--groups", true);
+  const excludes = selector(excludeGroups, "--exclude-groups", false);
+  return (name) => includes(name) && !excludes(name);
+}
+
 function copyOptionsOf(flags: MirrorFlags) {
   return {
     topics: topicsOf(flags),
-    groups: selector(flags.groups, "--groups", true),
+    groups: groupsOf(flags),
     configs: Object.fromEntries(flags.config.map((each) => parsePair(each, "--config"))),
     replicas:
       flags.replicas === undefined ? undefined : parseCount(flags.replicas, "--replicas", 1),
@@ -160,19 +169,26 @@ function duration(ms: number | null): string {
   return ms < 6_000_000 ? `${Math.round(ms / 60_000)} min` : `${(ms / 3_600_000).toFixed(1)} h`;
 }
 
+/** Also lists the topics among `selects` that a mirror has to skip. */
 async function statusesOf(
   destination: mirror.Cluster,
   topics: readonly { name: string; source: string }[],
+  selects: mirror.Selector = () => false,
 ) {
-  const reports = topics.length === 0 ? null : await destination.reports();
-  return topics.map(({ name, source }) =>
-    mirrorStatusOf(name, source, reports?.get(name) ?? null, Date.now()),
+  if (topics.length === 0) return [];
+  const [reports, now] = [await destination.reports(), Date.now()];
+  const sources = new Map(topics.map(({ name, source }) => [name, source]));
+  for (const [name, report] of reports)
+    if (isSkipped(report, now) && selects(name) && !sources.has(name)) sources.set(name, "");
+  return Array.from(sources, ([name, source]) =>
+    mirrorStatusOf(name, source, reports.get(name) ?? null, now),
   );
 }
 
 export async function status(flags: MirrorFlags, format: Format): Promise<void> {
   await using destination = await connectDestination(flags);
-  const rows = await statusesOf(destination, await destination.mirroredTopics(topicsOf(flags)));
+  const selects = topicsOf(flags);
+  const rows = await statusesOf(destination, await destination.mirroredTopics(selects), selects);
   await show<MirrorStatus>(format, rows, rows, [
     { header: "TOPIC", value: ({ topic }) => topic },
     { header: "STATE", value: ({ state }) => state },
@@ -238,7 +254,8 @@ export async function promote(flags: MirrorFlags, format: Format): Promise<void>
   const topics = await selectMirrored(clusters.destination, flags);
   const print = statusPrinter();
   const result = await mirror.promote(clusters, topics, {
-    groups: selector(flags.groups, "--groups", true),
+    topics: topicsOf(flags),
+    groups: groupsOf(flags),
     quietMs: parseDuration(flags.quietPeriod),
     timeoutMs: parseDuration(flags.timeout),
     ignoresMembers: flags.ignoreMembers === true,
@@ -267,11 +284,18 @@ export async function failover(flags: MirrorFlags, format: Format): Promise<void
   await using destination = await connectDestination(flags);
   const topics = await selectMirrored(destination, flags);
   // An unavailable coordinator must not prevent a failover.
-  for (const { topic, lagMs } of await statusesOf(destination, topics).catch(() => []))
+  const statuses = await statusesOf(destination, topics, topicsOf(flags)).catch(() => []);
+  for (const { topic, lag, lagMs, error } of statuses) {
+    if (error !== null) printMessage(escapeControls(error, true));
     if (lagMs !== null)
       printMessage(
         `${topic} has the source's records up to ${new Date(Date.now() - lagMs).toISOString()}`,
       );
+    else
+      printMessage(
+        `warning: ${topic} was never copied in full${lag === null ? "" : `, and lacks ${plural(lag, "offset")}`}`,
+      );
+  }
   const question = `Stop mirroring ${plural(topics.length, "topic")} for good, without the source's later records?`;
   await confirm(question, flags.yes === true);
   await showPromoted(format, await mirror.failOver(destination, topics, skipped));

@@ -25,7 +25,7 @@ import {
   type Selector,
 } from "./cluster.ts";
 import { type ConfigOverrides, omissionReason } from "./configs.ts";
-import { offsetsOf } from "./group_offsets.ts";
+import { findHiddenGroups, offsetsOf } from "./group_offsets.ts";
 
 export interface Finding {
   /** An error keeps something from being copied. A warning needs a decision before the cutover. */
@@ -215,10 +215,25 @@ class Check {
           `the destination's user lacks ${missing.join(", ")} on the topic`,
         );
     }
+    const { clusterAuthorizedOperations: allowed } = await this.#destination.atAnyNode((node) =>
+      node.call("DescribeCluster", {
+        includeClusterAuthorizedOperations: true,
+        endpointType: 1,
+        includeFencedBrokers: false,
+      }),
+    );
+    if ((allowed & (1 << codeOf(aclOperations, "ClusterAction"))) === 0)
+      this.#add(
+        "error",
+        "cluster",
+        "the destination's user needs ClusterAction and Describe on it",
+      );
     await this.#destination.reports();
   }
 
   async #checkGroups(): Promise<void> {
+    const hidden = await findHiddenGroups(this.#source, this.#options.groups);
+    if (hidden !== null) this.#add(hidden.level, "groups", hidden.message);
     const listed = await this.#source.admin.groups.list();
     await forEachConcurrently(listed, async ({ group, type }) => {
       if (!this.#options.groups(group)) return;

@@ -71,8 +71,11 @@ export class Cluster implements AsyncDisposable {
     return this.network.atCoordinator(mirrorGroup, fetchMirrorReports);
   }
 
-  configs(topics: readonly string[]): Promise<ReadonlyMap<string, readonly ConfigEntry[]>> {
-    return this.atAnyNode((node) => describeConfigsOfTopics(node, topics));
+  configs(
+    topics: readonly string[],
+    onDenied?: (topic: string) => void,
+  ): Promise<ReadonlyMap<string, readonly ConfigEntry[]>> {
+    return this.atAnyNode((node) => describeConfigsOfTopics(node, topics, null, onDenied));
   }
 
   async offsets(
@@ -108,6 +111,29 @@ export class Cluster implements AsyncDisposable {
 
 export function partitionsOf({ name, partitions }: TopicMetadata): PartitionId[] {
   return partitions.map(({ partition }) => ({ topic: name, partition }));
+}
+
+/**
+ * Of source topics that are not mirrored, returns those whose records the destination lacks. The others
+ * have been promoted, or have no records.
+ */
+export async function findLeftBehind(
+  { source, destination }: Clusters,
+  originals: readonly TopicMetadata[],
+  existing: ReadonlyMap<string, TopicMetadata>,
+): Promise<Set<string>> {
+  const ids = originals.flatMap(partitionsOf);
+  const shared = ids.filter((id) => existing.get(id.topic)?.partitions[id.partition]);
+  const [theirs, ours] = await Promise.all([
+    source.offsets(shared, Time.latest),
+    destination.offsets(shared, Time.latest),
+  ]);
+  const complete = new Set(shared.filter((_, i) => elementAt(ours, i) >= elementAt(theirs, i)));
+  return new Set(ids.filter((id) => !complete.has(id)).map(({ topic }) => topic));
+}
+
+export function leftBehindMessage(topic: string): string {
+  return `${topic} is not mirrored, and the destination lacks its records; if a client has created the topic there, delete it, or else use --exclude`;
 }
 
 export interface FetchPart extends PartitionId {

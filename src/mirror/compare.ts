@@ -1,7 +1,7 @@
 // Compares the committed records of a partition in both clusters: offsets, timestamps, keys, values
 // and headers. Both may be running.
 
-import type { PartitionId } from "../admin/admin.ts";
+import { keyOf, type PartitionId } from "../admin/admin.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { type ConsumedRecord, KafkaError } from "../client/client.ts";
 import { Consumer } from "../client/internal.ts";
@@ -75,6 +75,46 @@ export async function compareRecords(
       return { records, difference: `only the ${side} has a record at offset ${offset}` };
     }
   }
+}
+
+/**
+ * Compares the records from each `start` on, with a few requests for all partitions. Neither cluster may
+ * be growing. Returns the first difference.
+ */
+export async function compareTails(
+  { source, destination }: Clusters,
+  tails: readonly (PartitionId & { readonly start: number; readonly isCompacted: boolean })[],
+): Promise<string | null> {
+  const readHashes = async ({ network }: Cluster) => {
+    const hashes = new Map<string, Map<number, string>>();
+    const assignments = tails.map((each) => ({ ...each, from: { offset: each.start } }));
+    const options = { untilEnd: true, isolation: "read_committed" } as const;
+    for await (const batch of new Consumer(network, assignments, options)) {
+      const byOffset = hashes.get(keyOf(batch)) ?? new Map<number, string>();
+      hashes.set(keyOf(batch), byOffset);
+      for (const record of batch.records) byOffset.set(record.offset, hashOf(record));
+    }
+    return hashes;
+  };
+  if (tails.length === 0) return null;
+  const [theirs, ours] = await Promise.all([readHashes(source), readHashes(destination)]);
+  for (const tail of tails) {
+    const [originals, copies] = [theirs.get(keyOf(tail)), ours.get(keyOf(tail))];
+    for (const offset of [...(originals?.keys() ?? []), ...(copies?.keys() ?? [])]) {
+      const [original, copy] = [originals?.get(offset), copies?.get(offset)];
+      if (
+        original !== copy &&
+        !(tail.isCompacted && (original === undefined || copy === undefined))
+      )
+        return `${keyOf(tail)} has diverged: offset ${offset} differs`;
+    }
+  }
+  return null;
+}
+
+function hashOf({ timestamp, key, value, headers }: ConsumedRecord): string {
+  const fields = [key, value, ...headers.flatMap((header) => [header.key, header.value])];
+  return [timestamp, ...fields.map((each) => (each === null ? "" : Bun.hash(each)))].join();
 }
 
 function differingField(a: ConsumedRecord, b: ConsumedRecord): string | null {

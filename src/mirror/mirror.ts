@@ -22,14 +22,22 @@ import {
 } from "../contracts/operations/mirror.ts";
 import { plural } from "../text/plural.ts";
 import { acls, entryCopier, quotas } from "./access.ts";
-import { type Clusters, forEachConcurrently, messageOf, type Selector } from "./cluster.ts";
+import {
+  type Clusters,
+  findLeftBehind,
+  forEachConcurrently,
+  leftBehindMessage,
+  messageOf,
+  type Selector,
+} from "./cluster.ts";
 import { type ConfigOverrides, configChanges, isCompacted } from "./configs.ts";
 import { Copier } from "./copier.ts";
-import { GroupOffsets } from "./group_offsets.ts";
+import { type Ends, findHiddenGroups, GroupOffsets } from "./group_offsets.ts";
 import { type Log, type MirroredTopic, PartitionCopy } from "./partition_copy.ts";
 
 export { check } from "./check.ts";
 export { Cluster, type Clusters, type Selector } from "./cluster.ts";
+export { noGroups } from "./group_offsets.ts";
 export { failOver, promote, type PromotedPartition } from "./promotion.ts";
 export { verify } from "./verify.ts";
 
@@ -63,7 +71,8 @@ interface Topic extends MirroredTopic {
   /** Until its configs are copied once, the topic gets no records. */
   isConfigured: boolean;
   error: string | null;
-  readonly syncedAt: number;
+  /** As last reported. It does not advance while the topic has an error. */
+  syncedAt: number;
 }
 
 export class Mirror {
@@ -74,6 +83,8 @@ export class Mirror {
   readonly #copier: Copier;
   readonly #topics = new Map<string, Topic>();
   readonly #notices = new Set<string>();
+  /** The partition count of each topic that is not a mirror and lacks records of the source. */
+  #skipped = new Map<string, number>();
   #configsCopiedAt = -Infinity;
 
   constructor(clusters: Clusters, options: MirrorOptions, log: Log, signal: AbortSignal) {
@@ -90,6 +101,8 @@ export class Mirror {
     await this.#syncTopics();
     if (this.#topics.size === 0)
       this.#log("no topic is mirrored yet; waiting for one that matches");
+    const hidden = await findHiddenGroups(this.#clusters.source, groups).catch(() => null);
+    if (hidden !== null) this.#log(hidden.message);
     const offsets = new GroupOffsets(this.#clusters, this.#notify);
     // After the last promotion, the source no longer has a say in the destination.
     const whileMirroring = (
@@ -102,7 +115,7 @@ export class Mirror {
       this.#repeat("follow the source's topics", intervalsMs.topics, () => this.#syncTopics()),
       whileMirroring("report progress", intervalsMs.reports, () => this.#report()),
       whileMirroring("copy group offsets", intervalsMs.groups, () =>
-        offsets.copyAll(groups, this.#ends()),
+        offsets.copyAll(groups, () => this.#findEnds()),
       ),
       whileMirroring(
         "copy ACLs",
@@ -153,6 +166,7 @@ export class Mirror {
     const missing = [...theirs.topics.values()].filter(({ name }) => !ours.topics.has(name));
     await forEachConcurrently(missing, (topic) => this.#create(theirs.id, topic));
     if (missing.length > 0) mirrored = await destination.mirroredTopics(selects);
+    const marked = new Set(mirrored.map(({ name }) => name));
     mirrored = mirrored.filter((topic) => topic.source.startsWith(`${theirs.id}/`));
     const isNew = ({ name }: TopicMetadata) => !this.#topics.has(name);
     const reports = mirrored.some(isNew) ? await destination.reports() : null;
@@ -166,6 +180,15 @@ export class Mirror {
     await this.#copyConfigs(theirs.topics);
     await forEachConcurrently(mirrored, (topic) =>
       this.#extend(topic, theirs.topics.get(topic.name)),
+    );
+    const others = [...theirs.topics.values()].filter(
+      ({ name }) => ours.topics.has(name) && !marked.has(name),
+    );
+    const behind = await findLeftBehind(this.#clusters, others, ours.topics);
+    this.#skipped = new Map(
+      others.flatMap(({ name, partitions }) =>
+        behind.has(name) ? [[name, partitions.length]] : [],
+      ),
     );
   }
 
@@ -193,6 +216,8 @@ export class Mirror {
       destinationId: topicId,
       allowsGaps: this.#options.allowsGaps(name),
       isCompacted: false,
+      tombstoneMs: Infinity,
+      isFirstCopy: report?.isFirstCopy ?? true,
       copies: [],
       lags: [],
       isConfigured: false,
@@ -220,22 +245,37 @@ export class Mirror {
         (isDue || !isConfigured) && originals.get(name)?.topicId === sourceId,
     );
     const names = topics.map(({ name }) => name);
-    const [theirs, ours] = [await source.configs(names), await destination.configs(names)];
+    const theirs = await source.configs(names, (name) =>
+      this.#onError(name, "the source's user lacks DescribeConfigs on the topic"),
+    );
+    const ours = await destination.configs(names);
     await forEachConcurrently(topics, async (topic) => {
       const [wanted, current] = [theirs.get(topic.name), ours.get(topic.name)];
       if (wanted === undefined || current === undefined) return;
       const changes = configChanges(wanted, current, this.#options.configs);
       topic.isCompacted ||= isCompacted(wanted) || isCompacted(current);
+      topic.tombstoneMs = Number(
+        wanted.find(({ name }) => name === "delete.retention.ms")?.value ?? Infinity,
+      );
       try {
         if (Object.keys(changes).length > 0)
           await destination.admin.configureTopic(topic.name, changes);
         [topic.isConfigured, topic.error] = [true, null];
       } catch (error) {
-        topic.error = `cannot copy the configs: ${messageOf(error)}; replace a value with --config`;
-        this.#notify(`${topic.name}: ${topic.error}`);
+        this.#onError(
+          topic.name,
+          `cannot copy the configs: ${messageOf(error)}; replace a value with --config`,
+        );
       }
     });
     if (isDue) this.#configsCopiedAt = performance.now();
+  }
+
+  /** The error lasts until the topic's configs are copied again. */
+  #onError(name: string, error: string): void {
+    const topic = this.#topics.get(name);
+    if (topic !== undefined) topic.error = error;
+    this.#notify(`${name}: ${error}`);
   }
 
   /** Starts a copy for each new partition. If the source's topic is gone, the copies report that. */
@@ -244,10 +284,14 @@ export class Mirror {
     const isIntact = original !== undefined && original.topicId === topic?.sourceId;
     if (topic === undefined || (isIntact && !topic.isConfigured)) return;
     const count = (isIntact ? original.partitions : partitions).length;
-    if (count > partitions.length)
-      await this.#clusters.destination.admin
-        .addPartitions(name, count)
-        .catch(ignoring(ErrorCode.INVALID_PARTITIONS));
+    try {
+      if (count > partitions.length)
+        await this.#clusters.destination.admin
+          .addPartitions(name, count)
+          .catch(ignoring(ErrorCode.INVALID_PARTITIONS));
+    } catch (error) {
+      return this.#onError(name, `cannot add partitions: ${messageOf(error)}`);
+    }
     const syncedAt = topic.copies[0]?.syncedAt ?? topic.syncedAt;
     for (let index = topic.copies.length; index < count; index += 1) {
       const copy = new PartitionCopy(topic, index, syncedAt, this.#log);
@@ -256,26 +300,48 @@ export class Mirror {
     }
   }
 
-  #ends(): Map<string, number> {
-    const known = [...this.#copier.copies].filter(({ end }) => end >= 0);
-    return new Map(known.map((copy) => [keyOf(copy), copy.end]));
+  /** Only of the partitions in which an offset means the same record in both clusters. */
+  async #findEnds(): Promise<Ends> {
+    const { source, destination } = this.#clusters;
+    const { topics } = await source.topics(this.#options.topics);
+    const mirrored = await destination.mirroredTopics((name) => this.#topics.has(name));
+    const ids = new Set(mirrored.map(({ topicId }) => topicId));
+    const intact = [...this.#copier.copies].filter(
+      ({ state, of }) =>
+        state === "copying" &&
+        ids.has(of.destinationId) &&
+        topics.get(of.name)?.topicId === of.sourceId,
+    );
+    return new Map(intact.map((copy) => [keyOf(copy), copy.end]));
   }
 
   async #report(): Promise<void> {
-    const commits = [...this.#topics.values()].flatMap((topic) => {
+    const reports = new Map<string, MirrorReport>();
+    for (const [name, partitions] of this.#skipped)
+      reports.set(name, skippedReport(name, partitions));
+    for (const topic of this.#topics.values()) {
       // The lag is unknown until every partition has tried to resume.
       const isStarting = topic.copies.length === 0 || topic.copies.some((each) => each.isStarting);
-      if (isStarting && topic.error === null) return [];
-      const metadata = JSON.stringify(this.#reportOn(topic));
-      return [{ topic: topic.name, partition: 0, offset: -1, metadata }];
-    });
+      if (!isStarting || topic.error !== null) reports.set(topic.name, this.#reportOn(topic));
+    }
+    const commits = Array.from(reports, ([topic, report]) => ({
+      topic,
+      partition: 0,
+      offset: -1,
+      metadata: JSON.stringify(report),
+    }));
     const { network } = this.#clusters.destination;
     if (commits.length > 0)
       await commitOffsets(network, mirrorGroup, commits, { id: "", epoch: -1 });
   }
 
-  #reportOn({ copies, lags, error, syncedAt }: Topic): MirrorReport {
+  #reportOn(topic: Topic): MirrorReport {
+    const { copies, lags, error } = topic;
     const now = Date.now();
+    if (error === null) {
+      topic.isFirstCopy &&= copies.some(({ hasCaughtUp }) => !hasCaughtUp);
+      topic.syncedAt = copies.reduce((earliest, copy) => Math.min(earliest, copy.syncedAt), now);
+    }
     const sum = (of: (copy: PartitionCopy) => number) =>
       copies.reduce((total, copy) => total + of(copy), 0);
     const lag = sum((copy) => copy.lag);
@@ -286,10 +352,9 @@ export class Mirror {
     const failed = copies.find(({ isStopped }) => isStopped) ?? copies.find(errorOf);
     return {
       reportedAt: now,
-      syncedAt: copies.reduce(
-        (earliest, copy) => Math.min(earliest, copy.syncedAt),
-        copies.length === 0 ? syncedAt : now,
-      ),
+      syncedAt: topic.syncedAt,
+      isFirstCopy: topic.isFirstCopy,
+      isSkipped: false,
       offsets: sum((copy) => Math.max(0, copy.sourceEnd - copy.sourceStart)),
       lag,
       remainingMs:
@@ -299,6 +364,20 @@ export class Mirror {
         (failed ? `${keyOf(failed)}: ${errorOf(failed)}` : error)?.slice(0, errorCharsMax) ?? null,
     };
   }
+}
+
+function skippedReport(name: string, partitions: number): MirrorReport {
+  return {
+    reportedAt: Date.now(),
+    syncedAt: Date.now(),
+    isFirstCopy: true,
+    isSkipped: true,
+    offsets: 0,
+    lag: 0,
+    remainingMs: null,
+    stoppedPartitions: partitions,
+    error: leftBehindMessage(name),
+  };
 }
 
 /** For a change that a second mirror has made first. */

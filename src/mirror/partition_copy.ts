@@ -20,6 +20,10 @@ export interface MirroredTopic {
   /** Continues after records that the source has deleted before they were copied. */
   readonly allowsGaps: boolean;
   isCompacted: boolean;
+  /** The source's delete.retention.ms. */
+  tombstoneMs: number;
+  /** See `MirrorReport.isFirstCopy`. */
+  isFirstCopy: boolean;
 }
 
 /** Writes one line for the operator. */
@@ -30,6 +34,8 @@ export const comparedOffsets = 16;
 /** A failover takes less, and is not worth reporting. */
 const quietFailureMs = 10_000;
 const stoppedRetryMs = 10_000;
+/** A shorter delete.retention.ms would stop a partition at every restart. */
+const tombstoneMsMin = 60_000;
 const startOver = "delete the topic in the destination to copy it again";
 
 /** Another mirror has appended first, or the topic was just promoted. */
@@ -59,6 +65,8 @@ export class PartitionCopy implements PartitionId {
   epoch = -1;
   /** See `MirrorReport.syncedAt`. */
   syncedAt: number;
+  /** This process has seen the copy reach an end of the source. */
+  hasCaughtUp = false;
   /** The copy needs the operator. It still retries unless it has diverged. */
   isStopped = false;
   /** Why the copy is stopped, or has been failing for a while. */
@@ -108,6 +116,7 @@ export class PartitionCopy implements PartitionId {
     await this.#compare(clusters, Math.max(original.start, copy.start));
     [this.#suspectFrom, this.epoch] = [Infinity, leaderEpoch];
     if (copy.end < original.start) await this.#checkGap(clusters, original.start);
+    if (copy.end < original.end) this.#checkTombstones();
     [this.sentTo, this.skipTo] = [copy.end, original.start];
     this.sourceLeader = await leaderOf(source.network, this);
     this.destinationLeader = await leaderOf(destination.network, this);
@@ -138,10 +147,26 @@ export class PartitionCopy implements PartitionId {
     );
   }
 
-  /** A destination that has never had a record starts wherever the source does. */
+  /** A first copy starts wherever the source does. */
   async #checkGap({ destination }: Clusters, sourceStart: number): Promise<void> {
-    if (this.start === 0 && (await destination.offsets([this], 0))[0] === -1) return;
-    const lost = `the source deleted offsets ${this.end} to ${sourceStart - 1} before they were copied`;
+    const { isFirstCopy } = this.of;
+    if (isFirstCopy && this.start === 0 && (await destination.offsets([this], 0))[0] === -1) return;
+    this.#onLoss(
+      `the source deleted offsets ${this.end} to ${sourceStart - 1} before they were copied`,
+    );
+  }
+
+  /** A key whose tombstone is missed would keep its old value in the destination. */
+  #checkTombstones(): void {
+    const { isCompacted, isFirstCopy, tombstoneMs } = this.of;
+    if (!isCompacted || isFirstCopy || this.end === 0) return;
+    if (Date.now() - this.syncedAt > Math.max(tombstoneMs, tombstoneMsMin))
+      this.#onLoss(
+        "the copy is further behind than delete.retention.ms, so the source may have removed tombstones",
+      );
+  }
+
+  #onLoss(lost: string): void {
     if (!this.of.allowsGaps)
       throw new Error(`${lost}; to continue without them, add --allow-gaps ${this.topic}`);
     this.#log(`${lost}; continuing because of --allow-gaps`);
@@ -163,7 +188,7 @@ export class PartitionCopy implements PartitionId {
     this.clearFailure();
     if (this.#target === null || end < this.#target.end) return;
     this.syncedAt = end >= this.sourceEnd ? Date.now() : this.#target.at;
-    this.#target = null;
+    [this.#target, this.hasCaughtUp] = [null, true];
   }
 
   clearFailure(): void {

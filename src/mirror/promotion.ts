@@ -7,18 +7,27 @@ import { ErrorCode } from "../base/error_code.ts";
 import { KafkaError, Time, type TopicMetadata } from "../client/client.ts";
 import { atLeader } from "../client/internal.ts";
 import { mirrorSourceConfig } from "../contracts/operations/mirror.ts";
+import { plural } from "../text/plural.ts";
 import { buildGap } from "../wire/mirrored_batches.ts";
 import {
   appendBatches,
   type Cluster,
   type Clusters,
+  findLeftBehind,
   forEachConcurrently,
+  leftBehindMessage,
   partitionsOf,
   type Selector,
 } from "./cluster.ts";
 import { configChanges, isCompacted } from "./configs.ts";
-import { compareRecords } from "./compare.ts";
-import { type Ends, GroupOffsets, offsetsOf, selectGroups } from "./group_offsets.ts";
+import { compareTails } from "./compare.ts";
+import {
+  type Ends,
+  findHiddenGroups,
+  GroupOffsets,
+  offsetsOf,
+  selectGroups,
+} from "./group_offsets.ts";
 import { comparedOffsets, type Log } from "./partition_copy.ts";
 
 export interface PromotedPartition extends PartitionId {
@@ -27,6 +36,8 @@ export interface PromotedPartition extends PartitionId {
 }
 
 export interface PromoteOptions {
+  /** The source's topics that must be mirrored, unless they have been promoted. */
+  readonly topics: Selector;
   readonly groups: Selector;
   /** How long the source must have had no writes. */
   readonly quietMs: number;
@@ -50,36 +61,52 @@ export async function promote(
 ): Promise<string | { partitions: PromotedPartition[]; overtaken: PartitionId[] }> {
   const { source, destination } = clusters;
   const ids = topics.flatMap(partitionsOf);
-  const mismatch = await findMismatch(source, topics);
+  const mismatch = await findMismatch(clusters, topics, options.topics);
   if (mismatch !== null) return mismatch;
+  const hidden = await findHiddenGroups(source, options.groups);
+  if (hidden?.level === "error") return hidden.message;
+  if (hidden !== null) options.log(`warning: ${hidden.message}`);
+  const compacted = await compareConfigs(clusters, topics, options.log);
   const deadline = performance.now() + options.timeoutMs;
-  let quiet = { ends: new Array<number>(), since: 0, reason: "" };
-  for (; ; await Bun.sleep(pollMs)) {
+  let quiet = { ends: new Array<number>(), since: 0, reason: "", isCompared: false };
+  // The loop ends only if the source has not moved while the final offsets were copied.
+  for (let isReady = false; ; await Bun.sleep(isReady ? 0 : pollMs)) {
     const ends = await source.offsets(ids, Time.latest);
     const moved = ids.find((_, i) => ends[i] !== quiet.ends[i]);
     if (moved !== undefined) {
-      const reason = `${keyOf(moved)} still gets records in the source; stop its producers`;
-      quiet = { ends, since: performance.now(), reason: quiet.ends.length > 0 ? reason : "" };
-    }
+      const reason =
+        quiet.ends.length > 0
+          ? `${keyOf(moved)} still gets records in the source; stop its producers`
+          : "";
+      quiet = { ends, since: performance.now(), reason, isCompared: false };
+    } else if (isReady) break;
     const isQuiet = performance.now() - quiet.since >= options.quietMs;
+    let reason = isQuiet ? await findUncopied(clusters, ids, ends) : quiet.reason;
+    if (reason === null && !quiet.isCompared) {
+      const difference = await compareEnds(clusters, ids, compacted);
+      // A record that arrives meanwhile is not a divergence.
+      if (difference !== null && Bun.deepEquals(await source.offsets(ids, Time.latest), ends))
+        return difference;
+      quiet.isCompared = true;
+    }
     const byKey = new Map(ids.map((id, i) => [keyOf(id), elementAt(ends, i)]));
-    const reason = isQuiet
-      ? ((await findUncopied(clusters, ids, ends)) ?? (await copyGroups(clusters, byKey, options)))
-      : quiet.reason;
-    if (reason === null) break;
-    if (reason === "") continue;
+    reason ??= await copyGroups(clusters, byKey, options);
+    isReady = reason === null;
+    if (reason === null || reason === "") continue;
     if (performance.now() >= deadline) return reason;
     options.onWait(reason);
   }
-  const difference = await compareEnds(clusters, topics, options.log);
-  if (difference !== null) return difference;
   const partitions = await makeWritable(destination, topics);
   const ends = await source.offsets(ids, Time.latest);
   return { partitions, overtaken: ids.filter((_, i) => ends[i] !== quiet.ends[i]) };
 }
 
-async function findMismatch(source: Cluster, topics: readonly Mirrored[]): Promise<string | null> {
-  const theirs = await source.topics(() => true);
+async function findMismatch(
+  clusters: Clusters,
+  topics: readonly Mirrored[],
+  selects: Selector,
+): Promise<string | null> {
+  const theirs = await clusters.source.topics(selects);
   for (const { name, partitions, source: id } of topics) {
     const original = theirs.topics.get(name);
     if (original === undefined || id !== `${theirs.id}/${original.topicId}`)
@@ -87,7 +114,11 @@ async function findMismatch(source: Cluster, topics: readonly Mirrored[]): Promi
     if (original.partitions.length !== partitions.length)
       return `${name} has ${original.partitions.length} partitions in the source, but ${partitions.length} here`;
   }
-  return null;
+  const names = new Set(topics.map(({ name }) => name));
+  const others = [...theirs.topics.values()].filter(({ name }) => !names.has(name));
+  const ours = await clusters.destination.topics(selects);
+  const [behind] = await findLeftBehind(clusters, others, ours.topics);
+  return behind === undefined ? null : leftBehindMessage(behind);
 }
 
 async function findUncopied(
@@ -119,6 +150,7 @@ async function copyGroups(
   const { source } = clusters;
   const copier = new GroupOffsets(clusters, log);
   let reason: string | null = null;
+  let copied = 0;
   await forEachConcurrently(
     selectGroups(await source.admin.groups.list(), selects),
     async ({ group, state }) => {
@@ -126,21 +158,24 @@ async function copyGroups(
       if (!(await offsetsOf(source, group)).some((each) => ends.has(keyOf(each)))) return;
       const offsets = await offsetsOf(source, group, true);
       const isBehind = offsets.some((each) => each.offset < (ends.get(keyOf(each)) ?? 0));
-      if (isBehind && !ignoresMembers && !["Empty", "Dead", ""].includes(state))
-        reason = `group ${group} is still consuming in the source; stop it, or use --ignore-members`;
-      else await copier.copy(group, offsets, ends);
+      const own =
+        isBehind && !ignoresMembers && !["Empty", "Dead", ""].includes(state)
+          ? `group ${group} is still consuming in the source; stop it, or use --ignore-members`
+          : await copier.copy(group, offsets, ends);
+      reason ??= own;
+      copied += 1;
     },
   );
+  if (reason === null) log(`copied the offsets of ${plural(copied, "group")}`);
   return reason;
 }
 
-/** Returns the first difference in the last records, and logs those in the configs. */
-async function compareEnds(
-  clusters: Clusters,
+/** Logs the differences, and returns the compacted topics. */
+async function compareConfigs(
+  { source, destination }: Clusters,
   topics: readonly Mirrored[],
   log: Log,
-): Promise<string | null> {
-  const { source, destination } = clusters;
+): Promise<Set<string>> {
   const names = topics.map(({ name }) => name);
   const [theirs, ours] = [await source.configs(names), await destination.configs(names)];
   for (const name of names)
@@ -148,19 +183,24 @@ async function compareEnds(
       configChanges(theirs.get(name) ?? [], ours.get(name) ?? []),
     ))
       log(`warning: ${name} has ${config}=${value} only in the source`);
-  const ids = topics.flatMap(partitionsOf);
-  let found: string | null = null;
-  await forEachConcurrently(
-    (await destination.ranges(ids)).entries(),
-    async ([i, { start, end }]) => {
-      const id = elementAt(ids, i);
-      const range = { start: Math.max(start, end - comparedOffsets), end };
-      const onCompacted = isCompacted(theirs.get(id.topic)) ? () => {} : null;
-      const { difference } = await compareRecords(clusters, id, range, onCompacted);
-      if (difference !== null) found = `${keyOf(id)} has diverged: ${difference}`;
-    },
-  );
-  return found;
+  return new Set(names.filter((name) => isCompacted(theirs.get(name))));
+}
+
+/** Returns the first difference in the last records. */
+async function compareEnds(
+  clusters: Clusters,
+  ids: readonly PartitionId[],
+  compacted: ReadonlySet<string>,
+): Promise<string | null> {
+  const tails = (await clusters.destination.ranges(ids)).map(({ start, end }, i) => {
+    const id = elementAt(ids, i);
+    return {
+      ...id,
+      start: Math.max(start, end - comparedOffsets),
+      isCompacted: compacted.has(id.topic),
+    };
+  });
+  return compareTails(clusters, tails);
 }
 
 /** `skippedOffsets` are left unused first, so that no offset of a lost record gets another one. */

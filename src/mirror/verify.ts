@@ -1,13 +1,21 @@
 // `pyralog mirror verify`: compares every partition of the selected topics in both clusters.
 
+import { keyOf, type PartitionId } from "../admin/admin.ts";
+import { elementAt } from "../base/arrays.ts";
+import { Time } from "../client/client.ts";
+import { plural } from "../text/plural.ts";
 import { type Clusters, forEachConcurrently, partitionsOf, type Selector } from "./cluster.ts";
 import { type Comparison, verifyPartition } from "./compare.ts";
 import { isCompacted } from "./configs.ts";
 
 /** Each holds a few fetch responses, and the keys of a compacted partition. */
 const concurrency = 4;
+const catchUp = { msMax: 10_000, pollMs: 250 };
 
-/** Covers the source's topics, so a topic or partition that the destination lacks is a difference. */
+/**
+ * Covers what the source has at the start, so a topic, partition or record that the destination still
+ * lacks after a short wait is a difference.
+ */
 export async function verify(
   clusters: Clusters,
   selects: Selector,
@@ -17,19 +25,37 @@ export async function verify(
   const copies = (await clusters.destination.topics(selects)).topics;
   const configs = await clusters.source.configs([...topics.keys()]);
   const ids = [...topics.values()].flatMap(partitionsOf);
+  const shared = ids.filter((id) => copies.get(id.topic)?.partitions[id.partition]);
+  const ends = await awaitCopies(clusters, shared);
+  const compare = async (id: PartitionId): Promise<Comparison> => {
+    const end = ends.get(keyOf(id));
+    if (end === undefined) {
+      const difference = "the destination does not have the partition";
+      return { ...id, start: 0, end: 0, records: 0, difference };
+    }
+    const result = await verifyPartition(clusters, id, isCompacted(configs.get(id.topic)));
+    if (result.difference !== null || result.end >= end) return result;
+    return { ...result, difference: `the destination lacks ${plural(end - result.end, "offset")}` };
+  };
   const results: Comparison[] = [];
   await forEachConcurrently(
     ids,
     async (id) => {
-      const difference = "the destination does not have the partition";
-      results.push(
-        copies.get(id.topic)?.partitions[id.partition] === undefined
-          ? { ...id, start: 0, end: 0, records: 0, difference }
-          : await verifyPartition(clusters, id, isCompacted(configs.get(id.topic))),
-      );
+      results.push(await compare(id));
       onProgress(results.length, ids.length);
     },
     concurrency,
   );
   return results.sort((a, b) => a.topic.localeCompare(b.topic) || a.partition - b.partition);
+}
+
+/** Returns the source's current ends by `keyOf`, once the destination has reached them or time is up. */
+async function awaitCopies({ source, destination }: Clusters, ids: readonly PartitionId[]) {
+  const ends = await source.offsets(ids, Time.latest, "read_committed");
+  const deadline = performance.now() + catchUp.msMax;
+  for (; performance.now() < deadline; await Bun.sleep(catchUp.pollMs)) {
+    const copied = await destination.offsets(ids, Time.latest);
+    if (copied.every((end, i) => end >= elementAt(ends, i))) break;
+  }
+  return new Map(ids.map((id, i) => [keyOf(id), elementAt(ends, i)]));
 }

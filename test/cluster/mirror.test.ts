@@ -5,12 +5,17 @@ import { afterAll, afterEach, beforeAll, expect, test } from "bun:test";
 import { cpSync, rmSync } from "node:fs";
 import { Client } from "../../src/client/client.ts";
 import { commitOffsets } from "../../src/client/group_offsets.ts";
-import { type MirrorStatus, mirrorSourceConfig } from "../../src/contracts/operations/mirror.ts";
+import {
+  mirrorGroup,
+  type MirrorStatus,
+  mirrorSourceConfig,
+} from "../../src/contracts/operations/mirror.ts";
 import { appendBatches, Cluster } from "../../src/mirror/cluster.ts";
 import { convertBatches } from "../../src/wire/mirrored_batches.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { openNetwork, TransactionalProducer } from "../harness/kafka/transactional_producer.ts";
 import { cli, RunningCli } from "../harness/process/cli.ts";
+import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
 import { get, type HttpServer, startHttp } from "../http/http.ts";
 
@@ -88,6 +93,18 @@ const untilStopped = (topic: string, text: string) =>
     return status?.state === "stopped" && status.error?.includes(text) === true;
   });
 
+const untilSynced = (topic: string) =>
+  until(`${topic} is synced`, async () => (await statusOf(topic))?.state === "synced");
+
+const commit = (client: Client, group: string, topic: string, offset: number) =>
+  client.admin.groups.commit(group, [{ topic, partition: 0, offset }]);
+
+const committed = async (group: string) =>
+  (await destination.admin.groups.offsets(group))[0]?.offset;
+
+const promote = (topics: string, ...flags: string[]) =>
+  cli(command("promote", topics, "--timeout", "1ms", "--quiet-period", "1ms", ...flags));
+
 test("mirror: two at once follow records, transactions, deletions, partitions, configs and groups", async () => {
   await source.admin.createTopic({
     name: "orders",
@@ -127,9 +144,7 @@ test("mirror: two at once follow records, transactions, deletions, partitions, c
       ]),
     );
   await untilCommitted(6);
-  const refused = await cli(
-    command("promote", "ordinals", "--timeout", "1ms", "--quiet-period", "1ms"),
-  );
+  const refused = await promote("ordinals");
   expect(refused).toMatchObject({ code: 1, err: expect.stringContaining("open transaction") });
   await producers[2]?.end("commit");
   await network.close();
@@ -161,6 +176,8 @@ test("mirror: a partition stops if the source deletes, loses or replaces records
   for (const name of topics) await produce(source, name, "bc");
   const mirror = startMirror(topics.join());
   for (const name of topics) await untilRead(name, "0a 1b 2c");
+  await commit(source, "reader", "recreated", 1);
+  await until("reader is copied", async () => (await committed("reader")) === 1);
 
   // The mirror sees neither the restore nor the time in which the source is shorter.
   mirror.signal("SIGSTOP");
@@ -176,6 +193,8 @@ test("mirror: a partition stops if the source deletes, loses or replaces records
   await source.admin.deleteTopic("recreated");
   await source.admin.createTopic({ name: "recreated" });
   await produce(source, "recreated", "abcd");
+  await commit(source, "reader", "recreated", 3);
+  await commit(source, "reader", "diverged", 3);
   mirror.signal("SIGCONT");
   await untilStopped("late", "deleted offsets 3 to 4 before they were copied");
   await untilStopped("shorter", "the source ends at offset 1");
@@ -187,6 +206,116 @@ test("mirror: a partition stops if the source deletes, loses or replaces records
   const restarted = startMirror(topics.join(), "--allow-gaps", "late");
   await untilRead("late", "5f");
   await until("the divergence is found again", () => restarted.err.includes("diverged/0: stopped"));
+
+  // The group's new offsets refer to records that the copies do not have.
+  await commit(source, "reader", "late", 5);
+  const offsets = () => destination.admin.groups.offsets("reader");
+  await until("reader is copied again", async () => (await offsets()).length > 1);
+  expect((await offsets()).map(({ topic, offset }) => `${topic} ${offset}`).sort()).toEqual([
+    "late 5",
+    "recreated 1",
+  ]);
+  await produce(source, "shorter", "BC");
+  expect((await promote("shorter")).err).toContain("shorter/0 has diverged: offset 1 differs");
+}, 120_000);
+
+test("mirror: what the source deletes while the mirror is down stops a synced partition", async () => {
+  await source.admin.createTopic({ name: "down-empty" });
+  await source.admin.createTopic({ name: "down-table", configs: { "cleanup.policy": "compact" } });
+  await produce(source, "down-table", "a");
+  startMirror("down-.*");
+  for (const topic of ["down-empty", "down-table"]) await untilSynced(topic);
+  await stopMirrors();
+  await produce(source, "down-empty", "abc");
+  await source.admin.deleteRecords("down-empty", 0, 2);
+  await produce(source, "down-table", "b");
+  await using cluster = new Cluster({ bootstrap: [to.server.address] });
+  const report = (await cluster.reports()).get("down-table");
+  const metadata = JSON.stringify({ ...report, syncedAt: Date.now() - 2 * 86_400_000 });
+  const entry = { topic: "down-table", partition: 0, offset: -1, metadata };
+  await commitOffsets(cluster.network, mirrorGroup, [entry], { id: "", epoch: -1 });
+  startMirror("down-.*");
+  await untilStopped("down-empty", "deleted offsets 0 to 1");
+  await untilStopped("down-table", "may have removed tombstones");
+}, 120_000);
+
+test("mirror: a topic that a client has created in the destination is never taken for a copy", async () => {
+  for (const name of ["pair-copied", "pair-taken"]) {
+    await source.admin.createTopic({ name });
+    await produce(source, name, "ab");
+  }
+  await destination.admin.createTopic({ name: "pair-taken" });
+  startMirror("pair-.*");
+  const verified = cli(command("verify", "pair-taken"));
+  await untilStopped("pair-taken", "is not mirrored");
+  expect((await cli(command("status", "pair-.*"))).out).toMatch(/pair-taken +stopped/);
+  expect(await (await fetch(`${to.base()}/metrics`)).text()).toContain(
+    'pyralog_mirror_stopped_partitions{topic="pair-taken"} 1',
+  );
+  expect(await promote("pair-.*")).toMatchObject({
+    code: 1,
+    err: expect.stringContaining("pair-taken is not mirrored"),
+  });
+  expect(await verified).toMatchObject({
+    code: 1,
+    out: expect.stringContaining("lacks 2 offsets"),
+  });
+  await destination.admin.deleteTopic("pair-taken");
+  await untilSynced("pair-taken");
+  expect(await promote("pair-copied")).toMatchObject({ code: 0 });
+  expect(await promote("pair-.*")).toMatchObject({ code: 0 });
+}, 120_000);
+
+test("mirror: a promotion gives every group the source's offsets, or fails", async () => {
+  await source.admin.createTopic({ name: "replayed" });
+  await produce(source, "replayed", "abcd");
+  for (const group of ["reset", "trial"]) await commit(source, group, "replayed", 3);
+  startMirror("replayed");
+  await until("reset is copied", async () => (await committed("reset")) === 3);
+  await stopMirrors();
+  await commit(source, "reset", "replayed", 1);
+  const trial = destination.groupConsumer("trial", ["replayed"]);
+  await trial[Symbol.asyncIterator]().next();
+  expect(await promote("replayed")).toMatchObject({
+    code: 1,
+    err: expect.stringContaining("group trial has members in the destination"),
+  });
+  expect(await promote("replayed", "--exclude-groups", "trial")).toMatchObject({ code: 0 });
+  expect(await committed("reset")).toBe(1);
+  await trial.close();
+}, 120_000);
+
+test("mirror: a missing permission in the source is reported, and holds up no other topic", async () => {
+  await using stack = new AsyncDisposableStack();
+  const authorization = { superUser: "User:admin", allowsUnprotected: true };
+  const server = stack.adopt(await Server.start({ authorization }), (each) => each.dispose());
+  const client = stack.use(new Client({ bootstrap: [server.address] }));
+  for (const name of ["team-denied", "team-open"]) await client.admin.createTopic({ name });
+  await produce(client, "team-open", "a");
+  const acl = {
+    patternType: "Literal",
+    host: "*",
+    permission: "Allow",
+    operation: "Read",
+  } as const;
+  await client.admin.acls.create([
+    { ...acl, resourceType: "Topic", resourceName: "team-denied", principal: "User:*" },
+    { ...acl, resourceType: "Group", resourceName: "*", principal: "User:other" },
+  ]);
+  const sides = ["--from", server.address, "-b", to.server.address];
+  running.add(new RunningCli(["mirror", ...sides]));
+  await untilRead("team-open", "0a");
+  await until(
+    "team-denied fails",
+    async () => (await statusOf("team-denied"))?.state === "failing",
+  );
+  expect((await statusOf("team-denied"))?.error).toContain("lacks DescribeConfigs");
+  const run = (name: string, ...flags: string[]) =>
+    cli(["mirror", name, "--topics", "team-open", ...sides, ...flags]);
+  expect((await run("check")).out).toMatch(/error +groups .* may not describe every group/);
+  expect((await run("promote")).err).toMatch(/nothing was promoted: .* sees 0 groups/);
+  expect(await run("promote", "--no-groups", "--quiet-period", "1ms")).toMatchObject({ code: 0 });
+  await stopMirrors();
 }, 120_000);
 
 test("mirror: offsets beyond 2^32 survive a restart, and verify compares each key's latest value", async () => {
@@ -250,6 +379,9 @@ test("mirror: shards divide the topics, and the rate limit holds a copy back", a
     const { items } = (await get(`${to.base()}/v1/mirrors?prefix=shard`)).body;
     return items.reduce((sum: number, { lag }: MirrorStatus) => sum + (lag ?? 99), 0) === 16;
   });
+  expect(await statusOf("shard0")).toMatchObject({ state: "copying", lagMs: null });
+  const failover = await cli(command("failover", "shard0", "--yes"));
+  expect(failover.err).toMatch(/shard0 was never copied in full, and lacks \d offsets/);
 }, 120_000);
 
 test("mirror: a standby takes over after its source is destroyed, and its group resumes", async () => {

@@ -11,7 +11,13 @@ const from = [
   "--from <source>",
   "the source: a profile, or host:port,... without a login",
 ] as const;
-const groups = ["--groups <patterns>", "groups whose offsets are copied (default: all)"] as const;
+
+function withGroups(command: Command): Command {
+  return command
+    .option("--groups <patterns>", "groups whose offsets are copied (default: all)")
+    .option("--exclude-groups <patterns>", "groups to leave out")
+    .option("--no-groups", "copy no group offsets");
+}
 
 function withTopics(command: Command, isRequired = false): Command {
   const help = "comma-separated regular expressions that match whole topic names";
@@ -26,8 +32,7 @@ function withTopics(command: Command, isRequired = false): Command {
 }
 
 function withCopyOptions(command: Command): Command {
-  return withTopics(command.requiredOption(...from))
-    .option(...groups)
+  return withGroups(withTopics(command.requiredOption(...from)))
     .option("--acls", "also copy ACLs")
     .option("--quotas", "also copy client quotas")
     .option("--replicas <count>", "replication factor of new topics (default: the destination's)")
@@ -79,8 +84,8 @@ export function addMirror(program: Command): void {
       .description("make topics writable once the source has stopped and is fully copied")
       .requiredOption(...from),
     true,
-  )
-    .option(...groups)
+  );
+  withGroups(promote)
     .option("--quiet-period <duration>", "how long the source must have had no writes", "2s")
     .option("--timeout <duration>", "how long to wait for that and for the copy", "1m")
     .option("--ignore-members", "do not wait for groups that are behind to leave the source");

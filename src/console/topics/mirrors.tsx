@@ -47,8 +47,14 @@ export function MirrorNotice({ topic }: { readonly topic: string }) {
   const mirror = data?.items.find((each) => each.topic === topic);
   if (mirror === undefined) return null;
   return (
-    <Notice tone={toneOf(mirror)} title={`Read-only mirror: ${mirror.state}`}>
-      {count(mirror.lag)} offsets and {duration(mirror.lagMs)} behind its source. {mirror.error}
+    <Notice
+      tone={toneOf(mirror)}
+      title={mirror.source === "" ? "Not mirrored" : `Read-only mirror: ${mirror.state}`}
+    >
+      {mirror.lagMs === null
+        ? "The first copy is incomplete."
+        : `${count(mirror.lag)} offsets and ${duration(mirror.lagMs)} behind its source.`}{" "}
+      {mirror.error}
     </Notice>
   );
 }

@@ -12,8 +12,12 @@ const reportAgeMsMax = 60_000;
 /** Times are Unix ms on the mirror's clock, and offsets are summed over the partitions. */
 export interface MirrorReport {
   readonly reportedAt: number;
-  /** The destination has every record that the source had at this time. */
+  /** The destination has every record that the source had at this time, unless `isFirstCopy`. */
   readonly syncedAt: number;
+  /** The topic has never caught up, and `syncedAt` is when its copy began. */
+  readonly isFirstCopy: boolean;
+  /** The destination's topic is not a mirror, and lacks records of the source. */
+  readonly isSkipped: boolean;
   /** Offsets that the source retains, and those of them that remain to be copied. */
   readonly offsets: number;
   readonly lag: number;
@@ -34,7 +38,7 @@ export interface MirrorStatus {
   /** From 0 to 1. */
   readonly progress: number | null;
   readonly lag: number | null;
-  /** The age of the oldest record that a failover could lose now. */
+  /** The age of the oldest record that a failover could lose now. Null during the first copy. */
   readonly lagMs: number | null;
   readonly remainingMs: number | null;
   readonly stoppedPartitions: number;
@@ -55,6 +59,8 @@ export function parseMirrorReport(text: string | null | undefined): MirrorReport
   return {
     reportedAt,
     syncedAt,
+    isFirstCopy: parsed.isFirstCopy === true,
+    isSkipped: parsed.isSkipped === true,
     offsets,
     lag,
     remainingMs: isCount(remainingMs) ? remainingMs : null,
@@ -67,6 +73,11 @@ function isCount(value: unknown): value is number {
   return Number.isInteger(value) && Number(value) >= 0;
 }
 
+/** Whether a running mirror reports that it cannot copy a topic, which is not marked as mirrored. */
+export function isSkipped(report: MirrorReport, now: number): boolean {
+  return report.isSkipped && now - report.reportedAt <= reportAgeMsMax;
+}
+
 /** `now` is in Unix ms. */
 export function mirrorStatusOf(
   topic: string,
@@ -75,13 +86,14 @@ export function mirrorStatusOf(
   now: number,
 ): MirrorStatus {
   const state = report === null ? "not-running" : stateOf(report, now);
+  const copy = report?.isSkipped === false ? report : null;
   return {
     topic,
     source,
     state,
-    progress: report && Math.max(0, 1 - report.lag / Math.max(1, report.offsets)),
-    lag: report?.lag ?? null,
-    lagMs: report && Math.max(0, Math.floor(now) - report.syncedAt),
+    progress: copy && Math.max(0, 1 - copy.lag / Math.max(1, copy.offsets)),
+    lag: copy?.lag ?? null,
+    lagMs: report?.isFirstCopy === false ? Math.max(0, Math.floor(now) - report.syncedAt) : null,
     remainingMs: state === "copying" ? (report?.remainingMs ?? null) : null,
     stoppedPartitions: report?.stoppedPartitions ?? 0,
     error: report?.error ?? null,
@@ -89,11 +101,11 @@ export function mirrorStatusOf(
 }
 
 /** A busy topic always has some lag, so it counts as synced while it is at most this far behind. */
-const syncedMsMax = 5000;
+const syncedMsMax = 10_000;
 
 function stateOf(report: MirrorReport, now: number): MirrorStatus["state"] {
   if (now - report.reportedAt > reportAgeMsMax) return "not-running";
   if (report.stoppedPartitions > 0) return "stopped";
   if (report.error !== null) return "failing";
-  return report.reportedAt - report.syncedAt > syncedMsMax ? "copying" : "synced";
+  return report.isFirstCopy || now - report.syncedAt > syncedMsMax ? "copying" : "synced";
 }

@@ -4,6 +4,7 @@ import type { Broker } from "../../core/broker/broker.ts";
 import { topicMetricsMax } from "../../base/limits.ts";
 import { partitionIndex } from "../../base/ids.ts";
 import {
+  isSkipped,
   mirrorGroup,
   type MirrorStatus,
   mirrorStatusOf,
@@ -39,8 +40,10 @@ function statusesOf({ groups, image, wall }: Broker): MirrorStatus[] {
   for (const shard of groups.loadedShards)
     for (const [topic, partitions] of shard.allCommitted(mirrorGroup)) {
       const report = parseMirrorReport(partitions.get(partitionIndex(0))?.metadata);
-      if (report !== null && image.topicByName(topic)?.isMirrored === true)
-        statuses.push(mirrorStatusOf(topic, "", report, wall));
+      if (report === null) continue;
+      // A first copy counts from its start, so that the alert fires if it never ends.
+      if (image.topicByName(topic)?.isMirrored === true || isSkipped(report, wall))
+        statuses.push(mirrorStatusOf(topic, "", { ...report, isFirstCopy: false }, wall));
     }
   return statuses.sort((a, b) => (b.lagMs ?? 0) - (a.lagMs ?? 0)).slice(0, topicMetricsMax);
 }

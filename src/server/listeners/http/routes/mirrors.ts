@@ -2,7 +2,11 @@
 
 import { type Static, Type } from "@sinclair/typebox";
 import { describeMirrorSources, fetchMirrorReports } from "../../../../admin/admin.ts";
-import { mirrorStates, mirrorStatusOf } from "../../../../contracts/operations/mirror.ts";
+import {
+  isSkipped,
+  mirrorStates,
+  mirrorStatusOf,
+} from "../../../../contracts/operations/mirror.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import type { Session } from "../../../gateway/session.ts";
 import { routeGroup } from "../route_group.ts";
@@ -10,27 +14,37 @@ import { nullable, pageQuery, pageResponses, paginate, parseIntegers } from "../
 
 const mirror = Type.Object({
   topic: Type.String(),
-  source: Type.String({ description: "The source's cluster ID and topic ID." }),
+  source: Type.String({
+    description: "The source's cluster ID and topic ID. Empty if a mirror has to skip the topic.",
+  }),
   state: Type.String({ description: `One of ${mirrorStates.join(", ")}.` }),
   progress: nullable(Type.Number(), "From 0 to 1. Null until the mirror has reported."),
   lag: nullable(Type.Integer(), "Offsets that remain to be copied."),
-  lagMs: nullable(Type.Integer(), "Time since the topic had every record of its source."),
+  lagMs: nullable(
+    Type.Integer(),
+    "Time since the topic had every record of its source. Null during the first copy.",
+  ),
   remainingMs: nullable(Type.Integer(), "Null unless the topic is catching up."),
   stoppedPartitions: Type.Integer(),
   error: nullable(Type.String()),
 });
 
 async function listMirrors(session: Session, query: Static<typeof pageQuery>) {
-  const names = (await session.request("ListTopics", {}))
-    .filter(
-      ({ name, isMirrored }) => isMirrored && session.isAllowed("DescribeConfigs", "Topic", name),
-    )
+  const topics = await session.request("ListTopics", {});
+  const isVisible = (name: string) => session.isAllowed("DescribeConfigs", "Topic", name);
+  const hasMirrors = topics.some(({ name, isMirrored }) => isMirrored && isVisible(name));
+  const reports = hasMirrors ? await fetchMirrorReports(session) : null;
+  const now = Date.now();
+  const names = topics
+    .filter(({ name, isMirrored }) => {
+      const report = reports?.get(name);
+      return (isMirrored || (report !== undefined && isSkipped(report, now))) && isVisible(name);
+    })
     .map(({ name }) => name);
   const page = paginate(names, (name) => name, query);
   const sources = await describeMirrorSources(session, page.items);
-  const reports = sources.size === 0 ? null : await fetchMirrorReports(session);
-  const items = Array.from(sources, ([topic, source]) =>
-    mirrorStatusOf(topic, source, reports?.get(topic) ?? null, Date.now()),
+  const items = page.items.map((topic) =>
+    mirrorStatusOf(topic, sources.get(topic) ?? "", reports?.get(topic) ?? null, now),
   );
   return { ...page, items };
 }
