@@ -3,7 +3,7 @@
 // Needs root, to mount an ext4 image of 1.8 times the table's size for each node.
 //
 // No cleaner keeps up with an unlimited rate. The producer writes at most as many updates as there are
-// keys, and on a slow machine it slows down while a partition's backlog exceeds a sixth of its keys.
+// keys, and at a twentieth of that rate while a partition's backlog exceeds a sixth of its keys.
 //
 //   bun test/chaos/large_table.ts [--megabytes 5000] [--keys 20000000] [--minutes 20] [--kill-seconds 45]
 
@@ -126,8 +126,12 @@ async function run(cluster: Cluster, mounts: readonly string[]): Promise<string>
     while (performance.now() < endMs) {
       const dueMs = startMs + ((table.records - keys) / keys) * (endMs - startMs);
       await Bun.sleep(Math.max(0, Math.min(dueMs, endMs) - performance.now()));
-      if (!hasSmallBacklog() && !(await refreshBacklog())) await Bun.sleep(5000);
+      const before = table.records;
       await table.update();
+      const slowUntilMs =
+        performance.now() + (20 * (table.records - before) * (endMs - startMs)) / keys;
+      while (!hasSmallBacklog() && performance.now() < slowUntilMs && !(await refreshBacklog()))
+        await Bun.sleep(1000);
       peak = Math.max(peak, ...mounts.map(usedShare));
     }
   };
