@@ -1,6 +1,6 @@
 //! Removes trimmed, truncated and deleted batches from the files by a deadline (ADR 83). The deadline
-//! is the next multiple of the stream's erasure interval in wall-clock time, so it needs no state on
-//! disk and a restart does not postpone it.
+//! is the next multiple of the stream's erasure interval in wall-clock time. The checkpoint stores
+//! only the earliest one, so that a restart postpones neither overdue work nor a deleted stream's.
 //!
 //! | The bytes are in                        | At the deadline                                 |
 //! |-----------------------------------------|-------------------------------------------------|
@@ -34,6 +34,10 @@ pub fn ErasureType(comptime Store: type) type {
         deadline_ms: i64 = 0,
         /// The store's change count when the active segment was last searched for dead batches.
         changes_seen: ?u64 = null,
+        /// The earliest deadline in the last checkpoint that was read or written.
+        saved_ms: i64 = segments.never_ms,
+        /// The same at startup, until the first usage scan has found the batches that it stands for.
+        inherited_ms: i64 = segments.never_ms,
 
         pub fn init(erasure: *Erasure, streams_max: u32) error{OutOfMemory}!void {
             erasure.* = .{ .intervals = try memory.reserve(u32, streams_max + 1) };
@@ -44,12 +48,46 @@ pub fn ErasureType(comptime Store: type) type {
         }
 
         /// The deadline for batches of the stream that are found dead now. Requires the lock.
-        pub fn deadline_of(store: *const Store, id: u32) i64 {
+        pub fn deadline_of(store: *Store, id: u32) i64 {
             const fallback = store.options.erasure_interval_s;
             if (fallback == 0) return segments.never_ms;
             const own = store.erasure.intervals[id];
             const interval_ms = @as(i64, if (own == 0) fallback else own) * std.time.ms_per_s;
-            return (@divFloor(store.wall_ms(), interval_ms) + 1) * interval_ms;
+            const inherited_ms = store.erasure.inherited_ms;
+            const next_ms = (@divFloor(@min(store.wall_ms(), inherited_ms - 1), interval_ms) + 1) * interval_ms;
+            // The interval of a stream that was deleted before the restart is unknown.
+            return if (id == 0 or store.streams.get(id) == null) @min(next_ms, inherited_ms) else next_ms;
+        }
+
+        /// Requires the lock.
+        fn earliest_deadline(store: *Store) i64 {
+            // Stream ids start at 1, so 0 stands for the store's interval.
+            var earliest = deadline_of(store, 0);
+            for (store.erasure.intervals[0 .. store.streams.count + 1], 0..) |interval, id| {
+                if (interval != 0) earliest = @min(earliest, deadline_of(store, @intCast(id)));
+            }
+            return earliest;
+        }
+
+        /// Returns the earliest deadline for a checkpoint, in Unix seconds, or 0 if there is none.
+        pub fn save(store: *Store) u32 {
+            if (store.options.erasure_interval_s == 0) return 0;
+            store.lock.lock();
+            defer store.lock.unlock();
+
+            var earliest = earliest_deadline(store);
+            for (store.segments.segments[0..store.segments.file_count]) |*segment| {
+                earliest = @min(earliest, segment.erase_at_ms, segment.stale_at_ms);
+            }
+            store.erasure.saved_ms = earliest;
+            return std.math.lossyCast(u32, @divFloor(earliest, std.time.ms_per_s));
+        }
+
+        /// Takes a result of `save`.
+        pub fn restore(erasure: *Erasure, deadline_s: u32) void {
+            if (deadline_s == 0) return;
+            erasure.saved_ms = @as(i64, deadline_s) * std.time.ms_per_s;
+            erasure.inherited_ms = erasure.saved_ms;
         }
 
         /// Does one unit of work. Returns false if there is none.
@@ -79,12 +117,9 @@ pub fn ErasureType(comptime Store: type) type {
             const changes = store.changes.load(.acquire);
             store.lock.lock();
             const open = &store.segments.segments[store.open_file_id];
-            // Stream ids start at 1, so 0 stands for the store's interval.
-            erasure.deadline_ms = deadline_of(store, 0);
-            for (erasure.intervals[0 .. store.streams.count + 1], 0..) |interval, id| {
-                if (interval != 0) erasure.deadline_ms = @min(erasure.deadline_ms, deadline_of(store, @intCast(id)));
-            }
+            erasure.deadline_ms = earliest_deadline(store);
             store.lock.unlock();
+            if (erasure.deadline_ms < erasure.saved_ms) store.checkpoint.requested = true;
             erasure.file_id = 0;
             if (erasure.changes_seen == changes) return;
             erasure.changes_seen = changes;
@@ -134,6 +169,8 @@ pub fn ErasureType(comptime Store: type) type {
                 if (segment.state == .open and has_stale_successor(store, now_ms)) return segment;
             } else return null;
             erasure.file_id = null;
+            // Without merges, no usage scan runs.
+            if (store.options.merge_bytes_per_s == 0) erasure.inherited_ms = segments.never_ms;
             return null;
         }
 

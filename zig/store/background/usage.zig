@@ -47,6 +47,7 @@ pub fn UsageScanType(comptime Store: type) type {
                 scan.generation = 0;
                 scan.finished_ns = now;
                 store.merge.may_have_work = true;
+                store.erasure.inherited_ms = segments.never_ms;
                 Store.Recycle.release_obsolete(store);
                 return true;
             };

@@ -35,7 +35,8 @@ const FileHeader = extern struct {
     corruptions_count: u32,
     /// The highest stream id assigned.
     ids_count: u32,
-    unused: u32 = 0,
+    /// The earliest erasure deadline in Unix seconds, or 0.
+    erase_at_s: u32,
 
     const magic_expected = "PYRCHKP\n".*;
 };
@@ -188,6 +189,7 @@ pub fn CheckpointType(comptime Store: type) type {
                 .segments_count = counts.segments,
                 .corruptions_count = counts.corruptions,
                 .ids_count = counts.streams,
+                .erase_at_s = Store.Erasure.save(store),
             });
             try write_section(store, writer, Section.streams, counts.streams, stream_at);
             try write_section(store, writer, Section.truncations, counts.truncations, truncation_at);
@@ -395,6 +397,7 @@ pub fn CheckpointType(comptime Store: type) type {
                 if (range.end == 0) continue;
                 if (!store.corruption.add(range.*)) return error.Corrupt;
             }
+            store.erasure.restore(header.erase_at_s);
             store.checkpoint.position = header.position;
             store.checkpoint.installed_ns = store.io.now_ns();
             return header.position;

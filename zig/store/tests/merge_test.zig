@@ -171,6 +171,34 @@ test "merge: a trimmed batch leaves every file at its deadline, also after a res
     };
 }
 
+test "merge: a restart postpones neither the erasure of a deleted stream nor a missed deadline" {
+    for ([_]bool{ false, true }) |is_deleted| {
+        var node: Node = undefined;
+        try node.init(1, 1 << 30);
+        defer node.model.deinit();
+
+        errdefer std.debug.print("is_deleted: {any}\n", .{is_deleted});
+        const model = &node.model;
+        const interval_s: u32 = if (is_deleted) 1_000_000 else 60;
+        node.enable_merges();
+        model.log().options.erasure_interval_s = interval_s;
+        try testing.expectEqual(.ok, model.log().stream_set_erasure(node.slow.id, 60));
+        for (0..3) |_| try testing.expect(try node.append(node.busy, 9000));
+        const mark = try append_marked(&node, node.slow);
+        for (0..5) |_| try testing.expect(try node.append(node.busy, 9000));
+        node.run(30);
+        if (is_deleted) try model.delete(node.slow) else try model.trim(node.slow, node.slow.end);
+        node.run(1);
+        try testing.expectEqual(true, is_on_disk(&node, &mark));
+        model.wall.store(model.wall.load(.monotonic) + 60_000, .monotonic);
+        try node.restart(null);
+        model.log().options.erasure_interval_s = interval_s;
+        node.run(100);
+        try testing.expectEqual(false, is_on_disk(&node, &mark));
+        try node.restart(.subset);
+    }
+}
+
 /// Returns whether the fault fired.
 fn interrupt(fault: faulty.ScheduledFault) !bool {
     var node: Node = undefined;
