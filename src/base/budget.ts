@@ -35,14 +35,14 @@ export class Budget {
   capacity: number;
   /** Claims evicted since the start. */
   evictions = 0;
-  readonly #isPrivileged: (owner: string) => boolean;
+  readonly isPrivileged: (owner: string) => boolean;
   /** Only owners that hold something. */
   readonly #accounts = new Map<string, Account>();
   #used = 0;
 
   constructor(capacity: number, isPrivileged: (owner: string) => boolean = () => false) {
     this.capacity = capacity;
-    this.#isPrivileged = isPrivileged;
+    this.isPrivileged = isPrivileged;
   }
 
   /** Exceeds the capacity only through `charge`. */
@@ -57,7 +57,7 @@ export class Budget {
   /** The most that the owner may add now. */
   roomFor(owner: string): number {
     const free = this.capacity - this.#used;
-    if (this.#isPrivileged(owner)) return Math.max(0, free);
+    if (this.isPrivileged(owner)) return Math.max(0, free);
     const shared = free - this.capacity * reserveFraction;
     const room = (freeMultiple * shared - this.heldBy(owner)) / (freeMultiple + 1);
     return Math.max(0, Math.floor(room));
@@ -133,7 +133,7 @@ export class Budget {
 
   /** The reserve does not count against a privileged owner. */
   #excessOf(owner: string): number {
-    return this.heldBy(owner) - (this.#isPrivileged(owner) ? this.capacity * reserveFraction : 0);
+    return this.heldBy(owner) - (this.isPrivileged(owner) ? this.capacity * reserveFraction : 0);
   }
 
   /** Among the owners that have a claim. */

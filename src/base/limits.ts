@@ -248,6 +248,10 @@ assert(
 
 /** Timeout for a timestamp lookup across replicas. */
 export const lookupWaitMsMax = 5_000;
+/** Timestamp lookups that one owner has in flight on a leader. Its others wait. */
+export const lookupsPerOwnerMax = 128;
+/** A lookup that has waited this long for its turn fails with a retriable error. */
+export const lookupQueueMsMax = 20_000;
 /** How long a Metadata response waits for a leader's ping response before listing it anyway. */
 export const leaderPingMsMax = 2_000;
 /** How long a failed leader stays in Metadata responses while clients move away from it. */

@@ -294,7 +294,10 @@ export interface DiskEffects {
    * `headers-read`. At most one per partition may be in flight.
    */
   readHeaders(slot: Slot, from: Offset, limit: Offset): void;
-  /** Finds one batch in offsets [from, limit); see `LookupBy`. Completed by `looked-up`. */
+  /**
+   * Finds one batch in offsets [from, limit); see `LookupBy`. Completed by `looked-up`. The worker
+   * time is charged to `owner`, by default the node.
+   */
   lookup(
     request: number,
     slot: Slot,
@@ -302,6 +305,7 @@ export interface DiskEffects {
     value: number,
     from: Offset,
     limit: Offset,
+    owner?: string,
   ): void;
   /** Deletes everything below `offset`. */
   trim(slot: Slot, offset: Offset): void;
@@ -383,8 +387,11 @@ export interface Effects {
   runRemoteTask(request: number, task: RemoteTask): void;
   /** Sends a command to the control thread. Completed by `proposed`. */
   propose(request: number, command: Command): void;
-  /** `waited` marks a long poll, which is excluded from latency metrics. */
-  reply(call: Call, response: unknown, waited?: boolean): void;
+  /**
+   * `waited` marks a long poll, which is excluded from latency metrics. `audited` replaces the
+   * response in the audit log.
+   */
+  reply(call: Call, response: unknown, waited?: boolean, audited?: unknown): void;
   /** Starts a graceful shutdown of this node. */
   shutDown(): void;
   /** The durations of all Produce requests since startup. */

@@ -4,6 +4,7 @@
 
 import { assert } from "../../base/assert.ts";
 import { Callbacks } from "../../base/callbacks.ts";
+import { ErrorCode } from "../../base/error_code.ts";
 import type { Command, Outcome, OutcomeOf } from "../../contracts/host/commands.ts";
 import { type NodeId, none, type Slot } from "../../base/ids.ts";
 import type { Call, Effects, Input } from "../../contracts/host/node_contract.ts";
@@ -17,6 +18,8 @@ import { Transactions } from "../coordinator/transactions.ts";
 import { ClusterImage, type MetadataChange } from "../metadata/metadata.ts";
 import { type Environment, type PartitionListener, Partitions } from "../partition/partition.ts";
 import { Access, type RulesByKey } from "./access/access.ts";
+import { ClientLookups } from "./client_lookups.ts";
+import { ClientProposals } from "./client_proposals.ts";
 import { Fetches } from "./fetch/fetches.ts";
 import { Availability } from "./health/availability.ts";
 import { ClusterHealth } from "./health/cluster_health.ts";
@@ -56,6 +59,11 @@ export function releaseRequest<Q>(call: Call<Q, unknown>, kept: Partial<Q>): voi
 
 const keptClientIdCharsMax = 255;
 
+/** The code that the audit log gets for a planned result that may or may not commit. */
+export function codeInDoubt(planned: number): number {
+  return planned === ErrorCode.NONE ? ErrorCode.REQUEST_TIMED_OUT : planned;
+}
+
 /** One entry of the ApiVersions response. */
 export interface ApiRange {
   readonly apiKey: number;
@@ -68,6 +76,7 @@ export interface Expiring {
   /** Monotonic milliseconds, compared with `Broker.now`. */
   readonly deadline: number;
   expire(): void;
+  onConnectionClosed?(connection: number): void;
 }
 
 export class Broker implements Environment, PartitionListener {
@@ -77,6 +86,8 @@ export class Broker implements Environment, PartitionListener {
   readonly partitions: Partitions = new Partitions(this, this);
   readonly fetches: Fetches;
   readonly access: Access;
+  readonly clientLookups: ClientLookups;
+  readonly clientProposals: ClientProposals;
   readonly groups: Groups;
   readonly transactions: Transactions;
   readonly shares: Shares;
@@ -109,6 +120,8 @@ export class Broker implements Environment, PartitionListener {
     this.random = new Random(settings.seed, 1);
     this.topicCounts = new TopicCounts(this.image, this.partitions);
     this.access = new Access(this, rules);
+    this.clientLookups = new ClientLookups(this);
+    this.clientProposals = new ClientProposals(this);
     this.fetches = new Fetches(this);
     this.groups = new Groups(this);
     this.transactions = new Transactions(this);
@@ -153,6 +166,8 @@ export class Broker implements Environment, PartitionListener {
         this.groups.background.onConnectionClosed(input.connection);
         this.transactions.background.onConnectionClosed(input.connection);
         this.shares.onConnectionClosed(input.connection);
+        this.clientLookups.onConnectionClosed(input.connection);
+        for (const request of this.expiring) request.onConnectionClosed?.(input.connection);
         return this.fetches.onConnectionClosed(input.connection);
       case "controller-state":
         return this.availability.onControllerChange(input.state);
@@ -186,6 +201,15 @@ export class Broker implements Environment, PartitionListener {
     this.effects.reply(call, response, waited);
   }
 
+  /**
+   * Responds with an error although the change may still commit. `audited` is the response for the
+   * audit log, with REQUEST_TIMED_OUT for each such change.
+   */
+  replyInDoubt<Q, R>(call: Call<Q, R>, response: R, audited: R): void {
+    this.effects.reply(call, response, false, audited);
+  }
+
+  /** For the node's own commands. Those of a client go through `clientProposals`. */
   propose<C extends Command>(command: C, done: (outcome: OutcomeOf<C>) => void): void {
     const request = this.proposals.add(done as (outcome: Outcome) => void); // proof: matched by id
     this.effects.propose(request, command);

@@ -20,7 +20,7 @@ type Query = Omit<MessageOf<"lookup-request">, "kind" | "request">;
 export class TimeLookups implements PartitionFeature {
   readonly messages: MessageHandlers = {
     "lookup-request": (from, message) =>
-      this.#peers.requests.serve(from, message, this.#serve(message)),
+      this.#peers.requests.serve(from, message, this.#serve(from, message)),
   };
   readonly inputs: InputHandlers = {
     "looked-up": ({ request, outcome }) => this.local.complete(request, outcome),
@@ -33,6 +33,8 @@ export class TimeLookups implements PartitionFeature {
   readonly #env: Environment;
   readonly #peers: PeerChannel;
   readonly #prefix: PrefixReads;
+  /** The owners of client lookups, by request id. Other replicas do not learn them. */
+  readonly #owners = new Map<number, string>();
   readonly local = new Callbacks<ReadOutcome>();
 
   constructor(env: Environment, peers: PeerChannel, prefix: PrefixReads) {
@@ -52,15 +54,16 @@ export class TimeLookups implements PartitionFeature {
     from: Offset,
     limit: Offset,
     done: (outcome: ReadOutcome) => void,
+    owner?: string,
   ): void {
-    run(this.#search({ slot, by, value, from, limit }), (best) => {
+    run(this.#search({ slot, by, value, from, limit }, owner), (best) => {
       if (best !== null) this.failedAt.delete(slot);
       done({ status: best === null ? "failed" : "ok", records: best ?? noBytes, nextOffset: from });
     });
   }
 
   /** Searches the chunks and then the tail, and starts over if a pass moves the boundary. */
-  *#search(query: Query): Steps<Uint8Array | null> {
+  *#search(query: Query, owner: string | undefined): Steps<Uint8Array | null> {
     const { image } = this.#env;
     const { slot, by, value, from, limit } = query;
     for (;;) {
@@ -69,7 +72,7 @@ export class TimeLookups implements PartitionFeature {
       if (status !== "ok" || image.slotTopic(slot) === undefined) return null;
       if (searchedTo >= limit || (by === "timestamp" && bytes.byteLength > 0)) return bytes;
       const tail = yield* waitFor<Uint8Array | null>((done) =>
-        this.#findInTail({ ...query, from: offset(searchedTo) }, done),
+        this.#findInTail({ ...query, from: offset(searchedTo) }, owner, done),
       );
       if (tail === null && (image.slotTopic(slot)?.compacts || image.isTiered(slot)))
         yield* this.#prefix.lease.confirm();
@@ -80,7 +83,11 @@ export class TimeLookups implements PartitionFeature {
   }
 
   /** `done` gets null without a read quorum. The batch is valid only during the step. */
-  #findInTail(query: Query, done: (best: Uint8Array | null) => void): void {
+  #findInTail(
+    query: Query,
+    owner: string | undefined,
+    done: (best: Uint8Array | null) => void,
+  ): void {
     const { image, settings } = this.#env;
     const { slot, by, from, limit } = query;
     /** `reading` applies only to this node, whose requests are never lost and so never resent. */
@@ -88,6 +95,7 @@ export class TimeLookups implements PartitionFeature {
     let best: Uint8Array = noBytes;
     const finish = (result: Uint8Array | null): void => {
       request.end();
+      this.#owners.delete(request.id);
       if (result === null) this.failedAt.set(slot, this.#env.now);
       done(result);
     };
@@ -121,8 +129,12 @@ export class TimeLookups implements PartitionFeature {
         if (hasBatch && isBetter(by, batch, best)) best = batch;
         if (advance().length > 0 && best === batch) best = new Uint8Array(batch);
       },
-      onFailure: () => done(null),
+      onFailure: () => {
+        this.#owners.delete(request.id);
+        done(null);
+      },
     });
+    if (owner !== undefined) this.#owners.set(request.id, owner);
     request.send();
   }
 
@@ -135,7 +147,10 @@ export class TimeLookups implements PartitionFeature {
     this.#peers.requests.cancel(slot, "lookup-response");
   }
 
-  *#serve(message: MessageOf<"lookup-request">): Steps<MessageOf<"lookup-response">> {
+  *#serve(
+    sender: NodeId,
+    message: MessageOf<"lookup-request">,
+  ): Steps<MessageOf<"lookup-response">> {
     const { slot, request, by, value, from, limit } = message;
     const { status, records } = yield* waitFor<ReadOutcome>((done) =>
       this.#env.effects.disk.lookup(
@@ -145,6 +160,7 @@ export class TimeLookups implements PartitionFeature {
         value,
         from,
         limit,
+        sender === this.#env.settings.nodeId ? this.#owners.get(request) : undefined,
       ),
     );
     const isConclusive =

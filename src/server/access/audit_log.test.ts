@@ -123,6 +123,7 @@ test("audit: members' commits are not resets, a series is recorded once, and a f
   expect([commit(1, "a", -1), commit(1, "a", -1), commit(1, "b", -1), commit(2, "a", -1)]).toEqual([
     1, 0, 1, 1,
   ]);
+  expect(commit(1, "in-doubt", -1, 7)).toBe(1);
   for (let connection = 3; connection < 1000; connection += 1) commit(connection, "a", -1);
   expect([commit(1000, "a", -1), commit(1000, "c", -1)]).toEqual([0, 1]);
 });

@@ -95,8 +95,7 @@ export class AuditLog {
     if (isObject(request) && (request["validateOnly"] ?? request["dryRun"]) === true) return;
     for (const [code, changes] of changesByResult(api, request, response)) {
       const fields = { api, result: resultOf(code) };
-      // A change that timed out may still take effect.
-      if (code === ErrorCode.NONE || code === ErrorCode.REQUEST_TIMED_OUT)
+      if (mayTakeEffect(code))
         for (const line of linesOf(changes))
           this.record("admin-change", caller, { ...fields, ...line });
       else if (!denials.has(code))
@@ -116,15 +115,15 @@ export class AuditLog {
     const { groupId, generationIdOrMemberEpoch } = call.request as OffsetCommitRequest; // proof: both APIs have these fields
     if (generationIdOrMemberEpoch >= 0) return;
     const isCommitted = ({ partitions }: OffsetCommitResponse["topics"][number]): boolean =>
-      partitions.some(({ errorCode }) => errorCode === ErrorCode.NONE);
+      partitions.some(({ errorCode }) => mayTakeEffect(errorCode));
     if (!(response as OffsetCommitResponse).topics.some(isCommitted)) return; // proof: as above
     if (!this.#startsSeries(`${call.connection} ${groupId}`)) return;
     // No flood hides that a principal has begun to reset the offsets of a group.
     const isFirst = this.#startsSeries(`${call.principal} ${groupId}`);
     if (!isFirst && !this.#admit("offsets-reset", call)) return this.#suppress("offsets-reset");
-    const changes = changesByResult("OffsetCommit", call.request, response).get(ErrorCode.NONE);
-    for (const line of linesOf(changes ?? []))
-      this.#write("offsets-reset", call, { api, result: "OK", ...line });
+    for (const [code, changes] of changesByResult("OffsetCommit", call.request, response))
+      for (const line of mayTakeEffect(code) ? linesOf(changes) : [])
+        this.#write("offsets-reset", call, { api, result: resultOf(code), ...line });
   }
 
   #startsSeries(committer: string): boolean {
@@ -159,6 +158,11 @@ export class AuditLog {
     this.counts.set(event, (this.counts.get(event) ?? 0) + 1);
     this.suppressedCount += 1;
   }
+}
+
+/** A change that timed out may still commit. */
+function mayTakeEffect(code: number): boolean {
+  return code === ErrorCode.NONE || code === ErrorCode.REQUEST_TIMED_OUT;
 }
 
 function changesByResult(api: string, request: unknown, response: unknown): Map<number, unknown[]> {

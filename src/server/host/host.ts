@@ -180,7 +180,12 @@ export class Host implements Effects {
     this.slots = new ConnectionSlots(this.budgets);
     this.validator = new ProduceValidator({
       broker: this.node.broker,
-      submit: (call) => this.input({ kind: "request", call }),
+      submit: (call) => {
+        const { connection } = call;
+        this.input({ kind: "request", call });
+        // The client may have disconnected during the validation.
+        if (!this.#connections.has(connection)) this.input({ kind: "closed", connection });
+      },
       whenWritable: (bytes, submit) => this.#whenWritable(bytes, submit),
     });
     this.audit = new AuditLog(log);
@@ -444,7 +449,7 @@ export class Host implements Effects {
     this.input({ kind: "proposed", request, outcome });
   }
 
-  reply(call: Call, response: unknown, waited = false): void {
+  reply(call: Call, response: unknown, waited = false, audited = response): void {
     this.tracer?.onResponse(call, response);
     this.#connections.get(call.connection)?.respond(call, response);
     if (this.node.broker.image.configs.loggers.logsRequests) {
@@ -460,9 +465,9 @@ export class Host implements Effects {
       this.#log.debug("request-completed", { logger: "kafka.request.logger", ...fields });
     }
     const rule = this.node.broker.access.ruleOf(call);
-    if (rule.isAudited) this.audit.recordChange(call, rule.api, call.request, response);
+    if (rule.isAudited) this.audit.recordChange(call, rule.api, call.request, audited);
     else if (rule.api === "OffsetCommit" || rule.api === "TxnOffsetCommit")
-      this.audit.recordCommit(call, response, rule.api);
+      this.audit.recordCommit(call, audited, rule.api);
     if (call.apiKey < 0) return; // Request metrics cover Kafka APIs only.
     this.counters.errors.add(call.apiKey, response);
     if (waited) return;

@@ -23,6 +23,7 @@ import {
   type PartitionIndex,
   type Slot,
 } from "../../../base/ids.ts";
+import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call, ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import {
   batchAttributes,
@@ -138,9 +139,10 @@ function listPartition(
       : partitions.highWatermarkOf(knownSlot);
     const ifVisible = (found: PartitionResponse): void =>
       done(isCommitted && found.offset >= end ? noOffset(query, ErrorCode.NONE) : found);
-    if (query.timestamp === Time.maxTimestamp) byMaxTimestamp(broker, knownSlot, query, ifVisible);
+    if (query.timestamp === Time.maxTimestamp)
+      byMaxTimestamp(broker, call, knownSlot, query, ifVisible);
     else if (query.timestamp < 0) bySpecialTimestamp(broker, knownSlot, query, end, done);
-    else byTime(broker, knownSlot, query, offset(0), ifVisible);
+    else byTime(broker, call, knownSlot, query, offset(0), ifVisible);
   };
   if (isCommitted) partitions.transactions.whenReadable(knownSlot, list);
   else partitions.whenOpen(knownSlot, list);
@@ -175,27 +177,29 @@ function bySpecialTimestamp(
 /** Finds the first record, starting at `from`, with the requested timestamp or a later one. */
 function byTime(
   broker: Broker,
+  call: Call,
   slot: Slot,
   query: RequestPartition,
   from: Offset,
   done: (found: PartitionResponse) => void,
 ): void {
-  lookup(broker, slot, "timestamp", query, from, (found) => {
+  lookup(broker, call, slot, "timestamp", query, from, (found) => {
     if (typeof found === "number") return done(noOffset(query, found));
     if (found === null) return done(noOffset(query, ErrorCode.NONE));
     if (found.record !== null) return done(recordResponse(query, found.epoch, found.record));
     // The matching record of this batch is below the log start offset.
-    byTime(broker, slot, query, found.end, done);
+    byTime(broker, call, slot, query, found.end, done);
   });
 }
 
 function byMaxTimestamp(
   broker: Broker,
+  call: Call,
   slot: Slot,
   query: RequestPartition,
   done: (found: PartitionResponse) => void,
 ): void {
-  lookup(broker, slot, "max-timestamp", query, offset(0), (found) => {
+  lookup(broker, call, slot, "max-timestamp", query, offset(0), (found) => {
     if (typeof found === "number") return done(noOffset(query, found));
     if (found === null) return done(noOffset(query, ErrorCode.NONE));
     const best = found.record;
@@ -203,7 +207,7 @@ function byMaxTimestamp(
       return done(recordResponse(query, found.epoch, best));
     // The log starts inside this batch, after its max timestamp record, so a later batch may have a
     // higher timestamp than the remaining records.
-    lookup(broker, slot, "max-timestamp", query, found.end, (later) => {
+    lookup(broker, call, slot, "max-timestamp", query, found.end, (later) => {
       if (typeof later === "number") return done(noOffset(query, later));
       const newer = later?.record ?? null;
       if (later === null || newer === null || (best !== null && best.timestamp >= newer.timestamp))
@@ -230,22 +234,34 @@ export interface FoundBatch {
 /** Calls `done` with the matching batch, null if there is none, or an error code. */
 export function lookup(
   broker: Broker,
+  call: Call,
   slot: Slot,
   by: "timestamp" | "max-timestamp",
   query: { readonly timestamp: number },
   from: Offset,
   done: (found: FoundBatch | null | number) => void,
 ): void {
-  const { partitions } = broker;
-  // The topic was deleted between two lookups.
-  if (!partitions.isOpen(slot)) return done(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
-  const limit = partitions.highWatermarkOf(slot);
-  const start = offset(Math.max(from, partitions.logStartOf(slot)));
-  if (start >= limit) return done(null);
-  const value = by === "timestamp" ? query.timestamp : -1;
-  broker.partitions.timeLookups.find(slot, by, value, start, limit, (outcome) =>
-    done(foundBatch(outcome, by, value, start)),
-  );
+  const { image, partitions } = broker;
+  const topicId = image.slotTopic(slot)?.id;
+  const search = (finish: typeof done): void => {
+    // The topic was deleted between two lookups, or while this one waited for its turn.
+    if (!partitions.isOpen(slot) || image.slotTopic(slot)?.id !== topicId)
+      return finish(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
+    const limit = partitions.highWatermarkOf(slot);
+    const start = offset(Math.max(from, partitions.logStartOf(slot)));
+    if (start >= limit) return finish(null);
+    const value = by === "timestamp" ? query.timestamp : -1;
+    const onFound = (outcome: ReadOutcome): void => finish(foundBatch(outcome, by, value, start));
+    partitions.timeLookups.find(slot, by, value, start, limit, onFound, ownerOf(call));
+  };
+  broker.clientLookups.add(call, {
+    start: (release) =>
+      search((found) => {
+        release();
+        done(found);
+      }),
+    fail: () => done(ErrorCode.KAFKA_STORAGE_ERROR),
+  });
 }
 
 function foundBatch(

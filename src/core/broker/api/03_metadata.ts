@@ -41,23 +41,27 @@ function handle(broker: Broker, call: MetadataCall): void {
   }
   if (missing.length === 0) return confirmLeaders(broker, call, denied);
   const topics = missing.map(newTopic);
-  broker.propose({ kind: "create-topics", topics, validateOnly: false }, (outcome) => {
-    const results =
-      outcome.kind === "rejected"
-        ? missing.map((name) => ({ name, code: outcome.result.code }))
-        : outcome.topics;
-    for (const { name, code } of results) {
-      const fields = { api: "Metadata", createdTopic: name };
-      if (code === ErrorCode.NONE) broker.effects.recordAudit("admin-change", call, fields);
-      // A creation that timed out may still take effect.
-      else if (code === ErrorCode.REQUEST_TIMED_OUT)
-        broker.effects.recordAudit("admin-change", call, {
-          ...fields,
-          result: "REQUEST_TIMED_OUT",
-        });
-    }
-    confirmLeaders(broker, call, new Map([...denied, ...failedCreations(missing, outcome)]));
-  });
+  broker.clientProposals.propose(
+    call,
+    { kind: "create-topics", topics, validateOnly: false },
+    (outcome) => {
+      const results =
+        outcome.kind === "rejected"
+          ? missing.map((name) => ({ name, code: outcome.result.code }))
+          : outcome.topics;
+      for (const { name, code } of results) {
+        const fields = { api: "Metadata", createdTopic: name };
+        if (code === ErrorCode.NONE) broker.effects.recordAudit("admin-change", call, fields);
+        // A creation that timed out may still take effect.
+        else if (code === ErrorCode.REQUEST_TIMED_OUT)
+          broker.effects.recordAudit("admin-change", call, {
+            ...fields,
+            result: "REQUEST_TIMED_OUT",
+          });
+      }
+      confirmLeaders(broker, call, new Map([...denied, ...failedCreations(missing, outcome)]));
+    },
+  );
 }
 
 function operationsOf({ access }: Broker, call: MetadataCall, topic: string): number {

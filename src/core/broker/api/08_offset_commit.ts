@@ -15,7 +15,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId, type PartitionIndex } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { CommitTopic } from "../../coordinator/coordinator.ts";
-import { type Broker, defineHandler } from "../broker.ts";
+import { type Broker, codeInDoubt, defineHandler } from "../broker.ts";
 
 /** The first version that identifies topics by ID (KIP-848). */
 const topicIdsSince = 10;
@@ -25,10 +25,14 @@ const groupIdNotFoundSince = 9;
 type RequestTopic = OffsetCommitRequest["topics"][number];
 type CommitCall = Call<OffsetCommitRequest, OffsetCommitResponse>;
 type ErrorCodeLookup = (topic: number, partition: number) => number;
-/** `done` receives codes by topic and partition, or null and one code for all. */
+type Codes = readonly (readonly number[])[];
+/**
+ * `done` receives codes by topic and partition, or null and one code for all. `inDoubt` has the codes
+ * of a failed commit that may still take effect.
+ */
 type Commit = (
   topics: readonly CommitTopic[],
-  done: (code: number, codes: readonly (readonly number[])[] | null) => void,
+  done: (code: number, codes: Codes | null, inDoubt?: Codes | null) => void,
 ) => void;
 
 function handle(broker: Broker, call: CommitCall): void {
@@ -70,12 +74,19 @@ export function commitExisting(
     indexes.push(topic === null ? null : existing.length);
     if (topic !== null) existing.push(topic);
   }
-  const reply = (codeOf: ErrorCodeLookup): void =>
-    broker.reply(call, response(request.topics, errors, indexes, byId, codeOf));
-  if (existing.length === 0) return reply(() => ErrorCode.NONE);
-  commit(existing, (code, codes) =>
-    reply((topic, partition) => codes?.[topic]?.[partition] ?? code),
-  );
+  const responseOf = (codeOf: ErrorCodeLookup): OffsetCommitResponse =>
+    response(request.topics, errors, indexes, byId, codeOf);
+  if (existing.length === 0)
+    return broker.reply(
+      call,
+      responseOf(() => ErrorCode.NONE),
+    );
+  commit(existing, (code, codes, inDoubt = null) => {
+    const sent = responseOf((topic, partition) => codes?.[topic]?.[partition] ?? code);
+    if (inDoubt === null) return broker.reply(call, sent);
+    const audited = responseOf((t, p) => codeInDoubt(inDoubt[t]?.[p] ?? code));
+    broker.replyInDoubt(call, sent, audited);
+  });
 }
 
 /** Splits a request topic into its existing partitions (null if none) and errors for the rest. */

@@ -55,7 +55,7 @@ function handle(broker: Broker, call: Call<DescribeBacklogRequest, DescribeBackl
       const partition = broker.image.slotPartition(slot);
       const open = broker.partitions.transactions.oldestOpenOf(slot);
       const at = Math.min(Math.max(from, extent.start), extent.end);
-      const unread = yield* findUnread(broker, slot, at, extent.end, canSearch);
+      const unread = yield* findUnread(broker, call, slot, at, extent.end, canSearch);
       results.push({
         partition,
         ...extent,
@@ -72,6 +72,7 @@ function handle(broker: Broker, call: Call<DescribeBacklogRequest, DescribeBackl
 /** Many consumers never commit past a trailing marker, so its offset must not count as unread. */
 function* findUnread(
   broker: Broker,
+  call: Call,
   slot: Slot,
   from: number,
   end: number,
@@ -81,7 +82,7 @@ function* findUnread(
     const unknown = { unreadOffset: at, unreadAgeMs: -1 };
     if (!canSearch) return unknown;
     const found = yield* waitFor<FoundBatch | null | number>((done) =>
-      lookup(broker, slot, "timestamp", { timestamp: 0 }, offset(at), done),
+      lookup(broker, call, slot, "timestamp", { timestamp: 0 }, offset(at), done),
     );
     // Null: the records have no timestamps.
     if (found === null || typeof found === "number") return unknown;

@@ -50,7 +50,7 @@ function handle(
     broker,
     affected.flatMap(({ slots, ...change }) => slots.map((slot) => ({ slot, ...change }))),
     function* ({ slot, endsTiering, limits, counts }, extent, canSearch) {
-      const expired = canSearch ? yield* countExpired(broker, slot, extent, limits) : null;
+      const expired = canSearch ? yield* countExpired(broker, call, slot, extent, limits) : null;
       counts.retained += extent.end - extent.start;
       const remoteOnly = endsTiering ? broker.image.localStartOf(slot) - extent.start : 0;
       counts.expired += Math.max(expired ?? 0, remoteOnly);
@@ -98,6 +98,7 @@ function limitsOf({ deletes, retentionMs, retentionBytes }: Topic["configs"]): L
 /** Returns null if the lookup fails. */
 function* countExpired(
   broker: Broker,
+  call: Call,
   slot: Slot,
   { start, end, bytes }: LogExtent,
   limits: Limits,
@@ -106,7 +107,7 @@ function* countExpired(
   const timestamp = Math.floor(broker.wall - limits.ms);
   if (timestamp < 0 || start >= end) return bySize;
   const found = yield* waitFor<FoundBatch | null | number>((done) =>
-    lookup(broker, slot, "timestamp", { timestamp }, offset(start), done),
+    lookup(broker, call, slot, "timestamp", { timestamp }, offset(start), done),
   );
   if (typeof found === "number") return null;
   const firstRetained = found === null ? end : (found.record?.offset ?? start);

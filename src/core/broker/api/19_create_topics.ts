@@ -43,7 +43,8 @@ function handle(broker: Broker, call: Call<CreateTopicsRequest, CreateTopicsResp
     broker.reply(call, { throttleTimeMs: 0, topics: [...errors.values(), ...responses] });
   };
   if (requested.length === 0) return reply([]);
-  broker.propose(
+  broker.clientProposals.propose(
+    call,
     { kind: "create-topics", topics: requested.map(toCreate), validateOnly },
     (outcome) => {
       if (outcome.kind === "rejected")

@@ -47,7 +47,7 @@ function handle(broker: Broker, call: Call<DeleteTopicsRequest, DeleteTopicsResp
   const errors = resolved.map((topic) => topic.error);
   const topics = resolved.filter((topic) => topic.error === null).map((topic) => topic.id);
   if (topics.length === 0) return reply(mergeResults(errors, []));
-  broker.propose({ kind: "delete-topics", topics }, (outcome) => {
+  broker.clientProposals.propose(call, { kind: "delete-topics", topics }, (outcome) => {
     const results = outcome.kind === "rejected" ? topics.map(() => outcome.result) : outcome.topics;
     reply(mergeResults(errors, results));
   });

@@ -114,7 +114,7 @@ function trim(broker: Broker, call: DeleteCall, jobs: readonly Job[]): void {
       });
   }
   if (trims.length === 0) return respond(broker, call, jobs);
-  broker.propose({ kind: "trim", trims }, (outcome) => {
+  broker.clientProposals.propose(call, { kind: "trim", trims }, (outcome) => {
     if (outcome.kind === "rejected") {
       for (const job of jobs) if (job.code === ErrorCode.NONE) job.code = outcome.result.code;
     }

@@ -57,7 +57,7 @@ function handle(broker: Broker, call: Call<TxnOffsetCommitRequest, TxnOffsetComm
         groupId,
         (shard, operation) =>
           shard.commit(operation.by(call), commit).map((codes) => codes.map(downgrade)),
-        (code, codes) => done(downgrade(code), codes),
+        (code, codes, inDoubt) => done(downgrade(code), codes, inDoubt),
       );
     });
   });

@@ -22,7 +22,7 @@ function handle(broker: Broker, call: Call<CreateAclsRequest, CreateAclsResponse
   if (!broker.image.authorizer.isEnabled) return reply(decoded.map(() => securityDisabled));
   const errors = decoded.map((acl) => (acl === null ? invalidCode : null));
   const acls = decoded.filter((acl) => acl !== null);
-  broker.propose({ kind: "create-acls", acls }, (outcome) => {
+  broker.clientProposals.propose(call, { kind: "create-acls", acls }, (outcome) => {
     const results = outcome.kind === "rejected" ? acls.map(() => outcome.result) : outcome.changes;
     reply(mergeResults(errors, results));
   });

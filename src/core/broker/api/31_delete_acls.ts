@@ -24,7 +24,7 @@ function handle(broker: Broker, call: Call<DeleteAclsRequest, DeleteAclsResponse
   };
   if (!broker.image.authorizer.isEnabled) return reject(securityDisabled);
   if (!filters.every((filter) => filter !== null)) return reject(invalidCode);
-  broker.propose({ kind: "delete-acls", filters }, (outcome) => {
+  broker.clientProposals.propose(call, { kind: "delete-acls", filters }, (outcome) => {
     if (outcome.kind === "rejected") return reject(outcome.result);
     const filterResults = outcome.matches.map((acls) => ({
       ...noError,

@@ -47,10 +47,15 @@ function handle(
       assignments: assignments === null ? null : assignments.map((each) => each.brokerIds),
     }));
   if (topics.length === 0) return reply(mergeResults(errors, []));
-  broker.propose({ kind: "create-partitions", topics, validateOnly }, (outcome) => {
-    const results = outcome.kind === "rejected" ? topics.map(() => outcome.result) : outcome.topics;
-    reply(mergeResults(errors, results));
-  });
+  broker.clientProposals.propose(
+    call,
+    { kind: "create-partitions", topics, validateOnly },
+    (outcome) => {
+      const results =
+        outcome.kind === "rejected" ? topics.map(() => outcome.result) : outcome.topics;
+      reply(mergeResults(errors, results));
+    },
+  );
 }
 
 export const createPartitions = defineHandler("CreatePartitions", handle);

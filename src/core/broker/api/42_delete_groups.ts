@@ -18,7 +18,15 @@ function handle(broker: Broker, call: Call<DeleteGroupsRequest, DeleteGroupsResp
   // A repeated group is deleted once.
   const ids = [...new Set(call.request.groupsNames)];
   const results = new Array<Result>(ids.length);
-  const finishOne = countdown(ids.length, () => broker.reply(call, { throttleTimeMs: 0, results }));
+  const inDoubt = new Set<string>();
+  const finishOne = countdown(ids.length, () => {
+    const response = { throttleTimeMs: 0, results };
+    if (inDoubt.size === 0) return broker.reply(call, response);
+    const audited = results.map((result) =>
+      inDoubt.has(result.groupId) ? { ...result, errorCode: ErrorCode.REQUEST_TIMED_OUT } : result,
+    );
+    broker.replyInDoubt(call, response, { ...response, results: audited });
+  });
   for (const [at, groupId] of ids.entries()) {
     const denial = broker.access.check(call, "Group", groupId);
     if (denial !== null) {
@@ -29,7 +37,8 @@ function handle(broker: Broker, call: Call<DeleteGroupsRequest, DeleteGroupsResp
     broker.groups.execute(
       groupId,
       (shard, operation) => shard.delete(operation, groupId),
-      (code, result) => {
+      (code, result, planned) => {
+        if (planned === ErrorCode.NONE) inDoubt.add(groupId);
         results[at] = {
           groupId,
           errorCode: result ?? code,

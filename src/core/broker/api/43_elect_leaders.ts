@@ -47,6 +47,7 @@ function handle(broker: Broker, call: Call<ElectLeadersRequest, ElectLeadersResp
   };
   proposeFor(
     broker,
+    call,
     requested,
     (existing) =>
       electionType === uncleanType

@@ -39,6 +39,7 @@ function handle(broker: Broker, call: AlterCall): void {
   const allowed = requested.filter((target) => !resized.has(target));
   proposeFor(
     broker,
+    call,
     allowed,
     (existing) => ({
       kind: "reassign",

@@ -11,7 +11,7 @@ import type {
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { PartitionIndex } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import { type Broker, defineHandler } from "../broker.ts";
+import { type Broker, codeInDoubt, defineHandler } from "../broker.ts";
 import { PartitionSet } from "./partition_set.ts";
 
 type DeleteCall = Call<OffsetDeleteRequest, OffsetDeleteResponse>;
@@ -39,20 +39,21 @@ function handle(broker: Broker, call: DeleteCall): void {
   broker.groups.execute(
     groupId,
     (shard, operation) => shard.deleteOffsets(operation, { groupId, topics: existing }),
-    (code, result) => {
-      const groupCode = result?.code ?? code;
-      const responses = topics.map((topic, t) => ({
-        name: topic.name,
-        partitions: topic.partitions.map(({ partitionIndex }, p) => ({
-          partitionIndex,
-          errorCode: errors[t]?.[p] ?? result?.codes[t] ?? ErrorCode.NONE,
-        })),
-      }));
-      broker.reply(call, {
-        errorCode: groupCode,
+    (code, result, inDoubt) => {
+      const responseOf = (errorCode: number, codes: readonly number[] = []) => ({
+        errorCode,
         throttleTimeMs: 0,
-        topics: groupCode === ErrorCode.NONE ? responses : [],
+        topics: (errorCode === ErrorCode.NONE ? topics : []).map((topic, t) => ({
+          name: topic.name,
+          partitions: topic.partitions.map(({ partitionIndex }, p) => ({
+            partitionIndex,
+            errorCode: errors[t]?.[p] ?? codes[t] ?? ErrorCode.NONE,
+          })),
+        })),
       });
+      const response = responseOf(result?.code ?? code, result?.codes);
+      if (inDoubt === null) return broker.reply(call, response);
+      broker.replyInDoubt(call, response, responseOf(inDoubt.code, inDoubt.codes.map(codeInDoubt)));
     },
   );
 }

@@ -13,14 +13,18 @@ import { type Broker, defineHandler } from "../broker.ts";
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
   const { entries: changes, validateOnly } = call.request;
-  broker.propose({ kind: "alter-quotas", changes, validateOnly }, (outcome) => {
-    const entries = changes.map(({ entity }, i) => {
-      const { code, message } =
-        outcome.kind === "rejected" ? outcome.result : elementAt(outcome.changes, i);
-      return { errorCode: code, errorMessage: truncateMessage(message), entity };
-    });
-    broker.reply(call, { throttleTimeMs: 0, entries });
-  });
+  broker.clientProposals.propose(
+    call,
+    { kind: "alter-quotas", changes, validateOnly },
+    (outcome) => {
+      const entries = changes.map(({ entity }, i) => {
+        const { code, message } =
+          outcome.kind === "rejected" ? outcome.result : elementAt(outcome.changes, i);
+        return { errorCode: code, errorMessage: truncateMessage(message), entity };
+      });
+      broker.reply(call, { throttleTimeMs: 0, entries });
+    },
+  );
 }
 
 export const alterClientQuotas = defineHandler("AlterClientQuotas", handle);

@@ -46,7 +46,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
     broker.reply(call, { throttleTimeMs: 0, results });
   };
   if (users.length === 0) return reply([]);
-  broker.propose({ kind: "alter-users", users }, (outcome) =>
+  broker.clientProposals.propose(call, { kind: "alter-users", users }, (outcome) =>
     reply(outcome.kind === "rejected" ? users.map(() => outcome.result) : outcome.changes),
   );
 }

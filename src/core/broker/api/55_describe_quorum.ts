@@ -21,7 +21,7 @@ type Topic = DescribeQuorumResponse["topics"][number];
 type Quorum = Exclude<OutcomeOf<{ readonly kind: "describe-quorum" }>, { kind: "rejected" }>;
 
 function handle(broker: Broker, call: Call<DescribeQuorumRequest, DescribeQuorumResponse>): void {
-  broker.propose({ kind: "describe-quorum" }, (outcome) => {
+  broker.clientProposals.propose(call, { kind: "describe-quorum" }, (outcome) => {
     if (outcome.kind === "rejected") {
       const { code, message } = outcome.result;
       const response = {

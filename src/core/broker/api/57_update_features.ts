@@ -35,8 +35,10 @@ function handle(broker: Broker, call: Call<UpdateFeaturesRequest, UpdateFeatures
       );
   }
   if (level === null) return reply(ErrorCode.NONE, null);
-  broker.propose({ kind: "update-features", level, validateOnly }, ({ result }) =>
-    reply(result.code, result.message),
+  broker.clientProposals.propose(
+    call,
+    { kind: "update-features", level, validateOnly },
+    ({ result }) => reply(result.code, result.message),
   );
 }
 

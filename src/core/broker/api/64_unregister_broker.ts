@@ -21,8 +21,10 @@ function handle(
     broker.reply(call, { throttleTimeMs: 0, errorCode, errorMessage });
   if (brokerId < 0)
     return reply(ErrorCode.BROKER_ID_NOT_REGISTERED, `broker ${brokerId} is not registered`);
-  broker.propose({ kind: "unregister", node: nodeId(brokerId), force: false }, ({ result }) =>
-    reply(result.code, result.message),
+  broker.clientProposals.propose(
+    call,
+    { kind: "unregister", node: nodeId(brokerId), force: false },
+    ({ result }) => reply(result.code, result.message),
   );
 }
 

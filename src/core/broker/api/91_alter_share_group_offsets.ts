@@ -12,7 +12,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { none, noTopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { planReset } from "../../coordinator/coordinator.ts";
-import { type Broker, defineHandler } from "../broker.ts";
+import { type Broker, codeInDoubt, defineHandler } from "../broker.ts";
 import { partitionKey } from "../share/share_sessions.ts";
 import { checkGroupId, groupErrorOf } from "./share_requests.ts";
 
@@ -33,19 +33,29 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
     });
     return { topicName, topicId, partitions: results };
   });
-  const reply = (code: number): void =>
-    broker.reply(call, {
-      throttleTimeMs: 0,
-      ...groupErrorOf(groupId, code),
-      responses: code === ErrorCode.NONE ? responses : [],
-    });
+  const responseOf = (code: number): Response => ({
+    throttleTimeMs: 0,
+    ...groupErrorOf(groupId, code),
+    responses: code === ErrorCode.NONE ? responses : [],
+  });
   const code = checkGroupId(broker, groupId);
-  if (code !== ErrorCode.NONE) return reply(code);
+  if (code !== ErrorCode.NONE) return broker.reply(call, responseOf(code));
   broker.groups.execute(
     groupId,
     ({ shares }, operation) =>
       planReset(shares, operation.by(call), groupId, [...offsets.values()]),
-    (failure, result) => reply(result ?? failure),
+    (failure, result, inDoubt) => {
+      const response = responseOf(result ?? failure);
+      if (inDoubt !== ErrorCode.NONE) return broker.reply(call, response);
+      const audited = responses.map((topic) => ({
+        ...topic,
+        partitions: topic.partitions.map((each) => ({
+          ...each,
+          errorCode: codeInDoubt(each.errorCode),
+        })),
+      }));
+      broker.replyInDoubt(call, response, { ...responseOf(inDoubt), responses: audited });
+    },
   );
 }
 

@@ -11,7 +11,7 @@ import type {
 import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import { type Broker, defineHandler } from "../broker.ts";
+import { type Broker, codeInDoubt, defineHandler } from "../broker.ts";
 import { checkGroupId, groupErrorOf } from "./share_requests.ts";
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
@@ -27,10 +27,13 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
       errorMessage: denial?.message ?? "The group has no offsets for this topic.",
     };
   });
-  const reply = (code: number, responses: Response["responses"] = []): void =>
-    broker.reply(call, { throttleTimeMs: 0, ...groupErrorOf(groupId, code), responses });
+  const responseOf = (code: number, responses: Response["responses"] = []): Response => ({
+    throttleTimeMs: 0,
+    ...groupErrorOf(groupId, code),
+    responses,
+  });
   const invalid = checkGroupId(broker, groupId);
-  if (invalid !== ErrorCode.NONE) return reply(invalid);
+  if (invalid !== ErrorCode.NONE) return broker.reply(call, responseOf(invalid));
   broker.groups.execute(
     groupId,
     ({ shares }, operation) => {
@@ -42,7 +45,15 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
       );
       return { code, responses };
     },
-    (code, result) => reply(result?.code ?? code, result?.responses),
+    (code, result, inDoubt) => {
+      const response = responseOf(result?.code ?? code, result?.responses);
+      if (inDoubt === null) return broker.reply(call, response);
+      const audited = inDoubt.responses.map((each) => ({
+        ...each,
+        errorCode: codeInDoubt(each.errorCode),
+      }));
+      broker.replyInDoubt(call, response, responseOf(inDoubt.code, audited));
+    },
   );
 }
 

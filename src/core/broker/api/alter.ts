@@ -65,14 +65,18 @@ export function alter(
     reply(requested.map((resource, i) => responseOf(resource, results[i])));
   };
   if (changes.length === 0) return respond(mergeResults(localResults, []));
-  broker.propose({ kind: "alter-configs", changes, validateOnly }, (outcome) => {
-    const controllerResults =
-      outcome.kind === "rejected" ? changes.map(() => outcome.result) : outcome.changes;
-    for (const [i, change] of changes.entries())
-      if (!validateOnly && controllerResults[i]?.code === ErrorCode.NONE)
-        warnAboutConfigs(broker, change);
-    respond(mergeResults(localResults, controllerResults));
-  });
+  broker.clientProposals.propose(
+    call,
+    { kind: "alter-configs", changes, validateOnly },
+    (outcome) => {
+      const controllerResults =
+        outcome.kind === "rejected" ? changes.map(() => outcome.result) : outcome.changes;
+      for (const [i, change] of changes.entries())
+        if (!validateOnly && controllerResults[i]?.code === ErrorCode.NONE)
+          warnAboutConfigs(broker, change);
+      respond(mergeResults(localResults, controllerResults));
+    },
+  );
 }
 
 /** The response has no field for warnings, so a config without effect is reported in the log. */

@@ -202,8 +202,10 @@ const handlers: {
   AlterRebalance(broker, call) {
     const reply = (result: CommandResult): void => broker.reply(call, result);
     if (call.request.action === "start") return broker.rebalancer.start(false, reply);
-    broker.propose({ kind: "cancel-rebalance", at: Math.floor(broker.wall) }, ({ result }) =>
-      reply(result),
+    broker.clientProposals.propose(
+      call,
+      { kind: "cancel-rebalance", at: Math.floor(broker.wall) },
+      ({ result }) => reply(result),
     );
   },
   ElectUnclean(broker, call) {
@@ -223,12 +225,14 @@ const handlers: {
     );
   },
   SetReplicationFactor(broker, call) {
-    broker.propose({ kind: "set-replication-factor", ...call.request }, ({ result }) =>
-      broker.reply(call, result),
+    broker.clientProposals.propose(
+      call,
+      { kind: "set-replication-factor", ...call.request },
+      ({ result }) => broker.reply(call, result),
     );
   },
   AlterNode(broker, call) {
-    broker.propose(call.request, ({ result }) => broker.reply(call, result));
+    broker.clientProposals.propose(call, call.request, ({ result }) => broker.reply(call, result));
   },
 };
 

@@ -4,6 +4,7 @@
 import type { Command, PartitionName, CommandResult } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { PartitionIndex } from "../../../base/ids.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { mergeResults } from "./admin.ts";
 import type { Broker } from "../broker.ts";
 
@@ -17,6 +18,7 @@ type PartitionCommand = Extract<Command, { kind: "transfer" | "reassign" | "elec
 /** `commandOf` receives the entries whose partitions exist. Results are in request order. */
 export function proposeFor<T extends RequestedPartition>(
   broker: Broker,
+  call: Call,
   requested: readonly T[],
   commandOf: (existing: readonly (T & { readonly name: PartitionName })[]) => PartitionCommand,
   reply: (results: readonly CommandResult[]) => void,
@@ -37,7 +39,7 @@ export function proposeFor<T extends RequestedPartition>(
     return broker.partitions.unclean.elect(command.partitions, (results) =>
       reply(mergeResults(errors, results)),
     );
-  broker.propose(command, (outcome) => {
+  broker.clientProposals.propose(call, command, (outcome) => {
     const results =
       outcome.kind === "rejected" ? existing.map(() => outcome.result) : outcome.partitions;
     reply(mergeResults(errors, results));

@@ -8,7 +8,7 @@ import { type None, none, type Offset, type Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { CommitWaiter, SealWaiter } from "../../partition/partition.ts";
 import { isolatedProduceMsMax, creditRequiredMax } from "../../../base/limits.ts";
-import type { Broker, Expiring } from "../broker.ts";
+import { type Broker, type Expiring, releaseRequest } from "../broker.ts";
 import { endpointsOf, hintOf } from "../api/leader_hints.ts";
 import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 
@@ -111,6 +111,13 @@ export class PendingProduce implements Expiring {
     // An uncommitted batch keeps this object alive, but must not keep the whole request.
     this.topics = [];
     this.#call = { ...this.#call, request: { ...this.request, topics: [] } };
+  }
+
+  /** The batches still commit, but the entries of the request are no longer charged to its owner. */
+  onConnectionClosed(connection: number): void {
+    if (connection !== this.#call.connection) return;
+    this.topics = [];
+    releaseRequest(this.#call, { ...this.request, topics: [] });
   }
 
   completeBatch(): void {

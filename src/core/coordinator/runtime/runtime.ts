@@ -13,6 +13,7 @@ import { BackgroundWork } from "./background_work.ts";
 import { type CoordinatorHost, ShardLog } from "./shard_log.ts";
 import {
   type CoordinatorSpec,
+  type Done,
   type Plan,
   type Reply,
   type ShardEvent,
@@ -106,11 +107,7 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
   }
 
   /** Like `run`, for a plan that returns its result directly. The result is null on an error. */
-  execute<T>(
-    key: string,
-    plan: Plan<S, R, E, T>,
-    done: (code: number, result: T | null) => void,
-  ): void {
+  execute<T>(key: string, plan: Plan<S, R, E, T>, done: Done<T>): void {
     const waiter = new Waiter<T>(done);
     this.run(key, waiter, (shard, operation) => operation.reply(waiter, plan(shard, operation)));
   }

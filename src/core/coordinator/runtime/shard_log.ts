@@ -238,6 +238,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     const { records, producer, afterCommit, replies } = operation;
     for (const record of records) this.#apply(shard, record, producer?.producerId ?? null);
     if (records.length > 0) this.#append(operation);
+    for (const reply of replies) reply.hasWritten = records.length > 0;
     for (const action of afterCommit) {
       const reply: Reply = { deliver: (code) => (code === ErrorCode.NONE ? action() : undefined) };
       // All are registered before any runs, because one of them may unload the shard.

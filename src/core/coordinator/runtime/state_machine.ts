@@ -11,6 +11,8 @@ import type { ShardMemory } from "./shard_memory.ts";
 
 /** A response that is held back until the log is committed. */
 export interface Reply {
+  /** Set once its operation has queued records, which may commit even if the shard is unloaded. */
+  hasWritten?: boolean;
   /**
    * With code NONE the records are committed and the result may be sent. Any other code replaces
    * the result.
@@ -18,13 +20,19 @@ export interface Reply {
   deliver(code: number): void;
 }
 
+/**
+ * Receives NONE and the result, or an error code and null. After an error, `inDoubt` is the result of
+ * an operation whose records may still commit, and null if it has written none.
+ */
+export type Done<R> = (code: number, result: R | null, inDoubt: R | null) => void;
+
 /** A request that is completed exactly once, by its own operation or a later one. */
 export class Waiter<R> implements Reply {
+  hasWritten = false;
   #result: R | null = null;
-  readonly #done: (code: number, result: R | null) => void;
+  readonly #done: Done<R>;
 
-  /** `done` receives NONE and the result, or an error code and null. */
-  constructor(done: (code: number, result: R | null) => void) {
+  constructor(done: Done<R>) {
     this.#done = done;
   }
 
@@ -33,7 +41,8 @@ export class Waiter<R> implements Reply {
   }
 
   deliver(code: number): void {
-    this.#done(code, code === 0 ? this.#result : null);
+    if (code === 0) this.#done(code, this.#result, null);
+    else this.#done(code, null, this.hasWritten ? this.#result : null);
   }
 }
 

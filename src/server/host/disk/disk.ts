@@ -62,7 +62,10 @@ interface QueuedRequest {
   readonly submit: (request: number) => number;
 }
 
-type PendingLookup = Omit<LookupTask, "batch"> & { readonly request: number };
+type PendingLookup = Omit<LookupTask, "batch"> & {
+  readonly request: number;
+  readonly owner: string | undefined;
+};
 
 export interface DiskSink {
   /** Unless a step is running, the input is fully processed before this returns. */
@@ -223,9 +226,10 @@ export class Disk {
     value: number,
     from: Offset,
     limit: Offset,
+    owner?: string,
   ): void {
     const stream = this.#streams.of(slot);
-    this.#submit({ kind: "lookup", request, by, value, from }, (id) =>
+    this.#submit({ kind: "lookup", request, by, value, from, owner }, (id) =>
       this.#store.lookupAsync(id, stream, by === "timestamp" ? 0 : 1, value, from, limit),
     );
   }
@@ -462,7 +466,7 @@ export class Disk {
   /** Finishes a lookup with only the matching record, since the batch may decompress to megabytes. */
   async #searchBatch(lookup: PendingLookup, batch: Uint8Array): Promise<void> {
     const task = { ...lookup, batch };
-    const result = await (tryInline(task) ?? runOnWorker(task));
+    const result = await (tryInline(task) ?? runOnWorker(task, lookup.owner));
     this.#lookupsInFlight -= 1;
     if (typeof result === "string") this.#finish(lookup, "corrupt", noBytes, null);
     else this.#finish(lookup, "ok", result.batch, null);

@@ -1,0 +1,36 @@
+// A group change that fails after its records were appended is audited as REQUEST_TIMED_OUT.
+
+import { expect, spyOn, test } from "bun:test";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import type { Effects } from "../../src/contracts/host/node_contract.ts";
+import { changesOf } from "../../src/server/access/audit_changes.ts";
+import type { ScriptedNode } from "../sim/scripted.ts";
+import { commit, commitRequest, roundTrip, send, startCoordinator } from "./group_requests.ts";
+
+const partitions = [{ partitionIndex: 0, startOffset: 0 }];
+const shareReset = { groupId: "s", topics: [{ topicName: "t", partitions }] };
+const { REQUEST_TIMED_OUT: timedOut, COORDINATOR_NOT_AVAILABLE: unavailable } = ErrorCode;
+
+test.each([
+  ["OffsetCommit", 9, (node: ScriptedNode) => commitRequest(node, 9, 7), [timedOut]],
+  ["DeleteGroups", 2, () => ({ groupsNames: ["g"] }), [timedOut]],
+  ["OffsetDelete", 0, () => ({ groupId: "g", topics: [{ name: "t", partitions }] }), [timedOut]],
+  ["AlterShareGroupOffsets", 0, () => shareReset, [timedOut]],
+  ["DeleteShareGroupOffsets", 0, () => shareReset, [timedOut]],
+  // The second deletion writes nothing.
+  ["DeleteGroups", 2, () => ({ groupsNames: ["g", "missing"] }), [timedOut, unavailable]],
+] as const)("audit: %s in doubt (%#)", (api, version, requestOf, expected) => {
+  const node = startCoordinator({ "offsets.topic.num.partitions": "1" });
+  commit(node, 9, 1);
+  roundTrip(node, "AlterShareGroupOffsets", 0, shareReset);
+  const effects: Effects = node;
+  const reply = spyOn(effects, "reply");
+  const { partitions: logs } = node.node.broker;
+  spyOn(logs, "append").mockImplementation((() => {}) as never); // proof: the shard ignores the result
+  const call = send(node, api, version, requestOf(node));
+  for (let i = 0; i < 7; i += 1) node.tick(1000);
+  const [, response, , audited] = reply.mock.calls.find(([each]) => each === call) ?? [];
+  const codesOf = (of: unknown) => changesOf(api, call.request, of).map(([, code]) => code);
+  expect(codesOf(response)).toEqual(expected.map(() => unavailable));
+  expect(codesOf(audited)).toEqual([...expected]);
+});

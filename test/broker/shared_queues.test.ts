@@ -1,0 +1,104 @@
+// One owner cannot fill the queues of lookups and proposals, or keep memory by disconnecting.
+
+import { expect, spyOn, test } from "bun:test";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { diskRequestsQueuedMax, lookupsPerOwnerMax, proposalsMax } from "../../src/base/limits.ts";
+import type { ApiName } from "../../src/wire/apis.ts";
+import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";
+import { batchOf, createTopic, produceBatch, produceRequest, withTopic } from "./data_requests.ts";
+
+function sendAs(node: ScriptedNode, user: string, api: ApiName, request: object, connection = 1) {
+  const call = { ...node.createCall(api, 7, request, connection), principal: `User:${user}` };
+  node.step({ kind: "request", call });
+  return call;
+}
+
+const byTime = {
+  replicaId: -1,
+  isolationLevel: 0,
+  topics: [
+    { name: "t", partitions: [{ partitionIndex: 0, currentLeaderEpoch: -1, timestamp: 1 }] },
+  ],
+  timeoutMs: 0,
+};
+
+test("lookups: a flood waits on the leader, and a disconnect drops it", () => {
+  const node = withTopic();
+  produceBatch(node, batchOf(["a"]));
+  const lookup = spyOn(node, "lookup");
+  const ownersOnDisk = () => lookup.mock.calls.map((args): unknown => args.at(-1));
+  node.heldReads = [];
+  for (let i = 0; i < 1000; i += 1) sendAs(node, "flood", "ListOffsets", byTime, 1);
+  const kept = sendAs(node, "flood", "ListOffsets", byTime, 2);
+  const other = sendAs(node, "other", "ListOffsets", byTime, 3);
+  node.runUntilIdle();
+  expect(ownersOnDisk()).toEqual([...Array(lookupsPerOwnerMax).fill("User:flood"), "User:other"]);
+  node.disconnect(1);
+  node.releaseReads();
+  expect(lookup).toHaveBeenCalledTimes(lookupsPerOwnerMax + 2);
+  const found = { topics: [{ partitions: [{ errorCode: 0, offset: 0 }] }] };
+  for (const call of [kept, other]) expect(node.responseTo(call)).toMatchObject(found);
+});
+
+test("lookups: only the owner that has used its share of the queue is rejected", () => {
+  const node = withTopic();
+  const failures = (principal: string, count: number): number => {
+    const call = { ...node.createCall("ListOffsets", 7, byTime, 1), principal };
+    let failed = 0;
+    const lookup = { start() {}, fail: () => void (failed += 1) };
+    for (let i = 0; i < count; i += 1) node.node.broker.clientLookups.add(call, lookup);
+    return failed;
+  };
+  expect(failures("User:flood", diskRequestsQueuedMax)).toBeGreaterThan(20_000);
+  expect(failures("User:other", 10_000)).toBe(0);
+});
+
+test.each([
+  ["slots", 1, proposalsMax],
+  ["memory", 1000, 100],
+])(
+  "proposals: an owner is charged for %s even after a disconnect",
+  (_, topicCount, requestCount) => {
+    const node = withTopic();
+    const { requests } = node.node.broker.budgets;
+    requests.capacity = 8 * 1024 * 1024;
+    const held: number[] = [];
+    node.propose = (id) => void held.push(id);
+    const topic = { numPartitions: 1, replicationFactor: 1, assignments: [], configs: [] };
+    const topics = Array.from({ length: topicCount }, (_, i) => ({ ...topic, name: `n${i}` }));
+    const create = (user: string) =>
+      sendAs(node, user, "CreateTopics", { topics, timeoutMs: 0, validateOnly: true });
+    for (let i = 0; i < requestCount; i += 1) create("flood");
+    node.disconnect(1);
+    expect(node.responseTo(create("flood"))).toMatchObject({
+      topics: topics.map(() => ({ errorCode: ErrorCode.THROTTLING_QUOTA_EXCEEDED })),
+    });
+    expect(held.length).toBeLessThan(requestCount / 2);
+    expect(requests.heldBy("User:flood")).toBeWithin(1, 0.8 * requests.capacity);
+    const before = held.length;
+    create("other");
+    create("other");
+    expect(held).toHaveLength(before + 2);
+    const result = { code: ErrorCode.REQUEST_TIMED_OUT, message: null };
+    for (const request of held)
+      node.step({ kind: "proposed", request, outcome: { kind: "rejected", result } });
+    expect(requests.used).toBe(0);
+  },
+);
+
+test("produce: a disconnect releases the entries of a waiting request, and its batch commits", () => {
+  const cluster = new ScriptedCluster(3);
+  createTopic(cluster.node(1), "t", 1);
+  const slot = cluster.image.topicByName("t")?.slotOf(0);
+  if (slot === undefined) throw new Error("partition not found");
+  const leader = cluster.node(cluster.image.leaderOf(slot));
+  produceBatch(leader, batchOf(["a"]));
+  const call = sendAs(leader, "alice", "Produce", produceRequest(batchOf(["b"])), 5);
+  leader.step({ kind: "closed", connection: 6 });
+  expect(call.request).toMatchObject({ topics: [{ name: "t" }] });
+  leader.step({ kind: "closed", connection: 5 });
+  expect(call.request).toMatchObject({ topics: [] });
+  cluster.tick(200);
+  expect<number>(leader.node.broker.partitions.highWatermarkOf(slot)).toBe(2);
+  expect(leader.node.broker.expiring.size).toBe(0);
+});
