@@ -4,7 +4,7 @@
 //
 //   bun test/chaos/mirror.ts [--megabytes 2000] [--strategy NAME]
 
-import { deepStrictEqual, match, ok, strictEqual } from "node:assert";
+import { deepStrictEqual, match, strictEqual } from "node:assert";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
@@ -217,9 +217,15 @@ try {
   console.log(mirror.log());
 }
 
-const verified = await cli(["mirror", "verify", "--from", "kafka"], { env });
-console.log(verified.out, verified.err);
-strictEqual(verified.code, 0);
+/** Returns the output. Reading gigabytes takes longer than `cli` allows. */
+const run = (expectedCode: number, ...args: string[]) =>
+  output([...nodeCommand(), "mirror", ...args, "--from", "kafka"], {
+    env,
+    codes: [expectedCode],
+    timeoutMs: deadlineMs,
+  });
+
+console.log(await run(0, "verify"));
 deepStrictEqual(await copiedCodecs(), new Set(codecs));
 const kcatLogin = Object.entries({
   "security.protocol": "SASL_SSL",
@@ -254,17 +260,16 @@ for (const topic of ["events", "stamped", "payments"]) {
   strictEqual(await digest(secured.join(), ...kcatLogin), await digest(plaintext.join()), topic);
 }
 
-const promoted = await cli(["mirror", "promote", "--from", "kafka", "--topics", ".*"], { env });
-strictEqual(promoted.code, 0, promoted.err);
+await run(0, "promote", "--topics", ".*");
 for (const topic of ["events", "table"])
   for (const [client, value] of [
     [source, "original"],
     [destination, "planted"],
   ] as const)
     await client.producer().send({ topic, partition: 0, key: "k", value, timestamp: Date.now() });
-const planted = await cli(["mirror", "verify", "--from", "kafka", "--topics", "events,table"], {
-  env,
-});
-match(planted.out, /events +0 .*differs in its value[^]*table +0 .*differs in its value/);
-ok(planted.code === 1 && (await mirror.stop()) === 0);
+match(
+  await run(1, "verify", "--topics", "events,table"),
+  /events +0 .*differs in its value[^]*table +0 .*differs in its value/,
+);
+strictEqual(await mirror.stop(), 0);
 console.log(`passed with ${flags.megabytes} MB`);
