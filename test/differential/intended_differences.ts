@@ -93,6 +93,18 @@ export const intendedDifferences: readonly IntendedDifference[] = [
       d.kafka === -1,
   },
   {
+    title: "The start offset of a share group includes the last acknowledgment",
+    behavior:
+      "DescribeShareGroupOffsets reports the first unfinished record. Kafka can report an earlier offset, with the same lag.",
+    reason: "Kafka reports the start offset from before the acknowledgment that it stored last.",
+    example: { family: "share-groups", seed: 14 },
+    matches: (d) =>
+      d.api === "DescribeShareGroupOffsets" &&
+      d.path.endsWith("/startOffset") &&
+      Number(d.kafka) >= 0 &&
+      Number(d.kafka) < Number(d.pyralog),
+  },
+  {
     title: "Batches that contradict themselves",
     behavior:
       "A produced batch with the LogAppendTime flag fails with INVALID_TIMESTAMP, and one whose offset deltas are not consecutive fails with INVALID_RECORD. Kafka usually accepts both.",
