@@ -108,5 +108,8 @@ for (let round = 1; round <= Number(flags.rounds); round += 1)
   for (const each of cases)
     for (const target of targets)
       console.log(`round ${round}, ${each.name}, ${target.name}: ${await measure(target, each)}`);
-for (const { client, cluster } of targets) await client.close().finally(() => cluster.dispose());
+for (const { client, cluster } of targets) {
+  await client.close();
+  await cluster.dispose();
+}
 process.exit(0);

@@ -60,7 +60,7 @@ async function createQueue(name: string, config: Record<string, string | number>
     receive: async (node: number, options = {}) =>
       (await post(node, "receive", { topic: name, ...options })).body.records,
     counts: async () => (await get(http(2, `/groups/${name}/lag`))).body.queue,
-    async produce(count: number, partitions = 3) {
+    produce: async (count: number, partitions = 3) => {
       const producer = client.producer({ compression: "zstd" });
       const values = Array.from({ length: count }, (_, i) => `job-${i}`);
       await Promise.all(
@@ -233,7 +233,7 @@ test(
       ),
     ]);
     for (const consumer of consumers) consumer.stop();
-    await Promise.all([...workers, killed]);
+    await Promise.all([...workers, Promise.resolve(killed)]);
     expect([...accepted, "job-7", "job-8"].sort()).toEqual(values.sort());
     expect((await client.admin.groups.describe("bun")).members).toEqual([]);
   },

@@ -222,8 +222,10 @@ const describe = command(
       groupIds: [session.prefix, ...others],
     });
     // Kafka needs more epochs, because it assigns only partitions that it has initialized.
-    const response = groups.map(({ groupEpoch: _, assignmentEpoch: __, members, ...group }) => ({
+    const response = groups.map(({ members, ...group }) => ({
       ...group,
+      groupEpoch: 0,
+      assignmentEpoch: 0,
       members: members.map((member) => ({ ...member, memberEpoch: 0 })),
     }));
     session.exchanges.push({ api: "ShareGroupDescribe", version: 1, response });

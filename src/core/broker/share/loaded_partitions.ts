@@ -49,7 +49,10 @@ export class LoadedPartitions {
     const known = this.find(group, slot);
     if (known !== undefined) return known;
     const partition = new LoadedPartition(this.#host, { group, slot, owner }, this.#onChange);
-    this.#bySlot.set(slot, (this.#bySlot.get(slot) ?? new Map()).set(group, partition));
+    this.#bySlot.set(
+      slot,
+      (this.#bySlot.get(slot) ?? new Map<string, LoadedPartition>()).set(group, partition),
+    );
     this.#byGroup.set(
       group,
       (this.#byGroup.get(group) ?? new Set<LoadedPartition>()).add(partition),

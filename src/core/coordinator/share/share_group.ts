@@ -46,7 +46,8 @@ export class ShareGroup {
         this.bytes += put(this.members, record.memberId, record.value, shareMemberBytes);
         return;
       case "share-partition": {
-        const topic = this.partitions.get(record.topicId) ?? new Map();
+        const topic =
+          this.partitions.get(record.topicId) ?? new Map<PartitionIndex, StoredPartition>();
         this.bytes += put(topic, record.partition, record.value, partitionBytes);
         if (topic.size === 0) this.partitions.delete(record.topicId);
         else this.partitions.set(record.topicId, topic);

@@ -27,7 +27,7 @@ function start(changes: Partial<DeliveryRules> = {}, end = 1000) {
   return {
     rules,
     state,
-    take(holder: string, count: number, isExact = true, now = 0) {
+    take: (holder: string, count: number, isExact = true, now = 0) => {
       const ranges: AcquiredRange[] = [];
       const from = state.nextOffset(rules);
       if (from < end)
