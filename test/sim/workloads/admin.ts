@@ -23,13 +23,14 @@ function* monitorQuorum(scenario: Scenario): Task {
   }
 }
 
-/** An operator who relies on racks spreads the replicas over them. */
+/** An operator who relies on racks or machines spreads the replicas over them. */
 function pickReplicas({ random, cluster, parameters }: Scenario): number[] {
   const ids = random.sample(cluster.nodes, cluster.nodes.length).map(({ id }) => id);
-  const rackOf = (id: NodeId) => cluster.options.rackOf(id);
+  const domainOf = (id: NodeId) =>
+    parameters.outage === "rack" ? cluster.options.rackOf(id) : cluster.options.machineOf(id);
   const rank = (id: NodeId): number =>
-    parameters.outage === "rack"
-      ? ids.filter((each) => rackOf(each) === rackOf(id)).indexOf(id)
+    parameters.outage === "rack" || parameters.outage === "machine"
+      ? ids.filter((each) => domainOf(each) === domainOf(id)).indexOf(id)
       : 0;
   return ids.toSorted((a, b) => rank(a) - rank(b)).slice(0, parameters.replicationFactor);
 }
