@@ -1,5 +1,6 @@
 // `pyralog topic config`, `pyralog group config` and `pyralog cluster config`: show and alter configs.
 
+import { withoutUnit } from "../text/units.ts";
 import type { Client, ConfigEntry, ConfigOwner } from "../client/client.ts";
 import { configWarning } from "../contracts/operations/ineffective_configs.ts";
 import { nearestConfig } from "../text/suggestion.ts";
@@ -38,6 +39,12 @@ function requireConfig(name: string, known: readonly ConfigEntry[], listCommand:
   throw usageError(`unknown config "${name}"${hint}`, `list the configs: ${listCommand}`);
 }
 
+function requireKnownUnit(name: string, value: string): void {
+  const units = name.endsWith(".ms") ? "ms, s, m, h or d" : "KiB, MiB, GiB, TiB, KB, MB, GB or TB";
+  if (/\.(ms|bytes)$/.test(name) && /^[\d.]+ ?[a-z]+$/i.test(withoutUnit(name, value)))
+    throw usageError(`${name} cannot be "${value}"`, `give a number, alone or with ${units}`);
+}
+
 /** Asks first if the changes delete records. `label` names the owner in messages. */
 async function apply(
   { admin }: Client,
@@ -46,10 +53,12 @@ async function apply(
   options: Options,
 ): Promise<void> {
   const changes = changesOf(options);
+  for (const [name, value] of Object.entries(changes)) requireKnownUnit(name, value ?? "");
   const deletion = await admin.previewConfigs(owner, changes);
   if (options.dryRun === true) {
     if (deletion !== null) printMessage(deletion.summary);
-    return printMessage("the change is valid; nothing was changed (--dry-run)");
+    printMessage("the change is valid; nothing was changed (--dry-run)");
+    return printMessage("the current values are:");
   }
   if (deletion !== null) {
     notice.stop();
@@ -90,7 +99,15 @@ export async function topicConfigs(
     const known = options.unset.length > 0 ? await admin.topicConfigs(topic) : [];
     for (const name of options.unset) requireConfig(name, known, "pyralog topic config NAME");
     if (Object.keys(changes).length > 0) {
-      await apply(client, notice, { owner: { topic }, label: topic }, options);
+      await apply(client, notice, { owner: { topic }, label: topic }, options).catch(
+        async (error: unknown) => {
+          // Brokers accept some configs that they do not list, so these names are checked afterward.
+          const [, name] = /Unknown topic config name: ([\w.-]*\w)/.exec(String(error)) ?? [];
+          if (name !== undefined)
+            requireConfig(name, await admin.topicConfigs(topic), "pyralog topic config NAME");
+          throw error;
+        },
+      );
       const [factor = 0] = await admin.replicationFactors([await admin.topic(topic)]);
       await warnIneffective(client, changes, factor);
     }

@@ -20,7 +20,7 @@ const options: ReadonlyMap<string, readonly string[]> = new Map(
     "--from-beginning": ["--from earliest", "--to earliest"],
     "--to-earliest": ["--to earliest"],
     "--to-latest": ["--to latest"],
-    "--to-offset --offset": ["--to offset:N", "--from offset:N"],
+    "--to-offset --offset --shift-by": ["--to offset:N", "--from offset:N"],
     "--to-datetime": ["--to 2026-01-31T10:00:00Z"],
     "--from-file": ["--to file:CSV"],
     "--by-duration": ["--to -5m"],

@@ -2,6 +2,7 @@
 // `value`), and others are base64 (`keyBase64`, `valueBase64`). The HTTP API's lines, which embed
 // JSON values directly, are accepted too.
 
+import { isRfc3339 } from "../text/units.ts";
 import { setImmediate } from "node:timers/promises";
 import type { Bytes, ConsumedRecord } from "../client/client.ts";
 import { JsonScanner } from "../text/json_scanner.ts";
@@ -77,12 +78,9 @@ function rawField(line: Uint8Array, name: string): Uint8Array {
   return new JsonScanner([name]).reset(object).readFields()?.[0] ?? object;
 }
 
-/** Also accepts years after 9999, which the HTTP API can return. */
-const rfc3339 = /^(\+\d{2})?\d{4}-\d{2}-\d{2}T\d{2}:\d{2}:\d{2}(\.\d+)?(Z|[+-]\d{2}:\d{2})$/i;
-
 /** Parses an RFC 3339 time to epoch milliseconds. Returns NaN if it is invalid. */
 export function parseTime(text: string): number {
-  return rfc3339.test(text) ? Date.parse(text) : Number.NaN;
+  return isRfc3339(text) ? Date.parse(text) : Number.NaN;
 }
 
 /** @throws CommandError that names the line. */

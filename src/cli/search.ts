@@ -123,6 +123,8 @@ export async function search(
   }
   if (run.matches > 0) return;
   printMessage(`no match in ${count(run.scanned)} scanned records`);
+  if (run.scanned === 0)
+    printMessage("the range is empty; --from must be before --to, and a plain number is an offset");
   if (run.hasLookup)
     printMessage(
       "if the producer uses another partitioner, or partitions were added, use --partitioner any",

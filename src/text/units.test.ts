@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { roughDuration, withoutUnit } from "./units.ts";
+import { isRfc3339, roughDuration, withoutUnit } from "./units.ts";
 
 test.each([
   ["retention.ms", "7d", "604800000"],
@@ -11,6 +11,12 @@ test.each([
   ["storage.cache.max_size", "2GB", "2000000000"],
   ["leader.replication.throttled.rate", "1MiB", "1048576"],
 ])("text: %s=%s is %s", (name, text, expected) => expect(withoutUnit(name, text)).toBe(expected));
+
+test("text: a time must exist in the calendar", () => {
+  const isValid = (date: string) => isRfc3339(`${date}T00:00:00Z`);
+  expect(["2024-02-29", "2026-12-31", "+012026-01-31"].every(isValid)).toBe(true);
+  expect(["2026-02-29", "2100-02-29", "2026-04-31", "2026"].some(isValid)).toBe(false);
+});
 
 test.each([
   ["retention.ms", "9223372036854775807"],

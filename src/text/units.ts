@@ -1,4 +1,4 @@
-// Durations and sizes with units, such as "7d" and "10GiB".
+// Times, and durations and sizes with units, such as "7d" and "10GiB".
 
 const msPerUnit: ReadonlyMap<string, number> = new Map([
   ["ms", 1],
@@ -38,6 +38,18 @@ export function msOf(text: string): number | null {
 /** Returns the bytes of "100", "64k", "10GiB" or "2GB", or null. */
 export function bytesOf(text: string): number | null {
   return parse(text, (name) => bytesPerUnit.get(name.toLowerCase()));
+}
+
+/** Also accepts years after 9999, which the HTTP API can return. */
+const rfc3339 =
+  /^((?:\+\d{2})?\d{4})-(\d{2})-(\d{2})T\d{2}:\d{2}:\d{2}(\.\d+)?(Z|[+-]\d{2}:\d{2})$/i;
+
+/** Check this before parsing a time, because JavaScript accepts other formats and February 31. */
+export function isRfc3339(text: string): boolean {
+  const [, year = 0, month = 0, day = Number.NaN] = rfc3339.exec(text)?.map(Number) ?? [];
+  const isLeap = year % 4 === 0 && (year % 100 !== 0 || year % 400 === 0);
+  const days = month === 2 ? 28 + Number(isLeap) : [4, 6, 9, 11].includes(month) ? 30 : 31;
+  return day <= days;
 }
 
 /** By the last word of a config's name. */

@@ -115,6 +115,8 @@ test.each([
   ["topic list --bootstrap-server x", "instead of --bootstrap-server, use --bootstrap"],
   ["topic --list", "instead of --list, use pyralog topic list"],
   ["group reset g --to-earliest", "instead of --to-earliest, use --to earliest"],
+  ["group reset g --shift-by 5", "instead of --shift-by, use --to offset:N"],
+  ["consume orders --grep a --grep b", "Give this option once"],
   ["topic consume orders", 'did you mean "pyralog consume"?'],
 ])("cli: %s gets a suggestion", async (line, hint) => {
   expect(await cli(line.split(" "))).toMatchObject({ code: 2, err: expect.stringContaining(hint) });

@@ -1,6 +1,6 @@
 // The options and help formatting that commands share.
 
-import { type Command, Option } from "commander";
+import { type Command, InvalidArgumentError, Option } from "commander";
 import type {
   DisasterRecoveryOptions,
   DisasterRecoveryResult,
@@ -33,6 +33,14 @@ function collect(value: string, before: readonly string[]): readonly string[] {
 
 export function repeatable(flags: string, description: string): Option {
   return new Option(flags, description).default([], "none").argParser(collect);
+}
+
+/** Commander would keep only the last of several values. */
+export function single(flags: string, description: string): Option {
+  return new Option(flags, description).argParser((value, previous: string | undefined) => {
+    if (previous === undefined) return value;
+    throw new InvalidArgumentError("Give this option once. Combine conditions in --where with &&.");
+  });
 }
 
 export function examples(command: Command, ...lines: readonly string[]): Command {

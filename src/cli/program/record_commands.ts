@@ -2,7 +2,7 @@
 
 import { type Command, Option } from "commander";
 import { partitioners } from "../../contracts/operations/search.ts";
-import { examples, format, globals, http, positionHelp, repeatable } from "./options.ts";
+import { examples, format, globals, http, positionHelp, repeatable, single } from "./options.ts";
 
 export function addProduce(program: Command): void {
   const command = program
@@ -53,18 +53,24 @@ export function addConsume(program: Command): void {
     each
       .option("-p, --partition <number>", "read only this partition")
       .option("-n, --number <count>", "exit after this many records")
-      .option("-k, --key <key>", "only records with this key; reads only the key's partition")
+      .addOption(
+        single("-k, --key <key>", "only records with this key; reads only the key's partition"),
+      )
       .addOption(
         new Option(
           "--partitioner <name>",
           "how the producer maps --key to a partition (default: murmur2; librdkafka uses crc32)",
         ).choices(Object.keys(partitioners)),
       )
-      .option("--grep <text>", "only records with this text in the key, value or a header")
+      .addOption(
+        single("--grep <text>", "only records with this text in the key, value or a header"),
+      )
       .addOption(
         repeatable("-H, --header <name[=value]>", "only records with this header (repeatable)"),
       )
-      .option("--where <expression>", "only records for which this CEL expression is true")
+      .addOption(
+        single("--where <expression>", "only records for which this CEL expression is true"),
+      )
       .option(
         "--format <text>",
         "%t topic, %p partition, %o offset, %k key, %s value, %T time, %h headers",

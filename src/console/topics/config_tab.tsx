@@ -69,6 +69,8 @@ function EditForm({ scopes, config }: { scopes: readonly [Scope, ...Scope[]]; co
           disabled={isReset}
           value={edit.value}
           onInput={(event) => setEdit({ ...edit, value: event.currentTarget.value })}
+          // A second Enter must not confirm the deletion that the first one revealed.
+          onKeyDown={(event) => summary !== null && event.key === "Enter" && event.preventDefault()}
         />
       </Field>
       {scopes.length > 1 && (

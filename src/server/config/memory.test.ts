@@ -23,7 +23,7 @@ test("memory: the pools leave room for the runtime, also beside explicit cache s
     const { limit, staging, pools } = planOf(`server.memory_limit=${text}`, ...set);
     const planned = Object.values(pools).reduce((sum, size) => sum + size, staging);
     expect(limit).toBe(bytes);
-    expect((7 / 8) * limit - planned).toBeWithin(176 * 2 ** 20, 177 * 2 ** 20);
+    expect((7 / 8) * limit - planned).toBeWithin(200 * 2 ** 20, 201 * 2 ** 20);
   }
 });
 

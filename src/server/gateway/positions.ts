@@ -1,5 +1,6 @@
 // Resolves the `from` parameter of a consume request to start offsets.
 
+import { isRfc3339 } from "../../text/units.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { none, type PartitionIndex, partitionIndex } from "../../base/ids.ts";
 import { httpPartitionsMax } from "../../base/limits.ts";
@@ -14,7 +15,6 @@ import { type Isolation, IsolationLevel } from "../../wire/markers.ts";
 export const latest = -1;
 export const earliest = -2;
 const listOffsetsTimeoutMs = 30_000;
-const rfc3339 = /^(\+\d{2})?\d{4}-\d{2}-\d{2}T\d{2}:\d{2}:\d{2}(\.\d+)?(Z|[+-]\d{2}:\d{2})$/i;
 
 /** Returns the selected partition, or all partitions if their offsets fit in an HTTP header. */
 export function partitionsOf(
@@ -155,7 +155,7 @@ export async function offsetsAt(
 
 /** Parses an RFC 3339 timestamp into Unix ms. `field` names the value in the error message. */
 export function timeOf(text: string, field: string): number {
-  const ms = rfc3339.test(text) ? Date.parse(text) : Number.NaN;
+  const ms = isRfc3339(text) ? Date.parse(text) : Number.NaN;
   if (ms >= 0) return ms;
   throw new Problem(
     "validation",
