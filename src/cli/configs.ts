@@ -101,10 +101,12 @@ export async function topicConfigs(
     if (Object.keys(changes).length > 0) {
       await apply(client, notice, { owner: { topic }, label: topic }, options).catch(
         async (error: unknown) => {
-          // Brokers accept some configs that they do not list, so these names are checked afterward.
+          // Brokers accept some configs that they do not list, so only a rejected name is looked up.
           const [, name] = /Unknown topic config name: ([\w.-]*\w)/.exec(String(error)) ?? [];
-          if (name !== undefined)
-            requireConfig(name, await admin.topicConfigs(topic), "pyralog topic config NAME");
+          if (name === undefined || !(error instanceof Error)) throw error;
+          const names = (await admin.topicConfigs(topic)).map((each) => each.name);
+          const suggestion = nearestConfig(name, names);
+          if (suggestion !== null) error.message += `; did you mean "${suggestion}"?`;
           throw error;
         },
       );

@@ -124,9 +124,9 @@ const cases: readonly FailureCase[] = [
   },
   {
     name: "an unknown config",
-    args: () => ["topic", "config", "orders", "--set", "retention=1", ...bootstrap()],
+    args: () => ["topic", "config", "orders", "--set", "retention.byte=1", ...bootstrap()],
     code: 4,
-    messages: ["INVALID_CONFIG", "pyralog topic config"],
+    messages: ["INVALID_CONFIG", 'did you mean "retention.bytes"?', "pyralog topic config"],
   },
   {
     name: "no node",
