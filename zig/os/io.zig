@@ -82,6 +82,9 @@ const dsync_file_systems = [_]u64{ 0xef53, 0x58465342, 0x9123683e };
 /// Maximum bytes per read or write system call; macOS rejects 2 GiB or more.
 const chunk_size_max: usize = 1 << 30;
 
+/// A burst of HTTP connections can take every descriptor until the server has closed them (ADR 79).
+const descriptor_wait_ms_max = 30_000;
+
 pub const Real = struct {
     /// The most recent errno on any thread. For diagnostics only: another thread may overwrite it.
     errno_last: std.atomic.Value(i32) = .init(0),
@@ -101,6 +104,7 @@ pub const Real = struct {
             },
             .create_or_open => flags.CREAT = true,
         }
+        var waited_ms: u32 = 0;
         // The mode is variadic in C, so it needs the type that C promotes it to.
         while (true) {
             const fd = c.open(path, flags, @as(c_uint, 0o640));
@@ -110,7 +114,7 @@ pub const Real = struct {
                 return .{ .fd = fd, .supports_dsync = is_writable and supports_dsync(fd) };
             }
             if (mode == .read_direct and c.errno(fd) == .INVAL) return io.open(path, .read);
-            try io.check(fd);
+            try io.check_open(&waited_ms);
         }
     }
 
@@ -363,6 +367,7 @@ pub const Real = struct {
     /// Makes file creations, renames and deletions in directory `path` durable.
     pub fn sync_dir(io: *Real, path: [:0]const u8) Error!void {
         const flags: c.O = .{ .ACCMODE = .RDONLY, .DIRECTORY = true, .CLOEXEC = true };
+        var waited_ms: u32 = 0;
         while (true) {
             const fd = c.open(path, flags);
             if (fd >= 0) {
@@ -371,7 +376,7 @@ pub const Real = struct {
 
                 return io.sync(file);
             }
-            try io.check(fd);
+            try io.check_open(&waited_ms);
         }
     }
 
@@ -395,9 +400,10 @@ pub const Real = struct {
         context: anytype,
         comptime callback: fn (@TypeOf(context), [:0]const u8) void,
     ) Error!void {
+        var waited_ms: u32 = 0;
         const dir = while (true) {
             if (opendir(path)) |dir| break dir;
-            try io.check(-1);
+            try io.check_open(&waited_ms);
         };
         defer _ = c.closedir(dir);
 
@@ -511,6 +517,13 @@ pub const Real = struct {
         assert(rc == -1);
         const code = c.errno(rc);
         if (code != .INTR) return io.error_of(code);
+    }
+
+    /// Like `check`, but also returns, a millisecond later, if no descriptor is free.
+    fn check_open(io: *Real, waited_ms: *u32) Error!void {
+        if (c.errno(-1) != .MFILE or waited_ms.* == descriptor_wait_ms_max) return io.check(-1);
+        waited_ms.* += 1;
+        _ = c.nanosleep(&.{ .sec = 0, .nsec = std.time.ns_per_ms }, null);
     }
 
     fn error_of(io: *Real, code: c.E) Error {

@@ -143,3 +143,18 @@ test "io: a file lock is exclusive (real files)" {
     io.close(first);
     try io.lock(second);
 }
+
+test "io: opening a file waits for a free descriptor (real files)" {
+    var io: Real = .{};
+    const limit = try std.posix.getrlimit(.NOFILE);
+    try std.posix.setrlimit(.NOFILE, .{ .cur = 0, .max = limit.max });
+    const thread = try std.Thread.spawn(.{}, struct {
+        fn restore(original: std.posix.rlimit) void {
+            _ = c.nanosleep(&.{ .sec = 0, .nsec = 50 * std.time.ns_per_ms }, null);
+            std.posix.setrlimit(.NOFILE, original) catch unreachable;
+        }
+    }.restore, .{limit});
+    defer thread.join();
+
+    io.close(try io.open("/dev/null", .read));
+}

@@ -113,8 +113,23 @@ export class ChunkDirectory implements ChunkFiles {
   }
 }
 
+/** As in zig/os/io.zig: a burst of HTTP connections can briefly take every descriptor (ADR 79). */
+const descriptorWaitMsMax = 30_000;
+
+function openFile(path: string, flags: string): number {
+  for (let waitedMs = 0; ; waitedMs += 1) {
+    try {
+      return openSync(path, flags, 0o600);
+    } catch (error) {
+      const isShort = error instanceof Error && "code" in error && error.code === "EMFILE";
+      if (!isShort || waitedMs === descriptorWaitMsMax) throw error;
+      Bun.sleepSync(1);
+    }
+  }
+}
+
 function withFile<T>(path: string, flags: string, use: (file: number) => T): T {
-  const file = openSync(path, flags, 0o600);
+  const file = openFile(path, flags);
   try {
     return use(file);
   } finally {
