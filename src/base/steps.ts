@@ -23,13 +23,29 @@ export function run<T>(
   done: (result: T) => void,
   interrupt: () => T | undefined = () => undefined,
 ): void {
-  const next = steps.next();
-  if (next.done === true) return done(next.value);
-  next.value(() => {
+  let isRunning = false;
+  let isResumed = false;
+  // A wait can end within its own `start`. Recursing then would let a long job overflow the stack.
+  const advance = (): void => {
+    isRunning = true;
+    for (let next = steps.next(); ; next = steps.next()) {
+      if (next.done === true) return done(next.value);
+      isResumed = false;
+      next.value(resume);
+      if (!isResumed) break;
+      const result = interrupt();
+      if (result !== undefined) return done(result);
+    }
+    isRunning = false;
+  };
+  const resume = (): void => {
+    isResumed = true;
+    if (isRunning) return;
     const result = interrupt();
-    if (result === undefined) run(steps, done, interrupt);
+    if (result === undefined) advance();
     else done(result);
-  });
+  };
+  advance();
 }
 
 /** A condition variable. */
