@@ -126,6 +126,13 @@ async function run(cluster: Cluster): Promise<boolean> {
     };
     console.log(JSON.stringify(report));
     for (const id of exited) console.error(cluster.server(id).logTail());
+    if (failures.length > 0)
+      for (const [id, server] of cluster.servers)
+        for (const line of server
+          .log()
+          .match(/^.*"level":"(warn|error)".*/gm)
+          ?.slice(0, 30) ?? [])
+          console.error(`node ${id}: ${line}`);
     return passed;
   } finally {
     attackers.kill("SIGKILL");

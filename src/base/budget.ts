@@ -20,15 +20,31 @@ export interface Claim {
 
 interface Account {
   held: number;
-  /** The claims that hold something, oldest first. */
-  readonly claims: Set<OpenClaim>;
-  /** No claim is larger. It ends the search among thousands of equal connections at the first. */
-  claimMax: number;
+  /** The claims that hold something, oldest first, by `sizeClassOf`. No set is empty. */
+  readonly claims: Map<number, Set<OpenClaim>>;
 }
 
 interface OpenClaim extends Claim {
   amount: number;
   evict(): void;
+}
+
+/** An eviction compares only this many claims, the oldest of the highest size class. */
+const candidatesMax = 16;
+
+/** The claims of one class differ by less than a factor of two. Class 0 is empty claims. */
+function sizeClassOf(amount: number): number {
+  return 32 - Math.clz32(Math.min(Math.ceil(amount), 2 ** 31));
+}
+
+function reclassify(claims: Account["claims"], claim: OpenClaim, amount: number): void {
+  const from = sizeClassOf(claim.amount);
+  const to = sizeClassOf(amount);
+  if (from === to) return;
+  const previous = claims.get(from);
+  previous?.delete(claim);
+  if (previous?.size === 0) claims.delete(from);
+  if (to > 0) claims.set(to, (claims.get(to) ?? new Set<OpenClaim>()).add(claim));
 }
 
 export class Budget {
@@ -82,7 +98,7 @@ export class Budget {
   /** Records state that cannot be evicted. It always succeeds, and a negative amount releases. */
   charge(owner: string, amount: number): void {
     if (amount === 0) return;
-    const account = this.#accounts.get(owner) ?? { held: 0, claims: new Set(), claimMax: 0 };
+    const account = this.#accounts.get(owner) ?? { held: 0, claims: new Map() };
     if (account.held === 0) this.#accounts.set(owner, account);
     account.held += amount;
     this.#used += amount;
@@ -98,11 +114,9 @@ export class Budget {
       resize: (amount) => {
         const growth = amount - claim.amount;
         if (growth === 0 || isEvicted) return;
-        if (amount === 0) this.#accounts.get(owner)?.claims.delete(claim);
         this.charge(owner, growth);
-        const account = this.#accounts.get(owner);
-        if (claim.amount === 0) account?.claims.add(claim);
-        if (account !== undefined && amount > account.claimMax) account.claimMax = amount;
+        const claims = this.#accounts.get(owner)?.claims;
+        if (claims !== undefined) reclassify(claims, claim, amount);
         claim.amount = amount;
         if (growth > 0) this.evictTo(this.capacity);
       },
@@ -148,15 +162,10 @@ export class Budget {
   }
 
   #evictFrom(owner: string): void {
-    let largest: OpenClaim | undefined;
-    const account = this.#accounts.get(owner);
-    assert(account !== undefined, "the owner holds something");
-    for (const claim of account.claims) {
-      if (claim.amount > (largest?.amount ?? 0)) largest = claim;
-      if (claim.amount === account.claimMax) break;
-    }
-    assert(largest !== undefined, "the owner has a claim");
-    account.claimMax = largest.amount;
-    largest.evict();
+    const claims = this.#accounts.get(owner)?.claims;
+    const candidates = claims?.get(Math.max(...claims.keys()));
+    assert(candidates !== undefined, "the owner has a claim");
+    const oldest = candidates.values().take(candidatesMax);
+    oldest.reduce((largest, claim) => (claim.amount > largest.amount ? claim : largest)).evict();
   }
 }

@@ -350,7 +350,11 @@ class Node {
         host.node.broker.partitions.hasBacklog ||
         host.node.broker.rebalancer.isBusy,
     );
-    host.checkMemory = () => this.#memoryWatch.tick(performance.now());
+    host.checkMemory = () => {
+      // Thousands of connections and HTTP requests can arrive in one turn without stepping the core.
+      countActivity(host.activity, Activity.work);
+      this.#memoryWatch.tick(performance.now());
+    };
     host.wake = () => {
       this.#ticker.touch();
       host.checkMemory();

@@ -9,7 +9,7 @@ import { TcpSockets } from "../../storage/storage.ts";
 import type { ConnectionSlots } from "./connection_slots.ts";
 
 const scanIntervalMs = 1000;
-const descriptorsPerTick = 2048;
+const descriptorsPerTick = 1024;
 const fallbackTableSize = 65_536;
 /** A scan starts early once this many descriptors have been opened since the last one. */
 const burstCount = 32;

@@ -1,6 +1,6 @@
 // Metrics of the process and its threads.
 
-import { readdirSync, readFileSync } from "node:fs";
+import { readdirSync, readFileSync, statSync } from "node:fs";
 import { Counter, Gauge } from "prom-client";
 import { LoopStat } from "./event_loop_monitor.ts";
 import {
@@ -72,7 +72,10 @@ export function processMetrics({ version, loopStats, traceSpans }: MetricSources
 /** NaN if they cannot be listed, which itself takes a free descriptor. */
 function countOpenFds(): number {
   try {
-    return readdirSync("/dev/fd").length;
+    // Since Linux 6.2 the size is the count. Listing 30,000 descriptors takes 15 ms.
+    return (
+      (process.platform === "linux" && statSync("/dev/fd").size) || readdirSync("/dev/fd").length
+    );
   } catch {
     return Number.NaN;
   }

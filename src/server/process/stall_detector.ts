@@ -6,7 +6,7 @@
 import { f64At } from "../../base/arrays.ts";
 import { dataThreadBusyMsMax } from "../../base/limits.ts";
 
-/** Indexes of the shared counters. `work` counts steps and per-partition effects. */
+/** Indexes of the shared counters. `work` counts steps, per-partition effects and client events. */
 export const Activity = { ticks: 0, work: 1, diskWaitMs: 2 } as const;
 
 /** Allocates the counters, which the data thread writes and the control thread reads. */
