@@ -38,6 +38,7 @@ import { DataNode } from "../../core/node/node.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import type { ReplicaStore } from "./disk/replica_store.ts";
 import { type Budgets, nodeOwner } from "../../contracts/host/memory_plan.ts";
+import { AbandonedRequests } from "../access/abandoned_requests.ts";
 import { ConnectionSlots } from "../access/connection_slots.ts";
 import { SocketTable } from "../access/socket_table.ts";
 import { TimeSlices } from "../access/time_slices.ts";
@@ -129,6 +130,7 @@ export class Host implements Effects {
   readonly disk: HostDisk;
   readonly budgets: Budgets;
   readonly slots: ConnectionSlots;
+  readonly abandoned: AbandonedRequests;
   readonly sockets = new SocketTable(this);
   readonly slices = new TimeSlices(this);
   readonly validator: ProduceValidator;
@@ -178,6 +180,7 @@ export class Host implements Effects {
     this.node = new DataNode(settings);
     this.budgets = this.node.broker.budgets;
     this.slots = new ConnectionSlots(this.budgets);
+    this.abandoned = new AbandonedRequests(this.budgets.requests);
     this.validator = new ProduceValidator({
       broker: this.node.broker,
       submit: (call) => {
@@ -451,7 +454,9 @@ export class Host implements Effects {
 
   reply(call: Call, response: unknown, waited = false, audited = response): void {
     this.tracer?.onResponse(call, response);
-    this.#connections.get(call.connection)?.respond(call, response);
+    const client = this.#connections.get(call.connection);
+    if (client === undefined) this.abandoned.release(call.connection);
+    else client.respond(call, response);
     if (this.node.broker.image.configs.loggers.logsRequests) {
       const { apiKey, version, correlationId, principal, clientAddress } = call;
       const fields = {

@@ -50,6 +50,7 @@ function handle(broker: Broker, call: Call<DescribeBacklogRequest, DescribeBackl
   });
   surveyLogs(
     broker,
+    call,
     targets,
     function* ({ slot, from, results }, extent, canSearch) {
       const partition = broker.image.slotPartition(slot);

@@ -48,6 +48,7 @@ function handle(
   });
   surveyLogs(
     broker,
+    call,
     affected.flatMap(({ slots, ...change }) => slots.map((slot) => ({ slot, ...change }))),
     function* ({ slot, endsTiering, limits, counts }, extent, canSearch) {
       const expired = canSearch ? yield* countExpired(broker, call, slot, extent, limits) : null;

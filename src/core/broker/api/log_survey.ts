@@ -3,10 +3,11 @@
 import type { Slot } from "../../../base/ids.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { run, type Steps } from "../../../base/steps.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { storedFraction } from "../../../contracts/log/copyset.ts";
 import { totalBytes } from "../../../contracts/log/prefix.ts";
 import { countdown } from "../../coordinator/groups.ts";
-import type { Broker } from "../broker.ts";
+import type { Broker, Expiring } from "../broker.ts";
 
 /** More lookups at once could overflow the disk's queue, which counts as a failure of the partition. */
 const concurrency = 8;
@@ -25,6 +26,7 @@ export interface LogExtent {
  */
 export function surveyLogs<T extends { readonly slot: Slot }>(
   broker: Broker,
+  call: Call,
   targets: readonly T[],
   visit: (target: T, extent: LogExtent, canSearch: boolean) => Steps,
   done: () => void,
@@ -37,6 +39,13 @@ export function surveyLogs<T extends { readonly slot: Slot }>(
       : [],
   );
   const ready: typeof led = [];
+  // Each partition can wait for its own timeout, so a survey must not outlast its client.
+  const watcher: Expiring = {
+    deadline: Infinity,
+    expire() {},
+    onConnectionClosed: (connection) => void (connection === call.connection && (ready.length = 0)),
+  };
+  broker.expiring.add(watcher);
   function* work(): Steps {
     for (let next = ready.pop(); next !== undefined; next = ready.pop()) {
       const { target, canSearch } = next;
@@ -45,7 +54,10 @@ export function surveyLogs<T extends { readonly slot: Slot }>(
     }
   }
   const onOpened = countdown(led.length, () => {
-    const onFinished = countdown(concurrency, done);
+    const onFinished = countdown(concurrency, () => {
+      broker.expiring.delete(watcher);
+      done();
+    });
     for (let i = 0; i < concurrency; i += 1) run(work(), onFinished);
   });
   for (const each of led) {

@@ -101,6 +101,8 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   #nextResponse = 0;
   /** The last request was not a Produce, so no request may start until it completes. */
   #isExclusive = false;
+  /** The last request is large, and the node does not drop its contents on a disconnect. */
+  #mayOutlive = false;
   /** A request other than Produce has started in this event loop turn. */
   #hasStartedThisTurn = false;
   #isYielding = false;
@@ -294,6 +296,8 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     this.throttle.cancel();
     this.#decoder.release();
     this.#releaseBudgets();
+    if (this.#mayOutlive && this.#bytesInFlight > 0)
+      this.#host.abandoned.hold(this.id, this.owner, this.#bytesInFlight, this.#host.now());
     this.#outOfOrder.clear();
     this.#output.release();
     this.#host.removeConnection(this);
@@ -386,7 +390,15 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     // Strings are copied from the body, but batches are not.
     const decodedBytes =
       bytesOfElements(elementsMax - elements.left) + (api.key === produceKey ? 0 : to);
-    const order = this.#startRequest(api.key !== produceKey, end - start + decodedBytes);
+    const heldBytes = end - start + decodedBytes;
+    this.#mayOutlive =
+      heldBytes > smallRequestBytesMax &&
+      api.key !== produceKey &&
+      !isFetch(api.key) &&
+      this.#isAdmitted;
+    if (this.#mayOutlive && this.#host.abandoned.isFull(this.owner))
+      return this.close("request memory exhausted");
+    const order = this.#startRequest(api.key !== produceKey, heldBytes);
     const call = {
       connection: this.id,
       order,

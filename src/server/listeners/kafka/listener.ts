@@ -223,6 +223,7 @@ export class KafkaListener {
         connection.close("response not read in time");
       if (connection.closed) this.#connections.delete(connection);
     }
+    this.#host.abandoned.sweep(now);
     this.#budget.sweep();
   }
 
