@@ -33,7 +33,14 @@ const bytes = Uint8Array.of(1, 2, 3);
 const replica = { base, count: 0x80000005, checksum: 0xfedcba98, batch: bytes };
 const digest = Float64Array.of(base, 5, 0xfedcba98);
 const chunk = { epoch, sequence: 13 };
-const lookup = { kind: "lookup-request", slot, request, from: base, limit: end } as const;
+const lookup = {
+  kind: "lookup-request",
+  slot,
+  request,
+  from: base,
+  limit: end,
+  ownerHash: 0,
+} as const;
 const aborted = [{ producerId: 17, firstOffset: 19, lastOffset: 23 }];
 
 const examples: readonly AnyMessage[] = [

@@ -8,6 +8,7 @@ import { assert } from "../../base/assert.ts";
 import type { Slot } from "../../base/ids.ts";
 import type { ChunkId } from "../../contracts/host/chunk_tasks.ts";
 import {
+  countAt,
   epochAt,
   type Field,
   flag,
@@ -88,9 +89,16 @@ export const messageTables = {
   },
 
   // time_lookups.ts
+  /** `ownerHash` lets the replica take turns among clients. Version 0.2.0 ignores its cell. */
   "lookup-request": {
     type: 22,
-    fields: { request, by: oneOf("timestamp", "max-timestamp"), value: timestamp, ...range },
+    fields: {
+      request,
+      by: oneOf("timestamp", "max-timestamp"),
+      value: timestamp,
+      ownerHash: countAt(48),
+      ...range,
+    },
   },
   /** `batch` is decompressed, or empty if nothing matches. */
   "lookup-response": { type: 23, fields: { request, isConclusive: flag, batch: payload } },

@@ -15,7 +15,9 @@ import type { Environment } from "./environment.ts";
 import type { InputHandlers, MessageHandlers, PartitionFeature } from "./features.ts";
 import type { PeerChannel } from "./peer_channel.ts";
 
-type Query = Omit<MessageOf<"lookup-request">, "kind" | "request">;
+type Query = Omit<MessageOf<"lookup-request">, "kind" | "request" | "ownerHash">;
+
+const encoder = new TextEncoder();
 
 export class TimeLookups implements PartitionFeature {
   readonly messages: MessageHandlers = {
@@ -33,7 +35,7 @@ export class TimeLookups implements PartitionFeature {
   readonly #env: Environment;
   readonly #peers: PeerChannel;
   readonly #prefix: PrefixReads;
-  /** The owners of client lookups, by request id. Other replicas do not learn them. */
+  /** The owners of client lookups, by request id. Other replicas learn only a hash. */
   readonly #owners = new Map<number, string>();
   readonly local = new Callbacks<ReadOutcome>();
 
@@ -93,6 +95,7 @@ export class TimeLookups implements PartitionFeature {
     /** `reading` applies only to this node, whose requests are never lost and so never resent. */
     const replicas = new Map<NodeId, "reading" | "ok" | "failed">();
     let best: Uint8Array = noBytes;
+    const ownerHash = this.#env.effects.crc32c(encoder.encode(owner)) >>> 0;
     const finish = (result: Uint8Array | null): void => {
       request.end();
       this.#owners.delete(request.id);
@@ -117,7 +120,12 @@ export class TimeLookups implements PartitionFeature {
           if (replicas.get(to) === "reading") continue;
           if (this.#env.now - request.startedAt >= lookupWaitMsMax) return finish(null);
           if (to === settings.nodeId) replicas.set(to, "reading");
-          this.#peers.send(to, { kind: "lookup-request", request: request.id, ...query });
+          this.#peers.send(to, {
+            kind: "lookup-request",
+            request: request.id,
+            ownerHash,
+            ...query,
+          });
         }
       },
       onResponse: (node, { isConclusive, batch }: MessageOf<"lookup-response">) => {
@@ -160,7 +168,9 @@ export class TimeLookups implements PartitionFeature {
         value,
         from,
         limit,
-        sender === this.#env.settings.nodeId ? this.#owners.get(request) : undefined,
+        sender === this.#env.settings.nodeId
+          ? this.#owners.get(request)
+          : String(message.ownerHash),
       ),
     );
     const isConclusive =

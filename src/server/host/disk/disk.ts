@@ -57,6 +57,9 @@ type PendingRequest =
   | { readonly kind: "producer-snapshot" | "headers"; readonly slot: Slot };
 
 /** A request waiting for a free reader slot or for the lookup limit. */
+/** Leaders limit the lookups in flight, but one that has timed out there is still queued here. */
+const queuedLookupsPerOwnerMax = 8192;
+
 interface QueuedRequest {
   readonly pending: PendingRequest;
   readonly submit: (request: number) => number;
@@ -93,8 +96,8 @@ export class Disk {
   readonly #pending = new Map<number, PendingRequest>();
   #queued: QueuedRequest[] = [];
   readonly #reportedLocations = new Set<string>();
-  /** Lookups have their own queue, so that they cannot delay reads. */
-  #queuedLookups: QueuedRequest[] = [];
+  /** Lookups have their own queues, so that they cannot delay reads. By owner, in the order of their turns. */
+  readonly #queuedLookups = new Map<string | undefined, QueuedRequest[]>();
   #lookupsInFlight = 0;
   #heldSlotCount = 0;
   /** Trims that the store had no space to log. They are retried here, because they free space. */
@@ -366,13 +369,21 @@ export class Disk {
   }
 
   #submit(pending: PendingRequest, submit: (request: number) => number): void {
-    const queued = pending.kind === "lookup" ? this.#queuedLookups : this.#queued;
-    if (queued.length === 0 && this.#trySubmit(pending, submit)) return;
+    if (pending.kind === "lookup") return this.#submitLookup(pending, submit);
+    if (this.#queued.length === 0 && this.#trySubmit(pending, submit)) return;
     // Producer state loads are already limited in number, so they are always queued.
-    const isClientRequest = pending.kind === "read" || pending.kind === "lookup";
-    if (isClientRequest && queued.length >= diskRequestsQueuedMax)
+    if (pending.kind === "read" && this.#queued.length >= diskRequestsQueuedMax)
       return this.#finish(pending, "failed", noBytes, null);
-    queued.push({ pending, submit });
+    this.#queued.push({ pending, submit });
+  }
+
+  #submitLookup(pending: PendingLookup, submit: (request: number) => number): void {
+    if (this.#queuedLookups.size === 0 && this.#trySubmit(pending, submit)) return;
+    const queue = this.#queuedLookups.get(pending.owner) ?? [];
+    if (queue.length >= queuedLookupsPerOwnerMax)
+      return this.#finish(pending, "failed", noBytes, null);
+    this.#queuedLookups.set(pending.owner, queue);
+    queue.push({ pending, submit });
   }
 
   /** Returns false if all reader slots are busy or the lookup limit is reached. */
@@ -393,7 +404,13 @@ export class Disk {
 
   #retryQueued(): void {
     this.#queued = this.#resubmit(this.#queued);
-    this.#queuedLookups = this.#resubmit(this.#queuedLookups);
+    for (const [owner, queue] of this.#queuedLookups) {
+      const [next] = queue;
+      if (next !== undefined && !this.#trySubmit(next.pending, next.submit)) return;
+      queue.shift();
+      this.#queuedLookups.delete(owner);
+      if (queue.length > 0) this.#queuedLookups.set(owner, queue);
+    }
   }
 
   /** Submits as many requests as possible, in order, and returns the rest. */
