@@ -30,11 +30,12 @@ export class UncleanElections {
   elect(
     partitions: readonly PartitionName[],
     done: (results: readonly CommandResult[]) => void,
+    propose: Environment["propose"] = (...proposal) => this.#env.propose(...proposal),
   ): void {
     const { image } = this.#env;
     const error = validateUncleanLevel(image);
     if (error !== null) return done(partitions.map(() => error));
-    this.#env.propose({ kind: "elect-unclean", partitions }, (outcome) => {
+    propose({ kind: "elect-unclean", partitions }, (outcome) => {
       if (outcome.kind === "rejected") return done(partitions.map(() => outcome.result));
       for (const [i, { topic, partition }] of partitions.entries()) {
         const slot = image.topicById(topic)?.slotOf(partition);

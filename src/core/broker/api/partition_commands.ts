@@ -36,8 +36,10 @@ export function proposeFor<T extends RequestedPartition>(
   if (existing.length === 0) return reply(mergeResults(errors, []));
   const command = commandOf(existing);
   if (command.kind === "elect-unclean")
-    return broker.partitions.unclean.elect(command.partitions, (results) =>
-      reply(mergeResults(errors, results)),
+    return broker.partitions.unclean.elect(
+      command.partitions,
+      (results) => reply(mergeResults(errors, results)),
+      (...proposal) => broker.clientProposals.propose(call, ...proposal),
     );
   broker.clientProposals.propose(call, command, (outcome) => {
     const results =
