@@ -33,6 +33,8 @@ const VerifyRequest = message("VerifyRequest", {
     /** False adds the partitions to the transaction. */
     verifyOnly: bool,
     partitions: array(partition),
+    /** Who is charged if the transaction grows. Version 0.2.0 skips it, and sends none. */
+    owner: string.tag(0),
   },
 });
 

@@ -4,12 +4,15 @@
 
 import { ErrorCode } from "../../base/error_code.ts";
 import type { Slot } from "../../base/ids.ts";
+import { run, type Steps, waitFor } from "../../base/steps.ts";
 import type { Partitions } from "../partition/partition.ts";
 
 interface Producer {
   readonly transactionalId: string;
   readonly producerId: number;
   readonly producerEpoch: number;
+  /** Who is charged if the transaction grows. */
+  readonly owner: string;
 }
 
 type Admission = [
@@ -26,7 +29,7 @@ interface AdmissionHost {
 
 export class TransactionalBatches {
   readonly #host: AdmissionHost;
-  /** By slot and producer id. The first batch of a queue is being checked. */
+  /** By `keyOf`. The first batch of a queue is being checked. */
   readonly #queues = new Map<string, Admission[]>();
 
   constructor(host: AdmissionHost) {
@@ -34,38 +37,51 @@ export class TransactionalBatches {
   }
 
   /** Whether a batch continues an open transaction and has no batch waiting before it. */
-  canAppend(slot: Slot, producerId: number, epoch: number): boolean {
+  canAppend(slot: Slot, transactionalId: string, producerId: number, epoch: number): boolean {
     const { transactions } = this.#host.partitions;
-    if (this.#queues.size > 0 && this.#queues.has(`${slot}/${producerId}`)) return false;
+    if (this.#queues.size > 0 && this.#queues.has(keyOf(slot, transactionalId, producerId)))
+      return false;
     return transactions.isReady(slot) && transactions.hasOpenTransaction(slot, producerId, epoch);
   }
 
   /** Calls `then` once, with the partition's or the coordinator's error. On NONE it must append at once. */
   admit(...admission: Admission): void {
-    const key = `${admission[0]}/${admission[1].producerId}`;
-    const queue = this.#queues.get(key) ?? [];
-    this.#queues.set(key, queue);
-    if (queue.push(admission) === 1) this.#checkFirst(key, queue);
+    const [slot, { transactionalId, producerId }] = admission;
+    const key = keyOf(slot, transactionalId, producerId);
+    const queue = this.#queues.get(key);
+    if (queue !== undefined) return void queue.push(admission);
+    const created = [admission];
+    this.#queues.set(key, created);
+    run(this.#drain(created), () => this.#queues.delete(key));
   }
 
-  #checkFirst(key: string, queue: Admission[]): void {
-    if (queue[0] === undefined) return void this.#queues.delete(key);
-    const [slot, producer, mode, then] = queue[0];
-    const { producerId, producerEpoch } = producer;
+  *#drain(queue: Admission[]): Steps {
     const { transactions } = this.#host.partitions;
-    const finish = (code: number): void => {
-      then(code);
-      queue.shift();
-      this.#checkFirst(key, queue);
-    };
-    transactions.whenReady(slot, (readiness) => {
-      const code = readiness || transactions.checkEpoch(slot, producerId, producerEpoch);
-      if (
-        code !== ErrorCode.NONE ||
-        transactions.hasOpenTransaction(slot, producerId, producerEpoch)
-      )
-        finish(code);
-      else this.#host.transactions.verify(slot, producer, mode, finish);
-    });
+    while (queue.length > 0) {
+      /** Holds for every batch that was queued before it was requested, which saves their round trips. */
+      let denial:
+        | { readonly epoch: number; readonly mode: string; readonly code: number }
+        | undefined;
+      for (const [slot, producer, mode, then] of queue.splice(0)) {
+        const { producerId, producerEpoch: epoch } = producer;
+        let code = yield* waitFor<number>((done) => transactions.whenReady(slot, done));
+        code ||= transactions.checkEpoch(slot, producerId, epoch);
+        if (code !== ErrorCode.NONE || transactions.hasOpenTransaction(slot, producerId, epoch))
+          then(code);
+        else if (denial?.epoch === epoch && denial.mode === mode) then(denial.code);
+        else {
+          code = yield* waitFor<number>((done) =>
+            this.#host.transactions.verify(slot, producer, mode, done),
+          );
+          if (code !== ErrorCode.NONE) denial = { epoch, mode, code };
+          then(code);
+        }
+      }
+    }
   }
+}
+
+/** With the transactional ID, a client cannot delay another one by using its producer ID. */
+function keyOf(slot: Slot, transactionalId: string, producerId: number): string {
+  return `${slot}/${producerId}/${transactionalId}`;
 }

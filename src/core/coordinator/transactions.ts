@@ -29,9 +29,9 @@ import {
 import {
   hasPartition,
   type Operation,
+  type OwnedProducer,
   type Result,
   type TopicPartition,
-  type TransactionalProducer,
   type TransactionEvent,
   TransactionShard,
 } from "./transaction/shard.ts";
@@ -97,7 +97,8 @@ export class Transactions extends CoordinatorRuntime<
         new TransactionShard({
           expirationMs: host.image.configs.brokerNumber("transactional.id.expiration.ms"),
           memory,
-          writeMarkers: (id, transaction) => this.#writeMarkers(slot, id, transaction),
+          writeMarkers: (id, transaction) =>
+            this.#writeMarkers(slot, id, transaction, memory.ownerOf(id)),
         }),
       encode: encodeTransactionRecord,
       decode: decodeTransactionRecord,
@@ -125,17 +126,18 @@ export class Transactions extends CoordinatorRuntime<
    * `done` receives one code per partition; TRANSACTION_ABORTABLE means that it was never added.
    */
   addPartitions(
-    producer: TransactionalProducer,
+    producer: OwnedProducer,
     partitions: readonly TopicPartition[],
     verifyOnly: boolean,
     done: (codes: number[], stateOffset: number) => void,
   ): void {
     const request: Request = {
       id: producer.transactionalId,
-      plan: (shard, operation) =>
-        verifyOnly
-          ? shard.validate(producer)
-          : shard.addPartitions(operation, producer, partitions),
+      plan: (shard, operation) => {
+        if (verifyOnly) return shard.validate(producer);
+        if (producer.owner !== "") operation.owner = producer.owner;
+        return shard.addPartitions(operation, producer, partitions);
+      },
       done: (code, transaction, stateOffset = 0) =>
         done(
           partitions.map((each) =>
@@ -161,7 +163,7 @@ export class Transactions extends CoordinatorRuntime<
    */
   verify(
     slot: Slot,
-    producer: TransactionalProducer,
+    producer: OwnedProducer,
     mode: "verify" | "add",
     then: (code: number) => void,
   ): void {
@@ -179,7 +181,7 @@ export class Transactions extends CoordinatorRuntime<
   /** Like `verify`, for a group's shard. On NONE, an operation started by `then` runs at once. */
   verifyGroup(
     groupId: string,
-    producer: TransactionalProducer,
+    producer: OwnedProducer,
     mode: "verify" | "add",
     then: (code: number) => void,
   ): void {
@@ -220,6 +222,7 @@ export class Transactions extends CoordinatorRuntime<
   override tick(now: number): void {
     super.tick(now);
     this.#order.tick(now);
+    this.#markerSender.tick();
     this.#blockedUntil.advance(now, (id) => this.#unblock(id, false));
   }
 
@@ -288,8 +291,8 @@ export class Transactions extends CoordinatorRuntime<
     for (const request of blocked) this.#attempt(request, null, canWait);
   }
 
-  #writeMarkers(slot: Slot, id: string, transaction: Transaction): void {
-    this.#markerSender.start(slot, transaction, () => {
+  #writeMarkers(slot: Slot, id: string, transaction: Transaction, owner: string): void {
+    this.#markerSender.start(slot, transaction, owner, () => {
       this.completed[transaction.state === "PrepareCommit" ? "commit" : "abort"] += 1;
       this.logAt(slot)?.runInternal((shard, operation) => shard.complete(operation, id));
       this.#unblock(id, true);

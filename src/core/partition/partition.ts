@@ -292,15 +292,16 @@ export class Partitions {
   /**
    * Whether the leader has the memory to keep a client's batch until it commits. The requests pool
    * slows clients down without errors, so this rejects only an owner whose batches outlive their
-   * requests, and only in partitions that have a backlog (ADR 81).
+   * requests, and only in partitions that have a backlog (ADR 81). `slot` is null for a batch that
+   * cannot be appended yet.
    */
-  canRetain(slot: Slot, bytes: number, owner: string): boolean {
+  canRetain(slot: Slot | null, bytes: number, owner: string): boolean {
     const { replication, requests } = this.#env.budgets;
     if (replication.canCharge(owner, bytes)) return true;
     if (replication.used > replication.capacity + requests.capacity) return false;
     const isPending =
       replication.heldBy(owner) <= requests.heldBy(owner) + unchargedRequestBytesMax;
-    return isPending || this.endOf(slot) === this.highWatermarkOf(slot);
+    return isPending || (slot !== null && this.endOf(slot) === this.highWatermarkOf(slot));
   }
 
   /**

@@ -385,6 +385,7 @@ export function replayHeader(
   header: DataView,
   wall: number,
   base = batchBaseOffset(header, 0),
+  markerOwner?: string,
 ): void {
   const timestamp = batchMaxTimestamp(header, 0);
   if ((batchAttributes(header, 0) & Attribute.transactional) !== 0) {
@@ -392,7 +393,7 @@ export function replayHeader(
       new Uint8Array(header.buffer, header.byteOffset, header.byteLength),
       0,
     );
-    if (marker !== null) return table.recordMarker(marker, base, timestamp, wall);
+    if (marker !== null) return table.recordMarker(marker, base, timestamp, wall, markerOwner);
     table.transactions.recordBatch(batchProducerId(header, 0), base, wall);
   }
   const isAppendTime = (batchAttributes(header, 0) & Attribute.logAppendTime) !== 0;

@@ -192,13 +192,15 @@ export class ProducerStates implements PartitionFeature {
     const { image, budgets, wall } = this.#env;
     const topic = image.slotTopic(slot);
     const reserve = topicReserve * ((topic && this.#topicBytes.get(topic.id)) ?? 0);
-    const isFull = table.count >= this.limits.partition;
+    // The last eighth of a partition is for the clients that have not filled it.
+    const free = this.limits.partition - table.count;
+    const isFull = free <= 0 || (free <= this.limits.partition / 8 && table.isDominatedBy(owner));
     if (!isFull && canAddState(budgets.producers, owner, rowBytes + cellBytes + reserve))
       return null;
     if (producerId >= keyedProducerIdMin && table.evictKey(wall)) return null;
     const remedy = "reuse producers or lower producer.id.expiration.ms";
     return isFull
-      ? `the partition has reached its limit of ${this.limits.partition} idempotent producers; ${remedy}`
+      ? `the partition has ${table.count} idempotent producers, and its limit is ${this.limits.partition}; ${remedy}`
       : `${owner} has used up its memory for idempotent producers of this topic; ${remedy}, or raise server.memory_limit`;
   }
 

@@ -137,6 +137,13 @@ export class ProducerTable {
     return index;
   }
 
+  /** Whether the owner is charged for more than half of the table. */
+  isDominatedBy(owner: string): boolean {
+    const balanceOf = ({ name, bytes }: { name: string; bytes: number }) =>
+      name === owner ? bytes : -bytes;
+    return this.#owners.reduce((sum, each) => sum + balanceOf(each), 0) > 0;
+  }
+
   has(producerId: number): boolean {
     return this.#rows.find(producerId) !== noCell;
   }
@@ -309,8 +316,15 @@ export class ProducerTable {
    * Records a marker at `offset`. A higher epoch in it fences the producer's earlier batches. A leader
    * has set its `timestamp`, so the producer's expiry counts from there.
    */
-  recordMarker(marker: Marker, offset: number, timestamp: number, wall: number): void {
-    const row = this.#touch(marker.producerId, marker.producerEpoch, Math.min(timestamp, wall));
+  recordMarker(
+    marker: Marker,
+    offset: number,
+    timestamp: number,
+    wall: number,
+    owner = nodeOwner,
+  ): void {
+    const lastSeen = Math.min(timestamp, wall);
+    const row = this.#touch(marker.producerId, marker.producerEpoch, lastSeen, owner);
     this.#setMarker(row, marker.coordinatorEpoch, true);
     this.transactions.recordMarker(marker, offset);
   }

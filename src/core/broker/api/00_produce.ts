@@ -11,7 +11,7 @@ import { diskFullMessage, ErrorCode } from "../../../base/error_code.ts";
 import { none, noTopicId, type Offset, type PartitionIndex, type Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { Topic } from "../../metadata/metadata.ts";
-import { frameOverheadBytes } from "../../../base/limits.ts";
+import { frameOverheadBytes, requestElementBytes } from "../../../base/limits.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { noHint } from "./leader_hints.ts";
 import {
@@ -141,16 +141,24 @@ function planPartition(
   const isReady =
     transactionalId === null
       ? broker.partitions.isOpen(slot) && broker.partitions.producers.isReady(slot, producerId >= 0)
-      : broker.transactionalBatches.canAppend(slot, producerId, producerEpoch);
+      : broker.transactionalBatches.canAppend(slot, transactionalId, producerId, producerEpoch);
   if (isReady) {
     return appendBatch(broker, pending, topic, slot, result, records, summaries, at);
   }
+  const { owner } = pending;
+  const copyBytes = records.byteLength + requestElementBytes;
+  if (!broker.partitions.canRetain(null, copyBytes, owner)) {
+    reject(result, ErrorCode.NOT_ENOUGH_REPLICAS, backlogMessage);
+    return reserveSequenceOf(broker, slot, summaries, at);
+  }
+  broker.budgets.replication.charge(owner, copyBytes);
   // The batch outlives this step, so copy it and its summary. Later batches queue behind it.
   const batch = new Uint8Array(records); // a copy; `slice` of a Buffer would not be one
   const summary = summaries.slice(at, at + summaryStride);
   pending.addBatch();
   result.errorCode = ErrorCode.REQUEST_TIMED_OUT;
   const resume = (code: number): void => {
+    broker.budgets.replication.charge(owner, -copyBytes);
     if (pending.isComplete) return reserveSequenceOf(broker, slot, summary, 0);
     result.errorCode = ErrorCode.NONE;
     if (code === ErrorCode.NONE) {
@@ -169,11 +177,16 @@ function planPartition(
   const mode = pending.version >= addsPartitionSince ? "add" : "verify";
   broker.transactionalBatches.admit(
     slot,
-    { transactionalId, producerId, producerEpoch },
+    { transactionalId, producerId, producerEpoch, owner },
     mode,
     resume,
   );
 }
+
+const backlogMessage =
+  'too many batches of this client are waiting for replicas; check "pyralog health"';
+/** Adding a producer can move the index entries of all others, which takes about 0.15 ns each. */
+const movedProducersPerRequestMax = 100_000_000;
 
 const retriableAdmissionErrors: readonly number[] = [
   ErrorCode.KAFKA_STORAGE_ERROR,
@@ -231,6 +244,13 @@ function appendBatch(
     const epoch = f64At(summaries, at + BatchSummary.producerEpoch);
     const sequence = f64At(summaries, at + BatchSummary.baseSequence);
     const startsAtZero = inTransaction && pending.version >= addsPartitionSince;
+    if (table.count > 1000 && !table.has(producerId)) {
+      pending.movedProducers += table.count;
+      if (pending.movedProducers > movedProducersPerRequestMax) {
+        reject(result, ErrorCode.NOT_ENOUGH_REPLICAS, "the request adds too many producers; retry");
+        return reserveSequenceOf(broker, slot, summaries, at);
+      }
+    }
     const outcome = table.validate(producerId, epoch, sequence, count, startsAtZero);
     switch (outcome.kind) {
       case "append":
@@ -383,11 +403,7 @@ function validateCapacity(
   if (code === ErrorCode.NONE)
     return (
       broker.partitions.canRetain(slot, batch.byteLength, pending.owner) ||
-      fail(
-        result,
-        ErrorCode.NOT_ENOUGH_REPLICAS,
-        'too many batches of this client are waiting for replicas; check "pyralog health"',
-      )
+      fail(result, ErrorCode.NOT_ENOUGH_REPLICAS, backlogMessage)
     );
   const isDisk = code === ErrorCode.KAFKA_STORAGE_ERROR;
   const message = isDisk

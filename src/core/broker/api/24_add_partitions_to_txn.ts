@@ -11,6 +11,7 @@ import type {
   AddPartitionsToTxnResponse,
 } from "../../../../proto/kafka/24_add_partitions_to_txn.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
+import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { elementAt } from "../../../base/arrays.ts";
 import { countdown } from "../../coordinator/groups.ts";
@@ -86,7 +87,10 @@ function add(broker: Broker, call: Call, entry: Entry, done: (result: Result) =>
       : ErrorCode.OPERATION_NOT_ATTEMPTED;
   });
   if (errors.some((code) => code !== ErrorCode.OPERATION_NOT_ATTEMPTED)) respond(errors);
-  else broker.transactions.addPartitions(entry, partitions, entry.verifyOnly, respond);
+  else {
+    const producer = { ...entry, owner: ownerOf(call) };
+    broker.transactions.addPartitions(producer, partitions, entry.verifyOnly, respond);
+  }
 }
 
 export const addPartitionsToTxn = defineHandler("AddPartitionsToTxn", handle);

@@ -26,7 +26,7 @@ function handle(broker: Broker, call: Call<AddOffsetsToTxnRequest, AddOffsetsToT
     const partition = { topic: groups.topic, partition: image.slotPartition(slot) };
     transactions.submit(
       request.transactionalId,
-      (shard, operation) => shard.addPartitions(operation, request, [partition]),
+      (shard, operation) => shard.addPartitions(operation.by(call), request, [partition]),
       reply,
     );
   });

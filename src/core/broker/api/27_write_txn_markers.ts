@@ -20,10 +20,21 @@ const timeoutMs = 30_000;
 type Entry = WriteTxnMarkersRequest["markers"][number];
 
 function handle(broker: Broker, call: Call<WriteTxnMarkersRequest, WriteTxnMarkersResponse>): void {
+  const inDoubt = new Set<object>();
   const pending = {
     deadline: broker.now + timeoutMs,
     expire(): void {
-      if (broker.expiring.delete(pending)) broker.reply(call, { markers });
+      if (!broker.expiring.delete(pending)) return;
+      const audited = markers.map((marker) => ({
+        ...marker,
+        topics: marker.topics.map(({ name, partitions }) => ({
+          name,
+          partitions: partitions.map((each) =>
+            inDoubt.has(each) ? { ...each, errorCode: ErrorCode.REQUEST_TIMED_OUT } : each,
+          ),
+        })),
+      }));
+      broker.replyInDoubt(call, { markers }, { markers: audited });
     },
   };
   // One extra until all markers have been submitted.
@@ -42,7 +53,8 @@ function handle(broker: Broker, call: Call<WriteTxnMarkersRequest, WriteTxnMarke
           errorCode: ErrorCode.REQUEST_TIMED_OUT,
         };
         remaining += 1;
-        write(broker, entry, name, partitionIndex, (code) => {
+        write(broker, entry, name, partitionIndex, (code, isInDoubt) => {
+          if (isInDoubt === true) inDoubt.add(result);
           result.errorCode = code;
           finishOne();
         });
@@ -59,7 +71,7 @@ function write(
   entry: Entry,
   topic: string,
   partition: PartitionIndex,
-  done: (code: number) => void,
+  done: (code: number, isInDoubt?: boolean) => void,
 ): void {
   const slot = broker.image.topicByName(topic)?.slotOf(partition);
   if (slot === undefined) return done(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);

@@ -9,6 +9,7 @@ import type {
   TxnOffsetCommitResponse,
 } from "../../../../proto/kafka/28_txn_offset_commit.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
+import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { keyedProducerIdMin } from "../../../base/ids.ts";
 import { type Broker, defineHandler } from "../broker.ts";
@@ -51,7 +52,13 @@ function handle(broker: Broker, call: Call<TxnOffsetCommitRequest, TxnOffsetComm
       producer: { producerId, producerEpoch },
     };
     const mode = version >= implicitAddSince ? "add" : "verify";
-    broker.transactions.verifyGroup(groupId, request, mode, (error) => {
+    const producer = {
+      transactionalId: request.transactionalId,
+      producerId,
+      producerEpoch,
+      owner: ownerOf(call),
+    };
+    broker.transactions.verifyGroup(groupId, producer, mode, (error) => {
       if (error !== ErrorCode.NONE) return done(downgrade(error), null);
       broker.groups.execute(
         groupId,

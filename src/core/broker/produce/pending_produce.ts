@@ -28,6 +28,8 @@ export class PendingProduce implements Expiring {
   bytes = 0;
   hasLeaderHint = false;
   recordErrorCount = 0;
+  /** For each new producer, the number of producers that its partition had. */
+  movedProducers = 0;
   /** Whether any batch depends on another node. */
   isReplicated = false;
   #broker: Broker;

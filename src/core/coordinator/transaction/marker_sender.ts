@@ -27,8 +27,15 @@ interface Delivery {
   readonly done: () => void;
 }
 
+/** Once an owner has started this many markers in a tick, its other transactions wait for the next. */
+const markersPerTickMax = 5000;
+
+type Prepared = [shard: Slot, transaction: Transaction, owner: string, done: () => void];
+
 export class MarkerSender {
   readonly #host: CoordinatorHost;
+  /** By owner: the markers started since the last tick, and the transactions that wait. */
+  readonly #owners = new Map<string, { started: number; waiting: Prepared[] }>();
 
   constructor(host: CoordinatorHost) {
     this.#host = host;
@@ -36,11 +43,33 @@ export class MarkerSender {
 
   /** Transactions that wait for markers. */
   get count(): number {
-    return this.#host.partitions.peers.requests.countOf("marker-response");
+    const started = this.#host.partitions.peers.requests.countOf("marker-response");
+    return this.#owners.values().reduce((sum, { waiting }) => sum + waiting.length, started);
   }
 
   /** The Prepare record must be committed. Calls `done` unless the shard is canceled first. */
-  start(shard: Slot, transaction: Transaction, done: () => void): void {
+  start(...prepared: Prepared): void {
+    const [shard, transaction, owner, done] = prepared;
+    const pace = this.#owners.get(owner) ?? { started: 0, waiting: [] };
+    this.#owners.set(owner, pace);
+    if (pace.started >= markersPerTickMax) return void pace.waiting.push(prepared);
+    for (const { size } of transaction.partitions.values()) pace.started += size;
+    this.#deliver(shard, transaction, done);
+  }
+
+  tick(): void {
+    for (const [owner, pace] of this.#owners) {
+      if (pace.waiting.length === 0) this.#owners.delete(owner);
+      pace.started = 0;
+      while (pace.started < markersPerTickMax) {
+        const next = pace.waiting.shift();
+        if (next === undefined) break;
+        this.start(...next);
+      }
+    }
+  }
+
+  #deliver(shard: Slot, transaction: Transaction, done: () => void): void {
     const { image, partitions, settings } = this.#host;
     const remaining = new Map<Slot, Target>();
     for (const [name, indexes] of transaction.partitions) {
@@ -85,6 +114,8 @@ export class MarkerSender {
 
   /** The shard was unloaded. Its next load starts the deliveries again. */
   cancel(shard: Slot): void {
+    for (const pace of this.#owners.values())
+      pace.waiting = pace.waiting.filter(([each]) => each !== shard);
     this.#host.partitions.peers.requests.cancel(shard, "marker-response");
   }
 

@@ -12,7 +12,8 @@ import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
 
 type Request = TransactionMessage<"marker-request">;
 type VersionedMarker = Marker & { readonly transactionVersion: number };
-type OnDone = (code: number) => void;
+/** `isInDoubt`: the marker was appended, and the next leader may still commit it. */
+type OnDone = (code: number, isInDoubt?: boolean) => void;
 
 interface Response {
   readonly to: NodeId;
@@ -101,7 +102,7 @@ export class MarkerWriter {
     if (code !== ErrorCode.NONE) return done(code);
     partitions.transactions.append(slot, batch, 1, {
       committed: () => done(ErrorCode.NONE),
-      failed: () => done(ErrorCode.NOT_LEADER_OR_FOLLOWER),
+      failed: () => done(ErrorCode.NOT_LEADER_OR_FOLLOWER, true),
     });
     groupLog?.onMarkerAppended(marker);
   }

@@ -32,6 +32,11 @@ export interface TransactionalProducer extends Producer {
   readonly transactionalId: string;
 }
 
+/** A producer, and the client that is charged for its request. The owner is empty if it is unknown. */
+export interface OwnedProducer extends TransactionalProducer {
+  readonly owner: string;
+}
+
 export interface TopicPartition {
   readonly topic: string;
   readonly partition: PartitionIndex;

@@ -9,7 +9,7 @@ import { noTopicId, type Slot } from "../../../base/ids.ts";
 import type { CoordinatorHost } from "../runtime/shard_log.ts";
 import type { MessageOrder } from "./message_order.ts";
 import { responseTimeoutMs, retryBackoffMs, send } from "./messages.ts";
-import type { TransactionalProducer } from "./shard.ts";
+import type { OwnedProducer } from "./shard.ts";
 
 /** Long enough to hide a coordinator failover from the producer. */
 const verificationTimeoutMs = 5000;
@@ -22,7 +22,7 @@ const retriableCodes = new Set<number>([
 
 interface Verification {
   readonly shard: Slot;
-  readonly producer: TransactionalProducer;
+  readonly producer: OwnedProducer;
   readonly verifyOnly: boolean;
   readonly waiters: {
     readonly slot: Slot;
@@ -44,7 +44,7 @@ export class Verifier {
   start(
     shard: Slot,
     slot: Slot,
-    producer: TransactionalProducer,
+    producer: OwnedProducer,
     verifyOnly: boolean,
     then: (code: number) => void,
   ): void {
@@ -112,7 +112,7 @@ export class Verifier {
   }
 }
 
-function isSameProducer(a: TransactionalProducer, b: TransactionalProducer): boolean {
+function isSameProducer(a: OwnedProducer, b: OwnedProducer): boolean {
   return (
     a.producerId === b.producerId &&
     a.producerEpoch === b.producerEpoch &&

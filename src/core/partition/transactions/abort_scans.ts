@@ -39,6 +39,9 @@ interface Scan {
   isReading: boolean;
 }
 
+/** A full scan takes about 250 KB, which is not charged, so the scans stay below half of the pool. */
+const poolBytesPerScan = 500_000;
+
 export class AbortScans {
   /** Aborted transactions per index, scans per node, and bytes per read. Simulations lower them. */
   limits = { aborted: abortedPerPartitionMax, scans: abortScansMax, readBytes: 4 * 1024 * 1024 };
@@ -76,13 +79,24 @@ export class AbortScans {
   }
 
   #create(slot: Slot, from: number): Scan | null {
-    if (this.#scans.size >= this.limits.scans) {
-      const paused = this.#scans.values().find(({ isReading }) => !isReading);
-      if (paused === undefined) return null;
-      this.#scans.delete(paused);
+    const affordable = Math.floor(this.#env.budgets.producers.capacity / poolBytesPerScan);
+    if (this.#scans.size >= Math.min(this.limits.scans, affordable)) {
+      const victim = this.#victimFor(slot);
+      if (victim === undefined) return null;
+      this.#scans.delete(victim);
     }
     const index = new TransactionIndex();
     return { slot, from, index, next: from, fullAt: Infinity, target: from, isReading: false };
+  }
+
+  /** The topic with the most scans gives way. It loses a running one only to a topic with far fewer. */
+  #victimFor(slot: Slot): Scan | undefined {
+    const { image } = this.#env;
+    const byTopic = Map.groupBy(this.#scans, (scan) => image.slotTopic(scan.slot));
+    const own = byTopic.get(image.slotTopic(slot)) ?? [];
+    const most = byTopic.values().reduce((a, b) => (b.length > a.length ? b : a), own);
+    const paused = most.find(({ isReading }) => !isReading);
+    return paused ?? (most.length > own.length + 1 ? most[0] : undefined);
   }
 
   #resume(scan: Scan): void {

@@ -28,7 +28,6 @@ import type { ProducerStates } from "../producer_state.ts";
 import { AbortScans, type ScannedLogs } from "./abort_scans.ts";
 import { FollowerRanges } from "./follower_ranges.ts";
 import { overlapping, type StableRange, type TransactionIndex } from "./transaction_index.ts";
-import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
 
 /** Receives a Kafka error code. */
 type OnReady = (code: number) => void;
@@ -56,6 +55,10 @@ interface Waiter {
 
 /** How far a scan for old aborted transactions runs ahead of its consumer. */
 const readAheadOffsets = 10_000;
+
+/** Holds the producers that a partition knows only from a marker, in at most this part of the pool. */
+const markerOwner = "transaction markers";
+const markerShare = 1 / 16;
 
 export class PartitionTransactions implements PartitionFeature {
   readonly messages: MessageHandlers = {
@@ -208,7 +211,7 @@ export class PartitionTransactions implements PartitionFeature {
    * its offset. Requires `isReady` and `Partitions.checkAppend`.
    */
   append(slot: Slot, batch: Uint8Array, count: number, waiter: AppendWaiter): Offset {
-    const { image, wall } = this.#env;
+    const { budgets, image, wall } = this.#env;
     const { producers } = this.#logs;
     const index = this.#indexOf(slot);
     const base = this.#logs.append(slot, batch, count, -1, {
@@ -225,8 +228,13 @@ export class PartitionTransactions implements PartitionFeature {
     if (isMarker) index.holdUntilCommitted(batchProducerId(view, 0), base);
     // A marker cannot be rejected. If it is all that a producer has written and memory is short, the
     // producer counts as expired, and only its coordinator rejects a late batch.
-    if (!isMarker || producers.admit(slot, batchProducerId(view, 0), nodeOwner) === null)
-      replayHeader(producers.tableOf(slot), view, wall, base);
+    const table = producers.tableOf(slot);
+    const producerId = batchProducerId(view, 0);
+    const hasRoom =
+      budgets.producers.heldBy(markerOwner) < budgets.producers.capacity * markerShare;
+    if (!isMarker || table.has(producerId)) replayHeader(table, view, wall, base);
+    else if (hasRoom && producers.admit(slot, producerId, markerOwner) === null)
+      replayHeader(table, view, wall, base, markerOwner);
     index.prune(image.tailStartOf(slot), Math.min(this.scans.limits.aborted, producers.abortedMax));
     producers.onAppended(slot, batch.byteLength);
     return base;
