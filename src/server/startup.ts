@@ -127,6 +127,7 @@ export function openDirectory(config: Config, libraryPath: string): Directory {
     retentionCheckMs: Number(config.kafka.log_retention_check_interval_ms),
     mergeBytesPerSecond: storage.merge_rate,
     erasureIntervalMs: storage.erasure_interval_ms,
+    readSlots: config.memory.readSlots,
     readerThreads: storage.reader_threads,
     scrubBytesPerSecond: storage.scrub_rate,
     scrubIntervalMs: storage.scrub_interval_ms,

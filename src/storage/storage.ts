@@ -5,7 +5,7 @@ import { creditRequiredMax } from "../base/limits.ts";
 import { layouts, Status } from "./abi.gen.ts";
 import { type Library, library } from "./library.ts";
 import { idOfBytes } from "./topic_id_bytes.ts";
-import { readSlots, readSlotBytes, u32, safeInteger, statusName, Store } from "./store.ts";
+import { readSlotsMax, readSlotBytes, u32, safeInteger, statusName, Store } from "./store.ts";
 
 export {
   nativeCompress,
@@ -24,7 +24,6 @@ export {
   CompletionKind,
   corruptIndexFile,
   type ReadResult,
-  readSlots,
   Store,
   type StreamEntry,
 } from "./store.ts";
@@ -49,6 +48,8 @@ export interface DirectoryOptions {
   readonly erasureIntervalMs?: number;
   /** Threads for reads from disk. */
   readonly readerThreads?: number;
+  /** At most `readSlotsMax`, which is the default. */
+  readonly readSlots?: number;
 }
 
 export type BootKind = "first" | "clean" | "process-crash" | "power-cut" | "failed-sync";
@@ -112,14 +113,14 @@ export class Directory {
     const status = lib.pyralog_dir_open(name, name, input, out);
     const view = new DataView(out.buffer);
     if (status !== Status.ok) return openFailure(status, view);
-    return new Directory(lib, view);
+    return new Directory(lib, view, options.readSlots);
   }
 
-  private constructor(lib: Library, view: DataView) {
+  private constructor(lib: Library, view: DataView, readSlots?: number) {
     const at = layouts.OpenResult;
     this.#library = lib;
     this.#handle = view.getUint32(at.dir, true);
-    this.log = new Store(lib, view.getUint32(at.log, true));
+    this.log = new Store(lib, view.getUint32(at.log, true), readSlots);
     this.meta = new Store(lib, view.getUint32(at.meta, true));
     this.opened = {
       bootKind: bootKinds[view.getUint32(at.boot_kind, true)] ?? "power-cut",
@@ -157,7 +158,7 @@ function optionsStruct(options: DirectoryOptions): Uint8Array {
   view.setUint32(at.streams_max, streamsMax, true);
   view.setUint32(at.index_interval, u32(options.indexInterval), true);
   view.setUint32(at.readers, u32(options.readerThreads ?? 2), true);
-  view.setUint32(at.read_slots, readSlots, true);
+  view.setUint32(at.read_slots, u32(options.readSlots ?? readSlotsMax), true);
   view.setUint32(at.read_slot_bytes, readSlotBytes, true);
   const flags = (options.enableMmap ? flagMmap : 0) | (options.direct ? flagDirect : 0);
   view.setUint32(at.flags, flags, true);

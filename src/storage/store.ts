@@ -86,7 +86,8 @@ export interface Progress {
   readonly completions: readonly Completion[];
 }
 
-export const readSlots = 64;
+/** Buffers for reads from disk, each of `readSlotBytes`. They stay resident once they have been used. */
+export const readSlotsMax = 64;
 export const readSlotBytes = 1024 * 1024;
 const flagCorrupt = 2;
 
@@ -111,6 +112,7 @@ export function statusName(status: number): keyof typeof Status {
 /** A log shared by many streams. Only the thread that attached to it may use it. */
 export class Store {
   readonly handle: number;
+  readonly readSlots: number;
   readonly #library: Library;
   /** Above every real log position. Appends to a failed store get the positions after it. */
   #neverDurable = 2 ** 52;
@@ -124,7 +126,8 @@ export class Store {
   /** Created on first use: the collector counts a view as heap, and tolerates that much more garbage. */
   readonly #slotViews: Uint8Array[] = [];
 
-  constructor(lib: Library, handle: number) {
+  constructor(lib: Library, handle: number, readSlots = readSlotsMax) {
+    this.readSlots = readSlots;
     this.#library = lib;
     this.handle = u32(handle);
   }
@@ -523,14 +526,14 @@ export class Store {
   slotBytes({ fileOffset, bytes }: Completion): Uint8Array {
     if (bytes === 0) return noBytes;
     const index = Math.floor(fileOffset / readSlotBytes);
-    if (index >= readSlots) return this.#mapSlots(fileOffset, bytes);
+    if (index >= this.readSlots) return this.#mapSlots(fileOffset, bytes);
     const view = (this.#slotViews[index] ??= this.#mapSlots(index * readSlotBytes, readSlotBytes));
     return new Uint8Array(view.buffer, fileOffset % readSlotBytes, bytes);
   }
 
   /** Whether the data is in the only buffer for oversized batches, which other reads may be waiting for. */
   isOversized({ fileOffset }: Completion): boolean {
-    return fileOffset >= readSlots * readSlotBytes;
+    return fileOffset >= this.readSlots * readSlotBytes;
   }
 
   #mapSlots(start: number, bytes: number): Uint8Array {

@@ -51,6 +51,8 @@ export type PoolName = keyof typeof shares;
 export interface MemoryPlan {
   readonly limit: number;
   readonly staging: number;
+  /** The number of 1 MiB buffers for reads from disk. They are part of what the runtime keeps. */
+  readonly readSlots: number;
   readonly pools: Readonly<Record<PoolName, number>>;
 }
 
@@ -71,7 +73,13 @@ export function planMemory(
   const rest = Math.max(0, limit - runtime - staging - (remoteCache ?? 0));
   const percent = rest / (remoteCache === null ? 100 : 100 - shares.remoteCache);
   const pools = mapPools((name) => Math.floor((percent * shares[name]) / 4096) * 4096);
-  return { limit, staging, pools: { ...pools, remoteCache: remoteCache ?? pools.remoteCache } };
+  const readSlots = Math.min(64, Math.ceil(limit / (32 * mebibyte)));
+  return {
+    limit,
+    staging,
+    readSlots,
+    pools: { ...pools, remoteCache: remoteCache ?? pools.remoteCache },
+  };
 }
 
 /** A larger request could hold a batch that fits in no owner's share of the response memory. */

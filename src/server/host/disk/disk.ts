@@ -22,7 +22,6 @@ import {
   type Completion,
   CompletionKind,
   type ReadResult,
-  readSlots,
   Status,
   type Store,
 } from "../../../storage/storage.ts";
@@ -36,7 +35,7 @@ const firstStream = 1;
 /** Initial size of the buffer that ring reads are copied into. */
 const readBufferBytes = 2 * 1024 * 1024;
 /** The other slots are released at once, so that a read with many parts always makes progress. */
-const heldSlotsMax = readSlots - 12;
+const heldSlotsFraction = 13 / 16;
 
 /** Collects the parts of one `read` effect. */
 class ReadJob {
@@ -465,7 +464,9 @@ export class Disk {
     this.#pending.delete(completion.request);
     const status = readStatus(completion.status);
     // Records stay in their slot until the whole read is consumed, which saves a copy.
-    const canHold = this.#heldSlotCount < heldSlotsMax && !this.#store.isOversized(completion);
+    const canHold =
+      this.#heldSlotCount < this.#store.readSlots * heldSlotsFraction &&
+      !this.#store.isOversized(completion);
     if (pending.kind === "read" && status === "ok" && (canHold || pending.job.pendingParts === 1)) {
       pending.job.heldSlots.push(completion.slot);
       this.#heldSlotCount += 1;
