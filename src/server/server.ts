@@ -337,7 +337,8 @@ class Node {
     });
     this.#memoryWatch = new MemoryWatch(config.memory.limit, {
       collect: (isFull) => {
-        host.sockets.scanSoon();
+        if (isFull) host.sockets.scanNow(host.now());
+        else host.sockets.scanSoon();
         this.#periodicGc.collectNow(isFull);
       },
       // The caller may be in the middle of reading from a connection that is evicted.

@@ -1,5 +1,5 @@
 // Inspects and closes this process's TCP sockets by descriptor, for servers whose sockets Bun does not
-// expose. Linux only. The event loop still owns the sockets, and sees a shutdown as a disconnect.
+// expose. Linux only. The event loop still owns the sockets, and sees a reset as a disconnect.
 
 import { dlopen } from "bun:ffi";
 import { readFileSync } from "node:fs";
@@ -10,15 +10,16 @@ const signatures = {
   getpeername: { args: ["i32", "buffer", "buffer"], returns: "i32" },
   getsockopt: { args: ["i32", "i32", "i32", "buffer", "buffer"], returns: "i32" },
   fcntl: { args: ["i32", "i32"], returns: "i32" },
-  shutdown: { args: ["i32", "i32"], returns: "i32" },
+  connect: { args: ["i32", "buffer", "u32"], returns: "i32" },
   inet_ntop: { args: ["i32", "buffer", "buffer", "u32"], returns: "ptr" },
 } as const;
 
 type Libc = ReturnType<typeof dlopen<typeof signatures>>["symbols"];
 
 /** Source: sys/socket.h, fcntl.h and linux/tcp.h. */
-const [ipv4, ipv6, tcpLevel, tcpInfo, bothDirections, getFlags] = [2, 10, 6, 11, 2, 1];
+const [ipv4, ipv6, tcpLevel, tcpInfo, getFlags] = [2, 10, 6, 11, 1];
 const countAt = { acknowledged: 120, received: 128 } as const;
+const unspecifiedAddress = new Uint8Array(16);
 
 export class TcpSockets {
   readonly #libc: Libc;
@@ -84,7 +85,11 @@ export class TcpSockets {
     return status === 0 ? Number(this.#result.readBigUInt64LE(countAt[kind])) : 0;
   }
 
-  shutDown(descriptor: number): void {
-    this.#libc.shutdown(descriptor, bothDirections);
+  /**
+   * Resets the connection. After `shutdown`, the server would still read the megabytes that the kernel
+   * has received. Source: AF_UNSPEC in connect(2).
+   */
+  reset(descriptor: number): void {
+    this.#libc.connect(descriptor, unspecifiedAddress, unspecifiedAddress.length);
   }
 }

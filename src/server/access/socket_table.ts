@@ -73,6 +73,8 @@ export class SocketTable {
   /** The running scan has yet to visit [cursor, end). */
   #cursor = 0;
   #end = 0;
+  /** An eviction within a scan can check the memory, and so request another scan. */
+  #isVisiting = false;
   /** Descriptors are allocated lowest first, so a burst of connections opens the last of these. */
   #unused: number[] = [];
 
@@ -107,6 +109,15 @@ export class SocketTable {
     this.#scanAt = 0;
   }
 
+  /** Completes a whole scan, because a single turn can read more than the memory that is left. */
+  scanNow(now: number): void {
+    if (this.#isVisiting) return;
+    this.#cursor = this.#end;
+    this.scanSoon();
+    do this.tick(now);
+    while (this.#cursor < this.#end);
+  }
+
   /** Continues the scan. Returns true while it needs frequent ticks. */
   tick(now: number): boolean {
     const system = this.#system;
@@ -121,7 +132,9 @@ export class SocketTable {
       this.#unused = [];
     }
     const end = Math.min(this.#end, this.#cursor + descriptorsPerTick);
+    this.#isVisiting = true;
     for (; this.#cursor < end; this.#cursor += 1) this.#visit(system, this.#cursor, now);
+    this.#isVisiting = false;
     if (end < this.#end) return true;
     for (let next = end; this.#unused.length < burstCount; next += 1) this.#unused.push(next);
     for (const entry of this.#byKey.values())
@@ -147,7 +160,7 @@ export class SocketTable {
       entry.descriptor = descriptor;
       if (!entry.isClosed) this.#admit(entry);
     }
-    if (entry.isClosed) system.shutDown(descriptor);
+    if (entry.isClosed) system.reset(descriptor);
     else if (entry.owner === null && now - entry.lastActive > receiveTimeoutMs)
       entry.close("login timed out");
     else entry.onScan?.(system.byteCountOf(descriptor, "received"));
@@ -213,7 +226,7 @@ export class SocketTable {
     const localPort = system.localPortOf(descriptor);
     const peer = localPort === 0 ? null : system.peerOf(descriptor);
     if (peer !== null && key === `${localPort} ${unmapAddress(peer.address)} ${peer.port}`)
-      system.shutDown(descriptor);
+      system.reset(descriptor);
   }
 
   #remove(entry: Entry): void {

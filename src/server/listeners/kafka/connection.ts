@@ -244,6 +244,8 @@ export class KafkaConnection implements FrameSink, ClientConnection {
 
   onData(chunk: Uint8Array): void {
     this.#host.wake();
+    // Waking can evict connections.
+    if (this.#isClosed) return;
     this.lastActive = this.#host.now();
     this.#host.counters.bytesIn += chunk.byteLength;
     this.#hasStartedThisTurn = this.#isYielding;

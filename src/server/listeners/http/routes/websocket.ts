@@ -110,9 +110,9 @@ class Connection implements Stream {
   /** Bun's buffers: the part of a message that has arrived, and unsent messages. */
   readonly #input: Claim;
   readonly #output: Claim;
-  /** Messages that wait for a time slice, and their number. */
+  /** Messages that wait for a time slice. A close frees them at once, because the wait can be long. */
   readonly #waiting: Claim;
-  #waitingCount = 0;
+  readonly #waitingMessages: Uint8Array[] = [];
   /** Bytes of the connection that complete messages account for, with their framing. */
   #consumedBytes = 0;
   /** Bun keeps the buffer in which it assembled the largest message until the connection ends. */
@@ -176,10 +176,10 @@ class Connection implements Stream {
   onMessage(bytes: Uint8Array): void {
     this.#consumedBytes += bytes.byteLength + (bytes.byteLength >> 6) + 64;
     if (this.#socket === null) return;
-    if (this.#waitingCount >= waitingMax) return this.expire();
+    if (this.#waitingMessages.length >= waitingMax) return this.expire();
     const slice = this.#session.gateway.nextSlice(this.#session.owner);
     if (slice === null) this.#handle(bytes);
-    else void this.#handleAfter(slice, bytes);
+    else this.#handleAfter(slice, bytes);
     this.#retain(bytes.byteLength);
   }
 
@@ -188,15 +188,20 @@ class Connection implements Stream {
     this.#chargeOutput();
   }
 
-  async #handleAfter(slice: Promise<void>, bytes: Uint8Array): Promise<void> {
-    const charge = bytes.byteLength + waitingMessageBytes;
-    this.#waitingCount += 1;
-    this.#waiting.resize(this.#waiting.amount + charge);
-    await slice;
-    this.#waitingCount -= 1;
-    this.#waiting.resize(Math.max(0, this.#waiting.amount - charge));
-    if (this.#socket !== null) this.#handle(bytes);
+  #handleAfter(slice: Promise<void>, bytes: Uint8Array): void {
+    this.#waitingMessages.push(bytes);
+    this.#waiting.resize(this.#waiting.amount + bytes.byteLength + waitingMessageBytes);
+    void slice.then(this.#handleWaiting);
   }
+
+  readonly #handleWaiting = (): void => {
+    const bytes = this.#waitingMessages.shift();
+    if (bytes === undefined) return;
+    this.#waiting.resize(
+      Math.max(0, this.#waiting.amount - bytes.byteLength - waitingMessageBytes),
+    );
+    this.#handle(bytes);
+  };
 
   #handle(bytes: Uint8Array): void {
     if (!this.checkLogin()) return;
@@ -237,6 +242,8 @@ class Connection implements Stream {
 
   onClose(): void {
     this.#socket = null;
+    this.#waitingMessages.length = 0;
+    this.#waiting.resize(0);
     this.#session.gateway.removeStream(this);
     // Bun keeps its buffers while it waits for the client to close the connection.
     if (!this.#isWatched) this.#release();
