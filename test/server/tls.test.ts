@@ -1,12 +1,13 @@
 // TLS on the Kafka, HTTP and gRPC listeners, tested with kcat, curl and openssl.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { copyFileSync, readFileSync } from "node:fs";
+import { copyFileSync, readdirSync, readFileSync } from "node:fs";
 import { connect } from "node:net";
 import { join } from "node:path";
 import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { needTool } from "../harness/tools/tools.ts";
 import { certificatesProblem } from "../../src/server/config/certificates.ts";
+import { lingeringSocketsMax } from "../../src/server/sockets/close_socket.ts";
 import { createTopic } from "../harness/kafka/apis.ts";
 import { createCertificate, type Certificate } from "../harness/tools/certificates.ts";
 import { cli } from "../harness/process/cli.ts";
@@ -108,6 +109,28 @@ test("[system] server: plaintext, TLS 1.1 and a client that trusts another CA al
   idle.destroy();
   const plain = await Connection.open(node.server.address);
   expect((await rejectionOf(createTopic(plain, "plain"))).message).toContain("closed");
+});
+
+test("[system] server: a closed client that withholds its close_notify keeps no descriptor", async () => {
+  const script = `
+import socket, ssl, sys
+context = ssl._create_unverified_context()
+clients = []
+for _ in range(100):
+    client = context.wrap_socket(socket.create_connection(("127.0.0.1", ${node.server.port})))
+    client.send(bytes(4))
+    assert client.recv(1) == b""
+    clients.append(client)
+print("closed", flush=True)
+sys.stdin.read()`;
+  const descriptors = () => readdirSync(`/proc/${node.server.pid}/fd`).length;
+  const before = descriptors();
+  await using clients = Bun.spawn([needTool("python3", "python3"), "-c", script], {
+    stdin: "pipe",
+  });
+  expect((await clients.stdout.getReader().read()).done).toBe(false);
+  expect(descriptors()).toBeLessThan(before + lingeringSocketsMax + 10);
+  await until("the descriptors are closed", () => descriptors() < before + 10);
 });
 
 test("[system] server: SIGHUP replaces the certificates without dropping connections", async () => {

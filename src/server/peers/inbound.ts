@@ -5,6 +5,7 @@ import type { Socket } from "bun";
 import type { NodeId } from "../../base/ids.ts";
 import { peerFrameBytesMax, peerHandshakeMs, peerHelloBytesMax } from "../../base/limits.ts";
 import { receiveFrom } from "../../storage/storage.ts";
+import { closeSocket } from "../sockets/close_socket.ts";
 import { descriptorOf } from "../sockets/descriptor.ts";
 import { FrameDecoder, type FrameSink } from "../sockets/frame_decoder.ts";
 import { handshakeKeys, type TransportShared, isTrusted, tlsRemedy } from "./contract.ts";
@@ -143,7 +144,7 @@ export class InboundConnection implements FrameSink {
 
   close(): void {
     if (this.#closed) return;
-    this.#socket.end();
+    closeSocket(this.#socket, this.#transport.self.tls === null);
     this.onClosed();
   }
 

@@ -12,6 +12,7 @@ import type { SaslSession } from "../../access/auth/sasl_session.ts";
 import type { ServerTls } from "../../config/certificates.ts";
 import type { Host } from "../../host/host.ts";
 import { KafkaConnection, type KafkaSocket } from "./connection.ts";
+import { closeSocket } from "../../sockets/close_socket.ts";
 import { AssemblyPool } from "../../sockets/frame_decoder.ts";
 import { RequestBudget } from "./request_budget.ts";
 
@@ -134,7 +135,7 @@ export class KafkaListener {
           // The reason is a metric label, so use the error code rather than the message.
           const code = "code" in error ? String(error.code) : error.name;
           host.countRejection(`socket error: ${code}`, socket.remoteAddress);
-          socket.end();
+          closeSocket(socket, tls === null);
           this.#onClose(socket.data);
         },
       },

@@ -1,0 +1,27 @@
+// Closes an accepted socket so that the other side cannot keep its descriptor open. With TLS, Bun's
+// `end` waits without limit for the other side's close_notify, and `terminate` then has no effect.
+
+import type { Socket } from "bun";
+
+/** `terminate` resets the connection, so the last response gets this long to arrive. */
+const lingerMs = 1000;
+/** These descriptors have no slot, so they must fit in the node's reserve. */
+export const lingeringSocketsMax = 32;
+/** Oldest first. */
+const lingering = new Map<Socket<unknown>, Timer>();
+
+/** A TLS socket can still deliver data afterward, which the caller must ignore. */
+export function closeSocket(socket: Socket<unknown>, isPlaintext: boolean): void {
+  if (isPlaintext) return void socket.end();
+  if (lingering.has(socket)) return;
+  lingering.set(socket, setTimeout(terminate, lingerMs, socket).unref());
+  socket.shutdown();
+  const [oldest] = lingering.keys();
+  if (oldest !== undefined && lingering.size > lingeringSocketsMax) terminate(oldest);
+}
+
+function terminate(socket: Socket<unknown>): void {
+  clearTimeout(lingering.get(socket));
+  lingering.delete(socket);
+  socket.terminate();
+}
