@@ -65,9 +65,10 @@ export class MemorySocket {
   resume(): void {
     this.paused = false;
   }
-  end(): void {
+  shutdown(): void {
     this.closed = true;
   }
+  terminate(): void {}
 
   take(): Uint8Array {
     const written = this.#written;
@@ -108,7 +109,7 @@ const silent = { debug() {}, info() {}, warn() {}, error() {} };
 
 export class InProcessNode {
   readonly pool = new CountingPool();
-  readonly #host: Host;
+  readonly host: Host;
   readonly #node: ScriptedNode;
   /** Callbacks for the next event loop turn. */
   #soon: (() => void)[] = [];
@@ -117,9 +118,9 @@ export class InProcessNode {
 
   constructor(kafka: Readonly<Record<string, string>>) {
     this.#node = startNode(kafka, { createNode: (...args) => new HostedNode(...args) });
-    this.#host = (this.#node as HostedNode).host;
-    this.#host.validator.tryInline = (task) => executeTask(task, decompressedBatchBytesMax);
-    this.#host.defer = (run, delayMs) => {
+    this.host = (this.#node as HostedNode).host;
+    this.host.validator.tryInline = (task) => executeTask(task, decompressedBatchBytesMax);
+    this.host.defer = (run, delayMs) => {
       this.#soon.push(run);
       this.delays.push(delayMs);
     };
@@ -129,16 +130,21 @@ export class InProcessNode {
 
   /** Why connections were closed, and how often. */
   get rejections(): ReadonlyMap<string, number> {
-    return this.#host.counters.rejections;
+    return this.host.counters.rejections;
+  }
+
+  createTopic(name: string, partitions: number): void {
+    this.#node.cluster.createTopic(name, partitions);
+    this.runUntilIdle();
   }
 
   connect(peer: MemorySocket): KafkaConnection {
     // proof: a connection uses only these members of a socket
     const connection = new KafkaConnection(
-      this.#host,
+      this.host,
       peer as unknown as KafkaSocket,
       this.pool,
-      new RequestBudget(this.#host.budgets.requests),
+      new RequestBudget(this.host.budgets.requests),
       {
         listener: undefined,
         advertised: null,
@@ -154,17 +160,17 @@ export class InProcessNode {
   /** Delivers a copy of `chunk`, because the connection takes ownership of it. */
   receive(connection: KafkaConnection, chunk: Uint8Array): void {
     connection.onData(new Uint8Array(chunk));
-    this.#host.flush();
+    this.host.flush();
   }
 
   drain(connection: KafkaConnection): void {
     connection.onDrain();
-    this.#host.flush();
+    this.host.flush();
   }
 
   disconnect(connection: KafkaConnection): void {
     connection.onClose();
-    this.#host.flush();
+    this.host.flush();
   }
 
   tick(ms: number): void {
@@ -174,10 +180,10 @@ export class InProcessNode {
 
   /** Syncs both disks and runs callbacks until the node is idle. */
   runUntilIdle(): void {
-    for (let steps = -1; steps !== this.#host.counters.steps || this.#soon.length > 0; ) {
-      steps = this.#host.counters.steps;
+    for (let steps = -1; steps !== this.host.counters.steps || this.#soon.length > 0; ) {
+      steps = this.host.counters.steps;
       this.#node.runUntilIdle();
-      this.#host.onDiskProgress();
+      this.host.onDiskProgress();
       for (const run of this.#soon.splice(0)) run();
     }
   }

@@ -1,9 +1,10 @@
 // Ordering, fairness and budgets of the validator, with real workers and a real metadata image.
 
-import { beforeEach, expect, test } from "bun:test";
+import { beforeEach, expect, spyOn, test } from "bun:test";
+import { availableParallelism } from "node:os";
 import { zstdCompressSync } from "node:zlib";
 import embedded from "#native" with { type: "file" };
-import { Codec } from "../../src/contracts/log/batch_summary.ts";
+import { BatchSummary, Codec } from "../../src/contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { noTopicId, partitionIndex } from "../../src/base/ids.ts";
 import { inlineBatchBytesMax } from "../../src/base/limits.ts";
@@ -148,4 +149,49 @@ test("validator: a deferred request is charged for its entries, and keeps no rec
   expect(budgets.requests.used).toBe(0);
   send([0], batchOf(10));
   expect(submitted.at(-1)?.summaries.byteLength).toBeLessThan(1e6);
+});
+
+test("validator: a request whose login ends while it waits is rejected, and needs no more workers", async () => {
+  let isValid = true;
+  const identity = { isValid: () => isValid };
+  using tryInline = spyOn(validator, "tryInline");
+  for (const records of [large.slice(), batchOf(10)]) {
+    const topics = [{ name: "plain", topicId: noTopicId, partitions: [{ index: 0, records }] }];
+    validator.validate({ principal: "User:a", identity, request: { topics } } as never);
+    sentCount += 1;
+  }
+  isValid = false;
+  tryInline.mockClear();
+  await drain();
+  expect(validationResults()).toMatchObject(
+    new Array(2).fill({ code: ErrorCode.NOT_LEADER_OR_FOLLOWER }),
+  );
+  expect(tryInline).not.toHaveBeenCalled();
+});
+
+test("validator: the records of a denied or misaddressed batch are not read", () => {
+  const corrupt = batchOf(10).fill(0xff, batchHeaderBytes);
+  const errors = () => submitted.at(-1)?.summaries[BatchSummary.errors];
+  send([0], corrupt);
+  expect(errors()).not.toBe(0);
+  send([99], corrupt);
+  expect(errors()).toBe(0);
+  using isAllowed = spyOn(metadata.image.authorizer, "isAllowed");
+  isAllowed.mockReturnValue(false);
+  send([0], corrupt);
+  expect(errors()).toBe(0);
+  expect(validationResults().at(-1)?.code).toBe(ErrorCode.TOPIC_AUTHORIZATION_FAILED);
+});
+
+test("validator: one owner leaves a worker for the others, if there are several", async () => {
+  const started: string[] = [];
+  const run = (owner: string) => {
+    const task = { kind: "page", batch: large, from: 0, countMax: 1, bytesMax: 1 } as const;
+    // The pool copies a task when it starts it.
+    const get = () => (started.push(owner), 0);
+    return runOnWorker(Object.defineProperty(task, "from", { get }), owner);
+  };
+  const all = [...Array.from({ length: 8 }, () => run("busy")), run("other")];
+  expect(started.includes("other")).toBe(availableParallelism() > 1);
+  await Promise.all(all);
 });

@@ -51,12 +51,11 @@ import { slicesOf } from "../../wire/metadata_records.ts";
 import { History } from "../observability/history.ts";
 import { apiOf } from "../../wire/apis.ts";
 import type { Log, Fields } from "../observability/log.ts";
-import type { ProduceRequest } from "../../../proto/kafka/00_produce.ts";
 import { ClientQuotas } from "../access/quotas/client_quotas.ts";
 import type { Tracer } from "../observability/tracing/tracer.ts";
 import type { TaskResult } from "../validation/batch_tasks.ts";
 import { runOnWorker, tryInline } from "../validation/task_scheduler.ts";
-import { ProduceValidator } from "../validation/produce_validator.ts";
+import { type ProduceCall, ProduceValidator } from "../validation/produce_validator.ts";
 import { scramKeys } from "../access/auth/scram.ts";
 import type { RemoteTask } from "../../contracts/host/remote_tasks.ts";
 import type { RemoteWorker } from "../background/tiered_storage/remote_worker.ts";
@@ -70,6 +69,7 @@ const noSummaries = new Float64Array(0);
 export interface ReceivedCall extends Call {
   /** `performance.now()` when the complete request had arrived. */
   readonly receivedMs: number;
+  readonly identity?: ProduceCall["identity"];
 }
 
 /** Receives responses: a Kafka connection or the request dispatcher. */
@@ -287,7 +287,7 @@ export class Host implements Effects {
   #submit(call: Omit<ReceivedCall, "summaries">): void {
     if (call.apiKey !== produceKey)
       return this.input({ kind: "request", call: { ...call, summaries: noSummaries } });
-    this.validator.validate(call as Omit<Call<ProduceRequest>, "summaries">); // proof: the API key
+    this.validator.validate(call as Omit<ProduceCall, "summaries">); // proof: the API key
   }
 
   #whenWritable(bytes: number, submit: () => void): void {

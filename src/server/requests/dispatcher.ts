@@ -79,11 +79,14 @@ export class Dispatcher implements ClientConnection, RequestHandler {
   #enqueue(request: ApiRequest<"Produce">, complete: Complete): void {
     const bytes = 2 * recordBytesOf(request.body.topics) + frameOverheadBytes;
     this.producesInFlight += 1;
+    const finish: Complete = (result) => {
+      this.producesInFlight -= 1;
+      complete(result);
+    };
     const run = (): void =>
-      this.#call(this.#connection, request, (result) => {
-        this.producesInFlight -= 1;
-        complete(result);
-      });
+      request.caller.identity?.isValid() === false
+        ? finish({ kind: "revoked" })
+        : this.#call(this.#connection, request, finish);
     if (this.#queue.push({ bytes, run }) === 1) this.resume();
   }
 
@@ -136,6 +139,7 @@ export class Dispatcher implements ClientConnection, RequestHandler {
       port: this.#advertised.port,
       principal: caller.principal,
       clientAddress: caller.clientAddress,
+      identity: caller.identity,
       traceparent: caller.traceparent ?? null,
       request: body,
       expectedEnd: request.expectedEnd ?? none,

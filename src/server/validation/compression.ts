@@ -9,17 +9,25 @@ import { batchCodec, batchHeaderBytes } from "../../wire/batch.ts";
 
 export type DecompressError = "malformed" | "too-large";
 
+/**
+ * The highest levels that take less than about 50 ms per MiB on repetitive input, and little memory.
+ * gzip's 9 takes 30 times as long, zstd's 22 needs hundreds of megabytes, and a task cannot be stopped.
+ */
+const levelsMax = { gzip: 6, lz4: 12, zstd: 9 } as const;
+
 /** `codec` is a `Codec`. `level` is the topic's compression.<codec>.level, if the codec has one. */
 export function compressRecords(records: Uint8Array, codec: number, level: number): Uint8Array {
   switch (codec) {
     case Codec.none:
       return records;
     case Codec.gzip:
-      return gzipSync(records, { level });
+      return gzipSync(records, { level: Math.min(level, levelsMax.gzip) });
     case Codec.zstd:
-      return zstdCompressSync(records, { params: { [constants.ZSTD_c_compressionLevel]: level } });
+      return zstdCompressSync(records, {
+        params: { [constants.ZSTD_c_compressionLevel]: Math.min(level, levelsMax.zstd) },
+      });
     default:
-      return nativeCompress(codec, level, records);
+      return nativeCompress(codec, Math.min(level, levelsMax.lz4), records);
   }
 }
 

@@ -6,9 +6,10 @@
 // A request that needs a worker is deferred, and so is every later request for one of its
 // partitions. Batches therefore reach a partition in arrival order, and other partitions do not wait.
 
-import { f64At } from "../../base/arrays.ts";
+import { f64At, viewOf } from "../../base/arrays.ts";
 import type { ProduceRequest } from "../../../proto/kafka/00_produce.ts";
 import {
+  Attribute,
   type BatchRejection,
   Codec,
   BatchSummary,
@@ -26,10 +27,16 @@ import { type Budgets, ownerOf } from "../../contracts/host/memory_plan.ts";
 import type { Call } from "../../contracts/host/node_contract.ts";
 import type { ClusterImage, Topic } from "../../core/metadata/metadata.ts";
 import { nativeCrc32c, summarizeBatch } from "../../storage/storage.ts";
-import { batchCodec, stampMaxTimestamp } from "../../wire/batch.ts";
+import {
+  batchAttributes,
+  batchCodec,
+  batchHeaderBytes,
+  stampMaxTimestamp,
+} from "../../wire/batch.ts";
 import { errorsOf, limitRecordErrors } from "../../wire/record_validation.ts";
 import { isMirroredBatch } from "../../wire/mirrored_batches.ts";
 import type { SchemaIds } from "../../wire/schema_ids.ts";
+import type { Identity } from "../access/auth/identity.ts";
 import type { TaskResult, ValidateTask } from "./batch_tasks.ts";
 import { checkSchemaIds, recheckSchemaIds, type SchemaSource } from "./schema_validation.ts";
 import { runOnWorker, tryInline } from "./task_scheduler.ts";
@@ -61,6 +68,11 @@ interface Entry {
   schemaIds: SchemaIds | null;
 }
 
+/** A Produce request with the login that it arrived under, if the client has one on this node. */
+export interface ProduceCall extends Call<ProduceRequest> {
+  readonly identity?: Identity | null | undefined;
+}
+
 type ValidationResults = Map<number, BatchRejection | null>;
 
 /** A request with more batches gets its own array. */
@@ -78,6 +90,11 @@ const rejections = {
   denied: {
     code: ErrorCode.TOPIC_AUTHORIZATION_FAILED,
     message: "the client was not authorized when the request arrived",
+  },
+  // Every client retries this, and then finds that it must log in again.
+  revoked: {
+    code: ErrorCode.NOT_LEADER_OR_FOLLOWER,
+    message: "the client's login ended while the batch was waiting; log in again",
   },
   malformed: {
     code: ErrorCode.INVALID_RECORD,
@@ -127,7 +144,7 @@ export class ProduceValidator {
   }
 
   /** Takes over `call.request`. Its batches only need to stay valid until this returns. */
-  validate(call: Omit<Call<ProduceRequest>, "summaries">): void {
+  validate(call: Omit<ProduceCall, "summaries">): void {
     const validationResults: ValidationResults = new Map();
     const length = batchCount(call.request) * summaryStride;
     const summaries = length > this.#summaries.length ? new Float64Array(length) : this.#summaries;
@@ -162,17 +179,19 @@ export class ProduceValidator {
         const batch = partition.records;
         if (batch === null) continue;
         at += summaryStride;
-        summarizeBatch(batch, summaries, at);
         const slot = topic?.slots[partition.index];
         if (topic === undefined || slot === undefined) {
+          summarizeRejected(batch, summaries, at);
           validationResults.set(at, rejections["unknown-partition"]);
           continue;
         }
-        // A denied client must not be able to keep the workers busy.
+        // A denied client must not be able to keep this thread or the workers busy.
         if (!image.authorizer.isAllowed(call, "Write", "Topic", topic.name)) {
+          summarizeRejected(batch, summaries, at);
           validationResults.set(at, rejections.denied);
           continue;
         }
+        summarizeBatch(batch, summaries, at);
         const entry: Entry = { partition, topic, slot, at, batch, task: null, schemaIds: null };
         entries.push(entry);
         if (isMirroredBatch(summaries, at)) continue;
@@ -207,7 +226,7 @@ export class ProduceValidator {
   }
 
   async #defer(
-    call: Call<ProduceRequest>,
+    call: ProduceCall,
     entries: readonly Entry[],
     validationResults: ValidationResults,
   ): Promise<void> {
@@ -228,9 +247,12 @@ export class ProduceValidator {
     await Promise.all(predecessors);
 
     const listed = { recordErrorCount: 0 };
+    let isRevoked = false;
     let budget = decompressedRequestBytesMax;
     for (const entry of entries) {
       if (entry.task === null) continue;
+      isRevoked ||= call.identity?.isValid() === false;
+      if (isRevoked) break;
       if (budget <= 0) {
         validationResults.set(entry.at, rejections["over-budget"]);
         continue;
@@ -265,6 +287,8 @@ export class ProduceValidator {
       for (const { slot } of entries) {
         if (this.#tails.get(slot) === submitted.promise) this.#tails.delete(slot);
       }
+      if (isRevoked || call.identity?.isValid() === false)
+        for (const { at } of entries) validationResults.set(at, rejections.revoked);
       this.#submit(call, entries);
       submitted.resolve();
     });
@@ -287,6 +311,19 @@ export class ProduceValidator {
     }
     this.#host.submit(call);
   }
+}
+
+/**
+ * Describes a valid batch without reading `batch`, so that the broker reports the validation result.
+ * Only the transactional bit is real, because it selects the authorization error.
+ */
+function summarizeRejected(batch: Uint8Array, summaries: Float64Array, at: number): void {
+  summaries.fill(0, at, at + summaryStride);
+  summaries[at + BatchSummary.recordsCount] = 1;
+  summaries[at + BatchSummary.producerId] = -1;
+  if (batch.length >= batchHeaderBytes)
+    summaries[at + BatchSummary.attributes] =
+      batchAttributes(viewOf(batch), 0) & Attribute.transactional;
 }
 
 function batchCount({ topics }: ProduceRequest): number {

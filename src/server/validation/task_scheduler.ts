@@ -51,6 +51,8 @@ function createPool(memoryBytes: number): WorkerPool<BatchTask, unknown> {
   const workersMax = Math.min(batchWorkersMax, availableParallelism(), affordable);
   return new WorkerPool("batch", {
     workersMax,
+    // A task can take seconds, which another owner should not have to wait for.
+    workersPerOwnerMax: Math.max(1, workersMax - 1),
     setup: Math.min(decompressedBatchBytesMax, Math.floor(memoryBytes / workersMax)),
     // Posting a view would clone the whole buffer that it belongs to.
     prepare: (task) => ({ ...task, batch: new Uint8Array(task.batch) }),

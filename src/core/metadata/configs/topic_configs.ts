@@ -61,7 +61,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "-1",
     { kind: "range-or", min: 1, max: 9, or: -1 },
     ["compression.gzip.level"],
-    "Level at which the broker compresses to gzip; -1 is the codec's default.",
+    "Level at which the broker compresses to gzip; -1 is the codec's default. Levels above 6 act as 6.",
   ),
   setting(
     "compression.lz4.level",
@@ -69,7 +69,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "9",
     between(1, 17),
     ["compression.lz4.level"],
-    "Level at which the broker compresses to lz4. As in Kafka, 9 selects the fast compressor.",
+    "Level at which the broker compresses to lz4. As in Kafka, 9 selects the fast compressor. Levels above 12 act as 12.",
   ),
   setting(
     "compression.type",
@@ -85,7 +85,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "3",
     between(-131072, 22),
     ["compression.zstd.level"],
-    "Level at which the broker compresses to zstd.",
+    "Level at which the broker compresses to zstd. Levels above 9 act as 9.",
   ),
   setting(
     "confluent.key.schema.validation",

@@ -37,6 +37,7 @@ import { Writer } from "../../../wire/writer.ts";
 import type { ClientConnection, Host } from "../../host/host.ts";
 import { receiveFrom } from "../../../storage/storage.ts";
 import { ConnectionThrottle } from "../../access/quotas/connection_throttle.ts";
+import { closeSocket } from "../../sockets/close_socket.ts";
 import { descriptorOf } from "../../sockets/descriptor.ts";
 import { type AssemblyPool, FrameDecoder, type FrameSink } from "../../sockets/frame_decoder.ts";
 import { Output } from "./output.ts";
@@ -243,6 +244,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   }
 
   onData(chunk: Uint8Array): void {
+    if (this.#isClosed) return;
     this.#host.wake();
     // Waking can evict connections.
     if (this.#isClosed) return;
@@ -310,7 +312,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     if (this.#isClosed) return;
     this.#host.countRejection(reason, this.peer);
     this.#output.flush();
-    this.#socket.end();
+    closeSocket(this.#socket, this.#isPlaintext);
     this.onClose();
   }
 
@@ -412,6 +414,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
       port: this.#advertised.port,
       listener: this.#listener,
       principal: sasl?.identity?.principal ?? this.certificatePrincipal,
+      identity: sasl?.identity,
       clientAddress: this.peer,
       request,
       receivedMs,
