@@ -351,7 +351,7 @@ export const jsonBytesMax = 1024 * 1024;
 export const jsonValuesMax = 50_000;
 /** Nesting depth of a JSON document. */
 export const jsonDepthMax = 32;
-/** Records in one JSON or MessagePack body, and headers in one record. */
+/** Records in one JSON or MessagePack body or RPC message, and headers in one record. */
 export const jsonRecordsMax = 10_000;
 export const jsonHeadersMax = 1000;
 /**
@@ -384,9 +384,9 @@ export const eventPingMs = 15_000;
 /** Size of an RPC message (gRPC's default). */
 export const rpcBytesMax = 4 * 1024 * 1024;
 /** Records plus headers per RPC message. Each one allocates an object. */
-export const rpcElementsMax = 100_000;
+export const rpcElementsMax = 30_000;
 /** Fields and list entries of an RPC Produce, at any depth. */
-export const rpcFieldsMax = 400_000;
+export const rpcFieldsMax = 120_000;
 /** The same for other RPC requests, whose only list has topic names. */
 export const rpcTopicsMax = requestElementsMax / namedElementWeight;
 /** Concurrent calls per gRPC connection. */

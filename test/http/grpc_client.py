@@ -77,7 +77,7 @@ def main(address, topic, ca=None):
         "unknown topic": pb.ProduceRequest(topic="nowhere", records=[pb.Record()]),
         "unknown partition": pb.ProduceRequest(topic=topic, partition=99, records=[pb.Record()]),
         "nothing": pb.ProduceRequest(topic=topic),
-        "too many": pb.ProduceRequest(topic=topic, records=[pb.Record()] * 100_001),
+        "too many": pb.ProduceRequest(topic=topic, records=[pb.Record()] * 10_001),
         "too large": pb.ProduceRequest(topic=topic, records=[pb.Record(value=bytes(5_000_000))]),
         "large record": pb.ProduceRequest(topic=topic, records=[pb.Record(value=bytes(2_000_000))]),
     }.items():

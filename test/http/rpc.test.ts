@@ -78,7 +78,7 @@ test("[system] http: grpcio produces, streams records and receives error statuse
     "unknown topic": ["NOT_FOUND", expect.stringContaining('topic "nowhere" does not exist.')],
     "unknown partition": ["NOT_FOUND", expect.stringContaining("has no partition 99.")],
     nothing: ["INVALID_ARGUMENT", "the request has no records. Send at least one."],
-    "too many": ["RESOURCE_EXHAUSTED", expect.stringContaining("more than 100000 records")],
+    "too many": ["RESOURCE_EXHAUSTED", expect.stringContaining("more than 10000 records.")],
     "too large": ["RESOURCE_EXHAUSTED", expect.stringContaining("more than 4194304 bytes")],
     "large record": ["RESOURCE_EXHAUSTED", expect.stringContaining("max.message.bytes")],
   });
@@ -149,6 +149,8 @@ test("[system] http: curl calls a method with JSON, and plain gRPC is pointed to
     expect([status, JSON.parse(text).code]).toEqual(["400", "invalid_argument"]);
     expect(text).toContain(message);
   }
+  const [tooLong] = await call("Consume", "x".repeat(20_000), "application/connect+json");
+  expect(tooLong).toContain("more than 16384 bytes");
   const [text = "", status] = await call("Produce", "", "application/grpc");
   expect([status, text.includes("server.grpc_addr")]).toEqual(["415", true]);
   expect((await call("Delete", "{}"))[1]).toBe("404");

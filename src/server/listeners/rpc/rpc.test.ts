@@ -1,5 +1,6 @@
 import { expect, test } from "bun:test";
-import { rpcFieldsMax, rpcTopicsMax } from "../../../base/limits.ts";
+import { encodeEnvelope } from "@connectrpc/connect/protocol";
+import { rpcElementsMax, rpcFieldsMax, rpcTopicsMax } from "../../../base/limits.ts";
 import { GetMetadataRequestSchema, ProduceRequestSchema } from "./pyralog.gen.ts";
 import { checkLimits } from "./rpc.ts";
 
@@ -27,4 +28,18 @@ test("rpc: repeating a field or giving it another wire type does not evade the l
   const record = [0x1a, 102, 0x22, 100, ...repeat(50, 0x08, 0)];
   expect(check(repeat(rpcFieldsMax / 50, ...record))).toThrow(`more than ${rpcFieldsMax} fields`);
   expect(check(repeat(1, 0x18, 0))).toThrow("records has the wrong wire type");
+});
+
+test("rpc: neither the case of the content type nor a second envelope evades the limits", () => {
+  const records = repeat(rpcElementsMax + 1, 0x1a, 0);
+  const check =
+    (media: string, ...parts: Uint8Array[]) =>
+    () =>
+      checkLimits(Buffer.concat(parts), media, ProduceRequestSchema);
+  const tooMany = `more than ${rpcElementsMax} records`;
+  expect(check("Application/GRPC-web+proto", encodeEnvelope(0, records))).toThrow(tooMany);
+  expect(check("application/JSON", repeat(rpcElementsMax + 1, 0x7b, 0x7d))).toThrow(tooMany);
+  const envelopes = [encodeEnvelope(0, new Uint8Array(0)), encodeEnvelope(0, records)];
+  expect(check("application/grpc", ...envelopes)).toThrow("exactly one message");
+  expect(check("application/proto", repeat(1, 0), records)).toThrow("invalid_argument");
 });

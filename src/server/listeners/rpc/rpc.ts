@@ -11,18 +11,20 @@ import {
   type UniversalServerResponse,
   universalServerResponseToFetch,
 } from "@connectrpc/connect/protocol";
+import { viewOf } from "../../../base/arrays.ts";
 import {
   jsonDepthMax,
   rpcBytesMax,
   rpcElementsMax,
   rpcFieldsMax,
   rpcTopicsMax,
+  streamBytes,
 } from "../../../base/limits.ts";
 import { PendingBody } from "../../gateway/bodies.ts";
 import type { Session } from "../../gateway/session.ts";
 import { countJsonValues, JsonScanner } from "../../../text/json_scanner.ts";
 import { errorOf } from "./errors.ts";
-import { ProduceRequestSchema, PyralogService } from "./pyralog.gen.ts";
+import { ConsumeRequestSchema, ProduceRequestSchema, PyralogService } from "./pyralog.gen.ts";
 import { clientKey, type RpcClient, service } from "./service.ts";
 
 export class Rpc {
@@ -87,13 +89,15 @@ export class Rpc {
   ): AsyncGenerator<Uint8Array> {
     const pending = new PendingBody(session);
     const chunks: Uint8Array[] = [];
+    // A stream keeps its request, and only the estimate of a stream is charged for that long.
+    const bytesMax = type === ConsumeRequestSchema ? streamBytes : rpcBytesMax;
     let length = 0;
     let isReading = true;
     const read = async (): Promise<Uint8Array> => {
       for await (const chunk of body) {
         if (!isReading) break;
         length += chunk.byteLength;
-        if (length > rpcBytesMax) throw limitExceeded(`${rpcBytesMax} bytes`);
+        if (length > bytesMax) throw limitExceeded(`${bytesMax} bytes`);
         pending.add(chunk.byteLength);
         chunks.push(chunk);
       }
@@ -136,9 +140,14 @@ function limitExceeded(limit: string): ConnectError {
 const envelopeBytes = 5;
 
 /** Throws a ConnectError if decoding the body as `type` would take too much time or memory. */
-export function checkLimits(body: Uint8Array, media: string, type: DescMessage): void {
-  const isEnveloped = media.startsWith("application/grpc") || media.includes("connect+");
+export function checkLimits(body: Uint8Array, contentType: string, type: DescMessage): void {
+  // Connect ignores case.
+  const media = contentType.toLowerCase();
+  const isEnveloped = /^application\/(grpc|connect)/.test(media);
   const message = isEnveloped ? body.subarray(envelopeBytes) : body;
+  // Connect would decode further envelopes before it rejects them.
+  if (isEnveloped && message.length > 0 && viewOf(body).getUint32(1) !== message.length)
+    throw new ConnectError("the body must be exactly one message.", Code.InvalidArgument);
   const isJson = media.includes("json");
   if (isJson && new JsonScanner().reset(message).measureDepth() > jsonDepthMax)
     throw new ConnectError("the JSON text is nested too deeply.", Code.InvalidArgument);
@@ -158,7 +167,7 @@ function bracesIn(text: Uint8Array): number {
 
 /**
  * Counts up to just past `fieldsMax`. A field that is repeated is decoded each time, even if it is not
- * a list. Malformed input is left for the decoder to report.
+ * a list. Malformed input is rejected, because the decoder might accept what was not counted.
  */
 function countFields(message: Uint8Array, type: DescMessage, fieldsMax: number) {
   const reader = new BinaryReader(message);
@@ -179,7 +188,7 @@ function countFields(message: Uint8Array, type: DescMessage, fieldsMax: number) 
   try {
     visit(type, reader.len);
   } catch (error) {
-    if (error instanceof ConnectError) throw error;
+    throw ConnectError.from(error, Code.InvalidArgument);
   }
   return counts;
 }

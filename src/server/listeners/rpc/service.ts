@@ -5,7 +5,7 @@ import { type Timestamp, timestampFromMs, timestampMs } from "@bufbuild/protobuf
 import { createContextKey, type HandlerContext, type ServiceImpl } from "@connectrpc/connect";
 import { assert } from "../../../base/assert.ts";
 import { noTopicId } from "../../../base/ids.ts";
-import { eventPingMs, httpRecordsMax } from "../../../base/limits.ts";
+import { eventPingMs, httpRecordsMax, jsonRecordsMax } from "../../../base/limits.ts";
 import type { NewRecord } from "../../../wire/records.ts";
 import type { Session } from "../../gateway/session.ts";
 import { conditionsOf } from "../../gateway/conditions.ts";
@@ -88,6 +88,11 @@ async function produce(
   session.throttle.admit("producer_byte_rate");
   if (request.records.length === 0)
     throw new Problem("validation", "the request has no records. Send at least one.");
+  if (request.records.length > jsonRecordsMax)
+    throw new Problem(
+      "body-too-large",
+      `the request has more than ${jsonRecordsMax} records. Split it into several calls.`,
+    );
   const isAcksAll = request.acks === Acks.ALL || request.acks === Acks.UNSPECIFIED;
   const payload = (): readonly Uint8Array[] => [toBinary(ProduceRequestSchema, request)];
   const conditions = conditionsOf(session.caller, { headers: context.requestHeader }, payload);
@@ -172,7 +177,7 @@ async function* consume(
   };
   context.signal.addEventListener("abort", close);
   clientOf(context).disableTimeout();
-  const isJson = context.requestHeader.get("content-type")?.includes("json") === true;
+  const isJson = /json/i.test(context.requestHeader.get("content-type") ?? "");
   let next = "";
   let remaining = request.limit === 0n ? Number.POSITIVE_INFINITY : Number(request.limit);
   try {
