@@ -1,7 +1,7 @@
 // The memory and the deadline of a request body while it is being read.
 
 import type { Budget, Claim } from "../../base/budget.ts";
-import { gatewayRequestBytes, receiveTimeoutMs } from "../../base/limits.ts";
+import { gatewayRequestBytes, receiveTimeoutMs, smallRequestBytesMax } from "../../base/limits.ts";
 import { busy, Problem } from "./problems.ts";
 
 /** A client may send one byte per chunk. */
@@ -18,6 +18,7 @@ export interface BodyOwner {
     readonly bodies: Set<PendingBody>;
     now(): number;
     checkMemory(): void;
+    nextSlice(owner: string): Promise<void> | null;
   };
   retain(bytes: number): void;
 }
@@ -61,15 +62,18 @@ export class PendingBody {
    * it misses its deadline, and with `busy` if it is evicted.
    */
   async complete<T>(read: () => Promise<T>): Promise<T> {
-    const { gateway } = this.#session;
+    const { gateway, owner } = this.#session;
     this.add(gatewayRequestBytes);
     gateway.bodies.add(this);
     const body = await new Promise<T>((resolve, reject) => {
       this.fail = reject;
       read().then(resolve, reject);
     });
-    this.#session.retain(Math.max(0, this.#claim.amount - this.#readerBytes));
+    const bytes = Math.max(0, this.#claim.amount - this.#readerBytes);
+    this.#session.retain(bytes);
     this.release();
+    // Many bodies can end in one turn, and parsing a large one takes tens of milliseconds.
+    if (bytes > smallRequestBytesMax) await gateway.nextSlice(owner);
     return body;
   }
 

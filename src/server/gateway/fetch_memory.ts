@@ -83,4 +83,9 @@ export class FetchMemory {
     const bytes = this.#fetchedBytes + 2 * size + recordOverheadBytes * count;
     if (!this.#isClosed) this.#claim.resize(bytes);
   }
+
+  /** Adds to the charge of the current page. */
+  holdMore(bytes: number): void {
+    if (!this.#isClosed) this.#claim.resize(this.#claim.amount + bytes);
+  }
 }

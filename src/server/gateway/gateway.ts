@@ -31,6 +31,9 @@ export interface Stream {
   checkLogin?(): boolean;
 }
 
+/** How long one turn of the event loop may go on sending requests. */
+const turnMsMax = 10;
+
 export class Gateway {
   readonly log: Log;
   readonly version: string;
@@ -55,6 +58,8 @@ export class Gateway {
   #requestsInFlight = 0;
   #roundRobin = 0;
   #isStopped = false;
+  /** When this turn sent its first request, in monotonic ms, and the end of the turn. */
+  #turn: { readonly start: number; readonly end: Promise<void> } | null = null;
 
   /** `peers` is null if the node has no peer listener. */
   constructor(host: Host, dispatcher: Dispatcher, peers: PeerRequests | null, log: Log) {
@@ -81,6 +86,7 @@ export class Gateway {
     // Every attempt of every HTTP and RPC request passes here, so this is where logins are checked.
     this.#router = new Router(topology, async (node, request) => {
       const { identity } = request.caller;
+      for (let turn = this.#nextTurn(); turn !== null; turn = this.#nextTurn()) await turn;
       const slice = this.nextSlice(ownerOf(request.caller));
       if (slice !== null) await slice;
       if (this.#isStopped) return { kind: "canceled" };
@@ -89,6 +95,24 @@ export class Gateway {
       const result = await (isLocal ? dispatcher.submit(request) : peers.send(node, request));
       return isResponseWithheld(identity, request.api) ? { kind: "revoked" } : result;
     });
+  }
+
+  /**
+   * Null while this turn has time left. Local requests complete in microtasks, so a route that sends
+   * thousands would keep other owners from even asking for a time slice. Waiters resume in order.
+   */
+  #nextTurn(): Promise<void> | null {
+    const now = performance.now();
+    this.#turn ??= {
+      start: now,
+      end: new Promise((resolve) =>
+        setImmediate(() => {
+          this.#turn = null;
+          resolve();
+        }),
+      ),
+    };
+    return now - this.#turn.start < turnMsMax ? null : this.#turn.end;
   }
 
   /** Resolves when the owner may use the data thread. Null if it may now. */

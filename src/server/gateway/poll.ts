@@ -174,6 +174,11 @@ export class Poll {
     return page;
   }
 
+  /** Charges what the caller has made of the last page, until it reads the next one or stops. */
+  holdRendered(bytes: number): void {
+    this.#memory.holdMore(bytes);
+  }
+
   async #refill(waitMs: number): Promise<void> {
     const fetched = (await this.fetch(waitMs)).filter(({ records }) => records.length > 0);
     this.firstPartition = (fetched[0]?.partition ?? -1) + 1;

@@ -17,6 +17,10 @@ export class ProduceQueue {
   #linkNext: (isOvertaken: Promise<boolean>) => void = () => {};
   readonly #waiting: (() => void)[] = [];
 
+  get isIdle(): boolean {
+    return this.#inFlight === 0;
+  }
+
   /**
    * Calls `send` in submission order. Before each retry it must await `canRetry`, which is false if
    * a later batch may have been stored.

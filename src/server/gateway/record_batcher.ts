@@ -132,6 +132,8 @@ export class RecordBatcher {
     for (const [partition, open] of this.#batches) {
       if (open.builder.count > 0) appends.push(this.#send(partition, open, results));
     }
+    // The builders are not charged, and a stream could keep a large one for each partition.
+    this.#batches.clear();
     this.#sticky += 1;
   }
 

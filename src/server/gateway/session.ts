@@ -80,7 +80,7 @@ export class Session implements Endpoint, Cluster {
   #retainedBytes: number | null = 0;
   /** The part of `retainedBytes` that is for results. */
   #resultBytes = 0;
-  /** By slot. */
+  /** By slot, while it has batches in flight. */
   readonly #queues = new Map<number | undefined, ProduceQueue>();
 
   /** `identity` is the caller's login. The node's own sessions have none. */
@@ -310,8 +310,6 @@ export class Session implements Endpoint, Cluster {
     acks: number,
     expectedEnd: Offset | None = none,
   ): Promise<AppendResult> {
-    const queue = this.#queues.get(topic.slots[index]) ?? new ProduceQueue();
-    this.#queues.set(topic.slots[index], queue);
     const { topics } = await this.gateway.admit(this.owner, batch.byteLength, (router) => {
       const records = new Uint8Array(batch);
       const isIdempotent =
@@ -319,7 +317,7 @@ export class Session implements Endpoint, Cluster {
         batchProducerId(new DataView(records.buffer), 0) >= 0;
       const pause = this.throttle.pauseProduce();
       const send = () =>
-        router.produce(queue, {
+        this.#sendInOrder(router, topic.slots[index], {
           api: "Produce",
           body: {
             transactionalId: null,
@@ -339,6 +337,16 @@ export class Session implements Endpoint, Cluster {
     assert(result !== undefined, "a Produce response covers the requested partition");
     if (result.errorCode === ErrorCode.NONE) return result;
     throw produceProblem(topic, result);
+  }
+
+  async #sendInOrder(router: Router, slot: number | undefined, request: ApiRequest<"Produce">) {
+    const queue = this.#queues.get(slot) ?? new ProduceQueue();
+    this.#queues.set(slot, queue);
+    try {
+      return await router.produce(queue, request);
+    } finally {
+      if (this.#queues.get(slot)?.isIdle) this.#queues.delete(slot);
+    }
   }
 }
 

@@ -8,6 +8,7 @@
 //   2. Records arrive. A replaces the grant and responds.
 //   3. B sees that the grant was replaced, discards its records and starts over.
 
+import type { Claim } from "../../../base/budget.ts";
 import { httpLeaseMsMax } from "../../../base/limits.ts";
 import { partitionIndex } from "../../../base/ids.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
@@ -17,7 +18,7 @@ import { Page } from "../page.ts";
 import type { Stream } from "../gateway.ts";
 import { Poll, UndecodableRecord } from "../poll.ts";
 import { earliest, latest, offsetsAt } from "../positions.ts";
-import { loginEnded, Problem, problemOf, shuttingDown } from "../problems.ts";
+import { busy, loginEnded, Problem, problemOf, shuttingDown } from "../problems.ts";
 import { Session } from "../session.ts";
 import { encodeLease, type Lease } from "./lease.ts";
 import { commitOffsets, fetchStableOffsets } from "./requests.ts";
@@ -57,6 +58,9 @@ const idleMsMax = 10_000;
 /** How long a poll may exceed its wait to skip aborted records. */
 const skipMsMax = 5000;
 const fetchBytes = 1024 * 1024;
+/** A partition's grant and assignment. The estimate of a stream covers the first few. */
+const grantBytes = 256;
+const unchargedGrants = 16;
 
 export class LeaseMember implements Stream {
   readonly lastActive = null;
@@ -71,6 +75,7 @@ export class LeaseMember implements Stream {
   readonly #sweepTimer: Timer;
   /** By partition: the assigned ones, and revoked ones that were still leased. */
   readonly #grants = new Map<number, Grant>();
+  readonly #memory: Claim;
   #polls = 0;
   #usedAt = performance.now();
   /** Carries the rotation over the partitions from one poll to the next. */
@@ -85,6 +90,7 @@ export class LeaseMember implements Stream {
     this.#group = group;
     this.#topic = topic;
     this.#onEnd = onEnd;
+    this.#memory = session.gateway.budgets.connections.claim(session.owner, () => this.end(busy()));
     this.#membership = new Membership(
       { group, topics: [topic.name], rebalanceTimeoutMs: 2 * httpLeaseMsMax },
       {
@@ -108,6 +114,7 @@ export class LeaseMember implements Stream {
     if (this.#failure !== null) return;
     this.#failure = { error };
     this.#grants.clear();
+    this.#memory.resize(0);
     clearTimeout(this.#sweepTimer);
     this.#onEnd();
     void this.#membership.leave().then(() => this.#session.gateway.removeStream(this));
@@ -294,6 +301,8 @@ export class LeaseMember implements Stream {
     for (const [partition, grant] of this.#grants)
       if (!assigned.has(partition) && !isLeased(grant)) this.#grants.delete(partition);
     this.#membership.acknowledge();
+    if (this.#failure === null)
+      this.#memory.resize(Math.max(0, this.#grants.size - unchargedGrants) * grantBytes);
   }
 
   /** Notices acknowledgments and expiry while no client polls. */

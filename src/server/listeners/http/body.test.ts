@@ -23,6 +23,7 @@ function sessionsOf(capacity: number): (owner: string) => BodyOwner {
     bodies: new Set(),
     now: () => 0,
     checkMemory() {},
+    nextSlice: () => null,
   };
   return (owner) => ({ owner, gateway, retain() {} });
 }
@@ -32,6 +33,14 @@ function stall(session: BodyOwner, bytes: number): Promise<string> {
   const body = new ReadableStream({ start: (to) => to.enqueue(new Uint8Array(bytes)) });
   return slugOf(withBody(session, post(body, { "content-length": "1000000000" }), 1e9, () => {}));
 }
+
+test("http: a large body waits for its owner's time slice before it is parsed", async () => {
+  const session = sessionsOf(1e6)("a");
+  const events: string[] = [];
+  session.gateway.nextSlice = () => Bun.sleep(1).then(() => void events.push("slice"));
+  await withBody(session, post("x".repeat(100_000)), 1e6, () => events.push("parse"));
+  expect(events).toEqual(["slice", "parse"]);
+});
 
 test("http: a slow body is charged what has arrived, and times out", async () => {
   const session = sessionsOf(1e6)("a");

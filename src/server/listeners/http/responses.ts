@@ -47,6 +47,20 @@ export function respondShared(body: Uint8Array<ArrayBuffer>, init: ResponseInit)
   return response;
 }
 
+/**
+ * Like `respond`, for a body that is produced while the client reads it. `source` must have no queue
+ * (a `highWaterMark` of 0), because only the chunk that is being sent is charged.
+ */
+export function respondStream(
+  session: Session,
+  source: ReadableStream<Uint8Array>,
+  init: ResponseInit,
+): Response {
+  bodySizes.set(session, Infinity);
+  const hold = (onEvict: () => void): Claim => session.hold("responses", onEvict);
+  return new Response(chargedStream(null, source.getReader(), hold), init);
+}
+
 /** Like `respond`, for a response that has been built already. */
 export function chargeResponse(response: Response, hold: (onEvict: () => void) => Claim): Response {
   const { body } = response;

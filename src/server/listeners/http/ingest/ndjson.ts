@@ -9,7 +9,7 @@ import {
   streamLinesInFlightMax,
 } from "../../../../base/limits.ts";
 import type { Gateway, Stream } from "../../../gateway/gateway.ts";
-import { busy, Problem, shuttingDown } from "../../../gateway/problems.ts";
+import { busy, loginEnded, Problem, shuttingDown } from "../../../gateway/problems.ts";
 import { ProduceResults, type RecordBatcher } from "../../../gateway/record_batcher.ts";
 import type { Claim } from "../../../../base/budget.ts";
 import type { Session } from "../../../gateway/session.ts";
@@ -17,7 +17,7 @@ import { BodyReader } from "../body.ts";
 import { toProblem } from "../errors.ts";
 import { MediaType, negotiate } from "../media_types.ts";
 import { parseJsonRecord } from "../record_json.ts";
-import { respond } from "../responses.ts";
+import { respond, respondStream } from "../responses.ts";
 
 const newline = 0x0a;
 const encoder = new TextEncoder();
@@ -80,6 +80,7 @@ class LineSplitter {
 }
 
 class ProduceStream implements Stream {
+  readonly #session: Session;
   readonly #gateway: Gateway;
   readonly #batcher: RecordBatcher;
   readonly #body: BodyReader;
@@ -111,6 +112,7 @@ class ProduceStream implements Stream {
     defaultPartition: number | null,
   ) {
     const { gateway } = session;
+    this.#session = session;
     this.#gateway = gateway;
     this.#memory = session.hold("requests", () => this.#abort(busy()));
     this.#batcher = batcher;
@@ -140,6 +142,12 @@ class ProduceStream implements Stream {
     this.#abort(problem);
   }
 
+  checkLogin(): boolean {
+    const isValid = this.#session.identity.isValid();
+    if (!isValid) this.end(loginEnded());
+    return isValid;
+  }
+
   #abort(problem: Problem): void {
     this.end(problem);
     this.#close();
@@ -153,7 +161,7 @@ class ProduceStream implements Stream {
 
   /** Responds with one line per record, then a line with the totals. */
   respondPerLine(): Response {
-    const body = new ReadableStream({
+    const source: Bun.UnderlyingSource<Uint8Array> = {
       start: (controller) => {
         this.#response = controller;
       },
@@ -167,12 +175,14 @@ class ProduceStream implements Stream {
         this.end();
         this.#close();
       },
+    };
+    return respondStream(this.#session, new ReadableStream(source, { highWaterMark: 0 }), {
+      headers: { "content-type": MediaType.ndjson },
     });
-    return new Response(body, { headers: { "content-type": MediaType.ndjson } });
   }
 
   /** Responds once, after the whole body has been processed. */
-  async respondWithSummary(session: Session): Promise<Response> {
+  async respondWithSummary(): Promise<Response> {
     const problems: object[] = [];
     for (
       let group = await this.#nextCompleted();
@@ -185,7 +195,7 @@ class ProduceStream implements Stream {
         problems.push({ line: group.lines[i], problem: problem.body() });
     }
     if (this.#outcome instanceof Problem) throw this.#outcome;
-    return respond(session, JSON.stringify({ ...this.#totals(), problems }), {
+    return respond(this.#session, JSON.stringify({ ...this.#totals(), problems }), {
       status: problems.length > 0 ? 207 : 200,
       headers: { "content-type": MediaType.json },
     });
@@ -206,6 +216,7 @@ class ProduceStream implements Stream {
     for (;;) {
       const chunk = await this.#body.read();
       this.#lastActive = this.#gateway.now();
+      await this.#gateway.nextSlice(this.#session.owner);
       // The last line may lack its newline.
       for (const line of splitter.split(chunk ?? Uint8Array.of(newline))) {
         if (this.#outcome !== null) return;
@@ -213,6 +224,7 @@ class ProduceStream implements Stream {
         if (this.#lineNumber % linesPerTurnMax !== 0) continue;
         await this.#flush();
         await new Promise((resolve) => setImmediate(resolve));
+        await this.#gateway.nextSlice(this.#session.owner);
       }
       await this.#flush();
       if (chunk === null) return;
@@ -307,7 +319,5 @@ export async function produceNdjson(
   const mediaType = negotiate(request, [MediaType.json, MediaType.ndjson]);
   session.gateway.admitStream(session.owner);
   const stream = new ProduceStream(session, request, batcher, defaultPartition);
-  return mediaType === MediaType.json
-    ? stream.respondWithSummary(session)
-    : stream.respondPerLine();
+  return mediaType === MediaType.json ? stream.respondWithSummary() : stream.respondPerLine();
 }

@@ -203,7 +203,8 @@ export function consumeRoutes(gateway: Gateway) {
         const poll = new Poll(session, topic, positions, maxBytes, clamp, query.isolation);
         const waitMs = Number.parseInt(wait, 10) * (wait.endsWith("ms") ? 1 : 1000);
         if (isStream || waitMs > 0) disableTimeout();
-        if (isStream) return streamEvents(session, poll, query, query.partition === undefined);
+        if (isStream)
+          return streamEvents(session, request, poll, query, query.partition === undefined);
         const page = await fetchPage(poll, request, limit, waitMs);
         const next = formatPositions(positions);
         return respond(

@@ -6,6 +6,7 @@ import { type Poll, formatPositions } from "../../../gateway/poll.ts";
 import type { Session } from "../../../gateway/session.ts";
 import { toProblem } from "../errors.ts";
 import { MediaType } from "../media_types.ts";
+import { respondStream } from "../responses.ts";
 import type { Formats } from "../../../records/record_json.ts";
 import { renderPage } from "../../../records/record_workers.ts";
 
@@ -14,6 +15,7 @@ const encoder = new TextEncoder();
 /** Takes ownership of `poll`. With `isWholeTopic`, partitions added later are included. */
 export function streamEvents(
   session: Session,
+  { signal }: Request,
   poll: Poll,
   formats: Formats,
   isWholeTopic: boolean,
@@ -39,8 +41,11 @@ export function streamEvents(
     throw error;
   }
   gateway.addStream(session.owner, stream);
+  // Bun does not cancel a body that it has not started to send.
+  if (signal.aborted) close();
+  else signal.addEventListener("abort", close);
   const first = `event: position\nid: ${formatPositions(poll.positions)}\ndata: {}\n\n`;
-  const body = new ReadableStream({
+  const source: Bun.UnderlyingSource<Uint8Array> = {
     // Lets a client resume even if it disconnects before the first record.
     start: (controller) => controller.enqueue(encoder.encode(first)),
     async pull(controller) {
@@ -63,8 +68,8 @@ export function streamEvents(
       controller.enqueue(events.length > 0 ? events : encoder.encode("event: ping\ndata: {}\n\n"));
     },
     cancel: close,
-  });
-  return new Response(body, {
+  };
+  return respondStream(session, new ReadableStream(source, { highWaterMark: 0 }), {
     headers: { "content-type": MediaType.events, "cache-control": "no-store" },
   });
 }

@@ -180,6 +180,12 @@ async function search(session: Session, name: string, body: SearchRequest, signa
       ? await resolveRanges(session, topic, lookup?.partition ?? body.partition, body)
       : parseRanges(body.ranges);
   for (const { partition } of ranges) partitionOf(topic, partition);
+  if (ranges.length > topic.slots.length)
+    throw new Problem(
+      "validation",
+      `ranges has more entries than "${name}" has partitions. Send the "next" value of a response.`,
+      { pointer: "/ranges" },
+    );
   const result = new Search(session, topic, ranges, {
     filter: { key, text, headers, expression },
     formats: { keyFormat, valueFormat },

@@ -14,6 +14,7 @@ import { type Static, Type } from "@sinclair/typebox";
 import { type ElysiaWS, websocket } from "elysia/ws";
 import { JsonScanner } from "../../../../text/json_scanner.ts";
 import {
+  gatewayRequestBytes,
   httpWaitMsMax,
   jsonBytesMax,
   smallRequestBytesMax,
@@ -318,7 +319,10 @@ class Connection implements Stream {
     const subscription: Subscription = { poll: null };
     this.#subscriptions.set(id, subscription);
     const isActive = () => this.#subscriptions.get(id) === subscription;
+    const memory = this.#session.hold("requests", () => this.expire());
     try {
+      // `from` can be as long as a message, and stays in memory while the client does not read.
+      memory.resize(gatewayRequestBytes + 2 * from.length);
       const topic = this.#session.topic(request.topic);
       const positions = await positionsFrom(
         this.#session,
@@ -342,6 +346,8 @@ class Connection implements Stream {
           httpWaitMsMax,
         );
         const lines = await renderPage(this.#session, page, layout, request);
+        // The bytes and their text. Each message repeats the positions of all partitions.
+        subscription.poll.holdRendered(3 * lines.length);
         for (const message of decoder.decode(lines).split("\n").slice(0, -1)) {
           // Decoding can make a page larger than the socket's buffer.
           while (this.#drained !== null && isActive()) await this.#drained.promise;
@@ -355,6 +361,8 @@ class Connection implements Stream {
       if (!isActive()) return;
       this.#unsubscribe(id);
       this.#sendError(id, error);
+    } finally {
+      memory.resize(0);
     }
   }
 }

@@ -17,7 +17,7 @@ import type { Session } from "../../../../gateway/session.ts";
 import { canRead, findReadable } from "../../../../registry/access.ts";
 import { loadedRegistry } from "../../../../registry/loader.ts";
 import { identityOf, sessionOf } from "../../authentication.ts";
-import { respondShared } from "../../responses.ts";
+import { respond, respondShared } from "../../responses.ts";
 import { checkRoute } from "../../route_rules.ts";
 import { registryGroup, responseTypeOf, tags } from "./group.ts";
 import {
@@ -85,19 +85,22 @@ export function lookupRoute(gateway: Gateway) {
   return new Elysia({ detail: { tags } }).get(
     path,
     async ({ request, server, params, query }) => {
-      const type = responseTypeOf(request);
+      const init = { headers: { "content-type": responseTypeOf(request) } };
       let version = query.format === undefined ? findUnrestricted(request, params.id) : undefined;
       if (version === undefined) {
         const session = sessionOf(gateway, request, server);
         checkRoute(session, request.method, registryPrefix + path);
         version = await readSchema(session, Number(params.id), query);
+        // Another format is built for each request.
+        if (query.format !== undefined)
+          return respond(session, JSON.stringify(bodyOf(version)), init);
       }
       let body = bodies.get(version);
       if (body === undefined) {
         body = Buffer.from(JSON.stringify(bodyOf(version)));
         bodies.set(version, body);
       }
-      return respondShared(body, { headers: { "content-type": type } });
+      return respondShared(body, init);
     },
     { ...documented("Get a schema by ID", schemaView), query: formatQuery },
   );

@@ -1,0 +1,179 @@
+// What the gateway and the HTTP routes hold and charge, on a node in this process.
+
+import { heapStats } from "bun:jsc";
+import { afterAll, expect, spyOn, test } from "bun:test";
+import { connect } from "node:net";
+import { partitionIndex } from "../../src/base/ids.ts";
+import { anonymousIdentity } from "../../src/server/access/auth/identity.ts";
+import { Gateway } from "../../src/server/gateway/gateway.ts";
+import { ProduceQueue } from "../../src/server/gateway/produce_queue.ts";
+import { RecordBatcher, sendRecords } from "../../src/server/gateway/record_batcher.ts";
+import { Session } from "../../src/server/gateway/session.ts";
+import { createApi } from "../../src/server/listeners/http/api.ts";
+import { rawMessages } from "../../src/server/listeners/http/routes/websocket.ts";
+import { Dispatcher } from "../../src/server/requests/dispatcher.ts";
+import { buildBatch } from "../../src/wire/records.ts";
+import { InProcessNode } from "../fuzz/in_process_node.ts";
+import { rejectionOf } from "../harness/rejection.ts";
+import { until } from "../harness/until.ts";
+
+const node = new InProcessNode({ "offsets.topic.num.partitions": "1" });
+node.createTopic("narrow", 1);
+node.createTopic("wide", 500);
+const { host } = node;
+const { requests, responses, connections } = host.budgets;
+const log = { debug() {}, info() {}, warn() {}, error: console.error };
+const gateway = new Gateway(host, new Dispatcher(host, { host: "", port: 0 }), null, log);
+const app = createApi(gateway, {} as never, () => {}).listen({
+  hostname: "127.0.0.1",
+  port: 0,
+  websocket: rawMessages,
+});
+const clock = setInterval(() => node.tick(10), 10);
+
+afterAll(async () => {
+  gateway.stop();
+  await app.stop(true);
+  clearInterval(clock);
+});
+
+const caller = { principal: anonymousIdentity.principal, clientAddress: "127.0.0.1" };
+const recordOf = (bytes: number) => ({ key: null, value: new Uint8Array(bytes), timestamp: 1 });
+const produce = (session: Session) =>
+  session.produce(session.topic("narrow"), partitionIndex(0), buildBatch([recordOf(1)]), -1);
+const handle = (path: string, init: RequestInit = {}) =>
+  app.handle(new Request(`http://localhost${path}`, init));
+const post = (path: string, body: object) =>
+  handle(path, {
+    method: "POST",
+    headers: { "content-type": "application/json" },
+    body: JSON.stringify(body),
+  });
+
+const writer = new Session(gateway, caller);
+await sendRecords(
+  new RecordBatcher(writer, writer.topic("wide"), -1),
+  Array.from({ length: 10_000 }, () => recordOf(1)),
+  0,
+);
+
+test("gateway: a batcher keeps no buffer for the partitions that it has written", async () => {
+  const session = new Session(gateway, caller);
+  // The simulated disk would keep the batches in this heap.
+  session.produce = () => Promise.resolve({ baseOffset: 0, logAppendTimeMs: -1 } as never);
+  const batcher = new RecordBatcher(session, session.topic("wide"), -1);
+  const bufferBytes = () => (Bun.gc(true), heapStats().extraMemorySize);
+  const before = bufferBytes();
+  for (let partition = 0; partition < 100; partition += 1)
+    await sendRecords(batcher, [recordOf(500_000)], partition);
+  expect(bufferBytes() - before).toBeLessThan(10_000_000);
+  expect(batcher.bytesInFlight).toBe(0);
+});
+
+test("gateway: a session keeps a partition's queue only while it has batches in flight", async () => {
+  const session = new Session(gateway, caller);
+  using submit = spyOn(ProduceQueue.prototype, "submit");
+  await Promise.all([produce(session), produce(session)]);
+  await produce(session);
+  const [first, second, third] = submit.mock.contexts;
+  expect([first === second, first === third]).toEqual([true, false]);
+});
+
+test("gateway: the only owner's loop of local requests lets the event loop run", async () => {
+  const session = new Session(gateway, caller);
+  const state = { hasYielded: false };
+  setImmediate(() => (state.hasYielded = true));
+  for (let i = 0; i < 100_000 && !state.hasYielded; i += 1) await session.request("ListTopics", {});
+  expect(state.hasYielded).toBe(true);
+});
+
+test("gateway: batches that span several turns keep their order", async () => {
+  const session = new Session(gateway, caller);
+  const results = await Promise.all(Array.from({ length: 300 }, () => produce(session)));
+  const offsets = results.map(({ baseOffset }) => baseOffset);
+  expect(offsets).toEqual(offsets.toSorted((a, b) => a - b));
+});
+
+test("gateway: a batch that waits for the disk is not appended after its login has ended", async () => {
+  let isValid = true;
+  const session = new Session(gateway, caller, { ...anonymousIdentity, isValid: () => isValid });
+  const { baseOffset } = await produce(session);
+  const canAppend = spyOn(host, "canAppend").mockReturnValue(false);
+  const waiting = rejectionOf(produce(session));
+  await until("the batch waits", () => canAppend.mock.calls.length > 0);
+  isValid = false;
+  canAppend.mockRestore();
+  expect(await waiting).toMatchObject({ slug: "unauthenticated" });
+  expect<number>((await produce(writer)).baseOffset).toBe(baseOffset + 1);
+});
+
+test("http: an NDJSON upload ends with its login", async () => {
+  const body = new ReadableStream({ start: (to) => to.enqueue(Buffer.from('{"value":1}\n')) });
+  const headers = { "content-type": "application/x-ndjson", accept: "application/x-ndjson" };
+  const response = await handle("/v1/topics/narrow/records", { method: "POST", headers, body });
+  const chunks = response.body?.pipeThrough(new TextDecoderStream()).values();
+  await chunks?.next();
+  expect(responses.used).toBeGreaterThan(0);
+  using isValid = spyOn(anonymousIdentity, "isValid");
+  isValid.mockReturnValue(false);
+  gateway.sweep(host.now(), Infinity);
+  expect((await Array.fromAsync(chunks ?? [])).join("")).toContain("unauthenticated");
+});
+
+test("http: unread events are charged as they were rendered", async () => {
+  const headers = { accept: "text/event-stream" };
+  const reader = (await handle("/v1/topics/wide/records?from=0:0", { headers })).body?.getReader();
+  await reader?.read();
+  await reader?.read();
+  expect(responses.used).toBeGreaterThan(500_000);
+  await reader?.cancel();
+  expect(responses.used).toBe(0);
+});
+
+test("http: an event stream ends if its client leaves before the response starts", async () => {
+  const client = new AbortController();
+  const init = { headers: { accept: "text/event-stream" }, signal: client.signal };
+  await handle("/v1/topics/narrow/records", init);
+  expect(gateway.polls.size).toBe(1);
+  client.abort();
+  expect([gateway.polls.size, connections.used]).toEqual([0, 0]);
+});
+
+test("http: a WebSocket that does not read is charged for its page and its request", async () => {
+  const socket = connect(app.server?.port ?? 0, "127.0.0.1");
+  const upgrade = "Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13";
+  const key = `Sec-WebSocket-Key: ${Buffer.alloc(16).toString("base64")}`;
+  socket.write(`GET /v1/stream HTTP/1.1\r\nHost: localhost\r\n${upgrade}\r\n${key}\r\n\r\n`);
+  await new Promise((resolve) => socket.once("data", resolve));
+  socket.pause();
+  const from = `${"0:0,".repeat(15_000)}0:0`;
+  const message = Buffer.from(JSON.stringify({ op: "consume", id: 1, topic: "wide", from }));
+  // A text frame with a 16-bit length and a mask of zeros.
+  socket.write(Buffer.from([0x81, 0xfe, message.length >> 8, message.length & 255, 0, 0, 0, 0]));
+  socket.write(message);
+  await until("the page is charged", () => responses.used > 1_500_000);
+  expect(requests.used).toBeGreaterThan(3 * from.length);
+  socket.destroy();
+  await until("it is released", () => responses.used === 0 && requests.used < from.length);
+});
+
+test("http: a search has at most one range for each partition", async () => {
+  const response = await post("/v1/topics/narrow/search", { ranges: "0:0-1,0:0-1" });
+  expect(await response.text()).toContain("more entries than");
+});
+
+test("http: a serialized schema is charged in full", async () => {
+  const fields = Array.from({ length: 3000 }, (_, i) => `int32 field_number_${i} = ${i + 1};`);
+  const schema = `syntax = "proto3"; message M { ${fields.join("\n")} }`;
+  await post("/registry/subjects/s/versions", { schema, schemaType: "PROTOBUF" });
+  const reader = (await handle("/registry/schemas/ids/1?format=serialized")).body?.getReader();
+  await reader?.read();
+  expect(responses.used).toBeGreaterThan(100_000);
+  await reader?.cancel();
+});
+
+test("http: the member of a group poll is charged for its partitions", async () => {
+  const response = await post("/v1/groups/g/poll", { topic: "wide", waitMs: 20_000 });
+  expect(await response.text()).toContain('"offset":0');
+  expect(connections.used).toBeGreaterThan(100_000);
+});
