@@ -56,9 +56,8 @@ export function respondStream(
   source: ReadableStream<Uint8Array>,
   init: ResponseInit,
 ): Response {
-  bodySizes.set(session, Infinity);
   const hold = (onEvict: () => void): Claim => session.hold("responses", onEvict);
-  return new Response(chargedStream(null, source.getReader(), hold), init);
+  return new Response(chargedStream(null, source.getReader(), hold, { isLive: true }), init);
 }
 
 /** Like `respond`, for a response that has been built already. */
@@ -73,7 +72,7 @@ function chargedStream(
   first: Uint8Array | null,
   source: Source | null,
   hold: (onEvict: () => void) => Claim,
-  isShared = false,
+  { isShared = false, isLive = false } = {},
 ): ReadableStream<Uint8Array> {
   let chunk = first;
   let sent = 0;
@@ -113,7 +112,8 @@ function chargedStream(
       );
     // After an eviction the connection is closing, and the response must not look complete.
     if (chunk === null) return;
-    const isSplit = sent === 0 && chunk.length > 1 && chunk.length < coalescedBytesMax;
+    // A live stream's next chunk finds out whether the client reads.
+    const isSplit = !isLive && sent === 0 && chunk.length > 1 && chunk.length < coalescedBytesMax;
     const piece = chunk.subarray(sent, isSplit ? -1 : sent + chunkBytes);
     sent += piece.length;
     controller.enqueue(piece);
@@ -164,7 +164,7 @@ export function trackRequests(
         socket?.close("response memory exhausted");
       });
     if (shared === undefined) return chargeResponse(response, hold);
-    return new Response(chargedStream(shared, null, hold, true), response);
+    return new Response(chargedStream(shared, null, hold, { isShared: true }), response);
   };
   const waitCharged = async ({ owner, address, close }: ClientSocket, slice: Promise<void>) => {
     const pool = owner === null ? budgets.logins : budgets.requests;
