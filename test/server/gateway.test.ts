@@ -112,7 +112,7 @@ test("http: an NDJSON upload ends with its login", async () => {
   const headers = { "content-type": "application/x-ndjson", accept: "application/x-ndjson" };
   const response = await handle("/v1/topics/narrow/records", { method: "POST", headers, body });
   const chunks = response.body?.pipeThrough(new TextDecoderStream()).values();
-  await chunks?.next();
+  expect((await chunks?.next())?.value).toEndWith("}\n");
   expect(responses.used).toBeGreaterThan(0);
   using isValid = spyOn(anonymousIdentity, "isValid");
   isValid.mockReturnValue(false);
