@@ -99,10 +99,21 @@ export const inlineRecordsMax = 256;
 export const inlineRenderBytesMax = 128 * 1024;
 /** Record headers that one such read decodes; each becomes an object. */
 export const decodedHeadersMax = 100_000;
-/** Groups per `__consumer_offsets` partition. Further groups get a retriable error. */
+/** Share groups per `__consumer_offsets` partition. Further groups get a retriable error. */
 export const groupsPerShardMax = 100_000;
 /** Member ids that a group has returned with MEMBER_ID_REQUIRED and that have not joined yet. */
 export const pendingMembersPerGroupMax = 10_000;
+/** Estimated memory of one group's members. A rebalance or a timeout visits all of them in one step. */
+export const classicGroupBytesMax = 16 * 1024 * 1024;
+export const consumerGroupBytesMax = 64 * 1024 * 1024;
+/** Distinct topic names that the members of a KIP-848 group subscribe to. */
+export const groupTopicsMax = 50_000;
+/** Partitions that the coordinator assigns in one group. */
+export const groupPartitionsMax = 100_000;
+/** Array elements that are decoded from the subscriptions and assignments of one classic group. */
+export const embeddedElementsMax = 300_000;
+/** Protocols, such as assignors, in one JoinGroup request. */
+export const joinProtocolsMax = 32;
 /** Committed offsets that the expiration scan visits per tick. */
 export const retentionOffsetsPerTick = 10_000;
 /** Partitions that one command may add (Kafka: 10,000 per CreateTopics or CreatePartitions). */
@@ -153,8 +164,8 @@ export const memberIdPrefixMax = 1024;
 assert((memberIdPrefixMax + 64) * 3 <= stringBytesMax, "a member id fits in a string");
 /** Requests waiting for a coordinator shard to load. Further ones get a retriable error. */
 export const coordinatorRequestsParkedMax = 10_000;
-/** Uncommitted batches per coordinator shard. Further requests get a retriable error. */
-export const coordinatorAppendsMax = 1024;
+/** Uncommitted batches of a coordinator. An owner beyond its share gets a retriable error. */
+export const coordinatorBacklogBytesMax = 16 * 1024 * 1024;
 /** Target size of a batch in a coordinator's topic. */
 export const coordinatorBatchBytes = 256 * 1024;
 /** One group metadata record, or the records of one OffsetCommit (1 MiB in Kafka). */

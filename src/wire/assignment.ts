@@ -1,6 +1,8 @@
 // Decodes a consumer group member's assignment (ConsumerProtocolAssignment, v0-3): an int16
 // version, a name and an array of partitions per topic, then the assignor's user data.
 
+import { groupPartitionsMax, topicNameMax } from "../base/limits.ts";
+
 export interface AssignedPartition {
   readonly topic: string;
   readonly partition: number;
@@ -8,7 +10,7 @@ export interface AssignedPartition {
 
 const decoder = new TextDecoder();
 
-/** The bytes come from a client. Returns an empty list if they are malformed. */
+/** The bytes come from a client. Returns an empty list if they are malformed or too large. */
 export function assignmentOf(bytes: Uint8Array): readonly AssignedPartition[] {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   const assigned: AssignedPartition[] = [];
@@ -16,12 +18,14 @@ export function assignmentOf(bytes: Uint8Array): readonly AssignedPartition[] {
   try {
     const topics = view.getInt32(at);
     at += 4;
+    if (topics > groupPartitionsMax) return [];
     for (let i = 0; i < topics; i += 1) {
       const length = view.getUint16(at);
       const topic = decoder.decode(bytes.subarray(at + 2, at + 2 + length));
       at += 2 + length;
       const count = view.getInt32(at);
       at += 4;
+      if (length > topicNameMax || assigned.length + count > groupPartitionsMax) return [];
       for (let j = 0; j < count; j += 1, at += 4)
         assigned.push({ topic, partition: view.getInt32(at) });
     }

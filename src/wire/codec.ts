@@ -109,15 +109,23 @@ export function encodeMessage<F extends Fields>(
   run(writer, value);
 }
 
-/** Decodes an internal message, without the element limit. The schema must have `version`. */
+/** A budget of array elements, weighted by `namedElementWeight`, that decoding reduces. */
+export interface ElementBudget {
+  left: number;
+}
+
+/** Decodes a message, by default without an element limit. The schema must have `version`. */
 export function decodeMessage<F extends Fields>(
   message: Message<F>,
   version: number,
   bytes: Uint8Array,
   start = 0,
   end = bytes.length,
+  elements?: ElementBudget,
 ): Struct<F> | DecodeRejection {
-  return decode(message, version, bytes, start, end);
+  const decoded = decode(message, version, bytes, start, end, elements?.left);
+  if (elements !== undefined) elements.left = reader.elementsLeft;
+  return decoded;
 }
 
 /**
@@ -132,9 +140,7 @@ export function decodeRequest<Q extends Fields, R extends Fields>(
   end: number,
   elements = { left: unlimitedElements },
 ): Struct<Q> | DecodeRejection {
-  const request = decode(api.request, version, bytes, start, end, elements.left);
-  elements.left = reader.elementsLeft;
-  return request;
+  return decodeMessage(api.request, version, bytes, start, end, elements);
 }
 
 export function encodeRequest<Q extends Fields, R extends Fields>(
@@ -190,11 +196,12 @@ export function versionOf(bytes: Uint8Array): number {
 export function decodeVersioned<F extends Fields>(
   message: Message<F>,
   bytes: Uint8Array,
+  elements?: ElementBudget,
 ): Struct<F> | DecodeRejection {
   let version = versionOf(bytes);
   if (version > message.versions[1] && version < 0x8000 && message.forward) {
     version = message.versions[1];
   }
   if (!hasVersion(message, version)) return rejection("version");
-  return decode(message, version, bytes, 2, bytes.length);
+  return decodeMessage(message, version, bytes, 2, bytes.length, elements);
 }

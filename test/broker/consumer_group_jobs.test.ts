@@ -3,15 +3,15 @@
 import { expect, test } from "bun:test";
 import type { ConsumerGroupHeartbeatRequest } from "../../proto/kafka/68_consumer_group_heartbeat.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { groupsPerShardMax } from "../../src/base/limits.ts";
+import { slot } from "../../src/base/ids.ts";
 import type { GroupSettings } from "../../src/core/coordinator/coordinator.ts";
 import { ShardFixture } from "../../src/core/coordinator/group/fixture.ts";
-import type { Job } from "../../src/core/coordinator/runtime/background_work.ts";
+import { BackgroundWork, type Job } from "../../src/core/coordinator/runtime/background_work.ts";
 import { startNode } from "../sim/scripted.ts";
 import { create } from "./admin_requests.ts";
 import { heartbeatRequest, start } from "./consumer_group_requests.ts";
 import { deleteTopic } from "./coordinator_faults.ts";
-import { longMs, subscription } from "./group_requests.ts";
+import { subscription } from "./group_requests.ts";
 
 const byRegex = (subscribedTopicRegex: string) => ({
   subscribedTopicNames: [],
@@ -21,14 +21,19 @@ const byRegex = (subscribedTopicRegex: string) => ({
 /** A shard on a node's metadata. The test sets its memory and decides when its jobs run. */
 class JobShard {
   readonly node = start();
-  readonly jobs: Job[] = [];
+  jobs: Job[] = [];
   readonly fixture: ShardFixture;
 
   constructor(settings: Partial<GroupSettings> = {}) {
     this.fixture = new ShardFixture({
       cluster: this.node.image,
-      startJob: (job) => void this.jobs.push(job),
-      execute: (plan) => this.fixture.run(plan),
+      work: {
+        ...new BackgroundWork().ofShard(slot(0)),
+        start: (_, job) => {
+          this.jobs.push(job);
+          return () => (this.jobs = this.jobs.filter((each) => each !== job));
+        },
+      },
       ...settings,
     });
   }
@@ -190,17 +195,3 @@ test("consumer jobs: deleting a group also deletes a regex that a failover left 
   fixture.log = [...byKey.values()];
   expect([...fixture.reload().groupIds()]).toEqual([]);
 });
-
-test(
-  "consumer jobs: a shard with too many groups admits members only to existing ones",
-  () => {
-    const shard = new JobShard();
-    shard.fixture.checked = false;
-    for (let i = 0; i < groupsPerShardMax; i += 1) shard.fixture.commit(0, { groupId: `${i}` });
-    expect([shard.beat(), shard.beat({ groupId: "0" })]).toEqual([
-      ErrorCode.COORDINATOR_NOT_AVAILABLE,
-      0,
-    ]);
-  },
-  longMs,
-);

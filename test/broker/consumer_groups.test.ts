@@ -267,8 +267,7 @@ test("consumer groups: a large assignment finishes in the background, across cha
 
   heartbeat(node, "c", wide);
   for (const id of ["restarted", "b", "c"]) heartbeat(node, id, { memberEpoch: -1 });
-  heartbeat(node, "b");
-  expect(targetSizes()).toEqual([0]);
+  // The empty group has canceled its assignor, so the next member does not wait for it.
   expect(heartbeat(node, "b").assignment?.topicPartitions).toEqual([
     { topicId: idOf(node, "t"), partitions: [0, 1] },
   ]);

@@ -2,7 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { coordinatorAppendsMax, coordinatorRequestsParkedMax } from "../../src/base/limits.ts";
+import { coordinatorRequestsParkedMax } from "../../src/base/limits.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
 import { heartbeatRequest } from "./consumer_group_requests.ts";
@@ -27,13 +27,14 @@ test("coordinator loading: a limited number of requests wait for the topic to be
   ]);
 });
 
-test("coordinator loading: ListGroups fails instead of omitting an overloaded shard", () => {
+test("coordinator loading: ListGroups fails instead of omitting a shard that cannot commit", () => {
   const node = startCluster().node(1);
   commit(node, 9, 1);
   node.autoSync = false;
-  for (let i = 0; i < coordinatorAppendsMax; i += 1)
-    node.send("OffsetCommit", 9, commitRequest(node, 9, i));
-  expect(begin(node, "ListGroups", 4, {})().errorCode).toBe(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
+  send(node, "OffsetCommit", 9, commitRequest(node, 9, 2));
+  const call = send(node, "ListGroups", 4, { statesFilter: [], typesFilter: [] });
+  node.cluster.tick(6000, 100);
+  expect(node.responseTo(call)).toMatchObject({ errorCode: ErrorCode.COORDINATOR_NOT_AVAILABLE });
 });
 
 test("coordinator loading: a reload waits for the appends that are still in flight", () => {

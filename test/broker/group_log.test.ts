@@ -7,7 +7,6 @@ import type { OffsetFetchResponse } from "../../proto/kafka/09_offset_fetch.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { noTopicId } from "../../src/base/ids.ts";
 import {
-  coordinatorAppendsMax,
   coordinatorBatchBytes,
   coordinatorLoadBytes,
   groupMetadataBytesMax,
@@ -19,7 +18,6 @@ import { startNode } from "../sim/scripted.ts";
 import {
   longMs,
   noRebalanceDelay,
-  roundTripRequest,
   send,
   responseTo,
   roundTrip,
@@ -247,24 +245,6 @@ describe("group log", () => {
       expect(new Set(calls.slice(0, -1).map((call) => codes.get(call)))).toEqual(
         new Set([ErrorCode.UNKNOWN_MEMBER_ID]),
       );
-    },
-    longMs,
-  );
-
-  test(
-    "the number of uncommitted batches is limited",
-    () => {
-      const node = startCoordinator();
-      node.autoSync = false;
-      const request = roundTripRequest("OffsetCommit", 9, commitRequest(node, 9, 1));
-      const calls = Array.from({ length: coordinatorAppendsMax + 1 }, () =>
-        node.send("OffsetCommit", 9, request),
-      );
-      node.runUntilIdle();
-      expect(calls.slice(0, -1).some((call) => node.responseTo(call) !== undefined)).toBe(false);
-      expect(codeOf(node.responseTo(calls.at(-1) as Call))).toBe(
-        ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
-      ); // proof: sent above
     },
     longMs,
   );

@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { none, noTopicId, offset, partitionIndex } from "../../base/ids.ts";
-import { groupsPerShardMax, pendingMembersPerGroupMax } from "../../base/limits.ts";
+import { pendingMembersPerGroupMax } from "../../base/limits.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { type GroupRecord, shardOf } from "./coordinator.ts";
 import { textOf, ShardFixture } from "./group/fixture.ts";
@@ -126,21 +126,6 @@ test(
     expect([...codes]).toEqual([ErrorCode.MEMBER_ID_REQUIRED]);
     expect(fixture.join().result?.code).toBe(ErrorCode.GROUP_MAX_SIZE_REACHED);
     fixture.shard.invariants();
-  },
-  longMs,
-);
-
-test(
-  "coordinator: a full shard rejects new groups and serves existing ones",
-  () => {
-    const fixture = new ShardFixture();
-    for (let i = 0; i < groupsPerShardMax; i += 1) fixture.log.push(commitRecord(`group-${i}`, i));
-    fixture.checked = false;
-    fixture.reload();
-    expect(fixture.join({ groupId: "new" }).result?.code).toBe(ErrorCode.COORDINATOR_NOT_AVAILABLE);
-    expect(fixture.commit(1, { groupId: "new" })).toBe(ErrorCode.COORDINATOR_NOT_AVAILABLE);
-    expect(fixture.commit(1, { groupId: "group-7" })).toBe(0);
-    expect(fixture.join({ groupId: "group-7" }).result?.code).toBe(ErrorCode.MEMBER_ID_REQUIRED);
   },
   longMs,
 );

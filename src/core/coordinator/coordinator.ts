@@ -53,7 +53,6 @@ import {
   type CommitRequest,
   committedOf,
   expireOffsets,
-  removeTopicOffsets,
   type OffsetDeleteResult,
   type OffsetDeleteRequest,
   planCommit,
@@ -63,14 +62,17 @@ import {
   joinError,
   onTimer,
   startRebalance,
-  subscribedTopicsOf,
+  updateSubscribed,
   resetSessionTimer,
 } from "./group/rebalance.ts";
 import type { CommittedOffset, GroupMetadata, GroupRecord } from "./group/records.ts";
+import { DeletedTopics } from "./group/deleted_topics.ts";
 import { PendingOffsets } from "./group/pending_offsets.ts";
 import { metadataBytes, offsetBytes } from "./group/memory.ts";
 import {
+  costOf,
   createGroup,
+  ownerOfGroup,
   removeIfUnused,
   resize,
   type GroupSettings,
@@ -93,7 +95,7 @@ import {
   heartbeatError,
   planConsumerHeartbeat,
 } from "./consumer/heartbeat.ts";
-import { onMemberTimeout, resumeGroup } from "./consumer/membership.ts";
+import { expireMembers, resumeGroup } from "./consumer/membership.ts";
 import { validateConsumerFetch } from "./consumer/offset_fencing.ts";
 import { RegexResolver } from "./consumer/regex_resolver.ts";
 import { storeRegex } from "./consumer/target.ts";
@@ -135,6 +137,7 @@ export { shardOf } from "./runtime/runtime.ts";
 export class Shard {
   readonly shares: ShareGroups;
   readonly #state: ShardState;
+  readonly #deletedTopics: DeletedTopics;
   #isLoaded = false;
   /** The last consumer group record that the load has applied. */
   #lastLoaded: ConsumerRecord | null = null;
@@ -150,14 +153,15 @@ export class Shard {
       subscribedTopics,
       timers: new Deadlines<GroupTimer>(),
       memberTimers: new Deadlines(),
-      regexResolver: new RegexResolver(settings.cluster, settings.startJob, (resolution) =>
-        settings.execute((operation) => storeRegex(this.#state, operation, resolution)),
+      regexResolver: new RegexResolver(settings.cluster, settings.work, (resolution, owner) =>
+        settings.execute((operation) => storeRegex(this.#state, operation, resolution), owner),
       ),
       groups: new Map(),
       pendingOffsets: new PendingOffsets(settings.memory),
       bytes: 0,
     };
     this.shares = new ShareGroups(this.#state);
+    this.#deletedTopics = new DeletedTopics(this.#state, this.shares);
   }
 
   /** Applies one record, in log order. Only the `apply` methods change durable state. */
@@ -371,18 +375,23 @@ export class Shard {
     return planDelete(this.#state, operation, groupId);
   }
 
-  onTopicDeleted(operation: Operation, topic: string, topicId: TopicId): void {
-    removeTopicOffsets(this.#state, operation, topic, topicId);
-    for (const group of this.shares.byId.keys()) this.shares.deleteTopic(operation, group, topicId);
+  /** Starts to remove the topic's offsets and share state, in operations of its own. */
+  onTopicDeleted(topic: string, topicId: TopicId): void {
+    this.#deletedTopics.add(topic, topicId);
   }
 
-  /** Fires the timers that are due. */
+  /** Fires the timers that are due. Those of an owner with too many large groups fire later. */
   tick(operation: Operation): void {
     assert(this.#isLoaded, "shard must be loaded");
-    this.#state.timers.advance(operation.now, (timer) => onTimer(this.#state, operation, timer));
-    this.#state.memberTimers.advance(operation.now, (timer) =>
-      onMemberTimeout(this.#state, operation, timer),
-    );
+    const { timers } = this.#state;
+    const delays = new Map<Group, number>();
+    timers.advance(operation.now, (timer) => {
+      const delayMs = delays.get(timer.group) ?? this.#reserve(timer.group);
+      delays.set(timer.group, delayMs);
+      if (delayMs === 0) onTimer(this.#state, operation, timer);
+      else timers.set(timer, operation.now + delayMs);
+    });
+    expireMembers(this.#state, operation);
     expireShareMembers(this.shares, operation);
   }
 
@@ -422,6 +431,12 @@ export class Shard {
       bytes += group.countBytes();
     }
     assert(bytes === this.#state.bytes, "the memory estimate must match the groups");
+  }
+
+  /** Returns how many ms a step that may visit all members of the classic group has to wait. */
+  #reserve(group: Group): number {
+    const owner = ownerOfGroup(this.#state, group);
+    return this.#state.settings.work.reserve(owner, costOf(group.membersBytes));
   }
 
   #getOrCreateGroup(id: string): Group {
@@ -481,7 +496,9 @@ export class Shard {
       group.protocol ??= "";
     }
     if (stored.leader !== null && group.members.has(stored.leader)) group.leader = stored.leader;
-    group.subscribed = subscribedTopicsOf(this.#state, group);
+    const delayMs = group.members.size === 0 ? 0 : this.#reserve(group);
+    if (delayMs === 0) updateSubscribed(this.#state, group);
+    else this.#state.timers.set(group.parseTimer, operation.now + delayMs);
     logEvent(operation, "group-loaded", group, "");
     if (group.members.size > this.#state.settings.groupMembersMax) {
       // group.max.size was lowered. Rebalancing lets members commit before some are removed.

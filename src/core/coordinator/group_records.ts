@@ -8,7 +8,13 @@ import {
   OffsetCommitValue,
 } from "../../../proto/records/consumer_offsets.ts";
 import { ConsumerProtocolSubscription } from "../../../proto/records/consumer_protocol.ts";
-import { decodeMessage, decodeVersioned, encodeVersioned, versionOf } from "../../wire/codec.ts";
+import {
+  decodeMessage,
+  decodeVersioned,
+  type ElementBudget,
+  encodeVersioned,
+  versionOf,
+} from "../../wire/codec.ts";
 import type { NewRecord, StoredRecord } from "../../wire/records.ts";
 import { type DecodeRejection, isRejected, rejection } from "../../wire/rejection.ts";
 import { assertNever } from "../../base/assert.ts";
@@ -137,12 +143,22 @@ function decodeGroup(key: Uint8Array, bytes: Uint8Array | null): GroupRecord | D
 }
 
 /**
- * Returns the topics of a consumer protocol subscription, or null if it is malformed. Every version
- * starts with the fields of version 0.
+ * Returns the topics of a consumer protocol subscription, or null if it is malformed or exceeds
+ * `elements`. Every version starts with the fields of version 0.
  */
-export function subscribedTopics(subscription: Uint8Array): readonly string[] | null {
+export function subscribedTopics(
+  subscription: Uint8Array,
+  elements?: ElementBudget,
+): readonly string[] | null {
   const version = versionOf(subscription);
   if (version < 0 || version > 0x7fff) return null;
-  const decoded = decodeMessage(ConsumerProtocolSubscription, 0, subscription, 2);
+  const decoded = decodeMessage(
+    ConsumerProtocolSubscription,
+    0,
+    subscription,
+    2,
+    subscription.length,
+    elements,
+  );
   return isRejected(decoded) ? null : decoded.topics;
 }

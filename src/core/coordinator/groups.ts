@@ -55,7 +55,7 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
 
   /** Deletes the committed offsets of the topic. */
   onTopicDeleted(topic: Topic): void {
-    this.runOnLoaded((shard, operation) => shard.onTopicDeleted(operation, topic.name, topic.id));
+    for (const shard of this.loadedShards) shard.onTopicDeleted(topic.name, topic.id);
   }
 
   /** Loads or saves a share group's state for the leader of the partition in `slot`. */
@@ -71,7 +71,6 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
     this.execute(
       group,
       ({ shares }, operation) => {
-        operation.owner = message.owner;
         return message.kind === "share-load"
           ? planLoad(shares, operation, key, message)
           : planSave(shares, operation, key, message);
@@ -86,6 +85,7 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
           shareEnvelope(slot, { kind: "share-state", request, ...outcome }),
         );
       },
+      message.owner,
     );
   }
 
@@ -108,8 +108,9 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
       offsetsRetentionMs: configs.brokerNumber("offsets.retention.minutes") * 60_000,
       retentionCheckMs: configs.brokerNumber("offsets.retention.check.interval.ms"),
       recordBytesMax: groupMetadataBytesMax,
-      startJob: (job) => this.background.start(slot, job),
-      execute: (plan) => this.logAt(slot)?.runInternal((_, operation) => plan(operation)),
+      work: this.background.ofShard(slot),
+      execute: (plan, owner) =>
+        this.logAt(slot)?.runInternal((_, operation) => plan(operation), owner),
       cluster: this.#host.image,
       memory,
     };

@@ -53,6 +53,8 @@ interface TransactionsHost extends CoordinatorHost {
 
 interface Request {
   readonly id: string;
+  /** The client that is charged, if it is known. */
+  readonly owner: string | null;
   readonly plan: (
     shard: TransactionShard,
     operation: Operation,
@@ -117,8 +119,13 @@ export class Transactions extends CoordinatorRuntime<
   }
 
   /** Runs a producer's request on the shard of its transactional id. */
-  submit(id: string, plan: Request["plan"], done: Request["done"]): void {
-    this.#attempt({ id, plan, done }, null, true);
+  submit(
+    id: string,
+    plan: Request["plan"],
+    done: Request["done"],
+    owner: string | null = null,
+  ): void {
+    this.#attempt({ id, owner, plan, done }, null, true);
   }
 
   /**
@@ -133,11 +140,11 @@ export class Transactions extends CoordinatorRuntime<
   ): void {
     const request: Request = {
       id: producer.transactionalId,
-      plan: (shard, operation) => {
-        if (verifyOnly) return shard.validate(producer);
-        if (producer.owner !== "") operation.owner = producer.owner;
-        return shard.addPartitions(operation, producer, partitions);
-      },
+      owner: producer.owner || null,
+      plan: (shard, operation) =>
+        verifyOnly
+          ? shard.validate(producer)
+          : shard.addPartitions(operation, producer, partitions),
       done: (code, transaction, stateOffset = 0) =>
         done(
           partitions.map((each) =>
@@ -245,7 +252,7 @@ export class Transactions extends CoordinatorRuntime<
       if (isBlocked) this.#block(request);
       return result;
     };
-    this.execute(id, plan, (code, result) => {
+    const onResult = (code: number, result: Result | null): void => {
       if (isBlocked) return;
       if (result === null) return done(code, null);
       if (result === "needs-producer-id") {
@@ -261,7 +268,8 @@ export class Transactions extends CoordinatorRuntime<
       const succeed = (): void => done(ErrorCode.NONE, result, stateOffset);
       if (hasWritten || request.allowsStale?.(result)) succeed();
       else this.#confirmLeadership(slot, request, succeed);
-    });
+    };
+    this.execute(id, plan, onResult, request.owner);
   }
 
   /**

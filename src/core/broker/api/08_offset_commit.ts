@@ -13,6 +13,7 @@ import type {
 } from "../../../../proto/kafka/08_offset_commit.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId, type PartitionIndex } from "../../../base/ids.ts";
+import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { CommitTopic } from "../../coordinator/coordinator.ts";
 import { type Broker, codeInDoubt, defineHandler } from "../broker.ts";
@@ -49,8 +50,9 @@ function handle(broker: Broker, call: CommitCall): void {
     };
     broker.groups.execute(
       request.groupId,
-      (shard, operation) => shard.commit(operation.by(call), fields),
+      (shard, operation) => shard.commit(operation, fields),
       done,
+      ownerOf(call),
     );
   };
   commitExisting(broker, call, call.version >= topicIdsSince, commit);

@@ -9,6 +9,7 @@
 
 import type { JoinGroupRequest, JoinGroupResponse } from "../../../../proto/kafka/11_join_group.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
+import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import {
   type JoinResult,
@@ -33,8 +34,11 @@ function handle(broker: Broker, call: JoinCall): void {
   releaseRequest(call, { memberId: request.memberId });
   broker.groups.whenTopicExists((code) => {
     if (code !== ErrorCode.NONE) return waiter.deliver(code);
-    broker.groups.run(request.groupId, waiter, (shard, operation) =>
-      shard.join(operation.by(call), waiter, request),
+    broker.groups.run(
+      request.groupId,
+      waiter,
+      (shard, operation) => shard.join(operation, waiter, request),
+      ownerOf(call),
     );
   });
 }

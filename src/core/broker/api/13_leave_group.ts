@@ -10,6 +10,7 @@ import type {
   LeaveGroupResponse,
 } from "../../../../proto/kafka/13_leave_group.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
+import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { LeavingMember } from "../../coordinator/coordinator.ts";
 import { type Broker, defineHandler } from "../broker.ts";
@@ -45,6 +46,7 @@ function handle(broker: Broker, call: Call<LeaveGroupRequest, LeaveGroupResponse
           : leaving.map((each, at) => memberResponse(each, elementAt(codes, at)));
       broker.reply(call, { throttleTimeMs: 0, errorCode: groupCode, members: responses });
     },
+    ownerOf(call),
   );
 }
 

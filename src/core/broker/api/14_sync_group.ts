@@ -7,6 +7,7 @@
 
 import type { SyncGroupRequest, SyncGroupResponse } from "../../../../proto/kafka/14_sync_group.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
+import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type SyncResult, type SyncRequest, Waiter } from "../../coordinator/coordinator.ts";
 import { type Broker, defineHandler, releaseRequest } from "../broker.ts";
@@ -28,8 +29,11 @@ function handle(broker: Broker, call: SyncCall): void {
   if (lacksProtocol(call.request, call.version))
     return waiter.deliver(ErrorCode.INCONSISTENT_GROUP_PROTOCOL);
   releaseRequest(call, {});
-  broker.groups.run(request.groupId, waiter, (shard, operation) =>
-    shard.sync(operation.by(call), waiter, request),
+  broker.groups.run(
+    request.groupId,
+    waiter,
+    (shard, operation) => shard.sync(operation, waiter, request),
+    ownerOf(call),
   );
 }
 

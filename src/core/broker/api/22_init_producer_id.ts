@@ -11,6 +11,7 @@ import type {
 } from "../../../../proto/kafka/22_init_producer_id.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, type None, type ProducerId } from "../../../base/ids.ts";
+import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { downgradeFenced } from "./producer_fenced.ts";
@@ -37,13 +38,14 @@ function handle(broker: Broker, call: Call<InitProducerIdRequest, InitProducerId
     return broker.transactions.submit(
       transactionalId,
       (shard, operation, unusedId) =>
-        shard.initProducer(operation.by(call), producer, transactionTimeoutMs, unusedId),
+        shard.initProducer(operation, producer, transactionTimeoutMs, unusedId),
       (code, transaction) =>
         reply(
           downgradeFenced(code, call.version, producerFencedSince),
           transaction?.producerId ?? none,
           transaction?.producerEpoch ?? noEpoch,
         ),
+      ownerOf(call),
     );
   }
   broker.producerIds.allocate((id) => {

@@ -6,6 +6,7 @@ import type {
   AddOffsetsToTxnRequest,
   AddOffsetsToTxnResponse,
 } from "../../../../proto/kafka/25_add_offsets_to_txn.ts";
+import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { downgradeFenced } from "./producer_fenced.ts";
@@ -26,8 +27,9 @@ function handle(broker: Broker, call: Call<AddOffsetsToTxnRequest, AddOffsetsToT
     const partition = { topic: groups.topic, partition: image.slotPartition(slot) };
     transactions.submit(
       request.transactionalId,
-      (shard, operation) => shard.addPartitions(operation.by(call), request, [partition]),
+      (shard, operation) => shard.addPartitions(operation, request, [partition]),
       reply,
+      ownerOf(call),
     );
   });
 }

@@ -62,9 +62,9 @@ function handle(broker: Broker, call: Call<TxnOffsetCommitRequest, TxnOffsetComm
       if (error !== ErrorCode.NONE) return done(downgrade(error), null);
       broker.groups.execute(
         groupId,
-        (shard, operation) =>
-          shard.commit(operation.by(call), commit).map((codes) => codes.map(downgrade)),
+        (shard, operation) => shard.commit(operation, commit).map((codes) => codes.map(downgrade)),
         (code, codes, inDoubt) => done(downgrade(code), codes, inDoubt),
+        ownerOf(call),
       );
     });
   });

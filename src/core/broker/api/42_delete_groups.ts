@@ -8,6 +8,7 @@ import type {
   DeleteGroupsResponse,
 } from "../../../../proto/kafka/42_delete_groups.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
+import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { countdown, truncateGroupId } from "../../coordinator/groups.ts";
@@ -46,6 +47,7 @@ function handle(broker: Broker, call: Call<DeleteGroupsRequest, DeleteGroupsResp
         };
         finishOne();
       },
+      ownerOf(call),
     );
   }
 }

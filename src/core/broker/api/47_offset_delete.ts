@@ -10,6 +10,7 @@ import type {
 } from "../../../../proto/kafka/47_offset_delete.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { PartitionIndex } from "../../../base/ids.ts";
+import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, codeInDoubt, defineHandler } from "../broker.ts";
 import { PartitionSet } from "./partition_set.ts";
@@ -55,6 +56,7 @@ function handle(broker: Broker, call: DeleteCall): void {
       if (inDoubt === null) return broker.reply(call, response);
       broker.replyInDoubt(call, response, responseOf(inDoubt.code, inDoubt.codes.map(codeInDoubt)));
     },
+    ownerOf(call),
   );
 }
 

@@ -54,13 +54,11 @@ function handle(
       const listings = results.flat();
       if (!transactionalIdPattern) return reply(code, listings);
       const job = filterByPattern(listings, transactionalIdPattern, reply);
-      if (
-        !broker.transactions.background.tryRun(
-          { client: ownerOf(call), connection: call.connection },
-          job,
-        )
-      )
-        reply(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, []);
+      const reject = () => reply(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, []);
+      broker.transactions.background.runRequest(
+        { client: ownerOf(call), connection: call.connection, reject },
+        job,
+      );
     },
   );
 }

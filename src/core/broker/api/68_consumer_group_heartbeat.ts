@@ -30,15 +30,38 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
       return broker.reply(call, heartbeatError(ErrorCode.UNSUPPORTED_ASSIGNOR, message));
   }
   if (!request.subscribedTopicRegex) return execute(broker, call);
-  const job = validateRegex(broker, call, request.subscribedTopicRegex);
-  if (!broker.groups.background.tryRun({ client: ownerOf(call), connection: call.connection }, job))
+  const job = validateRegex(broker, call, request.subscribedTopicRegex, loginOf(broker, call));
+  const reject = () =>
     broker.reply(call, heartbeatError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, null));
+  broker.groups.background.runRequest(
+    { client: ownerOf(call), connection: call.connection, reject },
+    job,
+  );
 }
 
-/** A long pattern takes several ticks. The shard reports the error, in the order of Kafka's checks. */
-function* validateRegex(broker: Broker, call: Call<Request, Response>, regex: string) {
+/** Changes when the caller's user is deleted. Undefined if it has no password. */
+function loginOf({ image }: Broker, { principal }: Call): symbol | undefined {
+  return image.users.incarnationOf(principal.slice("User:".length));
+}
+
+/**
+ * A long pattern takes several ticks, during which the caller may lose its access. The shard reports
+ * an invalid pattern, in the order of Kafka's checks.
+ */
+function* validateRegex(
+  broker: Broker,
+  call: Call<Request, Response>,
+  regex: string,
+  login: symbol | undefined,
+) {
   const result = yield* filterByRegex(regex, []);
-  execute(broker, call, typeof result === "string" ? result : undefined);
+  if (login !== undefined && loginOf(broker, call) !== login)
+    broker.reply(
+      call,
+      heartbeatError(ErrorCode.GROUP_AUTHORIZATION_FAILED, "The user was deleted."),
+    );
+  else if (broker.access.admit(call))
+    execute(broker, call, typeof result === "string" ? result : undefined);
 }
 
 function execute(broker: Broker, call: Call<Request, Response>, regexError?: string): void {
@@ -52,8 +75,9 @@ function execute(broker: Broker, call: Call<Request, Response>, regexError?: str
   };
   broker.groups.execute(
     request.groupId,
-    (shard, operation) => shard.consumerHeartbeat(operation.by(call), heartbeat),
+    (shard, operation) => shard.consumerHeartbeat(operation, heartbeat),
     (code, response) => broker.reply(call, response ?? heartbeatError(code, null)),
+    ownerOf(call),
   );
 }
 

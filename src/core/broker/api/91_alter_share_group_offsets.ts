@@ -10,6 +10,7 @@ import type {
 } from "../../../../proto/kafka/91_alter_share_group_offsets.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, noTopicId } from "../../../base/ids.ts";
+import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { planReset } from "../../coordinator/coordinator.ts";
 import { type Broker, codeInDoubt, defineHandler } from "../broker.ts";
@@ -42,8 +43,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
   if (code !== ErrorCode.NONE) return broker.reply(call, responseOf(code));
   broker.groups.execute(
     groupId,
-    ({ shares }, operation) =>
-      planReset(shares, operation.by(call), groupId, [...offsets.values()]),
+    ({ shares }, operation) => planReset(shares, operation, groupId, [...offsets.values()]),
     (failure, result, inDoubt) => {
       const response = responseOf(result ?? failure);
       if (inDoubt !== ErrorCode.NONE) return broker.reply(call, response);
@@ -56,6 +56,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
       }));
       broker.replyInDoubt(call, response, { ...responseOf(inDoubt), responses: audited });
     },
+    ownerOf(call),
   );
 }
 

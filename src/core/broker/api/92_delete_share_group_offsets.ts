@@ -10,6 +10,7 @@ import type {
 } from "../../../../proto/kafka/92_delete_share_group_offsets.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId } from "../../../base/ids.ts";
+import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, codeInDoubt, defineHandler } from "../broker.ts";
 import { checkGroupId, groupErrorOf } from "./share_requests.ts";
@@ -54,6 +55,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
       }));
       broker.replyInDoubt(call, response, responseOf(inDoubt.code, audited));
     },
+    ownerOf(call),
   );
 }
 

@@ -9,11 +9,18 @@ export type TopicPartitions = readonly {
   readonly assignmentEpochs?: readonly number[] | null;
 }[];
 
+/** Estimated heap sizes. An owned partition also has an entry in the group's index. */
+export function assignmentBytes(topics: number, partitions: number): number {
+  return 256 * topics + 64 * partitions;
+}
+
 type Predicate = (topicId: TopicId, partition: number) => boolean;
 
 export class Assignment {
   /** Topic -> partition -> assignment epoch. No topic is empty. */
   readonly #topics = new Map<TopicId, Map<number, number>>();
+
+  #size = 0;
 
   /** `epoch` applies to partitions that have none of their own. */
   constructor(topics: TopicPartitions = [], epoch = 0) {
@@ -23,12 +30,18 @@ export class Assignment {
   }
 
   get size(): number {
-    return this.#topics.values().reduce((sum, partitions) => sum + partitions.size, 0);
+    return this.#size;
+  }
+
+  get bytes(): number {
+    return assignmentBytes(this.#topics.size, this.#size);
   }
 
   add(topicId: TopicId, partition: number, epoch = 0): void {
     const partitions = this.#topics.get(topicId);
-    if (partitions === undefined) this.#topics.set(topicId, new Map([[partition, epoch]]));
+    if (!partitions?.has(partition)) this.#size += 1;
+    if (partitions === undefined)
+      this.#topics.set(topicId, new Map<number, number>().set(partition, epoch));
     else partitions.set(partition, epoch);
   }
 
@@ -70,12 +83,9 @@ export class Assignment {
     return [...this.#topics]
       .sort(([a], [b]) => (a < b ? -1 : 1))
       .map(([topicId, epochs]) => {
-        const sorted = [...epochs].sort(([a], [b]) => a - b);
-        return {
-          topicId,
-          partitions: sorted.map(([partition]) => partition),
-          assignmentEpochs: sorted.map(([, epoch]) => epoch),
-        };
+        const partitions = [...epochs.keys()].sort((a, b) => a - b);
+        const assignmentEpochs = partitions.map((partition) => epochs.get(partition) ?? 0);
+        return { topicId, partitions, assignmentEpochs };
       });
   }
 

@@ -33,8 +33,8 @@ export function* assignRanges(
   const keyOf = ({ id, instanceId }: Subscriber) =>
     instanceId === null ? `1${id}` : `0${instanceId}`;
   const sorted = members
-    .toSorted((a, b) => (keyOf(a) < keyOf(b) ? -1 : 1))
-    .map((member) => ({ ...member, assignment: new Assignment() }));
+    .map((member) => ({ ...member, key: keyOf(member), assignment: new Assignment() }))
+    .sort((a, b) => (a.key < b.key ? -1 : 1));
   for (const [topicId, count] of partitionCounts) {
     const subscribers = sorted.filter(({ topics }) => topics.has(topicId));
     let next = 0;

@@ -6,6 +6,7 @@
 
 import { elementAt } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
+import { embeddedElementsMax, memberIdPrefixMax } from "../../../base/limits.ts";
 import { consumerProtocolType, type JoinResult, noBytes, type SyncResult } from "../group/group.ts";
 import { type JoinRequest, uuid } from "../group/join.ts";
 import type {
@@ -28,6 +29,8 @@ export function joinAsClassic(writer: GroupWriter, request: JoinRequest): JoinRe
   const { instanceId } = request;
   const reject = (code: number) => joinError(code, request.memberId);
   const isNew = request.memberId === "";
+  // No coordinator issues such an ID. After a downgrade, every JoinGroup response would repeat it.
+  if (request.memberId.length > memberIdPrefixMax + 64) return reject(ErrorCode.UNKNOWN_MEMBER_ID);
   const memberId = isNew ? uuid(state.random) : request.memberId;
   const existing =
     instanceId === null ? group.members.get(memberId) : group.staticMembers.get(instanceId);
@@ -40,7 +43,7 @@ export function joinAsClassic(writer: GroupWriter, request: JoinRequest): JoinRe
     existing?.metadata.classic ||
     isMigrationEnabled(cluster, "upgrade") ||
     isMigrationEnabled(cluster, "downgrade");
-  const parsed = parseClassicMember(cluster, request);
+  const parsed = parseClassicMember(cluster, request, { left: embeddedElementsMax });
   if (!isAllowed || parsed === null || !sharesProtocol(group, request))
     return reject(ErrorCode.INCONSISTENT_GROUP_PROTOCOL);
   if (isNew && instanceId === null && request.requiresMemberId)
@@ -50,7 +53,7 @@ export function joinAsClassic(writer: GroupWriter, request: JoinRequest): JoinRe
     if (typeof found === "number") return reject(found);
   }
   const metadata = { ...parsed.metadata, instanceId: existing?.metadata.instanceId ?? instanceId };
-  const error = validateMetadata(state, operation, group.id, existing, metadata);
+  const error = validateMetadata(state, operation, group.id, existing, memberId, metadata);
   if (error !== null) return reject(error.errorCode);
 
   if (isNew && existing !== undefined) replaceStaticMember(writer, existing, memberId);

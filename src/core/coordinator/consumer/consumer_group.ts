@@ -13,6 +13,7 @@
 import { assert, assertNever } from "../../../base/assert.ts";
 import type { TopicId } from "../../../base/ids.ts";
 import type { Caller } from "../../../contracts/host/node_contract.ts";
+import { nameBytes } from "../group/memory.ts";
 import { Assignment } from "./assignment.ts";
 import { type Change, sizeOf, type ValueOf } from "./records.ts";
 
@@ -71,13 +72,16 @@ export interface MemberTimer {
   readonly member: ConsumerMember;
 }
 
-/** Estimated heap sizes. An owned partition also has an entry in the group's index. */
-const memberOverheadBytes = 2048;
-export const partitionBytes = 64;
+/** A member without its partitions. A rebalance writes a record for each, which repeats the group ID. */
+export function consumerBytes(groupId: string, id: string, metadata: MemberMetadata): number {
+  return 2048 + 2 * groupId.length + sizeOf([id, metadata]);
+}
 
 export class ConsumerMember {
   readonly id: string;
   metadata = blankMetadata;
+  /** `consumerBytes` of the member. */
+  metadataBytes = 0;
   target = noPartitions;
   current = unassigned;
   readonly sessionTimer: MemberTimer;
@@ -90,10 +94,19 @@ export class ConsumerMember {
     this.rebalanceTimer = { kind: "rebalance", groupId, member: this };
   }
 
-  get bytes(): number {
-    const partitions = this.target.size + this.current.assigned.size + this.current.revoking.size;
-    return memberOverheadBytes + sizeOf([this.id, this.metadata]) + partitions * partitionBytes;
+  /** Includes the room to take over its target, which a heartbeat does without asking for memory. */
+  partitionsBytes(target = this.target): number {
+    const { assigned, revoking } = this.current;
+    return target.bytes + Math.max(target.bytes, assigned.bytes + revoking.bytes);
   }
+}
+
+/** An assignor in the background. It keeps the members' state as of its start alive. */
+export interface AssignorRun {
+  /** The group's memory at the start. */
+  readonly groupBytes: number;
+  readonly workingBytes: number;
+  cancel(): void;
 }
 
 /** A multiset. */
@@ -119,25 +132,35 @@ export class ConsumerGroup {
   readonly resolved = new Map<string, ReadonlySet<string>>();
 
   // Indexes over the members, kept by `apply`.
+  /** The names in subscriptions and in `resolved`. */
   readonly topicNames = new Counts<string>();
   readonly regexes = new Counts<string>();
   readonly assignorVotes = new Counts<string>();
   readonly staticMembers = new Map<string, ConsumerMember>();
   readonly #owners = new Map<TopicId, Counts<number>>();
-  /** Estimated memory. */
-  bytes = 0;
+  /** Estimated memory of the members without their partitions, and of `resolved`. */
+  subscriptionsBytes = 0;
+  #partitionsBytes = 0;
 
   /** Soft state: the metadata index at which `metadataHash` was last checked. */
   checkedIndex = -1;
   /** Soft state: the version of the topic list against which the regexes were last queued. */
   regexVersion = -1;
-  /** Soft state: a background job is computing the next target. */
-  isAssignorRunning = false;
+  /** Soft state: the background job that is computing the next target. */
+  assignorRun: AssignorRun | null = null;
   /** Soft state: the last member with a regex that sent a heartbeat. Its ACLs limit the matches. */
   regexCaller: Caller | null = null;
 
   constructor(id: string) {
     this.id = id;
+  }
+
+  /** Estimated memory. */
+  get bytes(): number {
+    const bytes =
+      this.subscriptionsBytes + this.#partitionsBytes + nameBytes * this.topicNames.size;
+    const run = this.assignorRun;
+    return run === null ? bytes : Math.max(bytes, run.groupBytes) + run.workingBytes;
   }
 
   get state(): ConsumerGroupState {
@@ -158,7 +181,7 @@ export class ConsumerGroup {
   }
 
   isSubscribedTo(topic: string): boolean {
-    return this.topicNames.has(topic) || this.resolved.values().some((topics) => topics.has(topic));
+    return this.topicNames.has(topic);
   }
 
   apply({ type, subject = "", value }: Change): void {
@@ -172,14 +195,15 @@ export class ConsumerGroup {
         this.targetTimestamp = value?.timestamp ?? 0;
         return;
       case "regex":
-        this.bytes += sizeOf(value?.topics ?? []) - sizeOf([...(this.resolved.get(subject) ?? [])]);
+        this.#indexMatches(subject, -1);
         if (value === null) this.resolved.delete(subject);
         else this.resolved.set(subject, new Set(value.topics));
-        return;
+        return this.#indexMatches(subject, 1);
       case "member":
         return this.#update(subject, (member) => {
           this.#indexMetadata(member, -1);
           member.metadata = value ?? blankMetadata;
+          member.metadataBytes = value === null ? 0 : consumerBytes(this.id, subject, value);
           this.#indexMetadata(member, 1);
         });
       case "target":
@@ -207,9 +231,7 @@ export class ConsumerGroup {
   /** A member exists while any of its three keys does. */
   #update(id: string, change: (member: ConsumerMember) => void): void {
     const existing = this.members.get(id);
-    // A rebalance writes records for all members in one step, and each repeats the group ID.
-    const keyBytes = 2 * this.id.length;
-    if (existing !== undefined) this.bytes -= existing.bytes + keyBytes;
+    this.#partitionsBytes -= existing?.partitionsBytes() ?? 0;
     const member = existing ?? new ConsumerMember(this.id, id);
     change(member);
     const { metadata, target, current } = member;
@@ -217,11 +239,19 @@ export class ConsumerGroup {
       this.members.delete(id);
     } else {
       this.members.set(id, member);
-      this.bytes += member.bytes + keyBytes;
+      this.#partitionsBytes += member.partitionsBytes();
+    }
+  }
+
+  #indexMatches(regex: string, delta: 1 | -1): void {
+    for (const name of this.resolved.get(regex) ?? []) {
+      this.topicNames.add(name, delta);
+      this.subscriptionsBytes += delta * sizeOf(name);
     }
   }
 
   #indexMetadata(member: ConsumerMember, delta: 1 | -1): void {
+    this.subscriptionsBytes += delta * member.metadataBytes;
     const { subscribedTopicNames, subscribedTopicRegex, serverAssignor, instanceId } =
       member.metadata;
     for (const name of subscribedTopicNames) this.topicNames.add(name, delta);

@@ -6,7 +6,12 @@ import {
   ConsumerProtocolSubscription,
 } from "../../../../proto/records/consumer_protocol.ts";
 import { partitionIndex } from "../../../base/ids.ts";
-import { decodeVersioned, encodeVersioned, versionOf } from "../../../wire/codec.ts";
+import {
+  decodeVersioned,
+  type ElementBudget,
+  encodeVersioned,
+  versionOf,
+} from "../../../wire/codec.ts";
 import { isRejected } from "../../../wire/rejection.ts";
 import { type MemberFields, noBytes } from "../group/group.ts";
 import { Assignment } from "./assignment.ts";
@@ -32,16 +37,18 @@ function resolve(
   return assignment;
 }
 
-/** Returns null if the subscription is malformed. */
+/** Returns null if the subscription is malformed or exceeds `elements`. */
 export function parseClassicMember(
   cluster: ClusterView,
   member: Omit<MemberFields, "id" | "assignment">,
+  elements: ElementBudget,
 ): { metadata: MemberMetadata; owned: Assignment } | null {
   const { instanceId, clientId, clientHost, rebalanceTimeoutMs, sessionTimeoutMs, protocols } =
     member;
   const subscription = decodeVersioned(
     ConsumerProtocolSubscription,
     protocols[0]?.metadata ?? noBytes,
+    elements,
   );
   if (isRejected(subscription)) return null;
   const metadata = {
@@ -61,10 +68,12 @@ export function parseClassicMember(
 export function parseClassicAssignment(
   cluster: ClusterView,
   bytes: Uint8Array,
+  elements: ElementBudget,
 ): Assignment | string {
   if (bytes.length === 0) return noPartitions;
-  const assignment = decodeVersioned(ConsumerProtocolAssignment, bytes);
-  if (isRejected(assignment)) return "a member's assignment is malformed";
+  const assignment = decodeVersioned(ConsumerProtocolAssignment, bytes, elements);
+  if (isRejected(assignment))
+    return "a member's assignment is malformed, or the group is too large";
   if (assignment.userData?.length)
     return "its assignor uses custom data; switch to a built-in assignor first";
   return resolve(cluster, assignment.assignedPartitions);

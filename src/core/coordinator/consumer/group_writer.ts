@@ -11,6 +11,7 @@ import { logEvent, resize, type ShardState } from "../group/state.ts";
 import type { Assignment } from "./assignment.ts";
 import type { ClusterView } from "./cluster_view.ts";
 import {
+  type AssignorRun,
   ConsumerGroup,
   type ConsumerMember,
   type CurrentAssignment,
@@ -60,6 +61,14 @@ export class GroupWriter {
     logEvent(this.operation, event, this.entry, reason);
   }
 
+  /** Cancels the assignor that is running, if any, and charges the group for the next one. */
+  setAssignorRun(run: AssignorRun | null): void {
+    const before = this.group.bytes;
+    this.group.assignorRun?.cancel();
+    this.group.assignorRun = run;
+    resize(this.state, this.group.id, this.group.bytes - before);
+  }
+
   /** Adds or updates a member. */
   setMetadata(id: string, value: MemberMetadata): ConsumerMember {
     if (!isSame(value, this.group.members.get(id)?.metadata))
@@ -96,6 +105,7 @@ export class GroupWriter {
 
   /** Deletes everything but the committed offsets. */
   deleteGroup(): void {
+    this.setAssignorRun(null);
     for (const member of this.group.members.values()) this.deleteMember(member);
     for (const subject of this.group.resolved.keys())
       this.write({ type: "regex", subject, value: null });

@@ -5,14 +5,16 @@ import type {
   ConsumerGroupHeartbeatResponse as Response,
 } from "../../../../proto/kafka/68_consumer_group_heartbeat.ts";
 import { ErrorCode, truncateMessage } from "../../../base/error_code.ts";
-import { groupsPerShardMax } from "../../../base/limits.ts";
+import { consumerGroupBytesMax, groupTopicsMax } from "../../../base/limits.ts";
 import type { Caller } from "../../../contracts/host/node_contract.ts";
 import { uuid } from "../group/join.ts";
+import { nameBytes } from "../group/memory.ts";
 import type { Operation } from "../group/operation.ts";
 import { canGrow, createGroup, type ShardState } from "../group/state.ts";
 import { Assignment } from "./assignment.ts";
 import {
   blankMetadata,
+  consumerBytes,
   type ConsumerMember,
   Epoch,
   type MemberMetadata,
@@ -68,7 +70,7 @@ export function planConsumerHeartbeat(
   const metadata = mergeMetadata(member.metadata, request);
   return (
     validateRegex(request) ??
-    validateMetadata(state, operation, groupId, member, metadata) ??
+    validateMetadata(state, operation, groupId, member, memberId, metadata) ??
     accept(writer, memberId, metadata, request)
   );
 }
@@ -86,11 +88,6 @@ function join(state: ShardState, operation: Operation, request: ConsumerHeartbea
   const { groupId, instanceId } = request;
   const memberId = request.memberId || uuid(state.random);
   const entry = state.groups.get(groupId);
-  if (entry === undefined && state.groups.size >= groupsPerShardMax)
-    return heartbeatError(
-      ErrorCode.COORDINATOR_NOT_AVAILABLE,
-      "The coordinator has too many groups; delete unused ones.",
-    );
   const roster = entry?.consumer ?? entry;
   const isKnown =
     roster?.members.has(memberId) || (instanceId !== null && roster?.staticMembers.has(instanceId));
@@ -120,12 +117,14 @@ function join(state: ShardState, operation: Operation, request: ConsumerHeartbea
   const existing = holder ?? entry?.consumer?.members.get(memberId);
   const metadata = mergeMetadata(existing?.metadata ?? blankMetadata, request);
   const error =
-    validateRegex(request) ?? validateMetadata(state, operation, groupId, existing, metadata);
+    validateRegex(request) ??
+    validateMetadata(state, operation, groupId, existing, memberId, metadata);
   if (error !== null) return error;
 
   const writer =
     GroupWriter.open(state, operation, groupId) ??
     upgrade(state, operation, entry ?? createGroup(state, groupId));
+  if (writer === null) return outOfMemory();
   if (typeof writer === "string")
     return heartbeatError(
       ErrorCode.GROUP_ID_NOT_FOUND,
@@ -159,22 +158,38 @@ function validateRegex({ regexError }: ConsumerHeartbeat): Response | null {
   return heartbeatError(ErrorCode.INVALID_REGULAR_EXPRESSION, message);
 }
 
-/** Returns an error response if the metadata cannot be stored for a new or existing member. */
+/** Returns an error response if a member cannot be stored, in place of `member` if that exists. */
 export function validateMetadata(
   state: ShardState,
   operation: Operation,
   groupId: string,
   member: ConsumerMember | undefined,
+  memberId: string,
   metadata: MemberMetadata,
 ): Response | null {
-  if (isSame(metadata, member?.metadata)) return null;
-  const bytes = sizeOf(metadata);
-  if (bytes > state.settings.recordBytesMax)
+  if (memberId === member?.id && isSame(metadata, member.metadata)) return null;
+  if (sizeOf(metadata) > state.settings.recordBytesMax)
     return heartbeatError(
       ErrorCode.UNKNOWN_SERVER_ERROR,
       "The subscription is too large; subscribe to fewer topics.",
     );
-  if (canGrow(state, operation, groupId, bytes - sizeOf(member?.metadata))) return null;
+  const group = state.groups.get(groupId)?.consumer;
+  const growth = consumerBytes(groupId, memberId, metadata) - (member?.metadataBytes ?? 0);
+  if (growth > 0 && (group?.subscriptionsBytes ?? 0) + growth > consumerGroupBytesMax)
+    return heartbeatError(
+      ErrorCode.GROUP_MAX_SIZE_REACHED,
+      "The group's members and subscriptions are too large; split the group.",
+    );
+  const added = metadata.subscribedTopicNames.filter((name) => !group?.topicNames.has(name)).length;
+  if (added > 0 && (group?.topicNames.size ?? 0) + added > groupTopicsMax)
+    return heartbeatError(
+      ErrorCode.GROUP_MAX_SIZE_REACHED,
+      `A group can subscribe to at most ${groupTopicsMax} topics; split the group.`,
+    );
+  return canGrow(state, operation, groupId, growth + nameBytes * added) ? null : outOfMemory();
+}
+
+function outOfMemory(): Response {
   return heartbeatError(
     ErrorCode.COORDINATOR_NOT_AVAILABLE,
     "The client has used up its memory for groups.",

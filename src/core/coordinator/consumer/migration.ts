@@ -7,18 +7,20 @@
 
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
+import { embeddedElementsMax, groupPartitionsMax, groupTopicsMax } from "../../../base/limits.ts";
 import { consumerProtocolType, type Group, Member } from "../group/group.ts";
+import { metadataBytes, nameBytes } from "../group/memory.ts";
 import type { Operation } from "../group/operation.ts";
 import {
   failPendingRequests,
   resetSessionTimer,
   startRebalance,
-  subscribedTopicsOf,
+  updateSubscribed,
 } from "../group/rebalance.ts";
-import { type ShardState, store } from "../group/state.ts";
+import { canGrow, type ShardState, store } from "../group/state.ts";
 import { Assignment } from "./assignment.ts";
 import type { ClusterView } from "./cluster_view.ts";
-import { MemberState } from "./consumer_group.ts";
+import { consumerBytes, MemberState } from "./consumer_group.ts";
 import {
   encodeClassicAssignment,
   parseClassicAssignment,
@@ -36,12 +38,15 @@ export function isMigrationEnabled(
   return policy === "bidirectional" || policy === direction;
 }
 
-/** Makes a new or classic group a consumer group. Returns the reason if that is not possible. */
+/**
+ * Makes a new or classic group a consumer group. Returns the reason if that is not possible, or null
+ * if the client lacks the memory.
+ */
 export function upgrade(
   state: ShardState,
   operation: Operation,
   entry: Group,
-): GroupWriter | string {
+): GroupWriter | string | null {
   const { cluster, recordBytesMax } = state.settings;
   if (entry.members.size > 0) {
     if (!isMigrationEnabled(cluster, "upgrade"))
@@ -49,22 +54,35 @@ export function upgrade(
     if (!entry.usesConsumerProtocol()) return "its members are not consumers";
   }
   const members = [];
+  const elements = { left: embeddedElementsMax };
+  const names = new Set<string>();
+  let partitions = 0;
+  let growth = -entry.membersBytes - metadataBytes(entry.stored);
   for (const member of entry.members.values()) {
-    const parsed = parseClassicMember(cluster, member);
+    const parsed = parseClassicMember(cluster, member, elements);
     if (parsed === null || sizeOf(parsed.metadata) > recordBytesMax)
       return "a member's subscription is malformed or too large";
-    const assigned = parseClassicAssignment(cluster, member.assignment);
+    const assigned = parseClassicAssignment(cluster, member.assignment, elements);
     if (typeof assigned === "string") return assigned;
-    members.push({ id: member.id, assigned, ...parsed });
+    // A cooperative member may keep what it owned at its last join until it joins again.
+    const revoking = parsed.owned.difference(assigned);
+    const { id } = member;
+    const { metadata } = parsed;
+    members.push({ id, metadata, assigned, revoking });
+    for (const name of metadata.subscribedTopicNames) names.add(name);
+    partitions += assigned.size + revoking.size;
+    if (names.size > groupTopicsMax || partitions > groupPartitionsMax)
+      return "it has too many topics or partitions";
+    growth += consumerBytes(entry.id, id, metadata) + 2 * assigned.bytes + revoking.bytes;
   }
+  if (members.length > 0 && !canGrow(state, operation, entry.id, growth + nameBytes * names.size))
+    return null;
 
   const writer = new GroupWriter(state, operation, entry);
   const epoch = members.length === 0 ? writer.group.epoch : Math.max(entry.generation, 1);
   let isSettled = entry.state === "Stable" || members.length === 0;
-  for (const { id, metadata, assigned, owned } of members) {
+  for (const { id, metadata, assigned, revoking } of members) {
     const member = writer.setMetadata(id, metadata);
-    // A cooperative member may keep what it owned at its last join until it joins again.
-    const revoking = owned.difference(assigned);
     isSettled &&= revoking.size === 0;
     writer.setTarget(member, assigned);
     writer.setCurrent(member, {
@@ -93,14 +111,18 @@ export function upgrade(
 }
 
 /** Whether only classic members remain, and they fit in a classic group. */
-export function canDowngrade({ group, cluster, state }: GroupWriter): boolean {
+export function canDowngrade({ group, cluster, state, operation }: GroupWriter): boolean {
   const { members } = group;
   if (members.size === 0 || members.size > state.settings.groupMembersMax) return false;
   if (members.values().some(({ metadata }) => metadata.classic === null)) return false;
+  if (!isMigrationEnabled(cluster, "downgrade")) return false;
   let bytes = sizeOf(group.id);
-  for (const member of members.values())
+  for (const member of members.values()) {
     bytes += sizeOf([member.id, member.metadata, encodeClassicAssignment(cluster, member)]);
-  return bytes <= state.settings.recordBytesMax && isMigrationEnabled(cluster, "downgrade");
+    if (bytes > state.settings.recordBytesMax) return false;
+  }
+  // A classic group has each subscription in its member and in its record.
+  return canGrow(state, operation, group.id, 2 * bytes - group.bytes);
 }
 
 export function downgrade(writer: GroupWriter, needsRebalance: boolean): void {
@@ -121,7 +143,6 @@ export function downgrade(writer: GroupWriter, needsRebalance: boolean): void {
   }
   entry.generation = group.epoch;
   entry.protocol = entry.chooseProtocol();
-  entry.subscribed = subscribedTopicsOf(state, entry);
   entry.transitionTo("Stable", operation.wall);
   // A rebalance in progress is not stored. Without a leader, the next coordinator starts it again;
   // otherwise the partitions of the member that left would stay unassigned after a failover.
@@ -130,6 +151,7 @@ export function downgrade(writer: GroupWriter, needsRebalance: boolean): void {
     leader: needsRebalance ? null : entry.leader,
   });
   writer.deleteGroup();
+  updateSubscribed(state, entry);
   writer.log("group-migrated", "downgraded to the classic protocol");
   if (needsRebalance) startRebalance(state, operation, entry, "the group was downgraded");
 }

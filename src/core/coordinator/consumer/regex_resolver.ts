@@ -1,13 +1,17 @@
 // Matches regex subscriptions against the cluster's topic names, a slice per tick, so that neither
 // a large cluster nor an expensive pattern holds up the data thread.
 
+import { assert } from "../../../base/assert.ts";
+import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import { filterByRegex } from "../../../text/regex.ts";
-import type { Job } from "../runtime/background_work.ts";
+import type { Job, ShardWork } from "../runtime/background_work.ts";
 import type { ClusterView } from "./cluster_view.ts";
 import type { ConsumerGroup } from "./consumer_group.ts";
 
 /** The cost of recording one matched topic in one group. */
 const storeCost = 100;
+/** The cost of each of the group's topics in the epoch bump that follows. */
+const hashCost = 10;
 
 export interface Resolution {
   readonly regex: string;
@@ -15,41 +19,48 @@ export interface Resolution {
   readonly group: ConsumerGroup;
 }
 
+/** The groups that wait for each regex, in arrival order. */
+type Queue = Map<string, Set<ConsumerGroup>>;
+type Store = (resolution: Resolution, owner: string) => void;
+
 export class RegexResolver {
   readonly #cluster: ClusterView;
-  /** The groups that wait for each regex, in arrival order. */
-  readonly #queue = new Map<string, Set<ConsumerGroup>>();
-  readonly #startJob: (job: Job) => void;
-  readonly #store: (resolution: Resolution) => void;
-  #isRunning = false;
+  /** By the owner of the groups' `regexCaller`. Each queue has one job. */
+  readonly #queues = new Map<string, Queue>();
+  readonly #work: ShardWork;
+  readonly #store: Store;
   #names: readonly string[] = [];
   /** Increases when a topic is created or deleted. */
   #version = 0;
 
-  constructor(
-    cluster: ClusterView,
-    startJob: (job: Job) => void,
-    store: (resolution: Resolution) => void,
-  ) {
+  constructor(cluster: ClusterView, work: ShardWork, store: Store) {
     this.#cluster = cluster;
-    this.#startJob = startJob;
+    this.#work = work;
     this.#store = store;
   }
 
   enqueue(group: ConsumerGroup, regex: string): void {
-    this.#queue.set(regex, (this.#queue.get(regex) ?? new Set<ConsumerGroup>()).add(group));
-    if (!this.#isRunning) this.#startJob(this.#drain());
-    this.#isRunning = true;
+    assert(group.regexCaller !== null, "a regex is resolved for a caller");
+    const owner = ownerOf(group.regexCaller);
+    const queue: Queue = this.#queues.get(owner) ?? new Map();
+    queue.set(regex, (queue.get(regex) ?? new Set<ConsumerGroup>()).add(group));
+    if (!this.#queues.has(owner)) this.#work.start(owner, this.#resolveNext(owner, queue));
+    this.#queues.set(owner, queue);
   }
 
   cancel(group: ConsumerGroup, regex: string): void {
-    const groups = this.#queue.get(regex);
-    if (groups?.delete(group) && groups.size === 0) this.#queue.delete(regex);
+    for (const queue of this.#queues.values()) {
+      const groups = queue.get(regex);
+      if (groups?.delete(group) && groups.size === 0) queue.delete(regex);
+    }
   }
 
-  /** Queues all of the group's regexes if the topics or the ACLs have changed. */
+  /**
+   * Queues all of the group's regexes if the topics or the ACLs have changed. A new coordinator first
+   * waits for a heartbeat from a member with a regex.
+   */
   refresh(group: ConsumerGroup): void {
-    if (group.regexes.size === 0) return;
+    if (group.regexes.size === 0 || group.regexCaller === null) return;
     const names = this.#cluster.topicNames();
     if (names !== this.#names) this.#version += 1;
     this.#names = names;
@@ -59,16 +70,20 @@ export class RegexResolver {
     for (const regex of group.regexes.keys()) this.enqueue(group, regex);
   }
 
-  *#drain(): Job {
-    for (const [regex, groups] of this.#queue) {
-      this.#queue.delete(regex);
+  /** Each regex is a job of its own, so that the owner's other jobs run in between. */
+  *#resolveNext(owner: string, queue: Queue): Job {
+    const [next] = queue;
+    if (next !== undefined) {
+      const [regex, groups] = next;
+      queue.delete(regex);
       const topics = yield* this.#match(regex);
       for (const group of groups) {
-        this.#store({ regex, topics, group });
-        yield storeCost * (topics.length + 1);
+        this.#store({ regex, topics, group }, owner);
+        yield storeCost * (topics.length + 1) + hashCost * group.topicNames.size;
       }
     }
-    this.#isRunning = false;
+    if (queue.size === 0) this.#queues.delete(owner);
+    else this.#work.start(owner, this.#resolveNext(owner, queue));
   }
 
   *#match(regex: string): Job<string[]> {

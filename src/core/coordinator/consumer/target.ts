@@ -3,22 +3,21 @@
 import { assert } from "../../../base/assert.ts";
 import { elementAt } from "../../../base/arrays.ts";
 import type { TopicId } from "../../../base/ids.ts";
+import { consumerGroupBytesMax, groupPartitionsMax } from "../../../base/limits.ts";
 import type { Topic } from "../../metadata/metadata.ts";
+import { nameBytes } from "../group/memory.ts";
 import type { Operation } from "../group/operation.ts";
-import { canGrow, type ShardState } from "../group/state.ts";
+import { canGrow, ownerOfGroup, type ShardState } from "../group/state.ts";
 import { type Job, runSlice } from "../runtime/background_work.ts";
-import type { Assignment } from "./assignment.ts";
+import { type Assignment, assignmentBytes } from "./assignment.ts";
 import type { Resolution } from "./regex_resolver.ts";
 import { assignRanges, assignUniformly, lookupCost, type Subscriber } from "./assignors.ts";
 import { assignorNames, type ClusterView } from "./cluster_view.ts";
-import {
-  type ConsumerGroup,
-  type ConsumerMember,
-  noPartitions,
-  partitionBytes,
-} from "./consumer_group.ts";
+import { type ConsumerGroup, type ConsumerMember, noPartitions } from "./consumer_group.ts";
 import { GroupWriter } from "./group_writer.ts";
 import { isSame, sizeOf } from "./records.ts";
+
+type GroupView = Pick<GroupWriter, "group" | "cluster">;
 
 /** The enabled assignor that most members ask for. The configured order breaks ties. */
 export function preferredAssignor(cluster: ClusterView, group: ConsumerGroup): string {
@@ -34,7 +33,7 @@ export function preferredAssignor(cluster: ClusterView, group: ConsumerGroup): s
  * can match every topic, so its matches are not copied for each member.
  */
 export function subscriptionOf(
-  { cluster, group }: GroupWriter,
+  { cluster, group }: GroupView,
   { metadata }: Pick<ConsumerMember, "metadata">,
 ): Subscriber["topics"] {
   const matched = group.resolved.get(metadata.subscribedTopicRegex ?? "");
@@ -46,10 +45,7 @@ export function subscriptionOf(
 }
 
 function subscribedTopics({ cluster, group }: GroupWriter): Topic[] {
-  const names = new Set(group.topicNames.keys());
-  for (const regex of group.regexes.keys())
-    for (const name of group.resolved.get(regex) ?? []) names.add(name);
-  return [...names].flatMap((name) => cluster.topicByName(name) ?? []);
+  return [...group.topicNames.keys()].flatMap((name) => cluster.topicByName(name) ?? []);
 }
 
 /** Sums an FNV-1a hash of each topic's id and partition count, so their order does not matter. */
@@ -89,14 +85,15 @@ export function storeRegex(
   const writer = GroupWriter.open(state, operation, group.id);
   if (writer?.group !== group || !group.regexes.has(regex)) return;
   const topics = describableTopics(writer, matched);
-  if (topics === null) {
-    group.regexVersion = -1;
-    return;
-  }
   const previous = group.resolved.get(regex);
   if (previous !== undefined && isSame([...previous], topics)) return;
   const bytes = sizeOf(topics);
-  if (!canStore(writer, bytes, bytes)) {
+  const growth = bytes - sizeOf([...(previous ?? [])]);
+  const added = topics.filter((name) => !group.topicNames.has(name)).length;
+  const fits =
+    bytes <= state.settings.recordBytesMax &&
+    (growth <= 0 || group.subscriptionsBytes + growth <= consumerGroupBytesMax);
+  if (!canStore(writer, fits, growth + nameBytes * added)) {
     group.regexVersion = -1;
     return;
   }
@@ -105,23 +102,19 @@ export function storeRegex(
   bumpEpoch(writer, "the topics that match a regex changed");
 }
 
-/** Null until a member with a regex has sent a heartbeat to this coordinator. */
 function describableTopics(
   { cluster: { authorizer }, group: { regexCaller } }: GroupWriter,
   topics: readonly string[],
-): readonly string[] | null {
+): readonly string[] {
+  assert(regexCaller !== null, "a regex is resolved for a caller");
   if (!authorizer.isEnabled) return topics;
-  return (
-    regexCaller &&
-    topics.filter((name) => authorizer.isAllowed(regexCaller, "Describe", "Topic", name))
-  );
+  return topics.filter((name) => authorizer.isAllowed(regexCaller, "Describe", "Topic", name));
 }
 
 /** Logs the reason if not. The group then keeps its previous assignment. */
-function canStore(writer: GroupWriter, recordBytes: number, memoryBytes: number): boolean {
+function canStore(writer: GroupWriter, fits: boolean, memoryBytes: number): boolean {
   const { state, operation, group } = writer;
-  if (recordBytes <= state.settings.recordBytesMax)
-    return canGrow(state, operation, group.id, memoryBytes);
+  if (fits) return canGrow(state, operation, group.id, memoryBytes);
   writer.log(
     "group-metadata-too-large",
     "the group subscribes to too many topics or partitions; split the group",
@@ -134,24 +127,35 @@ function canStore(writer: GroupWriter, recordBytes: number, memoryBytes: number)
  * A large group keeps its previous target while the assignor finishes in the background.
  */
 export function updateTarget(writer: GroupWriter): void {
-  const { group, cluster, operation } = writer;
-  if (group.targetEpoch >= group.epoch || group.isAssignorRunning) return;
+  const { group, cluster, operation, state } = writer;
+  if (group.targetEpoch >= group.epoch || group.assignorRun !== null) return;
   const intervalMs = cluster.configs.groupNumber(group.id, "consumer.assignment.interval.ms");
   // The timestamp may come from a previous coordinator whose clock was ahead.
   if (Math.abs(operation.wall - group.targetTimestamp) < intervalMs) return;
   const counts = new Map(subscribedTopics(writer).map(({ id, slots }) => [id, slots.length]));
-  if (!canStoreTarget(writer, counts)) return;
-  const job = computeTarget(writer, counts);
+  const total = counts.values().reduce((sum, count) => sum + count, 0);
+  // In the worst case one member's record lists every topic twice, and every partition and epoch.
+  const fits =
+    total <= groupPartitionsMax && 64 * counts.size + 8 * total <= state.settings.recordBytesMax;
+  const workingBytes = assignmentBytes(counts.size, total);
+  const growthMin = group.members
+    .values()
+    .reduce((left, member) => left - member.partitionsBytes(), 2 * workingBytes);
+  if (!canStore(writer, fits, growthMin)) return;
+  const job = computeTarget({ group, cluster }, counts);
   const slice = runSlice(job);
   if (slice.done) return storeTarget(writer, slice.value);
-  group.isAssignorRunning = true;
-  writer.state.settings.startJob(finishInBackground(writer.state, group, job));
+  const { work } = state.settings;
+  const owner = operation.owner ?? ownerOfGroup(state, writer.entry);
+  // An owner without room still gets one job, or its largest group could never rebalance.
+  if (work.hasJobs(owner) && !canStore(writer, true, workingBytes)) return;
+  const cancel = work.start(owner, finishInBackground(state, group, job, operation.owner));
+  writer.setAssignorRun({ groupBytes: group.bytes, workingBytes, cancel });
 }
 
 interface Target {
   /** The group epoch when the assignor started. */
   readonly epoch: number;
-  readonly counts: ReadonlyMap<TopicId, number>;
   /** By `identityOf`. */
   readonly assignments: ReadonlyMap<string, Assignment>;
 }
@@ -161,8 +165,11 @@ function identityOf({ id, metadata }: ConsumerMember): string {
   return metadata.instanceId === null ? `member ${id}` : `instance ${metadata.instanceId}`;
 }
 
-function* computeTarget(writer: GroupWriter, counts: Target["counts"]): Job<Target> {
-  const { group, cluster } = writer;
+/** Takes no writer, because that would keep the first operation and its request alive. */
+function* computeTarget(
+  { group, cluster }: GroupView,
+  counts: ReadonlyMap<TopicId, number>,
+): Job<Target> {
   const { epoch } = group;
   const assign = preferredAssignor(cluster, group) === "range" ? assignRanges : assignUniformly;
   const subscribers: Subscriber[] = [];
@@ -176,38 +183,39 @@ function* computeTarget(writer: GroupWriter, counts: Target["counts"]): Job<Targ
     subscribers.push({
       id,
       instanceId: metadata.instanceId,
-      topics: subscriptionOf(writer, { metadata }),
+      topics: subscriptionOf({ group, cluster }, { metadata }),
       previous,
     });
     yield lookupCost * (1 + metadata.subscribedTopicNames.length);
   }
-  return { epoch, counts, assignments: yield* assign(subscribers, counts) };
+  return { epoch, assignments: yield* assign(subscribers, counts) };
 }
 
 /** Any change to the group in the meantime raises its epoch, and so causes another run. */
-function* finishInBackground(state: ShardState, group: ConsumerGroup, job: Job<Target>): Job {
+function* finishInBackground(
+  state: ShardState,
+  group: ConsumerGroup,
+  job: Job<Target>,
+  owner: string | null,
+): Job {
   const target = yield* job;
-  group.isAssignorRunning = false;
   state.settings.execute((operation) => {
     const writer = GroupWriter.open(state, operation, group.id);
-    if (writer?.group === group && group.targetEpoch < target.epoch) storeTarget(writer, target);
-  });
+    assert(writer?.group === group, "deleting a group cancels its assignor");
+    writer.setAssignorRun(null);
+    storeTarget(writer, target);
+  }, owner);
 }
 
-function storeTarget(writer: GroupWriter, { epoch, counts, assignments }: Target): void {
-  assert(epoch > writer.group.targetEpoch, "the target epoch increases");
-  assert(epoch <= writer.group.epoch, "a target belongs to a group epoch that has begun");
-  if (!canStoreTarget(writer, counts)) return;
-  for (const member of writer.group.members.values())
-    writer.setTarget(member, assignments.get(identityOf(member)) ?? noPartitions);
+function storeTarget(writer: GroupWriter, { epoch, assignments }: Target): void {
+  const { group } = writer;
+  assert(epoch > group.targetEpoch, "the target epoch increases");
+  assert(epoch <= group.epoch, "a target belongs to a group epoch that has begun");
+  const targetOf = (member: ConsumerMember) => assignments.get(identityOf(member)) ?? noPartitions;
+  let growth = 0;
+  for (const member of group.members.values())
+    growth += member.partitionsBytes(targetOf(member)) - member.partitionsBytes();
+  if (!canStore(writer, true, growth)) return;
+  for (const member of group.members.values()) writer.setTarget(member, targetOf(member));
   writer.write({ type: "targetEpoch", value: { epoch, timestamp: writer.operation.wall } });
-}
-
-function canStoreTarget(writer: GroupWriter, counts: Target["counts"]): boolean {
-  const total = counts.values().reduce((sum, count) => sum + count, 0);
-  const added = writer.group.members
-    .values()
-    .reduce((left, { target }) => left - target.size, total);
-  // In the worst case one member's record lists every topic twice, and every partition and epoch.
-  return canStore(writer, 64 * counts.size + 8 * total, 2 * partitionBytes * added);
 }

@@ -3,7 +3,7 @@
 // `commitLog`.
 
 import { Random } from "../../../base/random.ts";
-import { none, noTopicId, offset as asOffset, partitionIndex } from "../../../base/ids.ts";
+import { none, noTopicId, offset as asOffset, partitionIndex, slot } from "../../../base/ids.ts";
 import {
   type CommitRequest,
   type GroupRecord,
@@ -11,15 +11,17 @@ import {
   type JoinResult,
   type JoinRequest,
   Shard,
+  type SubscribedTopics,
   type SyncResult,
   Operation,
   Waiter,
 } from "../coordinator.ts";
 import type { Reply } from "../runtime/state_machine.ts";
 import { Budget } from "../../../base/budget.ts";
+import { BackgroundWork } from "../runtime/background_work.ts";
 import { ShardMemory } from "../runtime/shard_memory.ts";
 
-const testSettings: Omit<GroupSettings, "memory"> = {
+const testSettings: Omit<GroupSettings, "memory" | "work" | "execute"> = {
   sessionTimeoutMsMin: 6_000,
   sessionTimeoutMsMax: 1_800_000,
   initialRebalanceDelayMs: 3_000,
@@ -28,9 +30,7 @@ const testSettings: Omit<GroupSettings, "memory"> = {
   offsetsRetentionMs: 7 * 24 * 3_600_000,
   retentionCheckMs: 600_000,
   recordBytesMax: 4 * 1024 * 1024,
-  // Classic groups do not read the cluster's metadata or run jobs.
-  startJob: () => undefined,
-  execute: () => undefined,
+  // Classic groups do not read the cluster's metadata.
   cluster: {
     index: 0,
     configs: { brokerValue: () => null, brokerNumber: () => 0, groupNumber: () => 0 },
@@ -73,12 +73,15 @@ export class PendingResult<A> {
 
 export class ShardFixture {
   readonly pool = new Budget(2 ** 40);
+  readonly background = new BackgroundWork();
   settings: GroupSettings;
   shard: Shard;
   now = 1_000_000;
   /** Far from `now`, so that confusing the two clocks fails a test. */
   wall = 1_700_000_000_000;
   log: GroupRecord[] = [];
+  /** The client of the next requests. */
+  owner: string | null = null;
   /** Responses wait for `commitLog`. */
   slow = false;
   /** Whether to check the invariants after every operation. */
@@ -88,22 +91,35 @@ export class ShardFixture {
   readonly #uncommitted: Reply[] = [];
   #random = new Random([1, 2, 3, 4], 7);
 
-  constructor(settings: Partial<GroupSettings> = {}) {
-    this.settings = { ...testSettings, memory: new ShardMemory(this.pool), ...settings };
+  readonly #subscribedTopics: SubscribedTopics;
+
+  constructor(
+    settings: Partial<GroupSettings> = {},
+    subscribedTopics: SubscribedTopics = readSubscription,
+  ) {
+    this.#subscribedTopics = subscribedTopics;
+    this.settings = {
+      ...testSettings,
+      memory: new ShardMemory(this.pool),
+      work: this.background.ofShard(slot(0)),
+      execute: (plan, owner) => this.run(plan, owner),
+      ...settings,
+    };
     this.shard = this.reload();
   }
 
   /** Simulates a restart, which loses everything that is not in the log. */
   reload(): Shard {
+    this.background.cancel(slot(0));
     const shard = this.replayed();
     this.shard = shard;
-    this.run((operation) => shard.finishLoading(operation));
+    this.run((operation) => shard.finishLoading(operation), null);
     return shard;
   }
 
   /** Returns a shard that has applied the log but has not finished loading. */
   replayed(): Shard {
-    const shard = new Shard(this.settings, this.#random, readSubscription);
+    const shard = new Shard(this.settings, this.#random, this.#subscribedTopics);
     for (const record of this.log) shard.apply(record);
     return shard;
   }
@@ -113,8 +129,9 @@ export class ShardFixture {
     this.#random = new Random([1, 2, 3, 4], 7);
   }
 
-  run<T>(plan: (operation: Operation) => T): T {
+  run<T>(plan: (operation: Operation) => T, owner = this.owner): T {
     const operation = new Operation(this.now, this.wall);
+    operation.owner = owner;
     const result = plan(operation);
     for (const record of operation.records) {
       this.log.push(record);
@@ -151,8 +168,9 @@ export class ShardFixture {
   }
 
   tick(): void {
-    this.run((operation) => this.shard.tick(operation));
-    if (this.shard.sweepDue(this.now)) this.run((operation) => this.shard.sweep(operation));
+    this.run((operation) => this.shard.tick(operation), null);
+    if (this.shard.sweepDue(this.now)) this.run((operation) => this.shard.sweep(operation), null);
+    this.background.tick();
   }
 
   join(request: Partial<JoinRequest> = {}): PendingResult<JoinResult> {

@@ -17,7 +17,14 @@ import { assert } from "../../../base/assert.ts";
 import type { PartitionIndex } from "../../../base/ids.ts";
 import type { Deadlines } from "../../../base/deadlines.ts";
 import type { CommittedOffset, GroupMetadata } from "./records.ts";
-import { groupBytes, memberBytes, metadataBytes, offsetBytes, pendingBytes } from "./memory.ts";
+import {
+  groupBytes,
+  memberBytes,
+  metadataBytes,
+  namesBytes,
+  offsetBytes,
+  pendingBytes,
+} from "./memory.ts";
 import type { Waiter } from "./operation.ts";
 import type { ConsumerGroup } from "../consumer/consumer_group.ts";
 
@@ -74,7 +81,9 @@ export type GroupTimer =
   /** The rebalance timeout of the join phase, or a new group's initial delay. */
   | { readonly kind: "join"; readonly group: Group }
   /** The timeout for members to send SyncGroup. */
-  | { readonly kind: "sync"; readonly group: Group };
+  | { readonly kind: "sync"; readonly group: Group }
+  /** The parsing of a loaded group's subscriptions, if the load has postponed it. */
+  | { readonly kind: "parse"; readonly group: Group };
 
 export interface MemberFields {
   readonly id: string;
@@ -175,8 +184,11 @@ export class Group {
   leader: string | null = null;
   /** Unix ms of the last state change; -1 = none yet. */
   stateTimestamp = -1;
-  /** The topics that the members subscribe to, or null if unknown. */
-  subscribed: ReadonlySet<string> | null = null;
+  #subscribed: ReadonlySet<string> | null = null;
+  /** The estimated memory of `members`. */
+  membersBytes = 0;
+  /** The last client that was admitted. It is charged for what the group's timers add. */
+  writer: string | null = null;
 
   /** In join order. */
   readonly members = new Map<string, Member>();
@@ -197,6 +209,7 @@ export class Group {
   delayLeftMs = 0;
   readonly joinTimer: GroupTimer = { kind: "join", group: this };
   readonly syncTimer: GroupTimer = { kind: "sync", group: this };
+  readonly parseTimer: GroupTimer = { kind: "parse", group: this };
 
   /** A metadata record is planned and not applied yet. */
   storing = false;
@@ -214,6 +227,16 @@ export class Group {
   constructor(id: string, onResize: (bytes: number) => void = () => {}) {
     this.id = id;
     this.#onResize = onResize;
+  }
+
+  /** The topics that the members subscribe to, or null if unknown. */
+  get subscribed(): ReadonlySet<string> | null {
+    return this.#subscribed;
+  }
+
+  setSubscribed(topics: ReadonlySet<string> | null): void {
+    this.#onResize(namesBytes(topics) - namesBytes(this.#subscribed));
+    this.#subscribed = topics;
   }
 
   addPending(memberId: string, timer: GroupTimer): void {
@@ -235,6 +258,7 @@ export class Group {
   /** Recomputes the group's share of `ShardState.bytes`. */
   countBytes(): number {
     let bytes = groupBytes(this.id) + metadataBytes(this.stored) + (this.consumer?.bytes ?? 0);
+    bytes += namesBytes(this.#subscribed);
     for (const member of this.members.values()) bytes += memberBytes(member);
     for (const memberId of this.pending.keys()) bytes += pendingBytes(memberId);
     for (const [topic, partitions] of this.offsets)
@@ -264,7 +288,7 @@ export class Group {
     this.generation = 0;
     this.protocolType = null;
     this.protocol = null;
-    this.subscribed = null;
+    this.setSubscribed(null);
   }
 
   usesConsumerProtocol(): boolean {
@@ -433,6 +457,7 @@ export class Group {
   cancelTimers(timers: Deadlines<GroupTimer>): void {
     timers.cancel(this.joinTimer);
     timers.cancel(this.syncTimer);
+    timers.cancel(this.parseTimer);
     for (const member of this.members.values()) timers.cancel(member.session);
     for (const pending of this.pending.values()) timers.cancel(pending);
   }
@@ -473,7 +498,9 @@ export class Group {
   }
 
   #count(member: Member, delta: 1 | -1): void {
-    this.#onResize(delta * memberBytes(member));
+    const bytes = delta * memberBytes(member);
+    this.membersBytes += bytes;
+    this.#onResize(bytes);
     for (const { name } of member.protocols) {
       const count = (this.#support.get(name) ?? 0) + delta;
       assert(count >= 0, "a member withdraws only the protocols that it added");

@@ -3,7 +3,8 @@
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import {
-  groupsPerShardMax,
+  classicGroupBytesMax,
+  joinProtocolsMax,
   memberIdPrefixMax,
   pendingMembersPerGroupMax,
 } from "../../../base/limits.ts";
@@ -27,7 +28,7 @@ import {
   startRebalance,
   resetSessionTimer,
 } from "./rebalance.ts";
-import { memberBytes } from "./memory.ts";
+import { memberBytes, metadataBytes } from "./memory.ts";
 import {
   canGrow,
   createGroup,
@@ -65,9 +66,10 @@ type JoinWaiter = Waiter<JoinResult>;
 /** The checks that do not depend on the group. Returns an error code. */
 export function validateJoin(
   { settings }: ShardState,
-  { groupId, sessionTimeoutMs }: JoinRequest,
+  { groupId, sessionTimeoutMs, protocols }: JoinRequest,
 ): number {
   if (groupId === "") return ErrorCode.INVALID_GROUP_ID;
+  if (protocols.length > joinProtocolsMax) return ErrorCode.INCONSISTENT_GROUP_PROTOCOL;
   const isInRange =
     sessionTimeoutMs >= settings.sessionTimeoutMsMin &&
     sessionTimeoutMs <= settings.sessionTimeoutMsMax;
@@ -94,12 +96,15 @@ export function planJoin(
     return reject(ErrorCode.UNKNOWN_SERVER_ERROR);
   }
   let group = state.groups.get(request.groupId);
-  if (!canGrow(state, operation, request.groupId, growthOf(group, request)))
+  const growth = growthOf(group, request);
+  if (growth > 0 && (group?.membersBytes ?? 0) + growth > classicGroupBytesMax)
+    return reject(ErrorCode.GROUP_MAX_SIZE_REACHED);
+  if (!canGrow(state, operation, request.groupId, growth))
     return reject(ErrorCode.COORDINATOR_NOT_AVAILABLE);
   if (group === undefined) {
     if (request.memberId !== "") return reject(ErrorCode.UNKNOWN_MEMBER_ID);
-    if (state.groups.size >= groupsPerShardMax) return reject(ErrorCode.COORDINATOR_NOT_AVAILABLE);
     group = createGroup(state, request.groupId);
+    group.writer = operation.owner;
   }
   if (!hasCapacity(state, group, request.memberId)) {
     evict(state, operation, group, request.memberId);
@@ -320,7 +325,11 @@ function replaceStatic(
         return startRebalance(state, operation, group, reason);
       const value = group.asMetadata(null);
       // A new assignment may be smaller. If it is not, SyncGroup fails.
-      if (!fitsInRecord(state, operation, group, value))
+      const growth = metadataBytes(value) - metadataBytes(group.stored);
+      if (
+        !fitsInRecord(state, operation, group, value) ||
+        !canGrow(state, operation, group.id, growth)
+      )
         return startRebalance(state, operation, group, reason);
       // The assignment stays, so its topics count as subscribed until the next rebalance.
       group.setJoinWaiter(member, null);

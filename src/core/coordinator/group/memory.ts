@@ -3,7 +3,16 @@
 import { type CommittedOffset, type GroupMetadata, recordBytes } from "./records.ts";
 
 /** A small object and its map entry. */
-const entryBytes = 256;
+export const entryBytes = 256;
+
+/** A topic name in a set or an index, without its characters. */
+export const nameBytes = 64;
+
+export function namesBytes(names: Iterable<string> | null): number {
+  let bytes = 0;
+  for (const name of names ?? []) bytes += nameBytes + 2 * name.length;
+  return bytes;
+}
 
 /** A pending member id and its timer. */
 export function pendingBytes(memberId: string): number {

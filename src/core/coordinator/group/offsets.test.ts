@@ -161,7 +161,7 @@ test("coordinator: deleting a topic keeps the offsets of a newer topic with its 
   fixture.commit(0, offsetsOf("t", 1, 2, second));
   fixture.commit(0, offsetsOf("t", 2, 3));
   fixture.commit(0, offsetsOf("u", 0, 4, first));
-  fixture.run((operation) => fixture.shard.onTopicDeleted(operation, "t", first));
+  fixture.shard.onTopicDeleted("t", first);
   expect([0, 1, 2].map((partition) => fixture.committed("t", partition))).toEqual([null, 2, null]);
   expect(fixture.committed("u")).toBe(4);
 });

@@ -9,7 +9,6 @@ import {
   type PartitionIndex,
   type TopicId,
 } from "../../../base/ids.ts";
-import { groupsPerShardMax } from "../../../base/limits.ts";
 import type { Producer } from "../runtime/state_machine.ts";
 import type { Group } from "./group.ts";
 import { memberOf, memberError } from "./join.ts";
@@ -112,10 +111,7 @@ function validateCommit(state: ShardState, operation: Operation, request: Commit
   const { generation, memberId, instanceId } = request;
   const group = state.groups.get(request.groupId);
   if (group === undefined) {
-    if (generation < 0)
-      return state.groups.size < groupsPerShardMax
-        ? ErrorCode.NONE
-        : ErrorCode.COORDINATOR_NOT_AVAILABLE;
+    if (generation < 0) return ErrorCode.NONE;
     return request.supportsGroupIdNotFound
       ? ErrorCode.GROUP_ID_NOT_FOUND
       : ErrorCode.ILLEGAL_GENERATION;
@@ -195,26 +191,6 @@ export function removeOffsets(state: ShardState, group: Group, records: GroupRec
     records.push(tombstone(group, topic, partition));
   for (const [topic, partitions] of group.offsets) {
     for (const partition of partitions.keys()) records.push(tombstone(group, topic, partition));
-  }
-}
-
-/** Deletes every group's offsets for a deleted topic. */
-export function removeTopicOffsets(
-  state: ShardState,
-  operation: Operation,
-  topic: string,
-  topicId: TopicId,
-): void {
-  for (const { group, partition, value } of state.pendingOffsets.all())
-    if (value.topicId === topicId)
-      operation.records.push({ kind: "offset-tombstone", group, topic, partition });
-  for (const group of state.groups.values()) {
-    const partitions = group.offsets.get(topic);
-    if (partitions === undefined) continue;
-    for (const [partition, committed] of partitions) {
-      if (committed.topicId !== noTopicId && committed.topicId !== topicId) continue;
-      operation.records.push(tombstone(group, topic, partition));
-    }
   }
 }
 

@@ -4,7 +4,7 @@
 
 import { assert } from "../../../base/assert.ts";
 import { topicNameMax } from "../../../base/limits.ts";
-import { offsetBytes } from "./memory.ts";
+import { entryBytes, offsetBytes } from "./memory.ts";
 import type { GroupRecord } from "./records.ts";
 import type { ShardMemory } from "../runtime/shard_memory.ts";
 
@@ -14,23 +14,31 @@ type OffsetKey = Pick<OffsetRecord, "group" | "topic" | "partition">;
 interface Entry {
   readonly record: OffsetRecord;
   readonly producerId: number;
-  isSuperseded: boolean;
+  /** Increases in log order. */
+  readonly sequence: number;
 }
 
-const noEntries: readonly Entry[] = [];
+/** The pending offsets of one group and partition. It has at least one. */
+interface Pending {
+  readonly byProducer: Map<number, Entry>;
+  /** The entries up to this sequence precede a visible record. */
+  supersededThrough: number;
+}
 
 function partitionKey({ topic, partition }: OffsetKey): string {
   return `${topic}/${partition}`;
 }
 
 function bytesOf({ group, topic, value }: OffsetRecord): number {
-  return offsetBytes(group, topic, value);
+  // The indexes take as much again.
+  return offsetBytes(group, topic, value) + entryBytes;
 }
 
 export class PendingOffsets {
   readonly #memory: ShardMemory;
-  /** By group and partition, in log order, with at most one entry per producer. */
-  readonly #byGroup = new Map<string, Map<string, readonly Entry[]>>();
+  /** By group and partition. */
+  readonly #byGroup = new Map<string, Map<string, Pending>>();
+  #sequence = 0;
   readonly #byProducer = new Map<number, Set<Entry>>();
 
   constructor(memory: ShardMemory) {
@@ -39,7 +47,7 @@ export class PendingOffsets {
 
   has(key: OffsetKey): boolean {
     // OffsetFetch may ask about many partitions under one very long name.
-    return key.topic.length <= topicNameMax && this.#entriesOf(key).length > 0;
+    return key.topic.length <= topicNameMax && this.#pendingOf(key) !== undefined;
   }
 
   hasGroup(group: string): boolean {
@@ -47,19 +55,23 @@ export class PendingOffsets {
   }
 
   *ofGroup(group: string): Generator<OffsetRecord> {
-    for (const entries of this.#byGroup.get(group)?.values() ?? [])
-      for (const { record } of entries) yield record;
+    for (const { byProducer } of this.#byGroup.get(group)?.values() ?? [])
+      for (const { record } of byProducer.values()) yield record;
   }
 
-  *all(): Generator<OffsetRecord> {
-    for (const group of this.#byGroup.keys()) yield* this.ofGroup(group);
+  groupIds(): Iterable<string> {
+    return this.#byGroup.keys();
   }
 
   add(record: OffsetRecord, producerId: number): void {
-    for (const each of this.#entriesOf(record))
-      if (each.producerId === producerId) this.#remove(each);
-    const entry = { record, producerId, isSuperseded: false };
-    this.#setEntries(record, [...this.#entriesOf(record), entry]);
+    const previous = this.#pendingOf(record)?.byProducer.get(producerId);
+    if (previous !== undefined) this.#remove(previous);
+    this.#sequence += 1;
+    const entry = { record, producerId, sequence: this.#sequence };
+    const pending = this.#pendingOf(record) ?? { byProducer: new Map(), supersededThrough: 0 };
+    pending.byProducer.set(producerId, entry);
+    const partitions = this.#byGroup.get(record.group) ?? new Map<string, Pending>();
+    this.#byGroup.set(record.group, partitions.set(partitionKey(record), pending));
     this.#byProducer.set(
       producerId,
       (this.#byProducer.get(producerId) ?? new Set<Entry>()).add(entry),
@@ -69,45 +81,40 @@ export class PendingOffsets {
 
   /** Called for a commit outside a transaction. */
   supersede(key: OffsetKey): void {
-    for (const entry of this.#entriesOf(key)) entry.isSuperseded = true;
+    const pending = this.#pendingOf(key);
+    if (pending !== undefined) pending.supersededThrough = this.#sequence;
   }
 
   delete(key: OffsetKey): void {
-    for (const entry of this.#entriesOf(key)) this.#remove(entry);
+    for (const entry of this.#pendingOf(key)?.byProducer.values() ?? []) this.#remove(entry);
   }
 
   /** Removes the producer's offsets and returns those that become visible. */
   complete(producerId: number, isCommit: boolean): OffsetRecord[] {
     const visible: OffsetRecord[] = [];
     for (const entry of this.#byProducer.get(producerId) ?? []) {
-      if (isCommit && !entry.isSuperseded) {
+      const pending = this.#pendingOf(entry.record);
+      assert(pending !== undefined, "a pending offset is indexed by its partition");
+      if (isCommit && entry.sequence > pending.supersededThrough) {
         visible.push(entry.record);
-        const entries = this.#entriesOf(entry.record);
-        for (const earlier of entries.slice(0, entries.indexOf(entry))) earlier.isSuperseded = true;
+        pending.supersededThrough = entry.sequence;
       }
       this.#remove(entry);
     }
     return visible;
   }
 
-  #entriesOf(key: OffsetKey): readonly Entry[] {
-    return this.#byGroup.get(key.group)?.get(partitionKey(key)) ?? noEntries;
-  }
-
-  #setEntries(key: OffsetKey, entries: readonly Entry[]): void {
-    const partitions = this.#byGroup.get(key.group) ?? new Map<string, readonly Entry[]>();
-    if (entries.length > 0) partitions.set(partitionKey(key), entries);
-    else partitions.delete(partitionKey(key));
-    if (partitions.size > 0) this.#byGroup.set(key.group, partitions);
-    else this.#byGroup.delete(key.group);
+  #pendingOf(key: OffsetKey): Pending | undefined {
+    return this.#byGroup.get(key.group)?.get(partitionKey(key));
   }
 
   #remove(entry: Entry): void {
     const { record, producerId } = entry;
-    this.#setEntries(
-      record,
-      this.#entriesOf(record).filter((each) => each !== entry),
-    );
+    const partitions = this.#byGroup.get(record.group);
+    const byProducer = partitions?.get(partitionKey(record))?.byProducer;
+    byProducer?.delete(producerId);
+    if (byProducer?.size === 0) partitions?.delete(partitionKey(record));
+    if (partitions?.size === 0) this.#byGroup.delete(record.group);
     const entries = this.#byProducer.get(producerId);
     assert(entries?.delete(entry) === true, "a pending offset is indexed by its producer");
     if (entries.size === 0) this.#byProducer.delete(producerId);

@@ -4,6 +4,7 @@
 
 import { assert, assertNever } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
+import { embeddedElementsMax } from "../../../base/limits.ts";
 import {
   type GroupTimer,
   consumerProtocolType,
@@ -12,6 +13,7 @@ import {
   type Member,
   noBytes,
 } from "./group.ts";
+import { namesBytes } from "./memory.ts";
 import { removeIfUnused, logEvent, type ShardState, store } from "./state.ts";
 import type { Operation } from "./operation.ts";
 
@@ -178,7 +180,7 @@ function completeJoin(state: ShardState, operation: Operation, group: Group): vo
   group.unsynced.clear();
   if (group.members.size === 0) return becomeEmpty(state, operation, group);
   group.protocol = group.chooseProtocol();
-  group.subscribed = subscribedTopicsOf(state, group);
+  updateSubscribed(state, group);
   group.transitionTo("CompletingRebalance", operation.wall);
   logEvent(operation, "group-generation", group, "");
   for (const member of group.members.values()) {
@@ -197,7 +199,7 @@ function completeJoin(state: ShardState, operation: Operation, group: Group): vo
 
 function becomeEmpty(state: ShardState, operation: Operation, group: Group): void {
   group.protocol = null;
-  group.subscribed = subscribedTopicsOf(state, group);
+  updateSubscribed(state, group);
   group.transitionTo("Empty", operation.wall);
   logEvent(operation, "group-empty", group, "");
   store(operation, group, group.asMetadata(null));
@@ -283,18 +285,35 @@ export function onTimer(state: ShardState, operation: Operation, timer: GroupTim
     case "sync":
       onSyncTimeout(state, operation, group);
       break;
+    case "parse":
+      // Otherwise the end of the join phase does it.
+      if (group.state !== "PreparingRebalance") updateSubscribed(state, group);
+      break;
     default:
       assertNever(timer);
   }
   removeIfUnused(state, group);
 }
 
-/** Returns the union of the members' subscriptions, or null if one cannot be parsed. */
-export function subscribedTopicsOf(state: ShardState, group: Group): ReadonlySet<string> | null {
+/** Without the memory for them, the topics stay unknown, so all offsets count as in use. */
+export function updateSubscribed(state: ShardState, group: Group): void {
+  const { memory } = state.settings;
+  const topics = subscribedTopicsOf(state, group);
+  const growth = namesBytes(topics) - namesBytes(group.subscribed);
+  const hasRoom =
+    group.writer === null
+      ? growth <= 0 || memory.canInherit(growth)
+      : memory.admit(group.writer, group.id, growth, false);
+  group.setSubscribed(hasRoom ? topics : null);
+}
+
+/** Returns the union of the members' subscriptions, or null if they are malformed or too many. */
+function subscribedTopicsOf(state: ShardState, group: Group): ReadonlySet<string> | null {
   if (group.protocolType !== consumerProtocolType) return null;
   const topics = new Set<string>();
+  const elements = { left: embeddedElementsMax };
   for (const member of group.members.values()) {
-    const subscription = state.subscribedTopics(member.metadata(group.protocol));
+    const subscription = state.subscribedTopics(member.metadata(group.protocol), elements);
     if (subscription === null) return null;
     for (const topic of subscription) topics.add(topic);
   }

@@ -1,9 +1,10 @@
 // The state that a shard's operations share: its groups, timers and settings.
 
-import type { Job } from "../runtime/background_work.ts";
+import type { ShardWork } from "../runtime/background_work.ts";
 import type { Random } from "../../../base/random.ts";
 import type { Deadlines } from "../../../base/deadlines.ts";
 import { type GroupTimer, Group } from "./group.ts";
+import type { ElementBudget } from "../../../wire/codec.ts";
 import { groupBytes } from "./memory.ts";
 import { type GroupMetadata, recordBytes } from "./records.ts";
 import type { PendingOffsets } from "./pending_offsets.ts";
@@ -31,17 +32,19 @@ export interface GroupSettings {
   readonly recordBytesMax: number;
   readonly memory: ShardMemory;
   readonly cluster: ClusterView;
-  /** Runs the job over the next ticks, unless the shard is unloaded first. */
-  readonly startJob: (job: Job) => void;
+  readonly work: ShardWork;
   /** Runs an operation for a job, which must then yield or return, as the shard may be unloaded. */
-  readonly execute: (plan: (operation: Operation) => void) => void;
+  readonly execute: (plan: (operation: Operation) => void, owner: string | null) => void;
 }
 
 /**
- * Parses the topics of a consumer protocol subscription, or returns null if it is malformed. It is
- * injected to keep the state machine independent of the codecs.
+ * Parses the topics of a consumer protocol subscription, or returns null if it is malformed or exceeds
+ * `elements`. It is injected to keep the state machine independent of the codecs.
  */
-export type SubscribedTopics = (subscription: Uint8Array) => readonly string[] | null;
+export type SubscribedTopics = (
+  subscription: Uint8Array,
+  elements: ElementBudget,
+) => readonly string[] | null;
 
 export interface ShardState {
   readonly settings: GroupSettings;
@@ -77,11 +80,34 @@ export function canGrow(
   bytes: number,
 ): boolean {
   const group = state.groups.get(id);
-  if (state.settings.memory.admit(operation.owner, id, bytes, group === undefined)) return true;
+  const owner = operation.owner ?? group?.writer ?? null;
+  if (state.settings.memory.admit(owner, id, bytes, group === undefined)) {
+    if (group !== undefined) group.writer = owner;
+    return true;
+  }
   const reason =
     "the client has used up its memory for groups; delete unused groups or raise server.memory_limit";
   logEvent(operation, "group-memory-exhausted", group ?? new Group(id), reason);
   return false;
+}
+
+/** The owner whose turn the group's timers and jobs take. */
+export function ownerOfGroup(state: ShardState, group: Group): string {
+  return group.writer ?? state.settings.memory.ownerOf(group.id);
+}
+
+/** The job cost of a step that visits this much group state. */
+export function costOf(bytes: number): number {
+  return 100 + bytes / 16;
+}
+
+/** One operation can log an event for every member, and each repeats the group ID. */
+const loggedCharsMax = 1024;
+
+function truncate(text: string): string {
+  return text.length <= loggedCharsMax
+    ? text
+    : `${text.slice(0, loggedCharsMax).toWellFormed()}...`;
 }
 
 export function logEvent(
@@ -92,10 +118,10 @@ export function logEvent(
 ): void {
   operation.events.push({
     event,
-    group: group.id,
+    group: truncate(group.id),
     generation: group.consumer?.epoch ?? group.generation,
     members: (group.consumer ?? group).members.size,
-    reason,
+    reason: truncate(reason),
   });
 }
 

@@ -1,11 +1,15 @@
-// Computations whose size a client controls, such as assignors and regex matching. They take turns
-// within one budget per tick, so that they cannot stall the data thread. Kafka uses a thread pool.
+// Computations whose size a client controls, such as assignors and regex matching. Their owners take
+// turns within one budget per tick, so that they can neither stall the data thread nor starve each
+// other. An owner's jobs run in order, so it has few of them in progress. Kafka uses a thread pool.
+
+import type { Slot } from "../../../base/ids.ts";
 
 /** Yields the cost of each step. One unit is about one regex instruction on one character. */
 export type Job<T = void> = Generator<number, T, void>;
 
 /** A few milliseconds. */
 const workPerTick = 100_000;
+const tickMs = 10;
 /** Jobs of requests that are waiting, in all and for one client. Each holds its request. */
 const requestJobsMax = 32;
 const requestJobsPerClientMax = 4;
@@ -14,6 +18,29 @@ const requestJobsPerClientMax = 4;
 interface Requester {
   readonly client: string;
   readonly connection: number;
+  /** Responds to the request if its job cannot run or its connection closes. */
+  reject(): void;
+}
+
+interface Entry {
+  readonly owner: string;
+  readonly job: Job;
+  /** The shard that the job belongs to, or null for a request. */
+  readonly slot: Slot | null;
+}
+
+/** The background work of one shard, whose jobs end when it is unloaded. */
+export interface ShardWork {
+  /** Runs the job over the next ticks. Returns a function that cancels it. */
+  start(owner: string, job: Job): () => void;
+  /** Like `start`, but begins at once if this tick has work to spare. Not for use in an operation. */
+  run(owner: string, job: Job): void;
+  hasJobs(owner: string): boolean;
+  /**
+   * Books work that is not a job, such as a timeout. Returns 0 if it fits in the owner's budget for
+   * this tick, and otherwise the ms after which to try again.
+   */
+  reserve(owner: string, cost: number): number;
 }
 
 /** Runs a job for one tick's worth of work. Returns its result, or else the cost so far. */
@@ -27,63 +54,107 @@ export function runSlice<T>(job: Job<T>): IteratorResult<number, T> {
   return { done: false, value: cost };
 }
 
-export class BackgroundWork<Owner> {
-  /** In the order of their next turn. */
-  readonly #jobs = new Map<Job, Owner | null>();
-  readonly #requesters = new Map<Job, Requester>();
-  /** The work that requests may still do on arrival until the next tick. */
+export class BackgroundWork {
+  /** By owner, in the order of their next turn. No queue is empty. */
+  readonly #queues = new Map<string, Set<Entry>>();
+  readonly #requesters = new Map<Entry, Requester>();
+  /** By owner, since the last tick. */
+  readonly #reserved = new Map<string, number>();
+  /** The work that jobs may still do on arrival until the next tick. */
   #immediateBudget = workPerTick;
   /** Negative after a step that overran a tick. The following ticks make up for it. */
   #budget = 0;
 
-  start(owner: Owner, job: Job): void {
-    this.#jobs.set(job, owner);
+  ofShard(slot: Slot): ShardWork {
+    return {
+      start: (owner, job) => {
+        const entry = this.#add({ owner, job, slot });
+        return () => this.#remove(entry);
+      },
+      run: (owner, job) => this.#runNow(this.#add({ owner, job, slot })),
+      hasJobs: (owner) => this.#queues.has(owner),
+      reserve: (owner, cost) => {
+        const reserved = this.#reserved.get(owner) ?? 0;
+        this.#reserved.set(owner, reserved + cost);
+        return tickMs * Math.floor(reserved / workPerTick);
+      },
+    };
   }
 
   /**
    * Runs a request's job at once if this tick has work to spare, and continues it in the background.
-   * Returns false if too many jobs are waiting.
+   * Rejects the request if too many jobs are waiting.
    */
-  tryRun(requester: Requester, job: Job): boolean {
+  runRequest(requester: Requester, job: Job): void {
     const own = [...this.#requesters.values()].filter(({ client }) => client === requester.client);
-    if (own.length >= requestJobsPerClientMax) return false;
-    while (this.#immediateBudget > 0) {
-      const step = job.next();
-      if (step.done) return true;
-      this.#immediateBudget -= step.value;
-    }
-    if (this.#requesters.size >= requestJobsMax) return false;
-    this.#requesters.set(job, requester);
-    this.#jobs.set(job, null);
-    return true;
+    if (own.length >= requestJobsPerClientMax) return requester.reject();
+    const entry = this.#add({ owner: requester.client, job, slot: null });
+    this.#runNow(entry);
+    if (!this.#has(entry)) return;
+    this.#requesters.set(entry, requester);
+    if (this.#requesters.size <= requestJobsMax) return;
+    this.#remove(entry);
+    requester.reject();
   }
 
   onConnectionClosed(closed: number): void {
-    for (const [job, { connection }] of this.#requesters)
-      if (connection === closed) this.#finish(job);
+    for (const [entry, requester] of this.#requesters) {
+      if (requester.connection !== closed) continue;
+      this.#remove(entry);
+      requester.reject();
+    }
   }
 
-  #finish(job: Job): void {
-    this.#jobs.delete(job);
-    this.#requesters.delete(job);
-  }
-
-  cancel(owner: Owner): void {
-    for (const [job, each] of this.#jobs) if (each === owner) this.#jobs.delete(job);
+  cancel(slot: Slot): void {
+    for (const queue of this.#queues.values())
+      for (const entry of queue) if (entry.slot === slot) this.#remove(entry);
   }
 
   tick(): void {
+    this.#reserved.clear();
     this.#budget = Math.min(this.#budget, 0) + workPerTick;
     this.#immediateBudget = Math.min(this.#immediateBudget, 0) + workPerTick;
-    for (const [job, owner] of this.#jobs) {
+    for (const [owner, queue] of this.#queues) {
       if (this.#budget <= 0) return;
-      // A step may cancel its own job.
-      while (this.#budget > 0 && this.#jobs.has(job)) {
-        const step = job.next();
-        if (step.done) this.#finish(job);
-        else this.#budget -= step.value;
+      for (const entry of queue) {
+        this.#budget -= this.#advance(entry, this.#budget);
+        if (this.#budget <= 0) break;
       }
-      if (this.#jobs.delete(job)) this.#jobs.set(job, owner);
+      if (this.#queues.get(owner) !== queue) continue;
+      this.#queues.delete(owner);
+      this.#queues.set(owner, queue);
     }
+  }
+
+  #runNow(entry: Entry): void {
+    const cost = this.#advance(entry, this.#immediateBudget);
+    this.#immediateBudget -= cost;
+  }
+
+  /** Returns the cost of the steps that it ran. */
+  #advance(entry: Entry, budget: number): number {
+    let cost = 0;
+    // A step may cancel its own job.
+    while (cost < budget && this.#has(entry)) {
+      const step = entry.job.next();
+      if (step.done) this.#remove(entry);
+      else cost += step.value;
+    }
+    return cost;
+  }
+
+  #has(entry: Entry): boolean {
+    return this.#queues.get(entry.owner)?.has(entry) === true;
+  }
+
+  #add(entry: Entry): Entry {
+    this.#queues.set(entry.owner, (this.#queues.get(entry.owner) ?? new Set<Entry>()).add(entry));
+    return entry;
+  }
+
+  #remove(entry: Entry): void {
+    const queue = this.#queues.get(entry.owner);
+    if (queue?.delete(entry) && queue.size === 0) this.#queues.delete(entry.owner);
+    this.#requesters.delete(entry);
   }
 }

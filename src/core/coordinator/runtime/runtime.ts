@@ -9,6 +9,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
 import { coordinatorSegmentBytes, coordinatorRequestsParkedMax } from "../../../base/limits.ts";
 import { internalTopicLayout } from "../../metadata/metadata.ts";
+import { Backlog } from "./backlog.ts";
 import { BackgroundWork } from "./background_work.ts";
 import { type CoordinatorHost, ShardLog } from "./shard_log.ts";
 import {
@@ -32,7 +33,8 @@ export function shardOf(key: string, partitions: number): number {
 
 export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   /** A job belongs to the shard in a slot, or to a request. */
-  readonly background = new BackgroundWork<Slot>();
+  readonly background = new BackgroundWork();
+  readonly #backlog: Backlog;
   readonly #host: CoordinatorHost;
   readonly #spec: CoordinatorSpec<S, R>;
   /** Indexed by partition. */
@@ -43,6 +45,7 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
   constructor(host: CoordinatorHost, spec: CoordinatorSpec<S, R>) {
     this.#host = host;
     this.#spec = spec;
+    this.#backlog = new Backlog(host.budgets.replication);
   }
 
   get topic(): string {
@@ -99,17 +102,30 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
     return topic?.slotOf(shardOf(key, topic.slots.length));
   }
 
-  /** Runs `plan` on the key's shard. The waiter always completes exactly once. */
-  run(key: string, waiter: Reply, plan: Plan<S, R, E>): void {
+  /**
+   * Runs `plan` on the key's shard. The waiter always completes exactly once. A request that can add
+   * state or rewrite it passes its `owner`, which is charged for both.
+   */
+  run(key: string, waiter: Reply, plan: Plan<S, R, E>, owner: string | null = null): void {
     const log = this.logOf(key);
     if (log === undefined || !log.isLeader) return waiter.deliver(ErrorCode.NOT_COORDINATOR);
-    log.run(waiter, plan);
+    log.run({ waiter, plan, owner, key });
   }
 
   /** Like `run`, for a plan that returns its result directly. The result is null on an error. */
-  execute<T>(key: string, plan: Plan<S, R, E, T>, done: Done<T>): void {
+  execute<T>(
+    key: string,
+    plan: Plan<S, R, E, T>,
+    done: Done<T>,
+    owner: string | null = null,
+  ): void {
     const waiter = new Waiter<T>(done);
-    this.run(key, waiter, (shard, operation) => operation.reply(waiter, plan(shard, operation)));
+    this.run(
+      key,
+      waiter,
+      (shard, operation) => operation.reply(waiter, plan(shard, operation)),
+      owner,
+    );
   }
 
   /**
@@ -131,7 +147,12 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
         else if (log.isLeader) failed = ErrorCode.COORDINATOR_NOT_AVAILABLE;
         finished();
       });
-      log.run(waiter, (shard, operation) => operation.reply(waiter, plan(shard)));
+      log.run({
+        waiter,
+        plan: (shard, operation) => operation.reply(waiter, plan(shard)),
+        owner: null,
+        key: "",
+      });
     }
   }
 
@@ -141,10 +162,13 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
 
   tick(now: number): void {
     let loading = false;
+    let hasSwept = false;
     let next: ShardLog<S, R, E> | undefined;
     for (const log of this.#allLogs()) {
       if (!log.isLeader) continue;
       log.tick();
+      // Only one shard per tick writes tombstones, which cost far more than the scan.
+      hasSwept ||= log.sweep();
       if (log.isLoading) loading = true;
       // A shard whose load failed does not block the others.
       else if (log.canLoad(now)) next ??= log;
@@ -155,11 +179,6 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
 
   get loadedShards(): S[] {
     return this.#logs.flatMap(({ shard }) => shard ?? []);
-  }
-
-  /** Runs an operation that has no response on every loaded shard. */
-  protected runOnLoaded(plan: Plan<S, R, E>): void {
-    for (const log of this.#logs) log.runInternal(plan);
   }
 
   /** Returns undefined for a partition of another topic. */
@@ -185,7 +204,7 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
     while (this.#logs.length < topic.slots.length) {
       const slot = topic.slotOf(this.#logs.length);
       assert(slot !== undefined, "a partition of the topic has a slot");
-      this.#logs.push(new ShardLog(this.#host, slot, this.#spec));
+      this.#logs.push(new ShardLog(this.#host, slot, this.#spec, this.#backlog));
     }
     return this.#logs;
   }

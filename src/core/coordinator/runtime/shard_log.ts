@@ -15,11 +15,11 @@ import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { offset, type Slot } from "../../../base/ids.ts";
 import {
-  coordinatorAppendsMax,
   coordinatorBatchBytes,
   coordinatorLoadBytes,
   coordinatorRequestsParkedMax,
 } from "../../../base/limits.ts";
+import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
 import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import { type Environment, logPartition, type Partitions } from "../../partition/partition.ts";
 import {
@@ -30,6 +30,7 @@ import {
   ShardOperation,
   type StateMachine,
 } from "./state_machine.ts";
+import type { Backlog } from "./backlog.ts";
 import { ShardMemory } from "./shard_memory.ts";
 
 /** What a coordinator needs from its node: metadata, time and a partition log. */
@@ -56,15 +57,20 @@ export interface CoordinatorHost extends Environment {
 
 /** An uncommitted batch and the responses that wait for it. */
 interface Append {
-  readonly batch: Uint8Array;
+  /** Null once it is staged. Until then it is charged to the replication pool here. */
+  batch: Uint8Array | null;
+  readonly owner: string;
   readonly count: number;
   readonly isTransactional: boolean;
   readonly replies: Reply[];
 }
 
-interface Parked<S, R, E extends ShardEvent> {
+/** `owner` is null if the client is unknown. The batches then count for the owner of `key`. */
+interface ShardRequest<S, R, E extends ShardEvent> {
   readonly waiter: Reply;
   readonly plan: Plan<S, R, E>;
+  readonly owner: string | null;
+  readonly key: string;
 }
 
 /** How long a batch may wait to be appended or committed (Kafka: offsets.commit.timeout.ms). */
@@ -92,6 +98,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   readonly slot: Slot;
   readonly #spec: CoordinatorSpec<S, R>;
   readonly #memory: ShardMemory;
+  readonly #backlog: Backlog;
 
   #state: "closed" | "loading" | "loaded" = "closed";
   /** Raised by `#unload`, which invalidates the callbacks of earlier loads and appends. */
@@ -99,7 +106,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   /** Null unless the state is "loaded". */
   #shard: S | null = null;
   /** Requests that arrived during the load. Empty in the other states. */
-  #parked: Parked<S, R, E>[] = [];
+  #parked: ShardRequest<S, R, E>[] = [];
   /** Every request that has no response yet. */
   readonly #waiting = new Set<Reply>();
   /** In log order. The first `#staged` have been appended to the partition. */
@@ -118,7 +125,8 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   #awaitsCommit = false;
   #retryAt = 0;
 
-  constructor(host: CoordinatorHost, slot: Slot, spec: CoordinatorSpec<S, R>) {
+  constructor(host: CoordinatorHost, slot: Slot, spec: CoordinatorSpec<S, R>, backlog: Backlog) {
+    this.#backlog = backlog;
     this.#host = host;
     this.slot = slot;
     this.#spec = spec;
@@ -159,20 +167,22 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   }
 
   /** Runs `plan` once the shard is loaded. The waiter always completes exactly once. */
-  run(waiter: Reply, plan: Plan<S, R, E>): void {
+  run(request: ShardRequest<S, R, E>): void {
+    const { waiter } = request;
     if (this.#shard !== null && this.#state === "loaded") {
       this.#waiting.add(waiter);
-      return this.#admit(this.#shard, waiter, plan);
+      return this.#admit(this.#shard, request);
     }
     if (this.#parked.length >= coordinatorRequestsParkedMax)
       return waiter.deliver(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
     this.#waiting.add(waiter);
-    this.#parked.push({ waiter, plan });
+    this.#parked.push(request);
     if (this.#state === "closed") this.#load();
   }
 
-  #admit(shard: S, waiter: Reply, plan: Plan<S, R, E>): void {
-    if (this.#appends.length < coordinatorAppendsMax) return this.#execute(shard, plan);
+  #admit(shard: S, { waiter, plan, owner, key }: ShardRequest<S, R, E>): void {
+    const payer = owner ?? this.#memory.payerOf(key);
+    if (this.#backlog.hasRoom(payer)) return this.#execute(shard, plan, owner, payer);
     this.#complete(waiter, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
   }
 
@@ -201,24 +211,38 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     if (this.#state === "loading" && this.#awaitsCommit) this.#readWhenCommitted();
     if (this.#shard === null || this.#state !== "loaded") return;
     this.#execute(this.#shard, (shard, operation) => shard.tick(operation));
-    // Any operation may unload the shard. Expiry runs separately, so that a full disk
-    // postpones only that.
-    if (this.#shard?.sweepDue(this.#host.now))
-      this.runInternal((shard, operation) => shard.sweep(operation));
     this.#stage();
   }
 
-  /** Runs an operation that has no response. Does nothing unless the shard is loaded. */
-  runInternal(plan: Plan<S, R, E>): void {
-    if (this.#shard !== null && this.#state === "loaded") this.#execute(this.#shard, plan);
+  /**
+   * Expires some state if that is due, and returns whether it wrote records. This is an operation of
+   * its own, so that a full disk postpones only the expiration.
+   */
+  sweep(): boolean {
+    const { length } = this.#appends;
+    if (this.#shard?.sweepDue(this.#host.now))
+      this.runInternal((shard, operation) => shard.sweep(operation));
+    return this.#appends.length > length;
   }
 
-  #execute(shard: S, plan: Plan<S, R, E>): void {
+  /** Runs an operation that has no response. Does nothing unless the shard is loaded. */
+  runInternal(plan: Plan<S, R, E>, owner: string | null = null): void {
+    if (this.#shard !== null && this.#state === "loaded") this.#execute(this.#shard, plan, owner);
+  }
+
+  /** `owner` is charged for new state, and `payer` for the batches until they commit. */
+  #execute(
+    shard: S,
+    plan: Plan<S, R, E>,
+    owner: string | null = null,
+    payer = owner ?? nodeOwner,
+  ): void {
     assert(
       shard === this.#shard && this.#state === "loaded",
       "only the loaded shard runs operations",
     );
     const operation = new ShardOperation<R, E>(this.#host.now, this.#host.wall);
+    operation.owner = owner;
     plan(shard, operation);
     const events: readonly ShardEvent[] = operation.events;
     for (const { event, ...fields } of events) {
@@ -237,7 +261,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     }
     const { records, producer, afterCommit, replies } = operation;
     for (const record of records) this.#apply(shard, record, producer?.producerId ?? null);
-    if (records.length > 0) this.#append(operation);
+    if (records.length > 0) this.#append(operation, payer);
     for (const reply of replies) reply.hasWritten = records.length > 0;
     for (const action of afterCommit) {
       const reply: Reply = { deliver: (code) => (code === ErrorCode.NONE ? action() : undefined) };
@@ -268,7 +292,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   }
 
   /** Splits the records into batches and queues them. */
-  #append({ records, wall, producer }: ShardOperation<R, E>): void {
+  #append({ records, wall, producer }: ShardOperation<R, E>, owner: string): void {
     const isTransactional = producer !== null;
     const options = isTransactional
       ? { ...producer, baseSequence: 0, attributes: Attribute.transactional }
@@ -277,7 +301,15 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     let bytes = 0;
     const close = (): void => {
       const built = buildBatch(batch, options);
-      this.#appends.push({ batch: built, count: batch.length, isTransactional, replies: [] });
+      this.#backlog.add(owner, built.byteLength);
+      this.#host.budgets.replication.charge(owner, built.byteLength);
+      this.#appends.push({
+        batch: built,
+        owner,
+        count: batch.length,
+        isTransactional,
+        replies: [],
+      });
       batch = [];
       bytes = 0;
     };
@@ -295,21 +327,32 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   #stage(): void {
     while (this.#staged < this.#appends.length) {
       const next = this.#appends[this.#staged];
-      assert(next !== undefined, "an unstaged batch is queued");
-      const { partitions } = this.#host;
-      if (partitions.checkAppend(this.slot, next.batch.byteLength) !== ErrorCode.NONE)
+      assert(next !== undefined && next.batch !== null, "an unstaged batch is queued");
+      const { batch, count, owner } = next;
+      const { partitions, budgets } = this.#host;
+      if (partitions.checkAppend(this.slot, batch.byteLength) !== ErrorCode.NONE)
         return this.#onBlocked();
-      const waiter = {
-        committed: this.#untilUnloaded(() => this.#onCommitted()),
-        failed: this.#untilUnloaded(() => this.resign()),
-      };
-      if (next.isTransactional)
-        partitions.transactions.append(this.slot, next.batch, next.count, waiter);
-      else partitions.append(this.slot, next.batch, next.count, -1, waiter);
+      next.batch = null;
+      budgets.replication.charge(owner, -batch.byteLength);
+      const waiter = this.#waiterOf(owner, batch.byteLength);
+      if (next.isTransactional) partitions.transactions.append(this.slot, batch, count, waiter);
+      else partitions.append(this.slot, batch, count, -1, waiter, count, owner);
       this.#staged += 1;
       this.#blockedSince = this.#host.now;
     }
     this.#blockedSince = this.#host.now;
+  }
+
+  /** The partition keeps a staged batch even after an unload, so it stays in the backlog. */
+  #waiterOf(owner: string, bytes: number) {
+    const settle = (then: () => void) => () => {
+      this.#backlog.remove(owner, bytes);
+      then();
+    };
+    return {
+      committed: settle(this.#untilUnloaded(() => this.#onCommitted())),
+      failed: settle(this.#untilUnloaded(() => this.resign())),
+    };
   }
 
   /** Backpressure clears by itself, but a full disk does not. */
@@ -345,6 +388,11 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     this.#state = "closed";
     this.#shard = null;
     this.#memory.clear();
+    for (const { batch, owner } of this.#appends) {
+      if (batch === null) continue;
+      this.#backlog.remove(owner, batch.byteLength);
+      this.#host.budgets.replication.charge(owner, -batch.byteLength);
+    }
     this.#appends = [];
     this.#staged = 0;
     this.#waitingSince = Infinity;
@@ -455,8 +503,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     this.#parked = [];
     for (const each of parked) {
       // An earlier request may have unloaded the shard, which already failed the rest.
-      if (this.#waiting.has(each.waiter) && this.#shard === shard)
-        this.#admit(shard, each.waiter, each.plan);
+      if (this.#waiting.has(each.waiter) && this.#shard === shard) this.#admit(shard, each);
     }
   }
 }

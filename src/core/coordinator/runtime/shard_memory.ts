@@ -19,12 +19,19 @@ export class ShardMemory {
     this.#budget = budget;
   }
 
-  /**
-   * Whether `caller` may add `bytes` to the key. Without a caller, the key's last writer is charged,
-   * and an inherited key counts as an owner of its own.
-   */
+  /** Who is charged without a caller: the key's last writer, or an inherited key itself. */
+  payerOf(key: string): string {
+    return this.#charges.get(key)?.owner ?? `id:${key}`;
+  }
+
+  /** Whether the node has room for state that a load can do without. */
+  canInherit(bytes: number): boolean {
+    return this.#budget.canCharge(nodeOwner, bytes);
+  }
+
+  /** Whether `caller` may add `bytes` to the key. */
   admit(caller: string | null, key: string, bytes: number, isNew: boolean): boolean {
-    const owner = caller ?? this.#charges.get(key)?.owner ?? `id:${key}`;
+    const owner = caller ?? this.payerOf(key);
     const reserve = isNew ? this.#budget.heldBy(owner) * growthReserve : 0;
     if (bytes > 0 && !canAddState(this.#budget, owner, bytes + reserve)) return false;
     this.#writer = { key, owner };

@@ -5,8 +5,7 @@ import type { Slot } from "../../../base/ids.ts";
 import type { Marker } from "../../../wire/markers.ts";
 import type { NewRecord, StoredRecord } from "../../../wire/records.ts";
 import type { DecodeRejection } from "../../../wire/rejection.ts";
-import { ownerOf, type PoolName } from "../../../contracts/host/memory_plan.ts";
-import type { Caller } from "../../../contracts/host/node_contract.ts";
+import type { PoolName } from "../../../contracts/host/memory_plan.ts";
 import type { ShardMemory } from "./shard_memory.ts";
 
 /** A response that is held back until the log is committed. */
@@ -78,11 +77,6 @@ export class ShardOperation<R, E extends ShardEvent> {
   constructor(now: number, wall: number) {
     this.now = now;
     this.wall = wall;
-  }
-
-  by(caller: Caller): this {
-    this.owner = ownerOf(caller);
-    return this;
   }
 
   reply<T>(waiter: Waiter<T>, result: T): void {

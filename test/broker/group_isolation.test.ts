@@ -1,0 +1,379 @@
+// One client's groups can neither take uncharged memory, nor make one step large, nor delay the groups
+// of other clients.
+
+import { expect, test } from "bun:test";
+import type { ConsumerGroupHeartbeatRequest } from "../../proto/kafka/68_consumer_group_heartbeat.ts";
+import {
+  ConsumerProtocolAssignment,
+  ConsumerProtocolSubscription,
+} from "../../proto/records/consumer_protocol.ts";
+import { elementAt } from "../../src/base/arrays.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { noTopicId, partitionIndex, type TopicId } from "../../src/base/ids.ts";
+import {
+  classicGroupBytesMax,
+  consumerGroupBytesMax,
+  coordinatorBacklogBytesMax,
+  embeddedElementsMax,
+  groupPartitionsMax,
+  groupTopicsMax,
+  joinProtocolsMax,
+  namedElementWeight,
+} from "../../src/base/limits.ts";
+import { ShardFixture } from "../../src/core/coordinator/group/fixture.ts";
+import { subscribedTopics } from "../../src/core/coordinator/group_records.ts";
+import type { Topic } from "../../src/core/metadata/metadata.ts";
+import type { ApiName } from "../../src/wire/apis.ts";
+import { assignmentOf } from "../../src/wire/assignment.ts";
+import { encodeVersioned } from "../../src/wire/codec.ts";
+import type { ScriptedNode } from "../sim/scripted.ts";
+import { heartbeatRequest, memberIds, start } from "./consumer_group_requests.ts";
+import {
+  codeOf,
+  commitRequest,
+  findCoordinator,
+  joinRequest,
+  noRebalanceDelay,
+  roundTrip,
+  startCoordinator,
+  sync,
+} from "./group_requests.ts";
+
+const unavailable = ErrorCode.COORDINATOR_NOT_AVAILABLE;
+const sessionMs = 45_000;
+
+const namesOf = (count: number, prefix = "n") =>
+  Array.from({ length: count }, (_, i) => `${prefix}${i}`);
+
+function subscriptionTo(topics: string[]) {
+  const fields = { topics, userData: null, ownedPartitions: [], generationId: -1, rackId: null };
+  return [{ name: "range", metadata: encodeVersioned(ConsumerProtocolSubscription, 0, fields) }];
+}
+
+function assignmentTo(topic: string, count: number): Uint8Array {
+  const partitions = Array.from({ length: count }, (_, i) => partitionIndex(i));
+  const assignedPartitions = [{ topic, partitions }];
+  return encodeVersioned(ConsumerProtocolAssignment, 0, { assignedPartitions, userData: null });
+}
+
+/** A shard in a cluster whose topics are only names and partition counts. A topic's ID is its name. */
+class Coordinator extends ShardFixture {
+  constructor(counts: Record<string, number> = { t: 1 }) {
+    const names = Object.keys(counts);
+    const topics = new Map(
+      Object.entries(counts).map(([name, length]) => [
+        name,
+        { id: name, name, slots: { length }, slotOf: (index: number) => index } as unknown as Topic,
+      ]),
+    );
+    const cluster = {
+      index: 0,
+      configs: {
+        brokerValue: (name: string) => (name.endsWith("assignors") ? "range" : "bidirectional"),
+        brokerNumber: () => Infinity,
+        groupNumber: (_: string, name: string) => (name.includes("session") ? sessionMs : 0),
+      },
+      authorizer: { isEnabled: false, isAllowed: () => true, version: 0 },
+      topicByName: (name: string) => topics.get(name),
+      topicById: (id: TopicId) => topics.get(id),
+      topicNames: () => names,
+    };
+    super({ cluster, initialRebalanceDelayMs: 0 }, subscribedTopics);
+    this.owner = "User:mallory";
+  }
+
+  beat(memberId: string, fields: Partial<ConsumerGroupHeartbeatRequest> = {}) {
+    const caller = { principal: this.owner ?? "", clientAddress: "" };
+    const request = { ...heartbeatRequest(memberId, 0), caller, clientId: "", clientHost: "" };
+    return this.run((operation) =>
+      this.shard.consumerHeartbeat(operation, { ...request, ...fields }),
+    );
+  }
+
+  epochOf(groupId: string): number {
+    return this.shard.membershipOf(groupId).epoch;
+  }
+
+  /** Loads a classic group whose members all have the same subscription and assignment. */
+  loadClassic(group: string, count: number, topics: string[], assignment: Uint8Array): void {
+    const subscription = subscriptionTo(topics)[0]?.metadata ?? new Uint8Array();
+    const members = namesOf(count).map((memberId) => ({
+      ...{ memberId, instanceId: null, clientId: "", clientHost: "", subscription, assignment },
+      ...{ rebalanceTimeoutMs: sessionMs, sessionTimeoutMs: sessionMs },
+    }));
+    const value = { protocolType: "consumer", generation: 1, protocol: "range", leader: "n0" };
+    this.log.push({
+      kind: "group-metadata",
+      group,
+      value: { ...value, stateTimestamp: 0, members },
+    });
+  }
+}
+
+function sendAs(node: ScriptedNode, user: string, api: ApiName, version: number, body: unknown) {
+  const call = { ...node.createCall(api, version, body, 1), principal: `User:${user}` };
+  node.post({ kind: "request", call });
+  node.runUntilIdle();
+  return call;
+}
+
+test("group isolation: small requests that rewrite a large record fill only their owner's backlog", () => {
+  const node = start();
+  const rejoin = joinRequest({ groupInstanceId: "i" });
+  const first = roundTrip<{ memberId: string; generationId: number }>(node, "JoinGroup", 9, rejoin);
+  const assignment = new Uint8Array(1_000_000);
+  sync(node, first.memberId, first.generationId, [{ memberId: first.memberId, assignment }]);
+  node.autoSync = false;
+  const calls = Array.from({ length: 20 }, () => sendAs(node, "mallory", "JoinGroup", 9, rejoin));
+  const queued = calls.filter((call) => node.responseTo(call) === undefined);
+  expect(queued.length).toBeWithin(2, coordinatorBacklogBytesMax / assignment.length);
+  expect(node.responseTo(elementAt(calls, 19))).toMatchObject({
+    errorCode: ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+  });
+  const commit = sendAs(
+    node,
+    "alice",
+    "OffsetCommit",
+    9,
+    commitRequest(node, 9, 1, { groupId: "a" }),
+  );
+  const { replication } = node.node.broker.budgets;
+  expect(replication.used).toBe(
+    replication.heldBy("User:mallory") + replication.heldBy("User:alice"),
+  );
+  node.autoSync = true;
+  node.cluster.tick(100);
+  expect([codeOf(node.responseTo(commit)), replication.used]).toEqual([0, 0]);
+  expect(node.responseTo(sendAs(node, "mallory", "JoinGroup", 9, rejoin))).toMatchObject({
+    errorCode: 0,
+  });
+});
+
+/** Takes more than one tick to validate. */
+const slowRegex = namesOf(3000, "table_").join("|");
+const slowJoin = { ...heartbeatRequest("a", 0), subscribedTopicRegex: slowRegex };
+
+test("group isolation: a heartbeat whose ACL is revoked while its regex is validated does not join", () => {
+  const authorization = { mode: "on", superUsers: [], allowsUnprotected: true } as const;
+  const node = startCoordinator(noRebalanceDelay, ["t"], { authorization });
+  const call = sendAs(node, "mallory", "ConsumerGroupHeartbeat", 1, slowJoin);
+  const acl = {
+    resourceType: "Group",
+    resourceName: "g",
+    patternType: "Literal",
+    principal: "User:ANONYMOUS",
+    host: "*",
+    operation: "Read",
+    permission: "Allow",
+  } as const;
+  node.cluster.commit({ kind: "create-acls", acls: [acl] });
+  node.cluster.tick(1000, 10);
+  expect(node.responseTo(call)).toMatchObject({ errorCode: ErrorCode.GROUP_AUTHORIZATION_FAILED });
+  expect(memberIds(node)).toEqual([]);
+});
+
+test("group isolation: a heartbeat whose user is deleted while its regex is validated does not join", () => {
+  const node = start();
+  findCoordinator(node);
+  const key = new Uint8Array(32);
+  const credential = { mechanism: 1, iterations: 4096, salt: key, storedKey: key, serverKey: key };
+  node.image.users.set({ name: "mallory", credentials: [credential] });
+  const call = sendAs(node, "mallory", "ConsumerGroupHeartbeat", 1, slowJoin);
+  node.image.users.set({ name: "mallory", credentials: [] });
+  node.cluster.tick(1000, 10);
+  expect(node.responseTo(call)).toMatchObject({ errorCode: ErrorCode.GROUP_AUTHORIZATION_FAILED });
+  expect(memberIds(node)).toEqual([]);
+});
+
+test("group isolation: members that expire together bump the epoch once", () => {
+  const shard = new Coordinator();
+  for (const id of namesOf(100)) shard.beat(id);
+  const epoch = shard.epochOf("g");
+  shard.advance(sessionMs);
+  expect(shard.shard.membershipOf("g")).toMatchObject({ epoch: epoch + 1, memberCount: 0 });
+});
+
+test.each(["classic", "consumer"])(
+  "group isolation: an owner's large groups expire over several ticks, without delaying others (%s)",
+  (protocol) => {
+    const shard = new Coordinator();
+    const join = (groupId: string, bytes: number) => {
+      const protocols = [{ name: "p", metadata: new Uint8Array(bytes) }];
+      if (protocol === "consumer") shard.beat("a", { groupId, rackId: "r".repeat(bytes / 2) });
+      else shard.join({ groupId, protocols, requiresMemberId: false, sessionTimeoutMs: sessionMs });
+    };
+    const large = namesOf(5);
+    for (const groupId of large) join(groupId, 2_000_000);
+    shard.owner = "User:alice";
+    join("small", 2);
+    const count = (ids: string[]) =>
+      ids.filter((id) => shard.shard.membershipOf(id).memberCount > 0).length;
+    shard.advance(sessionMs);
+    expect([count(large), count(["small"])]).toEqual([4, 0]);
+    shard.advance(1000);
+    expect(count(large)).toBe(0);
+  },
+);
+
+test("group isolation: a KIP-848 group has limits on its topics, partitions and size", () => {
+  const shard = new Coordinator({ t: 1, wide: groupPartitionsMax + 1 });
+  shard.checked = false;
+  const join = (groupId: string, id: string, subscribedTopicNames: string[]) =>
+    shard.beat(id, { groupId, subscribedTopicNames }).errorCode;
+  expect(join("names", "a", namesOf(groupTopicsMax))).toBe(0);
+  expect([join("names", "b", ["t"]), join("names", "b", ["n0"])]).toEqual([
+    ErrorCode.GROUP_MAX_SIZE_REACHED,
+    0,
+  ]);
+
+  join("wide", "a", ["wide"]);
+  shard.advance(5000);
+  expect(shard.shard.describeConsumerGroup("wide")?.groupState).toBe("Assigning");
+
+  const name = "x".repeat(1_000_000);
+  const codes = namesOf(25).map((id) => join("large", id, [name]));
+  expect(codes.indexOf(ErrorCode.GROUP_MAX_SIZE_REACHED)).toBe(
+    Math.floor(consumerGroupBytesMax / 3e6),
+  );
+  shard.shard.invariants();
+});
+
+test("group isolation: a classic group has limits on its size and its members' protocols", () => {
+  const shard = new Coordinator();
+  const join = (protocols: { name: string; metadata: Uint8Array }[]) =>
+    shard.join({ protocols, protocolType: "x", requiresMemberId: false }).result?.code;
+  const many = namesOf(joinProtocolsMax + 1).map((name) => ({ name, metadata: new Uint8Array() }));
+  expect(join(many)).toBe(ErrorCode.INCONSISTENT_GROUP_PROTOCOL);
+  const large = [{ name: "p", metadata: new Uint8Array(classicGroupBytesMax / 4 - 1000) }];
+  expect(
+    namesOf(5)
+      .map(() => join(large))
+      .indexOf(ErrorCode.GROUP_MAX_SIZE_REACHED),
+  ).toBe(4);
+});
+
+test("group isolation: a classic member of a KIP-848 group cannot choose a very long ID", () => {
+  const shard = new Coordinator();
+  shard.beat("a");
+  const { result } = shard.join({ memberId: "x".repeat(2000), protocols: subscriptionTo(["t"]) });
+  expect(result?.code).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
+});
+
+test("group isolation: the topics of a classic group are charged, or else stay unknown", () => {
+  const isKnown = (shard: Coordinator) => !shard.shard.membershipOf("g").isSubscribedTo("other");
+  const join = (capacity: number) => {
+    const shard = new Coordinator();
+    shard.pool.capacity = capacity;
+    shard.join({ protocols: subscriptionTo(namesOf(10_000)), requiresMemberId: false });
+    return [isKnown(shard), shard.pool.heldBy("User:mallory") > 10_000 * 64];
+  };
+  expect([join(2 ** 30), join(500_000)]).toEqual([
+    [true, true],
+    [false, false],
+  ]);
+
+  const shard = new Coordinator();
+  const topics = namesOf(embeddedElementsMax / namedElementWeight / 10);
+  shard.loadClassic("g", 11, topics, new Uint8Array());
+  shard.reload();
+  expect([isKnown(shard), shard.beat("a").errorCode]).toEqual([
+    false,
+    ErrorCode.GROUP_ID_NOT_FOUND,
+  ]);
+});
+
+test("group isolation: a load parses the subscriptions of large groups over several ticks", () => {
+  const shard = new Coordinator();
+  const ids = namesOf(3);
+  for (const id of ids) shard.loadClassic(id, 100, ["x".repeat(20_000)], new Uint8Array());
+  shard.reload();
+  const known = () => ids.filter((id) => !shard.shard.membershipOf(id).isSubscribedTo("t")).length;
+  expect(known()).toBe(1);
+  shard.advance(500);
+  expect(known()).toBe(3);
+});
+
+test("group isolation: an upgrade needs the memory for its partitions, and has a limit on them", () => {
+  const shard = new Coordinator({ t: 1000 });
+  shard.loadClassic("g", 10, ["t"], assignmentTo("t", 1000));
+  shard.loadClassic("large", groupPartitionsMax / 1000 + 1, ["t"], assignmentTo("t", 1000));
+  shard.reload();
+  expect(shard.beat("a", { groupId: "large" }).errorMessage).toContain(
+    "too many topics or partitions",
+  );
+  shard.pool.capacity = shard.pool.used + 500_000;
+  expect(shard.beat("a").errorCode).toBe(unavailable);
+  shard.pool.capacity = 2 ** 30;
+  expect(shard.beat("a").errorCode).toBe(0);
+});
+
+test("group isolation: a static member needs the memory for a longer member ID", () => {
+  const shard = new Coordinator();
+  shard.beat("a", { instanceId: "i" });
+  shard.beat("a", { instanceId: "i", memberEpoch: -2 });
+  shard.pool.capacity = 0;
+  const rejoin = (id: string) => shard.beat(id, { instanceId: "i" }).errorCode;
+  expect([rejoin("x".repeat(30_000)), rejoin("b")]).toEqual([unavailable, 0]);
+});
+
+test("group isolation: a target is charged at once for the partitions that its member will own", () => {
+  const shard = new Coordinator({ t: 20_000 });
+  const { memberEpoch } = shard.beat("a");
+  shard.advance(1000);
+  const { used } = shard.pool;
+  const { assignment } = shard.beat("a", { memberEpoch });
+  expect([assignment?.topicPartitions[0]?.partitions.length, shard.pool.used]).toEqual([
+    20_000,
+    used,
+  ]);
+});
+
+test("group isolation: background assignors are charged, limited, and canceled with their group", () => {
+  const shard = new Coordinator({ t: 20_000 });
+  const { work } = shard.settings;
+  shard.pool.capacity = 20_000_000;
+  const ids = namesOf(20);
+  for (const groupId of ids) shard.beat("a", { groupId });
+  expect(shard.pool.heldBy("User:mallory")).toBeWithin(10_000_000, 15_000_000);
+  for (const groupId of ids) shard.beat("a", { groupId, memberEpoch: -1 });
+  expect([work.hasJobs("User:mallory"), shard.pool.used < 100_000]).toEqual([false, true]);
+});
+
+test("group isolation: one owner's regexes do not delay another's, and are charged to it after a load", () => {
+  const shard = new Coordinator(Object.fromEntries(namesOf(1000).map((name) => [name, 1])));
+  const byRegex = (groupId: string, subscribedTopicRegex: string) =>
+    shard.beat("a", { groupId, subscribedTopicNames: [], subscribedTopicRegex });
+  const ids = namesOf(20);
+  for (const id of ids) byRegex(id, `n.*|${id}`);
+  shard.reload();
+  for (const id of ids) byRegex(id, `n.*|${id}`);
+  shard.owner = "User:alice";
+  byRegex("small", "n1");
+  shard.advance(300);
+  const isResolved = (id: string) => shard.shard.membershipOf(id).isSubscribedTo("n1");
+  expect([isResolved("small"), ids.filter(isResolved).length < 4]).toEqual([true, true]);
+  expect(shard.pool.holders().filter(({ owner }) => owner.startsWith("id:"))).toEqual([]);
+});
+
+test("group isolation: deleting many topics scans the groups a few times, over several ticks", () => {
+  const shard = new Coordinator();
+  shard.checked = false;
+  const ids = namesOf(2000);
+  for (const groupId of ids) shard.commit(1, { groupId });
+  for (const name of [...namesOf(2000), "t"]) shard.shard.onTopicDeleted(name, noTopicId);
+  shard.tick();
+  const remaining = () => [...shard.shard.groupIds()].length;
+  expect(remaining()).toBeWithin(1000, 2000);
+  shard.advance(3000);
+  expect(remaining()).toBe(0);
+});
+
+test("group isolation: an assignment that is too large to describe counts as empty", () => {
+  const lengthOf = (topic: string, count: number) =>
+    assignmentOf(assignmentTo(topic, count)).length;
+  expect([
+    lengthOf("t", 2),
+    lengthOf("t", groupPartitionsMax + 1),
+    lengthOf("t".repeat(300), 2),
+  ]).toEqual([2, 0, 0]);
+});
