@@ -80,6 +80,7 @@ export const loginFailureKeysMax = 10_000;
 export const loginFailureDelayMs = 100;
 export const userNameCharsMax = 255;
 export const usersPerRequestMax = 256;
+export const usersMax = 100_000;
 export const scramSaltBytesMax = 256;
 /** Kafka's tools send only a hash, so this applies to the HTTP API, the CLI and the configuration. */
 export const passwordCharsMin = 8;
@@ -122,6 +123,8 @@ export const partitionsPerCommandMax = 10_000;
 export const partitionsMax = 1_000_000;
 /** ACLs in a cluster. */
 export const aclsMax = 100_000;
+/** Characters in the names of all ACLs, and in those of all quota entities. */
+export const accessNameCharsMax = 16 * 1024 * 1024;
 /** ACLs that one request may create or delete, as in Kafka. */
 export const aclsPerCommandMax = 10_000;
 /** Length of a name in an ACL or a quota entity. */
@@ -143,6 +146,10 @@ export const snapshotAfterBytes = 16 * 1024 * 1024;
 export const metadataLogBytesMin = 128 * 1024;
 /** Metadata that a thread encodes or applies before it attends to other work. */
 export const metadataSliceBytes = 256 * 1024;
+/** An owner's pending admin changes and unwritten audit lines, above which its changes are rejected. */
+export const auditBacklogBytesMax = 8 * 1024 * 1024;
+/** Resources of one request for whose ineffective configs the node logs warnings. */
+export const warnedResourcesMax = 100;
 /** Proposals waiting for the metadata log. Further ones are rejected. */
 export const proposalsMax = 4096;
 /**
@@ -153,6 +160,13 @@ export const topicMetricsMax = 1000;
 export const partitionMetricsMax = 10_000;
 /** Configs per resource. */
 export const configsPerResourceMax = 1000;
+export const configNameCharsMax = 255;
+/**
+ * Characters in the name and the configs of a resource: what each may have, and what all together may
+ * have beyond that. A client that uses up the latter leaves ordinary configs possible.
+ */
+export const configCharsPerResource = 1024;
+export const configExcessCharsMax = 8 * 1024 * 1024;
 /** Groups, and client metrics subscriptions, that may have their own configs. */
 export const configuredResourcesMax = 10_000;
 /** Timeout for a metadata proposal. */
@@ -259,7 +273,7 @@ assert(
 
 /** Timeout for a timestamp lookup across replicas. */
 export const lookupWaitMsMax = 5_000;
-/** Timestamp lookups that one owner has in flight on a leader. Its others wait. */
+/** Timestamp lookups, or small reads from chunks and peers, that one owner has in flight on a node. */
 export const lookupsPerOwnerMax = 128;
 /** A lookup that has waited this long for its turn fails with a retriable error. */
 export const lookupQueueMsMax = 20_000;

@@ -68,10 +68,11 @@ export function withoutUnit(name: string, text: string): string {
   if (!/[a-z]\s*$/i.test(text)) return text;
   const [, timeUnit = ""] = /[._](ms|seconds|minutes|hours)$/.exec(name) ?? [];
   const isSize = /[._](bytes|size|memory_limit|throttled\.rate)$|[._]bytes[._]/.test(name);
+  const isMemberCount = /group[._]/.test(name) && /max[._]size$/.test(name);
   const value =
     timeUnit !== ""
       ? (msOf(text) ?? Number.NaN) / (msPerConfigUnit[timeUnit] ?? 1)
-      : isSize && !/group[._].*max[._]size$/.test(name)
+      : isSize && !isMemberCount
         ? bytesOf(text)
         : null;
   return Number.isSafeInteger(value) ? String(value) : text;

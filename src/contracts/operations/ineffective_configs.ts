@@ -37,7 +37,7 @@ export function ignoredReason(name: string): string | null {
 export function configWarning(name: string, value: string): string | null {
   if (
     name === "max.connections.per.ip.overrides" &&
-    /(^|,)[^:,]*[a-z][^:,]*:\d+\s*(,|$)/i.test(value)
+    /(^|,)[^:,a-z]*[a-z][^:,]*:\d+\s*(,|$)/i.test(value)
   )
     return `${name}: host names are not resolved; use IP addresses`;
   const reason = ignoredReason(name);

@@ -25,7 +25,7 @@ export function formatRanges(ranges: readonly OffsetRange[]): string {
 }
 
 export function parseRanges(text: string): OffsetRange[] {
-  return Array.from(text.matchAll(/(\d+):(\d+)-(\d+)/g), ([, partition, start, end]) => ({
+  return Array.from(text.matchAll(/\b(\d+):(\d+)-(\d+)/g), ([, partition, start, end]) => ({
     partition: Number(partition),
     start: Number(start),
     end: Number(end),

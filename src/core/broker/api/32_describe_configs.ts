@@ -12,6 +12,7 @@ import type {
 } from "../../../../proto/kafka/32_describe_configs.ts";
 import type { CommandResult } from "../../../contracts/host/commands.ts";
 import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
+import { requestElementBytes } from "../../../base/limits.ts";
 import { responseEntriesMaxOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { ConfigResource, validateTopicName } from "../../metadata/metadata.ts";
@@ -46,13 +47,14 @@ function handle(broker: Broker, call: Call<DescribeConfigsRequest, DescribeConfi
       denial !== null
         ? reject(denial.code, denial.message)
         : describe(broker, resource, {
-            keys: resource.configurationKeys,
+            keys: new Set(resource.configurationKeys),
             synonyms: includeSynonyms,
             documentation: includeDocumentation && call.version >= documentationSince,
           });
     const error = description.kind === "rejected" ? description.error : null;
     const configs = description.kind === "entries" ? description.entries : [];
-    for (const each of configs) rows += 1 + each.synonyms.length;
+    for (const { value, synonyms } of configs)
+      rows += synonyms.reduce((sum, each) => sum + rowsOf(each.value), rowsOf(value));
     if (rows > responseEntriesMaxOf(broker.budgets))
       return broker.effects.close(call.connection, "response larger than the limit");
     results.push({
@@ -64,6 +66,10 @@ function handle(broker: Broker, call: Call<DescribeConfigsRequest, DescribeConfi
     });
   }
   broker.reply(call, { throttleTimeMs: 0, results });
+}
+
+function rowsOf(value: string | null): number {
+  return 1 + Math.floor((value?.length ?? 0) / requestElementBytes);
 }
 
 function distinct(resources: readonly Resource[]): Iterable<Resource> {

@@ -21,13 +21,13 @@ import {
 export type ConfigEntry = DescribeConfigsResponse["results"][number]["configs"][number];
 
 export interface EntryOptions {
-  /** Null or empty selects all configs. */
-  readonly keys: readonly string[] | null;
+  /** Empty selects all configs. */
+  readonly keys: ReadonlySet<string>;
   readonly synonyms: boolean;
   readonly documentation: boolean;
 }
 
-export const allEntries: EntryOptions = { keys: null, synonyms: false, documentation: false };
+export const allEntries: EntryOptions = { keys: new Set(), synonyms: false, documentation: false };
 
 /** Kafka omits the synonyms that precede the first value set under `name` itself. */
 function brokerSynonyms(configs: Configs, name: string): SourcedValue[] {
@@ -37,7 +37,7 @@ function brokerSynonyms(configs: Configs, name: string): SourcedValue[] {
 }
 
 function isRequested(options: EntryOptions, name: string): boolean {
-  return options.keys === null || options.keys.length === 0 || options.keys.includes(name);
+  return options.keys.size === 0 || options.keys.has(name);
 }
 
 function entryOf(

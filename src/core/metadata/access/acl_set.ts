@@ -19,6 +19,8 @@ class TypeIndex {
 }
 
 export class AclSet {
+  /** The sum of `nameCharsOf`. */
+  nameChars = 0;
   readonly #byKey = new Map<string, Acl>();
   readonly #byType = new Map<Acl["resourceType"], TypeIndex>();
 
@@ -38,6 +40,7 @@ export class AclSet {
   add(acl: Acl): void {
     if (this.has(acl)) return;
     this.#byKey.set(keyOf(acl), acl);
+    this.nameChars += nameCharsOf(acl);
     const index = this.#byType.get(acl.resourceType) ?? new TypeIndex();
     const pattern: PatternAcls = index[acl.patternType].get(acl.resourceName) ?? new Map();
     pattern.set(acl.principal, (pattern.get(acl.principal) ?? new Set<Acl>()).add(acl));
@@ -51,6 +54,7 @@ export class AclSet {
     const stored = this.#byKey.get(keyOf(acl));
     if (stored === undefined) return;
     this.#byKey.delete(keyOf(acl));
+    this.nameChars -= nameCharsOf(acl);
     const index = this.#byType.get(acl.resourceType);
     index?.matches.clear();
     const patterns = index?.[acl.patternType];
@@ -86,6 +90,10 @@ export class AclSet {
     if (name.length <= topicNameMax) index.matches.set(name, matches);
     return matches;
   }
+}
+
+export function nameCharsOf({ resourceName, principal, host }: Acl): number {
+  return resourceName.length + principal.length + host.length;
 }
 
 export function isExact(filter: AclFilter): boolean {

@@ -23,6 +23,13 @@ export interface Quota {
 export class QuotaTable {
   /** By `entityKey`. */
   readonly entries = new Map<string, QuotaEntry>();
+  /** The total length of those keys. */
+  keyChars = 0;
+
+  clear(): void {
+    this.entries.clear();
+    this.keyChars = 0;
+  }
 
   apply({ entity, ops }: QuotaChange): void {
     const id = entityKey(entityOf(entity));
@@ -31,6 +38,7 @@ export class QuotaTable {
       if (remove) entry.values.delete(key);
       else entry.values.set(key, value);
     }
+    this.keyChars += id.length * (Number(entry.values.size > 0) - Number(this.entries.has(id)));
     if (entry.values.size === 0) this.entries.delete(id);
     else this.entries.set(id, entry);
   }

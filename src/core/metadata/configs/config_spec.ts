@@ -76,7 +76,7 @@ export const longMax = "9223372036854775807";
 export const intMax = "2147483647";
 
 const integerPattern = /^[+-]?[0-9]{1,40}$/;
-const doublePattern = /^[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]+)?[fFdD]?$/;
+const doublePattern = /^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][+-]?[0-9]+)?[fFdD]?$/;
 
 /**
  * Magnitudes of the integer bounds. They are compared as strings because a double cannot
@@ -116,9 +116,13 @@ export function booleanOf(text: string): boolean {
   return text.trim().toLowerCase() === "true";
 }
 
+/** A longer list is only trimmed, because one response can have thousands of them. */
+const formattedListCharsMax = 256;
+
 /** Formats a validated value as Kafka does after parsing it: " +05" is "5", and ".5" is "0.5". */
 export function formatValue({ type }: ConfigSpec, text: string): string {
-  if (type === "list") return [...new Set(listOf(text))].join(",");
+  if (type === "list" && text.length <= formattedListCharsMax)
+    return [...new Set(listOf(text))].join(",");
   if (type === "boolean") return String(booleanOf(text));
   if (type in integerLimits) return text.trim().replace(/^\+?(-?)0*(?=\d)/, "$1");
   if (type !== "double") return text.trim();

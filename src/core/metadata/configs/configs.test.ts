@@ -207,3 +207,9 @@ describe("configs: effective values", () => {
     expect(problem({ "retention.ms": "1", "cleanup.policy": "compact,delete" })).toBeNull();
   });
 });
+
+test("configs: a long list is not parsed again for a response", () => {
+  const spec = topicSpec("leader.replication.throttled.replicas");
+  const list = Array(1000).fill("0:1").join();
+  expect([formatValue(spec, "0:1, 0:1"), formatValue(spec, ` ${list}`)]).toEqual(["0:1", list]);
+});

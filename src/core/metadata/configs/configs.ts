@@ -7,7 +7,7 @@
 
 import { Codec } from "../../../contracts/log/batch_summary.ts";
 import { copysetStrategies, type CopysetStrategy } from "../../../contracts/log/copyset.ts";
-import { batchBytesMax, fitsInString } from "../../../base/limits.ts";
+import { batchBytesMax, configCharsPerResource, fitsInString } from "../../../base/limits.ts";
 import { Loggers } from "../../../contracts/operations/loggers.ts";
 import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
 import type { Settings } from "../../../contracts/host/settings.ts";
@@ -232,6 +232,8 @@ export class Configs {
   /** Dynamic configs by resource type and resource name, in insertion order. */
   readonly #dynamic = new Map<number, Map<string, Map<string, string>>>();
   #topicDefaults: TopicConfigs = blank;
+  /** The sum of `excessCharsOf` over all resources. */
+  excessChars = 0;
 
   constructor(settings: Settings) {
     this.#settings = settings;
@@ -316,16 +318,19 @@ export class Configs {
       this.#dynamic.set(resource, byName);
     }
     const values = byName.get(name) ?? new Map<string, string>();
+    this.excessChars -= excessCharsOf(name, values);
     for (const change of changes) {
       if (change.value === null) values.delete(change.name);
       else values.set(change.name, change.value);
     }
+    this.excessChars += excessCharsOf(name, values);
     if (values.size === 0) byName.delete(name);
     else byName.set(name, values);
     if (resource === ConfigResource.broker) this.#reparse();
   }
 
   drop(resource: number, name: string): void {
+    this.excessChars -= excessCharsOf(name, this.of(resource, name));
     this.#dynamic.get(resource)?.delete(name);
   }
 
@@ -462,6 +467,13 @@ export class Configs {
     }
     return found;
   }
+}
+
+/** The characters that a resource with these configs stores beyond `configCharsPerResource`. */
+export function excessCharsOf(resourceName: string, values: ReadonlyMap<string, string>): number {
+  let chars = values.size === 0 ? 0 : resourceName.length;
+  for (const [name, text] of values) chars += name.length + text.length;
+  return Math.max(0, chars - configCharsPerResource);
 }
 
 /** Source: KIP-405 and KIP-950. */

@@ -568,7 +568,7 @@ export class ClusterImage extends MetadataView {
     if (this.#isSkippingSnapshot) return "old";
     assert(this.#snapshot === null, "a snapshot ends before the next one begins");
     this.authorizer.beginSnapshot();
-    this.quotas.entries.clear();
+    this.quotas.clear();
     const topics = new Set(this.topicsById.keys());
     this.#snapshot = { records: 0, topics, nodes: new Set(this.nodesById.keys()) };
     this.users.beginSnapshot();

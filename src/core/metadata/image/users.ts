@@ -8,6 +8,10 @@ export class Users {
   #unconfirmed = new Set<string>();
   readonly #incarnations = new Map<string, symbol>();
 
+  get size(): number {
+    return this.#byName.size;
+  }
+
   /** Returns a new object after every change to the user. */
   get(name: string): ScramUser | undefined {
     return this.#byName.get(name);

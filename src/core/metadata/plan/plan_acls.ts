@@ -3,8 +3,13 @@
 import { type Acl, type AclFilter, clusterResource } from "../../../contracts/access/acls.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { rangeBits } from "../../../contracts/access/ip_bits.ts";
-import { aclNameCharsMax, aclsMax, aclsPerCommandMax } from "../../../base/limits.ts";
-import { type AclSet, isExact } from "../access/acl_set.ts";
+import {
+  accessNameCharsMax,
+  aclNameCharsMax,
+  aclsMax,
+  aclsPerCommandMax,
+} from "../../../base/limits.ts";
+import { type AclSet, isExact, nameCharsOf } from "../access/acl_set.ts";
 import { errorResult, type Plan, success } from "./plan_result.ts";
 
 /** Filters times ACLs in one command, which runs on the thread that sends heartbeats. */
@@ -24,6 +29,7 @@ const tooMany: Plan = {
 export function planCreateAcls(existing: AclSet, acls: readonly Acl[]): Plan {
   if (acls.length > aclsPerCommandMax) return tooMany;
   const added: Acl[] = [];
+  let { nameChars } = existing;
   const changes = acls.map((acl) => {
     const reason = validate(acl);
     if (reason !== null) return errorResult(ErrorCode.INVALID_REQUEST, reason);
@@ -33,6 +39,12 @@ export function planCreateAcls(existing: AclSet, acls: readonly Acl[]): Plan {
         ErrorCode.POLICY_VIOLATION,
         `the cluster has ${aclsMax} ACLs; delete some or use prefixes`,
       );
+    if (nameChars + nameCharsOf(acl) > accessNameCharsMax)
+      return errorResult(
+        ErrorCode.POLICY_VIOLATION,
+        `the names in all ACLs are limited to ${accessNameCharsMax} characters; delete some or use prefixes`,
+      );
+    nameChars += nameCharsOf(acl);
     added.push(acl);
     return success;
   });

@@ -8,7 +8,13 @@ import type {
   CommandResult,
 } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { configsPerResourceMax, configuredResourcesMax } from "../../../base/limits.ts";
+import {
+  configCharsPerResource,
+  configExcessCharsMax,
+  configNameCharsMax,
+  configsPerResourceMax,
+  configuredResourcesMax,
+} from "../../../base/limits.ts";
 import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
 import { mirrorLevel } from "./plan_features.ts";
 import type { Random } from "../../../base/random.ts";
@@ -18,6 +24,7 @@ import {
   validateDynamicBrokerConfig,
   validateClientMetricsConfigs,
   ConfigResource,
+  excessCharsOf,
   specOf,
 } from "../configs/configs.ts";
 import type { ClusterImage } from "../image/image.ts";
@@ -44,15 +51,18 @@ export function planConfigs(
   const changes: CommandResult[] = [];
   /** By type, the number of resources that get their first config from this command. */
   const added = new Map<ConfigChange["resource"], number>();
+  const space = new ConfigSpace(image);
   for (const change of command.changes) {
-    const isNew = image.configs.of(resources[change.resource], change.name).size === 0;
+    const before = image.configs.of(resources[change.resource], change.name);
+    const isNew = before.size === 0;
     const planned = planChange(image, change, added.get(change.resource) ?? 0);
     if (planned.kind === "rejected") {
       changes.push(planned.result);
       continue;
     }
-    changes.push(success);
-    if (command.validateOnly || planned.changes.length === 0) continue;
+    const full = space.reserve(change.name, planned.after, before);
+    changes.push(full ?? success);
+    if (full !== null || command.validateOnly || planned.changes.length === 0) continue;
     if (isNew) added.set(change.resource, (added.get(change.resource) ?? 0) + 1);
     const resource = resources[change.resource];
     records.push({ kind: "configs", resource, name: change.name, changes: planned.changes });
@@ -70,6 +80,30 @@ export function planConfigs(
   return { records, outcome: { kind: "alter-configs", changes } };
 }
 
+/** The room that one command has left for large configs. */
+export class ConfigSpace {
+  #freeChars: number;
+
+  constructor({ configs }: ClusterImage) {
+    this.#freeChars = configExcessCharsMax - configs.excessChars;
+  }
+
+  /** Returns an error unless the change fits. One that adds nothing always does. */
+  reserve(
+    name: string,
+    after: ReadonlyMap<string, string>,
+    before: ReadonlyMap<string, string> = new Map(),
+  ): CommandResult | null {
+    const growth = excessCharsOf(name, after) - excessCharsOf(name, before);
+    if (growth > Math.max(0, this.#freeChars)) {
+      const message = `Large configs have used up their ${configExcessCharsMax} characters in this cluster; delete some, or keep this resource's configs within ${configCharsPerResource} characters`;
+      return { code: ErrorCode.POLICY_VIOLATION, message };
+    }
+    this.#freeChars -= growth;
+    return null;
+  }
+}
+
 type ChangePlan =
   | { readonly kind: "rejected"; readonly result: CommandResult }
   | {
@@ -83,14 +117,21 @@ function reject(code: number, message: string): ChangePlan {
   return { kind: "rejected", result: { code, message } };
 }
 
+const tooManyConfigs = reject(
+  ErrorCode.POLICY_VIOLATION,
+  `A resource can have at most ${configsPerResourceMax} configs`,
+);
+
 function planChange(image: ClusterImage, change: ConfigChange, added: number): ChangePlan {
   const resource = resources[change.resource];
-  const malformed = validateOperations(change);
+  const before = image.configs.of(resource, change.name);
+  // Enough to delete every config and set as many others.
+  if (change.operations.length > 2 * configsPerResourceMax) return tooManyConfigs;
+  const malformed = validateOperations(change, before);
   if (malformed !== null) return reject(ErrorCode.INVALID_REQUEST, malformed);
   const unknownBroker =
     change.resource === "broker" ? validateResource(image, change, added) : null;
   if (unknownBroker !== null) return { kind: "rejected", result: unknownBroker };
-  const before = image.configs.of(resource, change.name);
   const after = new Map(change.replace ? [] : before);
   for (const operation of change.operations) {
     if (!applyOperation(resource, after, operation)) {
@@ -102,19 +143,22 @@ function planChange(image: ClusterImage, change: ConfigChange, added: number): C
     }
   }
   const changes = difference(before, after);
-  if (after.size > configsPerResourceMax) {
-    return reject(
-      ErrorCode.POLICY_VIOLATION,
-      `A resource can have at most ${configsPerResourceMax} configs`,
-    );
-  }
+  if (after.size > configsPerResourceMax) return tooManyConfigs;
   const result = validateValues(image, change, after) ?? validateResource(image, change, added);
   return result === null ? { kind: "planned", changes, after } : { kind: "rejected", result };
 }
 
 type Operation = ConfigChange["operations"][number];
 
-function validateOperations(change: ConfigChange): string | null {
+function validateOperations(
+  change: ConfigChange,
+  before: ReadonlyMap<string, string>,
+): string | null {
+  // Deleting a config that is not set succeeds, and the audit log records its name.
+  const isMalformed = ({ name }: Operation): boolean =>
+    (name.length > configNameCharsMax || /[^ -~]|["\\]/.test(name)) && !before.has(name);
+  if (change.operations.some(isMalformed))
+    return `A config name has at most ${configNameCharsMax} printable ASCII characters, without quotes or backslashes`;
   const nulls = change.operations.filter(
     (each) => each.operation !== "delete" && each.value === null,
   );

@@ -2,7 +2,7 @@
 
 import { ErrorCode } from "../../../base/error_code.ts";
 import { addressBits } from "../../../contracts/access/ip_bits.ts";
-import { aclNameCharsMax, quotaEntitiesMax } from "../../../base/limits.ts";
+import { accessNameCharsMax, aclNameCharsMax, quotaEntitiesMax } from "../../../base/limits.ts";
 import {
   type EntityComponents,
   entityFields,
@@ -14,11 +14,12 @@ import { entityKey, type QuotaTable } from "../access/quota_table.ts";
 import { errorResult, type Plan, success } from "./plan_result.ts";
 
 export function planQuotas(
-  { entries }: QuotaTable,
+  { entries, keyChars }: QuotaTable,
   requested: readonly QuotaChange[],
   validateOnly: boolean,
 ): Plan {
   const accepted = new Map<string, QuotaChange>();
+  let addedChars = 0;
   const changes = requested.map((change) => {
     const reason = validateEntity(change.entity) ?? validateOps(change);
     if (reason !== null) return errorResult(ErrorCode.INVALID_REQUEST, reason);
@@ -30,6 +31,12 @@ export function planQuotas(
         ErrorCode.POLICY_VIOLATION,
         `${quotaEntitiesMax} entities have quotas; delete some or use defaults`,
       );
+    if (!entries.has(key) && keyChars + addedChars + key.length > accessNameCharsMax)
+      return errorResult(
+        ErrorCode.POLICY_VIOLATION,
+        `the names in all quotas are limited to ${accessNameCharsMax} characters; delete some or use defaults`,
+      );
+    if (!entries.has(key)) addedChars += key.length;
     accepted.set(key, change);
     return success;
   });

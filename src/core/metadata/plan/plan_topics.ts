@@ -14,6 +14,7 @@ import { partitionsMax, partitionsPerCommandMax } from "../../../base/limits.ts"
 import type { Random } from "../../../base/random.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
+import { ConfigSpace } from "./plan_configs.ts";
 import { mirrorLevel } from "./plan_features.ts";
 import { internalTopicLayout } from "../configs/configs.ts";
 import type { ClusterImage } from "../image/image.ts";
@@ -65,9 +66,13 @@ export function planCreateTopics(
   const records: MetadataRecord[] = [];
   const topics: CreatedTopic[] = [];
   const pending = new PendingNames();
+  const space = new ConfigSpace(image);
   const limitError = validatePartitionLimits(image, requestedPartitions(image, command.topics));
   for (const topic of command.topics) {
-    const result = limitError ?? validateNewTopic(image, topic, pending);
+    const result =
+      limitError ??
+      validateNewTopic(image, topic, pending) ??
+      space.reserve(topic.name, valuesOf(topic));
     if (result !== null) {
       topics.push({
         ...result,
@@ -223,6 +228,10 @@ function validateCounts(image: ClusterImage, topic: TopicToCreate): CommandResul
   return validateReplicationFactor(image, replicationFactorOf(image, topic));
 }
 
+function valuesOf({ configs }: TopicToCreate): Map<string, string> {
+  return new Map(configs.map(({ name, value }) => [name, value ?? ""]));
+}
+
 function topicRecord(
   image: ClusterImage,
   topic: TopicToCreate,
@@ -230,7 +239,7 @@ function topicRecord(
 ): Extract<MetadataRecord, { kind: "topic" }> {
   const partitions = partitionCountOf(image, topic);
   const sorted = [...topic.assignments].sort((a, b) => a.partition - b.partition);
-  const values = new Map(topic.configs.map(({ name, value }) => [name, value ?? ""]));
+  const values = valuesOf(topic);
   const replicationFactor = replicationFactorOf(image, topic);
   const configs = image.configs.topicConfigs(values);
   const rules = rulesOf({ configs, internal: isInternalTopic(topic.name), replicationFactor });

@@ -3,6 +3,7 @@
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import type { Command } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
+import { usersMax } from "../../../base/limits.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { errorResult, type Plan, success } from "./plan_result.ts";
 
@@ -11,10 +12,16 @@ export function planUsers(
   { kind, users }: Extract<Command, { kind: "alter-users" }>,
 ): Plan {
   const records: MetadataRecord[] = [];
+  let count = image.users.size;
   const changes = users.map(({ name, credentials, deletions }) => {
     const next = new Map(image.users.get(name)?.credentials.map((each) => [each.mechanism, each]));
     if (!deletions.every((mechanism) => next.delete(mechanism)))
       return errorResult(ErrorCode.RESOURCE_NOT_FOUND, "the credential does not exist");
+    if (image.users.get(name) === undefined && ++count > usersMax)
+      return errorResult(
+        ErrorCode.POLICY_VIOLATION,
+        `the cluster has ${usersMax} users; delete some`,
+      );
     for (const each of credentials) next.set(each.mechanism, each);
     const sorted = [...next.values()].sort((a, b) => a.mechanism - b.mechanism);
     records.push({ kind: "user", name, credentials: sorted });

@@ -23,7 +23,7 @@ const fieldAttributes = "type name doc aliases default order".split(" ");
 const orders = ["ascending", "descending", "ignore"];
 /** Java validates UTF-16 code units, so it rejects letters above U+FFFF. */
 const namePattern = /^(?!.*[\u{10000}-\u{10ffff}])[\p{L}_][\p{L}\p{Nd}_]*$/u;
-const floatPattern = /^\s*[+-]?(NaN|Infinity|(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?)\s*$/;
+const floatPattern = /^\s*[+-]?(NaN|Infinity|(\d+(\.\d*)?|\.\d+)([eE][+-]?\d+)?)\s*$/;
 
 export function parseAvro({ text, dependencies }: Source): AvroSchema {
   const parser = new Parser();
