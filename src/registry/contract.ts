@@ -142,10 +142,34 @@ export const latestVersion = -1;
 
 /** Everything but the text that distinguishes one schema from another. Changing it changes GUIDs. */
 export function attributesOf({ schemaType, references, metadata, ruleSet }: Schema): string {
-  const sorted = references
+  return JSON.stringify([schemaType, sortedTextsOf(references), metadata, ruleSet]);
+}
+
+function sortedTextsOf(references: Schema["references"]): string[] {
+  return references
     .map(({ name, subject, version }) => JSON.stringify([name, subject, version]))
     .sort();
-  return JSON.stringify([schemaType, sorted, metadata, ruleSet]);
+}
+
+/** Whether `attributesOf` is equal. It serializes each object once, however many comparisons it is in. */
+export function hasSameAttributes(a: Schema, b: Schema): boolean {
+  return (
+    a.schemaType === b.schemaType &&
+    a.references.length === b.references.length &&
+    (a.references.length === 0 ||
+      digestOf(a.references, sortedTextsOf) === digestOf(b.references, sortedTextsOf)) &&
+    digestOf(a.metadata) === digestOf(b.metadata) &&
+    digestOf(a.ruleSet) === digestOf(b.ruleSet)
+  );
+}
+
+const digests = new WeakMap<object, string>();
+
+function digestOf<T>(value: T, toJson: (value: T) => unknown = (same) => same): string {
+  if (typeof value !== "object" || value === null) return JSON.stringify(value ?? null);
+  const digest = digests.get(value) ?? Bun.SHA256.hash(JSON.stringify(toJson(value)), "base64");
+  digests.set(value, digest);
+  return digest;
 }
 
 const derivedGuids = new WeakMap<Schema, string>();

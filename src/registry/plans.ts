@@ -51,10 +51,9 @@ function checkUnreferenced(
   versions: readonly SchemaVersion[],
   isPermanent: boolean,
 ): void {
+  const deleted = new Set(versions);
   for (const each of versions) {
-    const referrer = state
-      .referrersOf(each, isPermanent)
-      .find((other) => !versions.includes(other));
+    const referrer = state.referrersOf(each, isPermanent).find((other) => !deleted.has(other));
     if (referrer === undefined) continue;
     // ACLs may hide the referrer's subject, so the message has only its ID.
     throw new RegistryError(

@@ -5,11 +5,12 @@
 // versions that precede it in the log. Both follow from the conditional append in store.ts.
 
 import {
-  attributesOf,
   deriveGuid,
   guidOf,
+  hasSameAttributes,
   type Level,
   type Mode,
+  type Reference,
   RegistryCode,
   RegistryError,
   registryLimits,
@@ -211,11 +212,18 @@ export class SchemaRegistry {
     const isImport = request.id !== null;
     const normalize =
       request.normalize || (!isImport && state.configOf(request.subject).normalize === true);
-    // Pins a reference to "latest".
+    // Pins a reference to "latest". That takes a scan of the subject, and thousands can name the same.
+    const pinned = new Map<string, number>();
+    const pin = (reference: Reference): number => {
+      const key = `${reference.version}/${reference.subject}`;
+      const version = pinned.get(key) ?? state.resolve(reference, true).version;
+      pinned.set(key, version);
+      return version;
+    };
     const references = request.references.map((each) => ({
       name: each.name,
       subject: each.subject,
-      version: isImport && each.version > 0 ? each.version : state.resolve(each, true).version,
+      version: isImport && each.version > 0 ? each.version : pin(each),
     }));
     const describe = () =>
       this.run("describe", state.sourceOf({ ...request, references }), normalize);
@@ -252,8 +260,7 @@ export class SchemaRegistry {
     // A generated class has its references inline.
     const isInline = form === "resolved" && candidate.references.length === 0;
     const { references } = isInline ? stored : candidate;
-    if (attributesOf(inherit({ ...candidate, references }, stored)) !== attributesOf(stored))
-      return false;
+    if (!hasSameAttributes(inherit({ ...candidate, references }, stored), stored)) return false;
     if (candidate.schema === stored.schema) return true;
     return (await this.#digestsOf(state, stored))?.[form] === digest;
   }

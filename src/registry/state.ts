@@ -2,7 +2,7 @@
 
 import { type SchemaId } from "../contracts/log/schema_frame.ts";
 import {
-  attributesOf,
+  hasSameAttributes,
   deriveGuid,
   latestVersion,
   type Mode,
@@ -189,11 +189,10 @@ export class RegistryState {
 
   /** A version of any subject that has exactly this schema. */
   findIdentical(schema: Schema): SchemaVersion | undefined {
-    const attributes = attributesOf(schema);
     return this.#byText
       .at(schema.schema)
       .values()
-      .find((each) => attributesOf(each) === attributes);
+      .find((each) => hasSameAttributes(each, schema));
   }
 
   referrersOf(version: SchemaVersion, includeDeleted = false): SchemaVersion[] {

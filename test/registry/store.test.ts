@@ -1,6 +1,6 @@
 // The write protocol on an in-memory log that loses responses, compacts, and loses its tail.
 
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { Budget } from "../../src/base/budget.ts";
 import { nodeOwner } from "../../src/contracts/host/memory_plan.ts";
 import { guidOf } from "../../src/registry/contract.ts";
@@ -189,4 +189,26 @@ test("registry: an owner's schemas and settings stop at its share, and stored on
   for (const isPermanent of [false, true])
     await registry.deleteSubject("eve", isPermanent, writerOf("eve"));
   await add("eve", 4);
+});
+
+test("registry: a lookup serializes its metadata and resolves a reference once, not per version", async () => {
+  const registry = new SchemaRegistry(new MemoryLog(), run);
+  const schema = { schemaType: "AVRO", text: '"int"', dependencies: [] } as const;
+  for (let i = 0; i < 30; i += 1)
+    await registry.register(requestOf("s", schema, { metadata: { i } }));
+  let count = 0;
+  const metadata = {
+    toJSON() {
+      count += 1;
+      return { i: 0 };
+    },
+  };
+  expect(await registry.lookUp(requestOf("s", schema, { metadata }), false)).toMatchObject({
+    version: 1,
+  });
+  expect(count).toBeLessThan(4);
+  const scan = spyOn(registry.store.state, "versionsOf");
+  const references = Array(100).fill({ name: "r", subject: "s", version: -1 });
+  await Promise.allSettled([registry.lookUp(requestOf("s", schema, { references }), false)]);
+  expect(scan.mock.calls.length).toBeWithin(2, 10);
 });
