@@ -9,13 +9,32 @@ import { serveTasks, transferList } from "../process/worker_pool.ts";
 /** An idle worker would otherwise keep the key map and the buffers of its last tasks. */
 const collectWhenIdle = setTimeout(() => Bun.gc(true), 1000);
 
+/** How long a task of a pass runs before other tasks get their turn. */
+const sliceMs = 20;
+
 serveTasks<string, ChunkWork, ChunkResult>((directory) => {
   const files = new ChunkDirectory(directory);
   const tasks = new ChunkTasks(files);
+  /** By pass, its tasks in order. The first one is running or paused. */
+  const queues = new Map<number, (() => void)[]>();
   return (task, respond) => {
     files.reservedBytes = task.reservedBytes;
-    const result = tasks.run(task);
-    respond(result, transferList(result));
-    collectWhenIdle.refresh();
+    // Only the tasks of a pass pause, so the others never wait.
+    const pass = "pass" in task ? task.pass : -1;
+    const queue = queues.get(pass) ?? [];
+    const steps = tasks.steps(task);
+    const resume = (): void => {
+      const pauseAt = performance.now() + sliceMs;
+      let step = steps.next();
+      while (step.done !== true && performance.now() < pauseAt) step = steps.next();
+      if (step.done !== true) return void setTimeout(resume, 0);
+      respond(step.value, transferList(step.value));
+      collectWhenIdle.refresh();
+      queue.shift();
+      if (queue.length === 0) queues.delete(pass);
+      queue[0]?.();
+    };
+    queues.set(pass, queue);
+    if (queue.push(resume) === 1) resume();
   };
 });

@@ -372,7 +372,9 @@ export class Cleaner implements PartitionFeature, PassHost {
     const isSmall = !isRemote && totalBytes(chunks) <= this.limits.chunkBytes;
     const lane =
       fitsSmall || (isSmall && !this.#hasCapacity(this.#large)) ? this.#small : this.#large;
-    if (!this.#hasCapacity(lane)) {
+    // The coordinators' topics must not wait behind the passes that a client causes.
+    const isExtra = topic.internal && lane === this.#small && lane.running.size === smallPassesMax;
+    if (!this.#hasCapacity(lane) && !isExtra) {
       lane.waiting.add(led);
       return null;
     }

@@ -345,3 +345,33 @@ test("chunk workers: a crash fails the tasks in flight, and the next pass succee
     workers.close();
   }
 });
+
+test("chunk workers: batches that take long to decompress do not hold up other tasks", async () => {
+  const workers = new ChunkWorkers(directory);
+  const kinds: string[] = [];
+  const submit = async (task: ChunkTask) =>
+    kinds.push((await new Promise<ChunkResult>((resolve) => workers.run(task, resolve))).kind);
+  const plain = buildBatch([record("a", "v".repeat(8 << 20))]);
+  const section = compressRecords(plain.subarray(batchHeaderBytes), Codec.zstd, 1);
+  const batches = concat(Array(100).fill(replaceRecords(plain, section, Codec.zstd)));
+  try {
+    await submit(beginPass);
+    await Promise.all([
+      submit({ kind: "map", pass: 1, batches }),
+      submit({ kind: "end-pass", pass: 1 }),
+      submit({ kind: "check-space", bytes: 1 }),
+    ]);
+    expect(kinds).toEqual(["begin-pass", "check-space", "map", "end-pass"]);
+  } finally {
+    workers.close();
+  }
+});
+
+test("cleaner: only one pass at a time has a key map far above its limit", () => {
+  const batches = buildBatch(Array(140_000).fill(record("a", "")));
+  for (const pass of [1, 2, 3]) run({ ...beginPass, pass });
+  run({ kind: "map", pass: 1, batches });
+  expect(() => run({ kind: "map", pass: 2, batches })).toThrow("until another pass ends");
+  run({ kind: "end-pass", pass: 1 });
+  expect(run({ kind: "map", pass: 3, batches }).mappedBytes).toBe(batches.length);
+});

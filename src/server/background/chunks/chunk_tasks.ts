@@ -17,7 +17,7 @@ import {
   ChunkWriter,
   parseChunkFileName,
 } from "./chunk_format.ts";
-import { RecordFilter } from "./record_filter.ts";
+import { RecordFilter, releaseFilterBuffers } from "./record_filter.ts";
 
 const temporarySuffix = ".tmp";
 
@@ -25,6 +25,8 @@ interface Pass {
   readonly records: RecordFilter;
   writer: ChunkWriter;
 }
+
+type TaskSteps = Generator<void, ChunkResult, void>;
 
 export class ChunkTasks {
   readonly #files: ChunkFiles;
@@ -36,8 +38,19 @@ export class ChunkTasks {
 
   /** Returns I/O errors and corruption as results. Throws only because of a bug. */
   run(task: ChunkTask): ChunkResult {
+    for (const steps = this.steps(task); ; ) {
+      const step = steps.next();
+      if (step.done === true) return step.value;
+    }
+  }
+
+  /**
+   * Like `run`, but pauses after each batch of a pass, because a few kilobytes can decompress to a
+   * hundred megabytes. Any task that is not of the same pass may run during a pause.
+   */
+  *steps(task: ChunkTask): TaskSteps {
     try {
-      return this.#execute(task);
+      return yield* this.#execute(task);
     } catch (error) {
       if (error instanceof ChunkFailure)
         return { kind: "error", status: error.status, message: error.message };
@@ -47,7 +60,7 @@ export class ChunkTasks {
     }
   }
 
-  #execute(task: ChunkTask): ChunkResult {
+  *#execute(task: ChunkTask): TaskSteps {
     const files = this.#files;
     switch (task.kind) {
       case "list":
@@ -74,19 +87,22 @@ export class ChunkTasks {
         });
         break;
       case "map":
-        return this.#continuePass(task.pass, (pass) => mapBatches(pass, task.batches));
+        return yield* this.#continuePass(task.pass, (pass) =>
+          mapBatches(pass, task.batches, this.#hasOversizedMap),
+        );
       case "scan":
-        return this.#continuePass(task.pass, (pass) => scanBatches(pass, task.batches));
+        return yield* this.#continuePass(task.pass, (pass) => scanBatches(pass, task.batches));
       case "filter":
-        return this.#continuePass(task.pass, (pass) => filterBatches(pass, task.batches));
+        return yield* this.#continuePass(task.pass, (pass) => filterBatches(pass, task.batches));
       case "finish-chunk":
-        return this.#continuePass(task.pass, (pass) => {
+        return yield* this.#continuePass(task.pass, (pass) => {
           const summary = pass.writer.finish(task.chunk, task.producers);
           pass.writer = new ChunkWriter(files, outputFileOf(task.pass));
           return { kind: "finish-chunk", ...summary };
         });
       case "end-pass":
         this.#passes.delete(task.pass);
+        if (this.#passes.size === 0) releaseFilterBuffers();
         files.remove(outputFileOf(task.pass));
         break;
     }
@@ -94,15 +110,21 @@ export class ChunkTasks {
   }
 
   /** A step that throws ends the pass, so that a chunk with missing batches is never finished. */
-  #continuePass(id: number, step: (pass: Pass) => ChunkResult): ChunkResult {
+  *#continuePass(id: number, step: (pass: Pass) => TaskSteps | ChunkResult): TaskSteps {
     const pass = this.#passes.get(id);
     if (pass === undefined)
       throw new ChunkFailure("failed", "the pass was interrupted by an earlier error");
-    this.#passes.delete(id);
-    const result = step(pass);
-    this.#passes.set(id, pass);
-    return result;
+    try {
+      const result = step(pass);
+      return "kind" in result ? result : yield* result;
+    } catch (error) {
+      this.#passes.delete(id);
+      throw error;
+    }
   }
+
+  readonly #hasOversizedMap = (): boolean =>
+    this.#passes.values().some(({ records }) => records.isOversized);
 
   #list(): ChunkName[] {
     const names = this.#files.list().toSorted();
@@ -138,20 +160,26 @@ function outputFileOf(pass: number): string {
   return `cleaner-${pass}${temporarySuffix}`;
 }
 
-function mapBatches({ records }: Pass, batches: Uint8Array): ChunkResult {
+function* mapBatches(
+  { records }: Pass,
+  batches: Uint8Array,
+  hasOversizedMap: () => boolean,
+): TaskSteps {
   let mappedBytes = 0;
   for (const batch of batchesOf(batches)) {
-    if (!records.map(batch)) break;
+    if (!records.map(batch, hasOversizedMap)) break;
     mappedBytes += batch.length;
+    yield;
   }
   return { kind: "map", mappedBytes, tombstones: { ...records.tombstones } };
 }
 
-function scanBatches({ records }: Pass, batches: Uint8Array): ChunkResult {
+function* scanBatches({ records }: Pass, batches: Uint8Array): TaskSteps {
   const unreadable: number[] = [];
   for (const batch of batchesOf(batches)) {
     // A read that ends in a gap returns a batch without records, which no chunk holds.
     if (batch.length === batchHeaderBytes) continue;
+    yield;
     const retained = records.filter(batch);
     if (retained?.batch !== batch) return { kind: "scan", isChanged: true, unreadable };
     if (!retained.isReadable) unreadable.push(batchBaseOffset(viewOf(batch), 0));
@@ -159,10 +187,11 @@ function scanBatches({ records }: Pass, batches: Uint8Array): ChunkResult {
   return { kind: "scan", isChanged: false, unreadable };
 }
 
-function filterBatches({ records, writer }: Pass, batches: Uint8Array): ChunkResult {
+function* filterBatches({ records, writer }: Pass, batches: Uint8Array): TaskSteps {
   let retainedBytes = 0;
   const unreadable: number[] = [];
   for (const batch of batchesOf(batches)) {
+    yield;
     const retained = records.filter(batch);
     if (retained === null) continue;
     writer.append(retained.batch);

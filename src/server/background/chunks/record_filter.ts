@@ -34,7 +34,23 @@ interface RetainedBatch {
 /** Takes 4 MiB. The keys at later offsets are looked up in the map. */
 const supersededOffsetsMax = 2 ** 25;
 
+/** A key map for a larger batch may exceed its limit in only one pass at a time. */
+const oversizedKeysMin = 2 ** 17;
+
+/** Start, end and offset delta of each key in the batch being mapped. All passes share it. */
+let batchKeys = new Int32Array(0);
+/** The records that remain of the batch being filtered. */
+let survivorBytes = new Uint8Array(0);
+
+/** Frees the buffers that all passes share. They are as large as the largest batch needed. */
+export function releaseFilterBuffers(): void {
+  batchKeys = new Int32Array(0);
+  survivorBytes = new Uint8Array(0);
+}
+
 export class RecordFilter {
+  /** The key map exceeds its limit by megabytes, because of its first batch. */
+  isOversized = false;
   /** The range of the mapped tombstones and control batches. */
   readonly tombstones = { start: Infinity, end: 0 };
   readonly #options: PassOptions;
@@ -44,11 +60,8 @@ export class RecordFilter {
   #keys: KeyMap | null = null;
   /** Offsets that `map` saw being superseded. `filter` removes them without hashing their keys again. */
   #superseded: OffsetSet | null = null;
-  /** Start, end and offset delta of each key in the batch being mapped. */
-  #batchKeys = new Int32Array(0);
-  /** The offset deltas of its first and last tombstone, or -1. */
+  /** The offset deltas of the first and last tombstone in the batch being mapped, or -1. */
   #batchTombstones = { first: -1, last: -1 };
-  #survivors = new Uint8Array(0);
 
   constructor(options: PassOptions) {
     this.#options = options;
@@ -58,7 +71,7 @@ export class RecordFilter {
   }
 
   /** Maps the keys of the next batch. Returns false, and maps none, if they might not all fit. */
-  map(batch: Uint8Array): boolean {
+  map(batch: Uint8Array, hasOversizedMap: () => boolean): boolean {
     const header = verifiedHeader(batch);
     const base = batchBaseOffset(header, 0);
     if (isControl(header)) this.#addTombstones(base, base);
@@ -68,12 +81,21 @@ export class RecordFilter {
     const count = this.#collectKeys(new RecordCursor(batch, records), header);
     // The first batch always fits. Otherwise the partition could never be cleaned beyond it.
     const { recordsMax, mapBytesMax } = this.#options;
-    this.#keys ??= new KeyMap(Math.max(count, Math.min(recordsMax, keyMapCapacity(mapBytesMax))));
+    const capacity = Math.min(recordsMax, keyMapCapacity(mapBytesMax));
+    if (this.#keys === null && count > Math.max(capacity, oversizedKeysMin)) {
+      if (hasOversizedMap())
+        throw new ChunkFailure(
+          "failed",
+          `the ${count} keys of the batch at offset ${base} do not fit in memory until another pass ends`,
+        );
+      this.isOversized = true;
+    }
+    this.#keys ??= new KeyMap(Math.max(count, capacity));
     if (!this.#keys.reserve(count)) return false;
     const { first, last } = this.#batchTombstones;
     if (count > 0 && first >= 0) this.#addTombstones(base + first, base + last);
     this.#superseded ??= new OffsetSet(base, Math.min(recordsMax, supersededOffsetsMax));
-    const found = this.#batchKeys;
+    const found = batchKeys;
     for (let at = 0; at < 3 * count; at += 3) {
       const offset = base + i32At(found, at + 2);
       this.#superseded.add(this.#keys.set(records, i32At(found, at), i32At(found, at + 1), offset));
@@ -99,11 +121,10 @@ export class RecordFilter {
         if (tombstones.first < 0) tombstones.first = cursor.offsetDelta;
         tombstones.last = cursor.offsetDelta;
       }
-      if (at + 3 > this.#batchKeys.length)
-        this.#batchKeys = ensureCapacity(this.#batchKeys, at + 3);
-      this.#batchKeys[at] = cursor.keyStart;
-      this.#batchKeys[at + 1] = cursor.keyEnd;
-      this.#batchKeys[at + 2] = cursor.offsetDelta;
+      if (at + 3 > batchKeys.length) batchKeys = ensureCapacity(batchKeys, at + 3);
+      batchKeys[at] = cursor.keyStart;
+      batchKeys[at + 1] = cursor.keyEnd;
+      batchKeys[at + 2] = cursor.offsetDelta;
       at += 3;
     }
     return cursor.isMalformed ? 0 : at / 3;
@@ -135,8 +156,8 @@ export class RecordFilter {
     const cursor = new RecordCursor(batch, records);
     const fields = { count: 0, lastOffsetDelta: 0, maxTimestamp: -1 };
     // Survivors move to the front of a copy, which needs no view per record.
-    this.#survivors = ensureCapacity(this.#survivors, records.length);
-    this.#survivors.set(records);
+    survivorBytes = ensureCapacity(survivorBytes, records.length);
+    survivorBytes.set(records);
     let size = 0;
     for (let start = 0, previous = -1; cursor.next(); start = cursor.end) {
       if (cursor.offsetDelta <= previous || cursor.offsetDelta > deltaMax) return "malformed";
@@ -147,7 +168,7 @@ export class RecordFilter {
         const latest = this.#keys?.get(records, cursor.keyStart, cursor.keyEnd) ?? -1;
         if (latest > offset || (!cursor.hasValue && offset < this.#expiredBelow)) continue;
       }
-      if (size < start) this.#survivors.copyWithin(size, start, cursor.end);
+      if (size < start) survivorBytes.copyWithin(size, start, cursor.end);
       size += cursor.end - start;
       fields.count += 1;
       fields.lastOffsetDelta = cursor.offsetDelta;
@@ -156,7 +177,7 @@ export class RecordFilter {
     if (cursor.isMalformed || !Number.isSafeInteger(fields.maxTimestamp)) return "malformed";
     if (fields.count === 0) return null;
     if (fields.count === cursor.count) return { batch, isReadable: true };
-    const survivors = this.#survivors.subarray(0, size);
+    const survivors = survivorBytes.subarray(0, size);
     const codec = batchCodec(batch);
     const section = compressRecords(
       survivors,
