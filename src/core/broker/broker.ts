@@ -18,7 +18,7 @@ import { Transactions } from "../coordinator/transactions.ts";
 import { ClusterImage, type MetadataChange } from "../metadata/metadata.ts";
 import { type Environment, type PartitionListener, Partitions } from "../partition/partition.ts";
 import { Access, type RulesByKey } from "./access/access.ts";
-import { ClientLookups } from "./client_lookups.ts";
+import { ClientLookups } from "../partition/client_lookups.ts";
 import { ClientProposals } from "./client_proposals.ts";
 import { Fetches } from "./fetch/fetches.ts";
 import { Availability } from "./health/availability.ts";
@@ -168,7 +168,8 @@ export class Broker implements Environment, PartitionListener {
         this.shares.onConnectionClosed(input.connection);
         this.clientLookups.onConnectionClosed(input.connection);
         for (const request of this.expiring) request.onConnectionClosed?.(input.connection);
-        return this.fetches.onConnectionClosed(input.connection);
+        this.fetches.onConnectionClosed(input.connection);
+        return this.partitions.reads.onConnectionClosed(input.connection);
       case "controller-state":
         return this.availability.onControllerChange(input.state);
       case "quorum-state":

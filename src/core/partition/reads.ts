@@ -22,6 +22,8 @@ import {
   mayLackRecords,
 } from "../../wire/batch.ts";
 import { buildEmptyBatch } from "../../wire/records.ts";
+import { ownerOf as clientOwnerOf } from "../../contracts/host/memory_plan.ts";
+import { type Client, ClientLookups, lookupWeightMax } from "./client_lookups.ts";
 import type { MessageOf } from "./peer_messages.ts";
 import type { PrefixReads } from "./compaction/prefix_reads.ts";
 import { run, type Steps, waitFor } from "../../base/steps.ts";
@@ -29,6 +31,7 @@ import { withoutAbandoned } from "./coverage.ts";
 import { type Environment, isOnline, isResponsive, isSynced, logPartition } from "./environment.ts";
 import type { InputHandlers, PartitionFeature } from "./features.ts";
 import type { PeerChannel } from "./peer_channel.ts";
+import { PendingRead, retained } from "./pending_read.ts";
 import { RecentBatches } from "./recent_batches.ts";
 import { BucketFetches } from "./tiered_storage/bucket_fetches.ts";
 import type { TimeLookups } from "./time_lookups.ts";
@@ -37,6 +40,8 @@ type OnPart = (outcome: ReadOutcome) => void;
 type OnParts = (outcomes: readonly ReadOutcome[]) => void;
 
 const emptyBatchBytesMax = 64 * 1024;
+/** The possible size of a read's result for each unit of its weight. */
+const bytesPerWeight = 512 * 1024;
 
 export class Reads implements PartitionFeature {
   /** Reads from the local store, completed by its inputs. */
@@ -59,6 +64,8 @@ export class Reads implements PartitionFeature {
   /** The highest offset up to which data loss has been logged. */
   readonly #lossLoggedTo = new Map<Slot, Offset>();
   readonly #bucket: BucketFetches;
+  /** Clients' reads from chunks and peers. */
+  readonly #clientReads: ClientLookups;
 
   /** `wake` makes the partition's waiting fetches run again. */
   constructor(
@@ -69,6 +76,7 @@ export class Reads implements PartitionFeature {
     wake: (slot: Slot) => void,
   ) {
     this.#bucket = new BucketFetches(env, (part) => this.#readCompacted(part), wake);
+    this.#clientReads = new ClientLookups(env);
     this.prefix = prefix;
     this.#env = env;
     this.#peers = peers;
@@ -77,14 +85,14 @@ export class Reads implements PartitionFeature {
 
   /**
    * Reads whole batches, about `bytesMax` in total. `done` runs in a later step with one outcome per
-   * part, and the records are valid only during that call. `connection` is the client connection whose
-   * send budget applies, or 0. A compacted log has gaps, and may end with a batch without records.
+   * part, and the records are valid only during that call. The shares of `client` apply, unless the
+   * node reads for itself. A compacted log has gaps, and may end with a batch without records.
    */
-  read(parts: readonly ReadPart[], bytesMax: number, done: OnParts, connection = 0): void {
+  read(parts: readonly ReadPart[], bytesMax: number, done: OnParts, client?: Client): void {
     const { lease } = this.prefix;
     const isExpired = ({ slot }: ReadPart): boolean => lease.isExpired(slot);
-    if (connection === 0 || !parts.some(isExpired))
-      return this.#read(parts, bytesMax, done, connection);
+    if (client === undefined || !parts.some(isExpired))
+      return this.#read(parts, bytesMax, done, client);
     run(lease.confirm(), () => {
       const allowed = parts.map((part) => !isExpired(part));
       const merge: OnParts = (outcomes) => {
@@ -99,7 +107,7 @@ export class Reads implements PartitionFeature {
         parts.filter((_, i) => allowed[i]),
         bytesMax,
         merge,
-        connection,
+        client,
       );
     });
   }
@@ -108,12 +116,7 @@ export class Reads implements PartitionFeature {
    * Like `read`, but continues while the batches may have no record for the client, unless they end
    * the range. kafkajs and kafka-go advance only by records.
    */
-  readRecords(
-    parts: readonly ReadPart[],
-    bytesMax: number,
-    done: OnParts,
-    connection: number,
-  ): void {
+  readRecords(parts: readonly ReadPart[], bytesMax: number, done: OnParts, client: Client): void {
     const onRead: OnParts = (outcomes) => {
       const isStuck = (part: ReadPart, i: number): boolean => {
         const { records, nextOffset } = elementAt(outcomes, i);
@@ -135,9 +138,9 @@ export class Reads implements PartitionFeature {
       });
       const prepend: OnParts = (rest) =>
         done(rest.map((outcome, i) => withHead(elementAt(heads, i), outcome)));
-      this.readRecords(next, widest, prepend, connection);
+      this.readRecords(next, widest, prepend, client);
     };
-    this.read(parts, bytesMax, onRead, connection);
+    this.read(parts, bytesMax, onRead, client);
   }
 
   /** Like `read`, for one part. The records are valid until the caller's next wait. */
@@ -145,15 +148,15 @@ export class Reads implements PartitionFeature {
     return waitFor((done) => this.read([part], part.bytesMax, (all) => done(elementAt(all, 0))));
   }
 
-  #read(parts: readonly ReadPart[], bytesMax: number, done: OnParts, connection: number): void {
+  #read(parts: readonly ReadPart[], bytesMax: number, done: OnParts, client?: Client): void {
     const id = this.local.add(
       (outcomes) => {
         if (outcomes.every(isFinal) && !parts.some(this.#isCompacted)) done(outcomes);
-        else this.#fillIn(parts, bytesMax, outcomes.map(retained), done, connection);
+        else this.#fillIn(parts, bytesMax, outcomes.map(retained), done, client);
       },
       () => parts.map((part) => empty("failed", part)),
     );
-    this.#env.effects.read(id, parts, bytesMax, connection);
+    this.#env.effects.read(id, parts, bytesMax, client?.connection ?? 0);
   }
 
   #fillIn(
@@ -161,20 +164,13 @@ export class Reads implements PartitionFeature {
     bytesMax: number,
     outcomes: ReadOutcome[],
     done: OnParts,
-    connection: number,
+    client: Client | undefined,
   ): void {
-    let pending = 1;
-    const finish = (): void => {
-      pending -= 1;
-      if (pending === 0) done(outcomes);
-    };
-    const onRead = (i: number, outcome: ReadOutcome): void => {
-      // The last outcome is consumed within this step.
-      outcomes[i] = pending === 1 ? outcome : retained(outcome);
-      this.#trackFailure(elementAt(parts, i), outcome);
-    };
+    const owner = client === undefined ? null : clientOwnerOf(client);
+    const results = new PendingRead(this.#env.budgets.responses, owner, bytesMax, outcomes, done);
     let budget = bytesMax;
     const remote = new Map<number, ReadPart>();
+    const elsewhere: { index: number; part: ReadPart; status: ReadStatus }[] = [];
     for (const [i, requested] of parts.entries()) {
       const local = elementAt(outcomes, i);
       const isCompacted = this.#isCompacted(requested);
@@ -182,14 +178,15 @@ export class Reads implements PartitionFeature {
         budget -= local.records.byteLength;
         continue;
       }
+      outcomes[i] = empty("ok", requested);
       // The first batch is returned even if it exceeds the budget (KIP-74).
-      if (budget <= 0 && budget < bytesMax) {
-        outcomes[i] = empty("ok", requested);
-        continue;
-      }
-      if (connection !== 0 && isCompacted && this.#env.image.prefixOf(requested.slot).isRemote) {
+      if (budget <= 0 && budget < bytesMax) continue;
+      if (
+        client !== undefined &&
+        isCompacted &&
+        this.#env.image.prefixOf(requested.slot).isRemote
+      ) {
         remote.set(i, { ...requested, bytesMax: Math.min(requested.bytesMax, bytesMax) });
-        outcomes[i] = empty("ok", requested);
         continue;
       }
       // A read holds its share of the budget until the response, so a small chunk must hold little.
@@ -205,25 +202,71 @@ export class Reads implements PartitionFeature {
         continue;
       }
       budget -= Math.max(1, part.bytesMax);
-      pending += 1;
-      run(this.#readElsewhere(part, local.status), (outcome) => {
-        onRead(i, outcome);
-        finish();
-      });
+      elsewhere.push({ index: i, part, status: local.status });
     }
-    if (remote.size === 0) return finish();
-    const indexes = [...remote.keys()];
+    if (!results.start(elsewhere.length + Math.min(1, remote.size), elsewhere[0]?.index)) return;
+    for (const { index, part, status } of elsewhere)
+      this.#startElsewhere(index, part, status, results, client);
+    if (client !== undefined && remote.size > 0 && !results.isDone)
+      this.#startRemote(remote, budget, results, client);
+  }
+
+  /** Each read returns a whole batch, however small its limit is, so a client's reads take turns. */
+  #startElsewhere(
+    index: number,
+    part: ReadPart,
+    localStatus: ReadStatus,
+    results: PendingRead,
+    client: Client | undefined,
+  ): void {
+    const { image } = this.#env;
+    const read = (release?: () => void): void =>
+      run(this.#readElsewhere(part, localStatus), (outcome) => {
+        this.#trackFailure(part, outcome);
+        results.add([[index, outcome]]);
+        release?.();
+      });
+    if (client === undefined) return read();
+    const topic = image.slotTopic(part.slot);
+    const bytes = this.#isCompacted(part)
+      ? this.prefix.bytesAt(part.slot, part.offset)
+      : (topic?.maxMessageBytes ?? 0);
+    const fail = (): void => results.add([[index, empty("failed", part)]]);
+    this.#clientReads.add(client, {
+      weight: Math.min(lookupWeightMax, Math.max(1, Math.round(bytes / bytesPerWeight))),
+      fail,
+      start: (release) => {
+        // Another topic may have the slot by now.
+        if (image.slotTopic(part.slot) !== topic) fail();
+        else if (results.isFull) results.add([]);
+        else return read(release);
+        release();
+      },
+    });
+  }
+
+  /** `remote` has the parts by their index in the read. */
+  #startRemote(
+    remote: ReadonlyMap<number, ReadPart>,
+    bytesMax: number,
+    results: PendingRead,
+    client: Client,
+  ): void {
+    const [indexes, parts] = [[...remote.keys()], [...remote.values()]];
     this.#bucket.start({
-      parts: [...remote.values()],
-      bytesMax: budget,
-      connection,
+      parts,
+      bytesMax,
+      connection: client.connection,
+      owner: clientOwnerOf(client),
       done: (found) => {
-        for (const [at, outcome] of found.entries())
-          if (outcome !== undefined) onRead(elementAt(indexes, at), outcome);
-        const first = elementAt(parts, elementAt(indexes, 0));
-        if (!first.canDefer && found.every((outcome) => outcome === undefined))
-          onRead(elementAt(indexes, 0), empty("failed", first));
-        finish();
+        const first = elementAt(parts, 0);
+        const read = found.flatMap((outcome, at) => {
+          if (outcome !== undefined) this.#trackFailure(elementAt(parts, at), outcome);
+          return outcome === undefined ? [] : [[elementAt(indexes, at), outcome] as const];
+        });
+        if (read.length > 0 || first.canDefer) return results.add(read);
+        if (found.length > 0) this.#trackFailure(first, empty("failed", first));
+        results.add([[elementAt(indexes, 0), empty("failed", first)]]);
       },
     });
   }
@@ -376,6 +419,11 @@ export class Reads implements PartitionFeature {
     return image.epochEnd(slot, epoch, offset(end)).end < end;
   }
 
+  onConnectionClosed(connection: number): void {
+    this.#clientReads.onConnectionClosed(connection);
+    this.#bucket.onConnectionClosed(connection);
+  }
+
   tick(): void {
     this.#bucket.tick();
   }
@@ -471,9 +519,4 @@ function isFinal({ status }: ReadOutcome): boolean {
 
 function empty(status: ReadStatus, part: ReadPart): ReadOutcome {
   return { status, records: noBytes, nextOffset: part.offset };
-}
-
-/** Copies the records so that they outlive the step. */
-function retained(outcome: ReadOutcome): ReadOutcome {
-  return { ...outcome, records: new Uint8Array(outcome.records) };
 }

@@ -13,10 +13,13 @@ import type {
   DeleteRecordsRequest,
   DeleteRecordsResponse,
 } from "../../../../proto/kafka/21_delete_records.ts";
+import { viewOf } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, offset, type Offset, type Slot } from "../../../base/ids.ts";
-import type { Call } from "../../../contracts/host/node_contract.ts";
+import type { Call, ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import { batchBaseOffset } from "../../../wire/batch.ts";
+import type { Topic } from "../../metadata/metadata.ts";
+import { lookupWeightMax } from "../../partition/client_lookups.ts";
 import { trimTargetOf } from "../../partition/partition.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
@@ -32,6 +35,8 @@ interface Job {
   readonly topic: number;
   readonly requested: RequestPartition;
   readonly slot: number;
+  /** Another topic can get the slot while the job waits. */
+  readonly topicMetadata: Topic | undefined;
   code: number;
   /** The new log start offset, and the number of records before it in its batch. */
   to: Offset;
@@ -50,6 +55,7 @@ function handle(broker: Broker, call: DeleteCall): void {
         topic,
         requested,
         slot,
+        topicMetadata,
         code: denial?.code ?? (slot < 0 ? ErrorCode.UNKNOWN_TOPIC_OR_PARTITION : ErrorCode.NONE),
         to: offset(0),
         intoBatch: 0,
@@ -67,7 +73,7 @@ function handle(broker: Broker, call: DeleteCall): void {
     pending += 1;
     broker.partitions.whenOpen(slotOf(job), (code) => {
       job.code = code === ErrorCode.NONE ? validate(broker, job) : code;
-      if (job.code === ErrorCode.NONE) findBatch(broker, job, finishOne);
+      if (job.code === ErrorCode.NONE) findBatch(broker, call, job, finishOne);
       else finishOne();
     });
   }
@@ -75,19 +81,29 @@ function handle(broker: Broker, call: DeleteCall): void {
 }
 
 /** Reads the batch that contains the new log start offset, if there is one. */
-function findBatch(broker: Broker, job: Job, done: () => void): void {
+function findBatch(broker: Broker, call: DeleteCall, job: Job, done: () => void): void {
   const { partitions } = broker;
   const slot = slotOf(job);
   const limit = partitions.highWatermarkOf(slot);
   job.to = job.requested.offset === highWatermark ? limit : offset(job.requested.offset);
   if (job.to <= partitions.logStartOf(slot) || job.to === limit) return done();
-  broker.partitions.reads.read([{ slot, offset: job.to, limit, bytesMax: 1 }], 1, ([outcome]) => {
-    const records = outcome?.records;
-    if (outcome?.status === "ok" && records !== undefined && records.byteLength > 0) {
-      const view = new DataView(records.buffer, records.byteOffset, records.byteLength);
-      job.intoBatch = Math.max(0, job.to - batchBaseOffset(view, 0));
-    } else job.code = ErrorCode.KAFKA_STORAGE_ERROR;
+  const onRead = ([outcome]: readonly ReadOutcome[]): void => {
+    if (outcome?.status === "ok" && outcome.records.byteLength > 0)
+      job.intoBatch = Math.max(0, job.to - batchBaseOffset(viewOf(outcome.records), 0));
+    else job.code = ErrorCode.KAFKA_STORAGE_ERROR;
     done();
+  };
+  broker.clientLookups.add(call, {
+    weight: lookupWeightMax,
+    fail: () => onRead([]),
+    start: (release) => {
+      const finish = (outcomes: readonly ReadOutcome[]): void => {
+        onRead(outcomes);
+        release();
+      };
+      if (broker.image.slotTopic(slot) !== job.topicMetadata) return finish([]);
+      partitions.reads.read([{ slot, offset: job.to, limit, bytesMax: 1 }], 1, finish, call);
+    },
   });
 }
 
@@ -103,7 +119,8 @@ function trim(broker: Broker, call: DeleteCall, jobs: readonly Job[]): void {
     const { to, intoBatch } = job;
     const slot = slotOf(job);
     const topic = image.slotTopic(slot);
-    if (topic === undefined) job.code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
+    if (topic === undefined || topic !== job.topicMetadata)
+      job.code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
     else if (to > partitions.logStartOf(slot))
       trims.push({
         topic: topic.id,

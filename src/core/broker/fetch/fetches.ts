@@ -46,6 +46,9 @@ interface FetchHost extends Environment {
 /** A session that starts no fetch for this long no longer makes a follower probe the leader. */
 const pollIntervalMsMax = 2_000;
 
+/** A session does not keep a longer rack ID, because it is not charged for it. */
+const rackIdCharsMax = 255;
+
 export class Fetches {
   readonly #broker: FetchHost;
   readonly #deadlines = new Deadlines<FetchJob>();
@@ -261,7 +264,7 @@ export class Fetches {
       limitRecords(requested, job.bytesMax);
       this.#completeOrPark(job, failed);
     };
-    broker.partitions.reads.readRecords(reads, job.bytesMax, found, job.call.connection);
+    broker.partitions.reads.readRecords(reads, job.bytesMax, found, job.call);
   }
 
   /** The partitions that the fetch has to evaluate now. */
@@ -273,7 +276,7 @@ export class Fetches {
       call.clientAddress,
       isFromReplica(call),
       isolationLevel,
-      rackId,
+      rackId.length > rackIdCharsMax ? rackId.length : rackId,
       rackId === "" ? 0 : this.#nodesVersion,
     ]);
   }

@@ -278,7 +278,7 @@ export class ShareFetches {
       reads.map(({ read }) => read),
       job.bytesMax,
       onRead,
-      job.call.connection,
+      job.call,
     );
   }
 

@@ -1,6 +1,6 @@
 // Admits the reads that clients make from the bucket, by the memory that their results need.
 //
-// Concurrent fetches get equal shares, and wait in order if there is no room for even one read. A
+// Owners get equal shares for their fetches, and take turns if there is no room for even one read. A
 // fetch returns nothing for the partitions that do not fit its share. A read that finishes after its
 // fetch has returned is kept for the next one, so a slow bucket does not make the node download twice.
 //
@@ -10,7 +10,6 @@ import { elementAt, freeBuffer, noBytes } from "../../../base/arrays.ts";
 import type { Slot } from "../../../base/ids.ts";
 import { peerRequestMsMax } from "../../../base/limits.ts";
 import { run, type Steps } from "../../../base/steps.ts";
-import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
 import type { ReadOutcome, ReadPart } from "../../../contracts/host/node_contract.ts";
 import { cacheSizesOf } from "../../../contracts/host/remote_tasks.ts";
 import { chunkIndexAt, type RemoteChunk } from "../../../contracts/log/remote_log.ts";
@@ -18,6 +17,8 @@ import type { Environment } from "../environment.ts";
 
 interface BucketRead {
   readonly part: ReadPart;
+  /** Of the fetch that started it. */
+  readonly owner: string;
   /** Identifies the content, which compaction or a truncation may replace. */
   readonly chunk: RemoteChunk | undefined;
   /** An estimate until the read has finished. */
@@ -35,7 +36,11 @@ export interface BucketRequest {
   readonly parts: readonly ReadPart[];
   readonly bytesMax: number;
   readonly connection: number;
-  /** The records are valid only during this call. A part without an outcome was not read in time. */
+  readonly owner: string;
+  /**
+   * The records are valid only during this call. A part without an outcome was not read in time. The
+   * list is empty if the connection has closed.
+   */
   done(outcomes: readonly (ReadOutcome | undefined)[]): void;
 }
 
@@ -57,8 +62,10 @@ export class BucketFetches {
   readonly #read: (part: ReadPart) => Steps<ReadOutcome>;
   readonly #wake: (slot: Slot) => void;
   readonly #fetches = new Set<BucketFetch>();
-  /** The fetches without a read, in arrival order. */
-  readonly #waiting = new Set<BucketFetch>();
+  /** The number of those by owner. */
+  readonly #fetchCounts = new Map<string, number>();
+  /** The fetches without a read, by owner in the order of their turns. No queue is empty. */
+  readonly #waiting = new Map<string, Set<BucketFetch>>();
   /** The reads that a fetch can join. */
   readonly #reads = new Map<Slot, BucketRead[]>();
   /** The reads that no fetch has received or waits for, oldest first. */
@@ -87,7 +94,9 @@ export class BucketFetches {
     const deadline = now + (canDefer ? waitMs : Math.max(waitMs, peerRequestMsMax));
     const job = { ...request, deadline, reads: new Map<number, BucketRead>() };
     this.#fetches.add(job);
-    if (!this.#admit(job, this.#waiting.size === 0)) this.#waiting.add(job);
+    this.#count(job.owner, 1);
+    if (!this.#admit(job, this.#waiting.size === 0))
+      this.#waiting.set(job.owner, (this.#waiting.get(job.owner) ?? new Set()).add(job));
     this.#admitWaiting();
   }
 
@@ -101,6 +110,12 @@ export class BucketFetches {
     }
     for (const read of this.#kept) if (now - read.finishedAt >= keepMs.max) this.#release(read);
     this.#admitWaiting();
+  }
+
+  /** A fetch that has started its reads stays, so that their results are not kept. */
+  onConnectionClosed(connection: number): void {
+    for (const job of this.#fetches)
+      if (job.connection === connection && job.reads.size === 0) this.#respond(job, []);
   }
 
   onRemoved(slot: Slot): void {
@@ -120,13 +135,31 @@ export class BucketFetches {
   }
 
   #admitWaiting(): void {
-    for (const job of this.#waiting) if (!this.#admit(job, true)) return;
+    for (;;) {
+      const job = this.#waiting.values().next().value?.values().next().value;
+      if (job === undefined || !this.#admit(job, true)) return;
+    }
+  }
+
+  /** Moves the fetch's owner to the end of the turns. */
+  #stopWaiting(job: BucketFetch): void {
+    const queue = this.#waiting.get(job.owner);
+    if (queue?.delete(job) !== true) return;
+    this.#waiting.delete(job.owner);
+    if (queue.size > 0) this.#waiting.set(job.owner, queue);
+  }
+
+  #count(owner: string, change: number): void {
+    const count = (this.#fetchCounts.get(owner) ?? 0) + change;
+    if (count === 0) this.#fetchCounts.delete(owner);
+    else this.#fetchCounts.set(owner, count);
   }
 
   /** Returns false if the fetch must wait. Its first read may exceed its share (KIP-74). */
   #admit(job: BucketFetch, canStart: boolean): boolean {
     const { parts, reads } = job;
-    let share = Math.min(job.bytesMax, this.#sizes.fetchBytes / Math.max(2, this.#fetches.size));
+    const shareCount = this.#fetchCounts.size * (this.#fetchCounts.get(job.owner) ?? 1);
+    let share = Math.min(job.bytesMax, this.#sizes.fetchBytes / Math.max(2, shareCount));
     const fits = (bytes: number): boolean => reads.size === 0 || bytes <= share;
     const join = (index: number, read: BucketRead): void => {
       reads.set(index, read);
@@ -143,11 +176,11 @@ export class BucketFetches {
     const started: BucketRead[] = [];
     for (const [index, part] of canStart ? unread : []) {
       const bytes = this.#estimate(part);
-      if (!fits(bytes) || !this.#makeRoom(bytes)) break;
-      join(index, this.#add(part, bytes, started));
+      if (!fits(bytes) || !this.#makeRoom(job.owner, bytes)) break;
+      join(index, this.#add(job, part, bytes, started));
     }
     if (reads.size === 0) return false;
-    this.#waiting.delete(job);
+    this.#stopWaiting(job);
     const skipped = unread.slice(started.length).map(([, part]) => part);
     this.#addNext(job, skipped, started);
     for (const read of started)
@@ -170,7 +203,7 @@ export class BucketFetches {
       const bytes = this.#estimate(part);
       room -= bytes;
       if (room < 0) return;
-      this.#kept.add(this.#add(part, bytes, started));
+      this.#kept.add(this.#add(job, part, bytes, started));
     }
   }
 
@@ -204,9 +237,15 @@ export class BucketFetches {
     return Math.ceil(Math.max(fetchBytes / readsMax, Math.min(bytes, storedBytes, fetchBytes / 2)));
   }
 
-  /** Kept results may take half of the memory for as long as they last. */
-  #makeRoom(bytes: number): boolean {
+  /** Kept results may take half of the memory for as long as they last, unless a smaller owner waits. */
+  #makeRoom(owner: string, bytes: number): boolean {
     const { fetchBytes } = this.#sizes;
+    const { remoteCache } = this.#env.budgets;
+    for (const read of this.#kept) {
+      if (this.#bytes + bytes <= fetchBytes) return true;
+      const isLarger = remoteCache.heldBy(read.owner) > remoteCache.heldBy(owner) + bytes;
+      if (isLarger && read.outcome !== null) this.#release(read);
+    }
     for (const read of this.#kept) {
       if (this.#bytes + bytes <= fetchBytes || this.#keptBytes <= fetchBytes / 2) break;
       if (this.#env.now - read.finishedAt >= keepMs.min) this.#release(read);
@@ -214,9 +253,15 @@ export class BucketFetches {
     return this.#bytes + bytes <= fetchBytes;
   }
 
-  #add(part: ReadPart, bytes: number, started: BucketRead[]): BucketRead {
+  #add({ owner }: BucketFetch, part: ReadPart, bytes: number, started: BucketRead[]): BucketRead {
     const state = { bytes: 0, outcome: null, finishedAt: Infinity, isCopy: false };
-    const read: BucketRead = { part, chunk: this.#chunkOf(part), fetches: new Set(), ...state };
+    const read: BucketRead = {
+      part,
+      owner,
+      chunk: this.#chunkOf(part),
+      fetches: new Set(),
+      ...state,
+    };
     this.#resize(read, bytes);
     this.#reads.set(part.slot, [...(this.#reads.get(part.slot) ?? []), read]);
     started.push(read);
@@ -224,7 +269,7 @@ export class BucketFetches {
   }
 
   #resize(read: BucketRead, bytes: number): void {
-    this.#env.budgets.remoteCache.charge(nodeOwner, bytes - read.bytes);
+    this.#env.budgets.remoteCache.charge(read.owner, bytes - read.bytes);
     this.#bytes += bytes - read.bytes;
     read.bytes = bytes;
   }
@@ -245,11 +290,14 @@ export class BucketFetches {
     if (isKept) this.#wake(slot);
   }
 
-  #respond(job: BucketFetch): void {
-    this.#fetches.delete(job);
-    this.#waiting.delete(job);
+  #respond(
+    job: BucketFetch,
+    outcomes = job.parts.map((_, index) => job.reads.get(index)?.outcome ?? undefined),
+  ): void {
+    if (this.#fetches.delete(job)) this.#count(job.owner, -1);
+    this.#stopWaiting(job);
     this.#lastResponse = { connection: job.connection, at: this.#env.now };
-    job.done(job.parts.map((_, index) => job.reads.get(index)?.outcome ?? undefined));
+    job.done(outcomes);
     for (const read of job.reads.values()) {
       read.fetches.delete(job);
       if (read.fetches.size > 0) continue;

@@ -1,13 +1,21 @@
-// Shares timestamp lookups among owners. Each owner has a window of lookups in flight, and its others
-// wait here on the leader, so the disk queue of every replica holds at most one window per owner.
+// Shares timestamp lookups, or reads of single batches, among owners. Each owner has a window of them
+// in flight, and its others wait here, so the queue of a disk or worker holds one window per owner.
 
 import { Budget } from "../../base/budget.ts";
 import { diskRequestsQueuedMax, lookupQueueMsMax, lookupsPerOwnerMax } from "../../base/limits.ts";
 import { ownerOf } from "../../contracts/host/memory_plan.ts";
 import type { Call } from "../../contracts/host/node_contract.ts";
-import type { Environment } from "../partition/partition.ts";
+import type { Environment } from "./environment.ts";
+
+/** The sender of a request. */
+export type Client = Pick<Call, "connection" | "principal" | "clientAddress">;
+
+/** The `weight` of a read of several megabytes. An owner has eight of them in flight. */
+export const lookupWeightMax = lookupsPerOwnerMax / 8;
 
 interface Lookup {
+  /** How much of the window it takes. Default: 1. */
+  readonly weight?: number;
   /** Must call `release` once, when the lookup has ended. */
   start(release: () => void): void;
   /** Called instead of `start` if the owner's share is used, on a timeout, or after a disconnect. */
@@ -29,10 +37,12 @@ export class ClientLookups {
 
   constructor(env: Environment) {
     this.#env = env;
-    this.#queued = new Budget(diskRequestsQueuedMax, env.budgets.requests.isPrivileged);
+    this.#queued = new Budget(diskRequestsQueuedMax, (owner) =>
+      env.budgets.requests.isPrivileged(owner),
+    );
   }
 
-  add(call: Call, lookup: Lookup): void {
+  add(call: Client, lookup: Lookup): void {
     const owner = ownerOf(call);
     const window = this.#windows.get(owner) ?? newWindow();
     if (window.inFlight >= lookupsPerOwnerMax && !this.#queued.canCharge(owner, 1))
@@ -59,10 +69,6 @@ export class ClientLookups {
     // A lookup can end within `start`, and recursing through a long queue would overflow the stack.
     if (window.isStarting) return;
     window.isStarting = true;
-    const release = (): void => {
-      window.inFlight -= 1;
-      this.#startQueued(owner, window);
-    };
     while (window.inFlight < lookupsPerOwnerMax) {
       const [connection, queue] = window.queues.entries().next().value ?? [];
       const next = queue?.shift();
@@ -72,8 +78,12 @@ export class ClientLookups {
       this.#queued.charge(owner, -1);
       if (next.deadline <= this.#env.now) next.lookup.fail();
       else {
-        window.inFlight += 1;
-        next.lookup.start(release);
+        const { weight = 1 } = next.lookup;
+        window.inFlight += weight;
+        next.lookup.start(() => {
+          window.inFlight -= weight;
+          this.#startQueued(owner, window);
+        });
       }
     }
     window.isStarting = false;
