@@ -2,16 +2,7 @@
 
 import { Gauge } from "prom-client";
 import { sampleGroups } from "./group_sampler.ts";
-import type { MetricSources } from "./metric_sources.ts";
-
-const labelCharsMax = 255;
-
-/** A group ID may have 32 KiB, and a scrape repeats it for every topic. */
-function labelOf(group: string): string {
-  if (group.length <= labelCharsMax) return group;
-  const hash = Bun.SHA256.hash(group, "hex").slice(0, 16);
-  return `${group.slice(0, labelCharsMax - hash.length - 1).toWellFormed()}~${hash}`;
-}
+import { groupLabelOf, type MetricSources } from "./metric_sources.ts";
 
 export function consumerLagMetrics({ broker, request }: MetricSources): Gauge[] {
   const lag = new Gauge({
@@ -22,12 +13,14 @@ export function consumerLagMetrics({ broker, request }: MetricSources): Gauge[] 
     async collect() {
       const samples = await sampleGroups(broker, request);
       this.reset();
-      for (const [group, { offsets }] of samples)
+      for (const [group, { offsets }] of samples) {
+        const label = groupLabelOf(group);
         for (const [topic, partitions] of Map.groupBy(offsets, (each) => each.topic)) {
           let sum = 0;
           for (const { offset, end = Number.NaN } of partitions) sum += Math.max(0, end - offset);
-          if (!Number.isNaN(sum)) this.set({ group: labelOf(group), topic }, sum);
+          if (!Number.isNaN(sum)) this.set({ group: label, topic }, sum);
         }
+      }
     },
   });
   return [lag];

@@ -55,6 +55,15 @@ export type Sample = readonly [...labels: string[], value: number];
 export type Read = () => number | Iterable<Sample>;
 export type Metric = Counter | Gauge;
 
+const labelCharsMax = 255;
+
+/** A group ID may have 32 KiB, and a scrape repeats it for every topic. */
+export function groupLabelOf(group: string): string {
+  if (group.length <= labelCharsMax) return group;
+  const hash = Bun.SHA256.hash(group, "hex").slice(0, 16);
+  return `${group.slice(0, labelCharsMax - hash.length - 1).toWellFormed()}~${hash}`;
+}
+
 export function collected(name: string, help: string, read: Read, labelNames: readonly string[]) {
   return {
     name,

@@ -277,9 +277,19 @@ function clusterMetrics({ broker, stoppedNodeCount }: MetricSources): Metric[] {
 }
 
 function groupMetrics({ broker: { groups } }: MetricSources): Metric[] {
-  // Samples with equal labels are added up.
-  const states = () => groups.summaries().map(({ type, state }): Sample => [type, state, 1]);
-  const sizes = () => groups.summaries().map(({ type, members }): Sample => [type, members]);
+  // A sample is too slow to have one for each of 100,000 groups.
+  const byType = () => [...Map.groupBy(groups.summaries(), ({ type }) => type)];
+  const states = () =>
+    byType().flatMap(([type, all]) =>
+      Array.from(
+        Map.groupBy(all, ({ state }) => state),
+        ([state, { length }]): Sample => [type, state, length],
+      ),
+    );
+  const sizes = () =>
+    byType().map(
+      ([type, all]): Sample => [type, all.reduce((sum, { members }) => sum + members, 0)],
+    );
   return [
     gauge("groups", "Groups that this node coordinates.", states, "type", "state"),
     gauge("group_members", "Members of those groups.", sizes, "type"),

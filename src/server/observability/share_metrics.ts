@@ -3,7 +3,14 @@
 import { topicMetricsMax } from "../../base/limits.ts";
 import { AcknowledgeType } from "../../contracts/log/share.ts";
 import type { Broker } from "../../core/broker/broker.ts";
-import { counter, gauge, type Metric, type MetricSources, type Sample } from "./metric_sources.ts";
+import {
+  counter,
+  gauge,
+  groupLabelOf,
+  type Metric,
+  type MetricSources,
+  type Sample,
+} from "./metric_sources.ts";
 
 export function shareMetrics({ broker }: MetricSources): Metric[] {
   const { shares } = broker;
@@ -53,7 +60,10 @@ export function shareMetrics({ broker }: MetricSources): Metric[] {
 /** Samples with equal labels are added up. */
 function* recordsOf({ shares, image, partitions }: Broker): Iterable<Sample> {
   const series = new Set<string>();
-  for (const { group, slot, state } of shares.loaded.all()) {
+  const labels = new Map<string, string>();
+  for (const { group: id, slot, state } of shares.loaded.all()) {
+    const group = labels.get(id) ?? groupLabelOf(id);
+    labels.set(id, group);
     const topic = image.slotTopic(slot)?.name;
     if (state === null || topic === undefined) continue;
     if (!series.has(`${topic}/${group}`) && series.size >= topicMetricsMax) continue;
