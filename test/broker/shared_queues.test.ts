@@ -2,7 +2,12 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { diskRequestsQueuedMax, lookupsPerOwnerMax, proposalsMax } from "../../src/base/limits.ts";
+import {
+  auditBacklogBytesMax,
+  diskRequestsQueuedMax,
+  lookupsPerOwnerMax,
+  proposalsMax,
+} from "../../src/base/limits.ts";
 import type { ApiName } from "../../src/wire/apis.ts";
 import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";
 import { batchOf, createTopic, produceBatch, produceRequest, withTopic } from "./data_requests.ts";
@@ -101,4 +106,27 @@ test("produce: a disconnect releases the entries of a waiting request, and its b
   cluster.tick(200);
   expect<number>(leader.node.broker.partitions.highWatermarkOf(slot)).toBe(2);
   expect(leader.node.broker.expiring.size).toBe(0);
+});
+
+test("audit: only the owner whose changes the log has not written is rejected", () => {
+  const node = withTopic();
+  node.auditBacklogOf = ({ principal }) =>
+    principal === "User:flood" ? auditBacklogBytesMax + 1 : 0;
+  const topics = [
+    { name: "n", numPartitions: 1, replicationFactor: 1, assignments: [], configs: [] },
+  ];
+  const create = (user: string) =>
+    sendAs(node, user, "CreateTopics", { topics, timeoutMs: 0, validateOnly: true });
+  const calls = [
+    create("flood"),
+    create("other"),
+    sendAs(node, "flood", "OffsetDelete", { groupId: "g", topics: [] }),
+  ];
+  node.runUntilIdle();
+  const throttled = { errorCode: ErrorCode.THROTTLING_QUOTA_EXCEEDED };
+  expect(calls.map((call) => node.responseTo(call))).toMatchObject([
+    { topics: [throttled] },
+    { topics: [{ errorCode: 0 }] },
+    throttled,
+  ]);
 });

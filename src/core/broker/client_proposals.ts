@@ -3,7 +3,7 @@
 
 import { Budget } from "../../base/budget.ts";
 import { ErrorCode } from "../../base/error_code.ts";
-import { proposalsMax, requestElementBytes } from "../../base/limits.ts";
+import { auditBacklogBytesMax, proposalsMax, requestElementBytes } from "../../base/limits.ts";
 import type { Command, Outcome, OutcomeOf } from "../../contracts/host/commands.ts";
 import { ownerOf } from "../../contracts/host/memory_plan.ts";
 import type { Call } from "../../contracts/host/node_contract.ts";
@@ -20,6 +20,8 @@ const throttled: Outcome = {
 export class ClientProposals {
   readonly #env: Environment;
   readonly #slots: Budget;
+  /** The size of the pending requests, whose changes the audit log will have to record. */
+  readonly #pending = new Budget(Infinity);
 
   constructor(env: Environment) {
     this.#env = env;
@@ -36,11 +38,15 @@ export class ClientProposals {
     const bytes = bytesOf([call.clientId, call.request], new Set());
     // The request alone may fill its owner's share, and must still be able to complete.
     const fits = slots.heldBy(owner) === 0 || budgets.requests.canCharge(owner, bytes);
-    if (!fits || !slots.canCharge(owner, 1)) return done(throttled as OutcomeOf<C>); // proof: any command can be rejected
+    const backlog = this.#pending.heldBy(owner) + this.#env.effects.auditBacklogOf(call);
+    if (!fits || backlog > auditBacklogBytesMax || !slots.canCharge(owner, 1))
+      return done(throttled as OutcomeOf<C>); // proof: any command can be rejected
     slots.charge(owner, 1);
+    this.#pending.charge(owner, bytes);
     budgets.requests.charge(owner, bytes);
     this.#env.propose(command, (outcome) => {
       slots.charge(owner, -1);
+      this.#pending.charge(owner, -bytes);
       budgets.requests.charge(owner, -bytes);
       done(outcome);
     });

@@ -127,3 +127,27 @@ test("audit: members' commits are not resets, a series is recorded once, and a f
   for (let connection = 3; connection < 1000; connection += 1) commit(connection, "a", -1);
   expect([commit(1000, "a", -1), commit(1000, "c", -1)]).toEqual([0, 1]);
 });
+
+test("audit: escapes, a long group ID and repeated changes do not multiply a request", () => {
+  const { lines, audit } = setUp();
+  const groupId = "\u0001".repeat(1024);
+  const responses = Array.from({ length: 1000 }, (_, i) => ({
+    topicName: `${i % 10}`,
+    errorCode: 0,
+  }));
+  audit.recordChange(alice, "DeleteShareGroupOffsets", { groupId }, { errorCode: 0, responses });
+  expect(JSON.stringify(lines).length).toBeWithin(1000, 5000);
+});
+
+test("audit: an owner's changes are its backlog until the log has drained, or for ten seconds", () => {
+  let [now, drain] = [0, () => {}];
+  const log = createLog("info", { write() {}, once: (_, drained) => void (drain = drained) });
+  const audit = new AuditLog(log, () => now);
+  for (const end of [() => drain(), () => (now += 10_001)]) {
+    audit.recordChange(alice, "DeleteSubject", { subject: "s".repeat(1000) });
+    expect(audit.backlogOf(alice)).toBeGreaterThan(1000);
+    expect(audit.backlogOf({ ...alice, principal: "User:bob" })).toBe(0);
+    end();
+    expect(audit.backlogOf(alice)).toBe(0);
+  }
+});

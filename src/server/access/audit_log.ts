@@ -9,6 +9,7 @@ import type {
 import { denialCodes } from "../../contracts/access/acls.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { aclNameCharsMax } from "../../base/limits.ts";
+import { ownerOf } from "../../contracts/host/memory_plan.ts";
 import { loggerNames } from "../../contracts/operations/loggers.ts";
 import type { AuditEvent, Call, Caller } from "../../contracts/host/node_contract.ts";
 import { brokerConfigByName, ConfigResource, specsOf } from "../../core/metadata/metadata.ts";
@@ -28,6 +29,12 @@ const summaryIntervalMs = 10_000;
 const fieldCharsMax = 2048;
 /** Holds the longest name of a topic, user or ACL. */
 const stringCharsMax = aclNameCharsMax;
+/** A change to offsets repeats the group ID for every topic. */
+const groupIdCharsMax = 255;
+/** The time, principal and other fields of a line. */
+const lineOverheadBytes = 200;
+/** If nothing reads the log, a backlog delays its owner's changes for at most this long. */
+const backlogMsMax = 10_000;
 const denials: ReadonlySet<number> = new Set(Object.values(denialCodes));
 /** Commits that follow each other within this time come from a running consumer. */
 const commitIntervalMsMax = 60_000;
@@ -46,6 +53,10 @@ export class AuditLog {
   /** When a connection, or a principal, last committed for a group without being a member. */
   readonly #committedAt = new Map<number | bigint, number>();
   #expiry: Timer | undefined;
+  /** By owner, the estimated size of the changes since the log last had nothing to write. */
+  readonly #backlog = new Map<string, number>();
+  #backlogSince = 0;
+  #isAwaitingDrain = false;
 
   constructor(log: Log, now = () => performance.now()) {
     this.#log = log;
@@ -56,6 +67,25 @@ export class AuditLog {
   record(event: AuditEvent, caller: Caller, fields: Fields): void {
     if (this.#admit(event, caller)) this.#write(event, caller, fields);
     else this.#suppress(event);
+  }
+
+  /** The core rejects further changes while this is large, so that a flood cannot overflow the log. */
+  backlogOf(caller: Caller): number {
+    if (this.#now() - this.#backlogSince > backlogMsMax) this.#backlog.clear();
+    return this.#backlog.get(ownerOf(caller)) ?? 0;
+  }
+
+  #addBacklog(caller: Caller, bytes: number): void {
+    if (this.#log.onceDrained === undefined) return;
+    const total = this.backlogOf(caller) + bytes;
+    if (this.#backlog.size === 0) this.#backlogSince = this.#now();
+    this.#backlog.set(ownerOf(caller), total);
+    if (this.#isAwaitingDrain) return;
+    this.#isAwaitingDrain = true;
+    this.#log.onceDrained(() => {
+      this.#isAwaitingDrain = false;
+      this.#backlog.clear();
+    });
   }
 
   #admit(event: AuditEvent, { principal, clientAddress }: Caller): boolean {
@@ -70,6 +100,10 @@ export class AuditLog {
 
   #write(event: AuditEvent, { principal, clientAddress }: Caller, fields: Fields): void {
     this.counts.set(event, (this.counts.get(event) ?? 0) + 1);
+    if (event === "admin-change") {
+      const bytes = lineOverheadBytes + Buffer.byteLength(String(fields["request"] ?? ""));
+      this.#addBacklog({ principal, clientAddress }, bytes);
+    }
     const entries = Object.entries<string | number>({
       logger: "audit",
       principal,
@@ -178,7 +212,7 @@ function resultOf(code: number): string {
 /** Each line is a JSON array of whole changes. Only a change that exceeds a line is split. */
 function* linesOf(changes: readonly unknown[]): Iterable<Fields> {
   let line = "";
-  for (const text of changes.values().map((change) => serialize(change))) {
+  for (const text of new Set(changes.map((change) => serialize(change)))) {
     if (line !== "" && line.length + text.length + 2 > fieldCharsMax) {
       yield* partsOf(`${line}]`);
       line = "";
@@ -209,8 +243,16 @@ function serialize(change: unknown, charsMax = Infinity): string {
     remaining -= key.length + (typeof value === "string" ? value.length : 1);
     if (Array.isArray(value) && value.length > charsMax) return value.slice(0, charsMax);
     if (typeof value !== "string") return redact(value);
-    return value.length > stringCharsMax ? `${value.slice(0, stringCharsMax)}...` : value;
+    return truncate(value, key === "groupId" ? groupIdCharsMax : stringCharsMax);
   });
+}
+
+/** Limits the length after escaping, which turns a control character into six. */
+function truncate(text: string, charsMax: number): string {
+  if (6 * text.length <= charsMax) return text;
+  const head = text.slice(0, charsMax);
+  if (JSON.stringify(head).length > charsMax + 2) return `${text.slice(0, charsMax / 6)}...`;
+  return head === text ? text : `${head}...`;
 }
 
 function isObject(value: unknown): value is Record<string, unknown> {

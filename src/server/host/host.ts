@@ -482,6 +482,10 @@ export class Host implements Effects {
       this.counters.requestDuration.observe({ api }, (performance.now() - receivedMs) / 1000);
   }
 
+  auditBacklogOf(caller: Caller): number {
+    return this.audit.backlogOf(caller);
+  }
+
   recordAudit(event: AuditEvent, caller: Caller, fields: Fields): void {
     this.audit.record(event, caller, fields);
   }

@@ -15,6 +15,8 @@ export interface Log {
   info(event: string, fields: Fields): void;
   warn(event: string, fields: Fields): void;
   error(event: string, fields: Fields): void;
+  /** Calls `drained` when the lines that are queued have been written. Absent if none ever is. */
+  readonly onceDrained?: (drained: () => void) => void;
 }
 
 export interface NodeLog extends Log {
@@ -28,8 +30,14 @@ export interface NodeLog extends Log {
 const flushTimeoutMs = 100;
 /** While the destination is stalled, lines beyond this are dropped. */
 const unwrittenBytesMax = 16 * 1024 * 1024;
-/** Committed changes may use more, so that other lines cannot crowd them out of the audit log. */
+/** Audit lines may use more, and committed changes the most, so that other lines cannot crowd them out. */
+const unwrittenAuditBytesMax = 3 * unwrittenBytesMax;
 const unwrittenChangeBytesMax = 4 * unwrittenBytesMax;
+
+function unwrittenBytesMaxOf(line: string): number {
+  if (line.endsWith('"event":"admin-change"}\n')) return unwrittenChangeBytesMax;
+  return line.includes('"logger":"audit"') ? unwrittenAuditBytesMax : unwrittenBytesMax;
+}
 
 /** The destination of log lines. */
 export interface Sink {
@@ -75,10 +83,7 @@ function standardError(isShared: boolean): Sink {
     });
     return {
       write(line) {
-        const isChange = line.endsWith('"event":"admin-change"}\n');
-        Object.assign(stream, {
-          maxLength: isChange ? unwrittenChangeBytesMax : unwrittenBytesMax,
-        });
+        Object.assign(stream, { maxLength: unwrittenBytesMaxOf(line) });
         stream.write(line);
       },
       once: (event, drained) => stream.once(event, drained),
@@ -116,6 +121,7 @@ export function createLog(
   };
   return {
     loggers,
+    ...(sink.once !== undefined && { onceDrained: (drained) => sink.once?.("drain", drained) }),
     level: (minimum) => loggers.setLevel("root", minimum.toUpperCase()),
     last: (event) => {
       const flushed = new Promise<void>((resolve) => {

@@ -362,6 +362,10 @@ export class DataThread implements Effects {
     fail(`node ${this.machine.id} closed connection ${connection}: ${reason}`);
   }
 
+  auditBacklogOf(_caller: Caller): number {
+    return 0;
+  }
+
   recordAudit(event: string, { principal }: Caller, fields: object): void {
     this.machine.log("info", event, { principal, ...fields });
   }

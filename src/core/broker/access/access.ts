@@ -9,6 +9,8 @@ import {
   type GuardedType,
 } from "../../../contracts/access/acls.ts";
 import { assert } from "../../../base/assert.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { auditBacklogBytesMax } from "../../../base/limits.ts";
 import type { Call, Caller } from "../../../contracts/host/node_contract.ts";
 import { codeOf } from "../../../wire/acls.ts";
 import { apiOf } from "../../../wire/apis.ts";
@@ -44,6 +46,11 @@ const supportedOperations = {
   Cluster: ["Create", "Alter", "Describe", "ClusterAction", "IdempotentWrite", ...configOperations],
 } as const;
 
+const auditIsBehind = {
+  code: ErrorCode.THROTTLING_QUOTA_EXCEEDED,
+  message: "the audit log has not written this user's earlier changes yet; retry later",
+};
+
 export class Access {
   readonly #host: Environment;
   readonly #rules: RulesByKey;
@@ -69,11 +76,19 @@ export class Access {
 
   /** Checks what the whole request requires. If that is denied, responds and returns false. */
   admit(call: Call): boolean {
-    if (!this.#host.image.authorizer.isEnabled) return true;
-    const actions = this.ruleOf(call).requires?.(call.request, call.version);
+    const rule = this.ruleOf(call);
+    const { effects, image } = this.#host;
+    // The other changes have no response for a whole request, so `ClientProposals` rejects them.
+    const isLimited = rule.isAudited === true && rule.requires !== undefined && call.apiKey >= 0;
+    if (isLimited && effects.auditBacklogOf(call) > auditBacklogBytesMax) {
+      effects.reply(call, this.#deniedResponse(call, auditIsBehind));
+      return false;
+    }
+    if (!image.authorizer.isEnabled) return true;
+    const actions = rule.requires?.(call.request, call.version);
     const denied = actions?.find((action) => !this.isAllowed(call, action));
     if (denied === undefined) return true;
-    this.#host.effects.reply(call, this.#deniedResponse(call, this.deny(call, denied)));
+    effects.reply(call, this.#deniedResponse(call, this.deny(call, denied)));
     return false;
   }
 
@@ -148,7 +163,7 @@ export class Access {
   }
 
   /** A gateway API has no schema, and responds with the denial itself. */
-  #deniedResponse(call: Call, denial: Denial): object {
+  #deniedResponse(call: Call, denial: Pick<Denial, "code" | "message">): object {
     const api = apiOf(call.apiKey);
     if (api === undefined) return denial;
     const error = { errorCode: denial.code, errorMessage: denial.message };

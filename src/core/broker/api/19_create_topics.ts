@@ -17,6 +17,7 @@ import type {
 } from "../../../contracts/host/commands.ts";
 import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId } from "../../../base/ids.ts";
+import { warnedResourcesMax } from "../../../base/limits.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { duplicatesOf, warnAboutConfig } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
@@ -49,6 +50,10 @@ function handle(broker: Broker, call: Call<CreateTopicsRequest, CreateTopicsResp
     (outcome) => {
       if (outcome.kind === "rejected")
         return reply(requested.map(({ name }) => errorResponse(name, outcome.result)));
+      for (const [i, created] of outcome.topics.slice(0, warnedResourcesMax).entries())
+        if (created.code === ErrorCode.NONE)
+          for (const [name, value] of overridesOf(requested[i]))
+            warnAboutConfig(broker, created.name, created.replicationFactor, name, value);
       reply(outcome.topics.map((created, i) => topicResponse(broker, call, created, requested[i])));
     },
   );
@@ -93,6 +98,10 @@ function errorResponse(name: string, error: CommandResult): TopicResponse {
   };
 }
 
+function overridesOf(topic: RequestTopic | undefined): Map<string, string> {
+  return new Map(topic?.configs.map(({ name, value }) => [name, value ?? ""]));
+}
+
 function topicResponse(
   broker: Broker,
   call: Call,
@@ -100,11 +109,7 @@ function topicResponse(
   requested: RequestTopic | undefined,
 ): TopicResponse {
   if (created.code !== ErrorCode.NONE) return errorResponse(created.name, created);
-  const overrides = new Map(
-    (requested?.configs ?? []).map(({ name, value }) => [name, value ?? ""]),
-  );
-  for (const [name, value] of overrides)
-    warnAboutConfig(broker, created.name, created.replicationFactor, name, value);
+  const overrides = overridesOf(requested);
   if (!broker.image.authorizer.isAllowed(call, "DescribeConfigs", "Topic", created.name))
     return {
       ...errorResponse(created.name, created),

@@ -7,6 +7,7 @@
 
 import type { ConfigChange, CommandResult } from "../../../contracts/host/commands.ts";
 import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
+import { topicNameMax, warnedResourcesMax } from "../../../base/limits.ts";
 import { configWarning } from "../../../contracts/operations/ineffective_configs.ts";
 import { loggerLevels, loggerNames } from "../../../contracts/operations/loggers.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
@@ -71,7 +72,7 @@ export function alter(
     (outcome) => {
       const controllerResults =
         outcome.kind === "rejected" ? changes.map(() => outcome.result) : outcome.changes;
-      for (const [i, change] of changes.entries())
+      for (const [i, change] of changes.slice(0, warnedResourcesMax).entries())
         if (!validateOnly && controllerResults[i]?.code === ErrorCode.NONE)
           warnAboutConfigs(broker, change);
       respond(mergeResults(localResults, controllerResults));
@@ -93,7 +94,10 @@ function warnAboutConfigs(broker: Broker, change: ConfigChange): void {
       ? `${name} has no effect: unknown config`
       : configWarning(name, value);
     if (warning !== null)
-      broker.effects.log("warn", "config-warning", { [change.resource]: change.name, warning });
+      broker.effects.log("warn", "config-warning", {
+        [change.resource]: change.name.slice(0, topicNameMax),
+        warning,
+      });
   }
 }
 
