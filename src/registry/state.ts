@@ -2,8 +2,8 @@
 
 import { type SchemaId } from "../contracts/log/schema_frame.ts";
 import {
-  hasSameAttributes,
   deriveGuid,
+  hasSameAttributes,
   latestVersion,
   type Mode,
   type Reference,

@@ -16,9 +16,13 @@ import { readMetadata } from "../../wire/metadata_records.ts";
 import { Groups } from "../coordinator/groups.ts";
 import { Transactions } from "../coordinator/transactions.ts";
 import { ClusterImage, type MetadataChange } from "../metadata/metadata.ts";
-import { type Environment, type PartitionListener, Partitions } from "../partition/partition.ts";
+import {
+  ClientLookups,
+  type Environment,
+  type PartitionListener,
+  Partitions,
+} from "../partition/partition.ts";
 import { Access, type RulesByKey } from "./access/access.ts";
-import { ClientLookups } from "../partition/client_lookups.ts";
 import { ClientProposals } from "./client_proposals.ts";
 import { Fetches } from "./fetch/fetches.ts";
 import { Availability } from "./health/availability.ts";

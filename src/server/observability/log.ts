@@ -121,7 +121,9 @@ export function createLog(
   };
   return {
     loggers,
-    ...(sink.once !== undefined && { onceDrained: (drained) => sink.once?.("drain", drained) }),
+    ...(sink.once !== undefined && {
+      onceDrained: (drained: () => void) => sink.once?.("drain", drained),
+    }),
     level: (minimum) => loggers.setLevel("root", minimum.toUpperCase()),
     last: (event) => {
       const flushed = new Promise<void>((resolve) => {

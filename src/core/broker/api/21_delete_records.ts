@@ -19,8 +19,7 @@ import { none, offset, type Offset, type Slot } from "../../../base/ids.ts";
 import type { Call, ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import { batchBaseOffset } from "../../../wire/batch.ts";
 import type { Topic } from "../../metadata/metadata.ts";
-import { lookupWeightMax } from "../../partition/client_lookups.ts";
-import { trimTargetOf } from "../../partition/partition.ts";
+import { lookupWeightMax, trimTargetOf } from "../../partition/partition.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 type PartitionResponse = DeleteRecordsResponse["topics"][number]["partitions"][number];

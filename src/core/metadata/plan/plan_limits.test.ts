@@ -45,7 +45,7 @@ test("configs: large ones share a limit, which leaves ordinary ones possible", (
   const operations = [
     { name: "consumer.session.timeout.ms", operation: "set", value: "50000" },
   ] as const;
-  const byGroup = [..."abc"].map((id) =>
+  const byGroup = ["a", "b", "c"].map((id) =>
     alter(cluster, { resource: "group", name: id.repeat(32_000), operations }),
   );
   expect(byGroup.at(-1)).toBe(ErrorCode.POLICY_VIOLATION);
