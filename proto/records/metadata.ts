@@ -60,6 +60,8 @@ const placementList = {
     width: int8,
     /** The copysets, concatenated, with `width` nodes each. */
     members: array(node),
+    /** From feature level 3: the nodeset that an operator has assigned to a striped partition. */
+    pinned: array(node).tag(0),
   }),
   placements: array({ table: int32, salt: int32, shift: int8, writeQuorum: int8, ...spares }),
 };
@@ -107,6 +109,12 @@ export const listeners = array({ name: string, host: string, port: int32 }).tag(
 /** The first node on the same machine, or -1 if that is the node itself. Feature level 3. */
 export const machine = int32.as<NodeId | None>().tag(7).default(-1);
 
+/** The node stores no replicas. Feature level 3. */
+export const isCoordinatorOnly = bool.tag(10);
+
+/** `SizeRange` in src/contracts/log/epochs.ts documents the fields. */
+export const sizeRanges = array({ start: int64, end: int64, bytes: int64 });
+
 /** src/contracts/access/sasl.ts documents the fields. */
 export const scramUser = {
   name: string,
@@ -131,6 +139,7 @@ const registration = {
   dataPort: int32,
   rack: string.nullable(),
   machine,
+  isCoordinatorOnly,
   /** The random ID of the data directory. A wiped disk is a new member. */
   memberId: string.as<MemberId>(),
   /** The release of the executable, and the highest feature level that it supports. */
@@ -160,17 +169,17 @@ const FeatureLevelRecord = record("FeatureLevelRecord", { level: int16 });
  */
 const RegisterRecord = record("RegisterRecord", registration);
 
-/** Changes the state of a node, unless it has registered again since `incarnation`. */
-/** Feature level 3. The tag must also be free in `registration`. */
-const isDiskImpaired = bool.tag(9);
+/** Feature level 3. The tags must also be free in `registration`. */
+const diskState = { isDiskImpaired: bool.tag(9), fullness: int8.tag(11) };
 
+/** Changes the state of a node, unless it has registered again since `incarnation`. */
 const NodeStateRecord = record("NodeStateRecord", {
   node,
   incarnation: int64,
   /** Index in `nodeStates`. */
   state: int8,
   isLimbo: bool,
-  isDiskImpaired,
+  ...diskState,
 });
 
 const UnregisterRecord = record("UnregisterRecord", { node });
@@ -291,7 +300,8 @@ const PlacementsRecord = record("PlacementsRecord", {
 /**
  * Starts copying sealed epochs to the desired placement, for the listed partitions and for every
  * partition that has data on one of `nodes` but no longer includes that node in its desired
- * placement.
+ * placement. From feature level 3, the epochs of a striped partition keep as many replicas as they
+ * can instead (src/core/metadata/image/epoch_moves.ts).
  */
 const StartReassignmentRecord = record("StartReassignmentRecord", {
   nodes: array(node),
@@ -386,6 +396,13 @@ const RemoteLogRecord = record("RemoteLogRecord", {
   change: remoteLogChange,
 });
 
+/** From feature level 3: replaces the counted sizes. In snapshots, it follows the partition states. */
+const SizesRecord = record("SizesRecord", {
+  topicId: uuid,
+  partition: partitionIndex,
+  ranges: sizeRanges,
+});
+
 /** Identifies the cluster's bucket by the key of an object in it. */
 const BucketRecord = record("BucketRecord", { marker: string });
 
@@ -403,7 +420,7 @@ const NodeRecord = record("NodeRecord", {
   incarnation: int64,
   /** Index in `nodeStates`. */
   state: int8,
-  isDiskImpaired,
+  ...diskState,
 });
 
 /** In snapshots and restores: the states of consecutive partitions, starting at `first`. */
@@ -435,7 +452,15 @@ const PartitionStatesRecord = record("PartitionStatesRecord", {
 /** In snapshots, after the partition states: the reassignments in progress. */
 const ReassignmentsRecord = record("ReassignmentsRecord", {
   topicId: uuid,
-  partitions: array({ partition: partitionIndex, since: int64, caughtUp: array(node) }),
+  /** From feature level 3, like `moves`, which refers to them. */
+  tables: placementList.tables.tag(0),
+  placements: placementList.placements.tag(1),
+  partitions: array({
+    partition: partitionIndex,
+    since: int64,
+    caughtUp: array(node),
+    moves: array({ from: int32, to: int32 }).tag(0),
+  }),
 });
 
 /** Ends a snapshot. A snapshot without this record is truncated. */
@@ -468,6 +493,7 @@ export const metadataTables = {
   "in-sync": { type: 31, table: InSyncRecord },
   rebalance: { type: 32, table: RebalanceRecord },
   "unclean-elections": { type: 36, table: UncleanElectionsRecord },
+  sizes: { type: 37, table: SizesRecord },
   acls: { type: 60, table: AclsRecord },
   quotas: { type: 61, table: QuotasRecord },
   user: { type: 40, table: UserRecord },

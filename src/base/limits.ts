@@ -296,10 +296,15 @@ export const leadershipReturnIntervalMs = 500;
 export const leadershipReturnsMax = 1000;
 /** Placements that an image accumulates before it drops the unused ones. */
 export const placementsKeptMin = 4096;
-/** A block of 2^12 offsets is the unit that a striped topic assigns to a copyset. */
+/** A block is the unit that a striped topic assigns to a copyset. The first ones have 2^12 offsets. */
 export const blockShift = 12;
+/** The size that a leader aims for. Smaller blocks keep more disks busy, and shorten cold fetches. */
+export const blockBytes = 512 * 1024;
+/** The time between two changes of a partition's block size doubles from the first to the second. */
+export const blockResizeMsMin = 1000;
+export const blockResizeMsMax = 3_600_000;
 /** Blocks that a leader may start beyond the high watermark's. A seal must cover all of them. */
-export const blocksInFlightMax = 4;
+export const blocksInFlightMax = 32;
 /** Uncommitted batches and bytes in flight per partition. */
 export const replicationBatchesMax = 2048;
 export const replicationBytesMax = 32 * 1024 * 1024;

@@ -173,9 +173,10 @@ export async function callApi<T>(
 }
 
 /** An "empty" node is safe to stop and remove. */
-function formatState({ state, recovering, replicaCount }: NodeDescription): string {
+function formatState(node: NodeDescription): string {
+  const { state, recovering, replicaCount, coordinatorOnly } = node;
   if (recovering) return colorize("yellow", `${state}, rebuilding`);
-  if (state === "active") return colorize("green", state);
+  if (state === "active") return colorize("green", coordinatorOnly ? "active, coordinator" : state);
   const isEmpty = replicaCount === 0 && state !== "fenced";
   return isEmpty ? colorize("green", `${state}, empty`) : colorize("yellow", state);
 }
@@ -235,7 +236,9 @@ function describeBlockedDrain(
   all: readonly NodeDescription[],
 ): string | null {
   const { node, state, replicationFactorMax: replicas } = row;
-  const activePeers = all.filter((other) => other.node !== node && other.state === "active").length;
+  const activePeers = all.filter(
+    (other) => other.node !== node && other.state === "active" && !other.coordinatorOnly,
+  ).length;
   const isLeaving = state === "draining" || state === "retired";
   if (!isLeaving || replicas <= activePeers) return null;
   const left = activePeers === 1 ? "1 other node is" : `${activePeers} other nodes are`;

@@ -197,6 +197,7 @@ class Node {
         dataPort: dataPeers?.port ?? 0,
         rack: config.kafkaSettings.get("broker.rack") ?? null,
         machine: isFirstOnMachine(config) ? none : nodeId(elementAt(config.machineNodes, 0).id),
+        isCoordinatorOnly: config.server.coordinator_only,
         // Corruption does not count: the store tracks corrupt ranges and never reports them as
         // absent.
         failedBoot: opened.failedBoot,

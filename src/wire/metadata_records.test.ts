@@ -29,6 +29,7 @@ const registration = {
   peerPort: 9192,
   dataPort: 9193,
   machine: -1 as const,
+  isCoordinatorOnly: false,
   rack: null,
   memberId: memberId("d"),
   bootId: 5,
@@ -40,7 +41,7 @@ const registration = {
   isSyncedDataIntact: false,
 };
 const placementList = {
-  tables: [{ strategy: 1, width: 2, members: [1, 2, 1, 3].map(nodeId) }],
+  tables: [{ strategy: 1, width: 2, members: [1, 2, 1, 3].map(nodeId), pinned: [nodeId(1)] }],
   placements: [{ table: 0, salt: 1, shift: 12, writeQuorum: 2, spares: [], sparesFrom: 0 }],
 };
 const assignment = { leader: nodeId(3), placement: 0 };
@@ -62,7 +63,7 @@ const samples: readonly MetadataRecord[] = [
   { kind: "cluster", clusterId: "AAAAAAAAAAAAAAAAAAAAAQ" },
   { kind: "feature-level", level: 1 },
   { kind: "register", ...registration },
-  { kind: "register", ...registration, machine: nodeId(0) },
+  { kind: "register", ...registration, machine: nodeId(0), isCoordinatorOnly: true },
   { kind: "user", name: "alice", credentials: [] },
   {
     kind: "topic",
@@ -127,6 +128,7 @@ const samples: readonly MetadataRecord[] = [
     state: 1,
     isLimbo: false,
     isDiskImpaired: true,
+    fullness: 2,
   },
   {
     kind: "unclean-elections",
@@ -255,7 +257,15 @@ const samples: readonly MetadataRecord[] = [
     ],
   },
   { kind: "snapshot", index: 99 },
-  { kind: "node", isDiskImpaired: true, ...registration, rack: "r", incarnation: 12, state: 2 },
+  {
+    kind: "node",
+    isDiskImpaired: true,
+    fullness: 1,
+    ...registration,
+    rack: "r",
+    incarnation: 12,
+    state: 2,
+  },
   {
     kind: "partition-states",
     topicId: id,
@@ -283,7 +293,21 @@ const samples: readonly MetadataRecord[] = [
   {
     kind: "reassignments",
     topicId: id,
-    partitions: [{ partition: partitionIndex(1), since: 2 ** 41, caughtUp: [nodeId(3)] }],
+    partitions: [
+      {
+        partition: partitionIndex(1),
+        since: 2 ** 41,
+        caughtUp: [nodeId(3)],
+        moves: [{ from: 0, to: 0 }],
+      },
+    ],
+    ...placementList,
+  },
+  {
+    kind: "sizes",
+    topicId: id,
+    partition: partitionIndex(1),
+    ranges: [{ start: 1, end: 5, bytes: 2 ** 40 }],
   },
   { kind: "snapshot-end", records: 5 },
 ];

@@ -36,10 +36,18 @@ test.each([...copysetStrategies])(
   (strategy) => {
     const kafka = { "pyralog.auto.rebalance.delay.ms": "500" };
     const cluster = new OperatedCluster(6, { racks: "abcabc", strategy, kafka });
-    for (const id of [3, 6]) cluster.fence(id);
+    // Stripes keep their members in a rack that is only fenced.
+    const setAway = (isAway: boolean): void => {
+      for (const node of [3, 6].map(nodeId))
+        if (strategy !== "per_partition")
+          cluster.commit({ kind: isAway ? "drain" : "undrain", node, isMachine: false });
+        else if (isAway) cluster.fence(node);
+        else cluster.unfence(node);
+    };
+    setAway(true);
     cluster.createTopic("t", 4);
     cluster.fill(3);
-    for (const id of [3, 6]) cluster.unfence(id);
+    setAway(false);
     expect(cluster.reasons()).toContain("rack-at-risk");
     cluster.tickUntil(() => cluster.image.rebalance.state === "completed");
     expect(cluster.reasons()).toEqual([]);

@@ -1,6 +1,6 @@
 // Rebalances, changes of the replication factor, and the leadership handover.
 
-import { expect, spyOn, test } from "bun:test";
+import { expect, test } from "bun:test";
 import {
   copysetStrategies,
   type CopysetStrategy,
@@ -8,7 +8,6 @@ import {
 } from "../../src/contracts/log/copyset.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import type { Slot } from "../../src/base/ids.ts";
-import { DataThread } from "../sim/node/data_thread.ts";
 import type { ScriptedOptions } from "../sim/scripted.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
 
@@ -75,49 +74,17 @@ function expectStriped(cluster: OperatedCluster, strategy: CopysetStrategy, node
 }
 
 test.each(striped)(
-  "rebalance: existing striped records move, and new ones are striped again (%s)",
+  "rebalance: moves the leaders of striped partitions, but no records (%s)",
   (strategy, nodes) => {
-    const cluster = growSlowly({ strategy });
+    const cluster = start(3, { strategy });
+    cluster.addNode();
+    cluster.addNode();
     complete(cluster);
-    expect(stored(cluster)).toEqual([24, 24, 24, 24, 24]);
+    expect(stored(cluster)).toEqual([40, 40, 40, 0, 0]);
     expect(leaderCounts(cluster)).toEqual([2, 2, 2, 2, 2]);
-    // The new nodes' share is 48 batches.
-    expect(cluster.image.rebalance.bytesDone).toBeLessThan(49 * 100_000);
     expectStriped(cluster, strategy, nodes);
   },
 );
-
-test.each(striped)("rebalance: partitions stay striped after a cancel (%s)", (strategy, nodes) => {
-  const cluster = growSlowly({ strategy });
-  cluster.commit({ kind: "cancel-rebalance", at: cluster.wall });
-  expectStriped(cluster, strategy, nodes);
-});
-
-test.each(striped)("rebalance: striped moves survive a node failure (%s)", (strategy, nodes) => {
-  const cluster = growSlowly({ strategy });
-  cluster.kill(1);
-  cluster.fence(1);
-  cluster.restart(1);
-  complete(cluster);
-  for (const count of stored(cluster)) expect(Math.abs(count - 24)).toBeLessThanOrEqual(batches);
-  expectStriped(cluster, strategy, nodes);
-});
-
-test("rebalance: a node that receives a whole striped partition gets all of retention.bytes", () => {
-  const cluster = start(5, { strategy: "per_record_coordinator" });
-  using setRetention = spyOn(DataThread.prototype, "setRetention");
-  const limits = (slot: number) =>
-    new Set(setRetention.mock.calls.filter(([each]) => each === slot).map(([, , bytes]) => bytes));
-  cluster.configure("topic", "retention.bytes", "1000000");
-  cluster.addNode();
-  cluster.tickUntil(() => cluster.image.reassignmentCount > 0);
-  const slot =
-    cluster.topic.slots.find((each) => cluster.image.reassignmentOf(each as Slot) !== null) ?? -1;
-  expect(limits(slot)).toContain(750_000);
-  setRetention.mockClear();
-  complete(cluster);
-  expect(limits(slot)).toEqual(new Set([1_000_000]));
-});
 
 test("rebalance: does not start by itself when switched off", () => {
   const cluster = start(3);

@@ -45,6 +45,7 @@ function cluster(): ScriptedNode {
         peerPort: 9192,
         dataPort: 9193,
         machine: -1,
+        isCoordinatorOnly: false,
         version: "test",
         featureLevelMax,
         failedBoot: 0,

@@ -22,6 +22,8 @@ export interface ClusterOptions {
   readonly ringBytes: number;
   readonly rebuildDelayMs: number;
   readonly controlLimits: typeof controlLimits;
+  /** The nodes that store no replicas. */
+  readonly coordinators: readonly number[];
   rackOf(node: NodeId): string | null;
   /** The first node on the same machine. */
   machineOf(node: NodeId): NodeId;
@@ -34,6 +36,7 @@ const defaults: ClusterOptions = {
   ringBytes: 64 * 1024 * 1024,
   rebuildDelayMs: 600_000,
   controlLimits,
+  coordinators: [],
   rackOf: () => null,
   machineOf: (node) => node,
   createDataThread: (node, settings) => new DataThread(node, settings),

@@ -23,9 +23,9 @@ export function drawParameters(
 ) {
   const unused = new Set(Object.keys(overrides));
   const draw = (name: string, choices: readonly (string | number)[]): string | number => {
-    const drawn = random.pick(choices);
+    const choice = random.pick(choices);
     unused.delete(name);
-    return overrides[name] ?? drawn;
+    return overrides[name] ?? choice;
   };
   const number = (name: string, ...choices: number[]): number => {
     const value = draw(name, choices);
@@ -80,7 +80,7 @@ export function drawParameters(
   const replicationFactor = Math.min(nodes, number("replicationFactor", ...factors));
   const quorums = hasOutage ? [1, 1, 2, 2, 2, 3] : [2, 2, 2, 2, 2, 3, 1];
   const outageFaults = someOf("outageFaults", names.outageFaults, 500);
-  const parameters = {
+  const drawn = {
     nodes,
     /** The nodes are distributed over this many machines, in `rackOrder`. 0: each has its own. */
     machines,
@@ -126,9 +126,18 @@ export function drawParameters(
     /** With "majority", the write quorum can be above `writeQuorum`, which is min.insync.replicas. */
     quorumFloor: oneOf("quorumFloor", hasOutage ? ["majority"] : ["majority", "majority", "none"]),
   };
+  // These follow from the others, so that runs without striping keep their seeds.
+  const hasCoordinator =
+    drawn.strategy === "per_record_coordinator" && nodes >= 5 && drawn.blockShift === 5;
+  const parameters = {
+    ...drawn,
+    nodesetSize: drawn.partitions === 1 ? 4 : 9,
+    /** 1: the last node is a dedicated coordinator. */
+    coordinators: Number(hasCoordinator && !hasOutage && drawn.racks + machines === 0),
+  };
   if (unused.size > 0)
     throw new Error(
-      `unknown parameter ${[...unused].join()}; use ${Object.keys(parameters).join(", ")}`,
+      `unknown parameter ${[...unused].join()}; use ${Object.keys(drawn).join(", ")}`,
     );
   return parameters;
 }
@@ -169,6 +178,8 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
     ["log.cleaner.io.buffer.size", "1000"],
     ["pyralog.auto.rebalance.delay.ms", `${parameters.autoRebalanceDelayMs}`],
     ["log.roll.ms", "700"],
+    ["log.retention.check.interval.ms", parameters.strategy === "per_partition" ? "300000" : "300"],
+    ["pyralog.copyset.nodeset.size", `${parameters.nodesetSize}`],
     ["pyralog.write.quorum.floor", parameters.quorumFloor],
   ]);
   return {
@@ -196,6 +207,7 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
       journalChunkBytes: 500,
       raft: { ...controlLimits.raft, retainedBytes: 500, chunkBytes: 1000 },
     },
+    coordinators: parameters.coordinators === 1 ? [nodes] : [],
     rackOf(node) {
       if (racks === 0) return null;
       if (machines > 0) return `r${machineIndexOf(node) % racks}`;
@@ -212,7 +224,8 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
       const thread = new DataThread(node, settings);
       // Write a producer snapshot every few batches.
       thread.node.broker.partitions.producers.snapshotInterval = { bytes: 500, times: 1 };
-      const { cleaner, chunks, reads } = thread.node.broker.partitions;
+      const { blocks, cleaner, chunks, reads } = thread.node.broker.partitions;
+      blocks.blockBytes = 200;
       cleaner.limits = { chunkBytes: parameters.chunkBytes, replicaTimeoutMs: 300 };
       chunks.pageBytes = parameters.chunkPageBytes;
       reads.prefix.lease.leaseMsMin = 300;

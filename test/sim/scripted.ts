@@ -29,6 +29,9 @@ export interface ScriptedOptions {
   readonly racks?: string;
   /** The machine of each node, one letter each. */
   readonly machines?: string;
+  /** The nodes that store no replicas. */
+  readonly coordinators?: readonly number[];
+  readonly blockShift?: number;
   readonly ringBytes?: number;
   readonly remote?: RemoteSettings;
   readonly authorization?: NonNullable<Settings["authorization"]>;
@@ -190,6 +193,7 @@ export class ScriptedCluster {
       hasRacks,
       racks,
       machines,
+      coordinators = [],
       ringBytes,
       createNode,
       ...quorum
@@ -202,6 +206,7 @@ export class ScriptedCluster {
         ...quorum,
       },
       ...(ringBytes !== undefined && { ringBytes }),
+      coordinators,
       rackOf: (id) => (hasRacks ? `r${id}` : (racks?.[id - 1] ?? null)),
       machineOf: (id) => nodeId(machines ? machines.indexOf(machines.charAt(id - 1)) + 1 : id),
       createDataThread: (machine, settings) => {

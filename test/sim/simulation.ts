@@ -15,6 +15,7 @@ import { checkIsr } from "./checkers/isr.ts";
 import { checkLimbo } from "./checkers/limbo.ts";
 import { checkLogs } from "./checkers/logs.ts";
 import { checkMetadata } from "./checkers/metadata.ts";
+import { checkStriping, fillDisks } from "./checkers/striping.ts";
 import type { Observer } from "./cluster.ts";
 import { faults, injectFaults } from "./faults.ts";
 import { outageFaults, runOutage } from "./outage.ts";
@@ -70,6 +71,7 @@ const checkers: readonly ((scenario: Scenario) => Checker)[] = [
   checkErrorLogs,
   checkLimbo,
   checkIsr,
+  checkStriping,
   checkRebalance,
   checkLogs,
   checkChunks,
@@ -80,6 +82,8 @@ const checkers: readonly ((scenario: Scenario) => Checker)[] = [
 function* startWorkloads(scenario: Scenario): Task {
   yield* createTopic(scenario, scenario.topic);
   producers(scenario);
+  if (scenario.parameters.strategy !== "per_partition")
+    scenario.spawn("sized topic", fillDisks(scenario));
   for (const name of scenario.parameters.workloads)
     (workloads[name] ?? optionalWorkloads[name])?.(scenario);
 }

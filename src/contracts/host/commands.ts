@@ -12,7 +12,7 @@ import type {
   PartitionIndex,
   TopicId,
 } from "../../base/ids.ts";
-import type { Gap } from "../log/epochs.ts";
+import type { Gap, SizeRange } from "../log/epochs.ts";
 import type { Prefix } from "../log/prefix.ts";
 import type { QuotaChange } from "../access/quotas.ts";
 import type { NamedAddress } from "../../base/address.ts";
@@ -120,7 +120,7 @@ export interface RebalanceStatus {
 export interface PartitionMove extends PartitionName {
   /** The nodeset that the plan assumed. The move is skipped if it has changed since. */
   readonly from: readonly NodeId[];
-  /** The new nodeset. A striped partition with `copiesData` is narrowed if this is a single copyset. */
+  /** The new nodeset. The controller derives that of a striped partition again. */
   readonly to: readonly NodeId[];
   readonly leader: NodeId;
   /** Whether existing records move too. */
@@ -146,6 +146,7 @@ export type PlannedCommand =
       readonly rack: string | null;
       /** The first node on the same machine, or `none` if that is this node. */
       readonly machine: NodeId | None;
+      readonly isCoordinatorOnly: boolean;
       /** The release of the executable, and the highest feature level that it supports. */
       readonly version: string;
       readonly featureLevelMax: number;
@@ -276,6 +277,24 @@ export type PlannedCommand =
       readonly incarnation: number;
       readonly isImpaired: boolean;
     }
+  /** Sets the node's `fullness`. Skipped if the node has registered again. */
+  | {
+      readonly kind: "mark-fullness";
+      readonly node: NodeId;
+      readonly incarnation: number;
+      readonly fullness: number;
+    }
+  /** From their next epoch on, these striped partitions have blocks of 2^shift offsets. */
+  | {
+      readonly kind: "resize-blocks";
+      readonly partitions: readonly (PartitionName & { readonly shift: number })[];
+    }
+  /** Replaces the counted sizes of a striped partition. Skipped unless the leader of `epoch` still leads. */
+  | (PartitionName & {
+      readonly kind: "commit-sizes";
+      readonly epoch: LeaderEpoch;
+      readonly ranges: readonly SizeRange[];
+    })
   /** With `isMachine`, these two apply to all nodes on the node's machine. */
   | { readonly kind: "drain"; readonly node: NodeId; readonly isMachine: boolean }
   | { readonly kind: "undrain"; readonly node: NodeId; readonly isMachine: boolean }
@@ -381,6 +400,9 @@ export type Outcome =
   | { readonly kind: "set-replication-factor"; readonly result: CommandResult }
   | { readonly kind: "repaired" }
   | { readonly kind: "mark-disk" }
+  | { readonly kind: "mark-fullness" }
+  | { readonly kind: "resize-blocks" }
+  | { readonly kind: "commit-sizes" }
   | { readonly kind: "drain"; readonly result: CommandResult }
   | { readonly kind: "undrain"; readonly result: CommandResult }
   | { readonly kind: "unregister"; readonly result: CommandResult }

@@ -28,6 +28,8 @@ export interface CopysetTable extends CopysetList {
   /** Unique within one metadata image; 0 until the table is added to one. */
   readonly id: number;
   readonly strategy: CopysetStrategy;
+  /** The nodeset that an operator has assigned. Later tables of the partition inherit it. */
+  readonly pinned?: readonly NodeId[];
 }
 
 /** The inputs of the copyset function. */

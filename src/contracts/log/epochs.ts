@@ -3,7 +3,7 @@
 // Invariants: epochs increase; an end offset is set once; an epoch starts where the previous one
 // ends; at most one epoch has a start and no end.
 
-import { hasReplica, type Placement } from "./copyset.ts";
+import { hasReplica, nodesetOf, type Placement, samePlacement } from "./copyset.ts";
 import type { LeaderEpoch, NodeId, None, Offset } from "../../base/ids.ts";
 
 /** A `recovering` epoch has no start offset yet, and a `sealed` one has its end offset. */
@@ -43,6 +43,43 @@ export interface Reassignment {
   readonly since: number;
   /** Target nodes that have finished. */
   readonly caughtUp: readonly NodeId[];
+  /**
+   * For a striped partition: the targets of the placements that change, newest first (ADR 97). Their
+   * nodes are in the placement that they replace or in the partition's target placement, or lead it.
+   */
+  readonly moves?: readonly PlacementMove[];
+}
+
+export interface PlacementMove {
+  readonly from: Placement;
+  readonly to: Placement;
+}
+
+/** The batches with offsets in [start, end) have `bytes` in total. */
+export interface SizeRange {
+  readonly start: number;
+  readonly end: number;
+  readonly bytes: number;
+}
+
+/** Where the reassignment in progress moves an epoch with this placement. Null if it stays. */
+export function reassignedPlacement(
+  { reassignment, placement }: PartitionEpochs,
+  source: Placement,
+): Placement | null {
+  if (reassignment === null) return null;
+  if (reassignment.moves === undefined) return placement;
+  return reassignment.moves.find(({ from }) => samePlacement(from, source))?.to ?? null;
+}
+
+/** The nodes that must report that they caught up. `desired` is the partition's target placement. */
+export function reassignmentNodes(
+  reassignment: Reassignment | null,
+  desired: Placement,
+): readonly NodeId[] {
+  if (reassignment === null) return [];
+  const targets = reassignment.moves?.map(({ to }) => to) ?? [desired];
+  return [...new Set(targets.flatMap(({ table }) => nodesetOf(table)))];
 }
 
 /** A replica may lack committed records from offset `from` on, so it is not in the ISR. */

@@ -7,7 +7,7 @@
 import { assert } from "../../base/assert.ts";
 import type { ChunkId } from "../host/chunk_tasks.ts";
 import { copysetAt, replicasAt } from "./copyset.ts";
-import { ownerOf, type PartitionEpochs } from "./epochs.ts";
+import { ownerOf, type PartitionEpochs, reassignedPlacement } from "./epochs.ts";
 import type { NodeId } from "../../base/ids.ts";
 
 /** Covers the offsets from the previous chunk's end. A missing offset was removed on purpose. */
@@ -84,10 +84,11 @@ function placeChunk(epochs: PartitionEpochs, { end }: Chunk) {
   // The epochs of offsets that were once remote are gone.
   const placement = (ownerOf(epochs, end - 1) ?? epochs.epochs[0])?.placement;
   assert(placement !== undefined, "a partition has an epoch");
+  const target = reassignedPlacement(epochs, placement);
   return {
     copyset: replicasAt(placement, end - 1),
     quorum: Math.max(placement.writeQuorum, Math.floor(placement.table.width / 2) + 1),
-    targets: epochs.reassignment === null ? [] : copysetAt(epochs.placement, end - 1),
+    targets: target === null ? [] : copysetAt(target, end - 1),
   };
 }
 

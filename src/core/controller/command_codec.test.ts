@@ -53,6 +53,7 @@ const commands: ByKind<Command> = {
       peerPort: 7070,
       dataPort: 7071,
       machine: -1,
+      isCoordinatorOnly: false,
       rack: null,
     },
     ...{
@@ -203,6 +204,9 @@ const commands: ByKind<Command> = {
     ],
   },
   "mark-disk": { node, incarnation: 7, isImpaired: true },
+  "mark-fullness": { node, incarnation: 7, fullness: 2 },
+  "resize-blocks": { partitions: [{ ...partition, shift: 9 }] },
+  "commit-sizes": { ...partition, epoch, ranges: [{ start: 1, end: 5, bytes: 2 ** 40 }] },
   "describe-quorum": {},
 };
 
@@ -212,6 +216,9 @@ const outcomes: ByKind<Outcome> = {
   register: { result },
   "alter-isr": {},
   "mark-disk": {},
+  "mark-fullness": {},
+  "resize-blocks": {},
+  "commit-sizes": {},
   rebalance: { result },
   "cancel-rebalance": { result },
   "set-replication-factor": { result },

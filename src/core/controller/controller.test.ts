@@ -74,6 +74,7 @@ const register: Command = {
   peerPort: 0,
   dataPort: 0,
   machine: -1,
+  isCoordinatorOnly: false,
   rack: null,
   version: "test",
   featureLevelMax: 1,

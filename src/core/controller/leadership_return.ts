@@ -7,10 +7,16 @@
 
 import { elementAt } from "../../base/arrays.ts";
 import type { Command, PartitionName } from "../../contracts/host/commands.ts";
-import { memberAt } from "../../contracts/log/copyset.ts";
+import { copysetStrategies, memberAt } from "../../contracts/log/copyset.ts";
 import { type NodeId, type Slot, slot as slotOf } from "../../base/ids.ts";
 import { leadershipReturnIntervalMs, leadershipReturnsMax } from "../../base/limits.ts";
-import { canLead, type ClusterImage, hasRecords, type Node } from "../metadata/metadata.ts";
+import {
+  canLead,
+  type ClusterImage,
+  hasRecords,
+  leaderPool,
+  type Node,
+} from "../metadata/metadata.ts";
 
 type Transfer = Extract<Command, { kind: "transfer" }>["partitions"][number];
 
@@ -61,11 +67,16 @@ export class LeadershipReturn {
   #listOwed(image: ClusterImage, node: NodeId): readonly PartitionName[] {
     const owed: Slot[] = [];
     const striped: Slot[] = [];
+    const nodes = [...image.nodes()];
+    const strategies = copysetStrategies.filter((strategy) =>
+      leaderPool(nodes, strategy).some((each) => each.node === node),
+    );
     for (const { slots } of image.topics())
       for (const slot of Array.from(slots, slotOf)) {
         const preferred = preferredLeaderOf(image, slot);
-        if (preferred === null) striped.push(slot);
-        else if (preferred === node) owed.push(slot);
+        if (preferred === node) owed.push(slot);
+        else if (preferred === null && strategies.includes(image.placementOf(slot).table.strategy))
+          striped.push(slot);
       }
     // Nodes that return together, such as a rack, must not claim the same partitions.
     const leaders = new Map(striped.map((slot) => [slot, image.leaderOf(slot)]));
@@ -99,7 +110,11 @@ function isReady(image: ClusterImage, slot: Slot, node: NodeId): boolean {
 
 /** Takes partitions from the nodes that lead more than the mean, spread over the topics. */
 function evenShare(image: ClusterImage, leaders: ReadonlyMap<Slot, NodeId>, node: NodeId): Slot[] {
-  const mean = leaders.size / [...image.nodes()].filter(canLead).length;
+  const role = image.nodeOf(node)?.isCoordinatorOnly;
+  const peers = [...image.nodes()].filter(
+    (each) => canLead(each) && each.isCoordinatorOnly === role,
+  );
+  const mean = leaders.size / peers.length;
   const byLeader = Map.groupBy(leaders.keys(), (slot) => leaders.get(slot));
   const missing = Math.floor(mean) - (byLeader.get(node)?.length ?? 0);
   const counts = new Map(byLeader.values().map((slots) => [slots, 0]));

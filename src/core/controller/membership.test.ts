@@ -30,6 +30,7 @@ test("membership: a returned node regains its leaderships once, after a delay", 
       peerPort: 1,
       dataPort: 1,
       machine: -1 as const,
+      isCoordinatorOnly: false,
       rack: null,
     };
     const lost = { version: "test", featureLevelMax: 1, failedBoot: 0, lostCache: false };

@@ -52,6 +52,8 @@ export function newClusterImage(
     logPosition: toLogPosition(0),
     isLimbo: false,
     isDiskImpaired: false,
+    isCoordinatorOnly: false,
+    fullness: 0,
   };
   const hasRemoteData = old.restoreCount > 0 || logs.keys().some((slot) => old.isTiered(slot));
   let count = 0;
@@ -90,6 +92,7 @@ export function newClusterImage(
       case "restore":
       case "rebalance":
       case "reassignments":
+      case "sizes":
         return null;
       case "producer-ids":
         return { ...record, first: record.first + skippedProducerIds };

@@ -178,7 +178,7 @@ describe("metadata: epochs of a partition", () => {
       expect(nodesetOf(placement.table)).not.toContain(epochs[0]?.leader as never);
       salts.add(placement.salt);
     }
-    expect(salts.size).toBe(6);
+    expect(salts.size).toBe(60);
     fixture.create("c", 1, { "cleanup.policy": "compact" });
     const { table } = fixture.image.epochsOf(fixture.slot("c")).placement;
     expect(table.strategy).toBe("per_record_coordinator");

@@ -52,6 +52,7 @@ export class MetadataFixture {
       peerPort: 0,
       dataPort: 0,
       machine: -1,
+      isCoordinatorOnly: false,
       rack: null,
       version: "test",
       featureLevelMax: 1,

@@ -45,7 +45,8 @@ export {
   type MetadataChange,
 } from "./image/image.ts";
 export type { Node } from "./image/metadata_view.ts";
-export { assignManually, canLead } from "./placement/placement.ts";
+export { canLead, leaderPool } from "./placement/node_roles.ts";
+export { assignManually } from "./placement/placement.ts";
 export {
   type BalancePlan,
   Balancer,
@@ -67,6 +68,7 @@ export {
   quorumRecoveryLevel,
   resumablePassLevel,
   shareGroupLevel,
+  stripingLevel,
 } from "./plan/plan_features.ts";
 export { validateUnregister } from "./plan/plan_nodes.ts";
 export {

@@ -19,7 +19,7 @@
 
 import { freeBuffer, noBytes, viewOf } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
-import { hasMember, isSoleMember, storedFraction } from "../../contracts/log/copyset.ts";
+import { hasMember, isSoleMember } from "../../contracts/log/copyset.ts";
 import { type Gap, type PartitionEpochs, unsealedEpoch } from "../../contracts/log/epochs.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import {
@@ -69,6 +69,9 @@ import { ReplicaSizes } from "./replica_sizes.ts";
 import { ReplicationHost } from "./replication_host.ts";
 import { type PendingRequests, SlotRecycler } from "./slot_recycler.ts";
 import { StreamStates } from "./stream_states.ts";
+import { BlockSizes } from "./striping/block_sizes.ts";
+import { FullnessReporter } from "./striping/fullness.ts";
+import { isSizeCounted, SizeRetention } from "./striping/size_retention.ts";
 import { UncleanElections } from "./unclean_elections.ts";
 import { TimeLookups } from "./time_lookups.ts";
 import { PartitionTransactions } from "./transactions/transactions.ts";
@@ -131,6 +134,7 @@ export class Partitions {
   readonly unclean: UncleanElections;
   readonly remote: RemoteStorage;
   readonly sizes: ReplicaSizes;
+  readonly blocks: BlockSizes;
   /** Times that this process has taken over a partition from a previous leader. */
   electionCount = 0;
   readonly #env: Environment;
@@ -186,6 +190,9 @@ export class Partitions {
     this.followerFetch = features.register(new FollowerFetch(env, peers, this, listener));
     this.transactions = features.register(new PartitionTransactions(env, peers, this, wake));
     this.#deposed = features.register(new DeposedAppends(env));
+    this.blocks = features.register(new BlockSizes(env, this));
+    features.register(new SizeRetention(env, this));
+    features.register(new FullnessReporter(env, this.disk));
     features.register(new SlotRecycler(env, this));
   }
 
@@ -444,14 +451,20 @@ export class Partitions {
     }
   }
 
+  /** Whether retention may delete the tail below `to` now. */
+  canExpire(slot: Slot, to: Offset): boolean {
+    const { image } = this.#env;
+    if (image.slotTopic(slot)?.deletes !== true) return false;
+    // Records that wait for their upload do not expire.
+    if (image.isUploading(slot) && to > image.remoteEndOf(slot)) return false;
+    // The store sees only the tail. The cleaner applies retention to the chunks before it.
+    return !this.reads.prefix.overlaps(slot, 0);
+  }
+
   #onTrimDue({ slot, offset: to, expired }: Extract<PartitionInput, { kind: "trim-due" }>): void {
     const { image, wall } = this.#env;
     const topic = image.slotTopic(slot);
-    if (topic?.deletes !== true) return;
-    // Records that wait for their upload do not expire.
-    if (image.isUploading(slot) && to > image.remoteEndOf(slot)) return;
-    // The store sees only the tail. The cleaner applies retention to the chunks before it.
-    if (this.reads.prefix.overlaps(slot, 0)) return;
+    if (topic === undefined || !this.canExpire(slot, to)) return;
     const isStep =
       to >= this.highWatermarkOf(slot) ||
       isSizeStepDue(topic, expired.bytes) ||
@@ -765,20 +778,15 @@ export class Partitions {
     for (const then of pending?.waiters ?? []) then(code);
   }
 
-  /**
-   * A node that stores a fraction of a striped partition gets that fraction of `retention.bytes`. The
-   * narrowest placement counts, because its nodes would otherwise delete records too early.
-   */
   #configureRetention(slot: Slot): void {
     const { image, effects } = this.#env;
     const topic = image.slotTopic(slot);
     assert(topic !== undefined, "a stored partition has a topic");
     const { retentionMs, retentionBytes } = topic;
-    const share = Math.max(...image.placementsOf(slot).map(({ table }) => storedFraction(table)));
     effects.disk.setRetention(
       slot,
       retentionMs,
-      retentionBytes < 0 ? none : Math.ceil(retentionBytes * share),
+      retentionBytes < 0 || isSizeCounted(this.#env, slot) ? none : retentionBytes,
       erasureIntervalOf(this.#env, topic),
     );
   }

@@ -20,7 +20,13 @@ import {
   copysetCount,
   samePlacement,
 } from "../../contracts/log/copyset.ts";
-import { epochRecord, type Gap, type PartitionEpochs } from "../../contracts/log/epochs.ts";
+import {
+  epochRecord,
+  type Gap,
+  type PartitionEpochs,
+  reassignedPlacement,
+  reassignmentNodes,
+} from "../../contracts/log/epochs.ts";
 import { leaderEpoch, type LeaderEpoch, type NodeId, offset, type Slot } from "../../base/ids.ts";
 import type { LogPosition } from "../../base/ids.ts";
 import type { ReplicationEffects } from "./effects.ts";
@@ -157,7 +163,7 @@ export class Repair {
     const isSuspect = this.suspects.has(slot) || this.member.limboEpochOf(slot) > 0;
     for (const { epoch, start, end, placement: source, abandoned } of epochs.epochs) {
       if (end < 0) continue;
-      const target = epochs.reassignment === null ? source : epochs.placement;
+      const target = reassignedPlacement(epochs, source) ?? source;
       const before = coverage.get(epoch);
       const pending = pendingByEpoch.get(epoch) ?? [];
       const abandonedCount = abandoned?.length ?? 0;
@@ -175,7 +181,7 @@ export class Repair {
       this.add(newJob({ slot, epoch, source, target: moveTo, from, end }), this.routine);
       if (!isOpening) this.prioritize(slot, Math.max(from, end - this.limits.repairTailOffsets));
     }
-    const isTarget = epochs.reassignment !== null && this.isMemberOf(epochs.placement);
+    const isTarget = reassignmentNodes(epochs.reassignment, epochs.placement).includes(this.node);
     if (isSuspect || isTarget) this.prioritize(slot, 0);
   }
 

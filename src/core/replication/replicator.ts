@@ -8,11 +8,12 @@
 import type { BatchOutcome } from "../../contracts/log/replica_batch.ts";
 import { assert } from "../../base/assert.ts";
 import { isOffline, type NodeState } from "../../contracts/host/commands.ts";
-import { hasMember, nodesetOf, samePlacement } from "../../contracts/log/copyset.ts";
+import { nodesetOf, samePlacement } from "../../contracts/log/copyset.ts";
 import {
   epochRecord,
   type Gap,
   type PartitionEpochs,
+  reassignmentNodes,
   unsealedEpoch,
 } from "../../contracts/log/epochs.ts";
 import { leaderEpoch, type NodeId, type Slot, type LogPosition } from "../../base/ids.ts";
@@ -193,8 +194,9 @@ export class Replicator {
     this.member.applyEpochs(slot, epochs, effects);
     this.repair.applyEpochs(slot, epochs);
     const { reassignment, placement } = epochs;
-    const isTarget = reassignment !== null && hasMember(placement.table, this.node);
-    if (isTarget && !reassignment.caughtUp.includes(this.node)) this.reassigning.add(slot);
+    const isTarget = reassignmentNodes(reassignment, placement).includes(this.node);
+    if (isTarget && reassignment?.caughtUp.includes(this.node) === false)
+      this.reassigning.add(slot);
     else this.reassigning.delete(slot);
     this.busy.add(slot);
     const leader = this.leaders.get(slot);

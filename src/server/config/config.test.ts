@@ -45,6 +45,7 @@ test("server: without any configuration a node has its defaults", () => {
     grpc_addr: null,
     registry_addr: null,
     http2: true,
+    coordinator_only: false,
     peer_addr: null,
     advertised_peer_host: null,
     replication_addr: null,

@@ -350,6 +350,10 @@ export const configKeys = {
     registry_addr: optionalAddress(
       "Address that serves only the schema registry, at the root path. It is always at /registry of http_addr.",
     ),
+    coordinator_only: boolean(
+      false,
+      "Dedicate this node to leading per_record_coordinator partitions. It stores no records. Drain a node that has replicas before you set this.",
+    ),
     http2: boolean(true, "Serve HTTP/2 as well as HTTP/1.1 on http_addr."),
     peer_addr: optionalAddress(
       "Address for metadata traffic between nodes. Required in a cluster.",

@@ -17,7 +17,7 @@ import {
   none,
 } from "../../base/ids.ts";
 import type { Outcome } from "../../contracts/host/commands.ts";
-import { featureLevelMax, machineLevel } from "../../core/metadata/metadata.ts";
+import { featureLevelMax, machineLevel, stripingLevel } from "../../core/metadata/metadata.ts";
 import {
   type ControlEffects,
   type ControlInput,
@@ -203,10 +203,13 @@ class ControlServer implements ControlEffects, PeerSink {
     this.#node.step({ kind: "propose", request: registerRequest, command }, this);
   }
 
-  /** An older controller would take this node for a machine of its own. */
+  /** An older controller would take this node for a machine of its own, or give it replicas. */
   get #isWaitingForLevel(): boolean {
     const machine = this.#registrationFields?.machine ?? none;
-    return machine !== none && this.#node.image.featureLevel < machineLevel;
+    const { featureLevel } = this.#node.image;
+    if (this.#registrationFields?.isCoordinatorOnly === true && featureLevel < stripingLevel)
+      return true;
+    return machine !== none && featureLevel < machineLevel;
   }
 
   renew(credentials: PeerCredentials): void {
@@ -268,8 +271,10 @@ class ControlServer implements ControlEffects, PeerSink {
     if (this.#registration === "done") return;
     if (!this.#isWaitingForLevel || this.#node.image.featureLevel === 0)
       return this.#logNotRegistered("no response from a controller");
+    const isCoordinator = this.#registrationFields?.isCoordinatorOnly === true;
+    const setting = isCoordinator ? "server.coordinator_only" : "server.nodes";
     this.log("warn", "not-registered", {
-      reason: `server.nodes needs feature level ${machineLevel}`,
+      reason: `${setting} needs feature level ${machineLevel}`,
       remedy: "upgrade all machines, and then run pyralog cluster upgrade finalize",
     });
   }

@@ -1,7 +1,7 @@
 // Invariants of compaction: what readers of a compacted partition may see, and where its chunks are.
 
 import { copysetAt, replicasAt } from "../../../src/contracts/log/copyset.ts";
-import { ownerOf } from "../../../src/contracts/log/epochs.ts";
+import { ownerOf, reassignedPlacement } from "../../../src/contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../src/base/ids.ts";
 import { ChunkReader } from "../../../src/server/background/chunks/chunk_format.ts";
 import { batchesOf } from "../../../src/wire/batch.ts";
@@ -154,7 +154,8 @@ function* chunksOf(cluster: Cluster, image = cluster.image) {
         const copyset = replicasAt(owner.placement, end - 1);
         const { width } = owner.placement.table;
         const missing = copyset.filter((id) => !cluster.node(id).drive.chunks.has(name));
-        const targets = copysetAt(image.placementOf(slot), end - 1);
+        const target = reassignedPlacement(epochs, owner.placement);
+        const targets = target === null ? [] : copysetAt(target, end - 1);
         const since = image.reassignmentOf(slot)?.since ?? Infinity;
         yield { slot, name, label, copyset, width, missing, targets, since };
       }

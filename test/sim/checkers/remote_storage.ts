@@ -61,7 +61,14 @@ export function checkRemoteStorage(scenario: Scenario): Checker {
         "remoteReadBytes",
         process?.data.node.broker.partitions.remote.io.stats.readBytes ?? 0,
       );
-    const quiet = { nodes: 1, replicationFactor: 1, writeQuorum: 1, networkMsMax: 1, diskMsMax: 1 };
+    const quiet = {
+      nodes: 1,
+      coordinators: 0,
+      replicationFactor: 1,
+      writeQuorum: 1,
+      networkMsMax: 1,
+      diskMsMax: 1,
+    };
     const restored = new Scenario({ ...parameters, ...quiet }, random, scenario.trace);
     restored.cluster.bucket.objects = survivingObjects ?? new Map(bucket.objects);
     restored.spawn("S2: restore", restore(scenario, restored));

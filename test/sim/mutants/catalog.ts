@@ -14,6 +14,7 @@ import { raftBugs } from "./raft.ts";
 import { replicationBugs } from "./replication.ts";
 import recordedSeeds from "./seeds.json" with { type: "json" };
 import { shareBugs } from "./share.ts";
+import { stripingBugs } from "./striping.ts";
 import { transactionBugs } from "./transactions.ts";
 import { remoteStorageBugs } from "./remote_storage.ts";
 
@@ -44,6 +45,7 @@ export const plantedBugs: readonly CatalogEntry[] = [
   ...entries("cluster", 1000, shareBugs),
   ...entries("cluster", 1000, operationsBugs),
   ...entries("cluster", 1000, outageBugs),
+  ...entries("cluster", 1000, stripingBugs),
   ...entries("raft", 10_000, raftBugs),
   ...entries("replication", 10_000, replicationBugs),
 ];

@@ -57,8 +57,8 @@ export const outageBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/metadata/placement/copyset_tables.ts",
-        'isShared(request.candidates, "rack")',
-        "false",
+        "const locationOf = locationLookup(candidates); const interleaved",
+        "const locationOf = locationLookup(candidates.map((each) => ({ ...each, rack: null }))); const interleaved",
       ],
     ],
     violation: /placement: events/,
@@ -79,7 +79,7 @@ export const outageBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/metadata/placement/copyset_tables.ts",
-        "const copyset = ring.includes(leader) ? [leader] : [];",
+        "const copyset = ring.filter((node) => node === leader);",
         "const copyset = ring.slice(afterLeader - 1, afterLeader + 1);",
       ],
     ],
@@ -92,8 +92,8 @@ export const outageBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/metadata/placement/copyset_tables.ts",
-        'isShared(request.candidates, "machine")',
-        "false",
+        "const locationOf = locationLookup(candidates); const interleaved",
+        "const locationOf = locationLookup(candidates.map((each) => ({ ...each, machine: each.node }))); const interleaved",
       ],
     ],
     violation: /placement: events/,

@@ -28,8 +28,8 @@ export const rackBugs: readonly ScriptedBug[] = [
     edits: [
       [
         "src/core/metadata/placement/copyset_tables.ts",
-        'isShared(request.candidates, "rack")',
-        "false",
+        "const locationOf = locationLookup(candidates); const interleaved",
+        "const locationOf = locationLookup(candidates.map((each) => ({ ...each, rack: null }))); const interleaved",
       ],
     ],
     test: [placementTests, "every generated copyset is spread .per_record"],

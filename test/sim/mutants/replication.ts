@@ -619,8 +619,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/metadata/image/reassignments.ts",
-        "if (this.#inProgress.has(slot)) this.#inProgress.set(slot, { since: index, caughtUp: noNodes });",
-        "void index;",
+        "if (wasInProgress && isSame) return false;",
+        "if (wasInProgress) return false;",
       ],
     ],
     violation: /I14|I2|I20/,

@@ -9,6 +9,7 @@ import { scriptedMirrorBugs } from "./mirror.ts";
 import { scriptedShareBugs } from "./share.ts";
 import { pauseBugs } from "./pauses.ts";
 import { scriptedRemoteBugs } from "./remote_storage.ts";
+import { scriptedStripingBugs } from "./striping.ts";
 import { rackBugs } from "./racks.ts";
 import { scriptedClusterBugs } from "./cluster.ts";
 import { scriptedCompactionBugs } from "./compaction.ts";
@@ -23,6 +24,7 @@ export const scriptedBugs: readonly ScriptedBug[] = [
   ...availabilityBugs,
   ...quorumBugs,
   ...rackBugs,
+  ...scriptedStripingBugs,
   ...diskBugs,
   ...pauseBugs,
   ...scriptedClusterBugs,

@@ -4,7 +4,7 @@
 import type { Command, Outcome } from "../../../src/contracts/host/commands.ts";
 import { memberId, type NodeId, type LogPosition } from "../../../src/base/ids.ts";
 import type { Settings } from "../../../src/contracts/host/settings.ts";
-import { machineLevel } from "../../../src/core/metadata/metadata.ts";
+import { machineLevel, stripingLevel } from "../../../src/core/metadata/metadata.ts";
 import {
   type ControlEffects,
   type ControlInput,
@@ -89,6 +89,8 @@ export class ControlThread implements ControlEffects {
     const { id, drive, lostPageCache, cluster } = this.#node;
     const machine = cluster.options.machineOf(id);
     if (machine !== id && this.core.image.featureLevel < machineLevel) return;
+    const isCoordinatorOnly = cluster.options.coordinators.includes(id);
+    if (isCoordinatorOnly && this.core.image.featureLevel < stripingLevel) return;
     this.#needsRegistration = false;
     const command: Command = {
       kind: "register",
@@ -102,6 +104,7 @@ export class ControlThread implements ControlEffects {
       dataPort: 7100 + id,
       rack: cluster.options.rackOf(id),
       machine: machine === id ? -1 : machine,
+      isCoordinatorOnly,
       version: "test",
       featureLevelMax: this.#node.featureLevelMax,
       failedBoot: 0,

@@ -3,7 +3,7 @@
 
 import { type Command, isLeaving } from "../../../src/contracts/host/commands.ts";
 import { copysetStrategies } from "../../../src/contracts/log/copyset.ts";
-import { type NodeId, partitionIndex } from "../../../src/base/ids.ts";
+import { type NodeId, partitionIndex, type Slot } from "../../../src/base/ids.ts";
 import { Client } from "../client.ts";
 import type { Scenario, Task } from "../scenario.ts";
 
@@ -24,7 +24,7 @@ function* monitorQuorum(scenario: Scenario): Task {
 }
 
 /** An operator who relies on racks or machines spreads the replicas over them. */
-function pickReplicas({ random, cluster, parameters }: Scenario): number[] {
+function pickReplicas({ random, cluster, parameters }: Scenario, extra: number): number[] {
   const ids = random.sample(cluster.nodes, cluster.nodes.length).map(({ id }) => id);
   const domainOf = (id: NodeId) =>
     parameters.outage === "rack" ? cluster.options.rackOf(id) : cluster.options.machineOf(id);
@@ -32,7 +32,7 @@ function pickReplicas({ random, cluster, parameters }: Scenario): number[] {
     parameters.outage === "rack" || parameters.outage === "machine"
       ? ids.filter((each) => domainOf(each) === domainOf(id)).indexOf(id)
       : 0;
-  return ids.toSorted((a, b) => rank(a) - rank(b)).slice(0, parameters.replicationFactor);
+  return ids.toSorted((a, b) => rank(a) - rank(b)).slice(0, parameters.replicationFactor + extra);
 }
 
 function* run(scenario: Scenario): Task {
@@ -60,7 +60,10 @@ function* run(scenario: Scenario): Task {
         yield* client.request(node, "ElectLeaders", 2, {});
         break;
       case "reassign": {
-        const replicas = pickReplicas(scenario);
+        // The list of a striped partition is its nodeset. The outages assume a spread one.
+        const { strategy } = cluster.image.placementOf(slots[partition] as Slot).table;
+        const isStriped = strategy !== "per_partition" && scenario.parameters.outage === "none";
+        const replicas = pickReplicas(scenario, isStriped ? 1 : 0);
         // Null cancels a reassignment.
         const partitions = [
           { partitionIndex: partition, replicas: random.chance(200) ? null : replicas },

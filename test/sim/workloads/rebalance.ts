@@ -89,7 +89,9 @@ function checkBalance({ image, nodes, options }: Cluster): void {
   const machineCount = (ids: readonly (typeof nodes)[number]["id"][]): number =>
     new Set(ids.map((id) => options.machineOf(id))).size;
   const machines = machineCount(nodes.map(({ id }) => id));
-  const replicas = new Map(nodes.map(({ id }) => [id, 0]));
+  const replicas = new Map(
+    nodes.flatMap(({ id }) => (options.coordinators.includes(id) ? [] : [[id, 0]])),
+  );
   for (const { name, slots } of image.topics())
     for (const slot of slots) {
       const { table } = image.placementOf(slot as Slot);

@@ -36,6 +36,7 @@ interface NodeStatus {
   readonly machine: NodeId;
   readonly state: NodeState;
   readonly isLimbo: boolean;
+  readonly coordinatorOnly: boolean;
   /** Partitions that the node leads. */
   leaderCount: number;
   /** Partitions whose new records are replicated to the node. */
@@ -239,8 +240,16 @@ const handlers: {
 function nodeStatuses(image: ClusterImage): ReadonlyMap<NodeId, NodeStatus> {
   const nodes = new Map<NodeId, NodeStatus>();
   const zero = { leaderCount: 0, assignedCount: 0, replicationFactorMax: 0 };
-  for (const { node, machine, state, isLimbo } of image.nodes())
-    nodes.set(node, { machine, state, isLimbo, replicaCount: image.slotsOn(node).length, ...zero });
+  for (const {
+    node,
+    machine,
+    state,
+    isLimbo,
+    isCoordinatorOnly: coordinatorOnly,
+  } of image.nodes()) {
+    const replicaCount = image.slotsOn(node).length;
+    nodes.set(node, { machine, state, isLimbo, coordinatorOnly, replicaCount, ...zero });
+  }
   for (const { leader, placement, count } of image.assignmentGroups()) {
     const leaderStatus = nodes.get(leader);
     if (leaderStatus !== undefined) leaderStatus.leaderCount += count;

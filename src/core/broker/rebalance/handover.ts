@@ -3,7 +3,7 @@
 
 import { nodesetOf } from "../../../contracts/log/copyset.ts";
 import { type NodeId, type Slot, slot as slotOf } from "../../../base/ids.ts";
-import { canLead, hasRecords } from "../../metadata/metadata.ts";
+import { canLead, hasRecords, leaderPool, type Node } from "../../metadata/metadata.ts";
 import type { Environment } from "../../partition/partition.ts";
 
 const partitionsPerCommandMax = 500;
@@ -12,6 +12,7 @@ export class Handover {
   readonly #env: Environment;
   /** The number of partitions that each possible successor leads. */
   readonly #leaders = new Map<NodeId, number>();
+  #successors: readonly Node[] = [];
   readonly #queued: Slot[] = [];
   /** Partitions whose new leader has not opened its epoch yet. */
   #inFlight: Slot[] = [];
@@ -27,8 +28,10 @@ export class Handover {
 
   start(): void {
     const { image, settings } = this.#env;
-    for (const each of image.nodes())
-      if (each.node !== settings.nodeId && canLead(each)) this.#leaders.set(each.node, 0);
+    this.#successors = [...image.nodes()].filter(
+      (each) => each.node !== settings.nodeId && canLead(each),
+    );
+    for (const { node } of this.#successors) this.#leaders.set(node, 0);
     if (this.#leaders.size === 0) return;
     for (const { slots } of image.topics())
       for (const slot of Array.from(slots, slotOf)) {
@@ -67,7 +70,7 @@ export class Handover {
         ? nodesetOf(table).filter(
             (node) => this.#leaders.has(node) && hasRecords(image, slot, node),
           )
-        : [...this.#leaders.keys()];
+        : leaderPool(this.#successors, table.strategy).map(({ node }) => node);
     // The other nodes of this machine are probably stopping too.
     const machine = image.machineOf(settings.nodeId);
     const elsewhere = candidates.filter((node) => image.machineOf(node) !== machine);

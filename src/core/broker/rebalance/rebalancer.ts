@@ -15,7 +15,6 @@ import { memberAt } from "../../../contracts/log/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
 import { retryIntervalMs } from "../../../base/limits.ts";
-import { Random } from "../../../base/random.ts";
 import { run, Signal, type Steps, waitFor } from "../../../base/steps.ts";
 import {
   type BalancePlan,
@@ -192,10 +191,10 @@ export class Rebalancer {
   }
 
   *#plan(): Steps<BalancePlan | NodeId> {
-    const { image, settings } = this.#env;
+    const { image } = this.#env;
     const usage = yield* this.#partitions.sizes.collect();
     if (typeof usage === "number") return usage;
-    const planning = new Balancer(image, usage, new Random(settings.seed, 0)).plan();
+    const planning = new Balancer(image, usage).plan();
     for (;;) {
       yield* this.#ticked.wait();
       const next = planning.next();

@@ -458,6 +458,13 @@ const dynamicConfigs: readonly ConfigSpec[] = [
     "How long the set of nodes must stay unchanged before that rebalance starts.",
   ),
   dynamic(
+    "pyralog.copyset.nodeset.size",
+    "int",
+    "9",
+    atLeast(2),
+    "The most nodes, besides its leader, over which a striped partition spreads new records. It is at least the replication factor plus one. Existing partitions adopt a change when a node next joins, leaves or restarts.",
+  ),
+  dynamic(
     "log.cleaner.threads",
     "int",
     "1",

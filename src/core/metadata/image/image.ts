@@ -7,7 +7,6 @@
 import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { isOffline, type NodeState, nodeStates } from "../../../contracts/host/commands.ts";
-import { nodesetOf } from "../../../contracts/log/copyset.ts";
 import {
   metadataIndex,
   type NodeId,
@@ -19,8 +18,9 @@ import {
   type None,
 } from "../../../base/ids.ts";
 import type { MetadataRecord, MetadataRecordOf } from "../../../../proto/records/metadata.ts";
-import { boundedMetadataLevel } from "../plan/plan_features.ts";
+import { boundedMetadataLevel, stripingLevel } from "../plan/plan_features.ts";
 import { ConfigResource } from "../configs/configs.ts";
+import { EpochMoves } from "./epoch_moves.ts";
 import type { RecordedGap } from "./gaps.ts";
 import { sparesOf, type PlacementList } from "../placement/placement_table.ts";
 import { renumberPlacements } from "./partition_epochs.ts";
@@ -74,6 +74,9 @@ export class ClusterImage extends MetadataView {
   /** The snapshot being read is not newer than this image. */
   #isSkippingSnapshot = false;
 
+  /** For the record that is being applied. Null until it is needed. */
+  #epochMoves: EpochMoves | null = null;
+
   /** The numbers of deleted topics. No slot refers to them. */
   readonly #freeTopicNumbers: number[] = [];
 
@@ -115,8 +118,12 @@ export class ClusterImage extends MetadataView {
   }
 
   #applyRecord(record: Exclude<MetadataRecord, { kind: "snapshot" }>, onChange: OnChange): boolean {
-    if (this.placementTable.needsPruning)
-      this.placementTable.prune(this.partitionTable.placementsUsed());
+    if (this.placementTable.needsPruning) {
+      const used = this.partitionTable.placementsUsed();
+      for (const number of this.reassignmentTable.placementsUsed()) used.add(number);
+      this.placementTable.prune(used);
+    }
+    this.#epochMoves = null;
     switch (record.kind) {
       case "cluster":
         this.values.clusterId = record.clusterId;
@@ -172,10 +179,9 @@ export class ClusterImage extends MetadataView {
         return this.#startReassignments(record, onChange);
       case "caught-up":
         if (this.nodesById.get(record.node)?.incarnation !== record.incarnation) return false;
-        return this.#eachPartition(record.topics, onChange, (slot, { since }) => {
-          const { table } = this.placementOf(slot);
-          return this.reassignmentTable.markCaughtUp(slot, since, record.node, nodesetOf(table));
-        });
+        return this.#eachPartition(record.topics, onChange, (slot, { since }) =>
+          this.reassignmentTable.markCaughtUp(slot, since, record.node),
+        );
       case "rebalance":
         this.values.rebalance = record.status;
         return true;
@@ -216,6 +222,11 @@ export class ClusterImage extends MetadataView {
           );
           return true;
         });
+      case "sizes":
+        return this.#eachPartition([{ ...record, partitions: [record] }], ignore, (slot) => {
+          this.partitionTable.setSizes(slot, record.ranges);
+          return true;
+        });
       case "bucket":
         this.values.bucketMarker = record.marker;
         return true;
@@ -229,16 +240,14 @@ export class ClusterImage extends MetadataView {
           incarnation: metadataIndex(record.incarnation),
           state: stateOf(record.state),
           isDiskImpaired: record.isDiskImpaired,
+          fullness: record.fullness,
         });
         onChange({ kind: "node-changed", node: record.node });
         return true;
       case "partition-states":
         return this.#restorePartitions(record, onChange);
       case "reassignments":
-        return this.#eachPartition([record], onChange, (slot, { since, caughtUp }) => {
-          this.reassignmentTable.restore(slot, { since, caughtUp });
-          return true;
-        });
+        return this.#restoreReassignments(record, onChange);
       case "snapshot-end":
         return this.#endSnapshot(record, onChange);
     }
@@ -254,6 +263,7 @@ export class ClusterImage extends MetadataView {
       incarnation: this.values.index,
       state,
       isDiskImpaired: false,
+      fullness: 0,
     });
     onChange({ kind: "node-changed", node });
     for (const slot of this.reassignmentTable.discardReports(node))
@@ -271,11 +281,12 @@ export class ClusterImage extends MetadataView {
   #changeNode(record: MetadataRecordOf<"node-state">, onChange: OnChange): boolean {
     const known = this.nodesById.get(record.node);
     if (known?.incarnation !== record.incarnation) return false;
-    const { isLimbo, isDiskImpaired } = record;
+    const { isLimbo, isDiskImpaired, fullness } = record;
     this.nodesById.set(record.node, {
       ...known,
       isLimbo,
       isDiskImpaired,
+      fullness,
       state: stateOf(record.state),
     });
     onChange({ kind: "node-changed", node: record.node });
@@ -302,7 +313,11 @@ export class ClusterImage extends MetadataView {
         if (move === undefined || assignment === undefined) continue;
         move.count += 1;
         isApplied = true;
-        this.#setDesiredPlacement(slot, elementAt(numbers, assignment.placement));
+        this.#setDesiredPlacement(
+          slot,
+          elementAt(numbers, assignment.placement),
+          assignment.leader,
+        );
         if (assignment.leader !== leader) this.partitionTable.assign(slot, assignment.leader);
         onChange({ kind: "epochs-changed", slot });
       }
@@ -328,7 +343,9 @@ export class ClusterImage extends MetadataView {
         ...(isUnclean && { writeQuorum: 1 }),
       });
     if (!partitionTable.seal(slot, target, epoch, end, lossPossible, placement)) return false;
-    if (isUnclean) this.reassignmentTable.begin(slot, this.values.index);
+    // With spares, the epoch has a placement that no move refers to yet.
+    const hasNewSource = seal.spares.length > 0 && this.reassignmentTable.movesOf(slot) !== null;
+    if (isUnclean || hasNewSource) this.#reassign(slot);
     return true;
   }
 
@@ -354,7 +371,7 @@ export class ClusterImage extends MetadataView {
     const numbers = this.placementTable.numbersOf(record);
     return this.#eachPartition(record.topics, onChange, (slot, { epoch, leader, placement }) => {
       if (this.partitionTable.epochOf(slot) !== epoch) return false;
-      this.#setDesiredPlacement(slot, elementAt(numbers, placement));
+      this.#setDesiredPlacement(slot, elementAt(numbers, placement), leader);
       this.partitionTable.assign(slot, leader);
       return true;
     });
@@ -368,12 +385,42 @@ export class ClusterImage extends MetadataView {
     });
   }
 
-  #setDesiredPlacement(slot: Slot, placement: number): void {
-    if (this.partitionTable.desiredOf(slot) === placement) return;
-    this.partitionTable.setDesired(slot, placement);
-    this.#updateReplicationFactor(slot);
-    this.reassignmentTable.restart(slot, this.values.index);
-    this.reassignmentTable.endIfUnneeded(slot);
+  /** `leader` is the one that the same record assigns. */
+  #setDesiredPlacement(slot: Slot, placement: number, leader = this.leaderOf(slot)): void {
+    const isNew = this.partitionTable.desiredOf(slot) !== placement;
+    if (isNew) {
+      this.partitionTable.setDesired(slot, placement);
+      this.#updateReplicationFactor(slot);
+    }
+    const isAffected = isNew || this.reassignmentTable.movesOf(slot) !== null;
+    if (isAffected && this.reassignmentOf(slot) !== null) this.#reassign(slot, leader, isNew);
+  }
+
+  /** Begins or updates the partition's reassignment. Returns whether that changed anything. */
+  #reassign(slot: Slot, leader = this.leaderOf(slot), hasNewDesired = false): boolean {
+    const { index, featureLevel } = this.values;
+    if (featureLevel < stripingLevel || this.placementOf(slot).table.strategy === "per_partition")
+      return this.reassignmentTable.update(slot, index, null, hasNewDesired);
+    this.#epochMoves ??= new EpochMoves(this);
+    const moves = new Map<number, number>();
+    for (const [from, to] of this.#epochMoves.of(slot, leader))
+      moves.set(this.placementTable.numberOf(from), this.placementTable.numberOf(to));
+    return this.reassignmentTable.update(slot, index, moves, hasNewDesired);
+  }
+
+  #restoreReassignments(record: MetadataRecordOf<"reassignments">, onChange: OnChange): boolean {
+    const numbers = this.placementTable.numbersOf(record);
+    return this.#eachPartition([record], onChange, (slot, { since, caughtUp, moves }) => {
+      const pairs = moves.map(
+        ({ from, to }) => [elementAt(numbers, from), elementAt(numbers, to)] as const,
+      );
+      this.reassignmentTable.restore(
+        slot,
+        { since, caughtUp },
+        moves.length === 0 ? null : new Map(pairs),
+      );
+      return true;
+    });
   }
 
   #updateReplicationFactor(slot: Slot): void {
@@ -385,9 +432,8 @@ export class ClusterImage extends MetadataView {
   }
 
   #startReassignments(record: MetadataRecordOf<"start-reassignment">, onChange: OnChange): boolean {
-    let isApplied = this.#eachPartition(record.topics, onChange, (slot) =>
-      this.reassignmentTable.begin(slot, this.values.index),
-    );
+    this.#epochMoves = new EpochMoves(this, record.nodes);
+    let isApplied = this.#eachPartition(record.topics, onChange, (slot) => this.#reassign(slot));
     for (const node of record.nodes) {
       const on = this.placementTable.on(node);
       for (let at = 0; at < this.partitionTable.count && on.size > 0; at += 1) {
@@ -395,7 +441,7 @@ export class ClusterImage extends MetadataView {
         if (this.partitionTable.topicOf(slot) < 0 || on.has(this.partitionTable.desiredOf(slot)))
           continue;
         if (!this.partitionTable.hasAnyPlacement(slot, on)) continue;
-        if (!this.reassignmentTable.begin(slot, this.values.index)) continue;
+        if (!this.#reassign(slot)) continue;
         isApplied = true;
         onChange({ kind: "epochs-changed", slot });
       }
@@ -633,7 +679,7 @@ function stateOf(number: number): NodeState {
   return state;
 }
 
-type Registration = Omit<Node, "incarnation" | "state" | "isDiskImpaired">;
+type Registration = Omit<Node, "incarnation" | "state" | "isDiskImpaired" | "fullness">;
 
 function fieldsOf(
   record: Omit<Registration, "machine"> & { readonly machine: NodeId | None },
@@ -644,6 +690,7 @@ function fieldsOf(
     ...{ node, host, port, listeners, peerHost, peerPort, dataPort },
     ...{ rack, memberId, bootId, bootCount, logPosition, isLimbo, isSyncedDataIntact },
     machine: record.machine === none ? node : record.machine,
+    isCoordinatorOnly: record.isCoordinatorOnly,
     version: record.version,
     featureLevelMax: record.featureLevelMax,
   };

@@ -9,7 +9,7 @@ import {
   type RebalanceStatus,
 } from "../../../contracts/host/commands.ts";
 import { isSoleMember, type Placement } from "../../../contracts/log/copyset.ts";
-import type { Reassignment, PartitionEpochs } from "../../../contracts/log/epochs.ts";
+import type { Reassignment, PartitionEpochs, SizeRange } from "../../../contracts/log/epochs.ts";
 import {
   type LeaderEpoch,
   leaderEpoch,
@@ -81,6 +81,10 @@ export interface Node {
   readonly isSyncedDataIntact: boolean;
   /** The disk is stalled, slow or full, unlike those of most other nodes (ADR 66). */
   readonly isDiskImpaired: boolean;
+  /** A dedicated coordinator: it leads `per_record_coordinator` partitions and stores no replicas. */
+  readonly isCoordinatorOnly: boolean;
+  /** From 0 to 2 as the disk fills up. Each step halves the node's share of new blocks (ADR 97). */
+  readonly fullness: number;
 }
 
 /** What remains of a partition's unclean elections (ADR 63). */
@@ -123,7 +127,10 @@ export abstract class MetadataView {
   protected sortedNames: readonly string[] | null = null;
   protected readonly partitionTable = new PartitionTable();
   protected readonly placementTable = new Placements();
-  protected readonly reassignmentTable = new Reassignments(this.partitionTable);
+  protected readonly reassignmentTable = new Reassignments(
+    this.partitionTable,
+    this.placementTable,
+  );
   protected readonly gapTable = new Gaps();
   protected readonly uncleanElections = new Map<Slot, UncleanElection>();
   readonly settings: Settings;
@@ -277,6 +284,10 @@ export abstract class MetadataView {
   /** Empty for a partition that was never uploaded, or is deleted. */
   remoteLogOf(slot: Slot): RemoteLog {
     return this.partitionTable.remoteLogOf(slot);
+  }
+  /** What the leaders of a striped partition have counted for `retention.bytes`, in offset order. */
+  sizesOf(slot: Slot): readonly SizeRange[] {
+    return this.partitionTable.sizesOf(slot);
   }
   /** The first retained offset that is not in the bucket. */
   remoteEndOf(slot: Slot): number {
@@ -455,13 +466,16 @@ export abstract class MetadataView {
   /** Builds the snapshot record for a topic's reassignments, or returns null if it has none. */
   reassignmentsOf(topic: Topic): MetadataRecordOf<"reassignments"> | null {
     const partitions = [];
+    const list = new PlacementListBuilder();
     for (const [at, each] of topic.slots.entries()) {
       const reassignment = this.reassignmentTable.of(each as Slot); // proof: from the table
       if (reassignment === null) continue;
-      partitions.push({ partition: partitionIndex(at), ...reassignment });
+      const { since, caughtUp, moves = [] } = reassignment;
+      const indexes = moves.map(({ from, to }) => ({ from: list.add(from), to: list.add(to) }));
+      partitions.push({ partition: partitionIndex(at), since, caughtUp, moves: indexes });
     }
     return partitions.length === 0
       ? null
-      : { kind: "reassignments", topicId: topic.id, partitions };
+      : { kind: "reassignments", topicId: topic.id, partitions, ...list.placementList };
   }
 }

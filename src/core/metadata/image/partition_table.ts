@@ -30,6 +30,7 @@ import {
   type Slot,
   slot,
 } from "../../../base/ids.ts";
+import type { SizeRange } from "../../../contracts/log/epochs.ts";
 import { emptyPrefix, type Prefix } from "../../../contracts/log/prefix.ts";
 import {
   chunkIndexAt,
@@ -104,6 +105,7 @@ export class PartitionTable {
   readonly transactional = new Set<Slot>();
   readonly #prefixes = new Map<Slot, Prefix>();
   readonly #remoteLogs = new Map<Slot, RemoteLog>();
+  readonly #sizes = new Map<Slot, readonly SizeRange[]>();
   /** The cell of the newest sealed epoch, or -1. */
   #sealed = new Int32Array(initialSlots);
 
@@ -156,6 +158,7 @@ export class PartitionTable {
     this.#intoBatch.delete(at);
     this.#prefixes.delete(at);
     this.#remoteLogs.delete(at);
+    this.#sizes.delete(at);
     this.transactional.delete(at);
     this.#topic[at] = -1;
     this.#leader[at] = -1;
@@ -225,6 +228,15 @@ export class PartitionTable {
     this.#remoteLogs.set(at, { ...log, chunks: chunksFrom(log.chunks, this.logStartOf(at)) });
   }
 
+  sizesOf(at: Slot): readonly SizeRange[] {
+    return this.#sizes.get(at) ?? [];
+  }
+
+  setSizes(at: Slot, ranges: readonly SizeRange[]): void {
+    if (ranges.length === 0) this.#sizes.delete(at);
+    else this.#sizes.set(at, ranges);
+  }
+
   /** Removes the chunks that end above `end`. */
   #truncateRemoteLog(at: Slot, end: number): void {
     const log = this.remoteLogOf(at);
@@ -287,7 +299,7 @@ export class PartitionTable {
   }
 
   /** The placement numbers that any partition references. */
-  placementsUsed(): ReadonlySet<number> {
+  placementsUsed(): Set<number> {
     const used = new Set<number>();
     for (let at = 0; at < this.#count; at += 1) {
       if (i32At(this.#topic, at) < 0) continue;
@@ -314,15 +326,17 @@ export class PartitionTable {
     return this.isOpen(at) && this.#targetPlacement[at] === this.#desired[at];
   }
 
-  /** Moves all sealed epochs to the desired placement. */
-  completeReassignment(at: Slot): void {
+  /** Replaces the placements of the sealed epochs: by `moves`, or else all with the desired one. */
+  completeReassignment(at: Slot, moves: ReadonlyMap<number, number> | null): void {
     assert(this.isOpenAsDesired(at), "the open epoch has the desired placement");
-    for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell))
-      this.#cellPlacement[cell] = i32At(this.#desired, at);
+    for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell)) {
+      const from = i32At(this.#cellPlacement, cell);
+      this.#cellPlacement[cell] = moves === null ? this.desiredOf(at) : (moves.get(from) ?? from);
+    }
   }
 
   /** Whether any epoch has one of these placements. The desired placement does not count. */
-  hasAnyPlacement(at: Slot, placements: ReadonlySet<number>): boolean {
+  hasAnyPlacement(at: Slot, placements: Pick<ReadonlySet<number>, "has">): boolean {
     if (placements.has(i32At(this.#targetPlacement, at))) return true;
     if (placements.has(i32At(this.#placement, at))) return true;
     for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell))
@@ -397,6 +411,11 @@ export class PartitionTable {
     if (!this.#canEndAt(at, end)) return false;
     // At durability "os", a power loss may take records that were already uploaded.
     this.#truncateRemoteLog(at, end);
+    if (this.#sizes.has(at))
+      this.setSizes(
+        at,
+        this.sizesOf(at).filter((range) => range.end <= end),
+      );
     if (end > f64At(this.#targetStart, at)) {
       const { epoch, start } = this.#startOf(at);
       const [leader, placement] = [i32At(this.#targetLeader, at), i32At(this.#targetPlacement, at)];
@@ -478,6 +497,7 @@ export class PartitionTable {
     this.#releaseFrom(i32At(this.#sealed, at));
     this.#sealed[at] = -1;
     this.#remoteLogs.delete(at);
+    this.#sizes.delete(at);
     this.#leader[at] = of.leader;
     this.#epoch[at] = of.epoch;
     this.#since[at] = of.since;

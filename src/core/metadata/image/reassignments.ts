@@ -1,22 +1,34 @@
-// Reassignments in progress: partitions whose sealed epochs are being copied to the desired
-// placement, because a node is leaving or an operator requested it. All epochs of a partition
-// switch at once, when every node of the new placement has reported that it caught up.
+// Reassignments in progress: partitions whose sealed epochs are being copied, because a node is
+// leaving or an operator requested it. They move to the desired placement, or each to a placement of
+// its own if the partition is striped (ADR 97). All epochs of a partition switch at once, when every
+// node of the new placements has reported that it caught up.
 //
-// Invariants: a report counts only for the incarnation that sent it and the placement that it was
-// about; the placement of an open epoch never changes.
+// Invariants: a report counts only for the incarnation that sent it and the placements that it was
+// about; the placement of an open epoch never changes; the desired placement is the source of no move.
 
-import type { Reassignment } from "../../../contracts/log/epochs.ts";
+import {
+  type PlacementMove,
+  type Reassignment,
+  reassignmentNodes,
+} from "../../../contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
+import type { Placements } from "../placement/placement_table.ts";
 import type { PartitionTable } from "./partition_table.ts";
 
 const noNodes: readonly NodeId[] = [];
 
+/** The `moves` of a reassignment, by placement number. Null if all epochs get the desired placement. */
+export type Moves = ReadonlyMap<number, number> | null;
+
 export class Reassignments {
   readonly #partitions: PartitionTable;
+  readonly #placements: Placements;
   readonly #inProgress = new Map<Slot, Reassignment>();
+  readonly #moves = new Map<Slot, NonNullable<Moves>>();
 
-  constructor(partitions: PartitionTable) {
+  constructor(partitions: PartitionTable, placements: Placements) {
     this.#partitions = partitions;
+    this.#placements = placements;
   }
 
   get count(): number {
@@ -27,22 +39,42 @@ export class Reassignments {
     return this.#inProgress.get(slot) ?? null;
   }
 
-  /** Returns false if a reassignment is already in progress or none is needed. */
-  begin(slot: Slot, index: number): boolean {
-    if (this.#inProgress.has(slot) || !this.#partitions.needsReassignment(slot)) return false;
-    this.#inProgress.set(slot, { since: index, caughtUp: noNodes });
-    return true;
+  movesOf(slot: Slot): Moves {
+    return this.#moves.get(slot) ?? null;
   }
 
-  /** Discards the reports after the desired placement changed. */
-  restart(slot: Slot, index: number): void {
-    if (this.#inProgress.has(slot)) this.#inProgress.set(slot, { since: index, caughtUp: noNodes });
+  /** The placement numbers that any move refers to. */
+  *placementsUsed(): Iterable<number> {
+    for (const moves of this.#moves.values()) for (const move of moves) yield* move;
+  }
+
+  /**
+   * Begins, replaces or ends the partition's reassignment, and returns whether that changed anything.
+   * The reports stay valid if the targets are the same.
+   */
+  update(slot: Slot, index: number, moves: Moves, hasNewDesired: boolean): boolean {
+    const wasInProgress = this.#inProgress.has(slot);
+    const before = this.movesOf(slot);
+    const isSame =
+      moves === null || before === null
+        ? moves === before && !hasNewDesired
+        : moves.size === before.size &&
+          moves.entries().every(([from, to]) => before.get(from) === to);
+    if (wasInProgress && isSame) return false;
+    this.restore(slot, { since: index, caughtUp: noNodes }, moves);
+    this.endIfUnneeded(slot);
+    return wasInProgress || this.#inProgress.has(slot);
   }
 
   /** Ends the reassignment if no epoch is left to move. */
   endIfUnneeded(slot: Slot): void {
-    if (this.#inProgress.has(slot) && !this.#partitions.needsReassignment(slot))
-      this.#inProgress.delete(slot);
+    if (!this.#inProgress.has(slot)) return;
+    const moves = this.movesOf(slot);
+    const isNeeded =
+      moves === null
+        ? this.#partitions.needsReassignment(slot)
+        : this.#partitions.hasAnyPlacement(slot, moves);
+    if (!isNeeded) this.restore(slot, null);
   }
 
   /**
@@ -50,15 +82,17 @@ export class Reassignments {
    * at `since` and the open epoch already has the desired placement. That ensures that no further
    * epoch can be sealed on the old nodes.
    */
-  markCaughtUp(slot: Slot, since: number, node: NodeId, nodeset: readonly NodeId[]): boolean {
+  markCaughtUp(slot: Slot, since: number, node: NodeId): boolean {
     const reassignment = this.#inProgress.get(slot);
     if (reassignment?.since !== since || reassignment.caughtUp.includes(node)) return false;
+    const desired = this.#placements.at(this.#partitions.desiredOf(slot));
+    const nodeset = reassignmentNodes(reassignment, desired);
     if (!nodeset.includes(node) || !this.#partitions.isOpenAsDesired(slot)) return false;
     const caughtUp = [...reassignment.caughtUp, node];
     if (nodeset.every((each) => caughtUp.includes(each))) {
-      this.#partitions.completeReassignment(slot);
-      this.#inProgress.delete(slot);
-    } else this.#inProgress.set(slot, { since, caughtUp });
+      this.#partitions.completeReassignment(slot, this.movesOf(slot));
+      this.restore(slot, null);
+    } else this.#inProgress.set(slot, { ...reassignment, caughtUp });
     return true;
   }
 
@@ -67,17 +101,28 @@ export class Reassignments {
    */
   discardReports(node: NodeId): readonly Slot[] {
     const slots: Slot[] = [];
-    for (const [slot, { since, caughtUp }] of this.#inProgress) {
-      if (!caughtUp.includes(node)) continue;
-      this.#inProgress.set(slot, { since, caughtUp: caughtUp.filter((each) => each !== node) });
+    for (const [slot, reassignment] of this.#inProgress) {
+      if (!reassignment.caughtUp.includes(node)) continue;
+      const caughtUp = reassignment.caughtUp.filter((each) => each !== node);
+      this.#inProgress.set(slot, { ...reassignment, caughtUp });
       slots.push(slot);
     }
     return slots;
   }
 
-  /** Sets the state from a snapshot. */
-  restore(slot: Slot, reassignment: Reassignment | null): void {
-    if (reassignment === null) this.#inProgress.delete(slot);
-    else this.#inProgress.set(slot, reassignment);
+  /** Sets the state, for example from a snapshot. */
+  restore(slot: Slot, progress: Omit<Reassignment, "moves"> | null, moves: Moves = null): void {
+    this.#moves.delete(slot);
+    if (progress === null) return void this.#inProgress.delete(slot);
+    if (moves === null) return void this.#inProgress.set(slot, progress);
+    const pairs = Array.from(
+      moves,
+      ([from, to]): PlacementMove => ({
+        from: this.#placements.at(from),
+        to: this.#placements.at(to),
+      }),
+    );
+    this.#moves.set(slot, moves);
+    this.#inProgress.set(slot, { ...progress, moves: pairs });
   }
 }

@@ -82,7 +82,9 @@ export class ReplicaStates {
 
   /** The replicas before and after the move of a partition that is being reassigned. */
   moveOf(slot: Slot): { readonly from: readonly NodeId[]; readonly to: readonly NodeId[] } {
-    const placements = this.#image.placementsOf(slot);
+    const oldest = this.#image.reassignmentOf(slot)?.moves?.at(-1);
+    const placements =
+      oldest === undefined ? this.#image.placementsOf(slot) : [oldest.to, oldest.from];
     const to = this.#weakest(slot, placements.slice(0, 1)).replicaNodes;
     // The oldest placement wins a tie, because members of later ones may lack its records.
     const older = placements.slice(1).reverse();

@@ -1,7 +1,6 @@
 import { expect, test } from "bun:test";
 import { nodesetOf } from "../../../contracts/log/copyset.ts";
 import { type NodeId, nodeId, type Slot } from "../../../base/ids.ts";
-import { Random } from "../../../base/random.ts";
 import { MetadataFixture } from "../fixture.ts";
 import { type BalancePlan, Balancer } from "./balancer.ts";
 
@@ -23,11 +22,7 @@ function planOf(
   const partitions = new Map(
     slots.map((slot) => [slot, new Map(nodesOf(slot).map((node) => [node, sizeOf(slot, node)]))]),
   );
-  const planning = new Balancer(
-    image,
-    { partitions, spareBytes },
-    new Random([1, 2, 3, 4], 0),
-  ).plan();
+  const planning = new Balancer(image, { partitions, spareBytes }).plan();
   for (;;) {
     const next = planning.next();
     if (next.done === true) return next.value;
@@ -90,30 +85,14 @@ test("balancer: racks take precedence over even bytes", () => {
   expect(nodes.map(({ after }) => after.leaders)).toEqual([6, 6, 6, 6, 6]);
 });
 
-test("balancer: the new copyset of a striped partition spans the racks", () => {
-  const fixture = new MetadataFixture(
-    { ...replicated, "pyralog.copyset.strategy": "per_record_hybrid" },
-    0,
-  );
-  for (let node = 1; node <= 5; node += 1) fixture.start(node, { rack: `r${node % 3}` });
-  fixture.create("t", 30);
-  const { moves, nodes } = planOf(fixture, (_, node) => (node <= 3 ? megabyte : 0));
-  for (const { to } of moves) expect(to.map((node) => node % 3).sort()).toEqual([0, 1, 2]);
-  expect(nodes.map(({ after }) => after.bytes / megabyte)).toEqual([15, 15, 30, 15, 15]);
-});
-
-test.each([
-  [3, 5],
-  [5, 6],
-  [6, 12],
-])("balancer: evens out records striped over %d of %d nodes", (from, to) => {
-  const fixture = new MetadataFixture(
-    { ...replicated, "pyralog.copyset.strategy": "per_record_hybrid" },
-    to,
-  );
-  fixture.create("t", 60);
-  const plan = planOf(fixture, (_, node) => (node <= from ? megabyte : 0));
-  expect(skewOf(plan, "bytes")).toBeLessThan(0.1);
+test("balancer: striped records stay where they are, and do not displace other replicas", () => {
+  const fixture = grown(3, 5, [30]);
+  fixture.create("striped", 30, { "pyralog.copyset.strategy": "per_record_hybrid" });
+  const { image } = fixture;
+  const isStriped = (slot: Slot): boolean => image.slotTopic(slot)?.name === "striped";
+  const plan = planOf(fixture, (slot, node) => (!isStriped(slot) || node <= 3 ? megabyte : 0));
+  expect(plan.moves.filter((move) => move.topicName === "striped" && move.copiesData)).toEqual([]);
+  expect(skewOf(plan, "replicas")).toBeLessThan(0.1);
 });
 
 test("balancer: a node receives no more than it has space for", () => {

@@ -1,11 +1,13 @@
 // Chooses the moves that even out leaders and bytes (ADR 42). It improves the current assignment one
 // move at a time, in this order:
 //
-//   1. leaders of striped partitions, which determine their copysets, and then their bytes
+//   1. leaders of striped partitions, which determine their copysets
 //   2. copysets that are not spread over machines and racks (failure_domains.ts), in any epoch
 //   3. bytes, largest partitions first
 //   4. replica counts, smallest partitions first, as far as the bytes stay even
 //   5. leaders of the other partitions, which moves no data
+//
+// The records of striped partitions stay where they are, except in step 2 (ADR 97).
 //
 // Invariants: a move never changes the replication factor or makes a copyset less spread; only
 // active nodes receive anything; a balanced cluster needs no moves.
@@ -13,23 +15,19 @@
 import { elementAt } from "../../../base/arrays.ts";
 import type { PartitionMove } from "../../../contracts/host/commands.ts";
 import {
+  copysetStrategies,
   type CopysetTable,
   hasMember,
   nodesetOf,
   type Placement,
 } from "../../../contracts/log/copyset.ts";
 import { type NodeId, type PartitionIndex, type Slot, slot as slotOf } from "../../../base/ids.ts";
-import type { Random } from "../../../base/random.ts";
 import type { ClusterImage } from "../image/image.ts";
 import type { Topic } from "../image/topics.ts";
-import { placementForLeader } from "./placement.ts";
-import {
-  crowding,
-  leastCrowded,
-  isSpread,
-  locationLookup,
-  type LocationOf,
-} from "./failure_domains.ts";
+import { leaderPool } from "./node_roles.ts";
+import { stripesOf } from "./placement.ts";
+import { withoutPin } from "./placement_table.ts";
+import { crowding, isSpread, locationLookup, type LocationOf } from "./failure_domains.ts";
 
 export interface DiskUsage {
   /** The bytes of each partition on each node. Empty replicas may be omitted. */
@@ -53,7 +51,7 @@ export interface PlannedMove extends PartitionMove {
 
 export interface BalancePlan {
   readonly moves: readonly PlannedMove[];
-  /** The active nodes. `replicas` omits striped partitions, which span all nodes. */
+  /** The active nodes. `replicas` omits striped partitions. */
   readonly nodes: readonly {
     readonly node: NodeId;
     readonly before: NodeLoad;
@@ -75,8 +73,6 @@ interface Partition {
   readonly isCrowded: boolean;
   nodes: readonly NodeId[];
   leader: NodeId;
-  /** The partition is striped, and its existing records move to the single copyset `nodes`. */
-  isNarrowed: boolean;
 }
 
 /** An active node in the planned assignment. */
@@ -85,7 +81,7 @@ interface Candidate extends NodeLoad {
   readonly before: NodeLoad;
   readonly topicLeaders: Map<Topic, number>;
   readonly topicReplicas: Map<Topic, number>;
-  /** The part of `bytes` that belongs to striped partitions. */
+  /** Not part of `bytes`: old records must not take the place of replicas that get traffic. */
   stripedBytes: number;
   spareBytes: number;
 }
@@ -106,26 +102,26 @@ const noBytes: ReadonlyMap<NodeId, number> = new Map();
 export class Balancer {
   readonly #image: ClusterImage;
   readonly #usage: DiskUsage;
-  readonly #random: Random;
+  /** The active nodes, and those of them that store replicas. */
+  readonly #all = new Map<NodeId, Candidate>();
   readonly #nodes = new Map<NodeId, Candidate>();
   readonly #striped: Partition[] = [];
   readonly #plain: Partition[] = [];
   readonly #locationOf: LocationOf;
   readonly #spread = new Map<CopysetTable, boolean>();
-  /** By strategy, replication factor and leader. */
-  readonly #nodesets = new Map<string, readonly NodeId[]>();
   #work = 0;
 
-  constructor(image: ClusterImage, usage: DiskUsage, random: Random) {
+  constructor(image: ClusterImage, usage: DiskUsage) {
     this.#image = image;
     this.#usage = usage;
-    this.#random = random;
     this.#locationOf = locationLookup(image.nodes());
     const zero = { leaders: 0, replicas: 0, bytes: 0 };
-    for (const { node, state } of [...image.nodes()].sort((a, b) => a.node - b.node)) {
+    for (const { node, state, isCoordinatorOnly } of [...image.nodes()].sort(
+      (a, b) => a.node - b.node,
+    )) {
       if (state !== "active") continue;
       const spareBytes = usage.spareBytes.get(node) ?? Infinity;
-      this.#nodes.set(node, {
+      const candidate = {
         ...zero,
         node,
         before: { ...zero },
@@ -133,16 +129,16 @@ export class Balancer {
         topicReplicas: new Map(),
         stripedBytes: 0,
         spareBytes,
-      });
+      };
+      this.#all.set(node, candidate);
+      if (!isCoordinatorOnly) this.#nodes.set(node, candidate);
     }
   }
 
   *plan(): Work<BalancePlan> {
     const slots = [...this.#image.topics()].flatMap((topic) => Array.from(topic.slots, slotOf));
     yield* this.#each(slots, (slot) => this.#add(slot));
-    yield* this.#balanceLeaders(this.#striped, () => this.#nodes.keys());
-    yield* this.#each(this.#striped, (partition) => this.#followLeader(partition));
-    yield* this.#balanceStripedBytes();
+    yield* this.#balanceStripedLeaders();
     yield* this.#moveReplicas(
       this.#plain,
       "replicas",
@@ -163,11 +159,11 @@ export class Balancer {
       if (move !== null) moves.push(move);
     });
     const nodes = Array.from(
-      this.#nodes.values(),
-      ({ node, before, leaders, replicas, bytes }) => ({
+      this.#all.values(),
+      ({ node, before, leaders, replicas, bytes, stripedBytes }) => ({
         node,
         before,
-        after: { leaders, replicas, bytes: Math.round(bytes) },
+        after: { leaders, replicas, bytes: Math.round(bytes + stripedBytes) },
       }),
     );
     return { moves, nodes };
@@ -223,14 +219,13 @@ export class Balancer {
           ),
       isCrowded: !isPlain && image.placementsOf(slot).some((each) => !this.#isSpread(each.table)),
       leader: isPlain && this.#nodes.has(preferred) ? preferred : fromLeader,
-      isNarrowed: false,
     };
     (isPlain ? this.#plain : this.#striped).push(partition);
     for (const node of this.#active([fromLeader])) node.before.leaders += 1;
     for (const node of this.#active(stored.keys())) {
       const bytes = stored.get(node.node) ?? 0;
       node.before.bytes += bytes;
-      if (!isPlain) countStripedBytes(node, bytes);
+      if (!isPlain) node.stripedBytes += bytes;
     }
     for (const node of isPlain ? this.#active(nodes) : []) {
       node.before.replicas += 1;
@@ -246,7 +241,7 @@ export class Balancer {
   }
 
   #active(nodes: Iterable<NodeId>): readonly Candidate[] {
-    return Array.from(nodes, (node) => this.#nodes.get(node)).filter((node) => node !== undefined);
+    return Array.from(nodes, (node) => this.#all.get(node)).filter((node) => node !== undefined);
   }
 
   /** The mean of a load, and how far from it a balanced node may be. */
@@ -269,7 +264,7 @@ export class Balancer {
     });
     /** Makes the best transfer of the partition, if it gains more than `loss`. */
     const improve = (partition: Partition, loss = 0): boolean => {
-      const from = this.#nodes.get(partition.leader);
+      const from = this.#all.get(partition.leader);
       if (from === undefined) return false;
       const gain = (to: Candidate): number => leaderGain(partition, from, to);
       const to = this.#active(eligible(partition)).reduce(
@@ -282,7 +277,7 @@ export class Balancer {
     };
     /** Two nodes that share no partition can still exchange a leadership through a third. */
     const improvePair = (partition: Partition): boolean => {
-      const from = this.#nodes.get(partition.leader);
+      const from = this.#all.get(partition.leader);
       if (from === undefined) return false;
       const isBehind = (node: Candidate): boolean =>
         from.leaders - node.leaders > 1 || topicLeaderExcess(partition, from, node) > 1;
@@ -302,77 +297,34 @@ export class Balancer {
       yield* this.#repeat(partitions, (each) => improve(each) || improvePair(each));
   }
 
-  /** Only new records of a striped partition follow its leader, unless it is crowded. */
-  #followLeader(partition: Partition): void {
-    const { placement, leader, fromLeader } = partition;
-    if (leader === fromLeader && !partition.isCrowded) return;
-    const key = `${placement.table.strategy} ${placement.table.width} ${leader}`;
-    partition.nodes =
-      this.#nodesets.get(key) ??
-      nodesetOf(placementForLeader(this.#image, placement, leader, this.#random).table);
-    this.#nodesets.set(key, partition.nodes);
-  }
-
-  /**
-   * A node cannot delete single batches, so it frees space only by giving up a whole partition. Striped
-   * bytes are evened out separately: old records must not take the place of replicas that get traffic.
-   */
-  *#balanceStripedBytes(): Work {
-    const nodes = [...this.#nodes.values()];
-    const { mean, high } = this.#rangeOf("bytes");
-    const slack = high - mean;
-    if (nodes.every(({ bytes }) => Math.abs(bytes - mean) <= slack)) return;
-    const largestFirst = this.#striped.toSorted((a, b) => b.bytes - a.bytes);
-    yield* this.#repeat(dropNegligible(largestFirst, slack / 2), (partition) => {
-      const even = sum(nodes.map(({ stripedBytes }) => stripedBytes)) / nodes.length;
-      const isUneven = nodes.some(({ stripedBytes }) => Math.abs(stripedBytes - even) > slack);
-      return isUneven && !partition.isNarrowed && this.#narrow(partition);
+  /** A partition whose leader is in the wrong role gets one of `leaderPool` first. */
+  *#balanceStripedLeaders(): Work {
+    const active = [...this.#image.nodes()].filter(({ node }) => this.#all.has(node));
+    const pools = new Map(
+      copysetStrategies.map((strategy) => [
+        strategy,
+        leaderPool(active, strategy)
+          .map(({ node }) => node)
+          .sort((a, b) => a - b),
+      ]),
+    );
+    const poolOf = ({ placement }: Partition): readonly NodeId[] =>
+      pools.get(placement.table.strategy) ?? [];
+    yield* this.#each(this.#striped, (partition) => {
+      const pool = poolOf(partition);
+      if (!pool.includes(partition.leader))
+        partition.leader = pool[partition.index % pool.length] ?? partition.leader;
     });
-  }
-
-  /** Moves a striped partition's records to one copyset, if that lowers the sum of squares enough. */
-  #narrow(partition: Partition): boolean {
-    const copyset = this.#lightestCopyset(partition);
-    if (copyset.length < partition.placement.table.width) return false;
-    const changes = Array.from(this.#nodes.values(), (node) => ({
-      node,
-      delta: (copyset.includes(node.node) ? partition.bytes : 0) - storedOn(partition, node.node),
-    }));
-    const gain = -sum(changes.map(({ node, delta }) => delta * (2 * node.stripedBytes + delta)));
-    // For one whole replica, this equals the margin of #balanceBytes.
-    if (gain <= sum(changes.map(({ delta }) => delta ** 2)) / 4) return false;
-    for (const { node, delta } of changes) {
-      countStripedBytes(node, delta);
-      node.spareBytes -= Math.max(0, delta);
-    }
-    partition.nodes = copyset;
-    partition.isNarrowed = true;
-    return true;
-  }
-
-  /** Spreads over machines and racks. The result is incomplete if too few nodes have space. */
-  #lightestCopyset(partition: Partition): readonly NodeId[] {
-    // The extra weight favors nodes that already have the records.
-    const loadOf = ({ node, stripedBytes }: Candidate): number =>
-      stripedBytes - 1.25 * storedOn(partition, node);
-    const remaining = [...this.#nodes.values()]
-      .filter(({ node, spareBytes }) => spareBytes >= bytesToCopy(partition, [node]))
-      .sort((a, b) => loadOf(a) - loadOf(b))
-      .map(({ node }) => node);
-    // A leader never deletes its replica, so leaving it out would free nothing.
-    const { leader } = partition;
-    if (storedOn(partition, leader) > 0) {
-      if (!remaining.includes(leader)) return [];
-      remaining.unshift(leader);
-    }
-    const copyset: NodeId[] = [];
-    while (copyset.length < partition.placement.table.width) {
-      const eligible = leastCrowded(copyset, [...this.#nodes.keys()], this.#locationOf);
-      const next = remaining.find((node) => eligible.includes(node));
-      if (next === undefined) break;
-      copyset.push(next);
-    }
-    return copyset;
+    yield* this.#balanceLeaders(this.#striped, poolOf);
+    // Only new records follow the leader, unless the partition is crowded.
+    const stripes = stripesOf(this.#image);
+    yield* this.#each(this.#striped, (partition) => {
+      const { placement, leader, fromLeader, isCrowded } = partition;
+      if (leader === fromLeader && !isCrowded) return;
+      partition.nodes = nodesetOf(
+        stripes.place(isCrowded ? withoutPin(placement) : placement, leader).table,
+      );
+    });
   }
 
   *#balanceBytes(largestFirst: readonly Partition[]): Work {
@@ -454,14 +406,9 @@ function moveOf(partition: Partition): PlannedMove | null {
     fromLeader,
     leader,
   };
-  if (partition.isNarrowed)
-    return { ...move, to: nodes, copiesData: true, bytes: bytesToCopy(partition, nodes) };
-  if (partition.isCrowded) {
-    // A node already has about `width / nodes.length` of the batches that it is assigned.
-    const { width } = placement.table;
-    const bytes = Math.round(partition.bytes * Math.max(1, width * (1 - width / nodes.length)));
-    return { ...move, to: nodes, copiesData: true, bytes };
-  }
+  // Typically, one member of each copyset is replaced.
+  if (partition.isCrowded)
+    return { ...move, to: nodes, copiesData: true, bytes: Math.round(partition.bytes) };
   if (placement.table.strategy !== "per_partition")
     return leader === fromLeader ? null : { ...move, to: nodes, copiesData: false, bytes: 0 };
   const to = nodes.toSorted((a, b) => Number(b === leader) - Number(a === leader));
@@ -481,11 +428,6 @@ function storedOn({ stored }: Partition, node: NodeId): number {
 
 function bytesToCopy(partition: Partition, receivers: readonly NodeId[]): number {
   return Math.round(sum(receivers.map((node) => partition.bytes - storedOn(partition, node))));
-}
-
-function countStripedBytes(node: Candidate, delta: number): void {
-  node.bytes += delta;
-  node.stripedBytes += delta;
 }
 
 /** Removes the smallest partitions, up to `bytes` in total. */

@@ -7,7 +7,6 @@ import {
   copysetCount,
 } from "../../../contracts/log/copyset.ts";
 import { nodeId } from "../../../base/ids.ts";
-import { Random } from "../../../base/random.ts";
 import { generateTable } from "./copyset_tables.ts";
 
 const strategies: readonly CopysetStrategy[] = [
@@ -23,8 +22,7 @@ function tableOf(strategy: CopysetStrategy, count: number, width = 3, seed = 1, 
     machine: nodeId(node),
     rack: String(node % racks),
   }));
-  const random = new Random([seed, 2, 3, 4], 0);
-  return generateTable({ strategy, width, leader, candidates, variant: seed }, random);
+  return generateTable({ strategy, width, leader, candidates, variant: seed });
 }
 
 describe("metadata: copyset tables", () => {
@@ -51,10 +49,7 @@ describe("metadata: copyset tables", () => {
       rack: "",
     }));
     const request = { strategy: "per_record_hybrid", width: 3, candidates, variant: 0 } as const;
-    const random = new Random([1, 2, 3, 4], 0);
-    const tables = candidates.map(({ node }) =>
-      generateTable({ ...request, leader: node }, random),
-    );
+    const tables = candidates.map(({ node }) => generateTable({ ...request, leader: node }));
     for (let i = 0; i < 49 * 3; i += 1)
       expect(new Set(tables.map(({ members }) => members[i])).size).toBe(50);
   });
@@ -97,12 +92,9 @@ describe("metadata: copyset tables", () => {
       machine: nodeId(node),
       rack: "",
     }));
-    const random = new Random([1, 2, 3, 4], 0);
     for (let variant = 0; variant < 4; variant += 1) {
       const request = { strategy: "per_partition", width: 3, candidates, variant } as const;
-      const copysets = candidates.map(({ node }) =>
-        generateTable({ ...request, leader: node }, random),
-      );
+      const copysets = candidates.map(({ node }) => generateTable({ ...request, leader: node }));
       const members = copysets.flatMap((table) => [...table.members]).toSorted((a, b) => a - b);
       expect(members).toEqual([1, 1, 1, 2, 2, 2, 3, 3, 3, 4, 4, 4, 5, 5, 5].map(nodeId));
     }

@@ -2,7 +2,6 @@ import { expect, setDefaultTimeout, test } from "bun:test";
 import fc from "fast-check";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, nodeId, none, slot as slotOf } from "../../../base/ids.ts";
-import { Random } from "../../../base/random.ts";
 import { type CopysetStrategy, copysetStrategies } from "../../../contracts/log/copyset.ts";
 import { buildImage, MetadataFixture, snapshotOf } from "../fixture.ts";
 import { generateTable } from "./copyset_tables.ts";
@@ -13,7 +12,9 @@ setDefaultTimeout(60_000);
 /** Machine M has the nodes M, 1000 + M, 2000 + M and so on. */
 class MachineFixture extends MetadataFixture {
   constructor(machines: number, nodesEach: number, strategy: CopysetStrategy = "per_partition") {
-    super({ "default.replication.factor": "3", "pyralog.copyset.strategy": strategy }, 0);
+    // A nodeset has all nodes, so that their shares are exact. stripes.test.ts covers smaller ones.
+    const striping = { "pyralog.copyset.strategy": strategy, "pyralog.copyset.nodeset.size": "12" };
+    super({ "default.replication.factor": "3", ...striping }, 0);
     for (let index = 0; index < nodesEach; index += 1)
       for (let machine = 1; machine <= machines; machine += 1)
         this.start(machine + 1000 * index, {
@@ -56,7 +57,7 @@ test.each([...copysetStrategies])(
         const racks = new Set(all.map(([rack]) => rack)).size;
         for (const leader of nodes) {
           const request = { strategy, width, leader, candidates, variant };
-          const table = generateTable(request, new Random([1, 2, 3, 4], variant));
+          const table = generateTable(request);
           expect(isSpread(table, nodes, locationLookup(candidates))).toBe(true);
           for (const copyset of copysetsOf(table)) {
             const used = new Set(copyset.map((node) => node % 1000));

@@ -1,13 +1,10 @@
 // Replica placement for new partitions. Leaders are assigned round-robin from a random node, so
 // that small topics do not all land on the first one. Replicas follow the topic's copyset strategy.
-//
-// Inactive nodes are used only if there are too few active ones. A copyset is always complete, and
-// an offline member catches up when it returns.
 
 import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import type { CommandResult } from "../../../contracts/host/commands.ts";
-import { type CopysetTable, type Placement, copysetCount } from "../../../contracts/log/copyset.ts";
+import type { Placement } from "../../../contracts/log/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, nodeId } from "../../../base/ids.ts";
 import { blockShift, replicationFactorMax } from "../../../base/limits.ts";
@@ -15,57 +12,18 @@ import type { Random } from "../../../base/random.ts";
 import type { MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 import { type Candidate, generateTable } from "./copyset_tables.ts";
 import type { ClusterImage } from "../image/image.ts";
-import type { Node } from "../image/metadata_view.ts";
+import {
+  candidatesFor,
+  fenceImpaired,
+  leaderPool,
+  type PlacementNode,
+  storageNodes,
+} from "./node_roles.ts";
+import { saltCount, Stripes } from "./stripes.ts";
 import { placementOf, type PlacementList, PlacementListBuilder } from "./placement_table.ts";
 import type { PlacementRules } from "../image/topics.ts";
 
 export type Assignments = PlacementList & Pick<MetadataRecordOf<"topic">, "assignments">;
-
-/** The node properties that placement depends on. */
-export type PlacementNode = Pick<
-  Node,
-  "node" | "rack" | "machine" | "state" | "isLimbo" | "isDiskImpaired"
->;
-
-/** Whether the node may be given leaderships that another node could keep. */
-export function canLead(node: PlacementNode | undefined): boolean {
-  return node?.state === "active" && !node.isLimbo && !node.isDiskImpaired;
-}
-
-/** Placement treats a node with an impaired disk like a fenced one (ADR 66). */
-export function fenceImpaired(nodes: readonly PlacementNode[]): readonly PlacementNode[] {
-  if (!nodes.some(({ state, isDiskImpaired }) => state === "active" && !isDiskImpaired))
-    return nodes;
-  return nodes.map((node) =>
-    node.isDiskImpaired && node.state === "active" ? { ...node, state: "fenced" } : node,
-  );
-}
-
-/** A copyset waits for its fenced members only if both a write quorum and a majority are live. */
-export function liveMembersMin(width: number, writeQuorum: number): number {
-  return Math.max(writeQuorum, Math.floor(width / 2) + 1);
-}
-
-/**
- * Returns the active nodes, plus as many inactive ones as are needed to reach `width`. While a
- * machine restarts, its nodes are included too if the alternative is two replicas on one machine.
- */
-function candidatesFor(
-  nodes: readonly PlacementNode[],
-  { width, writeQuorum }: Pick<PlacementRules, "width" | "writeQuorum">,
-): readonly Candidate[] {
-  const active = nodes.filter(({ state }) => state === "active");
-  const inactive = nodes.filter(({ state }) => state !== "active");
-  if (active.length < width) return [...active, ...inactive.slice(0, width - active.length)];
-  const machines = new Set(active.map(({ machine }) => machine));
-  if (machines.size >= width || machines.size < liveMembersMin(width, writeQuorum)) return active;
-  const fenced = inactive.filter(
-    ({ state, machine }) => state === "fenced" && !machines.has(machine),
-  );
-  const missing = [...Map.groupBy(fenced, ({ machine }) => machine).values()];
-  if (machines.size + missing.length < width) return active;
-  return [...active, ...missing.slice(0, width - machines.size).flat()];
-}
 
 /** Assigns `count` new partitions. If the result is shorter, it is applied cyclically. */
 export function assignRoundRobin(
@@ -75,93 +33,68 @@ export function assignRoundRobin(
   random: Random,
 ): Assignments {
   const nodes = fenceImpaired([...image.nodes()]);
-  const candidates = candidatesFor(nodes, rules);
-  const active = nodes.filter(({ state }) => state === "active");
-  const leaders = (active.length > 0 ? active : nodes).map(({ node }) => node);
+  const pool = leaderPool(nodes, rules.strategy);
+  const active = pool.filter(({ state }) => state === "active");
+  const leaders = (active.length > 0 ? active : pool).map(({ node }) => node);
   const from = leaders.length > 1 ? random.below(leaders.length) : 0;
-  const placers = leaders.map(
-    (leader) => new Placer(rules, leader, candidates, random, image.settings.blockShift),
-  );
+  const placer = new Placer(image, rules, nodes);
+  const isStriped = rules.strategy !== "per_partition";
+  const firstSalt = isStriped ? random.below(saltCount) : 0;
+  const rounds = isStriped ? Math.ceil(saltCount / leaders.length) : placer.followerCount;
   const list = new PlacementListBuilder();
   const assignments: Assignments["assignments"][number][] = [];
-  const variantCount = placers[0]?.variantCount ?? 0;
-  for (let i = 0; i < Math.min(count, leaders.length * variantCount); i += 1) {
-    const placer = placers[(from + i) % leaders.length];
-    assert(placer !== undefined, "there are nodes");
-    const placement = list.add(placer.at(Math.floor(i / leaders.length)));
-    assignments.push({ leader: placer.leader, placement });
+  for (let i = 0; i < Math.min(count, leaders.length * rounds); i += 1) {
+    const leader = elementAt(leaders, (from + i) % leaders.length);
+    const variant = isStriped ? firstSalt + i : Math.floor(i / leaders.length);
+    assignments.push({ leader, placement: list.add(placer.at(leader, variant)) });
   }
   return { ...list.placementList, assignments };
 }
 
-/** Generates the placements that the partitions of one leader rotate through. */
+/** Generates the placements of one topic. */
 export class Placer {
-  readonly leader: NodeId;
-  /** The number of distinct placements. */
-  readonly variantCount: number;
-  readonly #tableAt: (variant: number) => CopysetTable;
-  readonly #writeQuorum: number;
+  readonly #rules: PlacementRules;
+  readonly #candidates: readonly Candidate[];
+  readonly #stripes: Stripes;
   readonly #shift: number;
 
   constructor(
+    image: ClusterImage,
     rules: PlacementRules,
-    leader: NodeId,
-    candidates: readonly Candidate[],
-    random: Random,
-    shift = blockShift,
+    nodes: readonly PlacementNode[] = [...image.nodes()],
   ) {
-    const { strategy, width, writeQuorum } = rules;
-    const request = { strategy, width, leader, candidates };
-    this.leader = leader;
-    this.#writeQuorum = writeQuorum;
-    this.#shift = shift;
+    this.#rules = rules;
+    this.#candidates = candidatesFor(nodes, rules);
+    this.#stripes = stripesOf(image, nodes);
+    this.#shift = image.settings.blockShift ?? blockShift;
+  }
+
+  /** The number of distinct per-partition copysets of one leader. */
+  get followerCount(): number {
+    return this.#rules.width === 1 ? 1 : this.#candidates.length - 1;
+  }
+
+  /** Consecutive variants spread their replicas evenly over the nodes. */
+  at(leader: NodeId, variant: number): Placement {
+    const { strategy, width, writeQuorum } = this.#rules;
+    const shift = this.#shift;
     if (strategy === "per_partition") {
-      this.variantCount = width === 1 ? 1 : candidates.length - 1;
-      this.#tableAt = (variant) => generateTable({ ...request, variant }, random);
-    } else {
-      // All partitions share one table and start at different copysets.
-      const table = generateTable({ ...request, variant: 0 }, random);
-      this.variantCount = copysetCount(table);
-      this.#tableAt = () => table;
+      const request = { strategy, width, leader, candidates: this.#candidates, variant };
+      return placementOf(generateTable(request), 0, shift, writeQuorum);
     }
-  }
-
-  static of(image: ClusterImage, rules: PlacementRules, leader: NodeId, random: Random): Placer {
-    const candidates = candidatesFor([...image.nodes()], rules);
-    return new Placer(rules, leader, candidates, random, image.settings.blockShift);
-  }
-
-  at(variant: number): Placement {
-    return placementOf(this.#tableAt(variant), variant, this.#shift, this.#writeQuorum);
+    assert(this.#candidates.length >= width, "there are enough nodes for one copyset");
+    const table = { id: 0, strategy, width, members: new Int32Array(0) };
+    return this.#stripes.place({ table, salt: variant % saltCount, shift, writeQuorum }, leader);
   }
 }
 
-/** Regenerates a striped table for a new leader. */
-export function tableForLeader(
-  { table, writeQuorum }: Placement,
-  leader: NodeId,
-  nodes: readonly PlacementNode[],
-  random: Random,
-): CopysetTable {
-  const { strategy, width } = table;
-  // Never reduce the replication factor.
-  if (nodes.length < width) return table;
-  const candidates = candidatesFor(nodes, { width, writeQuorum });
-  const request = { strategy, width, leader, candidates, variant: 0 };
-  return generateTable(request, random);
-}
-
-/** Returns the placement under a new leader. Only striped placements depend on the leader. */
-export function placementForLeader(
+/** `nodes` is the complete node list, by default that of the image. */
+export function stripesOf(
   image: ClusterImage,
-  placement: Placement,
-  leader: NodeId,
-  random: Random,
-): Placement {
-  const { table, salt, shift, writeQuorum } = placement;
-  if (table.strategy === "per_partition") return placement;
-  const next = tableForLeader(placement, leader, fenceImpaired([...image.nodes()]), random);
-  return placementOf(next, salt, shift, writeQuorum);
+  nodes: readonly PlacementNode[] = [...image.nodes()],
+): Stripes {
+  const nodesetSize = image.configs.brokerNumber("pyralog.copyset.nodeset.size");
+  return new Stripes(fenceImpaired(nodes), nodesetSize);
 }
 
 /** Converts a manual replica assignment. The first node of each list is the leader. */
@@ -204,8 +137,10 @@ export function validateReplicationFactor(
     const message = `Replication factor ${replicationFactor} exceeds the maximum of ${replicationFactorMax}`;
     return { code: ErrorCode.INVALID_REPLICATION_FACTOR, message };
   }
-  if (replicationFactor <= image.nodeCount) return null;
-  const message = `Replication factor ${replicationFactor} is larger than the number of nodes (${image.nodeCount})`;
+  const { length } = storageNodes(image.nodes());
+  if (replicationFactor <= length) return null;
+  const nodes = length < image.nodeCount ? "nodes that store records" : "nodes";
+  const message = `Replication factor ${replicationFactor} is larger than the number of ${nodes} (${length})`;
   return { code: ErrorCode.INVALID_REPLICATION_FACTOR, message };
 }
 
@@ -224,6 +159,8 @@ export function validateReplicaList(
     if (node < 0 || image.nodeOf(nodeId(node)) === undefined) {
       return invalidAssignment(`The assignment lists node ${node}, which is not registered`);
     }
+    if (image.nodeOf(nodeId(node))?.isCoordinatorOnly === true)
+      return invalidAssignment(`The assignment lists node ${node}, which stores no records`);
   }
   if (nodes.length === 0) return invalidAssignment("The assignment has an empty replica list");
   if (nodes.length > replicationFactorMax)

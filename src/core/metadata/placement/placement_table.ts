@@ -21,8 +21,8 @@ export type PlacementList = Pick<MetadataRecordOf<"moves">, "tables" | "placemen
 /** Offsets are below 2^53, so this shift makes the whole partition one block. */
 const singleBlockShift = 53;
 
-function tableKey({ strategy, width, members }: CopysetTable): string {
-  return `${strategy} ${width} ${members.join()}`;
+export function tableKey({ strategy, width, members, pinned = [] }: CopysetTable): string {
+  return `${strategy} ${width} ${members.join()} ${pinned.join()}`;
 }
 
 function placementKey(table: number, { salt, shift, writeQuorum, spares }: Placement): string {
@@ -54,10 +54,16 @@ export function placementOf(
   const stripedShift = shift === singleBlockShift ? blockShift : shift;
   return {
     table,
-    salt: salt % copysets,
+    salt: table.strategy === "per_partition" ? 0 : salt,
     shift: copysets === 1 ? singleBlockShift : stripedShift,
     writeQuorum,
   };
+}
+
+/** Drops the nodes that an operator has chosen. The copysets stay until they are regenerated. */
+export function withoutPin(placement: Placement): Placement {
+  const { strategy, width, members } = placement.table;
+  return { ...placement, table: { id: 0, strategy, width, members } };
 }
 
 export class Placements {
@@ -140,11 +146,14 @@ export class Placements {
 
   /** Interns the placements of a record and returns their numbers in record order. */
   numbersOf(placementList: PlacementList): readonly number[] {
-    const tables = placementList.tables.map(({ strategy, width, members }): CopysetTable => {
-      const strategyName = copysetStrategies[strategy];
-      assert(strategyName !== undefined, "the strategy is known to this version");
-      return { id: 0, strategy: strategyName, width, members: Int32Array.from(members) };
-    });
+    const tables = placementList.tables.map(
+      ({ strategy, width, members, pinned }): CopysetTable => {
+        const strategyName = copysetStrategies[strategy];
+        assert(strategyName !== undefined, "the strategy is known to this version");
+        const table = { id: 0, strategy: strategyName, width, members: Int32Array.from(members) };
+        return pinned.length === 0 ? table : { ...table, pinned };
+      },
+    );
     return placementList.placements.map(({ table: at, salt, shift, writeQuorum, ...rest }) => {
       const table = tables[at];
       assert(table !== undefined, "a placement uses a table of its record");
@@ -182,7 +191,7 @@ export class PlacementListBuilder {
     const known = this.#tables.get(table);
     if (known !== undefined) return known;
     const key = tableKey(table);
-    const { strategy, width } = table;
+    const { strategy, width, pinned = [] } = table;
     const members = [...table.members] as NodeId[]; // proof: generators write node ids only
     const index =
       this.#tables.get(key) ??
@@ -190,6 +199,7 @@ export class PlacementListBuilder {
         strategy: copysetStrategies.indexOf(strategy),
         width,
         members,
+        pinned,
       }) - 1;
     this.#tables.set(key, index).set(table, index);
     return index;

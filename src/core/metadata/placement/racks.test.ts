@@ -1,12 +1,8 @@
 import { expect, setDefaultTimeout, test } from "bun:test";
 import fc from "fast-check";
-import {
-  type CopysetStrategy,
-  copysetStrategies,
-  nodesetOf,
-} from "../../../contracts/log/copyset.ts";
+import { type CopysetStrategy, copysetStrategies } from "../../../contracts/log/copyset.ts";
 import { nodeId, offset, slot as slotOf } from "../../../base/ids.ts";
-import { Random } from "../../../base/random.ts";
+import { reassignmentNodes } from "../../../contracts/log/epochs.ts";
 import { MetadataFixture } from "../fixture.ts";
 import { Balancer } from "./balancer.ts";
 import { generateTable } from "./copyset_tables.ts";
@@ -62,7 +58,7 @@ class RackFixture extends MetadataFixture {
 
   join(node: number): void {
     const rack = this.layout[node - 1] ?? "-";
-    this.start(node, { rack: rack === "-" ? null : rack });
+    this.start(node, { rack: rack === "-" ? null : rack, featureLevelMax: 3 });
   }
 
   change(kind: "fence" | "unfence" | "declare-lost", rack: string): void {
@@ -99,9 +95,10 @@ class RackFixture extends MetadataFixture {
           kind: "soft-bumps",
           bumps: [{ ...next(), incarnation, isTransactional: false }],
         });
-        const since = image.reassignmentOf(slot)?.since;
-        if (since === undefined) continue;
-        for (const node of nodesetOf(image.placementOf(slot).table))
+        const reassignment = image.reassignmentOf(slot);
+        if (reassignment === null) continue;
+        const { since } = reassignment;
+        for (const node of reassignmentNodes(reassignment, image.placementOf(slot)))
           this.run({
             kind: "caught-up",
             node,
@@ -114,7 +111,7 @@ class RackFixture extends MetadataFixture {
   /** Returns the number of moves that copy records. */
   rebalance(): number {
     const usage = { partitions: new Map(), spareBytes: new Map() };
-    const planning = new Balancer(this.image, usage, new Random([1, 2, 3, 4], 0)).plan();
+    const planning = new Balancer(this.image, usage).plan();
     for (;;) {
       const next = planning.next();
       if (next.done !== true) continue;
@@ -155,9 +152,7 @@ test.each([...copysetStrategies])("racks: every generated copyset is spread (%s)
       );
       for (const { node: leader } of candidates) {
         const request = { strategy, width, leader, candidates, variant };
-        for (const copyset of copysetsOf(
-          generateTable(request, new Random([1, 2, 3, 4], variant)),
-        )) {
+        for (const copyset of copysetsOf(generateTable(request))) {
           expect(new Set(copyset).size).toBe(width);
           expect<unknown>(sharesOf(layout, copyset)).toBe(best);
           if (strategy !== "per_record_coordinator") expect(copyset[0]).toBe(leader);
@@ -180,7 +175,7 @@ test.each([
     rack,
   }));
   const request = { strategy, width: 3, leader: nodeId(1), candidates, variant: 0 };
-  const { members } = generateTable(request, new Random([1, 2, 3, 4], 0));
+  const { members } = generateTable(request);
   expect(
     candidates.map(({ node }) => members.filter((each) => each === node).length).join(" "),
   ).toBe(uses);
@@ -244,7 +239,7 @@ test.each([...copysetStrategies])(
   "racks: a rebalance spreads 1,000 partitions that predate the racks (%s)",
   (strategy) => {
     const fixture = new RackFixture("aaabbcc", strategy, 3, 0);
-    for (let node = 1; node <= 7; node += 1) fixture.start(node);
+    for (let node = 1; node <= 7; node += 1) fixture.start(node, { featureLevelMax: 3 });
     fixture.create("t", 1000);
     fixture.settle();
     for (let node = 1; node <= 7; node += 1) fixture.join(node);

@@ -1,8 +1,9 @@
 // Reassigns leaders and replicas when nodes join, fail or leave. A partition with a healthy leader
 // and healthy replicas does not move.
 //
-// A fenced node stays in copysets that have enough other members, because it usually returns soon
-// with its data. It is replaced once it is declared lost.
+// A fenced node stays in per-partition copysets that have enough other members, because it usually
+// returns soon with its data. It is replaced once it is declared lost. Striped partitions write
+// around it at once, which moves no data.
 //
 // Partitions with the same leader and placement are handled as a group and distributed round-robin
 // over the group's new assignments. The record for a node failure therefore does not grow with the
@@ -13,27 +14,23 @@
 
 import { assert } from "../../../base/assert.ts";
 import { isOffline } from "../../../contracts/host/commands.ts";
-import { type CopysetTable, nodesetOf, type Placement } from "../../../contracts/log/copyset.ts";
+import { nodesetOf, type Placement } from "../../../contracts/log/copyset.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { reassignmentsPerRecordMax } from "../../../base/limits.ts";
-import type { Random } from "../../../base/random.ts";
 import type { MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 import type { ClusterImage } from "../image/image.ts";
 import type { AssignmentGroup } from "../image/metadata_view.ts";
 import {
   fenceImpaired,
+  leaderPool,
   liveMembersMin,
   type PlacementNode,
-  tableForLeader,
-} from "../placement/placement.ts";
-import { placementOf, PlacementListBuilder } from "../placement/placement_table.ts";
-import {
-  leastCrowded,
-  isSpread,
-  largestShare,
-  locationLookup,
-  type LocationOf,
-} from "../placement/failure_domains.ts";
+  storageNodes,
+} from "../placement/node_roles.ts";
+import { stripesOf } from "../placement/placement.ts";
+import { placementOf, PlacementListBuilder, tableKey } from "../placement/placement_table.ts";
+import { leastCrowded, locationLookup, type LocationOf } from "../placement/failure_domains.ts";
+import type { Stripes } from "../placement/stripes.ts";
 
 interface Assignment {
   readonly leader: NodeId;
@@ -47,16 +44,13 @@ export interface Rebalance {
 }
 
 /** `nodes` is the complete node list after the change. */
-export function rebalance(
-  image: ClusterImage,
-  nodes: readonly PlacementNode[],
-  random: Random,
-): Rebalance {
+export function rebalance(image: ClusterImage, nodes: readonly PlacementNode[]): Rebalance {
   const groups = image.assignmentGroups();
-  const rebalancer = new Rebalancer(fenceImpaired(nodes), groups, random);
+  const stripes = stripesOf(image, nodes);
+  const rebalancer = new Rebalancer(fenceImpaired(nodes), groups, stripes);
   // An impaired node still serves the partitions that have no healthy replica.
   const fallback = nodes.some(({ isDiskImpaired }) => isDiskImpaired)
-    ? new Rebalancer(nodes, groups, random)
+    ? new Rebalancer(nodes, groups, stripes)
     : rebalancer;
   const list = new PlacementListBuilder();
   const moves: MetadataRecordOf<"moves">["moves"][number][] = [];
@@ -98,7 +92,6 @@ class Loads {
 }
 
 class Rebalancer {
-  readonly #nodes: readonly PlacementNode[];
   /** Active and not in limbo. */
   readonly #inSync = new Set<NodeId>();
   readonly #active = new Map<NodeId, PlacementNode>();
@@ -106,22 +99,25 @@ class Rebalancer {
   readonly #online = new Set<NodeId>();
   readonly #fenced = new Set<NodeId>();
   readonly #locationOf: LocationOf;
-  readonly #random: Random;
-  readonly #tables = new Map<string, CopysetTable>();
-  readonly #spread = new Map<CopysetTable, boolean>();
+  readonly #stripes: Stripes;
   readonly #leaderLoad = new Loads();
   readonly #replicaLoad = new Loads();
 
-  constructor(nodes: readonly PlacementNode[], groups: readonly AssignmentGroup[], random: Random) {
-    this.#nodes = nodes;
+  constructor(
+    nodes: readonly PlacementNode[],
+    groups: readonly AssignmentGroup[],
+    stripes: Stripes,
+  ) {
     this.#locationOf = locationLookup(nodes);
-    this.#random = random;
+    this.#stripes = stripes;
     // If no node is active, draining nodes keep serving: they are running and have the records.
-    const usableState = nodes.some(({ state }) => state === "active") ? "active" : "draining";
+    const usableState = storageNodes(nodes).some(({ state }) => state === "active")
+      ? "active"
+      : "draining";
     for (const node of nodes) {
       if (!isOffline(node.state)) this.#online.add(node.node);
       if (node.state === "fenced") this.#fenced.add(node.node);
-      if (node.state !== usableState) continue;
+      if (node.state !== usableState && node.state !== "active") continue;
       this.#active.set(node.node, node);
       if (!node.isLimbo) this.#inSync.add(node.node);
     }
@@ -140,7 +136,7 @@ class Rebalancer {
     const { leader, placement } = group;
     const nodes = nodesetOf(placement.table);
     if (!nodes.some((node) => this.#online.has(node))) return [];
-    if (placement.table.strategy !== "per_partition") return this.#stripedAssignments(group, nodes);
+    if (placement.table.strategy !== "per_partition") return this.#stripedAssignments(group);
     const live = nodes.filter((node) => this.#active.has(node));
     const canWaitForFenced = live.length >= liveMembersMin(nodes.length, placement.writeQuorum);
     const retained = canWaitForFenced
@@ -166,7 +162,9 @@ class Rebalancer {
     const isComplete = retained.length === copyset.length;
     const spares = isComplete
       ? []
-      : [...this.#active.keys()].filter((node) => !copyset.includes(node));
+      : storageNodes(this.#active.values())
+          .map(({ node }) => node)
+          .filter((node) => !copyset.includes(node));
     if (spares.length === 0 && (hasActiveLeader || live.length === 0)) return [];
     const leaders = hasActiveLeader
       ? [leader]
@@ -216,61 +214,20 @@ class Rebalancer {
     return placementOf(table, placement.salt, placement.shift, placement.writeQuorum);
   }
 
-  /** A striped table covers all active and fenced nodes, and is regenerated when they change. */
-  #stripedAssignments(group: AssignmentGroup, nodes: readonly NodeId[]): readonly Assignment[] {
-    const { leader, placement, count } = group;
-    const hasActiveLeader = this.#active.has(leader);
-    if (hasActiveLeader) {
-      const next = nodesetOf(this.#tableFor(placement, leader));
-      const hasSameNodes =
-        next.length === nodes.length && next.every((node) => nodes.includes(node));
-      if (hasSameNodes && this.#isSpread(placement.table)) return [];
+  /** A striped table is regenerated whenever the nodes change. */
+  #stripedAssignments({ leader, placement, count }: AssignmentGroup): readonly Assignment[] {
+    if (this.#active.has(leader)) {
+      const next = this.#stripes.place(placement, leader);
+      return tableKey(next.table) === tableKey(placement.table)
+        ? []
+        : [{ leader, placement: next }];
     }
-    const leaders = hasActiveLeader ? [leader] : this.#leadersAmong([...this.#active.keys()]);
-    const assignments: Assignment[] = [];
+    const pool = leaderPool([...this.#active.values()], placement.table.strategy);
+    const leaders = this.#leadersAmong(pool.map(({ node }) => node));
     const variants = Math.min(count, leaders.length);
-    for (let i = 0; i < variants; i += 1) {
-      const to = hasActiveLeader
-        ? leader
-        : this.#leaderLoad.assignLeastLoaded(leaders, count / variants);
-      const { salt, shift, writeQuorum } = placement;
-      const table = this.#tableFor(placement, to);
-      assignments.push({ leader: to, placement: placementOf(table, salt, shift, writeQuorum) });
-    }
-    return assignments;
-  }
-
-  #isSpread(table: CopysetTable): boolean {
-    const known = this.#spread.get(table) ?? isSpread(table, nodesetOf(table), this.#locationOf);
-    this.#spread.set(table, known);
-    return known;
-  }
-
-  #tableFor(placement: Placement, leader: NodeId): CopysetTable {
-    const { table } = placement;
-    const liveMin = liveMembersMin(table.width, placement.writeQuorum);
-    const key = `${table.strategy} ${table.width} ${leader} ${liveMin}`;
-    let known = this.#tables.get(key);
-    if (known === undefined) {
-      known = tableForLeader(placement, leader, this.#nodes.map(asUnfenced), this.#random);
-      if (table.width - this.#fencedMembersMax(known) < liveMin)
-        known = tableForLeader(placement, leader, this.#nodes, this.#random);
-      this.#tables.set(key, known);
-    }
-    return known;
-  }
-
-  /** A bound for every table that is spread like this one, because a partition may keep its own. */
-  #fencedMembersMax(table: CopysetTable): number {
-    if (this.#fenced.size <= 1) return this.#fenced.size;
-    const bounds = (["rack", "machine"] as const).map((domain) => {
-      const domainOf = (node: NodeId) => this.#locationOf(node)[domain];
-      return new Set(this.#fenced.values().map(domainOf)).size * largestShare(table, domainOf);
+    return Array.from({ length: variants }, () => {
+      const to = this.#leaderLoad.assignLeastLoaded(leaders, count / variants);
+      return { leader: to, placement: this.#stripes.place(placement, to) };
     });
-    return Math.min(...bounds);
   }
-}
-
-function asUnfenced(node: PlacementNode): PlacementNode {
-  return node.state === "fenced" ? { ...node, state: "active" } : node;
 }

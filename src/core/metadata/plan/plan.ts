@@ -20,11 +20,13 @@ import {
   planUnregister,
 } from "./plan_nodes.ts";
 import {
+  planBlockSizes,
   planBumps,
   planCaughtUp,
   planReassign,
   planResigns,
   planSeals,
+  planSizes,
   planTransfer,
   planTrims,
 } from "./plan_partitions.ts";
@@ -41,19 +43,20 @@ import { planBucket, planUpload } from "./plan_remote.ts";
 export function plan(image: ClusterImage, command: PlannedCommand, random: Random): Plan {
   switch (command.kind) {
     case "register":
-      return planRegister(image, command, random);
+      return planRegister(image, command);
     case "fence":
     case "unfence":
     case "declare-lost":
     case "repaired":
-      return planLiveness(image, command, random);
+      return planLiveness(image, command);
     case "mark-disk":
-      return planDiskMark(image, command, random);
+    case "mark-fullness":
+      return planDiskMark(image, command);
     case "drain":
     case "undrain":
-      return planDrain(image, command, random);
+      return planDrain(image, command);
     case "unregister":
-      return planUnregister(image, command, random);
+      return planUnregister(image, command);
     case "create-topics":
       return planCreateTopics(image, command, random);
     case "delete-topics":
@@ -61,7 +64,7 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
     case "create-partitions":
       return planCreatePartitions(image, command, random);
     case "alter-configs":
-      return planConfigs(image, command, random);
+      return planConfigs(image, command);
     case "alter-users":
       return planUsers(image, command);
     case "allocate-producer-ids":
@@ -79,9 +82,9 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
     case "soft-bumps":
       return planBumps(command);
     case "resigns":
-      return planResigns(image, command, random);
+      return planResigns(image, command);
     case "transfer":
-      return planTransfer(image, command, random);
+      return planTransfer(image, command);
     case "elect-unclean":
       return planUncleanElections(image, command);
     case "reassign":
@@ -91,13 +94,17 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
     case "alter-isr":
       return planIsr(image, command);
     case "rebalance":
-      return planRebalance(image, command, random);
+      return planRebalance(image, command);
     case "cancel-rebalance":
-      return planCancelRebalance(image, command, random);
+      return planCancelRebalance(image, command);
     case "set-replication-factor":
-      return planReplicationFactor(image, command, random);
+      return planReplicationFactor(image, command);
     case "trim":
       return planTrims(image, command);
+    case "resize-blocks":
+      return planBlockSizes(image, command);
+    case "commit-sizes":
+      return planSizes(image, command);
     case "choose-bucket":
       return planBucket(image, command.marker);
     case "commit-upload":

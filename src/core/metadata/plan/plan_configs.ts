@@ -17,7 +17,6 @@ import {
 } from "../../../base/limits.ts";
 import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
 import { mirrorLevel } from "./plan_features.ts";
-import type { Random } from "../../../base/random.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import { numberOf, validateValue, validateType } from "../configs/config_spec.ts";
 import {
@@ -45,7 +44,6 @@ const resources = {
 export function planConfigs(
   image: ClusterImage,
   command: AlterConfigs,
-  random: Random,
 ): Plan<OutcomeOf<AlterConfigs>> {
   const records: MetadataRecord[] = [];
   const changes: CommandResult[] = [];
@@ -73,7 +71,7 @@ export function planConfigs(
     const topic = change.resource === "topic" ? image.topicByName(change.name) : undefined;
     if (topic === undefined) continue;
     const configs = image.configs.topicConfigs(planned.after);
-    records.push(...updatePlacements(image, topic, configs, random));
+    records.push(...updatePlacements(image, topic, configs));
     if (topic.configs.isTiered && !configs.isTiered)
       records.push(...deleteRemoteData(image, topic));
   }

@@ -36,6 +36,8 @@ export const lagDiagnosisLevel = 3;
 export const resumablePassLevel = 3;
 /** From this level, several nodes can register as one machine (ADR 94). */
 export const machineLevel = 3;
+/** From this level: moves of single epochs, fullness, block sizes, counted sizes and dedicated coordinators (ADRs 97 and 98). */
+export const stripingLevel = 3;
 
 export function planFeatures(
   image: MetadataView,

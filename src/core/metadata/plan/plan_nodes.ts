@@ -12,7 +12,6 @@ import {
 } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { memberId, type NodeId, none, toLogPosition } from "../../../base/ids.ts";
-import type { Random } from "../../../base/random.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import type { ClusterImage } from "../image/image.ts";
 import type { Node } from "../image/metadata_view.ts";
@@ -21,8 +20,8 @@ import {
   expandInternalTopics,
   expandRecoveredTopics,
 } from "./plan_partitions.ts";
-import type { PlacementNode } from "../placement/placement.ts";
-import { featureLevelMax, machineLevel } from "./plan_features.ts";
+import { type PlacementNode, storageNodes } from "../placement/node_roles.ts";
+import { featureLevelMax, machineLevel, stripingLevel } from "./plan_features.ts";
 import { rebalance } from "./assignment.ts";
 import { success, type Plan, errorResult } from "./plan_result.ts";
 
@@ -49,7 +48,6 @@ function nodesExcept(image: ClusterImage, node: NodeId): readonly Node[] {
 export function planRegister(
   image: ClusterImage,
   command: CommandOf<"register">,
-  random: Random,
 ): Plan<OutcomeOf<CommandOf<"register">>> {
   if (image.clusterId !== "" && image.clusterId !== command.clusterId) {
     return rejectRegistration(
@@ -70,7 +68,10 @@ export function planRegister(
     );
   }
   const machine = command.machine === none ? node : command.machine;
-  const conflict = machine === node ? null : findMachineConflict(image, command);
+  const { isCoordinatorOnly } = command;
+  const conflict =
+    (machine === node ? null : findMachineConflict(image, command)) ??
+    (isCoordinatorOnly ? findRoleConflict(image, node) : null);
   if (conflict !== null) return rejectRegistration(conflict);
   if (image.nodeOf(node)?.bootId === bootId)
     return { records: [], outcome: { kind: "register", result: success } };
@@ -89,6 +90,7 @@ export function planRegister(
     kind: "register",
     ...{ node, host, port, peerHost, peerPort, dataPort, rack, bootId, bootCount },
     machine: command.machine,
+    isCoordinatorOnly,
     listeners: command.listeners,
     memberId: memberId(command.diskId),
     version: command.version,
@@ -110,17 +112,16 @@ export function planRegister(
       state: stateAfter.unfence[existing],
       isLimbo,
       isDiskImpaired: false,
+      isCoordinatorOnly,
+      fullness: 0,
     };
     const nodes = [...otherNodes, registered];
-    records.push(
-      ...rebalance(image, nodes, random).moves,
-      ...reassignFromLeavingNodes(image, nodes),
-    );
+    records.push(...rebalance(image, nodes).moves, ...reassignFromLeavingNodes(image, nodes));
     // Static configs may have changed with the restart.
     records.push(
       ...updateWriteQuorums(image, image.configs),
       ...expandInternalTopics(image, nodes),
-      ...expandRecoveredTopics(image, nodes, random),
+      ...expandRecoveredTopics(image, nodes),
     );
   }
   return { records, outcome: { kind: "register", result: { code: ErrorCode.NONE, message } } };
@@ -138,6 +139,15 @@ function findMachineConflict(
   if (existing === undefined || existing.machine === machine || existing.memberId === diskId)
     return null;
   return `machine ${machine} needs node ID ${node}, which another node has: drain and remove that node, or lower server.nodes`;
+}
+
+/** Returns why the node cannot be a dedicated coordinator, or null. */
+function findRoleConflict(image: ClusterImage, node: NodeId): string | null {
+  if (image.clusterId !== "" && image.featureLevel < stripingLevel)
+    return `server.coordinator_only needs feature level ${stripingLevel}: run "pyralog cluster upgrade finalize"`;
+  const { length } = image.slotsOn(node);
+  if (length === 0) return null;
+  return `node ${node} has replicas of ${length} partitions: drain it before you set server.coordinator_only`;
 }
 
 function rejectRegistration(message: string): Plan<OutcomeOf<CommandOf<"register">>> {
@@ -213,14 +223,13 @@ const stateAfter: Readonly<
   },
 };
 
-type NodeChange = Partial<Pick<Node, "state" | "isLimbo" | "isDiskImpaired">>;
+type NodeChange = Partial<Pick<Node, "state" | "isLimbo" | "isDiskImpaired" | "fullness">>;
 
 /** Moves partitions first. The nodes' states change only once nothing is left to move. */
 function planNodeChanges(
   image: ClusterImage,
   targets: readonly Node[],
   changeOf: (node: Node) => NodeChange,
-  random: Random,
 ): readonly MetadataRecord[] {
   const changes = targets
     .map((before) => ({ before, after: { ...before, ...changeOf(before) } }))
@@ -228,6 +237,7 @@ function planNodeChanges(
       ({ before, after }) =>
         before.state !== after.state ||
         before.isLimbo !== after.isLimbo ||
+        before.fullness !== after.fullness ||
         before.isDiskImpaired !== after.isDiskImpaired,
     );
   if (changes.length === 0) return [];
@@ -236,19 +246,19 @@ function planNodeChanges(
     ({ node }) => !changed.some((each) => each.node === node),
   );
   const nodes = [...others, ...changed];
-  const { moves, isComplete } = rebalance(image, nodes, random);
+  const { moves, isComplete } = rebalance(image, nodes);
   if (!isComplete) return moves;
   const records = changed.map(
-    ({ node, incarnation, state, isLimbo, isDiskImpaired }): MetadataRecord => ({
+    ({ node, incarnation, state, isLimbo, isDiskImpaired, fullness }): MetadataRecord => ({
       kind: "node-state",
-      ...{ node, incarnation, state: nodeStates.indexOf(state), isLimbo, isDiskImpaired },
+      ...{ node, incarnation, state: nodeStates.indexOf(state), isLimbo, isDiskImpaired, fullness },
     }),
   );
   // The node may have been fenced when the last of the required nodes registered.
   const expansions = changes.some(
     ({ before, after }) => after.state === "active" && before.state !== "active",
   )
-    ? [...expandInternalTopics(image, nodes), ...expandRecoveredTopics(image, nodes, random)]
+    ? [...expandInternalTopics(image, nodes), ...expandRecoveredTopics(image, nodes)]
     : [];
   return [...moves, ...reassignFromLeavingNodes(image, nodes), ...expansions, ...records];
 }
@@ -257,28 +267,23 @@ function planNodeChanges(
 export function planLiveness(
   image: ClusterImage,
   { kind, node, incarnation }: CommandOf<"fence" | "unfence" | "declare-lost" | "repaired">,
-  random: Random,
 ): Plan {
   const existing = image.nodeOf(node);
   if (existing?.incarnation !== incarnation) return { records: [], outcome: { kind } };
   const to = kind === "repaired" ? { isLimbo: false } : { state: stateAfter[kind][existing.state] };
-  return { records: planNodeChanges(image, [existing], () => to, random), outcome: { kind } };
+  return { records: planNodeChanges(image, [existing], () => to), outcome: { kind } };
 }
 
 export function planDiskMark(
   image: ClusterImage,
-  { kind, node, incarnation, isImpaired }: CommandOf<"mark-disk">,
-  random: Random,
+  command: CommandOf<"mark-disk" | "mark-fullness">,
 ): Plan {
+  const { kind, node, incarnation } = command;
   const existing = image.nodeOf(node);
   if (existing?.incarnation !== incarnation) return { records: [], outcome: { kind } };
-  const records = planNodeChanges(
-    image,
-    [existing],
-    () => ({ isDiskImpaired: isImpaired }),
-    random,
-  );
-  return { records, outcome: { kind } };
+  const change =
+    kind === "mark-disk" ? { isDiskImpaired: command.isImpaired } : { fullness: command.fullness };
+  return { records: planNodeChanges(image, [existing], () => change), outcome: { kind } };
 }
 
 function unknownNode(node: NodeId): CommandResult {
@@ -288,7 +293,6 @@ function unknownNode(node: NodeId): CommandResult {
 export function planDrain(
   image: ClusterImage,
   { kind, node, isMachine }: CommandOf<"drain" | "undrain">,
-  random: Random,
 ): Plan {
   const existing = image.nodeOf(node);
   if (existing === undefined) {
@@ -296,7 +300,7 @@ export function planDrain(
   }
   // All at once, or the replicas of each node would first move to the next one.
   const targets = isMachine ? image.nodesOn(existing.machine) : [existing];
-  if (kind === "drain" && targets.length === image.nodeCount) {
+  if (kind === "drain" && storageNodes(image.nodes()).every((each) => targets.includes(each))) {
     const [noun, id] = isMachine ? ["machine", existing.machine] : ["node", node];
     const message = `${noun} ${id} is the only ${noun}; add another one before draining it`;
     const result = errorResult(ErrorCode.INVALID_REQUEST, message);
@@ -304,7 +308,7 @@ export function planDrain(
   }
   const changeOf = ({ state }: Node): NodeChange => ({ state: stateAfter[kind][state] });
   return {
-    records: planNodeChanges(image, targets, changeOf, random),
+    records: planNodeChanges(image, targets, changeOf),
     outcome: { kind, result: success },
   };
 }
@@ -327,16 +331,12 @@ export function validateUnregister(
   return errorResult(ErrorCode.INVALID_REQUEST, `${has}: ${next}, or remove it by force`);
 }
 
-export function planUnregister(
-  image: ClusterImage,
-  command: CommandOf<"unregister">,
-  random: Random,
-): Plan {
+export function planUnregister(image: ClusterImage, command: CommandOf<"unregister">): Plan {
   const { kind, node } = command;
   const result = validateUnregister(image, command);
   if (result !== null) return { records: [], outcome: { kind, result } };
   const otherNodes = nodesExcept(image, node);
-  const { moves } = rebalance(image, otherNodes, random);
+  const { moves } = rebalance(image, otherNodes);
   // Data that only this node had is lost. The rest is replicated again from the other nodes.
   const records = [
     ...moves,

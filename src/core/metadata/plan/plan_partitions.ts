@@ -22,20 +22,21 @@ import {
   type TopicId,
 } from "../../../base/ids.ts";
 import { sealsPerCommandMax } from "../../../base/limits.ts";
-import type { Random } from "../../../base/random.ts";
 import { internalTopicLayout } from "../configs/configs.ts";
 import type { MetadataRecord, MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 import { ConfigResource, type Configs, type TopicConfigs } from "../configs/configs.ts";
 import type { ClusterImage } from "../image/image.ts";
+import { canLead, leaderPool, type PlacementNode, storageNodes } from "../placement/node_roles.ts";
 import {
-  canLead,
+  invalidAssignment,
   validateReplicaList,
-  placementForLeader,
   Placer,
   placementOn,
-  type PlacementNode,
+  stripesOf,
 } from "../placement/placement.ts";
-import { placementOf, PlacementListBuilder } from "../placement/placement_table.ts";
+import type { Stripes } from "../placement/stripes.ts";
+import { stripingLevel } from "./plan_features.ts";
+import { placementOf, PlacementListBuilder, withoutPin } from "../placement/placement_table.ts";
 import { leastCrowded, locationLookup } from "../placement/failure_domains.ts";
 import { hasRecords } from "../image/replica_states.ts";
 import { rulesOf, type Topic, writeQuorumOf } from "../image/topics.ts";
@@ -162,10 +163,12 @@ export class PartitionChanges {
   }
 }
 
-/** The members of a per-partition copyset, or every node for a striped partition. */
+/** The members of a per-partition copyset. A striped partition can be led from outside its nodeset. */
 function eligibleLeaders(image: ClusterImage, { table }: Placement): readonly NodeId[] {
   if (table.strategy === "per_partition") return nodesetOf(table);
-  return [...image.nodes()].map(({ node }) => node).sort((a, b) => a - b);
+  const nodes =
+    table.strategy === "per_record_hybrid" ? storageNodes(image.nodes()) : image.nodes();
+  return Array.from(nodes, ({ node }) => node).sort((a, b) => a - b);
 }
 
 /** Returns the next eligible leader in ring order, so that repeated resignations try every node. */
@@ -191,16 +194,16 @@ function successorOf(image: ClusterImage, slot: Slot): NodeId | null {
 export function planResigns(
   image: ClusterImage,
   command: CommandOf<"resigns">,
-  random: Random,
 ): Plan<{ readonly kind: "resigns" }> {
   assert(command.resigns.length <= sealsPerCommandMax, "resigns per command are within the limit");
   const changes = new PartitionChanges();
+  const stripes = stripesOf(image);
   for (const of of command.resigns) {
     const slot = image.topicById(of.topic)?.slotOf(of.partition);
     if (slot === undefined || image.epochOf(slot) !== of.epoch) continue;
     const leader = successorOf(image, slot);
     if (leader === null) continue;
-    const placement = placementForLeader(image, image.placementOf(slot), leader, random);
+    const placement = stripes.place(image.placementOf(slot), leader);
     changes.assign(of, of.epoch, leader, placement);
   }
   return { records: changes.records(), outcome: { kind: "resigns" } };
@@ -238,9 +241,9 @@ export function findLeaderTransfers(
 export function planTransfer(
   image: ClusterImage,
   command: CommandOf<"transfer">,
-  random: Random,
 ): Plan<OutcomeOf<CommandOf<"transfer">>> {
   const changes = new PartitionChanges();
+  const stripes = stripesOf(image);
   const partitions = command.partitions.map((of): CommandResult => {
     const slot = image.topicById(of.topic)?.slotOf(of.partition);
     if (slot === undefined) return unknownPartition(of);
@@ -264,7 +267,7 @@ export function planTransfer(
       const message = `the disk of node ${to} is stalled, slow or full`;
       return errorResult(ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE, message);
     }
-    changes.assign(of, image.epochOf(slot), to, placementForLeader(image, placement, to, random));
+    changes.assign(of, image.epochOf(slot), to, stripes.place(placement, to));
     return success;
   });
   return { records: changes.records(), outcome: { kind: "transfer", partitions } };
@@ -280,6 +283,7 @@ export function planReassign(
 ): Plan<OutcomeOf<CommandOf<"reassign">>> {
   const placed: PartitionName[] = [];
   const changes = new PartitionChanges();
+  const stripes = stripesOf(image);
   const partitions = command.partitions.map((of): CommandResult => {
     const topic = image.topicById(of.topic);
     const slot = topic?.slotOf(of.partition);
@@ -289,12 +293,26 @@ export function planReassign(
         const message = "No reassignment is in progress for the partition";
         return errorResult(ErrorCode.NO_REASSIGNMENT_IN_PROGRESS, message);
       }
-      changes.place(of, image.formerPlacementOf(slot));
+      changes.place(of, stripes.place(image.formerPlacementOf(slot), image.leaderOf(slot)));
       placed.push(of);
       return success;
     }
     const error = validateReplicaList(image, of.nodes, -1);
     if (error !== null) return error;
+    if (
+      image.placementOf(slot).table.strategy !== "per_partition" &&
+      image.featureLevel >= stripingLevel
+    ) {
+      const result = pinNodeset(
+        image,
+        stripes,
+        slot,
+        { ...of, nodes: of.nodes.map(nodeId) },
+        changes,
+      );
+      if (result === success) placed.push(of);
+      return result;
+    }
     const placement = placementOn(of.nodes, writeQuorumOf(topic.configs, of.nodes.length));
     const leader = image.leaderOf(slot);
     const next = of.nodes.find((node) => image.nodeOf(nodeId(node))?.state === "active");
@@ -306,6 +324,59 @@ export function planReassign(
   });
   const records = [...changes.records(), ...startReassignments(placed)];
   return { records, outcome: { kind: "reassign", partitions } };
+}
+
+/**
+ * For a striped partition, the replica list is its nodeset, and the replication factor stays. A list
+ * of all nodes lets the controller choose the nodeset again.
+ */
+function pinNodeset(
+  image: ClusterImage,
+  stripes: Stripes,
+  slot: Slot,
+  { nodes, ...name }: PartitionName & { readonly nodes: readonly NodeId[] },
+  changes: PartitionChanges,
+): CommandResult {
+  const placement = withoutPin(image.placementOf(slot));
+  const { table } = placement;
+  const isAll = nodes.length === storageNodes(image.nodes()).length;
+  if (nodes.length < table.width + Number(!isAll))
+    return invalidAssignment(
+      `Partition ${name.partition} is striped, so its replica list is the set of nodes to stripe it over. List more than ${table.width} nodes, or first set pyralog.copyset.strategy=per_partition`,
+    );
+  const pinned = isAll ? placement : { ...placement, table: { ...table, pinned: nodes } };
+  const current = image.leaderOf(slot);
+  const canStay = table.strategy === "per_record_coordinator" || nodes.includes(current);
+  const leader = canStay ? current : (nodes.find((node) => canLead(image.nodeOf(node))) ?? current);
+  if (leader === current) changes.place(name, stripes.place(pinned, leader));
+  else changes.assign(name, image.epochOf(slot), leader, stripes.place(pinned, leader));
+  return success;
+}
+
+/** Changes the size of new blocks. The leader has measured its records, and adopts it with a bump. */
+export function planBlockSizes(
+  image: ClusterImage,
+  { kind, partitions }: CommandOf<"resize-blocks">,
+): Plan {
+  const changes = new PartitionChanges();
+  for (const { shift, ...name } of partitions) {
+    const slot = image.topicById(name.topic)?.slotOf(name.partition);
+    if (slot === undefined) continue;
+    const { table, salt, writeQuorum } = image.placementOf(slot);
+    changes.place(name, placementOf(table, salt, shift, writeQuorum));
+  }
+  return { records: changes.records(), outcome: { kind } };
+}
+
+/** A deposed leader may have counted records that were truncated since. */
+export function planSizes(image: ClusterImage, command: CommandOf<"commit-sizes">): Plan {
+  const { kind, topic: topicId, partition, epoch, ranges } = command;
+  const slot = image.topicById(topicId)?.slotOf(partition);
+  const isCurrent = slot !== undefined && epoch >= image.leaderSinceOf(slot);
+  return {
+    records: isCurrent ? [{ kind: "sizes", topicId, partition, ranges }] : [],
+    outcome: { kind },
+  };
 }
 
 /** Starts copying the sealed epochs of these partitions to their desired placements. */
@@ -322,7 +393,9 @@ export function expandInternalTopics(
   image: ClusterImage,
   nodes: readonly PlacementNode[],
 ): readonly MetadataRecord[] {
-  const active = nodes.filter(({ state }) => state === "active").map(({ node }) => node);
+  const active = storageNodes(nodes)
+    .filter(({ state }) => state === "active")
+    .map(({ node }) => node);
   const locationOf = locationLookup(nodes);
   const placed: PartitionName[] = [];
   const changes = new PartitionChanges();
@@ -359,9 +432,8 @@ const expandedPartitionsMax = 100_000;
 export function expandRecoveredTopics(
   image: ClusterImage,
   nodes: readonly PlacementNode[],
-  random: Random,
 ): readonly MetadataRecord[] {
-  const candidates = nodes.filter(({ state }) => state === "active");
+  const candidates = storageNodes(nodes).filter(({ state }) => state === "active");
   const placed: PartitionName[] = [];
   const changes = new PartitionChanges();
   for (const topic of image.topics()) {
@@ -370,18 +442,12 @@ export function expandRecoveredTopics(
     if (placed.length + slots.length > expandedPartitionsMax) continue;
     const rules = rulesOf({ configs, internal, replicationFactor });
     if (replicationFactor === 1 && rules.strategy === "per_partition") continue;
-    const placers = new Map(
-      candidates.map(({ node }) => [
-        node,
-        new Placer(rules, node, candidates, random, image.settings.blockShift),
-      ]),
-    );
-    if (!slots.every((each) => placers.has(image.leaderOf(slotOf(each))))) continue;
+    const isActive = (leader: NodeId): boolean => candidates.some(({ node }) => node === leader);
+    if (!slots.every((each) => isActive(image.leaderOf(slotOf(each))))) continue;
+    const placer = new Placer(image, rules, nodes);
     for (const [i, each] of slots.entries()) {
-      const placer = placers.get(image.leaderOf(slotOf(each)));
-      assert(placer !== undefined, "every leader is active");
       const of = { topic: topic.id, partition: partitionIndex(i) };
-      changes.place(of, placer.at(i));
+      changes.place(of, placer.at(image.leaderOf(slotOf(each)), i));
       placed.push(of);
     }
   }
@@ -406,13 +472,12 @@ export function updatePlacements(
   image: ClusterImage,
   topic: Topic,
   configs: TopicConfigs,
-  random: Random,
 ): readonly MetadataRecord[] {
   const changes = new PartitionChanges();
   const { internal, replicationFactor } = topic;
   const { strategy } = rulesOf({ configs, internal, replicationFactor });
   if (strategy === rulesOf(topic).strategy) updateWriteQuorum(image, topic, configs, changes);
-  else changeStrategy(image, topic, configs, random, changes);
+  else changeStrategy(image, topic, configs, changes);
   return changes.records();
 }
 
@@ -440,23 +505,26 @@ function changeStrategy(
   image: ClusterImage,
   topic: Topic,
   configs: TopicConfigs,
-  random: Random,
   changes: PartitionChanges,
 ): void {
-  const placers = new Map<string, Placer>();
+  const placers = new Map<number, Placer>();
+  const nodes = [...image.nodes()];
+  const storageCount = storageNodes(nodes).length;
+  const successors = leaderPool(nodes, configs.copysetStrategy).filter(canLead);
   for (const [i, each] of topic.slots.entries()) {
     const slot = each as Slot; // proof: the image stores only valid slots
     const { width } = image.placementOf(slot).table;
     // Too few nodes to generate a new table.
-    if (image.nodeCount < width) continue;
-    const leader = image.leaderOf(slot);
-    const key = `${leader} ${width}`;
-    let placer = placers.get(key);
-    if (placer === undefined) {
-      const rules = rulesOf({ configs, internal: topic.internal, replicationFactor: width });
-      placer = Placer.of(image, rules, leader, random);
-      placers.set(key, placer);
-    }
-    changes.place({ topic: topic.id, partition: image.slotPartition(slot) }, placer.at(i));
+    if (storageCount < width) continue;
+    const rules = rulesOf({ configs, internal: topic.internal, replicationFactor: width });
+    const placer = placers.get(width) ?? new Placer(image, rules);
+    placers.set(width, placer);
+    const name = { topic: topic.id, partition: image.slotPartition(slot) };
+    const current = image.leaderOf(slot);
+    // The new strategy may need a dedicated coordinator, or rule one out.
+    const next = successors[i % successors.length];
+    if (next === undefined || next.isCoordinatorOnly === image.nodeOf(current)?.isCoordinatorOnly)
+      changes.place(name, placer.at(current, i));
+    else changes.assign(name, image.epochOf(slot), next.node, placer.at(next.node, i));
   }
 }

@@ -1,19 +1,13 @@
 // Plans the steps of a rebalance. placement/balancer.ts chooses the moves.
 
 import type { Command, PartitionMove, PartitionName } from "../../../contracts/host/commands.ts";
-import {
-  copysetCount,
-  hasMember,
-  nodesetOf,
-  type Placement,
-} from "../../../contracts/log/copyset.ts";
+import { hasMember, nodesetOf, type Placement } from "../../../contracts/log/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
-import type { Random } from "../../../base/random.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { hasRecords } from "../image/replica_states.ts";
-import { placementForLeader, placementOn } from "../placement/placement.ts";
-import { placementOf } from "../placement/placement_table.ts";
+import { placementOn, stripesOf } from "../placement/placement.ts";
+import { withoutPin } from "../placement/placement_table.ts";
 import { PartitionChanges, startReassignments } from "./plan_partitions.ts";
 import { errorResult, type Plan, success } from "./plan_result.ts";
 
@@ -22,13 +16,13 @@ type CommandOf<K extends Command["kind"]> = Extract<Command, { kind: K }>;
 export function planRebalance(
   image: ClusterImage,
   { kind, status, moves }: CommandOf<"rebalance">,
-  random: Random,
 ): Plan {
   if (status.version !== image.rebalance.version) {
     const result = errorResult(ErrorCode.INVALID_REQUEST, "the rebalance was changed concurrently");
     return { records: [], outcome: { kind, result } };
   }
   const changes = new PartitionChanges();
+  const stripes = stripesOf(image);
   const copied: PartitionName[] = [];
   const started = new Set<Slot | undefined>();
   for (const move of moves) {
@@ -37,18 +31,15 @@ export function planRebalance(
     const placement = image.placementOf(slot);
     if (placement.table.strategy === "per_partition")
       moveTo(image, slot, move, placementOn(move.to, placement.writeQuorum), changes);
-    else if (move.copiesData && move.to.length === placement.table.width)
-      narrow(image, slot, move, changes);
     else if (move.copiesData || move.leader !== image.leaderOf(slot)) {
-      const next = placementForLeader(image, placement, move.leader, random);
+      // Records are copied to spread their copysets, which an operator's nodeset may prevent.
+      const next = stripes.place(move.copiesData ? withoutPin(placement) : placement, move.leader);
       if (move.leader === image.leaderOf(slot)) changes.place(move, next);
       else changes.assign(move, image.epochOf(slot), move.leader, next);
     }
     if (move.copiesData) copied.push(move);
     started.add(slot);
   }
-  if (status.moving.length === 0)
-    for (const move of image.rebalance.moving) widen(image, move, random, changes);
   // Canceling must not revert a reassignment that the rebalance did not start.
   const moving = status.moving.filter(
     (each) => moves.length === 0 || started.has(slotOf(image, each)),
@@ -79,39 +70,6 @@ function isCurrent(
   return [leader, ...added].every((node) => image.nodeOf(node)?.state === "active");
 }
 
-/**
- * Restricts a striped partition to one copyset, so that the other nodes delete their replicas when the
- * reassignment completes. The table keeps its strategy, from which `widen` regenerates it.
- */
-function narrow(
-  image: ClusterImage,
-  slot: Slot,
-  move: PartitionMove,
-  changes: PartitionChanges,
-): void {
-  const { table, salt, shift, writeQuorum } = image.placementOf(slot);
-  const members = Int32Array.from(move.to);
-  const placement = placementOf({ ...table, id: 0, members }, salt, shift, writeQuorum);
-  if (move.leader === image.leaderOf(slot)) changes.place(move, placement);
-  else changes.assign(move, image.epochOf(slot), move.leader, placement);
-}
-
-/** Stripes new records over all nodes again. An unfinished reassignment gets the same target. */
-function widen(
-  image: ClusterImage,
-  name: PartitionName,
-  random: Random,
-  changes: PartitionChanges,
-): void {
-  const slot = slotOf(image, name);
-  if (slot === undefined) return;
-  const placement = image.placementOf(slot);
-  if (placement.table.strategy === "per_partition" || copysetCount(placement.table) > 1) return;
-  // A table with one copyset has no salt, and partitions should start at different copysets.
-  const salted = { ...placement, salt: name.partition };
-  changes.place(name, placementForLeader(image, salted, image.leaderOf(slot), random));
-}
-
 /** Sets a per-partition placement. The leader is a node that has the records, if there is one. */
 function moveTo(
   image: ClusterImage,
@@ -134,14 +92,12 @@ function moveTo(
 export function planCancelRebalance(
   image: ClusterImage,
   { kind, at }: CommandOf<"cancel-rebalance">,
-  random: Random,
 ): Plan {
   const outcome = { kind, result: success };
   if (image.rebalance.state !== "running") return { records: [], outcome };
   let { movesDone, bytesDone } = image.rebalance;
   const changes = new PartitionChanges();
   for (const move of image.rebalance.moving) {
-    widen(image, move, random, changes);
     const slot = slotOf(image, move);
     if (slot === undefined || image.reassignmentOf(slot) === null) {
       movesDone += 1;

@@ -5,11 +5,11 @@ import type { Command, CommandResult, PartitionName } from "../../../contracts/h
 import { nodesetOf } from "../../../contracts/log/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, type Slot, slot as slotOf } from "../../../base/ids.ts";
-import type { Random } from "../../../base/random.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { hasRecords } from "../image/replica_states.ts";
 import { rulesOf, type Topic } from "../image/topics.ts";
-import { placementOn, Placer, validateReplicationFactor } from "../placement/placement.ts";
+import { storageNodes } from "../placement/node_roles.ts";
+import { placementOn, stripesOf, validateReplicationFactor } from "../placement/placement.ts";
 import { crowding, type LocationOf } from "../placement/failure_domains.ts";
 import { PartitionChanges, startReassignments } from "./plan_partitions.ts";
 import { errorResult, type Plan, success } from "./plan_result.ts";
@@ -17,14 +17,13 @@ import { errorResult, type Plan, success } from "./plan_result.ts";
 export function planReplicationFactor(
   image: ClusterImage,
   { kind, topic: id, replicationFactor }: Extract<Command, { kind: "set-replication-factor" }>,
-  random: Random,
 ): Plan {
   const topic = image.topicById(id);
   if (topic === undefined) {
     const result = errorResult(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "The topic does not exist");
     return { records: [], outcome: { kind, result } };
   }
-  const active = [...image.nodes()]
+  const active = storageNodes(image.nodes())
     .filter(({ state }) => state === "active")
     .map(({ node }) => node);
   const result = validate(image, topic, replicationFactor, active.length);
@@ -36,7 +35,7 @@ export function planReplicationFactor(
   );
   const loads = new Map(active.map((node) => [node, 0]));
   for (const slot of slots) addLoad(loads, nodesetOf(image.placementOf(slot).table), 1);
-  const placers = new Map<NodeId, Placer>();
+  const stripes = stripesOf(image);
   const changes = new PartitionChanges();
   const names = slots.map((slot): PartitionName => {
     const name = { topic: id, partition: image.slotPartition(slot) };
@@ -47,9 +46,12 @@ export function planReplicationFactor(
         placementOn(resize(image, slot, replicationFactor, loads), rules.writeQuorum),
       );
     else {
-      const placer = placers.get(leader) ?? Placer.of(image, rules, leader, random);
-      placers.set(leader, placer);
-      changes.place(name, placer.at(name.partition));
+      const before = image.placementOf(slot);
+      const table = { ...before.table, width: replicationFactor };
+      changes.place(
+        name,
+        stripes.place({ ...before, table, writeQuorum: rules.writeQuorum }, leader),
+      );
     }
     return name;
   });

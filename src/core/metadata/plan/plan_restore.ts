@@ -18,6 +18,7 @@ import type { ClusterImage } from "../image/image.ts";
 import type { PartitionState } from "../image/partition_table.ts";
 import { snapshotRecords } from "../image/snapshot.ts";
 import { rulesOf, type Topic } from "../image/topics.ts";
+import { storageNodes } from "../placement/node_roles.ts";
 import { assignRoundRobin } from "../placement/placement.ts";
 import type { Plan } from "./plan_result.ts";
 
@@ -68,9 +69,10 @@ export function validateRestore(
 ): string | null {
   if (source.featureLevel > target.featureLevel)
     return `the snapshot needs feature level ${source.featureLevel}, but this cluster is at level ${target.featureLevel}; upgrade all nodes and run "pyralog cluster upgrade finalize"`;
+  const storageCount = storageNodes(target.nodes()).length;
   for (const { name, replicationFactor } of restoredTopics(source)) {
-    if (Math.min(replicationFactor, replicasMax) > target.nodeCount)
-      return `topic ${name} has ${replicationFactor} replicas, but the cluster has ${target.nodeCount} nodes; start more nodes or pass --replication-factor ${target.nodeCount}`;
+    if (Math.min(replicationFactor, replicasMax) > storageCount)
+      return `topic ${name} has ${replicationFactor} replicas, but the cluster has ${storageCount} nodes; start more nodes or pass --replication-factor ${storageCount}`;
   }
   return null;
 }

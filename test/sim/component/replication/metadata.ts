@@ -209,6 +209,7 @@ export class Metadata {
         peerPort: 1,
         dataPort: 1,
         machine: -1,
+        isCoordinatorOnly: false,
         rack: null,
       },
       ...{

@@ -36,6 +36,9 @@ const nodeDescription = Type.Object({
   recovering: Type.Boolean({
     description: "The node lost data on its disk and is restoring it from other replicas.",
   }),
+  coordinatorOnly: Type.Boolean({
+    description: "The node leads per_record_coordinator partitions and stores no replicas.",
+  }),
   leaderCount: Type.Integer({ description: "Partitions that the node leads." }),
   assignedCount: Type.Integer({
     description: "Partitions whose new records are replicated to the node.",

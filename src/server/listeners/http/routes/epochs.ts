@@ -2,8 +2,8 @@
 // while the partition has no leader.
 
 import { type Static, Type } from "@sinclair/typebox";
-import { copysetAt, copysetCount, nodesetOf } from "../../../../contracts/log/copyset.ts";
-import type { EpochRecord } from "../../../../contracts/log/epochs.ts";
+import { copysetAt, copysetCount } from "../../../../contracts/log/copyset.ts";
+import { type EpochRecord, reassignmentNodes } from "../../../../contracts/log/epochs.ts";
 import { ErrorCode } from "../../../../base/error_code.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { problemOf } from "../../../gateway/problems.ts";
@@ -74,7 +74,7 @@ export function epochRoutes(gateway: Gateway) {
         epochs: found.epochs.map(describeEpoch),
         tailStartOffset: found.logStart,
         reassignment: found.reassignment && {
-          target: [...nodesetOf(found.placement.table)],
+          target: [...reassignmentNodes(found.reassignment, found.placement)],
           caughtUp: [...found.reassignment.caughtUp],
         },
       };

@@ -1,0 +1,198 @@
+// Applies `retention.bytes` to striped partitions, whose size no single store knows (ADR 98). The
+// leader counts what it commits in ranges of offsets, which play the part of Kafka's segments: the
+// oldest one is deleted if the rest still reach the limit.
+//
+// The ranges are saved in the metadata now and then. Offsets that no leader has counted are read once,
+// and count as empty until then.
+//
+// Invariants: a range starts and ends between batches and has their exact size, unless retention by
+// time has cut into it; the limit never deletes a record that it should retain.
+
+import { type Offset, offset, type Slot } from "../../../base/ids.ts";
+import { run, type Steps } from "../../../base/steps.ts";
+import type { SizeRange } from "../../../contracts/log/epochs.ts";
+import { stripingLevel } from "../../metadata/metadata.ts";
+import type { Environment } from "../environment.ts";
+import type { PartitionFeature } from "../features.ts";
+import type { Reads } from "../reads.ts";
+
+/** A partition exceeds its limit by about one range. */
+const rangesPerLimit = 16;
+/** Bounds what the next leader has to read. */
+const unsavedBytesMax = 256 * 1024 * 1024;
+const readBytes = 1024 * 1024;
+const visitsPerTick = 64;
+
+interface Count {
+  readonly slot: Slot;
+  limit: number;
+  /** In offset order, possibly with gaps. The last one ends at the high watermark. */
+  ranges: { start: number; end: number; bytes: number }[];
+  unsavedBytes: number;
+  /** A read has failed. The next check tries again. */
+  isBlocked: boolean;
+}
+
+interface Logs {
+  readonly reads: Reads;
+  isOpen(slot: Slot): boolean;
+  highWatermarkOf(slot: Slot): Offset;
+  canExpire(slot: Slot, to: Offset): boolean;
+  trim(slot: Slot, logStart: Offset): void;
+}
+
+/** Whether the leader applies the partition's `retention.bytes` instead of each store. */
+export function isSizeCounted({ image }: Pick<Environment, "image">, slot: Slot): boolean {
+  const topic = image.slotTopic(slot);
+  if (topic === undefined || topic.retentionBytes < 0) return false;
+  return image.placementsOf(slot).some(({ table }) => table.strategy !== "per_partition");
+}
+
+export class SizeRetention implements PartitionFeature {
+  readonly #env: Environment;
+  readonly #logs: Logs;
+  readonly #counts = new Map<Slot, Count>();
+  /** The partitions to trim and save. */
+  readonly #due = new Set<Count>();
+  /** The partitions that may have uncounted offsets. They take turns with one read per tick. */
+  readonly #incomplete = new Set<Count>();
+  #isReading = false;
+  #checkedAt = 0;
+
+  constructor(env: Environment, logs: Logs) {
+    this.#env = env;
+    this.#logs = logs;
+  }
+
+  onChange(slot: Slot): void {
+    const { image } = this.#env;
+    const topic = image.slotTopic(slot);
+    const known = this.#counts.get(slot);
+    // The cleaner and the uploader apply retention to a partition that has chunks.
+    const isCounted =
+      this.#logs.isOpen(slot) &&
+      topic?.deletes === true &&
+      isSizeCounted(this.#env, slot) &&
+      !this.#logs.reads.prefix.overlaps(slot, 0);
+    if (!isCounted) return void this.#counts.delete(slot);
+    if (known?.limit === topic.retentionBytes) return;
+    const end = this.#logs.highWatermarkOf(slot);
+    const limit = topic.retentionBytes;
+    // After the limit was lowered, a range may hold far more than it allows, and is counted again.
+    const isUsable = (range: SizeRange): boolean =>
+      range.end <= end && range.bytes > 0 && range.bytes <= limit / 8 + 2 * topic.maxMessageBytes;
+    const ranges = (known?.ranges ?? image.sizesOf(slot))
+      .filter(isUsable)
+      .map((range) => ({ ...range }));
+    ranges.push({ start: end, end, bytes: 0 });
+    const count = { slot, limit, ranges, unsavedBytes: 0, isBlocked: false };
+    this.#counts.set(slot, count);
+    this.#incomplete.add(count);
+  }
+
+  onCommitted(slot: Slot, bytes: number): void {
+    const count = this.#counts.get(slot);
+    const last = count?.ranges.at(-1);
+    if (count === undefined || last === undefined) return;
+    last.end = this.#logs.highWatermarkOf(slot);
+    last.bytes += bytes;
+    count.unsavedBytes += bytes;
+    if (count.unsavedBytes >= unsavedBytesMax) this.#due.add(count);
+    if (last.bytes < count.limit / rangesPerLimit) return;
+    count.ranges.push({ start: last.end, end: last.end, bytes: 0 });
+    if (count.ranges.length > 4 * rangesPerLimit) this.#dropExpired(count);
+  }
+
+  tick(): void {
+    if (this.#counts.size + this.#due.size + this.#incomplete.size === 0) return;
+    const { image, now } = this.#env;
+    if (now - this.#checkedAt >= image.configs.brokerNumber("log.retention.check.interval.ms")) {
+      this.#checkedAt = now;
+      for (const count of this.#counts.values()) {
+        count.isBlocked = false;
+        this.#due.add(count);
+        this.#incomplete.add(count);
+      }
+    }
+    for (const count of this.#due.values().take(visitsPerTick)) {
+      this.#due.delete(count);
+      if (this.#isCurrent(count)) this.#trimAndSave(count);
+    }
+    for (const count of this.#incomplete.values().take(visitsPerTick)) {
+      if (this.#isReading) break;
+      this.#incomplete.delete(count);
+      const gap = this.#isCurrent(count) && !count.isBlocked ? this.#findGap(count) : null;
+      if (gap !== null) run(this.#countNext(count, gap), () => this.#incomplete.add(count));
+    }
+  }
+
+  #isCurrent(count: Count): boolean {
+    const { slot } = count;
+    return this.#counts.get(slot) === count && this.#env.image.slotTopic(slot) !== undefined;
+  }
+
+  /** Forgets the ranges that are no longer retained, and returns the first offset that is. */
+  #dropExpired(count: Count): number {
+    const logStart = this.#env.image.tailStartOf(count.slot);
+    const ranges = count.ranges.filter(({ end }, i, all) => end > logStart || i === all.length - 1);
+    let bytes = 0;
+    const first = ranges.findLastIndex((range) => (bytes += range.bytes) >= count.limit);
+    count.ranges = ranges.slice(Math.max(0, first));
+    return Math.max(logStart, ranges[first]?.start ?? 0);
+  }
+
+  #trimAndSave(count: Count): void {
+    const { image } = this.#env;
+    const { slot } = count;
+    const to = offset(this.#dropExpired(count));
+    if (this.#logs.canExpire(slot, to)) this.#logs.trim(slot, to);
+    // Failovers and a raised limit leave small ranges.
+    const merged: Count["ranges"] = [];
+    for (const range of count.ranges) {
+      const last = merged.at(-1);
+      const fits =
+        last?.end === range.start && last.bytes + range.bytes < count.limit / rangesPerLimit;
+      if (fits) Object.assign(last, { end: range.end, bytes: last.bytes + range.bytes });
+      else merged.push(range);
+    }
+    count.ranges = merged;
+    const topic = image.slotTopic(slot)?.id;
+    if (count.unsavedBytes === 0 || topic === undefined) return;
+    count.unsavedBytes = 0;
+    if (image.featureLevel < stripingLevel) return;
+    const name = { topic, partition: image.slotPartition(slot), epoch: image.targetOf(slot) };
+    const ranges = merged.flatMap((range): SizeRange | [] => (range.bytes > 0 ? { ...range } : []));
+    this.#env.propose({ kind: "commit-sizes", ...name, ranges }, () => {});
+  }
+
+  /** Returns the newest retained offsets that are not counted. */
+  #findGap(count: Count): { readonly start: number; readonly end: number } | null {
+    const from = this.#dropExpired(count);
+    for (const [i, { start: end }] of [...count.ranges.entries()].reverse()) {
+      const start = Math.max(from, count.ranges[i - 1]?.end ?? 0);
+      if (start < end) return { start, end };
+    }
+    return null;
+  }
+
+  /** Reads the first batches of the gap. */
+  *#countNext(count: Count, gap: { readonly start: number; readonly end: number }): Steps {
+    const { slot } = count;
+    const rangeBytes = count.limit / rangesPerLimit;
+    const bytesMax = Math.ceil(Math.min(readBytes, rangeBytes / 2 + 1));
+    this.#isReading = true;
+    const part = { slot, offset: offset(gap.start), limit: offset(gap.end), bytesMax };
+    const { records, nextOffset: end } = yield* this.#logs.reads.readOne(part);
+    this.#isReading = false;
+    const bytes = records.byteLength;
+    count.isBlocked = bytes === 0;
+    if (count.isBlocked || !this.#isCurrent(count)) return;
+    const next = count.ranges.findIndex(({ start }) => start >= end);
+    const previous = count.ranges[next - 1];
+    if (previous?.end === gap.start && previous.bytes < rangeBytes)
+      Object.assign(previous, { end, bytes: previous.bytes + bytes });
+    else count.ranges.splice(next, 0, { start: gap.start, end, bytes });
+    count.unsavedBytes += bytes;
+    if (end === gap.end || count.unsavedBytes >= unsavedBytesMax) this.#due.add(count);
+  }
+}

@@ -1,0 +1,214 @@
+// Striped partitions while nodes join, fail, fill up and leave (ADRs 97 and 98).
+
+import { expect, test } from "bun:test";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { nodeId, partitionIndex, type Slot } from "../../src/base/ids.ts";
+import { nodesetOf } from "../../src/contracts/log/copyset.ts";
+import { buildImage, snapshotOf } from "../../src/core/metadata/fixture.ts";
+import type { ScriptedOptions } from "../sim/scripted.ts";
+import { batchOf, produceBatch } from "./data_requests.ts";
+import { OperatedCluster } from "./operations_fixture.ts";
+
+const strategy = "per_record_coordinator";
+const batchBytes = batchOf(["x".repeat(1000)]).byteLength;
+
+class StripedCluster extends OperatedCluster {
+  constructor(nodes: number, { kafka, ...options }: ScriptedOptions = {}, partitions = 1) {
+    const configs = { "log.retention.check.interval.ms": "200", ...kafka };
+    super(nodes, { strategy, blockShift: 0, kafka: configs, ...options });
+    this.createTopic("t", partitions);
+  }
+
+  get slot(): Slot {
+    return this.topic.slots[0] as Slot;
+  }
+
+  get nodeset(): number[] {
+    return nodesetOf(this.image.placementOf(this.slot).table).toSorted((a, b) => a - b);
+  }
+
+  settle(): void {
+    this.tickUntil(
+      () => !this.image.isReassigning(this.slot) && this.image.epochStateOf(this.slot) === "open",
+    );
+  }
+
+  /** The batches that each node writes during `act`. */
+  writes(act: () => void): Map<number, number> {
+    const written = (id: number): number => this.node(id).store.writtenBytes / batchBytes;
+    const before = new Map(Array.from(this.nodes.keys(), (id) => [id, written(id)]));
+    act();
+    return new Map(
+      Array.from(this.nodes.keys(), (id) => [id, written(id) - (before.get(id) ?? 0)]),
+    );
+  }
+
+  get retainedBatches(): number {
+    const { partitions } = this.leader().node.broker;
+    return partitions.highWatermarkOf(this.slot) - this.image.logStartOf(this.slot);
+  }
+}
+
+const total = (writes: Map<number, number>): number => writes.values().reduce((a, b) => a + b);
+
+test("striping: new nodes get an even share of the writes, and nothing is copied", () => {
+  const cluster = new StripedCluster(5, { kafka: { "pyralog.auto.rebalance.delay.ms": "500" } });
+  cluster.fill(40);
+  const copied = cluster.writes(() => {
+    cluster.addNode();
+    cluster.addNode();
+    cluster.tickUntil(() => cluster.image.rebalance.state === "completed");
+  });
+  expect(total(copied)).toBe(0);
+  const writes = cluster.writes(() => cluster.fill(60));
+  expect(cluster.nodeset.map((id) => writes.get(id))).toEqual(Array(6).fill(30));
+});
+
+test.each(["per_record_hybrid", strategy] as const)(
+  "striping: a drain copies exactly what the node stored (%s)",
+  (each) => {
+    const cluster = new StripedCluster(5, { strategy: each });
+    cluster.fill(40);
+    cluster.addNode();
+    cluster.settle();
+    cluster.fill(40);
+    const node = nodeId(cluster.nodeset[1] ?? 0);
+    const stored = cluster.storedBatches(node);
+    const copied = cluster.writes(() => {
+      cluster.commit({ kind: "drain", node, isMachine: false });
+      cluster.tickUntil(() => cluster.storedBatches(node) === 0);
+    });
+    expect(stored).toBeGreaterThan(30);
+    expect(total(copied)).toBe(stored);
+    expect(cluster.readAll()).toEqual([80]);
+  },
+);
+
+test("striping: a drain is part of snapshots, and continues with a new leader", () => {
+  const cluster = new StripedCluster(6);
+  cluster.fill(50);
+  const node = nodeId(cluster.nodeset[4] ?? 0);
+  cluster.commit({ kind: "drain", node, isMachine: false });
+  const { settings } = cluster.image;
+  const restored = buildImage(settings, snapshotOf(cluster.image));
+  expect(restored.reassignmentOf(cluster.slot)?.moves).toHaveLength(1);
+  expect(snapshotOf(restored)).toEqual(snapshotOf(cluster.image));
+  const leader = cluster.image.leaderOf(cluster.slot);
+  cluster.fence(leader);
+  cluster.unfence(leader);
+  cluster.tickUntil(() => cluster.storedBatches(node) === 0);
+  expect(cluster.readAll()).toEqual([50]);
+});
+
+test("striping: a reassignment sets the nodeset of old and new records", () => {
+  const cluster = new StripedCluster(7);
+  cluster.fill(60);
+  const name = { topic: cluster.topic.id, partition: partitionIndex(0) };
+  const reassign = (nodes: number[]) =>
+    cluster.commit({ kind: "reassign", partitions: [{ ...name, nodes }] });
+  const { nodeset } = cluster;
+  expect(reassign(nodeset.slice(0, 3))).toMatchObject({
+    partitions: [{ code: ErrorCode.INVALID_REPLICA_ASSIGNMENT }],
+  });
+  const [kept, dropped] = [nodeset.slice(0, 4), nodeset.slice(4)];
+  expect(total(cluster.writes(() => (reassign(kept), cluster.settle())))).toBe(60);
+  cluster.addNode();
+  cluster.fill(4);
+  expect([cluster.nodeset, dropped.map((id) => cluster.storedBatches(id))]).toEqual([kept, [0, 0]]);
+  expect(cluster.readAll()).toEqual([64]);
+  reassign([...cluster.nodes.keys()]);
+  expect(cluster.nodeset).toHaveLength(7);
+});
+
+test("striping: writes go around a dead node at the full replication factor", () => {
+  const cluster = new StripedCluster(6);
+  const dead = cluster.nodeset[4] ?? 0;
+  cluster.kill(dead);
+  cluster.fence(dead);
+  cluster.settle();
+  expect(total(cluster.writes(() => cluster.fill(20)))).toBe(60);
+  cluster.restart(dead);
+  cluster.settle();
+  expect(cluster.writes(() => cluster.fill(5)).get(dead)).toBe(3);
+});
+
+test("striping: a nearly full node gets fewer blocks, until it has space again", () => {
+  const cluster = new StripedCluster(8);
+  const node = cluster.nodeset[0] ?? 0;
+  const shareWith = (freeBytes: number, batches: number): number => {
+    cluster.node(node).post({ kind: "disk-space", totalBytes: 1e12, freeBytes });
+    cluster.tick(1000, 50);
+    const writes = cluster.writes(() => cluster.fill(batches));
+    return (writes.get(node) ?? 0) / (writes.get(cluster.nodeset[1] ?? 0) ?? 0);
+  };
+  const shares = [
+    shareWith(19e10, 13),
+    shareWith(9e10, 25),
+    shareWith(12e10, 25),
+    shareWith(3e11, 7),
+  ];
+  expect(shares).toEqual([0.5, 0.25, 0.25, 1]);
+});
+
+test.each([
+  ["large records", 1, 20_000, 1],
+  ["small records", 50, 10, 11],
+  ["batches larger than a block", 60, 2000, 6],
+])("striping: blocks are sized by bytes (%s)", (_, records, bytes, shift) => {
+  const cluster = new StripedCluster(5, { blockShift: 5 });
+  cluster.leader().node.broker.partitions.blocks.blockBytes = 32 * 1024;
+  const batch = batchOf(Array(records).fill("x".repeat(bytes)));
+  const count = Math.max(8, Math.ceil((256 * 1024) / batch.byteLength));
+  for (let i = 0; i < count; i += 1) produceBatch(cluster.leader(), batch);
+  cluster.tick(100, 50);
+  expect(cluster.image.targetPlacementOf(cluster.slot).shift).toBe(shift);
+});
+
+test("striping: retention.bytes is exact across new nodes and leaders", () => {
+  const cluster = new StripedCluster(5);
+  const limit = (batches: number) =>
+    cluster.configure("topic", "retention.bytes", `${batches * batchBytes}`);
+  const retained = (): number => (cluster.tick(2000, 10), cluster.retainedBatches);
+  cluster.fill(40);
+  limit(32);
+  expect(retained()).toBe(32);
+  cluster.addNode();
+  cluster.fill(20);
+  expect(retained()).toBe(32);
+
+  // The next leader reads only the batches that were not saved.
+  cluster.fill(4);
+  const leader = cluster.image.leaderOf(cluster.slot);
+  cluster.fence(leader);
+  const { reads } = cluster.leader().node.broker.partitions;
+  expect(retained()).toBe(32);
+  expect(reads.peerBytes).toBeLessThanOrEqual(4 * batchBytes);
+  limit(8);
+  expect(retained()).toBe(8);
+});
+
+test("striping: dedicated coordinators lead their partitions, and store nothing", () => {
+  const cluster = new StripedCluster(6, { coordinators: [5, 6] }, 4);
+  const leaders = () =>
+    cluster
+      .partitions()
+      .map(({ leaderId }) => leaderId as number)
+      .sort();
+  cluster.fill(8);
+  expect(leaders()).toEqual([5, 5, 6, 6]);
+  cluster.fence(5);
+  expect(leaders()).toEqual([6, 6, 6, 6]);
+  cluster.fence(6);
+  expect(Math.max(...leaders())).toBeLessThan(5);
+  cluster.unfence(5);
+  cluster.unfence(6);
+  cluster.tickUntil(() => leaders().join() === "5,5,6,6");
+  cluster.commit({ kind: "drain", node: nodeId(4), isMachine: false });
+  cluster.tickUntil(() => cluster.image.reassignmentCount === 0);
+  cluster.configure("topic", "pyralog.copyset.strategy", "per_partition");
+  cluster.tick(500, 50);
+  expect(Math.max(...leaders())).toBeLessThan(4);
+  cluster.fill(1);
+  expect([5, 6].map((id) => cluster.node(id).store.writtenBytes)).toEqual([0, 0]);
+  expect(cluster.readAll()).toEqual([9, 9, 9, 9]);
+});

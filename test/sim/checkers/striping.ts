@@ -1,0 +1,159 @@
+// The placement and retention of striped partitions (ADRs 97 and 98).
+//
+// N1  a nodeset is bounded, and a dedicated coordinator is in no copyset
+// N2  new copysets avoid fenced nodes and impaired disks if the other nodes suffice
+// N3  a reassignment takes batches only from nodes that leave
+// N4  a sealed epoch switches to new copysets only when all their members have its batches
+// N5  retention.bytes retains at least the limit, and in the end little more
+
+import type { NodeId, Slot } from "../../../src/base/ids.ts";
+import { isLeaving, isOffline } from "../../../src/contracts/host/commands.ts";
+import { copysetAt, nodesetOf, samePlacement } from "../../../src/contracts/log/copyset.ts";
+import { ownerOf, type PartitionEpochs } from "../../../src/contracts/log/epochs.ts";
+import { copysetsOf } from "../../../src/core/metadata/placement/failure_domains.ts";
+import { isSizeCounted } from "../../../src/core/partition/striping/size_retention.ts";
+import { buildBatch } from "../../../src/wire/records.ts";
+import { Client } from "../client.ts";
+import type { Cluster } from "../cluster.ts";
+import type { Scenario, Task } from "../scenario.ts";
+import type { Checker } from "../simulation.ts";
+import { fail } from "../violation.ts";
+
+const sizedTopic = "sized";
+const retentionBytes = 2000;
+const batchBytesMax = 400;
+
+export function checkStriping(scenario: Scenario): Checker {
+  const { cluster, parameters } = scenario;
+  const { image } = cluster;
+  const previous = new Map<Slot, PartitionEpochs>();
+  const left = new Set<NodeId>();
+  const pinned = new Set<Slot>();
+  const hasDomains = parameters.racks > 0 || parameters.machines > 0;
+  let checkedIndex = 0;
+
+  function checkNodeset(slot: Slot, { placement: { table } }: PartitionEpochs): void {
+    const nodes = nodesetOf(table).map((node) => image.nodeOf(node));
+    if (nodes.some((node) => node?.isCoordinatorOnly)) fail("N1: a coordinator has replicas");
+    if (table.pinned !== undefined) pinned.add(slot);
+    if (table.strategy === "per_partition" || pinned.has(slot)) return;
+    if (nodes.length > 1 + Math.max(parameters.nodesetSize, table.width + 1))
+      fail(`N1: a nodeset has ${nodes.length} nodes`);
+    const healthy = [...image.nodes()].filter(
+      (node) => node.state === "active" && !node.isDiskImpaired && !node.isCoordinatorOnly,
+    );
+    // A partition whose replicas are all offline waits for them.
+    if (hasDomains || healthy.length < table.width) return;
+    if (nodes.every((node) => isOffline(node?.state ?? "lost"))) return;
+    const faulty = nodes.find((node) => node === undefined || !healthy.includes(node));
+    if (faulty !== undefined) fail(`N2: new records still go to node ${faulty.node}`);
+  }
+
+  function checkMoves(slot: Slot, { reassignment }: PartitionEpochs): void {
+    if (hasDomains || pinned.has(slot) || image.uncleanElectionOf(slot) !== undefined) return;
+    for (const { from, to } of reassignment?.moves ?? []) {
+      scenario.count("stripedMoves");
+      if (from.table.width > to.table.width) continue;
+      const targets = copysetsOf(to.table);
+      for (const [i, copyset] of copysetsOf(from.table).entries())
+        for (const node of copyset)
+          if (!left.has(node) && targets[i]?.includes(node) !== true)
+            fail(`N3: batches move from node ${node}, which is not leaving`);
+    }
+  }
+
+  function checkSwitch(slot: Slot, before: PartitionEpochs, after: PartitionEpochs): void {
+    const switched = after.epochs.filter(({ epoch, placement }) => {
+      const old = before.epochs.find((each) => each.epoch === epoch && each.state === "sealed");
+      return old !== undefined && !samePlacement(old.placement, placement);
+    });
+    if (switched.length === 0 || image.uncleanElectionOf(slot) !== undefined) return;
+    for (const [base, { storedOn }] of storedBatches(cluster, slot)) {
+      const owner = ownerOf(after, base);
+      if (owner === undefined || !switched.includes(owner)) continue;
+      scenario.count("reassignedBatches");
+      for (const node of copysetAt(owner.placement, base))
+        if (!storedOn.includes(node)) fail(`N4: node ${node} lacks the batch at ${base}`);
+    }
+  }
+
+  return {
+    onCommitted() {
+      if (image.index === checkedIndex) return;
+      checkedIndex = image.index;
+      for (const { node, state } of image.nodes()) if (isLeaving(state)) left.add(node);
+      for (const topic of image.topics())
+        for (const slot of topic.partitionSlots()) {
+          const [before, after] = [previous.get(slot), image.epochsOf(slot)];
+          previous.set(slot, after);
+          checkNodeset(slot, after);
+          if (after.reassignment?.since !== before?.reassignment?.since) checkMoves(slot, after);
+          if (before === undefined || scenario.lossyFaults > 0) continue;
+          checkSwitch(slot, before, after);
+          if (topic.name !== sizedTopic || after.logStart === before.logStart) continue;
+          scenario.count("trimsBySize");
+          const bytes = retainedBytes(cluster, slot);
+          if (bytes < retentionBytes) fail(`N5: retention has left only ${bytes} bytes`);
+        }
+    },
+    verify() {
+      const slot = image.topicByName(sizedTopic)?.slotOf(0);
+      if (slot === undefined || scenario.mayHaveLostData || !isSizeCounted(cluster, slot)) return;
+      const bytesMax = 1.1 * retentionBytes + batchBytesMax;
+      const excess = (): string | null =>
+        retainedBytes(cluster, slot) > bytesMax ? "N5: the partition exceeds its limit" : null;
+      scenario.spawn("retention", scenario.waitFor(excess));
+    },
+  };
+}
+
+/** Writes to a topic with a size limit, and has the nodes report more or less free space. */
+export function* fillDisks(scenario: Scenario): Task {
+  const { cluster, random, parameters } = scenario;
+  const client = new Client(scenario);
+  const topic = {
+    name: sizedTopic,
+    numPartitions: 1,
+    replicationFactor: parameters.replicationFactor,
+    configs: [
+      { name: "retention.bytes", value: `${retentionBytes}` },
+      { name: "retention.ms", value: "-1" },
+    ],
+  };
+  while (scenario.isActive && scenario.areOperatorsActive) {
+    yield* scenario.think(0.5);
+    const node = client.anyNode();
+    const freeBytes = random.pick([5e10, 15e10, 50e10]);
+    if (node.isReady && random.chance(50))
+      node.process?.data.post({ kind: "disk-space", totalBytes: 1e12, freeBytes });
+    if (cluster.image.topicByName(sizedTopic) === undefined) {
+      yield* client.request(node, "CreateTopics", 7, { topics: [topic], timeoutMs: 1000 });
+      continue;
+    }
+    const value = new Uint8Array(random.pick([1, 30, batchBytesMax - 100]));
+    const records = buildBatch([{ key: null, value, timestamp: 0, headers: [] }], {});
+    const topics = [{ name: sizedTopic, partitions: [{ index: 0, records }] }];
+    const request = { acks: -1, timeoutMs: 300, topics };
+    yield* client.request(client.guessLeader(sizedTopic, 0), "Produce", 9, request);
+  }
+}
+
+/** The retained batches on any disk, by base offset. */
+function storedBatches({ image, nodes }: Cluster, slot: Slot) {
+  const epochs = image.epochsOf(slot);
+  const key = `${image.slotTopic(slot)?.id}/${image.slotPartition(slot)}`;
+  const batches = new Map<number, { readonly size: number; readonly storedOn: NodeId[] }>();
+  for (const { id, drive } of nodes)
+    for (const { base, epoch, bytes } of drive.log.streams.get(key)?.batches ?? []) {
+      if (base < epochs.logStart || ownerOf(epochs, base)?.epoch !== epoch) continue;
+      const storedOn = [...(batches.get(base)?.storedOn ?? []), id];
+      batches.set(base, { size: bytes.byteLength, storedOn });
+    }
+  return batches;
+}
+
+function retainedBytes(cluster: Cluster, slot: Slot): number {
+  return storedBatches(cluster, slot)
+    .values()
+    .reduce((sum, { size }) => sum + size, 0);
+}

@@ -1,0 +1,103 @@
+// Planted bugs in the placement, reassignment and retention of striped partitions.
+
+import type { PlantedBug, ScriptedBug } from "./plant.ts";
+
+const stripes = "src/core/metadata/placement/stripes.ts";
+const tests = "test/broker/striping.test.ts";
+const striped = {
+  nodes: 6,
+  strategy: "per_record_coordinator",
+  replicationFactor: 3,
+  durability: "fsync",
+  racks: 0,
+  blockShift: 1,
+  partitions: 2,
+  earlyFaults: 0,
+  durationMs: 1500,
+  thinkMs: 30,
+  faults: "",
+  workloads: "",
+};
+const drains = { ...striped, workloads: "admin" };
+
+export const stripingBugs: readonly PlantedBug[] = [
+  {
+    name: "unbounded-nodeset",
+    description: "a partition is striped over every node of the cluster",
+    edits: [[stripes, "if (pool.length <= size) return pool;", "return pool;"]],
+    violation: /N1: a nodeset/,
+    overrides: { ...striped, nodes: 7, partitions: 1 },
+  },
+  {
+    name: "coordinator-stores-replicas",
+    description: "stripes include a dedicated coordinator",
+    edits: [[stripes, "this.#nodes = storageNodes(nodes);", "this.#nodes = nodes;"]],
+    violation: /N1: a coordinator/,
+    overrides: { ...drains, blockShift: 5 },
+  },
+  {
+    name: "stripes-keep-fenced-node",
+    description: "new records go to a fenced node although others could take them",
+    edits: [[stripes, "< least)", "<= least + 1)"]],
+    violation: /N2/,
+    overrides: { ...striped, faults: "crash", faultIntervalMs: 100 },
+  },
+  {
+    name: "drain-moves-all-stripes",
+    description: "a drain replaces the members that stay too",
+    edits: [
+      ["src/core/metadata/placement/refit.ts", "kept.length > 0 ? kept : eligible", "eligible"],
+    ],
+    violation: /N3/,
+    overrides: drains,
+  },
+  {
+    name: "stripes-switch-before-copy",
+    description: "a node reports that it caught up without the batches of its new copysets",
+    edits: [
+      [
+        "src/core/replication/repair.ts",
+        "reassignedPlacement(epochs, source) ?? source",
+        "epochs.reassignment?.moves ? source : (reassignedPlacement(epochs, source) ?? source)",
+      ],
+    ],
+    violation: /N4/,
+    overrides: drains,
+  },
+  {
+    name: "retention-deletes-a-needed-range",
+    description: "retention.bytes also deletes the range that reaches the limit",
+    edits: [
+      [
+        "src/core/partition/striping/size_retention.ts",
+        "ranges[first]?.start",
+        "ranges[first]?.end",
+      ],
+    ],
+    violation: /N5: retention has left/,
+    overrides: striped,
+  },
+];
+
+export const scriptedStripingBugs: readonly ScriptedBug[] = [
+  {
+    name: "block-smaller-than-batch",
+    description: "batches span several blocks, and may all go to one copyset",
+    edits: [
+      [
+        "src/core/partition/striping/block_sizes.ts",
+        "Math.max(least, Math.min(shiftMax, ideal))",
+        "ideal",
+      ],
+    ],
+    test: [tests, "batches larger than a block"],
+    violation: /Expected: 6/,
+  },
+  {
+    name: "stripes-ignore-free-space",
+    description: "a nearly full node gets as many blocks as the others",
+    edits: [["src/core/metadata/placement/copyset_tables.ts", "2 ** (fullest - fullness)", "1"]],
+    test: [tests, "a nearly full node"],
+    violation: /- +0.5/,
+  },
+];
