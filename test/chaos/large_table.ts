@@ -85,10 +85,17 @@ async function run(cluster: Cluster, mounts: readonly string[]): Promise<string>
   };
   await client.admin.createTopic({ name: topic, partitions, replicas: 3, configs });
   const table = new Table(network, { topic, partitions, keys, valueBytes });
+  const cleanOffsets = new Float64Array(partitions);
+  const report = (): void => {
+    const disks = mounts.map((mount) => `${Math.round(100 * usedShare(mount))}%`).join(" ");
+    console.log(
+      `${Math.round(performance.now() / 1000)} s: ${table.records} records, compacted to ${cleanOffsets.join(" ")}, disks ${disks}`,
+    );
+  };
+  cleanup.adopt(setInterval(report, 30_000), clearInterval);
   await table.load();
   // With the default ratio of 0.5, the log would grow to twice the table, here as in Kafka.
   await client.admin.configureTopic(topic, { "min.cleanable.dirty.ratio": "0.1" });
-  const cleanOffsets = new Float64Array(partitions);
   const hasSmallBacklog = (): boolean => {
     const end = table.records / partitions + table.transactions;
     return end - Math.min(...cleanOffsets) <= keys / partitions / 6;
