@@ -39,8 +39,9 @@ export interface Prefix {
   /** When a pass last extended it, in Unix ms; 0 before the first. */
   readonly cleanedAt: number;
   /**
-   * The batches are only in the bucket; see remote_log.ts. The single chunk then holds nothing but the
-   * producer state, and after a restore there is none.
+   * The batches from `localEndOf` on are only in the bucket; see remote_log.ts. The chunk at `end` then
+   * holds nothing but the producer state, and after a restore there is none. Earlier chunks are what
+   * the cleaner has downloaded, from feature level 3 on (ADR 95).
    */
   readonly isRemote: boolean;
   /**
@@ -48,7 +49,7 @@ export interface Prefix {
    * or from a pass that is not complete.
    */
   readonly dirtyStart: number;
-  /** No record below this offset is superseded by one in [dirtyStart, end). */
+  /** No record below this offset is superseded by one in [dirtyStart, localEndOf). */
   readonly cleanedTo: number;
 }
 
@@ -66,6 +67,28 @@ export const emptyPrefix: Prefix = {
 /** The prefix of a new cluster whose offsets below `end` are only in the bucket. */
 export function restoredPrefix(end: number): Prefix {
   return { ...emptyPrefix, end, isRemote: true, dirtyStart: 0 };
+}
+
+/** The end of the chunks that hold batches. */
+export function localEndOf({ isRemote, chunks, end }: Prefix): number {
+  return isRemote ? (chunks.findLast((chunk) => chunk.end < end)?.end ?? 0) : end;
+}
+
+/** What the cleaner has downloaded of a remote prefix, as a prefix of its own. A local one is whole. */
+export function localPartOf(prefix: Prefix): Prefix {
+  if (!prefix.isRemote) return prefix;
+  const end = localEndOf(prefix);
+  const chunks = prefix.chunks.filter((chunk) => chunk.end <= end);
+  return { ...prefix, end, chunks, isRemote: false };
+}
+
+/** Replaces the local part of `prefix`. The result is remote until that part reaches its end. */
+export function withLocalPart(prefix: Prefix, local: Prefix): Prefix {
+  const { end } = prefix;
+  if (local.end >= end) return local;
+  const chunks = [...local.chunks, ...prefix.chunks.filter((chunk) => chunk.end === end)];
+  const dirtyStart = local.dirtyStart < 0 ? local.end : local.dirtyStart;
+  return { ...local, end, chunks, isRemote: true, dirtyStart };
 }
 
 export function compareIds(a: ChunkId, b: ChunkId): number {

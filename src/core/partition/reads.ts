@@ -184,7 +184,7 @@ export class Reads implements PartitionFeature {
       if (
         client !== undefined &&
         isCompacted &&
-        this.#env.image.prefixOf(requested.slot).isRemote
+        this.prefix.isInBucket(requested.slot, requested.offset)
       ) {
         remote.set(i, { ...requested, bytesMax: Math.min(requested.bytesMax, bytesMax) });
         continue;
@@ -309,7 +309,7 @@ export class Reads implements PartitionFeature {
     const { status, bytes, searchedTo } = yield* this.prefix.readBatches(part);
     if (image.slotTopic(slot) === undefined) return empty("failed", part);
     if (this.#isDeleted(part)) return empty("out-of-range", part);
-    if (status === "absent" && !image.prefixOf(slot).isRemote) this.#logMissing(part);
+    if (status === "absent" && !this.prefix.isInBucket(slot, searchedTo)) this.#logMissing(part);
     if (status !== "ok") return empty(status, part);
     if (bytes.byteLength === 0 && searchedTo < limit)
       return yield* this.readOne({ ...part, offset: offset(searchedTo) });

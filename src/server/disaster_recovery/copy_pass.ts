@@ -6,9 +6,11 @@ import { type Slot, slot as slotOf } from "../../base/ids.ts";
 import {
   type Chunk,
   compareIds,
+  emptyPrefix,
   type Prefix,
   restoredPrefix,
   totalBytes,
+  withLocalPart,
 } from "../../contracts/log/prefix.ts";
 import type { PartitionReport } from "../../contracts/operations/disaster_recovery.ts";
 import type { ClusterImage, Topic } from "../../core/metadata/metadata.ts";
@@ -97,8 +99,12 @@ export class CopyPass {
     files: readonly SurvivingChunk[],
   ): Promise<Prefix | null> {
     const image = this.#image;
-    const { prefix } = image.partitionStateOf(slot);
-    const { chunks, isRemote } = image.prefixOf(slot);
+    const { prefix: stored } = image.partitionStateOf(slot);
+    // An incomplete download starts over.
+    const prefix = stored?.isRemote
+      ? withLocalPart(stored, { ...emptyPrefix, version: stored.version })
+      : stored;
+    const { chunks, isRemote } = prefix ?? emptyPrefix;
     const hasChunks = filesOf(chunks, files).length === chunks.length;
     const remoteEnd = image.remoteEndOf(slot);
     // Group offsets must be read here to be clamped, so they cannot come from the bucket.

@@ -2,6 +2,7 @@
 
 import { copysetAt, replicasAt } from "../../../src/contracts/log/copyset.ts";
 import { ownerOf, reassignedPlacement } from "../../../src/contracts/log/epochs.ts";
+import { localPartOf } from "../../../src/contracts/log/prefix.ts";
 import type { NodeId, Slot } from "../../../src/base/ids.ts";
 import { ChunkReader } from "../../../src/server/background/chunks/chunk_format.ts";
 import { batchesOf } from "../../../src/wire/batch.ts";
@@ -71,8 +72,7 @@ export function verifyScan(partition: PartitionModel, scan: Scan): number {
  */
 export function verifyPrefix(cluster: Cluster, partition: PartitionModel, slot: Slot): void {
   const { image } = cluster;
-  const { end, dirtyStart, cleanedTo, isRemote } = image.prefixOf(slot);
-  if (isRemote) return;
+  const { end, dirtyStart, cleanedTo } = localPartOf(image.prefixOf(slot));
   const cleanEnd = dirtyStart < 0 ? end : dirtyStart;
   const offsets = new Map<string, number>();
   for (const chunk of chunksOf(cluster)) {

@@ -8,6 +8,7 @@
 import type { Slot } from "../../../src/base/ids.ts";
 import { ClusterImage } from "../../../src/core/metadata/metadata.ts";
 import { decodeManifest } from "../../../src/server/background/tiered_storage/manifests.ts";
+import { localEndOf } from "../../../src/contracts/log/prefix.ts";
 import type { RemoteChunk } from "../../../src/contracts/log/remote_log.ts";
 import { objectKey, objectOf } from "../../../src/contracts/host/remote_tasks.ts";
 import { IsolationLevel } from "../../../src/wire/markers.ts";
@@ -17,7 +18,7 @@ import { remoteSettings } from "../parameters.ts";
 import { Scenario, type Task } from "../scenario.ts";
 import type { Checker } from "../simulation.ts";
 import { fail } from "../violation.ts";
-import { verifyScan } from "./compaction.ts";
+import { verifyPrefix, verifyScan } from "./compaction.ts";
 import type { PartitionModel } from "./topic_model.ts";
 import { transactionalLogs } from "./transactions.ts";
 
@@ -161,7 +162,7 @@ function* restore(original: Scenario, scenario: Scenario): Task {
   }
 }
 
-/** A compacted partition is read again once the cleaner has brought it back to the node. */
+/** A compacted partition is read again while and after the cleaner brings it back to the node. */
 function* verifyPartition(
   scenario: Scenario,
   model: PartitionModel,
@@ -169,8 +170,23 @@ function* verifyPartition(
   start: number,
   end: number,
 ): Task {
+  const { cluster } = scenario;
+  let checked = cluster.image.prefixOf(slot);
+  if (model.topic.isCompacted && !transactionalLogs.has(model))
+    cluster.observers.push({
+      onCommitted() {
+        if (cluster.image.prefixOf(slot) === checked) return;
+        checked = cluster.image.prefixOf(slot);
+        verifyPrefix(cluster, model, slot);
+      },
+    });
   yield* verifyRange(scenario, model, start, end);
   if (!model.topic.isCompacted) return;
+  yield* scenario.waitFor(() => {
+    const prefix = cluster.image.prefixOf(slot);
+    return prefix.isRemote && localEndOf(prefix) === 0 ? "a download" : null;
+  });
+  if (cluster.image.prefixOf(slot).isRemote) yield* verifyRange(scenario, model, start, end);
   yield* scenario.waitFor(() => {
     const { dirtyStart, tombstones } = scenario.cluster.image.prefixOf(slot);
     // The last record of the log stays.

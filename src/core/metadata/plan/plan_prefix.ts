@@ -3,7 +3,7 @@
 import type { Command } from "../../../contracts/host/commands.ts";
 import { chunksOnly } from "../../../contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
-import { compareIds, isReplicated, replicasOf } from "../../../contracts/log/prefix.ts";
+import { compareIds, isReplicated, localEndOf, replicasOf } from "../../../contracts/log/prefix.ts";
 import { chunksBelow } from "../../../contracts/log/remote_log.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { recordGaps } from "./plan_isr.ts";
@@ -55,9 +55,10 @@ function canCommit(
   if (compareIds(parent, image.prefixOf(slot).version) !== 0) return false;
 
   const added = prefix.chunks.filter((chunk) => compareIds(chunk, parent) > 0);
-  if (added.length > 0 && image.slotTopic(slot)?.compacts === prefix.isRemote) return false;
+  const isOffload = prefix.isRemote && localEndOf(prefix) === 0;
+  if (added.length > 0 && image.slotTopic(slot)?.compacts === isOffload) return false;
   const uploaded = chunksBelow(image.remoteLogOf(slot).chunks, prefix.end);
-  if (added.length > 0 && prefix.isRemote && uploaded.at(-1)?.end !== prefix.end) return false;
+  if (added.length > 0 && isOffload && uploaded.at(-1)?.end !== prefix.end) return false;
   // A node that has registered again may have a new disk.
   const valid = acks.filter((ack) => image.nodeOf(ack.node)?.incarnation === ack.incarnation);
   const epochs = image.epochsOf(slot);

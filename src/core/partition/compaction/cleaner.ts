@@ -22,6 +22,7 @@ import { type Offset, offset, type Slot } from "../../../base/ids.ts";
 import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import {
   compareIds,
+  localEndOf,
   type Prefix,
   type TombstoneAge,
   totalBytes,
@@ -544,6 +545,12 @@ export class Cleaner implements PartitionFeature, PassHost {
     const retentionMs = configs.deleteRetentionMs + this.reads.prefix.lease.leaseMsOf(slot);
     const expired = expiredOf(this.agesOf(prefix), retentionMs, this.highWatermarkOf(slot));
     if (!isDirty && !isOverdue && expired.length === 0 && !erasesFirst) return null;
+    if (image.localStartOf(slot) > image.logStartOf(slot)) {
+      // What is downloaded is cleaned before more follows, and the tail comes last.
+      const localEnd = localEndOf(prefix);
+      limit = dirtyStartOf(this.env, slot) < localEnd ? localEnd : prefix.end;
+      return { slot, topic, limit, dirtyBytes: 0, expired, aborted: [], erasesFirst };
+    }
     // New keys would make the pass read every chunk, including those that it has already cleaned.
     if ((!isDirty && !isOverdue) || prefix.cleanedTo > image.logStartOf(slot)) limit = tail.start;
     const stable = transactions.stableRange(slot, tail.start, limit);

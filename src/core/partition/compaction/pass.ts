@@ -7,6 +7,8 @@
 // A pass commits in steps of a few chunks, so it needs little free space. Until the last step,
 // `dirtyStart` tells the next leader which keys to map again, and `cleanedTo` where to continue.
 //
+// If the prefix is remote, the part that is only in the bucket takes the place of the tail (ADR 95).
+//
 // Invariants: every step leaves a log that replays to the same table; a record is dropped only in
 // favor of one that is synced on a write quorum; a tombstone starts to age only after the last step,
 // when its key has no older record.
@@ -23,9 +25,11 @@ import { Codec } from "../../../contracts/log/batch_summary.ts";
 import {
   type Chunk,
   compareIds,
+  localPartOf,
   type Prefix,
   type TombstoneAge,
   totalBytes,
+  withLocalPart,
 } from "../../../contracts/log/prefix.ts";
 import { batchBaseOffset, batchesOf, hasProducer } from "../../../wire/batch.ts";
 import { resumablePassLevel, type Topic } from "../../metadata/metadata.ts";
@@ -89,6 +93,8 @@ const chunksPerStep = 4;
 const readsPerStep = 4;
 /** A step takes at most this share of the disk, unless one chunk is larger. */
 const diskShare = 0.01;
+/** One pass downloads this many steps, or as much as the earlier ones have kept if that is more. */
+const stepsPerDownloadMin = 4;
 /** Caps log.cleaner.io.buffer.size, because each read passes through the data thread. */
 const readBytesMax = 4 * 1024 * 1024;
 /** The log returns the space of earlier steps after a checkpoint, and often after a merge. */
@@ -103,9 +109,11 @@ export class Pass {
   readonly #host: PassHost;
   readonly #id: number;
   readonly #commit: Commit;
-  /** The committed prefix, and the one that the next step commits. */
+  /** The local parts of the committed prefix, and of the one that the next step commits. */
   #parent: Prefix;
   #draft: Prefix;
+  /** The pass extends the local part from the bucket, and leaves the tail alone. */
+  readonly #isDownload: boolean;
   #isCommitting = false;
   /** Keys are mapped in [mappedFrom, mappedTo). */
   readonly #mappedFrom: number;
@@ -118,7 +126,7 @@ export class Pass {
   /** The range of the mapped tombstones and markers; empty if there are none. */
   readonly #tombstones = { start: Infinity, end: 0 };
   #firstUnreadable = Infinity;
-  /** The producer state at the end of the draft. */
+  /** The producer state at the end of the draft, or of the remote prefix. */
   #producers = new ProducerTable();
   readonly #expectedBytes: number;
   #readBytes = 0;
@@ -131,13 +139,14 @@ export class Pass {
     this.#commit = commit;
     this.plan = plan;
     this.offers = new ChunkOffers(host, plan.slot);
-    this.#parent = image.prefixOf(plan.slot);
+    this.#parent = localPartOf(image.prefixOf(plan.slot));
     this.#draft = this.#parent;
-    this.#tailStart = image.tailStartOf(plan.slot);
+    this.#isDownload = image.localStartOf(plan.slot) > image.logStartOf(plan.slot);
+    this.#tailStart = this.#isDownload ? this.#parent.end : image.tailStartOf(plan.slot);
     this.#mappedFrom = dirtyStartOf(host.env, plan.slot);
     this.#mappedTo = this.#mappedFrom;
-    const { chunks } = this.#parent.isRemote ? image.remoteLogOf(plan.slot) : this.#parent;
-    this.#expectedBytes = totalBytes(chunks) + 2 * plan.dirtyBytes;
+    const dirtyBytes = this.#isDownload ? this.#downloadBytes : plan.dirtyBytes;
+    this.#expectedBytes = totalBytes(this.#parent.chunks) + 2 * dirtyBytes;
   }
 
   /** From 0 to 1. The tail is read twice. */
@@ -155,7 +164,7 @@ export class Pass {
   *run(mapBytesMax: number): Steps<JobError> {
     const error = (yield* this.#loadProducers()) ?? (yield* this.#begin(mapBytesMax));
     if (error !== null) return error;
-    const filteredFrom = yield* this.#extend();
+    const filteredFrom = yield* this.#isDownload ? this.#download() : this.#extend();
     if (typeof filteredFrom === "string") return filteredFrom;
     return (yield* this.#rewrite(filteredFrom)) ?? (yield* this.#complete());
   }
@@ -181,7 +190,7 @@ export class Pass {
 
   get #chunkBytes(): number {
     const { env, limits } = this.#host;
-    const { chunks } = this.#draft.isRemote ? env.image.remoteLogOf(this.plan.slot) : this.#draft;
+    const { chunks } = this.#isOneStep ? env.image.remoteLogOf(this.plan.slot) : this.#draft;
     return Math.max(
       Math.min(limits.chunkBytes, this.plan.topic.segmentBytes, this.#diskShareBytes),
       (totalBytes(chunks) + this.#mappedBytes) / chunksMax,
@@ -193,15 +202,28 @@ export class Pass {
     return Math.max(chunkBytes, Math.min(chunksPerStep * chunkBytes, this.#diskShareBytes));
   }
 
+  /** Below feature level 3, a prefix is either local or remote. */
+  get #isOneStep(): boolean {
+    return this.#isDownload && this.#host.env.image.featureLevel < resumablePassLevel;
+  }
+
+  /** Bounds what an interruption repeats. The bucket may hold far more than the table or the disk. */
+  get #downloadBytes(): number {
+    const { image } = this.#host.env;
+    if (this.#isOneStep) return totalBytes(image.remoteLogOf(this.plan.slot).chunks);
+    return Math.max(stepsPerDownloadMin * this.#stepBytes, totalBytes(this.#parent.chunks));
+  }
+
   get #diskShareBytes(): number {
     const { totalBytes: size } = this.#host.disk;
     return size > 0 ? size * diskShare : Infinity;
   }
 
   *#loadProducers(): Steps<JobError> {
-    if (this.#parent.chunks.length === 0) return null;
+    const { chunks, end } = this.#host.env.image.prefixOf(this.plan.slot);
+    if (chunks.length === 0) return null;
     const { status, bytes } = yield* this.#host.reads.prefix.readProducers(this.plan.slot);
-    const table = ProducerTable.fromSnapshot(bytes, this.#parent.end);
+    const table = ProducerTable.fromSnapshot(bytes, end);
     if (table === null) return `the producer snapshot cannot be read (${status})`;
     this.#producers = table;
     return null;
@@ -237,13 +259,9 @@ export class Pass {
     for (;;) {
       let error = yield* this.#mapKeys(isTailSafe ? Infinity : this.#stepBytes);
       if (error !== null) return error;
-      const { chunks, isRemote } = this.#draft;
-      const end = Math.max(this.#mappedTo, this.#tailStart);
-      if (end === this.#tailStart && !isRemote) return filteredFrom;
-      // A prefix is either local or remote, so the first step copies all that is in the bucket.
-      const count = absorbedCount(chunks, this.#mappedBytes, this.#chunkBytes);
-      filteredFrom = isRemote ? 0 : (chunks.at(-count - 1)?.end ?? 0);
-      error = yield* this.#write(filteredFrom, end, isTailSafe);
+      if (this.#mappedTo <= this.#tailStart) return filteredFrom;
+      filteredFrom = this.#absorbedFrom;
+      error = yield* this.#write(filteredFrom, this.#mappedTo, isTailSafe);
       if (error !== null) return error;
       // A power loss at durability "os" may have taken a record that replaced another.
       if (this.#mappedBytes !== 0 && !isSynced(env, slot)) return "the log changed during the pass";
@@ -252,6 +270,25 @@ export class Pass {
       error = yield* this.#commitStep();
       if (error !== null) return error;
     }
+  }
+
+  /** Like `#extend`. Neither a power loss nor a restore can take a record from the bucket. */
+  *#download(): Steps<number | string> {
+    const isOneStep = this.#isOneStep;
+    let error = yield* this.#mapKeys(this.#downloadBytes);
+    if (error !== null) return error;
+    const end = isOneStep ? this.plan.limit : this.#mappedTo;
+    if (end <= this.#tailStart) return Infinity;
+    const from = this.#absorbedFrom;
+    error = yield* this.#write(from, end, !isOneStep);
+    this.#mappedBytes = 0;
+    return error ?? from;
+  }
+
+  /** The start of the last chunks, which are rewritten together with the mapped tail. */
+  get #absorbedFrom(): number {
+    const { chunks } = this.#draft;
+    return chunks.at(-absorbedCount(chunks, this.#mappedBytes, this.#chunkBytes) - 1)?.end ?? 0;
   }
 
   /** Maps up to `tailBytesMax` of the tail, and the dirty part of the prefix before it. */
@@ -332,7 +369,7 @@ export class Pass {
   /** Replaces [from, to) in the draft with its survivors. `from` is the end of a chunk, or 0. */
   *#write(from: number, to: number, canCommit: boolean): Steps<JobError> {
     const { chunks, stats, throttle } = this.#host;
-    const isExtension = to > this.#tailStart || this.#draft.isRemote;
+    const isExtension = to > this.#tailStart;
     // Splitting a chunk that has hardly shrunk would leave a tiny one.
     const chunkBytes = this.#chunkBytes * (isExtension ? 1 : 2);
     const replaced = this.#draft.chunks.filter(({ end }) => end > from && end <= to);
@@ -376,12 +413,17 @@ export class Pass {
   *#readToFilter(from: number, to: number): Steps<ReadOutcome | string> {
     const { env } = this.#host;
     // Retention may overtake the pass. A skipped marker must not leave its transaction open.
-    if (env.image.tailStartOf(this.plan.slot) > Math.max(from, this.#tailStart))
+    if (
+      !this.#isDownload &&
+      env.image.tailStartOf(this.plan.slot) > Math.max(from, this.#tailStart)
+    )
       this.#producers = new ProducerTable();
     const isTail = Math.max(from, this.#logStart) >= this.#tailStart;
     const read = yield* this.#read(from, isTail ? to : Math.min(to, this.#tailStart));
     if (typeof read === "string" || !isTail) return read;
     this.#mappedBytes -= read.records.byteLength;
+    // The state was loaded as of the end of the remote prefix.
+    if (this.#isDownload) return read;
     for (const batch of batchesOf(read.records))
       if (hasProducer(batch)) replayHeader(this.#producers, viewOf(batch), env.wall);
     this.#producers.pruneAborted(read.nextOffset);
@@ -389,15 +431,15 @@ export class Pass {
   }
 
   #replace(from: number, to: number, written: readonly Chunk[]): void {
-    const { chunks, end, isRemote } = this.#draft;
+    const { chunks, end } = this.#draft;
     const before = chunks.filter((chunk) => chunk.end <= from);
     const after = chunks.filter((chunk) => chunk.end > to);
     this.#draft = { ...this.#draft, chunks: [...before, ...written, ...after] };
-    if (to <= end && !isRemote) return;
+    if (to <= end) return;
     this.#tailStart = to;
     const cleanedAt = Math.floor(this.#host.env.wall);
     const progress = { dirtyStart: this.#mappedFrom, cleanedTo: 0, cleanedAt };
-    this.#draft = { ...this.#draft, ...progress, end: to, isRemote: false };
+    this.#draft = { ...this.#draft, ...progress, end: to };
   }
 
   #onUnreadable(offsets: readonly number[]): void {
@@ -502,10 +544,12 @@ export class Pass {
     if (typeof acks === "string") return acks;
     const tombstones = host.agesOf(this.#parent);
     this.#isCommitting = true;
-    const error = yield* this.#commit({ ...this.#draft, tombstones, ...changes }, acks);
+    const { image } = host.env;
+    const local = { ...this.#draft, tombstones, ...changes };
+    const error = yield* this.#commit(withLocalPart(image.prefixOf(this.plan.slot), local), acks);
     this.#isCommitting = false;
     if (error !== null) return error;
-    this.#parent = host.env.image.prefixOf(this.plan.slot);
+    this.#parent = localPartOf(image.prefixOf(this.plan.slot));
     this.#draft = this.#parent;
     this.#committedReadBytes = this.#readBytes;
     return null;

@@ -7,7 +7,7 @@ import { noBytes, viewOf } from "../../../base/arrays.ts";
 import type { ChunkQuery } from "../../../contracts/host/chunk_tasks.ts";
 import type { Slot } from "../../../base/ids.ts";
 import type { LookupBy, ReadPart } from "../../../contracts/host/node_contract.ts";
-import { type Chunk, compareIds } from "../../../contracts/log/prefix.ts";
+import { type Chunk, compareIds, localEndOf } from "../../../contracts/log/prefix.ts";
 import { batchBaseOffset, batchMaxTimestamp } from "../../../wire/batch.ts";
 import type { Environment } from "../environment.ts";
 import { type ChunkRead, failedRead } from "./chunk_io.ts";
@@ -41,9 +41,15 @@ export class PrefixReads {
     return from < end && (isRemote ? end > image.logStartOf(slot) : chunks.length > 0);
   }
 
+  /** Whether this offset of the prefix is read from the bucket. */
+  isInBucket(slot: Slot, from: number): boolean {
+    const prefix = this.#env.image.prefixOf(slot);
+    return prefix.isRemote && from >= localEndOf(prefix);
+  }
+
   /** The most that one read at this offset of the prefix can return. */
   bytesAt(slot: Slot, from: number): number {
-    if (this.#env.image.prefixOf(slot).isRemote) return Infinity;
+    if (this.isInBucket(slot, from)) return Infinity;
     return this.#chunkAt(slot, from)?.bytes ?? Infinity;
   }
 
@@ -99,7 +105,7 @@ export class PrefixReads {
   *readProducers(slot: Slot): Steps<Search> {
     for (;;) {
       const { chunks, end } = this.#env.image.prefixOf(slot);
-      const chunk = chunks.at(-1);
+      const chunk = chunks.findLast((each) => each.end === end);
       // A restore discards the producer state.
       if (chunk === undefined && this.overlaps(slot, 0))
         return { status: "ok", bytes: new ProducerTable().snapshot(), searchedTo: end };
@@ -111,8 +117,8 @@ export class PrefixReads {
 
   /** During a restore, this can be undefined for an offset in the prefix. */
   #chunkAt(slot: Slot, from: number): Chunk | undefined {
-    const { chunks, isRemote, end } = this.#env.image.prefixOf(slot);
-    if (!isRemote) return chunks.find((chunk) => chunk.end > from);
+    const { chunks, end } = this.#env.image.prefixOf(slot);
+    if (!this.isInBucket(slot, from)) return chunks.find((chunk) => chunk.end > from);
     const entry = this.overlaps(slot, from) ? this.#remote.chunkAt(slot, from) : undefined;
     // A manifest may extend beyond the prefix.
     return entry && { ...entry, end: Math.min(entry.end, end) };
@@ -126,7 +132,7 @@ export class PrefixReads {
     skipsAborted = false,
   ): Steps<ChunkRead | "replaced"> {
     const { image } = this.#env;
-    if (!image.prefixOf(slot).isRemote) return this.#read(slot, chunk, query);
+    if (!this.isInBucket(slot, query.from)) return this.#read(slot, chunk, query);
     const isCommittedOnly = skipsAborted || image.slotTopic(slot)?.compacts === true;
     const from = Math.max(query.from, image.logStartOf(slot));
     return this.#remote.read(
