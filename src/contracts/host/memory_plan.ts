@@ -64,22 +64,20 @@ function mapPools<T>(valueOf: (name: PoolName) => T): Record<PoolName, T> {
 /** `fixed` has the sizes that the operator has set. The other pools share the rest. */
 export function planMemory(
   limit: number,
-  fixed: { readonly staging?: number | null; readonly remoteCache?: number | null } = {},
+  fixed: Readonly<Partial<Record<PoolName | "staging", number | null>>> = {},
 ): MemoryPlan {
   // Code, worker threads and metadata, and garbage that has not been collected yet.
   const runtime = 200 * mebibyte + limit / 8;
   const staging = fixed.staging ?? (limit < 1024 * mebibyte ? stagingBytesMin : stagingBytes);
-  const remoteCache = fixed.remoteCache ?? null;
-  const rest = Math.max(0, limit - runtime - staging - (remoteCache ?? 0));
-  const percent = rest / (remoteCache === null ? 100 : 100 - shares.remoteCache);
-  const pools = mapPools((name) => Math.floor((percent * shares[name]) / 4096) * 4096);
+  const sum = (valueOf: (name: PoolName) => number): number =>
+    Object.values(mapPools(valueOf)).reduce((total, value) => total + value, 0);
+  const rest = Math.max(0, limit - runtime - staging - sum((name) => fixed[name] ?? 0));
+  const percent = rest / sum((name) => (typeof fixed[name] === "number" ? 0 : shares[name]));
+  const pools = mapPools(
+    (name) => fixed[name] ?? Math.floor((percent * shares[name]) / 4096) * 4096,
+  );
   const readSlots = Math.min(64, Math.ceil(limit / (32 * mebibyte)));
-  return {
-    limit,
-    staging,
-    readSlots,
-    pools: { ...pools, remoteCache: remoteCache ?? pools.remoteCache },
-  };
+  return { limit, staging, readSlots, pools };
 }
 
 /** A larger request could hold a batch that fits in no owner's share of the response memory. */

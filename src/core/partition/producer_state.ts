@@ -201,7 +201,7 @@ export class ProducerStates implements PartitionFeature {
     const remedy = "reuse producers or lower producer.id.expiration.ms";
     return isFull
       ? `the partition has ${table.count} idempotent producers, and its limit is ${this.limits.partition}; ${remedy}`
-      : `${owner} has used up its memory for idempotent producers of this topic; ${remedy}, or raise server.memory_limit`;
+      : `${owner} has used up its memory for idempotent producers of this topic; ${remedy}, or raise server.producer_state_size`;
   }
 
   /** Records a retriable rejection, so that the producer's later batches cannot overtake the retry. */

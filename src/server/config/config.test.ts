@@ -51,6 +51,7 @@ test("server: without any configuration a node has its defaults", () => {
     replication_addr: null,
     data_dir: "./pyralog-data",
     memory_limit: null,
+    producer_state_size: null,
     advertised_addr: null,
   });
   expect(config.storage.segment_max_size).toBe(268_435_456);

@@ -18,6 +18,7 @@ test("memory: the pools leave room for the runtime, also beside explicit cache s
     ["512MB", 512e6],
     ["512000000", 512e6],
     ["1.5Gi", 1.5 * 2 ** 30, ...caches],
+    ["1GB", 1e9, "server.producer_state_size=256MB"],
     ["64GiB", 2 ** 36],
   ] as const) {
     const { limit, staging, pools } = planOf(`server.memory_limit=${text}`, ...set);
@@ -25,6 +26,12 @@ test("memory: the pools leave room for the runtime, also beside explicit cache s
     expect(limit).toBe(bytes);
     expect((7 / 8) * limit - planned).toBeWithin(200 * 2 ** 20, 201 * 2 ** 20);
   }
+});
+
+test("memory: producer state can get a larger part of the limit", () => {
+  const size = "server.producer_state_size=256MB";
+  expect(planOf("server.memory_limit=1GB", size).pools.producers).toBe(256e6);
+  expect(() => planOf("server.memory_limit=512MB", size)).toThrow("raise it to");
 });
 
 test("memory: a limit that is too small is rejected", () => {

@@ -16,11 +16,16 @@ export function defaultMemoryLimit(
 
 /** Returns the plan of one node on a machine that runs `nodeCount`. */
 export function memoryPlanOf({ server, storage }: Sections, nodeCount = 1): MemoryPlan {
-  const fixed = { staging: storage.cache.max_size, remoteCache: storage.remote.cache_size };
+  const fixed = {
+    staging: storage.cache.max_size,
+    remoteCache: storage.remote.cache_size,
+    producers: server.producer_state_size,
+  };
   const smallest = planMemory(memoryLimitMin);
   const extraBytes =
     Math.max(0, (fixed.staging ?? 0) - smallest.staging) +
-    Math.max(0, (fixed.remoteCache ?? 0) - smallest.pools.remoteCache);
+    Math.max(0, (fixed.remoteCache ?? 0) - smallest.pools.remoteCache) +
+    Math.max(0, (fixed.producers ?? 0) - smallest.pools.producers);
   const neededBytes = memoryLimitMin + Math.ceil((extraBytes * 8) / 7);
   const limit = server.memory_limit ?? Math.max(nodeCount * neededBytes, defaultMemoryLimit());
   if (limit >= nodeCount * neededBytes) return planMemory(Math.floor(limit / nodeCount), fixed);
@@ -29,6 +34,6 @@ export function memoryPlanOf({ server, storage }: Sections, nodeCount = 1): Memo
       `server.memory_limit = ${limit} is too small for ${nodeCount} nodes; raise it to ${nodeCount * neededBytes}, or lower server.nodes`,
     );
   throw new ConfigError(
-    `server.memory_limit = ${limit} is too small for storage.cache.max_size and storage.remote.cache_size; raise it to ${neededBytes}, or remove those settings`,
+    `server.memory_limit = ${limit} is too small for server.producer_state_size, storage.cache.max_size and storage.remote.cache_size; raise it to ${neededBytes}, or remove those settings`,
   );
 }
