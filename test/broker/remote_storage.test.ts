@@ -21,7 +21,14 @@ import {
   trimDue,
 } from "./data_requests.ts";
 import { deleteTopic } from "./coordinator_faults.ts";
-import { commit, committedOffset, findCoordinator } from "./group_requests.ts";
+import { heartbeat, memberIds } from "./consumer_group_requests.ts";
+import {
+  commit,
+  committedOffset,
+  findCoordinator,
+  joinAndSync,
+  roundTrip,
+} from "./group_requests.ts";
 import { configure, earliest, Worker } from "./share_requests.ts";
 import { allRemote, slot, Tiered } from "./tiered_fixture.ts";
 import { begin } from "./transaction_requests.ts";
@@ -248,6 +255,39 @@ describe("restore", () => {
     commit(third.write(1).leader, 9, 6);
     expect(committedOffset(third.wait().leader.powerCut())).toBe(6);
   });
+
+  test("a consumer that stays connected learns where the epochs of the lost cluster end", () => {
+    const old = new Tiered().create().write(2).wait();
+    const next = old.successor();
+    next.cluster.bucket.objects = new Map(old.cluster.bucket.objects);
+    for (let i = 0; i < 3; i += 1) old.write(1).leader.powerCut();
+    const lastFetchedEpoch = old.write(1).cluster.image.epochOf(slot);
+    expect(next.restore()).toBe("completed");
+    const request = fetchRequest(6);
+    Object.assign(request.topics[0]?.partitions[0] ?? {}, { lastFetchedEpoch });
+    const response = roundTrip<FetchResponse>(next.write(8).leader, "Fetch", 12, request);
+    expect(response.responses[0]?.partitions[0]?.divergingEpoch.endOffset).toBe(offset(2));
+    expect(next.cluster.image.epochOf(slot)).toBeGreaterThan(lastFetchedEpoch);
+  });
+
+  for (const protocol of ["classic", "consumer"])
+    test(`a member that stays connected must join again, and cannot commit (${protocol})`, () => {
+      const kafka = { "group.initial.rebalance.delay.ms": "0" };
+      const old = new Tiered({}, 1, { kafka }).create().write(2);
+      findCoordinator(old.leader);
+      const { memberId, generationId } =
+        protocol === "classic"
+          ? joinAndSync(old.leader)
+          : { memberId: "m", generationId: heartbeat(old.leader, "m").memberEpoch };
+      const member = { memberId, generationIdOrMemberEpoch: generationId };
+      expect(commit(old.leader, 9, 1, member)).toBe(ErrorCode.NONE);
+      const next = old.wait().successor();
+      expect(next.restore()).toBe("completed");
+      expect(commit(next.leader, 9, 9, member)).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
+      expect(committedOffset(next.wait().leader)).toBe(1);
+      expect(heartbeat(next.leader, "m").errorCode).toBe(ErrorCode.NONE);
+      expect(memberIds(next.wait().leader.powerCut())).toEqual(["m"]);
+    });
 
   test("a share group gets the new records at offsets that it had finished in the lost cluster", () => {
     const first = new Tiered().create().write(2);

@@ -13,7 +13,7 @@ import type { ShardMemory } from "./runtime/shard_memory.ts";
 import { CoordinatorRuntime } from "./runtime/runtime.ts";
 import type { CoordinatorHost } from "./runtime/shard_log.ts";
 import { isRejected } from "../../wire/rejection.ts";
-import { clampRestoredOffset } from "./group/restored_offsets.ts";
+import { restoreGroupRecord } from "./group/restored_offsets.ts";
 import { shareEnvelope } from "./share/messages.ts";
 import { planLoad, planSave } from "./share/partitions.ts";
 
@@ -41,7 +41,7 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
       decode(stored, slot) {
         const record = decodeGroupRecord(stored);
         if (record === null || isRejected(record)) return record;
-        return clampRestoredOffset(host.image, slot, stored.offset, record);
+        return restoreGroupRecord(host, slot, stored.offset, record);
       },
       canDiscard: ({ kind }) => kind === "offset-commit" || kind === "offset-tombstone",
       onEvent: (event) => {

@@ -53,6 +53,27 @@ export const scriptedRemoteBugs: readonly ScriptedBug[] = [
     test: [restoreTests, "a leader that has not learned of it"],
     violation: /Received: "completed"/,
   },
+  {
+    name: "restore-reuses-epochs",
+    description:
+      "a restored partition has a leader epoch that a consumer knows from the lost cluster",
+    edits: [["src/core/metadata/plan/plan_restore.ts", "+ epochGap", "+ 1"]],
+    test: [restoreTests, "where the epochs of the lost cluster end"],
+    violation: /expect\(received\)/,
+  },
+  {
+    name: "download-counts-as-complete",
+    description: "the first pass over a remote prefix is the last, although it covers only a part",
+    edits: [
+      [
+        "src/contracts/log/prefix.ts",
+        "isRemote: true, dirtyStart }",
+        "isRemote: false, dirtyStart }",
+      ],
+    ],
+    test: ["test/broker/remote_compaction.test.ts", "is written once"],
+    violation: /expect\(received\)/,
+  },
 ];
 
 export const remoteStorageBugs: readonly PlantedBug[] = [

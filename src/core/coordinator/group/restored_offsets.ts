@@ -1,5 +1,6 @@
 // A restore can bring back a committed offset without the last records before it. New records then
-// get those offsets, and the group must not skip them.
+// get those offsets, and the group must not skip them. Neither must a member that has outlived the old
+// cluster, so it has to join again, which replaces its position with the committed offset.
 
 import { none, offset, type Slot } from "../../../base/ids.ts";
 import { truncateState } from "../../../contracts/log/share.ts";
@@ -7,8 +8,8 @@ import type { ClusterImage } from "../../metadata/metadata.ts";
 import type { GroupRecord } from "./records.ts";
 
 /** `record` is stored at offset `at` of `slot`, a partition of `__consumer_offsets`. */
-export function clampRestoredOffset(
-  image: ClusterImage,
+export function restoreGroupRecord(
+  { image, wall }: { readonly image: ClusterImage; readonly wall: number },
   slot: Slot,
   at: number,
   record: GroupRecord,
@@ -22,6 +23,12 @@ export function clampRestoredOffset(
     // The lost cluster may have used leader epochs that the restored one has yet to reach.
     const value = { ...truncateState(record.value, end), leaderEpoch: none, logEpoch: none };
     return { ...record, value };
+  }
+  if (record.kind === "consumer" && record.subject !== undefined) return { ...record, value: null };
+  if (record.kind === "group-metadata" && record.value.members.length > 0) {
+    // The offsets of an empty group expire by the time of its last state change.
+    const empty = { protocol: null, leader: null, members: [], stateTimestamp: Math.floor(wall) };
+    return { ...record, value: { ...record.value, ...empty } };
   }
   if (record.kind !== "offset-commit") return record;
   const end = endOf(image.topicByName(record.topic)?.slotOf(record.partition));

@@ -24,6 +24,11 @@ import type { Plan } from "./plan_result.ts";
 
 /** The old cluster may have assigned more producer IDs after its last snapshot. */
 const producerIdGap = 2 ** 32;
+/**
+ * Likewise for leader epochs. A consumer that stays connected validates its position only if the epoch
+ * rises, and must learn that every epoch of the old cluster ends at the restored end (KIP-320).
+ */
+const epochGap = 2 ** 16;
 const partitionsPerRecord = 1024;
 /** Partitions and chunks. Each takes about 100 bytes. */
 const rowsPerEntry = 4096;
@@ -194,7 +199,7 @@ function restoredState(
   { leader, placement }: { readonly leader: NodeId; readonly placement: number },
 ): PartitionState {
   const [logStart, end] = [source.logStartOf(slot), offset(source.remoteEndOf(slot))];
-  const epoch = leaderEpoch(source.epochOf(slot) + 1);
+  const epoch = leaderEpoch(source.epochOf(slot) + epochGap);
   // Consumers validate their committed offsets against the epoch of the last record (KIP-320).
   const last =
     end > logStart ? source.chainOf(slot).findLast(({ start }) => start < end) : undefined;
