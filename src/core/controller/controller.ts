@@ -531,6 +531,7 @@ export class ControlNode {
     assert(now >= this.#now, "monotonic time does not go backward");
     this.#now = now;
     this.#wall = wall;
+    if (this.#raft !== null && this.#leaderTerm === 0) this.#replica.dropOverwritten(this.#raft);
     this.#replica.tick();
     this.#snapshots.tick(this.#out);
     // A starved node's metadata is as stale as if it had no controller.
@@ -539,7 +540,9 @@ export class ControlNode {
     this.#membership.tick(now);
     const bypassesSlowDisk = this.image.featureLevel >= diskMonitorLevel;
     const rotatesHeartbeats = this.#membership.ring.isEnabled;
-    this.#stepRaft({ kind: "tick", now, rotatesHeartbeats, bypassesSlowDisk });
+    // A controller without a current image could not fence a node.
+    const { isLoading } = this.#replica;
+    this.#stepRaft({ kind: "tick", now, rotatesHeartbeats, bypassesSlowDisk, isLoading });
     this.#membership.sampleDisk(this.image, this.#raft?.journalWaitMs ?? 0);
     this.#maintainMembership();
     if (this.#raft?.isSendingSnapshot === false) this.#snapshots.releaseOutgoing();

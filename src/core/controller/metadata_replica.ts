@@ -5,7 +5,7 @@
 // entry, the image is rebuilt from the durable snapshot and the log.
 //
 // A rebuild, like the loading of the controller's snapshot, takes one slice per tick. Meanwhile entries
-// are published as usual, and the outdated image serves for heartbeats, but nothing is planned.
+// are published as usual, and the outdated image serves for heartbeats, but the node does not campaign.
 
 import { noBytes } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
@@ -160,10 +160,15 @@ export class MetadataReplica {
     for (const batches of unpublished) this.#listener.committed(batches);
   }
 
-  /** Applies all uncommitted entries, because the new controller's entries will follow them. */
-  becomeLeader(raft: Raft): void {
+  /** Starts a rebuild if the image has an entry that the log no longer has. */
+  dropOverwritten(raft: Raft): void {
     if (this.#uncommitted.some(({ index, term }) => raft.entryAt(index)?.term !== term))
       this.#rebuild(raft, raft.applied);
+  }
+
+  /** Applies all uncommitted entries, because the new controller's entries will follow them. */
+  becomeLeader(raft: Raft): void {
+    this.dropOverwritten(raft);
     const from = this.#uncommitted.at(-1)?.index ?? raft.applied;
     for (let index = from + 1; index <= raft.last; index += 1) {
       const entry = raft.entryAt(index);

@@ -32,6 +32,7 @@ export function onMemberExit(raft: RaftState, member: MemberId): void {
 
 /** A stalled disk would delay the vote requests, and a leader needs an intact log. */
 function canCampaign(raft: RaftState): boolean {
+  if (raft.isLoading) return false;
   return isEligible(raft) && raft.log.corrupt.length === 0 && !raft.isDiskStalled;
 }
 

@@ -116,6 +116,7 @@ export class RaftState {
   now = 0;
   /** From the last tick. */
   rotatesHeartbeats = false;
+  isLoading = false;
   /** Never reset, because unsynced entries may have been applied. */
   bypassesSlowDisk = false;
   /** The commit index in the last append. It may be beyond this member's log. */

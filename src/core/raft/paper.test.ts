@@ -208,6 +208,16 @@ test("raft: a joining member without a configuration accepts entries and does no
   expect(member.applied.map(({ index }) => index)).toEqual([1]);
 });
 
+test("raft: a member that is loading its state campaigns only afterward", () => {
+  const member = new OneMember(three);
+  member.append(b, 1, [0, 0], [], 0);
+  member.step({ kind: "tick", now: 10 * timeoutMs, isLoading: true });
+  member.receive("timeout-now", b, 1, {});
+  expect(member.takeSent("vote-request")).toEqual([]);
+  member.step({ kind: "tick", now: 20 * timeoutMs });
+  expect(member.takeSent("vote-request")).toHaveLength(2);
+});
+
 describe("raft: replication", () => {
   test("raft: a leader sends heartbeats every interval (5.2)", () => {
     const member = new OneMember(three).elect([b, c]);

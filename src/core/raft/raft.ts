@@ -195,6 +195,7 @@ function dispatch(raft: RaftState, input: RaftInput): void {
     case "tick":
       raft.rotatesHeartbeats = input.rotatesHeartbeats ?? false;
       raft.bypassesSlowDisk ||= input.bypassesSlowDisk ?? false;
+      raft.isLoading = input.isLoading ?? false;
       return tick(raft, input.now);
     case "message":
       return receive(raft, input.message);
