@@ -2,7 +2,7 @@
 // change that file instead.
 
 /** The `pyralog_abi_hash()` of a compatible library. */
-export const abiHash = 0x9bb23175;
+export const abiHash = 0x16d58a2a;
 
 export const Status = {
   ok: 0,
@@ -178,7 +178,8 @@ export const layouts = {
     merge_written_bytes: 248,
     merge_freed_bytes: 256,
     merge_remaining_bytes: 264,
-    size: 272,
+    erasure_overdue_seconds: 272,
+    size: 280,
   },
   Snapshot: {
     index: 0,
@@ -379,9 +380,9 @@ export const symbols = {
     args: ["u32", "u32", "buffer", "buffer_length", "buffer", "buffer_length", "buffer"],
     returns: "i32",
   },
-  // pyralog_snapshot_write(store, request, index, bytes, bytes_length)
+  // pyralog_snapshot_write(store, request, index, size, position, bytes, bytes_length)
   pyralog_snapshot_write: {
-    args: ["u32", "u32", "f64", "buffer", "buffer_length"],
+    args: ["u32", "u32", "f64", "u32", "u32", "buffer", "buffer_length"],
     returns: "i32",
   },
   // pyralog_snapshot_open(store, out, destination, destination_length)

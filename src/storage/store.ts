@@ -556,13 +556,23 @@ export class Store {
     return data;
   }
 
-  snapshotWrite(request: number, index: number, bytes: Uint8Array): number {
+  /** Copies `bytes[from..to)`. Parts come in order, and the write starts after the last one. */
+  snapshotWrite(
+    request: number,
+    index: number,
+    bytes: Uint8Array,
+    from = 0,
+    to = bytes.byteLength,
+  ): number {
+    const part = bytes.subarray(from, to);
     return this.#library.pyralog_snapshot_write(
       this.handle,
       u32(request),
       safeInteger(index),
-      bytes,
-      bytes,
+      u32(bytes.byteLength),
+      u32(from),
+      part,
+      part,
     );
   }
 

@@ -580,12 +580,19 @@ fn snapshot_write(
     store: u32,
     request: u32,
     index: f64,
+    size: u32,
+    position: u32,
     bytes: [*]const u8,
     bytes_length: usize,
 ) callconv(.c) Status {
     const target = store_of(store) orelse return .stale;
     const at = to_unsigned(index) orelse return .invalid;
-    return Store.Snapshots.write(target, request, @intCast(at), bytes[0..bytes_length]);
+    return Store.Snapshots.write(target, .{
+        .request = request,
+        .index = @intCast(at),
+        .size = size,
+        .position = position,
+    }, bytes[0..bytes_length]);
 }
 
 fn snapshot_open(
@@ -710,7 +717,11 @@ pub const functions = .{
         .{ "codec", "level", "source", "source_length", "target", "target_length", "out" },
         &compress,
     },
-    .{ "snapshot_write", .{ "store", "request", "index", "bytes", "bytes_length" }, &snapshot_write },
+    .{
+        "snapshot_write",
+        .{ "store", "request", "index", "size", "position", "bytes", "bytes_length" },
+        &snapshot_write,
+    },
     .{ "snapshot_open", .{ "store", "out", "destination", "destination_length" }, &snapshot_open },
 };
 

@@ -188,6 +188,8 @@ pub const Stats = extern struct {
     merge_written_bytes: f64 = 0,
     merge_freed_bytes: f64 = 0,
     merge_remaining_bytes: f64 = 0,
+    /// The time since the earliest erasure deadline that is not met yet, or 0.
+    erasure_overdue_seconds: f64 = 0,
 };
 
 /// An entry returned by `stream_list`.

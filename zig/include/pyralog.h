@@ -9,7 +9,7 @@
 #include <stdint.h>
 
 /* The pyralog_abi_hash() of a compatible library. */
-#define PYRALOG_ABI_HASH 0x9bb23175u
+#define PYRALOG_ABI_HASH 0x16d58a2au
 
 typedef int32_t pyralog_status;
 
@@ -283,6 +283,7 @@ struct pyralog_stats {
   double merge_written_bytes;
   double merge_freed_bytes;
   double merge_remaining_bytes;
+  double erasure_overdue_seconds;
 };
 
 static_assert(offsetof(struct pyralog_stats, appends) == 0, "offset");
@@ -322,7 +323,8 @@ static_assert(offsetof(struct pyralog_stats, merge_errors) == 240, "offset");
 static_assert(offsetof(struct pyralog_stats, merge_written_bytes) == 248, "offset");
 static_assert(offsetof(struct pyralog_stats, merge_freed_bytes) == 256, "offset");
 static_assert(offsetof(struct pyralog_stats, merge_remaining_bytes) == 264, "offset");
-static_assert(sizeof(struct pyralog_stats) == 272, "size");
+static_assert(offsetof(struct pyralog_stats, erasure_overdue_seconds) == 272, "offset");
+static_assert(sizeof(struct pyralog_stats) == 280, "size");
 
 struct pyralog_snapshot {
   double index;
@@ -536,6 +538,8 @@ pyralog_status pyralog_snapshot_write(
     uint32_t store,
     uint32_t request,
     double index,
+    uint32_t size,
+    uint32_t position,
     const uint8_t *bytes,
     size_t bytes_length);
 pyralog_status pyralog_snapshot_open(

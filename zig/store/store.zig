@@ -575,6 +575,7 @@ pub fn StoreType(comptime IO: type) type {
             var bytes: u64 = 0;
             for (store.segments.segments[0..store.segments.file_count]) |*segment| bytes += segment.allocated();
             out.disk_bytes = @floatFromInt(bytes);
+            out.erasure_overdue_seconds = @as(f64, @floatFromInt(Erasure.overdue_ms(store))) / std.time.ms_per_s;
             for (store.segments.live[0..store.segments.live_count]) |file_id| {
                 const segment = &store.segments.segments[file_id];
                 const usage = segment.usage orelse segments.Usage{ .live = segment.used -| frame.segment_header_bytes };

@@ -79,7 +79,8 @@ export interface ControlEffects {
   /** Appends a one-record batch at `offset` of the journal and schedules a sync. Copies `batch`. */
   append(offset: number, batch: Uint8Array): LogPosition;
   /**
-   * Delivers committed batches to the data thread, in order and before their outcomes. Copies them.
+   * Delivers committed batches to the data thread, in order and before their outcomes. They never
+   * change afterward.
    */
   committed(batches: Uint8Array): void;
   outcome(request: number, outcome: Outcome): void;

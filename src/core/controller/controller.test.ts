@@ -434,7 +434,7 @@ describe("controller", () => {
     fixture.snapshotDone();
     const snapshot = readSnapshot(fixture.snapshot ?? new Uint8Array(0));
     expect(isRejected(snapshot) ? null : snapshotOf(imageOf([snapshot.state]))).toEqual(expected);
-    const copy = imageOf([fixture.node.copyMetadata(fixture.snapshot)]);
+    const copy = imageOf(fixture.node.copyMetadata(fixture.snapshot));
     expect(snapshotOf(copy)).toEqual(snapshotOf(fixture.node.image));
   });
 

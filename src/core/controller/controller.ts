@@ -9,7 +9,6 @@
 // Invariants: an outcome is delivered after the metadata that it depends on; a committed entry is
 // durable on a majority of voters; a command is planned only when the store can accept it.
 
-import { concatBytes } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import type { Command, Outcome, QuorumMember } from "../../contracts/host/commands.ts";
 import { ErrorCode } from "../../base/error_code.ts";
@@ -186,10 +185,10 @@ export class ControlNode {
   }
 
   /** Returns batches that build the committed image. `snapshot` is the durable one. */
-  copyMetadata(snapshot: Uint8Array | null): Uint8Array<ArrayBuffer> {
+  copyMetadata(snapshot: Uint8Array | null): readonly Uint8Array[] {
     assert(this.#raft !== null, "the node is in a cluster");
     const { state, entries } = historyOf(snapshot, this.#raft, this.#raft.applied);
-    return concatBytes([state, ...entries]);
+    return [state, ...entries];
   }
 
   step(input: ControlInput, effects: ControlEffects): void {

@@ -29,7 +29,7 @@ interface EntryId {
 }
 
 export interface ReplicaListener {
-  /** Publishes batches to the data thread. Copies them. */
+  /** Publishes batches to the data thread. They never change afterward. */
   committed(batches: Uint8Array): void;
   readSnapshot(): Uint8Array | null;
   changed(change: MetadataChange): void;

@@ -17,12 +17,7 @@ import {
   type LogPosition,
   type TopicId,
 } from "../../base/ids.ts";
-import {
-  frameOverheadBytes,
-  metadataSliceBytes,
-  readBytesMin,
-  creditRequiredMax,
-} from "../../base/limits.ts";
+import { frameOverheadBytes, readBytesMin, creditRequiredMax } from "../../base/limits.ts";
 import type {
   Call,
   DiskEffects,
@@ -47,7 +42,6 @@ import { ResponseErrors } from "../observability/response_errors.ts";
 import type { Disk } from "./disk/disk.ts";
 import { exitOnBug } from "../process/exit.ts";
 import { createRequestDuration, latencyOf } from "../observability/request_duration.ts";
-import { slicesOf } from "../../wire/metadata_records.ts";
 import { History } from "../observability/history.ts";
 import { apiOf } from "../../wire/apis.ts";
 import type { Log, Fields } from "../observability/log.ts";
@@ -258,10 +252,9 @@ export class Host implements Effects {
    * Applies a snapshot in consecutive steps, so that the control thread sees progress. No other input
    * runs between them, because a half-loaded image must not serve requests.
    */
-  applyMetadata(batches: Uint8Array): void {
-    const slices = [...slicesOf(batches, metadataSliceBytes)];
-    for (const slice of slices.slice(0, -1)) this.#queue.push({ kind: "metadata", batches: slice });
-    this.input({ kind: "metadata", batches: slices.at(-1) ?? batches });
+  applyMetadata(earlier: readonly Uint8Array[], last: Uint8Array): void {
+    for (const batches of earlier) this.#queue.push({ kind: "metadata", batches });
+    this.input({ kind: "metadata", batches: last });
   }
 
   /**

@@ -42,6 +42,11 @@ const engineMetrics = [
     "merge_remaining_bytes",
     "Bytes that the current merge has yet to copy.",
   ],
+  [
+    "erasure_overdue_seconds",
+    "erasure_overdue_seconds",
+    "Time since the earliest erasure deadline that a segment file has not met yet, or 0.",
+  ],
   ["checkpoints_total", "checkpoints", "Checkpoints written."],
   ["corrupt_frames_total", "corrupt_frames", "Corrupt frames encountered."],
   ["scrub_passes_total", "scrub_passes", "Complete scrubber passes over the log."],

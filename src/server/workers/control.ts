@@ -3,6 +3,7 @@
 
 import { f64At } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
+import { metadataCopyBytes } from "../../base/limits.ts";
 import { hostname } from "node:os";
 import { isWildcard } from "../../base/address.ts";
 import {
@@ -38,6 +39,7 @@ import type {
   Registration,
   ToControl,
 } from "../host/control/control_messages.ts";
+import { ControlOutbox } from "../host/control/control_outbox.ts";
 import { corruptionFields } from "../host/disk/corruption.ts";
 import { deferJit } from "../process/jit.ts";
 import { PeriodicGc } from "../process/periodic_gc.ts";
@@ -73,8 +75,10 @@ const waitLogIntervalMs = 30_000;
 /** Request ID of the registration. The data thread's IDs start at 1. */
 const registerRequest = 0;
 
+const outbox = new ControlOutbox((message, transfer) => self.postMessage(message, transfer));
+
 function post(message: FromControl): void {
-  self.postMessage(message);
+  outbox.post(message);
 }
 
 class ControlServer implements ControlEffects, PeerSink {
@@ -99,10 +103,11 @@ class ControlServer implements ControlEffects, PeerSink {
   /** The metadata is unusable, so all further inputs are ignored. */
   #hasFailed = false;
   #stopping = false;
+  #isStopped = false;
   #stopBy = 0;
   #nextRequest = 1;
-  /** The snapshots being written, by request ID. */
-  readonly #snapshots = new Map<number, { readonly index: number; readonly bytes: Uint8Array }>();
+  /** The store writes one snapshot at a time. */
+  #writing: { readonly index: number; readonly bytes: Uint8Array } | null = null;
   /** The latest durable snapshot. Reading it again would block this thread on a stalled disk. */
   #snapshot: Uint8Array | null = null;
   readonly #ticker: Ticker;
@@ -226,8 +231,7 @@ class ControlServer implements ControlEffects, PeerSink {
   }
 
   copyMetadata(): void {
-    const batches = this.#node.copyMetadata(this.#snapshot);
-    self.postMessage({ kind: "metadata-copy", batches } satisfies FromControl, [batches.buffer]);
+    outbox.postMetadata("metadata-copy", this.#node.copyMetadata(this.#snapshot));
   }
 
   stop(): void {
@@ -361,12 +365,10 @@ class ControlServer implements ControlEffects, PeerSink {
       const fields = { ...corruptionFields("meta", completion) };
       return post({ kind: "log", level: "error", event: "corruption", fields });
     }
-    if (completion.kind !== CompletionKind.snapshot) return;
-    const snapshot = this.#snapshots.get(completion.request);
-    if (snapshot === undefined) return;
-    const { index, bytes } = snapshot;
+    if (completion.kind !== CompletionKind.snapshot || this.#writing === null) return;
+    const { index, bytes } = this.#writing;
     if (completion.status === Status.ok) this.#snapshot = bytes;
-    this.#snapshots.delete(completion.request);
+    this.#writing = null;
     const kind = completion.status === Status.ok ? "snapshot-done" : "snapshot-failed";
     this.#step({ kind, index });
   }
@@ -389,6 +391,7 @@ class ControlServer implements ControlEffects, PeerSink {
     if (!this.#stopping || this.#durable < this.#tail) return;
     if (!this.#node.isIdle && performance.now() < this.#stopBy) return;
     this.#stopping = false;
+    this.#isStopped = true;
     this.#ticker.stop();
     this.#store.detach();
     this.#peers?.close();
@@ -404,8 +407,7 @@ class ControlServer implements ControlEffects, PeerSink {
   }
 
   committed(batches: Uint8Array): void {
-    const bytes = new Uint8Array(batches);
-    self.postMessage({ kind: "metadata", batches: bytes } satisfies FromControl, [bytes.buffer]);
+    outbox.postMetadata("metadata", [batches]);
   }
 
   outcome(request: number, outcome: Outcome): void {
@@ -425,12 +427,18 @@ class ControlServer implements ControlEffects, PeerSink {
   }
 
   snapshot(index: number, bytes: Uint8Array): void {
+    const fail = (): void => queueMicrotask(() => this.#step({ kind: "snapshot-failed", index }));
+    if (this.#writing !== null) return fail();
+    this.#writing = { index, bytes };
     const request = this.#newRequest();
-    this.#snapshots.set(request, { index, bytes });
-    const status = this.#store.snapshotWrite(request, index, bytes);
-    if (status === Status.ok) return;
-    this.#snapshots.delete(request);
-    queueMicrotask(() => this.#step({ kind: "snapshot-failed", index }));
+    const copyFrom = (position: number): void => {
+      const end = Math.min(bytes.byteLength, position + metadataCopyBytes);
+      if (this.#store.snapshotWrite(request, index, bytes, position, end) !== Status.ok) {
+        this.#writing = null;
+        fail();
+      } else if (end < bytes.byteLength) setImmediate(() => this.#isStopped || copyFrom(end));
+    };
+    copyFrom(0);
   }
 
   readSnapshot(): Uint8Array | null {

@@ -5,7 +5,7 @@ import { assert } from "../../base/assert.ts";
 import { metadataTasks } from "../../contracts/host/remote_tasks.ts";
 import { ClusterImage } from "../../core/metadata/metadata.ts";
 import { metadataSliceBytes } from "../../base/limits.ts";
-import { readMetadata, slicesOf } from "../../wire/metadata_records.ts";
+import { readMetadata } from "../../wire/metadata_records.ts";
 import { RemoteTasks } from "../background/tiered_storage/remote_tasks.ts";
 import type {
   RemoteRequest,
@@ -33,10 +33,8 @@ serveTasks<RemoteSetup, RemoteRequest, RemoteResponse>(({ settings, config, memo
   let imageReady = Promise.resolve();
 
   async function applyMetadata(batches: Uint8Array): Promise<void> {
-    for (const slice of slicesOf(batches, metadataSliceBytes)) {
-      readMetadata(slice, (record, index) => image.apply(record, index, image.releaseDeleted));
-      if (slice.length < batches.length) await new Promise(setImmediate);
-    }
+    readMetadata(batches, (record, index) => image.apply(record, index, image.releaseDeleted));
+    if (batches.length >= metadataSliceBytes) await new Promise(setImmediate);
   }
 
   return ({ task, payload }, respond) => {

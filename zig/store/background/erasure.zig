@@ -69,16 +69,28 @@ pub fn ErasureType(comptime Store: type) type {
             return earliest;
         }
 
+        /// Requires the lock.
+        fn earliest_of_files(store: *const Store) i64 {
+            var earliest = segments.never_ms;
+            for (store.segments.segments[0..store.segments.file_count]) |*segment| {
+                earliest = @min(earliest, segment.erase_at_ms, segment.stale_at_ms);
+            }
+            return earliest;
+        }
+
+        /// The time since the earliest deadline that is not met yet, or 0. Requires the lock.
+        pub fn overdue_ms(store: *Store) i64 {
+            if (store.options.erasure_interval_s == 0) return 0;
+            return @max(0, store.wall_ms() - @min(store.erasure.inherited_ms, earliest_of_files(store)));
+        }
+
         /// Returns the earliest deadline for a checkpoint, in Unix seconds, or 0 if there is none.
         pub fn save(store: *Store) u32 {
             if (store.options.erasure_interval_s == 0) return 0;
             store.lock.lock();
             defer store.lock.unlock();
 
-            var earliest = earliest_deadline(store);
-            for (store.segments.segments[0..store.segments.file_count]) |*segment| {
-                earliest = @min(earliest, segment.erase_at_ms, segment.stale_at_ms);
-            }
+            const earliest = @min(earliest_deadline(store), earliest_of_files(store));
             store.erasure.saved_ms = earliest;
             return std.math.lossyCast(u32, @divFloor(earliest, std.time.ms_per_s));
         }

@@ -41,35 +41,55 @@ pub fn SnapshotsType(comptime Store: type) type {
 
         /// Header and payload of the queued snapshot. Guarded by the store's lock.
         pending: ?[]u8 = null,
+        /// The same while parts are missing, with the size and checksum of the earlier ones.
+        partial: ?[]u8 = null,
+        copied: usize = 0,
+        payload_crc: u32 = 0,
         writing: bool = false,
         request: u32 = 0,
         index: u64 = 0,
 
-        pub fn write(store: *Store, request: u32, index: u64, payload: []const u8) Status {
+        /// Copies the next part of a snapshot of `size` bytes, and queues it after the last one.
+        pub fn write(
+            store: *Store,
+            options: struct { request: u32, index: u64, size: u32, position: u32 },
+            part: []const u8,
+        ) Status {
             store.lock.lock();
             defer store.lock.unlock();
 
             if (!store.open) return .closed;
             const snapshots = &store.snapshots;
             if (snapshots.pending != null or snapshots.writing) return .busy;
-            const bytes = memory.reserve(u8, @sizeOf(Header) + payload.len) catch return .no_memory;
+            if (options.position == 0) {
+                snapshots.deinit();
+                snapshots.partial = memory.reserve(u8, @sizeOf(Header) + @as(usize, options.size)) catch
+                    return .no_memory;
+            }
+            const bytes = snapshots.partial orelse return .invalid;
+            const payload = bytes[@sizeOf(Header)..];
+            if (options.position != snapshots.copied or options.size != payload.len) return .invalid;
+            if (part.len > payload.len - snapshots.copied) return .invalid;
+            @memcpy(payload[snapshots.copied..][0..part.len], part);
+            snapshots.copied += part.len;
+            snapshots.payload_crc = crc32c(snapshots.payload_crc, part);
+            if (snapshots.copied < payload.len) return .ok;
+
             var header: Header = .{
-                .payload_crc = crc32c(0, payload),
-                .index = index,
+                .payload_crc = snapshots.payload_crc,
+                .index = options.index,
                 .bytes = payload.len,
                 .cluster_id = store.identity.cluster_id,
             };
             header.crc = header.checksum();
             @memcpy(bytes[0..@sizeOf(Header)], std.mem.asBytes(&header));
-            @memcpy(bytes[@sizeOf(Header)..], payload);
-            snapshots.pending = bytes;
-            snapshots.request = request;
-            snapshots.index = index;
+            snapshots.* = .{ .pending = bytes, .request = options.request, .index = options.index };
             store.maintenance_wakeup.notify();
             return .ok;
         }
 
         pub fn deinit(snapshots: *Snapshots) void {
+            if (snapshots.partial) |bytes| memory.release(u8, bytes);
             if (snapshots.pending) |bytes| memory.release(u8, bytes);
             snapshots.* = .{};
         }

@@ -171,6 +171,12 @@ test "merge: a trimmed batch leaves every file at its deadline, also after a res
     };
 }
 
+fn overdue_seconds(node: *Node) f64 {
+    var stats: abi.Stats = undefined;
+    std.debug.assert(node.model.log().stats_read(&stats) == .ok);
+    return stats.erasure_overdue_seconds;
+}
+
 test "merge: a restart postpones neither the erasure of a deleted stream nor a missed deadline" {
     for ([_]bool{ false, true }) |is_deleted| {
         var node: Node = undefined;
@@ -190,11 +196,15 @@ test "merge: a restart postpones neither the erasure of a deleted stream nor a m
         if (is_deleted) try model.delete(node.slow) else try model.trim(node.slow, node.slow.end);
         node.run(1);
         try testing.expectEqual(true, is_on_disk(&node, &mark));
-        model.wall.store(model.wall.load(.monotonic) + 60_000, .monotonic);
+        try testing.expectEqual(0, overdue_seconds(&node));
+        model.wall.store(model.wall.load(.monotonic) + 61_000, .monotonic);
+        try testing.expect(overdue_seconds(&node) > 0);
         try node.restart(null);
         model.log().options.erasure_interval_s = interval_s;
+        try testing.expect(overdue_seconds(&node) > 0);
         node.run(100);
         try testing.expectEqual(false, is_on_disk(&node, &mark));
+        try testing.expectEqual(0, overdue_seconds(&node));
         try node.restart(.subset);
     }
 }

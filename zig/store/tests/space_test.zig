@@ -781,8 +781,17 @@ test "space: a metadata snapshot replaces older ones, and a corrupt one falls ba
     try testing.expectEqual(.not_found, Store.Snapshots.read(meta, &out, &bytes));
     for ([_]u64{ 10, 20, 30 }) |index| {
         var text: [50]u8 = @splat(@intCast(index));
-        try testing.expectEqual(.ok, Store.Snapshots.write(meta, 9, index, &text));
-        try testing.expectEqual(.busy, Store.Snapshots.write(meta, 9, index, &text));
+        for ([_]struct { u32, u32, @TypeOf(Store.Snapshots.read(meta, &out, &bytes)) }{
+            .{ 20, 50, .invalid },
+            .{ 0, 20, .ok },
+            .{ 30, 50, .invalid },
+            .{ 20, 50, .ok },
+            .{ 0, 50, .busy },
+        }) |part| {
+            const from, const to, const expected = part;
+            const status = Store.Snapshots.write(meta, .{ .request = 9, .index = index, .size = 50, .position = from }, text[from..to]);
+            try testing.expectEqual(expected, status);
+        }
         try testing.expect(Store.Maintenance.step(meta));
         var completions: [4]abi.Completion = undefined;
         var polled: abi.Poll = undefined;

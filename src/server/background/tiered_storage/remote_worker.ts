@@ -112,15 +112,14 @@ export class RemoteWorker {
 
   /** Call after the data thread has applied the batches. */
   onMetadata(batches: Uint8Array): void {
-    // The batches may be a view of a whole snapshot.
     if (this.#worker?.hasMetadata === true) sendMetadata(this.#worker, new Uint8Array(batches));
   }
 
-  /** Takes ownership of the batches. */
-  onMetadataCopy(batches: Uint8Array): void {
+  /** Takes ownership of the slices. */
+  onMetadataCopy(slices: readonly Uint8Array[]): void {
     const worker = (this.#worker ??= this.#start());
     worker.hasMetadata = true;
-    sendMetadata(worker, batches);
+    for (const batches of slices) sendMetadata(worker, batches);
     for (const [request, task] of this.#deferred.splice(0)) this.run(request, task);
   }
 

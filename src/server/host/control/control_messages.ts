@@ -60,9 +60,11 @@ export type ToControl =
 export type FromControl =
   /** The metadata is replayed and the node is registered, so it can serve requests. */
   | { readonly kind: "ready" }
-  | { readonly kind: "metadata"; readonly batches: Uint8Array }
+  /** The start of the batches of the next `metadata` or `metadata-copy` message. */
+  | { readonly kind: "metadata-slice"; readonly batches: Uint8Array<ArrayBuffer> }
+  | { readonly kind: "metadata"; readonly batches: Uint8Array<ArrayBuffer> }
   /** Builds the same image as all `metadata` messages before it. */
-  | { readonly kind: "metadata-copy"; readonly batches: Uint8Array }
+  | { readonly kind: "metadata-copy"; readonly batches: Uint8Array<ArrayBuffer> }
   | { readonly kind: "controller-state"; readonly state: ControllerState }
   | { readonly kind: "quorum-state"; readonly quorum: QuorumState }
   | { readonly kind: "outcome"; readonly request: number; readonly outcome: Outcome }

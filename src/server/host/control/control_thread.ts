@@ -44,18 +44,21 @@ export class ControlThread implements ControlPort {
     log: Log,
     fail: (code: ExitCode, message: string) => void,
   ): Promise<void> {
+    const slices: Uint8Array[] = [];
     return new Promise((resolve) => {
       this.#onMessage = (received) => {
         host.wake();
         switch (received.kind) {
           case "ready":
             return resolve();
+          case "metadata-slice":
+            return void slices.push(received.batches);
           case "metadata":
-            host.applyMetadata(received.batches);
+            host.applyMetadata(slices.splice(0), received.batches);
             host.peers?.refresh();
             return host.flush();
           case "metadata-copy":
-            return host.remote?.onMetadataCopy(received.batches);
+            return host.remote?.onMetadataCopy([...slices.splice(0), received.batches]);
           case "controller-state":
           case "quorum-state":
             return host.input(received);
