@@ -145,9 +145,9 @@ export const snapshotAfterBytes = 16 * 1024 * 1024;
  */
 export const metadataLogBytesMin = 128 * 1024;
 /** Metadata that a thread encodes or applies before it attends to other work. */
-export const metadataSliceBytes = 256 * 1024;
+export const metadataSliceBytes = 128 * 1024;
 /** The same for metadata that it only copies. */
-export const metadataCopyBytes = 16 * metadataSliceBytes;
+export const metadataCopyBytes = 32 * metadataSliceBytes;
 /** An owner's pending admin changes and unwritten audit lines, above which its changes are rejected. */
 export const auditBacklogBytesMax = 8 * 1024 * 1024;
 /** Resources of one request for whose ineffective configs the node logs warnings. */
