@@ -335,7 +335,8 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
       next.batch = null;
       budgets.replication.charge(owner, -batch.byteLength);
       const waiter = this.#waiterOf(owner, batch.byteLength);
-      if (next.isTransactional) partitions.transactions.append(this.slot, batch, count, waiter);
+      if (next.isTransactional)
+        partitions.transactions.append(this.slot, batch, count, waiter, owner);
       else partitions.append(this.slot, batch, count, -1, waiter, count, owner);
       this.#staged += 1;
       this.#blockedSince = this.#host.now;

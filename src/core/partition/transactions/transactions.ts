@@ -44,6 +44,8 @@ interface PartitionLogs extends ScannedLogs {
     count: number,
     logAppendTime: number,
     waiter: AppendWaiter,
+    recordCount: number,
+    owner?: string,
   ): Offset;
 }
 
@@ -210,11 +212,17 @@ export class PartitionTransactions implements PartitionFeature {
    * Appends a marker or a coordinator's transactional batch, without checking its sequence, and returns
    * its offset. Requires `isReady` and `Partitions.checkAppend`.
    */
-  append(slot: Slot, batch: Uint8Array, count: number, waiter: AppendWaiter): Offset {
+  append(
+    slot: Slot,
+    batch: Uint8Array,
+    count: number,
+    waiter: AppendWaiter,
+    owner?: string,
+  ): Offset {
     const { budgets, image, wall } = this.#env;
     const { producers } = this.#logs;
     const index = this.#indexOf(slot);
-    const base = this.#logs.append(slot, batch, count, -1, {
+    const publisher: AppendWaiter = {
       committed: () => {
         index.onCommitted(this.#logs.highWatermarkOf(slot));
         // A marker makes more bytes readable than its own.
@@ -222,7 +230,8 @@ export class PartitionTransactions implements PartitionFeature {
         waiter.committed();
       },
       failed: () => waiter.failed(slot),
-    });
+    };
+    const base = this.#logs.append(slot, batch, count, -1, publisher, count, owner);
     const view = viewOf(batch);
     const isMarker = readMarker(batch, 0) !== null;
     if (isMarker) index.holdUntilCommitted(batchProducerId(view, 0), base);
