@@ -1,4 +1,5 @@
 import { describe, expect, test } from "bun:test";
+import { planMemory } from "../../../contracts/host/memory_plan.ts";
 import type { Command, ConfigChange, TopicToCreate } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import {
@@ -231,6 +232,13 @@ describe("metadata: create topics", () => {
       nodesetOf(fixture.image.placementOf(fixture.slot(name)).table);
     expect(names.map(replicasOf)).toEqual([[nodeId(1)], [1, 2, 3].map(nodeId)]);
     expect(fixture.image.reassignmentOf(fixture.slot("_schemas"))).not.toBeNull();
+  });
+
+  test("limits the partitions to what fits in server.memory_limit", () => {
+    const fixture = new MetadataFixture();
+    Object.assign(fixture.settings, { memory: { ...planMemory(512e6), limit: 100_000 } });
+    expect(createTopic(fixture, { name: "fits", partitions: 10 })?.code).toBe(0);
+    expect(createTopic(fixture, { name: "one-more" })?.message).toContain("server.memory_limit");
   });
 
   test("enforces the cluster-wide partition limit", () => {

@@ -118,6 +118,9 @@ function replicationFactorOf(image: ClusterImage, topic: TopicToCreate): number 
   return image.configs.brokerNumber("default.replication.factor");
 }
 
+/** An idle partition takes about an eighth of this on every node, outside the pools. */
+const memoryBytesPerPartition = 10_000;
+
 function validatePartitionLimits(image: ClusterImage, added: number): CommandResult | null {
   if (image.isRestoring) {
     const message = 'A restore is in progress; if it was interrupted, run "pyralog restore" again';
@@ -129,8 +132,11 @@ function validatePartitionLimits(image: ClusterImage, added: number): CommandRes
       message: `One request can add at most ${partitionsPerCommandMax} partitions`,
     };
   }
-  if (image.partitionCount + added > partitionsMax) {
-    const message = `The cluster has ${image.partitionCount} partitions and is limited to ${partitionsMax}`;
+  const affordable = (image.settings.memory?.limit ?? Infinity) / memoryBytesPerPartition;
+  const countMax = Math.min(partitionsMax, Math.floor(affordable));
+  if (image.partitionCount + added > countMax) {
+    const remedy = countMax < partitionsMax ? "; raise server.memory_limit or delete topics" : "";
+    const message = `The cluster has ${image.partitionCount} partitions and is limited to ${countMax}${remedy}`;
     return { code: ErrorCode.POLICY_VIOLATION, message };
   }
   return null;
