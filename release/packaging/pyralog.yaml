@@ -31,6 +31,9 @@ apiVersion: v1
 kind: Service
 metadata:
   name: pyralog
+  labels:
+    app.kubernetes.io/name: pyralog
+    app.kubernetes.io/component: nodes
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -52,6 +55,11 @@ spec:
   ports:
     - { name: kafka, port: 9092, targetPort: kafka }
     - { name: http, port: 8080, targetPort: http }
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: pyralog
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -80,6 +88,8 @@ spec:
       labels:
         app.kubernetes.io/name: pyralog
     spec:
+      serviceAccountName: pyralog
+      automountServiceAccountToken: false
       # A node advertises its host name until it finds itself among the bootstrap servers. The name
       # is limited to 64 characters, which leaves 28 for the namespace.
       setHostnameAsFQDN: true
@@ -94,6 +104,13 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: pyralog
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -106,6 +123,7 @@ spec:
       containers:
         - name: node
           image: pyralog:{{version}}
+          imagePullPolicy: IfNotPresent
           args: [--config, /etc/pyralog/node.toml]
           env:
             - name: PYRALOG_SERVER_NODE_ID
@@ -122,6 +140,11 @@ spec:
                   fieldPath: metadata.namespace
             - name: PYRALOG_SERVER_ADVERTISED_ADDR
               value: $(POD_NAME).pyralog.$(POD_NAMESPACE).svc:9092
+            # Kubernetes 1.35 and later copy this label from the machine. Otherwise it is empty.
+            - name: PYRALOG_KAFKA_BROKER_RACK
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['topology.kubernetes.io/zone']
             # A restarted pod has a new IP address, and its peers would cache the old one for 30 s.
             - name: BUN_CONFIG_DNS_TIME_TO_LIVE_SECONDS
               value: "0"
@@ -153,9 +176,12 @@ spec:
           resources:
             requests:
               cpu: "1"
-              memory: 1Gi
+              memory: 2Gi
+            limits:
+              memory: 2Gi
           securityContext:
             allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
           volumeMounts:

@@ -3,10 +3,12 @@
 
 import { afterAll, expect, test } from "bun:test";
 import { chmodSync, cpSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { version } from "../../package.json" with { type: "json" };
 import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { cached, needTool, root, run } from "../harness/tools/tools.ts";
+import { until } from "../harness/until.ts";
+import { ControlPlane } from "./control_plane.ts";
 
 const testMsMax = 300_000;
 const folder = scratchDir("chart");
@@ -90,8 +92,10 @@ test(
   () => {
     const plain = readFileSync(join(unpacked, "share/k8s/pyralog.yaml"), "utf8");
     const resources = resourcesOf(plain);
-    expect(render()).toHaveLength(resources.length);
-    for (const each of render()) expect(resources).toContainEqual(each);
+    const checksum = /"annotations":\{"checksum\/configuration":"\w+"\},/;
+    const rendered: unknown[] = JSON.parse(JSON.stringify(render()).replace(checksum, ""));
+    expect(rendered).toHaveLength(resources.length);
+    for (const each of rendered) expect(resources).toContainEqual(each);
   },
   testMsMax,
 );
@@ -151,3 +155,139 @@ test(
   },
   testMsMax,
 );
+
+function renderKind(kind: string, ...values: readonly string[]): readonly unknown[] {
+  return render(...values).filter((each) => (each as { kind: string }).kind === kind);
+}
+
+test(
+  "release: a change to node.toml restarts the pods, and a change to a Service does not",
+  () => {
+    const before = renderKind("StatefulSet");
+    for (const value of ["configuration=[kafka]", "memoryLimit=1GiB", "superUsers={User:root}"])
+      expect(renderKind("StatefulSet", "--set", value)).not.toEqual(before);
+    expect(renderKind("StatefulSet", "--set", "serviceAnnotations.a=b")).toEqual(before);
+    expect(JSON.stringify(render("--set", "memoryLimit=1GiB"))).toContain(
+      '\\nmemory_limit = \\"1GiB\\"\\n',
+    );
+  },
+  testMsMax,
+);
+
+test(
+  "release: the ServiceMonitor scrapes each pod once, with TLS and a login",
+  () => {
+    expect(() => render("--set", "serviceMonitor.enabled=true")).toThrow("serviceMonitor.secret");
+    const values = ["--set", "serviceMonitor.enabled=true,serviceMonitor.secret=login"];
+    const labels = { "app.kubernetes.io/name": "pyralog", "app.kubernetes.io/component": "nodes" };
+    const endpoint = {
+      port: "http",
+      scheme: "https",
+      tlsConfig: { serverName: "pyralog-clients", ca: { secret: { name: "pyralog" } } },
+      basicAuth: { password: { name: "login", key: "password" } },
+    };
+    expect(renderKind("ServiceMonitor", ...values)).toMatchObject([
+      { spec: { selector: { matchLabels: labels }, endpoints: [endpoint] } },
+    ]);
+    const selected = renderKind("Service", ...values).filter((each) =>
+      Bun.deepMatch({ metadata: { labels } }, each as object),
+    );
+    expect(selected).toMatchObject([{ spec: { clusterIP: "None" } }]);
+  },
+  testMsMax,
+);
+
+test(
+  "release: the workflow packages a chart that uses the published image",
+  () => {
+    const workflow = readFileSync(join(root, ".github/workflows/release.yml"), "utf8");
+    const { jobs } = Bun.YAML.parse(workflow) as {
+      jobs: { image: { steps: { id?: string; run: string }[] } };
+    };
+    const script = jobs.image.steps.find(({ id }) => id === "chart")?.run ?? "";
+    const setup = `ln -s ${root}/dist .; PATH=${dirname(helm())}:$PATH GITHUB_REPOSITORY=Owner/Name`;
+    run(["bash", "-ec", `${setup}; ${script.replace("x64", process.arch)}`], folder);
+    const { text } = runHelm("template", "pyralog", join(folder, `pyralog-${version}.tgz`));
+    expect(text).toContain(`image: ghcr.io/owner/name:${version}\n`);
+  },
+  testMsMax,
+);
+
+interface Pod {
+  readonly metadata: { readonly labels: Readonly<Record<string, string>> };
+  readonly spec: { readonly nodeName?: string };
+}
+
+test("[long] release: Kubernetes admits the pods and gives each a different zone", async () => {
+  await using plane = await ControlPlane.start(folder);
+  const zoneLabel = "topology.kubernetes.io/zone";
+  const labels = { "pod-security.kubernetes.io/enforce": "restricted" };
+  await plane.create("/api/v1/namespaces", { metadata: { name: "logs", labels } });
+  // Without the spreading, the pods would go to the large machines of zone a.
+  for (const name of ["a1", "a2", "a3", "b1", "c1", "d1"]) {
+    const pool = name === "d1" ? "other" : "logs";
+    const capacity = { cpu: name.startsWith("a") ? "64" : "2", memory: "64Gi", pods: "10" };
+    await plane.create("/api/v1/nodes", {
+      metadata: { name, labels: { [zoneLabel]: name[0], "kubernetes.io/hostname": name, pool } },
+      spec: { taints: [{ key: "dedicated", effect: "NoSchedule" }] },
+      status: { capacity },
+    });
+    await plane.create("/api/v1/persistentvolumes", {
+      metadata: { name },
+      spec: {
+        capacity: { storage: "100Gi" },
+        accessModes: ["ReadWriteOnce"],
+        hostPath: { path: "/data" },
+      },
+    });
+  }
+  const settings = {
+    nodeSelector: { pool: "logs" },
+    tolerations: [{ key: "dedicated", operator: "Exists" }],
+    imagePullSecrets: [{ name: "registry" }],
+  };
+  const values = join(folder, "values.json");
+  writeFileSync(
+    values,
+    JSON.stringify({
+      ...settings,
+      podAnnotations: { team: "logs" },
+      serviceAccount: { annotations: { role: "bucket" } },
+      env: [{ name: "AWS_REGION", value: "north" }],
+      external: { host: "localhost" },
+    }),
+  );
+  const apply = (...more: string[]) =>
+    runHelm(
+      ...["upgrade", "--install", "pyralog", chart, "--values", values, ...more],
+      ...["--kubeconfig", plane.kubeconfig, "--namespace", "logs"],
+    );
+  expect(apply()).toMatchObject({ code: 0 });
+
+  let pods: readonly Pod[] = [];
+  await until("three pods are scheduled", async () => {
+    pods = (await plane.get<{ items: Pod[] }>("/api/v1/namespaces/logs/pods")).items;
+    return pods.filter(({ spec }) => spec.nodeName !== undefined).length === 3;
+  });
+  expect(pods.map(({ metadata }) => metadata.labels[zoneLabel]).sort()).toEqual(["a", "b", "c"]);
+  const rack = {
+    name: "PYRALOG_KAFKA_BROKER_RACK",
+    valueFrom: { fieldRef: { apiVersion: "v1", fieldPath: `metadata.labels['${zoneLabel}']` } },
+  };
+  expect(pods[0]).toMatchObject({
+    metadata: { annotations: { team: "logs" } },
+    spec: {
+      serviceAccountName: "pyralog",
+      imagePullSecrets: settings.imagePullSecrets,
+      containers: [{ env: expect.arrayContaining([rack, { name: "AWS_REGION", value: "north" }]) }],
+    },
+  });
+
+  expect(apply("--set", "configuration=[kafka]")).toMatchObject({ code: 0 });
+  await until("the StatefulSet starts a rolling update", async () => {
+    const { status } = await plane.get<{ status: Record<string, unknown> }>(
+      "/apis/apps/v1/namespaces/logs/statefulsets/pyralog",
+    );
+    return status["updateRevision"] !== status["currentRevision"];
+  });
+}, 600_000);

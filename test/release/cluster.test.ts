@@ -178,6 +178,7 @@ test("release: the pods of share/k8s/pyralog.yaml form a cluster", async () => {
       PYRALOG_SERVER_NODE_ID: `${i}`,
       POD_NAME: name,
       POD_NAMESPACE: "tea",
+      PYRALOG_KAFKA_BROKER_RACK: `zone-${i % 3}`,
     };
     const settings = container.env.map(({ name: variable, value }) => {
       const template = value ?? podFields[variable];

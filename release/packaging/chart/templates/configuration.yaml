@@ -17,6 +17,9 @@ data:
   node.toml: |
     [server]
     peer_addr = "0.0.0.0:7070"
+    {{- with .Values.memoryLimit }}
+    memory_limit = {{ quote . }}
+    {{- end }}
     {{- if gt (int .Values.nodesPerPod) 1 }}
     nodes = {{ .Values.nodesPerPod }}
     {{- if .Values.storage.volumePerNode }}

@@ -1,6 +1,7 @@
 {{- $scheme := ternary ", scheme: HTTPS" "" .Values.tls.enabled -}}
 {{- $secret := .Values.secret | default .Release.Name -}}
 {{- $volumes := ternary (int .Values.nodesPerPod) 1 .Values.storage.volumePerNode -}}
+{{- $account := .Values.serviceAccount.name | default (ternary .Release.Name "default" .Values.serviceAccount.create) -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -17,7 +18,23 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/name: {{ .Release.Name }}
+        {{- with .Values.podLabels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+      annotations:
+        # A node does not watch its file, so a new configuration must change the pod.
+        checksum/configuration: {{ include (print .Template.BasePath "/configuration.yaml") . | sha256sum }}
+        {{- with .Values.podAnnotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
     spec:
+      serviceAccountName: {{ $account }}
+      automountServiceAccountToken: false
+      {{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
+      {{- with get $.Values $key }}
+      {{ $key }}: {{ toJson . }}
+      {{- end }}
+      {{- end }}
       # A node advertises its host name until it finds itself among the bootstrap servers. The name
       # is limited to 64 characters, which leaves 28 for the namespace.
       setHostnameAsFQDN: true
@@ -32,7 +49,19 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
+      {{- with .Values.zones.spread }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: {{ . }}
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: {{ $.Release.Name }}
+      {{- end }}
       affinity:
+        {{- with .Values.affinity }}
+        {{- toYaml . | nindent 8 }}
+        {{- else }}
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
             - weight: 100
@@ -41,9 +70,11 @@ spec:
                 labelSelector:
                   matchLabels:
                     app.kubernetes.io/name: {{ .Release.Name }}
+        {{- end }}
       containers:
         - name: node
           image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: [--config, /etc/pyralog/node.toml]
           env:
             - name: PYRALOG_SERVER_NODE_ID
@@ -60,6 +91,13 @@ spec:
                   fieldPath: metadata.namespace
             - name: PYRALOG_SERVER_ADVERTISED_ADDR
               value: $(POD_NAME).{{ .Release.Name }}.$(POD_NAMESPACE).svc:9092
+            {{- if .Values.zones.rack }}
+            # Kubernetes 1.35 and later copy this label from the machine. Otherwise it is empty.
+            - name: PYRALOG_KAFKA_BROKER_RACK
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['topology.kubernetes.io/zone']
+            {{- end }}
             {{- if .Values.external.host }}
             - name: PYRALOG_LISTENERS_EXTERNAL_BIND_ADDR
               value: 0.0.0.0:9094
@@ -70,6 +108,9 @@ spec:
             # A restarted pod has a new IP address, and its peers would cache the old one for 30 s.
             - name: BUN_CONFIG_DNS_TIME_TO_LIVE_SECONDS
               value: "0"
+            {{- with .Values.env }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
           ports:
             - { name: kafka, containerPort: 9092 }
             - { name: http, containerPort: 8080 }
@@ -99,6 +140,7 @@ spec:
             {{- toYaml .Values.resources | nindent 12 }}
           securityContext:
             allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
           volumeMounts:
@@ -146,3 +188,14 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: {{ .Release.Name }}
+{{- if .Values.serviceAccount.create }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ $account }}
+  {{- with .Values.serviceAccount.annotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+{{- end }}
