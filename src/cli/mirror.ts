@@ -1,7 +1,7 @@
 // `pyralog mirror`: parses the options of src/mirror and prints its results. The global options select
 // the destination, and --from the source.
 
-import { partitionOfKey } from "../client/client.ts";
+import { NotKafkaError, partitionOfKey, UnreachableError } from "../client/client.ts";
 import { isSkipped, type MirrorStatus, mirrorStatusOf } from "../contracts/operations/mirror.ts";
 import * as mirror from "../mirror/mirror.ts";
 import { plural } from "../text/plural.ts";
@@ -48,12 +48,34 @@ export interface MirrorFlags extends ClusterTarget {
 const clientId = "pyralog-mirror";
 /** A running mirror retries by itself, and must not wait long for one partition. */
 const retryMs = { running: 5000, command: 15_000 };
+const noticeMs = 2000;
 const exitMsMax = 3000;
 const skippedOffsetsMax = 10 ** 12;
 
+/** Says at once why a cluster cannot be reached, instead of after all retries. */
+async function probe(cluster: mirror.Cluster, flag: string): Promise<void> {
+  const timer = setTimeout(
+    () => printMessage(`waiting: ${flag} ${cluster.network.options.bootstrap.join()}: no response`),
+    noticeMs,
+  );
+  try {
+    await cluster.network.any();
+  } catch (error) {
+    if (!(error instanceof UnreachableError)) throw error;
+    const message = `${flag} ${error.message}`;
+    if (error instanceof NotKafkaError)
+      throw new CommandError(CommandExit.unreachable, message, "use the Kafka port, such as 9092");
+    printMessage(`waiting: ${message}`);
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
 async function connectDestination(flags: MirrorFlags, ms = retryMs.command) {
   const { bootstrap, tls, sasl } = await resolveEndpoints(flags);
-  return new mirror.Cluster({ bootstrap, tls, sasl, clientId, retryMs: ms });
+  const destination = new mirror.Cluster({ bootstrap, tls, sasl, clientId, retryMs: ms });
+  await probe(destination, "--bootstrap");
+  return destination;
 }
 
 /** The source gets only its profile's credentials, never those of the flags or the environment. */
@@ -65,7 +87,11 @@ async function connect(flags: MirrorFlags, ms = retryMs.command) {
     clientId,
     retryMs: ms,
   });
-  const destination = await connectDestination(flags, ms);
+  await probe(source, "--from");
+  const destination = await connectDestination(flags, ms).catch(async (error: unknown) => {
+    await source.network.close();
+    throw error;
+  });
   const close = async () => {
     await Promise.all([source.network.close(), destination.network.close()]);
   };
@@ -131,9 +157,9 @@ export async function run(flags: MirrorFlags): Promise<void> {
         ? undefined
         : async () => void (versions = await importRegistry(flags, schemas, versions)),
   };
+  await using clusters = await connect(flags, retryMs.running);
   const stop = new AbortController();
   for (const signal of ["SIGINT", "SIGTERM"]) process.once(signal, () => stop.abort());
-  await using clusters = await connect(flags, retryMs.running);
   // Closing the connections ends the requests in flight. Nothing is lost by not waiting for the rest.
   stop.signal.addEventListener("abort", () => {
     void clusters[Symbol.asyncDispose]();

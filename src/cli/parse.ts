@@ -68,11 +68,20 @@ function requireKnownCommand(parent: Command, word: string | undefined): void {
   const parentPath = path(parent);
   const fullName = parentPath === "pyralog" ? word : `${parent.name()} ${word}`;
   const suggestion = commandFor(fullName)?.replace(/^/, "pyralog ") ?? nearest(word, names);
-  const hint = suggestion === null ? "" : `; did you mean "${suggestion}"?`;
+  const otherwise = parent.commands.some(selectsTopics) ? `; ${topicsHint([word])}` : "";
+  const hint = suggestion === null ? otherwise : `; did you mean "${suggestion}"?`;
   throw usageError(
     `unknown command "${fullName}"${hint}`,
     `list the commands: ${parentPath} --help`,
   );
+}
+
+function selectsTopics(command: Command): boolean {
+  return command.options.some(({ long }) => long === "--topics");
+}
+
+function topicsHint(topics: readonly string[]): string {
+  return `to select topics, use --topics ${topics.join()}`;
 }
 
 /** Commander accepts a parent's options anywhere, so `rebalance cancel --dry-run` would cancel. */
@@ -96,8 +105,11 @@ function configureErrors(command: Command, argv: readonly string[]): void {
     getOutHelpWidth: () => (isatty(1) ? process.stdout.columns : helpWidth),
     getOutHasColors: () => false,
     writeErr: (text) => process.stderr.write(text),
-    outputError: (text, write) =>
-      write(`pyralog: ${rewordError(text)}${kafkaHints(command, argv)}`),
+    outputError: (text, write) => {
+      write(`pyralog: ${rewordError(text)}${kafkaHints(command, argv)}`);
+      if (text.includes("too many arguments") && selectsTopics(command))
+        write(`  ${topicsHint(command.args)}\n`);
+    },
   });
   command.showHelpAfterError(`  next: ${path(command)} --help`);
   for (const each of command.commands) configureErrors(each, argv);

@@ -49,6 +49,7 @@ export {
   codeName,
   KafkaError,
   LoginRequiredError,
+  NotKafkaError,
   TlsMismatchError,
   UnreachableError,
   UsageError,

@@ -16,7 +16,13 @@ import {
 } from "../wire/frame.ts";
 import { DecodeRejection } from "../wire/rejection.ts";
 import { Writer } from "../wire/writer.ts";
-import { KafkaError, LoginRequiredError, TlsMismatchError, UnreachableError } from "./errors.ts";
+import {
+  KafkaError,
+  LoginRequiredError,
+  NotKafkaError,
+  TlsMismatchError,
+  UnreachableError,
+} from "./errors.ts";
 import { check } from "./responses.ts";
 import type { SaslOptions } from "./sasl.ts";
 import { type Endpoint } from "../admin/admin.ts";
@@ -376,8 +382,8 @@ export class Connection implements Endpoint {
     for (;;) {
       const frame = this.#input.next();
       if (frame === null) return;
-      if (frame === "invalid") {
-        this.#fail(new UnreachableError(this.address, "does not speak the Kafka protocol"));
+      if (frame === "invalid" || frame === "http") {
+        this.#fail(new NotKafkaError(this.address, frame === "http"));
         return;
       }
       if (frame === "tls") {
@@ -450,9 +456,10 @@ class FrameDecoder {
   }
 
   /**
-   * Returns the next frame without its length prefix, "tls" for a TLS alert, or null if incomplete.
+   * Returns the next frame without its length prefix, or null if incomplete. A TLS alert and an HTTP
+   * response are recognized.
    */
-  next(): Uint8Array | "invalid" | "tls" | null {
+  next(): Uint8Array | "invalid" | "tls" | "http" | null {
     while (this.#chunk.length > 0) {
       if (this.#body === null) {
         this.#headFilled += this.#fill(this.#head, this.#headFilled);
@@ -460,6 +467,7 @@ class FrameDecoder {
         const size = frameSize(this.#head, 0, framePrefixBytes, responseBytesMax);
         if (size < framePrefixBytes + 4) {
           this.#chunk = this.#chunk.subarray(this.#chunk.length);
+          if (String.fromCharCode(...this.#head) === "HTTP") return "http";
           return this.#head[0] === tlsAlert && this.#head[1] === tlsMajor ? "tls" : "invalid";
         }
         this.#body = new Uint8Array(size - framePrefixBytes);

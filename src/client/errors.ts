@@ -141,6 +141,13 @@ export class TlsMismatchError extends UnreachableError {
   }
 }
 
+/** The port belongs to another protocol. */
+export class NotKafkaError extends UnreachableError {
+  constructor(address: string, isHttp: boolean) {
+    super(address, `does not speak the Kafka protocol${isHttp ? "; it is an HTTP port" : ""}`);
+  }
+}
+
 /** The node disconnected after ApiVersions, which is all that a SASL listener allows without a login. */
 export class LoginRequiredError extends UnreachableError {
   constructor(address: string) {

@@ -8,6 +8,7 @@ import { cli } from "../harness/process/cli.ts";
 import { Server } from "../harness/servers/server.ts";
 
 const folder = scratchDir("cli-wrong");
+const web = Bun.serve({ hostname: "127.0.0.1", port: 0, fetch: () => new Response() });
 let server: Server;
 
 beforeAll(async () => {
@@ -22,7 +23,7 @@ beforeAll(async () => {
 });
 
 afterAll(async () => {
-  await server.dispose();
+  await Promise.all([server.dispose(), web.stop(true)]);
   removeScratchDir(folder);
 });
 
@@ -74,6 +75,18 @@ const cases: readonly FailureCase[] = [
     code: 10,
     messages: ["is in use by process"],
   },
+  {
+    name: "a mirror source that is an HTTP port",
+    args: () => ["mirror", "check", "--from", `127.0.0.1:${web.port}`, ...bootstrap()],
+    code: 5,
+    messages: [/^pyralog: --from 127\S+ .* it is an HTTP port\n  next: use the Kafka port/],
+  },
+  ...[["check", "orders"], ["verify", "orders"], ["orders"]].map((words) => ({
+    name: `a topic as the argument of mirror ${words[0]}`,
+    args: () => ["mirror", ...words, "--from", server.address],
+    code: 2,
+    messages: ["use --topics orders"],
+  })),
   {
     name: "an address beyond loopback without TLS",
     args: () => ["serve", "--config", file("open.toml")],
