@@ -3,7 +3,8 @@
 #
 # Runs the three nodes of a release archive's etc/cluster-3, uses the storage library and every
 # worker thread, kills all nodes, and reads the records back. It needs only POSIX tools and tar, so
-# it also runs on Alpine and macOS. EMULATOR is a command that starts the executable.
+# it also runs on Alpine and macOS. ARCHIVE may be an unpacked folder, which is only read. EMULATOR is
+# a command that starts the executable.
 set -eu
 
 archive=${1:?usage: smoke.sh ARCHIVE [EMULATOR...]}
@@ -66,7 +67,13 @@ start_nodes() {
   for node in 1 2 3; do wait_until grep -q "ready in" "$scratch/$node.log"; done
 }
 
-tar xzf "$archive" -C "$scratch"
+if [ -d "$archive" ]; then
+  mkdir "$scratch/$name"
+  archive=$(cd "$archive" && pwd)
+  ln -s "$archive/pyralog" "$archive/etc" "$scratch/$name"
+else
+  tar xzf "$archive" -C "$scratch"
+fi
 cd "$scratch/$name"
 mkdir bucket
 # A profile of the user must not redirect these commands to another cluster.

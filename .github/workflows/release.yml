@@ -1,4 +1,5 @@
-# Publishes the archives that CI has built and tested, when a version tag is pushed.
+# Publishes the archives that CI has built and tested when a version tag is pushed, and then the image,
+# the chart and the packages that contain them.
 name: Release
 
 on:
@@ -43,3 +44,89 @@ jobs:
         run: |
           gh release create "$GITHUB_REF_NAME" dist/release/* --verify-tag \
             --title "Pyralog ${GITHUB_REF_NAME#v}" --notes-file "$RUNNER_TEMP/notes.md"
+
+  image:
+    needs: publish
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    permissions:
+      packages: write
+    steps:
+      - uses: actions/download-artifact@v6
+        with:
+          name: release
+          path: dist/release
+      - uses: docker/setup-qemu-action@v3
+      - uses: docker/setup-buildx-action@v3
+      - uses: azure/setup-helm@v4
+      - uses: docker/login-action@v3
+        with:
+          registry: ghcr.io
+          username: ${{ github.actor }}
+          password: ${{ github.token }}
+      - name: Publish the image
+        run: |
+          docker buildx build --push --platform linux/amd64,linux/arm64 \
+            --tag "ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}" dist/release
+      - name: Package the chart for that image
+        id: chart
+        run: |
+          tar xzf dist/release/*-linux-x64.tar.gz --strip-components 3 --wildcards '*/share/helm/pyralog'
+          sed -i "s|^  repository: pyralog$|  repository: ghcr.io/${GITHUB_REPOSITORY,,}|" pyralog/values.yaml
+          helm package pyralog
+      - name: Publish the chart
+        run: helm push pyralog-*.tgz "oci://ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/charts"
+
+  packages:
+    needs: publish
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    # One job per registry, so that a failed one can be repeated alone.
+    strategy:
+      fail-fast: false
+      matrix:
+        registry: [npm, pypi, maven]
+    permissions:
+      contents: read
+      packages: write
+      id-token: write
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v6
+        with:
+          name: release
+          path: dist/release
+      - uses: oven-sh/setup-bun@v2
+        with:
+          bun-version-file: package.json
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 24
+          registry-url: https://registry.npmjs.org
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 17
+      - run: bun install --frozen-lockfile && bun run packages
+      # The main package goes last, so that its dependencies exist once it can be installed.
+      - if: matrix.registry == 'npm'
+        env:
+          NODE_AUTH_TOKEN: ${{ secrets.NPM_TOKEN }}
+        run: |
+          for package in ./dist/packages/npm/pyralog-[a-z]*.tgz ./dist/packages/npm/pyralog-[0-9]*.tgz; do
+            npm publish "$package"
+          done
+      - if: matrix.registry == 'pypi'
+        uses: pypa/gh-action-pypi-publish@release/v1
+        with:
+          packages-dir: dist/packages/pypi
+      - if: matrix.registry == 'maven'
+        env:
+          GITHUB_TOKEN: ${{ github.token }}
+        run: |
+          for pom in dist/packages/maven/io/pyralog/{pyralog-*,pyralog}/*/*.pom; do
+            mvn --batch-mode deploy:deploy-file -DpomFile="$pom" -Dfile="${pom%.pom}.jar" \
+              -DrepositoryId=github -Durl="https://maven.pkg.github.com/$GITHUB_REPOSITORY"
+          done

@@ -1,14 +1,15 @@
 # Builds a single-node image from the release archives in this directory:
 #   docker build -t pyralog:{{version}} .
-#   docker run -p 127.0.0.1:9092:9092 -p 127.0.0.1:8080:8080 \
+#   docker run --read-only -p 127.0.0.1:9092:9092 -p 127.0.0.1:8080:8080 \
 #     -e PYRALOG_SECURITY_INSECURE_LISTENERS=kafka,http \
 #     -e PYRALOG_SERVER_ADVERTISED_ADDR=localhost:9092 -v pyralog:/var/lib/pyralog pyralog:{{version}}
 ARG TARGETARCH=amd64
+ARG BASE=debian:bookworm-slim
 
-FROM debian:bookworm-slim AS unpacked-amd64
+FROM ${BASE} AS unpacked-amd64
 ADD pyralog-v{{version}}-linux-x64.tar.gz /opt/
 
-FROM debian:bookworm-slim AS unpacked-arm64
+FROM ${BASE} AS unpacked-arm64
 ADD pyralog-v{{version}}-linux-arm64.tar.gz /opt/
 
 # hadolint ignore=DL3006

@@ -251,6 +251,7 @@ export const suites: readonly Suite[] = [
     machine,
   ),
   long.command("long-console", "every console page", "bun test/console/screenshots.ts", executable),
+  long.command("long-image", "the container image", "bun test/release/container.ts", sandbox),
   long.command("long-coverage", "line coverage", "bun run coverage", devPorts),
   long.command("long-flips", "2,000 bit flips", "bun test/chaos/flips.ts", library),
   long.command(
