@@ -155,9 +155,13 @@ export const commandTables = {
   fence: { type: 11, table: singleVersion("Fence", incarnationFields) },
   unfence: { type: 12, table: singleVersion("Unfence", incarnationFields) },
   repaired: { type: 13, table: singleVersion("Repaired", incarnationFields) },
-  "mark-disk": {
+  "mark-node": {
     type: 66,
-    table: singleVersion("MarkDisk", { ...incarnationFields, isImpaired: bool }),
+    table: singleVersion("MarkNode", {
+      ...incarnationFields,
+      isDiskImpaired: bool,
+      isIsolated: bool,
+    }),
   },
   "mark-fullness": {
     type: 97,
@@ -307,7 +311,7 @@ export const outcomeTables = {
   fence: { type: 11, table: singleVersion("Fenced", noFields) },
   unfence: { type: 12, table: singleVersion("Unfenced", noFields) },
   repaired: { type: 13, table: singleVersion("RepairNoted", noFields) },
-  "mark-disk": { type: 66, table: singleVersion("DiskMarked", noFields) },
+  "mark-node": { type: 66, table: singleVersion("NodeMarked", noFields) },
   "mark-fullness": { type: 97, table: singleVersion("FullnessMarked", noFields) },
   "resize-blocks": { type: 98, table: singleVersion("BlocksResized", noFields) },
   "commit-sizes": { type: 99, table: singleVersion("SizesCommitted", noFields) },

@@ -65,6 +65,8 @@ const NodeHeartbeat = message("NodeHeartbeat", {
     dataAgeMs: int32,
     /** The sender's longest recent wait for its disk, or 0 if it was short. Feature level 3. */
     diskWaitMs: int32.tag(0),
+    /** How many online nodes do not respond to the sender on the replication port. Feature level 3. */
+    silentPeerCount: int32.tag(1),
   },
 });
 

@@ -170,7 +170,7 @@ const FeatureLevelRecord = record("FeatureLevelRecord", { level: int16 });
 const RegisterRecord = record("RegisterRecord", registration);
 
 /** Feature level 3. The tags must also be free in `registration`. */
-const diskState = { isDiskImpaired: bool.tag(9), fullness: int8.tag(11) };
+const nodeMarks = { isDiskImpaired: bool.tag(9), fullness: int8.tag(11), isIsolated: bool.tag(12) };
 
 /** Changes the state of a node, unless it has registered again since `incarnation`. */
 const NodeStateRecord = record("NodeStateRecord", {
@@ -179,7 +179,7 @@ const NodeStateRecord = record("NodeStateRecord", {
   /** Index in `nodeStates`. */
   state: int8,
   isLimbo: bool,
-  ...diskState,
+  ...nodeMarks,
 });
 
 const UnregisterRecord = record("UnregisterRecord", { node });
@@ -420,7 +420,7 @@ const NodeRecord = record("NodeRecord", {
   incarnation: int64,
   /** Index in `nodeStates`. */
   state: int8,
-  ...diskState,
+  ...nodeMarks,
 });
 
 /** In snapshots and restores: the states of consecutive partitions, starting at `first`. */

@@ -448,6 +448,11 @@ export const diskSlowFactor = 4;
 export const diskRecoveryMsMin = 10_000;
 /** After an operation has been pending for this long, requests stop waiting for the disk. */
 export const diskStallMs = 5000;
+/** A peer is silent on the replication port after it has missed this many pings in a row. */
+export const peerProbeIntervalMs = 500;
+export const peerProbeMissesMax = 4;
+/** How long the reports must agree before a node counts as isolated, and as connected again. */
+export const isolationHoldMs = { start: 1000, end: 5000 } as const;
 /** How long a fenced node must send heartbeats before it is unfenced. */
 export const rejoinHoldMs = 1000;
 /** Delay before an unfenced node regains leadership. It doubles each time the node flaps. */

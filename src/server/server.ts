@@ -471,7 +471,8 @@ class Node {
     this.#isScanning = this.#host.sockets.tick(this.#host.now());
     countActivity(this.#host.activity, Activity.ticks);
     this.#host.input({ kind: "tick", now: Math.floor(now), wall: Date.now(), intervalMs });
-    const { partitions } = this.#host.node.broker;
+    const { partitions, peerProbes } = this.#host.node.broker;
+    this.#host.activity[Activity.silentPeerCount] = peerProbes.silentPeerCount;
     this.#host.activity[Activity.diskWaitMs] = partitions.diskWatch.waitMs;
     // A stalled disk reports no progress that would resume the paused connections.
     if (partitions.canWaitForDisk) this.#host.flush();

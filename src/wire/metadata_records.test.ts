@@ -129,6 +129,7 @@ const samples: readonly MetadataRecord[] = [
     isLimbo: false,
     isDiskImpaired: true,
     fullness: 2,
+    isIsolated: false,
   },
   {
     kind: "unclean-elections",
@@ -261,6 +262,7 @@ const samples: readonly MetadataRecord[] = [
     kind: "node",
     isDiskImpaired: true,
     fullness: 1,
+    isIsolated: true,
     ...registration,
     rack: "r",
     incarnation: 12,

@@ -128,7 +128,13 @@ test("second failure: producer state loads without two nodes whose disks are sta
     cluster.kill(id);
     const { node, incarnation } =
       cluster.image.nodeOf(nodeId(id)) ?? fail("the node is registered");
-    cluster.commit({ kind: "mark-disk", node, incarnation, isImpaired: true });
+    cluster.commit({
+      kind: "mark-node",
+      node,
+      incarnation,
+      isDiskImpaired: true,
+      isIsolated: false,
+    });
   }
   cluster.tick(500, 50);
   const name = { topic: cluster.topic.id, partition: partitionIndex(0) };

@@ -2,6 +2,7 @@
 // production timeouts, and all times are virtual.
 
 import { expect, setDefaultTimeout, test } from "bun:test";
+import { slot } from "../../src/base/ids.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import type { Settings } from "../../src/contracts/host/settings.ts";
 import type { ResponseOf } from "../../proto/schema.ts";
@@ -93,6 +94,30 @@ class ObservedCluster extends SteadyCluster {
         );
     this.runFor(500);
     return indexes.filter((index) => written.has(index));
+  }
+
+  get isolated(): number[] {
+    return [...this.image.nodes()].flatMap(({ node, isIsolated }) => (isIsolated ? node : []));
+  }
+
+  /** Runs a transaction on all partitions. Returns whether its markers were written in time. */
+  transact(transactionalId: string): boolean {
+    const find = { key: transactionalId, keyType: 1 };
+    const { nodeId } = this.request(this.node(1), "FindCoordinator", 3, find);
+    if (nodeId < 0) return false;
+    const coordinator = this.node(nodeId);
+    const init = { transactionalId, transactionTimeoutMs: 60_000 };
+    const { producerId, producerEpoch } = this.request(coordinator, "InitProducerId", 2, init);
+    const producer = { transactionalId, producerId, producerEpoch };
+    this.request(coordinator, "AddPartitionsToTxn", 3, {
+      v3AndBelowTransactionalId: transactionalId,
+      v3AndBelowProducerId: producerId,
+      v3AndBelowProducerEpoch: producerEpoch,
+      v3AndBelowTopics: [{ name: "t", partitions: indexes }],
+    });
+    const { errorCode } = this.request(coordinator, "EndTxn", 3, { ...producer, committed: true });
+    this.runFor(200);
+    return errorCode === 0 && this.request(coordinator, "InitProducerId", 2, init).errorCode === 0;
   }
 
   /** Returns a function that heals the cut. */
@@ -344,3 +369,69 @@ test.each<[string, number, number, (node: SimNode, cluster: ObservedCluster) => 
     expect(cluster.metadata(other).leaders).not.toContain(node.id);
   },
 );
+
+test.each<[number, number[], "both" | "inbound"]>([
+  [3, [3], "both"],
+  [3, [1], "inbound"],
+  [5, [2, 3], "both"],
+  [8, [8], "both"],
+])(
+  "availability: a blocked replication port does not stop transactions (%d nodes, %j, %s)",
+  (nodeCount, blocked, direction) => {
+    const cluster = new ObservedCluster(nodeCount);
+    cluster.request(cluster.node(1), "FindCoordinator", 3, { key: "x", keyType: 1 });
+    cluster.runFor(500);
+    const addresses = (ids: readonly number[]) => ids.map((id) => addressOf(id, "data"));
+    const all = addresses(cluster.nodes.map(({ id }) => id));
+    const heal = cluster.network.partition(addresses(blocked), all, direction);
+    cluster.runFor(6000);
+    const leaders = () =>
+      [...cluster.image.topics()].flatMap(({ slots }) =>
+        Array.from(slots, (each): number => cluster.image.leaderOf(slot(each))),
+      );
+    expect(cluster.isolated.sort(), "isolated").toEqual(blocked);
+    expect(cluster.health(cluster.node(1)).reasons.map(({ code }) => code)).toContain(
+      "node-isolated",
+    );
+    // With two nodes cut off, some partitions have lost their majority.
+    if (blocked.length === 1) {
+      expect(leaders()).not.toContain(blocked[0]);
+      for (const id of "abcde") expect(cluster.transact(id), "committed").toBe(true);
+    }
+    heal();
+    cluster.runFor(8000);
+    expect([cluster.isolated, cluster.write()]).toEqual([[], indexes]);
+    expect(leaders()).toEqual(expect.arrayContaining(blocked));
+  },
+);
+
+test("availability: an isolated node keeps serving the partitions that only it stores", () => {
+  const cluster = new ObservedCluster(3, { replicationFactor: 1, writeQuorum: 1 });
+  cluster.cut(cluster.node(2), ["data"]);
+  cluster.runUntil("the mark", () => cluster.isolated.length > 0);
+  expect(cluster.write()).toEqual(indexes);
+});
+
+test.each<[string, (cluster: ObservedCluster) => void]>([
+  [
+    "every port is blocked",
+    (cluster) => cluster.nodes.forEach((each) => cluster.cut(each, ["data"])),
+  ],
+  [
+    "its peers are too busy to respond",
+    ({ nodes }) => {
+      for (const { process } of nodes.slice(1)) {
+        const data = process?.data ?? fail("the node is running");
+        data.msSinceTick = () => 0;
+        data.loop.pause();
+      }
+    },
+  ],
+])("availability: no node is isolated if %s", (_, inject) => {
+  const cluster = new ObservedCluster(3);
+  inject(cluster);
+  for (let ms = 0; ms < 7000; ms += 100) {
+    cluster.runFor(100);
+    expect(cluster.isolated, "isolated").toEqual([]);
+  }
+});

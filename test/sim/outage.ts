@@ -8,6 +8,7 @@ import { type NodeId, type Slot, slot as slotOf } from "../../src/base/ids.ts";
 import { proposalWaitMs } from "../../src/base/limits.ts";
 import { copysetCount, memberAt, type Placement } from "../../src/contracts/log/copyset.ts";
 import { unsealedEpoch } from "../../src/contracts/log/epochs.ts";
+import { isImpaired } from "../../src/core/metadata/metadata.ts";
 import { duringOutage, findMembershipProblem } from "./checkers/convergence.ts";
 import { probePartition } from "./checkers/logs.ts";
 import { Connection } from "./client.ts";
@@ -86,7 +87,7 @@ export function runOutage(scenario: Scenario): void {
   scenario.runUntil(placementTimeoutMs, () =>
     scenario.tasks.some(({ name }) => name === "admin")
       ? "the admin has not finished"
-      : (findMembershipProblem(cluster) ?? findImpairedDisk(scenario)),
+      : (findMembershipProblem(cluster) ?? findImpairedNode(scenario)),
   );
   const outage = new Outage(scenario);
   scenario.runUntil(placementTimeoutMs, () => outage.findPlacementProblem());
@@ -239,10 +240,10 @@ class Outage {
   }
 }
 
-/** A disk counts as impaired for a while after it has recovered, so the outage would be a second fault. */
-function findImpairedDisk({ cluster }: Scenario): string | null {
-  const impaired = [...cluster.image.nodes()].find(({ isDiskImpaired }) => isDiskImpaired);
-  return impaired === undefined ? null : `the disk of node ${impaired.node} is impaired`;
+/** A node counts as impaired for a while after it has recovered, so the outage would be a second fault. */
+function findImpairedNode({ cluster }: Scenario): string | null {
+  const impaired = [...cluster.image.nodes()].find(isImpaired);
+  return impaired === undefined ? null : `node ${impaired.node} is impaired`;
 }
 
 function slotsOf({ cluster }: Scenario): Slot[] {

@@ -65,6 +65,8 @@ export class ScriptedNode extends DataThread {
   constructor(cluster: ScriptedCluster, machine: SimNode, settings: Settings) {
     super(machine, settings);
     this.cluster = cluster;
+    // A test decides when leaders move, and counts only the messages that it causes.
+    this.node.broker.peerProbes.tick = () => {};
   }
 
   get wall(): number {

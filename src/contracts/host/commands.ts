@@ -270,12 +270,13 @@ export type PlannedCommand =
   | { readonly kind: "declare-lost"; readonly node: NodeId; readonly incarnation: number }
   /** The node has repaired everything that it may have lost, and leaves limbo. */
   | { readonly kind: "repaired"; readonly node: NodeId; readonly incarnation: number }
-  /** Sets the node's `isDiskImpaired`. Skipped if the node has registered again. */
+  /** Sets these two fields of the node. Skipped if the node has registered again. */
   | {
-      readonly kind: "mark-disk";
+      readonly kind: "mark-node";
       readonly node: NodeId;
       readonly incarnation: number;
-      readonly isImpaired: boolean;
+      readonly isDiskImpaired: boolean;
+      readonly isIsolated: boolean;
     }
   /** Sets the node's `fullness`. Skipped if the node has registered again. */
   | {
@@ -399,7 +400,7 @@ export type Outcome =
   | { readonly kind: "cancel-rebalance"; readonly result: CommandResult }
   | { readonly kind: "set-replication-factor"; readonly result: CommandResult }
   | { readonly kind: "repaired" }
-  | { readonly kind: "mark-disk" }
+  | { readonly kind: "mark-node" }
   | { readonly kind: "mark-fullness" }
   | { readonly kind: "resize-blocks" }
   | { readonly kind: "commit-sizes" }

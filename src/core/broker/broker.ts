@@ -28,6 +28,7 @@ import { Fetches } from "./fetch/fetches.ts";
 import { Availability } from "./health/availability.ts";
 import { ClusterHealth } from "./health/cluster_health.ts";
 import { NodeHealth } from "./health/node_health.ts";
+import { PeerProbes } from "./health/peer_probes.ts";
 import { LeaderProbes } from "./leader_probes.ts";
 import { MetadataBarrier } from "./metadata_barrier.ts";
 import { ProducerIds } from "./producer_ids.ts";
@@ -101,6 +102,9 @@ export class Broker implements Environment, PartitionListener {
   readonly transactionalBatches: TransactionalBatches = new TransactionalBatches(this);
   readonly leaderProbes: LeaderProbes = this.partitions.features.register(
     new LeaderProbes(this, this.partitions.peers),
+  );
+  readonly peerProbes: PeerProbes = this.partitions.features.register(
+    new PeerProbes(this, this.partitions.peers),
   );
   readonly availability: Availability = new Availability(this);
   readonly health: NodeHealth = new NodeHealth(this);

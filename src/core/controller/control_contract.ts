@@ -33,6 +33,8 @@ export interface ControlOptions {
   dataAgeMs(): number;
   /** The data thread's `DiskWatch.waitMs`. */
   diskWaitMs(): number;
+  /** The data thread's `PeerProbes.silentPeerCount`. */
+  silentPeerCount(): number;
   readonly electionTimeoutMs: number;
   readonly heartbeatMs: number;
   readonly rebuildDelayMs: number;

@@ -57,6 +57,7 @@ const options: ControlOptions = {
   address: () => ({ host: "", port: 0 }),
   dataAgeMs: () => 0,
   diskWaitMs: () => 0,
+  silentPeerCount: () => 0,
   electionTimeoutMs: 500,
   heartbeatMs: 50,
   rebuildDelayMs: 600_000,
@@ -293,7 +294,13 @@ describe("controller", () => {
     fixture.progress();
     const heartbeatFor = (ms: number, bootId: number): void => {
       for (let elapsed = 0; elapsed < ms; elapsed += 50) {
-        fixture.receive(2, { kind: "node-heartbeat", bootId, dataAgeMs: 0, diskWaitMs: 0 });
+        fixture.receive(2, {
+          kind: "node-heartbeat",
+          bootId,
+          dataAgeMs: 0,
+          diskWaitMs: 0,
+          silentPeerCount: 0,
+        });
         fixture.tick(50);
         fixture.progress();
       }

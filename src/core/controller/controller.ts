@@ -542,7 +542,7 @@ export class ControlNode {
     // A controller without a current image could not fence a node.
     const { isLoading } = this.#replica;
     this.#stepRaft({ kind: "tick", now, rotatesHeartbeats, bypassesSlowDisk, isLoading });
-    this.#membership.sampleDisk(this.image, this.#raft?.journalWaitMs ?? 0);
+    this.#membership.sample(this.image, this.#raft?.journalWaitMs ?? 0);
     this.#maintainMembership();
     if (this.#raft?.isSendingSnapshot === false) this.#snapshots.releaseOutgoing();
     const origin = this.#discovery.greet(now, this.#raft);
@@ -557,14 +557,18 @@ export class ControlNode {
     membership.updateRing(this.image, raft.configuration);
     const dataAgeMs = membership.pollHeartbeat();
     if (dataAgeMs !== null) {
-      const { diskWaitMs } = membership;
-      const heartbeat = { kind: "node-heartbeat", bootId, dataAgeMs, diskWaitMs } as const;
+      const heartbeat = {
+        kind: "node-heartbeat",
+        bootId,
+        dataAgeMs,
+        ...membership.report,
+      } as const;
       const isRegistered = this.image.nodeOf(nodeId)?.bootId === bootId;
       for (const monitor of ring.monitors) this.#sendToNode(monitor, heartbeat);
       if (
         ring.monitors.length === 0 ||
         !isRegistered ||
-        membership.hasDiskReport ||
+        membership.hasReport ||
         this.leader === null ||
         !membership.isSelfAlive
       )
@@ -600,18 +604,24 @@ export class ControlNode {
     }
     const voterChange = this.#membership.pollVoterChange(this.image, raft.configuration);
     if (voterChange !== null) this.#stepRaft({ kind: "change", request: 0, ...voterChange });
-    this.#avoidImpairedDisks(raft);
+    this.#avoidImpairedNodes(raft);
   }
 
-  #avoidImpairedDisks(raft: Raft): void {
+  #avoidImpairedNodes(raft: Raft): void {
     const { image } = this;
     const to = this.#membership.pollSuccessor(image, raft, 4 * this.#options.electionTimeoutMs);
     if (to !== null) this.#stepRaft({ kind: "transfer", to });
-    for (const command of this.#membership.pollDiskMarks(image)) {
-      const { node, isImpaired } = command;
+    for (const command of this.#membership.pollMarks(image)) {
+      const { node, isDiskImpaired, isIsolated } = command;
       const waitMs = this.#membership.disks.waitMsOf(node);
-      if (isImpaired) this.#out.log("warn", "node-disk-impaired", { node, waitMs });
-      else this.#out.log("info", "node-disk-recovered", { node });
+      if (isDiskImpaired !== image.nodeOf(node)?.isDiskImpaired) {
+        if (isDiskImpaired) this.#out.log("warn", "node-disk-impaired", { node, waitMs });
+        else this.#out.log("info", "node-disk-recovered", { node });
+      }
+      if (isIsolated !== image.nodeOf(node)?.isIsolated) {
+        if (isIsolated) this.#out.log("warn", "node-isolated", { node });
+        else this.#out.log("info", "node-reconnected", { node });
+      }
       this.#proposals.add(internalProposer, command, this.#now);
     }
   }
@@ -649,13 +659,13 @@ export class ControlNode {
           return this.#membership.onProcessStart(from);
         }
         this.#reachability.unregistered.delete(from);
-        this.#membership.disks.onReport(from, message.diskWaitMs);
+        this.#membership.onReport(from, message);
         return this.#membership.onHeartbeat(from, message.dataAgeMs);
       case "heartbeat-request": {
         const dataAgeMs = Math.floor(this.#options.dataAgeMs());
         const { bootId } = this.#settings;
-        const { diskWaitMs } = this.#membership;
-        return this.#sendToNode(from, { kind: "node-heartbeat", bootId, dataAgeMs, diskWaitMs });
+        const { report } = this.#membership;
+        return this.#sendToNode(from, { kind: "node-heartbeat", bootId, dataAgeMs, ...report });
       }
       case "heartbeat-late":
         return this.#membership.onLateReport(message.node);

@@ -53,6 +53,7 @@ test("membership: a returned node regains its leaderships once, after a delay", 
     rebuildDelayMs: 600_000,
     dataAgeMs: () => 0,
     diskWaitMs: () => 0,
+    silentPeerCount: () => 0,
   });
   membership.tick(1000);
   expect(membership.pollLeaderTransfers(image)).toBeNull();

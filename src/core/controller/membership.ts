@@ -16,6 +16,7 @@ import {
   type ClusterImage,
   diskMonitorLevel,
   findLeaderTransfers,
+  isImpaired,
   type Node,
 } from "../metadata/metadata.ts";
 import type { Configuration, Raft } from "../raft/raft.ts";
@@ -23,6 +24,7 @@ import { chooseMembers } from "./voters.ts";
 import { DiskMonitor, DiskReport } from "./disk_monitor.ts";
 import { FailureDetector } from "./failure_detector.ts";
 import { HeartbeatRing } from "./heartbeat_ring.ts";
+import { IsolationMonitor } from "./isolation_monitor.ts";
 import { LeadershipReturn } from "./leadership_return.ts";
 
 /** Heartbeat intervals after which a node is late, and after which all learners are suspected. */
@@ -35,6 +37,12 @@ interface MembershipOptions {
   readonly rebuildDelayMs: number;
   dataAgeMs(): number;
   diskWaitMs(): number;
+  silentPeerCount(): number;
+}
+
+interface NodeReport {
+  readonly diskWaitMs: number;
+  readonly silentPeerCount: number;
 }
 
 type LivenessCommand = Extract<Command, { kind: "fence" | "unfence" | "declare-lost" }>;
@@ -42,13 +50,16 @@ type LivenessCommand = Extract<Command, { kind: "fence" | "unfence" | "declare-l
 export class Membership {
   readonly ring: HeartbeatRing;
   readonly disks = new DiskMonitor();
-  /** What this node's heartbeats report about its disk. Set by `sampleDisk`. */
-  diskWaitMs = 0;
+  readonly #isolation = new IsolationMonitor();
+  /** What this node's heartbeats report. Set by `sample`. */
+  report: NodeReport = { diskWaitMs: 0, silentPeerCount: 0 };
+  /** The nodes whose `isIsolated` is wrong, as of the last `sample`. */
+  #isolationChanges: readonly NodeId[] = [];
   readonly #diskReport = new DiskReport();
   /** When this thread last resumed after a pause that could pass for a slow journal. */
   #resumedAt = 0;
-  /** The last time that this node's disk needed the voters' attention. */
-  #diskReportedAt = -Infinity;
+  /** The last time that this node's report needed the voters' attention. */
+  #reportedAt = -Infinity;
   #nextHandoverAt = 0;
   readonly #self: NodeId;
   readonly #options: MembershipOptions;
@@ -95,31 +106,43 @@ export class Membership {
     this.#now = now;
   }
 
-  sampleDisk(image: ClusterImage, journalWaitMs: number): void {
+  sample(image: ClusterImage, journalWaitMs: number): void {
     if (image.featureLevel < diskMonitorLevel) return;
     const journalMs = Math.min(journalWaitMs, this.#now - this.#resumedAt);
     const waitMs = Math.max(journalMs, this.#options.diskWaitMs());
-    this.diskWaitMs = this.#diskReport.sample(waitMs, this.#now);
-    this.disks.onReport(this.#self, this.diskWaitMs);
-    if (this.diskWaitMs > 0 || image.nodeOf(this.#self)?.isDiskImpaired === true)
-      this.#diskReportedAt = this.#now;
+    const diskWaitMs = this.#diskReport.sample(waitMs, this.#now);
+    const silentPeerCount = this.#options.silentPeerCount();
+    this.report = { diskWaitMs, silentPeerCount };
+    this.onReport(this.#self, this.report);
+    this.#isolationChanges = this.#isolation.poll(image, this.#now);
+    if (diskWaitMs > 0 || silentPeerCount > 0 || isImpaired(image.nodeOf(this.#self)))
+      this.#reportedAt = this.#now;
   }
 
-  /** Whether the voters need this node's disk report, or have yet to learn that it is fast again. */
-  get hasDiskReport(): boolean {
-    return this.#now - this.#diskReportedAt < proposalRetryMs;
+  onReport(node: NodeId, { diskWaitMs, silentPeerCount }: NodeReport): void {
+    this.disks.onReport(node, diskWaitMs);
+    this.#isolation.onReport(node, silentPeerCount);
   }
 
-  /** Returns the changes to `isDiskImpaired` that the controller should propose now. */
-  pollDiskMarks(image: ClusterImage): readonly Extract<Command, { kind: "mark-disk" }>[] {
+  /** Whether the voters need this node's report, or have yet to learn that it has recovered. */
+  get hasReport(): boolean {
+    return this.#now - this.#reportedAt < proposalRetryMs;
+  }
+
+  /** Returns the changes to `isDiskImpaired` and `isIsolated` that the controller should propose now. */
+  pollMarks(image: ClusterImage): readonly Extract<Command, { kind: "mark-node" }>[] {
     const commands = [];
-    for (const node of this.disks.changes(image)) {
+    const diskChanges = [...this.disks.changes(image)];
+    for (const node of [...diskChanges, ...this.#isolationChanges]) {
       const record = image.nodeOf(node);
       if (record === undefined || this.#now < (this.#markedAt.get(node) ?? 0) + proposalRetryMs)
         continue;
       this.#markedAt.set(node, this.#now);
-      const { incarnation, isDiskImpaired } = record;
-      commands.push({ kind: "mark-disk", node, incarnation, isImpaired: !isDiskImpaired } as const);
+      commands.push({
+        ...({ kind: "mark-node", node, incarnation: record.incarnation } as const),
+        isDiskImpaired: record.isDiskImpaired !== diskChanges.includes(node),
+        isIsolated: record.isIsolated !== this.#isolationChanges.includes(node),
+      });
     }
     return commands;
   }
@@ -230,6 +253,7 @@ export class Membership {
 
   onProcessStart(node: NodeId): void {
     this.disks.forget(node);
+    this.#isolation.onReport(node, 0);
     this.#detector.onProcessStart(node, this.#now);
   }
 
@@ -245,6 +269,9 @@ export class Membership {
     this.#ringInputs = null;
     this.#returns.onNodeChange(node, record);
     if (record?.isDiskImpaired === true) this.disks.onImpaired(node);
+    if (record?.isIsolated === true) this.#isolation.marked.add(node);
+    else this.#isolation.marked.delete(node);
+    if (record === undefined || isOffline(record.state)) this.#isolation.onReport(node, 0);
     if (record === undefined) this.#detector.forget(node);
     else this.#detector.onStateChange(node, record.state, this.#now);
   }

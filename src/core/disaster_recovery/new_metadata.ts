@@ -54,6 +54,7 @@ export function newClusterImage(
     isDiskImpaired: false,
     isCoordinatorOnly: false,
     fullness: 0,
+    isIsolated: false,
   };
   const hasRemoteData = old.restoreCount > 0 || logs.keys().some((slot) => old.isTiered(slot));
   let count = 0;

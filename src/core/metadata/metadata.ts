@@ -45,7 +45,7 @@ export {
   type MetadataChange,
 } from "./image/image.ts";
 export type { Node } from "./image/metadata_view.ts";
-export { canLead, leaderPool } from "./placement/node_roles.ts";
+export { canLead, isImpaired, leaderPool } from "./placement/node_roles.ts";
 export { assignManually } from "./placement/placement.ts";
 export {
   type BalancePlan,
@@ -59,6 +59,7 @@ export { findLeaderTransfers } from "./plan/plan_partitions.ts";
 export {
   boundedMetadataLevel,
   diskMonitorLevel,
+  isolationLevel,
   featureLevelMax,
   featureName,
   heartbeatRingLevel,

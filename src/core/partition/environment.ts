@@ -12,7 +12,12 @@ import { erasureIntervalMs } from "../../base/limits.ts";
 import type { Effects } from "../../contracts/host/node_contract.ts";
 import type { Budgets } from "../../contracts/host/memory_plan.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
-import { type ClusterImage, quorumRecoveryLevel, type Topic } from "../metadata/metadata.ts";
+import {
+  type ClusterImage,
+  isImpaired,
+  quorumRecoveryLevel,
+  type Topic,
+} from "../metadata/metadata.ts";
 
 export interface Environment {
   readonly settings: Settings;
@@ -62,7 +67,7 @@ export function isOnline({ image }: Environment, node: NodeId): boolean {
 
 /** Whether a request that needs the node's disk can expect a prompt response. */
 export function isResponsive(env: Environment, node: NodeId): boolean {
-  return isOnline(env, node) && env.image.nodeOf(node)?.isDiskImpaired !== true;
+  return isOnline(env, node) && !isImpaired(env.image.nodeOf(node));
 }
 
 /** The `target` of a trim that this node proposes now. */

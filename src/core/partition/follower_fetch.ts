@@ -95,7 +95,9 @@ export class FollowerFetch implements PartitionFeature {
     // The Java client ignores a node that Metadata does not list as a replica.
     return new ReplicaStates(image).of(slot).isrNodes.filter((id) => {
       const node = image.nodeOf(id);
-      return node?.rack === rack && node.state === "active" && !node.isDiskImpaired;
+      return (
+        node?.rack === rack && node.state === "active" && !node.isDiskImpaired && !node.isIsolated
+      );
     });
   }
 

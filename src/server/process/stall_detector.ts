@@ -7,11 +7,11 @@ import { f64At } from "../../base/arrays.ts";
 import { dataThreadBusyMsMax } from "../../base/limits.ts";
 
 /** Indexes of the shared counters. `work` counts steps, per-partition effects and client events. */
-export const Activity = { ticks: 0, work: 1, diskWaitMs: 2 } as const;
+export const Activity = { ticks: 0, work: 1, diskWaitMs: 2, silentPeerCount: 3 } as const;
 
 /** Allocates the counters, which the data thread writes and the control thread reads. */
 export function newActivityCounters(): Float64Array {
-  return new Float64Array(new SharedArrayBuffer(3 * Float64Array.BYTES_PER_ELEMENT));
+  return new Float64Array(new SharedArrayBuffer(4 * Float64Array.BYTES_PER_ELEMENT));
 }
 
 /** Increments the counter at an `Activity` index. */

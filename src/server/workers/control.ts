@@ -130,6 +130,7 @@ class ControlServer implements ControlEffects, PeerSink {
       address: () => own?.now() ?? { host: "", port: 0 },
       dataAgeMs: () => stalls.stalledMs(performance.now()),
       diskWaitMs: () => f64At(start.dataActivity, Activity.diskWaitMs),
+      silentPeerCount: () => f64At(start.dataActivity, Activity.silentPeerCount),
       electionTimeoutMs,
       heartbeatMs,
       rebuildDelayMs,

@@ -40,7 +40,11 @@ export function checkStriping(scenario: Scenario): Checker {
     if (nodes.length > 1 + Math.max(parameters.nodesetSize, table.width + 1))
       fail(`N1: a nodeset has ${nodes.length} nodes`);
     const healthy = [...image.nodes()].filter(
-      (node) => node.state === "active" && !node.isDiskImpaired && !node.isCoordinatorOnly,
+      (node) =>
+        node.state === "active" &&
+        !node.isDiskImpaired &&
+        !node.isIsolated &&
+        !node.isCoordinatorOnly,
     );
     // A partition whose replicas are all offline waits for them.
     if (hasDomains || healthy.length < table.width) return;

@@ -24,6 +24,20 @@ export const availabilityBugs: readonly ScriptedBug[] = [
     violation: /reported as available/,
   },
   {
+    name: "isolated-node-leads",
+    description: "a node whose replication port is blocked keeps its partitions and coordinators",
+    edits: [["src/core/metadata/placement/node_roles.ts", " || node.isIsolated", ""]],
+    test: [tests, "a blocked replication port does not stop transactions"],
+    violation: /Expected to not contain/,
+  },
+  {
+    name: "isolation-not-confirmed",
+    description: "a node counts as isolated although its peers are only busy",
+    edits: [["src/core/controller/isolation_monitor.ts", " && isConfirmed", ""]],
+    test: [tests, "its peers are too busy to respond"],
+    violation: /error: isolated/,
+  },
+  {
     name: "leader-faults-not-reported",
     description: "health counts only the partitions that the metadata shows as unavailable",
     edits: [[status, "faults.isDiskFailing && ", "false && "]],

@@ -47,6 +47,7 @@ export class ControlThread implements ControlEffects {
       address: () => ({ host: "127.0.0.1", port: 7000 + node.id }),
       dataAgeMs: () => data.msSinceTick(),
       diskWaitMs: () => data.node.broker.partitions.diskWatch.waitMs,
+      silentPeerCount: () => data.node.broker.peerProbes.silentPeerCount,
       electionTimeoutMs: 500,
       heartbeatMs: 50,
       rebuildDelayMs: options.rebuildDelayMs,

@@ -201,6 +201,15 @@ export class ClusterHealth {
           message: `the disk of node ${node} is or was recently stalled, slow or full, so other nodes have taken over its leaderships`,
           remedy: `check the disk that holds server.data_dir on node ${node}; the node leads again once it has recovered`,
         };
+    for (const { node, state, isIsolated } of image.nodes())
+      if (isIsolated && !isOffline(state))
+        yield {
+          code: "node-isolated",
+          severity: "degraded",
+          node,
+          message: `node ${node} cannot reach most nodes on the replication port, so other nodes have taken over its leaderships`,
+          remedy: `allow connections to and from server.replication_addr of node ${node}, which defaults to the port of peer_addr plus 1`,
+        };
     yield* missingListeners(image);
     if (this.#quorum.snapshotBytes > metadataSnapshotBytesMax / 2)
       yield {
@@ -208,7 +217,8 @@ export class ClusterHealth {
         severity: "degraded",
         node: none,
         message: `the metadata snapshot has ${Math.round(this.#quorum.snapshotBytes / 1e6)} MB; above ${Math.round(metadataSnapshotBytesMax / 1e6)} MB, no node can join or catch up`,
-        remedy: "finalize any upgrade with pyralog upgrade, or delete topics or ACLs",
+        remedy:
+          "finalize any upgrade with pyralog cluster upgrade finalize, or delete topics or ACLs",
       };
     for (const [problem, tally] of problems)
       if (!localOnly.has(problem))

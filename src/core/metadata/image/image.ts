@@ -240,6 +240,7 @@ export class ClusterImage extends MetadataView {
           incarnation: metadataIndex(record.incarnation),
           state: stateOf(record.state),
           isDiskImpaired: record.isDiskImpaired,
+          isIsolated: record.isIsolated,
           fullness: record.fullness,
         });
         onChange({ kind: "node-changed", node: record.node });
@@ -263,6 +264,7 @@ export class ClusterImage extends MetadataView {
       incarnation: this.values.index,
       state,
       isDiskImpaired: false,
+      isIsolated: false,
       fullness: 0,
     });
     onChange({ kind: "node-changed", node });
@@ -281,11 +283,12 @@ export class ClusterImage extends MetadataView {
   #changeNode(record: MetadataRecordOf<"node-state">, onChange: OnChange): boolean {
     const known = this.nodesById.get(record.node);
     if (known?.incarnation !== record.incarnation) return false;
-    const { isLimbo, isDiskImpaired, fullness } = record;
+    const { isLimbo, isDiskImpaired, isIsolated, fullness } = record;
     this.nodesById.set(record.node, {
       ...known,
       isLimbo,
       isDiskImpaired,
+      isIsolated,
       fullness,
       state: stateOf(record.state),
     });
@@ -679,7 +682,10 @@ function stateOf(number: number): NodeState {
   return state;
 }
 
-type Registration = Omit<Node, "incarnation" | "state" | "isDiskImpaired" | "fullness">;
+type Registration = Omit<
+  Node,
+  "incarnation" | "state" | "isDiskImpaired" | "isIsolated" | "fullness"
+>;
 
 function fieldsOf(
   record: Omit<Registration, "machine"> & { readonly machine: NodeId | None },

@@ -85,6 +85,8 @@ export interface Node {
   readonly isCoordinatorOnly: boolean;
   /** From 0 to 2 as the disk fills up. Each step halves the node's share of new blocks (ADR 97). */
   readonly fullness: number;
+  /** The node sends heartbeats, but cannot reach most nodes on the replication port (ADR 101). */
+  readonly isIsolated: boolean;
 }
 
 /** What remains of a partition's unclean elections (ADR 63). */

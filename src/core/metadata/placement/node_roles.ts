@@ -17,6 +17,7 @@ export type PlacementNode = Pick<
   | "state"
   | "isLimbo"
   | "isDiskImpaired"
+  | "isIsolated"
   | "isCoordinatorOnly"
   | "fullness"
 >;
@@ -39,19 +40,22 @@ export function leaderPool<T extends PlacementNode>(
   return isDedicated ? dedicated : storageNodes(nodes);
 }
 
-/** Whether the node may be given leaderships that another node could keep. */
-export function canLead(node: PlacementNode | undefined): boolean {
-  return node?.state === "active" && !node.isLimbo && !node.isDiskImpaired;
+/** Whether the node should serve only the partitions that no other node can. */
+export function isImpaired(node: PlacementNode | undefined): boolean {
+  return node !== undefined && (node.isDiskImpaired || node.isIsolated);
 }
 
-/** Placement treats a node with an impaired disk like a fenced one (ADR 66). */
+/** Whether the node may be given leaderships that another node could keep. */
+export function canLead(node: PlacementNode | undefined): boolean {
+  return node?.state === "active" && !node.isLimbo && !isImpaired(node);
+}
+
+/** Placement treats an impaired node like a fenced one (ADR 66). */
 export function fenceImpaired(nodes: readonly PlacementNode[]): readonly PlacementNode[] {
-  if (
-    !storageNodes(nodes).some(({ state, isDiskImpaired }) => state === "active" && !isDiskImpaired)
-  )
+  if (!storageNodes(nodes).some((node) => node.state === "active" && !isImpaired(node)))
     return nodes;
   return nodes.map((node) =>
-    node.isDiskImpaired && node.state === "active" ? { ...node, state: "fenced" } : node,
+    isImpaired(node) && node.state === "active" ? { ...node, state: "fenced" } : node,
   );
 }
 

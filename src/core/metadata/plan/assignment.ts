@@ -22,6 +22,7 @@ import type { ClusterImage } from "../image/image.ts";
 import type { AssignmentGroup } from "../image/metadata_view.ts";
 import {
   fenceImpaired,
+  isImpaired,
   leaderPool,
   liveMembersMin,
   type PlacementNode,
@@ -49,9 +50,7 @@ export function rebalance(image: ClusterImage, nodes: readonly PlacementNode[]):
   const stripes = stripesOf(image, nodes);
   const rebalancer = new Rebalancer(fenceImpaired(nodes), groups, stripes);
   // An impaired node still serves the partitions that have no healthy replica.
-  const fallback = nodes.some(({ isDiskImpaired }) => isDiskImpaired)
-    ? new Rebalancer(nodes, groups, stripes)
-    : rebalancer;
+  const fallback = nodes.some(isImpaired) ? new Rebalancer(nodes, groups, stripes) : rebalancer;
   const list = new PlacementListBuilder();
   const moves: MetadataRecordOf<"moves">["moves"][number][] = [];
   let assignments = 0;

@@ -13,7 +13,7 @@ import { planConfigs } from "./plan_configs.ts";
 import { planFeatures } from "./plan_features.ts";
 import { planIsr } from "./plan_isr.ts";
 import {
-  planDiskMark,
+  planNodeMarks,
   planDrain,
   planLiveness,
   planRegister,
@@ -49,9 +49,9 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
     case "declare-lost":
     case "repaired":
       return planLiveness(image, command);
-    case "mark-disk":
+    case "mark-node":
     case "mark-fullness":
-      return planDiskMark(image, command);
+      return planNodeMarks(image, command);
     case "drain":
     case "undrain":
       return planDrain(image, command);

@@ -20,6 +20,8 @@ export const featureLevelMax = 3;
 export const heartbeatRingLevel = 2;
 /** From this level, nodes report slow disks and Raft sends receipts (ADRs 66 and 67). */
 export const diskMonitorLevel = 3;
+/** Nodes probe each other's replication ports, and one that is cut off is isolated (ADR 101). */
+export const isolationLevel = 3;
 /** From this level: spares, limbo of single partitions (ADR 62) and unclean elections (ADR 63). */
 export const quorumRecoveryLevel = 3;
 /** From this level, old chunks move into manifests and compaction removes old epochs (ADR 84). */

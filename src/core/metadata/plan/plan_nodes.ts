@@ -112,6 +112,7 @@ export function planRegister(
       state: stateAfter.unfence[existing],
       isLimbo,
       isDiskImpaired: false,
+      isIsolated: false,
       isCoordinatorOnly,
       fullness: 0,
     };
@@ -223,7 +224,9 @@ const stateAfter: Readonly<
   },
 };
 
-type NodeChange = Partial<Pick<Node, "state" | "isLimbo" | "isDiskImpaired" | "fullness">>;
+type NodeChange = Partial<
+  Pick<Node, "state" | "isLimbo" | "isDiskImpaired" | "isIsolated" | "fullness">
+>;
 
 /** Moves partitions first. The nodes' states change only once nothing is left to move. */
 function planNodeChanges(
@@ -238,7 +241,8 @@ function planNodeChanges(
         before.state !== after.state ||
         before.isLimbo !== after.isLimbo ||
         before.fullness !== after.fullness ||
-        before.isDiskImpaired !== after.isDiskImpaired,
+        before.isDiskImpaired !== after.isDiskImpaired ||
+        before.isIsolated !== after.isIsolated,
     );
   if (changes.length === 0) return [];
   const changed = changes.map(({ after }) => after);
@@ -249,9 +253,18 @@ function planNodeChanges(
   const { moves, isComplete } = rebalance(image, nodes);
   if (!isComplete) return moves;
   const records = changed.map(
-    ({ node, incarnation, state, isLimbo, isDiskImpaired, fullness }): MetadataRecord => ({
+    ({
+      node,
+      incarnation,
+      state,
+      isLimbo,
+      isDiskImpaired,
+      isIsolated,
+      fullness,
+    }): MetadataRecord => ({
       kind: "node-state",
-      ...{ node, incarnation, state: nodeStates.indexOf(state), isLimbo, isDiskImpaired, fullness },
+      ...{ node, incarnation, state: nodeStates.indexOf(state), isLimbo },
+      ...{ isDiskImpaired, isIsolated, fullness },
     }),
   );
   // The node may have been fenced when the last of the required nodes registered.
@@ -274,15 +287,17 @@ export function planLiveness(
   return { records: planNodeChanges(image, [existing], () => to), outcome: { kind } };
 }
 
-export function planDiskMark(
+export function planNodeMarks(
   image: ClusterImage,
-  command: CommandOf<"mark-disk" | "mark-fullness">,
+  command: CommandOf<"mark-node" | "mark-fullness">,
 ): Plan {
   const { kind, node, incarnation } = command;
   const existing = image.nodeOf(node);
   if (existing?.incarnation !== incarnation) return { records: [], outcome: { kind } };
   const change =
-    kind === "mark-disk" ? { isDiskImpaired: command.isImpaired } : { fullness: command.fullness };
+    kind === "mark-node"
+      ? { isDiskImpaired: command.isDiskImpaired, isIsolated: command.isIsolated }
+      : { fullness: command.fullness };
   return { records: planNodeChanges(image, [existing], () => change), outcome: { kind } };
 }
 

@@ -263,6 +263,10 @@ export function planTransfer(
       const message = `node ${to} is ${image.nodeOf(to)?.state ?? "not registered"}`;
       return errorResult(ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE, message);
     }
+    if (image.nodeOf(to)?.isIsolated === true) {
+      const message = `node ${to} cannot reach most nodes on the replication port`;
+      return errorResult(ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE, message);
+    }
     if (image.nodeOf(to)?.isDiskImpaired === true) {
       const message = `the disk of node ${to} is stalled, slow or full`;
       return errorResult(ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE, message);

@@ -1,0 +1,62 @@
+// Finds the online nodes that do not respond on the replication port (ADR 101). Heartbeats use the
+// other port, so the failure detector cannot see that. Each round pings one peer in turn, and those
+// that have not responded yet. A new miss makes it ping all peers.
+//
+// Counting rounds instead of time leaves out the pauses of this thread.
+
+import { elementAt } from "../../../base/arrays.ts";
+import { type NodeId, slot as slotOf } from "../../../base/ids.ts";
+import { peerProbeIntervalMs, peerProbeMissesMax } from "../../../base/limits.ts";
+import { isOffline } from "../../../contracts/host/commands.ts";
+import { isolationLevel } from "../../metadata/metadata.ts";
+import type {
+  Environment,
+  MessageHandlers,
+  PartitionFeature,
+  PeerChannel,
+} from "../../partition/partition.ts";
+
+export class PeerProbes implements PartitionFeature {
+  /** `LeaderProbes` responds to pings. A late pong counts too, because a busy link is not blocked. */
+  readonly messages: MessageHandlers = { pong: (from) => void this.#misses.delete(from) };
+  /** The number of online peers that have missed `peerProbeMissesMax` rounds in a row. */
+  silentPeerCount = 0;
+  readonly #env: Environment;
+  readonly #peers: Pick<PeerChannel, "send">;
+  /** The missed rounds of each peer that owes a pong. */
+  readonly #misses = new Map<NodeId, number>();
+  #round = 0;
+  #nextRoundAt = 0;
+
+  constructor(env: Environment, peers: Pick<PeerChannel, "send">) {
+    this.#env = env;
+    this.#peers = peers;
+  }
+
+  tick(): void {
+    const { image, now, settings } = this.#env;
+    if (now < this.#nextRoundAt || image.featureLevel < isolationLevel) return;
+    this.#nextRoundAt = now + peerProbeIntervalMs;
+    this.#round += 1;
+    // Every peer message names a partition. Any one will do.
+    const [topic] = image.topics();
+    const online = [...image.nodes()].filter(({ state }) => !isOffline(state));
+    const peers = online.map(({ node }) => node).filter((node) => node !== settings.nodeId);
+    const slot = topic?.slots[0];
+    if (slot === undefined || peers.length === 0) {
+      this.#misses.clear();
+      this.silentPeerCount = 0;
+      return;
+    }
+    for (const [node, misses] of this.#misses)
+      if (peers.includes(node)) this.#misses.set(node, misses + 1);
+      else this.#misses.delete(node);
+    const counts = [...this.#misses.values()];
+    this.silentPeerCount = counts.filter((misses) => misses >= peerProbeMissesMax).length;
+    const next = elementAt(peers, (settings.nodeId + this.#round) % peers.length);
+    for (const node of counts.includes(1) ? peers : [next])
+      if (!this.#misses.has(node)) this.#misses.set(node, 0);
+    for (const node of this.#misses.keys())
+      this.#peers.send(node, { kind: "ping", slot: slotOf(slot), request: 0 });
+  }
+}
