@@ -3,7 +3,7 @@
 
 import { afterAll, expect, test } from "bun:test";
 import { chmodSync, cpSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
-import { dirname, join } from "node:path";
+import { join } from "node:path";
 import { version } from "../../package.json" with { type: "json" };
 import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { cached, needTool, root, run } from "../harness/tools/tools.ts";
@@ -92,7 +92,7 @@ test(
   () => {
     const plain = readFileSync(join(unpacked, "share/k8s/pyralog.yaml"), "utf8");
     const resources = resourcesOf(plain);
-    const checksum = /"annotations":\{"checksum\/configuration":"\w+"\},/;
+    const checksum = /,"annotations":\{"checksum\/configuration":"\w+"\}/;
     const rendered: unknown[] = JSON.parse(JSON.stringify(render()).replace(checksum, ""));
     expect(rendered).toHaveLength(resources.length);
     for (const each of rendered) expect(resources).toContainEqual(each);
@@ -205,7 +205,7 @@ test(
       jobs: { image: { steps: { id?: string; run: string }[] } };
     };
     const script = jobs.image.steps.find(({ id }) => id === "chart")?.run ?? "";
-    const setup = `ln -s ${root}/dist .; PATH=${dirname(helm())}:$PATH GITHUB_REPOSITORY=Owner/Name`;
+    const setup = `ln -s ${root}/dist .; helm() { ${helm()} "$@"; }; GITHUB_REPOSITORY=Owner/Name`;
     run(["bash", "-ec", `${setup}; ${script.replace("x64", process.arch)}`], folder);
     const { text } = runHelm("template", "pyralog", join(folder, `pyralog-${version}.tgz`));
     expect(text).toContain(`image: ghcr.io/owner/name:${version}\n`);
