@@ -79,6 +79,11 @@ export class DataPeers implements PeerSink, PeerNetwork {
     tracer?.leaveFrame();
   }
 
+  onInboundClosed(from: NodeId): void {
+    this.#host.input({ kind: "peer-closed", from });
+    this.#host.wake();
+  }
+
   onIdle(): void {
     this.#host.wake();
     this.#host.flush();

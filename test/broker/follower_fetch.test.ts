@@ -14,6 +14,7 @@ import {
   fetchPartition,
   fetchRequest,
   produceBatch,
+  produceRequest,
 } from "./data_requests.ts";
 
 interface Fixture {
@@ -127,6 +128,37 @@ describe("follower fetch", () => {
     expect(responses.map((each) => each?.responses[0]?.partitions[0]?.errorCode)).toEqual(
       Array(50).fill(ErrorCode.OFFSET_NOT_AVAILABLE),
     );
+  });
+
+  test("a broken connection delays no partition until its turn", () => {
+    const cluster = new ScriptedCluster(3);
+    createTopic(cluster.node(1), "t", 150);
+    cluster.tick(100);
+    const [follower, leader] = [cluster.node(1), cluster.node(2)];
+    const slots = [...(cluster.image.topicByName("t")?.slots ?? [])] as Slot[];
+    const led = slots.flatMap((slot, index) => (cluster.image.leaderOf(slot) === 2 ? index : []));
+    const calls = led.map((partition) => {
+      const request = fetchRequest(0, { rackId: "elsewhere", maxWaitMs: 20_000 });
+      const topics = request.topics.map((topic) => ({
+        ...topic,
+        partitions: topic.partitions.map((each) => ({ ...each, partition })),
+      }));
+      return follower.send("Fetch", 12, { ...request, topics }, partition + 1);
+    });
+    cluster.tick(200);
+    // The batches arrive, and the connection breaks with their high watermarks in flight.
+    const transmit = leader.transmit.bind(leader);
+    const lossy = spyOn(leader, "transmit").mockImplementation((to, head, payload) => {
+      if (to !== 1 || payload.byteLength > 0) transmit(to, head, payload);
+    });
+    for (const index of led)
+      leader.request("Produce", 9, produceRequest(batchOf(["a"]), { index }));
+    const waiting = () => calls.filter((call) => follower.responseTo(call) === undefined).length;
+    expect(waiting()).toBeGreaterThan(40);
+    lossy.mockRestore();
+    leader.transport.reset(follower.settings.nodeId);
+    cluster.tick(250);
+    expect(waiting()).toBe(0);
   });
 
   test("followers whose consumers have left cost the leader nothing", () => {

@@ -265,6 +265,8 @@ export type PartitionInput =
     }
   /** A message from another node, in send order. The bytes are valid only during the step. */
   | { readonly kind: "peer"; readonly from: NodeId; readonly message: Uint8Array }
+  /** The connection from that node has closed, so some of its messages may be lost. */
+  | { readonly kind: "peer-closed"; readonly from: NodeId }
   | { readonly kind: "chunk-task-done"; readonly request: number; readonly result: ChunkResult }
   | { readonly kind: "remote-task-done"; readonly request: number; readonly result: RemoteResult }
   | { readonly kind: "digest-read"; readonly request: number; readonly outcome: DigestOutcome }

@@ -4,7 +4,8 @@
 // A follower can claim "no new records" only while it is in contact with the leader. So while a
 // consumer is caught up, the follower probes the leader with a `release` message, and the leader
 // responds with its own. If the leader stays unreachable, the consumer gets an error and moves on.
-// The partitions of one leader are probed in turn, and all at once if a probe gets no response.
+// The partitions of one leader are probed in turn, and all at once if a probe gets no response or the
+// leader's connection closes.
 // A probe also requests the next high watermark, which otherwise goes only to the batch's copyset.
 
 import { copysetAt, storedFraction } from "../../contracts/log/copyset.ts";
@@ -21,7 +22,7 @@ import { rotationRoundsMax } from "../../base/rotation.ts";
 import { ReplicaStates } from "../metadata/metadata.ts";
 import type { MessageOf } from "./peer_messages.ts";
 import type { Environment } from "./environment.ts";
-import type { PartitionFeature } from "./features.ts";
+import type { InputHandlers, PartitionFeature } from "./features.ts";
 import type { PeerChannel } from "./peer_channel.ts";
 
 /** Long-polling fetches and fetch sessions. */
@@ -54,6 +55,15 @@ interface Followed {
 }
 
 export class FollowerFetch implements PartitionFeature {
+  readonly inputs: InputHandlers = {
+    // Any high watermark may have been lost. The probes are repeated until the leader has reconnected.
+    "peer-closed": ({ from }) => {
+      for (const [slot, followed] of this.#byLeader.get(from) ?? []) {
+        followed.nextProbeAt = this.#env.now;
+        this.#takeTurn(slot, followed);
+      }
+    },
+  };
   readonly #env: Environment;
   readonly #peers: PeerChannel;
   readonly #partitions: PartitionView;

@@ -170,6 +170,10 @@ export class DataThread implements Effects {
     message.fill(0xdb);
   }
 
+  onInboundClosed(from: NodeId): void {
+    this.step({ kind: "peer-closed", from });
+  }
+
   // Effects.
 
   append(...args: Parameters<LogStore["append"]>): LogPosition | null {

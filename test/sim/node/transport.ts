@@ -19,6 +19,7 @@ interface PeerHandler {
   onConnect?(peer: SimNode): void;
   /** `isRejected`: the machine is reachable, but no process is listening. */
   onDisconnect?(peer: NodeId, isRejected: boolean): void;
+  onInboundClosed?(peer: NodeId): void;
 }
 
 export class Transport {
@@ -88,8 +89,11 @@ export class Transport {
   /** Breaks the connection, which loses its in-flight messages, and redials. */
   reset(peer: NodeId): void {
     this.#handler.loop.run(() => {
-      if (!this.isConnected(peer)) return;
-      this.#peers.get(peer)?.pipe.close();
+      const connection = this.#peers.get(peer);
+      if (!connection) return;
+      connection.pipe.close();
+      const receiver = connection.other.#handler;
+      receiver.loop.schedule(0, () => receiver.onInboundClosed?.(this.#node.id));
       this.#dial(peer, 0, false);
       this.#handler.onDisconnect?.(peer, false);
     });
