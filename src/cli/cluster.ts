@@ -329,8 +329,14 @@ export async function explain(
       ["epoch", placement.epoch],
       batch,
     ]);
+  // A node of 0.2.0 reports neither list.
+  const { offlineNodes: offline = [], recoveringNodes: recovering = [] }: Partial<RecordPlacement> =
+    placement;
+  const stored = placement.nodes.filter((node) => ![...offline, ...recovering].includes(node));
+  const missing = Object.entries({ offline, recovering }).filter(([, nodes]) => nodes.length > 0);
   await showOne(format, placement, [
-    ["replicas", placement.nodes.join(", ")],
+    ["replicas", stored.join(", ") || "none"],
+    ...missing.map(([state, nodes]) => [state, nodes.join(", ")] as const),
     ...object,
     ["strategy", placement.strategy],
     ["write quorum", durable],

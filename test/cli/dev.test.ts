@@ -212,6 +212,9 @@ test("[system] cli: a three-node dev cluster stays available when one node is is
     expect((await run([...command, ...rest])).code).toBe(0);
 
   const http = ["--http", nodes[2]?.http ?? "", "-b", nodes[2]?.kafka ?? ""];
+  expect((await run(["explain", "t/0@0", ...http])).out).toMatch(
+    /^replicas +[23], [23]\noffline +1\n/,
+  );
   const unknown = await run(["explain", "t/9@0", ...http]);
   expect([unknown.code, unknown.err]).toEqual([
     3,

@@ -2,6 +2,7 @@
 
 import { Copy, Download } from "lucide-preact";
 import { useMemo } from "preact/hooks";
+import type { RecordPlacement } from "../../server/listeners/http/api.ts";
 import { useApi, usePolled } from "../api/queries.ts";
 import { rawRequest } from "../api/request.ts";
 import { Code, highlightJson } from "../ui/code.tsx";
@@ -107,7 +108,8 @@ export function RecordDrawer(props: {
                 values={{
                   Timestamp: localTime(timestamp),
                   "Stored on nodes": placement
-                    ? placement.nodes.join(", ") || "Remote only"
+                    ? placement.nodes.map((node) => describeReplica(placement, node)).join(", ") ||
+                      "Remote only"
                     : unknown,
                   "Leader epoch": count(placement?.epoch),
                 }}
@@ -137,4 +139,9 @@ export function RecordDrawer(props: {
       </div>
     </Dialog>
   );
+}
+
+function describeReplica({ offlineNodes, recoveringNodes }: RecordPlacement, node: number): string {
+  if (offlineNodes.includes(node)) return `${node} (offline)`;
+  return recoveringNodes.includes(node) ? `${node} (recovering)` : `${node}`;
 }

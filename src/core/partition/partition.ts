@@ -80,7 +80,7 @@ import { RemoteStorage } from "./tiered_storage/remote_storage.ts";
 import { Uploader } from "./tiered_storage/uploader.ts";
 
 export { ClientLookups, lookupWeightMax } from "./client_lookups.ts";
-export { type Environment, logPartition, trimTargetOf } from "./environment.ts";
+export { type Environment, isOnline, logPartition, trimTargetOf } from "./environment.ts";
 export type { MessageHandlers, PartitionFeature } from "./features.ts";
 export type { PeerChannel } from "./peer_channel.ts";
 export { type PeerRequest, PeerRequests } from "./peer_requests.ts";

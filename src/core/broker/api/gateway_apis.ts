@@ -29,6 +29,8 @@ import {
   type RestoreOptions,
   type RestoreStatus,
 } from "../../../contracts/host/remote_tasks.ts";
+import { copysetAt } from "../../../contracts/log/copyset.ts";
+import { isOnline } from "../../partition/partition.ts";
 import type { RestartCheck } from "../health/cluster_health.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 
@@ -57,7 +59,9 @@ export interface GatewayApis {
    */
   DescribeEpoch: {
     request: { topicId: TopicId; partition: number; offset: number };
-    response: (EpochRecord & { placementOffset: number }) | null;
+    response:
+      | (EpochRecord & { placementOffset: number; offline: NodeId[]; recovering: NodeId[] })
+      | null;
   };
   DescribeFeatures: {
     request: Record<string, never>;
@@ -143,7 +147,16 @@ const handlers: {
     const epoch =
       ownerOf(epochs, placementOffset) ??
       (broker.partitions.reads.prefix.overlaps(slot, offset) ? epochs.epochs[0] : undefined);
-    broker.reply(call, epoch ? { ...epoch, placementOffset } : null);
+    if (epoch === undefined) return broker.reply(call, null);
+    const copyset = copysetAt(epoch.placement, placementOffset);
+    const offline = copyset.filter((node) => !isOnline(broker, node));
+    const mayLack = (node: NodeId): boolean => {
+      const gap = broker.image.gaps.find(slot, node);
+      if (gap !== undefined && (chunk !== undefined || gap.from <= offset)) return true;
+      return broker.image.nodeOf(node)?.isLimbo === true;
+    };
+    const recovering = copyset.filter((node) => !offline.includes(node) && mayLack(node));
+    broker.reply(call, { ...epoch, placementOffset, offline, recovering });
   },
   DescribeFeatures(broker, call) {
     broker.reply(call, {

@@ -29,7 +29,11 @@ const placementSchema = Type.Object({
   ...recordParams.properties,
   nodes: Type.Array(nodeSchema, {
     description:
-      "The nodes that store a replica of the record. Empty if it is only in the bucket; the strategy, quorum, leader and copyset then do not apply.",
+      "The nodes of its copyset. They store it, except possibly the offline and recovering ones. Empty if it is only in the bucket; the strategy, quorum, leader and copyset then do not apply.",
+  }),
+  offlineNodes: Type.Array(nodeSchema, { description: "Those of `nodes` that are offline." }),
+  recoveringNodes: Type.Array(nodeSchema, {
+    description: "Those of `nodes` that are online, but may still have to copy the record.",
   }),
   object: nullable(
     Type.String(),
@@ -85,6 +89,8 @@ async function locateRecord(
     nodes: isRemote
       ? []
       : Array.from({ length: table.width }, (_, position) => memberAt(table, copyset, position)),
+    offlineNodes: isRemote ? [] : epoch.offline,
+    recoveringNodes: isRemote ? [] : epoch.recovering,
     strategy: table.strategy,
     writeQuorum,
     epoch: isRemote ? batchLeaderEpoch(view, 0) : epoch.epoch,
