@@ -35,6 +35,9 @@ const Redirect = message("Redirect", {
   fields: { node: int32.as<NodeId>(), host: string, port: int32 },
 });
 
+/** The response to a greeting from a member that has left the Raft group for good. Feature level 3. */
+const Removed = message("Removed", { ...flat, fields: { member } });
+
 /** Forwards a command to the controller. */
 const CommandRequest = message("CommandRequest", {
   ...flat,
@@ -86,6 +89,7 @@ export const controlTables = {
   redirect: { type: 37, table: Redirect },
   "heartbeat-request": { type: 38, table: HeartbeatRequest },
   "heartbeat-late": { type: 39, table: HeartbeatLate },
+  removed: { type: 40, table: Removed },
 } as const;
 
 export type ControlFields = {

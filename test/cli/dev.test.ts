@@ -267,6 +267,8 @@ test("[system] cli: dev starts without a removed node and reports it", async () 
   expect(await second.waitFor("has not joined")).toContain(
     `node 4 has not joined: see ${dir}/node-4.log`,
   );
+  const log = () => Bun.file(join(dir, "node-4.log")).text();
+  await until("the log says why", async () => (await log()).includes("node-removed"));
   second.key("C-c");
   await second.waitFor("ended with 0");
 });

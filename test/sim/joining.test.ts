@@ -34,3 +34,29 @@ test("joining: a node that loses power before it has metadata finds the controll
   cluster.runUntil("the node to register", () => node.isReady);
   expect(cluster.image.nodeOf(node.id)?.state).toBe("active");
 });
+
+test.each([
+  ["an initial member", 3],
+  ["a later one", 4],
+])("joining: a removed node is told so, and joins again with an empty disk (%s)", (_, id) => {
+  const cluster = new SteadyCluster(3).start();
+  cluster.addNode().start();
+  cluster.runUntil("node 4 to register", () => cluster.node(4).isReady);
+  const node = cluster.node(id);
+  node.crash();
+  cluster.runFor(2000);
+  cluster.commit({ kind: "unregister", node: node.id, force: true });
+  expect(cluster.image.nodeOf(node.id)).toBeUndefined();
+  const told: number[] = [];
+  cluster.observers.push({
+    onLog: (each, _level, event) => void (event === "node-removed" && told.push(each.id)),
+  });
+  node.start();
+  cluster.runFor(1000);
+  expect(told).toEqual([id]);
+  node.crash();
+  node.drive = node.createDrive();
+  node.start();
+  cluster.runUntil("the node to register", () => node.isReady);
+  expect(cluster.image.nodeOf(node.id)?.state).toBe("active");
+});

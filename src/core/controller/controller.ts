@@ -81,6 +81,8 @@ export { controlLimits } from "./control_contract.ts";
 const randomStream = 0x10000;
 
 export class ControlNode {
+  /** A peer has reported that this data directory can never rejoin the cluster. */
+  isRemoved = false;
   readonly #settings: Settings;
   readonly #options: ControlOptions;
   readonly #journal: Journal;
@@ -651,6 +653,11 @@ export class ControlNode {
         if (this.#discovery.bootstrap !== null) this.#join({ clusterId, configuration });
         return;
       }
+      case "removed":
+        if (this.isRemoved || message.member !== this.#options.member) return;
+        // Exiting would also stop the other nodes of its machine.
+        this.isRemoved = true;
+        return this.#out.log("warn", "node-removed", removedFields);
       case "redirect":
         return this.#discovery.addPeer(message);
       case "node-heartbeat":
@@ -732,5 +739,9 @@ export class ControlNode {
   }
 }
 
+const removedFields = {
+  reason: "this node was removed from the cluster, or another data directory has replaced this one",
+  remedy: "stop it; to join as a new node, start it with an empty data directory",
+};
 const tornJournalMessage =
   "the latest journal record is corrupt, so this node's Raft vote is unknown; if the cluster has other voters, restart this node with an empty data directory to rejoin";

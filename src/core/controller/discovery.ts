@@ -3,7 +3,7 @@
 
 import type { MemberId, NodeId } from "../../base/ids.ts";
 import { announceIntervalMs } from "../../base/limits.ts";
-import type { ClusterImage } from "../metadata/metadata.ts";
+import { type ClusterImage, replacementLevel } from "../metadata/metadata.ts";
 import { emptyConfiguration, type Raft, type RaftInput } from "../raft/raft.ts";
 import type { Bootstrap } from "./bootstrap.ts";
 import type { ControlMessage, Greeting } from "./control_codec.ts";
@@ -104,6 +104,12 @@ export class Discovery {
     if (member === undefined) return this.addPeer({ ...greeting, node: from });
     if (this.bootstrap !== null) return this.bootstrap.onGreeting(from, member, greeting);
     if (raft === null) return;
+    // The removal must have committed, because the node is told to discard its data.
+    const isRemoved =
+      raft.configuration.removed.includes(member) &&
+      raft.appliedMetadata.configuration.removed.includes(member);
+    if (isRemoved && this.#host.image.featureLevel >= replacementLevel)
+      return this.#effects.send(from, { kind: "removed", member });
     this.#effects.stepRaft({ kind: "member-connected", member });
     const initial = origin?.configuration ?? emptyConfiguration;
     const isInitialMember = [...initial.voters, ...initial.learners].includes(member);

@@ -60,6 +60,7 @@ export {
   boundedMetadataLevel,
   diskMonitorLevel,
   isolationLevel,
+  replacementLevel,
   featureLevelMax,
   featureName,
   heartbeatRingLevel,

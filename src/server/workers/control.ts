@@ -64,7 +64,7 @@ const epoch = leaderEpoch(1);
 /** Bytes per read during replay. */
 const replayBytes = 1024 * 1024;
 const registerRemedy =
-  "start a majority of the nodes; a removed node must rejoin with an empty data directory; if most disks are lost, see pyralog recover --help";
+  "start a majority of the nodes; if most disks are lost, see pyralog recover --help";
 const controllerRemedy =
   "start a majority of the nodes, or check that this node can connect to their peer ports, and they to this node's";
 /** How long shutdown waits for pending proposals, which never complete without a quorum. */
@@ -297,7 +297,8 @@ class ControlServer implements ControlEffects, PeerSink {
   }
 
   #logNotRegistered(reason: string): void {
-    this.log("warn", "not-registered", { reason, remedy: registerRemedy });
+    if (!this.#node.isRemoved)
+      this.log("warn", "not-registered", { reason, remedy: registerRemedy });
   }
 
   #tick(now: number, intervalMs: number): void {

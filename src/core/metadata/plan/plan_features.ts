@@ -22,6 +22,8 @@ export const heartbeatRingLevel = 2;
 export const diskMonitorLevel = 3;
 /** Nodes probe each other's replication ports, and one that is cut off is isolated (ADR 101). */
 export const isolationLevel = 3;
+/** A registration says whether it is meant to replace another machine, and a removed node is told so. */
+export const replacementLevel = 3;
 /** From this level: spares, limbo of single partitions (ADR 62) and unclean elections (ADR 63). */
 export const quorumRecoveryLevel = 3;
 /** From this level, old chunks move into manifests and compaction removes old epochs (ADR 84). */
