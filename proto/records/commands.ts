@@ -70,6 +70,7 @@ export const commandTables = {
       featureLevelMax: int16,
       failedBoot: int64,
       lostCache: bool,
+      isReplacement: bool.tag(8),
       diskId: string,
       bootId: int64,
       bootCount: int64,

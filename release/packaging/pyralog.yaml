@@ -18,6 +18,8 @@ data:
     [cluster]
     bootstrap_servers = ["pyralog-0.pyralog:7070", "pyralog-1.pyralog:7070", "pyralog-2.pyralog:7070"]
     secret_file = "/etc/pyralog-secret/secret"
+    # Only one pod can have an ordinal, so an empty volume is always a replaced disk.
+    replace_node = true
 
     [security]
     insecure_listeners = []

@@ -202,6 +202,7 @@ class Node {
         // absent.
         failedBoot: opened.failedBoot,
         lostCache: opened.bootKind === "power-cut",
+        isReplacement: config.cluster.replace_node,
         version: settings.version,
         featureLevelMax,
         diskId: opened.diskId,

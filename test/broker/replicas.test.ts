@@ -50,6 +50,7 @@ function cluster(): ScriptedNode {
         featureLevelMax,
         failedBoot: 0,
         lostCache: false,
+        isReplacement: false,
       },
       ...{
         diskId: `disk-${other}`,

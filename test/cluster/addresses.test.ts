@@ -1,6 +1,7 @@
 // Nodes that change their addresses, and a node with a duplicate ID.
 
 import { afterEach, beforeEach, expect, test } from "bun:test";
+import { ExitCode } from "../../src/server/process/exit.ts";
 import { createTopic } from "../harness/kafka/apis.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
 import { Connection } from "../harness/kafka/connection.ts";
@@ -52,3 +53,15 @@ test("cluster: a node with a duplicate ID is rejected and the original stays", a
   expect(cluster.hasLogged('"event":"node-fenced"')).toBe(false);
   expect(second.log()).not.toContain("cluster-joined");
 }, 30_000);
+
+test("cluster: an empty disk at another address replaces a stopped node only on request", async () => {
+  const original = cluster.server(3);
+  await original.kill9();
+  const copy = await cluster.startDuplicate(3);
+  expect(await copy.exited).toBe(ExitCode.usage);
+  expect(copy.log()).toContain("or set cluster.replace_node = true");
+  await original.start();
+  await create(3, "t");
+  await original.kill9();
+  await (await cluster.startDuplicate(3, { "cluster.replace_node": true })).whenReady();
+}, 120_000);

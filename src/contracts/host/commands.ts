@@ -156,6 +156,8 @@ export type PlannedCommand =
        * The page cache was lost, and with it acknowledged batches of topics with durability "os".
        */
       readonly lostCache: boolean;
+      /** The node may take over its ID from another disk at another address. */
+      readonly isReplacement: boolean;
       readonly diskId: string;
       /** Random per process, so that a retried registration is recognized. */
       readonly bootId: number;

@@ -61,6 +61,7 @@ const commands: ByKind<Command> = {
       featureLevelMax: 1,
       failedBoot: 0,
       lostCache: false,
+      isReplacement: false,
       diskId: "d",
       bootId: 2 ** 51,
       bootCount: 3,

@@ -81,6 +81,7 @@ const register: Command = {
   featureLevelMax: 1,
   failedBoot: 0,
   lostCache: false,
+  isReplacement: false,
   bootId: 1,
   diskId: "d",
   bootCount: 1,

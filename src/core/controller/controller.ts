@@ -26,6 +26,7 @@ import type { Settings } from "../../contracts/host/settings.ts";
 import {
   type ClusterImage,
   diskMonitorLevel,
+  findIdConflict,
   type MetadataChange,
   plan,
   planRestore,
@@ -410,6 +411,7 @@ export class ControlNode {
     if (command.kind !== "register" && command.kind !== "unregister") return false;
     if (command.kind === "unregister" && validateUnregister(this.image, command) !== null)
       return false;
+    if (command.kind === "register" && findIdConflict(this.image, command) !== null) return false;
     const old = this.image.nodeOf(command.node)?.memberId;
     if (old === undefined || (command.kind === "register" && command.diskId === old)) return false;
     const { voters, learners, outgoing } = raft.configuration;

@@ -33,7 +33,13 @@ test("membership: a returned node regains its leaderships once, after a delay", 
       isCoordinatorOnly: false,
       rack: null,
     };
-    const lost = { version: "test", featureLevelMax: 1, failedBoot: 0, lostCache: false };
+    const lost = {
+      version: "test",
+      featureLevelMax: 1,
+      failedBoot: 0,
+      lostCache: false,
+      isReplacement: false,
+    };
     const disk = { ...lost, diskId: `d${id}`, bootId: id, bootCount: 1, logPosition: 0, clusterId };
     run({ kind: "register", node: nodeId(id), ...addresses, ...disk });
   }

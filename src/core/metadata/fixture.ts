@@ -58,6 +58,7 @@ export class MetadataFixture {
       featureLevelMax: 1,
       failedBoot: 0,
       lostCache: false,
+      isReplacement: false,
       bootId: this.#bootCount,
       diskId: `disk-${node}`,
       bootCount: this.#bootCount,

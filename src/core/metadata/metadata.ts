@@ -72,7 +72,7 @@ export {
   shareGroupLevel,
   stripingLevel,
 } from "./plan/plan_features.ts";
-export { validateUnregister } from "./plan/plan_nodes.ts";
+export { findIdConflict, validateUnregister } from "./plan/plan_nodes.ts";
 export {
   type LocalFaults,
   type Observations,

@@ -394,6 +394,10 @@ export const configKeys = {
       isAddress,
       'a list of addresses such as ["node1:7070"]',
     ),
+    replace_node: boolean(
+      false,
+      "Lets an empty data directory take over the node_id of a stopped node that had another peer address.",
+    ),
     secret: optionalText(
       "Shared secret that authenticates the nodes: at least 32 random characters. Required unless all peers use loopback.",
       { isSecret: true, reloadable: true },

@@ -13,6 +13,8 @@ export interface ClusterOptions {
   readonly settingsOf?: (id: number) => ClusterOptions["node"];
   /** The data directory of one node. Default: a temporary one. */
   readonly dataDirOf?: (id: number) => string;
+  /** The command that nodes first start with. Default: the current version. */
+  readonly executable?: readonly string[];
   /** Puts each node in its own rack: "r1", "r2" and so on. */
   readonly hasRacks?: boolean;
   /**
@@ -82,9 +84,9 @@ export class Cluster {
   }
 
   /** Starts a second process with the same node ID, on an empty disk at another address. */
-  async startDuplicate(id: number): Promise<Server> {
+  async startDuplicate(id: number, settings: ClusterOptions["node"] = {}): Promise<Server> {
     const first = this.server(id);
-    const second = await this.#launch(id, freePort());
+    const second = await this.#launch(id, freePort(), {}, settings);
     this.servers.set(id, first);
     this.#retired.push(second);
     return second;
@@ -105,6 +107,7 @@ export class Cluster {
     id: number,
     peerPort: number,
     options: { readonly dataDir?: string } = {},
+    overrides: ClusterOptions["node"] = {},
   ): Promise<Server> {
     const settings = {
       "server.node_id": id,
@@ -124,9 +127,11 @@ export class Cluster {
       }),
       ...this.#options.node,
       ...this.#options.settingsOf?.(id),
+      ...overrides,
     };
     const server = await Server.create({ ...options, node: settings }, node);
     this.servers.set(id, server);
+    server.executable = this.#options.executable ?? null;
     await server.launch();
     return server;
   }

@@ -110,6 +110,7 @@ export class ControlThread implements ControlEffects {
       featureLevelMax: this.#node.featureLevelMax,
       failedBoot: 0,
       lostCache: lostPageCache,
+      isReplacement: false,
       bootId: this.#data.settings.bootId,
       diskId: drive.id,
       bootCount: drive.bootCount,

@@ -30,6 +30,8 @@ data:
     [cluster]
     bootstrap_servers = ["{{ .Release.Name }}-0.{{ .Release.Name }}:7070", "{{ .Release.Name }}-1.{{ .Release.Name }}:7070", "{{ .Release.Name }}-2.{{ .Release.Name }}:7070"]
     secret_file = "/etc/pyralog-secret/secret"
+    # Only one pod can have an ordinal, so an empty volume is always a replaced disk.
+    replace_node = true
 
     [security]
     insecure_listeners = {{ toJson .Values.insecureListeners }}

@@ -43,6 +43,7 @@ const action = fc.oneof(
     node: fc.integer({ min: 1, max: 4 }),
     isLossy: fc.boolean(),
     lostCache: fc.boolean(),
+    isReplacement: fc.constant(true),
   }),
   fc.record({
     kind: fc.constantFrom(

@@ -601,6 +601,7 @@ describe("metadata: nodes, seals, trims and producer ids", () => {
       featureLevelMax: 1,
       failedBoot: 0,
       lostCache: false,
+      isReplacement: false,
       bootId: 1,
       diskId: "d",
       bootCount: 1,
@@ -637,6 +638,7 @@ describe("metadata: nodes, seals, trims and producer ids", () => {
         featureLevelMax: 1,
         failedBoot: 0,
         lostCache: false,
+        isReplacement: false,
         bootId: 1,
         clusterId: fixture.settings.clusterId,
       } as const;

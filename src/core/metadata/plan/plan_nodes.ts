@@ -21,7 +21,8 @@ import {
   expandRecoveredTopics,
 } from "./plan_partitions.ts";
 import { type PlacementNode, storageNodes } from "../placement/node_roles.ts";
-import { featureLevelMax, machineLevel, stripingLevel } from "./plan_features.ts";
+import { featureLevelMax, machineLevel, replacementLevel, stripingLevel } from "./plan_features.ts";
+import { formatAddress } from "../../../base/address.ts";
 import { rebalance } from "./assignment.ts";
 import { success, type Plan, errorResult } from "./plan_result.ts";
 
@@ -70,8 +71,7 @@ export function planRegister(
   const machine = command.machine === none ? node : command.machine;
   const { isCoordinatorOnly } = command;
   const conflict =
-    (machine === node ? null : findMachineConflict(image, command)) ??
-    (isCoordinatorOnly ? findRoleConflict(image, node) : null);
+    findIdConflict(image, command) ?? (isCoordinatorOnly ? findRoleConflict(image, node) : null);
   if (conflict !== null) return rejectRegistration(conflict);
   if (image.nodeOf(node)?.bootId === bootId)
     return { records: [], outcome: { kind: "register", result: success } };
@@ -126,6 +126,22 @@ export function planRegister(
     );
   }
   return { records, outcome: { kind: "register", result: { code: ErrorCode.NONE, message } } };
+}
+
+/**
+ * Returns why the node cannot have its ID, or null. A new disk at the same address is a replacement. At
+ * another address, it is more likely a copied configuration, and would discard that node's replicas.
+ */
+export function findIdConflict(image: ClusterImage, command: CommandOf<"register">): string | null {
+  const { node, machine, diskId, peerHost, peerPort, isReplacement } = command;
+  const conflict =
+    machine === none || machine === node ? null : findMachineConflict(image, command);
+  const existing = image.nodeOf(node);
+  if (conflict !== null || existing === undefined || existing.memberId === diskId) return conflict;
+  if (isReplacement || image.featureLevel < replacementLevel) return null;
+  if (existing.peerHost === peerHost && existing.peerPort === peerPort) return null;
+  const address = formatAddress({ host: existing.peerHost, port: existing.peerPort });
+  return `node ID ${node} belongs to the node at ${address}, which has another data directory: choose a new server.node_id, or set cluster.replace_node = true if that node's disk is lost`;
 }
 
 /** Returns why the node cannot join the machine of another node, or null. */

@@ -217,6 +217,7 @@ export class Metadata {
         featureLevelMax: 1,
         failedBoot: isLossy ? Number.MAX_SAFE_INTEGER : 0,
         lostCache: false,
+        isReplacement: false,
         diskId: `disk-${node}`,
         bootId: bootCount,
         bootCount,
