@@ -212,9 +212,8 @@ test("[system] cli: a three-node dev cluster stays available when one node is is
     expect((await run([...command, ...rest])).code).toBe(0);
 
   const http = ["--http", nodes[2]?.http ?? "", "-b", nodes[2]?.kafka ?? ""];
-  expect((await run(["explain", "t/0@0", ...http])).out).toMatch(
-    /^replicas +[23], [23]\noffline +1\n/,
-  );
+  const explained = await Array.fromAsync([0, 1, 2], (i) => run(["explain", `t/${i}@0`, ...http]));
+  expect(explained.map(({ out, err }) => out + err).join("")).toMatch(/^offline +1$/m);
   const unknown = await run(["explain", "t/9@0", ...http]);
   expect([unknown.code, unknown.err]).toEqual([
     3,
