@@ -60,7 +60,7 @@ try {
 
   await inside(`
     [ "$(id -u)" = ${user} ]
-    touch /tmp/file 2>&1 | grep "Read-only file system"
+    (cd /tmp; touch file) 2>&1 | grep "Read-only file system"
     PYRALOG_SECURITY_INSECURE_LISTENERS=kafka,http ${Entrypoint.join(" ")} &
     until ${Healthcheck.Test.slice(1).join(" ")}; do kill -0 $!; sleep 1; done
     pyralog topic create tea; pyralog produce tea green

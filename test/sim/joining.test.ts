@@ -38,7 +38,7 @@ test("joining: a node that loses power before it has metadata finds the controll
 test.each([
   ["an initial member", 3],
   ["a later one", 4],
-])("joining: a removed node is told so, and joins again with an empty disk (%s)", (_, id) => {
+])("joining: a removed node logs that, and joins again with an empty disk (%s)", (_, id) => {
   const cluster = new SteadyCluster(3).start();
   cluster.addNode().start();
   cluster.runUntil("node 4 to register", () => cluster.node(4).isReady);
@@ -47,13 +47,13 @@ test.each([
   cluster.runFor(2000);
   cluster.commit({ kind: "unregister", node: node.id, force: true });
   expect(cluster.image.nodeOf(node.id)).toBeUndefined();
-  const told: number[] = [];
+  const logged: number[] = [];
   cluster.observers.push({
-    onLog: (each, _level, event) => void (event === "node-removed" && told.push(each.id)),
+    onLog: (each, _level, event) => void (event === "node-removed" && logged.push(each.id)),
   });
   node.start();
   cluster.runFor(1000);
-  expect(told).toEqual([id]);
+  expect(logged).toEqual([id]);
   node.crash();
   node.drive = node.createDrive();
   node.start();

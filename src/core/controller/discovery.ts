@@ -104,7 +104,7 @@ export class Discovery {
     if (member === undefined) return this.addPeer({ ...greeting, node: from });
     if (this.bootstrap !== null) return this.bootstrap.onGreeting(from, member, greeting);
     if (raft === null) return;
-    // The removal must have committed, because the node is told to discard its data.
+    // The removal must have committed, because the remedy is to discard its data.
     const isRemoved =
       raft.configuration.removed.includes(member) &&
       raft.appliedMetadata.configuration.removed.includes(member);

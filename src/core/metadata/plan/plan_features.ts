@@ -22,7 +22,7 @@ export const heartbeatRingLevel = 2;
 export const diskMonitorLevel = 3;
 /** Nodes probe each other's replication ports, and one that is cut off is isolated (ADR 101). */
 export const isolationLevel = 3;
-/** A registration says whether it is meant to replace another machine, and a removed node is told so. */
+/** A registration says whether it is meant to replace another machine, and a removal is reported. */
 export const replacementLevel = 3;
 /** From this level: spares, limbo of single partitions (ADR 62) and unclean elections (ADR 63). */
 export const quorumRecoveryLevel = 3;
