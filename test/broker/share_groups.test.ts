@@ -96,6 +96,29 @@ test("share groups: a member gets its partitions when it joins, and changes with
   ]);
 });
 
+test("share groups: a large group is assigned in the background, and keeps its partitions meanwhile", () => {
+  const cluster = startQueue();
+  const a = heartbeat(cluster, "a");
+  const subscribedTopicNames = ["t", ...Array.from({ length: 50_000 }, (_, i) => `missing-${i}`)];
+  const b = heartbeat(cluster, "b", 0, { subscribedTopicNames });
+  expect(b).toMatchObject({ errorCode: 0, partitions: [], heartbeatIntervalMs: 500 });
+  expect(heartbeat(cluster, "a").partitions).toEqual([0, 1, 2]);
+  cluster.tick(100, 10);
+  expect([
+    heartbeat(cluster, "a", a.memberEpoch),
+    heartbeat(cluster, "b", b.memberEpoch),
+  ]).toMatchObject([{ partitions: [0, 1] }, { partitions: [2], heartbeatIntervalMs: 5000 }]);
+  ask(cluster.node(1), "CreatePartitions", {
+    topics: [{ name: "t", count: 4, assignments: null }],
+  });
+  expect(heartbeat(cluster, "b", b.memberEpoch).assignment).toBeNull();
+  cluster.tick(100, 10);
+  expect(heartbeat(cluster, "b", b.memberEpoch)).toMatchObject({
+    memberEpoch: b.memberEpoch + 1,
+    partitions: [2, 3],
+  });
+});
+
 test("share groups: rejects invalid heartbeats", () => {
   const cluster = startQueue({}, 1, { kafka: { "group.share.max.size": "1" } });
   expect(heartbeat(cluster, "a", 3).errorCode).toBe(ErrorCode.GROUP_ID_NOT_FOUND);

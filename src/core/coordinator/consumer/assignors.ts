@@ -20,7 +20,7 @@ type AssignorJob = Job<Map<string, Assignment>>;
 
 /** The job costs of checking one subscription and of placing one partition. */
 export const lookupCost = 2;
-const placementCost = 10;
+export const placementCost = 10;
 
 /**
  * Splits each topic into consecutive ranges, so that topics with the same subscribers and partition

@@ -1,13 +1,17 @@
 import { expect, test } from "bun:test";
 import { noTopicId as topicId } from "../../../base/ids.ts";
+import { runSlice } from "../runtime/background_work.ts";
 import { assign } from "./assignor.ts";
+import type { ShareMember } from "./records.ts";
 
-type Members = ReturnType<typeof assign>;
+type Members = ReadonlyMap<string, ShareMember["assignment"]>;
 
 function resize(before: Members, memberCount: number, partitionCount: number): Members {
   const subscribers = Array.from({ length: memberCount }, (_, i) => `m${i}`);
   const members = new Map(subscribers.map((id) => [id, { assignment: before.get(id) ?? [] }]));
-  return assign(members, [{ topicId, partitionCount, subscribers }]);
+  const slice = runSlice(assign(members, [{ topicId, partitionCount, subscribers }]));
+  if (!slice.done) throw new Error("a small group takes more than one slice");
+  return slice.value;
 }
 
 function pairsOf(members: Members): [string, number][] {

@@ -4,65 +4,77 @@
 
 import { elementAt } from "../../../base/arrays.ts";
 import type { TopicId } from "../../../base/ids.ts";
+import { lookupCost, placementCost } from "../consumer/assignors.ts";
+import type { Job } from "../runtime/background_work.ts";
 import type { ShareMember } from "./records.ts";
 
 type Assignment = ShareMember["assignment"];
-type Pair<A, B> = readonly [A, B];
+type Pair = readonly [number, number];
+
+export interface SubscribedTopic {
+  readonly topicId: TopicId;
+  readonly partitionCount: number;
+  readonly subscribers: readonly string[];
+}
 
 /** Returns each member's partitions, with its topics in the order of `topics`. */
-export function assign(
+export function* assign(
   members: ReadonlyMap<string, Pick<ShareMember, "assignment">>,
-  topics: readonly {
-    readonly topicId: TopicId;
-    readonly partitionCount: number;
-    readonly subscribers: readonly string[];
-  }[],
-): ReadonlyMap<string, Assignment> {
-  const current = new Map<TopicId, Pair<number, string>[]>();
-  for (const [id, { assignment }] of members)
+  topics: readonly SubscribedTopic[],
+): Job<ReadonlyMap<string, Assignment>> {
+  const current = new Map<TopicId, Map<string, readonly number[]>>();
+  const result = new Map<string, Assignment[number][]>();
+  for (const [id, { assignment }] of members) {
+    result.set(id, []);
     for (const { topicId, partitions } of assignment) {
-      const pairs = current.get(topicId) ?? [];
-      current.set(topicId, pairs);
-      for (const partition of partitions) pairs.push([partition, id]);
+      const holders = current.get(topicId) ?? new Map<string, readonly number[]>();
+      current.set(topicId, holders.set(id, partitions));
+      yield placementCost;
     }
-  const result = new Map(Array.from(members.keys(), (id) => [id, [] as Assignment[number][]])); // proof: it is empty
+  }
   for (const { topicId, partitionCount, subscribers } of topics) {
-    const partitions = Array.from({ length: partitionCount }, (_, index) => index);
-    const before = current.get(topicId) ?? [];
-    const pairs =
-      partitionCount >= subscribers.length
-        ? spread(partitions, subscribers, before)
-        : spread(subscribers, partitions, before.map(swap)).map(swap);
-    for (const [id, own] of Map.groupBy(pairs, ([, member]) => member))
-      result.get(id)?.push({ topicId, partitions: own.map(([partition]) => partition) });
+    const isShared = partitionCount < subscribers.length;
+    const before = function* (): Iterable<Pair> {
+      for (const [member, id] of subscribers.entries())
+        for (const partition of current.get(topicId)?.get(id) ?? [])
+          yield isShared ? [member, partition] : [partition, member];
+    };
+    const chosen = yield* isShared
+      ? spread(subscribers.length, partitionCount, before())
+      : spread(partitionCount, subscribers.length, before());
+    const own = subscribers.map((): number[] => []);
+    for (const [a, b] of chosen.entries()) {
+      elementAt(own, isShared ? a : b).push(isShared ? b : a);
+      yield lookupCost;
+    }
+    for (const [member, id] of subscribers.entries())
+      result.get(id)?.push({ topicId, partitions: elementAt(own, member) });
+    yield placementCost * subscribers.length;
   }
   return result;
 }
 
-function swap<A, B>([a, b]: Pair<A, B>): Pair<B, A> {
-  return [b, a];
-}
-
-/** Pairs each of `many` with one of `few`, in the order of `many`. */
-function spread<A, B>(many: readonly A[], few: readonly B[], before: readonly Pair<A, B>[]) {
-  const floor = Math.floor(many.length / few.length);
-  let extras = many.length % few.length;
-  const loads = new Map(few.map((each) => [each, 0]));
-  const chosen = new Map<A, B | null>(many.map((each) => [each, null]));
-  const tryPair = (a: A, b: B): boolean => {
-    const load = loads.get(b) ?? Infinity;
+/** Returns an index below `few` for each index below `many`. */
+function* spread(many: number, few: number, before: Iterable<Pair>): Job<Int32Array> {
+  const floor = Math.floor(many / few);
+  let extras = many % few;
+  const loads = new Int32Array(few);
+  const chosen = new Int32Array(many).fill(-1);
+  const tryPair = (a: number, b: number): boolean => {
+    const load = loads[b] ?? Infinity;
     if (load > floor || (load === floor && extras === 0)) return false;
     if (load === floor) extras -= 1;
-    loads.set(b, load + 1);
-    chosen.set(a, b);
+    loads[b] = load + 1;
+    chosen[a] = b;
     return true;
   };
-  for (const [a, b] of before) if (chosen.get(a) === null) tryPair(a, b);
-  let next = 0;
-  return many.map((a): Pair<A, B> => {
-    const kept = chosen.get(a) ?? null;
-    if (kept !== null) return [a, kept];
-    while (!tryPair(a, elementAt(few, next))) next += 1;
-    return [a, elementAt(few, next)];
-  });
+  for (const [a, b] of before) {
+    if (chosen[a] === -1) tryPair(a, b);
+    yield 2 * lookupCost;
+  }
+  for (let a = 0, next = 0; a < many; a += 1) {
+    while (chosen[a] === -1 && !tryPair(a, next)) next += 1;
+    yield lookupCost;
+  }
+  return chosen;
 }

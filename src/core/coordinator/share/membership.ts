@@ -1,5 +1,5 @@
 // The members of share groups. Partitions are not exclusive, so nothing is revoked: a member adopts its
-// target assignment in the heartbeat that finds it, including the one with which it joins.
+// target assignment in the heartbeat that finds it, which in a small group is the one with which it joins.
 
 import type {
   ShareGroupHeartbeatRequest,
@@ -13,6 +13,10 @@ import type { Operation } from "../group/operation.ts";
 import type { ShareMember } from "./records.ts";
 import { type SessionTimer, type ShareGroup, shareMemberBytes } from "./share_group.ts";
 import type { ShareGroups } from "./share_groups.ts";
+import { updateTarget } from "./target.ts";
+
+/** The heartbeat interval of a member that waits for the assignor. */
+const waitingIntervalMs = 500;
 
 export interface ShareHeartbeat extends ShareGroupHeartbeatRequest {
   readonly clientId: string;
@@ -61,11 +65,13 @@ export function planShareHeartbeat(
   const isNews =
     names !== null || memberEpoch !== member.epoch || !isSame(assignment, member.assignment);
   const { configs } = groups.state.settings.cluster;
+  const intervalMs = configs.groupNumber(groupId, "share.heartbeat.interval.ms");
+  const isWaiting = !group.target.assignments.has(memberId);
   return {
     ...heartbeatError(ErrorCode.NONE, null),
     memberId,
     memberEpoch: epoch,
-    heartbeatIntervalMs: configs.groupNumber(groupId, "share.heartbeat.interval.ms"),
+    heartbeatIntervalMs: isWaiting ? Math.min(intervalMs, waitingIntervalMs) : intervalMs,
     assignment: isNews ? { topicPartitions: assignment } : null,
   };
 }
@@ -105,25 +111,18 @@ function updateMember(
       groups.write(operation, { kind: "share-member", group: group.id, memberId, value });
   };
   if (!isSame(member.subscribedTopicNames, group.members.get(memberId)?.subscribedTopicNames))
-    bumpEpoch(groups, operation, group, `member ${memberId} joined or changed its subscription`);
+    groups.bumpEpoch(operation, group, `member ${memberId} joined or changed its subscription`);
   write(member);
-  if (group.updateTarget(groups.state.settings.cluster))
-    bumpEpoch(groups, operation, group, "the subscribed topics changed");
+  updateTarget(groups, operation, group);
   const updated = {
     ...member,
     epoch: group.epoch,
     previousEpoch: member.epoch === group.epoch ? member.previousEpoch : member.epoch,
-    assignment: group.target.get(memberId) ?? [],
+    assignment: group.target.assignments.get(memberId) ?? member.assignment,
   };
   write(updated);
   resetSessionTimer(groups, operation, group, memberId);
   return updated;
-}
-
-function bumpEpoch(groups: ShareGroups, operation: Operation, group: ShareGroup, reason: string) {
-  const value = { epoch: group.epoch + 1 };
-  groups.write(operation, { kind: "share-group", group: group.id, value });
-  groups.log(operation, "group-rebalance", group, reason);
 }
 
 function resetSessionTimer(
@@ -143,7 +142,7 @@ function removeMember(groups: ShareGroups, operation: Operation, member: Session
   groups.timers.cancel(group.timers.get(memberId) ?? member);
   group.timers.delete(memberId);
   groups.write(operation, { kind: "share-member", group: group.id, memberId, value: null });
-  bumpEpoch(groups, operation, group, `member ${memberId} left`);
+  groups.bumpEpoch(operation, group, `member ${memberId} left`);
 }
 
 /** Gives the members of a loaded shard a new session timeout. */

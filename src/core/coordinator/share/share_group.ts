@@ -1,16 +1,23 @@
 // One share group: its members, and the stored delivery state of its partitions.
 
 import type { PartitionIndex, TopicId } from "../../../base/ids.ts";
-import type { ClusterView } from "../consumer/cluster_view.ts";
 import { sizeOf } from "../consumer/records.ts";
 import { groupBytes } from "../group/memory.ts";
-import { assign } from "./assignor.ts";
 import type { ShareMember, ShareRecord, StoredPartition } from "./records.ts";
 
 /** A member's session timeout, identified by reference. */
 export interface SessionTimer {
   readonly group: ShareGroup;
   readonly memberId: string;
+}
+
+export interface Target {
+  /** The group epoch and the metadata index when the assignor started. */
+  readonly epoch: number;
+  readonly index: number;
+  /** The IDs and partition counts of the subscribed topics. */
+  readonly summary: string;
+  readonly assignments: ReadonlyMap<string, ShareMember["assignment"]>;
 }
 
 export class ShareGroup {
@@ -23,10 +30,9 @@ export class ShareGroup {
   /** The estimated memory of the above. */
   bytes: number;
   readonly timers = new Map<string, SessionTimer>();
-  /** The assignment that members adopt with their next heartbeat. It is computed again after a load. */
-  target: ReadonlyMap<string, ShareMember["assignment"]> = new Map();
-  /** What `target` was computed from, and the metadata index at which that was last compared. */
-  #inputs = { topics: "", epoch: -1, index: -1 };
+  /** Members adopt it with their next heartbeat. It is computed again after a load. */
+  target: Target = { epoch: 0, index: -1, summary: "", assignments: new Map() };
+  isAssignorRunning = false;
 
   constructor(id: string) {
     this.id = id;
@@ -53,30 +59,6 @@ export class ShareGroup {
         else this.partitions.set(record.topicId, topic);
       }
     }
-  }
-
-  /** Brings `target` up to date. Returns true if that needs a new epoch, which the caller must write. */
-  updateTarget(cluster: ClusterView): boolean {
-    const before = this.#inputs;
-    if (before.epoch === this.epoch && before.index === cluster.index) return false;
-    const subscriptions = [...this.members].flatMap(([id, { subscribedTopicNames }]) =>
-      subscribedTopicNames.map((name) => ({ id, name })),
-    );
-    const byName = [...Map.groupBy(subscriptions, ({ name }) => name)];
-    const topics = byName
-      .sort(([a], [b]) => (a < b ? -1 : 1))
-      .flatMap(([name, members]) => {
-        const topic = cluster.topicByName(name);
-        if (topic === undefined) return [];
-        const subscribers = members.map(({ id }) => id);
-        return { topicId: topic.id, partitionCount: topic.slots.length, subscribers };
-      });
-    const summary = topics.map(({ topicId, partitionCount }) => topicId + partitionCount).join();
-    const needsEpoch = before.epoch === this.epoch && before.topics !== summary;
-    if (needsEpoch || before.epoch !== this.epoch) this.target = assign(this.members, topics);
-    const epoch = needsEpoch ? this.epoch + 1 : this.epoch;
-    this.#inputs = { topics: summary, epoch, index: cluster.index };
-    return needsEpoch;
   }
 }
 

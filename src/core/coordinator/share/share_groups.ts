@@ -1,6 +1,7 @@
 // The share groups of one shard (KIP-932, ADR 91). They use the same IDs as its other groups.
 //
 //   membership.ts   heartbeats and session timeouts
+//   target.ts       the assignment
 //   partitions.ts   the delivery state that partition leaders load and save, and its administration
 //
 // An operation applies each record as it emits it, so it must validate its request before it writes.
@@ -59,6 +60,12 @@ export class ShareGroups {
     if (!hasRoom || this.byId.size >= groupsPerShardMax) return ErrorCode.COORDINATOR_NOT_AVAILABLE;
     this.write(operation, { kind: "share-group", group: id, value: { epoch: 1 } });
     return this.open(operation, id, 0);
+  }
+
+  bumpEpoch(operation: Operation, group: ShareGroup, reason: string): void {
+    const value = { epoch: group.epoch + 1 };
+    this.write(operation, { kind: "share-group", group: group.id, value });
+    this.log(operation, "group-rebalance", group, reason);
   }
 
   log(operation: Operation, event: GroupEvent["event"], group: ShareGroup, reason: string): void {
