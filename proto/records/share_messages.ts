@@ -21,16 +21,18 @@ function table<F extends Fields>(type: number, name: string, fields: F) {
 }
 
 /** `owner` is the client that the stored state is charged to. */
-const stateRequest = { ...fence, group: string, owner: string };
+const stateRequest = { ...fence, group: string, owner: string, stateId: string };
 const response = { request: int64, code: int16 };
 
 export const shareTables = {
-  /** Fences earlier leaders. Creates the group and its state for the partition if they are missing. */
+  /**
+   * Fences earlier leaders. With an empty state ID, it creates the group and its state for the partition
+   * if they are missing.
+   */
   "share-load": table(0, "ShareLoad", stateRequest),
   /** Without a state, it only checks that a save would be accepted. */
   "share-save": table(1, "ShareSave", {
     ...stateRequest,
-    stateId: string,
     state: struct(deliveryState).nullable(),
   }),
   /** Only a successful load returns a state. */
@@ -53,6 +55,8 @@ export const shareTables = {
   /** To the leader of the dead-letter partition in the envelope. */
   "dead-letters": table(5, "DeadLetters", { request: int64, batch: bytes }),
   "dead-letters-written": table(6, "DeadLettersWritten", response),
+  /** From the coordinator to a leader: load this state, because its dead letters are not written yet. */
+  "share-resume": table(7, "ShareResume", { group: string, owner: string, stateId: string }),
 };
 
 type Tables = typeof shareTables;

@@ -187,7 +187,7 @@ test("dead letters: name the record, and copy it if the group asks for that", ()
   expect(progressOf(cluster, index)).toMatchObject({ dead: 2, archiving: 0, lag: 8 });
 });
 
-test("dead letters: wait until the topic is usable, across a failover, and show in health", () => {
+test("dead letters: wait until the topic is usable, across a failover without workers, and show in health", () => {
   const { cluster, index, worker } = startApart(copies);
   worker.settle(0, 9, "reject");
   const problem = () => {
@@ -201,7 +201,7 @@ test("dead letters: wait until the topic is usable, across a failover, and show 
   configure(cluster, { [enabled.name]: "true", "cleanup.policy": "compact" }, 2, "dlq.t");
   expect(problem()).toContain("must not be compacted");
   failOver(worker.node);
-  expect(new Worker(cluster, "b", index).take()).toBe("");
+  expect(problem()).toContain("must not be compacted");
   expect(progressOf(cluster, index)).toMatchObject({ startOffset: 0, archiving: 10, dead: 0 });
   configure(cluster, { "cleanup.policy": "delete" }, 2, "dlq.t");
   expect(problem()).toBeUndefined();
@@ -209,6 +209,19 @@ test("dead letters: wait until the topic is usable, across a failover, and show 
     Array.from({ length: 10 }, (_, i) => `job ${i}`),
   );
   expect(progressOf(cluster, index)).toMatchObject({ startOffset: 10, archiving: 0, dead: 10 });
+});
+
+test("dead letters: a late reminder does not bring a deleted group back", () => {
+  const { cluster, worker } = startApart(copies);
+  worker.settle(0, 9, "reject");
+  const messages = holdMessages(coordinatorOf(cluster));
+  cluster.tick(7000, 250);
+  messages.stop();
+  expect([...worker.node.node.broker.shares.loaded.all()]).toEqual([]);
+  ask(coordinatorOf(cluster), "DeleteGroups", { groupsNames: ["g"] });
+  messages.deliver();
+  cluster.tick(1000, 250);
+  expect(ask(coordinatorOf(cluster), "ListGroups", {}).groups).toEqual([]);
 });
 
 test("dead letters: have only headers for a record that is deleted or too large", () => {

@@ -117,13 +117,21 @@ test(
       { group: "curl", lag: 1 },
     ]);
     await post(1, "reset", { to: "earliest" });
-    expect(await receive(2, { maxRecords: 10 })).toHaveLength(4);
-    const metrics = await Promise.all([1, 2, 3].map((node) => cluster.metrics(node)));
-    const sum = (name: string) => metrics.reduce((total, each) => total + (each.get(name) ?? 0), 0);
-    expect([
-      sum("pyralog_share_dead_letters_total"),
-      sum('pyralog_share_records{group="curl",topic="curl",state="in-flight"}'),
-    ]).toEqual([1, 4]);
+    const sums = async (...names: string[]) => {
+      const metrics = await Promise.all([1, 2, 3].map((node) => cluster.metrics(node)));
+      return names.map((name) => metrics.reduce((total, each) => total + (each.get(name) ?? 0), 0));
+    };
+    // No worker has fetched since the reset, so only the coordinator knows this.
+    expect(await sums('pyralog_share_group_lag{group="curl",topic="curl"}')).toEqual([4]);
+    const [oldest] = await receive(2, { maxRecords: 10 });
+    await post(2, "accept", { receipts: [oldest.receipt] });
+    expect(
+      await sums(
+        "pyralog_share_dead_letters_total",
+        'pyralog_share_records{group="curl",topic="curl",state="in-flight"}',
+        'pyralog_share_finished_offsets{group="curl",topic="curl"}',
+      ),
+    ).toEqual([1, 3, 1]);
   },
   timeoutMs,
 );

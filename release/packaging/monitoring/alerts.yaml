@@ -110,6 +110,13 @@ groups:
         annotations:
           summary: "group {{ $labels.group }} is {{ $value }} offsets behind on {{ $labels.topic }}"
           runbook: docs/operations/runbook.md#pyralogconsumerlaggrowing
+      - alert: PyralogQueueStalled
+        expr: max by (job, group, topic) (min_over_time(pyralog_share_group_lag[10m])) > 0 unless max by (job, group, topic) (changes(pyralog_share_finished_offsets[10m])) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "share group {{ $labels.group }} has {{ $value }} unfinished records in {{ $labels.topic }} and finishes none"
+          runbook: docs/operations/runbook.md#pyralogqueuestalled
       - alert: PyralogDeadLettersStuck
         expr: sum by (job, group, topic) (min_over_time(pyralog_share_records{state="archiving"}[5m])) > 0
         for: 5m

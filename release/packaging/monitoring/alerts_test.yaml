@@ -160,6 +160,17 @@ tests:
         exp_samples: [{ labels: '{alertname="PyralogConsumerLagGrowing"}', value: 1 }]
   - interval: 1m
     input_series:
+      - series: 'pyralog_share_group_lag{job="a",instance="n",group="g",topic="t"}'
+        values: 7x120
+      - series: 'pyralog_share_finished_offsets{job="a",instance="n",group="g",topic="t"}'
+        values: 0+1x30 30x90
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 115m
+        exp_samples: [{ labels: '{alertname="PyralogQueueStalled"}', value: 1 }]
+  - interval: 1m
+    input_series:
       - series: 'pyralog_share_records{job="a",instance="n",group="g",topic="t",state="archiving"}'
         values: 0x10 5 0x19 5x90
     promql_expr_test:

@@ -21,6 +21,10 @@ export const RecordState = {
   exhausted: 4,
 } as const;
 
+export function isArchiving({ state }: { readonly state: number }): boolean {
+  return state === RecordState.rejected || state === RecordState.exhausted;
+}
+
 /** What survives a failover of one group's partition. No record in it is acquired. */
 export interface DeliveryState {
   /** Every record below it is finished. -1 until the leader has applied share.auto.offset.reset. */
@@ -33,6 +37,21 @@ export interface DeliveryState {
   }[];
   /** The records that were finished without being accepted. */
   readonly deadCount: number;
+}
+
+/** See DescribeShareProgress for the counts. `end` is the high watermark, or -1 if it is unknown. */
+export function countRecords(state: DeliveryState, logStart: number, end: number) {
+  const startOffset = state.startOffset < 0 ? -1 : Math.max(state.startOffset, logStart);
+  let [at, finished, retried, archiving] = [state.startOffset, 0, 0, 0];
+  for (const run of state.runs) {
+    const retained = Math.max(0, at + run.length - Math.max(at, logStart));
+    at += run.length;
+    if (run.state === RecordState.finished) finished += retained;
+    else if (isArchiving(run)) archiving += run.length;
+    else if (run.count > 0) retried += retained;
+  }
+  const lag = end < 0 || startOffset < 0 ? -1 : Math.max(0, end - startOffset - finished);
+  return { startOffset, lag, retried, archiving, dead: state.deadCount };
 }
 
 /** Forgets the offsets from `end` on, because the log has lost them and will reuse them. */

@@ -24,11 +24,15 @@ export { countdown } from "./runtime/runtime.ts";
 const textLengthMax = 255;
 /** The random stream for member ids. */
 const randomStream = 2;
+/** How often a shard reminds leaders of unwritten dead letters, and of how many partitions at most. */
+const resumeIntervalMs = 1000;
+const resumesMax = 100;
 
 export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
   /** Totals since this node started. */
   readonly stats = { rebalances: 0, expirations: 0 };
   readonly #host: CoordinatorHost;
+  #nextResumeAt = 0;
 
   constructor(host: CoordinatorHost) {
     const random = new Random(host.settings.seed, randomStream);
@@ -51,6 +55,31 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
       onUnload: (slot) => this.background.cancel(slot),
     });
     this.#host = host;
+  }
+
+  override tick(now: number): void {
+    super.tick(now);
+    if (now < this.#nextResumeAt) return;
+    this.#nextResumeAt = now + resumeIntervalMs;
+    for (const shard of this.loadedShards) this.#resumeDeadLetters(shard);
+  }
+
+  /** A leader that is new, or has evicted the state, would otherwise wait for the group's next fetch. */
+  #resumeDeadLetters(shard: Shard): void {
+    const { image, partitions } = this.#host;
+    for (const { group, topicId, partition, stateId } of shard.shares.takeArchivingTurn(
+      resumesMax,
+    )) {
+      const slot = image.topicById(topicId)?.slotOf(partition);
+      if (slot === undefined) continue;
+      const message = {
+        kind: "share-resume",
+        group,
+        owner: shard.ownerOf(group),
+        stateId,
+      } as const;
+      partitions.peers.send(image.leaderOf(slot), shareEnvelope(slot, message));
+    }
   }
 
   /** Deletes the committed offsets of the topic. */

@@ -10,7 +10,6 @@ import { ErrorCode } from "../../base/error_code.ts";
 import { type NodeId, none, type PartitionIndex, type Slot } from "../../base/ids.ts";
 import { type Caller, internalCaller } from "../../contracts/host/node_contract.ts";
 import type { Broker } from "../../core/broker/broker.ts";
-import type { ClusterImage } from "../../core/metadata/metadata.ts";
 import { IsolationLevel } from "../../wire/markers.ts";
 import type { GroupSample, OffsetSample } from "./group_tracker.ts";
 
@@ -32,45 +31,44 @@ export async function sampleGroups(
   request: ListOffsetsAt,
 ): Promise<ReadonlyMap<string, GroupSample>> {
   const groups = committedOffsets(broker);
-  const statuses = broker.availability.statuses();
-  const slots = new Set(groups.flatMap(({ offsets }) => offsets.map(({ slot }) => slot)));
-  // A partition that cannot fail over would delay the response for the others.
-  const online = slots.values().filter((slot) => statuses.leaderOf(slot) !== null);
-  const ends = await endOffsets(broker.image, online, request);
+  const slots = groups.flatMap(({ offsets }) => offsets.map(({ slot }) => slot));
+  const ends = await endOffsets(broker, slots, request);
   for (const { offsets } of groups) for (const each of offsets) each.end = ends.get(each.slot);
   return new Map(groups.map(({ id, ...sample }) => [id, sample]));
 }
 
 type Shard = Broker["groups"]["loadedShards"][number];
 
-interface Series {
+interface Series<Topic, State> {
   readonly shard: Shard;
   readonly id: string;
-  readonly topic: string;
-  readonly partitions: ReadonlyMap<
-    PartitionIndex,
-    { readonly offset: number; readonly commitTimestamp: number }
-  >;
+  readonly topic: Topic;
+  readonly partitions: ReadonlyMap<PartitionIndex, State>;
 }
 
 /** Divides the limits equally among the groups' owners. What one does not need goes to the rest. */
-function selectSeries({ groups }: Broker): Series[] {
-  const owners = new Map<string, { series: Series[]; offsetCount: number }>();
+function selectSeries<Topic, State>(
+  { groups }: Broker,
+  idsOf: (shard: Shard) => Iterable<string>,
+  topicsOf: (shard: Shard, id: string) => Iterable<[Topic, ReadonlyMap<PartitionIndex, State>]>,
+): Series<Topic, State>[] {
+  type Demand = { series: Series<Topic, State>[]; offsetCount: number };
+  const owners = new Map<string, Demand>();
   for (const shard of groups.loadedShards)
-    for (const id of shard.groupIds()) {
+    for (const id of idsOf(shard)) {
       const owner = shard.ownerOf(id);
       const wanted = owners.get(owner) ?? { series: [], offsetCount: 0 };
       owners.set(owner, wanted);
       if (wanted.series.length >= seriesMax) continue;
-      for (const [topic, partitions] of shard.allCommitted(id)) {
+      for (const [topic, partitions] of topicsOf(shard, id)) {
         if (wanted.series.length >= seriesMax) break;
         wanted.series.push({ shard, id, topic, partitions });
         wanted.offsetCount += partitions.size;
       }
     }
-  const demandOf = ({ series, offsetCount }: { series: Series[]; offsetCount: number }): number =>
+  const demandOf = ({ series, offsetCount }: Demand): number =>
     Math.max(series.length / seriesMax, offsetCount / offsetsMax);
-  const selected: Series[] = [];
+  const selected: Series<Topic, State>[] = [];
   let offsetCount = 0;
   for (const [i, { series }] of [...owners.values()]
     .sort((a, b) => demandOf(a) - demandOf(b))
@@ -91,7 +89,12 @@ function selectSeries({ groups }: Broker): Series[] {
 function committedOffsets(broker: Broker) {
   type Offset = Omit<OffsetSample, "end"> & { readonly slot: Slot; end: number | undefined };
   const { image } = broker;
-  return [...Map.groupBy(selectSeries(broker), ({ id }) => id)].flatMap(([id, series]) => {
+  const selected = selectSeries(
+    broker,
+    (shard) => shard.groupIds(),
+    (shard, id) => shard.allCommitted(id),
+  );
+  return [...Map.groupBy(selected, ({ id }) => id)].flatMap(([id, series]) => {
     const offsets: Offset[] = [];
     let committedAt = 0;
     for (const { topic, partitions } of series)
@@ -107,14 +110,37 @@ function committedOffsets(broker: Broker) {
   });
 }
 
-async function endOffsets(
-  image: ClusterImage,
+/** Returns the topics of the share groups, with the stored state of their partitions. */
+export function sampleQueues(broker: Broker) {
+  const { image } = broker;
+  const series = selectSeries(
+    broker,
+    ({ shares }) => shares.byId.keys(),
+    ({ shares }, id) => shares.byId.get(id)?.partitions ?? [],
+  );
+  return series.flatMap(({ id, topic: topicId, partitions }) => {
+    const topic = image.topicById(topicId);
+    if (topic === undefined) return [];
+    const states = [...partitions].flatMap(([partition, state]) => {
+      const slot = topic.slotOf(partition);
+      return slot === undefined || state.startOffset < 0 ? [] : { slot, state };
+    });
+    return { group: id, topic: topic.name, partitions: states };
+  });
+}
+
+/** A partition is missing if its leader did not respond. */
+export async function endOffsets(
+  { image, availability }: Broker,
   slots: Iterable<Slot>,
   request: ListOffsetsAt,
 ): Promise<ReadonlyMap<Slot, number>> {
   const ends = new Map<Slot, number>();
+  const statuses = availability.statuses();
+  // A partition that cannot fail over would delay the response for the others.
+  const online = [...new Set(slots)].filter((slot) => statuses.leaderOf(slot) !== null);
   const requests = Array.from(
-    Map.groupBy(slots, (slot) => image.leaderOf(slot)),
+    Map.groupBy(online, (slot) => image.leaderOf(slot)),
     async ([leader, led]) => {
       const topics = Array.from(
         Map.groupBy(led, (slot) => image.slotTopic(slot)?.name ?? ""),

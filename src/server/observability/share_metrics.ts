@@ -1,27 +1,32 @@
-// Share groups, as the leaders of their partitions see them. Sum a metric over the nodes.
+// Share groups. A group's coordinator reports its stored state, which exists without workers too, and
+// the partition leaders report locks and traffic. Sum a metric over the nodes.
 
+import { Gauge } from "prom-client";
 import { topicMetricsMax } from "../../base/limits.ts";
-import { AcknowledgeType } from "../../contracts/log/share.ts";
+import { AcknowledgeType, countRecords, RecordState } from "../../contracts/log/share.ts";
 import type { Broker } from "../../core/broker/broker.ts";
-import {
-  counter,
-  gauge,
-  groupLabelOf,
-  type Metric,
-  type MetricSources,
-  type Sample,
-} from "./metric_sources.ts";
+import { endOffsets, sampleQueues } from "./group_sampler.ts";
+import { counter, gauge, type Metric, type MetricSources, type Sample } from "./metric_sources.ts";
 
-export function shareMetrics({ broker }: MetricSources): Metric[] {
+export function shareMetrics(sources: MetricSources): Metric[] {
+  const { broker } = sources;
   const { shares } = broker;
   const acknowledged = () =>
     Object.entries(AcknowledgeType).map(
       ([name, type]): Sample => [name, shares.acknowledgedCounts[type] ?? 0],
     );
   return [
+    lagGauge(sources),
+    gauge(
+      "share_finished_offsets",
+      "Offsets of a topic that a share group has finished or started after.",
+      () => finishedOf(broker),
+      "group",
+      "topic",
+    ),
     gauge(
       "share_records",
-      "Unfinished records of the share groups that use this node's partitions.",
+      "Records of a share group that are in flight, retried, archiving or dead.",
       () => recordsOf(broker),
       "group",
       "topic",
@@ -57,22 +62,61 @@ export function shareMetrics({ broker }: MetricSources): Metric[] {
   ];
 }
 
-/** Samples with equal labels are added up. */
-function* recordsOf({ shares, image, partitions }: Broker): Iterable<Sample> {
+function lagGauge({ broker, request }: MetricSources): Gauge {
+  return new Gauge({
+    name: "pyralog_share_group_lag",
+    help: "Unfinished records of a share group, summed over a topic. Absent while a leader does not respond.",
+    labelNames: ["group", "topic"],
+    registers: [],
+    async collect() {
+      const queues = sampleQueues(broker);
+      const slots = queues.flatMap(({ partitions }) => partitions.map(({ slot }) => slot));
+      const logStarts = new Map(slots.map((slot) => [slot, broker.image.logStartOf(slot)]));
+      const ends = await endOffsets(broker, slots, request);
+      this.reset();
+      for (const { group, topic, partitions } of queues) {
+        const lags = partitions.map(
+          ({ slot, state }) =>
+            countRecords(state, logStarts.get(slot) ?? 0, ends.get(slot) ?? -1).lag,
+        );
+        if (!lags.includes(-1))
+          this.set(
+            { group, topic },
+            lags.reduce((sum, lag) => sum + lag, 0),
+          );
+      }
+    },
+  });
+}
+
+/** Retention does not move a stored state, so this stands still without workers. */
+function* finishedOf(broker: Broker): Iterable<Sample> {
+  for (const { group, topic, partitions } of sampleQueues(broker)) {
+    let sum = 0;
+    for (const { state } of partitions) {
+      sum += state.startOffset;
+      for (const run of state.runs) if (run.state === RecordState.finished) sum += run.length;
+    }
+    yield [group, topic, sum];
+  }
+}
+
+function* recordsOf(broker: Broker): Iterable<Sample> {
+  const { shares, image } = broker;
+  for (const { group, topic, partitions } of sampleQueues(broker)) {
+    const counts = partitions.map(({ slot, state }) =>
+      countRecords(state, image.logStartOf(slot), -1),
+    );
+    for (const name of ["retried", "archiving", "dead"] as const)
+      yield [group, topic, name, counts.reduce((sum, each) => sum + each[name], 0)];
+  }
+  // Only the leaders know the locks. Samples with equal labels are added up.
   const series = new Set<string>();
-  const labels = new Map<string, string>();
-  for (const { group: id, slot, state } of shares.loaded.all()) {
-    const group = labels.get(id) ?? groupLabelOf(id);
-    labels.set(id, group);
+  for (const { group, slot, state } of shares.loaded.all()) {
     const topic = image.slotTopic(slot)?.name;
     if (state === null || topic === undefined) continue;
     if (!series.has(`${topic}/${group}`) && series.size >= topicMetricsMax) continue;
     series.add(`${topic}/${group}`);
-    const counts = {
-      waiting: state.countAvailable(partitions.logStartOf(slot), partitions.highWatermarkOf(slot)),
-      "in-flight": state.inFlightCount,
-      archiving: state.archivingCount,
-    };
-    for (const [name, count] of Object.entries(counts)) yield [group, topic, name, count];
+    yield [group, topic, "in-flight", state.inFlightCount];
   }
 }

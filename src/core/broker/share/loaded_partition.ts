@@ -3,7 +3,7 @@
 //
 // Changes apply at once, and whatever depends on them waits in `sync`. One request to the coordinator
 // is in flight, and the changes made meanwhile share the next. If a request fails, the state is dropped
-// with its locks, and the next fetch loads it again.
+// with its locks, and is loaded again for the next fetch or for its dead letters.
 
 import type { ShareMessage } from "../../../../proto/records/share_messages.ts";
 import { assert } from "../../../base/assert.ts";
@@ -47,7 +47,8 @@ export class LoadedPartition {
   #rules: { readonly index: number; readonly value: ShareRules } | null = null;
   /** From the load. The epoch stays the same when this node bumps it. */
   #leaderEpoch = -1;
-  #stateId = "";
+  /** Empty until the load, unless the coordinator has named the state to load. */
+  #stateId: string;
   /** Wait for the request in flight, which is null if there is none, and for the one after it. */
   #saving: ((code: number) => void)[] | null = null;
   #waiting: ((code: number) => void)[] = [];
@@ -55,13 +56,14 @@ export class LoadedPartition {
   /** `onChange` must lead to a call of `flush` before the step ends. */
   constructor(
     host: ShareHost,
-    key: { readonly group: string; readonly slot: Slot; readonly owner: string },
+    key: { readonly slot: Slot } & Omit<ShareMessage<"share-resume">, "kind">,
     onChange: (partition: LoadedPartition) => void,
   ) {
     this.#host = host;
     this.group = key.group;
     this.slot = key.slot;
     this.owner = key.owner;
+    this.#stateId = key.stateId;
     this.usedAt = host.now;
     this.#onChange = onChange;
   }
@@ -114,7 +116,7 @@ export class LoadedPartition {
     if (!state.isDirty && this.#waiting.length === 0) return;
     const logEpoch = this.#host.partitions.epochOf(this.slot);
     const stored = state.isDirty ? { ...state.toStored(), logEpoch } : null;
-    const save = { kind: "share-save", stateId: this.#stateId, state: stored } as const;
+    const save = { kind: "share-save", state: stored } as const;
     state.isDirty = false;
     const saving = this.#waiting;
     [this.#saving, this.#waiting] = [saving, []];
@@ -217,7 +219,8 @@ export class LoadedPartition {
         const shard = groups.slotOf(group);
         if (this.isDropped) return request.end();
         if (shard === undefined) return;
-        const header = { group, owner, leaderEpoch: this.#leaderEpoch, request: request.id };
+        const fence = { leaderEpoch: this.#leaderEpoch, request: request.id };
+        const header = { group, owner, stateId: this.#stateId, ...fence };
         partitions.peers.send(image.leaderOf(shard), shareEnvelope(slot, messageOf(header)));
       },
       onResponse: (_, response: ShareMessage<"share-state">) => {

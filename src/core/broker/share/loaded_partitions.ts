@@ -45,10 +45,11 @@ export class LoadedPartitions {
   }
 
   /** Starts the load if necessary. It may fail at once, so the result may be dropped. */
-  open(group: string, slot: Slot, owner: string): LoadedPartition {
+  open(group: string, slot: Slot, owner: string, stateId = ""): LoadedPartition {
     const known = this.find(group, slot);
     if (known !== undefined) return known;
-    const partition = new LoadedPartition(this.#host, { group, slot, owner }, this.#onChange);
+    const key = { group, slot, owner, stateId };
+    const partition = new LoadedPartition(this.#host, key, this.#onChange);
     this.#bySlot.set(
       slot,
       (this.#bySlot.get(slot) ?? new Map<string, LoadedPartition>()).set(group, partition),

@@ -4,7 +4,7 @@
 import type { ShareMessage } from "../../../../proto/records/share_messages.ts";
 import { elementAt } from "../../../base/arrays.ts";
 import type { NodeId, PartitionIndex, Slot, TopicId } from "../../../base/ids.ts";
-import { RecordState } from "../../../contracts/log/share.ts";
+import { countRecords } from "../../../contracts/log/share.ts";
 import type { StoredPartition } from "../../coordinator/coordinator.ts";
 import { countdown, shareEnvelope } from "../../coordinator/groups.ts";
 import type { LoadedPartitions } from "./loaded_partitions.ts";
@@ -84,7 +84,8 @@ function survey(
     const finish = (surveyed: readonly Surveyed[]): void => {
       request.end();
       for (const [i, { topicId, topic, partition, epoch, state, logStart }] of led.entries()) {
-        const counts = count(state, logStart, surveyed[i] ?? unknown);
+        const { end, inFlight } = surveyed[i] ?? unknown;
+        const counts = { ...countRecords(state, logStart, end), inFlight };
         results.push({ topicId, topic, partition, leaderEpoch: epoch, ...counts });
       }
       finishOne();
@@ -107,20 +108,6 @@ function survey(
     });
     request.send();
   }
-}
-
-function count(state: StoredPartition, logStart: number, { end, inFlight }: Surveyed) {
-  const startOffset = state.startOffset < 0 ? -1 : Math.max(state.startOffset, logStart);
-  let [at, finished, retried, archiving] = [state.startOffset, 0, 0, 0];
-  for (const run of state.runs) {
-    const retained = Math.max(0, at + run.length - Math.max(at, logStart));
-    at += run.length;
-    if (run.state === RecordState.finished) finished += retained;
-    else if (run.state !== RecordState.available) archiving += run.length;
-    else if (run.count > 0) retried += retained;
-  }
-  const lag = end < 0 || startOffset < 0 ? -1 : Math.max(0, end - startOffset - finished);
-  return { startOffset, lag, inFlight, retried, archiving, dead: state.deadCount };
 }
 
 /** The leader's side of the survey. */

@@ -192,6 +192,10 @@ export class Shares implements PartitionFeature {
         return this.#host.groups.onShareRequest(from, slot, message);
       case "share-survey":
         return onSurvey(this.#host, this.loaded, from, slot, message);
+      case "share-resume":
+        if (this.#host.partitions.isLeader(slot))
+          this.loaded.open(message.group, slot, message.owner, message.stateId);
+        return;
       case "dead-letters":
         return this.deadLetters.onRequest(from, slot, message);
       default:

@@ -16,14 +16,15 @@ import type { ShareGroups } from "./share_groups.ts";
 
 type Fence = Pick<StoredPartition, "leaderEpoch" | "request">;
 
-/** Returns the state, FENCED_LEADER_EPOCH, or an error of `ShareGroups.open`. */
+/** Returns the state, FENCED_STATE_EPOCH, FENCED_LEADER_EPOCH, or an error of `ShareGroups.open`. */
 export function planLoad(
   groups: ShareGroups,
   operation: Operation,
   key: PartitionKey,
-  { leaderEpoch, request }: Fence,
+  { leaderEpoch, request, stateId }: ShareMessage<"share-load">,
 ): StoredPartition | number {
   const stored = storedAt(groups, key);
+  if (stateId !== "" && stateId !== stored?.stateId) return ErrorCode.FENCED_STATE_EPOCH;
   if (stored !== undefined && isOlder({ leaderEpoch, request }, stored))
     return ErrorCode.FENCED_LEADER_EPOCH;
   const value = { ...(stored ?? initialState(groups, key)), leaderEpoch, request };

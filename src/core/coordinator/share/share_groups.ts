@@ -11,18 +11,21 @@ import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { TopicId } from "../../../base/ids.ts";
 import { groupsPerShardMax } from "../../../base/limits.ts";
+import { isArchiving } from "../../../contracts/log/share.ts";
 import { withTopicNames } from "../consumer/cluster_view.ts";
 import { Assignment } from "../consumer/assignment.ts";
 import { groupBytes } from "../group/memory.ts";
 import type { GroupEvent, Operation } from "../group/operation.ts";
 import { canGrow, type ShardState } from "../group/state.ts";
-import type { ShareRecord } from "./records.ts";
+import type { PartitionKey, ShareRecord, StoredPartition } from "./records.ts";
 import { type SessionTimer, ShareGroup } from "./share_group.ts";
 
 export class ShareGroups {
   readonly state: ShardState;
   readonly byId = new Map<string, ShareGroup>();
   readonly timers = new Deadlines<SessionTimer>();
+  /** The partitions whose stored state has unwritten dead letters, in the order of their next turn. */
+  readonly #archiving = new Map<StoredPartition, PartitionKey>();
 
   constructor(state: ShardState) {
     this.state = state;
@@ -34,11 +37,28 @@ export class ShareGroups {
     if (known === undefined && record.value === null) return;
     const before = known?.bytes ?? 0;
     const group = known ?? new ShareGroup(record.group);
+    if (record.kind === "share-partition") {
+      const { topicId, partition, value } = record;
+      const previous = group.partitions.get(topicId)?.get(partition);
+      if (previous !== undefined) this.#archiving.delete(previous);
+      if (value?.runs.some(isArchiving))
+        this.#archiving.set(value, { group: group.id, topicId, partition });
+    }
     group.apply(record);
     const isDeleted = record.kind === "share-group" && record.value === null;
     if (isDeleted) this.byId.delete(group.id);
     else this.byId.set(group.id, group);
     this.state.settings.memory.resize(group.id, (isDeleted ? 0 : group.bytes) - before);
+  }
+
+  /** Returns partitions with unwritten dead letters. Successive calls go through all of them. */
+  takeArchivingTurn(countMax: number): (PartitionKey & { readonly stateId: string })[] {
+    const turn = this.#archiving.entries().take(countMax).toArray();
+    for (const [stored, key] of turn) {
+      this.#archiving.delete(stored);
+      this.#archiving.set(stored, key);
+    }
+    return turn.map(([{ stateId }, key]) => ({ ...key, stateId }));
   }
 
   write(operation: Operation, record: ShareRecord): void {

@@ -16,7 +16,12 @@ import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { shareLocksMax } from "../../../base/limits.ts";
-import { AcknowledgeType, type DeliveryState, RecordState } from "../../../contracts/log/share.ts";
+import {
+  AcknowledgeType,
+  type DeliveryState,
+  isArchiving,
+  RecordState,
+} from "../../../contracts/log/share.ts";
 
 /** From the group's configs. */
 export interface DeliveryRules {
@@ -129,13 +134,6 @@ export class SharePartition {
       else runs.push({ length: to - from, state, count });
     }
     return { startOffset: this.startOffset, runs: runs.slice(0, -1), deadCount: this.#deadCount };
-  }
-
-  /** The offsets in [from, to) that are available, now or after a backoff. */
-  countAvailable(from: number, to: number): number {
-    return this.#overlapping(from, to)
-      .filter(({ status }) => status.state === RecordState.available)
-      .reduce((sum, range) => sum + Math.min(to, range.to) - Math.max(from, range.from), 0);
   }
 
   /** The lowest offset that can be acquired once the log has it. Infinite if there is none. */
@@ -365,10 +363,6 @@ function retry(count: number, rules: DeliveryRules, now: number): Status {
 
 function isReady({ state, until }: Status): boolean {
   return state === RecordState.available && until === Infinity;
-}
-
-function isArchiving({ state }: Status): boolean {
-  return state === RecordState.rejected || state === RecordState.exhausted;
 }
 
 /** Appends a range, or merges it into the last one. */
