@@ -17,9 +17,7 @@ export type RunParameters = ReturnType<typeof drawParameters>;
 export function drawParameters(
   random: SimRandom,
   overrides: Overrides,
-  names: Readonly<
-    Record<"faults" | "outageFaults" | "workloads" | "optionalWorkloads", readonly string[]>
-  >,
+  names: Readonly<Record<"faults" | "outageFaults" | "workloads", readonly string[]>>,
 ) {
   const unused = new Set(Object.keys(overrides));
   const draw = (name: string, choices: readonly (string | number)[]): string | number => {
@@ -40,16 +38,9 @@ export function drawParameters(
   const oneOf = <T extends string>(name: string, choices: readonly T[]): T =>
     known(name, draw(name, choices), choices);
   // Swarm testing: leaving some features out of each run lets the others reach deeper states.
-  const someOf = (
-    name: string,
-    all: readonly string[],
-    perMille: number,
-    optional: readonly string[] = [],
-  ): string[] => {
+  const someOf = (name: string, all: readonly string[], perMille: number): string[] => {
     const list = String(draw(name, [all.filter(() => random.chance(perMille)).join()]));
-    return list === ""
-      ? []
-      : list.split(",").map((each) => known(name, each, [...all, ...optional]));
+    return list === "" ? [] : list.split(",").map((each) => known(name, each, all));
   };
 
   // Only on request, and without a random draw, so that the other runs keep their seeds.
@@ -94,7 +85,7 @@ export function drawParameters(
     /** The racks of six nodes are abcabc or aabbcc. */
     rackOrder: oneOf("rackOrder", ["alternating", "grouped"] as const),
     faults: someOf("faults", names.faults, 500),
-    workloads: someOf("workloads", names.workloads, 800, names.optionalWorkloads),
+    workloads: someOf("workloads", names.workloads, 800),
     /** What fails for good after the fault phase: a minority of the nodes, a rack or a machine. */
     outage,
     outageFaults: outageFaults.length > 0 ? outageFaults : names.outageFaults,

@@ -24,6 +24,8 @@ test("[system] cluster: at least 30 seeds pass, and cover every strategy, durabi
       "transactionCommits",
       "followerAborts",
       "abortScanBytes",
+      "shareRedeliveries",
+      "deadLetters",
       "adminOperations",
       "snapshotsRestored",
       "toleratedOutages",

@@ -61,10 +61,8 @@ const workloads: Readonly<Record<string, Workload>> = {
   compaction,
   transactions,
   mirror,
+  share,
 };
-
-/** These run only if `--set workloads=` names them. */
-const optionalWorkloads: Readonly<Record<string, Workload>> = { share };
 
 const checkers: readonly ((scenario: Scenario) => Checker)[] = [
   checkMetadata,
@@ -84,8 +82,7 @@ function* startWorkloads(scenario: Scenario): Task {
   producers(scenario);
   if (scenario.parameters.strategy !== "per_partition")
     scenario.spawn("sized topic", fillDisks(scenario));
-  for (const name of scenario.parameters.workloads)
-    (workloads[name] ?? optionalWorkloads[name])?.(scenario);
+  for (const name of scenario.parameters.workloads) workloads[name]?.(scenario);
 }
 
 /** Runs one seed and returns its counters. Throws on a violation. */
@@ -95,7 +92,6 @@ export function simulate(seed: number, overrides: Overrides = {}, trace: Trace =
     faults: Object.keys(faults),
     outageFaults: Object.keys(outageFaults),
     workloads: [...Object.keys(workloads), "uncleanElections"],
-    optionalWorkloads: Object.keys(optionalWorkloads),
   });
   const scenario = new Scenario(parameters, random, trace);
   const { cluster } = scenario;
