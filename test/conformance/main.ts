@@ -16,6 +16,7 @@ import { cacheDir } from "../harness/tools/tools.ts";
 import { testsKafka } from "../harness/servers/server.ts";
 import {
   allowListPath,
+  classes as allClasses,
   loadAllowList,
   loadEntries,
   removedFromAllowList,
@@ -25,7 +26,7 @@ import {
 
 const { values } = parseArgs({
   options: {
-    class: { type: "string", default: "A,B,C,D,E" },
+    class: { type: "string", default: allClasses.join() },
     quick: { type: "boolean", default: false },
     entry: { type: "string", multiple: true, default: [] },
     add: { type: "boolean", default: false },

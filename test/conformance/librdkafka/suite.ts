@@ -19,7 +19,7 @@ import { cached, needJava, needTool, run } from "../../harness/tools/tools.ts";
 import { confluentPackage } from "../../harness/tools/confluent.ts";
 import { Server } from "../../harness/servers/server.ts";
 
-export type EntryClass = "A" | "B" | "C" | "D" | "E";
+type EntryClass = (typeof classes)[number];
 /** How the runner and the server are set up for an entry; one runner per mode. */
 export type Mode = (typeof modes)[number];
 
@@ -42,9 +42,19 @@ export interface Outcome {
   readonly attempts: number;
 }
 
-const modes = ["plain", "sockem", "noautocreate", "kip848", "acls", "acls-kip848", "sasl"] as const;
+export const classes = ["A", "B", "C", "D", "E", "F"] as const;
+const modes = [
+  "plain",
+  "sockem",
+  "noautocreate",
+  "kip848",
+  "acls",
+  "acls-kip848",
+  "sasl",
+  "share",
+] as const;
 
-/** The subtests of the SASL entries that use neither a share consumer nor OAUTHBEARER. */
+/** The subtests of the SASL entries that do not use OAUTHBEARER. */
 const saslSubtests: Readonly<Record<string, readonly string[]>> = {
   "0135": ["do_test:"],
   "0142": [
@@ -52,6 +62,8 @@ const saslSubtests: Readonly<Record<string, readonly string[]>> = {
     "do_test_producer:",
     "do_test_txn_producer:",
     "do_test_reauth_failure:",
+    "do_test_share_consumer:",
+    "do_test_share_reauth_failure:",
   ],
 };
 const saslConfig = `security.protocol=SASL_PLAINTEXT
@@ -68,16 +80,9 @@ export function loadEntries(): Entry[] {
   const text = readFileSync(join(import.meta.dir, "entries.tsv"), "utf8");
   const rows = text.split("\n").filter((line) => line !== "" && !line.startsWith("#"));
   return rows.slice(1).map((line): Entry => {
-    const [name = "", entryClass, mode, quick, seconds] = line.split("\t");
-    if (
-      entryClass !== "A" &&
-      entryClass !== "B" &&
-      entryClass !== "C" &&
-      entryClass !== "D" &&
-      entryClass !== "E"
-    ) {
-      throw new Error(`entries.tsv: class of ${line}`);
-    }
+    const [name = "", letter, mode, quick, seconds] = line.split("\t");
+    const entryClass = classes.find((each) => each === letter);
+    if (entryClass === undefined) throw new Error(`entries.tsv: class of ${line}`);
     const known = modes.find((each) => each === mode);
     if (known === undefined) throw new Error(`entries.tsv: mode of ${line}`);
     const full = quick === "full";
@@ -174,6 +179,7 @@ async function runMode(
       "group.initial.rebalance.delay.ms": 3000,
       // A retention check during 0052 would delete its records, which have timestamps from 1970.
       "log.retention.check.interval.ms": 86_400_000,
+      ...(mode === "share" && { "group.share.min.record.lock.duration.ms": 1000 }),
     },
   });
   const log = openSync(join(options.logFolder, `librdkafka-${mode}.log`), "w");
@@ -258,7 +264,8 @@ async function runRunner(
     const report = join(folder, "report.json");
     const seconds = entries.reduce((sum, entry) => sum + entry.seconds, 0);
     const flags = [
-      "-p1",
+      // The share consumer tests mostly wait, for 40 minutes in all.
+      mode === "share" ? `-p${entries.length}` : "-p1",
       "-L", // skip local tests that share a number with a broker test
       ...(mode === "sockem" ? [] : ["-E"]),
       ...(mode === "noautocreate" ? ["-s", "noautocreate"] : []),
