@@ -174,6 +174,18 @@ test("console: a group explains its lag, and its offsets for a topic are deleted
   await node.call("DELETE", "/v1/groups/idle");
 });
 
+test("console: a share group counts its records, and sends its dead letters back", async () => {
+  await node.createQueue("workers", "jobs");
+  await ui.go("/groups/workers");
+  await ui.see(/Waiting\s*2\s*In flight\s*1\s*Retried\s*1\s*Dead\s*1/);
+  await ui.click("Send dead letters back");
+  await ui.submit();
+  await ui.see("Sent 1 record back");
+  await ui.see(/Waiting\s*3/);
+  for (const path of ["groups/workers", "groups/workers.redrive", "topics/jobs", "topics/dlq.jobs"])
+    await node.call("DELETE", `/v1/${path}`);
+});
+
 test("console: a broker config takes a unit, and asks before it deletes records", async () => {
   await ui.go("/nodes/1?q=log.retention.ms");
   await ui.click("Edit");

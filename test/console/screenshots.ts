@@ -57,6 +57,7 @@ async function visit(ui: ConsolePage, visits: readonly Visit[]): Promise<void> {
     const ui = await ConsolePage.open(browser, node.base);
     await node.call("POST", "/v1/topics", { name: "orders" });
     await node.leaveTransactionOpen("checkout-1", "orders");
+    await node.createQueue("workers", "jobs");
     await node.call("PATCH", "/v1/quotas", {
       entity: { user: "alice" },
       values: { producer_byte_rate: 2 ** 20 },
@@ -72,6 +73,7 @@ async function visit(ui: ConsolePage, visits: readonly Visit[]): Promise<void> {
       ["acls", "/security/acls", "User:alice"],
       ["quotas", "/security/quotas", "1 MiB"],
       ["transactions", "/transactions", "10 min"],
+      ["queue", "/groups/workers", "In flight"],
       ["create", "/topics", "Other configs", "Create topic"],
       ["produce", "/topics/orders", "Headers", "Produce"],
       ["config", "/topics/orders/configuration", "cleanup.policy"],

@@ -21,6 +21,24 @@ export async function startSecured(settings: Readonly<Record<string, string>> = 
         throw new Error(`${method} ${path}: ${JSON.stringify(result.body)}`);
       return result.body;
     },
+    /** Creates a share group and a topic with one record that is dead, one retried and one in flight. */
+    async createQueue(group: string, topic: string) {
+      const path = `/v1/groups/${group}`;
+      const letters = { "errors.deadletterqueue.group.enable": "true" };
+      await this.call("POST", "/v1/topics", { name: topic, partitions: 1 });
+      await this.call("POST", "/v1/topics", { name: `dlq.${topic}`, config: letters });
+      await this.call("PATCH", `${path}/config`, {
+        config: {
+          "share.auto.offset.reset": "earliest",
+          "errors.deadletterqueue.topic.name": `dlq.${topic}`,
+        },
+      });
+      const records = ["resize", "encode", "notify", "index"].map((value) => ({ value }));
+      await this.call("POST", `/v1/topics/${topic}/records`, { records });
+      const received = await this.call("POST", `${path}/receive`, { topic, maxRecords: 3 });
+      for (const [i, verb] of ["reject", "release"].entries())
+        await this.call("POST", `${path}/${verb}`, { receipts: [received.records[i].receipt] });
+    },
     async leaveTransactionOpen(transactionalId: string, topic: string) {
       const sasl = { mechanism: "scram-sha-256", ...admin } as const;
       const kafka = new Kafka({ brokers: [server.address], sasl, logLevel: logLevel.NOTHING });
