@@ -24,6 +24,7 @@ import { benchRepair } from "./cases/repair.ts";
 import { benchReplay } from "./cases/replay.ts";
 import { benchSaturation, saturationBatches } from "./cases/saturation.ts";
 import { benchSearch } from "./cases/search.ts";
+import { benchShare, shareFetches } from "./cases/share.ts";
 import { benchStartup } from "./cases/startup.ts";
 import { benchTls } from "./cases/tls.ts";
 import { benchTracing } from "./cases/tracing.ts";
@@ -81,6 +82,13 @@ export const cases: Readonly<Record<string, Case>> = {
     description: "commit rate and CPU of transactions of 100 records over 10 partitions",
     runOn: benchTransactions,
     nodes: [1, 3],
+    vs: brokers,
+  },
+  share: {
+    description: "records/s that share consumers accept, and server CPU",
+    runOn: benchShare,
+    workloads: Object.keys(shareFetches),
+    nodes: [3],
     vs: brokers,
   },
   compression: {

@@ -149,6 +149,18 @@ function features(tables: Tables): string {
         transactions,
         "cpu_us_per_commit",
       ),
+      ...Object.entries({ batches: "500 records", "single-record": "one record" }).flatMap(
+        ([workload, fetch]) => {
+          const [label, share] = [
+            `Share group, 3 nodes, ${fetch} per fetch`,
+            latest("share", workload),
+          ];
+          return [
+            rowOf(`${label}: accepted`, share, "records_per_s"),
+            rowOf(`${label}: CPU each`, share, "cpu_us_per_record"),
+          ];
+        },
+      ),
       ...["lz4", "zstd"].flatMap((codec) => [
         rowOf(`Produce JSON with ${codec}: records`, latest("compression", codec), "records_per_s"),
         rowOf(`Produce JSON with ${codec}: CPU`, latest("compression", codec), "cpu_s_per_gb"),
