@@ -53,7 +53,7 @@ export const shareTables = {
     partitions: array({ end: int64, inFlight: int64 }),
   }),
   /** To the leader of the dead-letter partition in the envelope. */
-  "dead-letters": table(5, "DeadLetters", { request: int64, batch: bytes }),
+  "dead-letters": table(5, "DeadLetters", { request: int64, owner: string, batch: bytes }),
   "dead-letters-written": table(6, "DeadLettersWritten", response),
   /** From the coordinator to a leader: load this state, because its dead letters are not written yet. */
   "share-resume": table(7, "ShareResume", { group: string, owner: string, stateId: string }),

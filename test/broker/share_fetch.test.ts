@@ -1,9 +1,14 @@
 // Share fetches and acknowledgments at the partition leader.
 
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
-import { AcknowledgeType, AcquireMode, ShareSessionEpoch } from "../../src/contracts/log/share.ts";
+import {
+  AcknowledgeType,
+  AcquireMode,
+  putBackType,
+  ShareSessionEpoch,
+} from "../../src/contracts/log/share.ts";
 import { encodeAcl } from "../../src/wire/acls.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { allow } from "../access/probes.ts";
@@ -131,6 +136,9 @@ test("share fetch: a session follows its epochs, and releases its records when i
   enqueue(cluster, 3);
   const [a, b] = [new Worker(cluster, "a"), new Worker(cluster, "b")];
   expect(a.fetch({ shareSessionEpoch: 1 }).errorCode).toBe(ErrorCode.SHARE_SESSION_NOT_FOUND);
+  expect(
+    [1, 0].map((shareSessionEpoch) => a.fetch({ groupId: "", shareSessionEpoch }).errorCode),
+  ).toEqual([ErrorCode.SHARE_SESSION_NOT_FOUND, ErrorCode.INVALID_REQUEST]);
   expect(a.start("ShareAcknowledge", { shareSessionEpoch: 0 })()?.errorCode).toBe(
     ErrorCode.INVALID_SHARE_SESSION_EPOCH,
   );
@@ -160,6 +168,14 @@ test("share fetch: partitions take turns, and a forgotten one is left out", () =
   expect<unknown>([next({ topics }), next({}), next({})].sort()).toEqual([0, 1, 2]);
   const forgottenTopicsData = [{ topicId: topics[0]?.topicId, partitions: [0, 2] }];
   expect<unknown>([next({ forgottenTopicsData }), next({})]).toEqual([1, 1]);
+});
+
+test("share fetch: a session's first records are from one partition", () => {
+  const cluster = startQueue();
+  for (const index of [0, 1, 2]) enqueue(cluster, 10, index);
+  const worker = new Worker(cluster, "a");
+  const topics = worker.topics([], [0, 1, 2]);
+  expect([1, 2].map(() => acquiredIn(worker.fetch({ topics })))).toEqual(["0-9", "0-9 0-9"]);
 });
 
 test("share fetch: the session limit delays its error, and is shared among users", () => {
@@ -394,4 +410,78 @@ test("share fetch: idle state is dropped, and any state when memory is short", (
   worker.node.disconnect(worker.connection);
   cluster.tick(301_000, 1000);
   expect([[...shares.loaded.all()], budgets.responses.used]).toEqual([[], 0]);
+});
+
+test("share fetch: an eviction between steps completes the waiting fetch in the next one", () => {
+  const cluster = startQueue();
+  const worker = new Worker(cluster, "a");
+  const { budgets, shares } = worker.node.node.broker;
+  const polls = [0, ShareSessionEpoch.sessionless].map((shareSessionEpoch) =>
+    worker.startFetch({ ...longPoll, shareSessionEpoch }),
+  );
+  expect(polls.map((poll) => poll())).toEqual([undefined, undefined]);
+  budgets.responses.evictTo(0);
+  cluster.tick(10, 10);
+  expect(polls.map((poll) => acquiredIn(poll()))).toEqual(["", ""]);
+  expect([shares.sessions.size, [...shares.loaded.all()], budgets.responses.used]).toEqual([
+    0,
+    [],
+    0,
+  ]);
+});
+
+test("share fetch: a fetch without a session cannot acknowledge, and a renewal needs its lock", () => {
+  const cluster = startQueue();
+  enqueue(cluster, 3);
+  const worker = new Worker(cluster, "a");
+  const shareSessionEpoch = ShareSessionEpoch.sessionless;
+  const settle = (offset: number, type: number) => {
+    const topics = worker.acknowledging(offset, offset, type);
+    const poll = worker.start("ShareAcknowledge", { shareSessionEpoch, isRenewAck: true, topics });
+    return worker.await(poll).responses[0]?.partitions[0]?.errorCode;
+  };
+  worker.fetch({ shareSessionEpoch });
+  const topics = worker.acknowledging(0, 0, accept);
+  expect(worker.fetch({ shareSessionEpoch, topics }).errorCode).toBe(ErrorCode.INVALID_REQUEST);
+  for (const offset of [0, 2])
+    expect([accept, accept, renew].map((type) => settle(offset, type))).toEqual([
+      ErrorCode.NONE,
+      ErrorCode.NONE,
+      ErrorCode.INVALID_RECORD_STATE,
+    ]);
+});
+
+test("share fetch: a record that is put back keeps its deliveries, and has no backoff", () => {
+  const cluster = startQueue({ ...earliest, "pyralog.share.retry.backoff.ms": "60000" });
+  enqueue(cluster, 3);
+  const worker = new Worker(cluster, "a");
+  worker.take();
+  const topics = worker.acknowledging(0, 2, release, putBackType, putBackType);
+  expect(acquiredIn(worker.fetch({ topics }))).toBe("1-2");
+});
+
+test("share fetch: a session ends if it outgrows the cluster or its client's memory", () => {
+  const cluster = startQueue();
+  const [a, b] = [new Worker(cluster, "a"), new Worker(cluster, "b")];
+  const { budgets, shares } = a.node.node.broker;
+  const add = (worker: Worker, from: number) => {
+    const indexes = Array.from({ length: 600 }, (_, i) => from + i);
+    return worker.fetch({ topics: worker.topics([], indexes) }).errorCode;
+  };
+  expect([add(a, 0), add(a, 600)]).toEqual([0, ErrorCode.SHARE_SESSION_LIMIT_REACHED]);
+  budgets.responses.capacity = 180_000;
+  expect([add(b, 0), shares.sessions.size]).toEqual([ErrorCode.SHARE_SESSION_LIMIT_REACHED, 0]);
+});
+
+test("share fetch: a closed connection releases all of its sessions in one scan", () => {
+  const cluster = startQueue();
+  enqueue(cluster, 10);
+  const workers = ["a", "b", "c"].map((id) => new Worker(cluster, id));
+  for (const worker of workers) Object.assign(worker, { connection: 7 }).take(2);
+  // The records of a session that is replaced, and of a partition that is forgotten, count too.
+  workers[0]?.fetch({ shareSessionEpoch: 0, topics: [] });
+  const [loaded] = cluster.node(1).node.broker.shares.loaded.all();
+  const scans = loaded?.state && spyOn(loaded.state, "releaseAll");
+  cluster.node(1).disconnect(7);
+  expect([scans?.mock.calls.length, new Worker(cluster, "d").take(6)]).toEqual([1, "0-5#2"]);
 });

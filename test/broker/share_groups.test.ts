@@ -2,6 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
+import { groupsPerShardMax } from "../../src/base/limits.ts";
 import { isRejected } from "../../src/wire/rejection.ts";
 import { decodeGroupRecord } from "../../src/core/coordinator/groups.ts";
 import type { Request } from "../differential/session.ts";
@@ -99,7 +100,7 @@ test("share groups: a member gets its partitions when it joins, and changes with
 test("share groups: a large group is assigned in the background, and keeps its partitions meanwhile", () => {
   const cluster = startQueue();
   const a = heartbeat(cluster, "a");
-  const subscribedTopicNames = ["t", ...Array.from({ length: 50_000 }, (_, i) => `missing-${i}`)];
+  const subscribedTopicNames = ["t", ...Array.from({ length: 18_000 }, (_, i) => `${i}`)];
   const b = heartbeat(cluster, "b", 0, { subscribedTopicNames });
   expect(b).toMatchObject({ errorCode: 0, partitions: [], heartbeatIntervalMs: 500 });
   expect(heartbeat(cluster, "a").partitions).toEqual([0, 1, 2]);
@@ -124,6 +125,7 @@ test("share groups: rejects invalid heartbeats", () => {
   expect(heartbeat(cluster, "a", 3).errorCode).toBe(ErrorCode.GROUP_ID_NOT_FOUND);
   const invalid = [
     { groupId: " " },
+    { groupId: "g".repeat(256) },
     { memberId: "m".repeat(37) },
     { rackId: "" },
     { memberEpoch: -2 },
@@ -281,10 +283,24 @@ test("share groups: a client cannot exceed its share of the memory for groups", 
   cluster.node(1).node.broker.budgets.groups.capacity = 0;
   expect(heartbeat(cluster, "b").errorCode).toBe(ErrorCode.COORDINATOR_NOT_AVAILABLE);
   expect(reset(cluster, 0, "t", "new")).toBe(ErrorCode.COORDINATOR_NOT_AVAILABLE);
-  expect(new Worker(cluster, "a").fetch().responses[0]?.partitions[0]?.errorCode).toBe(
+  // The leader does not retry, so the response needs no time to pass.
+  expect(new Worker(cluster, "a").startFetch()()?.responses[0]?.partitions[0]?.errorCode).toBe(
     ErrorCode.NOT_LEADER_OR_FOLLOWER,
   );
   expect(heartbeat(cluster, "a").errorCode).toBe(ErrorCode.NONE);
+});
+
+test("share groups: an ID is short, and a large client cannot take every place in a shard", () => {
+  const cluster = startQueue();
+  expect(reset(cluster, 0, "t", "g".repeat(256))).toBe(ErrorCode.INVALID_GROUP_ID);
+  heartbeat(cluster, "a");
+  const { groups, budgets } = cluster.node(1).node.broker;
+  for (const { shares } of groups.loadedShards)
+    for (const group of shares.byId.values().take(1).toArray())
+      for (let i = 1; i < groupsPerShardMax / 2; i += 1) shares.byId.set(`${i}`, group);
+  expect(reset(cluster, 0, "t", "small")).toBe(ErrorCode.NONE);
+  budgets.groups.capacity = 16 * budgets.groups.used;
+  expect(reset(cluster, 0, "t", "large")).toBe(ErrorCode.COORDINATOR_NOT_AVAILABLE);
 });
 
 test("share groups: the broker's configs bound those of a group", () => {

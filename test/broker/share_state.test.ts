@@ -1,8 +1,9 @@
 // The state that partition leaders store at the group coordinator, and dead letters, under faults.
 
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { slot } from "../../src/base/ids.ts";
+import type { Effects } from "../../src/contracts/host/node_contract.ts";
 import { decodeMessage } from "../../src/core/partition/peer_messages.ts";
 import { batchesOf } from "../../src/wire/batch.ts";
 import { readBatch, type StoredRecord } from "../../src/wire/records.ts";
@@ -222,6 +223,34 @@ test("dead letters: a late reminder does not bring a deleted group back", () => 
   messages.deliver();
   cluster.tick(1000, 250);
   expect(ask(coordinatorOf(cluster), "ListGroups", {}).groups).toEqual([]);
+});
+
+test("dead letters: few are written at once, in turns by client and at its expense", () => {
+  const cluster = startQueue(copies);
+  const node = cluster.node(1);
+  const createCall = node.createCall.bind(node);
+  enqueue(cluster, 1);
+  const groups = [...Array.from({ length: 20 }, (_, i) => `large-${i}`), "small"];
+  const workers = groups.map((group) => {
+    configure(cluster, copies, 32, group);
+    const principal = `User:${group.slice(0, 5)}`;
+    node.createCall = (...args) => ({ ...createCall(...args), principal });
+    const worker = new Worker(cluster, "a", 0, group);
+    worker.take();
+    return worker;
+  });
+  createTopic(node, "dlq.t", 1, [enabled]);
+  const readPage = node.readPage.bind(node);
+  const pages = spyOn(node as Effects, "readPage").mockImplementation(() => {});
+  for (const worker of workers) worker.settle(0, 0, "reject");
+  expect(pages.mock.calls).toHaveLength(8);
+  for (let i = 0; i < groups.length; i += 1) {
+    const [request, batch, bounds] = pages.mock.calls[i] ?? [];
+    if (request !== undefined && batch && bounds) readPage(request, batch, bounds);
+    cluster.tick(10, 10);
+  }
+  expect(pages.mock.calls.findIndex((call) => call[3] === "User:small")).toBe(9);
+  expect(lettersOf(cluster)).toHaveLength(groups.length);
 });
 
 test("dead letters: have only headers for a record that is deleted or too large", () => {

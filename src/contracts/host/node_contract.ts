@@ -382,7 +382,7 @@ export interface Effects {
    */
   read(request: number, parts: readonly ReadPart[], bytesMax: number, connection: number): void;
   /** Decompresses a part of a batch, which the host may keep. Completed by `page-read`. */
-  readPage(request: number, batch: Uint8Array, bounds: PageBounds): void;
+  readPage(request: number, batch: Uint8Array, bounds: PageBounds, owner: string): void;
   /** Completed by `chunk-task-done`. */
   runChunkTask(request: number, task: ChunkTask): void;
   /** Completed by `remote-task-done`. */

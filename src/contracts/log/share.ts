@@ -3,6 +3,9 @@
 /** `gap` is for an acquired offset that has no record. */
 export const AcknowledgeType = { gap: 0, accept: 1, release: 2, reject: 3, renew: 4 } as const;
 
+/** A Pyralog extension: releases a record that no worker has seen, without counting the delivery. */
+export const putBackType = -1;
+
 export const AcquireMode = { batchOptimized: 0, recordLimit: 1 } as const;
 
 export const ShareSessionEpoch = {

@@ -406,7 +406,7 @@ export class Host implements Effects {
     return this.history;
   }
 
-  readPage(request: number, batch: Uint8Array, bounds: PageBounds): void {
+  readPage(request: number, batch: Uint8Array, bounds: PageBounds, owner: string): void {
     const task = { kind: "page", batch, ...bounds } as const;
     const complete = (result: TaskResult<typeof task>): void =>
       this.input({
@@ -416,7 +416,7 @@ export class Host implements Effects {
       });
     const inline = tryInline(task);
     if (inline !== null) return complete(inline);
-    void runOnWorker(task).then((result) => {
+    void runOnWorker(task, owner).then((result) => {
       this.wake();
       complete(result);
       this.flush();

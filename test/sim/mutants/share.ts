@@ -86,6 +86,13 @@ export const scriptedShareBugs: readonly ScriptedBug[] = [
     violation: /Expected: 10/,
   },
   {
+    name: "share-reminder-creates-group",
+    description: "a late reminder of dead letters creates a deleted group again",
+    edits: [[storedState, 'stateId !== "" && stateId !== stored?.stateId', "false"]],
+    test: [stateTests, "a late reminder"],
+    violation: /"groupId": "g"/,
+  },
+  {
     name: "share-state-beyond-lost-log",
     description: "a new leader keeps the state of offsets that the log lost",
     edits: [[loadedPartition, "epochEnd < 0 ? logEnd : epochEnd", "logEnd"]],

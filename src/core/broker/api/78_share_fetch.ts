@@ -40,15 +40,21 @@ function handle(broker: Broker, call: FetchCall): void {
   for (const { topicId, partitions } of request.forgottenTopicsData)
     for (const partition of partitions) session.partitions.delete(partitionKey(topicId, partition));
   const isClosing = request.shareSessionEpoch === ShareSessionEpoch.close;
+  if (!isClosing && !shares.sessions.charge(call, session))
+    return reject(broker, call, {
+      errorCode: ErrorCode.SHARE_SESSION_LIMIT_REACHED,
+      errorMessage: `The node has no room for a share session with ${session.partitions.size} partitions; subscribe to fewer topics or raise server.memory_limit.`,
+    });
   // Records are valid only during the step that reads them, so the acknowledgments come first.
   shares.acknowledge(call, session, (acknowledged) => {
-    const done = (fetched: readonly FetchedPartition[], hasWaited: boolean): void =>
+    const done = (fetched: readonly FetchedPartition[], hasWaited: boolean): void => {
       broker.reply(call, responseOf(broker, call, acknowledged, fetched), hasWaited);
+      if (session.isTemporary) shares.sessions.close([session]);
+    };
     if (isClosing || request.isRenewAck) done([], false);
     else shares.fetches.start(call, session, done);
   });
-  if (isClosing) shares.sessions.close(session);
-  else shares.sessions.charge(session);
+  if (isClosing) shares.sessions.close([session]);
 }
 
 /** Returns the reason why the request is invalid, or null. */
@@ -58,12 +64,13 @@ function validate(request: Request): string | null {
     return "With IsRenewAck, the limits for time, bytes and records must be 0.";
   if (!Object.values<number>(AcquireMode).includes(shareAcquireMode))
     return `Acquire mode ${shareAcquireMode} is unknown.`;
+  const { open, sessionless } = ShareSessionEpoch;
   const isEarly =
-    request.shareSessionEpoch === ShareSessionEpoch.open &&
+    (request.shareSessionEpoch === open || request.shareSessionEpoch === sessionless) &&
     request.topics.some(({ partitions }) =>
       partitions.some(({ acknowledgementBatches }) => acknowledgementBatches.length > 0),
     );
-  return isEarly ? "The request that opens a share session must not acknowledge records." : null;
+  return isEarly ? "A fetch can acknowledge records only in an open share session." : null;
 }
 
 function reject(broker: Broker, call: FetchCall, error: ApiError): void {

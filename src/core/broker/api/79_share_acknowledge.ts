@@ -57,7 +57,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
       nodeEndpoints: endpointsOf(broker, call, hintsIn(responses)),
     });
   });
-  if (epoch === ShareSessionEpoch.close) shares.sessions.close(session);
+  if (epoch === ShareSessionEpoch.close) shares.sessions.close([session]);
 }
 
 export const shareAcknowledge = defineHandler<Request, Response>("ShareAcknowledge", handle);

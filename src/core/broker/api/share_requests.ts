@@ -17,10 +17,17 @@ interface Member {
 }
 
 const memberIdMax = 36;
+/** Every stored partition and every save repeats the group ID. */
+const groupIdMax = 255;
 
 /** Returns the reason why the IDs are invalid, or null. */
 export function validateMember({ groupId, memberId }: Member): string | null {
-  if (!groupId?.trim()) return "groupId must not be empty.";
+  if (!groupId?.trim() || groupId.length > groupIdMax)
+    return `groupId must have 1 to ${groupIdMax} characters.`;
+  return validateMemberId(memberId);
+}
+
+function validateMemberId(memberId: string | null): string | null {
   if (!memberId?.trim() || memberId.length > memberIdMax)
     return `memberId must have 1 to ${memberIdMax} characters.`;
   return null;
@@ -35,7 +42,13 @@ export function enterSession(
   const { groupId, memberId, shareSessionEpoch } = call.request;
   if (!shares.isEnabled)
     return { errorCode: ErrorCode.UNSUPPORTED_VERSION, errorMessage: sharesDisabled };
-  const errorMessage = validateMember(call.request) ?? reason;
+  // An invalid group has no session, and Kafka reports that first.
+  const isResumed =
+    groupId !== null &&
+    shareSessionEpoch >= ShareSessionEpoch.close &&
+    shareSessionEpoch !== ShareSessionEpoch.open;
+  const errorMessage =
+    (isResumed ? validateMemberId(memberId) : validateMember(call.request)) ?? reason;
   if (errorMessage !== null) return { errorCode: ErrorCode.INVALID_REQUEST, errorMessage };
   const session = shares.sessions.enter(call, groupId ?? "", memberId ?? "", shareSessionEpoch);
   if (typeof session !== "number") return session;
@@ -77,6 +90,7 @@ export function groupErrorOf(groupId: string, errorCode: number) {
   const messages: Readonly<Record<number, string>> = {
     [ErrorCode.GROUP_ID_NOT_FOUND]: `Group ${group} does not exist or is not a share group.`,
     [ErrorCode.NON_EMPTY_GROUP]: `Group ${group} has members; stop them first.`,
+    [ErrorCode.INVALID_GROUP_ID]: `The ID of a share group must have 1 to ${groupIdMax} characters.`,
     [ErrorCode.UNSUPPORTED_VERSION]: sharesDisabled,
   };
   return { errorCode, errorMessage: messages[errorCode] ?? null };
@@ -85,5 +99,7 @@ export function groupErrorOf(groupId: string, errorCode: number) {
 /** Returns NONE, or why no operation on the group can run. */
 export function checkGroupId({ shares }: Broker, groupId: string): number {
   if (!shares.isEnabled) return ErrorCode.UNSUPPORTED_VERSION;
-  return groupId === "" ? ErrorCode.INVALID_GROUP_ID : ErrorCode.NONE;
+  return groupId === "" || groupId.length > groupIdMax
+    ? ErrorCode.INVALID_GROUP_ID
+    : ErrorCode.NONE;
 }

@@ -4,6 +4,7 @@
 
 import type { ShareMessage } from "../../../../proto/records/share_messages.ts";
 import { viewOf } from "../../../base/arrays.ts";
+import { assert } from "../../../base/assert.ts";
 import { Callbacks } from "../../../base/callbacks.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
@@ -31,6 +32,8 @@ type Page = { readonly records: readonly StoredRecord[]; readonly end: number };
 
 const enableConfig = "errors.deadletterqueue.group.enable";
 const retryMs = 1000;
+/** Each write holds a few MiB, for a page of records and a batch of letters. */
+const writesMax = 8;
 /** A batch of dead letters stops growing at this size. */
 const batchBytesTarget = 1024 * 1024;
 /** An upper bound on the framing of a batch with one record, and on the headers besides two names. */
@@ -45,8 +48,11 @@ export class DeadLetters {
   /** Completed by the `page-read` input. */
   readonly pages = new Callbacks<Uint8Array | null>();
   readonly #host: ShareHost;
-  /** The partitions with an attempt in progress or a retry pending. */
+  /** The partitions with an attempt in progress or queued, or a retry pending. */
   readonly #active = new Set<LoadedPartition>();
+  /** By owner, in the order of their next turn. */
+  readonly #queues = new Map<string, Set<LoadedPartition>>();
+  #writeCount = 0;
   readonly #retries = new Deadlines<LoadedPartition>();
 
   constructor(host: ShareHost) {
@@ -57,12 +63,36 @@ export class DeadLetters {
     if (loaded.state === null) this.failures.delete(loaded);
     if (!loaded.state?.archivingCount || this.#active.has(loaded)) return;
     this.#active.add(loaded);
+    const queue = this.#queues.get(loaded.owner) ?? new Set();
+    this.#queues.set(loaded.owner, queue.add(loaded));
+    this.#startWrites();
+  }
+
+  #startWrites(): void {
+    for (const [owner, queue] of this.#queues) {
+      if (this.#writeCount >= writesMax) return;
+      const [loaded] = queue;
+      assert(loaded !== undefined, "an empty queue is removed");
+      queue.delete(loaded);
+      this.#queues.delete(owner);
+      if (queue.size > 0) this.#queues.set(owner, queue);
+      if (loaded.state === null) this.#active.delete(loaded);
+      else this.#startWrite(loaded, loaded.state);
+    }
+  }
+
+  #startWrite(loaded: LoadedPartition, state: SharePartition): void {
+    this.#writeCount += 1;
     const onDone = (reason: string | null): void => {
-      if (reason !== null) return this.#onFailure(loaded, reason);
-      this.failures.delete(loaded);
-      this.#resume(loaded);
+      this.#writeCount -= 1;
+      if (reason !== null) this.#onFailure(loaded, reason);
+      else {
+        this.failures.delete(loaded);
+        this.#resume(loaded);
+      }
+      this.#startWrites();
     };
-    run(this.#write(loaded, loaded.state), onDone, () => (loaded.isDropped ? null : undefined));
+    run(this.#write(loaded, state), onDone, () => (loaded.isDropped ? null : undefined));
   }
 
   tick(): void {
@@ -71,7 +101,7 @@ export class DeadLetters {
 
   /** Appends the dead letters of another leader to a partition of this node. */
   onRequest(from: NodeId, slot: Slot, message: ShareMessage<"dead-letters">): void {
-    const work = this.#append(slot, message.request, new Uint8Array(message.batch));
+    const work = this.#append(slot, message, new Uint8Array(message.batch));
     this.#host.partitions.peers.requests.serve(from, message, work);
   }
 
@@ -102,7 +132,7 @@ export class DeadLetters {
       if (typeof letters === "string") return letters;
       const index = this.#host.image.slotPartition(loaded.slot) % topic.slots.length;
       const code = yield* waitFor<number>((done) =>
-        this.#send(topic, index, buildBatch(letters), done),
+        this.#send(topic, index, { owner: loaded.owner, batch: buildBatch(letters) }, done),
       );
       if (code !== ErrorCode.NONE)
         return `${name}/${index} did not commit them (error ${code}); check "pyralog health"`;
@@ -154,7 +184,7 @@ export class DeadLetters {
     let bytes = 0;
     for (const { offset: at, count, isRejected: wasRejected } of pending) {
       if (at >= page.end) {
-        const read = yield* this.#readPage(slot, at);
+        const read = yield* this.#readPage(loaded, at);
         if (read === null)
           return `the record at offset ${at} cannot be read; check "pyralog health"`;
         page = read;
@@ -175,13 +205,15 @@ export class DeadLetters {
           : "The record reached share.delivery.count.limit.",
       }).map(([key, value]) => ({ key, value: encoder.encode(String(value)) }));
       const timestamp = Math.floor(this.#host.wall);
-      letters.push({ key: copied?.key ?? null, value: copied?.value ?? null, headers, timestamp });
+      // A view would keep its whole page alive.
+      const [key, value] = [copyOf(copied?.key), copyOf(copied?.value)];
+      letters.push({ key, value, headers, timestamp });
     }
     return letters;
   }
 
   /** Reads records from offset `at` on. Returns null after an error that may pass. */
-  *#readPage(slot: Slot, at: number): Steps<Page | null> {
+  *#readPage({ slot, owner }: LoadedPartition, at: number): Steps<Page | null> {
     const { partitions } = this.#host;
     const limit = partitions.highWatermarkOf(slot);
     const { status, records } = yield* partitions.reads.readOne({
@@ -198,14 +230,19 @@ export class DeadLetters {
     const batch = new Uint8Array(records.subarray(0, batchBytes(view, 0)));
     const bounds = { from: at, countMax: deadLettersPerBatchMax, bytesMax: batchBytesTarget };
     const page = yield* waitFor<Uint8Array | null>((done) =>
-      this.#host.effects.readPage(this.pages.add(done), batch, bounds),
+      this.#host.effects.readPage(this.pages.add(done), batch, bounds, owner),
     );
     const decoded = page === null ? [] : readBatch(page);
     if (isRejected(decoded) || page === null) return { records: [], end: at + 1 };
     return { records: decoded, end: (decoded.at(-1)?.offset ?? end - 1) + 1 };
   }
 
-  #send(topic: Topic, index: number, batch: Uint8Array, done: (code: number) => void): void {
+  #send(
+    topic: Topic,
+    index: number,
+    letters: { readonly owner: string; readonly batch: Uint8Array },
+    done: (code: number) => void,
+  ): void {
     const { image, partitions } = this.#host;
     const slot = image.topicById(topic.id)?.slotOf(index);
     if (slot === undefined) return done(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
@@ -214,7 +251,7 @@ export class DeadLetters {
       resendMs,
       timeoutMs,
       send: () => {
-        const message = { kind: "dead-letters", request: request.id, batch } as const;
+        const message = { kind: "dead-letters", request: request.id, ...letters } as const;
         if (image.slotTopic(slot) !== undefined)
           partitions.peers.send(image.leaderOf(slot), shareEnvelope(slot, message));
       },
@@ -227,21 +264,29 @@ export class DeadLetters {
     request.send();
   }
 
-  *#append(slot: Slot, request: number, batch: Uint8Array) {
+  *#append(slot: Slot, { request, owner }: ShareMessage<"dead-letters">, batch: Uint8Array) {
     const { partitions, image } = this.#host;
     let code = yield* waitFor<number>((done) => partitions.whenOpen(slot, done));
     if (code === ErrorCode.NONE) code = partitions.checkAppend(slot, batch.byteLength);
+    if (code === ErrorCode.NONE && !partitions.canRetain(slot, batch.byteLength, owner))
+      code = ErrorCode.NOT_ENOUGH_REPLICAS;
     if (code === ErrorCode.NONE) {
+      const count = batchRecordsCount(viewOf(batch), 0);
       const time = image.slotTopic(slot)?.configs.logAppendTime
         ? Math.floor(this.#host.wall)
         : none;
-      code = yield* waitFor<number>((done) =>
-        partitions.append(slot, batch, batchRecordsCount(viewOf(batch), 0), time, {
+      code = yield* waitFor<number>((done) => {
+        const waiter = {
           committed: () => done(ErrorCode.NONE),
           failed: () => done(ErrorCode.NOT_LEADER_OR_FOLLOWER),
-        }),
-      );
+        };
+        partitions.append(slot, batch, count, time, waiter, count, owner);
+      });
     }
     return shareEnvelope(slot, { kind: "dead-letters-written", request, code });
   }
+}
+
+function copyOf(bytes: Uint8Array | null | undefined): Uint8Array | null {
+  return bytes ? new Uint8Array(bytes) : null;
 }

@@ -22,6 +22,8 @@ export class LoadedPartitions {
   readonly #byGroup = new Map<string, Set<LoadedPartition>>();
   readonly #claims = new Map<LoadedPartition, Claim>();
   readonly #timers = new Deadlines<LoadedPartition>();
+  /** The listeners also evict between steps, when no response can be sent. */
+  readonly #evicted = new Set<LoadedPartition>();
   #changed = new Set<LoadedPartition>();
 
   constructor(host: ShareHost) {
@@ -58,7 +60,7 @@ export class LoadedPartitions {
       group,
       (this.#byGroup.get(group) ?? new Set<LoadedPartition>()).add(partition),
     );
-    const evict = (): void => partition.drop(ErrorCode.NOT_LEADER_OR_FOLLOWER);
+    const evict = (): void => void this.#evicted.add(partition);
     this.#claims.set(partition, this.#host.budgets.responses.claim(owner, evict));
     partition.load();
     return partition;
@@ -81,6 +83,7 @@ export class LoadedPartitions {
 
   /** Saves the partitions that have changed since the last call, and passes each to `then`. */
   flush(then: (partition: LoadedPartition) => void): boolean {
+    this.#dropEvicted();
     const changed = this.#changed;
     if (changed.size === 0) return false;
     this.#changed = new Set();
@@ -90,10 +93,17 @@ export class LoadedPartitions {
       if (state !== null)
         this.#timers.set(partition, Math.min(state.nextDeadline, usedAt + idleMs));
       this.#claims.get(partition)?.resize(bytes);
+      this.#dropEvicted();
       partition.flush();
       then(partition);
     }
     return true;
+  }
+
+  #dropEvicted(): void {
+    if (this.#evicted.size === 0) return;
+    for (const partition of this.#evicted) partition.drop(ErrorCode.NOT_LEADER_OR_FOLLOWER);
+    this.#evicted.clear();
   }
 
   readonly #onChange = (partition: LoadedPartition): void => {

@@ -307,6 +307,12 @@ export class ShareFetches {
       if (bytes === 0 || (bytes > room && delivery.count > 0)) continue;
       this.#bytesPerOffset.set(loaded, bytesPerOffset(outcome));
       part.acquisition = acquireRead(loaded.state, planned, outcome, delivery, loaded.rules, now);
+      if (part.acquisition.ranges.length > 0) {
+        // The first of several members that start together is assigned every partition, and would leave
+        // the others nothing. So a session begins with one partition, as it usually does in Kafka.
+        if (job.session.acquiredIn.size === 0 && !job.session.isTemporary) delivery.room = 0;
+        job.session.acquiredIn.add(slot);
+      }
       room -= part.acquisition.records.byteLength;
       topicCounts.addFetched(slot, part.acquisition.records.byteLength);
       for (const { firstOffset, lastOffset, deliveryCount } of part.acquisition.ranges)

@@ -3,7 +3,8 @@
 
 import { Budget, type Claim } from "../../../base/budget.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import type { PartitionIndex, TopicId } from "../../../base/ids.ts";
+import type { PartitionIndex, Slot, TopicId } from "../../../base/ids.ts";
+import { fetchSessionPartitionsMax } from "../../../base/limits.ts";
 import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { ShareSessionEpoch } from "../../../contracts/log/share.ts";
@@ -15,6 +16,8 @@ const epochMax = 0x7fffffff;
 /** Estimates of the heap that a session and each of its partitions take. */
 const sessionBytes = 1024;
 const partitionBytes = 256;
+/** A client can know of a topic before this node does, or after its deletion. */
+const unknownPartitionsMax = 1000;
 
 export interface SessionPartition {
   readonly topicId: TopicId;
@@ -31,6 +34,10 @@ export function partitionKey(topicId: TopicId, partition: number): string {
 export class ShareSession {
   readonly group: string;
   readonly member: string;
+  /** It lasts for one fetch, and its end releases nothing (ADR 92). */
+  isTemporary = false;
+  /** The partitions in which the member may hold records, including forgotten ones. */
+  acquiredIn = new Set<Slot>();
   /** The epoch that the next request must have. */
   epoch = 1;
   connection: number;
@@ -60,15 +67,17 @@ export class ShareSession {
 
 export class ShareSessions {
   readonly #host: ShareHost;
-  readonly #onEnd: (session: ShareSession) => void;
+  readonly #onEnd: (sessions: readonly ShareSession[]) => void;
   readonly #byKey = new Map<string, ShareSession>();
   readonly #byConnection = new Map<number, Set<ShareSession>>();
-  readonly #claims = new Map<ShareSession, { readonly place: Claim; readonly memory: Claim }>();
+  readonly #claims = new Map<ShareSession, { readonly place?: Claim; readonly memory: Claim }>();
+  /** The listeners also evict between steps, when no response can be sent. */
+  readonly #evicted: ShareSession[] = [];
   /** Counts sessions, so that one user cannot keep the others out. */
   readonly #places: Budget;
 
-  /** `onEnd` releases the member's records. It is not called for a session that is replaced. */
-  constructor(host: ShareHost, onEnd: (session: ShareSession) => void) {
+  /** `onEnd` releases the members' records. It is not called for a session that is replaced. */
+  constructor(host: ShareHost, onEnd: (sessions: readonly ShareSession[]) => void) {
     this.#host = host;
     this.#onEnd = onEnd;
     this.#places = new Budget(host.image.configs.brokerNumber("group.share.max.share.sessions"));
@@ -84,11 +93,14 @@ export class ShareSessions {
    */
   enter(call: Call, group: string, member: string, epoch: number): ShareSession | number {
     if (epoch === ShareSessionEpoch.sessionless)
-      return new ShareSession(group, member, call.connection);
+      return Object.assign(new ShareSession(group, member, call.connection), { isTemporary: true });
     const session = this.#byKey.get(keyOf({ group, member }));
     if (epoch === ShareSessionEpoch.open) {
-      if (session !== undefined) this.#remove(session);
-      return this.#open(call, new ShareSession(group, member, call.connection));
+      const opened = new ShareSession(group, member, call.connection);
+      if (session === undefined) return this.#open(call, opened);
+      this.#remove(session);
+      opened.acquiredIn = session.acquiredIn;
+      return this.#open(call, opened);
     }
     if (session === undefined) return ErrorCode.SHARE_SESSION_NOT_FOUND;
     if (epoch === ShareSessionEpoch.close) return session;
@@ -102,21 +114,37 @@ export class ShareSessions {
     return session;
   }
 
-  /** Call after changing the session's partitions. It may close the session for lack of memory. */
-  charge(session: ShareSession): void {
-    const bytes =
-      sessionBytes + 4 * session.group.length + partitionBytes * session.partitions.size;
-    this.#claims.get(session)?.memory.resize(bytes);
+  /** Call after changing the session's partitions. Closes it and returns false if they are too many. */
+  charge(call: Call, session: ShareSession): boolean {
+    const { budgets, image } = this.#host;
+    const [owner, { size }] = [ownerOf(call), session.partitions];
+    const { memory } = this.#claims.get(session) ?? {
+      memory: budgets.responses.claim(owner, () => this.#evicted.push(session)),
+    };
+    if (session.isTemporary) this.#claims.set(session, { memory });
+    const bytes = sessionBytes + 4 * session.group.length + partitionBytes * size;
+    const growth = bytes - memory.amount;
+    const fits =
+      size <= Math.min(fetchSessionPartitionsMax, image.partitionCount + unknownPartitionsMax) &&
+      (growth <= 0 || budgets.responses.makeRoom(owner, growth));
+    if (fits) memory.resize(bytes);
+    else this.close([session]);
+    return fits;
   }
 
-  close(session: ShareSession): void {
-    if (session.isClosed) return;
-    this.#remove(session);
-    this.#onEnd(session);
+  close(sessions: Iterable<ShareSession>): void {
+    const open = [...new Set(sessions)].filter(({ isClosed }) => !isClosed);
+    for (const session of open) this.#remove(session);
+    this.#onEnd(open.filter(({ isTemporary }) => !isTemporary));
+  }
+
+  /** Closes the sessions that have lost their memory or their place. */
+  flush(): void {
+    if (this.#evicted.length > 0) this.close(this.#evicted.splice(0));
   }
 
   onConnectionClosed(connection: number): void {
-    for (const session of this.#byConnection.get(connection) ?? []) this.close(session);
+    this.close(this.#byConnection.get(connection) ?? []);
   }
 
   #open(call: Call, session: ShareSession): ShareSession | number {
@@ -125,7 +153,7 @@ export class ShareSessions {
     const isFull = places.used >= places.capacity;
     if (isFull && (places.holders()[0]?.held ?? 0) <= places.heldBy(owner) + 1)
       return ErrorCode.SHARE_SESSION_LIMIT_REACHED;
-    const evict = (): void => this.close(session);
+    const evict = (): void => void this.#evicted.push(session);
     const place = places.claim(owner, evict);
     this.#claims.set(session, { place, memory: this.#host.budgets.responses.claim(owner, evict) });
     this.#byKey.set(keyOf(session), session);
@@ -141,9 +169,10 @@ export class ShareSessions {
 
   #remove(session: ShareSession): void {
     session.isClosed = true;
-    for (const claim of Object.values(this.#claims.get(session) ?? {})) claim.resize(0);
+    this.#claims.get(session)?.place?.resize(0);
+    this.#claims.get(session)?.memory.resize(0);
     this.#claims.delete(session);
-    this.#byKey.delete(keyOf(session));
+    if (!session.isTemporary) this.#byKey.delete(keyOf(session));
     removeFrom(this.#byConnection, session.connection, session);
     session.cancelFetch?.();
   }

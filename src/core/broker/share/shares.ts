@@ -15,7 +15,7 @@ import { elementAt } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { NodeId, PartitionIndex, Slot, TopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import { AcknowledgeType, ShareSessionEpoch } from "../../../contracts/log/share.ts";
+import { AcknowledgeType, putBackType, ShareSessionEpoch } from "../../../contracts/log/share.ts";
 import { isRejected } from "../../../wire/rejection.ts";
 import { countdown, shareCodec } from "../../coordinator/groups.ts";
 import { shareGroupLevel } from "../../metadata/metadata.ts";
@@ -68,7 +68,7 @@ export class Shares implements PartitionFeature {
   constructor(host: ShareHost) {
     this.#host = host;
     this.loaded = new LoadedPartitions(host);
-    this.sessions = new ShareSessions(host, (session) => this.#releaseAll(session));
+    this.sessions = new ShareSessions(host, (sessions) => this.#releaseAll(sessions));
     this.fetches = new ShareFetches(host, this.loaded);
     this.deadLetters = new DeadLetters(host);
   }
@@ -136,17 +136,24 @@ export class Shares implements PartitionFeature {
     if (loaded === undefined || outcome !== ErrorCode.NONE)
       return done(outcome, stateErrors[outcome]);
     for (const { firstOffset, lastOffset, acknowledgeTypes: types } of target.batches)
-      for (const type of types)
+      for (const type of types.filter((each) => each !== putBackType))
         this.acknowledgedCounts[type] =
           elementAt(this.acknowledgedCounts, type) + (lastOffset + 1 - firstOffset) / types.length;
     loaded.usedAt = now;
     loaded.sync(done);
   }
 
-  #releaseAll({ group, member }: ShareSession): void {
-    for (const loaded of this.loaded.inGroup(group)) {
-      if (!loaded.state?.inFlightCount) continue;
-      loaded.state.releaseAll(member, loaded.rules, this.#host.now);
+  /** Scans each partition once, however many sessions a connection had. */
+  #releaseAll(sessions: readonly ShareSession[]): void {
+    const holders = new Map<LoadedPartition, Set<string>>();
+    for (const { group, member, acquiredIn } of sessions)
+      for (const slot of acquiredIn) {
+        const loaded = this.loaded.find(group, slot);
+        if (loaded?.state?.inFlightCount)
+          holders.set(loaded, (holders.get(loaded) ?? new Set<string>()).add(member));
+      }
+    for (const [loaded, members] of holders) {
+      loaded.state?.releaseAll(members, loaded.rules, this.#host.now);
       loaded.markChanged();
     }
   }
@@ -165,6 +172,7 @@ export class Shares implements PartitionFeature {
 
   /** Acts on this step's changes. Call it until it returns false. */
   flush(): boolean {
+    this.sessions.flush();
     return this.loaded.flush(this.#onChange);
   }
 
@@ -217,7 +225,7 @@ function validate(
     next = lastOffset + 1;
     if (types.length !== 1 && types.length !== next - firstOffset)
       return "A range needs one acknowledge type, or one for each offset.";
-    if (types.some((type) => type < AcknowledgeType.gap || type > AcknowledgeType.renew))
+    if (types.some((type) => type < putBackType || type > AcknowledgeType.renew))
       return "An acknowledge type is unknown.";
     if (!types.includes(AcknowledgeType.renew)) continue;
     if (!isRenewAck) return "A request that renews a lock must set IsRenewAck.";

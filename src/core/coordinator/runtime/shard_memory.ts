@@ -38,6 +38,11 @@ export class ShardMemory {
     return true;
   }
 
+  /** Whether the client holds more than a small part of the pool. */
+  isLarge(owner: string | null): boolean {
+    return owner !== null && this.#budget.heldBy(owner) > this.#budget.capacity / 32;
+  }
+
   /** The client that last added to the key, or the node if none has since the load. */
   ownerOf(key: string): string {
     return this.#charges.get(key)?.owner ?? nodeOwner;

@@ -16,7 +16,7 @@ import type { ShareGroups } from "./share_groups.ts";
 
 type Fence = Pick<StoredPartition, "leaderEpoch" | "request">;
 
-/** Returns the state, FENCED_STATE_EPOCH, FENCED_LEADER_EPOCH, or an error of `ShareGroups.open`. */
+/** Returns the state, FENCED_STATE_EPOCH, FENCED_LEADER_EPOCH, GROUP_ID_NOT_FOUND or POLICY_VIOLATION. */
 export function planLoad(
   groups: ShareGroups,
   operation: Operation,
@@ -32,7 +32,7 @@ export function planLoad(
   return code === ErrorCode.NONE ? value : code;
 }
 
-/** Returns NONE, FENCED_STATE_EPOCH, FENCED_LEADER_EPOCH or COORDINATOR_NOT_AVAILABLE. */
+/** Returns NONE, FENCED_STATE_EPOCH, FENCED_LEADER_EPOCH, or POLICY_VIOLATION for lack of memory. */
 export function planSave(
   groups: ShareGroups,
   operation: Operation,
@@ -103,6 +103,8 @@ function store(
 ): number {
   const growth = partitionBytes(value) - partitionBytes(storedAt(groups, key));
   const opened = groups.open(operation, key.group, growth);
+  // The leader would retry COORDINATOR_NOT_AVAILABLE, which a lack of memory does not repay.
+  if (opened === ErrorCode.COORDINATOR_NOT_AVAILABLE) return ErrorCode.POLICY_VIOLATION;
   if (typeof opened === "number") return opened;
   groups.write(operation, { kind: "share-partition", ...key, value });
   return ErrorCode.NONE;

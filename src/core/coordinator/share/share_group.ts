@@ -62,9 +62,11 @@ export class ShareGroup {
   }
 }
 
-/** Includes the member's part of the target assignment. */
+/** Includes the member's part of the target assignment, which is computed before it adopts it. */
 export function shareMemberBytes(member: ShareMember | undefined): number {
-  return member === undefined ? 0 : 512 + sizeOf(member) + sizeOf(member.assignment);
+  if (member === undefined) return 0;
+  const targetBytes = Math.max(128 * member.subscribedTopicNames.length, sizeOf(member.assignment));
+  return 512 + sizeOf(member) + targetBytes;
 }
 
 export function partitionBytes(stored: Pick<StoredPartition, "runs"> | undefined): number {

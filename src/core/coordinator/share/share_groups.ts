@@ -77,7 +77,9 @@ export class ShareGroups {
       return group;
     if (groups.has(id) || pendingOffsets.hasGroup(id)) return ErrorCode.GROUP_ID_NOT_FOUND;
     const hasRoom = canGrow(this.state, operation, id, bytes + groupBytes(id));
-    if (!hasRoom || this.byId.size >= groupsPerShardMax) return ErrorCode.COORDINATOR_NOT_AVAILABLE;
+    // Share groups never expire, so one client must not take every place.
+    const countMax = groupsPerShardMax / (settings.memory.isLarge(operation.owner) ? 2 : 1);
+    if (!hasRoom || this.byId.size >= countMax) return ErrorCode.COORDINATOR_NOT_AVAILABLE;
     this.write(operation, { kind: "share-group", group: id, value: { epoch: 1 } });
     return this.open(operation, id, 0);
   }

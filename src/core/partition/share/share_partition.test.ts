@@ -70,7 +70,7 @@ for (const deliveryLimit of [3, 5, 10])
     const { state, rules, take, settle } = start({ deliveryLimit, deadLetterTopic: "dlq.t" }, 500);
     for (let ranges = take("a", 500, false); ranges.length > 0; ranges = take("a", 500, false)) {
       if (ranges.some(([first = 0, last = 0]) => first <= 123 && 123 <= last))
-        state.releaseAll("a", rules, 0);
+        state.releaseAll(new Set("a"), rules, 0);
       else for (const [first = 0, last = 0] of ranges) settle("a", first, last, accept);
     }
     expect(state.archiving(10)).toEqual([{ offset: 123, count: deliveryLimit, isRejected: false }]);
@@ -211,7 +211,7 @@ test("share partition: agrees with a model that keeps one state per offset", () 
         for (const each of model.slice(step[1], step[1] + step[2]))
           if (each.state === available) set(each, finished);
       } else if (step[0] === "close") {
-        state.releaseAll(step[1], rules, now);
+        state.releaseAll(new Set([step[1]]), rules, now);
         for (const each of model) if (each.holder === step[1]) free(each);
       } else if (step[0] === "wait") {
         now += 60;

@@ -4,6 +4,7 @@
 //   available -> acquired              a fetch; raises the delivery count
 //   acquired  -> finished              accept or gap
 //   acquired  -> available             release, lock expiry or a closed session, below the limit
+//   acquired  -> available             put back; takes the delivery back too
 //   acquired  -> rejected | exhausted  reject, or one of the above at the limit
 //   rejected | exhausted -> finished   the dead letter is committed; at once without a dead-letter topic
 //   available -> finished              there is nothing to deliver: a marker, aborted, compacted, trimmed
@@ -20,6 +21,7 @@ import {
   AcknowledgeType,
   type DeliveryState,
   isArchiving,
+  putBackType,
   RecordState,
 } from "../../../contracts/log/share.ts";
 
@@ -207,7 +209,7 @@ export class SharePartition {
    * Applies all acknowledgments or none. They must be ascending, with valid types. Offsets below the
    * start offset are ignored. Returns NONE, INVALID_RECORD_STATE if the member does not hold a record, or
    * INVALID_REQUEST for an offset after all that were delivered. With `isRepeatable`, every finished
-   * offset is ignored, and the only error is INVALID_RECORD_STATE.
+   * offset is ignored unless it is renewed, and the only error is INVALID_RECORD_STATE.
    */
   acknowledge(
     holder: string,
@@ -218,8 +220,12 @@ export class SharePartition {
   ): number {
     const isAllowed = ({ status }: Range): boolean =>
       status.holder === holder || (isRepeatable && status.state === RecordState.finished);
-    for (const { firstOffset, lastOffset } of acknowledgments) {
+    for (const { firstOffset, lastOffset, acknowledgeTypes } of acknowledgments) {
       const ranges = this.#overlapping(firstOffset, lastOffset + 1);
+      if (isRepeatable && acknowledgeTypes.includes(AcknowledgeType.renew)) {
+        const isHeld = ranges.every(({ status }) => status.holder === holder);
+        if (!isHeld || firstOffset < this.startOffset) return ErrorCode.INVALID_RECORD_STATE;
+      }
       if (ranges.at(-1)?.to === Infinity && this.#ranges.length > 1 && !isRepeatable)
         return ErrorCode.INVALID_REQUEST;
       if (!ranges.every(isAllowed)) return ErrorCode.INVALID_RECORD_STATE;
@@ -240,15 +246,17 @@ export class SharePartition {
       const part = { ...range, from: Math.max(from, range.from), to: Math.min(to, range.to) };
       if (type === AcknowledgeType.renew)
         this.#set(part.from, part.to, locked(holder, count, rules, now));
+      else if (type === putBackType)
+        this.#set(part.from, part.to, unowned(RecordState.available, count - 1));
       else if (type === AcknowledgeType.release) this.#release(part, rules, now);
       else if (type === AcknowledgeType.reject) this.#giveUp(part, RecordState.rejected, rules);
       else this.#change(part.from, part.to, finished);
     }
   }
 
-  /** Releases everything that the member holds. */
-  releaseAll(holder: string, rules: DeliveryRules, now: number): void {
-    for (const range of this.#ranges.filter(({ status }) => status.holder === holder))
+  /** Releases everything that the members hold. */
+  releaseAll(holders: ReadonlySet<string>, rules: DeliveryRules, now: number): void {
+    for (const range of this.#ranges.filter(({ status }) => holders.has(status.holder)))
       this.#release(range, rules, now);
   }
 
