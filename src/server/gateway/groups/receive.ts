@@ -12,7 +12,12 @@ import { elementAt, viewOf } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, type PartitionIndex, partitionIndex, slot } from "../../../base/ids.ts";
 import { decodedBytesMax, decodedHeadersMax } from "../../../base/limits.ts";
-import { AcknowledgeType, AcquireMode, ShareSessionEpoch } from "../../../contracts/log/share.ts";
+import {
+  AcknowledgeType,
+  AcquireMode,
+  putBackType,
+  ShareSessionEpoch,
+} from "../../../contracts/log/share.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import {
   batchBaseOffset,
@@ -43,6 +48,14 @@ export interface Received {
 
 const fetchBytes = 256 * 1024;
 const backoffMs = 50;
+/** The most offsets to acquire beyond `maxRecords`, to get past those that compaction has removed. */
+const surplusMax = 1024;
+/** How long a request waits for other leaders to start a group, and how often a node does that. */
+const startWaitMs = 1000;
+const startIntervalMs = 5000;
+/** By group and topic: those that this node has started at every leader within the interval. */
+const started = new Set<string>();
+const startedMax = 1000;
 /** A partition with one of these errors does not keep the others from being read. */
 const transientCodes: ReadonlySet<number> = new Set([
   ErrorCode.NOT_LEADER_OR_FOLLOWER,
@@ -61,6 +74,9 @@ export class Receive {
   /** Whether a leader has served a partition in this round, and the last failure. */
   #isServed = false;
   #failure: Problem | null = null;
+  /** The records that the response still has room for, and the gaps that the last fetch acquired. */
+  #room = 0;
+  #gapCount = 0;
 
   constructor(session: Session, group: string, topicName: string) {
     this.#session = session;
@@ -84,16 +100,21 @@ export class Receive {
     requireShareGroups(session);
     session.authorize("Read", "Topic", this.#topicName);
     const start = performance.now();
+    this.#room = maxRecords;
     for (;;) {
       await session.throttle.pause("consumer_byte_rate", this.#abort.signal);
       const topic = session.topic(this.#topicName);
       const leaders = this.#leadersOf(topic);
       [this.#isServed, this.#failure] = [false, null];
-      for (const [leader, partitions] of leaders) {
-        if (this.#abort.signal.aborted) throw shuttingDown();
-        const received = await this.#acquire(leader, topic, partitions, maxRecords);
-        if (received !== null) return received;
-      }
+      await this.#startGroup(leaders, topic);
+      for (const [leader, partitions] of leaders)
+        for (let surplus = 0; ; surplus = Math.min(surplusMax, 4 * this.#gapCount)) {
+          if (this.#abort.signal.aborted) throw shuttingDown();
+          const received = await this.#acquire(leader, topic, partitions, maxRecords + surplus);
+          if (received !== null) return received;
+          if (this.#gapCount === 0) break;
+          if (performance.now() - start >= Math.max(waitMs, retryMsMax)) throw busy();
+        }
       this.#memory.reset();
       const elapsedMs = performance.now() - start;
       if (this.#isServed && elapsedMs >= waitMs) return null;
@@ -101,6 +122,37 @@ export class Receive {
       if (this.#failure !== null) await Bun.sleep(4 * backoffMs);
       else await this.#wait(leaders, topic, Math.ceil(waitMs - elapsedMs));
     }
+  }
+
+  /**
+   * A leader fixes the start offset of a new group at its first fetch. Without this, a worker that gets
+   * a record from one leader would leave the others to skip what is produced next.
+   */
+  async #startGroup(leaders: Map<NodeId, PartitionIndex[]>, topic: Topic): Promise<void> {
+    const key = topic.id + this.#group;
+    if (leaders.size === 1 || started.has(key)) return;
+    const signal = AbortSignal.any([this.#abort.signal, AbortSignal.timeout(startWaitMs)]);
+    await Promise.allSettled(this.#probe(leaders, topic, 0, signal));
+    if (this.#abort.signal.aborted || started.has(key) || started.size >= startedMax) return;
+    started.add(key);
+    setTimeout(() => started.delete(key), startIntervalMs).unref();
+  }
+
+  /** Sends each leader a fetch that acquires nothing. */
+  #probe(
+    leaders: Map<NodeId, PartitionIndex[]>,
+    topic: Topic,
+    waitMs: number,
+    signal: AbortSignal,
+  ) {
+    return Array.from(leaders, ([leader, partitions]) =>
+      this.#session.requestAt(
+        leader,
+        "ShareFetch",
+        this.#request(topic, partitions, 0, waitMs),
+        signal,
+      ),
+    );
   }
 
   /** Requests start at different partitions, so that a backlog in one cannot starve the others. */
@@ -145,16 +197,8 @@ export class Receive {
   async #wait(leaders: Map<NodeId, PartitionIndex[]>, topic: Topic, waitMs: number): Promise<void> {
     const parked = new AbortController();
     const signal = AbortSignal.any([parked.signal, this.#abort.signal]);
-    const probes = Array.from(leaders, ([leader, partitions]) =>
-      this.#session.requestAt(
-        leader,
-        "ShareFetch",
-        this.#request(topic, partitions, 0, waitMs),
-        signal,
-      ),
-    );
     try {
-      await Promise.race(probes);
+      await Promise.race(this.#probe(leaders, topic, waitMs, signal));
     } catch (error) {
       if (!(error instanceof Problem)) throw error;
       await Bun.sleep(backoffMs);
@@ -170,6 +214,7 @@ export class Receive {
     maxRecords: number,
   ): Promise<Received | null> {
     const session = this.#session;
+    this.#gapCount = 0;
     this.#memory.reset();
     if (!this.#memory.admit(fetchBytes) && !(await this.#memory.waitForRoom())) throw busy();
     const sentAt = Date.now();
@@ -216,14 +261,14 @@ export class Receive {
     else throw problemOf(code, detail);
   }
 
-  /** Decodes the acquired records. Offsets without a record are finished, and those left over released. */
+  /** Decodes the acquired records. Offsets without a record are finished, and those left over put back. */
   async #fill(page: Page, receipts: Receipts, topic: Topic, fetched: Fetched): Promise<void> {
     const { partitionIndex: partition, acquiredRecords } = fetched;
     const counts = new Map<number, number>();
     const unused: [number, number][] = [];
     const batches = [...batchesOf(fetched.records)];
     for (const { firstOffset, lastOffset, deliveryCount } of acquiredRecords) {
-      const { found, end } = await this.#decode(
+      const { found, end, failedEnd } = await this.#decode(
         page,
         partition,
         batches,
@@ -232,17 +277,22 @@ export class Receive {
       );
       for (let at = firstOffset; at <= lastOffset; at += 1) {
         if (found.has(at)) counts.set(at, deliveryCount);
-        else unused.push([at, at < end ? AcknowledgeType.gap : AcknowledgeType.release]);
+        else if (at < end) unused.push([at, AcknowledgeType.gap]);
+        else unused.push([at, at < failedEnd ? AcknowledgeType.release : putBackType]);
       }
     }
     const holding = { holder: this.#holder, topicId: topic.id, partition };
     if (counts.size > 0) receipts.set(partition, { prefix: receiptPrefix(holding), counts });
+    this.#gapCount += unused.filter(([, type]) => type === AcknowledgeType.gap).length;
     // If this fails, their locks expire.
     if (unused.length > 0)
       await Promise.allSettled([acknowledgeOffsets(this.#session, this.#group, holding, unused)]);
   }
 
-  /** Adds the records in [from, to) to the page. `end` is how far it got before the page was full. */
+  /**
+   * Adds the records in [from, to) to the page. `end` is how far it got before the page was full, and
+   * the records from there to `failedEnd` cannot be decoded.
+   */
   async #decode(
     page: Page,
     partition: number,
@@ -253,18 +303,22 @@ export class Receive {
     const found = new Set<number>();
     for (const batch of batches) {
       const first = Math.max(from, batchBaseOffset(viewOf(batch), 0));
-      const countMax = Math.min(to, batchEndOffset(viewOf(batch), 0)) - first;
-      if (countMax <= 0) continue;
+      const end = Math.min(to, batchEndOffset(viewOf(batch), 0));
+      if (end <= first) continue;
+      const countMax = Math.min(end - first, this.#room);
       const bytesMax = Math.min(decodedBytesMax, this.#session.readBytesMax) - page.size;
-      if (bytesMax <= 0 || page.headerCount >= decodedHeadersMax) return { found, end: first };
+      if (countMax === 0 || bytesMax <= 0 || page.headerCount >= decodedHeadersMax)
+        return { found, end: first, failedEnd: first };
       const task = { kind: "page", batch, from: first, countMax, bytesMax } as const;
       const part = tryInline(task) ?? (await runOnWorker(task, this.#session.owner));
-      if (typeof part === "string") return { found, end: first };
+      if (typeof part === "string") return { found, end: first, failedEnd: end };
       const cursor = new RecordCursor(part.batch, part.batch.subarray(batchHeaderBytes));
-      while (cursor.next()) found.add(cursor.offset);
+      const before = found.size;
+      while (cursor.next()) if (cursor.offset < end) found.add(cursor.offset);
+      this.#room -= found.size - before;
       page.add(partition, part);
-      if (part.next !== null && part.next < first + countMax) return { found, end: part.next };
+      if (part.next !== null && part.next < end) return { found, end: part.next, failedEnd: 0 };
     }
-    return { found, end: to };
+    return { found, end: to, failedEnd: 0 };
   }
 }

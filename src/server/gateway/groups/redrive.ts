@@ -39,7 +39,6 @@ export async function redrive(
   const progress = await describeShareProgress(session, group);
   if (progress === null)
     throw session.errorOf(ErrorCode.GROUP_ID_NOT_FOUND, `group ${group}`, null);
-  // Anyone who can write a dead letter could otherwise name a topic that only the caller may write.
   const sources = new Set(progress.map(({ topic }) => topic));
   const name = (await describeConfigs(session, { group })).find(
     (each) => each.name === topicConfig,
@@ -71,16 +70,23 @@ export async function redrive(
       const letters = recordsOf(await poll.next(Math.min(left, pageRecords), 0));
       if (letters.length === 0) break;
       left -= letters.length;
-      for (const [, letter] of letters) {
-        const source = sourceOf(letter);
-        if (source.group !== group || !sources.has(source.topic)) continue;
-        result[(await sendBack(session, letter, source)) ? "sent" : "missing"] += 1;
+      let doneCount = 0;
+      try {
+        for (const [, letter] of letters) {
+          const source = sourceOf(letter);
+          if (source.group === group)
+            result[(await sendBack(session, letter, source, sources)) ? "sent" : "missing"] += 1;
+          doneCount += 1;
+        }
+      } finally {
+        for (const [partition, { offset }] of letters.slice(doneCount).reverse())
+          positions.set(partitionIndex(partition), offset);
+        const offsets = Array.from(positions, ([partition, offset]) => ({ partition, offset }));
+        const errorCode = await commitOffsets(session, cursor, { id: "", epoch: none }, [
+          [topic, offsets],
+        ]);
+        checkResult(session, { errorCode }, `group ${cursor}`);
       }
-      const offsets = Array.from(positions, ([partition, offset]) => ({ partition, offset }));
-      const errorCode = await commitOffsets(session, cursor, { id: "", epoch: none }, [
-        [topic, offsets],
-      ]);
-      checkResult(session, { errorCode }, `group ${cursor}`);
     }
   } finally {
     poll.stop();
@@ -106,9 +112,16 @@ async function sendBack(
   session: Session,
   letter: StoredRecord,
   source: ReturnType<typeof sourceOf>,
+  consumed: ReadonlySet<string>,
 ): Promise<boolean> {
-  const topic = session.topic(source.topic);
-  if (topic.slots[source.partition] === undefined || source.offset < 0) return false;
+  const topic = session.findTopic(source.topic);
+  if (topic?.slots[source.partition] === undefined || source.offset < 0) return false;
+  // Anyone who can write a dead letter could otherwise name a topic that only the caller may write.
+  if (!consumed.has(topic.name))
+    throw new Problem(
+      "rejected",
+      `the dead letter at offset ${letter.offset} is from "${topic.name}", which group "${source.group}" does not consume. Start a worker for that topic, or skip the letter with "pyralog group reset ${source.group}.redrive".`,
+    );
   // In a compacted topic, a record that is gone has a newer value, which the copy would overwrite.
   const canUseCopy = !topic.compacts && (letter.key !== null || letter.value !== null);
   const copy = canUseCopy ? { key: letter.key, value: letter.value } : null;
