@@ -4,7 +4,7 @@
 
 import { ErrorCode } from "../base/error_code.ts";
 import type { TopicId } from "../base/ids.ts";
-import { AcknowledgeType } from "../contracts/log/share.ts";
+import { AcknowledgeType, putBackType } from "../contracts/log/share.ts";
 import { apis } from "../wire/apis.ts";
 import type { Connection } from "./connection.ts";
 import { isTransient, KafkaError, UsageError } from "./errors.ts";
@@ -50,6 +50,11 @@ interface Fetched {
 }
 
 const maxWaitMs = 500;
+/** A record with this many deliveries may be the one that crashes the process. */
+const suspectDeliveries = 3;
+/** How long such a record waits for the other leaders, and how often it checks them. */
+const isolationWaitMs = 4 * maxWaitMs;
+const isolationPollMs = 5;
 const sessionErrors: ReadonlySet<number> = new Set([
   ErrorCode.SHARE_SESSION_NOT_FOUND,
   ErrorCode.INVALID_SHARE_SESSION_EPOCH,
@@ -75,6 +80,10 @@ export class ShareConsumer implements AsyncIterable<SharedRecord> {
   readonly #drained = new Set<number>();
   /** The first is being handled by the caller. */
   readonly #fetched: Fetched[] = [];
+  /** The leaders with a fetch in flight, or with records whose outcome is not stored. */
+  readonly #holding = new Set<number>();
+  /** Resolves when the loops may fetch again. Null unless a suspect record is being handled. */
+  #isolation: PromiseWithResolvers<void> | null = null;
   #heartbeats: Promise<void> | null = null;
   #wake = (): void => undefined;
   #wakeHeartbeats = (): void => undefined;
@@ -109,17 +118,42 @@ export class ShareConsumer implements AsyncIterable<SharedRecord> {
           await new Promise<void>((resolve) => (this.#wake = resolve));
           continue;
         }
-        for (const held of next.session.acquired) {
+        const { acquired, canPutBack } = next.session;
+        if (canPutBack && acquired.some(({ deliveryCount }) => deliveryCount >= suspectDeliveries))
+          await this.#isolate();
+        for (const held of acquired) {
           if (this.#isStopped || held.record === undefined) continue;
           yield sharedRecordOf(next.session, held, held.record);
           held.type ??= AcknowledgeType.accept;
         }
+        this.#endIsolation();
         this.#fetched.shift()?.handled();
       }
       if (this.#failure !== null) throw this.#failure.error;
     } finally {
       await this.close();
     }
+  }
+
+  /**
+   * Waits until the first fetch is all that this member holds. A crash fails every record that it holds,
+   * and a leader can only see to it that the last delivery is alone in its own response.
+   */
+  async #isolate(): Promise<void> {
+    this.#isolation = Promise.withResolvers();
+    const deadline = performance.now() + isolationWaitMs;
+    while (this.#holding.size > 1 && !this.#isStopped && performance.now() < deadline) {
+      for (const { session, handled } of this.#fetched.splice(1)) {
+        for (const held of session.acquired) held.type ??= putBackType;
+        handled();
+      }
+      await Bun.sleep(isolationPollMs);
+    }
+  }
+
+  #endIsolation(): void {
+    this.#isolation?.resolve();
+    this.#isolation = null;
   }
 
   /** Ends the iteration after the current record, which is then accepted unless it has an outcome. */
@@ -132,6 +166,7 @@ export class ShareConsumer implements AsyncIterable<SharedRecord> {
   /** Stops, sends the outcomes so far, releases the other records and leaves the group. */
   close(): Promise<void> {
     this.stop();
+    this.#endIsolation();
     for (const { handled } of this.#fetched.splice(0)) handled();
     this.#closed ??= (async () => {
       await this.#heartbeats;
@@ -223,6 +258,14 @@ export class ShareConsumer implements AsyncIterable<SharedRecord> {
         }
         const current: ShareSession = session;
         session = null;
+        if (this.#isolation !== null) {
+          await current.flush();
+          session = current;
+          this.#holding.delete(leader);
+          await this.#isolation?.promise;
+          continue;
+        }
+        this.#holding.add(leader);
         const error = await current.fetch(partitions, maxRecords, untilEmpty ? 0 : maxWaitMs);
         session = current;
         if (current.acquired.length > 0) await this.#handOver(current);
@@ -233,6 +276,7 @@ export class ShareConsumer implements AsyncIterable<SharedRecord> {
         if (error !== null) throw error;
         failing = { since: Infinity, count: 0 };
       } catch (error) {
+        if (session === null) this.#holding.delete(leader);
         failing = { since: Math.min(failing.since, performance.now()), count: failing.count + 1 };
         await this.#backOff(error, failing);
       }
@@ -240,6 +284,7 @@ export class ShareConsumer implements AsyncIterable<SharedRecord> {
     // `onAcknowledgment` reports a failure.
     await Promise.allSettled([session?.close()]);
     connection?.close();
+    this.#holding.delete(leader);
     this.#loops.delete(leader);
     if (untilEmpty && this.#loops.size === 0) this.stop();
   }

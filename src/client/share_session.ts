@@ -7,7 +7,12 @@ import { viewOf } from "../base/arrays.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { type Offset, offset as offsetOf, partitionIndex, type TopicId } from "../base/ids.ts";
 import { Attribute } from "../contracts/log/batch_summary.ts";
-import { AcknowledgeType, AcquireMode, ShareSessionEpoch } from "../contracts/log/share.ts";
+import {
+  AcknowledgeType,
+  AcquireMode,
+  putBackType,
+  ShareSessionEpoch,
+} from "../contracts/log/share.ts";
 import { apis } from "../wire/apis.ts";
 import { batchAttributes, batchesOf } from "../wire/batch.ts";
 import type { Connection } from "./connection.ts";
@@ -124,11 +129,25 @@ export class ShareSession {
     check(errorCode, keyOf(held.source), errorMessage);
   }
 
+  /** Apache Kafka counts every delivery. */
+  get canPutBack(): boolean {
+    return this.#connection.newestVersion("DescribeShareProgress") >= 0;
+  }
+
+  /** Sends the outcomes without a fetch. The session is lost if it throws. */
+  async flush(): Promise<void> {
+    if (this.acquired.length > 0) await this.#acknowledge(this.#next().shareSessionEpoch);
+  }
+
   /** Sends the outcomes so far. The leader releases the other records. */
-  async close(): Promise<void> {
+  close(): Promise<void> {
+    return this.#acknowledge(ShareSessionEpoch.close);
+  }
+
+  async #acknowledge(shareSessionEpoch: number): Promise<void> {
     const request = {
       ...this.#member,
-      shareSessionEpoch: ShareSessionEpoch.close,
+      shareSessionEpoch,
       isRenewAck: false,
       topics: topicsOf(this.#partitions, this.acquired),
     };
@@ -149,7 +168,9 @@ export class ShareSession {
     pending: Promise<R>,
     resultOf: (partition: PartitionOf<R>) => Result,
   ): Promise<R> {
-    const sent = this.acquired.filter(({ type, record }) => type !== null && record !== undefined);
+    const sent = this.acquired.filter(
+      ({ type, record }) => type !== null && type !== putBackType && record !== undefined,
+    );
     this.acquired = [];
     const response = await pending.catch(() => null);
     for (const [source, all] of Map.groupBy(sent, (each) => each.source)) {

@@ -17,6 +17,7 @@ beforeAll(async () => {
     node: {
       "server.http_addr": "127.0.0.1:0",
       "kafka.offsets_topic_num_partitions": 1,
+      "kafka.log_cleaner_backoff_ms": 100,
       "kafka.group_share_min_record_lock_duration_ms": 1000,
     },
   });
@@ -165,6 +166,106 @@ test(
     await short.produce(1);
     await short.receive(1);
     expect(await short.receive(2, { waitMs: 30_000 })).toMatchObject([{ deliveryCount: 2 }]);
+  },
+  timeoutMs,
+);
+
+test(
+  "queues: the first receive starts the group in every partition",
+  async () => {
+    const { receive, produce } = await createQueue("start");
+    await produce(3);
+    expect(await receive(1)).toHaveLength(1);
+    const { items } = (await get(http(1, "/groups/start/lag"))).body;
+    expect(items).toMatchObject([{ committed: 0 }, { committed: 0 }, { committed: 0 }]);
+  },
+  timeoutMs,
+);
+
+test(
+  "queues: a receive counts no delivery for records that do not fit, and passes compacted offsets",
+  async () => {
+    const { post, receive } = await createQueue("large");
+    const write = async (count: number, record: { key: string; value: string }) => {
+      const producer = client.producer({ compression: "zstd", batchBytes: 1 << 24 });
+      await Promise.all(
+        Array.from({ length: count }, () =>
+          producer.send({ topic: "large", partition: 0, ...record }),
+        ),
+      );
+      await producer.close();
+    };
+    await write(150, { key: "a", value: "x".repeat(20_000) });
+    const pages: { deliveryCount: number; receipt: string }[][] = [];
+    while (pages.flat().length < 150) {
+      pages.push(await receive(1, { maxRecords: 500 }));
+      await post(1, "accept", { receipts: pages.at(-1)?.map(({ receipt }) => receipt) });
+    }
+    expect([pages.length, pages.flat().filter((each) => each.deliveryCount > 1)]).toEqual([2, []]);
+
+    await write(1000, { key: "a", value: "last" });
+    await client.admin.configure(
+      { topic: "large" },
+      { "cleanup.policy": "compact", "segment.ms": 100, "min.cleanable.dirty.ratio": 0 },
+    );
+    const firstOffset = async () =>
+      (await get(http(1, "/topics/large/records?from=earliest&limit=1"))).body.records[0].offset;
+    await until("the compaction", async () => (await firstOffset()) === 1149, timeoutMs);
+    expect(await receive(1)).toMatchObject([{ offset: 1149, deliveryCount: 1 }]);
+  },
+  timeoutMs,
+);
+
+test(
+  "queues: a redrive stops at a dead letter of a topic that the group does not consume",
+  async () => {
+    const { post, receive, produce } = await createQueue("stop");
+    await produce(1);
+    await post(1, "reject", { receipts: [(await receive(1))[0].receipt] });
+    await until(
+      "the dead letter",
+      async () => (await get(http(1, "/groups/stop/lag"))).body.lag === 0,
+    );
+    await cli([
+      "group",
+      "delete-offsets",
+      "stop",
+      "--topic",
+      "stop",
+      "--yes",
+      "-b",
+      cluster.server(1).address,
+    ]);
+    expect(slugOf(await post(1, "redrive", {}))).toBe("rejected");
+    await receive(1);
+    expect((await post(1, "redrive", {})).body).toEqual({ sent: 1, missing: 0, remaining: 0 });
+  },
+  timeoutMs,
+);
+
+test(
+  "queues: a Bun worker holds nothing else while it handles a record that keeps failing",
+  async () => {
+    const { produce, counts } = await createQueue("alone");
+    await produce(1);
+    const producer = client.producer();
+    await Promise.all(
+      Array.from({ length: 200 }, (_, i) =>
+        producer.send({ topic: "alone", partition: 1 + (i % 2), value: "other" }),
+      ),
+    );
+    await producer.close();
+    const inFlight: number[] = [];
+    const others: number[] = [];
+    for await (const job of client.shareConsumer("alone", ["alone"], {
+      maxRecords: 2,
+      untilEmpty: true,
+    })) {
+      if (job.partition > 0) others.push(job.deliveryCount);
+      else job.release();
+      if (job.deliveryCount >= 3) inFlight.push((await counts()).inFlight);
+    }
+    expect([inFlight, others]).toEqual([[1, 1, 1], Array.from({ length: 200 }, () => 1)]);
   },
   timeoutMs,
 );
