@@ -96,7 +96,8 @@ export const intendedDifferences: readonly IntendedDifference[] = [
     title: "The start offset of a share group includes the last acknowledgment",
     behavior:
       "DescribeShareGroupOffsets reports the first unfinished record. Kafka can report an earlier offset, with the same lag.",
-    reason: "Kafka reports the start offset from before the acknowledgment that it stored last.",
+    reason:
+      "Kafka stores the start offset from before each acknowledgment. After six records are accepted in pairs, it keeps reporting start offset 4 with a lag of 0.",
     example: { family: "share-groups", seed: 14 },
     matches: (d) =>
       d.api === "DescribeShareGroupOffsets" &&

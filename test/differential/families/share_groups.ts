@@ -124,7 +124,13 @@ const fetch = command(
     name: anyMember,
     maxRecords: fc.constantFrom(1, 2, 100),
     shareAcquireMode: fc.constantFrom(0, 1),
-    fields: mostly({}, { shareSessionEpoch: 99 }, { memberId: "" }, { isRenewAck: true }),
+    fields: mostly(
+      {},
+      { shareSessionEpoch: 99 },
+      { groupId: "", shareSessionEpoch: 1 },
+      { memberId: "" },
+      { isRenewAck: true },
+    ),
   },
   async (session, { version, name, fields, ...limits }) => {
     if (session.state(Group).isReset) return;
