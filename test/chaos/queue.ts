@@ -90,6 +90,9 @@ async function run(topic: string): Promise<string[]> {
     await victim.kill9();
     await Promise.all(sends);
     await victim.start();
+    console.error(
+      `${topic}: round ${round + 1} of ${rounds} ended after ${Math.round(process.uptime())} s`,
+    );
   }
   await producer.close();
   const isEmpty = async () =>
@@ -134,13 +137,16 @@ async function run(topic: string): Promise<string[]> {
   );
 }
 
-const failures: string[] = [];
+let failureCount = 0;
 try {
-  for (const strategy of flags.strategy) failures.push(...(await run(strategy)));
+  for (const strategy of flags.strategy)
+    for (const failure of await run(strategy)) {
+      console.error(failure);
+      failureCount += 1;
+    }
 } finally {
   await client.close();
   await cluster.dispose();
   removeScratchDir(folder);
 }
-for (const failure of failures) console.error(failure);
-process.exit(failures.length === 0 ? 0 : 1);
+process.exit(failureCount === 0 ? 0 : 1);
