@@ -56,7 +56,7 @@ const modes = [
 
 /** The subtests of the SASL entries that do not use OAUTHBEARER. */
 const saslSubtests: Readonly<Record<string, readonly string[]>> = {
-  "0135": ["do_test:"],
+  "0135": ["do_test:", "do_test_share_consumer:"],
   "0142": [
     "do_test_consumer:",
     "do_test_producer:",
