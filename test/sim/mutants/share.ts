@@ -20,7 +20,7 @@ export const shareBugs: readonly PlantedBug[] = [
       ],
     ],
     violation: /Q1/,
-    overrides: { nodes: 3, faults: "crash", workloads: "share", durability: "fsync" },
+    overrides: { ...calm, faults: "powerCut", durability: "fsync", diskMsMax: 20 },
   },
   {
     name: "share-renewal-frees-record",
