@@ -4,7 +4,7 @@
 
 import { alterShareOffsets } from "../../src/admin/admin.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { none, noTopicId, type Offset, partitionIndex } from "../../src/base/ids.ts";
+import { none, noTopicId, offset, partitionIndex, topicId } from "../../src/base/ids.ts";
 import type { Network } from "../../src/client/network.ts";
 import { check } from "../../src/client/responses.ts";
 import { AcknowledgeType, AcquireMode } from "../../src/contracts/log/share.ts";
@@ -60,15 +60,19 @@ async function fill({ address }: System, count: number): Promise<number> {
 
 /** Returns a function that sends one fetch, and returns what it has accepted and how far it got. */
 async function openWorker(network: Network, groupId: string, index: number, limits: Limits) {
-  const { topicId, partitions } = await network.topic(topic);
+  const { topicId: id, partitions } = await network.topic(topic);
   const memberId = crypto.randomUUID();
   const connection = await network.node(partitions[index]?.leader ?? none, `fetch${memberId}`);
   let shareSessionEpoch = 0;
-  let held: readonly { firstOffset: Offset; lastOffset: Offset }[] = [];
+  let held: readonly { firstOffset: number; lastOffset: number }[] = [];
   const acknowledgeTypes = [AcknowledgeType.accept];
   return async () => {
     const accepted = held.reduce((sum, each) => sum + each.lastOffset + 1 - each.firstOffset, 0);
-    const acknowledgementBatches = held.map((range) => ({ ...range, acknowledgeTypes }));
+    const acknowledgementBatches = held.map(({ firstOffset, lastOffset }) => ({
+      firstOffset: offset(firstOffset),
+      lastOffset: offset(lastOffset),
+      acknowledgeTypes,
+    }));
     const response = await connection.request(apis.ShareFetch, 2, {
       ...limits,
       groupId,
@@ -81,7 +85,7 @@ async function openWorker(network: Network, groupId: string, index: number, limi
       isRenewAck: false,
       topics: [
         {
-          topicId,
+          topicId: topicId(id),
           partitions: [{ partitionIndex: partitionIndex(index), acknowledgementBatches }],
         },
       ],

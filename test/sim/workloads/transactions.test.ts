@@ -16,11 +16,7 @@ import { awaitSettled } from "./transactions.ts";
 function failPreload() {
   const random = new SimRandom(1);
   const scenario = new Scenario(
-    drawParameters(
-      random,
-      { nodes: 1 },
-      { faults: [], outageFaults: [], workloads: [], optionalWorkloads: [] },
-    ),
+    drawParameters(random, { nodes: 1 }, { faults: [], outageFaults: [], workloads: [] }),
     random,
     null,
   );

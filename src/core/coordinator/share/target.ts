@@ -18,7 +18,8 @@ export function updateTarget(groups: ShareGroups, operation: Operation, group: S
   const slice = runSlice(job);
   if (slice.done) return storeTarget(groups, operation, group, slice.value);
   group.isAssignorRunning = true;
-  settings.startJob(finishInBackground(groups, group, job));
+  const owner = operation.owner ?? settings.memory.ownerOf(group.id);
+  settings.work.start(owner, finishInBackground(groups, group, job));
 }
 
 function* computeTarget(group: ShareGroup, cluster: ClusterView): Job<Target> {
@@ -50,7 +51,7 @@ function* finishInBackground(groups: ShareGroups, group: ShareGroup, job: Job<Ta
   group.isAssignorRunning = false;
   groups.state.settings.execute((operation) => {
     if (groups.byId.get(group.id) === group) storeTarget(groups, operation, group, target);
-  });
+  }, null);
 }
 
 function storeTarget(groups: ShareGroups, operation: Operation, group: ShareGroup, target: Target) {
