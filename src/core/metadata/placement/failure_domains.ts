@@ -58,12 +58,6 @@ export function copysetsOf(table: CopysetList): readonly (readonly NodeId[])[] {
   );
 }
 
-/** The most members that any copyset has in one domain, such as a rack. */
-export function largestShare(table: CopysetList, domainOf: (node: NodeId) => unknown): number {
-  const groups = copysetsOf(table).flatMap((each) => [...Map.groupBy(each, domainOf).values()]);
-  return Math.max(...groups.map(({ length }) => length));
-}
-
 /** Whether no copyset could be spread further with one of `candidates`. */
 export function isSpread(
   table: CopysetList,
