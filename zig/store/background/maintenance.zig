@@ -220,7 +220,7 @@ pub fn MaintenanceType(comptime Store: type) type {
             var file_id = Store.Erasure.find_reusable(store);
             // Only this thread claims free segments, so the result stays valid without the lock.
             store.lock.unlock();
-            if (file_id == null and !try has_space(store)) file_id = free orelse return report_no_space(store);
+            if (file_id == null and !try can_create_file(store)) file_id = free orelse return report_no_space(store);
             const is_new = file_id == null;
             store.lock.lock();
             file_id = file_id orelse store.segments.first_absent();
@@ -321,7 +321,15 @@ pub fn MaintenanceType(comptime Store: type) type {
             return false;
         }
 
-        /// Only the partition log observes the free space minimum.
+        /// A new file needs only its initial size, because it stops growing when space is short.
+        fn can_create_file(store: *Store) io_layer.Error!bool {
+            if (store.options.which == .meta) return true;
+            const space = try measure_space(store);
+            const unallocated = store.options.segment_bytes - Store.Allocation.initial_bytes(store);
+            return space.free + unallocated >= space.needed;
+        }
+
+        /// Whether a whole segment fits. Only the partition log observes the free space minimum.
         pub fn has_space(store: *Store) io_layer.Error!bool {
             if (store.options.which == .meta) return true;
             const space = try measure_space(store);
@@ -330,7 +338,7 @@ pub fn MaintenanceType(comptime Store: type) type {
 
         pub const Space = struct {
             free: u64,
-            /// The free space that a new segment requires.
+            /// The free space that a whole new segment requires.
             needed: u64,
 
             /// Compaction stops a little above `needed`, and waits for the log to return space.

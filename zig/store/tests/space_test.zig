@@ -416,6 +416,27 @@ test "space: files that cannot grow on a full disk lose nothing, and writes resu
     _ = try node.replay(id);
 }
 
+test "space: a disk that is smaller than one segment accepts writes, and reuses deleted space" {
+    var node: Node = undefined;
+    try node.init_disk(12 << 20);
+    defer node.deinit();
+
+    node.options.log_segment_bytes = 16 << 20;
+    node.options.initial_file_bytes = 2 << 20;
+    try testing.expectEqual(.ok, node.open());
+    const id = try node.open_stream(0);
+    node.run_background();
+    try testing.expectEqual(0, (try node.poll(&.{})).disk_state);
+    for (0..3) |_| {
+        const start = node.next[id];
+        try node.append_until_full(id);
+        try testing.expect(node.next[id] - start > 1000);
+        try node.trim(id, node.next[id]);
+        node.idle();
+        try testing.expectEqual(0, (try node.poll(&.{})).disk_state);
+    }
+}
+
 test "space: small interleaved batches share reads, in sealed and active segments" {
     var node: Node = undefined;
     try node.init_growing();
