@@ -1,6 +1,6 @@
 // Compaction on in-memory nodes: when a pass runs, and what clients see afterward.
 
-import { describe, expect, test } from "bun:test";
+import { describe, expect, spyOn, test } from "bun:test";
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import { elementAt } from "../../src/base/arrays.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
@@ -708,6 +708,20 @@ describe("compaction: faults", () => {
     table.write("b=1");
     table.wait();
     expect(table.prefix.end).toBe(2);
+  });
+
+  test("the scrubber begins with another file after a restart", () => {
+    const table = steppedTable();
+    const firstFiles = new Set<unknown>();
+    for (let i = 0; i < 5; i += 1) {
+      const node = table.cluster.restart(table.leader.settings.nodeId);
+      const tasks = spyOn(node.node.broker.partitions.chunks.io, "run");
+      table.wait(61_000);
+      const first = tasks.mock.calls.map(([task]) => task).find(({ kind }) => kind === "verify");
+      expect(first).toBeDefined();
+      firstFiles.add(JSON.stringify(first));
+    }
+    expect(firstFiles.size).toBeGreaterThan(1);
   });
 
   test.each(["before", "after"])(

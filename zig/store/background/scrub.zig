@@ -3,7 +3,10 @@
 //!
 //! It runs on the maintenance thread, the only one that recycles segments and replaces indexes, so
 //! files cannot change during a step. It uses direct I/O to check the disk itself and to avoid
-//! evicting cached pages. A restart begins a new pass.
+//! evicting cached pages.
+//!
+//! A pass can take longer than the time between restarts. So the first one begins at a random
+//! segment and wraps around, which gives every segment the same chance without any state on disk.
 
 const std = @import("std");
 const abi = @import("../../abi/abi_types.zig");
@@ -29,6 +32,9 @@ pub fn ScrubType(comptime Store: type) type {
 
         /// The pass is at the first sealed segment at or above this generation. 0 between passes.
         generation: u32 = 0,
+        /// The generation at which this pass began, and whether it has since passed the newest.
+        first_generation: u32 = 1,
+        has_wrapped: bool = false,
         part: enum { headers, frames, index } = .headers,
         /// Offset in the file being scrubbed.
         offset: u32 = 0,
@@ -70,14 +76,22 @@ pub fn ScrubType(comptime Store: type) type {
             const now = store.io.now_ns();
             if (scrub.next_ns == 0) {
                 scrub.next_ns = now + @min(limits.scrub_initial_delay_ns, store.options.scrub_interval_ns);
+                scrub.first_generation = random_generation(store);
             }
             if (now < scrub.next_ns or !can_read(store, now)) return false;
             if (scrub.generation == 0) {
-                scrub.generation = 1;
+                scrub.enter(scrub.first_generation);
                 scrub.pass_ns = now;
             }
             const target = find(store) orelse {
+                if (scrub.first_generation > 1 and !scrub.has_wrapped) {
+                    scrub.has_wrapped = true;
+                    scrub.enter(1);
+                    return true;
+                }
                 scrub.generation = 0;
+                scrub.first_generation = 1;
+                scrub.has_wrapped = false;
                 scrub.next_ns = @max(now, scrub.pass_ns + store.options.scrub_interval_ns);
                 count(store, "scrub_passes", 1);
                 return true;
@@ -125,6 +139,16 @@ pub fn ScrubType(comptime Store: type) type {
             scrub.boot_count = null;
         }
 
+        fn random_generation(store: *Store) u32 {
+            var draw: u32 = undefined;
+            store.io.random(std.mem.asBytes(&draw));
+            store.lock.lock();
+            defer store.lock.unlock();
+
+            const table = &store.segments;
+            return table.segments[table.live[draw % table.live_count]].generation;
+        }
+
         fn find(store: *Store) ?Target {
             store.lock.lock();
             defer store.lock.unlock();
@@ -133,6 +157,7 @@ pub fn ScrubType(comptime Store: type) type {
             const from = table.live_from(store.scrub.generation);
             for (table.live[from..table.live_count]) |file_id| {
                 const segment = &table.segments[file_id];
+                if (store.scrub.has_wrapped and segment.generation >= store.scrub.first_generation) break;
                 if (segment.state != .sealed) continue;
                 return .{
                     .file_id = file_id,

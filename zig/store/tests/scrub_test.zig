@@ -378,6 +378,30 @@ test "scrub: is delayed after startup and disabled by a rate of 0" {
     try testing.expect(!try Scrub.step(store));
 }
 
+test "scrub: frequent restarts starve no segment, and the first pass still reads each once" {
+    var model: Model = undefined;
+    const store = try build(&model, 3);
+    defer model.deinit();
+
+    try finish_pass(store);
+    const pass_bytes = counter(store, "scrubbed_bytes");
+    var reached: [128]bool = @splat(false);
+    for (0..100) |_| {
+        store.scrub = .{};
+        store.counters = .{};
+        _ = try Scrub.step(store);
+        store.scrub.next_ns = 1;
+        _ = try Scrub.step(store);
+        reached[store.scrub.generation] = true;
+        try finish_pass(store);
+        try testing.expectEqual(pass_bytes, counter(store, "scrubbed_bytes"));
+    }
+    try testing.expect(store.segments.count_in(.sealed) > 1);
+    for (store.segments.segments[0..store.segments.file_count]) |*segment| {
+        if (segment.state == .sealed) try testing.expect(reached[segment.generation]);
+    }
+}
+
 const RealDir = data_dir.DataDirType(io_zig.Real);
 
 test "scrub: direct reads detect a bit flip (real files)" {

@@ -381,15 +381,21 @@ export class ChunkReplicas implements PartitionFeature {
     for (const name of orphans) yield* this.#deleteFile(name);
   }
 
-  /** Finds corruption in files that no consumer reads, while other replicas are still intact. */
+  /**
+   * Finds corruption in files that no consumer reads, while other replicas are still intact. Each
+   * process begins its passes at another file, because a pass can outlast it.
+   */
   *#scrub(): Steps {
-    const { scrubBytesPerSecond = 0, scrubIntervalMs = scrubDelayMs } = this.#env.settings;
+    const { scrubBytesPerSecond = 0, scrubIntervalMs = scrubDelayMs, bootId } = this.#env.settings;
     if (scrubBytesPerSecond === 0) return;
     yield* this.#sleep(Math.min(scrubDelayMs, scrubIntervalMs));
     for (;;) {
       const nextPassAt = this.#env.now + scrubIntervalMs;
-      for (const slot of this.#files.keys())
-        for (const chunk of this.#env.image.prefixOf(slot).chunks) {
+      for (const slot of rotate([...this.#files.keys()], bootId))
+        for (const chunk of rotate(
+          this.#env.image.prefixOf(slot).chunks,
+          Math.floor(bootId / 2 ** 20),
+        )) {
           const file = this.#find(slot, chunk);
           if (file?.state !== "stored") continue;
           const reportLoss = this.#lossReporter(slot, chunk);
@@ -439,4 +445,9 @@ export class ChunkReplicas implements PartitionFeature {
 
 function keyOf({ epoch, sequence }: ChunkId): string {
   return `${epoch}-${sequence}`;
+}
+
+function rotate<T>(list: readonly T[], by: number): readonly T[] {
+  const first = by % Math.max(1, list.length);
+  return [...list.slice(first), ...list.slice(0, first)];
 }
