@@ -330,8 +330,8 @@ export async function explain(
       batch,
     ]);
   // A node of 0.2.0 reports neither list.
-  const { offlineNodes: offline = [], recoveringNodes: recovering = [] }: Partial<RecordPlacement> =
-    placement;
+  const reported: Partial<RecordPlacement> = placement;
+  const [offline, recovering] = [reported.offlineNodes ?? [], reported.recoveringNodes ?? []];
   const stored = placement.nodes.filter((node) => ![...offline, ...recovering].includes(node));
   const missing = Object.entries({ offline, recovering }).filter(([, nodes]) => nodes.length > 0);
   await showOne(format, placement, [
