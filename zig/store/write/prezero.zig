@@ -1,9 +1,9 @@
 //! Writes zeros to new segment files ahead of the writer. The first write to a preallocated block
 //! changes the file's extent metadata, which makes the following sync slower.
 //!
-//! Prezeroing is rate limited and runs only under light load. Under heavy load, large commit groups
-//! amortize the extent updates, and zeros would take half the disk bandwidth. The writer waits only
-//! if it catches up with the chunk being zeroed.
+//! Prezeroing is rate limited, and runs only under light load and while commit groups are small.
+//! Large groups amortize the extent updates, and zeros would double the bytes written. The writer
+//! waits only if it catches up with the chunk being zeroed.
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -25,6 +25,34 @@ const growth_max: u64 = 16 << 10;
 const ahead_bytes: u32 = 32 << 20;
 const distance_bytes: u32 = limits.prezero_distance_bytes;
 
+/// Whether the recent commit groups were large. An idle store keeps its last result.
+const GroupSizes = struct {
+    const sample_count = 32;
+    const large_bytes = 64 << 10;
+
+    are_large: bool = false,
+    /// The writer's totals at the last result.
+    count: u64 = 0,
+    bytes: u64 = 0,
+
+    fn update(sizes: *GroupSizes, totals: struct { count: u64, bytes: u64 }) void {
+        const count = totals.count - sizes.count;
+        if (count < sample_count) return;
+        const are_large = totals.bytes - sizes.bytes >= count * large_bytes;
+        sizes.* = .{ .are_large = are_large, .count = totals.count, .bytes = totals.bytes };
+    }
+};
+
+test "prezero: a few small groups do not end a run of large ones" {
+    var sizes: GroupSizes = .{};
+    sizes.update(.{ .count = 40, .bytes = 8 << 20 });
+    try std.testing.expect(sizes.are_large);
+    sizes.update(.{ .count = 50, .bytes = (8 << 20) + 1000 });
+    try std.testing.expect(sizes.are_large);
+    sizes.update(.{ .count = 80, .bytes = (8 << 20) + 4000 });
+    try std.testing.expect(!sizes.are_large);
+}
+
 pub fn PrezeroType(comptime Store: type) type {
     return struct {
         const Prezero = @This();
@@ -35,6 +63,7 @@ pub fn PrezeroType(comptime Store: type) type {
         sampled_tail: u64 = 0,
         sampled_ns: u64 = 0,
         is_loaded: bool = false,
+        group_sizes: GroupSizes = .{},
         /// Held while a chunk is being written.
         lock: stdx.Mutex = .{},
         busy: std.atomic.Value(bool) = .init(false),
@@ -58,6 +87,11 @@ pub fn PrezeroType(comptime Store: type) type {
             const now = store.io.now_ns();
             if (prezero.next_ns == 0) prezero.next_ns = now + initial_delay_ns;
             if (now < prezero.next_ns) return false;
+            prezero.group_sizes.update(.{
+                .count = store.writer.counters.groups.load(.monotonic),
+                .bytes = store.writer.counters.written_bytes.load(.monotonic),
+            });
+            if (prezero.group_sizes.are_large) return false;
             const staged = store.staged.load(.acquire);
             if (now >= prezero.sampled_ns + window_ns) {
                 const spent_ms = (now - prezero.sampled_ns) / std.time.ns_per_ms;
@@ -98,7 +132,7 @@ pub fn PrezeroType(comptime Store: type) type {
 
         /// Returns when the next chunk may be written, or null if none is needed.
         pub fn next_time(store: *Store) ?u64 {
-            if (store.options.prezero_bytes_per_s == 0) return null;
+            if (store.options.prezero_bytes_per_s == 0 or store.prezero.group_sizes.are_large) return null;
             store.lock.lock();
             defer store.lock.unlock();
 
