@@ -41,6 +41,7 @@ test {
     _ = @import("store/streams.zig");
     _ = @import("store/tests/stress_test.zig");
     _ = @import("os/wall_clock.zig");
+    _ = @import("store/tests/writer_test.zig");
     _ = @import("testing/io_test.zig");
 }
 

@@ -4,14 +4,15 @@ const std = @import("std");
 
 /// Largest payload of a frame, and so the largest batch that a store keeps.
 pub const payload_bytes_max: u32 = 100 << 20;
-/// A commit group closes at this size, unless it is one larger frame. Larger groups add latency
-/// without adding throughput.
-pub const group_bytes_max: u32 = 1 << 20;
+/// A commit group takes all staged frames up to this size, or one larger frame. With syncs of 4 ms
+/// that allows 4 GB/s. It is half of the smallest ring, so that appends continue during the write.
+pub const group_bytes_max: u32 = 16 << 20;
 /// With `os` durability, the writer blocks on a sync once this many bytes are unsynced.
 pub const unsynced_bytes_max: u64 = 64 << 20;
 /// How far recovery searches for a valid header after a bad one: past the largest frame, and past
-/// every header that may have been written without a sync.
-pub const tail_window_bytes: u32 = @max(unsynced_bytes_max, payload_bytes_max) + 2 * group_bytes_max;
+/// every header that may have been written without a sync. Earlier releases use the same window, so
+/// the writer must stay within it for a rollback to work.
+pub const tail_window_bytes: u32 = payload_bytes_max + (2 << 20);
 /// Segments that one store can hold at a time: 256 TiB of segments of 256 MiB. The table takes
 /// memory only for the segments that exist.
 pub const segments_max: u32 = 1 << 20;
@@ -54,8 +55,9 @@ pub fn free_space_min(total: u64) u64 {
     return @min(total / 20, free_bytes_min);
 }
 
-/// After this much idle time, a mark frame records that the last commit group is durable.
-pub const mark_idle_ns: u64 = 5 * std.time.ns_per_ms;
+/// After this much idle time, a mark frame records that the last commit group is durable. It costs a
+/// sync, which a steady load avoids because each group marks the previous one.
+pub const mark_idle_ns: u64 = 100 * std.time.ns_per_ms;
 /// Prezeroing starts this far ahead of the writer.
 pub const prezero_distance_bytes: u32 = 4 << 20;
 /// A checkpoint is taken after this many sealed segments or this much time with changes.
@@ -87,5 +89,6 @@ pub const thread_stack_bytes: usize = 1 << 20;
 
 comptime {
     std.debug.assert(group_bytes_max < payload_bytes_max);
+    std.debug.assert(unsynced_bytes_max + group_bytes_max < tail_window_bytes);
     std.debug.assert(std.math.isPowerOfTwo(index_entries_max));
 }

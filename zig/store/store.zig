@@ -51,6 +51,7 @@ pub const Options = struct {
     /// Write with direct I/O if the file system supports it.
     direct: bool = false,
     flush_interval_ns: u64 = 1000 * std.time.ns_per_ms,
+    mark_idle_ns: u64 = limits.mark_idle_ns,
     prezero_bytes_per_s: u64 = 0,
     retention_check_ns: u64 = 10 * std.time.ns_per_s,
     /// 0 disables scrubbing.

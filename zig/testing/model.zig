@@ -175,7 +175,10 @@ pub const Model = struct {
         model.disk.before_io = .{ .context = model, .call = interleave };
         const status = model.dir.open("/data", &open_options, &model.opened);
         model.is_open = status == .ok;
-        if (model.is_open) model.boot_count += 1;
+        if (!model.is_open) return status;
+        model.boot_count += 1;
+        // Scaled down like the other intervals.
+        model.log().options.mark_idle_ns = 5 * std.time.ns_per_ms;
         return status;
     }
 

@@ -72,6 +72,7 @@ export fn sim_start(node: u32, out: [*]f64) i32 {
     self.dir.wall_ms = null;
     var opened: abi.OpenResult = .{};
     const status = self.dir.open("/data", &options, &opened);
+    if (status == .ok) self.dir.log.options.mark_idle_ns = 5 * std.time.ns_per_ms;
     out[0] = opened.log_tail;
     out[1] = @floatFromInt(opened.corrupt_ranges);
     return @backingInt(status);

@@ -99,7 +99,7 @@ pub fn WriterType(comptime Store: type) type {
                 return (since + store.options.flush_interval_ns) -| now + 1;
             }
             if (writer.marked < store.durable.load(.monotonic)) {
-                return (writer.idle_since_ns + limits.mark_idle_ns) -| now + 1;
+                return (writer.idle_since_ns + store.options.mark_idle_ns) -| now + 1;
             }
             return null;
         }
@@ -139,7 +139,7 @@ pub fn WriterType(comptime Store: type) type {
                 return .worked;
             }
             if (stopping or writer.marked >= store.durable.load(.monotonic)) return .idle;
-            if (now < writer.idle_since_ns + limits.mark_idle_ns) return .idle;
+            if (now < writer.idle_since_ns + store.options.mark_idle_ns) return .idle;
             const position = Store.Append.mark(store) orelse {
                 // No space. The next append will record the durable position.
                 writer.marked = store.durable.load(.monotonic);

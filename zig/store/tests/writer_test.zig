@@ -1,0 +1,99 @@
+//! Counts the writer's syncs. The test runs the writer's steps itself, on a simulated disk.
+
+const std = @import("std");
+const testing = std.testing;
+const abi = @import("../../abi/abi_types.zig");
+const batches = @import("../../testing/batches.zig");
+const data_dir = @import("../data_dir.zig");
+const faulty = @import("../../testing/io.zig");
+const memory = @import("../../os/memory.zig");
+
+const DataDir = data_dir.DataDirType(faulty.Faulty);
+const Store = DataDir.Store;
+
+const Node = struct {
+    disk: faulty.Disk,
+    dir: *DataDir,
+    stream: u32 = 0,
+    end: i64 = 0,
+
+    fn init(node: *Node) !void {
+        node.* = .{
+            .disk = .init(testing.allocator, .{ .seed = 1 }),
+            .dir = &(try memory.reserve(DataDir, 1))[0],
+        };
+        node.dir.io = .{ .disk = &node.disk };
+        node.dir.threads = false;
+        node.dir.wall_ms = null;
+        var options = @import("store_test.zig").options;
+        options.log_segment_bytes = 32 << 20;
+        options.log_ring_bytes = 32 << 20;
+        var opened: abi.OpenResult = .{};
+        try testing.expectEqual(.ok, node.dir.open("/data", &options, &opened));
+        var entry: abi.StreamEntry = undefined;
+        try testing.expectEqual(.ok, Store.Append.open_stream(&node.dir.log, &@splat(9), 0, &entry));
+        node.stream = entry.stream;
+        _ = node.syncs_after(0);
+    }
+
+    fn deinit(node: *Node) void {
+        _ = node.dir.close(true);
+        memory.release(DataDir, node.dir[0..1]);
+        node.disk.deinit();
+    }
+
+    /// Stages `count` batches of 64 KiB.
+    fn append(node: *Node, count: u32) !void {
+        var buffer: [64 << 10]u8 = undefined;
+        const bytes = batches.batch(&buffer, .{ .body = buffer.len - 61 });
+        for (0..count) |_| {
+            var appended: abi.AppendResult = undefined;
+            try testing.expectEqual(.ok, Store.Append.append(&node.dir.log, .{
+                .stream = node.stream,
+                .epoch = 1,
+                .needs_sync = true,
+                .count = 1,
+                .base = node.end,
+                .high_watermark = 0,
+                .bytes = bytes,
+            }, &appended));
+            node.end += 1;
+        }
+    }
+
+    /// Advances the clock, runs the writer until it is idle, and returns how often it synced.
+    fn syncs_after(node: *Node, elapsed_ms: u64) u64 {
+        const store = &node.dir.log;
+        const before = store.writer.counters.syncs.load(.monotonic);
+        node.disk.clock_ns += elapsed_ms * std.time.ns_per_ms;
+        while (Store.Writer.step(store) == .worked) {}
+        return store.writer.counters.syncs.load(.monotonic) - before;
+    }
+};
+
+test "writer: one sync covers a backlog of up to 16 MiB" {
+    var node: Node = undefined;
+    try node.init();
+    defer node.deinit();
+
+    try node.append(8 * 16);
+    try testing.expectEqual(1, node.syncs_after(0));
+    try node.append(17 * 16);
+    try testing.expectEqual(2, node.syncs_after(0));
+    try testing.expectEqual(node.dir.log.staged.load(.seq_cst), node.dir.log.durable.load(.seq_cst));
+}
+
+test "writer: a light load syncs once per batch, and once more for the mark after 100 idle ms" {
+    var node: Node = undefined;
+    try node.init();
+    defer node.deinit();
+
+    for (0..3) |_| {
+        try node.append(1);
+        try testing.expectEqual(1, node.syncs_after(0));
+        try testing.expectEqual(0, node.syncs_after(90));
+    }
+    try testing.expectEqual(1, node.syncs_after(10));
+    try testing.expectEqual(node.dir.log.durable.load(.seq_cst), node.dir.log.writer.marked);
+    try testing.expectEqual(0, node.syncs_after(1000));
+}
