@@ -310,6 +310,11 @@ export const blocksInFlightMax = 32;
 /** Uncommitted batches and bytes in flight per partition. */
 export const replicationBatchesMax = 2048;
 export const replicationBytesMax = 32 * 1024 * 1024;
+/**
+ * Bytes that all leaders of a node may have in flight to the disk of another node. With 5 ms until
+ * they are synced, that allows 3 GB/s.
+ */
+export const sendWindowBytes = 16 * 1024 * 1024;
 /** The leader stops resending to a follower that lags for this long. Repair catches it up later. */
 export const laggingMs = 500;
 /**
@@ -324,14 +329,17 @@ export const gapRecoveredMs = 5000;
 export const tickLateMsMax = 10;
 /** Initial timeout before an unacknowledged batch is resent. */
 export const resendMs = 100;
+/** After this long without an acknowledgment, the leader probes whether the batch was lost. */
+export const probeMs = resendMs / 2;
 /** Replication timeouts grow with the size of a batch, assuming 50 MB/s. */
 export const transferBytesPerMs = 50_000;
 /** Timeout for a read from another node. */
 export const peerRequestMsMax = 5_000;
 /** How long the slot of a deleted partition stays unused after its last I/O. */
 export const slotQuarantineMs = 20_000;
-/** The high watermark is sent separately if no batch has carried it for this long. */
+/** How often the high watermark is sent separately if followers serve consumers, and otherwise. */
 export const highWatermarkDelayMs = 5;
+export const highWatermarkRoundMs = 250;
 /** Retry interval for peer requests and proposals during epoch recovery, repair and epoch bumps. */
 export const retryIntervalMs = 100;
 /** After this long without progress, a node leaves limbo for all but its unrepaired partitions. */

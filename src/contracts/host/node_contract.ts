@@ -42,7 +42,7 @@ export interface BatchTracer {
   onAppend(call: Call, slot: Slot, base: Offset): void;
   /** The next message to this follower is that batch. */
   onSend(to: NodeId, slot: Slot, base: Offset): void;
-  onAcknowledged(from: NodeId, slot: Slot, base: Offset): void;
+  onAcknowledged(from: NodeId, slot: Slot, base: Offset, lastBase: Offset): void;
 }
 
 /** The server itself: a super user without quotas. A client's principal starts with "User:". */

@@ -69,6 +69,7 @@ export {
   machineLevel,
   quorumRecoveryLevel,
   resumablePassLevel,
+  sendWindowLevel,
   shareGroupLevel,
   stripingLevel,
 } from "./plan/plan_features.ts";

@@ -68,6 +68,7 @@ import { Reads } from "./reads.ts";
 import { ReplicaSizes } from "./replica_sizes.ts";
 import { ReplicationHost } from "./replication_host.ts";
 import { type PendingRequests, SlotRecycler } from "./slot_recycler.ts";
+import { StoreBacklog } from "./store_backlog.ts";
 import { StreamStates } from "./stream_states.ts";
 import { BlockSizes } from "./striping/block_sizes.ts";
 import { FullnessReporter } from "./striping/fullness.ts";
@@ -143,6 +144,7 @@ export class Partitions {
   readonly #offsets = new LogOffsets();
   readonly #streams: StreamStates;
   readonly #host: ReplicationHost;
+  readonly #backlog: StoreBacklog;
   readonly #loader: ProducerLoader;
   /** Null until this boot is registered: earlier metadata describes the previous process. */
   #replicator: Replicator | null = null;
@@ -171,6 +173,7 @@ export class Partitions {
     this.unclean = new UncleanElections(env);
     this.isr = new IsrReporter(env, (slot, gap) => this.#hasClosed(slot, gap));
     this.#host = new ReplicationHost(env, peers, this.disk, this.#streams, this.isr);
+    this.#backlog = new StoreBacklog(env, this.disk);
 
     const { features } = this;
     const wake = (slot: Slot): void => listener.fetches.wake(slot, Number.MAX_SAFE_INTEGER);
@@ -261,7 +264,10 @@ export class Partitions {
   }
 
   /** Null until this boot is registered. */
-  get replication(): Pick<Replicator, "repair" | "repairSource" | "blockedSlots"> | null {
+  get replication(): Pick<
+    Replicator,
+    "repair" | "repairSource" | "windows" | "blockedSlots"
+  > | null {
     return this.#replicator;
   }
 
@@ -419,10 +425,11 @@ export class Partitions {
         this.disk.credit = input.credit;
         this.disk.written = input.written;
         this.#progress = input;
-        return this.#replicator?.onDiskProgress(input.written, input.durable, this.#host);
+        this.#replicator?.onDiskProgress(input.written, input.durable, this.#host);
+        return this.#backlog.drain(this.#receiveDeferred);
       case "disk-state":
         this.disk.isWritable = input.isWritable;
-        return;
+        return this.#backlog.drain(this.#receiveDeferred);
       case "disk-space":
         this.disk.totalBytes = input.totalBytes;
         this.disk.freeBytes = input.freeBytes;
@@ -444,7 +451,8 @@ export class Partitions {
         return this.#onTrimDue(input);
       case "peer": {
         const message = this.peers.decode(input.from, input.message);
-        return message === null ? undefined : this.#receive(input.from, message);
+        if (message === null || this.#backlog.defer(input.from, message, input.message)) return;
+        return this.#receive(input.from, message);
       }
       default:
         return this.features.handle(input);
@@ -472,6 +480,11 @@ export class Partitions {
     if (isStep) this.trim(slot, to);
   }
 
+  readonly #receiveDeferred = (from: NodeId, bytes: Uint8Array): void => {
+    const message = this.peers.decode(from, bytes);
+    if (message !== null) this.#receive(from, message);
+  };
+
   readonly #receive = (from: NodeId, message: AnyMessage): void => {
     if (!this.isStored(message.slot) && !kindsWithoutReplica.has(message.kind)) return;
     if (!isReplicationMessage(message) || message.kind === "read-response") {
@@ -488,6 +501,9 @@ export class Partitions {
       case "store":
         this.#replicator?.receive(from, message, this.#host);
         return this.followerFetch.onLeaderMessage(message.slot, message.batch.byteLength);
+      case "window-probe":
+      case "window-update":
+        return this.#replicator?.receive(from, message, this.#host);
       case "read":
         this.#started.receive(from, message, this.#host);
         return this.followerFetch.wakeIfAdvanced(message.slot);

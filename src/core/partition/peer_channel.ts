@@ -70,7 +70,7 @@ export class PeerChannel {
     if (slot === undefined) return null;
     const message = decodeMessage(bytes, slot);
     if (message?.kind === "stored")
-      this.#env.effects.tracer?.onAcknowledged(from, slot, message.base);
+      this.#env.effects.tracer?.onAcknowledged(from, slot, message.base, message.lastBase);
     return message ?? this.#reject("peer-message-malformed", from);
   }
 

@@ -45,7 +45,7 @@ const aborted = [{ producerId: 17, firstOffset: 19, lastOffset: 23 }];
 
 const examples: readonly AnyMessage[] = [
   { kind: "store", slot, epoch, highWatermark, ...replica },
-  { kind: "stored", slot, epoch, base, incarnation },
+  { kind: "stored", slot, epoch, base, lastBase: offset(0), incarnation },
   { kind: "backfilled", slot, epoch, base, incarnation },
   { kind: "fenced-off", slot, epoch, fence },
   { kind: "in-limbo", slot, epoch },
@@ -109,6 +109,9 @@ const examples: readonly AnyMessage[] = [
   { kind: "sizes-response", slot, request, cursor: 47, spareBytes: 53, sizes: bytes },
   // Add the examples of new kinds here, after those that have a released encoding.
   { kind: "share", slot, body: Uint8Array.of(1, 2) },
+  { kind: "stored", slot, epoch, base, lastBase: end, incarnation },
+  { kind: "window-probe", slot, mark: 59, incarnation },
+  { kind: "window-update", slot, mark: 61, incarnation },
 ];
 
 test("peer messages: the bytes are those of version 0.2.0", () => {

@@ -149,6 +149,8 @@ export const kindsWithoutReplica: ReadonlySet<string> = new Set<keyof Tables>([
   ...([
     "store",
     "release",
+    "window-probe",
+    "window-update",
     "ping",
     "pong",
     "transaction",

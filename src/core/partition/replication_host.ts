@@ -20,7 +20,7 @@ import {
   batchesOf,
   hasProducer,
 } from "../../wire/batch.ts";
-import { quorumRecoveryLevel } from "../metadata/metadata.ts";
+import { quorumRecoveryLevel, sendWindowLevel } from "../metadata/metadata.ts";
 import type { PeerMessage, Proposal, ReplicationEffects } from "../replication/replication.ts";
 import type { DiskCredit } from "./disk_credit.ts";
 import { type Environment, isSynced, logPartition } from "./environment.ts";
@@ -60,6 +60,10 @@ export class ReplicationHost implements ReplicationEffects {
 
   get hasSparesAndLimboGaps(): boolean {
     return this.#env.image.featureLevel >= quorumRecoveryLevel;
+  }
+
+  get hasWindowsAndRanges(): boolean {
+    return this.#env.image.featureLevel >= sendWindowLevel;
   }
 
   machineOf(node: NodeId): NodeId {

@@ -56,6 +56,8 @@ export type Proposal =
 export interface ReplicationEffects {
   /** Whether the cluster's feature level allows spares in a seal and `limboEpoch` in a gap. */
   readonly hasSparesAndLimboGaps: boolean;
+  /** Whether it allows `window-probe`, and `lastBase` in an acknowledgment. */
+  readonly hasWindowsAndRanges: boolean;
   /** Equal for the nodes that share a machine. */
   machineOf(node: NodeId): NodeId;
   /** `to` may be this node. */

@@ -83,8 +83,9 @@ export class Fixture {
   #staged = 0;
   #now = 0;
 
-  readonly effects: ReplicationEffects = {
+  readonly effects: ReplicationEffects & { hasWindowsAndRanges: boolean } = {
     hasSparesAndLimboGaps: true,
+    hasWindowsAndRanges: true,
     machineOf: (node) => node,
     send: (node, message) => this.#sent.push({ ...message, node }),
     append: (_slot, _epoch, _highWatermark, { base }) => {
@@ -145,6 +146,13 @@ export class Fixture {
   finishBatch(outcome: BatchOutcome): void {
     const { request } = elementAt(this.reads.splice(0, 1), 0);
     this.replicator.onBatchRead(request, outcome, this.effects);
+  }
+
+  /** Takes the sent messages, and responds to each probe like a member that has nothing pending. */
+  updateWindows(): void {
+    for (const message of this.takeSent())
+      if (message.kind === "window-probe")
+        this.receive(message.node, { ...message, kind: "window-update" });
   }
 
   /** Returns the messages sent since the last call, each with the `node` that it went to. */

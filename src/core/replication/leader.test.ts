@@ -1,9 +1,11 @@
 // Which acknowledgments a leader counts, and what it repeats.
 
 import { expect, mock, test } from "bun:test";
-import { nodeId, offset } from "../../base/ids.ts";
+import { nodeId, offset, slot as slotOf } from "../../base/ids.ts";
 import { e1, e2, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
 import type { ReplicationLimits } from "./settings.ts";
+
+const stored = { kind: "stored", slot, epoch: e1, lastBase: offset(0), incarnation: 1 } as const;
 
 function leading(limits: Partial<ReplicationLimits> = {}, placement = placementOf([[0, 1, 2]])) {
   const node = new Fixture(epochsOf({ leader: 0, placement }), limits);
@@ -19,8 +21,7 @@ function leading(limits: Partial<ReplicationLimits> = {}, placement = placementO
     members: number[],
     kind: "stored" | "backfilled" = "stored",
   ) => {
-    for (const from of members)
-      node.receive(from, { kind, slot, epoch: e1, base: offset(base), incarnation: 1 });
+    for (const from of members) node.receive(from, { ...stored, kind, base: offset(base) });
   };
   return { node, outcomes, produce, acknowledge };
 }
@@ -47,21 +48,25 @@ test("leader: acknowledgments from before a member's restart do not count", () =
 });
 
 test("leader: a committed batch is resent to a restarted member, but not to a lagging one", () => {
-  const { node, produce, acknowledge } = leading({ laggingMs: 100, resendMs: 10 });
+  const { node, produce, acknowledge } = leading({ laggingMs: 100, resendMs: 10, probeMs: 5 });
   produce();
   acknowledge(0, [0, 1]);
   node.tick(90);
   produce();
   acknowledge(1, [0, 1]);
   node.register(1, 2);
-  node.receive(1, { kind: "stored", slot, epoch: e1, base: offset(0), incarnation: 2 });
-  node.takeSent();
-  node.tick(10);
+  node.receive(1, { ...stored, base: offset(0), incarnation: 2 });
+  node.tick(5);
+  node.updateWindows();
+  node.tick(5);
   expect(node.takeSent("store")).toMatchObject([{ node: 1, base: 1 }]);
 });
 
 test("leader: high watermarks are sent at most once per delay", () => {
   const { node, produce, acknowledge } = leading({ highWatermarkDelayMs: 50 });
+  node.tick(50);
+  node.takeSent();
+  node.replicator.leaderOf(slot)?.addReader(nodeId(2));
   produce();
   acknowledge(0, [0, 1, 2]);
   node.tick(49);
@@ -89,16 +94,16 @@ test("leader: a fenced leader commits nothing and repeats its bump until it is a
 });
 
 test("leader: a batch that is resent after a bump carries no high watermark of the next epoch", () => {
-  const { node, produce, acknowledge } = leading({ resendMs: 10 });
+  const { node, produce, acknowledge } = leading({ resendMs: 10, probeMs: 5 });
   produce();
   acknowledge(0, [0, 1]);
   node.replicator.bump(slot, node.effects);
   node.apply(epochsOf({ leader: 0, ends: [1] }));
   produce();
-  for (const from of [0, 1, 2])
-    node.receive(from, { kind: "stored", slot, epoch: e2, base: offset(1), incarnation: 1 });
-  node.takeSent();
-  node.tick(20);
+  for (const from of [0, 1, 2]) node.receive(from, { ...stored, epoch: e2, base: offset(1) });
+  node.tick(5);
+  node.updateWindows();
+  node.tick(15);
   expect(node.takeSent("store")).toMatchObject([{ node: 2, epoch: 1, highWatermark: 1 }]);
 });
 
@@ -138,6 +143,7 @@ test("leader: a batch is not resent while earlier ones can explain the delay", (
     node.replicator.produce(slot, 1, 7, new Uint8Array(1e6), null, node.effects);
   node.takeSent();
   node.tick(100);
+  node.updateWindows();
   for (const base of [0, 1, 2]) {
     node.tick(20);
     expect(node.takeSent("store")).toMatchObject([{ base }, { base }, { base }]);
@@ -152,4 +158,81 @@ test("leader: a batch's buffer is released only when no member can need it again
   expect(waiter.replicated).not.toHaveBeenCalled();
   acknowledge(0, [2, 2]);
   expect(waiter.replicated).toHaveBeenCalledTimes(1);
+});
+
+test("leader: without readers, high watermarks are sent in rounds", () => {
+  const { node, produce, acknowledge } = leading({ highWatermarkRoundMs: 250 });
+  node.tick(10);
+  node.takeSent();
+  for (let base = 0; base < 24; base += 1) {
+    produce();
+    acknowledge(base, [0, 1, 2]);
+    node.tick(10);
+  }
+  expect(node.takeSent("release")).toEqual([]);
+  node.tick(10);
+  expect(node.takeSent("release")).toMatchObject(Array(3).fill({ highWatermark: 24 }));
+});
+
+test("leader: a range acknowledges exactly its batches, also if the first has left the window", () => {
+  const { node, outcomes, produce, acknowledge } = leading({ blocksInFlightMax: 9 });
+  for (let i = 0; i < 4; i += 1) produce();
+  acknowledge(0, [0, 1, 2]);
+  node.receive(0, { ...stored, base: offset(0), lastBase: offset(3) });
+  node.receive(1, { ...stored, base: offset(0), lastBase: offset(2) });
+  expect(outcomes).toEqual([0, 1, 2]);
+});
+
+function storesTo(node: Fixture, to: number): number[] {
+  const messages = node.takeSent();
+  return messages.flatMap((each) => (each.kind === "store" && each.node === to ? each.base : []));
+}
+
+test("leader: a slow member gets one window of batches, and the rest after its update", () => {
+  const { node, produce } = leading({ sendWindowBytes: 30, blocksInFlightMax: 9 });
+  for (let i = 0; i < 8; i += 1) produce();
+  node.tick(900);
+  expect(storesTo(node, 1)).toEqual([0, 1, 2]);
+  const update = { kind: "window-update", slot, mark: 20, incarnation: 1 } as const;
+  node.receive(1, { ...update, incarnation: 0 });
+  node.receive(1, { ...update, mark: 40 });
+  expect(storesTo(node, 1)).toEqual([]);
+  node.receive(1, update);
+  expect(storesTo(node, 1)).toEqual([3, 4]);
+  expect(node.replicator.windows.resentBytes).toBe(0);
+});
+
+test("leader: a lost probe is repeated", () => {
+  const { node, produce } = leading({ sendWindowBytes: 10 });
+  produce();
+  produce();
+  node.takeSent();
+  node.tick(50);
+  expect(node.takeSent("window-probe")).toMatchObject([{ node: 1 }, { node: 2 }]);
+});
+
+test("leader: partitions take turns in a full window", () => {
+  const { node } = leading({ sendWindowBytes: 10, blocksInFlightMax: 9 });
+  const other = slotOf(1);
+  node.apply(epochsOf({ leader: 0 }), other);
+  for (const each of [slot, slot, slot, other, other])
+    node.replicator.produce(each, 1, 7, new Uint8Array(10), null, node.effects);
+  node.takeSent();
+  const turns = [10, 20, 30, 40].flatMap((mark) => {
+    node.receive(1, { kind: "window-update", slot, mark, incarnation: 1 });
+    return node.takeSent("store").map((message) => message.slot);
+  });
+  expect(turns).toEqual([slot, other, slot, other]);
+});
+
+test("leader: below the feature level there are no probes, and a timeout resends", () => {
+  const { node, produce } = leading({ sendWindowBytes: 10 });
+  node.effects.hasWindowsAndRanges = false;
+  produce();
+  produce();
+  node.tick(50);
+  expect(node.takeSent("window-probe")).toEqual([]);
+  node.tick(50);
+  expect(storesTo(node, 1)).toEqual([0, 1]);
+  expect(node.replicator.windows.resentBytes).toBe(40);
 });

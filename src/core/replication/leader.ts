@@ -31,6 +31,7 @@ import { type LeaderEpoch, type NodeId, type Offset, offset, type Slot } from ".
 import { diskStallMs, transferBytesPerMs } from "../../base/limits.ts";
 import type { AppendWaiter, ReplicationEffects } from "./effects.ts";
 import type { MessageOf } from "./messages.ts";
+import { type SendWindows, unsent } from "./send_windows.ts";
 import type { ReplicationLimits } from "./settings.ts";
 
 /** A batch that some member of its copyset has not acknowledged yet. */
@@ -50,6 +51,8 @@ interface InFlight {
   placement: Placement;
   /** One bit per copyset position; set by `stored`, cleared when that member registers again. */
   acks: number;
+  /** By copyset position: the batch's mark in that member's send window, or `unsent`. */
+  marks: number[];
   firstSentAt: number;
   sentAt: number;
 }
@@ -59,6 +62,7 @@ export class Leader {
   private readonly incarnation: number;
   private readonly slot: Slot;
   private readonly limits: ReplicationLimits;
+  private readonly windows: SendWindows;
   /** In offset order. The first `committedCount` are retained only for slower members. */
   private readonly window: InFlight[] = [];
   private committedCount = 0;
@@ -93,6 +97,7 @@ export class Leader {
     slot: Slot,
     record: EpochRecord,
     limits: ReplicationLimits,
+    windows: SendWindows,
     now: number,
   ) {
     assert(record.state === "open" && record.leader === node, "a leader starts in its open epoch");
@@ -100,6 +105,7 @@ export class Leader {
     this.incarnation = record.leaderIncarnation;
     this.slot = slot;
     this.limits = limits;
+    this.windows = windows;
     this.epoch = record.epoch;
     this.placement = record.placement;
     this.next = offset(record.start);
@@ -181,6 +187,7 @@ export class Leader {
       epoch,
       placement,
       acks: 0,
+      marks: unsentMarks(placement),
       firstSentAt: now,
       sentAt: now,
     };
@@ -208,28 +215,31 @@ export class Leader {
     effects: ReplicationEffects,
   ): void {
     this.lagging.delete(from);
-    const entry = this.find(message.base);
-    if (entry?.epoch !== message.epoch) return;
-    // A batch stored below the member's fence must not count toward the write quorum.
-    if (message.kind === "backfilled" && entry.end > this.highWatermark) return;
-    const position = positionIn(entry, from);
-    if (position < 0) return;
-    entry.acks |= 1 << position;
+    const lastBase = Math.max(message.base, message.kind === "stored" ? message.lastBase : 0);
+    for (let index = this.indexOf(message.base); index < this.window.length; index += 1) {
+      const entry = elementAt(this.window, index);
+      if (entry.base > lastBase) break;
+      if (entry.epoch !== message.epoch) continue;
+      // A batch stored below the member's fence must not count toward the write quorum.
+      if (message.kind === "backfilled" && entry.end > this.highWatermark) return;
+      const position = positionIn(entry, from);
+      if (position < 0) continue;
+      entry.acks |= 1 << position;
+    }
     this.commit(now);
     this.evict(now, effects);
   }
 
-  private find(base: Offset): InFlight | undefined {
+  /** Returns the index of the first batch at or above `base`, or the window's length. */
+  private indexOf(base: Offset): number {
     let low = 0;
     let high = this.window.length;
     while (low < high) {
       const middle = (low + high) >>> 1;
-      const entry = elementAt(this.window, middle);
-      if (entry.base === base) return entry;
-      if (entry.base < base) low = middle + 1;
+      if (elementAt(this.window, middle).base < base) low = middle + 1;
       else high = middle;
     }
-    return undefined;
+    return low;
   }
 
   private commit(now: number): void {
@@ -257,12 +267,11 @@ export class Leader {
     while (this.committedCount > 0) {
       const oldest = elementAt(this.window, 0);
       if (bitCount(oldest.acks) < oldest.placement.table.width) {
-        const nodes = unacknowledgedBy(oldest);
         const isOverdue =
           now - oldest.firstSentAt >= laggingMs + oldest.queueMs + 2 * oldest.commitMs ||
           this.bytesHeld > Math.min(laggingBytesMax, heldBytesMax);
-        if (!isOverdue && nodes.some((node) => !this.lagging.has(node))) return;
-        for (const node of nodes) {
+        if (!isOverdue && this.isAwaited(oldest)) return;
+        for (const node of unacknowledgedBy(oldest)) {
           this.lagging.add(node);
           if (!this.missed.has(node))
             effects.reportGap(this.slot, { node, from: oldest.base, epoch: oldest.epoch });
@@ -275,19 +284,67 @@ export class Leader {
     }
   }
 
+  /** Whether a member that is not lagging has yet to acknowledge the batch. */
+  private isAwaited(entry: InFlight): boolean {
+    if (this.lagging.size === 0) return true;
+    return unacknowledgedBy(entry).some((node) => !this.lagging.has(node));
+  }
+
+  /** Sends the batch to each member that has never been sent it, or has lost it. */
   private transmit(entry: InFlight, now: number, effects: ReplicationEffects): void {
-    const { epoch, base, end, checksum, batch } = entry;
-    if (batch === null) return;
+    const { table } = entry.placement;
+    const copyset = copysetIndex(entry.placement, entry.base);
+    for (let position = 0; position < table.width; position += 1)
+      if (this.transmitTo(memberAt(table, copyset, position), position, entry, now, effects))
+        entry.sentAt = now;
+  }
+
+  /** Returns whether the batch was sent. */
+  private transmitTo(
+    to: NodeId,
+    position: number,
+    entry: InFlight,
+    now: number,
+    effects: ReplicationEffects,
+  ): boolean {
+    const { epoch, base, end, checksum, batch, marks } = entry;
+    if (batch === null || (entry.acks & (1 << position)) !== 0) return false;
+    if (end <= this.highWatermark && this.lagging.has(to)) return false;
+    const previous = elementAt(marks, position);
+    if (this.windows.isPending(to, previous)) return false;
     // A member may not know yet that the batch's epoch has ended. A high watermark from the next epoch
     // would expose that member's orphans.
     const highWatermark = epoch === this.epoch ? this.highWatermark : end;
     const { slot } = this;
     const count = end - base;
-    for (const to of unacknowledgedBy(entry)) {
-      if (end <= this.highWatermark && this.lagging.has(to)) continue;
-      effects.send(to, { kind: "store", slot, epoch, highWatermark, base, count, checksum, batch });
+    const mark = this.windows.send(
+      to,
+      { kind: "store", slot, epoch, highWatermark, base, count, checksum, batch },
+      now,
+      effects,
+    );
+    marks[position] = mark;
+    if (previous !== unsent && to !== this.node) this.windows.resentBytes += entry.bytes;
+    return mark !== unsent;
+  }
+
+  /** The node's send window has opened. */
+  sendWaiting(to: NodeId, now: number, effects: ReplicationEffects): void {
+    for (const entry of this.window) {
+      const position = positionIn(entry, to);
+      if (position >= 0 && entry.marks[position] === unsent)
+        this.transmitTo(to, position, entry, now, effects);
     }
-    entry.sentAt = now;
+  }
+
+  private probe(entry: InFlight, now: number, effects: ReplicationEffects): void {
+    const { table } = entry.placement;
+    const copyset = copysetIndex(entry.placement, entry.base);
+    for (let position = 0; position < table.width; position += 1) {
+      if ((entry.acks & (1 << position)) !== 0) continue;
+      const mark = elementAt(entry.marks, position);
+      this.windows.probe(memberAt(table, copyset, position), this.slot, mark, now, effects);
+    }
   }
 
   tick(now: number, effects: ReplicationEffects, heldBytesMax = Infinity): void {
@@ -296,20 +353,33 @@ export class Leader {
       this.propose(now, effects);
     this.evict(now, effects, heldBytesMax);
     for (const entry of this.window) {
-      // Back off exponentially: the member may only be slow.
+      if (now - entry.sentAt < this.limits.probeMs) continue;
+      this.probe(entry, now, effects);
+      // Back off exponentially: the member may keep dropping the batch.
       const backoffMs = Math.max(
         this.limits.resendMs + entry.queueMs,
         entry.sentAt - entry.firstSentAt,
       );
       if (now - entry.sentAt >= backoffMs) this.transmit(entry, now, effects);
     }
-    this.release(now, effects);
+    if (this.isReleaseUrgent && now - this.releasedAt >= this.limits.highWatermarkDelayMs)
+      this.release(now, effects);
+  }
+
+  /** Whether the members have been sent the high watermark, other than with a batch. */
+  get isReleased(): boolean {
+    return this.highWatermark === this.releasedHighWatermark;
+  }
+
+  /** Consumers may wait for it on a follower. Otherwise it only shortens the next epoch recovery. */
+  private get isReleaseUrgent(): boolean {
+    return !this.isReleased && (this.readers !== null || this.releasedHighWatermark < 0);
   }
 
   /** Whether ticks have no effect until the next input. */
   get isIdle(): boolean {
-    const isReleased = this.highWatermark === this.releasedHighWatermark;
-    return this.window.length === 0 && this.missed.size === 0 && isReleased && this.isOpen;
+    if (this.isReleaseUrgent) return false;
+    return this.window.length === 0 && this.missed.size === 0 && this.isOpen;
   }
 
   /** Whether commits have stalled for so long that another replica should try to lead. */
@@ -348,10 +418,9 @@ export class Leader {
     this.freeze(now, effects);
   }
 
-  private release(now: number, effects: ReplicationEffects): void {
+  release(now: number, effects: ReplicationEffects): void {
     const { slot, epoch, highWatermark } = this;
-    if (highWatermark === this.releasedHighWatermark) return;
-    if (now - this.releasedAt < this.limits.highWatermarkDelayMs) return;
+    if (this.isReleased) return;
     const recipients = this.takeReleaseRecipients();
     this.releasedHighWatermark = highWatermark;
     this.releasedAt = now;
@@ -419,6 +488,7 @@ export class Leader {
       entry.epoch = next.epoch;
       entry.placement = next.placement;
       entry.acks = 0;
+      entry.marks = unsentMarks(next.placement);
       entry.firstSentAt = now;
       this.transmit(entry, now, effects);
     }
@@ -455,6 +525,12 @@ export class Leader {
       assert(elementAt(window, window.length - 1).end === next, "the window ends at the log end");
     }
   }
+}
+
+function unsentMarks({ table }: Placement): number[] {
+  const marks = [];
+  for (let position = 0; position < table.width; position += 1) marks.push(unsent);
+  return marks;
 }
 
 function positionIn({ placement, base }: InFlight, node: NodeId): number {

@@ -232,3 +232,25 @@ test("member: a spare stores nothing before it knows the recovering epoch", () =
   fixture.receive(1, { kind: "recovery-store", slot, by: e2, target: e1, ...batchAt(0) });
   expect(fixture.appended).toEqual([]);
 });
+
+test.each([
+  [true, [0, 2, 4, 5]],
+  [false, [0, 0, 1, 0, 2, 0, 4, 0, 5, 0]],
+])("member: consecutive batches share an acknowledgment (feature level: %p)", (isOn, ranges) => {
+  const node = new Fixture(epochsOf());
+  node.effects.hasWindowsAndRanges = isOn;
+  for (const base of [0, 1, 2, 4, 5]) node.receive(1, { ...store, ...batchAt(base) });
+  node.sync();
+  const acks = node.takeSent().filter((message) => message.kind === "stored");
+  expect<number[]>(acks.flatMap(({ base, lastBase }) => [base, lastBase])).toEqual(ranges);
+});
+
+test("member: a probe is returned after the acknowledgments before it, once however often it came", () => {
+  const node = new Fixture(epochsOf());
+  const probe = { kind: "window-probe", slot, mark: 10, incarnation: 1 } as const;
+  node.receive(1, store);
+  for (let i = 0; i < 3; i += 1) node.receive(1, probe);
+  expect(node.takeSent()).toEqual([]);
+  node.sync();
+  expect(node.takeSent()).toMatchObject([{ kind: "stored" }, { kind: "window-update", mark: 10 }]);
+});

@@ -64,6 +64,17 @@ interface Ack {
   /** The recovering epoch for `recovery-stored`, otherwise 0. */
   readonly by: LeaderEpoch;
   readonly base: Offset;
+  /** A `stored` grows to cover the following batches that reach the disk with it. */
+  lastBase: Offset;
+  end: number;
+}
+
+/** A probe that waits for the acknowledgments of the batches before it. */
+interface PendingProbe {
+  readonly from: NodeId;
+  message: MessageOf<"window-probe">;
+  readonly written: number;
+  readonly durable: number;
 }
 
 const initialSlots = 4;
@@ -96,6 +107,9 @@ export class Member {
   private readonly metadata = new Map<Slot, PartitionEpochs>();
   private readonly syncAcks: Ack[] = [];
   private readonly writeAcks: Ack[] = [];
+  /** The log positions at which every `store` so far is acknowledged. */
+  private readonly acksEnd = { written: 0, durable: 0 };
+  private readonly probes: PendingProbe[] = [];
   private writtenPosition = 0;
   private durablePosition = 0;
   private readonly seals = new Map<Slot, PendingSeal>();
@@ -295,6 +309,7 @@ export class Member {
     this.durablePosition = durable;
     this.releaseAcks(this.writeAcks, written, effects);
     this.releaseAcks(this.syncAcks, durable, effects);
+    this.releaseProbes(effects);
     for (const [slot, { from, message, logPosition }] of this.seals) {
       if (logPosition > durable) break;
       this.seals.delete(slot);
@@ -312,6 +327,8 @@ export class Member {
           message.slot,
           this.capAtEnd(message.slot, message.epoch, message.highWatermark),
         );
+      case "window-probe":
+        return this.onProbe(from, message, effects);
       case "seal":
         return this.seal(from, message, effects);
       case "recovery-store":
@@ -348,9 +365,43 @@ export class Member {
     if (logPosition === null) return false;
     if (isSole && base === soleEnd) this.soleEnds[slot] = base + count;
     const kind = epoch >= fence ? "stored" : "backfilled";
-    const ack = { logPosition, kind, slot, to: from, epoch, by: leaderEpoch(0), base } as const;
-    this.ackWhenDurable(ack, effects);
+    const by = leaderEpoch(0);
+    this.ackWhenDurable(
+      {
+        logPosition,
+        kind,
+        slot,
+        to: from,
+        epoch,
+        by,
+        base,
+        lastBase: offset(0),
+        end: base + count,
+      },
+      effects,
+    );
     return true;
+  }
+
+  private onProbe(
+    from: NodeId,
+    message: MessageOf<"window-probe">,
+    effects: ReplicationEffects,
+  ): void {
+    const { written, durable } = this.acksEnd;
+    // A leader repeats its probe for as long as the disk stalls.
+    const last = this.probes.findLast((probe) => probe.from === from);
+    if (last?.written === written && last.durable === durable) last.message = message;
+    else this.probes.push({ from, message, written, durable });
+    this.releaseProbes(effects);
+  }
+
+  private releaseProbes(effects: ReplicationEffects): void {
+    for (let probe = this.probes[0]; probe !== undefined; probe = this.probes[0]) {
+      if (probe.written > this.writtenPosition || probe.durable > this.durablePosition) return;
+      this.probes.shift();
+      effects.send(probe.from, { ...probe.message, kind: "window-update" });
+    }
   }
 
   private isSoleReplica(slot: Slot): boolean {
@@ -379,8 +430,11 @@ export class Member {
         : effects.append(slot, target, offset(0), message);
     if (logPosition === null) return;
     const kind = "recovery-stored";
-    const ack = { logPosition, kind, slot, to: from, epoch: target, by, base } as const;
-    this.ackWhenDurable(ack, effects);
+    const [epoch, lastBase, end] = [target, offset(0), base + message.count];
+    this.ackWhenDurable(
+      { logPosition, kind, slot, to: from, epoch, by, base, lastBase, end },
+      effects,
+    );
   }
 
   private seal(from: NodeId, message: MessageOf<"seal">, effects: ReplicationEffects): void {
@@ -453,7 +507,7 @@ export class Member {
   }
 
   private sendAck(ack: Ack, effects: ReplicationEffects): void {
-    const { kind, slot, to, epoch, by, base } = ack;
+    const { kind, slot, to, epoch, by, base, lastBase } = ack;
     const fence = this.fenceOf(slot);
     const incarnation = this.incarnation;
     switch (kind) {
@@ -468,7 +522,7 @@ export class Member {
         // The fence may have been raised while the batch was being written.
         if (epoch < fence)
           effects.send(to, { kind: "fenced-off", slot, epoch, fence: leaderEpoch(fence) });
-        else effects.send(to, { kind, slot, epoch, base, incarnation });
+        else effects.send(to, { kind, slot, epoch, base, lastBase, incarnation });
     }
   }
 
@@ -479,6 +533,11 @@ export class Member {
       ack.kind !== "recovery-stored" && epochs?.durability === "os" && !epochs.isTransactional;
     const queue = isWritten ? this.writeAcks : this.syncAcks;
     queue.push(ack);
+    // No sync is requested for the batches of a recovery, so a probe must not wait for them.
+    const { acksEnd } = this;
+    if (isWritten) acksEnd.written = Math.max(acksEnd.written, ack.logPosition);
+    else if (ack.kind !== "recovery-stored")
+      acksEnd.durable = Math.max(acksEnd.durable, ack.logPosition);
     this.releaseAcks(queue, isWritten ? this.writtenPosition : this.durablePosition, effects);
   }
 
@@ -486,7 +545,10 @@ export class Member {
   private releaseAcks(queue: Ack[], reached: number, effects: ReplicationEffects): void {
     let count = 0;
     while (count < queue.length && elementAt(queue, count).logPosition <= reached) count += 1;
-    if (count > 0) for (const ack of queue.splice(0, count)) this.sendAck(ack, effects);
+    if (count === 0) return;
+    const acks = queue.splice(0, count);
+    const canMerge = count > 1 && effects.hasWindowsAndRanges;
+    for (const ack of canMerge ? mergeRanges(acks) : acks) this.sendAck(ack, effects);
   }
 
   /** Raises the fence to `by` and stages its frame, unless that is already done. */
@@ -603,6 +665,23 @@ export class Member {
     this.highWatermarks = ensureCapacity(this.highWatermarks, slot + 1);
     this.limboEpochs = ensureCapacity(this.limboEpochs, slot + 1);
   }
+}
+
+/** Merges the `stored` acknowledgments of consecutive batches. */
+function mergeRanges(acks: readonly Ack[]): Ack[] {
+  const merged: Ack[] = [];
+  const ranges = new Map<Slot, Ack>();
+  for (const ack of acks) {
+    const range = ack.kind === "stored" ? ranges.get(ack.slot) : undefined;
+    if (range?.end === ack.base && range.epoch === ack.epoch) {
+      range.lastBase = ack.base;
+      range.end = ack.end;
+      continue;
+    }
+    if (ack.kind === "stored") ranges.set(ack.slot, ack);
+    merged.push(ack);
+  }
+  return merged;
 }
 
 /** Copies the payload, which is valid only during the step. */

@@ -1,5 +1,5 @@
 // The messages of the replication protocol. The decoder checks ranges; the receiving state machine
-// checks epochs and fences. `partition/peer_messages.ts` encodes them and uses the types 17 to 34.
+// checks epochs and fences. `partition/peer_messages.ts` encodes them and uses the types 17 to 35.
 
 import type { ReplicaBatch } from "../../contracts/log/replica_batch.ts";
 import {
@@ -66,8 +66,11 @@ const readResult = union({
 export const replicationTables = {
   /** Leader to member: store this batch. */
   store: { type: 0, fields: { epoch, highWatermark, ...batchFields } },
-  /** Acknowledges `store`: durable at the topic's level, and counts toward the write quorum. */
-  stored: { type: 1, fields: { epoch, base, incarnation } },
+  /**
+   * Acknowledges `store`: durable at the topic's level, and counts toward the write quorum. Unless
+   * `lastBase` is 0, it also covers the following batches up to the one at that offset.
+   */
+  stored: { type: 1, fields: { epoch, base, lastBase: offsetAt(40), incarnation } },
   /** Acknowledges a committed batch of a fenced epoch. Does not count toward the write quorum. */
   backfilled: { type: 2, fields: { epoch, base, incarnation } },
   /** Rejects `store`: the epoch is below the member's fence. */
@@ -79,6 +82,10 @@ export const replicationTables = {
    * (`FollowerFetch.respondToProbe`).
    */
   release: { type: 5, fields: { epoch, highWatermark } },
+  /** Leader to member, for all partitions; see `send_windows.ts`. `incarnation` is the leader's. */
+  "window-probe": { type: 36, fields: { mark: numberAt(32), incarnation } },
+  /** Returns the probe. Every batch that arrived before it has been acknowledged or dropped. */
+  "window-update": { type: 37, fields: { mark: numberAt(32), incarnation } },
 
   /** New leader to member: fence the `target` epoch and report its tail. */
   seal: { type: 6, fields: { by, target } },

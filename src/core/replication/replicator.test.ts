@@ -64,6 +64,7 @@ class Cluster {
     if (store === undefined) throw new Error("unknown node");
     return {
       hasSparesAndLimboGaps: true,
+      hasWindowsAndRanges: true,
       machineOf: (node) => node,
       send: (to, message) => this.waiting.push({ from: nodeId(node), to, message }),
       append: (...args) => store.append(...args),
@@ -164,8 +165,10 @@ describe("replication: many nodes", () => {
     cluster.deliver();
     expect(cluster.committed).toEqual([]);
     cluster.unreachable.clear();
-    cluster.tick(replicationLimits.resendMs);
-    cluster.deliver();
+    for (const ms of [replicationLimits.probeMs, replicationLimits.resendMs]) {
+      cluster.tick(ms);
+      cluster.deliver();
+    }
     expect(cluster.committed).toEqual([0, 1]);
   });
 

@@ -26,6 +26,7 @@ import type { PeerMessage } from "./messages.ts";
 import { EpochRecovery } from "./epoch_recovery.ts";
 import { Repair } from "./repair.ts";
 import { RepairSource } from "./repair_source.ts";
+import { SendWindows } from "./send_windows.ts";
 import type { ReplicationLimits } from "./settings.ts";
 
 /** A node's registration in the metadata. */
@@ -62,12 +63,15 @@ const gapsPerTick = 16;
  * retries would keep the members from responding to the first requests.
  */
 const recoveriesPerTick = 256;
+/** Limits the partitions whose high watermark is sent in one tick of a round. */
+const releasesPerTick = 1024;
 
 export class Replicator {
   readonly member: Member;
   readonly reads: MemberReads;
   readonly repair: Repair;
   readonly repairSource: RepairSource;
+  readonly windows: SendWindows;
   private readonly node: NodeId;
   private readonly incarnation: number;
   private readonly limits: ReplicationLimits;
@@ -76,6 +80,9 @@ export class Replicator {
   private readonly leaders = new Map<Slot, Leader>();
   /** Leaders that may have work in the next tick. */
   private readonly busy = new Set<Slot>();
+  /** Leaders whose high watermark waits for the round at `releaseAt`. */
+  private readonly unreleased = new Set<Slot>();
+  private releaseAt = 0;
   private readonly recoveries = new Map<Slot, EpochRecovery>();
   private readonly parked = new Map<Slot, Parked>();
   /** The highest epoch that this process has led, and recovered. Neither is repeated. */
@@ -109,6 +116,7 @@ export class Replicator {
     this.reads = new MemberReads(self.node, this.member);
     this.repair = new Repair(self.node, limits, this.member);
     this.repairSource = new RepairSource(this.reads, limits.repairBytesPerMs);
+    this.windows = new SendWindows(self.node, self.incarnation, limits);
     for (const stream of streams) this.member.restore(stream);
   }
 
@@ -264,7 +272,7 @@ export class Replicator {
     }
     if (current.state === "open" && current.epoch > (this.leaderEpochs.get(slot) ?? 0)) {
       this.leaderEpochs.set(slot, current.epoch);
-      const fresh = new Leader(this.node, slot, current, this.limits, this.now);
+      const fresh = new Leader(this.node, slot, current, this.limits, this.windows, this.now);
       this.leaders.set(slot, fresh);
       fresh.applyEpochs(epochs, this.now, effects);
     }
@@ -323,6 +331,10 @@ export class Replicator {
         if (this.incarnations.get(from) !== message.incarnation) return;
         this.leaders.get(message.slot)?.receive(from, message, this.now, effects);
         return this.appendParked(message.slot, effects);
+      case "window-update":
+        return this.windows.onUpdate(from, message, (slot) =>
+          this.leaders.get(slot)?.sendWaiting(from, this.now, effects),
+        );
       case "fenced-off":
       case "in-limbo":
         this.busy.add(message.slot);
@@ -372,6 +384,7 @@ export class Replicator {
     let gaps = 0;
     for (const slot of this.busy) {
       const leader = this.leaders.get(slot);
+      if (leader?.isReleased === false) this.unreleased.add(slot);
       if (leader === undefined || leader.isIdle) {
         this.busy.delete(slot);
         continue;
@@ -386,12 +399,23 @@ export class Replicator {
       if (leader.isBelowQuorum(now))
         effects.propose({ kind: "resign", slot, epoch: leader.currentEpoch });
     }
+    this.releaseRound(effects);
     this.recover(now, effects);
     this.repair.tick(now, this.offline, effects);
     this.repairSource.tick(elapsedMs, effects);
     if (this.isLimbo) this.proposeRepaired(effects);
     else this.closeLimboGaps();
     this.proposeCaughtUp(effects);
+  }
+
+  /** All partitions at once, so that each follower is woken only once. */
+  private releaseRound(effects: ReplicationEffects): void {
+    if (this.now < this.releaseAt) return;
+    for (const slot of this.unreleased.values().take(releasesPerTick)) {
+      this.unreleased.delete(slot);
+      this.leaders.get(slot)?.release(this.now, effects);
+    }
+    if (this.unreleased.size === 0) this.releaseAt = this.now + this.limits.highWatermarkRoundMs;
   }
 
   /** The committed bytes that each leader may retain. Unlimited while their sum is within `bytesMax`. */

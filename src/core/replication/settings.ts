@@ -7,13 +7,16 @@ export interface ReplicationLimits {
   readonly blocksInFlightMax: number;
   readonly batchesInFlightMax: number;
   readonly bytesInFlightMax: number;
+  readonly sendWindowBytes: number;
   readonly laggingBytesMax: number;
   readonly laggingMs: number;
   readonly gapEpochMsMin: number;
   readonly gapEpochMsMax: number;
   readonly gapRecoveredMs: number;
   readonly resendMs: number;
+  readonly probeMs: number;
   readonly highWatermarkDelayMs: number;
+  readonly highWatermarkRoundMs: number;
   readonly retryIntervalMs: number;
   readonly leaderResignAfterMs: number;
   readonly limboStallMs: number;
@@ -32,6 +35,7 @@ export const replicationLimits: ReplicationLimits = {
   blocksInFlightMax: limits.blocksInFlightMax,
   batchesInFlightMax: limits.replicationBatchesMax,
   bytesInFlightMax: limits.replicationBytesMax,
+  sendWindowBytes: limits.sendWindowBytes,
   // A smaller limit would make a follower lag that is only working through a full window.
   laggingBytesMax: limits.replicationBytesMax,
   laggingMs: limits.laggingMs,
@@ -39,7 +43,9 @@ export const replicationLimits: ReplicationLimits = {
   gapEpochMsMax: limits.gapEpochMsMax,
   gapRecoveredMs: limits.gapRecoveredMs,
   resendMs: limits.resendMs,
+  probeMs: limits.probeMs,
   highWatermarkDelayMs: limits.highWatermarkDelayMs,
+  highWatermarkRoundMs: limits.highWatermarkRoundMs,
   retryIntervalMs: limits.retryIntervalMs,
   leaderResignAfterMs: limits.leaderResignAfterMs,
   limboStallMs: limits.limboStallMs,

@@ -384,6 +384,11 @@ function repairMetrics({ broker }: MetricSources): Metric[] {
       () => partitions.replication?.repairSource.throttle.totalBytes ?? 0,
     ),
     counter(
+      "replication_resent_bytes_total",
+      "Bytes of batches that a follower lost or dropped, and that this node sent again.",
+      () => partitions.replication?.windows.resentBytes ?? 0,
+    ),
+    counter(
       "repair_retries_total",
       "Repair requests that timed out.",
       () => partitions.replication?.repair.retryCount ?? 0,

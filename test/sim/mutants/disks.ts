@@ -3,6 +3,7 @@
 import type { ScriptedBug } from "./plant.ts";
 
 const tests = "test/sim/disk_faults.test.ts";
+const backlogTests = "test/broker/send_windows.test.ts";
 const failedExpectation = /error: expect\(received\)/;
 
 export const diskBugs: readonly ScriptedBug[] = [
@@ -12,6 +13,39 @@ export const diskBugs: readonly ScriptedBug[] = [
     edits: [["src/core/partition/producer_loader.ts", "? isResponsive", "? isOnline"]],
     test: ["test/broker/second_failure.test.ts", "whose disks are stalled"],
     violation: /\(fail\) second failure/,
+  },
+  {
+    name: "full-ring-drops-batches",
+    description: "a follower drops the batches that do not fit in its staging ring",
+    edits: [
+      [
+        "src/core/partition/store_backlog.ts",
+        "!peers.canCharge(ownerOf(from), size)",
+        "batchBytes > 0",
+      ],
+    ],
+    test: [backlogTests, "gets every batch once"],
+    violation: failedExpectation,
+  },
+  {
+    name: "lost-probe-closes-window",
+    description: "a leader does not repeat a probe",
+    edits: [
+      [
+        "src/core/replication/send_windows.ts",
+        "now - window.probedAt >= this.limits.probeMs",
+        "window.probed < window.sent",
+      ],
+    ],
+    test: ["src/core/replication/leader.test.ts", "a lost probe is repeated"],
+    violation: failedExpectation,
+  },
+  {
+    name: "probe-overtakes-backlog",
+    description: "a follower confirms batches that still wait for its staging ring",
+    edits: [["src/core/partition/store_backlog.ts", ' && message.kind !== "window-probe"', ""]],
+    test: [backlogTests, "gets every batch once"],
+    violation: failedExpectation,
   },
   {
     name: "apply-waits-for-journal",

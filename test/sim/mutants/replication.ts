@@ -235,11 +235,36 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/leader.ts",
-        "for (const to of unacknowledgedBy(entry))",
-        "for (const to of unacknowledgedBy(now === entry.firstSentAt ? entry : { ...entry, base: base + 2 ** entry.placement.shift }))",
+        "this.transmitTo(memberAt(table, copyset, position), position, entry, now, effects)",
+        "this.transmitTo(memberAt(table, now === entry.firstSentAt ? copyset : (copyset + 1) % copysetCount(table), position), position, entry, now, effects)",
       ],
     ],
     violation: /I11/,
+  },
+  {
+    name: "range-spans-hole",
+    description: "a range acknowledges a batch that the member never received",
+    edits: [
+      [
+        "src/core/replication/member.ts",
+        "range?.end === ack.base",
+        "range !== undefined && range.end <= ack.base",
+      ],
+    ],
+    violation: /I4/,
+    overrides: { drop: 200, slowSync: 100, produceMs: 5 },
+  },
+  {
+    name: "resend-to-slow-member",
+    description: "a leader resends a batch that may still be in flight to the member's disk",
+    edits: [
+      [
+        "src/core/replication/leader.ts",
+        "if (this.windows.isPending(to, previous)) return false;",
+        "",
+      ],
+    ],
+    violation: /I21/,
   },
   {
     name: "copyset-of-newest-table",

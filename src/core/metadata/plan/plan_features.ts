@@ -42,6 +42,8 @@ export const resumablePassLevel = 3;
 export const machineLevel = 3;
 /** From this level: moves of single epochs, fullness, block sizes, counted sizes and dedicated coordinators (ADRs 97 and 98). */
 export const stripingLevel = 3;
+/** From this level, leaders have send windows and members acknowledge ranges (ADR 99). */
+export const sendWindowLevel = 3;
 
 export function planFeatures(
   image: MetadataView,

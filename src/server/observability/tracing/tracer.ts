@@ -161,10 +161,12 @@ export class Tracer implements BatchTracer {
     this.#options.send(to, Buffer.from(traceparentFor(span)));
   }
 
-  onAcknowledged(from: NodeId, slot: Slot, base: Offset): void {
-    const replicating = this.#batches.get(slot)?.get(base)?.replicating;
-    replicating?.get(from)?.end();
-    replicating?.delete(from);
+  onAcknowledged(from: NodeId, slot: Slot, base: Offset, lastBase: Offset): void {
+    for (const [at, { replicating }] of this.#batches.get(slot) ?? []) {
+      if (at < base || at > Math.max(base, lastBase)) continue;
+      replicating.get(from)?.end();
+      replicating.delete(from);
+    }
   }
 
   onTraceFrame(from: NodeId, frame: Uint8Array): void {

@@ -10,7 +10,11 @@ import {
 import { type EpochRecord, ownerOf } from "../../../../src/contracts/log/epochs.ts";
 import type { PartitionEpochs } from "../../../../src/contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../../src/base/ids.ts";
-import type { PeerMessage, ReadResult } from "../../../../src/core/replication/messages.ts";
+import type {
+  PeerMessage,
+  ReadResult,
+  StoreMessage,
+} from "../../../../src/core/replication/messages.ts";
 import { Violation } from "../../violation.ts";
 import type { Metadata } from "./metadata.ts";
 import { type ModelStore, keyOf, type StoredBatch } from "./store.ts";
@@ -54,6 +58,8 @@ export class Checker {
   readonly #nodes: () => readonly CheckedNode[];
   /** The highest epoch that each node has responded in, by node and slot. */
   readonly #fences = new Map<string, number>();
+  /** By leader and member: the batches that were sent since the member's last window update. */
+  readonly #sentSinceUpdate = new Map<string, Set<string>>();
   ackedCount = 0;
   reads = 0;
   /** Single-node failures that lost data. Cluster-wide power failures are counted separately. */
@@ -89,7 +95,10 @@ export class Checker {
           message.count,
           message.checksum,
         );
+        if (to !== node) this.#checkResend(node, to, message);
         return this.#checkPlacement(message.slot, message.epoch, message.base, to);
+      case "window-update":
+        return void this.#sentSinceUpdate.delete(`${to}:${node}`);
       case "recovery-store":
         this.#checkValue(
           message.slot,
@@ -120,6 +129,14 @@ export class Checker {
         "I1",
         `slot ${slot} epoch ${epoch} offset ${base} has values ${previous.value} and ${value}`,
       );
+  }
+
+  /** Invariant 21: only a member's window update causes a batch to be sent to it again. */
+  #checkResend(leader: NodeId, to: NodeId, { slot, epoch, base }: StoreMessage): void {
+    const batch = `slot ${slot} epoch ${epoch} offset ${base}`;
+    const sent = this.#sentSinceUpdate.get(`${leader}:${to}`) ?? new Set();
+    if (sent.has(batch)) fail("I21", `${batch} is resent to node ${to}, which may only be slow`);
+    this.#sentSinceUpdate.set(`${leader}:${to}`, sent.add(batch));
   }
 
   #canBeSpare(slot: Slot, by: number, node: NodeId): boolean {

@@ -10,6 +10,7 @@ export const limits: ReplicationLimits = {
   blocksInFlightMax: 2,
   batchesInFlightMax: 8,
   bytesInFlightMax: 64,
+  sendWindowBytes: 96,
   laggingBytesMax: 64,
   laggingMs: 200,
   gapEpochMsMin: 100,

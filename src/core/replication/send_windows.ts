@@ -1,0 +1,121 @@
+// Flow control from this node's leaders to each other node (ADR 99). All partitions share a node's
+// window, because they share its disk.
+//
+// The leader counts the bytes that it sends, and the count after a batch is that batch's *mark*. A
+// `window-probe` carries the current count. The member returns it in a `window-update` once it has
+// acknowledged or dropped every batch that arrived before. An update therefore opens the window, and
+// tells a lost batch from a slow one:
+//
+// 1. The leader sends batches with the marks 100 and 200. Neither is acknowledged, so it probes at 200.
+// 2. The member's disk stalls. No update arrives, and the leader sends neither batch again.
+// 3. The member acknowledges the first batch and returns 200. The second was lost, and is resent.
+//
+// Safety does not depend on any of this. A reordered message can cause a duplicate, and a lost probe
+// is repeated.
+
+import type { NodeId, Slot } from "../../base/ids.ts";
+import type { ReplicationEffects } from "./effects.ts";
+import type { MessageOf, StoreMessage } from "./messages.ts";
+import type { ReplicationLimits } from "./settings.ts";
+
+/** The mark of a batch that has not been sent to a member. */
+export const unsent = 0;
+/** The mark of a batch that was sent without a window, and that only a timeout declares lost. */
+const untracked = -1;
+/** Probes per window of bytes, so that updates arrive long before it is full. */
+const probesPerWindow = 8;
+
+interface Window {
+  /** Invariant: confirmed <= probed <= sent. `confirmed` is raised by `window-update`. */
+  sent: number;
+  probed: number;
+  confirmed: number;
+  probedAt: number;
+  /** Partitions with unsent batches, in the order of their turns. Empty unless the window is full. */
+  readonly waiting: Set<Slot>;
+}
+
+export class SendWindows {
+  /** Bytes of batches that were sent to another node again in the same epoch. */
+  resentBytes = 0;
+  private readonly node: NodeId;
+  private readonly incarnation: number;
+  private readonly limits: ReplicationLimits;
+  private readonly windows = new Map<NodeId, Window>();
+
+  constructor(node: NodeId, incarnation: number, limits: ReplicationLimits) {
+    this.node = node;
+    this.incarnation = incarnation;
+    this.limits = limits;
+  }
+
+  /** Sends the batch and returns its mark. Returns `unsent` if the partition has to wait. */
+  send(to: NodeId, message: StoreMessage, now: number, effects: ReplicationEffects): number {
+    if (to === this.node || !effects.hasWindowsAndRanges) {
+      effects.send(to, message);
+      return untracked;
+    }
+    const window = this.windowOf(to);
+    if (this.isFull(window)) {
+      window.waiting.add(message.slot);
+      this.probe(to, message.slot, window.sent, now, effects);
+      return unsent;
+    }
+    effects.send(to, message);
+    window.sent += message.batch.byteLength;
+    if (window.sent - window.probed >= this.limits.sendWindowBytes / probesPerWindow)
+      this.sendProbe(to, message.slot, window, now, effects);
+    return window.sent;
+  }
+
+  /** Whether the member may still have a batch with this mark in flight to the disk. */
+  isPending(to: NodeId, mark: number): boolean {
+    return mark > unsent && mark > this.windowOf(to).confirmed;
+  }
+
+  /** Requests an update if the mark is pending, unless a probe has just been sent. */
+  probe(to: NodeId, slot: Slot, mark: number, now: number, effects: ReplicationEffects): void {
+    if (!this.isPending(to, mark)) return;
+    const window = this.windowOf(to);
+    if (now - window.probedAt >= this.limits.probeMs)
+      this.sendProbe(to, slot, window, now, effects);
+  }
+
+  /** Calls `resume` for the waiting partitions until the window is full again. */
+  onUpdate(from: NodeId, message: MessageOf<"window-update">, resume: (slot: Slot) => void): void {
+    const window = this.windowOf(from);
+    if (message.incarnation !== this.incarnation || message.mark > window.probed) return;
+    window.confirmed = Math.max(window.confirmed, message.mark);
+    for (const slot of window.waiting) {
+      if (this.isFull(window)) return;
+      window.waiting.delete(slot);
+      resume(slot);
+    }
+  }
+
+  private sendProbe(
+    to: NodeId,
+    slot: Slot,
+    window: Window,
+    now: number,
+    effects: ReplicationEffects,
+  ): void {
+    window.probed = window.sent;
+    window.probedAt = now;
+    const { incarnation } = this;
+    effects.send(to, { kind: "window-probe", slot, mark: window.sent, incarnation });
+  }
+
+  private isFull({ sent, confirmed }: Window): boolean {
+    return sent - confirmed >= this.limits.sendWindowBytes;
+  }
+
+  private windowOf(node: NodeId): Window {
+    let window = this.windows.get(node);
+    if (window === undefined) {
+      window = { sent: 0, probed: 0, confirmed: 0, probedAt: -Infinity, waiting: new Set() };
+      this.windows.set(node, window);
+    }
+    return window;
+  }
+}

@@ -1,0 +1,56 @@
+// What a leader sends to a follower whose disk stalls (ADR 99).
+
+import { expect, spyOn, test } from "bun:test";
+import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
+import { elementAt } from "../../src/base/arrays.ts";
+import type { Slot } from "../../src/base/ids.ts";
+import { ScriptedCluster } from "../sim/scripted.ts";
+import { batchOf, createTopic, produceRequest } from "./data_requests.ts";
+
+const batch = batchOf(["x".repeat(1000)]);
+
+/** Stalls a follower, and produces five times as much as its staging ring holds. */
+function produceDuringStall() {
+  const cluster = new ScriptedCluster(3, { ringBytes: 8 * 1024 });
+  createTopic(cluster.node(1), "t", 1);
+  const slot = cluster.image.topicByName("t")?.slotOf(0) ?? (-1 as Slot);
+  const leader = cluster.node(cluster.image.leaderOf(slot));
+  const follower = elementAt(
+    [...cluster.nodes.values()].filter((node) => node !== leader),
+    0,
+  );
+  const transmit = spyOn(leader, "transmit");
+  follower.machine.stallDisk();
+  for (let i = 0; i < 40; i += 1) {
+    const response = leader.request<ProduceResponse>("Produce", 9, produceRequest(batch));
+    expect(response?.topics[0]?.partitions[0]?.errorCode).toBe(0);
+  }
+  const batchesSent = (): number =>
+    transmit.mock.calls.filter(
+      ([to, , payload]) => to === follower.machine.id && payload.byteLength === batch.byteLength,
+    ).length;
+  return { cluster, slot, follower, batchesSent };
+}
+
+test("send windows: a follower whose ring is full gets every batch once", () => {
+  const { cluster, slot, follower, batchesSent } = produceDuringStall();
+  const { peers } = follower.node.broker.budgets;
+  cluster.tick(200);
+  expect(peers.used).toBeGreaterThan(30 * batch.byteLength);
+  // One sync completes, and the disk stalls again with most of the backlog left.
+  follower.sync();
+  cluster.tick(200);
+  follower.machine.resumeDisk();
+  follower.sync();
+  cluster.tick(2000);
+  expect(follower.store.streamOf(slot).batches).toHaveLength(40);
+  expect(batchesSent()).toBe(40);
+  expect(peers.used).toBe(0);
+});
+
+test("send windows: the backlog is released when the disk turns out to be full", () => {
+  const { follower } = produceDuringStall();
+  follower.post({ kind: "disk-state", isWritable: false });
+  follower.runUntilIdle();
+  expect(follower.node.broker.budgets.peers.used).toBe(0);
+});
