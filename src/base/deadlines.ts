@@ -41,7 +41,7 @@ export class Deadlines<T> {
   /** Removes each entry that is due and passes it to `expire`, which may set and cancel deadlines. */
   advance(now: number, expire: (entry: T) => void): void {
     const target = Math.floor(now / bucketMs);
-    // Most wheels are empty, and every coordinator shard advances its own on every tick.
+    // Most wheels are empty.
     if (this.#buckets.size === 0) this.#current = Math.max(this.#current, target);
     if (target - this.#current > this.#buckets.size) {
       // After a long jump (the first tick, a stall), visit only the buckets that exist.

@@ -380,6 +380,10 @@ export class Shard {
     this.#deletedTopics.add(topic, topicId);
   }
 
+  get hasTimers(): boolean {
+    return this.#state.timers.size + this.#state.memberTimers.size + this.shares.timers.size > 0;
+  }
+
   /** Fires the timers that are due. Those of an owner with too many large groups fire later. */
   tick(operation: Operation): void {
     assert(this.#isLoaded, "shard must be loaded");

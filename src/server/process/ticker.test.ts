@@ -22,13 +22,13 @@ test("server: an idle ticker slows down, and new work triggers an immediate tick
   const { ticker, intervals, until } = recordingTicker(() => false);
   ticker.start();
   expect(intervals).toEqual([tickMs]);
-  await until(() => (intervals.at(-1) ?? 0) > tickMs);
-  const fastTicks = intervals.filter((each) => each === tickMs).length;
-  expect(fastTicks).toBe(100);
+  await until(() => intervals.at(-1) === 100);
+  expect(intervals.slice(1)).toEqual([...[10, 20, 40, 80].flatMap((ms) => Array(7).fill(ms)), 100]);
   const before = intervals.length;
   ticker.touch();
   expect(intervals).toHaveLength(before + 1);
-  expect(intervals.at(-1)).toBe(tickMs);
+  await until(() => intervals.length === before + 2);
+  expect(intervals.slice(before)).toEqual([100, tickMs]);
   ticker.stop();
 });
 
@@ -36,7 +36,7 @@ test("server: background work keeps or restores the fast tick rate", async () =>
   let busy = true;
   const { ticker, intervals, until } = recordingTicker(() => busy);
   ticker.start();
-  await until(() => intervals.length > 120);
+  await until(() => intervals.length > 20);
   expect(new Set(intervals)).toEqual(new Set([tickMs]));
   busy = false;
   await until(() => (intervals.at(-1) ?? 0) > tickMs);

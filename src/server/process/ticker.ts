@@ -1,18 +1,19 @@
-// Ticks every 10 ms while the thread has work, and every 100 ms after an idle second, so that an
-// idle node uses almost no CPU. New work triggers an immediate tick and restores the fast rate. On
-// an idle node, timers fire up to 100 ms late.
+// Ticks every 10 ms while the thread has work. Without work the interval doubles after every few
+// ticks, up to 100 ms, so that a light load costs few ticks and an idle node almost no CPU. New work
+// triggers an immediate tick and restores the fast rate. A timer is therefore late by at most 10 ms or
+// a third of the time since the last work, and never by more than 100 ms.
 
 export const tickMs = 10;
 const idleTickMs = 100;
-/** Fast ticks without work before the ticker slows down. */
-const idleTicksMin = 100;
+/** Ticks without work after which the interval doubles. */
+const idleTicksPerInterval = 7;
 
 export class Ticker {
   readonly #tick: (now: number, intervalMs: number) => void;
   readonly #isBusy: () => boolean;
   #timer: ReturnType<typeof setInterval> | null = null;
   #intervalMs = tickMs;
-  /** Ticks since the last work. */
+  /** Ticks without work at the current interval. */
   #idleTicks = 0;
 
   /** `tick` receives monotonic ms and the scheduled interval. `isBusy` reports background work. */
@@ -22,7 +23,7 @@ export class Ticker {
   }
 
   start(): void {
-    this.#fire();
+    this.#fire(tickMs);
     this.#run(tickMs);
   }
 
@@ -34,22 +35,26 @@ export class Ticker {
   /** Reports new work. */
   touch(): void {
     this.#idleTicks = 0;
-    if (this.#timer === null || this.#intervalMs === tickMs) return;
+    const intervalMs = this.#intervalMs;
+    if (this.#timer === null || intervalMs === tickMs) return;
     this.#run(tickMs);
-    this.#fire();
+    // With the new interval, the time since the last tick would count as a pause.
+    this.#fire(intervalMs);
   }
 
   #run(intervalMs: number): void {
     this.stop();
     this.#intervalMs = intervalMs;
-    this.#timer = setInterval(() => this.#fire(), intervalMs);
+    this.#idleTicks = 0;
+    this.#timer = setInterval(() => this.#fire(intervalMs), intervalMs);
   }
 
-  #fire(): void {
-    this.#tick(Bun.nanoseconds() / 1e6, this.#intervalMs);
+  #fire(intervalMs: number): void {
+    this.#tick(Bun.nanoseconds() / 1e6, intervalMs);
     this.#idleTicks = this.#isBusy() ? 0 : this.#idleTicks + 1;
     if (this.#timer === null) return;
-    if (this.#idleTicks >= idleTicksMin && this.#intervalMs === tickMs) this.#run(idleTickMs);
-    else if (this.#idleTicks === 0 && this.#intervalMs !== tickMs) this.#run(tickMs);
+    if (this.#idleTicks === 0 && this.#intervalMs !== tickMs) this.#run(tickMs);
+    else if (this.#idleTicks >= idleTicksPerInterval && this.#intervalMs < idleTickMs)
+      this.#run(Math.min(2 * this.#intervalMs, idleTickMs));
   }
 }

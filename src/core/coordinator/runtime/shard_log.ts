@@ -210,7 +210,8 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
       return this.#unload(ErrorCode.REQUEST_TIMED_OUT);
     if (this.#state === "loading" && this.#awaitsCommit) this.#readWhenCommitted();
     if (this.#shard === null || this.#state !== "loaded") return;
-    this.#execute(this.#shard, (shard, operation) => shard.tick(operation));
+    if (this.#shard.hasTimers)
+      this.#execute(this.#shard, (shard, operation) => shard.tick(operation));
     this.#stage();
   }
 

@@ -93,6 +93,8 @@ export interface StateMachine<R, E extends ShardEvent> {
   applyMarker?(marker: Marker): void;
   /** Called once, after the whole log has been applied. */
   finishLoading(operation: ShardOperation<R, E>): void;
+  /** False if `tick` has nothing to do, as in most shards. */
+  readonly hasTimers: boolean;
   /** Fires the timers that are due. */
   tick(operation: ShardOperation<R, E>): void;
   sweepDue(now: number): boolean;

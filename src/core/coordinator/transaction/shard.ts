@@ -303,6 +303,10 @@ export class TransactionShard {
     this.#store(operation, id, { ...current, state, partitions: noPartitions });
   }
 
+  get hasTimers(): boolean {
+    return this.#timeouts.size > 0;
+  }
+
   tick(operation: Operation): void {
     this.#timeouts.advance(operation.now, (id) => {
       const current = this.#transactions.get(id);

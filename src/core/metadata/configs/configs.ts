@@ -336,7 +336,14 @@ export class Configs {
 
   /** Returns the effective value of a broker config, or null if it is unset and has no default. */
   brokerValue(name: string): string | null {
-    return this.#brokerValues([{ name, factor: 1 }])[0]?.text ?? null;
+    // The levels of `#brokerValues`, without its allocations, because ticks read configs.
+    return (
+      this.of(ConfigResource.broker, this.#node).get(name) ??
+      this.of(ConfigResource.broker, "").get(name) ??
+      this.#static.get(name) ??
+      brokerDefaults.get(name) ??
+      null
+    );
   }
 
   /** Returns the effective value of a numeric broker config that has a default. */
