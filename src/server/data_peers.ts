@@ -10,6 +10,9 @@ import { PeerRequests } from "./requests/peer_requests.ts";
 import { PeerTransport, type PeerSelf, type PeerSink } from "./peers/peers.ts";
 import type { PeerCredentials } from "./config/security.ts";
 
+/** A write of this size costs little more than its bytes, so waiting for more would only take memory. */
+const deferredBytesMax = 512 * 1024;
+
 export interface DataPeersOptions {
   readonly self: PeerSelf;
   readonly hostname: string;
@@ -23,6 +26,8 @@ export class DataPeers implements PeerSink, PeerNetwork {
   readonly requests: PeerRequests;
   readonly #peers: PeerTransport;
   readonly #host: Host;
+  #unflushedBytes = 0;
+  #isFlushScheduled = false;
 
   constructor({ self, hostname, port, host, log }: DataPeersOptions) {
     this.#host = host;
@@ -64,10 +69,25 @@ export class DataPeers implements PeerSink, PeerNetwork {
   }
 
   send(to: NodeId, head: Uint8Array, payload: Uint8Array): void {
+    this.#unflushedBytes += head.byteLength + payload.byteLength;
     this.#peers.send(to, payload.byteLength === 0 ? [head] : [head, payload]);
   }
 
+  /** All sockets that are readable in one turn of the event loop share one write to each peer. */
   flush(): void {
+    if (this.#unflushedBytes >= deferredBytesMax) return this.#write();
+    if (this.#unflushedBytes === 0 || this.#isFlushScheduled) return;
+    this.#isFlushScheduled = true;
+    setImmediate(this.#endTurn);
+  }
+
+  readonly #endTurn = (): void => {
+    this.#isFlushScheduled = false;
+    this.#write();
+  };
+
+  #write(): void {
+    this.#unflushedBytes = 0;
     this.#peers.flush();
   }
 
@@ -90,6 +110,7 @@ export class DataPeers implements PeerSink, PeerNetwork {
   }
 
   close(): void {
+    this.#write();
     this.#peers.close();
   }
 }

@@ -32,7 +32,7 @@ export function summarizeRecords(
 
 /** CRC-32C of `bytes[start..end)`, as an unsigned number. */
 export function nativeCrc32c(bytes: Uint8Array, start: number, end: number): number {
-  const range = bytes.subarray(start, end);
+  const range = end - start === bytes.byteLength ? bytes : bytes.subarray(start, end);
   return library().pyralog_crc32c(0, range, range) >>> 0;
 }
 

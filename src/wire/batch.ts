@@ -71,6 +71,13 @@ export function batchCrc(view: DataView, at: number): number {
   return view.getUint32(at + 17);
 }
 
+/** Like `batchCrc`. A `DataView` of a small array would move its bytes out of the collected heap. */
+export function crcOf(batch: Uint8Array): number {
+  let crc = 0;
+  for (let at = 17; at < 21; at += 1) crc = crc * 256 + (batch[at] ?? 0);
+  return crc;
+}
+
 /** Bits of `Attribute`. */
 export function batchAttributes(view: DataView, at: number): number {
   return view.getUint16(at + 21);

@@ -17,7 +17,7 @@
 // Invariants: log start offset <= high watermark <= log end offset; only an open partition accepts
 // appends; each append commits or fails exactly once, in offset order.
 
-import { freeBuffer, noBytes, viewOf } from "../../base/arrays.ts";
+import { viewOf } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import { hasMember, isSoleMember } from "../../contracts/log/copyset.ts";
 import { type Gap, type PartitionEpochs, unsealedEpoch } from "../../contracts/log/epochs.ts";
@@ -36,7 +36,7 @@ import {
 } from "../../base/ids.ts";
 import { diskStallMs, openWaitMsMax, repairBytesPerMs } from "../../base/limits.ts";
 import type { OpenedPartition, PartitionInput } from "../../contracts/host/node_contract.ts";
-import { batchCrc, stampAppendTime, stampBatch } from "../../wire/batch.ts";
+import { crcOf, stampAppendTime, stampBatch } from "../../wire/batch.ts";
 import type { MetadataChange } from "../metadata/metadata.ts";
 import {
   type Leader,
@@ -45,6 +45,7 @@ import {
   replicationLimits,
   Replicator,
 } from "../replication/replication.ts";
+import { BatchBuffers } from "./batch_buffers.ts";
 import { ChunkReplicas } from "./compaction/chunk_replicas.ts";
 import { Cleaner } from "./compaction/cleaner.ts";
 import { PrefixReads } from "./compaction/prefix_reads.ts";
@@ -142,6 +143,7 @@ export class Partitions {
   readonly #listener: PartitionListener;
   readonly #deposed: DeposedAppends;
   readonly #offsets = new LogOffsets();
+  readonly #buffers = new BatchBuffers();
   readonly #streams: StreamStates;
   readonly #host: ReplicationHost;
   readonly #backlog: StoreBacklog;
@@ -356,13 +358,15 @@ export class Partitions {
         else if (sentIn === null) waiter.afterSeal.discarded(slot);
         else this.#deposed.add(slot, sentIn, assigned, waiter.afterSeal);
       },
-      replicated: () => freeBuffer(copy ?? noBytes),
+      replicated: () => {
+        if (copy !== null) this.#buffers.release(copy, replication.capacity / 4);
+      },
     };
     if (!replicator.produceInPlace(slot, count, copy ?? batch, outcome, this.#host)) {
-      copy ??= new Uint8Array(batch);
+      copy ??= this.#buffers.copy(batch);
       charged = bytes + batchOverheadBytes;
       replication.charge(owner, charged);
-      const checksum = batchCrc(viewOf(copy), 0);
+      const checksum = crcOf(copy);
       const result = replicator.produce(slot, count, checksum, copy, outcome, this.#host);
       assert(result === "accepted", "a checked append is accepted");
     }
@@ -370,7 +374,7 @@ export class Partitions {
   }
 
   #withAppendTime(batch: Uint8Array, time: number): Uint8Array {
-    const copy = new Uint8Array(batch);
+    const copy = this.#buffers.copy(batch);
     stampAppendTime(copy, viewOf(copy), 0, time, (bytes, start, end) =>
       this.#env.effects.crc32c(bytes.subarray(start, end)),
     );
@@ -526,6 +530,7 @@ export class Partitions {
     });
     if (!this.canWaitForDisk) this.#expireDiskReads();
     this.#streams.tick();
+    this.#buffers.tick(now);
     for (const feature of this.features.all) feature.tick?.();
     const { capacity, used } = this.#env.budgets.replication;
     this.#replicator.tick(now, this.#host, intervalMs, Math.max(capacity / 2, capacity - used));

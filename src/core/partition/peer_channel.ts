@@ -1,13 +1,13 @@
 // Sends and receives partition messages. A message to this node is queued as a value and delivered
 // before the step ends. A message to another node is encoded, addressed by topic id and checksummed.
 
-import { viewOf } from "../../base/arrays.ts";
+import { noBytes, viewOf } from "../../base/arrays.ts";
 import { type NodeId, type Slot, topicId } from "../../base/ids.ts";
 import { crc32c } from "../../wire/crc32c.ts";
 import { readUuid, writeUuid } from "../../wire/text.ts";
 import {
   type AnyMessage,
-  decodeMessage,
+  decodeFrame,
   encodeMessage,
   envelope,
   messageHeaderBytes,
@@ -22,6 +22,7 @@ export class PeerChannel {
   readonly requests: PeerRequests;
   readonly #env: Environment;
   #loopback: AnyMessage[] = [];
+  /** The header that is being encoded or decoded. */
   readonly #header = new Uint8Array(messageHeaderBytes);
   readonly #headerView = viewOf(this.#header);
 
@@ -61,14 +62,19 @@ export class PeerChannel {
    */
   decode(from: NodeId, bytes: Uint8Array): AnyMessage | null {
     if (bytes.byteLength < messageHeaderBytes) return this.#reject("peer-message-malformed", from);
-    const view = viewOf(bytes);
-    const checksum = this.#checksum(bytes, bytes.subarray(messageHeaderBytes), null);
+    // Copying the header is cheaper than creating views of it.
+    const header = this.#header;
+    const view = this.#headerView;
+    for (let at = 0; at < messageHeaderBytes; at += 1) header[at] = bytes[at] ?? 0;
+    const payload =
+      bytes.byteLength > messageHeaderBytes ? bytes.subarray(messageHeaderBytes) : noBytes;
+    const checksum = this.#checksum(header, payload, null);
     if (checksum !== view.getInt32(envelope.checksum, true))
       return this.#reject("peer-checksum-mismatch", from);
     const topic = this.#env.image.topicById(topicId(readUuid(view, envelope.topicId)));
     const slot: Slot | undefined = topic?.slotOf(view.getUint32(envelope.partition, true));
     if (slot === undefined) return null;
-    const message = decodeMessage(bytes, slot);
+    const message = decodeFrame({ header: view, payload }, slot);
     if (message?.kind === "stored")
       this.#env.effects.tracer?.onAcknowledged(from, slot, message.base, message.lastBase);
     return message ?? this.#reject("peer-message-malformed", from);

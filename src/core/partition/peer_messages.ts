@@ -3,7 +3,7 @@
 //
 //    0 type u8    4 partition u32    8 topic ID, 16 bytes    64 checksum i32
 
-import { f64At, noBytes } from "../../base/arrays.ts";
+import { f64At, noBytes, viewOf } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import type { Slot } from "../../base/ids.ts";
 import type { ChunkId } from "../../contracts/host/chunk_tasks.ts";
@@ -12,6 +12,7 @@ import {
   epochAt,
   type Field,
   flag,
+  type Frame,
   type MessagesOf,
   mapped,
   numberAt,
@@ -187,9 +188,13 @@ export function encodeMessage(message: AnyMessage, header: DataView): Uint8Array
 /** Returns null for a malformed message. The payload is a view of `bytes`. */
 export function decodeMessage(bytes: Uint8Array, slot: Slot): AnyMessage | null {
   if (bytes.byteLength < messageHeaderBytes) return null;
-  const header = new DataView(bytes.buffer, bytes.byteOffset, messageHeaderBytes);
-  const codec = byType.get(header.getUint8(0));
-  const fields = codec?.body.read({ header, payload: bytes.subarray(messageHeaderBytes) });
+  return decodeFrame({ header: viewOf(bytes), payload: bytes.subarray(messageHeaderBytes) }, slot);
+}
+
+/** Like `decodeMessage`. The result does not refer to the frame's header. */
+export function decodeFrame(frame: Frame, slot: Slot): AnyMessage | null {
+  const codec = byType.get(frame.header.getUint8(0));
+  const fields = codec?.body.read(frame);
   if (codec === undefined || fields === undefined) return null;
   const message = fields as { kind: string; slot: Slot }; // proof: both are set below
   message.kind = codec.kind;

@@ -88,6 +88,7 @@ export interface ControlPort {
 export interface PeerNetwork {
   /** Copies both parts. The message is dropped if the node is unreachable. */
   send(to: NodeId, head: Uint8Array, payload: Uint8Array): void;
+  /** Writes the queued messages before the event loop waits again. */
   flush(): void;
   /** Updates the peer list after a metadata change. */
   refresh(): void;
@@ -228,24 +229,32 @@ export class Host implements Effects {
     if (input.kind === "tick")
       this.#stalledMs += Math.max(0, input.now - this.node.broker.now - countedTickMsMax);
     this.tracer?.onInput(input);
-    this.#queue.push(input);
+    const queue = this.#queue;
+    const isQueued = this.#isStepping || queue.length > 0;
+    if (isQueued) queue.push(input);
     if (this.#isStepping) return;
     this.#isStepping = true;
     try {
-      do {
-        for (let next = this.#queue.shift(); next !== undefined; next = this.#queue.shift()) {
-          countActivity(this.activity, Activity.work);
-          this.counters.steps += 1;
-          this.node.step(next, this);
-          if (next.kind === "metadata") this.remote?.onMetadata(next.batches);
-        }
-      } while (this.#readNext());
+      if (!isQueued) this.#step(input);
+      // Most steps queue nothing, and `shift` is slow even then.
+      while (queue.length > 0 || this.#reads.length > 0) {
+        const next = queue.shift();
+        if (next === undefined) this.#readNext();
+        else this.#step(next);
+      }
     } catch (error) {
       // Otherwise Bun would pass it to a socket's `error` handler and continue with a partial step.
       this.#onBug(error instanceof Error ? (error.stack ?? error.message) : String(error));
     } finally {
       this.#isStepping = false;
     }
+  }
+
+  #step(input: Input): void {
+    countActivity(this.activity, Activity.work);
+    this.counters.steps += 1;
+    this.node.step(input, this);
+    if (input.kind === "metadata") this.remote?.onMetadata(input.batches);
   }
 
   /**
@@ -261,11 +270,9 @@ export class Host implements Effects {
    * Starts one read, and only when no input is queued. Reads share a buffer, so the node must
    * consume each result before the next read starts.
    */
-  #readNext(): boolean {
+  #readNext(): void {
     const next = this.#reads.shift();
-    if (next === undefined) return false;
-    this.disk.read(next.request, next.parts, next.bytesMax);
-    return true;
+    if (next !== undefined) this.disk.read(next.request, next.parts, next.bytesMax);
   }
 
   /** The entry point for all listeners. A Produce request may reach the broker in a later turn. */
