@@ -12,6 +12,7 @@ test.each([
   ["typical --nodes 1 --vs none", 2, "end_to_end_p99_us"],
   ["saturation --nodes 3 --vs none", 2, "data_threads_s_per_gb"],
   ["share --vs none", 2, "cpu_us_per_record"],
+  ["machine", 1, "busiest_data_thread_s_per_gb"],
   ["latency --nodes 1 --vs os", 1, "p99_us"],
   ["http --workload http2,ndjson --count 20000", 2, "records_per_s"],
   ["search --workload key,text --count 20000", 2, "search_ms"],

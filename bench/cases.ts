@@ -15,6 +15,7 @@ import { benchGroups } from "./cases/groups.ts";
 import { benchHttp } from "./cases/http.ts";
 import { benchIdlePartitions } from "./cases/idle_partitions.ts";
 import { benchLatency } from "./cases/latency.ts";
+import { benchMachine } from "./cases/machine.ts";
 import { benchPartitionCapacity } from "./cases/partition_capacity.ts";
 import { benchProduce } from "./cases/produce.ts";
 import { benchRecovery } from "./cases/recovery.ts";
@@ -66,6 +67,10 @@ export const cases: Readonly<Record<string, Case>> = {
     workloads: Object.keys(saturationBatches),
     nodes: [1, 3],
     vs: brokers,
+  },
+  machine: {
+    description: "CPU of four nodes on a machine and of one, at --rate bursts of 64 KiB per second",
+    run: benchMachine,
   },
   consume: {
     description: "records/s and server CPU of one consumer",

@@ -1,13 +1,11 @@
 // Measures saturated servers. The batches are prepared in advance, so that the servers get the cores
 // instead of the producers.
 
-import { treeOf } from "../../test/harness/process/proc.ts";
-import { startCpuMeter, threadCpuSeconds } from "../harness/cpu.ts";
+import { mainThreadSeconds, startCpuMeter } from "../harness/cpu.ts";
 import type { Options } from "../harness/options.ts";
 import { compare, type Side, warmUpJit } from "../harness/rounds.ts";
 import { deleteAllRecords, type Server, withTopic } from "../harness/servers.ts";
 import { BurstProducer } from "../load/bursts.ts";
-import type { System } from "../systems/system.ts";
 import { replicationLagMs, waitForIdle } from "./produce.ts";
 
 const partitions = 12;
@@ -17,12 +15,6 @@ export const saturationBatches: Readonly<Record<string, number>> = {
   "16k-batches": 148,
   "large-batches": 9000,
 };
-
-/** The CPU seconds of each process's main thread, which in Pyralog is the data thread. */
-function mainThreadSeconds({ members }: System): ReadonlyMap<number, number> {
-  const pids = members.flatMap(({ pid }) => treeOf(pid));
-  return new Map(pids.map((pid) => [pid, threadCpuSeconds(pid).get(pid)?.seconds ?? 0]));
-}
 
 export async function benchSaturation(servers: readonly Server[], options: Options): Promise<void> {
   for (const workload of options.workloads) {

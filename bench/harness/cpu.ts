@@ -1,6 +1,7 @@
 // Measures server CPU, with the JIT compiler threads counted separately.
 
 import { readdirSync, readFileSync } from "node:fs";
+import { treeOf } from "../../test/harness/process/proc.ts";
 import type { System } from "../systems/system.ts";
 
 /** The compiler threads of HotSpot and JavaScriptCore. */
@@ -23,12 +24,23 @@ export function threadCpuSeconds(pid: number): Map<number, { name: string; secon
   return threads;
 }
 
+function processesOf({ members }: System): number[] {
+  return members.flatMap(({ pid }) => treeOf(pid));
+}
+
+/** The CPU seconds of each process's main thread, which in Pyralog is the data thread. */
+export function mainThreadSeconds(system: System): ReadonlyMap<number, number> {
+  return new Map(
+    processesOf(system).map((pid) => [pid, threadCpuSeconds(pid).get(pid)?.seconds ?? 0]),
+  );
+}
+
 /**
  * Returns a function that reports the CPU used since this call. `seconds` excludes JIT compilation,
  * which ends on a long-running server. `jitShare` is compilation's fraction of the total.
  */
 export function startCpuMeter(system: System): () => { seconds: number; jitShare: number } {
-  const threads = () => new Map(system.members.flatMap(({ pid }) => [...threadCpuSeconds(pid)]));
+  const threads = () => new Map(processesOf(system).flatMap((pid) => [...threadCpuSeconds(pid)]));
   const [before, start] = [threads(), system.cpuSeconds()];
   return () => {
     const total = system.cpuSeconds() - start;

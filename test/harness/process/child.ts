@@ -169,20 +169,36 @@ const allocatedPorts = new Set<number>();
 export function freePorts(count: number): readonly number[] {
   const lane = Number(process.env["TEST_LANE"] ?? 0);
   const ports = Math.floor((ephemeralPort - lowestPort) / lanes);
-  const listeners: Bun.TCPSocketListener[] = [];
-  while (listeners.length < count) {
+  const found: number[] = [];
+  while (found.length < count) {
     const port = lowestPort + lane * ports + Math.floor(Math.random() * ports);
-    if (allocatedPorts.has(port)) continue;
-    try {
-      listeners.push(Bun.listen({ hostname: "127.0.0.1", port, socket: { data() {} } }));
-    } catch (error) {
-      if (!(error instanceof Error && "code" in error && error.code === "EADDRINUSE")) throw error;
-    }
+    if (!isFree(port)) continue;
+    allocatedPorts.add(port);
+    found.push(port);
   }
-  const found = listeners.map((each) => each.port);
-  for (const port of found) allocatedPorts.add(port);
-  for (const each of listeners) each.stop(true);
   return found;
+}
+
+/** Returns the first of `count` consecutive unused ports. */
+export function freePortRange(count: number): number {
+  for (;;) {
+    const first = freePort();
+    const others = Array.from({ length: count - 1 }, (_, i) => first + 1 + i);
+    if (!others.every((port) => port < ephemeralPort && isFree(port))) continue;
+    for (const port of others) allocatedPorts.add(port);
+    return first;
+  }
+}
+
+function isFree(port: number): boolean {
+  if (allocatedPorts.has(port)) return false;
+  try {
+    Bun.listen({ hostname: "127.0.0.1", port, socket: { data() {} } }).stop(true);
+    return true;
+  } catch (error) {
+    if (error instanceof Error && "code" in error && error.code === "EADDRINUSE") return false;
+    throw error;
+  }
 }
 
 export function freePort(): number {
