@@ -34,3 +34,18 @@ test.each([
   expect(codesOf(response)).toEqual(expected.map(() => unavailable));
   expect(codesOf(audited)).toEqual([...expected]);
 });
+
+test("audit: a repeated topic name does not repeat the work on its partitions", () => {
+  let reads = 0;
+  const topic = {
+    name: "a",
+    get partitions() {
+      reads += 1;
+      return [{ partitionIndex: 0, replicas: null }];
+    },
+  };
+  const denied = { name: "a", partitions: [{ errorCode: ErrorCode.CLUSTER_AUTHORIZATION_FAILED }] };
+  const [topics, responses] = [new Array(100).fill(topic), new Array(100).fill(denied)];
+  expect(changesOf("AlterPartitionReassignments", { topics }, { responses })).toHaveLength(100);
+  expect(reads).toBe(100);
+});

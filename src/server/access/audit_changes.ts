@@ -123,9 +123,15 @@ const splitters: Splitters = {
       })),
     ),
   AlterPartitionReassignments({ topics }, { responses }) {
-    const entriesOf = Map.groupBy(topics, ({ name }) => name);
+    // A denied response repeats a name as often as the request does.
+    const entriesOf = new Map(
+      Array.from(
+        Map.groupBy(topics, ({ name }) => name),
+        ([name, all]) => [name, all.flatMap((topic) => topic.partitions)],
+      ),
+    );
     return responses.flatMap(({ name, partitions }) => {
-      const entries = entriesOf.get(name)?.flatMap((topic) => topic.partitions) ?? [];
+      const entries = entriesOf.get(name) ?? [];
       return partitions.map(({ errorCode }, i): Change => [{ name, ...entries[i] }, errorCode]);
     });
   },
