@@ -25,7 +25,7 @@ import {
   Worker,
 } from "./share_requests.ts";
 import { remoteSettings } from "../sim/parameters.ts";
-import { leaderOf, slotOf, TestProducer } from "./transaction_requests.ts";
+import { begin, leaderOf, slotOf, TestProducer } from "./transaction_requests.ts";
 
 const { accept, release, reject, renew } = AcknowledgeType;
 const longPoll = { maxWaitMs: 10_000 };
@@ -484,4 +484,23 @@ test("share fetch: a closed connection releases all of its sessions in one scan"
   const scans = loaded?.state && spyOn(loaded.state, "releaseAll");
   cluster.node(1).disconnect(7);
   expect([scans?.mock.calls.length, new Worker(cluster, "d").take(6)]).toEqual([1, "0-5#2"]);
+});
+
+test("share fetch: partitions that fail to load take linear time", () => {
+  const cluster = startQueue();
+  cluster.createTopic("wide", 300);
+  const worker = new Worker(cluster, "a", 0, "consumers");
+  const offsets = [{ name: "t", partitions: [{ committedOffset: 0 }] }];
+  begin(worker.node, "OffsetCommit", 8, {
+    groupId: "consumers",
+    generationIdOrMemberEpoch: -1,
+    topics: offsets,
+  })();
+  const { image } = worker.node.node.broker;
+  const partitions = Array.from({ length: 300 }, (_, partitionIndex) => ({ partitionIndex }));
+  const topics = [{ topicId: image.topicByName("wide")?.id ?? "", partitions }];
+  const lookups = spyOn(image, "topicById");
+  const [topic] = worker.fetch({ topics, maxWaitMs: 200 }).responses;
+  expect(topic?.partitions.filter(({ errorCode }) => errorCode !== 0)).toHaveLength(300);
+  expect(lookups.mock.calls.length).toBeLessThan(20 * 300);
 });

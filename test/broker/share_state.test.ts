@@ -2,8 +2,8 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { slot } from "../../src/base/ids.ts";
 import type { Effects } from "../../src/contracts/host/node_contract.ts";
+import { slot } from "../../src/base/ids.ts";
 import { decodeMessage } from "../../src/core/partition/peer_messages.ts";
 import { batchesOf } from "../../src/wire/batch.ts";
 import { readBatch, type StoredRecord } from "../../src/wire/records.ts";
@@ -282,7 +282,10 @@ test("dead letters: the topic needs its prefix, and can be created automatically
   worker.settle(0, 0, "reject");
   cluster.tick(1500, 250);
   expect(cluster.image.topicByName("other")).toBeUndefined();
+  const effects: Effects = worker.node;
+  const audit = spyOn(effects, "recordAudit");
   configure(cluster, copies);
   cluster.tick(1500, 250);
   expect(lettersOf(cluster)).toHaveLength(1);
+  expect(audit.mock.calls).toMatchObject([["admin-change", {}, { createdTopic: "dlq.t" }]]);
 });

@@ -53,15 +53,20 @@ function topicsOf(
         topicName,
         partitions: all.map(({ partition }) => partition),
       }));
-  const byPartition = new Map(progress.map((each) => [`${each.partition}/${each.topic}`, each]));
+  const indexed = new Map(
+    Array.from(byTopic, ([name, all]) => [
+      name,
+      new Map(all.map((each) => [each.partition, each])),
+    ]),
+  );
   return topics.map(({ topicName, partitions }) => {
     const denial = access.check(call, "Topic", topicName);
+    const byPartition = denial === null ? indexed.get(topicName) : undefined;
     return {
       topicName,
       topicId: (denial === null ? image.topicByName(topicName)?.id : undefined) ?? noTopicId,
       partitions: partitions.map((partitionIndex) => {
-        const found =
-          denial === null ? byPartition.get(`${partitionIndex}/${topicName}`) : undefined;
+        const found = byPartition?.get(partitionIndex);
         return {
           partitionIndex,
           startOffset: found?.startOffset ?? -1,

@@ -8,6 +8,7 @@ import { assert } from "../../../base/assert.ts";
 import { Callbacks } from "../../../base/callbacks.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
+import type { OutcomeOf } from "../../../contracts/host/commands.ts";
 import { type NodeId, none, offset, type Slot } from "../../../base/ids.ts";
 import { deadLettersPerBatchMax } from "../../../base/limits.ts";
 import { run, type Steps, waitFor } from "../../../base/steps.ts";
@@ -126,7 +127,7 @@ export class DeadLetters {
     yield* waitFor<number>((done) => loaded.sync(done));
     const name = loaded.rules.deadLetterTopic;
     if (name !== "") {
-      const topic = yield* this.#findTopic(name);
+      const topic = yield* this.#findTopic(name, loaded);
       if (typeof topic === "string") return topic;
       const letters = yield* this.#compose(loaded, pending, topic.configs.maxMessageBytes);
       if (typeof letters === "string") return letters;
@@ -144,7 +145,7 @@ export class DeadLetters {
   }
 
   /** Returns the topic, or why it cannot be used. No ACL applies, so the topic has to opt in. */
-  *#findTopic(name: string): Steps<Topic | string> {
+  *#findTopic(name: string, { group, owner }: LoadedPartition): Steps<Topic | string> {
     const { image } = this.#host;
     const prefix = image.configs.brokerValue("errors.deadletterqueue.topic.name.prefix") ?? "";
     if (!name.startsWith(prefix)) return `the name of topic ${name} must start with "${prefix}"`;
@@ -153,9 +154,23 @@ export class DeadLetters {
       const configs = [{ name: enableConfig, value: "true" }];
       const layout = { partitions: -1, replicationFactor: -1, assignments: [] };
       const topics = [{ name, ...layout, configs, internal: false }];
-      yield* waitFor((done) =>
-        this.#host.propose({ kind: "create-topics", topics, validateOnly: false }, done),
+      const command = { kind: "create-topics", topics, validateOnly: false } as const;
+      const outcome = yield* waitFor<OutcomeOf<typeof command>>((done) =>
+        this.#host.propose(command, done),
       );
+      const { code } = (outcome.kind === "rejected" ? outcome.result : outcome.topics[0]) ?? {};
+      const isInDoubt = code === ErrorCode.REQUEST_TIMED_OUT;
+      if (code === ErrorCode.NONE || isInDoubt)
+        this.#host.effects.recordAudit(
+          "admin-change",
+          { principal: owner, clientAddress: "" },
+          {
+            api: "ShareAcknowledge",
+            group,
+            createdTopic: name,
+            ...(isInDoubt && { result: "REQUEST_TIMED_OUT" }),
+          },
+        );
     }
     const topic = image.topicByName(name);
     if (topic === undefined)

@@ -72,6 +72,8 @@ export class ShareFetches {
   readonly #handOvers = new Deadlines<LoadedPartition>();
   readonly #waiters = new Map<LoadedPartition, Set<Job>>();
   readonly #byConnection = new Map<number, Set<Job>>();
+  /** Advancing a fetch visits all its partitions, and thousands can be dropped in one step. */
+  readonly #outdated = new Set<Job>();
   readonly #reading = new Set<LoadedPartition>();
   /** From each partition's last read. */
   readonly #bytesPerOffset = new WeakMap<LoadedPartition, number>();
@@ -139,7 +141,10 @@ export class ShareFetches {
     if (jobs === undefined) return;
     if (loaded.isDropped) {
       this.#waiters.delete(loaded);
-      for (const job of jobs) this.#advance(job);
+      // The last pending load resumes a fetch anyway.
+      const isUrgent = loaded.dropCode === ErrorCode.NOT_LEADER_OR_FOLLOWER;
+      for (const job of jobs)
+        if (isUrgent || job.session.unconfirmedCount === 0) this.#outdated.add(job);
       return;
     }
     let unclaimed = this.#readableCount(loaded);
@@ -151,6 +156,15 @@ export class ShareFetches {
       unclaimed -= 1;
       this.#handOvers.set(loaded, this.#host.now + handOverMs);
     }
+  }
+
+  /** Advances the fetches that have lost a partition. Returns false if there were none. */
+  flush(): boolean {
+    if (this.#outdated.size === 0) return false;
+    const jobs = [...this.#outdated];
+    this.#outdated.clear();
+    for (const job of jobs) this.#advance(job);
+    return true;
   }
 
   #readableCount({ state, rules, slot }: LoadedPartition): number {

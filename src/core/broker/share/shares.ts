@@ -173,7 +173,7 @@ export class Shares implements PartitionFeature {
   /** Acts on this step's changes. Call it until it returns false. */
   flush(): boolean {
     this.sessions.flush();
-    return this.loaded.flush(this.#onChange);
+    return this.loaded.flush(this.#onChange) || this.fetches.flush();
   }
 
   readonly #onChange = (loaded: LoadedPartition): void => {
