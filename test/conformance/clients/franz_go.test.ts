@@ -2,6 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { join } from "node:path";
+import { Client } from "../../../src/client/client.ts";
 import { output, removeScratchDir, scratchDir } from "../../harness/process/child.ts";
 import { Cluster } from "../../harness/servers/cluster.ts";
 import { needTool } from "../../harness/tools/tools.ts";
@@ -23,9 +24,12 @@ test("[long] share groups: franz-go's tests pass", async () => {
   });
   const cluster = await Cluster.start(3, { node: { "kafka.offsets_topic_num_partitions": 3 } });
   cleanup.defer(() => cluster.dispose());
-  const seeds = [...cluster.servers.values()].map(({ address }) => address).join();
+  const bootstrap = [...cluster.servers.values()].map(({ address }) => address);
+  // One test does not retry NOT_COORDINATOR, which a node returns until it learns of the offsets topic.
+  const client = cleanup.adopt(new Client({ bootstrap }), (each) => each.close());
+  for (const groupOfEachShard of ["a", "b", "c"]) await client.admin.groups.lag(groupOfEachShard);
   const report = await output([program, "-test.run=Share", "-test.v", "-test.timeout=5m"], {
-    env: { KGO_SEEDS: seeds, KGO_LOG_LEVEL: "none" },
+    env: { KGO_SEEDS: bootstrap.join(), KGO_LOG_LEVEL: "none" },
     codes: [0, 1],
   });
   expect(report).not.toMatch(/--- (FAIL|SKIP)/);
