@@ -9,6 +9,7 @@ const signatures = {
   getsockname: { args: ["i32", "buffer", "buffer"], returns: "i32" },
   getpeername: { args: ["i32", "buffer", "buffer"], returns: "i32" },
   getsockopt: { args: ["i32", "i32", "i32", "buffer", "buffer"], returns: "i32" },
+  setsockopt: { args: ["i32", "i32", "i32", "buffer", "u32"], returns: "i32" },
   fcntl: { args: ["i32", "i32"], returns: "i32" },
   connect: { args: ["i32", "buffer", "u32"], returns: "i32" },
   inet_ntop: { args: ["i32", "buffer", "buffer", "u32"], returns: "ptr" },
@@ -18,6 +19,7 @@ type Libc = ReturnType<typeof dlopen<typeof signatures>>["symbols"];
 
 /** Source: sys/socket.h, fcntl.h and linux/tcp.h. */
 const [ipv4, ipv6, tcpLevel, tcpInfo, getFlags] = [2, 10, 6, 11, 1];
+const [socketLevel, receiveBuffer] = [1, 8];
 const countAt = { acknowledged: 120, received: 128 } as const;
 const unspecifiedAddress = new Uint8Array(16);
 
@@ -83,6 +85,11 @@ export class TcpSockets {
     this.#length[0] = this.#result.length;
     const status = this.#libc.getsockopt(descriptor, tcpLevel, tcpInfo, this.#result, this.#length);
     return status === 0 ? Number(this.#result.readBigUInt64LE(countAt[kind])) : 0;
+  }
+
+  /** Stops the kernel from growing the buffer. It doubles `bytes` for its own overhead. */
+  setReceiveBuffer(descriptor: number, bytes: number): void {
+    this.#libc.setsockopt(descriptor, socketLevel, receiveBuffer, Int32Array.of(bytes), 4);
   }
 
   /**

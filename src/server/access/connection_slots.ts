@@ -8,6 +8,9 @@ import type { Budgets } from "../../contracts/host/memory_plan.ts";
 /** Estimated memory of an idle connection, and what TLS adds. */
 const connectionBytes = { kafka: 4096, http: 4096, grpc: 32_768, tls: 20_480 } as const;
 
+/** What Bun reads from a socket at once. */
+const socketReadBytes = 512 * 1024;
+
 export function bytesPerConnection(protocol: "kafka" | "http" | "grpc", isTls: boolean): number {
   return connectionBytes[protocol] + (isTls ? connectionBytes.tls : 0);
 }
@@ -28,6 +31,14 @@ export class ConnectionSlots {
       descriptorsMin,
       Math.min(2 ** 20, limit - forLogins),
     );
+  }
+
+  /** Whether one read from each connection of the owner or address could overflow `requests`. */
+  isCrowded(owner: string | null, address: string): boolean {
+    const { descriptors, requests } = this.#budgets;
+    const count =
+      owner === null ? this.#loginDescriptors.heldBy(address) : descriptors.heldBy(owner);
+    return count * socketReadBytes > requests.capacity;
   }
 
   /** Always succeeds, by closing the oldest connection of the address that has the most. */

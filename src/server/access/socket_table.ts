@@ -15,6 +15,11 @@ const fallbackTableSize = 65_536;
 const burstCount = 32;
 /** Bytes of small responses that a connection may have unread without being charged for them. */
 const unacknowledgedBytesMax = 16 * 1024;
+/**
+ * In one turn, Bun reads all that has arrived on every socket, and buffers parts of messages without
+ * a callback. A client with many connections therefore gets small receive buffers.
+ */
+const crowdedReceiveBytes = 32 * 1024;
 
 interface Port {
   readonly requiresLogin: boolean;
@@ -211,6 +216,8 @@ export class SocketTable {
         ? slots.admitBeforeLogin(address, port.connectionBytes, close)
         : slots.admit(owner, port.connectionBytes, close);
     if (entry.release === null) close("too many connections");
+    else if (slots.isCrowded(owner, address))
+      this.#system?.setReceiveBuffer(entry.descriptor, crowdedReceiveBytes);
   }
 
   #close(entry: Entry, reason: string): void {
