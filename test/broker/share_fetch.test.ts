@@ -504,3 +504,28 @@ test("share fetch: partitions that fail to load take linear time", () => {
   expect(topic?.partitions.filter(({ errorCode }) => errorCode !== 0)).toHaveLength(300);
   expect(lookups.mock.calls.length).toBeLessThan(20 * 300);
 });
+
+test("share fetch: 50 fetches without a session share the work on 300 partitions", () => {
+  const cluster = startQueue();
+  cluster.createTopic("wide", 300);
+  const node = cluster.node(1);
+  const indexes = Array.from({ length: 300 }, (_, index) => index);
+  const batches = indexes.map((index) => ({ index, records: batchOf(["a", "b"]) }));
+  const wide = [{ name: "wide", partitions: batches }];
+  begin(node, "Produce", 9, { acks: -1, timeoutMs: 30_000, topics: wide })();
+  const { image, groups } = node.node.broker;
+  const partitions = indexes.map((partitionIndex) => ({ partitionIndex }));
+  const topics = [{ topicId: image.topicByName("wide")?.id ?? "", partitions }];
+  const request = { topics, maxRecords: 2, shareSessionEpoch: ShareSessionEpoch.sessionless };
+  const workers = Array.from({ length: 50 }, (_, i) => new Worker(cluster, `w${i}`));
+  const lookups = spyOn(image, "topicById");
+  node.autoSync = false;
+  const polls = workers.map((worker) => [worker, worker.startFetch(request)] as const);
+  node.autoSync = true;
+  for (const [worker, poll] of polls) expect(acquiredIn(worker.await(poll))).toBe("0-1");
+  expect(lookups.mock.calls.length).toBeLessThan(10 * 50 * 300);
+
+  const roundTrips = spyOn(groups, "onShareRequest");
+  for (const worker of workers) expect(acquiredIn(worker.fetch(request))).toBe("0-1");
+  expect(roundTrips.mock.calls.length).toBeLessThanOrEqual(2 * 50);
+});

@@ -42,6 +42,8 @@ export class LoadedPartition {
   dropCode: number = ErrorCode.NONE;
   /** When a request last used it, in monotonic ms. */
   usedAt: number;
+  /** When a fetch last had the coordinator confirm it, in monotonic ms. */
+  confirmingSince = -Infinity;
   readonly #host: ShareHost;
   readonly #onChange: (partition: LoadedPartition) => void;
   #rules: { readonly index: number; readonly value: ShareRules } | null = null;

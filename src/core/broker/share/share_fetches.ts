@@ -41,7 +41,7 @@ interface Job {
   readonly parts: readonly FetchedPartition[];
   readonly deadline: number;
   readonly bytesMax: number;
-  readonly watched: Set<LoadedPartition>;
+  readonly watched: Map<LoadedPartition, SessionPartition>;
   /** Null once it has been called. */
   done: ((parts: readonly FetchedPartition[], hasWaited: boolean) => void) | null;
   isReading: boolean;
@@ -62,6 +62,9 @@ const firstReadBytes = 256 * 1024;
 const readBytesMin = 8 * 1024;
 /** If a fetch for 0 records has returned and its client takes none, the next returns after this long. */
 const handOverMs = 100;
+/** A fetch of more partitions than this may notice a reset of its group's offsets `trustMs` late. */
+const alwaysConfirmedMax = 32;
+const trustMs = 2000;
 
 export class ShareFetches {
   /** Records acquired since this node started, and how many of those were redeliveries. */
@@ -103,7 +106,7 @@ export class ShareFetches {
       parts,
       deadline: this.#host.now + Math.min(Math.max(0, maxWaitMs), fetchWaitMsMax),
       bytesMax: Math.min(maxBytes, this.#bytesMax, call.quotaBytes ?? Infinity),
-      watched: new Set(),
+      watched: new Map(),
       done,
       isReading: false,
       hasWaited: false,
@@ -151,7 +154,11 @@ export class ShareFetches {
     for (const job of jobs) {
       if (this.#reading.has(loaded) || unclaimed <= 0) return;
       if (job.missingBytes > 0) continue;
-      this.#advance(job);
+      const isConfirming = (): boolean => job.watched.get(loaded)?.confirmation === "pending";
+      if (!isConfirming()) this.#advance(job);
+      // The confirmation changes the partition again, which continues this loop.
+      if (job.done !== null && isConfirming())
+        unclaimed -= Math.max(1, job.call.request.maxRecords);
       if (job.done !== null || job.call.request.maxRecords > 0) continue;
       unclaimed -= 1;
       this.#handOvers.set(loaded, this.#host.now + handOverMs);
@@ -186,19 +193,30 @@ export class ShareFetches {
     for (const part of job.parts) {
       const loaded = this.#resolve(job, part);
       if (loaded === null) continue;
-      if (!part.source.isConfirmed || this.#reading.has(loaded)) isPending = true;
-      else if (canRead && wanted > 0) {
-        const planned = this.#plan(job, loaded, wanted);
-        if (planned === null) continue;
-        reads.push({ ...planned, part, loaded });
-        wanted -= planned.read.limit - planned.read.offset;
-      }
+      const { source } = part;
+      const isBusy = this.#reading.has(loaded);
+      const planned = canRead && wanted > 0 && !isBusy ? this.#plan(job, loaded, wanted) : null;
+      if (source.confirmation === "none" && (planned !== null || !this.#canTrust(job, loaded)))
+        this.#confirm(job, source, loaded);
+      isPending ||= isBusy || source.confirmation === "pending";
+      if (planned === null) continue;
+      if (source.confirmation === "done") reads.push({ ...planned, part, loaded });
+      wanted -= planned.read.limit - planned.read.offset;
     }
     if (reads.length > 0) return maxRecords > 0 ? this.#read(job, reads) : this.#complete(job);
     const isLate = this.#host.now >= job.deadline;
     if ((isLate && !isPending) || this.#mustReroute(job)) return this.#complete(job);
     job.hasWaited = true;
     this.#deadlines.set(job, job.deadline);
+  }
+
+  /**
+   * Whether a fetch may skip a partition without confirming its state. Every HTTP request is a session
+   * of its own, so confirming all partitions of a large topic would take a round trip for each.
+   */
+  #canTrust({ parts }: Job, { state, confirmingSince }: LoadedPartition): boolean {
+    const isRecent = this.#host.now - confirmingSince < trustMs;
+    return parts.length > alwaysConfirmedMax && state !== null && isRecent;
   }
 
   /** Whether the client has to change its request. Other errors wait, so that it does not spin. */
@@ -223,13 +241,12 @@ export class ShareFetches {
       }
       part.attempts += 1;
       loaded = this.#loaded.open(job.session.group, slot, ownerOf(job.call));
-      [source.loaded, source.isConfirmed] = [loaded, false];
+      [source.loaded, source.confirmation] = [loaded, "none"];
       if (loaded.isDropped) return this.#resolve(job, part);
-      this.#confirm(job, source, loaded);
     }
     loaded.usedAt = this.#host.now;
     if (!job.watched.has(loaded)) {
-      job.watched.add(loaded);
+      job.watched.set(loaded, source);
       this.#waiters.set(loaded, (this.#waiters.get(loaded) ?? new Set<Job>()).add(job));
     }
     return loaded;
@@ -237,9 +254,11 @@ export class ShareFetches {
 
   #confirm({ session }: Job, source: SessionPartition, loaded: LoadedPartition): void {
     session.unconfirmedCount += 1;
+    source.confirmation = "pending";
+    loaded.confirmingSince = this.#host.now;
     loaded.sync((code) => {
       session.unconfirmedCount -= 1;
-      if (code === ErrorCode.NONE && source.loaded === loaded) source.isConfirmed = true;
+      if (code === ErrorCode.NONE && source.loaded === loaded) source.confirmation = "done";
       // A fetch with records to read is woken by the partition. This ends one that has none.
       if (session.unconfirmedCount === 0) session.resumeFetch?.();
     });
@@ -345,7 +364,7 @@ export class ShareFetches {
     job.done = session.cancelFetch = session.resumeFetch = null;
     this.#deadlines.cancel(job);
     removeFrom(this.#byConnection, job.call.connection, job);
-    for (const loaded of job.watched) removeFrom(this.#waiters, loaded, job);
+    for (const loaded of job.watched.keys()) removeFrom(this.#waiters, loaded, job);
     done?.(job.parts, job.hasWaited);
   }
 }

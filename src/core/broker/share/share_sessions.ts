@@ -22,9 +22,9 @@ const unknownPartitionsMax = 1000;
 export interface SessionPartition {
   readonly topicId: TopicId;
   readonly partition: PartitionIndex;
-  /** The state that the coordinator has confirmed since the partition was added, or is confirming. */
   loaded: LoadedPartition | null;
-  isConfirmed: boolean;
+  /** Whether the coordinator has confirmed that state since the partition was added. */
+  confirmation: "none" | "pending" | "done";
 }
 
 export function partitionKey(topicId: TopicId, partition: number): string {
@@ -61,7 +61,7 @@ export class ShareSession {
   add(topicId: TopicId, partition: PartitionIndex): void {
     const key = partitionKey(topicId, partition);
     if (!this.partitions.has(key))
-      this.partitions.set(key, { topicId, partition, loaded: null, isConfirmed: false });
+      this.partitions.set(key, { topicId, partition, loaded: null, confirmation: "none" });
   }
 }
 
