@@ -81,6 +81,11 @@ export function toCommandError(error: unknown): CommandError | null {
   if (error instanceof KafkaError) {
     if (error.codeName === "GROUP_ID_NOT_FOUND") {
       const next = "list the groups: pyralog group list";
+      const [, type] = /(is (not )?a share group); use another/.exec(error.message) ?? [];
+      if (type !== undefined) {
+        const remedy = "use another group, or add or remove --share";
+        return new CommandError(CommandExit.rejected, `${error.subject} ${type}`, remedy);
+      }
       return new CommandError(CommandExit.notFound, `${error.subject} does not exist`, next);
     }
     // The broker checks for a Write ACL on any topic before it hands out a producer ID.
