@@ -175,6 +175,17 @@ describe("compaction: scheduling", () => {
     expect(table.read()).toBe("3:a 4:b");
   });
 
+  test.each([
+    ["0", 5000],
+    ["1", 0],
+  ])("with %s threads, the delay beyond max.compaction.lag.ms is %d ms", (threads, delayMs) => {
+    const kafka = { "log.cleaner.threads": threads };
+    const table = new Table({ "max.compaction.lag.ms": "5000" }, 1, { kafka });
+    table.write("a=1 a=2");
+    table.wait(10_000);
+    expect(table.leader.node.broker.partitions.cleaner.delayMs).toBeWithin(delayMs, delayMs + 500);
+  });
+
   test("log.cleaner.io.max.bytes.per.second slows a pass down", () => {
     const table = new Table({}, 1, { kafka: { "log.cleaner.io.max.bytes.per.second": "100000" } });
     table.write(`a=${largeValue} a=1`);

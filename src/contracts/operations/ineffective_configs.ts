@@ -14,7 +14,7 @@ const ignoredConfigs: readonly (readonly [names: RegExp, reason: string])[] = [
   [/^(group\.)?streams\./, "streams groups are not supported"],
   [/share\.assignment\.interval/, "a share group is assigned in the heartbeat that changes it"],
   [
-    /\.threads|(?<!copier)\.thread\.pool|\.fetchers$|cached\.buffer|buffer\.load\.factor/,
+    /(?<!^log\.cleaner)\.threads|(?<!copier)\.thread\.pool|\.fetchers$|cached\.buffer|buffer\.load\.factor/,
     "Pyralog sizes its own threads and buffers",
   ],
   [/\.throttled\.replicas$/, "the throttled rates apply to all repairs and reassignments"],

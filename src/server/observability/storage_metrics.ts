@@ -102,6 +102,11 @@ export function cleanerMetrics({ broker }: MetricSources): Metric[] {
       () => cleaner.backlog().uncleanablePartitions,
     ),
     gauge(
+      "cleaner_max_compaction_delay_seconds",
+      "How long the oldest uncompacted record has exceeded max.compaction.lag.ms, or 0.",
+      () => cleaner.delayMs / 1000,
+    ),
+    gauge(
       "cleaner_progress_ratio",
       "Progress of the least advanced pass, or 0.",
       () => cleaner.progress,

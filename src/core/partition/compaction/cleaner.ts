@@ -196,6 +196,18 @@ export class Cleaner implements PartitionFeature, PassHost {
     };
   }
 
+  /** How far the oldest uncompacted record is past max.compaction.lag.ms. Source: KIP-354. */
+  get delayMs(): number {
+    let delayMs = 0;
+    for (const { topic, tail } of this.#scheduler.led.values())
+      if (topic.compacts)
+        delayMs = Math.max(
+          delayMs,
+          this.env.now - tail.dirtySince - topic.configs.maxCompactionLagMs,
+        );
+    return delayMs;
+  }
+
   onChange(slot: Slot): void {
     const { image } = this.env;
     const topic = image.slotTopic(slot);

@@ -35,6 +35,11 @@ export class DirtyTail {
     this.inheritedTo = end;
   }
 
+  /** When the oldest uncompacted record was appended, in monotonic ms, or Infinity. */
+  get dirtySince(): number {
+    return Math.min(this.cleanableSince, this.#activeSince);
+  }
+
   append(bytes: number, now: number): void {
     this.activeBytes += bytes;
     this.#activeSince = Math.min(this.#activeSince, now);
