@@ -555,7 +555,10 @@ export class ControlNode {
 
   #sendHeartbeats(raft: Raft): void {
     const { nodeId, bootId } = this.#settings;
-    const { voters } = raft.configuration;
+    // A new node registers before it has received the snapshot that names the voters.
+    const known = raft.configuration.voters;
+    const voters =
+      raft.leader === null || known.includes(raft.leader) ? known : [...known, raft.leader];
     const membership = this.#membership;
     const { ring } = membership;
     membership.updateRing(this.image, raft.configuration);
