@@ -240,7 +240,8 @@ describe("configs", () => {
   });
 
   test.each([
-    ["log.cleaner.threads", "2", "1", 1],
+    ["log.cleaner.threads", "2", "1", 0],
+    ["num.io.threads", "10", "8", 1],
     ["leader.replication.throttled.rate", "1000", undefined, 0],
     ["max.connections", "100", "2147483647", 0],
     ["producer.id.expiration.ms", "5", "86400000", 0],
