@@ -49,12 +49,12 @@ test.each([
 test("server: log levels apply per logger", async () => {
   await alter(broker, "num.io.threads", "9");
   await alter(brokerLogger, "root", "ERROR");
-  await alter(broker, "log.cleaner.threads", "2");
+  await alter(broker, "background.threads", "12");
   await admin.query("ListGroups", 0, {});
   await alter(brokerLogger, "kafka.request.logger", "DEBUG");
   await admin.query("Metadata", 1, {});
   await until("the request is logged", () => server.log().includes('"apiKey":3,'));
   expect(server.log()).toContain("num.io.threads has no effect");
-  expect(server.log()).not.toContain("log.cleaner.threads has no effect");
+  expect(server.log()).not.toContain("background.threads has no effect");
   expect(server.log()).not.toContain('"apiKey":16,');
 });
