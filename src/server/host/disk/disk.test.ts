@@ -13,7 +13,7 @@ import {
   type Slot,
   type TopicId,
 } from "../../../base/ids.ts";
-import { diskRequestsQueuedMax } from "../../../base/limits.ts";
+import { queuedLookupsPerOwnerMax } from "../../../base/limits.ts";
 import type { Input } from "../../../contracts/host/node_contract.ts";
 import { Directory, resolveLibrary } from "../../../storage/storage.ts";
 import { batchHeaderBytes, replaceRecords } from "../../../wire/batch.ts";
@@ -87,12 +87,14 @@ function countOutcomes(status: string): number {
     .length;
 }
 
-test("server: lookups beyond the queue limit fail immediately, and the rest complete", async () => {
+test("server: lookups beyond an owner's limit fail immediately, and owners take turns", async () => {
   const slot = openPartition(0);
   inputs = [];
-  const lookupCount = diskRequestsQueuedMax + 1000;
-  for (let request = 1; request <= lookupCount; request += 1)
-    disk.lookup(request, slot, "timestamp", 5, offset(0), offset(0));
+  const lookupCount = queuedLookupsPerOwnerMax + 1000;
+  for (let request = 1; request <= lookupCount; request += 1) {
+    const owner = request === lookupCount ? "other" : "flood";
+    disk.lookup(request, slot, "timestamp", 5, offset(0), offset(0), owner);
+  }
   const failedCount = countOutcomes("failed");
   expect(failedCount).toBeGreaterThan(0);
   expect(failedCount).toBeLessThan(1000);
@@ -104,6 +106,10 @@ test("server: lookups beyond the queue limit fail immediately, and the rest comp
     onProgress();
   });
   expect(countOutcomes("failed")).toBe(failedCount);
+  const at = inputs.findIndex(
+    (input) => input.kind === "looked-up" && input.request === lookupCount,
+  );
+  expect(at).toBeWithin(failedCount, failedCount + 1000);
 }, 60_000);
 
 test("server: a lookup returns only the matching record of a compressed batch", async () => {

@@ -10,7 +10,11 @@ import {
   type Slot,
   type TopicId,
 } from "../../../base/ids.ts";
-import { diskRequestsQueuedMax, concurrentLookupsMax } from "../../../base/limits.ts";
+import {
+  diskRequestsQueuedMax,
+  concurrentLookupsMax,
+  queuedLookupsPerOwnerMax,
+} from "../../../base/limits.ts";
 import type {
   Input,
   ReadOutcome,
@@ -56,9 +60,6 @@ type PendingRequest =
   | { readonly kind: "producer-snapshot" | "headers"; readonly slot: Slot };
 
 /** A request waiting for a free reader slot or for the lookup limit. */
-/** Leaders limit the lookups in flight, but one that has timed out there is still queued here. */
-const queuedLookupsPerOwnerMax = 8192;
-
 interface QueuedRequest {
   readonly pending: PendingRequest;
   readonly submit: (request: number) => number;
