@@ -11,6 +11,7 @@ const signatures = {
   getsockopt: { args: ["i32", "i32", "i32", "buffer", "buffer"], returns: "i32" },
   setsockopt: { args: ["i32", "i32", "i32", "buffer", "u32"], returns: "i32" },
   fcntl: { args: ["i32", "i32"], returns: "i32" },
+  shutdown: { args: ["i32", "i32"], returns: "i32" },
   connect: { args: ["i32", "buffer", "u32"], returns: "i32" },
   inet_ntop: { args: ["i32", "buffer", "buffer", "u32"], returns: "ptr" },
 } as const;
@@ -18,7 +19,7 @@ const signatures = {
 type Libc = ReturnType<typeof dlopen<typeof signatures>>["symbols"];
 
 /** Source: sys/socket.h, fcntl.h and linux/tcp.h. */
-const [ipv4, ipv6, tcpLevel, tcpInfo, getFlags] = [2, 10, 6, 11, 1];
+const [ipv4, ipv6, tcpLevel, tcpInfo, bothDirections, getFlags] = [2, 10, 6, 11, 2, 1];
 const [socketLevel, receiveBuffer] = [1, 8];
 const countAt = { acknowledged: 120, received: 128 } as const;
 const unspecifiedAddress = new Uint8Array(16);
@@ -98,5 +99,7 @@ export class TcpSockets {
    */
   reset(descriptor: number): void {
     this.#libc.connect(descriptor, unspecifiedAddress, unspecifiedAddress.length);
+    // Without an end of input, the event loop can spin on the hangup.
+    this.#libc.shutdown(descriptor, bothDirections);
   }
 }

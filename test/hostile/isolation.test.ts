@@ -3,7 +3,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { cli } from "../harness/process/cli.ts";
 import { nodeCommand } from "../harness/servers/pyralog.ts";
-import { peakRssBytes } from "../harness/process/proc.ts";
+import { peakRssBytes, treeCpuSeconds } from "../harness/process/proc.ts";
 import { basic } from "../harness/servers/secured.ts";
 import { jsonType } from "../http/http.ts";
 import { Server } from "../harness/servers/server.ts";
@@ -93,6 +93,26 @@ test("[system] isolation: one batch wakes hundreds of streams within the limit",
   abort.abort();
   expect(peakRssBytes(server.pid)).toBeLessThan(512e6);
 }, 120_000);
+
+test("isolation: a connection that is evicted while it is being written does not keep the node busy", async () => {
+  const fresh = await Server.start({ node: settingsFor("512MB") });
+  const attack = attacks["unread console assets"];
+  const ports = targetOf(fresh);
+  await (await fetch(`http://127.0.0.1:${ports.http}/console/assets/console.js`)).bytes();
+  const stop = launch(ports, { ...attack, start: (socket) => attack.start(socket.pause()) });
+  const isIdle = async () => {
+    const start = treeCpuSeconds(fresh.pid);
+    await Bun.sleep(500);
+    return treeCpuSeconds(fresh.pid) - start < 0.05;
+  };
+  try {
+    await Bun.sleep(2000);
+    stop();
+    await until("the node is idle", isIdle, 10_000);
+  } finally {
+    await fresh.dispose();
+  }
+}, 60_000);
 
 test("isolation: a body is not read unless its route is allowed", async () => {
   const headers = { ...basic(userOf("guest")), ...jsonType };
