@@ -60,3 +60,20 @@ test.each([
   cluster.runUntil("the node to register", () => node.isReady);
   expect(cluster.image.nodeOf(node.id)?.state).toBe("active");
 });
+
+test("joining: once a voter has registered with a new disk, the quorum survives another failure", () => {
+  const cluster = new SteadyCluster(3).start();
+  const controller = cluster.node(cluster.controller?.id ?? 0);
+  const replaced = cluster.node((controller.id % 3) + 1);
+  const oldMember = cluster.image.nodeOf(replaced.id)?.memberId;
+  replaced.crash();
+  replaced.drive = replaced.createDrive();
+  replaced.start();
+  cluster.runUntil(
+    "the new disk to register",
+    () => cluster.image.nodeOf(replaced.id)?.memberId !== oldMember,
+  );
+  controller.crash();
+  cluster.runUntil("a new controller", () => cluster.controller !== undefined);
+  expect(cluster.controller?.process?.control.core.members.voters).toHaveLength(3);
+});

@@ -406,6 +406,8 @@ export class ControlNode {
   /**
    * Before a node registers with a new disk or is unregistered, its old member ID must leave the
    * Raft group so that it can never vote again. Returns true if the proposal must wait for that.
+   * The new disk takes over the vote in the same change. Otherwise the node would look recovered
+   * while two voters remain, and one more failure would end the quorum.
    */
   #removeOldMember(raft: Raft, { command }: Proposal): boolean {
     if (command.kind !== "register" && command.kind !== "unregister") return false;
@@ -418,8 +420,14 @@ export class ControlNode {
     // A connected member is not removed. Planning rejects the conflicting command instead.
     const isUsed = old === this.#options.member || this.#discovery.nodeByMember.has(old);
     if (isUsed || ![...voters, ...learners, ...outgoing].includes(old)) return false;
-    const rest = (members: readonly MemberId[]) => members.filter((member) => member !== old);
-    this.#stepRaft({ kind: "change", request: 0, voters: rest(voters), learners: rest(learners) });
+    const isNewVoter = (member: MemberId): boolean =>
+      command.kind === "register" && member === command.diskId && voters.includes(old);
+    this.#stepRaft({
+      kind: "change",
+      request: 0,
+      voters: [...voters.filter((member) => member !== old), ...learners.filter(isNewVoter)],
+      learners: learners.filter((member) => member !== old && !isNewVoter(member)),
+    });
     return true;
   }
 
