@@ -6,6 +6,7 @@ function setUp() {
   let [now, clockReads] = [0, 0];
   let deferred: (() => void)[] = [];
   const started: string[] = [];
+  const cancels = new Map<string, () => void>();
   const clock = (): number => {
     clockReads += 1;
     return now;
@@ -13,7 +14,11 @@ function setUp() {
   const slices = new TimeSlices({ now: () => now, defer: (run) => deferred.push(run) }, clock);
   const request = (name: string): void => {
     const owner = name.charAt(0);
-    if (!slices.tryStart(owner)) return slices.wait(owner, () => request(name));
+    if (!slices.tryStart(owner))
+      return void cancels.set(
+        name,
+        slices.wait(owner, () => request(name)),
+      );
     started.push(name);
     now += 1;
   };
@@ -23,7 +28,7 @@ function setUp() {
     for (const run of due) run();
     return deferred.length > 0;
   };
-  return { request, turn, started, clockReads: () => clockReads };
+  return { request, turn, started, cancels, clockReads: () => clockReads };
 }
 
 test("time slices: a single owner never waits, and costs no clock reads", () => {
@@ -53,4 +58,18 @@ test("time slices: waiting owners take turns", () => {
   while (turn());
   expect(started.indexOf("b4")).toBeLessThan(15);
   expect(started.length).toBe(106);
+});
+
+test("time slices: a canceled wait leaves the queue at once", () => {
+  const { request, turn, started, cancels } = setUp();
+  request("b0");
+  for (let i = 0; i < 1000; i += 1) request(`a${i}`);
+  for (const [name, cancel] of cancels) if (name !== "a999") cancel();
+  turn();
+  turn();
+  expect(started).toEqual(["b0", "a0", "a1", "a999"]);
+  for (const cancel of cancels.values()) cancel();
+  request("a1000");
+  while (turn());
+  expect(started.at(-1)).toBe("a1000");
 });

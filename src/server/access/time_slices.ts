@@ -26,7 +26,7 @@ export class TimeSlices {
   readonly #started = new Set<string>();
   #turnStart = 0;
   /** By owner, in the order in which the owners go next. No queue is empty. */
-  readonly #waiting = new Map<string, (() => void)[]>();
+  readonly #waiting = new Map<string, Set<() => void>>();
   #waitingCount = 0;
   #resuming: string | null = null;
 
@@ -49,13 +49,20 @@ export class TimeSlices {
     return !this.#waiting.has(owner) && this.#take(owner);
   }
 
-  /** Calls `resume` in a later turn, in order for each owner. Its first `tryStart` succeeds. */
-  wait(owner: string, resume: () => void): void {
-    const queue = this.#waiting.get(owner) ?? [];
-    this.#waiting.set(owner, queue);
-    queue.push(resume);
+  /**
+   * Calls `resume` in a later turn, in order for each owner. Its first `tryStart` succeeds. Returns
+   * the function that cancels the wait, because a long queue must not keep evicted requests alive.
+   */
+  wait(owner: string, resume: () => void): () => void {
+    const queue = this.#waiting.get(owner) ?? new Set();
+    this.#waiting.set(owner, queue.add(resume));
     this.#waitingCount += 1;
     this.waits += 1;
+    return () => {
+      if (!queue.delete(resume)) return;
+      this.#waitingCount -= 1;
+      if (queue.size === 0) this.#waiting.delete(owner);
+    };
   }
 
   #take(owner: string): boolean {
@@ -78,10 +85,11 @@ export class TimeSlices {
   readonly #resumeNext = (): void => {
     for (const [owner, queue] of this.#waiting) {
       if (!this.#take(owner)) continue;
-      const resume = queue.shift();
+      const [resume] = queue;
+      if (resume !== undefined) queue.delete(resume);
       this.#waitingCount -= 1;
       this.#waiting.delete(owner);
-      if (queue.length > 0) this.#waiting.set(owner, queue);
+      if (queue.size > 0) this.#waiting.set(owner, queue);
       this.#resuming = owner;
       resume?.();
       this.#resuming = null;

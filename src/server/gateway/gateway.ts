@@ -115,11 +115,25 @@ export class Gateway {
     return now - this.#turn.start < turnMsMax ? null : this.#turn.end;
   }
 
-  /** Resolves when the owner may use the data thread. Null if it may now. */
-  nextSlice(owner: string): Promise<void> | null {
+  /**
+   * Resolves when the owner may use the data thread. Null if it may now. A caller that is not charged
+   * otherwise passes `hold`. The wait then claims `bytes`, and an eviction resolves it at once.
+   */
+  nextSlice(owner: string, hold?: (onEvict: () => void) => Claim, bytes = 0): Promise<void> | null {
     const { slices } = this.#host;
     this.checkMemory();
-    return slices.tryStart(owner) ? null : new Promise((resolve) => slices.wait(owner, resolve));
+    if (slices.tryStart(owner)) return null;
+    const { promise, resolve } = Promise.withResolvers<void>();
+    const cancel = slices.wait(owner, () => {
+      claim?.resize(0);
+      resolve();
+    });
+    const claim = hold?.(() => {
+      cancel();
+      resolve();
+    });
+    claim?.resize(gatewayRequestBytes + bytes);
+    return promise;
   }
 
   /** Call after an allocation that a client causes, because one turn can make thousands. */

@@ -104,6 +104,16 @@ export class Session implements Endpoint, Cluster {
     });
   }
 
+  /** Waits for a time slice while it holds `bytes`. An eviction calls `onEvict` and ends the wait. */
+  nextSlice(bytes: number, onEvict: () => void): Promise<void> | null {
+    const hold = (endWait: () => void): Claim =>
+      this.hold("requests", () => {
+        endWait();
+        onEvict();
+      });
+    return this.gateway.nextSlice(this.owner, hold, bytes);
+  }
+
   /** Charges request memory until the listener calls `release`. */
   retain(bytes: number): void {
     if (this.#retainedBytes === null) return;

@@ -166,18 +166,18 @@ export function trackRequests(
     if (shared === undefined) return chargeResponse(response, hold);
     return new Response(chargedStream(shared, null, hold, { isShared: true }), response);
   };
-  const waitCharged = async ({ owner, address, close }: ClientSocket, slice: Promise<void>) => {
-    const pool = owner === null ? budgets.logins : budgets.requests;
-    const claim = pool.claim(owner ?? address, () => close("request memory exhausted"));
-    claim.resize(gatewayRequestBytes);
-    await slice;
-    claim.resize(0);
-  };
+  const nextSlice = ({ owner, address, close }: ClientSocket) =>
+    gateway.nextSlice(owner ?? address, (endWait) =>
+      (owner === null ? budgets.logins : budgets.requests).claim(owner ?? address, () => {
+        endWait();
+        close("request memory exhausted");
+      }),
+    );
   const wrapper = (handle: Handler) => async (request: Request) => {
     const socket = socketOf(request);
     if (socket?.isClosed === false && !hasLargeBody(request)) {
-      const slice = gateway.nextSlice(socket.owner ?? socket.address);
-      if (slice !== null) await waitCharged(socket, slice);
+      const slice = nextSlice(socket);
+      if (slice !== null) await slice;
     }
     // Bun starts every request that it has read, which can be thousands on a closed connection.
     if (socket?.isClosed === true) return new Response(null, { status: 503 });

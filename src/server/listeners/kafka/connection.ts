@@ -107,7 +107,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
   /** A request other than Produce has started in this event loop turn. */
   #hasStartedThisTurn = false;
   #isYielding = false;
-  #isWaitingForSlice = false;
+  #cancelSliceWait: (() => void) | null = null;
   /** Yields in the current throttling window, and the window's start in monotonic ms. */
   #yieldCount = 0;
   #windowStart = 0;
@@ -298,6 +298,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     if (this.#isClosed) return;
     this.#isClosed = true;
     this.throttle.cancel();
+    this.#cancelSliceWait?.();
     this.#decoder.release();
     this.#releaseBudgets();
     if (this.#mayOutlive && this.#bytesInFlight > 0)
@@ -318,7 +319,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
 
   admit(bytes: Uint8Array, start: number, end: number): boolean {
     if (this.#isClosed || this.#isFinishing || this.throttle.isMuted) return false;
-    if (this.#isWaitingForSlice) return false;
+    if (this.#cancelSliceWait !== null) return false;
     const isProduce = bytes[start] === 0 && bytes[start + 1] === produceKey;
     const inFlight = this.#nextRequest - this.#nextResponse;
     if (inFlight > 0 && (this.#isExclusive || !isProduce)) return false;
@@ -341,9 +342,8 @@ export class KafkaConnection implements FrameSink, ClientConnection {
       return false;
     }
     if (this.#host.slices.tryStart(this.owner)) return true;
-    this.#isWaitingForSlice = true;
-    this.#host.slices.wait(this.owner, () => {
-      this.#isWaitingForSlice = false;
+    this.#cancelSliceWait = this.#host.slices.wait(this.owner, () => {
+      this.#cancelSliceWait = null;
       this.resume();
       this.#host.flush();
     });

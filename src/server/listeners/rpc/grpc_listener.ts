@@ -157,9 +157,9 @@ export class GrpcListener {
         unsent.resize(0);
         session.release();
       });
-      overhead.resize(callBytes);
-      await this.#gateway.nextSlice(session.owner);
+      await session.nextSlice(callBytes, () => response.stream.destroy());
       if (response.stream.destroyed) return;
+      overhead.resize(callBytes);
       const result = this.#rpc.call(call, { session, disableTimeout() {} });
       if (result === null) {
         response.writeHead(404);

@@ -216,7 +216,9 @@ class ProduceStream implements Stream {
     for (;;) {
       const chunk = await this.#body.read();
       this.#lastActive = this.#gateway.now();
-      await this.#gateway.nextSlice(this.#session.owner);
+      const chunkBytes = chunk?.byteLength ?? 0;
+      const nextSlice = () => this.#session.nextSlice(chunkBytes, () => this.#abort(busy()));
+      await nextSlice();
       // The last line may lack its newline.
       for (const line of splitter.split(chunk ?? Uint8Array.of(newline))) {
         if (this.#outcome !== null) return;
@@ -224,7 +226,7 @@ class ProduceStream implements Stream {
         if (this.#lineNumber % linesPerTurnMax !== 0) continue;
         await this.#flush();
         await new Promise((resolve) => setImmediate(resolve));
-        await this.#gateway.nextSlice(this.#session.owner);
+        await nextSlice();
       }
       await this.#flush();
       if (chunk === null) return;

@@ -178,9 +178,11 @@ class Connection implements Stream {
     this.#consumedBytes += bytes.byteLength + (bytes.byteLength >> 6) + 64;
     if (this.#socket === null) return;
     if (this.#waitingMessages.length >= waitingMax) return this.expire();
-    const slice = this.#session.gateway.nextSlice(this.#session.owner);
-    if (slice === null) this.#handle(bytes);
-    else this.#handleAfter(slice, bytes);
+    const isFirst = this.#waitingMessages.length === 0;
+    const slice = isFirst ? this.#nextSlice() : null;
+    if (isFirst && slice === null) this.#handle(bytes);
+    else this.#enqueue(bytes);
+    if (slice !== null) void this.#handleWaiting(slice);
     this.#retain(bytes.byteLength);
   }
 
@@ -189,20 +191,29 @@ class Connection implements Stream {
     this.#chargeOutput();
   }
 
-  #handleAfter(slice: Promise<void>, bytes: Uint8Array): void {
-    this.#waitingMessages.push(bytes);
-    this.#waiting.resize(this.#waiting.amount + bytes.byteLength + waitingMessageBytes);
-    void slice.then(this.#handleWaiting);
+  #nextSlice(): Promise<void> | null {
+    return this.#session.nextSlice(0, () => this.expire());
   }
 
-  readonly #handleWaiting = (): void => {
-    const bytes = this.#waitingMessages.shift();
-    if (bytes === undefined) return;
-    this.#waiting.resize(
-      Math.max(0, this.#waiting.amount - bytes.byteLength - waitingMessageBytes),
-    );
-    this.#handle(bytes);
-  };
+  #enqueue(bytes: Uint8Array): void {
+    if (this.#socket === null) return;
+    this.#waitingMessages.push(bytes);
+    this.#waiting.resize(this.#waiting.amount + bytes.byteLength + waitingMessageBytes);
+  }
+
+  /** The socket has one place in its owner's queue, however many messages wait. */
+  async #handleWaiting(first: Promise<void>): Promise<void> {
+    for (let slice: Promise<void> | null = first; ; slice = this.#nextSlice()) {
+      if (slice !== null) await slice;
+      const bytes = this.#waitingMessages.shift();
+      if (bytes === undefined) return;
+      this.#waiting.resize(
+        Math.max(0, this.#waiting.amount - bytes.byteLength - waitingMessageBytes),
+      );
+      this.#handle(bytes);
+      if (this.#waitingMessages.length === 0) return;
+    }
+  }
 
   #handle(bytes: Uint8Array): void {
     if (!this.checkLogin()) return;
