@@ -4,13 +4,24 @@ import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { Attribute } from "../../src/contracts/log/batch_summary.ts";
 import { batchOf } from "./data_requests.ts";
-import { begin, leaderOf, slotOf, startCluster, TestProducer } from "./transaction_requests.ts";
+import {
+  begin,
+  groupOffset,
+  leaderOf,
+  slotOf,
+  startCluster,
+  TestProducer,
+} from "./transaction_requests.ts";
 
 /** Sends `count` batches for one partition in one request. Returns the distinct error codes. */
-function flood({ coordinator, identity }: TestProducer, version: number, count: number) {
-  const partitions = Array.from({ length: count }, (_, baseSequence) => ({
+function flood({ coordinator, identity }: TestProducer, version: number, count: number, first = 0) {
+  const partitions = Array.from({ length: count }, (_, i) => ({
     index: 0,
-    records: batchOf(["v"], { ...identity, baseSequence, attributes: Attribute.transactional }),
+    records: batchOf(["v"], {
+      ...identity,
+      baseSequence: first + i,
+      attributes: Attribute.transactional,
+    }),
   }));
   const request = { ...identity, acks: -1, timeoutMs: 30_000, topics: [{ name: "t", partitions }] };
   const [topic] = begin(coordinator, "Produce", version, request)().topics;
@@ -103,4 +114,95 @@ test("producer floods: one request adds a bounded number of producers to a large
   producers.limits = { partition: table.count + 100 };
   const admits = (owner: string) => producers.admit(slotOf(cluster, "t"), 999, owner) === null;
   expect([admits("User:hog"), admits("User:other")]).toEqual([false, true]);
+});
+
+test("transaction floods: a request with several producers is rejected without a verification", () => {
+  const { coordinator, identity } = new TestProducer(startCluster(), 2);
+  const verify = spyOn(coordinator.node.broker.transactions, "verify");
+  for (const other of [{ producerId: 77 }, { producerEpoch: 1 }]) {
+    const partitions = [identity, { ...identity, ...other }].map((producer, index) => ({
+      index,
+      records: batchOf(["v"], {
+        ...producer,
+        baseSequence: 0,
+        attributes: Attribute.transactional,
+      }),
+    }));
+    const request = { ...identity, acks: -1, timeoutMs: 1000, topics: [{ name: "t", partitions }] };
+    const [topic] = begin(coordinator, "Produce", 12, request)().topics;
+    expect(topic?.partitions.map(({ errorCode }) => errorCode)).toEqual(
+      partitions.map(() => ErrorCode.INVALID_PRODUCER_ID_MAPPING),
+    );
+  }
+  expect(verify).not.toHaveBeenCalled();
+});
+
+test("transaction floods: batches that are rejected after a verification share it", () => {
+  const producer = new TestProducer(startCluster(), 2);
+  const verify = spyOn(producer.coordinator.node.broker.transactions, "verify");
+  expect(flood(producer, 12, 100, 1)).toEqual([ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER]);
+  expect(verify).toHaveBeenCalledTimes(2);
+});
+
+test("transaction floods: a waiting batch is charged for its transactional ID", () => {
+  const producer = new TestProducer(startCluster(), 1, "x".repeat(30_000));
+  producer.coordinator.node.broker.budgets.replication.capacity = 1_000_000;
+  expect(flood(producer, 11, 100)).toContain(ErrorCode.NOT_ENOUGH_REPLICAS);
+});
+
+test("transaction floods: offsets stay charged to their client when the transaction commits", () => {
+  const cluster = startCluster();
+  const producer = new TestProducer(cluster, 2);
+  const { groups } = cluster.node(1).node.broker.budgets;
+  expect(producer.commitOffset(1)).toBe(0);
+  const pendingBytes = groups.used;
+  const topics = [{ name: "t", partitions: [{ committedOffset: 0 }] }];
+  const commit = { groupId: "other", generationIdOrMemberEpoch: -1, topics };
+  begin(cluster.node(1), "OffsetCommit", 8, commit)();
+  const otherBytes = groups.used - pendingBytes;
+  expect(producer.end("commit")).toBe(0);
+  cluster.tick(100);
+  expect(groupOffset(cluster)).toBe(1);
+  expect(groups.holders().map(({ owner }) => owner)).toEqual(["127.0.0.1"]);
+  expect(groups.used - otherBytes).toBeLessThanOrEqual(pendingBytes);
+});
+
+test("transaction floods: a request waits for only one transaction to complete", () => {
+  const { coordinator, identity } = new TestProducer(startCluster(), 1);
+  const transactions = [{ ...identity, topics: [{ name: "t", partitions: [0] }] }];
+  const add = () => begin(coordinator, "AddPartitionsToTxn", 5, { transactions });
+  const end = () => begin(coordinator, "EndTxn", 4, { ...identity, committed: false });
+  add()();
+  coordinator.autoSync = false;
+  const responses = Array.from({ length: 10 }, () => [end(), add()] as const);
+  coordinator.autoSync = true;
+  expect(responses.filter(([ended]) => ended().errorCode === 0)).toHaveLength(2);
+});
+
+test("transaction floods: transactions that time out together are aborted over several ticks", () => {
+  const cluster = startCluster();
+  const ids = Array.from({ length: 9 }, (_, i) => `${i}`.repeat(30_000));
+  const producers = ids.map((id) => new TestProducer(cluster, 1, id));
+  for (const producer of producers) producer.add(0);
+  const ongoing = () => producers.filter(({ state }) => state === "Ongoing").length;
+  cluster.tick(59_000, 500);
+  for (let i = 0; i < 200 && ongoing() === 9; i += 1) cluster.tick(10, 10);
+  expect(ongoing()).toBe(6);
+  cluster.tick(50, 10);
+  expect(ongoing()).toBe(0);
+});
+
+test("transaction floods: an owner has a bounded number of markers in flight", () => {
+  const cluster = startCluster();
+  cluster.createTopic("wide", 1000);
+  const node = leaderOf(cluster, "wide");
+  const topics = [{ name: "wide", partitions: Array.from({ length: 1000 }, (_, i) => i) }];
+  const producers = Array.from({ length: 55 }, (_, i) => new TestProducer(cluster, 1, `tx-${i}`));
+  for (const { identity } of producers)
+    begin(node, "AddPartitionsToTxn", 5, { transactions: [{ ...identity, topics }] })();
+  const { markerWriter } = node.node.broker.transactions;
+  const deliveries = spyOn(markerWriter, "onRequest").mockImplementation(() => {});
+  for (const { identity } of producers) begin(node, "EndTxn", 4, { ...identity, committed: false });
+  cluster.tick(200, 10);
+  expect(deliveries).toHaveBeenCalledTimes(50);
 });

@@ -29,8 +29,11 @@ interface AdmissionHost {
 
 export class TransactionalBatches {
   readonly #host: AdmissionHost;
-  /** By `keyOf`. The first batch of a queue is being checked. */
-  readonly #queues = new Map<string, Admission[]>();
+  /**
+   * By transactional ID, so that a client cannot delay another one by using its producer ID, and then by
+   * `keyOf`. The first batch of a queue is being checked.
+   */
+  readonly #queues = new Map<string, Map<string, Admission[]>>();
 
   constructor(host: AdmissionHost) {
     this.#host = host;
@@ -39,7 +42,7 @@ export class TransactionalBatches {
   /** Whether a batch continues an open transaction and has no batch waiting before it. */
   canAppend(slot: Slot, transactionalId: string, producerId: number, epoch: number): boolean {
     const { transactions } = this.#host.partitions;
-    if (this.#queues.size > 0 && this.#queues.has(keyOf(slot, transactionalId, producerId)))
+    if (this.#queues.size > 0 && this.#queues.get(transactionalId)?.has(keyOf(slot, producerId)))
       return false;
     return transactions.isReady(slot) && transactions.hasOpenTransaction(slot, producerId, epoch);
   }
@@ -47,33 +50,44 @@ export class TransactionalBatches {
   /** Calls `then` once, with the partition's or the coordinator's error. On NONE it must append at once. */
   admit(...admission: Admission): void {
     const [slot, { transactionalId, producerId }] = admission;
-    const key = keyOf(slot, transactionalId, producerId);
-    const queue = this.#queues.get(key);
+    const key = keyOf(slot, producerId);
+    const queues = this.#queues.get(transactionalId) ?? new Map<string, Admission[]>();
+    const queue = queues.get(key);
     if (queue !== undefined) return void queue.push(admission);
     const created = [admission];
-    this.#queues.set(key, created);
-    run(this.#drain(created), () => this.#queues.delete(key));
+    this.#queues.set(transactionalId, queues.set(key, created));
+    run(this.#drain(created), () => {
+      queues.delete(key);
+      if (queues.size === 0) this.#queues.delete(transactionalId);
+    });
   }
 
   *#drain(queue: Admission[]): Steps {
     const { transactions } = this.#host.partitions;
     while (queue.length > 0) {
-      /** Holds for every batch that was queued before it was requested, which saves their round trips. */
-      let denial:
+      /**
+       * Holds for every batch that was queued before it was requested, which saves their round trips. A
+       * success holds only until the next wait, during which a marker may be appended.
+       */
+      let verified:
         | { readonly epoch: number; readonly mode: string; readonly code: number }
         | undefined;
       for (const [slot, producer, mode, then] of queue.splice(0)) {
         const { producerId, producerEpoch: epoch } = producer;
-        let code = yield* waitFor<number>((done) => transactions.whenReady(slot, done));
+        let code: number = ErrorCode.NONE;
+        if (verified?.code !== ErrorCode.NONE || !transactions.isReady(slot)) {
+          if (verified?.code === ErrorCode.NONE) verified = undefined;
+          code = yield* waitFor<number>((done) => transactions.whenReady(slot, done));
+        }
         code ||= transactions.checkEpoch(slot, producerId, epoch);
         if (code !== ErrorCode.NONE || transactions.hasOpenTransaction(slot, producerId, epoch))
           then(code);
-        else if (denial?.epoch === epoch && denial.mode === mode) then(denial.code);
+        else if (verified?.epoch === epoch && verified.mode === mode) then(verified.code);
         else {
           code = yield* waitFor<number>((done) =>
             this.#host.transactions.verify(slot, producer, mode, done),
           );
-          if (code !== ErrorCode.NONE) denial = { epoch, mode, code };
+          verified = { epoch, mode, code };
           then(code);
         }
       }
@@ -81,7 +95,6 @@ export class TransactionalBatches {
   }
 }
 
-/** With the transactional ID, a client cannot delay another one by using its producer ID. */
-function keyOf(slot: Slot, transactionalId: string, producerId: number): string {
-  return `${slot}/${producerId}/${transactionalId}`;
+function keyOf(slot: Slot, producerId: number): string {
+  return `${slot}/${producerId}`;
 }

@@ -212,8 +212,9 @@ export class Shard {
   }
 
   applyMarker({ producerId, isCommit }: Marker): void {
-    for (const record of this.#state.pendingOffsets.complete(producerId, isCommit))
-      this.#putOffset(record.group, record.topic, record.partition, record.value);
+    this.#state.pendingOffsets.complete(producerId, isCommit, (record) =>
+      this.#putOffset(record.group, record.topic, record.partition, record.value),
+    );
   }
 
   /** Whether an open transaction has committed an offset for the partition (KIP-447). */
@@ -330,6 +331,10 @@ export class Shard {
 
   ownerOf(groupId: string): string {
     return this.#state.settings.memory.ownerOf(groupId);
+  }
+
+  get groupCount(): number {
+    return this.#state.groups.size + this.shares.byId.size;
   }
 
   groupIds(): Iterable<string> {

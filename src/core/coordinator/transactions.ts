@@ -230,7 +230,7 @@ export class Transactions extends CoordinatorRuntime<
     super.tick(now);
     this.#order.tick(now);
     this.#markerSender.tick();
-    this.#blockedUntil.advance(now, (id) => this.#unblock(id, false));
+    this.#blockedUntil.advance(now, (id) => this.#unblock(id));
   }
 
   /** Sends messages that were batched during this step. Call it until it returns false. */
@@ -292,18 +292,19 @@ export class Transactions extends CoordinatorRuntime<
     this.#blockedUntil.set(request.id, this.#host.now + completionWaitMs);
   }
 
-  #unblock(id: string, canWait: boolean): void {
+  /** A request waits once. Otherwise a queue of them could run one transaction after another. */
+  #unblock(id: string): void {
     const blocked = this.#blocked.get(id) ?? [];
     this.#blocked.delete(id);
     this.#blockedUntil.cancel(id);
-    for (const request of blocked) this.#attempt(request, null, canWait);
+    for (const request of blocked) this.#attempt(request, null, false);
   }
 
   #writeMarkers(slot: Slot, id: string, transaction: Transaction, owner: string): void {
     this.#markerSender.start(slot, transaction, owner, () => {
       this.completed[transaction.state === "PrepareCommit" ? "commit" : "abort"] += 1;
       this.logAt(slot)?.runInternal((shard, operation) => shard.complete(operation, id));
-      this.#unblock(id, true);
+      this.#unblock(id);
     });
   }
 

@@ -45,8 +45,9 @@ function handle(broker: Broker, call: Call<ProduceRequest, ProduceResponse>): vo
   const byId = call.version >= topicIdsSince;
   const pending = new PendingProduce(broker, call);
   const { transactionalId } = request;
+  const producerCount = transactionalId === null ? 0 : countTransactionalProducers(call);
   const transactionDenial =
-    transactionalId !== null && hasTransactionalBatch(call)
+    transactionalId !== null && producerCount > 0
       ? broker.access.check(call, "TransactionalId", transactionalId)
       : null;
   let at = 0;
@@ -72,7 +73,9 @@ function handle(broker: Broker, call: Call<ProduceRequest, ProduceResponse>): vo
         result.errorCode = byId ? ErrorCode.UNKNOWN_TOPIC_ID : ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
         continue;
       }
-      planPartition(broker, pending, topic, result, records, call.summaries, summaryAt);
+      // Kafka rejects this too. Each producer would need a verification of its own.
+      if (producerCount > 1) reject(result, ErrorCode.INVALID_PRODUCER_ID_MAPPING, mixedMessage);
+      else planPartition(broker, pending, topic, result, records, call.summaries, summaryAt);
     }
     pending.topics.push({
       name: requestTopic.name,
@@ -86,12 +89,19 @@ function handle(broker: Broker, call: Call<ProduceRequest, ProduceResponse>): vo
     broker.expiring.add(pending);
 }
 
-function hasTransactionalBatch({ request, summaries }: Call<ProduceRequest>): boolean {
+/** Returns the number of producer IDs and epochs in the transactional batches, but at most 2. */
+function countTransactionalProducers({ request, summaries }: Call<ProduceRequest>): number {
   let at = -summaryStride;
+  let first = -1;
+  const differs = (field: number): boolean =>
+    f64At(summaries, at + field) !== f64At(summaries, first + field);
   for (const { partitions } of request.topics)
-    for (const { records } of partitions)
-      if (records !== null && isTransactional(summaries, (at += summaryStride))) return true;
-  return false;
+    for (const { records } of partitions) {
+      if (records === null || !isTransactional(summaries, (at += summaryStride))) continue;
+      if (first < 0) first = at;
+      else if (differs(BatchSummary.producerId) || differs(BatchSummary.producerEpoch)) return 2;
+    }
+  return first < 0 ? 0 : 1;
 }
 
 function newResult(index: PartitionIndex): PartitionResult {
@@ -146,7 +156,8 @@ function planPartition(
     return appendBatch(broker, pending, topic, slot, result, records, summaries, at);
   }
   const { owner } = pending;
-  const copyBytes = records.byteLength + requestElementBytes;
+  // A partition that becomes ready on its own sends the ID in a verification of its own.
+  const copyBytes = records.byteLength + requestElementBytes + 3 * (transactionalId?.length ?? 0);
   if (!broker.partitions.canRetain(null, copyBytes, owner)) {
     reject(result, ErrorCode.NOT_ENOUGH_REPLICAS, backlogMessage);
     return reserveSequenceOf(broker, slot, summaries, at);
@@ -183,6 +194,7 @@ function planPartition(
   );
 }
 
+const mixedMessage = "the transactional batches of a request must have one producer ID and epoch";
 const backlogMessage =
   'too many batches of this client are waiting for replicas; check "pyralog health"';
 /** Adding a producer can move the index entries of all others, which takes about 0.15 ns each. */

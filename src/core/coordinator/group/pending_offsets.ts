@@ -4,7 +4,7 @@
 
 import { assert } from "../../../base/assert.ts";
 import { topicNameMax } from "../../../base/limits.ts";
-import { entryBytes, offsetBytes } from "./memory.ts";
+import { entryBytes, groupBytes, offsetBytes } from "./memory.ts";
 import type { GroupRecord } from "./records.ts";
 import type { ShardMemory } from "../runtime/shard_memory.ts";
 
@@ -71,6 +71,8 @@ export class PendingOffsets {
     const pending = this.#pendingOf(record) ?? { byProducer: new Map(), supersededThrough: 0 };
     pending.byProducer.set(producerId, entry);
     const partitions = this.#byGroup.get(record.group) ?? new Map<string, Pending>();
+    // The marker may create the group, and cannot be rejected.
+    if (partitions.size === 0) this.#memory.resize(record.group, groupBytes(record.group));
     this.#byGroup.set(record.group, partitions.set(partitionKey(record), pending));
     this.#byProducer.set(
       producerId,
@@ -89,19 +91,20 @@ export class PendingOffsets {
     for (const entry of this.#pendingOf(key)?.byProducer.values() ?? []) this.#remove(entry);
   }
 
-  /** Removes the producer's offsets and returns those that become visible. */
-  complete(producerId: number, isCommit: boolean): OffsetRecord[] {
-    const visible: OffsetRecord[] = [];
+  /**
+   * Removes the producer's offsets, and first passes each that becomes visible to `store`. In the other
+   * order, a new group would take no memory in between, and so lose its owner.
+   */
+  complete(producerId: number, isCommit: boolean, store: (record: OffsetRecord) => void): void {
     for (const entry of this.#byProducer.get(producerId) ?? []) {
       const pending = this.#pendingOf(entry.record);
       assert(pending !== undefined, "a pending offset is indexed by its partition");
       if (isCommit && entry.sequence > pending.supersededThrough) {
-        visible.push(entry.record);
+        store(entry.record);
         pending.supersededThrough = entry.sequence;
       }
       this.#remove(entry);
     }
-    return visible;
   }
 
   #pendingOf(key: OffsetKey): Pending | undefined {
@@ -114,7 +117,10 @@ export class PendingOffsets {
     const byProducer = partitions?.get(partitionKey(record))?.byProducer;
     byProducer?.delete(producerId);
     if (byProducer?.size === 0) partitions?.delete(partitionKey(record));
-    if (partitions?.size === 0) this.#byGroup.delete(record.group);
+    if (partitions?.size === 0) {
+      this.#byGroup.delete(record.group);
+      this.#memory.resize(record.group, -groupBytes(record.group));
+    }
     const entries = this.#byProducer.get(producerId);
     assert(entries?.delete(entry) === true, "a pending offset is indexed by its producer");
     if (entries.size === 0) this.#byProducer.delete(producerId);

@@ -29,13 +29,25 @@ interface Delivery {
 
 /** Once an owner has started this many markers in a tick, its other transactions wait for the next. */
 const markersPerTickMax = 5000;
+/** Or this many are uncommitted. A marker in flight takes far more memory than its transaction is charged. */
+const markersInFlightMax = 50_000;
+/** Completing a transaction costs as much as several markers, even if it has none. */
+const transactionCost = 10;
+
+/** The markers of one owner. */
+interface Pace {
+  /** How many more it may start before the next tick. */
+  room: number;
+  waiting: Prepared[];
+  /** Until the tick after they end. */
+  readonly deliveries: Set<Delivery>;
+}
 
 type Prepared = [shard: Slot, transaction: Transaction, owner: string, done: () => void];
 
 export class MarkerSender {
   readonly #host: CoordinatorHost;
-  /** By owner: the markers started since the last tick, and the transactions that wait. */
-  readonly #owners = new Map<string, { started: number; waiting: Prepared[] }>();
+  readonly #owners = new Map<string, Pace>();
 
   constructor(host: CoordinatorHost) {
     this.#host = host;
@@ -50,18 +62,28 @@ export class MarkerSender {
   /** The Prepare record must be committed. Calls `done` unless the shard is canceled first. */
   start(...prepared: Prepared): void {
     const [shard, transaction, owner, done] = prepared;
-    const pace = this.#owners.get(owner) ?? { started: 0, waiting: [] };
+    const pace: Pace = this.#owners.get(owner) ?? {
+      room: markersPerTickMax,
+      waiting: [],
+      deliveries: new Set(),
+    };
     this.#owners.set(owner, pace);
-    if (pace.started >= markersPerTickMax) return void pace.waiting.push(prepared);
-    for (const { size } of transaction.partitions.values()) pace.started += size;
-    this.#deliver(shard, transaction, done);
+    if (pace.room <= 0) return void pace.waiting.push(prepared);
+    const count = transaction.partitions.values().reduce((sum, { size }) => sum + size, 0);
+    pace.room -= Math.max(count, transactionCost);
+    pace.deliveries.add(this.#deliver(shard, transaction, done));
   }
 
   tick(): void {
     for (const [owner, pace] of this.#owners) {
-      if (pace.waiting.length === 0) this.#owners.delete(owner);
-      pace.started = 0;
-      while (pace.started < markersPerTickMax) {
+      let inFlight = 0;
+      for (const delivery of pace.deliveries) {
+        inFlight += delivery.remaining.size;
+        if (delivery.remaining.size === 0) pace.deliveries.delete(delivery);
+      }
+      if (pace.waiting.length + inFlight === 0) this.#owners.delete(owner);
+      pace.room = Math.min(markersPerTickMax, markersInFlightMax - inFlight);
+      while (pace.room > 0) {
         const next = pace.waiting.shift();
         if (next === undefined) break;
         this.start(...next);
@@ -69,7 +91,7 @@ export class MarkerSender {
     }
   }
 
-  #deliver(shard: Slot, transaction: Transaction, done: () => void): void {
+  #deliver(shard: Slot, transaction: Transaction, done: () => void): Delivery {
     const { image, partitions, settings } = this.#host;
     const remaining = new Map<Slot, Target>();
     for (const [name, indexes] of transaction.partitions) {
@@ -110,12 +132,15 @@ export class MarkerSender {
     };
     const delivery: Delivery = { shard, request, message, remaining, done };
     request.send();
+    return delivery;
   }
 
   /** The shard was unloaded. Its next load starts the deliveries again. */
   cancel(shard: Slot): void {
-    for (const pace of this.#owners.values())
+    for (const pace of this.#owners.values()) {
       pace.waiting = pace.waiting.filter(([each]) => each !== shard);
+      for (const each of pace.deliveries) if (each.shard === shard) pace.deliveries.delete(each);
+    }
     this.#host.partitions.peers.requests.cancel(shard, "marker-response");
   }
 

@@ -57,6 +57,8 @@ const epochMax = 0x7fff;
 /** Kafka's default for transaction.remove.expired.transaction.cleanup.interval.ms. */
 const sweepIntervalMsMax = 3_600_000;
 const sweepIdsPerTick = 1000;
+/** A client can make all its transactions time out at once. This is about 1,000 small ones. */
+const timeoutBytesPerTick = 256 * 1024;
 const noPartitions: Transaction["partitions"] = new Map();
 
 type State = Transaction["state"];
@@ -308,9 +310,13 @@ export class TransactionShard {
   }
 
   tick(operation: Operation): void {
+    let bytes = 0;
     this.#timeouts.advance(operation.now, (id) => {
       const current = this.#transactions.get(id);
       assert(current?.state === "Ongoing", "only an ongoing transaction has a timer");
+      const ticks = Math.floor(bytes / timeoutBytesPerTick);
+      bytes += transactionBytes(id, current);
+      if (ticks > 0) return this.#timeouts.set(id, operation.now + 10 * ticks);
       const remedy = `the transaction was aborted after ${current.timeoutMs} ms; if its producer is alive, raise transaction.timeout.ms`;
       operation.events.push({ event: "transaction-timed-out", transactionalId: id, remedy });
       this.#prepare(operation, id, current, "PrepareAbort", true);
