@@ -505,6 +505,77 @@ test("share fetch: partitions that fail to load take linear time", () => {
   expect(lookups.mock.calls.length).toBeLessThan(20 * 300);
 });
 
+/** A worker on the 300 partitions of "wide", and a function that writes a batch to each in one step. */
+function startWide() {
+  const cluster = startQueue();
+  cluster.createTopic("wide", 300);
+  const worker = new Worker(cluster, "a");
+  const { broker } = worker.node.node;
+  const indexes = Array.from({ length: 300 }, (_, i) => i);
+  const partitions = indexes.map((partitionIndex) => ({ partitionIndex }));
+  const topics = [{ topicId: broker.image.topicByName("wide")?.id ?? "", partitions }];
+  worker.fetch({ topics });
+  const fill = () => {
+    const batches = indexes.map((index) => ({ index, records: batchOf(["v"]) }));
+    const request = { acks: -1, timeoutMs: 1000, topics: [{ name: "wide", partitions: batches }] };
+    begin(worker.node, "Produce", 9, request)();
+  };
+  return { cluster, worker, broker, topics, fill };
+}
+
+test("share fetch: partitions that get records together take linear time", () => {
+  const { cluster, broker, topics, fill } = startWide();
+  const poll = new Worker(cluster, "b").startFetch({ ...longPoll, topics, maxRecords: 1 });
+  const lookups = spyOn(broker.image, "topicById");
+  fill();
+  expect(acquiredIn(poll())).toBe("0-0");
+  expect(lookups.mock.calls.length).toBeLessThan(20 * 300);
+});
+
+test("share fetch: locks that expire together are released over several ticks", () => {
+  const { cluster, worker, broker, topics, fill } = startWide();
+  configure(cluster, earliest, 32, "h");
+  fill();
+  for (const each of [worker, new Worker(cluster, "a", 0, "h")])
+    for (let i = 0; i < 2; i += 1) each.fetch({ topics });
+  const { loaded } = broker.shares;
+  cluster.tick(29_000, 500);
+  for (let i = 0; i < 200 && loaded.expiredCount === 0; i += 1) cluster.tick(10, 10);
+  expect(loaded.expiredCount).toBeWithin(300, 400);
+  cluster.tick(20, 10);
+  expect(loaded.expiredCount).toBe(600);
+});
+
+test("share fetch: the retries of loads are spread over ticks", () => {
+  const { cluster, broker, topics } = startWide();
+  spyOn(broker.groups, "logOf").mockReturnValue(undefined);
+  new Worker(cluster, "a", 0, "h").startFetch({ topics });
+  const loads = spyOn(broker.groups, "onShareRequest");
+  cluster.tick(30, 10);
+  expect(loads.mock.calls.length).toBeLessThan(300);
+  cluster.tick(20, 10);
+  expect(loads.mock.calls.length).toBeGreaterThanOrEqual(300);
+});
+
+test.each(["ACL", "login"])(
+  "share fetch: a waiting fetch acquires nothing once it has lost its %s",
+  (lost) => {
+    const cluster = startQueue(earliest, 1, {
+      authorization: { mode: "on", superUsers: [], allowsUnprotected: true },
+    });
+    const worker = new Worker(cluster, "a");
+    const createCall = worker.node.createCall.bind(worker.node);
+    const identity = { isValid: () => true };
+    worker.node.createCall = (...args) => ({ ...createCall(...args), identity });
+    const poll = worker.startFetch(longPoll);
+    const creations = [encodeAcl(allow("other", ["Read", "Group"], "g"))];
+    if (lost === "ACL") ask(worker.node, "CreateAcls", { creations });
+    else identity.isValid = () => false;
+    enqueue(cluster, 1);
+    expect(acquiredIn(poll())).toBe("");
+  },
+);
+
 test("share fetch: 50 fetches without a session share the work on 300 partitions", () => {
   const cluster = startQueue();
   cluster.createTopic("wide", 300);

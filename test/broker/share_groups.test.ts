@@ -290,6 +290,47 @@ test("share groups: a client cannot exceed its share of the memory for groups", 
   expect(heartbeat(cluster, "a").errorCode).toBe(ErrorCode.NONE);
 });
 
+test("share groups: an assignment needs memory, also if its topic is created after the join", () => {
+  const cluster = startQueue();
+  const { groups } = cluster.node(1).node.broker.budgets;
+  const { memberEpoch } = heartbeat(cluster, "a", 0, { subscribedTopicNames: ["wide"] });
+  cluster.createTopic("wide", 1000);
+  const { capacity, used } = groups;
+  groups.capacity = used + 6000;
+  expect(heartbeat(cluster, "a", memberEpoch)).toMatchObject({ errorCode: 0, assignment: null });
+  expect(groups.used).toBe(used);
+  groups.capacity = capacity;
+  expect(heartbeat(cluster, "a", memberEpoch).partitions).toHaveLength(1000);
+  expect(groups.used - used).toBeGreaterThan(2 * 8 * 1000);
+});
+
+test("share groups: an assignor in the background is charged, and ends with its group", () => {
+  const cluster = startQueue();
+  const { groups } = cluster.node(1).node.broker.budgets;
+  const subscribedTopicNames = Array.from({ length: 18_000 }, (_, i) => `${i}`);
+  const { memberEpoch } = heartbeat(cluster, "a", 0, { subscribedTopicNames });
+  const running = groups.used;
+  cluster.tick(100, 10);
+  expect(running).toBeGreaterThan(2 * groups.used);
+  cluster.createTopic("new", 1);
+  heartbeat(cluster, "a", memberEpoch);
+  heartbeat(cluster, "a", -1);
+  ask(cluster.node(1), "DeleteGroups", { groupsNames: ["g"] });
+  cluster.tick(100, 10);
+  expect(groups.used).toBe(0);
+});
+
+test("share groups: members that expire together are removed over several ticks", () => {
+  const cluster = startQueue();
+  for (let i = 0; i < 400; i += 1) heartbeat(cluster, "a", 0, { groupId: `g${i}` });
+  const { groups } = cluster.node(1).node.broker;
+  cluster.tick(44_000, 500);
+  for (let i = 0; i < 200 && groups.stats.expirations === 0; i += 1) cluster.tick(10, 10);
+  expect(groups.stats.expirations).toBe(250);
+  cluster.tick(20, 10);
+  expect(groups.stats.expirations).toBe(400);
+});
+
 test("share groups: an ID is short, and a large client cannot take every place in a shard", () => {
   const cluster = startQueue();
   expect(reset(cluster, 0, "t", "g".repeat(256))).toBe(ErrorCode.INVALID_GROUP_ID);

@@ -243,13 +243,12 @@ test("dead letters: few are written at once, in turns by client and at its expen
   const readPage = node.readPage.bind(node);
   const pages = spyOn(node as Effects, "readPage").mockImplementation(() => {});
   for (const worker of workers) worker.settle(0, 0, "reject");
-  expect(pages.mock.calls).toHaveLength(8);
+  expect(pages.mock.calls.map((call) => call[3]).slice(7)).toEqual(["User:large", "User:small"]);
   for (let i = 0; i < groups.length; i += 1) {
     const [request, batch, bounds] = pages.mock.calls[i] ?? [];
     if (request !== undefined && batch && bounds) readPage(request, batch, bounds);
     cluster.tick(10, 10);
   }
-  expect(pages.mock.calls.findIndex((call) => call[3] === "User:small")).toBe(9);
   expect(lettersOf(cluster)).toHaveLength(groups.length);
 });
 

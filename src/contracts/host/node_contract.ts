@@ -95,6 +95,8 @@ export interface Call<Q = unknown, R = unknown> extends Caller {
   readonly allowsKeyedProducers?: boolean;
   /** Fetch and ShareFetch only: the most that the client's quota allows. With 0, the response is empty. */
   readonly quotaBytes?: number;
+  /** The client's login, if this node has checked it. It ends when its user is deleted or its token expires. */
+  readonly identity?: { isValid(): boolean } | null | undefined;
   /** Never set; ties the call to the type of its response. */
   readonly response?: R;
 }

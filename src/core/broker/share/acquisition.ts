@@ -44,12 +44,17 @@ export function acquireRead(
   const view = viewOf(records);
   const ranges: AcquiredRange[] = [];
   let [start, end] = [Infinity, 0];
+  // By producer, last first. Each batch takes those that have ended before it.
+  const pending = Map.groupBy(
+    aborted.toSorted((a, b) => b.lastOffset - a.lastOffset),
+    ({ producerId }) => producerId,
+  );
   let next: number = from;
   let hasRoom = delivery.room > 0;
   for (let at = 0; hasRoom && at < records.byteLength; at += batchBytes(view, at)) {
     const base = batchBaseOffset(view, at);
     const to = batchEndOffset(view, at);
-    const hasRecords = isDeliverable(view, at, aborted);
+    const hasRecords = isDeliverable(view, at, pending);
     // Compaction leaves gaps between batches.
     state.skip(next, hasRecords ? base : to);
     next = to;
@@ -61,13 +66,16 @@ export function acquireRead(
   return { records: end === 0 ? noBytes : records.subarray(start, end), ranges };
 }
 
-function isDeliverable(view: DataView, at: number, aborted: StableRange["aborted"]): boolean {
+function isDeliverable(
+  view: DataView,
+  at: number,
+  aborted: ReadonlyMap<number, StableRange["aborted"][number][]>,
+): boolean {
   const attributes = batchAttributes(view, at);
   if ((attributes & Attribute.control) !== 0 || batchRecordsCount(view, at) === 0) return false;
   if ((attributes & Attribute.transactional) === 0) return true;
-  const [producer, base] = [batchProducerId(view, at), batchBaseOffset(view, at)];
-  return !aborted.some(
-    ({ producerId, firstOffset, lastOffset }) =>
-      producerId === producer && firstOffset <= base && base <= lastOffset,
-  );
+  const base = batchBaseOffset(view, at);
+  const own = aborted.get(batchProducerId(view, at)) ?? [];
+  while ((own.at(-1)?.lastOffset ?? Infinity) < base) own.pop();
+  return (own.at(-1)?.firstOffset ?? Infinity) > base;
 }

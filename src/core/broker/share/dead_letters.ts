@@ -34,7 +34,11 @@ type Page = { readonly records: readonly StoredRecord[]; readonly end: number };
 const enableConfig = "errors.deadletterqueue.group.enable";
 const retryMs = 1000;
 /** Each write holds a few MiB, for a page of records and a batch of letters. */
-const writesMax = 8;
+const writesMax = 12;
+/** A write can wait for seconds, so one owner must not have them all. */
+const writesPerOwnerMax = 8;
+/** An owner has one write at a time that copies records from a batch of more than this size. */
+const largeBatchBytes = 2 * 1024 * 1024;
 /** A batch of dead letters stops growing at this size. */
 const batchBytesTarget = 1024 * 1024;
 /** An upper bound on the framing of a batch with one record, and on the headers besides two names. */
@@ -53,7 +57,9 @@ export class DeadLetters {
   readonly #active = new Set<LoadedPartition>();
   /** By owner, in the order of their next turn. */
   readonly #queues = new Map<string, Set<LoadedPartition>>();
-  #writeCount = 0;
+  readonly #writing = new Set<LoadedPartition>();
+  /** By owner. */
+  readonly #largeWrites = new Map<string, LoadedPartition>();
   readonly #retries = new Deadlines<LoadedPartition>();
 
   constructor(host: ShareHost) {
@@ -71,7 +77,9 @@ export class DeadLetters {
 
   #startWrites(): void {
     for (const [owner, queue] of this.#queues) {
-      if (this.#writeCount >= writesMax) return;
+      if (this.#writing.size >= writesMax) return;
+      const own = [...this.#writing].filter((each) => each.owner === owner);
+      if (own.length >= writesPerOwnerMax) continue;
       const [loaded] = queue;
       assert(loaded !== undefined, "an empty queue is removed");
       queue.delete(loaded);
@@ -83,9 +91,10 @@ export class DeadLetters {
   }
 
   #startWrite(loaded: LoadedPartition, state: SharePartition): void {
-    this.#writeCount += 1;
+    this.#writing.add(loaded);
     const onDone = (reason: string | null): void => {
-      this.#writeCount -= 1;
+      this.#writing.delete(loaded);
+      if (this.#largeWrites.get(loaded.owner) === loaded) this.#largeWrites.delete(loaded.owner);
       if (reason !== null) this.#onFailure(loaded, reason);
       else {
         this.failures.delete(loaded);
@@ -200,8 +209,7 @@ export class DeadLetters {
     for (const { offset: at, count, isRejected: wasRejected } of pending) {
       if (at >= page.end) {
         const read = yield* this.#readPage(loaded, at);
-        if (read === null)
-          return `the record at offset ${at} cannot be read; check "pyralog health"`;
+        if (typeof read === "string") return read;
         page = read;
       }
       const found = page.records.find((record) => record.offset === at);
@@ -227,8 +235,9 @@ export class DeadLetters {
     return letters;
   }
 
-  /** Reads records from offset `at` on. Returns null after an error that may pass. */
-  *#readPage({ slot, owner }: LoadedPartition, at: number): Steps<Page | null> {
+  /** Reads records from offset `at` on. Returns the reason for an error that may pass. */
+  *#readPage(loaded: LoadedPartition, at: number): Steps<Page | string> {
+    const { slot, owner } = loaded;
     const { partitions } = this.#host;
     const limit = partitions.highWatermarkOf(slot);
     const { status, records } = yield* partitions.reads.readOne({
@@ -238,10 +247,16 @@ export class DeadLetters {
       bytesMax: 1,
     });
     if (at < partitions.logStartOf(slot)) return { records: [], end: partitions.logStartOf(slot) };
-    if (status !== "ok" || records.byteLength === 0) return null;
+    if (status !== "ok" || records.byteLength === 0)
+      return `the record at offset ${at} cannot be read; check "pyralog health"`;
     const view = viewOf(records);
     const [base, end] = [batchBaseOffset(view, 0), batchEndOffset(view, 0)];
     if (base > at) return { records: [], end: base };
+    if (batchBytes(view, 0) > largeBatchBytes) {
+      if ((this.#largeWrites.get(owner) ?? loaded) !== loaded)
+        return "another partition of this client is copying records from a large batch";
+      this.#largeWrites.set(owner, loaded);
+    }
     const batch = new Uint8Array(records.subarray(0, batchBytes(view, 0)));
     const bounds = { from: at, countMax: deadLettersPerBatchMax, bytesMax: batchBytesTarget };
     const page = yield* waitFor<Uint8Array | null>((done) =>

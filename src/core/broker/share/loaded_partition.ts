@@ -24,7 +24,6 @@ type Response = Omit<ShareMessage<"share-state">, "kind" | "request">;
 /** The fields that loads and saves have in common. */
 type Header = Omit<ShareMessage<"share-load">, "kind">;
 
-const retryBackoffMs = 30;
 const retriableCodes: ReadonlySet<number> = new Set([
   ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
   ErrorCode.COORDINATOR_NOT_AVAILABLE,
@@ -46,6 +45,7 @@ export class LoadedPartition {
   confirmingSince = -Infinity;
   readonly #host: ShareHost;
   readonly #onChange: (partition: LoadedPartition) => void;
+  readonly #nextRetry: (owner: string) => number;
   #rules: { readonly index: number; readonly value: ShareRules } | null = null;
   /** From the load. The epoch stays the same when this node bumps it. */
   #leaderEpoch = -1;
@@ -55,11 +55,12 @@ export class LoadedPartition {
   #saving: ((code: number) => void)[] | null = null;
   #waiting: ((code: number) => void)[] = [];
 
-  /** `onChange` must lead to a call of `flush` before the step ends. */
+  /** `onChange` must lead to a call of `flush` before the step ends. `nextRetry` returns monotonic ms. */
   constructor(
     host: ShareHost,
     key: { readonly slot: Slot } & Omit<ShareMessage<"share-resume">, "kind">,
     onChange: (partition: LoadedPartition) => void,
+    nextRetry: (owner: string) => number,
   ) {
     this.#host = host;
     this.group = key.group;
@@ -68,6 +69,7 @@ export class LoadedPartition {
     this.#stateId = key.stateId;
     this.usedAt = host.now;
     this.#onChange = onChange;
+    this.#nextRetry = nextRetry;
   }
 
   get isDropped(): boolean {
@@ -226,7 +228,7 @@ export class LoadedPartition {
         partitions.peers.send(image.leaderOf(shard), shareEnvelope(slot, messageOf(header)));
       },
       onResponse: (_, response: ShareMessage<"share-state">) => {
-        if (retriableCodes.has(response.code)) request.resendAt = this.#host.now + retryBackoffMs;
+        if (retriableCodes.has(response.code)) request.resendAt = this.#nextRetry(owner);
         else finish(response);
       },
       onFailure: () => finish({ code: ErrorCode.REQUEST_TIMED_OUT, stateId: "", state: null }),

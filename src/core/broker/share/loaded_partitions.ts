@@ -13,6 +13,11 @@ const idleMs = 5 * 60_000;
 /** Estimates of the heap that a partition and each of its ranges take. */
 const partitionBytes = 2048;
 const rangeBytes = 128;
+/** The ranges whose locks one tick checks for an owner. The save of a partition counts as 50. */
+const rangesPerTickMax = 20_000;
+/** A coordinator that is loading or busy gets an owner's retries after a backoff, and this far apart. */
+const retryBackoffMs = 30;
+const retrySpacingMs = 0.05;
 
 export class LoadedPartitions {
   /** Records whose lock has expired since this node started. */
@@ -24,6 +29,8 @@ export class LoadedPartitions {
   readonly #timers = new Deadlines<LoadedPartition>();
   /** The listeners also evict between steps, when no response can be sent. */
   readonly #evicted = new Set<LoadedPartition>();
+  /** By owner, the time of its last retry, until that has passed. */
+  readonly #retryAt = new Map<string, number>();
   #changed = new Set<LoadedPartition>();
 
   constructor(host: ShareHost) {
@@ -32,10 +39,6 @@ export class LoadedPartitions {
 
   all(): Iterable<LoadedPartition> {
     return this.#claims.keys();
-  }
-
-  inSlot(slot: Slot): Iterable<LoadedPartition> | undefined {
-    return this.#bySlot.get(slot)?.values();
   }
 
   inGroup(group: string): Iterable<LoadedPartition> {
@@ -51,7 +54,7 @@ export class LoadedPartitions {
     const known = this.find(group, slot);
     if (known !== undefined) return known;
     const key = { group, slot, owner, stateId };
-    const partition = new LoadedPartition(this.#host, key, this.#onChange);
+    const partition = new LoadedPartition(this.#host, key, this.#onChange, this.#nextRetry);
     this.#bySlot.set(
       slot,
       (this.#bySlot.get(slot) ?? new Map<string, LoadedPartition>()).set(group, partition),
@@ -67,12 +70,18 @@ export class LoadedPartitions {
   }
 
   dropSlot(slot: Slot, code: number): void {
-    for (const partition of [...(this.inSlot(slot) ?? [])]) partition.drop(code);
+    for (const partition of [...(this.#bySlot.get(slot)?.values() ?? [])]) partition.drop(code);
   }
 
   tick(): void {
     const { now } = this.#host;
+    for (const [owner, at] of this.#retryAt) if (at <= now) this.#retryAt.delete(owner);
+    const visited = new Map<string, number>();
     this.#timers.advance(now, (partition) => {
+      const ranges = visited.get(partition.owner) ?? 0;
+      visited.set(partition.owner, ranges + 50 + (partition.state?.rangeCount ?? 0));
+      const ticks = Math.floor(ranges / rangesPerTickMax);
+      if (ticks > 0) return this.#timers.set(partition, now + 10 * ticks);
       this.expiredCount += partition.state?.expire(partition.rules, now) ?? 0;
       const isUnused = now >= partition.usedAt + idleMs;
       if (isUnused && partition.isIdle) return partition.drop(ErrorCode.NOT_LEADER_OR_FOLLOWER);
@@ -105,6 +114,13 @@ export class LoadedPartitions {
     for (const partition of this.#evicted) partition.drop(ErrorCode.NOT_LEADER_OR_FOLLOWER);
     this.#evicted.clear();
   }
+
+  readonly #nextRetry = (owner: string): number => {
+    const last = this.#retryAt.get(owner) ?? -Infinity;
+    const at = Math.max(this.#host.now + retryBackoffMs, last + retrySpacingMs);
+    this.#retryAt.set(owner, at);
+    return at;
+  };
 
   readonly #onChange = (partition: LoadedPartition): void => {
     this.#changed.add(partition);

@@ -10,7 +10,7 @@
 import { elementAt, viewOf } from "../../../base/arrays.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { offset } from "../../../base/ids.ts";
+import { offset, type Slot } from "../../../base/ids.ts";
 import { fetchBytesMax, fetchWaitMsMax } from "../../../base/limits.ts";
 import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call, ReadOutcome } from "../../../contracts/host/node_contract.ts";
@@ -48,6 +48,8 @@ interface Job {
   hasWaited: boolean;
   /** Bytes that must be committed before min_bytes can be reached. */
   missingBytes: number;
+  /** The cost of its reads that found nothing to deliver. */
+  skipCost: number;
 }
 
 interface Read extends PlannedRead {
@@ -65,6 +67,11 @@ const handOverMs = 100;
 /** A fetch of more partitions than this may notice a reset of its group's offsets `trustMs` late. */
 const alwaysConfirmedMax = 32;
 const trustMs = 2000;
+/**
+ * A read of only markers or aborted records is followed by another, which visits all partitions again.
+ * A fetch completes empty once it has visited this many. A read counts as 100.
+ */
+const skipCostMax = 200_000;
 
 export class ShareFetches {
   /** Records acquired since this node started, and how many of those were redeliveries. */
@@ -74,9 +81,13 @@ export class ShareFetches {
   readonly #deadlines = new Deadlines<Job>();
   readonly #handOvers = new Deadlines<LoadedPartition>();
   readonly #waiters = new Map<LoadedPartition, Set<Job>>();
+  /** The keys of `#waiters`. A commit must not visit the partition's idle groups. */
+  readonly #awaited = new Map<Slot, Set<LoadedPartition>>();
   readonly #byConnection = new Map<number, Set<Job>>();
   /** Advancing a fetch visits all its partitions, and thousands can be dropped in one step. */
   readonly #outdated = new Set<Job>();
+  /** The fetches that have seen all changes of this round of `onChange` calls. */
+  readonly #advanced = new Set<Job>();
   readonly #reading = new Set<LoadedPartition>();
   /** From each partition's last read. */
   readonly #bytesPerOffset = new WeakMap<LoadedPartition, number>();
@@ -111,6 +122,7 @@ export class ShareFetches {
       isReading: false,
       hasWaited: false,
       missingBytes: 0,
+      skipCost: 0,
     };
     session.cancelFetch?.();
     session.cancelFetch = () => this.#complete(job);
@@ -131,11 +143,18 @@ export class ShareFetches {
   }
 
   /** The log has `bytes` more for readers. The fetches run at the end of the step. */
-  onCommitted(loaded: LoadedPartition, bytes: number): void {
-    const jobs = this.#waiters.get(loaded);
-    if (jobs === undefined) return;
-    for (const job of jobs) job.missingBytes -= bytes;
-    loaded.markChanged();
+  onCommitted(slot: Slot, bytes: number): void {
+    const awaited = this.#awaited.get(slot);
+    if (awaited === undefined) return;
+    for (const loaded of awaited) {
+      for (const job of this.#waiters.get(loaded) ?? []) job.missingBytes -= bytes;
+      loaded.markChanged();
+    }
+  }
+
+  /** Call after passing a set of partitions that changed together to `onChange`. */
+  endRound(): void {
+    if (this.#advanced.size > 0) this.#advanced.clear();
   }
 
   /** Runs the partition's waiting fetches while it has something for them. */
@@ -144,6 +163,7 @@ export class ShareFetches {
     if (jobs === undefined) return;
     if (loaded.isDropped) {
       this.#waiters.delete(loaded);
+      removeFrom(this.#awaited, loaded.slot, loaded);
       // The last pending load resumes a fetch anyway.
       const isUrgent = loaded.dropCode === ErrorCode.NOT_LEADER_OR_FOLLOWER;
       for (const job of jobs)
@@ -155,7 +175,10 @@ export class ShareFetches {
       if (this.#reading.has(loaded) || unclaimed <= 0) return;
       if (job.missingBytes > 0) continue;
       const isConfirming = (): boolean => job.watched.get(loaded)?.confirmation === "pending";
-      if (!isConfirming()) this.#advance(job);
+      if (!isConfirming() && !this.#advanced.has(job)) {
+        this.#advanced.add(job);
+        this.#advance(job);
+      }
       // The confirmation changes the partition again, which continues this loop.
       if (job.done !== null && isConfirming())
         unclaimed -= Math.max(1, job.call.request.maxRecords);
@@ -185,6 +208,7 @@ export class ShareFetches {
   /** Starts a read, parks the fetch or completes it. `canRead` is false if a read just gave nothing. */
   #advance(job: Job, canRead = true): void {
     if (job.done === null || job.isReading) return;
+    if (!this.#isAuthorized(job)) return this.#complete(job);
     const { maxRecords } = job.call.request;
     const reads: Read[] = [];
     /** A response without records would be premature. */
@@ -219,6 +243,13 @@ export class ShareFetches {
     return parts.length > alwaysConfirmedMax && state !== null && isRecent;
   }
 
+  /** A fetch can outlast its login and its ACL on the group. `#resolve` checks those on the topics. */
+  #isAuthorized({ call, session }: Job): boolean {
+    const { authorizer } = this.#host.image;
+    if (call.identity?.isValid() === false) return false;
+    return !authorizer.isEnabled || authorizer.isAllowed(call, "Read", "Group", session.group);
+  }
+
   /** Whether the client has to change its request. Other errors wait, so that it does not spin. */
   #mustReroute({ parts }: Job): boolean {
     return (
@@ -248,6 +279,7 @@ export class ShareFetches {
     if (!job.watched.has(loaded)) {
       job.watched.set(loaded, source);
       this.#waiters.set(loaded, (this.#waiters.get(loaded) ?? new Set<Job>()).add(job));
+      this.#awaited.set(slot, (this.#awaited.get(slot) ?? new Set<LoadedPartition>()).add(loaded));
     }
     return loaded;
   }
@@ -305,7 +337,9 @@ export class ShareFetches {
         this.#reading.delete(loaded);
         loaded.markChanged();
       }
-      if (job.done !== null) this.#onRead(job, reads, outcomes);
+      if (job.done === null) return;
+      if (this.#isAuthorized(job)) this.#onRead(job, reads, outcomes);
+      else this.#complete(job);
     };
     this.#host.partitions.reads.read(
       reads.map(({ read }) => read),
@@ -352,7 +386,8 @@ export class ShareFetches {
         if (deliveryCount > 1) this.stats.redelivered += lastOffset + 1 - firstOffset;
     }
     this.stats.delivered += delivery.count;
-    if (delivery.count > 0) return this.#complete(job);
+    job.skipCost += 100 + job.parts.length;
+    if (delivery.count > 0 || job.skipCost > skipCostMax) return this.#complete(job);
     // An empty read was deferred or had no memory. The next is started by a wake-up or the next fetch.
     const isEmpty = outcomes.every(({ status, records }) => status === "ok" && !records.byteLength);
     if (isEmpty) job.missingBytes += 1;
@@ -364,7 +399,10 @@ export class ShareFetches {
     job.done = session.cancelFetch = session.resumeFetch = null;
     this.#deadlines.cancel(job);
     removeFrom(this.#byConnection, job.call.connection, job);
-    for (const loaded of job.watched.keys()) removeFrom(this.#waiters, loaded, job);
+    for (const loaded of job.watched.keys()) {
+      removeFrom(this.#waiters, loaded, job);
+      if (!this.#waiters.has(loaded)) removeFrom(this.#awaited, loaded.slot, loaded);
+    }
     done?.(job.parts, job.hasWaited);
   }
 }

@@ -50,6 +50,9 @@ const stateErrors: Readonly<Record<number, string>> = {
   [ErrorCode.INVALID_REQUEST]: "The acknowledgment includes offsets that were never acquired.",
 };
 
+/** The ranges that sessions release when they end together. Their other locks expire. */
+const releasedRangesMax = 100_000;
+
 export class Shares implements PartitionFeature {
   readonly messages: NonNullable<PartitionFeature["messages"]> = {
     share: (from, { slot, body }) => this.#receive(from, slot, body),
@@ -152,7 +155,10 @@ export class Shares implements PartitionFeature {
         if (loaded?.state?.inFlightCount)
           holders.set(loaded, (holders.get(loaded) ?? new Set<string>()).add(member));
       }
+    let ranges = 0;
     for (const [loaded, members] of holders) {
+      if (ranges > releasedRangesMax) return;
+      ranges += loaded.state?.rangeCount ?? 0;
       loaded.state?.releaseAll(members, loaded.rules, this.#host.now);
       loaded.markChanged();
     }
@@ -160,8 +166,7 @@ export class Shares implements PartitionFeature {
 
   /** The partition has `bytes` more for readers. This is the hot path. */
   wake(slot: Slot, bytes: number): void {
-    const groups = this.loaded.inSlot(slot);
-    if (groups !== undefined) for (const loaded of groups) this.fetches.onCommitted(loaded, bytes);
+    this.fetches.onCommitted(slot, bytes);
   }
 
   tick(): void {
@@ -173,7 +178,9 @@ export class Shares implements PartitionFeature {
   /** Acts on this step's changes. Call it until it returns false. */
   flush(): boolean {
     this.sessions.flush();
-    return this.loaded.flush(this.#onChange) || this.fetches.flush();
+    const hasChanged = this.loaded.flush(this.#onChange);
+    this.fetches.endRound();
+    return hasChanged || this.fetches.flush();
   }
 
   readonly #onChange = (loaded: LoadedPartition): void => {

@@ -17,6 +17,8 @@ import { updateTarget } from "./target.ts";
 
 /** The heartbeat interval of a member that waits for the assignor. */
 const waitingIntervalMs = 500;
+/** The job cost of two records and two log lines. */
+const expirationCost = 400;
 
 export interface ShareHeartbeat extends ShareGroupHeartbeatRequest {
   readonly clientId: string;
@@ -114,11 +116,13 @@ function updateMember(
     groups.bumpEpoch(operation, group, `member ${memberId} joined or changed its subscription`);
   write(member);
   updateTarget(groups, operation, group);
+  const target = group.target.assignments.get(memberId) ?? member.assignment;
+  const growth = target === member.assignment ? 0 : sizeOf(target) - sizeOf(member.assignment);
   const updated = {
     ...member,
     epoch: group.epoch,
     previousEpoch: member.epoch === group.epoch ? member.previousEpoch : member.epoch,
-    assignment: group.target.assignments.get(memberId) ?? member.assignment,
+    assignment: groups.canGrow(operation, group, growth) ? target : member.assignment,
   };
   write(updated);
   resetSessionTimer(groups, operation, group, memberId);
@@ -152,8 +156,12 @@ export function resumeShareMembers(groups: ShareGroups, operation: Operation): v
       resetSessionTimer(groups, operation, group, memberId);
 }
 
+/** The members of an owner that has used its work for this tick wait. */
 export function expireShareMembers(groups: ShareGroups, operation: Operation): void {
+  const { work, memory } = groups.state.settings;
   groups.timers.advance(operation.now, (timer) => {
+    const delayMs = work.reserve(memory.ownerOf(timer.group.id), expirationCost);
+    if (delayMs > 0) return groups.timers.set(timer, operation.now + delayMs);
     const reason = `${timer.memberId} exceeded its session timeout`;
     groups.log(operation, "member-expired", timer.group, reason);
     removeMember(groups, operation, timer);

@@ -18,6 +18,8 @@ export interface Target {
   /** The IDs and partition counts of the subscribed topics. */
   readonly summary: string;
   readonly assignments: ReadonlyMap<string, ShareMember["assignment"]>;
+  /** The estimated memory of `assignments`. */
+  readonly bytes: number;
 }
 
 export class ShareGroup {
@@ -27,12 +29,13 @@ export class ShareGroup {
   readonly members = new Map<string, ShareMember>();
   /** No topic is empty. */
   readonly partitions = new Map<TopicId, Map<PartitionIndex, StoredPartition>>();
-  /** The estimated memory of the above. */
+  /** The estimated memory of the above, the target and the assignor. */
   bytes: number;
   readonly timers = new Map<string, SessionTimer>();
   /** Members adopt it with their next heartbeat. It is computed again after a load. */
-  target: Target = { epoch: 0, index: -1, summary: "", assignments: new Map() };
-  isAssignorRunning = false;
+  target: Target = { epoch: 0, index: -1, summary: "", assignments: new Map(), bytes: 0 };
+  /** The job that is computing the next target, and its estimated memory. */
+  assignorRun: { readonly bytes: number; cancel(): void } | null = null;
 
   constructor(id: string) {
     this.id = id;
@@ -62,11 +65,8 @@ export class ShareGroup {
   }
 }
 
-/** Includes the member's part of the target assignment, which is computed before it adopts it. */
 export function shareMemberBytes(member: ShareMember | undefined): number {
-  if (member === undefined) return 0;
-  const targetBytes = Math.max(128 * member.subscribedTopicNames.length, sizeOf(member.assignment));
-  return 512 + sizeOf(member) + targetBytes;
+  return member === undefined ? 0 : 512 + sizeOf(member);
 }
 
 export function partitionBytes(stored: Pick<StoredPartition, "runs"> | undefined): number {

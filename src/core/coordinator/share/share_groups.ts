@@ -46,6 +46,7 @@ export class ShareGroups {
     }
     group.apply(record);
     const isDeleted = record.kind === "share-group" && record.value === null;
+    if (isDeleted) group.assignorRun?.cancel();
     if (isDeleted) this.byId.delete(group.id);
     else this.byId.set(group.id, group);
     this.state.settings.memory.resize(group.id, (isDeleted ? 0 : group.bytes) - before);
@@ -82,6 +83,17 @@ export class ShareGroups {
     if (!hasRoom || this.byId.size >= countMax) return ErrorCode.COORDINATOR_NOT_AVAILABLE;
     this.write(operation, { kind: "share-group", group: id, value: { epoch: 1 } });
     return this.open(operation, id, 0);
+  }
+
+  /** Charges the group for state that has no record, or releases that. */
+  resize(group: ShareGroup, bytes: number): void {
+    group.bytes += bytes;
+    this.state.settings.memory.resize(group.id, bytes);
+  }
+
+  /** Whether the group may grow by `bytes`. Logs the reason if not. */
+  canGrow(operation: Operation, group: ShareGroup, bytes: number): boolean {
+    return this.open(operation, group.id, bytes) === group;
   }
 
   bumpEpoch(operation: Operation, group: ShareGroup, reason: string): void {

@@ -1,25 +1,34 @@
 // Keeps a share group's target assignment up to date. The members and their subscriptions decide how
 // long that takes, so a large group keeps its previous target while the assignor runs in the background.
 
+import { assert } from "../../../base/assert.ts";
 import { lookupCost, placementCost } from "../consumer/assignors.ts";
 import type { ClusterView } from "../consumer/cluster_view.ts";
+import { sizeOf } from "../consumer/records.ts";
 import type { Operation } from "../group/operation.ts";
 import { type Job, runSlice } from "../runtime/background_work.ts";
 import { assign, type SubscribedTopic } from "./assignor.ts";
 import type { ShareGroup, Target } from "./share_group.ts";
 import type { ShareGroups } from "./share_groups.ts";
 
+/** What an assignor can have built in its first slice. It also keeps the members' state alive. */
+const sliceBytes = 1024 * 1024;
+
 export function updateTarget(groups: ShareGroups, operation: Operation, group: ShareGroup): void {
   const { settings } = groups.state;
   const { epoch, index } = group.target;
-  if (group.isAssignorRunning || (epoch === group.epoch && index === settings.cluster.index))
+  if (group.assignorRun !== null || (epoch === group.epoch && index === settings.cluster.index))
     return;
   const job = computeTarget(group, settings.cluster);
   const slice = runSlice(job);
   if (slice.done) return storeTarget(groups, operation, group, slice.value);
-  group.isAssignorRunning = true;
   const owner = operation.owner ?? settings.memory.ownerOf(group.id);
-  settings.work.start(owner, finishInBackground(groups, group, job));
+  const bytes = sliceBytes + group.bytes;
+  // An owner without room still gets one job, or its largest group could never be assigned.
+  if (!groups.canGrow(operation, group, settings.work.hasJobs(owner) ? bytes : 0)) return;
+  const cancel = settings.work.start(owner, finishInBackground(groups, group, job));
+  group.assignorRun = { bytes, cancel };
+  groups.resize(group, bytes);
 }
 
 function* computeTarget(group: ShareGroup, cluster: ClusterView): Job<Target> {
@@ -42,19 +51,31 @@ function* computeTarget(group: ShareGroup, cluster: ClusterView): Job<Target> {
   const topics = [...byName.values()];
   const summary = topics.map(({ topicId, partitionCount }) => topicId + partitionCount).join();
   if (epoch === before.epoch && summary === before.summary) return { ...before, index };
-  return { epoch, index, summary, assignments: yield* assign(members, topics) };
+  const assignments = yield* assign(members, topics);
+  let bytes = summary.length;
+  for (const assignment of assignments.values()) {
+    bytes += sizeOf(assignment);
+    yield placementCost * assignment.length;
+  }
+  return { epoch, index, summary, assignments, bytes };
 }
 
 /** Any change in the meantime raises the epoch or the metadata index, and so causes another run. */
 function* finishInBackground(groups: ShareGroups, group: ShareGroup, job: Job<Target>): Job {
   const target = yield* job;
-  group.isAssignorRunning = false;
   groups.state.settings.execute((operation) => {
-    if (groups.byId.get(group.id) === group) storeTarget(groups, operation, group, target);
+    assert(groups.byId.get(group.id) === group, "deleting a group cancels its assignor");
+    groups.resize(group, -(group.assignorRun?.bytes ?? 0));
+    group.assignorRun = null;
+    storeTarget(groups, operation, group, target);
   }, null);
 }
 
+/** Without the memory for the target, the group keeps its previous one. */
 function storeTarget(groups: ShareGroups, operation: Operation, group: ShareGroup, target: Target) {
+  const growth = target.bytes - group.target.bytes;
+  if (!groups.canGrow(operation, group, growth)) return;
+  groups.resize(group, growth);
   const needsEpoch = group.epoch === group.target.epoch && target.summary !== group.target.summary;
   if (needsEpoch) groups.bumpEpoch(operation, group, "the subscribed topics changed");
   group.target = needsEpoch ? { ...target, epoch: group.epoch } : target;
