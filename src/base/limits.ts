@@ -182,6 +182,8 @@ assert((memberIdPrefixMax + 64) * 3 <= stringBytesMax, "a member id fits in a st
 export const coordinatorRequestsParkedMax = 10_000;
 /** Uncommitted batches of a coordinator. An owner beyond its share gets a retriable error. */
 export const coordinatorBacklogBytesMax = 16 * 1024 * 1024;
+/** Estimated results of coordinator requests that have no response yet, which owners share likewise. */
+export const coordinatorResultBytesMax = 32 * 1024 * 1024;
 /** Target size of a batch in a coordinator's topic. */
 export const coordinatorBatchBytes = 256 * 1024;
 /** One group metadata record, or the records of one OffsetCommit (1 MiB in Kafka). */

@@ -14,18 +14,21 @@ import {
   classicGroupBytesMax,
   consumerGroupBytesMax,
   coordinatorBacklogBytesMax,
+  coordinatorResultBytesMax,
   embeddedElementsMax,
   groupPartitionsMax,
   groupTopicsMax,
   joinProtocolsMax,
   namedElementWeight,
+  parkedBatchesMax,
 } from "../../src/base/limits.ts";
 import { ShardFixture } from "../../src/core/coordinator/group/fixture.ts";
 import { subscribedTopics } from "../../src/core/coordinator/group_records.ts";
 import type { Topic } from "../../src/core/metadata/metadata.ts";
-import type { ApiName } from "../../src/wire/apis.ts";
+import { type ApiName, apis } from "../../src/wire/apis.ts";
 import { assignmentOf } from "../../src/wire/assignment.ts";
 import { encodeVersioned } from "../../src/wire/codec.ts";
+import { complete } from "../differential/session.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
 import { heartbeatRequest, memberIds, start } from "./consumer_group_requests.ts";
 import {
@@ -146,6 +149,63 @@ test("group isolation: small requests that rewrite a large record fill only thei
   expect([codeOf(node.responseTo(commit)), replication.used]).toEqual([0, 0]);
   expect(node.responseTo(sendAs(node, "mallory", "JoinGroup", 9, rejoin))).toMatchObject({
     errorCode: 0,
+  });
+});
+
+test.each(["OffsetFetch", "DescribeGroups", "SyncGroup"] as const)(
+  "group isolation: large results that wait for a commit fill only their owner's share (%s)",
+  (api) => {
+    const node = start({ "offset.metadata.max.bytes": "32000" });
+    const metadata = "m".repeat(32_000);
+    for (const partition of [0, 1])
+      roundTrip(node, "OffsetCommit", 9, commitRequest(node, 9, 1, { partition, metadata }));
+    const member = roundTrip<{ memberId: string; generationId: number }>(
+      node,
+      "JoinGroup",
+      9,
+      joinRequest({ groupInstanceId: "i" }),
+    );
+    const assignment = new Uint8Array(6 * metadata.length);
+    sync(node, member.memberId, member.generationId, [{ ...member, assignment }]);
+    const fields = {
+      OffsetFetch: { groupId: "g", topics: null },
+      DescribeGroups: { groups: ["g"] },
+      SyncGroup: { groupId: "g", ...member },
+    }[api];
+    const request = complete(apis[api].request.root.spec, 3, fields);
+    const waits = (user: string) =>
+      node.responseTo(sendAs(node, user, api, 3, request)) === undefined;
+    for (const offset of [1, 2]) {
+      node.autoSync = false;
+      sendAs(node, "alice", "OffsetCommit", 9, commitRequest(node, 9, offset, { groupId: "a" }));
+      const waiting = Array.from({ length: 200 }, () => waits("mallory")).filter(Boolean);
+      expect(waiting.length).toBeWithin(50, coordinatorResultBytesMax / assignment.length);
+      expect(waits("alice")).toBe(true);
+      node.autoSync = true;
+      node.cluster.tick(100);
+    }
+  },
+);
+
+test("group isolation: one owner cannot queue more batches than a shard's partition accepts", () => {
+  const node = start();
+  const commit = (user: string) =>
+    node.responseTo(
+      sendAs(node, user, "OffsetCommit", 9, commitRequest(node, 9, 1, { groupId: user })),
+    );
+  commit("mallory");
+  node.autoSync = false;
+  let queued = 0;
+  while (queued < parkedBatchesMax && commit("mallory") === undefined) queued += 1;
+  expect([queued, commit("alice")]).toEqual([parkedBatchesMax / 2, undefined]);
+});
+
+test("group isolation: DeleteGroups waits for the audit log", () => {
+  const node = start();
+  roundTrip(node, "OffsetCommit", 9, commitRequest(node, 9, 1));
+  node.auditBacklogOf = () => Infinity;
+  expect(roundTrip<object>(node, "DeleteGroups", 2, { groupsNames: ["g"] })).toMatchObject({
+    results: [{ errorCode: ErrorCode.THROTTLING_QUOTA_EXCEEDED }],
   });
 });
 

@@ -13,7 +13,7 @@ import { type Budgets, createBudgets } from "../../contracts/host/memory_plan.ts
 import type { Settings } from "../../contracts/host/settings.ts";
 import type { ApiName } from "../../wire/apis.ts";
 import { readMetadata } from "../../wire/metadata_records.ts";
-import { Groups } from "../coordinator/groups.ts";
+import { Groups, PendingResults } from "../coordinator/groups.ts";
 import { Transactions } from "../coordinator/transactions.ts";
 import { ClusterImage, type MetadataChange } from "../metadata/metadata.ts";
 import {
@@ -93,6 +93,7 @@ export class Broker implements Environment, PartitionListener {
   readonly access: Access;
   readonly clientLookups: ClientLookups;
   readonly clientProposals: ClientProposals;
+  readonly pendingResults: PendingResults;
   readonly groups: Groups;
   readonly transactions: Transactions;
   readonly shares: Shares;
@@ -131,6 +132,7 @@ export class Broker implements Environment, PartitionListener {
     this.clientLookups = new ClientLookups(this);
     this.clientProposals = new ClientProposals(this);
     this.fetches = new Fetches(this);
+    this.pendingResults = new PendingResults(this.budgets.responses);
     this.groups = new Groups(this);
     this.transactions = new Transactions(this);
     this.shares = this.partitions.features.register(new Shares(this));
@@ -203,10 +205,12 @@ export class Broker implements Environment, PartitionListener {
     // Delivering a message to this node can queue further ones.
     while (this.transactions.flush() || this.shares.flush()) this.partitions.flush();
     this.access.endStep();
+    this.pendingResults.endStep();
     this.#effects = null;
   }
 
   reply<Q, R>(call: Call<Q, R>, response: R, waited = false): void {
+    this.pendingResults.onResponse(call);
     this.effects.reply(call, response, waited);
   }
 
@@ -215,6 +219,7 @@ export class Broker implements Environment, PartitionListener {
    * audit log, with REQUEST_TIMED_OUT for each such change.
    */
   replyInDoubt<Q, R>(call: Call<Q, R>, response: R, audited: R): void {
+    this.pendingResults.onResponse(call);
     this.effects.reply(call, response, false, audited);
   }
 

@@ -19,6 +19,7 @@ import { planLoad, planSave } from "./share/partitions.ts";
 
 export { decodeGroupRecord, encodeGroupRecord } from "./group_records.ts";
 export { shareCodec, shareEnvelope } from "./share/messages.ts";
+export { PendingResults } from "./runtime/pending_results.ts";
 export { countdown } from "./runtime/runtime.ts";
 
 const textLengthMax = 255;

@@ -80,7 +80,7 @@ export class Access {
     const { effects, image } = this.#host;
     // The other changes have no response for a whole request, so `ClientProposals` rejects them.
     const isLimited = rule.isAudited === true && rule.requires !== undefined && call.apiKey >= 0;
-    if (isLimited && effects.auditBacklogOf(call) > auditBacklogBytesMax) {
+    if (isLimited && this.checkAuditBacklog(call) !== null) {
       effects.reply(call, this.#deniedResponse(call, auditIsBehind));
       return false;
     }
@@ -90,6 +90,11 @@ export class Access {
     if (denied === undefined) return true;
     effects.reply(call, this.#deniedResponse(call, this.deny(call, denied)));
     return false;
+  }
+
+  /** Returns an error while the audit log is behind on the caller's changes. */
+  checkAuditBacklog(call: Call): Pick<Denial, "code" | "message"> | null {
+    return this.#host.effects.auditBacklogOf(call) > auditBacklogBytesMax ? auditIsBehind : null;
   }
 
   /** Checks one resource that the request names. Returns null if it is allowed. */

@@ -152,6 +152,7 @@ function fetchGroup(
     },
     (code, response) =>
       done(response ?? { groupId, topics: errorTopics(topics, byId, code), errorCode: code }),
+    call,
   );
 }
 

@@ -20,10 +20,12 @@ function handle(
     groupId,
     (shard) => {
       const { isSubscribedTo } = shard.membershipOf(groupId);
-      return [...shard.allCommitted(groupId).keys()].filter((topic) => !isSubscribedTo(topic));
+      const topics = [...shard.allCommitted(groupId).keys()];
+      const progress = broker.effects.recentActivity().progressOf(groupId);
+      return { unsubscribed: topics.filter((topic) => !isSubscribedTo(topic)), progress };
     },
-    (errorCode, unsubscribed) => {
-      const progress = unsubscribed && broker.effects.recentActivity().progressOf(groupId);
+    (errorCode, result) => {
+      const { unsubscribed, progress } = result ?? {};
       const partitions = progress?.partitions.filter(({ topic }) => isVisible(topic)) ?? [];
       broker.reply(call, {
         errorCode,
@@ -35,6 +37,7 @@ function handle(
         partitions,
       });
     },
+    call,
   );
 }
 

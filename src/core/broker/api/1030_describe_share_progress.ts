@@ -13,7 +13,7 @@ import { type Broker, defineHandler } from "../broker.ts";
 import { describeProgress } from "../share/progress.ts";
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
-  describeProgress(broker, call.request.groupId, (code, all) => {
+  describeProgress(broker, call, call.request.groupId, (code, all) => {
     const isMissing = code === ErrorCode.NONE && all === null;
     const partitions = (all ?? [])
       .filter(({ topic }) => broker.access.isVisible(call, "Topic", topic))

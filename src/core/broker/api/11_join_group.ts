@@ -9,7 +9,6 @@
 
 import type { JoinGroupRequest, JoinGroupResponse } from "../../../../proto/kafka/11_join_group.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import {
   type JoinResult,
@@ -38,7 +37,7 @@ function handle(broker: Broker, call: JoinCall): void {
       request.groupId,
       waiter,
       (shard, operation) => shard.join(operation, waiter, request),
-      ownerOf(call),
+      call,
     );
   });
 }

@@ -7,7 +7,6 @@
 
 import type { SyncGroupRequest, SyncGroupResponse } from "../../../../proto/kafka/14_sync_group.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type SyncResult, type SyncRequest, Waiter } from "../../coordinator/coordinator.ts";
 import { type Broker, defineHandler, releaseRequest } from "../broker.ts";
@@ -33,7 +32,7 @@ function handle(broker: Broker, call: SyncCall): void {
     request.groupId,
     waiter,
     (shard, operation) => shard.sync(operation, waiter, request),
-    ownerOf(call),
+    call,
   );
 }
 

@@ -48,6 +48,7 @@ function handle(broker: Broker, call: DescribeCall): void {
             : group;
         finishOne();
       },
+      call,
     );
   }
 }

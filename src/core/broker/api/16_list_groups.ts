@@ -15,7 +15,11 @@ function handle(broker: Broker, call: Call<ListGroupsRequest, ListGroupsResponse
   const states = new Set(call.request.statesFilter.map((state) => state.toLowerCase()));
   const types = new Set(call.request.typesFilter.map((type) => type.toLowerCase()));
   broker.groups.executeOnAll(
-    (shard) => shard.list(states).filter(({ type }) => types.size === 0 || types.has(type)),
+    call,
+    (shard) => {
+      broker.pendingResults.addScan(call, shard.groupCount);
+      return shard.list(states).filter(({ type }) => types.size === 0 || types.has(type));
+    },
     (errorCode, results) => {
       const visible = results
         .flat()

@@ -1,7 +1,7 @@
 // DeleteGroups (42), v0-3: deletes empty groups and their committed offsets. v3 adds error
 // messages.
 //
-// Errors per group: coordinator errors, NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND.
+// Errors per group: coordinator errors, NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND, THROTTLING_QUOTA_EXCEEDED.
 
 import type {
   DeleteGroupsRequest,
@@ -28,8 +28,9 @@ function handle(broker: Broker, call: Call<DeleteGroupsRequest, DeleteGroupsResp
     );
     broker.replyInDoubt(call, response, { ...response, results: audited });
   });
+  const throttled = broker.access.checkAuditBacklog(call);
   for (const [at, groupId] of ids.entries()) {
-    const denial = broker.access.check(call, "Group", groupId);
+    const denial = broker.access.check(call, "Group", groupId) ?? throttled;
     if (denial !== null) {
       results[at] = { groupId, errorCode: denial.code, errorMessage: denial.message };
       finishOne();

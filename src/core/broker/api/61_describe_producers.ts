@@ -1,8 +1,8 @@
 // DescribeProducers (61), v0: the producer state of partitions that this node leads (KIP-664). Unlike
 // in Kafka, followers keep none. A repeated partition is described once.
 //
-// Errors per partition: UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, KAFKA_STORAGE_ERROR.
-// Too many producers close the connection.
+// Errors per partition: UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, KAFKA_STORAGE_ERROR,
+// REQUEST_TIMED_OUT (the client has too many results pending). Too many producers close the connection.
 
 import type {
   DescribeProducersRequest,
@@ -20,16 +20,19 @@ function handle(
   broker: Broker,
   call: Call<DescribeProducersRequest, DescribeProducersResponse>,
 ): void {
+  const { pendingResults } = broker;
   const { transactions, producers } = broker.partitions;
   const topics: { name: string; partitions: PartitionResponse[] }[] = [];
   const seen = new PartitionSet();
   let pending = 1;
+  let hasWaited = false;
   let entriesLeft = responseEntriesMaxOf(broker.budgets);
   const finishOne = (): void => {
     pending -= 1;
     if (pending > 0) return;
-    if (entriesLeft < 0) broker.effects.close(call.connection, "response larger than the limit");
-    else broker.reply(call, { throttleTimeMs: 0, topics });
+    if (entriesLeft >= 0) return broker.reply(call, { throttleTimeMs: 0, topics });
+    pendingResults.onResponse(call);
+    broker.effects.close(call.connection, "response larger than the limit");
   };
   for (const { name, partitionIndexes } of call.request.topics) {
     const partitions: PartitionResponse[] = [];
@@ -38,9 +41,12 @@ function handle(
     const distinct = partitionIndexes.filter((index) => seen.add(name, index));
     for (const [i, partitionIndex] of distinct.entries()) {
       const slot = broker.image.topicByName(name)?.slotOf(partitionIndex);
-      const describe = (errorCode: number): void => {
+      const describe = (code: number): void => {
+        const isOver = code === ErrorCode.NONE && !pendingResults.hasRoom(call, hasWaited);
+        const errorCode = isOver ? ErrorCode.REQUEST_TIMED_OUT : code;
         const isOk = slot !== undefined && errorCode === ErrorCode.NONE;
         const activeProducers = isOk && entriesLeft >= 0 ? producers.tableOf(slot).describe() : [];
+        if (isOk) pendingResults.add(call, activeProducers);
         entriesLeft -= activeProducers.length;
         partitions[i] = { partitionIndex, errorCode, errorMessage: null, activeProducers };
         finishOne();
@@ -51,6 +57,7 @@ function handle(
       else transactions.whenLoaded(slot, describe);
     }
   }
+  hasWaited = true;
   finishOne();
 }
 

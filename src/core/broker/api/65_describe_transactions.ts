@@ -26,13 +26,10 @@ function handle(
     broker.reply(call, { throttleTimeMs: 0, transactionStates }),
   );
   for (const [at, id] of ids.entries()) {
-    const done = (code: number, transaction: Transaction | null): void => {
-      const isMissing = code === ErrorCode.NONE && transaction === null;
-      const description = describe(
-        id,
-        isMissing ? ErrorCode.TRANSACTIONAL_ID_NOT_FOUND : code,
-        transaction,
-      );
+    const done = (code: number, found: Description | null): void => {
+      const isMissing = code === ErrorCode.NONE && found === null;
+      const description =
+        found ?? describe(id, isMissing ? ErrorCode.TRANSACTIONAL_ID_NOT_FOUND : code, null);
       const topics = description.topics.filter(({ topic }) =>
         broker.access.isVisible(call, "Topic", topic),
       );
@@ -43,10 +40,14 @@ function handle(
     if (denial !== null) done(denial.code, null);
     else if (id === "") done(ErrorCode.INVALID_REQUEST, null);
     else
-      broker.transactions.execute<Transaction | null>(
+      broker.transactions.execute<Description | null>(
         id,
-        (shard) => shard.transactions.get(id) ?? null,
+        ({ transactions }) => {
+          const transaction = transactions.get(id);
+          return transaction === undefined ? null : describe(id, ErrorCode.NONE, transaction);
+        },
         done,
+        call,
       );
   }
 }

@@ -38,7 +38,9 @@ function handle(
     });
   };
   broker.transactions.executeOnAll(
+    call,
     (shard) => {
+      broker.pendingResults.addScan(call, shard.transactions.size);
       const listings: Listing[] = [];
       for (const [transactionalId, { state, producerId, startedAt }] of shard.transactions) {
         if (states.size > 0 && !states.has(state)) continue;

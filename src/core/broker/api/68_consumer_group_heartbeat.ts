@@ -77,7 +77,7 @@ function execute(broker: Broker, call: Call<Request, Response>, regexError?: str
     request.groupId,
     (shard, operation) => shard.consumerHeartbeat(operation, heartbeat),
     (code, response) => broker.reply(call, response ?? heartbeatError(code, null)),
-    ownerOf(call),
+    call,
   );
 }
 

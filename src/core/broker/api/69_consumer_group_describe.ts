@@ -54,6 +54,7 @@ export function describeEach<M extends Member>(
           );
         finishOne();
       },
+      call,
     );
   }
 }

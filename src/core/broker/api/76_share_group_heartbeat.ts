@@ -9,7 +9,6 @@ import type {
   ShareGroupHeartbeatResponse as Response,
 } from "../../../../proto/kafka/76_share_group_heartbeat.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { Epoch, heartbeatError, planShareHeartbeat } from "../../coordinator/coordinator.ts";
 import { type Broker, defineHandler } from "../broker.ts";
@@ -31,7 +30,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
     request.groupId,
     ({ shares }, operation) => planShareHeartbeat(shares, operation, heartbeat),
     (code, response) => broker.reply(call, response ?? heartbeatError(code, null)),
-    ownerOf(call),
+    call,
   );
 }
 

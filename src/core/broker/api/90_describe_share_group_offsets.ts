@@ -33,7 +33,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
       finishOne();
     };
     const code = broker.access.check(call, "Group", groupId)?.code ?? checkGroupId(broker, groupId);
-    if (code === ErrorCode.NONE) describeProgress(broker, groupId, finish);
+    if (code === ErrorCode.NONE) describeProgress(broker, call, groupId, finish);
     else finish(code, null);
   }
 }

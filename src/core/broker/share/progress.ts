@@ -4,6 +4,7 @@
 import type { ShareMessage } from "../../../../proto/records/share_messages.ts";
 import { elementAt } from "../../../base/arrays.ts";
 import type { NodeId, PartitionIndex, Slot, TopicId } from "../../../base/ids.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { countRecords } from "../../../contracts/log/share.ts";
 import type { StoredPartition } from "../../coordinator/coordinator.ts";
 import { countdown, shareEnvelope } from "../../coordinator/groups.ts";
@@ -38,6 +39,7 @@ const unknown: Surveyed = { end: -1, inFlight: 0 };
 /** Calls `done` with a coordinator error, or with NONE and null if this is not a share group. */
 export function describeProgress(
   host: ShareHost,
+  call: Call,
   group: string,
   done: (code: number, partitions: PartitionProgress[] | null) => void,
 ): void {
@@ -54,6 +56,7 @@ export function describeProgress(
       if (stored === null) done(code, null);
       else survey(host, group, stored, (partitions) => done(code, partitions));
     },
+    call,
   );
 }
 

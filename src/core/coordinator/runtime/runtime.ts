@@ -8,10 +8,11 @@ import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
 import { coordinatorSegmentBytes, coordinatorRequestsParkedMax } from "../../../base/limits.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
 import { internalTopicLayout } from "../../metadata/metadata.ts";
 import { Backlog } from "./backlog.ts";
 import { BackgroundWork } from "./background_work.ts";
-import { type CoordinatorHost, ShardLog } from "./shard_log.ts";
+import { type CoordinatorHost, type Sender, ShardLog } from "./shard_log.ts";
 import {
   type CoordinatorSpec,
   type Done,
@@ -41,6 +42,8 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
   readonly #logs: ShardLog<S, R, E>[] = [];
   /** Requests waiting for the topic to be created; null unless that is in progress. */
   #creating: ((code: number) => void)[] | null = null;
+  /** A Produce request looks up its transactional ID, of up to 32 KB, for each partition. */
+  #last = { key: "", partitions: 0, shard: 0 };
 
   constructor(host: CoordinatorHost, spec: CoordinatorSpec<S, R>) {
     this.#host = host;
@@ -99,32 +102,27 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
   /** The partition that stores the key; undefined until the topic exists. */
   slotOf(key: string): Slot | undefined {
     const topic = this.#host.image.topicByName(this.#spec.topic);
-    return topic?.slotOf(shardOf(key, topic.slots.length));
+    return topic?.slotOf(this.#shardOf(key, topic.slots.length));
   }
 
   /**
    * Runs `plan` on the key's shard. The waiter always completes exactly once. A request that can add
-   * state or rewrite it passes its `owner`, which is charged for both.
+   * state, rewrite it or return much of it passes its `sender`, which is charged for that.
    */
-  run(key: string, waiter: Reply, plan: Plan<S, R, E>, owner: string | null = null): void {
+  run(key: string, waiter: Reply, plan: Plan<S, R, E>, sender: Sender = null): void {
     const log = this.logOf(key);
     if (log === undefined || !log.isLeader) return waiter.deliver(ErrorCode.NOT_COORDINATOR);
-    log.run({ waiter, plan, owner, key });
+    log.run({ waiter, plan, sender, key });
   }
 
   /** Like `run`, for a plan that returns its result directly. The result is null on an error. */
-  execute<T>(
-    key: string,
-    plan: Plan<S, R, E, T>,
-    done: Done<T>,
-    owner: string | null = null,
-  ): void {
+  execute<T>(key: string, plan: Plan<S, R, E, T>, done: Done<T>, sender: Sender = null): void {
     const waiter = new Waiter<T>(done);
     this.run(
       key,
       waiter,
       (shard, operation) => operation.reply(waiter, plan(shard, operation)),
-      owner,
+      sender,
     );
   }
 
@@ -132,6 +130,7 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
    * Runs `plan` on every shard that this node leads. `code` is the error of any shard that failed.
    */
   executeOnAll<T>(
+    call: Call,
     plan: (shard: S) => T,
     done: (code: number, results: readonly T[]) => void,
   ): void {
@@ -150,7 +149,7 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
       log.run({
         waiter,
         plan: (shard, operation) => operation.reply(waiter, plan(shard)),
-        owner: null,
+        sender: call,
         key: "",
       });
     }
@@ -192,7 +191,13 @@ export class CoordinatorRuntime<S extends StateMachine<R, E>, R, E extends Shard
 
   logOf(key: string): ShardLog<S, R, E> | undefined {
     const logs = this.#allLogs();
-    return logs.length === 0 ? undefined : logs[shardOf(key, logs.length)];
+    return logs.length === 0 ? undefined : logs[this.#shardOf(key, logs.length)];
+  }
+
+  #shardOf(key: string, partitions: number): number {
+    if (key !== this.#last.key || partitions !== this.#last.partitions)
+      this.#last = { key, partitions, shard: shardOf(key, partitions) };
+    return this.#last.shard;
   }
 
   #allLogs(): readonly ShardLog<S, R, E>[] {

@@ -18,9 +18,10 @@ import {
   coordinatorBatchBytes,
   coordinatorLoadBytes,
   coordinatorRequestsParkedMax,
+  parkedBatchesMax,
 } from "../../../base/limits.ts";
-import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
-import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
+import { nodeOwner, ownerOf } from "../../../contracts/host/memory_plan.ts";
+import type { Call, ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import { type Environment, logPartition, type Partitions } from "../../partition/partition.ts";
 import {
   type CoordinatorSpec,
@@ -31,10 +32,12 @@ import {
   type StateMachine,
 } from "./state_machine.ts";
 import type { Backlog } from "./backlog.ts";
+import type { PendingResults } from "./pending_results.ts";
 import { ShardMemory } from "./shard_memory.ts";
 
 /** What a coordinator needs from its node: metadata, time and a partition log. */
 export interface CoordinatorHost extends Environment {
+  readonly pendingResults: PendingResults;
   readonly partitions: Pick<
     Partitions,
     | "isLeader"
@@ -65,16 +68,26 @@ interface Append {
   readonly replies: Reply[];
 }
 
-/** `owner` is null if the client is unknown. The batches then count for the owner of `key`. */
+/**
+ * Who is charged for a request: an owner, or its call if the result can be larger than the request.
+ * Null if the client is unknown. The batches then count for the owner of the request's key.
+ */
+export type Sender = Call | string | null;
+
 interface ShardRequest<S, R, E extends ShardEvent> {
   readonly waiter: Reply;
   readonly plan: Plan<S, R, E>;
-  readonly owner: string | null;
+  readonly sender: Sender;
   readonly key: string;
 }
 
 /** How long a batch may wait to be appended or committed (Kafka: offsets.commit.timeout.ms). */
 const appendTimeoutMs = 5_000;
+/**
+ * Uncommitted batches of one owner in a shard. With more than the partition accepts, the shard would
+ * never be caught up, which the transactions of other owners need.
+ */
+const batchesPerOwnerMax = parkedBatchesMax / 2;
 /** Backoff before a failed load is retried in the background. */
 const loadRetryMs = 5_000;
 
@@ -112,6 +125,8 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   /** In log order. The first `#staged` have been appended to the partition. */
   #appends: Append[] = [];
   #staged = 0;
+  /** The length of `#appends` by owner. */
+  readonly #appendCounts = new Map<string, number>();
   /** Since when the oldest unstaged batch has been waiting, in monotonic ms. */
   #blockedSince = 0;
   /** The first tick since the last commit that saw an uncommitted batch. Infinite if none has. */
@@ -180,10 +195,21 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     if (this.#state === "closed") this.#load();
   }
 
-  #admit(shard: S, { waiter, plan, owner, key }: ShardRequest<S, R, E>): void {
+  #admit(shard: S, { waiter, plan, sender, key }: ShardRequest<S, R, E>, wasParked = false): void {
+    const { pendingResults } = this.#host;
+    const [call, owner] =
+      sender === null || typeof sender === "string" ? [null, sender] : [sender, ownerOf(sender)];
     const payer = owner ?? this.#memory.payerOf(key);
-    if (this.#backlog.hasRoom(payer)) return this.#execute(shard, plan, owner, payer);
-    this.#complete(waiter, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
+    const hasRoom =
+      this.#backlog.hasRoom(payer) &&
+      (this.#appendCounts.get(payer) ?? 0) < batchesPerOwnerMax &&
+      (call === null || pendingResults.hasRoom(call, wasParked));
+    if (!hasRoom) return this.#complete(waiter, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
+    const charged: Plan<S, R, E> = (_, operation) => {
+      plan(shard, operation);
+      if (call !== null) pendingResults.add(call, waiter.result);
+    };
+    this.#execute(shard, charged, owner, payer);
   }
 
   /** Whether a background load may start. */
@@ -303,6 +329,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     const close = (): void => {
       const built = buildBatch(batch, options);
       this.#backlog.add(owner, built.byteLength);
+      this.#countAppends(owner, 1);
       this.#host.budgets.replication.charge(owner, built.byteLength);
       this.#appends.push({
         batch: built,
@@ -322,6 +349,12 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
       bytes += size;
     }
     if (batch.length > 0) close();
+  }
+
+  #countAppends(owner: string, delta: 1 | -1): void {
+    const count = (this.#appendCounts.get(owner) ?? 0) + delta;
+    if (count === 0) this.#appendCounts.delete(owner);
+    else this.#appendCounts.set(owner, count);
   }
 
   /** Appends as many queued batches as the partition accepts. */
@@ -376,6 +409,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     assert(this.#staged > 0, "only a staged batch commits");
     const done = this.#appends.shift();
     assert(done !== undefined, "a committed batch was queued");
+    this.#countAppends(done.owner, -1);
     this.#staged -= 1;
     this.#waitingSince = Infinity;
     for (const reply of done.replies) this.#complete(reply, ErrorCode.NONE);
@@ -396,6 +430,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
       this.#host.budgets.replication.charge(owner, -batch.byteLength);
     }
     this.#appends = [];
+    this.#appendCounts.clear();
     this.#staged = 0;
     this.#waitingSince = Infinity;
     this.#awaitsCommit = false;
@@ -505,7 +540,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     this.#parked = [];
     for (const each of parked) {
       // An earlier request may have unloaded the shard, which already failed the rest.
-      if (this.#waiting.has(each.waiter) && this.#shard === shard) this.#admit(shard, each);
+      if (this.#waiting.has(each.waiter) && this.#shard === shard) this.#admit(shard, each, true);
     }
   }
 }

@@ -12,6 +12,8 @@ import type { ShardMemory } from "./shard_memory.ts";
 export interface Reply {
   /** Set once its operation has queued records, which may commit even if the shard is unloaded. */
   hasWritten?: boolean;
+  /** Null until an operation has set it. */
+  readonly result?: unknown;
   /**
    * With code NONE the records are committed and the result may be sent. Any other code replaces
    * the result.
@@ -33,6 +35,10 @@ export class Waiter<R> implements Reply {
 
   constructor(done: Done<R>) {
     this.#done = done;
+  }
+
+  get result(): R | null {
+    return this.#result;
   }
 
   setResult(result: R): void {
