@@ -19,6 +19,7 @@ export function drawParameters(
   overrides: Overrides,
   names: Readonly<Record<"faults" | "outageFaults" | "workloads", readonly string[]>>,
 ) {
+  const { seed } = random;
   const unused = new Set(Object.keys(overrides));
   const draw = (name: string, choices: readonly (string | number)[]): string | number => {
     const choice = random.pick(choices);
@@ -43,8 +44,12 @@ export function drawParameters(
     return list === "" ? [] : list.split(",").map((each) => known(name, each, all));
   };
 
-  // Only on request, and without a random draw, so that the other runs keep their seeds.
-  const machines = Number(overrides["machines"] ?? (overrides["outage"] === "machine" ? 3 : 0));
+  // Without a random draw, so that the other runs keep their seeds.
+  const isMixedIn = seed % 10 === 9 && Object.keys(overrides).length === 0;
+  const mixedIn = isMixedIn ? 3 + Number(seed % 30 === 29) : 0;
+  const machines = Number(
+    overrides["machines"] ?? (overrides["outage"] === "machine" ? 3 : mixedIn),
+  );
   unused.delete("machines");
   if (!Number.isInteger(machines) || machines < 0) throw new Error("machines must be a count");
 

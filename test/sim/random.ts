@@ -3,8 +3,11 @@
 import { Random } from "../../src/base/random.ts";
 
 export class SimRandom extends Random {
+  readonly seed: number;
+
   constructor(seed: number) {
     super([seed, seed ^ 0x2545f491, 0x1b873593, 0xcc9e2d51], 1);
+    this.seed = seed;
   }
 
   chance(perMille: number): boolean {

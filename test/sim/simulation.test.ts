@@ -29,6 +29,7 @@ test("[system] cluster: at least 30 seeds pass, and cover every strategy, durabi
       "adminOperations",
       "snapshotsRestored",
       "toleratedOutages",
+      "machineFaults",
     ],
   ]);
   for (let seed = 1; seed <= 30 || (missing.size > 0 && seed <= 300); seed += 1) {
