@@ -327,7 +327,10 @@ export const laggingMs = 500;
  */
 export const gapEpochMsMin = 1000;
 export const gapEpochMsMax = 3_600_000;
-/** A follower that has missed no batch for this long has recovered, and the epoch ends at once. */
+/**
+ * A follower that has missed no batch for this long has recovered, and the epoch ends at once. This
+ * is also the longest that the epoch stays open for batches in flight to a stalled follower's disk.
+ */
 export const gapRecoveredMs = 5000;
 /** A tick later than this means that the node stalled. Stalls do not count against its peers. */
 export const tickLateMsMax = 10;

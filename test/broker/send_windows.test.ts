@@ -48,6 +48,48 @@ test("send windows: a follower whose ring is full gets every batch once", () => 
   expect(peers.used).toBe(0);
 });
 
+test.each([8 * 1024, 1 << 20])(
+  "send windows: a disk that stalls for 2 s causes no batch to be sent twice (ring of %d bytes)",
+  (ringBytes) => {
+    const cluster = new ScriptedCluster(3, { ringBytes });
+    createTopic(cluster.node(1), "t", 1);
+    const slot = cluster.image.topicByName("t")?.slotOf(0) ?? (-1 as Slot);
+    const leader = cluster.node(cluster.image.leaderOf(slot));
+    const followers = [...cluster.nodes.values()].filter((node) => node !== leader);
+    const [stalled, healthy] = [elementAt(followers, 0), elementAt(followers, 1)];
+    const spies = [leader, healthy].map((node) => spyOn(node, "transmit"));
+    let count = 0;
+    // The healthy follower syncs after the tick, so every tick finds an uncommitted batch.
+    const produceFor = (ms: number): void => {
+      for (let elapsedMs = 0; elapsedMs < ms; elapsedMs += 20, count += 1) {
+        healthy.autoSync = false;
+        leader.request("Produce", 9, produceRequest(batch));
+        cluster.tick(20, 20);
+        healthy.autoSync = true;
+        cluster.runUntilIdle();
+      }
+    };
+    cluster.tick(2000);
+    stalled.machine.stallDisk();
+    produceFor(2000);
+    expect(cluster.image.gaps.find(slot, stalled.machine.id)).toBeDefined();
+    stalled.machine.resumeDisk();
+    produceFor(1000);
+    cluster.tick(2000);
+
+    expect(cluster.image.gaps.find(slot, stalled.machine.id)).toBeUndefined();
+    const sent = spies.flatMap((spy) => spy.mock.calls);
+    for (const { machine, store } of followers) {
+      expect(store.streamOf(slot).batches).toHaveLength(count);
+      // Repair sends several batches in one message.
+      const sizes = sent.map(([to, , payload]) => (to === machine.id ? payload.byteLength : 0));
+      const batches = sizes.filter((size) => size % batch.byteLength === 0);
+      const sentCount = batches.reduce((sum, size) => sum + size) / batch.byteLength;
+      expect(sentCount, "batches are sent twice").toBe(count);
+    }
+  },
+);
+
 test("send windows: the backlog is released when the disk turns out to be full", () => {
   const { follower } = produceDuringStall();
   follower.post({ kind: "disk-state", isWritable: false });

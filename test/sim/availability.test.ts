@@ -327,7 +327,8 @@ test("availability: a partition with a write quorum keeps serving without a cont
   const { topics } = cluster.request(cluster.node(1), "Metadata", 12, { topics: null });
   const survivors = topics[0]?.partitions[index]?.replicaNodes.slice(0, 2) ?? [];
   for (const node of cluster.nodes) if (!survivors.includes(node.id)) node.cutPower(1);
-  for (let i = 0; i < 10; i += 1) expect(cluster.write(), "writes stopped").toContain(index);
+  // Longer than a leader waits for a stalled member before it closes a gap.
+  for (let i = 0; i < 14; i += 1) expect(cluster.write(), "writes stopped").toContain(index);
   const leader = cluster.node(survivors[0] ?? 0);
   for (const node of cluster.running)
     expect(cluster.metadata(node).leaders[index], "hidden although it serves").toBe(leader.id);

@@ -202,6 +202,49 @@ test("leader: a slow member gets one window of batches, and the rest after its u
   expect(node.replicator.windows.resentBytes).toBe(0);
 });
 
+/** Member 2 has missed offset 0. */
+function withGap() {
+  const { node, produce, acknowledge } = leading({ laggingMs: 100, gapEpochMsMin: 100 });
+  produce();
+  acknowledge(0, [0, 1]);
+  node.tick(100);
+  return { node, produce, acknowledge };
+}
+
+test("leader: a stalled member keeps the epoch of its gap open only for a while", () => {
+  const { node } = withGap();
+  node.tick(4999);
+  expect(node.proposals).toEqual([]);
+  node.tick(1);
+  expect(node.proposals).toMatchObject([{ kind: "soft-bump", end: 1 }]);
+});
+
+test.each([
+  ["commits", 2, 0],
+  ["stalls", 1, 20],
+])("leader: a gap ends the epoch once the last batch %s", (outcome, end, resentBytes) => {
+  const { node, produce, acknowledge } = withGap();
+  node.updateWindows();
+  produce();
+  node.tick(999);
+  expect(node.proposals).toEqual([]);
+  if (outcome === "commits") acknowledge(1, [0, 1]);
+  else node.tick(1);
+  expect(node.proposals).toMatchObject([{ kind: "soft-bump", end }]);
+  node.apply(epochsOf({ leader: 0, ends: [end] }));
+  expect(node.replicator.windows.resentBytes).toBe(resentBytes);
+});
+
+test("leader: a sole replica resends every batch after a dropped one at once", () => {
+  const { node, produce } = leading({ resendMs: 100 }, placementOf([[0]], 1));
+  produce();
+  node.tick(99);
+  produce();
+  node.takeSent();
+  node.tick(1);
+  expect(storesTo(node, 0)).toEqual([0, 1]);
+});
+
 test("leader: a lost probe is repeated", () => {
   const { node, produce } = leading({ sendWindowBytes: 10 });
   produce();

@@ -4,7 +4,7 @@
 //
 // A soft bump continues the same leader in the next epoch, for example to change the placement:
 //
-//   open -> draining (wait for batches that cannot be resent) -> frozen (bump proposed) -> open
+//   open -> draining (wait for uncommitted batches) -> frozen (bump proposed) -> open
 //
 // Any other epoch change ends this leader.
 //
@@ -57,6 +57,14 @@ interface InFlight {
   sentAt: number;
 }
 
+/** The committed batches of the open epoch that the leader dropped before a member acknowledged them. */
+interface Missed {
+  readonly firstAt: number;
+  readonly lastAt: number;
+  /** The end of the member's send window at `lastAt`. */
+  readonly mark: number;
+}
+
 export class Leader {
   private readonly node: NodeId;
   private readonly incarnation: number;
@@ -72,8 +80,7 @@ export class Leader {
   bytesHeld = 0;
   /** Members too far behind to retain batches for. Any acknowledgment removes a member. */
   private readonly lagging = new Set<NodeId>();
-  /** Members that lack committed batches of this epoch, and when the leader dropped the latest one. */
-  private readonly missed = new Map<NodeId, number>();
+  private readonly missed = new Map<NodeId, Missed>();
   private openedAt: number;
   /** How long an epoch stays open although a member has a gap in it. */
   private gapEpochMs: number;
@@ -84,6 +91,8 @@ export class Leader {
   /** Raised by `stored` messages, never past `next`. It does not change while frozen. */
   private highWatermark: Offset;
   private state: "open" | "draining" | "frozen" = "open";
+  /** While draining: how long commits may stall before the leader freezes without them. */
+  private drainMs = 0;
   private proposedAt = -Infinity;
   private committedAt: number;
   /** The high watermark in the last `release` message. */
@@ -228,6 +237,7 @@ export class Leader {
     }
     this.commit(now);
     this.evict(now, effects);
+    if (this.state === "draining") this.freeze(now, effects, this.drainMs);
   }
 
   /** Returns the index of the first batch at or above `base`, or the window's length. */
@@ -275,7 +285,9 @@ export class Leader {
           this.lagging.add(node);
           if (!this.missed.has(node))
             effects.reportGap(this.slot, { node, from: oldest.base, epoch: oldest.epoch });
-          if (oldest.epoch === this.epoch) this.missed.set(node, now);
+          if (oldest.epoch !== this.epoch) continue;
+          const firstAt = this.missed.get(node)?.firstAt ?? now;
+          this.missed.set(node, { firstAt, lastAt: now, mark: this.windows.lastMarkOf(node) });
         }
       } else oldest.waiter?.replicated?.();
       this.window.shift();
@@ -348,11 +360,23 @@ export class Leader {
   }
 
   tick(now: number, effects: ReplicationEffects, heldBytesMax = Infinity): void {
-    if (this.state === "draining") this.freeze(now, effects);
+    if (this.state === "draining") this.freeze(now, effects, this.drainMs);
     if (this.isFrozen && now - this.proposedAt >= this.limits.retryIntervalMs)
       this.propose(now, effects);
     this.evict(now, effects, heldBytesMax);
+    this.resend(now, effects);
+    for (const [node, { mark }] of this.missed)
+      this.windows.probe(node, this.slot, mark, now, effects);
+    if (this.isReleaseUrgent && now - this.releasedAt >= this.limits.highWatermarkDelayMs)
+      this.release(now, effects);
+  }
+
+  private resend(now: number, effects: ReplicationEffects): void {
+    let hasResent = false;
     for (const entry of this.window) {
+      // A sole replica has rejected every batch after a dropped one. If each waited for its own
+      // timeout, new batches would keep arriving after a hole, and the log would never catch up.
+      if (hasResent && this.isSoleReplica) this.transmit(entry, now, effects);
       if (now - entry.sentAt < this.limits.probeMs) continue;
       this.probe(entry, now, effects);
       // Back off exponentially: the member may keep dropping the batch.
@@ -360,10 +384,10 @@ export class Leader {
         this.limits.resendMs + entry.queueMs,
         entry.sentAt - entry.firstSentAt,
       );
-      if (now - entry.sentAt >= backoffMs) this.transmit(entry, now, effects);
+      if (now - entry.sentAt < backoffMs) continue;
+      this.transmit(entry, now, effects);
+      hasResent = true;
     }
-    if (this.isReleaseUrgent && now - this.releasedAt >= this.limits.highWatermarkDelayMs)
-      this.release(now, effects);
   }
 
   /** Whether the members have been sent the high watermark, other than with a batch. */
@@ -398,24 +422,29 @@ export class Leader {
   /**
    * Whether an online member has missed batches. It can repair them only once the epoch is sealed.
    * A gap counts once it is recorded: if the controller has failed too, a bump would stop all writes.
+   *
+   * A slow member first gets time to store what it was sent. The next epoch would fence those batches
+   * off, and repair would pull them again.
    */
   hasGap(now: number, offline: ReadonlySet<NodeId>, effects: ReplicationEffects): boolean {
     if (!this.isOpen) return false;
     const isDue = now - this.openedAt >= this.gapEpochMs;
-    for (const [node, missedAt] of this.missed) {
+    const { gapRecoveredMs } = this.limits;
+    for (const [node, { firstAt, lastAt, mark }] of this.missed) {
       if (offline.has(node) || !effects.isGapRecorded(this.slot, node)) continue;
-      if (isDue || now - missedAt >= this.limits.gapRecoveredMs) return true;
+      if (this.windows.isPending(node, mark) && now - firstAt < gapRecoveredMs) continue;
+      if (isDue || now - lastAt >= gapRecoveredMs) return true;
     }
     return false;
   }
 
   closeGap(now: number, effects: ReplicationEffects): void {
     const { gapEpochMsMin, gapEpochMsMax } = this.limits;
-    const ageMs = now - this.openedAt;
-    if (ageMs >= 2 * this.gapEpochMs) this.gapEpochMs = gapEpochMsMin;
-    else if (ageMs >= this.gapEpochMs)
+    const gapAt = Math.min(...this.missed.values().map(({ firstAt }) => firstAt));
+    if (gapAt - this.openedAt >= 2 * this.gapEpochMs) this.gapEpochMs = gapEpochMsMin;
+    else if (now - this.openedAt >= this.gapEpochMs)
       this.gapEpochMs = Math.min(2 * this.gapEpochMs, gapEpochMsMax);
-    this.freeze(now, effects);
+    this.freeze(now, effects, this.limits.leaderResignAfterMs);
   }
 
   release(now: number, effects: ReplicationEffects): void {
@@ -451,10 +480,17 @@ export class Leader {
     (this.readers ??= new Map()).set(node, this.highWatermark);
   }
 
-  /** Stops appending, and proposes a soft bump once every uncommitted batch can be resent. */
-  freeze(now: number, effects: ReplicationEffects): void {
+  /**
+   * Stops appending, and proposes a soft bump. The next epoch has to resend the uncommitted batches,
+   * so the leader waits for them until commits stall for `drainMs`. It always waits for a batch that
+   * it cannot resend.
+   */
+  freeze(now: number, effects: ReplicationEffects, drainMs = 0): void {
     if (this.isFrozen) return;
-    this.state = this.uncommitted().some(({ batch }) => batch === null) ? "draining" : "frozen";
+    this.drainMs = this.isOpen ? drainMs : Math.min(this.drainMs, drainMs);
+    const canWait = now - this.committedAt < this.drainMs;
+    const mustWait = this.uncommitted().some(({ batch }) => canWait || batch === null);
+    this.state = mustWait ? "draining" : "frozen";
     if (this.state === "frozen") this.propose(now, effects);
   }
 
@@ -485,6 +521,7 @@ export class Leader {
     this.releasedHighWatermark = -1;
     for (const entry of this.uncommitted()) {
       assert(entry.batch !== null, "a batch that crosses a bump can be resent");
+      this.windows.resentBytes += entry.bytes * this.sentCount(entry);
       entry.epoch = next.epoch;
       entry.placement = next.placement;
       entry.acks = 0;
@@ -493,6 +530,12 @@ export class Leader {
       this.transmit(entry, now, effects);
     }
     return true;
+  }
+
+  /** The number of other nodes that have been sent the batch. */
+  private sentCount({ placement, base, marks }: InFlight): number {
+    const members = copysetAt(placement, base);
+    return marks.filter((mark, at) => mark !== unsent && members[at] !== this.node).length;
   }
 
   /** Discards the acknowledgments of a node that has restarted and may have lost those batches. */

@@ -57,7 +57,7 @@ type PendingRead =
 /** An acknowledgment that waits for the disk to reach `logPosition`. */
 interface Ack {
   readonly logPosition: LogPosition;
-  readonly kind: "stored" | "backfilled" | "recovery-stored";
+  kind: "stored" | "backfilled" | "recovery-stored";
   readonly slot: Slot;
   readonly to: NodeId;
   readonly epoch: LeaderEpoch;
@@ -181,6 +181,13 @@ export class Member {
 
   epochsOf(slot: Slot): PartitionEpochs | undefined {
     return this.metadata.get(slot);
+  }
+
+  /** Whether a batch from the epoch's leader is staged, but not yet acknowledged. */
+  isStoring(slot: Slot, epoch: LeaderEpoch): boolean {
+    const isMatch = (ack: Ack): boolean =>
+      ack.slot === slot && ack.epoch === epoch && ack.kind !== "recovery-stored";
+    return this.syncAcks.some(isMatch) || this.writeAcks.some(isMatch);
   }
 
   remove(slot: Slot): void {
@@ -547,8 +554,17 @@ export class Member {
     while (count < queue.length && elementAt(queue, count).logPosition <= reached) count += 1;
     if (count === 0) return;
     const acks = queue.splice(0, count);
+    for (const ack of acks)
+      if (ack.kind === "stored" && this.isSealedIn(ack)) ack.kind = "backfilled";
     const canMerge = count > 1 && effects.hasWindowsAndRanges;
     for (const ack of canMerge ? mergeRanges(acks) : acks) this.sendAck(ack, effects);
+  }
+
+  /** Whether the epoch ended above the batch while it was being written. Rejecting it causes a resend. */
+  private isSealedIn({ slot, epoch, end }: Ack): boolean {
+    if (epoch >= this.fenceOf(slot)) return false;
+    const epochs = this.metadata.get(slot);
+    return epochs !== undefined && end <= (epochRecord(epochs, epoch)?.end ?? -1);
   }
 
   /** Raises the fence to `by` and stages its frame, unless that is already done. */

@@ -304,6 +304,8 @@ export class Repair {
     if (job.isCompared) return true;
     if (job.localDigest === null) {
       if (queue.digestRead !== null || this.now < queue.restUntil) return false;
+      // The digest would omit these batches, and they would be pulled again.
+      if (this.member.isStoring(slot, epoch)) return false;
       this.lastRequestId -= 1; // Negative, to distinguish it from the member's request ids.
       queue.digestRead = { request: this.lastRequestId, job, from, startedAt: this.now };
       effects.readDigest(this.lastRequestId, slot, epoch, offset(from), offset(to));

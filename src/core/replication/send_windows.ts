@@ -36,7 +36,7 @@ interface Window {
 }
 
 export class SendWindows {
-  /** Bytes of batches that were sent to another node again in the same epoch. */
+  /** Bytes of batches that were sent to another node again, after a loss or in a new epoch. */
   resentBytes = 0;
   private readonly node: NodeId;
   private readonly incarnation: number;
@@ -66,6 +66,11 @@ export class SendWindows {
     if (window.sent - window.probed >= this.limits.sendWindowBytes / probesPerWindow)
       this.sendProbe(to, message.slot, window, now, effects);
     return window.sent;
+  }
+
+  /** The mark of the last batch that any partition sent to the node. */
+  lastMarkOf(to: NodeId): number {
+    return this.windowOf(to).sent;
   }
 
   /** Whether the member may still have a batch with this mark in flight to the disk. */

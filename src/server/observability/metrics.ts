@@ -385,7 +385,7 @@ function repairMetrics({ broker }: MetricSources): Metric[] {
     ),
     counter(
       "replication_resent_bytes_total",
-      "Bytes of batches that a follower lost or dropped, and that this node sent again.",
+      "Bytes of batches that this node sent to a follower again, after a loss or in a new epoch.",
       () => partitions.replication?.windows.resentBytes ?? 0,
     ),
     counter(

@@ -682,6 +682,22 @@ export const scriptedReplicationBugs: readonly ScriptedBug[] = [
     violation: /error: expect\(received\)/,
   },
   {
+    name: "bump-during-stall",
+    description: "a leader ends the epoch while a stalled member still has its batches to store",
+    edits: [
+      ["src/core/replication/leader.ts", "this.windows.isPending(node, mark) &&", "false &&"],
+    ],
+    test: ["test/broker/send_windows.test.ts", "stalls for 2 s"],
+    violation: /are sent twice/,
+  },
+  {
+    name: "gap-bump-at-once",
+    description: "a leader closes a gap without waiting for its uncommitted batches",
+    edits: [["src/core/replication/leader.ts", "canWait || batch === null", "batch === null"]],
+    test: ["src/core/replication/leader.test.ts", "a gap ends the epoch"],
+    violation: /error: expect\(received\)/,
+  },
+  {
     name: "wait-for-an-unreachable-replica",
     description: "recovery waits for the only replica of an uncommitted batch",
     edits: [
