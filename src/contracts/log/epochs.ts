@@ -131,13 +131,17 @@ export interface PartitionEpochs {
   readonly epochs: readonly EpochRecord[];
 }
 
-/** Whether the node is the leader, or a replica in any retained or planned epoch. */
+/**
+ * Whether the node is the leader, or a replica in any retained or planned epoch. The target of a move
+ * stays assigned after retention has deleted that epoch, because the reassignment awaits its report.
+ */
 export function isAssignedTo(partition: PartitionEpochs, node: NodeId): boolean {
   const has = (placement: Placement): boolean => hasReplica(placement, node);
   return (
     epochRecord(partition, partition.current)?.leader === node ||
     has(partition.placement) ||
-    partition.epochs.some(({ placement }) => has(placement))
+    partition.epochs.some(({ placement }) => has(placement)) ||
+    reassignmentNodes(partition.reassignment, partition.placement).includes(node)
   );
 }
 

@@ -2,6 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { leaderEpoch, nodeId, offset, slot as slotOf } from "../../base/ids.ts";
+import { isAssignedTo } from "../../contracts/log/epochs.ts";
 import { batchAt, digestOf, e1, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
 
 function digestResponse(to: number, digest: Float64Array, limbo = false) {
@@ -241,4 +242,14 @@ test("repair: a job whose source stops responding looks for another, and lets th
   }
   expect(node.takeSent("digest-request")).toMatchObject([{ node: 2, slot }]);
   expect(node.reads).toMatchObject([{ from: 0, to: 2 }]);
+});
+
+test("repair: the target of a move reports even if retention has deleted that epoch", () => {
+  const moves = [{ from: placementOf([[0, 3]]), to: placementOf([[0, 4]]) }];
+  const reassignment = { since: 7, caughtUp: [], moves };
+  const epochs = { ...epochsOf({ placement: placementOf([[1, 2]]) }), reassignment };
+  expect(isAssignedTo(epochs, nodeId(0))).toBe(true);
+  const node = new Fixture(epochs);
+  node.tick();
+  expect(node.proposals).toMatchObject([{ kind: "caught-up", since: 7 }]);
 });
