@@ -268,6 +268,25 @@ test("leader: partitions take turns in a full window", () => {
   expect(turns).toEqual([slot, other, slot, other]);
 });
 
+test("leader: it does not resign while its batch waits for those of another partition", () => {
+  const { node, produce, acknowledge } = leading({ sendWindowBytes: 80, blocksInFlightMax: 9 });
+  const other = slotOf(1);
+  node.apply(epochsOf({ leader: 0 }), other);
+  for (let i = 0; i < 7; i += 1)
+    node.replicator.produce(other, 1, 7, new Uint8Array(10), null, node.effects);
+  produce();
+  acknowledge(0, [0]);
+  const hasResigned = () =>
+    node.proposals.some((each) => each.kind === "resign" && each.slot === slot);
+  for (const mark of [10, 20, 30, 40, 50, 60]) {
+    node.receive(1, { kind: "window-update", slot: other, mark, incarnation: 1 });
+    node.tick(600);
+  }
+  expect(hasResigned()).toBe(false);
+  node.tick(600);
+  expect(hasResigned()).toBe(true);
+});
+
 test("leader: below the feature level there are no probes, and a timeout resends", () => {
   const { node, produce } = leading({ sendWindowBytes: 10 });
   node.effects.hasWindowsAndRanges = false;

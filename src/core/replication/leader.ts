@@ -410,9 +410,18 @@ export class Leader {
   isBelowQuorum(now: number): boolean {
     if (this.next === this.highWatermark || !this.isOpen || this.isSoleReplica) return false;
     // Allow for sending the batch, the resend timeout, and sending it again.
-    const { bytes, queueMs } = elementAt(this.window, this.committedCount);
+    const { bytes, queueMs, placement, base, acks, marks } = elementAt(
+      this.window,
+      this.committedCount,
+    );
     const transfersMs = 2 * this.transferMs(bytes) + queueMs;
-    return now - this.committedAt >= this.limits.leaderResignAfterMs + transfersMs;
+    if (now - this.committedAt < this.limits.leaderResignAfterMs + transfersMs) return false;
+    // The batch may only be waiting for those of other partitions, as it would on any leader.
+    const reachable = copysetAt(placement, base).filter(
+      (node, at) =>
+        (acks & (1 << at)) !== 0 || this.windows.isAdvancing(node, elementAt(marks, at), now),
+    );
+    return reachable.length < placement.writeQuorum;
   }
 
   private transferMs(bytes: number): number {

@@ -332,7 +332,7 @@ export class Replicator {
         this.leaders.get(message.slot)?.receive(from, message, this.now, effects);
         return this.appendParked(message.slot, effects);
       case "window-update":
-        return this.windows.onUpdate(from, message, (slot) =>
+        return this.windows.onUpdate(from, message, this.now, (slot) =>
           this.leaders.get(slot)?.sendWaiting(from, this.now, effects),
         );
       case "fenced-off":

@@ -31,6 +31,8 @@ interface Window {
   probed: number;
   confirmed: number;
   probedAt: number;
+  /** When `confirmed` last rose. */
+  confirmedAt: number;
   /** Partitions with unsent batches, in the order of their turns. Empty unless the window is full. */
   readonly waiting: Set<Slot>;
 }
@@ -78,6 +80,12 @@ export class SendWindows {
     return mark > unsent && mark > this.windowOf(to).confirmed;
   }
 
+  /** Whether a batch with this mark waits in a queue from which the member has recently stored others. */
+  isAdvancing(to: NodeId, mark: number, now: number): boolean {
+    if (mark !== unsent && !this.isPending(to, mark)) return false;
+    return now - this.windowOf(to).confirmedAt < this.limits.leaderResignAfterMs;
+  }
+
   /** Requests an update if the mark is pending, unless a probe has just been sent. */
   probe(to: NodeId, slot: Slot, mark: number, now: number, effects: ReplicationEffects): void {
     if (!this.isPending(to, mark)) return;
@@ -87,9 +95,15 @@ export class SendWindows {
   }
 
   /** Calls `resume` for the waiting partitions until the window is full again. */
-  onUpdate(from: NodeId, message: MessageOf<"window-update">, resume: (slot: Slot) => void): void {
+  onUpdate(
+    from: NodeId,
+    message: MessageOf<"window-update">,
+    now: number,
+    resume: (slot: Slot) => void,
+  ): void {
     const window = this.windowOf(from);
     if (message.incarnation !== this.incarnation || message.mark > window.probed) return;
+    if (message.mark > window.confirmed) window.confirmedAt = now;
     window.confirmed = Math.max(window.confirmed, message.mark);
     for (const slot of window.waiting) {
       if (this.isFull(window)) return;
@@ -118,7 +132,14 @@ export class SendWindows {
   private windowOf(node: NodeId): Window {
     let window = this.windows.get(node);
     if (window === undefined) {
-      window = { sent: 0, probed: 0, confirmed: 0, probedAt: -Infinity, waiting: new Set() };
+      window = {
+        sent: 0,
+        probed: 0,
+        confirmed: 0,
+        probedAt: -Infinity,
+        confirmedAt: -Infinity,
+        waiting: new Set(),
+      };
       this.windows.set(node, window);
     }
     return window;
