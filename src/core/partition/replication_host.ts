@@ -28,6 +28,8 @@ import type { IsrReporter } from "./isr_reporter.ts";
 import type { PeerChannel } from "./peer_channel.ts";
 import type { StreamStates } from "./stream_states.ts";
 
+const resignationLogIntervalMs = 5000;
+
 export class ReplicationHost implements ReplicationEffects {
   /** Partitions for which this process has stored a batch from an idempotent producer. */
   readonly idempotent = new Set<Slot>();
@@ -43,6 +45,7 @@ export class ReplicationHost implements ReplicationEffects {
   #proposals: Proposal[] = [];
   #commandsInFlight = 0;
   #proposedAt = -1;
+  #resignationLogAt = 0;
 
   constructor(
     env: Environment,
@@ -168,6 +171,16 @@ export class ReplicationHost implements ReplicationEffects {
     }
   }
 
+  /** The proposal is repeated on every tick, and many partitions usually stall together. */
+  #logResignation(slot: Slot): void {
+    if (this.#env.now < this.#resignationLogAt) return;
+    this.#resignationLogAt = this.#env.now + resignationLogIntervalMs;
+    logPartition(this.#env, slot, "warn", "leader-resigning", {
+      reason: "the leader cannot reach a quorum of the replicas",
+      remedy: "check the replicas' disks and links with pyralog health",
+    });
+  }
+
   *#commandsOf(
     proposals: readonly Proposal[],
     isReady: (proposal: Proposal) => boolean,
@@ -195,6 +208,7 @@ export class ReplicationHost implements ReplicationEffects {
         });
       else if (each.kind === "caught-up") reassigned.push({ ...each, topic, partition });
       else resigns.push({ topic, partition, epoch: each.epoch });
+      if (each.kind === "resign") this.#logResignation(each.slot);
     }
     if (seals.length > 0) yield { kind: "commit-seals", seals };
     if (bumps.length > 0) yield { kind: "soft-bumps", bumps };
