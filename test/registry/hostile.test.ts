@@ -184,6 +184,19 @@ test("registry: a task gets less memory when the node is close to its limit", as
   expect(failure).toContain("more than 16000000 bytes of memory");
 });
 
+test("registry: a task does not fail for memory that the data thread took meanwhile", async () => {
+  const worker = new SchemaWorker({ growthBytesMax: 64e6, taskMsMax: 60_000 });
+  const encode = () => worker.runnerFor("a")("encode", source("AVRO", '"int"'), ["1"], null);
+  await encode();
+  await new Promise(setImmediate);
+  const running = encode();
+  const flood = Buffer.alloc(128e6, 1);
+  Bun.sleepSync(100);
+  await running;
+  expect([worker.terminations, flood.at(-1)]).toEqual([0, 1]);
+  worker.stop();
+});
+
 test("registry: none of the schemas above ran code or caused a request", () => {
   expect([requestCount, server.running]).toEqual([0, true]);
 });

@@ -55,6 +55,7 @@ interface Member<Result> {
 /** The ID of the message that starts a worker, and of its response. */
 const setupId = 0;
 const checkIntervalMs = 10;
+const lateCheckMs = 5 * checkIntervalMs;
 /** Worker time that an owner has used counts half after this long. */
 const halfLifeMs = 10_000;
 
@@ -175,17 +176,26 @@ export class WorkerPool<Task extends object, Result> {
       member.timer = setTimeout(() => this.#remove(member), idleMsMax).unref();
       return;
     }
-    const rss = process.memoryUsage.rss();
+    let rss = process.memoryUsage.rss();
     const room = Math.max(0.9 * memoryLimit - rss, growthBytesMax / 4);
     const growthBytes = Math.floor(Math.min(growthBytesMax, room));
     // Counts ticks instead of reading the clock, so that a paused process does not fail the task.
     let elapsedMs = 0;
+    let checkedAt = performance.now();
+    let isExcused = false;
     member.timer = setInterval(() => {
       elapsedMs += checkIntervalMs;
       if (elapsedMs > taskMsMax)
-        this.#fail(member, `processing it takes more than ${taskMsMax} ms`);
-      else if (process.memoryUsage.rss() > rss + growthBytes)
-        this.#fail(member, `processing it takes more than ${growthBytes} bytes of memory`);
+        return this.#fail(member, `processing it takes more than ${taskMsMax} ms`);
+      const isLate = performance.now() - checkedAt > lateCheckMs;
+      checkedAt = performance.now();
+      const used = process.memoryUsage.rss();
+      if (used <= rss + growthBytes) return;
+      if (!isLate || isExcused)
+        return this.#fail(member, `processing it takes more than ${growthBytes} bytes of memory`);
+      // This thread was busy, so other clients may have caused the growth, and the result may be here.
+      isExcused = true;
+      rss = Math.max(rss, Math.min(used, 0.9 * memoryLimit - growthBytes));
     }, checkIntervalMs);
   }
 
