@@ -6,8 +6,9 @@
 // A well-behaved user and the administrator use every listener, first alone and then during the
 // attack. With --no-quorum, the other nodes are killed after a quarter of the attack. Prints a JSON
 // summary, which includes the user's produce latency. Exits with 0 if every node stays below
-// server.memory_limit, none exits, and no request of those two fails while there is a quorum. To
-// compare latencies on a small machine, give the attackers a low priority with --nice 19.
+// server.memory_limit, none exits, and no request of those two fails while there is a quorum. The
+// first failure ends the run. To compare latencies on a small machine, give the attackers a low
+// priority with --nice 19.
 
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -41,14 +42,17 @@ const { values: options } = parseArgs({
   },
 });
 
+/** The log lines that explain a failed request. */
+const clusterEvents = /^\{(?!.*"logger":"audit").*/gm;
 const failures: string[] = [];
 let requests = 0;
 
 /** Repeats `request` until `ms` have passed, and returns its latencies in ms. */
 async function repeat(name: string, ms: number, pauseMs: number, request: () => Promise<unknown>) {
   const latencies: number[] = [];
-  for (const end = performance.now() + ms; performance.now() < end; await Bun.sleep(pauseMs)) {
+  for (const end = performance.now() + ms; failures.length === 0; await Bun.sleep(pauseMs)) {
     const start = performance.now();
+    if (start >= end) break;
     requests += 1;
     await request().catch((error) =>
       failures.push(`${new Date().toISOString()} ${name}: ${error}`),
@@ -61,13 +65,11 @@ async function repeat(name: string, ms: number, pauseMs: number, request: () => 
 /** Returns the percentiles of the time that a 1 KB Kafka produce takes. */
 async function work(target: Target, ms: number) {
   const connection = await openKafka(target);
-  let partition = await ledPartition(connection, "o-writes");
+  const partition = await ledPartition(connection, "o-writes");
   const [latencies] = await Promise.all([
     repeat("produce", ms, 10, async () => {
       const { error } = await produce(connection, "o-writes", partition, batchOf(1000));
-      if (error === 0) return;
-      partition = await ledPartition(connection, "o-writes");
-      throw new Error(`error ${error}`);
+      if (error !== 0) throw new Error(`error ${error}`);
     }),
     ...Object.entries(wellBehaved).map(([name, use]) => repeat(name, ms, 2000, () => use(target))),
   ]);
@@ -101,7 +103,7 @@ async function run(cluster: Cluster): Promise<boolean> {
   try {
     const attack = await work(target, options["no-quorum"] ? ms / 4 : ms);
     inspect();
-    if (options["no-quorum"]) {
+    if (options["no-quorum"] && failures.length === 0) {
       for (const [id, server] of cluster.servers)
         if (id > 1 && server.running) await server.kill9();
       await Bun.sleep(0.75 * ms);
@@ -128,10 +130,7 @@ async function run(cluster: Cluster): Promise<boolean> {
     for (const id of exited) console.error(cluster.server(id).logTail());
     if (failures.length > 0)
       for (const [id, server] of cluster.servers)
-        for (const line of server
-          .log()
-          .match(/^.*"level":"(warn|error)".*/gm)
-          ?.slice(0, 30) ?? [])
+        for (const line of server.log().match(clusterEvents)?.slice(-30) ?? [])
           console.error(`node ${id}: ${line}`);
     return passed;
   } finally {
