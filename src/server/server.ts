@@ -341,7 +341,9 @@ class Node {
       collect: (isFull) => {
         if (isFull) host.sockets.scanNow(host.now());
         else host.sockets.scanSoon();
+        host.activity[Activity.isCollecting] = 1;
         this.#periodicGc.collectNow(isFull);
+        host.activity[Activity.isCollecting] = 0;
       },
       // The caller may be in the middle of reading from a connection that is evicted.
       shed: () => setImmediate(() => host.shedClients()),

@@ -20,6 +20,11 @@ test("stall detector: a thread that is too busy to tick is not stalled", () => {
   expect(stalledMsAfter(dataThreadBusyMsMax, [Activity.work])).toBe(0);
 });
 
+test("stall detector: a forced garbage collection is work", () => {
+  expect(stalledMsAfter(3000, [Activity.isCollecting])).toBe(0);
+  expect(stalledMsAfter(dataThreadBusyMsMax + 3000, [Activity.isCollecting])).toBe(3000);
+});
+
 test("stall detector: endless work is a stall unless the thread also ticks", () => {
   expect(stalledMsAfter(dataThreadBusyMsMax + 3000, [Activity.work])).toBe(3000);
   expect(stalledMsAfter(dataThreadBusyMsMax + 3000, [Activity.work, Activity.ticks])).toBe(0);

@@ -6,12 +6,21 @@
 import { f64At } from "../../base/arrays.ts";
 import { dataThreadBusyMsMax } from "../../base/limits.ts";
 
-/** Indexes of the shared counters. `work` counts steps, per-partition effects and client events. */
-export const Activity = { ticks: 0, work: 1, diskWaitMs: 2, silentPeerCount: 3 } as const;
+/**
+ * Indexes of the shared counters. `work` counts steps, per-partition effects and client events.
+ * `isCollecting` is 1 during a forced garbage collection, which cannot count its work.
+ */
+export const Activity = {
+  ticks: 0,
+  work: 1,
+  diskWaitMs: 2,
+  silentPeerCount: 3,
+  isCollecting: 4,
+} as const;
 
 /** Allocates the counters, which the data thread writes and the control thread reads. */
 export function newActivityCounters(): Float64Array {
-  return new Float64Array(new SharedArrayBuffer(4 * Float64Array.BYTES_PER_ELEMENT));
+  return new Float64Array(new SharedArrayBuffer(5 * Float64Array.BYTES_PER_ELEMENT));
 }
 
 /** Increments the counter at an `Activity` index. */
@@ -30,6 +39,7 @@ export class StallDetector {
 
   /** How long the data thread has been stalled at `now`, in monotonic ms. Call it regularly. */
   stalledMs(now: number): number {
+    if (f64At(this.#counters, Activity.isCollecting) > 0) this.#changedAt[Activity.work] = now;
     return Math.max(
       this.#ageMs(Activity.work, now),
       this.#ageMs(Activity.ticks, now) - dataThreadBusyMsMax,

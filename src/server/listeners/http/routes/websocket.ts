@@ -176,7 +176,7 @@ class Connection implements Stream {
 
   onMessage(bytes: Uint8Array): void {
     this.#consumedBytes += bytes.byteLength + (bytes.byteLength >> 6) + 64;
-    if (this.#socket === null) return;
+    if (this.#socket === null) return this.#session.gateway.checkMemory();
     if (this.#waitingMessages.length >= waitingMax) return this.expire();
     const isFirst = this.#waitingMessages.length === 0;
     const slice = isFirst ? this.#nextSlice() : null;
@@ -188,6 +188,7 @@ class Connection implements Stream {
 
   /** Bun has queued the pong, whether or not the client reads. */
   onPing(): void {
+    this.#session.gateway.checkMemory();
     this.#chargeOutput();
   }
 
