@@ -36,8 +36,11 @@ interface Attempt {
 }
 
 export interface OutboundOwner extends TransportShared {
-  /** Registers an authenticated connection. Returns false if the node already has one. */
+  /** Registers an authenticated connection. Returns false if another disk is connected with its ID. */
   addOutbound(connection: OutboundConnection, node: NodeId): boolean;
+  identityOf(node: NodeId): Identity | null;
+  /** The node has authenticated at an address at which it was not seen before. */
+  onNewAddress(node: NodeId): void;
   removeOutbound(connection: OutboundConnection, node: NodeId, reason: DisconnectReason): void;
   /** An address of the node refused the connection. */
   reportRefused(node: NodeId): void;
@@ -56,6 +59,8 @@ export class OutboundConnection implements FrameSink {
   #backoffMs = peerReconnectMsMin;
   /** The node that last authenticated at this address. */
   lastNode: NodeId | null = null;
+  /** Cleared when `lastNode` appears at another address, because it may have moved there. */
+  isVerified = false;
   #upSince = 0;
   /** The last attempt failed with ECONNREFUSED. */
   isRejected = false;
@@ -73,7 +78,9 @@ export class OutboundConnection implements FrameSink {
   }
 
   expect(node: NodeId | null): void {
+    const isNew = node !== this.#address.node;
     this.#address = { ...this.#address, node };
+    if (isNew && this.#state === "waiting" && this.#timer === null) this.connect();
   }
 
   isFor(node: NodeId): boolean {
@@ -94,7 +101,17 @@ export class OutboundConnection implements FrameSink {
     if (this.#state === "waiting" || this.#state === "connecting") this.connect(peerReconnectMsMax);
   }
 
+  /** Whether this address leads to a node that is connected through another one. */
+  get #isRedundant(): boolean {
+    const { lastNode } = this;
+    if (lastNode === null || !this.isVerified || (this.#address.node ?? lastNode) !== lastNode)
+      return false;
+    return this.#transport.identityOf(lastNode) !== null;
+  }
+
   connect(limitMs = peerHandshakeMs): void {
+    // The peer keeps only the newest connection, so two addresses would evict each other forever.
+    if (this.#isRedundant) return this.#idle();
     this.#setTimer(limitMs, () => this.#fail("closed"));
     this.#state = "connecting";
     const { self, pool } = this.#transport;
@@ -195,7 +212,9 @@ export class OutboundConnection implements FrameSink {
       this.#logOnce("peer-id-mismatch", `expected node ${node}, found node ${peer.node}`);
     this.peer = peer;
     this.#state = "up";
+    if (this.lastNode !== peer.node) this.#transport.onNewAddress(peer.node);
     this.lastNode = peer.node;
+    this.isVerified = true;
     this.#upSince = performance.now();
     this.isRejected = false;
     this.#setTimer(0, null);
@@ -203,8 +222,13 @@ export class OutboundConnection implements FrameSink {
     if (this.#socket !== null) keepAlive(this.#socket);
     this.#loggedErrors.clear();
     if (this.#transport.addOutbound(this, peer.node)) return;
-    // Stay idle until the connection to the node's other address fails.
+    this.#idle();
+  }
+
+  /** Waits until the connection to the node's other address fails. */
+  #idle(): void {
     this.#end();
+    this.#setTimer(0, null);
     this.#state = "waiting";
   }
 

@@ -280,6 +280,43 @@ for (const [what, self, channel, remedy] of mismatches) {
   });
 }
 
+test("server: a peer with two addresses keeps one connection", async () => {
+  const [a, b] = [new TestNode({ node: one }), new TestNode({ node: two })];
+  const alias = { node: null, host: "localhost", port: b.peers.port };
+  a.peers.setPeers([b.address]);
+  await until("the first address is connected", () => a.events.includes("up 2"));
+  a.peers.setPeers([b.address, alias]);
+  await until("the second address is reached", () => a.peers.nodesAt([alias]) !== null);
+  // The polls span several reconnect delays.
+  let [eventCount, stablePolls] = [0, 0];
+  await until("the connection stays up", () => {
+    stablePolls = a.events.length === eventCount ? stablePolls + 1 : 0;
+    eventCount = a.events.length;
+    return stablePolls >= 30 && a.peers.identityOf(two) !== null;
+  });
+  expect(a.events.filter((event) => event === "up 2").length).toBeLessThan(10);
+  a.peers.send(two, [text("frame")]);
+  a.peers.flush();
+  await until("the frame arrives", () => b.frames.includes("1 frame"));
+});
+
+test("server: peers that swap their addresses are both connected again", async () => {
+  const a = new TestNode({ node: one });
+  const [b, c] = [new TestNode({ node: two }), new TestNode({ node: three })];
+  const [first, second] = [b.address, c.address];
+  a.peers.setPeers([first, second]);
+  await until("both are connected", () => a.events.length === 2);
+  for (const { peers } of [b, c]) peers.close();
+  await until("both refuse", () => ["refused 2", "refused 3"].every((e) => a.events.includes(e)));
+  for (const [node, { port }] of [
+    [two, second],
+    [three, first],
+  ] as const) {
+    const { peers } = new TestNode({ node }, "data", port);
+    await until(`node ${peers.self.node} is connected`, () => a.peers.identityOf(node) !== null);
+  }
+});
+
 test("server: an unexpected node at an address connects but gets no frames for the expected one", async () => {
   const [local, peer] = [new TestNode({ node: one }), new TestNode({ node: two })];
   local.peers.setPeers([{ ...peer.address, node: three }]);

@@ -253,10 +253,20 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
   }
 
   addOutbound(outbound: OutboundConnection, node: NodeId): boolean {
-    if (this.#up.has(node)) return false;
+    const older = this.#up.get(node);
+    if (older !== undefined && older.peer?.disk !== outbound.peer?.disk) return false;
     this.#up.set(node, outbound);
+    if (older !== undefined) {
+      // It leads to another address of the peer, which has closed it in favor of the new one.
+      older.reconnect();
+      this.sink.onDisconnect?.(node, "closed");
+    }
     this.sink.onConnect?.(node);
     return true;
+  }
+
+  onNewAddress(node: NodeId): void {
+    for (const each of this.#outbound.values()) if (each.lastNode === node) each.isVerified = false;
   }
 
   removeOutbound(outbound: OutboundConnection, node: NodeId, reason: DisconnectReason): void {
