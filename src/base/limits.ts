@@ -98,6 +98,11 @@ export const decodedBytesMax = 2 * 1024 * 1024;
 /** Records and headers, and their bytes, that the data thread renders itself for one response. */
 export const inlineRecordsMax = 256;
 export const inlineRenderBytesMax = 128 * 1024;
+/** The same for all responses in one event loop turn. One append can wake thousands of polls. */
+export const inlineRecordsPerTurnMax = 64 * inlineRecordsMax;
+export const inlineRenderBytesPerTurnMax = 32 * inlineRenderBytesMax;
+/** A stored key or value with more JSON values is treated as text. */
+export const storedJsonValuesMax = 1_000_000;
 /** Record headers that one such read decodes; each becomes an object. */
 export const decodedHeadersMax = 100_000;
 /** Share groups per `__consumer_offsets` partition. Further groups get a retriable error. */
@@ -396,6 +401,8 @@ export const delimiterCharsMax = 64;
 export const jsonBytesMax = 1024 * 1024;
 /** JSON values in the body of an admin request. */
 export const jsonValuesMax = 50_000;
+/** Estimated memory of a parsed value, a record or a partition's result while its request waits. */
+export const gatewayElementBytes = 128;
 /** Nesting depth of a JSON document. */
 export const jsonDepthMax = 32;
 /** Records in one JSON or MessagePack body or RPC message, and headers in one record. */

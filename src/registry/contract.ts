@@ -30,7 +30,9 @@ export const registryLimits = {
   depthMax: 128,
   /** Fields or properties in one schema. */
   fieldsMax: 10_000,
-  /** Values in one Avro record. An array of nulls needs no bytes per element. */
+  /** The full name of a type, which each use of the type repeats. */
+  nameCharsMax: 1024,
+  /** Values in one Avro or JSON record. An array of nulls needs no bytes per element. */
   valuesMax: 1_000_000,
   /** JSON decoded for one request. */
   decodedBytesMax: 64 * 1024 * 1024,

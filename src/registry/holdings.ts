@@ -22,7 +22,11 @@ function entryOf(change: Change): { readonly key: string; readonly bytes: number
   const attributes = attributesOf(change.value);
   const objectCount = attributes.split(/[[{]/).length;
   // The response to a lookup by ID is cached.
-  const textBytes = 2 * (Buffer.byteLength(change.value.schema) + Buffer.byteLength(attributes));
+  const { schema } = change.value;
+  const textBytes = [schema, JSON.stringify(schema), attributes, attributes].reduce(
+    (sum, text) => sum + Buffer.byteLength(text),
+    0,
+  );
   return { key, bytes: versionBytes + keyBytes + textBytes + objectBytes * objectCount };
 }
 

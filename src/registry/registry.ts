@@ -53,7 +53,12 @@ export interface SchemaRequest extends Schema {
 type Digests = ReturnType<Tasks["digest"]>;
 
 /** A parsed request, with the text to store. */
-type Candidate = SchemaRequest & { readonly digests: Digests; readonly defect: string | null };
+type Candidate = SchemaRequest & {
+  readonly digests: Digests;
+  readonly defect: string | null;
+  /** The `level/ID` of each comparison that has passed, so that a repeated plan needs no worker. */
+  readonly compatible: Set<string>;
+};
 
 function notPermitted(message: string): RegistryError {
   return new RegistryError(RegistryCode.notPermitted, message);
@@ -98,13 +103,15 @@ function inherit(
 }
 
 const digestsByVersion = new WeakMap<SchemaVersion, Digests>();
-const descriptorByVersion = new WeakMap<SchemaVersion, string>();
 
 export class SchemaRegistry {
   readonly store: RegistryStore;
   readonly run: RunTask;
+  readonly #nextTurn: () => Promise<void>;
 
-  constructor(log: SchemaLog | RegistryStore, run: RunTask) {
+  /** All readers that shared a sync would resume at once, so each then waits for `nextTurn`. */
+  constructor(log: SchemaLog | RegistryStore, run: RunTask, nextTurn = () => Promise.resolve()) {
+    this.#nextTurn = nextTurn;
     this.store = log instanceof RegistryStore ? log : new RegistryStore(log);
     this.run = run;
   }
@@ -112,6 +119,7 @@ export class SchemaRegistry {
   /** Returns a state with every write that any node acknowledged before this call. */
   async current(): Promise<RegistryState> {
     await this.store.sync();
+    await this.#nextTurn();
     return this.store.state;
   }
 
@@ -157,11 +165,7 @@ export class SchemaRegistry {
 
   /** Returns a Protobuf schema as a FileDescriptorProto in base64. */
   async serialize(version: SchemaVersion): Promise<string> {
-    const descriptor =
-      descriptorByVersion.get(version) ??
-      (await this.run("serialize", this.store.state.sourceOf(version)));
-    descriptorByVersion.set(version, descriptor);
-    return descriptor;
+    return this.run("serialize", this.store.state.sourceOf(version));
   }
 
   deleteVersion(
@@ -235,7 +239,7 @@ export class SchemaRegistry {
     };
     const candidate = { ...request, ...description, normalize, references, schema: text };
     checkSize(candidate);
-    return candidate;
+    return { ...candidate, compatible: new Set() };
   }
 
   async #digestsOf(state: RegistryState, stored: SchemaVersion): Promise<Digests> {
@@ -386,6 +390,8 @@ export class SchemaRegistry {
     const level = state.configOf(candidate.subject).compatibilityLevel;
     if (level === "NONE") return [];
     for (const old of level.endsWith("TRANSITIVE") ? versions.toReversed() : versions.slice(-1)) {
+      const comparison = `${level}/${old.id}`;
+      if (candidate.compatible.has(comparison)) continue;
       if ((await this.#digestsOf(state, old)) === null)
         return [
           `SCHEMA_UNREADABLE: version ${old.version} cannot be parsed; delete it, or set the level to NONE (${level})`,
@@ -397,6 +403,7 @@ export class SchemaRegistry {
         `version ${old.version}`,
       );
       if (messages.length > 0) return messages;
+      candidate.compatible.add(comparison);
     }
     return [];
   }

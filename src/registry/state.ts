@@ -3,6 +3,7 @@
 import { type SchemaId } from "../contracts/log/schema_frame.ts";
 import {
   deriveGuid,
+  guidOf,
   hasSameAttributes,
   latestVersion,
   type Mode,
@@ -20,6 +21,8 @@ import type { Change, IdMark, Lineage } from "./records.ts";
 /** More IDs than a lost tail of the log can have assigned. */
 const idsSkippedPerRestore = 1_000_000;
 
+/** What following a reference adds to the size of a closure, besides its name. */
+const referenceBytes = 256;
 const none: ReadonlySet<SchemaVersion> = new Set();
 
 class Index<K> extends Map<K, Set<SchemaVersion>> {
@@ -47,6 +50,8 @@ export class RegistryState {
   readonly #byId = new Index<number>();
   readonly #byGuid = new Index<string>();
   readonly #byText = new Index<string>();
+  /** By subject: how many of its live versions have each ID or GUID. */
+  readonly #liveIds = new Map<string, Map<SchemaId, number>>();
   #idMax = 0;
   #idMark: IdMark | null = null;
 
@@ -89,6 +94,11 @@ export class RegistryState {
     for (const reference of version.references)
       this.#byReference.update(keyOf(reference), version, isPresent);
     this.#idMax = Math.max(this.#idMax, version.id);
+    if (version.deleted) return;
+    const counts = this.#liveIds.get(version.subject) ?? new Map<SchemaId, number>();
+    for (const id of new Set([version.id, deriveGuid(version), guidOf(version)]))
+      setOrDelete(counts, id, (counts.get(id) ?? 0) + (isPresent ? 1 : -1) || null);
+    setOrDelete(this.#liveIds, version.subject, counts.size > 0 ? counts : null);
   }
 
   /** Both include soft-deleted ones. */
@@ -158,9 +168,11 @@ export class RegistryState {
     entries: readonly (readonly [key: string, value: string | undefined])[],
     includeDeleted: boolean,
   ): SchemaVersion {
+    // As in Confluent, the last value of a key counts.
+    const distinct = [...new Map(entries)];
     const found = this.requireSubject(subject, includeDeleted).findLast(({ metadata }) => {
       const properties = fieldOf(metadata, "properties");
-      return entries.every(([key, value]) => {
+      return distinct.every(([key, value]) => {
         const stored = fieldOf(properties, key);
         // Java reads a JSON number or boolean as its text.
         return (
@@ -182,9 +194,7 @@ export class RegistryState {
   }
 
   isRegistered(subject: string, id: SchemaId): boolean {
-    return this.versionsWithId(id)
-      .values()
-      .some((each) => each.subject === subject && !each.deleted);
+    return this.#liveIds.get(subject)?.has(id) === true;
   }
 
   /** A version of any subject that has exactly this schema. */
@@ -228,28 +238,40 @@ export class RegistryState {
     );
   }
 
-  /** Collects the transitive references. If a name occurs twice, the schema's own reference wins. */
   sourceOf(schema: Schema): Source {
+    return this.closureOf(schema).source;
+  }
+
+  /**
+   * Collects the transitive references. If a name occurs twice, the schema's own reference wins.
+   * `size` is in bytes, and also bounds the work that this took.
+   */
+  closureOf(schema: Schema): { readonly source: Source; readonly size: number } {
     const { closureBytesMax, closureCountMax } = registryLimits;
     const direct = new Map(schema.references.map((reference) => [reference.name, reference]));
     const dependencies: { name: string; text: string }[] = [];
     const visited = new Set<string>();
     let size = schema.schema.length;
+    const grow = (bytes: number): void => {
+      size += bytes;
+      if (visited.size <= closureCountMax && size <= closureBytesMax) return;
+      throw new RegistryError(
+        RegistryCode.schemaTooLarge,
+        `The schema references more than ${closureCountMax} schemas or ${closureBytesMax} bytes.`,
+      );
+    };
     const visit = (reference: Reference): void => {
       const { name } = reference;
+      grow(referenceBytes + name.length);
       if (visited.has(name)) return;
       const target = this.resolve(direct.get(name) ?? reference, true);
-      size += target.schema.length;
-      if (visited.add(name).size > closureCountMax || size > closureBytesMax)
-        throw new RegistryError(
-          RegistryCode.schemaTooLarge,
-          `The schema references more than ${closureCountMax} schemas or ${closureBytesMax} bytes.`,
-        );
+      visited.add(name);
+      grow(target.schema.length);
       target.references.forEach(visit);
       dependencies.push({ name, text: target.schema });
     };
     schema.references.forEach(visit);
-    return { schemaType: schema.schemaType, text: schema.schema, dependencies };
+    return { source: { schemaType: schema.schemaType, text: schema.schema, dependencies }, size };
   }
 }
 

@@ -109,7 +109,8 @@ export class RegistryStore {
   /**
    * Commits the changes of `plan`, which runs again after each conflict. After an append with an
    * unknown outcome, only an idempotent plan runs again; otherwise the write fails with `timedOut`.
-   * An owner has only one write in the shared queue, so the owners take turns.
+   * An owner has only one write in the shared queue, so the owners take turns. A plan that has to
+   * wait leaves the queue and then runs again, so it must remember what it has waited for.
    */
   async write<T>(
     plan: Planner<T>,
@@ -120,14 +121,9 @@ export class RegistryStore {
     if (this.#queuedWrites.heldBy(owner) > 0 && !this.#queuedWrites.canCharge(owner, 1))
       throw new RegistryError(RegistryCode.busy, "Too many writes are queued. Retry later.");
     this.#queuedWrites.charge(owner, 1);
-    const done = (this.#lastWriteOf.get(owner) ?? Promise.resolve()).then(() => {
-      const deadline = performance.now() + writeTimeoutMs;
-      const committed = this.#lastWrite.then(() =>
-        this.#commit(plan, isIdempotent, writer, deadline),
-      );
-      this.#lastWrite = Promise.allSettled([committed]);
-      return committed;
-    });
+    const done = (this.#lastWriteOf.get(owner) ?? Promise.resolve()).then(() =>
+      this.#commit(plan, isIdempotent, writer),
+    );
     const ended = Promise.allSettled([done]).then(() => {
       this.#queuedWrites.charge(owner, -1);
       if (this.#lastWriteOf.get(owner) === ended) this.#lastWriteOf.delete(owner);
@@ -139,12 +135,18 @@ export class RegistryStore {
     return result;
   }
 
-  async #commit<T>(
-    plan: Planner<T>,
-    isIdempotent: boolean,
-    writer: Writer<T>,
-    deadline: number,
-  ): Promise<T> {
+  /** Resolves at the head of the shared queue, with the function that leaves it. */
+  async #enqueue(): Promise<() => void> {
+    const previous = this.#lastWrite;
+    const { promise, resolve } = Promise.withResolvers<void>();
+    this.#lastWrite = promise;
+    await previous;
+    return resolve;
+  }
+
+  async #commit<T>(plan: Planner<T>, isIdempotent: boolean, writer: Writer<T>): Promise<T> {
+    let deadline = performance.now() + writeTimeoutMs;
+    let leaveQueue = await this.#enqueue();
     /** The plan of an append that may have committed, or may still commit. */
     let uncertain: Plan<T> | null = null;
     try {
@@ -153,7 +155,17 @@ export class RegistryStore {
         const log = await this.sync();
         const { state } = this;
         const { end } = state;
-        const planned = await plan(state, log.lineage);
+        const planning = plan(state, log.lineage);
+        const nextTurn = new Promise<null>((resolve) => setImmediate(resolve, null));
+        const planned = await Promise.race([planning, nextTurn]);
+        if (planned === null) {
+          leaveQueue();
+          const leftAt = performance.now();
+          await planning;
+          deadline += performance.now() - leftAt;
+          leaveQueue = await this.#enqueue();
+          continue;
+        }
         const { changes, result } = planned;
         if (changes.length === 0 && uncertain === null) return result;
         let outcome: Outcome = "committed";
@@ -183,6 +195,7 @@ export class RegistryStore {
         else await Bun.sleep(Math.random() * backoffMsMax);
       }
     } finally {
+      leaveQueue();
       if (uncertain !== null) writer.record(uncertain.result, false);
     }
     throw new RegistryError(

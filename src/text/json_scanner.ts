@@ -32,6 +32,11 @@ export function countJsonValues(bytes: Uint8Array, countMax: number): number {
   return count;
 }
 
+/** JSON.parse cannot be interrupted, and a value takes many times its size in the text. */
+export function hasMoreJsonValues(bytes: Uint8Array, countMax: number): boolean {
+  return bytes.length > 2 * countMax && countJsonValues(bytes, countMax) > countMax;
+}
+
 export class JsonScanner {
   readonly #names: readonly string[];
   #bytes: Uint8Array = new Uint8Array(0);

@@ -1,5 +1,6 @@
 // Parsing, compatibility rules and codecs of the three formats, in process.
 
+import { heapStats } from "bun:jsc";
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -241,3 +242,29 @@ test.each([
     expect(reordered?.normalized).toBe(original?.normalized);
   },
 );
+
+test("formats: a long name is not multiplied by its uses", () => {
+  const long = "n".repeat(2000);
+  const describe = (schema: Source) => () => tasks.describe(schema, false);
+  expect(describe(source("AVRO", record(`${long}.R`, {})))).toThrow("full name");
+  expect(describe(source("PROTOBUF", `package ${long};`))).toThrow("full name");
+  expect(describe(source("AVRO", Array(10_001).fill("int")))).toThrow("10000");
+  const list = `syntax = "proto3"; message M { repeated E e = 1; } enum E { ${long} = 0; }`;
+  // A packed list of 65,536 zeros.
+  const payload = Buffer.concat([Uint8Array.of(0, 0x0a, 0x80, 0x80, 4), new Uint8Array(65_536)]);
+  expect(tasks.decode(source("PROTOBUF", list), [payload], Infinity)).toEqual([
+    { kind: "error", message: "its JSON is too large" },
+  ]);
+  const messages = Array.from({ length: 200 }, (_, i) => `message M${i} {}`).join("");
+  const [reader, writer] = [source("PROTOBUF", "message A {}"), source("PROTOBUF", messages)];
+  expect(tasks.compare(reader, writer)).toHaveLength(100);
+});
+
+test("formats: the cache is bounded by the size of the parsed schemas", () => {
+  const heapBytes = () => (Bun.gc(true), heapStats().heapSize);
+  const before = heapBytes();
+  // A compiled pattern takes megabytes for 500 characters.
+  for (let i = 0; i < 30; i += 1)
+    tasks.encode(source("JSON", { pattern: `${i}${"a{1000}".repeat(60)}` }), ["1"], null);
+  expect(heapBytes() - before).toBeLessThan(80e6);
+});

@@ -4,6 +4,7 @@ import { expect, spyOn, test } from "bun:test";
 import { Budget } from "../../src/base/budget.ts";
 import { nodeOwner } from "../../src/contracts/host/memory_plan.ts";
 import { guidOf } from "../../src/registry/contract.ts";
+import type { RunTask } from "../../src/registry/formats/tasks.ts";
 import { RegistryStore, type SchemaLog, SchemaRegistry } from "../../src/registry/registry.ts";
 import { MemoryLog, requestOf, run } from "./memory.ts";
 import { checkRace, contender } from "./race.ts";
@@ -211,4 +212,51 @@ test("registry: a lookup serializes its metadata and resolves a reference once, 
   const references = Array(100).fill({ name: "r", subject: "s", version: -1 });
   await Promise.allSettled([registry.lookUp(requestOf("s", schema, { references }), false)]);
   expect(scan.mock.calls.length).toBeWithin(2, 10);
+});
+
+test("registry: a write that waits for a worker delays no other, and compares only once", async () => {
+  const store = new RegistryStore(new MemoryLog());
+  const [started, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  let comparisons = 0;
+  const slow: RunTask = async (name, ...args) => {
+    if (name === "compare") {
+      comparisons += 1;
+      started.resolve();
+      await released.promise;
+    }
+    return run(name, ...args);
+  };
+  const add = (type: string) =>
+    new SchemaRegistry(store, slow).register(requestOf("s", source("AVRO", type)), writerOf("eve"));
+  await add('"int"');
+  const waiting = add('"long"');
+  await started.promise;
+  const other = requestOf("t", source("AVRO", '"string"'));
+  await new SchemaRegistry(store, run).register(other, writerOf("bob"));
+  released.resolve();
+  expect([(await waiting).id, comparisons]).toEqual([3, 1]);
+});
+
+test("registry: an ID is validated without a scan, and only while a version has it", async () => {
+  const registry = new SchemaRegistry(new MemoryLog(), run);
+  const add = (subject: string) => registry.register(requestOf(subject, source("AVRO", '"int"')));
+  const guid = guidOf(await add("a"));
+  await add("b");
+  await registry.deleteSubject("b", false);
+  const { state } = registry.store;
+  using scan = spyOn(state, "versionsWithId");
+  const known = (subject: string) => [1, guid, 2].map((id) => state.isRegistered(subject, id));
+  expect([...known("a"), ...known("b")]).toEqual([true, true, false, false, false, false]);
+  expect(scan).not.toHaveBeenCalled();
+});
+
+test("registry: repeated references count toward the size of a closure", async () => {
+  const registry = new SchemaRegistry(new MemoryLog(), run);
+  const add = (i: number) => {
+    const reference = { name: `${i}`, subject: `${i - 1}`, version: 1 };
+    const references = Array(i === 0 ? 0 : 16_000).fill(reference);
+    return registry.register(requestOf(`${i}`, source("AVRO", '"int"'), { references }));
+  };
+  for (const i of [0, 1]) await add(i);
+  expect(await add(2).catch(String)).toContain("8000000 bytes");
 });

@@ -4,13 +4,20 @@ import { heapStats } from "bun:jsc";
 import { afterAll, expect, spyOn, test } from "bun:test";
 import { connect } from "node:net";
 import { partitionIndex } from "../../src/base/ids.ts";
+import { frameWithSchemaId } from "../../src/contracts/log/schema_frame.ts";
 import { anonymousIdentity } from "../../src/server/access/auth/identity.ts";
 import { Gateway } from "../../src/server/gateway/gateway.ts";
+import { Page } from "../../src/server/gateway/page.ts";
+import { Poll } from "../../src/server/gateway/poll.ts";
 import { ProduceQueue } from "../../src/server/gateway/produce_queue.ts";
 import { RecordBatcher, sendRecords } from "../../src/server/gateway/record_batcher.ts";
 import { Session } from "../../src/server/gateway/session.ts";
 import { createApi } from "../../src/server/listeners/http/api.ts";
+import { Coalescer } from "../../src/server/listeners/http/ingest/coalescer.ts";
 import { rawMessages } from "../../src/server/listeners/http/routes/websocket.ts";
+import { recordStats } from "../../src/server/observability/record_stats.ts";
+import { renderPage } from "../../src/server/records/record_workers.ts";
+import { registryOf } from "../../src/server/registry/loader.ts";
 import { Dispatcher } from "../../src/server/requests/dispatcher.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { InProcessNode } from "../fuzz/in_process_node.ts";
@@ -51,6 +58,7 @@ const post = (path: string, body: object) =>
   });
 
 const writer = new Session(gateway, caller);
+writer.release();
 await sendRecords(
   new RecordBatcher(writer, writer.topic("wide"), -1),
   Array.from({ length: 10_000 }, () => recordOf(1)),
@@ -59,6 +67,7 @@ await sendRecords(
 
 test("gateway: a batcher keeps no buffer for the partitions that it has written", async () => {
   const session = new Session(gateway, caller);
+  session.release();
   // The simulated disk would keep the batches in this heap.
   session.produce = () => Promise.resolve({ baseOffset: 0, logAppendTimeMs: -1 } as never);
   const batcher = new RecordBatcher(session, session.topic("wide"), -1);
@@ -176,4 +185,69 @@ test("http: the member of a group poll is charged for its partitions", async () 
   const response = await post("/v1/groups/g/poll", { topic: "wide", waitMs: 20_000 });
   expect(await response.text()).toContain('"offset":0');
   expect(connections.used).toBeGreaterThan(100_000);
+});
+
+test("http: what a request builds from a small body is charged", async () => {
+  const fields = [{ name: "n".repeat(1000), type: "null" }];
+  const schema = JSON.stringify({ type: "array", items: { type: "record", name: "R", fields } });
+  const { id } = (await (await post("/registry/subjects/r/versions", { schema })).json()) as {
+    id: number;
+  };
+  const reservedBy = async (path: string, body: object): Promise<number> => {
+    using reserve = spyOn(Session.prototype, "reserve");
+    expect(await (await post(path, body)).text()).not.toContain("https://pyralog.dev/problems");
+    return reserve.mock.calls.reduce((sum, [bytes]) => sum + bytes, 0);
+  };
+  const thousand = frameWithSchemaId(id, Uint8Array.of(0xd0, 0x0f, 0)).toBase64();
+  const many = new Array(1000).fill({ value: 1 });
+  for (const [path, body, bytesMin] of [
+    ["/v1/schemas/decode", { values: [thousand] }, 1e6],
+    ["/registry/subjects/r", { schema, padding: many }, 2e5],
+    ["/v1/topics/narrow/records", { records: many }, 1e5],
+    ["/v1/groups/h/reset?dryRun=true", { to: "latest", topics: ["wide"] }, 1e5],
+  ] as const)
+    expect(await reservedBy(path, body)).toBeGreaterThan(bytesMin);
+  expect(() => new Session(gateway, caller).reserve(requests.capacity)).toThrow("too many");
+});
+
+test("registry: readers that share a sync resume in separate turns", async () => {
+  const registry = await registryOf(writer);
+  let turn = 0;
+  const count = (): void => {
+    turn += 1;
+    counter = setImmediate(count);
+  };
+  let counter = setImmediate(count);
+  const turns = await Promise.all([1, 2, 3].map(() => registry.current().then(() => turn)));
+  clearImmediate(counter);
+  expect(new Set(turns).size).toBe(3);
+});
+
+test("gateway: one turn renders a limited amount, and huge JSON is not parsed", async () => {
+  const pageOf = (text: string): Page => {
+    const page = new Page();
+    const batch = buildBatch([{ key: null, value: Buffer.from(text), timestamp: 1 }]);
+    page.add(0, { batch, count: 1, headerCount: 0 });
+    return page;
+  };
+  const render = (page: Page) => renderPage(writer, page, { kind: "lines" });
+  await new Promise(setImmediate);
+  const before = recordStats.tasks.render;
+  await Promise.all(new Array(50).fill(pageOf("x".repeat(100_000))).map(render));
+  expect(recordStats.tasks.render - before).toBe(9);
+  const line = await render(pageOf(`[${"0,".repeat(1_000_000)}0]`));
+  expect(Buffer.from(line).toString("utf8", 0, 200)).toContain('"value":"[0,');
+});
+
+test("gateway: neither fetched records nor a shared batch outlast a permission", async () => {
+  const topic = writer.topic("wide");
+  const poll = new Poll(writer, topic, new Map([[partitionIndex(0), 0]]), 1e6, false);
+  await poll.next(1, 0);
+  using isAllowed = spyOn(gateway.authorizer, "isAllowed");
+  isAllowed.mockReturnValue(false);
+  expect(await rejectionOf(poll.next(1, 0))).toMatchObject({ slug: "forbidden" });
+  poll.stop();
+  const ended = new Session(gateway, caller, { ...anonymousIdentity, isValid: () => false });
+  const record = { ...recordOf(1), partition: null };
+  expect(() => new Coalescer().add(ended, topic, record)).toThrow("expired");
 });

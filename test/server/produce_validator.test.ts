@@ -10,6 +10,7 @@ import { noTopicId, partitionIndex } from "../../src/base/ids.ts";
 import { inlineBatchBytesMax } from "../../src/base/limits.ts";
 import { createBudgets, planMemory } from "../../src/contracts/host/memory_plan.ts";
 import type { Call } from "../../src/contracts/host/node_contract.ts";
+import { frameWithSchemaId } from "../../src/contracts/log/schema_frame.ts";
 import { MetadataFixture } from "../../src/core/metadata/fixture.ts";
 import { library } from "../../src/storage/storage.ts";
 import { batchHeaderBytes, replaceRecords } from "../../src/wire/batch.ts";
@@ -20,6 +21,7 @@ import { ProduceValidator } from "../../src/server/validation/produce_validator.
 library(embedded);
 const metadata = new MetadataFixture();
 metadata.create("plain", 3);
+metadata.create("checked", 1, { "confluent.value.schema.validation": "true" });
 metadata.create("compacted", 1, { "cleanup.policy": "compact" });
 
 const nextTurn = () => new Promise((resolve) => setTimeout(resolve, 1));
@@ -46,11 +48,16 @@ beforeEach(async () => {
 });
 
 /** Sends `batch` to each of the partitions, then overwrites it as a socket read would. */
-function send(indexes: readonly number[], batch: Uint8Array, name = "plain"): void {
+function send(
+  indexes: readonly number[],
+  batch: Uint8Array,
+  name = "plain",
+  principal = "User:a",
+): void {
   const records = batch.slice();
   const partitions = indexes.map((index) => ({ index: partitionIndex(index), records }));
   const request = { topics: [{ name, topicId: noTopicId, partitions }] };
-  validator.validate({ order: sentCount, principal: "User:a", request } as never); // proof: the validator reads nothing else
+  validator.validate({ order: sentCount, principal, request } as never); // proof: the validator reads nothing else
   sentCount += 1;
   records.fill(0);
 }
@@ -194,4 +201,33 @@ test("validator: one owner leaves a worker for the others, if there are several"
   const all = [...Array.from({ length: 8 }, () => run("busy")), run("other")];
   expect(started.includes("other")).toBe(availableParallelism() > 1);
   await Promise.all(all);
+});
+
+test("validator: a large batch does not delay another owner on its partition", async () => {
+  send([0], large);
+  send([0], small, "plain", "User:b");
+  expect(order()).toEqual([1]);
+  await drain();
+});
+
+test("validator: schema IDs are collected over several turns, charged, and checked once", async () => {
+  const records = Array.from({ length: 1000 }, (_, id) => ({
+    key: null,
+    value: frameWithSchemaId(id, new Uint8Array(0)),
+    timestamp: 1,
+  }));
+  let readCount = 0;
+  validator.schemas = {
+    cached: () => undefined,
+    current: async () => ((readCount += 1), { isRegistered: (_, id) => id !== 999 }),
+  };
+  using tryInline = spyOn(validator, "tryInline");
+  send(new Array(400).fill(0), buildBatch(records), "checked");
+  expect(tryInline.mock.results.at(-1)?.value).toBeNull();
+  expect(budgets.requests.used).toBeGreaterThan(30e6);
+  await drain();
+  expect(validationResults()).toMatchObject(
+    new Array(400).fill({ recordErrors: [{ batchIndex: 999 }] }),
+  );
+  expect([readCount, budgets.requests.used]).toEqual([1, 0]);
 });

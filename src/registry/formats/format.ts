@@ -46,6 +46,11 @@ export function checkFieldCount(count: number): void {
     throw new Error(`it has more than ${registryLimits.fieldsMax} fields`);
 }
 
+export function checkFullName(name: string): string {
+  if (name.length <= registryLimits.nameCharsMax) return name;
+  throw new Error(`a full name has more than ${registryLimits.nameCharsMax} characters`);
+}
+
 export function checkDepth(depth: number): void {
   if (depth > registryLimits.depthMax)
     throw new Error(`it is nested deeper than ${registryLimits.depthMax} levels`);

@@ -1,6 +1,7 @@
 // JSON with a depth limit and without rounding of 64-bit integers.
 
-import { JsonScanner } from "../../text/json_scanner.ts";
+import { hasMoreJsonValues, JsonScanner } from "../../text/json_scanner.ts";
+import { registryLimits } from "../contract.ts";
 import { checkDepth } from "./format.ts";
 
 declare global {
@@ -25,7 +26,10 @@ export function isObject(value: unknown): value is JsonObject {
 
 /** `toNumber` converts the source text of each number. */
 export function parseJson(text: string, toNumber: (source: string) => unknown = Number): unknown {
-  checkDepth(scanner.reset(Buffer.from(text)).measureDepth());
+  const bytes = Buffer.from(text);
+  checkDepth(scanner.reset(bytes).measureDepth());
+  if (hasMoreJsonValues(bytes, registryLimits.valuesMax))
+    throw new Error(`it has more than ${registryLimits.valuesMax} values`);
   return JSON.parse(text, (_key, value: unknown, parsed?: { readonly source: string }) =>
     typeof value === "number" && parsed !== undefined ? toNumber(parsed.source) : value,
   );
@@ -61,6 +65,16 @@ export function parseWithLongs(text: string, toLong: (digits: string) => unknown
       ? toLong(source)
       : Number(source),
   );
+}
+
+/** Throws instead of building a huge text, because a worker cannot be interrupted meanwhile. */
+export function stringifyBounded(value: unknown): string {
+  let chars = 0;
+  return JSON.stringify(value, (key, each: unknown) => {
+    chars += key.length + (typeof each === "string" ? each.length : 0);
+    if (chars > registryLimits.decodedBytesMax) throw new Error("its JSON is too large");
+    return each;
+  });
 }
 
 export function sortKeys(value: unknown): unknown {

@@ -1,10 +1,13 @@
 // Everything that parses a schema. These tasks take untrusted input, so the server runs them in a
 // worker. Their arguments and results are plain data.
 
+import { heapSize } from "bun:jsc";
+import { abbreviate } from "../../text/abbreviate.ts";
 import { registryLimits, type Source } from "../contract.ts";
 import { avro } from "./avro/avro.ts";
 import { attempt, type Format, type Outcome } from "./format.ts";
 import { jsonSchema } from "./json_schema/json_schema.ts";
+import type { ProtoSchema } from "./protobuf/compile.ts";
 import { protobuf, serializeDescriptor } from "./protobuf/protobuf.ts";
 
 export { attempt, type Outcome } from "./format.ts";
@@ -15,20 +18,24 @@ const formats: Readonly<Record<Source["schemaType"], Format<unknown>>> = {
   PROTOBUF: protobuf,
 };
 
+/** A parsed schema can be thousands of times as large as its text, so the heap also limits the cache. */
 const cachedCharsMax = 1_000_000;
+const heapBytesMax = heapSize() + 32 * 1024 * 1024;
+const incompatibilitiesMax = 100;
+const reportCharsMax = 4096;
 const cache = new Map<string, unknown>();
 let cachedChars = 0;
 
 function parse(source: Source): unknown {
   const key = JSON.stringify(source);
-  if (cache.has(key)) return cache.get(key);
-  if (cachedChars > cachedCharsMax) {
+  let parsed = cache.get(key);
+  if ((parsed === undefined && cachedChars > cachedCharsMax) || heapSize() > heapBytesMax) {
     cache.clear();
     cachedChars = 0;
   }
-  const parsed = formats[source.schemaType].parse(source);
+  parsed ??= formats[source.schemaType].parse(source);
+  if (!cache.has(key)) cachedChars += key.length;
   cache.set(key, parsed);
-  cachedChars += key.length;
   return parsed;
 }
 
@@ -66,12 +73,18 @@ export const tasks = {
 
   /** Both schemas have the same type. */
   compare(reader: Source, writer: Source) {
-    return formats[reader.schemaType].compare(parse(reader), parse(writer));
+    const found = formats[reader.schemaType].compare(parse(reader), parse(writer));
+    return found.slice(0, incompatibilitiesMax).map(({ rule, path, detail }) => ({
+      rule,
+      // Reading any part of a path would copy all of it, and recursive types repeat their names.
+      path: path.length > reportCharsMax ? "a very long path" : path,
+      detail: abbreviate(detail, reportCharsMax),
+    }));
   },
 
   /** Returns a Protobuf schema as a FileDescriptorProto in base64. */
   serialize(source: Source): string {
-    return serializeDescriptor(protobuf.parse(source));
+    return serializeDescriptor(parse(source) as ProtoSchema); // proof: only Protobuf is serialized
   },
 
   /** Fails the remaining payloads once the JSON exceeds `charsMax`. */

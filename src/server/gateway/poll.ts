@@ -158,6 +158,8 @@ export class Poll {
    */
   async next(limit: number, waitMs: number): Promise<Page> {
     if (this.#unread.length === 0 || this.#abort.signal.aborted) await this.#refill(waitMs);
+    // A slow client can take long to read what one fetch has returned.
+    else this.#session.authorize("Read", "Topic", this.#topic.name);
     const roomBytes = Math.max(this.#session.readBytesMax, this.#memory.largestBytes);
     const bytes = Math.min(Math.max(this.#bytesMax, decodedBytesMax), roomBytes);
     const budget = { records: limit, bytes, headers: decodedHeadersMax };

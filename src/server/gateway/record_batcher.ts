@@ -1,6 +1,7 @@
 // Partitions the records of a request, builds one batch per partition and produces the batches.
 
 import { type Offset, type PartitionIndex } from "../../base/ids.ts";
+import { gatewayElementBytes } from "../../base/limits.ts";
 import { type Topic } from "../../core/metadata/metadata.ts";
 import { partitionOfKey } from "../../wire/murmur2.ts";
 import { BatchBuilder, type NewRecord } from "../../wire/records.ts";
@@ -85,6 +86,12 @@ export class RecordBatcher {
   /** A condition covers one batch, so the records of a partition must not be split. */
   get #isConditional(): boolean {
     return this.#conditions.idempotency !== undefined || this.#conditions.expectedEnd !== undefined;
+  }
+
+  /** Charges parsed records, which their request keeps until it responds. Throws `busy`. */
+  reserve(records: readonly NewRecord[]): void {
+    const count = records.reduce((sum, { headers }) => sum + 1 + (headers?.length ?? 0), 0);
+    this.#session.reserve(count * gatewayElementBytes);
   }
 
   /** Returns the record's partition. Throws `unknown-partition` if it does not exist. */
@@ -192,6 +199,7 @@ export function sendRecords(
   records: readonly (NewRecord & { readonly partition?: number | null })[],
   defaultPartition: number | null = null,
 ): Promise<ProduceResults> {
+  batcher.reserve(records);
   const routed = records.map((record) => ({
     record,
     partition: batcher.partitionFor({

@@ -44,7 +44,7 @@ import { ownerOf } from "../../contracts/host/memory_plan.ts";
 import type { ClientSocket } from "../access/socket_table.ts";
 import type { FetchMemory } from "./fetch_memory.ts";
 import type { Gateway } from "./gateway.ts";
-import { adminProblem, loginEnded, Problem, problemOf, unknownOutcome } from "./problems.ts";
+import { adminProblem, busy, loginEnded, Problem, problemOf, unknownOutcome } from "./problems.ts";
 import { ProduceQueue } from "./produce_queue.ts";
 import type { Router } from "./router.ts";
 import { SessionThrottle } from "./session_throttle.ts";
@@ -119,6 +119,13 @@ export class Session implements Endpoint, Cluster {
     if (this.#retainedBytes === null) return;
     this.gateway.budgets.requests.charge(this.owner, bytes);
     this.#retainedBytes += bytes;
+  }
+
+  /** Like `retain`, for what a request builds from its input. Throws `busy` if it does not fit. */
+  reserve(bytes: number): void {
+    if (this.#retainedBytes === null) return;
+    if (!this.gateway.budgets.requests.makeRoom(this.owner, bytes)) throw busy();
+    this.retain(bytes);
   }
 
   /** A session that outlasts a request calls this at its start, and then retains nothing. */

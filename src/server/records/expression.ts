@@ -3,7 +3,9 @@
 // cannot interrupt one huge allocation or a backtracking regex, so `restrict` rules those out.
 
 import { type ASTNode, Environment } from "@marcbachmann/cel-js";
+import { storedJsonValuesMax } from "../../base/limits.ts";
 import type { RecordPart } from "../../contracts/log/schema_frame.ts";
+import { hasMoreJsonValues } from "../../text/json_scanner.ts";
 import { compileRegex, type Regex } from "../../text/regex.ts";
 import type { StoredRecord } from "../../wire/records.ts";
 import type { Decoded } from "../registry/serde.ts";
@@ -129,6 +131,11 @@ const ambiguousNumber =
 
 /** Integers become CEL's `int`, with all 64 bits. A reviver is slow, so it is the exception. */
 function parseJson(text: string): unknown {
+  if (
+    text.length > storedJsonValuesMax &&
+    hasMoreJsonValues(Buffer.from(text), storedJsonValuesMax)
+  )
+    throw new Error(`it has more than ${storedJsonValuesMax} JSON values`);
   return ambiguousNumber.test(text) ? JSON.parse(text, keepIntegers) : withInts(JSON.parse(text));
 }
 

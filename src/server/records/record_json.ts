@@ -3,9 +3,9 @@
 // stores the same bytes, except for line breaks in embedded JSON and whitespace around it. The `text`
 // format preserves those too.
 
-import { jsonDepthMax } from "../../base/limits.ts";
+import { jsonDepthMax, storedJsonValuesMax } from "../../base/limits.ts";
 import type { RecordPart } from "../../contracts/log/schema_frame.ts";
-import { JsonScanner } from "../../text/json_scanner.ts";
+import { hasMoreJsonValues, JsonScanner } from "../../text/json_scanner.ts";
 import type { RecordHeader, StoredRecord } from "../../wire/records.ts";
 import type { Decoded } from "../registry/serde.ts";
 import { isoTime } from "./iso_time.ts";
@@ -62,6 +62,12 @@ function renderField(name: string, bytes: Uint8Array | null, format: Format): st
   return `"${name}":${JSON.stringify(text)}`;
 }
 
+/** Whether the bytes are within the limits on stored JSON. They need not be JSON. */
+export function canParse(bytes: Uint8Array): boolean {
+  const depth = scanner.reset(bytes).measureDepth();
+  return depth <= jsonDepthMax && !hasMoreJsonValues(bytes, storedJsonValuesMax);
+}
+
 export function decodeUtf8(bytes: Uint8Array): string | null {
   try {
     return decoder.decode(bytes);
@@ -77,7 +83,7 @@ export function decodeUtf8(bytes: Uint8Array): string | null {
 function canEmbed(text: string, bytes: Uint8Array): boolean {
   // The first character rules out most text that is not JSON.
   if (!/^\s*[-{[0-9tf]/.test(text)) return false;
-  if (scanner.reset(bytes).measureDepth() > jsonDepthMax) return false;
+  if (!canParse(bytes)) return false;
   try {
     const value: unknown = JSON.parse(text);
     return typeof value !== "number" || JSON.stringify(value) === text || isExact(text, value);

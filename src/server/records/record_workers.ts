@@ -2,7 +2,13 @@
 // a slow expression cannot delay a consumer.
 
 import { availableParallelism } from "node:os";
-import { inlineRecordsMax, inlineRenderBytesMax } from "../../base/limits.ts";
+import {
+  gatewayElementBytes,
+  inlineRecordsMax,
+  inlineRecordsPerTurnMax,
+  inlineRenderBytesMax,
+  inlineRenderBytesPerTurnMax,
+} from "../../base/limits.ts";
 import type { SchemaId } from "../../contracts/log/schema_frame.ts";
 import { libraryPath } from "../../storage/storage.ts";
 import { Problem } from "../gateway/problems.ts";
@@ -57,7 +63,8 @@ async function run<Result>(
   }));
   recordStats.tasks[task.kind] += 1;
   // A page waits here after its poll has stopped, and rendering multiplies it.
-  const bytes = task.kind === "render" ? 3 * task.batches.length : 0;
+  const pageBytes = task.kind === "render" ? 3 * task.batches.length : 0;
+  const bytes = pageBytes + gatewayElementBytes * (task.schemas?.size ?? 0);
   budgets.responses.charge(owner, bytes);
   try {
     return (await pool.run(task, owner)) as Result; // proof: the worker ran that task
@@ -83,6 +90,19 @@ export async function runScan(session: Session, task: ScanTask): Promise<ScanRes
   );
 }
 
+/** What the data thread has rendered in this turn of the event loop. */
+let rendered: { count: number; size: number } | null = null;
+
+function admitInline({ count, headerCount, size }: Page): boolean {
+  if (count === 0) return true;
+  if (count + headerCount > inlineRecordsMax || size > inlineRenderBytesMax) return false;
+  if (rendered === null) setImmediate(() => (rendered = null));
+  rendered ??= { count: 0, size: 0 };
+  rendered.count += count + headerCount;
+  rendered.size += size;
+  return rendered.count <= inlineRecordsPerTurnMax && rendered.size <= inlineRenderBytesPerTurnMax;
+}
+
 /** Schemas are untrusted, so the `schema` format needs a worker at any size. */
 export async function renderPage(
   session: Session,
@@ -92,15 +112,13 @@ export async function renderPage(
 ): Promise<Uint8Array<ArrayBuffer>> {
   const formats = { keyFormat, valueFormat };
   const needsSchemas = page.count > 0 && (keyFormat === "schema" || valueFormat === "schema");
-  const isSmall =
-    page.count + page.headerCount <= inlineRecordsMax && page.size <= inlineRenderBytesMax;
   const onWorker = (schemas: Schemas | null) => {
     const batches = new Uint8Array(Bun.concatArrayBuffers(page.batches));
     const { partitions } = page;
     const task = { kind: "render", batches, partitions, layout, formats, schemas } as const;
     return run<RenderResult>(session, task, "Request fewer records, or another format.");
   };
-  let result: RenderResult = await (isSmall && !needsSchemas
+  let result: RenderResult = await (!needsSchemas && admitInline(page)
     ? render(recordsOf(page), layout, formats)
     : onWorker(null));
   while ("missing" in result)

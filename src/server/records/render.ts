@@ -1,10 +1,8 @@
 // Renders a page of records as the body of a response. A small page is rendered on the data thread,
 // and a large one by the same code on a worker.
 
-import { jsonDepthMax } from "../../base/limits.ts";
-import { JsonScanner } from "../../text/json_scanner.ts";
 import { formatPositions, type PageRecord, type Receipts } from "../gateway/page.ts";
-import { decodeUtf8, type Formats, renderRecord } from "./record_json.ts";
+import { canParse, decodeUtf8, type Formats, renderRecord } from "./record_json.ts";
 import type { SchemaDecoder } from "./schema_decoder.ts";
 
 /** `positions` are the next offsets before the page. */
@@ -114,11 +112,9 @@ function renderForRestProxy(page: readonly PageRecord[], topic: string, isJson: 
   return { body: encoder.encode(`[${records.join()}]`) };
 }
 
-const scanner = new JsonScanner();
-
 /** Returns null unless the bytes are a JSON text. */
 function asJson(bytes: Uint8Array): string | null {
-  if (scanner.reset(bytes).measureDepth() > jsonDepthMax) return null;
+  if (!canParse(bytes)) return null;
   const text = decodeUtf8(bytes);
   try {
     JSON.parse(text ?? "");

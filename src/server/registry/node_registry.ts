@@ -5,6 +5,7 @@ import { nodeOwner } from "../../contracts/host/memory_plan.ts";
 import { RegistryStore, SchemaRegistry } from "../../registry/registry.ts";
 import type { Gateway } from "../gateway/gateway.ts";
 import { Session } from "../gateway/session.ts";
+import { estimateSize } from "../requests/request.ts";
 import { SchemaWorker } from "./schema_worker.ts";
 import { TopicLog } from "./topic_log.ts";
 
@@ -15,6 +16,8 @@ const growthBytes = { min: 64 * 1024 * 1024, max: 256 * 1024 * 1024 };
 
 export class NodeRegistry extends SchemaRegistry {
   readonly worker: SchemaWorker;
+  /** By owner: resolves when its last waiting reader resumes. */
+  readonly #lastTurns = new Map<string, Promise<void>>();
 
   constructor(gateway: Gateway) {
     const worker = new SchemaWorker({
@@ -35,8 +38,24 @@ export class NodeRegistry extends SchemaRegistry {
   /** The same registry, with its tasks charged to the session's owner. A task can outlast the login. */
   usedBy(session: Session): SchemaRegistry {
     const run = this.worker.runnerFor(session.owner);
-    return new SchemaRegistry(this.store, (name, ...args) =>
-      run(name, ...args).finally(() => session.checkLogin()),
+    return new SchemaRegistry(
+      this.store,
+      async (name, ...args) => {
+        const result = await run(name, ...args).finally(() => session.checkLogin());
+        // It can be far larger than the request, which keeps it while it waits for further tasks.
+        session.reserve(estimateSize(result));
+        return result;
+      },
+      () => this.#nextTurn(session.owner),
     );
+  }
+
+  /** A reader may scan the whole registry, so each turn of the event loop resumes one per owner. */
+  async #nextTurn(owner: string): Promise<void> {
+    const previous = this.#lastTurns.get(owner) ?? Promise.resolve();
+    const turn = previous.then(() => new Promise<void>(setImmediate));
+    this.#lastTurns.set(owner, turn);
+    await turn;
+    if (this.#lastTurns.get(owner) === turn) this.#lastTurns.delete(owner);
   }
 }

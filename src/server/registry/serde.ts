@@ -1,5 +1,6 @@
 // Converts keys and values between Confluent's framing and JSON, with one worker task per schema.
 
+import { gatewayElementBytes } from "../../base/limits.ts";
 import {
   latestVersion,
   RegistryError,
@@ -50,8 +51,8 @@ export async function resolveSchemas(session: Session, ids: readonly SchemaId[])
     schemas.set(id, { ...label, error: `schema ${id} not found` });
     try {
       if (version === undefined) continue;
-      const source = state.sourceOf(version);
-      for (const { text } of [source, ...source.dependencies]) chars += text.length;
+      const { source, size } = state.closureOf(version);
+      chars += size;
       schemas.set(id, { ...label, source });
     } catch (error) {
       if (!(error instanceof RegistryError)) throw error;
@@ -117,6 +118,7 @@ export async function encodeFramed(
 ) {
   const { subject, version: requested = latestVersion, message = null } = target;
   session.authorize("Describe", "Subject", subject);
+  session.reserve(texts.length * gatewayElementBytes);
   const registry = await registryOf(session);
   const state = await registry.current();
   const schema = state.requireVersion(subject, requested);
@@ -132,7 +134,11 @@ export async function encodeFramed(
   const values = texts.map((text, index) => {
     const outcome = text === null ? undefined : outcomes.next().value;
     if (outcome === undefined) return null;
-    if (outcome.kind === "ok") return frameWithSchemaId(id, outcome.value);
+    if (outcome.kind === "ok") {
+      // Defaults can make a record far larger than its JSON, and the caller copies it.
+      session.reserve(3 * outcome.value.length);
+      return frameWithSchemaId(id, outcome.value);
+    }
     const detail = `a record does not match version ${version} of subject "${subject}": ${outcome.message}. Correct it and send it again.`;
     throw new Problem("invalid-record", detail, { index });
   });

@@ -3,8 +3,8 @@
 // converted to the topic's compression.type; and its header gets the true max timestamp, which the
 // time index and retention rely on. Source: Kafka's LogValidator. A mirrored batch is only summarized.
 //
-// A request that needs a worker is deferred, and so is every later request for one of its
-// partitions. Batches therefore reach a partition in arrival order, and other partitions do not wait.
+// A request that needs a worker is deferred, and so is every later request of its owner for one of its
+// partitions. A client's batches therefore reach a partition in arrival order, and no others wait.
 
 import { f64At, viewOf } from "../../base/arrays.ts";
 import type { ProduceRequest } from "../../../proto/kafka/00_produce.ts";
@@ -73,12 +73,23 @@ export interface ProduceCall extends Call<ProduceRequest> {
   readonly identity?: Identity | null | undefined;
 }
 
+/** The deferred requests of one owner. */
+interface Backlog {
+  /** They count as request memory, even after a disconnect. */
+  bytes: number;
+  /** Per slot: resolves when its newest deferred request has been submitted. */
+  readonly tails: Map<number, Promise<void>>;
+  allSubmitted: Promise<void>;
+}
+
 type ValidationResults = Map<number, BatchRejection | null>;
 
 /** A request with more batches gets its own array. */
 const reusedSummariesMax = 1024;
 /** Stands in for a batch that is already rejected. The broker only checks that it is not empty. */
 const rejectedBatch = new Uint8Array(1);
+/** Estimated memory of a schema ID or a record error. A compressed batch can have one per byte. */
+const findingBytes = 128;
 const mebibyte = 1024 * 1024;
 /** zstd's limit, the highest of all codecs: four bytes encode a block of 128 KiB. */
 const compressionRatioMax = 32_768;
@@ -118,11 +129,8 @@ export class ProduceValidator {
   readonly #host: ValidatorHost;
   /** Reused by requests that are not deferred. */
   readonly #summaries = new Float64Array(reusedSummariesMax * summaryStride);
-  /** Per slot: resolves when its newest deferred request has been submitted. */
-  readonly #tails = new Map<number, Promise<void>>();
-  #allSubmitted = Promise.resolve();
-  /** Bytes of deferred requests by owner. They count as request memory, even after a disconnect. */
-  readonly #deferredBytes = new Map<string, number>();
+  /** By owner, so that one client's slow requests do not delay others on the same partition. */
+  readonly #backlogs = new Map<string, Backlog>();
 
   constructor(host: ValidatorHost) {
     this.#host = host;
@@ -130,17 +138,17 @@ export class ProduceValidator {
 
   /** While true, the owner's connections hold back new Produce requests. */
   isFull(owner: string): boolean {
-    const bytes = this.#deferredBytes.get(owner);
+    const bytes = this.#backlogs.get(owner)?.bytes;
     const { requests } = this.#host.broker.budgets;
     // Deferred requests cannot be evicted, and the next one may take half of the pool.
     return bytes !== undefined && (bytes > requests.capacity / 4 || !requests.canCharge(owner, 1));
   }
 
-  #charge(owner: string, bytes: number): void {
+  #charge(owner: string, backlog: Backlog, bytes: number): void {
     this.#host.broker.budgets.requests.charge(owner, bytes);
-    const total = (this.#deferredBytes.get(owner) ?? 0) + bytes;
-    if (total === 0) this.#deferredBytes.delete(owner);
-    else this.#deferredBytes.set(owner, total);
+    backlog.bytes += bytes;
+    if (backlog.bytes === 0) this.#backlogs.delete(owner);
+    else this.#backlogs.set(owner, backlog);
   }
 
   /** Takes over `call.request`. Its batches only need to stay valid until this returns. */
@@ -149,12 +157,13 @@ export class ProduceValidator {
     const length = batchCount(call.request) * summaryStride;
     const summaries = length > this.#summaries.length ? new Float64Array(length) : this.#summaries;
     const entries = this.#summarize(call, summaries, validationResults);
+    const tails = this.#backlogs.get(ownerOf(call))?.tails;
     let isDeferred = false;
     for (const entry of entries) {
       const result = entry.task === null ? null : this.tryInline(entry.task);
       if (result !== null) applyResult(entry, result, summaries, validationResults);
-      isDeferred ||=
-        entry.task !== null || this.#tails.has(entry.slot) || this.#hasUnknownSchemaId(entry);
+      if (this.#hasUnknownSchemaId(entry) || entry.task !== null || tails?.has(entry.slot))
+        isDeferred = true;
     }
     if (!isDeferred) return this.#submit({ ...call, summaries, validationResults }, entries);
     void this.#defer(
@@ -220,9 +229,12 @@ export class ProduceValidator {
     return entries;
   }
 
-  #hasUnknownSchemaId(entry: Entry): entry is Entry & { schemaIds: SchemaIds } {
+  /** Drops the entry's schema IDs if they are all known. */
+  #hasUnknownSchemaId(entry: Entry): boolean {
     const { topic, schemaIds } = entry;
-    return schemaIds !== null && checkSchemaIds(topic, schemaIds, this.schemas?.cached()) !== null;
+    if (schemaIds !== null && checkSchemaIds(topic, schemaIds, this.schemas?.cached()) === null)
+      entry.schemaIds = null;
+    return entry.schemaIds !== null;
   }
 
   async #defer(
@@ -231,25 +243,53 @@ export class ProduceValidator {
     validationResults: ValidationResults,
   ): Promise<void> {
     const submitted = Promise.withResolvers<void>();
-    const predecessors = new Set(entries.flatMap(({ slot }) => this.#tails.get(slot) ?? []));
-    const allEarlier = this.#allSubmitted;
-    this.#allSubmitted = allEarlier.then(() => submitted.promise);
+    const owner = ownerOf(call);
+    const backlog = this.#backlogs.get(owner) ?? {
+      bytes: 0,
+      tails: new Map<number, Promise<void>>(),
+      allSubmitted: Promise.resolve(),
+    };
+    const { tails, allSubmitted: allEarlier } = backlog;
+    const predecessors = new Set(entries.flatMap(({ slot }) => tails.get(slot) ?? []));
+    backlog.allSubmitted = allEarlier.then(() => submitted.promise);
+    const listed = { recordErrorCount: 0 };
+    const limitErrors = ({ at }: Entry): void => {
+      const rejection = validationResults.get(at);
+      if (rejection?.recordErrors) validationResults.set(at, limitRecordErrors(rejection, listed));
+    };
     let bytes = 0;
+    let idCount = 0;
     for (const entry of entries) {
-      this.#tails.set(entry.slot, submitted.promise);
+      tails.set(entry.slot, submitted.promise);
       entry.batch = new Uint8Array(entry.batch);
       if (entry.task !== null) entry.task = { ...entry.task, batch: entry.batch };
       bytes += entry.batch.length;
+      idCount += (entry.schemaIds?.key.size ?? 0) + (entry.schemaIds?.value.size ?? 0);
+      limitErrors(entry);
     }
-    const owner = ownerOf(call);
-    const decodedBytes = detachRequest(call.request);
-    this.#charge(owner, bytes + decodedBytes);
+    const decodedBytes =
+      detachRequest(call.request) + findingBytes * (idCount + listed.recordErrorCount);
+    this.#charge(owner, backlog, bytes + decodedBytes);
     await Promise.all(predecessors);
 
-    const listed = { recordErrorCount: 0 };
+    // The schema may have just been registered through another node. A request reads the registry
+    // once, and keeps the IDs of only one decompressed batch at a time.
+    let registered: ReturnType<SchemaSource["current"]> | undefined;
+    const recheck = async (entry: Entry): Promise<void> => {
+      const { topic, schemaIds, at } = entry;
+      if (schemaIds === null) return;
+      entry.schemaIds = null;
+      const rejection = await recheckSchemaIds(
+        topic,
+        schemaIds,
+        (registered ??= this.schemas?.current()),
+      );
+      if (rejection !== null) validationResults.set(at, rejection);
+    };
     let isRevoked = false;
     let budget = decompressedRequestBytesMax;
     for (const entry of entries) {
+      if (entry.schemaIds !== null) await recheck(entry);
       if (entry.task === null) continue;
       isRevoked ||= call.identity?.isValid() === false;
       if (isRevoked) break;
@@ -266,26 +306,16 @@ export class ProduceValidator {
       const worstCase = Math.min(decompressedBatchBytesMax, batch.length * compressionRatioMax);
       budget -= typeof result === "string" ? worstCase : result.decompressedBytes;
       applyResult(entry, result, call.summaries, validationResults);
-      const rejection = validationResults.get(entry.at);
-      if (rejection?.recordErrors)
-        validationResults.set(entry.at, limitRecordErrors(rejection, listed));
+      limitErrors(entry);
       bytes += entry.batch.length - batch.length;
-      this.#charge(owner, entry.batch.length - batch.length);
+      this.#charge(owner, backlog, entry.batch.length - batch.length);
+      if (this.#hasUnknownSchemaId(entry)) await recheck(entry);
     }
 
-    // The schema may have just been registered through another node.
-    const rechecks = entries
-      .filter((entry) => this.#hasUnknownSchemaId(entry))
-      .map(async ({ topic, schemaIds, at }) => {
-        const rejection = await recheckSchemaIds(topic, schemaIds, this.schemas);
-        if (rejection !== null) validationResults.set(at, rejection);
-      });
-    if (rechecks.length > 0) await Promise.all(rechecks);
-
     this.#host.whenWritable(bytes, () => {
-      this.#charge(owner, -bytes - decodedBytes);
+      this.#charge(owner, backlog, -bytes - decodedBytes);
       for (const { slot } of entries) {
-        if (this.#tails.get(slot) === submitted.promise) this.#tails.delete(slot);
+        if (tails.get(slot) === submitted.promise) tails.delete(slot);
       }
       if (isRevoked || call.identity?.isValid() === false)
         for (const { at } of entries) validationResults.set(at, rejections.revoked);

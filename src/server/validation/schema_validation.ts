@@ -47,10 +47,10 @@ export function checkSchemaIds(
 export async function recheckSchemaIds(
   topic: Topic,
   ids: SchemaIds,
-  source: SchemaSource | null,
+  registered: Promise<RegisteredIds> | undefined,
 ): Promise<BatchRejection | null> {
   try {
-    return checkSchemaIds(topic, ids, await source?.current());
+    return checkSchemaIds(topic, ids, await registered);
   } catch (error) {
     const reason = error instanceof Error ? error.message : String(error);
     return {

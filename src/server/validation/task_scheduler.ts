@@ -27,11 +27,12 @@ export function tryInline<T extends BatchTask>(task: T): TaskResult<T> | null {
   if (task.kind === "validate" && task.codec !== codec) return null;
   if (task.batch.length > inlineBatchBytesMax || inlineBytes >= inlineBytesPerTurnMax) return null;
   const result = executeTask(task, inlineBatchBytesMax);
-  // The cost of an uncompressed batch is bounded by the read that returned it.
-  if (codec !== Codec.none) {
+  // The cost of an uncompressed stored batch is bounded by the read that returned it.
+  if (codec !== Codec.none || task.kind === "validate") {
     if (inlineBytes === 0) setImmediate(() => (inlineBytes = 0));
     const output = typeof result === "string" ? inlineBatchBytesMax : result.decompressedBytes;
-    inlineBytes += taskOverheadBytes + Math.max(output, task.batch.length);
+    inlineBytes +=
+      (codec === Codec.none ? 0 : taskOverheadBytes) + Math.max(output, task.batch.length);
   }
   return result === "too-large" ? null : result;
 }

@@ -3,7 +3,7 @@
 // schemas that older parsers accepted.
 
 import type { Source } from "../../contract.ts";
-import { checkFieldCount, checkFieldName } from "../format.ts";
+import { checkFieldCount, checkFieldName, checkFullName } from "../format.ts";
 import { isArray, isObject, type JsonObject, parseJson, stripComments } from "../json.ts";
 import { signatureOf } from "./equality.ts";
 import {
@@ -43,8 +43,8 @@ function propertiesOf(json: JsonObject, attributes: readonly string[]): JsonObje
 
 /** A dot in `name` overrides `namespace`. */
 function qualify(name: string, namespace: string): string {
-  if (name.lastIndexOf(".") === 0) return name.slice(1);
-  return name.includes(".") || namespace === "" ? name : `${namespace}.${name}`;
+  if (name.lastIndexOf(".") === 0) return checkFullName(name.slice(1));
+  return checkFullName(name.includes(".") || namespace === "" ? name : `${namespace}.${name}`);
 }
 
 function namespaceOf(fullName: string): string {
@@ -125,6 +125,7 @@ class Parser {
   }
 
   #union(branches: readonly unknown[], namespace: string): AvroType {
+    checkFieldCount(branches.length);
     const types = branches.map((branch) => this.#type(branch, namespace));
     if (types.some(({ typeName }) => typeName === "union"))
       throw new Error("a union must not directly contain a union");

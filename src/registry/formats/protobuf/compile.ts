@@ -11,6 +11,7 @@ import {
   type Registry,
 } from "@bufbuild/protobuf";
 import * as pb from "@bufbuild/protobuf/wkt";
+import { checkFullName } from "../format.ts";
 import { candidatesOf, type OptionTarget, type OptionValues, setOption } from "./options.ts";
 import { fieldNumberMax, type ParsedFile, parseProto } from "./parser.ts";
 
@@ -53,7 +54,7 @@ export function compileProto(name: string, text: string, resolve: ResolveImport)
 }
 
 function join(scope: string, name: string): string {
-  return scope === "" ? name : `${scope}.${name}`;
+  return checkFullName(scope === "" ? name : `${scope}.${name}`);
 }
 
 /** `endOffset` is 1 where a range excludes its end. */
@@ -99,7 +100,7 @@ class Compiler {
 
   compileFile(): void {
     const { proto } = this.#parsed;
-    const scope = proto.package;
+    const scope = checkFullName(proto.package);
     this.#indexTypes(scope, proto.messageType, proto.enumType);
     this.#addOptions(proto, pb.FileOptionsSchema, scope);
     for (const each of proto.messageType) this.#message(each, scope);

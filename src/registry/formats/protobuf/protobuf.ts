@@ -7,12 +7,12 @@ import {
   fromBinary,
   fromJsonString,
   toBinary,
-  toJsonString,
+  toJson,
 } from "@bufbuild/protobuf";
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 import { FileDescriptorProtoSchema } from "@bufbuild/protobuf/wkt";
 import { checkDepth, type Format } from "../format.ts";
-import { parseWithLongs } from "../json.ts";
+import { parseWithLongs, stringifyBounded } from "../json.ts";
 import { builtinFile } from "./builtins.ts";
 import { compareProtobuf } from "./compatibility.ts";
 import { compileProto, link, type ProtoSchema, type ResolveImport } from "./compile.ts";
@@ -91,7 +91,7 @@ export const protobuf: Format<ProtoSchema> = {
     const input = new BinaryReader(payload);
     const type = readMessageType(file, input);
     const message = fromBinary(type, payload.subarray(input.pos));
-    return toJsonString(type, message, { registry, useProtoFieldName: true });
+    return stringifyBounded(toJson(type, message, { registry, useProtoFieldName: true }));
   },
   encode(schema, json, name) {
     const type = findMessage(schema, name);

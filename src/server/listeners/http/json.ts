@@ -1,7 +1,12 @@
 // Parses JSON from clients within limits on size and nesting.
 
 import { countJsonValues, JsonScanner } from "../../../text/json_scanner.ts";
-import { jsonBytesMax, jsonDepthMax, jsonValuesMax } from "../../../base/limits.ts";
+import {
+  gatewayElementBytes,
+  jsonBytesMax,
+  jsonDepthMax,
+  jsonValuesMax,
+} from "../../../base/limits.ts";
 import type { Elysia } from "elysia";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { sessionOf } from "./authentication.ts";
@@ -56,7 +61,11 @@ export function jsonParser(
     requireContentType(request, mediaTypes);
     return await withBody(session, request, bytesMax, (bytes) => {
       // Elysia also pretty-prints an invalid body into its error, on the data thread.
-      if (countJsonValues(bytes, jsonValuesMax) <= jsonValuesMax) return parseJson(bytes);
+      const count = countJsonValues(bytes, jsonValuesMax);
+      if (count <= jsonValuesMax) {
+        session.reserve(count * gatewayElementBytes);
+        return parseJson(bytes);
+      }
       throw new Problem(
         "body-too-large",
         `the body has more than ${jsonValuesMax} JSON values. Split it into several requests.`,

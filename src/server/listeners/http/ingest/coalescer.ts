@@ -21,6 +21,8 @@ export class Coalescer {
    * must not be able to make the broker reject the whole batch.
    */
   add(session: Session, topic: Topic, record: IncomingRecord) {
+    // The batch is sent with the login of its first request.
+    session.checkLogin();
     const { principal, clientAddress, traceparent } = session.caller;
     const key = `${topic.id} ${clientAddress} ${principal} ${traceparent}`;
     const { batcher, results, appends, done } =

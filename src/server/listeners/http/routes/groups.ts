@@ -3,6 +3,7 @@
 import { type Static, Type } from "@sinclair/typebox";
 import { ErrorCode } from "../../../../base/error_code.ts";
 import { none } from "../../../../base/ids.ts";
+import { gatewayElementBytes } from "../../../../base/limits.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { Problem, problemOf } from "../../../gateway/problems.ts";
 import { awaitCoordinator, commitOffsets } from "../../../gateway/groups/requests.ts";
@@ -229,6 +230,7 @@ async function planReset(session: Session, group: string, request: Static<typeof
   const offsets: CommittedOffset[] = [];
   for (const name of new Set(names)) {
     const topic = session.topic(name);
+    session.reserve(topic.slots.length * gatewayElementBytes);
     const partitions = [...topic.slots.keys()];
     const offsetOf = await startOf(session, topic, partitions, request.to);
     for (const partition of partitions)

@@ -35,7 +35,7 @@ const notReadySchema = Type.Object({ status: Type.String(), reasons: Type.Array(
 export function monitoringRoutes(monitoring: Monitoring) {
   let restartWaiters = 0;
   /** Concurrent scrapes share it. */
-  let rendering: Promise<string> | null = null;
+  let rendering: Promise<Uint8Array<ArrayBuffer>> | null = null;
   return new Elysia({ normalize: false, tags: ["Monitoring"] })
     .get("/healthz", () => ({ status: "alive" }), {
       detail: { summary: "Liveness probe" },
@@ -104,7 +104,10 @@ export function monitoringRoutes(monitoring: Monitoring) {
       "/metrics",
       async ({ request }) => {
         const init = { headers: { "content-type": "text/plain; version=0.0.4; charset=utf-8" } };
-        const text = await (rendering ??= monitoring.metrics().finally(() => (rendering = null)));
+        const text = await (rendering ??= monitoring
+          .metrics()
+          .then((each) => Buffer.from(each))
+          .finally(() => (rendering = null)));
         const session = findSession(request);
         return session === undefined ? new Response(text, init) : respond(session, text, init);
       },

@@ -23,11 +23,11 @@ const topicGroup = Type.Object({
 });
 
 async function listGroups(session: Session, name: string, query: Static<typeof pageQuery>) {
+  const page = paginate(await listAllGroups(session), ({ group }) => group, query);
   const partitions = Array.from(session.topic(name).slots, (_, partition) => ({
     topic: name,
     partition,
   }));
-  const page = paginate(await listAllGroups(session), ({ group }) => group, query);
   const ends = await listEndOffsets(session, partitions);
   const items: Static<typeof topicGroup>[] = [];
   for (const { group, state, type } of page.items) {

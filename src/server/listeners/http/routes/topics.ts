@@ -3,6 +3,7 @@
 import { type Static, type TObject, type TProperties, Type } from "@sinclair/typebox";
 import { none, noTopicId, nodeId } from "../../../../base/ids.ts";
 import {
+  gatewayElementBytes,
   httpTopicPageMax,
   stringBytesMax,
   partitionsPerCommandMax,
@@ -186,6 +187,7 @@ export async function listEndOffsets(
       ? session.findTopic(name)
       : undefined;
     if (topic === undefined) continue;
+    session.reserve(topic.slots.length * (gatewayElementBytes + name.length));
     const online = await listOnlinePartitions(session, topic);
     const ends = await offsetsAt(session, topic, latest, "read_uncommitted", online);
     for (const partition of topic.slots.keys())

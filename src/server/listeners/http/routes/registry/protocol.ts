@@ -17,7 +17,7 @@ import type { RegistryState, SchemaRequest } from "../../../../../registry/regis
 import { errorResponse } from "../../../../gateway/problems.ts";
 import type { Session } from "../../../../gateway/session.ts";
 import type { Log } from "../../../../observability/log.ts";
-import { loadRegistry, registryOf } from "../../../../registry/loader.ts";
+import { registryOf } from "../../../../registry/loader.ts";
 import { toProblem } from "../../errors.ts";
 import { MediaType } from "../../media_types.ts";
 import { nullable, responseSchema } from "../../schemas.ts";
@@ -180,7 +180,7 @@ export function toRequest(
 }
 
 export async function currentState(session: Session): Promise<RegistryState> {
-  const state = await (await loadRegistry(session.gateway)).current();
+  const state = await (await registryOf(session)).current();
   session.checkLogin();
   return state;
 }

@@ -111,7 +111,9 @@ async function listUses(session: Session, id: string, query: { deleted?: string 
   return [...state.versionsWithId(requireSchema(session, state, Number(id)).id)]
     .filter((each) => (!each.deleted || isTrue(query.deleted)) && canRead(session, each.subject))
     .map(({ subject, version }) => ({ subject, version }))
-    .sort((a, b) => a.subject.localeCompare(b.subject) || a.version - b.version);
+    .sort((a, b) =>
+      a.subject === b.subject ? a.version - b.version : a.subject < b.subject ? -1 : 1,
+    );
 }
 
 export function schemaRoutes(gateway: Gateway) {
