@@ -200,6 +200,19 @@ test("group isolation: one owner cannot queue more batches than a shard's partit
   expect([queued, commit("alice")]).toEqual([parkedBatchesMax / 2, undefined]);
 });
 
+test("group isolation: a client stays charged for its state in a group that another one writes to", () => {
+  const node = start();
+  const { groups } = node.node.broker.budgets;
+  const metadata = "m".repeat(4000);
+  sendAs(node, "mallory", "OffsetCommit", 9, commitRequest(node, 9, 1, { metadata }));
+  const held = groups.heldBy("User:mallory");
+  sendAs(node, "alice", "OffsetCommit", 9, commitRequest(node, 9, 1, { partition: 1 }));
+  expect(groups.heldBy("User:mallory")).toBe(held);
+  expect(groups.heldBy("User:alice")).toBeWithin(1, 1000);
+  roundTrip(node, "DeleteGroups", 2, { groupsNames: ["g"] });
+  expect(groups.holders()).toEqual([]);
+});
+
 test("group isolation: DeleteGroups waits for the audit log", () => {
   const node = start();
   roundTrip(node, "OffsetCommit", 9, commitRequest(node, 9, 1));

@@ -1,5 +1,5 @@
 // Charges the estimated memory of one shard to a pool (ADR 81). What a key (a group or transactional
-// id) has grown by since the load belongs to the client that last wrote to it. The rest is inherited.
+// id) has grown by since the load belongs to the clients that added it. The rest is inherited.
 
 import type { Budget } from "../../../base/budget.ts";
 import { canAddState, nodeOwner } from "../../../contracts/host/memory_plan.ts";
@@ -9,8 +9,11 @@ const growthReserve = 1 / 8;
 
 export class ShardMemory {
   readonly #budget: Budget;
-  /** Only keys with a positive charge. */
-  readonly #charges = new Map<string, { readonly owner: string; readonly bytes: number }>();
+  /**
+   * The positive charges of each key, one per owner, with the last writer's last. If that one took over
+   * the others, a client could pass its memory on to those who share a group with it.
+   */
+  readonly #charges = new Map<string, { readonly owner: string; bytes: number }[]>();
   #inheritedBytes = 0;
   /** Set by the last `admit`. The records of an operation are applied right after it. */
   #writer: { readonly key: string; readonly owner: string } | null = null;
@@ -21,7 +24,7 @@ export class ShardMemory {
 
   /** Who is charged without a caller: the key's last writer, or an inherited key itself. */
   payerOf(key: string): string {
-    return this.#charges.get(key)?.owner ?? `id:${key}`;
+    return this.#charges.get(key)?.at(-1)?.owner ?? `id:${key}`;
   }
 
   /** Whether the node has room for state that a load can do without. */
@@ -45,26 +48,35 @@ export class ShardMemory {
 
   /** The client that last added to the key, or the node if none has since the load. */
   ownerOf(key: string): string {
-    return this.#charges.get(key)?.owner ?? nodeOwner;
+    return this.#charges.get(key)?.at(-1)?.owner ?? nodeOwner;
   }
 
   /** Records that the key has grown by `bytes`, or shrunk if that is negative. */
   resize(key: string, bytes: number): void {
     if (bytes === 0) return;
-    const before = this.#charges.get(key);
-    const owner = this.#writer?.key === key ? this.#writer.owner : before?.owner;
-    const total = (before?.bytes ?? 0) + bytes;
-    const owned = owner === undefined ? 0 : Math.max(0, total);
-    this.#inherit(total - owned);
-    if (before !== undefined) this.#budget.charge(before.owner, -before.bytes);
-    if (owner === undefined || owned === 0) return void this.#charges.delete(key);
-    this.#budget.charge(owner, owned);
-    this.#charges.set(key, { owner, bytes: owned });
+    const charges = this.#charges.get(key) ?? [];
+    const writer = this.#writer?.key === key ? this.#writer.owner : null;
+    if (writer !== null && charges.at(-1)?.owner !== writer) {
+      const at = charges.findIndex(({ owner }) => owner === writer);
+      charges.push(...(at < 0 ? [{ owner: writer, bytes: 0 }] : charges.splice(at, 1)));
+    }
+    let left = bytes;
+    for (let last = charges.at(-1); last !== undefined && left !== 0; last = charges.at(-1)) {
+      const change = Math.max(left, -last.bytes);
+      this.#budget.charge(last.owner, change);
+      last.bytes += change;
+      left -= change;
+      if (last.bytes === 0) charges.pop();
+    }
+    this.#inherit(left);
+    if (charges.length === 0) this.#charges.delete(key);
+    else this.#charges.set(key, charges);
   }
 
   /** Releases everything, because the shard is discarded. */
   clear(): void {
-    for (const { owner, bytes } of this.#charges.values()) this.#budget.charge(owner, -bytes);
+    for (const charges of this.#charges.values())
+      for (const { owner, bytes } of charges) this.#budget.charge(owner, -bytes);
     this.#charges.clear();
     this.#inherit(-this.#inheritedBytes);
     this.#writer = null;
