@@ -36,9 +36,12 @@ export class TimeSlices {
     this.#clock = clock;
   }
 
-  /** Records the start of a request. If it returns false, the caller must `wait`. */
-  tryStart(owner: string): boolean {
-    if (owner !== this.#lastOwner && this.#lastOwner !== null)
+  /**
+   * Records the start of a request. If it returns false, the caller must `wait`. Expensive work is
+   * sliced even for a single owner, because it would also delay replication.
+   */
+  tryStart(owner: string, isExpensive = false): boolean {
+    if (isExpensive || (owner !== this.#lastOwner && this.#lastOwner !== null))
       this.#sharedUntil = this.#host.now() + activeMs;
     this.#lastOwner = owner;
     if (this.#waitingCount === 0 && this.#host.now() >= this.#sharedUntil) return true;

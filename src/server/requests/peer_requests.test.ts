@@ -10,6 +10,7 @@ import { resolveLibrary, Store } from "../../storage/storage.ts";
 import { apis } from "../../wire/apis.ts";
 import { defaultOf } from "../../wire/layout.ts";
 import { PeerTransport } from "../peers/peers.ts";
+import { TimeSlices } from "../access/time_slices.ts";
 import { PeerRequests } from "./peer_requests.ts";
 import type { ApiRequest, RequestBody, RequestName, RequestResult } from "./request.ts";
 
@@ -21,6 +22,12 @@ class TestNode {
   readonly data: PeerTransport;
   readonly requests: PeerRequests;
   readonly responses = new Budget(8_000_000);
+  /** Each reading of the clock takes a whole slice. */
+  #clock = 0;
+  readonly slices = new TimeSlices(
+    { now: () => 0, defer: (run) => setImmediate(run) },
+    () => (this.#clock += 2),
+  );
   readonly received: { request: ApiRequest; complete(result: unknown): void }[] = [];
   /** For each replication frame, the number of requests that arrived before it. */
   readonly replicationFrames: number[] = [];
@@ -43,7 +50,7 @@ class TestNode {
       sink: { onFrame: () => void this.replicationFrames.push(this.received.length) },
       log: { debug() {}, info() {}, warn() {}, error() {} },
     });
-    this.requests = new PeerRequests(this.data, this.responses);
+    this.requests = new PeerRequests(this.data, this.responses, this.slices);
     this.requests.handler = this;
   }
 
@@ -175,6 +182,20 @@ test("server: fetched records are charged on both nodes before they are kept", a
     "busy",
   ]);
   expect(server.responses.used).toBe(0);
+});
+
+test("server: large responses to one owner are encoded in separate time slices", async () => {
+  const records = new Uint8Array(600_000);
+  const results = [0, 1, 2].map(() =>
+    client.requests.send(target, { api: "Fetch", caller, body: fetchRequest }),
+  );
+  await arrived(3);
+  for (const { request, complete } of server.received) {
+    request.admitRecords?.(records.length);
+    complete({ kind: "response", body: fetchResponseOf(records) });
+  }
+  expect((await Promise.all(results)).every(({ kind }) => kind === "response")).toBe(true);
+  expect([server.slices.waits, server.responses.used]).toEqual([2, 0]);
 });
 
 test("server: a response waits for room in the send buffer", async () => {

@@ -17,6 +17,7 @@ import { decodeMessage, encodeMessage } from "../../wire/codec.ts";
 import { type AnyMessage, hasVersion } from "../../wire/layout.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import { Writer } from "../../wire/writer.ts";
+import type { TimeSlices } from "../access/time_slices.ts";
 import type { PeerTransport, PeerSink } from "../peers/peers.ts";
 import {
   admitResult,
@@ -33,6 +34,8 @@ import {
 
 /** How often a response is offered to a full send buffer. */
 const sendRetryMs = 5;
+/** Copying this many bytes of records takes a large part of a time slice. */
+const slicedBytesMin = 512 * 1024;
 
 type Envelope = MessageOf<typeof PeerRequest>;
 
@@ -60,11 +63,13 @@ export class PeerRequests implements PeerSink {
   handler: RequestHandler | null = null;
   readonly #transport: PeerTransport;
   readonly #responses: Budget;
+  readonly #slices: TimeSlices;
   readonly #peers = new Map<NodeId, PeerState>();
   #nextId = 1;
 
   /** Adds the `request` channel to `listener`. Unsent responses are charged to `responses`. */
-  constructor(listener: PeerTransport, responses: Budget) {
+  constructor(listener: PeerTransport, responses: Budget, slices: TimeSlices) {
+    this.#slices = slices;
     this.#responses = responses;
     this.#transport = listener.addChannel("request", this);
   }
@@ -185,6 +190,7 @@ export class PeerRequests implements PeerSink {
     const caller = { principal, clientAddress, traceparent: envelope.traceparent };
     const owner = ownerOf(caller);
     let chargedBytes = 0;
+    let recordBytes = 0;
     const result = await this.handler.submit<RequestName>({
       api: api.name,
       version,
@@ -198,10 +204,14 @@ export class PeerRequests implements PeerSink {
         const charge = Math.min(2 * bytes, Math.floor(this.#responses.capacity / 2));
         if (!this.#responses.makeRoom(owner, charge)) return false;
         this.#responses.charge(owner, (chargedBytes = charge));
+        recordBytes = bytes;
         return true;
       },
     });
-    const frame = responseFrameOf(api, version, id, result);
+    // One read from the socket can carry enough fetches to fill the whole response pool.
+    if (recordBytes >= slicedBytesMin && !this.#slices.tryStart(owner, true))
+      await new Promise<void>((resolve) => void this.#slices.wait(owner, resolve));
+    const frame = responseFrameOf(api, version, id, result, recordBytes);
     // Another user's responses may have filled the buffer. A restarted peer reuses IDs, so a result
     // for a closed connection must not be sent.
     while (!controller.signal.aborted && !this.#transport.reply(from, frame))
@@ -239,7 +249,7 @@ const emptyEnvelope: Omit<Envelope, "kind" | "id"> = {
 };
 
 function frameOf(kind: number, id: number, fields: Partial<Envelope> = {}): Uint8Array {
-  return encode(PeerRequest, 0, { ...emptyEnvelope, kind, id, ...fields });
+  return encode(PeerRequest, 0, { ...emptyEnvelope, kind, id, ...fields }, fields.body?.length);
 }
 
 function failureFrameOf(id: number, reason: FailureReason): Uint8Array {
@@ -251,14 +261,23 @@ function responseFrameOf(
   version: number,
   id: number,
   result: RequestResult,
+  recordBytes: number,
 ): Uint8Array {
   if (result.kind !== "response") return failureFrameOf(id, result.kind);
-  const frame = frameOf(Kind.response, id, { body: encode(api.response, version, result.body) });
+  const frame = frameOf(Kind.response, id, {
+    body: encode(api.response, version, result.body, recordBytes),
+  });
   return frame.byteLength > peerFrameBytesMax ? failureFrameOf(id, "too-large") : frame;
 }
 
-function encode(message: AnyMessage, version: number, value: unknown): Uint8Array {
-  const writer = new Writer(256);
+/** `payloadBytes` sizes the buffer, so that a large payload is not copied again when it grows. */
+function encode(
+  message: AnyMessage,
+  version: number,
+  value: unknown,
+  payloadBytes = 0,
+): Uint8Array {
+  const writer = new Writer(256 + payloadBytes + (payloadBytes >> 4));
   encodeMessage(message, version, writer, value as MessageOf<AnyMessage>); // proof: typed by the caller
   return writer.written();
 }
