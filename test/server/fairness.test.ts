@@ -2,6 +2,7 @@
 // clients are served in between. If it keeps going, it is throttled to one per millisecond.
 
 import { expect, test } from "bun:test";
+import { noTopicId } from "../../src/base/ids.ts";
 import {
   namedElementWeight,
   pipelinedRequestsPerSecondMax,
@@ -72,4 +73,21 @@ test("server: a request with too many names closes its connection", () => {
   const namesMax = requestElementsMax / namedElementWeight;
   expect([send(namesMax).closed, send(namesMax + 1).closed]).toEqual([false, true]);
   expect([...node.rejections.keys()]).toEqual(["too many elements in a DeleteTopics request"]);
+});
+
+test("server: a large unread response is charged before the event ends", () => {
+  const node = new InProcessNode({});
+  const [peer, writer] = [new MemorySocket(), new Writer()];
+  peer.window = 0;
+  encodeRequestFrame(apis.Metadata, 9, 0, "", writer, {
+    topics: Array.from({ length: 1000 }, (_, i) => ({
+      topicId: noTopicId,
+      name: String(i).padEnd(100, "x"),
+    })),
+    allowAutoTopicCreation: false,
+    includeClusterAuthorizedOperations: false,
+    includeTopicAuthorizedOperations: false,
+  });
+  node.connect(peer).onData(writer.written());
+  expect(node.host.budgets.responses.used).toBeGreaterThan(100_000);
 });

@@ -131,6 +131,7 @@ export class ProduceValidator {
   readonly #summaries = new Float64Array(reusedSummariesMax * summaryStride);
   /** By owner, so that one client's slow requests do not delay others on the same partition. */
   readonly #backlogs = new Map<string, Backlog>();
+  #allSubmitted = Promise.resolve();
 
   constructor(host: ValidatorHost) {
     this.#host = host;
@@ -252,6 +253,10 @@ export class ProduceValidator {
     const { tails, allSubmitted: allEarlier } = backlog;
     const predecessors = new Set(entries.flatMap(({ slot }) => tails.get(slot) ?? []));
     backlog.allSubmitted = allEarlier.then(() => submitted.promise);
+    const earlierOfAnyOwner = this.#allSubmitted;
+    this.#allSubmitted = earlierOfAnyOwner.then(() => submitted.promise);
+    const { requests } = this.#host.broker.budgets;
+    const convertedBytesMax = Math.min(requestBytesMax, Math.floor(0.75 * requests.capacity));
     const listed = { recordErrorCount: 0 };
     const limitErrors = ({ at }: Entry): void => {
       const rejection = validationResults.get(at);
@@ -299,8 +304,9 @@ export class ProduceValidator {
       }
       // Conversion can make a request grow, so only the oldest proceeds while memory is short.
       if (this.isFull(owner)) await allEarlier;
+      if (requests.used > requests.capacity) await earlierOfAnyOwner;
       const { batch } = entry;
-      const bytesMax = Math.min(entry.task.bytesMax, requestBytesMax - bytes + batch.length);
+      const bytesMax = Math.min(entry.task.bytesMax, convertedBytesMax - bytes + batch.length);
       const task = { ...entry.task, batch, bytesMax };
       const result = this.tryInline(task) ?? (await runOnWorker(task, owner));
       const worstCase = Math.min(decompressedBatchBytesMax, batch.length * compressionRatioMax);

@@ -55,7 +55,12 @@ import type {
 export type KafkaSocket = Socket<KafkaConnection | undefined>;
 
 const produceKey = 0;
+const fetchKey = 1;
 const apiVersionsKey = 18;
+/** A request of this size can name enough partitions or topics to take a whole time slice. */
+const expensiveRequestBytesMin = 64 * 1024;
+/** More output than this is written and charged at once, instead of at the end of the event. */
+const deferredOutputBytesMax = 64 * 1024;
 const throttleWindowMs = 1000;
 /** The estimate of a connection's memory covers requests up to this size. */
 const unchargedBytesMax = 1024;
@@ -341,7 +346,8 @@ export class KafkaConnection implements FrameSink, ClientConnection {
       this.#host.waitForDisk(this);
       return false;
     }
-    if (this.#host.slices.tryStart(this.owner)) return true;
+    const isExpensive = !isProduce && end - start > expensiveRequestBytesMin;
+    if (this.#host.slices.tryStart(this.owner, isExpensive)) return true;
     this.#cancelSliceWait = this.#host.slices.wait(this.owner, () => {
       this.#cancelSliceWait = null;
       this.resume();
@@ -398,7 +404,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
     this.#mayOutlive =
       heldBytes > smallRequestBytesMax &&
       api.key !== produceKey &&
-      !isFetch(api.key) &&
+      api.key !== fetchKey &&
       this.#isAdmitted;
     if (this.#mayOutlive && this.#host.abandoned.isFull(this.owner))
       return this.close("request memory exhausted");
@@ -504,14 +510,20 @@ export class KafkaConnection implements FrameSink, ClientConnection {
       this.#outOfOrder.set(call.order, writer.written());
     }
     this.#host.markDirty(this);
+    // One batch can wake thousands of fetches in a single step.
+    if (this.#output.pendingBytes > deferredOutputBytesMax) this.#write();
   }
 
   /** Writes the encoded responses to the socket. Called once at the end of each event. */
   flush(): void {
     if (this.#isClosed) return;
+    this.#write();
+    this.resume();
+  }
+
+  #write(): void {
     this.#output.flush();
     this.#responseMemory.resize(this.#output.heldBytes);
-    this.resume();
   }
 
   #completeRequest(order: number): void {
