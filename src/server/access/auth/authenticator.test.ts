@@ -165,3 +165,9 @@ test("auth: a session works on another node, until it expires or the password ch
   expect(login.kind === "accepted" && login.identity.isValid()).toBe(false);
   expect((await check(token)).kind).toBe("rejected");
 });
+
+test("scram: a first message may have the longest name, but no padding for the connection to keep", () => {
+  const name = "=2C".repeat(255);
+  expect(scram.parseClientFirst(`n,a=${name},n=${name},r=${"r".repeat(400)}`)).not.toBeNull();
+  expect(scram.parseClientFirst(`n,,n=alice,r=${"r".repeat(3000)}`)).toBeNull();
+});

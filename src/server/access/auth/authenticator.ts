@@ -140,12 +140,7 @@ export class Authenticator {
       const { user, expiresAt } = result;
       if (attempt.user !== "" && attempt.user !== user)
         return { kind: "rejected", reason: "the token belongs to another user" };
-      const isValid = (): boolean => Date.now() < expiresAt;
-      const { mechanism } = attempt;
-      return {
-        kind: "accepted",
-        identity: { principal: `User:${user}`, mechanism, expiresAt, isValid },
-      };
+      return tokenLogin(user, attempt.mechanism, expiresAt);
     });
   }
 
@@ -269,6 +264,15 @@ export class Authenticator {
       this.#byUser.isThrottled(userKey(attempt, subject), now)
     );
   }
+}
+
+/** A closure inside `checkToken` would keep the token alive for as long as the login is cached. */
+function tokenLogin(user: string, mechanism: string, expiresAt: number): Login {
+  const isValid = (): boolean => Date.now() < expiresAt;
+  return {
+    kind: "accepted",
+    identity: { principal: `User:${user}`, mechanism, expiresAt, isValid },
+  };
 }
 
 /** Holds a claim until `event` settles. Resolves to null as soon as the claim is evicted. */

@@ -62,6 +62,9 @@ function unescapeName(text: string): string {
   return text.replaceAll("=2C", ",").replaceAll("=3D", "=");
 }
 
+/** A connection keeps the message until the next one. This holds the longest name twice, escaped. */
+const clientFirstCharsMax = 2048;
+
 interface ClientFirst {
   readonly user: string;
   readonly nonce: string;
@@ -72,6 +75,7 @@ interface ClientFirst {
 
 /** Returns null if the message is malformed or requests to act as another user. */
 export function parseClientFirst(message: string): ClientFirst | null {
+  if (message.length > clientFirstCharsMax) return null;
   const [flag, id, name, nonce] = message.split(",", 4);
   if (!name?.startsWith("n=") || !nonce?.startsWith("r=") || nonce === "r=") return null;
   const user = unescapeName(name.slice(2));
