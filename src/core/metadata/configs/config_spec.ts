@@ -192,8 +192,10 @@ function validateRule(spec: ConfigSpec, text: string): string | null {
       const unknown = elements.find((element) => !rule.values.includes(element));
       return unknown === undefined ? null : `must be one of ${rule.values.join(", ")}`;
     }
-    case "pattern":
-      return rule.pattern.test(listOf(text).join(",")) ? null : `must be ${rule.expected}`;
+    case "pattern": {
+      const trimmed = /\s/.test(text) ? listOf(text).join(",") : text;
+      return rule.pattern.test(trimmed) ? null : `must be ${rule.expected}`;
+    }
   }
 }
 

@@ -37,7 +37,7 @@ export function assignRoundRobin(
   const active = pool.filter(({ state }) => state === "active");
   const leaders = (active.length > 0 ? active : pool).map(({ node }) => node);
   const from = leaders.length > 1 ? random.below(leaders.length) : 0;
-  const placer = new Placer(image, rules, nodes);
+  const placer = new Placer(image, rules, nodes, cacheOf(image));
   const isStriped = rules.strategy !== "per_partition";
   const firstSalt = isStriped ? random.below(saltCount) : 0;
   const rounds = isStriped ? Math.ceil(saltCount / leaders.length) : placer.followerCount;
@@ -55,17 +55,22 @@ export function assignRoundRobin(
 export class Placer {
   readonly #rules: PlacementRules;
   readonly #candidates: readonly Candidate[];
-  readonly #stripes: Stripes;
+  readonly #cache: PlacementCache;
+  /** Everything besides the leader and the variant that a placement depends on. */
+  readonly #key: string;
   readonly #shift: number;
 
   constructor(
     image: ClusterImage,
     rules: PlacementRules,
     nodes: readonly PlacementNode[] = [...image.nodes()],
+    cache = cacheOf(image, nodes),
   ) {
     this.#rules = rules;
     this.#candidates = candidatesFor(nodes, rules);
-    this.#stripes = stripesOf(image, nodes);
+    this.#cache = cache;
+    const { strategy, width, writeQuorum } = rules;
+    this.#key = `${strategy} ${width} ${writeQuorum} ${this.#candidates.map(({ node }) => node).join()}`;
     this.#shift = image.settings.blockShift ?? blockShift;
   }
 
@@ -76,6 +81,16 @@ export class Placer {
 
   /** Consecutive variants spread their replicas evenly over the nodes. */
   at(leader: NodeId, variant: number): Placement {
+    const followers =
+      this.#candidates.length - Number(this.#candidates.some(({ node }) => node === leader));
+    const period = this.#rules.strategy === "per_partition" ? Math.max(1, followers) : saltCount;
+    const key = `${this.#key} ${leader} ${variant % period}`;
+    const placement = this.#cache.placements.get(key) ?? this.#generate(leader, variant);
+    this.#cache.placements.set(key, placement);
+    return placement;
+  }
+
+  #generate(leader: NodeId, variant: number): Placement {
     const { strategy, width, writeQuorum } = this.#rules;
     const shift = this.#shift;
     if (strategy === "per_partition") {
@@ -84,8 +99,41 @@ export class Placer {
     }
     assert(this.#candidates.length >= width, "there are enough nodes for one copyset");
     const table = { id: 0, strategy, width, members: new Int32Array(0) };
-    return this.#stripes.place({ table, salt: variant % saltCount, shift, writeQuorum }, leader);
+    return this.#cache.stripes.place(
+      { table, salt: variant % saltCount, shift, writeQuorum },
+      leader,
+    );
   }
+}
+
+/** Valid for one list of nodes. */
+interface PlacementCache {
+  readonly nodes: readonly PlacementNode[];
+  readonly nodesetSize: number;
+  readonly stripes: Stripes;
+  readonly placements: Map<string, Placement>;
+}
+
+/** Generating a placement takes up to half a millisecond, and a request can need one per partition. */
+const caches = new WeakMap<ClusterImage, PlacementCache>();
+const cachedPlacementsMax = 20_000;
+
+function cacheOf(
+  image: ClusterImage,
+  nodes: readonly PlacementNode[] = [...image.nodes()],
+): PlacementCache {
+  const nodesetSize = image.configs.brokerNumber("pyralog.copyset.nodeset.size");
+  const known = caches.get(image);
+  if (
+    known?.nodesetSize === nodesetSize &&
+    known.placements.size <= cachedPlacementsMax &&
+    known.nodes.length === nodes.length &&
+    known.nodes.every((node, i) => node === nodes[i])
+  )
+    return known;
+  const cache = { nodes, nodesetSize, stripes: stripesOf(image, nodes), placements: new Map() };
+  caches.set(image, cache);
+  return cache;
 }
 
 /** `nodes` is the complete node list, by default that of the image. */
