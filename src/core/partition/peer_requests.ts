@@ -60,6 +60,8 @@ export class PeerRequests {
   readonly #env: Environment;
   readonly #send: Send;
   readonly #pending = new Map<number, Pending>();
+  /** Those that have a slot. Deleting a topic cancels for each of its partitions. */
+  readonly #bySlot = new Map<Slot, Set<Pending>>();
   readonly #serving = new Set<string>();
   #count = 0;
 
@@ -71,6 +73,7 @@ export class PeerRequests {
   /** The caller sends the request for the first time, and must end it. */
   open<Response extends Numbered>(plan: Plan<Response>): PeerRequest {
     const { settings, now } = this.#env;
+    const { slot } = plan;
     this.#count += 1;
     const request: Pending = {
       id: settings.bootId + this.#count,
@@ -84,9 +87,16 @@ export class PeerRequests {
         request.route = plan.route?.();
         plan.send();
       },
-      end: () => void this.#pending.delete(request.id),
+      end: () => {
+        this.#pending.delete(request.id);
+        if (slot === undefined) return;
+        const ofSlot = this.#bySlot.get(slot);
+        if (ofSlot?.delete(request) === true && ofSlot.size === 0) this.#bySlot.delete(slot);
+      },
     };
     this.#pending.set(request.id, request);
+    if (slot !== undefined)
+      this.#bySlot.set(slot, (this.#bySlot.get(slot) ?? new Set<Pending>()).add(request));
     return request;
   }
 
@@ -139,8 +149,8 @@ export class PeerRequests {
 
   /** Fails the partition's requests that wait for this kind of response. */
   cancel(slot: Slot, responseKind: string): void {
-    for (const { id, plan } of this.#pending.values())
-      if (plan.slot === slot && plan.responses.includes(responseKind)) this.#fail(id);
+    for (const { id, plan } of this.#bySlot.get(slot) ?? [])
+      if (plan.responses.includes(responseKind)) this.#fail(id);
   }
 
   countOf(responseKind: string): number {
@@ -157,8 +167,8 @@ export class PeerRequests {
   }
 
   #fail(id: number): void {
-    const plan = this.#pending.get(id)?.plan;
-    this.#pending.delete(id);
-    plan?.onFailure?.();
+    const request = this.#pending.get(id);
+    request?.end();
+    request?.plan.onFailure?.();
   }
 }

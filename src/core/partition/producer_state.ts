@@ -65,6 +65,8 @@ const topicReserve = 1 / 16;
  */
 const rejections = { poolBytesEach: 512, countMin: 16 } as const;
 const aborted = { poolBytesEach: 256, countMin: 64 } as const;
+/** A smaller table is not worth pruning. */
+const replayedProducersMin = 1000;
 /** A failed load counts as blocking until clients have had this long to retry. */
 const clientBackoffMsMax = 3000;
 
@@ -158,6 +160,18 @@ export class ProducerStates implements PartitionFeature {
   tableOf(slot: Slot): ProducerTable {
     assert(this.isLoaded(slot), "sequences are validated against loaded state");
     return this.#tableOf(slot);
+  }
+
+  /**
+   * Bounds a table that a pass or an upload builds from the log, which can name any number of
+   * producers that have expired since. It stays within twice the leader's own, which is charged.
+   */
+  pruneReplayed(slot: Slot, table: ProducerTable): void {
+    if (!this.isLoaded(slot)) return;
+    const own = this.#tableOf(slot);
+    if (table.count <= 2 * own.count + replayedProducersMin) return;
+    table.limitActivity(own);
+    table.expire(this.#env.wall - this.#expirationMs);
   }
 
   #tableOf(slot: Slot): ProducerTable {

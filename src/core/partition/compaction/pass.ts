@@ -53,7 +53,7 @@ export interface PassHost {
   readonly peers: PeerChannel;
   readonly reads: Reads;
   readonly chunks: ChunkReplicas;
-  readonly producers: Pick<ProducerStates, "isLoaded" | "tableOf">;
+  readonly producers: Pick<ProducerStates, "isLoaded" | "tableOf" | "pruneReplayed">;
   readonly disk: Readonly<DiskCredit>;
   readonly throttle: Throttle;
   readonly ticked: Signal;
@@ -427,6 +427,7 @@ export class Pass {
     for (const batch of batchesOf(read.records))
       if (hasProducer(batch)) replayHeader(this.#producers, viewOf(batch), env.wall);
     this.#producers.pruneAborted(read.nextOffset);
+    this.#host.producers.pruneReplayed(this.plan.slot, this.#producers);
     return read;
   }
 

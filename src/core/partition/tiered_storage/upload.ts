@@ -20,6 +20,7 @@ import {
 import { BatchFilter } from "../../../wire/markers.ts";
 import type { Environment } from "../environment.ts";
 import { replayHeader } from "../producer_loader.ts";
+import type { ProducerStates } from "../producer_state.ts";
 import { ProducerTable } from "../producers.ts";
 import type { Reads } from "../reads.ts";
 import type { StableRange } from "../transactions/transaction_index.ts";
@@ -34,6 +35,7 @@ export interface UploadHost {
   readonly io: RemoteIo;
   readonly logs: {
     readonly chunks: ChunkReplicas;
+    readonly producers: Pick<ProducerStates, "pruneReplayed">;
     readonly reads: Reads;
     readonly transactions: PartitionTransactions;
   };
@@ -111,6 +113,7 @@ export class Upload {
       }
       next = read.nextOffset;
       producers.pruneAborted(next);
+      this.#host.logs.producers.pruneReplayed(this.#slot, producers);
       const error = yield* this.#append(read.runs);
       if (error !== null) return error;
     }
