@@ -140,6 +140,20 @@ test("validator: the invalid records of a compressed batch are all listed", () =
   ]);
 });
 
+test("validator: a deferred request is charged for its client ID and transactional ID", async () => {
+  const id = "x".repeat(30_000);
+  const partitions = [{ index: 0, records: large.slice() }];
+  const request = {
+    transactionalId: id,
+    topics: [{ name: "plain", topicId: noTopicId, partitions }],
+  };
+  validator.validate({ principal: "User:a", clientId: id, request } as never);
+  sentCount += 1;
+  expect(budgets.requests.heldBy("User:a")).toBeGreaterThan(2 * id.length);
+  await drain();
+  expect(budgets.requests.used).toBe(0);
+});
+
 test("validator: a deferred request is charged for its entries, and keeps no received bytes", async () => {
   const received = new Uint8Array(100);
   const unknown = Array.from({ length: 50_000 }, (_, index) => ({ index, records: received }));

@@ -24,6 +24,7 @@ import {
 } from "../partition/partition.ts";
 import { Access, type RulesByKey } from "./access/access.ts";
 import { ClientProposals } from "./client_proposals.ts";
+import { DeferredWork } from "./deferred_work.ts";
 import { Fetches } from "./fetch/fetches.ts";
 import { Availability } from "./health/availability.ts";
 import { ClusterHealth } from "./health/cluster_health.ts";
@@ -112,6 +113,7 @@ export class Broker implements Environment, PartitionListener {
   readonly clusterHealth: ClusterHealth = new ClusterHealth(this);
   readonly rebalancer: Rebalancer = new Rebalancer(this, this.partitions);
   readonly handover: Handover = new Handover(this);
+  readonly deferred = new DeferredWork();
   readonly expiring = new Set<Expiring>();
   readonly random: Random;
   readonly ranges: readonly ApiRange[];
@@ -178,6 +180,7 @@ export class Broker implements Environment, PartitionListener {
         this.shares.onConnectionClosed(input.connection);
         this.clientLookups.onConnectionClosed(input.connection);
         for (const request of this.expiring) request.onConnectionClosed?.(input.connection);
+        this.deferred.onConnectionClosed(input.connection);
         this.fetches.onConnectionClosed(input.connection);
         return this.partitions.reads.onConnectionClosed(input.connection);
       case "controller-state":
@@ -237,6 +240,7 @@ export class Broker implements Environment, PartitionListener {
     assert(now >= this.now, "monotonic time never decreases");
     this.now = now;
     this.wall = wall;
+    this.deferred.tick();
     this.partitions.tick(intervalMs);
     this.health.tick();
     this.rebalancer.tick();

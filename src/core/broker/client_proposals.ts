@@ -3,10 +3,22 @@
 
 import { Budget } from "../../base/budget.ts";
 import { ErrorCode } from "../../base/error_code.ts";
-import { auditBacklogBytesMax, proposalsMax, requestElementBytes } from "../../base/limits.ts";
-import type { Command, Outcome, OutcomeOf } from "../../contracts/host/commands.ts";
+import {
+  auditBacklogBytesMax,
+  partitionsPerCommandMax,
+  proposalsMax,
+  requestElementBytes,
+} from "../../base/limits.ts";
+import type {
+  Command,
+  CommandResult,
+  ConfigChange,
+  Outcome,
+  OutcomeOf,
+} from "../../contracts/host/commands.ts";
 import { ownerOf } from "../../contracts/host/memory_plan.ts";
 import type { Call } from "../../contracts/host/node_contract.ts";
+import { type ClusterImage, ConfigResource } from "../metadata/metadata.ts";
 import type { Environment } from "../partition/partition.ts";
 
 const throttled: Outcome = {
@@ -17,11 +29,27 @@ const throttled: Outcome = {
   },
 };
 
+/** What a partition that the controller has to visit adds to the size of a pending request. */
+const partitionWeight = 32;
+
+/** A topic may change `epochConfigs` this often in a row, and then once per interval. */
+export const epochChangesMax = 32;
+export const epochChangeIntervalMs = 600_000;
+/** A change of these starts an epoch in each partition, which stays in the metadata with its records. */
+const epochConfigs = [
+  "min.insync.replicas",
+  "pyralog.copyset.strategy",
+  "pyralog.durability",
+  "pyralog.write.quorum.floor",
+];
+
 export class ClientProposals {
   readonly #env: Environment;
   readonly #slots: Budget;
   /** The size of the pending requests, whose changes the audit log will have to record. */
   readonly #pending = new Budget(Infinity);
+  /** By topic, or the configs for the brokers: when it has all of `epochChangesMax` left again. */
+  readonly #refilledAt = new WeakMap<object, number>();
 
   constructor(env: Environment) {
     this.#env = env;
@@ -42,15 +70,60 @@ export class ClientProposals {
     if (!fits || backlog > auditBacklogBytesMax || !slots.canCharge(owner, 1))
       return done(throttled as OutcomeOf<C>); // proof: any command can be rejected
     slots.charge(owner, 1);
-    this.#pending.charge(owner, bytes);
+    const weight = bytes + storedBytesOf(image, command);
+    this.#pending.charge(owner, weight);
     budgets.requests.charge(owner, bytes);
     this.#env.propose(command, (outcome) => {
       slots.charge(owner, -1);
-      this.#pending.charge(owner, -bytes);
+      this.#pending.charge(owner, -weight);
       budgets.requests.charge(owner, -bytes);
       done(outcome);
     });
   }
+
+  /** Counts a config change that starts new epochs. Returns an error if there have been too many. */
+  admitChange({ resource, name, replace, operations }: ConfigChange): CommandResult | null {
+    const { image, now } = this.#env;
+    const subject = resource === "topic" ? image.topicByName(name) : image.configs;
+    if (subject === undefined || (resource !== "topic" && resource !== "broker")) return null;
+    const before = image.configs.of(ConfigResource[resource], name);
+    const isChanged = (config: string): boolean => {
+      const operation = operations.find((each) => each.name === config);
+      if (operation === undefined) return replace && before.has(config);
+      return operation.operation === "delete"
+        ? before.has(config)
+        : operation.value !== before.get(config);
+    };
+    const config = epochConfigs.find(isChanged);
+    if (config === undefined) return null;
+    const refilledAt = Math.max(now, this.#refilledAt.get(subject) ?? 0) + epochChangeIntervalMs;
+    if (refilledAt > now + epochChangesMax * epochChangeIntervalMs) {
+      const message = `${config} and related configs have changed too often; retry in ${epochChangeIntervalMs / 60_000} minutes`;
+      return { code: ErrorCode.THROTTLING_QUOTA_EXCEEDED, message };
+    }
+    this.#refilledAt.set(subject, refilledAt);
+    return null;
+  }
+}
+
+/** A small request can make the controller, and then every node, visit many partitions or configs. */
+function storedBytesOf(image: ClusterImage, command: Command): number {
+  const weightOf = (count = 0): number =>
+    partitionWeight * Math.min(Math.max(0, count), image.partitionCount + partitionsPerCommandMax);
+  let bytes = 0;
+  if (command.kind === "create-topics")
+    for (const { partitions } of command.topics) bytes += weightOf(partitions);
+  else if (command.kind === "create-partitions")
+    for (const { count } of command.topics) bytes += weightOf(count);
+  else if (command.kind === "alter-configs")
+    for (const { resource, name } of command.changes) {
+      if (resource === "broker") bytes += weightOf(image.partitionCount);
+      if (resource === "topic") bytes += weightOf(image.topicByName(name)?.slots.length);
+      const type =
+        resource === "client-metrics" ? ConfigResource.clientMetrics : ConfigResource[resource];
+      for (const text of image.configs.of(type, name).values()) bytes += text.length;
+    }
+  return bytes;
 }
 
 /** Estimates the memory of a decoded value. A view keeps its whole buffer alive. */

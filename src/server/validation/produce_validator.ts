@@ -272,8 +272,7 @@ export class ProduceValidator {
       idCount += (entry.schemaIds?.key.size ?? 0) + (entry.schemaIds?.value.size ?? 0);
       limitErrors(entry);
     }
-    const decodedBytes =
-      detachRequest(call.request) + findingBytes * (idCount + listed.recordErrorCount);
+    const decodedBytes = detachRequest(call) + findingBytes * (idCount + listed.recordErrorCount);
     this.#charge(owner, backlog, bytes + decodedBytes);
     await Promise.all(predecessors);
 
@@ -370,8 +369,9 @@ function batchCount({ topics }: ProduceRequest): number {
  * Drops the request's views of the receive buffer, which would keep all of it alive. Returns the
  * size of the rest, with its summaries. `#submit` puts back the batches that are not rejected.
  */
-function detachRequest({ topics }: ProduceRequest): number {
-  let bytes = 0;
+function detachRequest({ clientId, request }: ProduceCall): number {
+  const { topics, transactionalId } = request;
+  let bytes = 2 * ((clientId?.length ?? 0) + (transactionalId?.length ?? 0));
   for (const { name, partitions } of topics) {
     bytes += 2 * name.length + (1 + partitions.length) * requestElementBytes;
     for (const partition of partitions as readonly Entry["partition"][]) // proof: the validator owns the request

@@ -122,8 +122,26 @@ function confirmLeaders(
   call: MetadataCall,
   failed: ReadonlyMap<string, number>,
 ): void {
-  const leaders = () => otherLeaders(broker, call);
-  broker.leaderProbes.confirm(leaders, () => respond(broker, call, failed));
+  const { availability, image } = broker;
+  let known: { version: number; leaders: ReadonlyMap<NodeId, Slot> } | undefined;
+  // Every tick calls this while a leader is silent, and it may visit all partitions.
+  const leaders = () => {
+    if (image.isLoadingSnapshot) return otherLeaders(broker, call);
+    const version = image.index + availability.version;
+    if (known?.version !== version) known = { version, leaders: otherLeaders(broker, call) };
+    return known.leaders;
+  };
+  broker.leaderProbes.confirm(leaders, () =>
+    broker.deferred.run(call, partitionCountOf(broker, call), () => respond(broker, call, failed)),
+  );
+}
+
+/** The size of the response, where a topic counts as a partition too. */
+function partitionCountOf(broker: Broker, call: MetadataCall): number {
+  if (isForAllTopics(call)) return broker.image.topicCount + broker.image.partitionCount;
+  let count = call.request.topics?.length ?? 0;
+  for (const { slots } of new Set(requestedTopics(broker, call))) count += slots.length;
+  return count;
 }
 
 /** The other nodes that the response lists as leaders, each with one partition that it leads. */

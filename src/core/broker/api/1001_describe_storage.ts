@@ -55,8 +55,12 @@ function handle(broker: Broker, call: Call<DescribeStorageRequest, DescribeStora
   });
 }
 
-export function describeProblems({ image, availability, health }: Broker, slots: Iterable<Slot>) {
-  const [statuses, faults] = [availability.statuses(), health.faults()];
+export function describeProblems(
+  { image, availability, health }: Broker,
+  slots: Iterable<Slot>,
+  faults = health.faults(),
+) {
+  const statuses = availability.statuses();
   return [...Map.groupBy(slots, (slot) => statuses.of(slot, faults).problem)].flatMap(
     ([problem, affected]) =>
       problem === null

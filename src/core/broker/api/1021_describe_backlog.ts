@@ -24,6 +24,7 @@ const skippedBatchesMax = 16;
 function handle(broker: Broker, call: Call<DescribeBacklogRequest, DescribeBacklogResponse>): void {
   const requested = new Map(call.request.topics.map(({ name, partitions }) => [name, partitions]));
   const targets: { slot: Slot; from: number; results: Backlog[] }[] = [];
+  const faults = broker.health.faults();
   const topics = [...requested].flatMap(([name, partitions]) => {
     const topic = broker.image.topicByName(name);
     if (topic === undefined || !broker.access.isVisible(call, "Topic", name)) return [];
@@ -40,7 +41,7 @@ function handle(broker: Broker, call: Call<DescribeBacklogRequest, DescribeBackl
       retentionMs: topic.deletes ? topic.retentionMs : -1,
       retentionBytes: topic.deletes ? topic.retentionBytes : -1,
       partitions: results,
-      problems: describeProblems(broker, offsets.keys()),
+      problems: describeProblems(broker, offsets.keys(), faults),
     };
   });
   const activity = broker.effects.recentActivity();

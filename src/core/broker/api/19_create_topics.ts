@@ -21,7 +21,7 @@ import { warnedResourcesMax } from "../../../base/limits.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { duplicatesOf, warnAboutConfig } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
-import { allEntries, topicEntries } from "./config_entries.ts";
+import { type EntryOptions, topicEntries } from "./config_entries.ts";
 
 type RequestTopic = CreateTopicsRequest["topics"][number];
 type TopicResponse = CreateTopicsResponse["topics"][number];
@@ -54,7 +54,17 @@ function handle(broker: Broker, call: Call<CreateTopicsRequest, CreateTopicsResp
         if (created.code === ErrorCode.NONE)
           for (const [name, value] of overridesOf(requested[i]))
             warnAboutConfig(broker, created.name, created.replicationFactor, name, value);
-      reply(outcome.topics.map((created, i) => topicResponse(broker, call, created, requested[i])));
+      const options: EntryOptions = {
+        keys: new Set(),
+        synonyms: false,
+        documentation: false,
+        defaults: new Map(),
+      };
+      reply(
+        outcome.topics.map((created, i) =>
+          topicResponse(broker, call, created, requested[i], options),
+        ),
+      );
     },
   );
 }
@@ -107,6 +117,7 @@ function topicResponse(
   call: Call,
   created: CreatedTopic,
   requested: RequestTopic | undefined,
+  options: EntryOptions,
 ): TopicResponse {
   if (created.code !== ErrorCode.NONE) return errorResponse(created.name, created);
   const overrides = overridesOf(requested);
@@ -116,7 +127,7 @@ function topicResponse(
       topicId: created.id ?? noTopicId,
       topicConfigErrorCode: ErrorCode.TOPIC_AUTHORIZATION_FAILED,
     };
-  const entries = topicEntries(broker.image.configs, overrides, allEntries);
+  const entries = topicEntries(broker.image.configs, overrides, options);
   return {
     name: created.name,
     topicId: created.id ?? noTopicId,
@@ -125,13 +136,10 @@ function topicResponse(
     topicConfigErrorCode: ErrorCode.NONE,
     numPartitions: created.partitions,
     replicationFactor: created.replicationFactor,
-    configs: entries.map(({ name, value, readOnly, configSource, isSensitive }) => ({
-      name,
-      value: overrides.get(name) ?? value,
-      readOnly,
-      configSource,
-      isSensitive,
-    })),
+    configs: entries.map((entry) => {
+      const value = overrides.get(entry.name);
+      return value === undefined ? entry : { ...entry, value };
+    }),
   };
 }
 

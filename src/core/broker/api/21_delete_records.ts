@@ -113,6 +113,7 @@ function slotOf(job: Job): Slot {
 function trim(broker: Broker, call: DeleteCall, jobs: readonly Job[]): void {
   const { image, partitions } = broker;
   const trims = [];
+  const isRevoked = call.identity?.isValid() === false;
   for (const job of jobs) {
     if (job.code !== ErrorCode.NONE) continue;
     const { to, intoBatch } = job;
@@ -120,6 +121,9 @@ function trim(broker: Broker, call: DeleteCall, jobs: readonly Job[]): void {
     const topic = image.slotTopic(slot);
     if (topic === undefined || topic !== job.topicMetadata)
       job.code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
+    // The client may have lost its access while the request waited for reads.
+    else if (isRevoked || broker.access.check(call, "Topic", topic.name) !== null)
+      job.code = ErrorCode.TOPIC_AUTHORIZATION_FAILED;
     else if (to > partitions.logStartOf(slot))
       trims.push({
         topic: topic.id,

@@ -40,6 +40,7 @@ const documentationSince = 3;
 function handle(broker: Broker, call: Call<DescribeConfigsRequest, DescribeConfigsResponse>): void {
   const { resources, includeSynonyms, includeDocumentation } = call.request;
   const results: Result[] = [];
+  const defaults: EntryOptions["defaults"] = new Map();
   let rows = 0;
   for (const resource of distinct(resources)) {
     const denial = checkConfigAccess(broker.access, call, resource);
@@ -48,6 +49,7 @@ function handle(broker: Broker, call: Call<DescribeConfigsRequest, DescribeConfi
         ? reject(denial.code, denial.message)
         : describe(broker, resource, {
             keys: new Set(resource.configurationKeys),
+            defaults,
             synonyms: includeSynonyms,
             documentation: includeDocumentation && call.version >= documentationSince,
           });

@@ -2,8 +2,9 @@
 // resources go to the controller in one command.
 //
 // Errors per resource: UNKNOWN_TOPIC_OR_PARTITION, INVALID_TOPIC_EXCEPTION, REQUEST_TIMED_OUT,
-// POLICY_VIOLATION (too many configs), INVALID_CONFIG, and INVALID_REQUEST (duplicate resource or
-// key, null value, bad resource or operation, invalid or read-only broker config).
+// POLICY_VIOLATION (too many configs), THROTTLING_QUOTA_EXCEEDED (too many changes), INVALID_CONFIG,
+// and INVALID_REQUEST (duplicate resource or key, null value, bad resource or operation, invalid or
+// read-only broker config).
 
 import type { ConfigChange, CommandResult } from "../../../contracts/host/commands.ts";
 import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
@@ -59,8 +60,9 @@ export function alter(
     if (isLogger) return alterLoggers(broker, resource, validateOnly);
     const change = toChange(resource, replace);
     if (typeof change === "string") return invalid(change);
-    changes.push(change);
-    return null;
+    const throttled = validateOnly ? null : broker.clientProposals.admitChange(change);
+    if (throttled === null) changes.push(change);
+    return throttled;
   });
   const respond = (results: readonly CommandResult[]): void => {
     reply(requested.map((resource, i) => responseOf(resource, results[i])));

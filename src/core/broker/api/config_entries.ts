@@ -25,9 +25,9 @@ export interface EntryOptions {
   readonly keys: ReadonlySet<string>;
   readonly synonyms: boolean;
   readonly documentation: boolean;
+  /** The entries of configs that are not set. The thousands of resources in a response share them. */
+  readonly defaults: Map<ConfigSpec, ConfigEntry>;
 }
-
-export const allEntries: EntryOptions = { keys: new Set(), synonyms: false, documentation: false };
 
 /** Kafka omits the synonyms that precede the first value set under `name` itself. */
 function brokerSynonyms(configs: Configs, name: string): SourcedValue[] {
@@ -76,20 +76,31 @@ export function topicEntries(
   overrides: ReadonlyMap<string, string>,
   options: EntryOptions,
 ): ConfigEntry[] {
-  const entries: ConfigEntry[] = [];
-  for (const spec of topicConfigs) {
-    if (!isRequested(options, spec.name)) continue;
+  return entriesOver(topicConfigs, overrides, ConfigSource.topic, options, (spec) => {
     const values = brokerSynonyms(configs, spec.synonyms[0]?.name ?? "");
-    const text = overrides.get(spec.name);
-    if (text !== undefined)
-      values.unshift({
-        name: spec.name,
-        text: formatValue(spec, text),
-        source: ConfigSource.topic,
-      });
-    entries.push(entryOf(spec, configs.topicValue(overrides, spec), false, values, options));
-  }
-  return entries;
+    return entryOf(spec, configs.topicValue(new Map(), spec), false, values, options);
+  });
+}
+
+/** The requested entries of a resource whose own configs are `overrides`. */
+function entriesOver(
+  specs: readonly ConfigSpec[],
+  overrides: ReadonlyMap<string, string>,
+  source: ConfigSource,
+  options: EntryOptions,
+  defaultOf: (spec: ConfigSpec) => ConfigEntry,
+): ConfigEntry[] {
+  return specs
+    .filter(({ name }) => isRequested(options, name))
+    .map((spec) => {
+      const entry = options.defaults.get(spec) ?? defaultOf(spec);
+      options.defaults.set(spec, entry);
+      const text = overrides.get(spec.name);
+      if (text === undefined) return entry;
+      const value = entry.isSensitive ? null : formatValue(spec, text);
+      const own = options.synonyms ? [{ name: spec.name, value, source }] : [];
+      return { ...entry, value, configSource: source, synonyms: [...own, ...entry.synonyms] };
+    });
 }
 
 /** Every config of this broker, plus dynamic configs with unknown names. */
@@ -176,18 +187,13 @@ export function plainEntries(
 ): ConfigEntry[] {
   const isGroup = resource === ConfigResource.group;
   const source = isGroup ? ConfigSource.group : ConfigSource.clientMetrics;
-  const set = configs.of(resource, resourceName);
-  const entries: ConfigEntry[] = [];
-  for (const spec of specsOf(resource)) {
-    if (!isRequested(options, spec.name)) continue;
-    const text = set.get(spec.name);
+  const overrides = configs.of(resource, resourceName);
+  return entriesOver(specsOf(resource), overrides, source, options, (spec) => {
     const values: SourcedValue[] = [];
-    if (text !== undefined) values.push({ name: spec.name, text: formatValue(spec, text), source });
     const name = spec.synonyms[0]?.name ?? spec.name;
     if (brokerConfigByName.has(name)) values.push(...configs.brokerValues(name));
     else if (isGroup && spec.default !== null)
       values.push({ name, text: spec.default, source: ConfigSource.default });
-    entries.push(entryOf(spec, values[0]?.text ?? spec.default, false, values, options));
-  }
-  return entries;
+    return entryOf(spec, values[0]?.text ?? spec.default, false, values, options);
+  });
 }

@@ -25,6 +25,7 @@ import type { FetchResponse } from "../../../../proto/kafka/01_fetch.ts";
 import type { Random } from "../../../base/random.ts";
 import type { Environment, Partitions, StableRange } from "../../partition/partition.ts";
 import type { Access } from "../access/access.ts";
+import type { DeferredWork } from "../deferred_work.ts";
 import type { TopicCounts } from "../topic_counts.ts";
 import { endpointsOf } from "../api/leader_hints.ts";
 import type { MetadataChange } from "../../metadata/metadata.ts";
@@ -38,6 +39,7 @@ import { IsolationLevel } from "../../../wire/markers.ts";
 interface FetchHost extends Environment {
   readonly partitions: Partitions;
   readonly access: Access;
+  readonly deferred: DeferredWork;
   readonly random: Random;
   readonly topicCounts: TopicCounts;
   readonly shares: { wake(slot: Slot, bytes: number): void };
@@ -116,7 +118,7 @@ export class Fetches {
   }
 
   tick(now: number): void {
-    this.#deadlines.advance(now, this.#onDeadline);
+    this.#deadlines.advance(now, this.#resume);
   }
 
   /** Whether a long poll or a session in use relies on `wake` for the partition. */
@@ -143,7 +145,7 @@ export class Fetches {
     for (const [job, capacity] of [...waiting]) {
       job.newBytes += bytes === Number.MAX_SAFE_INTEGER ? bytes : Math.min(bytes, capacity);
       waiting.set(job, Math.max(0, capacity - bytes));
-      if (job.isParked && job.availableBytes + job.newBytes >= job.bytesMin) this.#read(job);
+      if (job.isParked && job.availableBytes + job.newBytes >= job.bytesMin) this.#resume(job);
     }
   }
 
@@ -158,7 +160,11 @@ export class Fetches {
     }
   }
 
-  readonly #onDeadline = (job: FetchJob): void => this.#read(job);
+  readonly #resume = (job: FetchJob): void => {
+    const count = job.session?.active.size ?? job.parts.length;
+    this.#unpark(job);
+    this.#broker.deferred.run(job.call, count, () => this.#read(job));
+  };
 
   /**
    * Whether this node leads the partition but is still recovering its log end. That can take any

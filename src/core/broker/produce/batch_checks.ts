@@ -9,6 +9,7 @@ import {
   BatchError,
 } from "../../../contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
+import { batchRecordsMax } from "../../../base/limits.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import { limitRecordErrors, validateRecords } from "../../../wire/record_validation.ts";
 import type { Broker } from "../broker.ts";
@@ -121,6 +122,10 @@ export function validateBatch(
   }
   if (count <= 0 || f64At(summaries, at + BatchSummary.lastOffsetDelta) !== count - 1) {
     return fail(result, invalid, "record count and last offset delta disagree");
+  }
+  if (count > batchRecordsMax) {
+    const message = `the batch has more than ${batchRecordsMax} records; send smaller batches`;
+    return fail(result, ErrorCode.MESSAGE_TOO_LARGE, message);
   }
   if ((attributes & Attribute.control) !== 0) {
     return fail(result, invalid, "clients may not write control batches");

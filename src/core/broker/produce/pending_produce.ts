@@ -111,15 +111,19 @@ export class PendingProduce implements Expiring {
       }
     this.#respond();
     // An uncommitted batch keeps this object alive, but must not keep the whole request.
-    this.topics = [];
-    this.#call = { ...this.#call, request: { ...this.request, topics: [] } };
+    this.#call = { ...this.#call };
+    this.#release();
   }
 
   /** The batches still commit, but the entries of the request are no longer charged to its owner. */
   onConnectionClosed(connection: number): void {
     if (connection !== this.#call.connection) return;
+    this.#release();
+  }
+
+  #release(): void {
     this.topics = [];
-    releaseRequest(this.#call, { ...this.request, topics: [] });
+    releaseRequest(this.#call, { ...this.request, transactionalId: null, topics: [] });
   }
 
   completeBatch(): void {

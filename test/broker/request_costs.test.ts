@@ -1,0 +1,186 @@
+// Small requests that could make a node repeat expensive work, or keep state without a limit.
+
+import { expect, spyOn, test } from "bun:test";
+import type { IncrementalAlterConfigsResponse } from "../../proto/kafka/44_incremental_alter_configs.ts";
+import { viewOf } from "../../src/base/arrays.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { batchRecordsMax } from "../../src/base/limits.ts";
+import { epochChangeIntervalMs, epochChangesMax } from "../../src/core/broker/client_proposals.ts";
+import { deferredPartitionsPerTick } from "../../src/core/broker/deferred_work.ts";
+import { MetadataFixture } from "../../src/core/metadata/fixture.ts";
+import { Stripes } from "../../src/core/metadata/placement/stripes.ts";
+import { ProducerTable } from "../../src/core/partition/producers.ts";
+import type { ApiName } from "../../src/wire/apis.ts";
+import { stampCrc } from "../../src/wire/batch.ts";
+import { type ScriptedNode, startNode } from "../sim/scripted.ts";
+import { create } from "./admin_requests.ts";
+import {
+  batchOf,
+  createTopic,
+  fetchRequest,
+  produceBatch,
+  produceRequest,
+  withTopic,
+} from "./data_requests.ts";
+
+function sendAs(node: ScriptedNode, user: string, api: ApiName, request: object, connection = 1) {
+  const call = { ...node.createCall(api, 7, request, connection), principal: `User:${user}` };
+  node.step({ kind: "request", call });
+  return call;
+}
+
+function setConfig(name: string, value: string) {
+  const configs = [{ name, configOperation: 0, value }];
+  return { resources: [{ resourceType: 2, resourceName: "t", configs }], validateOnly: false };
+}
+
+test("deferred work: a large response waits for a tick, owners take turns, and a disconnect drops it", () => {
+  const node = startNode();
+  createTopic(node, "t", 20);
+  const { deferred } = node.node.broker;
+  const call = node.createCall("Metadata", 7, {}, 9);
+  const order: string[] = [];
+  const flood = (connection: number) =>
+    deferred.run(
+      { ...call, connection, principal: "User:flood" },
+      deferredPartitionsPerTick - 1,
+      () => order.push(`flood ${connection}`),
+    );
+  for (const connection of [1, 2, 3, 4, 5, 6]) flood(connection);
+  const before = order.length;
+  expect(before).toBeLessThanOrEqual(2);
+  const wide = sendAs(node, "other", "Metadata", { topics: null }, 7);
+  const narrow = sendAs(node, "other", "Metadata", { topics: [] }, 8);
+  expect([wide, narrow].map((each) => node.responseTo(each) !== undefined)).toEqual([false, true]);
+  node.disconnect(5);
+  node.step(node.cluster.currentTick);
+  expect(node.responseTo(wide)).toBeDefined();
+  expect(order).toHaveLength(before + 1);
+  for (let i = 0; i < 3; i += 1) node.step(node.cluster.currentTick);
+  expect(order).toEqual([1, 2, 3, 4, 6].map((connection) => `flood ${connection}`));
+});
+
+test("fetch: waking every partition of a wide fetch does not evaluate all of them each time", () => {
+  const count = 500;
+  const node = startNode();
+  createTopic(node, "t", count);
+  const request = fetchRequest(0, { maxWaitMs: 60_000 });
+  const topics = request.topics.map((topic) => ({
+    ...topic,
+    partitions: Array.from({ length: count }, (_, partition) => ({
+      ...topic.partitions[0],
+      partition,
+    })),
+  }));
+  const call = node.send("Fetch", 12, { ...request, topics }, 2);
+  node.runUntilIdle();
+  const { broker } = node.node;
+  const evaluations = spyOn(broker.partitions, "endOf");
+  broker.begin(node);
+  for (const slot of broker.image.topicByName("t")?.partitionSlots() ?? [])
+    broker.fetches.wake(slot, Number.MAX_SAFE_INTEGER);
+  broker.end();
+  expect(evaluations.mock.calls.length).toBeWithin(count, deferredPartitionsPerTick + count + 1);
+  evaluations.mockRestore();
+  produceBatch(node, batchOf(["a"]));
+  node.tick(10);
+  expect(node.responseTo(call)).toBeDefined();
+});
+
+test("configs: the topics of one response share the entries that they do not override", () => {
+  const node = startNode();
+  const lookups = spyOn(node.node.broker.image.configs, "topicValue");
+  const configs = [{ name: "retention.ms", value: "5" }];
+  const topics = Array.from({ length: 50 }, (_, i) => ({ name: `t${i}`, configs }));
+  const entries = create(node, topics).at(-1)?.configs ?? [];
+  expect(entries.find(({ name }) => name === "retention.ms")).toMatchObject({
+    value: "5",
+    configSource: 1,
+  });
+  expect(lookups).toHaveBeenCalledTimes(entries.length);
+  const resources = topics.map(({ name }) => ({ resourceType: 2, resourceName: name }));
+  node.request("DescribeConfigs", 4, { resources, includeSynonyms: true });
+  expect(lookups).toHaveBeenCalledTimes(2 * entries.length);
+});
+
+test("placement: topics share the placements that were generated for the same nodes", () => {
+  const fixture = new MetadataFixture({ "default.replication.factor": "3" }, 4);
+  const configs = { "pyralog.copyset.strategy": "per_record_hybrid" };
+  const generated = spyOn(Stripes.prototype, "place");
+  for (let i = 0; i < 20; i += 1) fixture.create(`t${i}`, 128, configs);
+  const count = generated.mock.calls.length;
+  generated.mockRestore();
+  expect(count).toBeWithin(128, 4 * 128 + 1);
+  fixture.start(5);
+  fixture.create("later", 1, configs);
+  expect([...fixture.image.placementOf(fixture.slot("later")).table.members]).toContain(5);
+});
+
+test("proposals: the partitions that pending changes affect count toward their owner's limit", () => {
+  const node = startNode();
+  createTopic(node, "t", 10_000);
+  const held: number[] = [];
+  node.propose = (id) => void held.push(id);
+  for (let i = 0; i < 100; i += 1)
+    sendAs(node, "flood", "IncrementalAlterConfigs", setConfig("retention.ms", `${i}`));
+  expect(held.length).toBeWithin(20, 30);
+});
+
+test("configs: a client cannot start epochs without a limit", () => {
+  const node = withTopic();
+  const set = (name: string, value: string) =>
+    node.request<IncrementalAlterConfigsResponse>(
+      "IncrementalAlterConfigs",
+      1,
+      setConfig(name, value),
+    )?.responses[0]?.errorCode;
+  const name = "min.insync.replicas";
+  for (let i = 1; i <= epochChangesMax; i += 1) expect(set(name, `${i}`)).toBe(ErrorCode.NONE);
+  expect(set(name, "1")).toBe(ErrorCode.THROTTLING_QUOTA_EXCEEDED);
+  expect([set(name, `${epochChangesMax}`), set("retention.ms", "5")]).toEqual([0, 0]);
+  node.tick(epochChangeIntervalMs);
+  expect([set(name, "1"), set(name, "2")]).toEqual([0, ErrorCode.THROTTLING_QUOTA_EXCEEDED]);
+});
+
+test("delete records: nothing is deleted if the login ends while the request waits", () => {
+  const node = withTopic();
+  produceBatch(node, batchOf(["a", "b"]));
+  node.heldReads = [];
+  let isValid = true;
+  const topics = [{ name: "t", partitions: [{ partitionIndex: 0, offset: 1 }] }];
+  const call = {
+    ...node.createCall("DeleteRecords", 2, { topics, timeoutMs: 0 }, 1),
+    identity: { isValid: () => isValid },
+  };
+  node.step({ kind: "request", call });
+  isValid = false;
+  node.releaseReads();
+  const errorCode = ErrorCode.TOPIC_AUTHORIZATION_FAILED;
+  expect(node.responseTo(call)).toMatchObject({ topics: [{ partitions: [{ errorCode }] }] });
+});
+
+test("produce: a batch has no more keys than the cleaner can map (batchRecordsMax)", () => {
+  const node = withTopic();
+  const codeOf = (count: number) => {
+    const batch = batchOf(["a"]);
+    viewOf(batch).setInt32(23, count - 1);
+    viewOf(batch).setInt32(57, count);
+    stampCrc(batch, viewOf(batch), 0);
+    return produceBatch(node, batch)?.errorCode;
+  };
+  expect(codeOf(batchRecordsMax)).toBe(ErrorCode.INVALID_RECORD);
+  expect(codeOf(batchRecordsMax + 1)).toBe(ErrorCode.MESSAGE_TOO_LARGE);
+});
+
+test("producers: a table that is replayed from the log drops those that the leader has expired", () => {
+  const node = withTopic();
+  const batch = batchOf(["a"], { producerId: 7, producerEpoch: 0, baseSequence: 0 });
+  node.request("Produce", 9, produceRequest(batch));
+  const { image, partitions } = node.node.broker;
+  const table = new ProducerTable();
+  for (let id = 0; id < 2000; id += 1) table.recordBatch(id, 0, 0, 1, id, 0, node.wall);
+  const slot = image.topicByName("t")?.slotOf(0);
+  if (slot === undefined) throw new Error("partition not found");
+  partitions.producers.pruneReplayed(slot, table);
+  expect([table.count, table.has(7)]).toEqual([1, true]);
+});
