@@ -47,8 +47,8 @@ export const transactionBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/broker/transactional_batches.ts",
-        "code !== ErrorCode.NONE ||",
-        'code !== ErrorCode.NONE || mode === "verify" ||',
+        "if (code !== ErrorCode.NONE ||",
+        'if (code !== ErrorCode.NONE || mode === "verify" ||',
       ],
     ],
     violation: /T5/,
