@@ -5,6 +5,7 @@
 import { requestBytesMax } from "../../src/base/limits.ts";
 import type { Input } from "../../src/contracts/host/node_contract.ts";
 import { decompressedBatchBytesMax } from "../../src/base/limits.ts";
+import { TimeSlices } from "../../src/server/access/time_slices.ts";
 import { executeTask } from "../../src/server/validation/batch_tasks.ts";
 import { Host, type HostDisk } from "../../src/server/host/host.ts";
 import { KafkaConnection, type KafkaSocket } from "../../src/server/listeners/kafka/connection.ts";
@@ -120,6 +121,8 @@ export class InProcessNode {
     this.#node = startNode(kafka, { createNode: (...args) => new HostedNode(...args) });
     this.host = (this.#node as HostedNode).host;
     this.host.validator.tryInline = (task) => executeTask(task, decompressedBatchBytesMax);
+    // With the real clock, the speed of the machine would decide which requests wait.
+    this.host.slices = new TimeSlices(this.host, () => 0);
     this.host.defer = (run, delayMs) => {
       this.#soon.push(run);
       this.delays.push(delayMs);

@@ -127,7 +127,7 @@ export class Host implements Effects {
   readonly slots: ConnectionSlots;
   readonly abandoned: AbandonedRequests;
   readonly sockets = new SocketTable(this);
-  readonly slices = new TimeSlices(this);
+  slices = new TimeSlices(this);
   readonly validator: ProduceValidator;
   readonly audit: AuditLog;
   readonly quotas: ClientQuotas;
