@@ -67,6 +67,13 @@ test("member: below the fence, only a committed batch is stored, as a backfill",
   expect(node.takeSent()).toMatchObject([{ kind: "fenced-off" }, { kind: "backfilled", base: 0 }]);
 });
 
+test("member: a batch that its seal has overtaken is stored, as a backfill", () => {
+  const node = new Fixture(epochsOf({ ends: [1] }));
+  node.receive(1, store);
+  node.sync();
+  expect(node.takeSent()).toMatchObject([{ kind: "backfilled", base: 0 }]);
+});
+
 test("member: an epoch in limbo gets no more acknowledgments", () => {
   const node = new Fixture(epochsOf());
   node.replicator.member.enterLimbo(slot, e1);

@@ -358,7 +358,7 @@ export class Member {
     const fence = this.fenceOf(slot);
     // Epoch recovery never truncates below the high watermark, so a committed batch may pass the fence.
     const isCommitted = base + count <= highWatermark;
-    if (epoch < fence && !isCommitted) {
+    if (epoch < fence && !isCommitted && !this.isSealedIn(slot, epoch, base + count)) {
       effects.send(from, { kind: "fenced-off", slot, epoch, fence: leaderEpoch(fence) });
       return false;
     }
@@ -555,16 +555,21 @@ export class Member {
     if (count === 0) return;
     const acks = queue.splice(0, count);
     for (const ack of acks)
-      if (ack.kind === "stored" && this.isSealedIn(ack)) ack.kind = "backfilled";
+      if (ack.kind === "stored" && this.isSealedIn(ack.slot, ack.epoch, ack.end))
+        ack.kind = "backfilled";
     const canMerge = count > 1 && effects.hasWindowsAndRanges;
     for (const ack of canMerge ? mergeRanges(acks) : acks) this.sendAck(ack, effects);
   }
 
-  /** Whether the epoch ended above the batch while it was being written. Rejecting it causes a resend. */
-  private isSealedIn({ slot, epoch, end }: Ack): boolean {
+  /**
+   * Whether the epoch ended at or above `end`. A seal can overtake a committed batch in the network or
+   * in the staging ring, and rejecting the batch would cause a resend.
+   */
+  private isSealedIn(slot: Slot, epoch: LeaderEpoch, end: number): boolean {
     if (epoch >= this.fenceOf(slot)) return false;
     const epochs = this.metadata.get(slot);
-    return epochs !== undefined && end <= (epochRecord(epochs, epoch)?.end ?? -1);
+    const record = epochs === undefined ? undefined : epochRecord(epochs, epoch);
+    return record?.lossPossible === false && end <= record.end;
   }
 
   /** Raises the fence to `by` and stages its frame, unless that is already done. */
