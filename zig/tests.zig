@@ -11,6 +11,7 @@ test {
     _ = @import("codec/crc32c.zig");
     _ = @import("store/tests/replica_test.zig");
     _ = @import("store/index/truncations.zig");
+    _ = @import("store/background/unowned.zig");
     _ = @import("store/recovery/corruption.zig");
     _ = @import("store/write/alignment.zig");
     _ = @import("store/write/prezero.zig");

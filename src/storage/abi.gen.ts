@@ -2,7 +2,7 @@
 // change that file instead.
 
 /** The `pyralog_abi_hash()` of a compatible library. */
-export const abiHash = 0x16d58a2a;
+export const abiHash = 0x8a654e84;
 
 export const Status = {
   ok: 0,
@@ -251,6 +251,16 @@ export const symbols = {
   // pyralog_stream_configure(store, stream, retention_ms, retention_bytes, erasure_interval_s)
   pyralog_stream_configure: {
     args: ["u32", "u32", "f64", "f64", "u32"],
+    returns: "i32",
+  },
+  // pyralog_stream_disown(store, stream, start, end, shift, salt, is_foreign, is_foreign_length)
+  pyralog_stream_disown: {
+    args: ["u32", "u32", "f64", "f64", "u32", "u32", "buffer", "buffer_length"],
+    returns: "i32",
+  },
+  // pyralog_stream_own_all(store, stream)
+  pyralog_stream_own_all: {
+    args: ["u32", "u32"],
     returns: "i32",
   },
   // pyralog_stream_delete(store, stream)

@@ -8,6 +8,7 @@
 import { assert } from "../base/assert.ts";
 import type { LeaderEpoch, Offset, PartitionIndex, LogPosition, TopicId } from "../base/ids.ts";
 import { partitionIndex, toLogPosition, topicId } from "../base/ids.ts";
+import type { UnownedRule } from "../contracts/host/node_contract.ts";
 import { JSCallback, type Pointer, toArrayBuffer } from "bun:ffi";
 import { layouts, Status } from "./abi.gen.ts";
 import { type Library, library } from "./library.ts";
@@ -290,6 +291,26 @@ export class Store {
       ),
       "failed to configure the stream",
     );
+  }
+
+  /** Lets merges leave out the batches. If the table of rules is full, the store keeps them. */
+  disown(stream: number, { start, end, shift, salt, isForeign }: UnownedRule): void {
+    const status = this.#library.pyralog_stream_disown(
+      this.handle,
+      u32(stream),
+      safeInteger(start),
+      safeInteger(end),
+      u32(shift),
+      u32(salt),
+      isForeign,
+      isForeign,
+    );
+    if (status !== Status.full) this.#check(status, "failed to disown batches");
+  }
+
+  ownAll(stream: number): void {
+    const status = this.#library.pyralog_stream_own_all(this.handle, u32(stream));
+    this.#check(status, "failed to revoke the stream's rules");
   }
 
   /** Returns false if there is no space to log the deletion. The caller retries. */

@@ -17,6 +17,7 @@ const lz4 = @import("../codec/lz4.zig");
 const memory = @import("../os/memory.zig");
 const reader = @import("../store/read/reader.zig");
 const snappy = @import("../codec/snappy.zig");
+const unowned = @import("../store/background/unowned.zig");
 const status_module = @import("status.zig");
 const sockets = @import("../os/sockets.zig");
 const stdx = @import("../os/stdx.zig");
@@ -273,6 +274,34 @@ fn stream_configure(
     const bytes = to_limit(retention_bytes) orelse return .invalid;
     const status = target.stream_set_erasure(stream, erasure_interval_s);
     return if (status == .ok) target.stream_configure(stream, ms, bytes) else status;
+}
+
+fn stream_disown(
+    store: u32,
+    stream: u32,
+    start: f64,
+    end: f64,
+    shift: u32,
+    salt: u32,
+    is_foreign: [*]const u8,
+    is_foreign_length: usize,
+) callconv(.c) Status {
+    const target = store_of(store) orelse return .stale;
+    if (is_foreign_length == 0) return .invalid;
+    var rule: unowned.Rule = .{
+        .start = to_unsigned(start) orelse return .invalid,
+        .end = to_unsigned(end) orelse return .invalid,
+        .shift = std.math.cast(u6, shift) orelse return .invalid,
+        .salt = salt,
+        .copyset_count = std.math.cast(u32, is_foreign_length) orelse return .invalid,
+    };
+    for (is_foreign[0..is_foreign_length], 0..) |flag, copyset| if (flag != 0) rule.add_copyset(copyset);
+    return target.stream_disown(stream, rule);
+}
+
+fn stream_own_all(store: u32, stream: u32) callconv(.c) Status {
+    const target = store_of(store) orelse return .stale;
+    return target.stream_own_all(stream);
 }
 
 fn stream_delete(store: u32, stream: u32) callconv(.c) Status {
@@ -641,6 +670,12 @@ pub const functions = .{
         .{ "store", "stream", "retention_ms", "retention_bytes", "erasure_interval_s" },
         &stream_configure,
     },
+    .{
+        "stream_disown",
+        .{ "store", "stream", "start", "end", "shift", "salt", "is_foreign", "is_foreign_length" },
+        &stream_disown,
+    },
+    .{ "stream_own_all", .{ "store", "stream" }, &stream_own_all },
     .{ "stream_delete", .{ "store", "stream" }, &stream_delete },
     .{
         "append",

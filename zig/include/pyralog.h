@@ -9,7 +9,7 @@
 #include <stdint.h>
 
 /* The pyralog_abi_hash() of a compatible library. */
-#define PYRALOG_ABI_HASH 0x16d58a2au
+#define PYRALOG_ABI_HASH 0x8a654e84u
 
 typedef int32_t pyralog_status;
 
@@ -388,6 +388,18 @@ pyralog_status pyralog_stream_configure(
     double retention_ms,
     double retention_bytes,
     uint32_t erasure_interval_s);
+pyralog_status pyralog_stream_disown(
+    uint32_t store,
+    uint32_t stream,
+    double start,
+    double end,
+    uint32_t shift,
+    uint32_t salt,
+    const uint8_t *is_foreign,
+    size_t is_foreign_length);
+pyralog_status pyralog_stream_own_all(
+    uint32_t store,
+    uint32_t stream);
 pyralog_status pyralog_stream_delete(
     uint32_t store,
     uint32_t stream);

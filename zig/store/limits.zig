@@ -26,6 +26,10 @@ pub const write_rate_window_ns: u64 = 15 * std.time.ns_per_s;
 pub const streams_max: u32 = 1 << 20;
 /// Truncations that a store can track.
 pub const truncations_max: u32 = 1 << 16;
+/// Rules for unowned batches that a store can hold, at one per sealed epoch of a striped partition,
+/// and the copysets that a rule can tell apart. The store keeps the batches beyond either limit.
+pub const rules_max: u32 = 1 << 19;
+pub const rule_copysets_max: u32 = 512;
 /// Corrupt ranges that a store can track. A store with more fails to open.
 pub const corrupt_ranges_max: u32 = 4096;
 /// Positions of corrupt frames that are tracked so that a resent batch can replace them.

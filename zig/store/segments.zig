@@ -43,11 +43,13 @@ pub const State = enum(u8) {
 
 /// What the usage scan found in a sealed segment. Sizes are in bytes and include frame headers.
 pub const Usage = struct {
-    /// Runs that are not trimmed, truncated or deleted, and their size.
+    /// Runs that are not trimmed, truncated, deleted or unowned, and their size.
     runs: u32 = 0,
     live: u32 = 0,
     /// What a merge would free.
     reclaimable: u32 = 0,
+    /// The part of it that belongs on other nodes (background/unowned.zig).
+    unowned: u32 = 0,
     /// The part of `live` that retention is about to delete, and the part that stays but is
     /// interleaved with other streams in small pieces.
     expiring: u32 = 0,
@@ -99,6 +101,8 @@ pub const Segment = struct {
     usage: ?Usage = null,
     /// No truncation or deletion up to this log position applies to any of its batches.
     clean_through: u64 = 0,
+    /// The rules up to this serial number select none of its runs.
+    owned_through: u64 = 0,
     /// Merges skip the segment until this time.
     merge_retry_ns: u64 = 0,
     /// When its dead batches must be erased, in Unix ms (background/erasure.zig).

@@ -24,6 +24,7 @@ const crc32c = @import("../codec/crc32c.zig").crc32c;
 const corruption = @import("recovery/corruption.zig");
 const search = @import("index/search.zig");
 const truncations = @import("index/truncations.zig");
+const unowned = @import("background/unowned.zig");
 const frame = @import("format/frame.zig");
 const io_layer = @import("../os/io.zig");
 const limits = @import("limits.zig");
@@ -147,6 +148,7 @@ pub fn StoreType(comptime IO: type) type {
 
         streams: streams.Table,
         truncations: truncations.Table,
+        unowned: unowned.Table,
         active_index: active.ActiveIndex,
         segments: segments.Table,
         ring: Ring,
@@ -321,6 +323,9 @@ pub fn StoreType(comptime IO: type) type {
             store.truncations = try .init(limits.truncations_max);
             errdefer store.truncations.deinit();
 
+            store.unowned = try .init(limits.rules_max, options.streams_max);
+            errdefer store.unowned.deinit();
+
             store.segments = try .init(options.segments_max);
             errdefer store.segments.deinit();
 
@@ -378,6 +383,7 @@ pub fn StoreType(comptime IO: type) type {
             store.active_index.deinit();
             store.ring.deinit();
             store.segments.deinit();
+            store.unowned.deinit();
             store.truncations.deinit();
             store.streams.deinit();
             store.readers_condition.deinit();
@@ -640,6 +646,38 @@ pub fn StoreType(comptime IO: type) type {
             if (store.erasure.intervals[id] != interval_s) _ = store.changes.fetchAdd(1, .release);
             store.erasure.intervals[id] = interval_s;
             return .ok;
+        }
+
+        /// Lets merges leave out the batches that the rule selects.
+        pub fn stream_disown(store: *Store, id: u32, rule: unowned.Rule) Status {
+            store.lock.lock();
+            defer store.lock.unlock();
+
+            if (!store.open) return .closed;
+            const stream = store.streams.get(id) orelse return .stale;
+            if (!store.unowned.add(id, rule, stream.log_start)) return .full;
+            _ = store.changes.fetchAdd(1, .release);
+            return .ok;
+        }
+
+        /// Removes the stream's rules. The batches that can be read now stay.
+        pub fn stream_own_all(store: *Store, id: u32) Status {
+            store.lock.lock();
+            defer store.lock.unlock();
+
+            if (!store.open) return .closed;
+            if (store.streams.get(id) == null) return .stale;
+            store.unowned.revoke(id);
+            _ = store.changes.fetchAdd(1, .release);
+            return .ok;
+        }
+
+        /// Returns the rule for the offsets [start, end) of one epoch. Acquires the lock.
+        pub fn find_rule(store: *Store, id: u32, start: i64, end: i64) ?unowned.Rule {
+            store.lock.lock();
+            defer store.lock.unlock();
+
+            return store.unowned.find(id, start, end);
         }
 
         /// Returns the boot filter for scanning sealed segments.

@@ -285,6 +285,17 @@ export interface PageBounds {
   readonly bytesMax: number;
 }
 
+/** Selects the batches with base offsets in [start, end) whose copysets lack this node. */
+export interface UnownedRule {
+  readonly start: number;
+  readonly end: number;
+  /** As in `CopysetLayout`. */
+  readonly salt: number;
+  readonly shift: number;
+  /** For each copyset of the table, 1 if it lacks this node. */
+  readonly isForeign: Uint8Array;
+}
+
 /** Operations on the log store that the host passes on unchanged. */
 export interface DiskEffects {
   readonly replicas: ReplicaEffects;
@@ -317,6 +328,10 @@ export interface DiskEffects {
   trim(slot: Slot, offset: Offset): void;
   /** Sets the partition's retention limits; -1 means unlimited. `erasureMs` is its erasure interval. */
   setRetention(slot: Slot, retentionMs: number, retentionBytes: number, erasureMs: number): void;
+  /** Lets the store drop these batches at any time, until `ownAll` or the next `open`. */
+  disown(slot: Slot, rule: UnownedRule): void;
+  /** Revokes the partition's rules at once: the batches that are still stored stay. */
+  ownAll(slot: Slot): void;
   /** Deletes the local replica. */
   remove(slot: Slot): void;
   /**

@@ -11,7 +11,8 @@
 //! Recovery deletes whichever side the checkpoint does not list. A merge may act on a trim,
 //! truncation or deletion that is not yet durable, because a checkpoint is never ahead of the log.
 //!
-//! Invariant: a merge, interrupted at any point, changes the result of no read, digest or lookup.
+//! Invariant: a merge, interrupted at any point, changes the result of no read, digest or lookup,
+//! except that unowned batches disappear in step 3 (unowned.zig).
 
 const std = @import("std");
 const io_layer = @import("../../os/io.zig");
@@ -159,8 +160,11 @@ pub fn MergeType(comptime Store: type) type {
             try Store.SealedIndex.write(store, output.file_id, &copy.index, maintenance.order, maintenance.buffer);
             // A retention scan in progress would count the moved bytes twice.
             std.debug.assert(store.retention.generation == 0);
+            if (!replace_inputs(store, copy, output)) {
+                for (copy.inputs()) |input| Store.UsageScan.update(store, input);
+                return Store.Recycle.request_pass(store);
+            }
             copy.correct_stream_sizes();
-            replace_inputs(store, copy, output);
             Store.UsageScan.update(store, output);
             Store.Scrub.restart_segment(store, output.generation);
         }
@@ -180,10 +184,15 @@ pub fn MergeType(comptime Store: type) type {
             return output;
         }
 
-        fn replace_inputs(store: *Store, copy: *const Copy, output: *segments.Segment) void {
+        /// Returns false and discards the output if the node may own a batch again that it lacks.
+        fn replace_inputs(store: *Store, copy: *const Copy, output: *segments.Segment) bool {
             store.lock.lock();
             defer store.lock.unlock();
 
+            if (copy.has_dropped and copy.revocations != store.unowned.revocations) {
+                retire(store, output);
+                return false;
+            }
             store.evict_through(output.generation);
             var input_bytes: u64 = 0;
             for (copy.inputs()) |input| {
@@ -196,6 +205,7 @@ pub fn MergeType(comptime Store: type) type {
             copy.relocate_snapshots();
             _ = store.counters.merges.fetchAdd(1, .monotonic);
             _ = store.counters.merge_freed_bytes.fetchAdd(input_bytes -| output.bytes, .monotonic);
+            return true;
         }
 
         /// Schedules the deletion of a segment that is not in the live list. Requires the lock.

@@ -1,6 +1,6 @@
 //! Writes the output of a segment merge: the inputs' live batches ordered by stream, epoch and
 //! offset, then their streams' latest producer snapshots, then a padding frame. The checkpoint that
-//! commits the merge replaces all other state frames.
+//! commits the merge replaces all other state frames. Unowned batches are left out (unowned.zig).
 //!
 //! Every frame is verified. A live batch that cannot be read fails the merge, because leaving it
 //! out would turn corruption into a gap.
@@ -13,6 +13,7 @@ const limits = @import("../limits.zig");
 const memory = @import("../../os/memory.zig");
 const merge_policy = @import("merge_policy.zig");
 const segment_file = @import("../format/segment_file.zig");
+const Rule = @import("unowned.zig").Rule;
 const Segment = @import("../segments.zig").Segment;
 
 /// `Blocked` means that an input is unreadable or does not fit. The policy skips it for a while.
@@ -74,6 +75,11 @@ pub fn CopyType(comptime Store: type) type {
         synced: u32 = 0,
         /// The last frame added to the output.
         previous: frame.Header = std.mem.zeroes(frame.Header),
+        /// The stream and epoch being copied, their rule, and the end of the last batch handled.
+        progress: struct { stream: u32 = 0, epoch: u32 = 0, rule: ?Rule = null, end: i64 = 0 } = .{},
+        has_dropped: bool = false,
+        /// `unowned.Table.revocations` when the merge began.
+        revocations: u64 = 0,
 
         pub fn init(store: *Store, segments: []const *Segment) Copy {
             var copy: Copy = .{ .store = store, .input_count = segments.len };
@@ -108,6 +114,7 @@ pub fn CopyType(comptime Store: type) type {
             const store = copy.store;
             store.lock.lock();
             copy.stream_count = store.streams.count;
+            copy.revocations = store.unowned.revocations;
             store.lock.unlock();
             const spare = &store.maintenance.spare;
             copy.runs = .initBuffer(try memory.reserve(Run, spare.runs.len * copy.input_count));
@@ -195,12 +202,25 @@ pub fn CopyType(comptime Store: type) type {
 
         /// The run's first offset that the output lacks. Runs overlap if a batch was stored twice.
         fn next_offset(copy: *const Copy, run: *const Run) i64 {
-            const continues = copy.previous.stream == run.stream and copy.previous.epoch == run.epoch;
-            return if (continues) @max(run.live_start, copy.previous.end()) else run.live_start;
+            return @max(run.live_start, copy.progress.end);
+        }
+
+        /// Returns whether the batch is unowned, and if so moves past it.
+        fn drop_if_unowned(copy: *Copy, run: *const Run, header: *const frame.Header) bool {
+            const rule = if (copy.progress.rule) |*rule| rule else return false;
+            if (header.base > copy.next_offset(run) or !rule.is_unowned(header.base)) return false;
+            copy.progress.end = header.end();
+            copy.has_dropped = true;
+            return true;
         }
 
         fn copy_run(copy: *Copy, run: *const Run) Error!void {
             copy.remaining_bytes -= run.live_bytes();
+            if (run.live_start >= run.live_end) return;
+            if (copy.progress.stream != run.stream or copy.progress.epoch != run.epoch) {
+                const rule = copy.store.find_rule(run.stream, run.live_start, run.live_end);
+                copy.progress = .{ .stream = run.stream, .epoch = run.epoch, .rule = rule };
+            }
             if (copy.next_offset(run) >= run.live_end) return;
             const bytes = copy.read(run.input, run.position, run.length) catch return copy.salvage_run(run);
             var at: u32 = 0;
@@ -210,7 +230,7 @@ pub fn CopyType(comptime Store: type) type {
                 if (header.frame_bytes() > bytes.len - at) break;
                 const payload = bytes[at + frame.header_bytes ..][0..header.length];
                 at += header.frame_bytes();
-                if (header.end() <= copy.next_offset(run)) continue;
+                if (header.end() <= copy.next_offset(run) or copy.drop_if_unowned(run, &header)) continue;
                 if (!frame.is_payload_valid(&header, payload)) break;
                 try copy.add_batch(run, &header, payload);
             } else return;
@@ -232,7 +252,7 @@ pub fn CopyType(comptime Store: type) type {
 
             while (copy.next_offset(run) < run.live_end) {
                 const found = cursor.next() orelse return copy.block(run.input);
-                try copy.add_batch(run, found.header, found.payload);
+                if (!copy.drop_if_unowned(run, found.header)) try copy.add_batch(run, found.header, found.payload);
             }
         }
 
@@ -240,6 +260,7 @@ pub fn CopyType(comptime Store: type) type {
             // The output cannot represent a batch that a truncation has split.
             if (header.base > copy.next_offset(run) or header.end() > run.live_end) return copy.block(run.input);
             try copy.add_frame(header, payload);
+            copy.progress.end = header.end();
             _ = copy.store.active_index.add_unlinked(&copy.index, run.stream, .{
                 .epoch = header.epoch,
                 .base = header.base,

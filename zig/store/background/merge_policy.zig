@@ -1,6 +1,7 @@
 //! Chooses the inputs of the next merge from the results of the usage scan. In priority order:
 //! 1. Sparse segments, emptiest first. At least half is dead, so a merge copies at most one byte
 //!    per byte freed. When space is low a quarter is enough, and on a full disk a tenth.
+//!    So is a tenth of unowned batches, which retention would not free any sooner than the rest.
 //! 2. A segment with dead batches that have reached their erasure deadline.
 //! 3. A segment that keeps truncations or deleted stream ids in use, when those are running out.
 //! 4. Eight or more small merged segments, none larger than the others together. A byte is then
@@ -110,6 +111,7 @@ pub const Policy = struct {
         const bytes = policy.at(index).allocated();
         if (policy.is_disk_full) return usage.reclaimable >= bytes / 10;
         if (can_wait and usage.expiring > usage.live / 2) return false;
+        if (usage.unowned > 0 and usage.unowned >= bytes / 10) return true;
         return usage.reclaimable >= if (policy.is_space_low) bytes / 4 else bytes / 2;
     }
 

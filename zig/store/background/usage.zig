@@ -71,6 +71,9 @@ pub fn UsageScanType(comptime Store: type) type {
         /// Measures a sealed segment. If its index is unreadable, its usage becomes unknown.
         pub fn update(store: *Store, segment: *segments.Segment) void {
             const tail = store.staged.load(.acquire);
+            store.lock.lock();
+            const serial = store.unowned.serial;
+            store.lock.unlock();
             const result = measure(store, segment);
             store.lock.lock();
             defer store.lock.unlock();
@@ -81,6 +84,7 @@ pub fn UsageScanType(comptime Store: type) type {
                 return;
             };
             segment.usage = usage;
+            if (usage.unowned == 0) segment.owned_through = serial;
             segment.erase_at_ms = @min(segment.erase_at_ms, usage.erase_at_ms);
             // A corrupt range may contain frames that the index does not list.
             const is_intact = store.corruption.count_within(segment.first_position, segment.end_position()) == 0;
@@ -126,15 +130,24 @@ pub fn UsageScanType(comptime Store: type) type {
 
             var live = header.bytes;
             usage.runs += header.entry_count;
-            if (is_trimmed or is_truncated) for (0..header.entry_count) |nth| {
+            var rule = store.find_rule(header.stream, header.first, header.end);
+            if (rule != null and rule.?.serial <= segment.owned_through) rule = null;
+            const unowned_before = usage.unowned;
+            if (is_trimmed or is_truncated or rule != null) for (0..header.entry_count) |nth| {
                 const entry = try entries.entry(header, @intCast(nth));
                 const base = header.first + entry.base_delta;
-                const end = store.visible_end(header.stream, base + entry.extent, segment.append_position(entry.position));
-                if (end > @max(base, stream.log_start)) continue;
+                var end = base + entry.extent;
+                if (is_truncated) end = store.visible_end(header.stream, end, segment.append_position(entry.position));
+                if (end > @max(base, stream.log_start)) {
+                    // The index has only the first base offset of a run, which stands for the rest.
+                    if (rule == null or !rule.?.is_unowned(base)) continue;
+                    usage.unowned += entry.length;
+                }
                 live -= entry.length;
                 usage.runs -= 1;
             };
             usage.live += live;
+            if (usage.unowned > unowned_before) add_dead(store, header.stream, usage);
 
             const has_limit = stream.retention_ms >= 0 or stream.retention_bytes >= 0;
             const expires_soon = stream.retention_ms >= 0 and header.max_timestamp >= 0 and

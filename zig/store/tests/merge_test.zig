@@ -8,6 +8,7 @@ const faulty = @import("../../testing/io.zig");
 const limits = @import("../limits.zig");
 const model_zig = @import("../../testing/model.zig");
 const Model = model_zig.Model;
+const Rule = @import("../background/unowned.zig").Rule;
 const Store = model_zig.Store;
 const Stream = model_zig.Stream;
 
@@ -104,6 +105,134 @@ const Node = struct {
         try testing.expectEqual(table.live_count + table.count_in(.sealed) + spares, files);
     }
 };
+
+/// Gives `busy` 36 batches, which share sealed segments with `slow`, and disowns every third pair.
+fn init_striped(node: *Node, seed: u64) !void {
+    try node.init(seed, 1 << 30);
+    try node.interleave(36);
+    for (0..8) |_| try testing.expect(try node.append(node.slow, 9000));
+    node.run(20);
+    try disown(node, 3);
+}
+
+fn disown(node: *Node, copyset_count: u32) !void {
+    var rule: Rule = .{ .start = 0, .end = 36, .shift = 1, .salt = 0, .copyset_count = copyset_count };
+    rule.add_copyset(0);
+    try testing.expectEqual(.ok, node.model.log().stream_disown(node.busy.id, rule));
+}
+
+const all_batches: u64 = (1 << 36) - 1;
+const owned_batches: u64 = 0o747474747474;
+
+/// Returns a bit for the base offset of each batch that can be read.
+fn readable(node: *Node, stream: *const Stream) !u64 {
+    const store = node.model.log();
+    var cursor: Store.Reader.Cursor = .init(store, .{
+        .stream = stream.id,
+        .offset = 0,
+        .limit = 64,
+        .bytes_max = 0,
+        .min_one_batch = true,
+    }, store.maintenance.scan_buffer);
+    defer cursor.deinit();
+
+    var bases: u64 = 0;
+    while (cursor.next()) |found| bases |= @as(u64, 1) << @intCast(found.header.base);
+    try testing.expectEqual(.absent, cursor.outcome);
+    return bases;
+}
+
+fn sealed_bytes(node: *Node) u64 {
+    const table = &node.model.log().segments;
+    var bytes: u64 = 0;
+    for (table.segments[0..table.file_count]) |*segment| {
+        if (segment.state == .sealed or segment.state == .retired) bytes += segment.allocated();
+    }
+    return bytes;
+}
+
+fn reopen(node: *Node, keep: faulty.Keep) !void {
+    node.model.abandon();
+    node.model.disk.power_failure(keep);
+    try testing.expectEqual(.ok, node.model.start());
+}
+
+test "merge: unowned batches leave the disk, and the others stay" {
+    for ([_]u32{ 3, 1 }) |copyset_count| {
+        var node: Node = undefined;
+        try init_striped(&node, 1);
+        defer node.model.deinit();
+
+        try testing.expectEqual(.ok, node.model.log().stream_own_all(node.busy.id));
+        try disown(&node, copyset_count);
+        try testing.expectEqual(all_batches, try readable(&node, node.busy));
+        const before = sealed_bytes(&node);
+        node.enable_merges();
+        node.run(100);
+        const dropped = 36 / copyset_count;
+        const batch_bytes = Store.Append.cost(61 + 9000);
+        try testing.expect(before - sealed_bytes(&node) >= dropped * batch_bytes);
+        for (0..2) |_| {
+            var entry: abi.StreamEntry = undefined;
+            try testing.expectEqual(.ok, node.model.log().stream_read(node.busy.id, &entry));
+            try testing.expectEqual(@as(f64, @floatFromInt((36 - dropped) * batch_bytes)), entry.bytes);
+            try testing.expectEqual(36, entry.end);
+            try testing.expectEqual(if (copyset_count == 1) 0 else owned_batches, try readable(&node, node.busy));
+            try node.model.check_from(node.slow, 0, std.math.maxInt(usize));
+            try reopen(&node, .none);
+        }
+    }
+}
+
+test "merge: only the unowned batches of an index run are left out" {
+    var node: Node = undefined;
+    try node.init(1, 1 << 30);
+    defer node.model.deinit();
+
+    for (0..36) |_| try testing.expect(try node.append(node.busy, 100));
+    for (0..16) |_| try testing.expect(try node.append(node.slow, 9000));
+    try disown(&node, 3);
+    try node.model.trim(node.slow, 8);
+    node.enable_merges();
+    node.run(100);
+    try testing.expectEqual(owned_batches, try readable(&node, node.busy));
+}
+
+test "merge: no batch disappears after a revocation or a crash at any step" {
+    const Event = enum { own_all, reopen_stream, crash };
+    for (std.enums.values(Event)) |event| {
+        var steps: u32 = 0;
+        var seen = all_batches;
+        while (seen != owned_batches) : (steps += 1) {
+            var node: Node = undefined;
+            try init_striped(&node, 1);
+            defer node.model.deinit();
+
+            const model = &node.model;
+            node.enable_merges();
+            for (0..steps * 3) |_| {
+                model.disk.clock_ns += 100 * std.time.ns_per_ms;
+                _ = Store.Writer.step(model.log());
+                _ = Store.Maintenance.step(model.log());
+            }
+            const busy = model.log().copy_stream(node.busy.id).?;
+            var entry: abi.StreamEntry = undefined;
+            switch (event) {
+                .own_all => try testing.expectEqual(.ok, model.log().stream_own_all(node.busy.id)),
+                .reopen_stream => _ = Store.Append.open_stream(model.log(), &busy.topic_id, busy.partition, &entry),
+                .crash => try reopen(&node, .none),
+            }
+            seen = try readable(&node, node.busy);
+            try testing.expectEqual(owned_batches, seen & owned_batches);
+            node.run(100);
+            try testing.expectEqual(seen, try readable(&node, node.busy));
+            try testing.expectEqual(0, model.log().segments.count_in(.retired));
+            try reopen(&node, .none);
+            try testing.expectEqual(seen, try readable(&node, node.busy));
+            try testing.expect(steps < 100);
+        }
+    }
+}
 
 /// Appends a batch and returns some bytes of it, by which it can be found in the files.
 fn append_marked(node: *Node, stream: *Stream) ![64]u8 {

@@ -141,6 +141,8 @@ pub fn AppendType(comptime Store: type) type {
 
             if (!store.open) return .closed;
             if (store.streams.find(topic_id, partition)) |id| {
+                // The rules may be those of a replica that a full disk kept from being deleted.
+                store.unowned.revoke(id);
                 describe(store, id, false, out);
                 return .ok;
             }
@@ -322,6 +324,7 @@ pub fn AppendType(comptime Store: type) type {
                 .delete => {
                     if (store.streams.get(header.stream)) |stream| {
                         store.truncations.forget(&stream.truncations, std.math.maxInt(u64));
+                        store.unowned.revoke(header.stream);
                     }
                     store.streams.delete(header.stream, position);
                 },
