@@ -1,12 +1,14 @@
-// Striped partitions while nodes join, fail, fill up and leave (ADRs 97 and 98).
+// Striped partitions while nodes join, fail, fill up and leave (ADRs 97, 98 and 103).
 
 import { expect, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { nodeId, partitionIndex, type Slot } from "../../src/base/ids.ts";
-import { nodesetOf } from "../../src/contracts/log/copyset.ts";
+import { copysetAt, nodesetOf } from "../../src/contracts/log/copyset.ts";
 import { buildImage, snapshotOf } from "../../src/core/metadata/fixture.ts";
-import type { ScriptedOptions } from "../sim/scripted.ts";
-import { batchOf, produceBatch } from "./data_requests.ts";
+import { encodeMetadata } from "../../src/wire/metadata_records.ts";
+import { ScriptedNode, type ScriptedOptions } from "../sim/scripted.ts";
+import { delayMetadata } from "./coordinator_faults.ts";
+import { batchOf, listOffset, produceBatch } from "./data_requests.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
 
 const strategy = "per_record_coordinator";
@@ -41,6 +43,29 @@ class StripedCluster extends OperatedCluster {
     return new Map(
       Array.from(this.nodes.keys(), (id) => [id, written(id) - (before.get(id) ?? 0)]),
     );
+  }
+
+  /** The bytes on all disks, after the stores have had time to merge. */
+  storedBytes(): number {
+    this.tick(500, 50);
+    const batches = [...this.nodes.values()].flatMap(({ store }) =>
+      [...store.streams.values()].flatMap((stream) => stream.batches),
+    );
+    return batches.reduce((sum, { bytes }) => sum + bytes.byteLength, 0);
+  }
+
+  setReplicationFactor(replicationFactor: number): void {
+    expect(
+      this.commit({ kind: "set-replication-factor", topic: this.topic.id, replicationFactor }),
+    ).toMatchObject({ result: { code: ErrorCode.NONE } });
+  }
+
+  /** Runs until the reassignment waits only for this node, whose reads are held back. */
+  reassignExcept(id: number, start: () => void): void {
+    this.node(id).heldReads = [];
+    start();
+    this.tick(2000, 50);
+    expect(this.image.reassignmentOf(this.slot)?.caughtUp.length).toBeGreaterThan(0);
   }
 
   get retainedBatches(): number {
@@ -118,6 +143,74 @@ test("striping: a reassignment sets the nodeset of old and new records", () => {
   expect(cluster.readAll()).toEqual([64]);
   reassign([...cluster.nodes.keys()]);
   expect(cluster.nodeset).toHaveLength(7);
+});
+
+test("striping: a lower replication factor frees space, and a higher one copies again", () => {
+  const cluster = new StripedCluster(6);
+  cluster.fill(60);
+  const stored = [2, 3].map((factor) => {
+    cluster.setReplicationFactor(factor);
+    cluster.settle();
+    return cluster.storedBytes();
+  });
+  expect(stored).toEqual([2 * 60 * batchBytes, 3 * 60 * batchBytes]);
+  expect(cluster.readAll()).toEqual([60]);
+});
+
+test("striping: a canceled drain frees its copies, and the next one makes them again", () => {
+  const cluster = new StripedCluster(7);
+  cluster.fill(60);
+  const [node, slow] = [nodeId(cluster.nodeset[0] ?? 0), cluster.nodeset[1] ?? 0];
+  const drain = () => cluster.commit({ kind: "drain", node, isMachine: false });
+  cluster.reassignExcept(slow, drain);
+  expect(cluster.storedBytes()).toBeGreaterThan(3 * 60 * batchBytes);
+  cluster.commit({ kind: "undrain", node, isMachine: false });
+  cluster.node(slow).releaseReads();
+  cluster.settle();
+  expect([cluster.storedBytes(), cluster.storedBatches(node)]).toEqual([3 * 60 * batchBytes, 30]);
+  drain();
+  cluster.tickUntil(() => cluster.storedBatches(node) === 0);
+  expect(cluster.storedBytes()).toBe(3 * 60 * batchBytes);
+});
+
+test("striping: a snapshot during a drain does not free what was copied for it", () => {
+  const cluster = new StripedCluster(7);
+  cluster.fill(60);
+  const [node, slow] = [nodeId(cluster.nodeset[0] ?? 0), cluster.nodeset[1] ?? 0];
+  cluster.reassignExcept(slow, () => cluster.commit({ kind: "drain", node, isMachine: false }));
+  const stored = cluster.storedBytes();
+  const lagging = cluster.node(cluster.image.reassignmentOf(cluster.slot)?.caughtUp[0] ?? 0);
+  delayMetadata(lagging);
+  cluster.configure("topic", "retention.ms", "-1");
+  for (const record of snapshotOf(cluster.image)) {
+    const batches = encodeMetadata([record], cluster.image.index, cluster.wall);
+    ScriptedNode.prototype.step.call(lagging, { kind: "metadata", batches });
+    expect(cluster.storedBytes()).toBe(stored);
+  }
+  expect(lagging.image.index).toBe(cluster.image.index);
+});
+
+test.each([
+  ["running", false],
+  ["restarted", true],
+])("striping: a leader with stale metadata does not count on %s nodes", (_, restarts) => {
+  const cluster = new StripedCluster(6, { kafka: { "min.insync.replicas": "1" } });
+  cluster.fill(10);
+  const leader = cluster.leader();
+  const slow = cluster.nodeset[0] ?? 0;
+  cluster.reassignExcept(slow, () => cluster.setReplicationFactor(1));
+  const deliverMetadata = delayMetadata(leader);
+  cluster.node(slow).releaseReads();
+  cluster.settle();
+  expect(cluster.storedBytes()).toBe(10 * batchBytes);
+  if (restarts) for (const id of cluster.nodeset) cluster.restart(id);
+  const { placement } = cluster.image.epochsOf(cluster.slot).epochs[0] ?? expect.unreachable();
+  cluster.partition(leader.settings.nodeId, copysetAt(placement, 0)[0] ?? 0);
+  expect(listOffset(leader, 0)).toBeUndefined();
+  deliverMetadata();
+  cluster.heal();
+  cluster.tick(500, 50);
+  expect(listOffset(leader, 0)).toMatchObject({ errorCode: ErrorCode.NONE, offset: 0 });
 });
 
 test("striping: writes go around a dead node at the full replication factor", () => {

@@ -74,6 +74,7 @@ import { StreamStates } from "./stream_states.ts";
 import { BlockSizes } from "./striping/block_sizes.ts";
 import { FullnessReporter } from "./striping/fullness.ts";
 import { isSizeCounted, SizeRetention } from "./striping/size_retention.ts";
+import { UnownedBatches } from "./striping/unowned_batches.ts";
 import { UncleanElections } from "./unclean_elections.ts";
 import { TimeLookups } from "./time_lookups.ts";
 import { PartitionTransactions } from "./transactions/transactions.ts";
@@ -169,7 +170,8 @@ export class Partitions {
   constructor(env: Environment, listener: PartitionListener) {
     this.#env = env;
     this.#listener = listener;
-    const peers = new PeerChannel(env);
+    const unowned = this.features.register(new UnownedBatches(env, this));
+    const peers = new PeerChannel(env, (slot) => unowned.ownedSince(slot));
     this.peers = peers;
     this.#streams = new StreamStates(env, (slot) => this.chunks.canDropReplaced(slot));
     this.unclean = new UncleanElections(env);

@@ -7,6 +7,7 @@ import { crc32c } from "../../wire/crc32c.ts";
 import { readUuid, writeUuid } from "../../wire/text.ts";
 import {
   type AnyMessage,
+  canProveAbsence,
   decodeFrame,
   encodeMessage,
   envelope,
@@ -21,13 +22,15 @@ const batchCrcStart = 21;
 export class PeerChannel {
   readonly requests: PeerRequests;
   readonly #env: Environment;
+  readonly #ownedSince: (slot: Slot) => number;
   #loopback: AnyMessage[] = [];
   /** The header that is being encoded or decoded. */
   readonly #header = new Uint8Array(messageHeaderBytes);
   readonly #headerView = viewOf(this.#header);
 
-  constructor(env: Environment) {
+  constructor(env: Environment, ownedSince: (slot: Slot) => number) {
     this.#env = env;
+    this.#ownedSince = ownedSince;
     this.requests = new PeerRequests(env, (to, message) => this.send(to, message));
   }
 
@@ -40,6 +43,8 @@ export class PeerChannel {
     const payload = encodeMessage(message, this.#headerView);
     this.#headerView.setUint32(envelope.partition, image.slotPartition(message.slot), true);
     writeUuid(this.#header, envelope.topicId, topic.id);
+    if (canProveAbsence(message))
+      this.#headerView.setFloat64(envelope.ownedSince, this.#ownedSince(message.slot), true);
     const batchCrc = message.kind === "store" ? message.checksum : null;
     const checksum = this.#checksum(this.#header, payload, batchCrc);
     this.#headerView.setInt32(envelope.checksum, checksum, true);
@@ -57,8 +62,8 @@ export class PeerChannel {
   }
 
   /**
-   * Returns null for a message that is corrupt, malformed or for an unknown partition. No field is
-   * read before the checksum is verified. The payload is a view of `bytes`.
+   * Returns null for a message that is corrupt, malformed, for an unknown partition, or that needs newer
+   * metadata. No field is read before the checksum is verified. The payload is a view of `bytes`.
    */
   decode(from: NodeId, bytes: Uint8Array): AnyMessage | null {
     if (bytes.byteLength < messageHeaderBytes) return this.#reject("peer-message-malformed", from);
@@ -77,7 +82,10 @@ export class PeerChannel {
     const message = decodeFrame({ header: view, payload }, slot);
     if (message?.kind === "stored")
       this.#env.effects.tracer?.onAcknowledged(from, slot, message.base, message.lastBase);
-    return message ?? this.#reject("peer-message-malformed", from);
+    if (message === null) return this.#reject("peer-message-malformed", from);
+    const ownedSince = canProveAbsence(message) ? view.getFloat64(envelope.ownedSince, true) : 0;
+    const { index, isLoadingSnapshot } = this.#env.image;
+    return ownedSince > (isLoadingSnapshot ? 0 : index) ? null : message;
   }
 
   #reject(event: string, from: NodeId): null {

@@ -30,7 +30,7 @@ import type { StableRange } from "./transactions/transaction_index.ts";
 
 export const messageHeaderBytes = 68;
 /** Positions of the header fields that `PeerChannel` writes and reads. */
-export const envelope = { partition: 4, topicId: 8, checksum: 64 } as const;
+export const envelope = { partition: 4, topicId: 8, ownedSince: 48, checksum: 64 } as const;
 
 /** A payload of one integer. Unlike a header cell, it can hold a negative timestamp. */
 function integer(min: number): Field<number> {
@@ -161,6 +161,16 @@ export const kindsWithoutReplica: ReadonlySet<string> = new Set<keyof Tables>([
   ] as const),
   ...(["chunk-request", "chunk-response", "chunk-offer", "chunk-stored"] as const),
 ]);
+
+/**
+ * Whether the recipient may conclude that the sender never stored a batch. Only these messages have
+ * `envelope.ownedSince`; see `striping/unowned_batches.ts`.
+ */
+export function canProveAbsence(message: AnyMessage): boolean {
+  const { kind } = message;
+  if (kind === "read-response") return message.result.kind !== "present";
+  return kind === "digest-response" || kind === "headers-response" || kind === "lookup-response";
+}
 
 export function isReplicationMessage(message: AnyMessage): message is PeerMessage {
   return message.kind in replicationTables;

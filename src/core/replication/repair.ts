@@ -76,7 +76,7 @@ interface Coverage {
   readonly source: Placement;
   readonly target: Placement;
   /** When an abandoned node returns, it may have batches that repair had given up on. */
-  abandonedCount: number;
+  readonly abandonedCount: number;
 }
 
 export class Repair {
@@ -167,12 +167,11 @@ export class Repair {
       const before = coverage.get(epoch);
       const pending = pendingByEpoch.get(epoch) ?? [];
       const abandonedCount = abandoned?.length ?? 0;
-      if (before !== undefined && abandonedCount >= before.abandonedCount) {
-        before.abandonedCount = abandonedCount;
-        if (isCovered(before, pending.length > 0, source, target)) continue;
-      }
-      for (const job of pending) this.finish(job);
+      // A placement that no longer applies is forgotten, because the store may drop its batches.
       coverage.set(epoch, { source, target, abandonedCount });
+      const isKnown = before !== undefined && abandonedCount >= before.abandonedCount;
+      if (isKnown && isCovered(before, pending.length > 0, source, target)) continue;
+      for (const job of pending) this.finish(job);
       const isMember = this.isMemberOf(source) || this.isMemberOf(target);
       if (!isMember && !hasReplica(source, this.node)) continue;
       const from = Math.max(start, epochs.logStart, isMember ? 0 : (source.spares?.from ?? 0));

@@ -1,15 +1,27 @@
-// The placement and retention of striped partitions (ADRs 97 and 98).
+// The placement and retention of striped partitions (ADRs 97, 98 and 103).
 //
 // N1  a nodeset is bounded, and a dedicated coordinator is in no copyset
 // N2  new copysets avoid fenced nodes and impaired disks if the other nodes suffice
 // N3  a reassignment takes batches only from nodes that leave
 // N4  a sealed epoch switches to new copysets only when all their members have its batches
 // N5  retention.bytes retains at least the limit, and in the end little more
+// N6  a node drops no batch that is placed on it, or that it has reported as copied
+// N7  in the end, a node stores no batch of a sealed epoch that is placed elsewhere
 
-import type { NodeId, Slot } from "../../../src/base/ids.ts";
+import { type NodeId, type Slot, topicId } from "../../../src/base/ids.ts";
 import { isLeaving, isOffline } from "../../../src/contracts/host/commands.ts";
-import { copysetAt, nodesetOf, samePlacement } from "../../../src/contracts/log/copyset.ts";
-import { ownerOf, type PartitionEpochs } from "../../../src/contracts/log/epochs.ts";
+import {
+  copysetAt,
+  isReplicaAt,
+  nodesetOf,
+  samePlacement,
+} from "../../../src/contracts/log/copyset.ts";
+import {
+  ownerOf,
+  type PartitionEpochs,
+  reassignedPlacement,
+} from "../../../src/contracts/log/epochs.ts";
+import { stripingLevel } from "../../../src/core/metadata/metadata.ts";
 import { copysetsOf } from "../../../src/core/metadata/placement/failure_domains.ts";
 import { isSizeCounted } from "../../../src/core/partition/striping/size_retention.ts";
 import { buildBatch } from "../../../src/wire/records.ts";
@@ -81,10 +93,27 @@ export function checkStriping(scenario: Scenario): Checker {
     }
   }
 
+  /** The drops since the last call happened while `previous` was the committed metadata. */
+  function checkDrops(): void {
+    for (const { id, drive } of cluster.nodes)
+      for (const { key, base } of drive.log.dropped.splice(0)) {
+        scenario.count("droppedBatches");
+        const slot = slotOfKey(cluster, key);
+        const epochs = slot === undefined ? undefined : previous.get(slot);
+        const source = epochs === undefined ? undefined : ownerOf(epochs, base)?.placement;
+        if (epochs === undefined || source === undefined || base < epochs.logStart) continue;
+        const hasReported = epochs.reassignment?.caughtUp.includes(id) === true;
+        const target = (hasReported ? reassignedPlacement(epochs, source) : null) ?? source;
+        if (isReplicaAt(source, base, id) || isReplicaAt(target, base, id))
+          fail(`N6: node ${id} has dropped its batch at ${base}`);
+      }
+  }
+
   return {
     onCommitted() {
       if (image.index === checkedIndex) return;
       checkedIndex = image.index;
+      checkDrops();
       for (const { node, state } of image.nodes()) if (isLeaving(state)) left.add(node);
       for (const topic of image.topics())
         for (const slot of topic.partitionSlots()) {
@@ -101,6 +130,11 @@ export function checkStriping(scenario: Scenario): Checker {
         }
     },
     verify() {
+      checkDrops();
+      scenario.spawn(
+        "unowned batches",
+        scenario.waitFor(() => findUnowned(cluster)),
+      );
       const slot = image.topicByName(sizedTopic)?.slotOf(0);
       if (slot === undefined || scenario.mayHaveLostData || !isSizeCounted(cluster, slot)) return;
       const bytesMax = 1.1 * retentionBytes + batchBytesMax;
@@ -140,6 +174,29 @@ export function* fillDisks(scenario: Scenario): Task {
     const request = { acks: -1, timeoutMs: 300, topics };
     yield* client.request(client.guessLeader(sizedTopic, 0), "Produce", 9, request);
   }
+}
+
+function slotOfKey({ image }: Cluster, key: string): Slot | undefined {
+  const [topic = "", partition] = key.split("/");
+  return image.topicById(topicId(topic))?.slotOf(Number(partition));
+}
+
+function findUnowned(cluster: Cluster): string | null {
+  const { image, nodes } = cluster;
+  if (image.featureLevel < stripingLevel) return null;
+  for (const { id, drive } of nodes)
+    for (const [key, { batches }] of drive.log.streams) {
+      const slot = slotOfKey(cluster, key);
+      if (slot === undefined) continue;
+      const epochs = image.epochsOf(slot);
+      for (const { base, epoch, position } of batches) {
+        const owner = ownerOf(epochs, base);
+        if (owner?.epoch !== epoch || base < epochs.logStart || position > drive.log.durable)
+          continue;
+        if (!isReplicaAt(owner.placement, base, id)) return `N7: node ${id} keeps ${key}@${base}`;
+      }
+    }
+  return null;
 }
 
 /** The retained batches on any disk, by base offset. */

@@ -3,6 +3,7 @@
 import type { PlantedBug, ScriptedBug } from "./plant.ts";
 
 const stripes = "src/core/metadata/placement/stripes.ts";
+const unowned = "src/core/partition/striping/unowned_batches.ts";
 const tests = "test/broker/striping.test.ts";
 const striped = {
   nodes: 6,
@@ -77,6 +78,27 @@ export const stripingBugs: readonly PlantedBug[] = [
     violation: /N5: retention has left/,
     overrides: striped,
   },
+  {
+    name: "drop-during-reassignment",
+    description: "a node drops the batches that it has copied for a reassignment",
+    edits: [[unowned, "effects.disk.ownAll(slot);", ""]],
+    violation: /N[46]/,
+    overrides: drains,
+  },
+  {
+    name: "drop-ignores-salt",
+    description: "a node drops the blocks of other copysets than those that lack it",
+    edits: [[unowned, "{ start, end, salt, shift,", "{ start, end, salt: salt + 1, shift,"]],
+    violation: /N6/,
+    overrides: drains,
+  },
+  {
+    name: "unowned-batches-stay",
+    description: "a node keeps the batches that a reassignment has taken from it",
+    edits: [[unowned, "effects.disk.disown(slot, rule);", ""]],
+    violation: /N7/,
+    overrides: drains,
+  },
 ];
 
 export const scriptedStripingBugs: readonly ScriptedBug[] = [
@@ -99,5 +121,37 @@ export const scriptedStripingBugs: readonly ScriptedBug[] = [
     edits: [["src/core/metadata/placement/copyset_tables.ts", "2 ** (fullest - fullness)", "1"]],
     test: [tests, "a nearly full node"],
     violation: /- +0.5/,
+  },
+  {
+    name: "repair-remembers-dropped-batches",
+    description: "a node reports that it caught up because it once copied the same batches",
+    edits: [
+      [
+        "src/core/replication/repair.ts",
+        "coverage.set(epoch, { source, target, abandonedCount });",
+        "if (before === undefined || !samePlacement(source, target)) coverage.set(epoch, { source, target, abandonedCount });",
+      ],
+    ],
+    test: [tests, "a canceled drain frees"],
+    violation: /Expected: \d+/,
+  },
+  {
+    name: "drop-during-snapshot",
+    description: "a node takes a half-loaded snapshot for the end of a reassignment",
+    edits: [
+      [unowned, "image.isLoadingSnapshot || ", ""],
+      [unowned, " && !image.isLoadingSnapshot", ""],
+    ],
+    test: [tests, "a snapshot during a drain"],
+    violation: /Expected: \d+/,
+  },
+  {
+    name: "stale-leader-trusts-dropped-batches",
+    description: "a leader counts a node toward a read quorum for blocks that it no longer has",
+    edits: [
+      [unowned, "      this.#ownedSince[slot] = image.index;\n      effects", "      effects"],
+    ],
+    test: [tests, "does not count on running"],
+    violation: /toBeUndefined/,
   },
 ];

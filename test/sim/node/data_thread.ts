@@ -24,6 +24,7 @@ import {
   type ReadPart,
   type SegmentUsage,
   type Caller,
+  type UnownedRule,
 } from "../../../src/contracts/host/node_contract.ts";
 import type { Settings } from "../../../src/contracts/host/settings.ts";
 import type { ClusterImage } from "../../../src/core/metadata/metadata.ts";
@@ -202,6 +203,14 @@ export class DataThread implements Effects {
 
   setRetention(_slot: Slot, _retentionMs: number, _retentionBytes: number): void {
     // The engine's retention scan is not modeled. Tests supply its `trim-due` input directly.
+  }
+
+  disown(slot: Slot, rule: UnownedRule): void {
+    this.store.disown(slot, rule);
+  }
+
+  ownAll(slot: Slot): void {
+    this.store.ownAll(slot);
   }
 
   remove(slot: Slot): void {

@@ -18,6 +18,7 @@ import type {
   ReadStatus,
   ProducerSnapshotOutcome,
   DigestOutcome,
+  UnownedRule,
 } from "../../../src/contracts/host/node_contract.ts";
 import type { BatchOutcome } from "../../../src/contracts/log/replica_batch.ts";
 import {
@@ -55,16 +56,22 @@ interface Stream {
 const noBytes = new Uint8Array(0);
 /** Small, so that loading producer state takes several pages. */
 const headersPerPage = 3;
+const ticksPerMerge = 5;
 
 export class LogStore extends Store {
   readonly streams = new Map<string, Stream>();
   readonly #open = new Map<Slot, Stream>();
+  /** Like the engine's, they are not stored. */
+  readonly #rules = new Map<Slot, readonly UnownedRule[]>();
+  #ticks = 0;
   readonly #readBuffers: Uint8Array[] = [];
   /** The base offset of every header that `readHeaders` has returned. */
   readonly headersRead: number[] = [];
   /** Of batches. */
   readBytes = 0;
   writtenBytes = 0;
+  /** The batches that merges have dropped. A checker empties the list. */
+  readonly dropped: { readonly key: string; readonly base: number }[] = [];
 
   // Injected faults.
   failsOpens = false;
@@ -82,6 +89,7 @@ export class LogStore extends Store {
   override recover(position: number): void {
     super.recover(position);
     this.#open.clear();
+    this.#rules.clear();
     this.headersRead.length = 0;
   }
 
@@ -194,13 +202,39 @@ export class LogStore extends Store {
     stream.batches = stream.batches.filter((batch) => batch.end > end);
   }
 
+  disown(slot: Slot, rule: UnownedRule): void {
+    this.#rules.set(slot, [...(this.#rules.get(slot) ?? []), rule]);
+  }
+
+  ownAll(slot: Slot): void {
+    this.#rules.delete(slot);
+  }
+
+  /** Drops the unowned batches that are synced. A crash can bring them back. */
+  #merge(): void {
+    for (const [slot, rules] of this.#rules) {
+      const stream = this.streamOf(slot);
+      const isDropped = ({ base, position }: StoredBatch): boolean =>
+        position <= this.durable && rules.some((rule) => isUnowned(rule, base));
+      const dropped = stream.batches.filter(isDropped);
+      if (dropped.length === 0) continue;
+      for (const { base } of dropped) this.dropped.push({ key: stream.key, base });
+      const batches = stream.batches.filter((batch) => !isDropped(batch));
+      this.#update(stream, { batches, truncatedHighWatermark: highWatermarkOf(stream) });
+    }
+  }
+
   remove(slot: Slot): void {
+    this.ownAll(slot);
     const stream = this.#open.get(slot);
     this.#open.delete(slot);
     if (stream !== undefined) this.#delete(stream);
   }
 
+  /** Runs in every tick. */
   sweep(isAssigned: (key: string) => boolean): void {
+    this.#ticks += 1;
+    if (this.#ticks % ticksPerMerge === 0) this.#merge();
     if (this.streams.size === this.#open.size) return;
     for (const stream of this.streams.values()) if (!isAssigned(stream.key)) this.#delete(stream);
   }
@@ -332,6 +366,11 @@ export class LogStore extends Store {
   poisonReadBuffers(): void {
     while (this.#readBuffers.length > 0) this.#readBuffers.pop()?.fill(0xdb);
   }
+}
+
+function isUnowned({ start, end, salt, shift, isForeign }: UnownedRule, base: number): boolean {
+  const copyset = (Math.floor(base / 2 ** shift) + salt) % isForeign.length;
+  return base >= start && base < end && isForeign[copyset] === 1;
 }
 
 function highWatermarkOf({ batches, truncatedHighWatermark }: Stream): number {

@@ -21,6 +21,7 @@ import type {
   ReadPart,
   ReadStatus,
   SegmentUsage,
+  UnownedRule,
 } from "../../../contracts/host/node_contract.ts";
 import {
   type Completion,
@@ -251,6 +252,14 @@ export class Disk {
 
   setRetention(slot: Slot, retentionMs: number, retentionBytes: number, erasureMs: number): void {
     this.#store.configureStream(this.#streams.of(slot), retentionMs, retentionBytes, erasureMs);
+  }
+
+  disown(slot: Slot, rule: UnownedRule): void {
+    this.#store.disown(this.#streams.of(slot), rule);
+  }
+
+  ownAll(slot: Slot): void {
+    this.#store.ownAll(this.#streams.of(slot));
   }
 
   remove(slot: Slot): void {

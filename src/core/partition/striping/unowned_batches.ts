@@ -1,0 +1,117 @@
+// Tells the store which batches of sealed epochs belong on other nodes, so that segment merges can
+// leave them out (ADR 103). A node has such batches after a reassignment took blocks from it, or was
+// canceled after it had copied some.
+//
+// A node gains blocks only through a reassignment, for which it reports that it has their batches. So
+// the store has no rules while one is in progress.
+//
+// A node with older metadata may still count on the batches:
+//
+// 1. Leader 1 has yet to apply the record that moves a block from nodes 2 and 3 to nodes 4 and 5.
+// 2. Nodes 2 and 3 apply it, and drop the block.
+// 3. They report that they lack its batches, and the leader takes that for a read quorum.
+//
+// So such a response carries `ownedSince`, and the leader ignores it until it has applied that index.
+
+import { ensureCapacity, f64At } from "../../../base/arrays.ts";
+import type { NodeId, Slot } from "../../../base/ids.ts";
+import type { UnownedRule } from "../../../contracts/host/node_contract.ts";
+import { copysetCount, positionOf } from "../../../contracts/log/copyset.ts";
+import type { EpochRecord } from "../../../contracts/log/epochs.ts";
+import { stripingLevel } from "../../metadata/metadata.ts";
+import type { Environment } from "../environment.ts";
+import type { PartitionFeature } from "../features.ts";
+
+const visitsPerTick = 256;
+
+interface Logs {
+  isStored(slot: Slot): boolean;
+  isLocal(slot: Slot): boolean;
+}
+
+export class UnownedBatches implements PartitionFeature {
+  readonly #env: Environment;
+  readonly #logs: Logs;
+  /** 0 while the stream is closed. */
+  #ownedSince = new Float64Array(0);
+  /** The store has the rules of the epochs that end at or below this offset. */
+  #disownedTo = new Float64Array(0);
+  /** Partitions that changed during a snapshot, or before the feature level allowed rules. */
+  readonly #deferred = new Set<Slot>();
+
+  constructor(env: Environment, logs: Logs) {
+    this.#env = env;
+    this.#logs = logs;
+  }
+
+  /** This node has dropped no batch that the metadata at this or a later index places on it. */
+  ownedSince(slot: Slot): number {
+    return this.#env.image.featureLevel >= stripingLevel ? f64At(this.#ownedSince, slot) : 0;
+  }
+
+  onSlotsAdded(count: number): void {
+    this.#ownedSince = ensureCapacity(this.#ownedSince, count);
+    this.#disownedTo = ensureCapacity(this.#disownedTo, count);
+  }
+
+  onChange(slot: Slot): void {
+    const { image, effects } = this.#env;
+    if (!this.#logs.isStored(slot) || image.slotTopic(slot) === undefined) return;
+    // An earlier process, or an earlier replica on this node, may have dropped batches.
+    if (f64At(this.#ownedSince, slot) === 0) this.#ownedSince[slot] = image.index;
+    // A snapshot can skip a whole reassignment, and lists those in progress after the partitions.
+    const isUnsettled = image.isLoadingSnapshot || image.reassignmentOf(slot) !== null;
+    if (isUnsettled && f64At(this.#disownedTo, slot) > 0) {
+      effects.disk.ownAll(slot);
+      this.#disownedTo[slot] = 0;
+    }
+    if (this.#logs.isLocal(slot)) return;
+    if (!this.#canDisown) this.#deferred.add(slot);
+    else if (!isUnsettled) this.#disown(slot);
+  }
+
+  tick(): void {
+    if (this.#deferred.size === 0 || !this.#canDisown) return;
+    for (const slot of this.#deferred.values().take(visitsPerTick)) {
+      this.#deferred.delete(slot);
+      this.onChange(slot);
+    }
+  }
+
+  onRemoved(slot: Slot): void {
+    this.#ownedSince[slot] = 0;
+    this.#disownedTo[slot] = 0;
+    this.#deferred.delete(slot);
+  }
+
+  get #canDisown(): boolean {
+    const { image } = this.#env;
+    return image.featureLevel >= stripingLevel && !image.isLoadingSnapshot;
+  }
+
+  #disown(slot: Slot): void {
+    const { image, settings, effects } = this.#env;
+    const from = f64At(this.#disownedTo, slot);
+    if (from === image.targetStartOf(slot)) return;
+    this.#disownedTo[slot] = image.targetStartOf(slot);
+    for (const epoch of image.epochsOf(slot).epochs) {
+      const rule = epoch.end > from ? ruleOf(epoch, settings.nodeId) : null;
+      if (rule === null) continue;
+      this.#ownedSince[slot] = image.index;
+      effects.disk.disown(slot, rule);
+    }
+  }
+}
+
+/** Null if the node is a replica of every batch of the sealed epoch. */
+function ruleOf(
+  { start, end: epochEnd, placement }: EpochRecord,
+  node: NodeId,
+): UnownedRule | null {
+  const { table, salt, shift, spares } = placement;
+  const end = spares?.nodes.includes(node) === true ? Math.min(epochEnd, spares.from) : epochEnd;
+  const isForeign = Uint8Array.from({ length: copysetCount(table) }, (_, copyset) =>
+    Number(positionOf(table, copyset, node) < 0),
+  );
+  return start < end && isForeign.includes(1) ? { start, end, salt, shift, isForeign } : null;
+}

@@ -1,0 +1,42 @@
+// Real nodes free the blocks of a striped partition that they no longer own (ADR 103).
+
+import { expect, test } from "bun:test";
+import { ClusterFixture } from "../harness/servers/cluster_fixture.ts";
+import { until } from "../harness/until.ts";
+
+const recordBytes = 16 * 1024;
+const segmentBytes = 16 * 1024 * 1024;
+const count = 1100;
+
+test("cluster: a lower replication factor frees one replica of a striped topic", async () => {
+  const fixture = await ClusterFixture.start(4, 1, {
+    "replication.rebuild_delay_ms": 600_000,
+    "storage.segment_max_size": segmentBytes,
+    "storage.erasure_interval_ms": 10_000,
+  });
+  const fill = async (topic: string, strategy: string, replicas: number): Promise<void> => {
+    await fixture.create(topic, strategy, replicas);
+    const producer = fixture.client.producer();
+    const values = Array.from({ length: count }, (_, i) => `${i}`.padEnd(recordBytes, "."));
+    await Promise.all(values.map((value) => producer.send({ topic, value })));
+    await producer.close();
+  };
+  const total = async (name: string): Promise<number> => {
+    const metrics = await Promise.all(fixture.running.map((id) => fixture.cluster.metrics(id)));
+    return metrics.reduce((sum, each) => sum + (each.get(`pyralog_${name}`) ?? NaN), 0);
+  };
+  try {
+    await fill("striped", "per_record_hybrid", 3);
+    // Merges take only sealed segments.
+    await fill("filler", "per_partition", 4);
+    expect((await fixture.runCli("topic", "set-replicas", "striped", "2")).code).toBe(0);
+    await until(
+      "the merges have freed the third replica",
+      async () => (await total("merge_freed_bytes_total")) >= 0.9 * count * recordBytes,
+    );
+    await fixture.expectRecordCount("striped", count);
+    expect(await total("merge_errors_total")).toBe(0);
+  } finally {
+    await fixture.dispose();
+  }
+}, 120_000);
