@@ -162,9 +162,9 @@ export class ClusterImage extends MetadataView {
         for (const change of record.changes) this.quotas.apply(change);
         return true;
       case "seals":
-        return this.#eachPartition(record.topics, onChange, (slot, seal) => this.#seal(slot, seal));
+        return this.#changeEpochs(record.topics, onChange, (slot, seal) => this.#seal(slot, seal));
       case "bumps":
-        return this.#eachPartition(record.topics, onChange, (slot, bump) => {
+        return this.#changeEpochs(record.topics, onChange, (slot, bump) => {
           const leader = this.nodesById.get(this.leaderOf(slot));
           if (leader?.incarnation !== bump.incarnation) return false;
           if (!this.partitionTable.bump(slot, bump.epoch, bump.end)) return false;
@@ -203,13 +203,13 @@ export class ClusterImage extends MetadataView {
           this.gapTable.remove(slot, record.node),
         );
       case "trims":
-        return this.#eachPartition(record.topics, onChange, (slot, { offset, intoBatch }) => {
+        return this.#changeEpochs(record.topics, onChange, (slot, { offset, intoBatch }) => {
           if (!this.partitionTable.trim(slot, offset, intoBatch)) return false;
           onChange({ kind: "trimmed", slot, offset });
           return true;
         });
       case "prefix":
-        return this.#eachPartition([{ ...record, partitions: [record] }], onChange, (slot) => {
+        return this.#changeEpochs([{ ...record, partitions: [record] }], onChange, (slot) => {
           this.partitionTable.setPrefix(slot, record.prefix);
           if (this.featureLevel >= boundedMetadataLevel) this.partitionTable.foldEpochs(slot);
           return true;
@@ -470,6 +470,19 @@ export class ClusterImage extends MetadataView {
       }
     }
     return isApplied;
+  }
+
+  /** Like `#eachPartition`, for an update that can remove epochs. */
+  #changeEpochs<P extends { readonly partition: PartitionIndex }>(
+    topics: readonly { readonly topicId: TopicId; readonly partitions: readonly P[] }[],
+    onChange: OnChange,
+    update: (slot: Slot, of: P) => boolean,
+  ): boolean {
+    return this.#eachPartition(topics, onChange, (slot, of) => {
+      if (!update(slot, of)) return false;
+      this.reassignmentTable.pruneMoves(slot);
+      return true;
+    });
   }
 
   #changeIsr<P extends { readonly partition: PartitionIndex }>(

@@ -6,6 +6,7 @@
 // Invariants: a report counts only for the incarnation that sent it and the placements that it was
 // about; the placement of an open epoch never changes; the desired placement is the source of no move.
 
+import { nodesetOf } from "../../../contracts/log/copyset.ts";
 import {
   type PlacementMove,
   type Reassignment,
@@ -75,6 +76,22 @@ export class Reassignments {
         ? this.#partitions.needsReassignment(slot)
         : this.#partitions.hasAnyPlacement(slot, moves);
     if (!isNeeded) this.restore(slot, null);
+  }
+
+  /** Forgets the moves of epochs that are gone. Their nodes may have left, and would never report. */
+  pruneMoves(slot: Slot): void {
+    const [before, progress] = [this.movesOf(slot), this.of(slot)];
+    if (before === null || progress === null) return;
+    const moves = new Map(
+      before.entries().filter(([from]) => this.#partitions.hasAnyPlacement(slot, new Set([from]))),
+    );
+    if (moves.size === before.size) return;
+    const { since, caughtUp } = progress;
+    const isAwaited = (to: number): boolean =>
+      nodesetOf(this.#placements.at(to).table).some((node) => !caughtUp.includes(node));
+    // Only a report completes a reassignment.
+    const reports = moves.values().some(isAwaited) ? caughtUp : noNodes;
+    this.restore(slot, { since, caughtUp: reports }, moves);
   }
 
   /**

@@ -11,6 +11,7 @@ import type {
   CommandResult,
 } from "../../../contracts/host/commands.ts";
 import { memberAt, nodesetOf, type Placement } from "../../../contracts/log/copyset.ts";
+import type { PlacementMove } from "../../../contracts/log/epochs.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import {
   type LeaderEpoch,
@@ -297,7 +298,7 @@ export function planReassign(
         const message = "No reassignment is in progress for the partition";
         return errorResult(ErrorCode.NO_REASSIGNMENT_IN_PROGRESS, message);
       }
-      changes.place(of, stripes.place(image.formerPlacementOf(slot), image.leaderOf(slot)));
+      changes.place(of, stripes.place(canceledPlacement(image, topic, slot), image.leaderOf(slot)));
       placed.push(of);
       return success;
     }
@@ -328,6 +329,23 @@ export function planReassign(
   });
   const records = [...changes.records(), ...startReassignments(placed)];
   return { records, outcome: { kind: "reassign", partitions } };
+}
+
+/**
+ * The placement after a reassignment is canceled. A striped table changes with every node, so only the
+ * replication factor and the nodeset that the operator chose are taken back.
+ */
+function canceledPlacement(image: ClusterImage, { configs }: Topic, slot: Slot): Placement {
+  const moves = image.reassignmentOf(slot)?.moves;
+  if (moves === undefined) return image.formerPlacementOf(slot);
+  const desired = image.placementOf(slot);
+  const isReplaced = ({ from: { table } }: PlacementMove): boolean =>
+    table.width !== desired.table.width ||
+    nodesetOf(table).some((node) => desired.table.pinned?.includes(node) === false);
+  const former = moves.find(isReplaced)?.from.table;
+  if (former === undefined) return desired;
+  const table = { ...former, strategy: desired.table.strategy };
+  return placementOf(table, desired.salt, desired.shift, writeQuorumOf(configs, table.width));
 }
 
 /**
