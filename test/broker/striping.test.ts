@@ -5,6 +5,7 @@ import { ErrorCode } from "../../src/base/error_code.ts";
 import { nodeId, partitionIndex, type Slot } from "../../src/base/ids.ts";
 import { copysetAt, nodesetOf } from "../../src/contracts/log/copyset.ts";
 import { buildImage, snapshotOf } from "../../src/core/metadata/fixture.ts";
+import { messageTables } from "../../src/core/partition/peer_messages.ts";
 import { encodeMetadata } from "../../src/wire/metadata_records.ts";
 import { ScriptedNode, type ScriptedOptions } from "../sim/scripted.ts";
 import { delayMetadata } from "./coordinator_faults.ts";
@@ -212,6 +213,76 @@ test.each([
   cluster.tick(500, 50);
   expect(listOffset(leader, 0)).toMatchObject({ errorCode: ErrorCode.NONE, offset: 0 });
 });
+
+test("striping: a drain does not wait for the nodes of an epoch that was deleted", () => {
+  const cluster = new StripedCluster(7);
+  cluster.fill(12);
+  const [node, dead] = [nodeId(cluster.nodeset[4] ?? 0), cluster.nodeset[5] ?? 0];
+  cluster.kill(dead);
+  cluster.fence(dead);
+  cluster.settle();
+  cluster.fill(12);
+  cluster.commit({ kind: "drain", node, isMachine: false });
+  cluster.tick(2000, 50);
+  expect(cluster.image.reassignmentCount).toBe(1);
+  const topics = [{ name: "t", partitions: [{ partitionIndex: 0, offset: 12 }] }];
+  cluster.leader().request("DeleteRecords", 2, { topics, timeoutMs: 1000 });
+  cluster.tick(2000, 50);
+  expect(cluster.image.reassignmentCount).toBe(0);
+});
+
+test("striping: a lower replication factor can be canceled after the table has changed", () => {
+  const cluster = new StripedCluster(6);
+  cluster.fill(10);
+  const slow = cluster.nodeset[0] ?? 0;
+  cluster.reassignExcept(slow, () => cluster.setReplicationFactor(2));
+  cluster.fill(5);
+  cluster.addNode();
+  const name = { topic: cluster.topic.id, partition: partitionIndex(0) };
+  cluster.commit({ kind: "reassign", partitions: [{ ...name, nodes: null }] });
+  cluster.node(slow).releaseReads();
+  cluster.settle();
+  expect(cluster.storedBytes()).toBe(3 * 15 * batchBytes);
+});
+
+test("striping: a timestamp lookup works with two dead nodes of different copysets", () => {
+  const cluster = new StripedCluster(7);
+  cluster.fill(10);
+  const placement = cluster.image.placementOf(cluster.slot);
+  const killFrom = (base: number) =>
+    cluster.kill(copysetAt(placement, base).find((id) => !cluster.node(id).loop.isStopped) ?? 0);
+  for (const base of [0, 1]) killFrom(base);
+  expect(listOffset(cluster.leader(), 0)).toMatchObject({ errorCode: ErrorCode.NONE, offset: 0 });
+  killFrom(0);
+  expect(listOffset(cluster.leader(), 0)).toBeUndefined();
+});
+
+test.each(["timestamp lookup", "producer state load"])(
+  "striping: a %s does not count responses from before a drain",
+  (kind) => {
+    const kafka = { "min.insync.replicas": "1" };
+    const cluster = new StripedCluster(5, { replicationFactor: 1, coordinators: [4, 5], kafka });
+    const batch = batchOf(["x"], { producerId: 7, producerEpoch: 0, baseSequence: 0 });
+    produceBatch(cluster.leader(), batch);
+    const node = copysetAt(cluster.image.placementOf(cluster.slot), 0)[0] ?? nodeId(0);
+    cluster.fence(cluster.image.leaderOf(cluster.slot));
+    cluster.settle();
+    const leader = cluster.leader();
+    // The other nodes respond that they have nothing, and then copy the batch.
+    const transmit = cluster.node(node).transmit.bind(cluster.node(node));
+    const lost = [messageTables["lookup-response"].type, messageTables["headers-response"].type];
+    cluster.node(node).transmit = (to, head, payload) => {
+      if (!lost.includes(head[0] ?? 0)) transmit(to, head, payload);
+    };
+    if (kind === "timestamp lookup") listOffset(leader, 0);
+    else produceBatch(leader, batch);
+    cluster.commit({ kind: "drain", node, isMachine: false });
+    cluster.tick(2000, 50);
+    const [topic] = (leader.responses.at(-1)?.response as { topics: object[] }).topics;
+    const found = kind === "timestamp lookup" ? { offset: 0 } : { baseOffset: 0 };
+    expect(topic).toMatchObject({ partitions: [{ errorCode: ErrorCode.NONE, ...found }] });
+  },
+);
 
 test("striping: writes go around a dead node at the full replication factor", () => {
   const cluster = new StripedCluster(6);

@@ -1,8 +1,18 @@
-// Read quorums. A committed batch is on W of its replicas, so if fewer than W of each epoch's
-// nodeset and spares have not responded, at least one response covers every committed batch.
+// Read quorums. A committed batch is on W of its replicas, so if fewer than W of each copyset
+// and its spares have not responded, at least one response covers every committed batch.
 
-import { replicaNodesOf } from "../../contracts/log/copyset.ts";
-import { type EpochRecord, ownerOf, type PartitionEpochs } from "../../contracts/log/epochs.ts";
+import {
+  copysetCount,
+  positionOf,
+  replicaNodesOf,
+  samePlacement,
+} from "../../contracts/log/copyset.ts";
+import {
+  type EpochRecord,
+  epochRecord,
+  ownerOf,
+  type PartitionEpochs,
+} from "../../contracts/log/epochs.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { batchBaseOffset, batchLeaderEpoch } from "../../wire/batch.ts";
 
@@ -33,9 +43,31 @@ export function isCovered(
   hasResponded: (node: NodeId) => boolean,
 ): boolean {
   return epochs.every((record) => {
-    const { placement } = record;
-    const missing = replicaNodesOf(placement).filter((node) => !hasResponded(node));
-    return missing.length < placement.writeQuorum || withoutAbandoned(record, missing).length === 0;
+    const { table, spares, writeQuorum } = record.placement;
+    const missing = replicaNodesOf(record.placement).filter((node) => !hasResponded(node));
+    if (missing.length < writeQuorum) return true;
+    for (let copyset = 0; copyset < copysetCount(table); copyset += 1) {
+      const replicas = missing.filter(
+        (node) => positionOf(table, copyset, node) >= 0 || spares?.nodes.includes(node) === true,
+      );
+      if (replicas.length >= writeQuorum && withoutAbandoned(record, replicas).length > 0)
+        return false;
+    }
+    return true;
+  });
+}
+
+/**
+ * Whether an epoch has other replicas than `before`. The responses so far then prove nothing:
+ *
+ * 1. Node 2 responds that it lacks a batch, which only node 3 has.
+ * 2. A drain copies the batch from node 3 to node 2, and switches the epoch.
+ * 3. Node 2's response alone would now be a read quorum.
+ */
+export function hasMoved(before: PartitionEpochs, after: PartitionEpochs): boolean {
+  return before.epochs.some(({ epoch, placement }) => {
+    const latest = epochRecord(after, epoch);
+    return latest !== undefined && !samePlacement(latest.placement, placement);
   });
 }
 

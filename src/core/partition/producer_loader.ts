@@ -8,6 +8,7 @@
 
 import { Attribute } from "../../contracts/log/batch_summary.ts";
 import { copysetAt } from "../../contracts/log/copyset.ts";
+import type { PartitionEpochs } from "../../contracts/log/epochs.ts";
 import { type LeaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
 import { retryIntervalMs } from "../../base/limits.ts";
 import {
@@ -25,7 +26,7 @@ import {
 import type { MessageOf } from "./peer_messages.ts";
 import type { PrefixReads } from "./compaction/prefix_reads.ts";
 import { run } from "../../base/steps.ts";
-import { epochsBetween, isCovered, isOrphan, membersOf } from "./coverage.ts";
+import { epochsBetween, hasMoved, isCovered, isOrphan, membersOf } from "./coverage.ts";
 import { type Environment, isOnline, isResponsive, logPartition } from "./environment.ts";
 import type { PartitionFeature } from "./features.ts";
 import type { PeerChannel } from "./peer_channel.ts";
@@ -49,6 +50,8 @@ interface Load {
   readonly request: PeerRequest;
   readonly limit: Offset;
   readonly needsHeaders: boolean;
+  /** When the load began. */
+  readonly epochs: PartitionEpochs;
   readonly done: (load: Load | null) => void;
   phase: "snapshot" | "prefix" | "headers";
   snapshot: MessageOf<"producer-snapshot"> | null;
@@ -129,6 +132,7 @@ export class ProducerLoader implements PartitionFeature {
       }),
       limit,
       needsHeaders,
+      epochs: this.#env.image.epochsOf(slot),
       done,
       phase: "snapshot",
       snapshot: null,
@@ -371,8 +375,11 @@ export class ProducerLoader implements PartitionFeature {
   }
 
   #finish(load: Load, isOk: boolean): void {
-    this.cancel(load.slot);
-    load.done(isOk ? load : null);
+    const { slot, limit, needsHeaders, done } = load;
+    if (needsHeaders && hasMoved(load.epochs, this.#env.image.epochsOf(slot)))
+      return this.#start(slot, limit, needsHeaders, done);
+    this.cancel(slot);
+    done(isOk ? load : null);
   }
 }
 

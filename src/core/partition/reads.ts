@@ -8,12 +8,7 @@
 
 import { elementAt, noBytes, viewOf } from "../../base/arrays.ts";
 import { Callbacks } from "../../base/callbacks.ts";
-import {
-  type Placement,
-  replicaNodesOf,
-  replicasAt,
-  samePlacement,
-} from "../../contracts/log/copyset.ts";
+import { type Placement, replicaNodesOf, replicasAt } from "../../contracts/log/copyset.ts";
 import { ownerOf } from "../../contracts/log/epochs.ts";
 import { type LeaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
 import { retryIntervalMs, peerRequestMsMax } from "../../base/limits.ts";
@@ -32,7 +27,7 @@ import { type Client, ClientLookups, lookupWeightMax } from "./client_lookups.ts
 import type { MessageOf } from "./peer_messages.ts";
 import type { PrefixReads } from "./compaction/prefix_reads.ts";
 import { run, type Steps, waitFor } from "../../base/steps.ts";
-import { withoutAbandoned } from "./coverage.ts";
+import { hasMoved, withoutAbandoned } from "./coverage.ts";
 import { type Environment, isOnline, isResponsive, isSynced, logPartition } from "./environment.ts";
 import type { InputHandlers, PartitionFeature } from "./features.ts";
 import type { PeerChannel } from "./peer_channel.ts";
@@ -342,10 +337,7 @@ export class Reads implements PartitionFeature {
     this.#tryInTurn(peers, part, epoch, (outcome) => {
       if (outcome.status !== "absent") return done(outcome);
       if (status !== "absent") return done(empty(status, part));
-      // A reassignment may have moved the batch to nodes that were not tried, or tried too early.
-      const latest = ownerOf(image.epochsOf(part.slot), part.offset);
-      if (latest === undefined || !samePlacement(latest.placement, owner.placement))
-        return done(empty("failed", part));
+      if (hasMoved(epochs, image.epochsOf(part.slot))) return done(empty("failed", part));
       const isUnclean = owner.abandoned !== undefined;
       if (isUnclean || !isSynced(this.#env, part.slot))
         return this.#skipLostRecords(part, isUnclean, done);

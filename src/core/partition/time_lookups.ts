@@ -10,7 +10,7 @@ import { batchBaseOffset, batchMaxTimestamp } from "../../wire/batch.ts";
 import type { MessageOf } from "./peer_messages.ts";
 import type { PrefixReads } from "./compaction/prefix_reads.ts";
 import { run, type Steps, waitFor } from "../../base/steps.ts";
-import { epochsBetween, isCovered, isOrphan, membersOf } from "./coverage.ts";
+import { epochsBetween, hasMoved, isCovered, isOrphan, membersOf } from "./coverage.ts";
 import type { Environment } from "./environment.ts";
 import type { InputHandlers, MessageHandlers, PartitionFeature } from "./features.ts";
 import type { PeerChannel } from "./peer_channel.ts";
@@ -64,7 +64,7 @@ export class TimeLookups implements PartitionFeature {
     });
   }
 
-  /** Searches the chunks and then the tail, and starts over if a pass moves the boundary. */
+  /** Searches the chunks and then the tail, and starts over if a pass or a reassignment moves them. */
   *#search(query: Query, owner: string | undefined): Steps<Uint8Array | null> {
     const { image } = this.#env;
     const { slot, by, value, from, limit } = query;
@@ -73,6 +73,7 @@ export class TimeLookups implements PartitionFeature {
       const { status, bytes, searchedTo } = prefix;
       if (status !== "ok" || image.slotTopic(slot) === undefined) return null;
       if (searchedTo >= limit || (by === "timestamp" && bytes.byteLength > 0)) return bytes;
+      const epochs = image.epochsOf(slot);
       const tail = yield* waitFor<Uint8Array | null>((done) =>
         this.#findInTail({ ...query, from: offset(searchedTo) }, owner, done),
       );
@@ -80,6 +81,7 @@ export class TimeLookups implements PartitionFeature {
         yield* this.#prefix.lease.confirm();
       if (this.#prefix.overlaps(slot, searchedTo)) continue;
       if (tail === null) return null;
+      if (hasMoved(epochs, image.epochsOf(slot))) continue;
       return tail.byteLength > 0 && isBetter(by, tail, bytes) ? tail : bytes;
     }
   }
