@@ -29,7 +29,9 @@ test("cluster: a lower replication factor frees one replica of a striped topic",
     await fill("striped", "per_record_hybrid", 3);
     // Merges take only sealed segments.
     await fill("filler", "per_partition", 4);
-    expect((await fixture.runCli("topic", "set-replicas", "striped", "2")).code).toBe(0);
+    const flags = ["--yes", "--bootstrap", fixture.cluster.server(1).address];
+    const result = await fixture.runCli("topic", "set-replicas", "striped", "2", ...flags);
+    expect(result).toMatchObject({ code: 0 });
     await until(
       "the merges have freed the third replica",
       async () => (await total("merge_freed_bytes_total")) >= 0.9 * count * recordBytes,
