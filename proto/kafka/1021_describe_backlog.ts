@@ -39,7 +39,7 @@ export const DescribeBacklog = api("DescribeBacklog", {
         start: int64,
         /** The high watermark. */
         end: int64,
-        /** The estimated size of [start, end). */
+        /** The estimated size of [start, end), or -1 if unknown. */
         bytes: int64,
         /** The first unread record that is neither a marker nor aborted, or `end`. */
         unreadOffset: int64,

@@ -354,7 +354,7 @@ function deletionInMs(facts: PartitionFacts, isStuck: boolean): number {
   const recordBytes = bytes / (end - start);
   return Math.min(
     retentionMs < 0 || unreadAgeMs < 0 ? Infinity : until(retentionMs - unreadAgeMs, aging),
-    retentionBytes < 0
+    retentionBytes < 0 || bytes < 0
       ? Infinity
       : until(
           retentionBytes - (end - unreadOffset) * recordBytes,

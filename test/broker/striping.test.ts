@@ -11,6 +11,7 @@ import { ScriptedNode, type ScriptedOptions } from "../sim/scripted.ts";
 import { delayMetadata } from "./coordinator_faults.ts";
 import { batchOf, listOffset, produceBatch } from "./data_requests.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
+import { begin } from "./transaction_requests.ts";
 
 const strategy = "per_record_coordinator";
 const batchBytes = batchOf(["x".repeat(1000)]).byteLength;
@@ -349,6 +350,28 @@ test("striping: retention.bytes is exact across new nodes and leaders", () => {
   expect(reads.peerBytes).toBeLessThanOrEqual(4 * batchBytes);
   limit(8);
   expect(retained()).toBe(8);
+});
+
+test("striping: a dedicated coordinator knows the size of its partition", () => {
+  const cluster = new StripedCluster(6, { coordinators: [5, 6] });
+  cluster.fill(40);
+  cluster.fence(cluster.image.leaderOf(cluster.slot));
+  cluster.settle();
+  const value = `${30 * batchBytes}`;
+  const change = {
+    resourceType: 2,
+    resourceName: "t",
+    configs: [{ name: "retention.bytes", value }],
+  };
+  expect(begin(cluster.leader(), "PreviewRetention", 0, change)().topics).toMatchObject([
+    { retained: 40, expired: 10, isComplete: true },
+  ]);
+  cluster.configure("topic", "retention.bytes", value);
+  cluster.tick(2000, 10);
+  const topics = [{ name: "t", partitions: [{ partition: 0, offset: 40 }] }];
+  expect(begin(cluster.leader(), "DescribeBacklog", 0, { topics })().topics).toMatchObject([
+    { partitions: [{ start: 10, end: 40, bytes: 30 * batchBytes }] },
+  ]);
 });
 
 test("striping: dedicated coordinators lead their partitions, and store nothing", () => {

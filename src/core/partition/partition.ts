@@ -96,6 +96,8 @@ export {
   type DeliveryRules,
   SharePartition,
 } from "./share/share_partition.ts";
+export { sampleSize } from "./sample_size.ts";
+export { hasStripes } from "./striping/size_retention.ts";
 export type { StableRange } from "./transactions/transaction_index.ts";
 
 /** Receives the outcome of one append, exactly once. */
@@ -138,6 +140,7 @@ export class Partitions {
   readonly remote: RemoteStorage;
   readonly sizes: ReplicaSizes;
   readonly blocks: BlockSizes;
+  readonly sizeRetention: SizeRetention;
   /** Times that this process has taken over a partition from a previous leader. */
   electionCount = 0;
   readonly #env: Environment;
@@ -198,7 +201,7 @@ export class Partitions {
     this.transactions = features.register(new PartitionTransactions(env, peers, this, wake));
     this.#deposed = features.register(new DeposedAppends(env));
     this.blocks = features.register(new BlockSizes(env, this));
-    features.register(new SizeRetention(env, this));
+    this.sizeRetention = features.register(new SizeRetention(env, this));
     features.register(new FullnessReporter(env, this.disk));
     features.register(new SlotRecycler(env, this));
   }

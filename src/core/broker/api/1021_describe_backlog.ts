@@ -14,7 +14,7 @@ import { Attribute } from "../../../contracts/log/batch_summary.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { type FoundBatch, lookup } from "./02_list_offsets.ts";
 import { describeProblems } from "./1001_describe_storage.ts";
-import { surveyLogs } from "./log_survey.ts";
+import { estimateBytes, surveyLogs } from "./log_survey.ts";
 
 type Backlog = DescribeBacklogResponse["topics"][number]["partitions"][number];
 
@@ -57,10 +57,15 @@ function handle(broker: Broker, call: Call<DescribeBacklogRequest, DescribeBackl
       const partition = broker.image.slotPartition(slot);
       const open = broker.partitions.transactions.oldestOpenOf(slot);
       const at = Math.min(Math.max(from, extent.start), extent.end);
-      const unread = yield* findUnread(broker, call, slot, at, extent.end, canSearch);
+      // The size matters only if retention.bytes can delete unread records.
+      const isAtRisk = at < extent.end && (broker.image.slotTopic(slot)?.retentionBytes ?? -1) >= 0;
+      const bytes = (yield* estimateBytes(broker, slot, canSearch && isAtRisk)) ?? -1;
+      const canLookUp = canSearch && broker.partitions.isOpen(slot);
+      const unread = yield* findUnread(broker, call, slot, at, extent.end, canLookUp);
       results.push({
         partition,
         ...extent,
+        bytes,
         ...unread,
         transactionOffset: open?.firstOffset ?? -1,
         transactionProducerId: open?.producerId ?? -1,

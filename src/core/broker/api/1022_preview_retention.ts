@@ -14,7 +14,7 @@ import type { Call } from "../../../contracts/host/node_contract.ts";
 import { ConfigResource, type Topic } from "../../metadata/metadata.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { type FoundBatch, lookup } from "./02_list_offsets.ts";
-import { type LogExtent, surveyLogs } from "./log_survey.ts";
+import { estimateBytes, type LogExtent, surveyLogs } from "./log_survey.ts";
 
 /** Infinity if the limit does not apply. */
 interface Limits {
@@ -51,9 +51,9 @@ function handle(
     call,
     affected.flatMap(({ slots, ...change }) => slots.map((slot) => ({ slot, ...change }))),
     function* ({ slot, endsTiering, limits, counts }, extent, canSearch) {
+      const remoteOnly = endsTiering ? broker.image.localStartOf(slot) - extent.start : 0;
       const expired = canSearch ? yield* countExpired(broker, call, slot, extent, limits) : null;
       counts.retained += extent.end - extent.start;
-      const remoteOnly = endsTiering ? broker.image.localStartOf(slot) - extent.start : 0;
       counts.expired += Math.max(expired ?? 0, remoteOnly);
       if (expired !== null) counts.unchecked -= 1;
     },
@@ -96,14 +96,16 @@ function limitsOf({ deletes, retentionMs, retentionBytes }: Topic["configs"]): L
   return { ms: limit(retentionMs), bytes: limit(retentionBytes) };
 }
 
-/** Returns null if the lookup fails. */
+/** Returns null if a read fails. */
 function* countExpired(
   broker: Broker,
   call: Call,
   slot: Slot,
-  { start, end, bytes }: LogExtent,
+  { start, end }: LogExtent,
   limits: Limits,
 ): Steps<number | null> {
+  const bytes = limits.bytes === Infinity ? 0 : yield* estimateBytes(broker, slot, true);
+  if (bytes === null || !broker.partitions.isOpen(slot)) return null;
   const bySize = bytes > limits.bytes ? Math.floor((end - start) * (1 - limits.bytes / bytes)) : 0;
   const timestamp = Math.floor(broker.wall - limits.ms);
   if (timestamp < 0 || start >= end) return bySize;

@@ -4,9 +4,9 @@ import type { Slot } from "../../../base/ids.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { run, type Steps } from "../../../base/steps.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import { storedFraction } from "../../../contracts/log/copyset.ts";
 import { totalBytes } from "../../../contracts/log/prefix.ts";
 import { countdown } from "../../coordinator/groups.ts";
+import { hasStripes, sampleSize } from "../../partition/partition.ts";
 import type { Broker, Expiring } from "../broker.ts";
 
 /** More lookups at once could overflow the disk's queue, which counts as a failure of the partition. */
@@ -16,8 +16,6 @@ export interface LogExtent {
   readonly start: number;
   /** The high watermark. */
   readonly end: number;
-  /** The estimated size of one full replica, including what is only in the bucket. */
-  readonly bytes: number;
 }
 
 /**
@@ -49,8 +47,10 @@ export function surveyLogs<T extends { readonly slot: Slot }>(
   function* work(): Steps {
     for (let next = ready.pop(); next !== undefined; next = ready.pop()) {
       const { target, canSearch } = next;
-      if (partitions.isOpen(target.slot))
-        yield* visit(target, extentOf(broker, target.slot), canSearch);
+      const { slot } = target;
+      if (!partitions.isOpen(slot)) continue;
+      const extent = { start: partitions.logStartOf(slot), end: partitions.highWatermarkOf(slot) };
+      yield* visit(target, extent, canSearch);
     }
   }
   const onOpened = countdown(led.length, () => {
@@ -70,13 +70,22 @@ export function surveyLogs<T extends { readonly slot: Slot }>(
   }
 }
 
-function extentOf({ image, partitions }: Broker, slot: Slot): LogExtent {
+/**
+ * Returns the size of one full replica of an open partition, including what is only in the bucket. A
+ * striped partition may have to be sampled, and the result is null if that fails or is not allowed.
+ */
+export function* estimateBytes(broker: Broker, slot: Slot, canRead: boolean): Steps<number | null> {
+  const { image, partitions } = broker;
   const localStart = image.localStartOf(slot);
-  const remote = image.remoteLogOf(slot).chunks.filter(({ end }) => end <= localStart);
-  const local = partitions.bytesOf(slot) / storedFraction(image.placementOf(slot).table);
-  return {
-    start: partitions.logStartOf(slot),
-    end: partitions.highWatermarkOf(slot),
-    bytes: Math.round(local) + totalBytes(remote),
-  };
+  const remote = totalBytes(image.remoteLogOf(slot).chunks.filter(({ end }) => end <= localStart));
+  if (!hasStripes(broker, slot)) return partitions.bytesOf(slot) + remote;
+  const counted = partitions.sizeRetention.bytesOf(slot);
+  if (counted !== null) return Math.round(counted);
+  if (!canRead) return null;
+  const { isRemote, chunks } = image.prefixOf(slot);
+  const [from, limit] = [image.tailStartOf(slot), partitions.highWatermarkOf(slot)];
+  const tail = yield* sampleSize(partitions.reads, slot, from, limit);
+  if (tail.kind === "failed") return null;
+  const tailBytes = tail.kind === "sampled" ? Math.round(tail.bytes) : 0;
+  return remote + (isRemote ? 0 : totalBytes(chunks)) + tailBytes;
 }

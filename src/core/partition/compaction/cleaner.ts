@@ -27,7 +27,7 @@ import {
   type TombstoneAge,
   totalBytes,
 } from "../../../contracts/log/prefix.ts";
-import { batchBaseOffset, batchEndOffset, batchMaxTimestamp } from "../../../wire/batch.ts";
+import { batchBaseOffset, batchEndOffset } from "../../../wire/batch.ts";
 import { Throttle } from "../../replication/replication.ts";
 import type { DiskCredit } from "../disk_credit.ts";
 import { type Environment, erasureIntervalOf, logPartition } from "../environment.ts";
@@ -35,6 +35,7 @@ import type { MessageHandlers, PartitionFeature } from "../features.ts";
 import type { PeerChannel } from "../peer_channel.ts";
 import type { ProducerStates } from "../producer_state.ts";
 import type { Reads } from "../reads.ts";
+import { sampleSize } from "../sample_size.ts";
 import { type JobError, type LedPartition, Scheduler } from "../scheduler.ts";
 import type { TimeLookups } from "../time_lookups.ts";
 import type { ChunkReplicas } from "./chunk_replicas.ts";
@@ -84,9 +85,6 @@ const bytesPerKey = 30;
 
 /** The pause between rounds while there is work. log.cleaner.backoff.ms applies when there is none. */
 const busyBackoffMs = 2_000;
-/** How much of an inherited tail is read to estimate its size, at evenly spaced offsets. */
-const sampleBytes = 64 * 1024;
-const sampleCount = 8;
 /** The size of each read when a whole tail is measured. */
 const measureBytes = 512 * 1024;
 /** Tombstone ages are committed this often, which bounds what a restart loses. */
@@ -466,24 +464,14 @@ export class Cleaner implements PartitionFeature, PassHost {
     const { image } = this.env;
     const from = Math.max(tail.start, image.logStartOf(slot));
     const limit = offset(tail.inheritedTo);
-    if (limit <= from) return null;
-    const stride = Math.ceil((limit - from) / sampleCount);
     const { cleanedAt, dirtyStart } = image.prefixOf(slot);
     // A CreateTime may be far in the past, so the tail counts as no older than the last pass. But a
     // pass can leave older records, for which a deadline must hold and an incomplete pass must go on.
     const hasDeadline = topic.configs.maxCompactionLagMs < Number.MAX_SAFE_INTEGER;
-    let [bytes, since] = [0, hasDeadline || dirtyStart >= 0 ? 0 : cleanedAt];
-    for (let next = from; next < limit; ) {
-      const part = { slot, offset: offset(next), limit, bytesMax: sampleBytes };
-      const { status, records, nextOffset } = yield* this.reads.readOne(part);
-      if (status !== "ok") return `offset ${next} cannot be read (${status})`;
-      if (records.byteLength === 0) return null;
-      const first = viewOf(records);
-      if (next === from) since = Math.max(since, batchMaxTimestamp(first, 0));
-      const end = Math.min(limit, Math.max(nextOffset, next + stride));
-      bytes += (records.byteLength * (end - next)) / (nextOffset - batchBaseOffset(first, 0));
-      next = end;
-    }
+    const sample = yield* sampleSize(this.reads, slot, from, limit);
+    if (sample.kind !== "sampled") return sample.kind === "failed" ? sample.reason : null;
+    const since = Math.max(hasDeadline || dirtyStart >= 0 ? 0 : cleanedAt, sample.firstTimestamp);
+    let { bytes } = sample;
     // Samples miss a few large batches among many small records. The store's figure includes them, but
     // also what the last pass has trimmed, until the next retention check.
     const { now, wall, effects } = this.env;

@@ -41,11 +41,15 @@ interface Logs {
   trim(slot: Slot, logStart: Offset): void;
 }
 
+/** Whether any retained epoch is striped, so that no single store knows the partition's size. */
+export function hasStripes({ image }: Pick<Environment, "image">, slot: Slot): boolean {
+  return image.placementsOf(slot).some(({ table }) => table.strategy !== "per_partition");
+}
+
 /** Whether the leader applies the partition's `retention.bytes` instead of each store. */
 export function isSizeCounted({ image }: Pick<Environment, "image">, slot: Slot): boolean {
   const topic = image.slotTopic(slot);
-  if (topic === undefined || topic.retentionBytes < 0) return false;
-  return image.placementsOf(slot).some(({ table }) => table.strategy !== "per_partition");
+  return topic !== undefined && topic.retentionBytes >= 0 && hasStripes({ image }, slot);
 }
 
 export class SizeRetention implements PartitionFeature {
@@ -62,6 +66,19 @@ export class SizeRetention implements PartitionFeature {
   constructor(env: Environment, logs: Logs) {
     this.#env = env;
     this.#logs = logs;
+  }
+
+  /** The size of the retained records, or null unless all of them are counted. */
+  bytesOf(slot: Slot): number | null {
+    const ranges = this.#counts.get(slot)?.ranges ?? [];
+    let [bytes, next]: [number, number] = [0, this.#env.image.tailStartOf(slot)];
+    for (const range of ranges) {
+      if (range.start > next) return null;
+      if (range.end <= next) continue;
+      bytes += (range.bytes * (range.end - next)) / (range.end - range.start);
+      next = range.end;
+    }
+    return ranges.length === 0 ? null : bytes;
   }
 
   onChange(slot: Slot): void {

@@ -245,7 +245,11 @@ export class Uploader implements PartitionFeature, UploadHost {
     if (!image.isUploading(slot) || end >= highWatermark) return 0;
     if (end < backlog.countedFrom) {
       const tailBytes = effects.disk.bytesOf(slot) / storedFraction(image.placementOf(slot).table);
-      led.bytesPerOffset = tailBytes / Math.max(1, highWatermark - image.tailStartOf(slot));
+      // A coordinator-only leader stores nothing, so it goes by the records that it has counted.
+      led.bytesPerOffset =
+        tailBytes > 0
+          ? tailBytes / Math.max(1, highWatermark - image.tailStartOf(slot))
+          : backlog.countedBytes / Math.max(1, highWatermark - backlog.countedFrom);
     }
     const { ms, bytes } = topic.localRetention;
     const intervalMs =

@@ -1,0 +1,41 @@
+// Estimates the size of a range of offsets from a few reads, wherever its batches are stored.
+
+import { viewOf } from "../../base/arrays.ts";
+import { type Offset, offset, type Slot } from "../../base/ids.ts";
+import type { Steps } from "../../base/steps.ts";
+import { batchBaseOffset, batchMaxTimestamp } from "../../wire/batch.ts";
+import type { Reads } from "./reads.ts";
+
+/** How much is read, at evenly spaced offsets. */
+const sampleBytes = 64 * 1024;
+const sampleCount = 8;
+
+type SampledSize =
+  | { readonly kind: "sampled"; readonly bytes: number; readonly firstTimestamp: number }
+  | { readonly kind: "empty" }
+  | { readonly kind: "failed"; readonly reason: string };
+
+/** Samples the committed offsets [from, limit). `firstTimestamp` is the first batch's maximum. */
+export function* sampleSize(
+  reads: Reads,
+  slot: Slot,
+  from: number,
+  limit: Offset,
+): Steps<SampledSize> {
+  if (limit <= from) return { kind: "empty" };
+  const stride = Math.ceil((limit - from) / sampleCount);
+  let [bytes, firstTimestamp] = [0, -1];
+  for (let next = from; next < limit; ) {
+    const part = { slot, offset: offset(next), limit, bytesMax: sampleBytes };
+    const { status, records, nextOffset } = yield* reads.readOne(part);
+    if (status !== "ok")
+      return { kind: "failed", reason: `offset ${next} cannot be read (${status})` };
+    if (records.byteLength === 0) return { kind: "empty" };
+    const first = viewOf(records);
+    if (next === from) firstTimestamp = batchMaxTimestamp(first, 0);
+    const end = Math.min(limit, Math.max(nextOffset, next + stride));
+    bytes += (records.byteLength * (end - next)) / (nextOffset - batchBaseOffset(first, 0));
+    next = end;
+  }
+  return { kind: "sampled", bytes, firstTimestamp };
+}
