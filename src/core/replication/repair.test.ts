@@ -2,7 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { leaderEpoch, nodeId, offset, slot as slotOf } from "../../base/ids.ts";
-import { isAssignedTo } from "../../contracts/log/epochs.ts";
+import { isAssignedTo, type PartitionEpochs } from "../../contracts/log/epochs.ts";
 import { batchAt, digestOf, e1, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
 
 function digestResponse(to: number, digest: Float64Array, limbo = false) {
@@ -252,4 +252,35 @@ test("repair: the target of a move reports even if retention has deleted that ep
   const node = new Fixture(epochs);
   node.tick();
   expect(node.proposals).toMatchObject([{ kind: "caught-up", since: 7 }]);
+});
+
+/** Makes the sealed epoch of two blocks move to these copysets. */
+function moveTo(
+  epochs: PartitionEpochs,
+  copysets: readonly (readonly number[])[],
+): PartitionEpochs {
+  const moves = [{ from: epochs.placement, to: placementOf(copysets) }];
+  return { ...epochs, reassignment: { since: 1, caughtUp: [], moves } };
+}
+
+test("repair: a move of striped batches costs a node reads only for the blocks that it gains", () => {
+  const blocks = (first: number[], second: number[]) => [first, second];
+  const epochs = epochsOf({ ends: [2], placement: placementOf(blocks([0, 1, 2], [3, 4, 5])) });
+  const node = new Fixture(epochs);
+  const queried = (): number[] => node.takeSent("digest-request").map((each) => each.node);
+  // It has not compared the epoch yet, but needs only the digests of its own copyset.
+  node.apply(moveTo(epochs, blocks([0, 1, 2], [3, 4, 1])));
+  node.tick();
+  node.finishDigest(digestOf(0));
+  expect(queried()).toEqual([1]);
+  node.receive(1, digestResponse(2, digestOf(0)));
+  expect(node.replicator.repair.pendingCount).toBe(0);
+
+  node.apply(moveTo(epochs, blocks([0, 1, 3], [3, 4, 2])));
+  expect(node.replicator.repair.pendingCount).toBe(0);
+
+  node.apply(moveTo(epochs, blocks([0, 1, 2], [3, 4, 0])));
+  node.tick();
+  node.finishDigest(digestOf(0));
+  expect(queried()).toEqual([1, 4, 5]);
 });

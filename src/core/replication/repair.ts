@@ -17,6 +17,7 @@ import {
   isSoleMember,
   memberAt,
   type Placement,
+  positionOf,
   copysetCount,
   samePlacement,
 } from "../../contracts/log/copyset.ts";
@@ -170,7 +171,7 @@ export class Repair {
       // A placement that no longer applies is forgotten, because the store may drop its batches.
       coverage.set(epoch, { source, target, abandonedCount });
       const isKnown = before !== undefined && abandonedCount >= before.abandonedCount;
-      if (isKnown && isCovered(before, pending.length > 0, source, target)) continue;
+      if (isKnown && isCovered(before, pending.length > 0, source, target, this.node)) continue;
       for (const job of pending) this.finish(job);
       const isMember = this.isMemberOf(source) || this.isMemberOf(target);
       if (!isMember && !hasReplica(source, this.node)) continue;
@@ -509,7 +510,10 @@ export class Repair {
     for (let copyset = 0; copyset < copysetCount(table); copyset += 1) {
       const nodes = Array.from({ length: table.width }, (_, at) => memberAt(table, copyset, at));
       for (const node of spares?.nodes ?? []) if (!nodes.includes(node)) nodes.push(node);
-      if (target !== null || nodes.includes(this.node)) copysets.push(nodes);
+      const isReceiver =
+        target !== null &&
+        (!hasSameBlocks(source, target) || positionOf(target.table, copyset, this.node) >= 0);
+      if (isReceiver || nodes.includes(this.node)) copysets.push(nodes);
     }
     return copysets;
   }
@@ -585,12 +589,32 @@ function isCovered(
   isPending: boolean,
   source: Placement,
   target: Placement,
+  node: NodeId,
 ): boolean {
   if (isPending)
     return samePlacement(covered.source, source) && samePlacement(covered.target, target);
   const wasCompared = (each: Placement): boolean =>
-    samePlacement(covered.source, each) || samePlacement(covered.target, each);
+    addsNoBatches(covered.source, each, node) || addsNoBatches(covered.target, each, node);
   return wasCompared(source) && wasCompared(target);
+}
+
+/**
+ * Whether the node stores under `after` only batches that it stores under `before`. A drain changes few
+ * members of a striped table, and the others must not read their whole log again for it.
+ */
+function addsNoBatches(before: Placement, after: Placement, node: NodeId): boolean {
+  if (samePlacement(before, after)) return true;
+  if (!hasSameBlocks(before, after) || after.spares !== undefined) return false;
+  for (let copyset = 0; copyset < copysetCount(after.table); copyset += 1)
+    if (positionOf(after.table, copyset, node) >= 0 && positionOf(before.table, copyset, node) < 0)
+      return false;
+  return true;
+}
+
+/** Whether both placements are striped, and give each offset the same copyset index. */
+function hasSameBlocks(a: Placement, b: Placement): boolean {
+  const count = copysetCount(a.table);
+  return count > 1 && count === copysetCount(b.table) && a.shift === b.shift && a.salt === b.salt;
 }
 
 /** How many other members' digests are sure to list every committed batch that this node lacks. */

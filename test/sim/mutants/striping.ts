@@ -66,6 +66,19 @@ export const stripingBugs: readonly PlantedBug[] = [
     overrides: drains,
   },
   {
+    name: "new-blocks-count-as-compared",
+    description: "a node that has compared its own blocks skips those that a move adds",
+    edits: [
+      [
+        "src/core/replication/repair.ts",
+        "positionOf(before.table, copyset, node) < 0",
+        "!hasMember(before.table, node)",
+      ],
+    ],
+    violation: /N4/,
+    overrides: drains,
+  },
+  {
     name: "retention-deletes-a-needed-range",
     description: "retention.bytes also deletes the range that reaches the limit",
     edits: [
