@@ -70,8 +70,6 @@ export interface Call<Q = unknown, R = unknown> extends Caller {
   readonly port: number;
   /** The named listener that the client uses. Undefined for the default Kafka listener and HTTP. */
   readonly listener?: string | undefined;
-  /** The login that the request arrived under, if the client has one on this node. */
-  readonly identity?: { isValid(): boolean } | null | undefined;
   readonly request: Q;
   /**
    * Summaries of a Produce request's batches, in wire order (see batch_summary.ts); empty for other
