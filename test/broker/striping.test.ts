@@ -279,9 +279,9 @@ test.each(["timestamp lookup", "producer state load"])(
     else produceBatch(leader, batch);
     cluster.commit({ kind: "drain", node, isMachine: false });
     cluster.tick(2000, 50);
-    const [topic] = (leader.responses.at(-1)?.response as { topics: object[] }).topics;
     const found = kind === "timestamp lookup" ? { offset: 0 } : { baseOffset: 0 };
-    expect(topic).toMatchObject({ partitions: [{ errorCode: ErrorCode.NONE, ...found }] });
+    const partitions = [{ errorCode: ErrorCode.NONE, ...found }];
+    expect(leader.responses.at(-1)?.response).toMatchObject({ topics: [{ partitions }] });
   },
 );
 
