@@ -334,15 +334,18 @@ pub const Real = struct {
     /// Atomically swaps two file names. Returns false if that is unsupported or either file is
     /// missing. Durable only after `sync_dir` of the directory.
     pub fn exchange(io: *Real, path_a: [:0]const u8, path_b: [:0]const u8) Error!bool {
-        if (builtin.os.tag != .linux) return false;
         const linux = std.os.linux;
-        const cwd = linux.AT.FDCWD;
+        const cwd = c.AT.FDCWD;
         while (true) {
-            const rc = linux.renameat2(cwd, path_a, cwd, path_b, .{ .EXCHANGE = true });
-            switch (linux.errno(rc)) {
+            const result = switch (builtin.os.tag) {
+                .linux => linux.errno(linux.renameat2(cwd, path_a, cwd, path_b, .{ .EXCHANGE = true })),
+                .macos => c.errno(c.renameatx_np(cwd, path_a, cwd, path_b, .{ .SWAP = true })),
+                else => return false,
+            };
+            switch (result) {
                 .SUCCESS => return true,
                 .INTR => {},
-                .NOSYS, .INVAL, .NOENT => return false,
+                .NOSYS, .INVAL, .OPNOTSUPP, .NOENT => return false,
                 else => |code| return io.error_of(code),
             }
         }

@@ -83,6 +83,8 @@ test "io: file contents, sizes and names round-trip (real files)" {
     defer io.close(other);
 
     const exchanged = try io.exchange(one, two);
+    // APFS can always swap. Some file systems on Linux cannot.
+    if (@import("builtin").os.tag == .macos) try testing.expect(exchanged);
     const named_two = try io.open(two, .read);
     defer io.close(named_two);
 
