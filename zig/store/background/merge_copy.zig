@@ -15,6 +15,7 @@ const merge_policy = @import("merge_policy.zig");
 const segment_file = @import("../format/segment_file.zig");
 const Rule = @import("unowned.zig").Rule;
 const Segment = @import("../segments.zig").Segment;
+const Stamp = @import("../index/sealed.zig").Stamp;
 
 /// `Blocked` means that an input is unreadable or does not fit. The policy skips it for a while.
 pub const Error = io_layer.Error || error{ OutOfMemory, Blocked };
@@ -37,6 +38,8 @@ const Run = struct {
     live_end: i64,
     position: u32,
     length: u32,
+    /// When the segment that first held the run was sealed, or a later time.
+    sealed_ms: i64,
 
     fn is_before(_: void, a: Run, b: Run) bool {
         if (a.stream != b.stream) return a.stream < b.stream;
@@ -148,6 +151,7 @@ pub fn CopyType(comptime Store: type) type {
             if (!Store.Recycle.forget_dead_corruption(store, input)) return error.Corrupt;
             var headers = try Store.SealedIndex.HeaderIterator.init(store, input.file_id, input.generation, file.file.?);
             var entries = headers;
+            const sealed_ms = store.io.modified_ms(file.file.?) catch std.math.maxInt(i64);
             while (try headers.next()) |header| {
                 const stream = store.copy_stream(header.stream) orelse continue;
                 if (header.end <= store.retention.accounts[header.stream].deducted_to) continue;
@@ -165,6 +169,7 @@ pub fn CopyType(comptime Store: type) type {
                         .live_end = store.visible_end(header.stream, end, input.append_position(entry.position)),
                         .position = entry.position,
                         .length = entry.length,
+                        .sealed_ms = Stamp.decode(entry.max_timestamp) orelse sealed_ms,
                     };
                     try copy.runs.appendBounded(run);
                     copy.remaining_bytes += run.live_bytes();
@@ -261,13 +266,14 @@ pub fn CopyType(comptime Store: type) type {
             if (header.base > copy.next_offset(run) or header.end() > run.live_end) return copy.block(run.input);
             try copy.add_frame(header, payload);
             copy.progress.end = header.end();
+            const timestamp = frame.Batch.max_timestamp(payload);
             _ = copy.store.active_index.add_unlinked(&copy.index, run.stream, .{
                 .epoch = header.epoch,
                 .base = header.base,
                 .count = header.count,
                 .offset = copy.previous.offset,
                 .bytes = header.frame_bytes(),
-                .max_timestamp = frame.Batch.max_timestamp(payload),
+                .max_timestamp = if (timestamp >= 0) timestamp else Stamp.encode(run.sealed_ms),
             });
         }
 

@@ -259,8 +259,10 @@ pub fn RetentionType(comptime Store: type) type {
             const stream = store.streams.get(id) orelse return;
             const is_over_size = account.excess >= bytes;
             if (is_over_size) account.excess -= bytes;
-            const timestamp =
-                if (run.max_timestamp >= 0) run.max_timestamp else appended_ms(store, id, epoch, end);
+            const timestamp = if (run.max_timestamp >= 0) run.max_timestamp else @min(
+                appended_ms(store, id, epoch, end),
+                sealed.Stamp.decode(run.max_timestamp) orelse std.math.maxInt(i64),
+            );
             if (is_over_size or is_expired(scan, stream.retention_ms, timestamp)) {
                 account.due = @max(account.due, end);
                 account.due_bytes += bytes;

@@ -86,6 +86,23 @@ pub const Entry = extern struct {
     max_timestamp: i64,
 };
 
+/// A merge replaces the index file, whose modification time dates the runs without a timestamp. So
+/// it keeps that time in their `max_timestamp`, far below the lowest timestamp that a batch may have.
+/// A search treats every negative value as -1.
+pub const Stamp = struct {
+    const zero = std.math.minInt(i64) + 1;
+    const ms_max = 1 << 53;
+
+    pub fn encode(ms: i64) i64 {
+        return zero + std.math.clamp(ms, 0, ms_max);
+    }
+
+    /// Returns null if `max_timestamp` is that of a batch.
+    pub fn decode(max_timestamp: i64) ?i64 {
+        return if (max_timestamp >= zero and max_timestamp <= zero + ms_max) max_timestamp - zero else null;
+    }
+};
+
 pub const Section = struct {
     pub const file: u16 = 1;
     pub const headers: u16 = 2;
@@ -321,7 +338,7 @@ pub fn SealedIndexType(comptime Store: type) type {
                 result.has_stream = true;
                 if (header.end <= query.offset) continue;
                 result.has_later_offsets = true;
-                if (header.max_timestamp < query.minimum_timestamp) continue;
+                if (@max(header.max_timestamp, -1) < query.minimum_timestamp) continue;
                 if (query.epoch != 0 and header.epoch != query.epoch) continue;
                 const found = try find_entry(store, &reader, &file, &header, query) orelse
                     continue;
@@ -386,7 +403,7 @@ pub fn SealedIndexType(comptime Store: type) type {
                 const entry = (try entry_at(reader, file, header, nth)).*;
                 const base = header.first + entry.base_delta;
                 const end = base + entry.extent;
-                if (end <= query.offset or entry.max_timestamp < query.minimum_timestamp) continue;
+                if (end <= query.offset or @max(entry.max_timestamp, -1) < query.minimum_timestamp) continue;
                 const position = store.segments.segments[file.file_id].append_position(entry.position);
                 const visible = store.visible_end(query.stream, end, position);
                 if (visible <= @max(base, query.offset)) continue;

@@ -299,6 +299,36 @@ test "space: sealed records without a timestamp expire by file time on the first
     try testing.expect(due > 0 and due < 300);
 }
 
+test "space: merges and restarts do not postpone the expiry of records without a timestamp" {
+    var node: Node = undefined;
+    try node.init_disk(1 << 30);
+    defer node.deinit();
+
+    node.options.merge_bytes_per_s = 1 << 30;
+    try testing.expectEqual(.ok, node.open());
+    const id = try node.open_stream(0);
+    const others = [_]u32{ try node.open_stream(1), try node.open_stream(2) };
+    try node.append_all(id, 1, 300, -1);
+    try node.append_all(others[0], 3, 15_000, 1);
+    try node.append_all(others[1], 1, 12_000, 1);
+    try node.append_all(others[0], 4, 15_000, 1);
+    node.disk.modified_ms = 1_000_000;
+    for (others) |other| {
+        const merges = (try node.stats()).merges;
+        try node.trim(other, node.next[other]);
+        node.idle();
+        try testing.expect((try node.stats()).merges > merges);
+        // The time of the merge's output.
+        node.disk.modified_ms += 25_000;
+    }
+    try node.restart();
+    try testing.expectEqual(.ok, node.log().stream_configure(id, 60_000, -1));
+    node.wall.store(1_059_000, .monotonic);
+    try testing.expectEqual(-1, try node.trim_due(id));
+    node.wall.store(1_061_000, .monotonic);
+    try testing.expectEqual(1, try node.trim_due(id));
+}
+
 test "space: size-based retention keeps at least the limit, and trims update the stream size" {
     var node: Node = undefined;
     try node.init(1 << 30);
