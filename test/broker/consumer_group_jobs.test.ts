@@ -46,7 +46,7 @@ class JobShard {
   beat(fields: Partial<ConsumerGroupHeartbeatRequest> = {}): number {
     const caller = { principal: "User:alice", clientAddress: "127.0.0.1" };
     const request = {
-      ...heartbeatRequest("a", this.group?.members[0]?.memberEpoch ?? 0),
+      ...heartbeatRequest("a", fields.memberEpoch ?? this.group?.members[0]?.memberEpoch ?? 0),
       ...fields,
       caller,
       clientId: "",
@@ -97,6 +97,34 @@ test("consumer jobs: an assignment is not stored if memory ran out while it was 
   expect(shard.settle()).toEqual([]);
   shard.fixture.pool.capacity = 2 ** 40;
   expect(shard.settle()).toEqual(["wide"]);
+});
+
+test("consumer jobs: a large target is stored in several operations, while its members change", () => {
+  const shard = new JobShard();
+  const { fixture } = shard;
+  create(shard.node, [{ name: "wide", numPartitions: 6000 }]);
+  const join = (id: string, instanceId: string) =>
+    shard.beat({ ...heartbeatRequest(id, 0), instanceId, subscribedTopicNames: ["wide"] });
+  for (let i = 0; i < 1500; i += 1) join(`m${i}`, `i${i}`);
+  shard.runJobs();
+  join("last", "last");
+  const steps: number[] = [];
+  for (const _ of shard.jobs.shift() ?? []) {
+    const stored = fixture.log.splice(0).filter((each) => "type" in each && each.type === "target");
+    if (stored.length === 0 || steps.push(stored.length) > 1) continue;
+    expect(shard.group?.groupState).toBe("Assigning");
+    for (const i of [1, 1499]) {
+      shard.beat({ ...heartbeatRequest(`m${i}`, -2), instanceId: `i${i}` });
+      expect(join(`restarted${i}`, `i${i}`)).toBe(0);
+    }
+  }
+  expect(steps.length).toBeGreaterThan(2);
+  expect(Math.max(...steps)).toBeLessThan(500);
+  const targets = shard.group?.members.flatMap(({ targetAssignment }) =>
+    targetAssignment.topicPartitions.flatMap(({ partitions }) => partitions),
+  );
+  expect([targets?.length, new Set(targets).size]).toEqual([6000, 6000]);
+  expect(shard.group?.groupState).toBe("Reconciling");
 });
 
 test("consumer jobs: a group keeps its assignment if the next one would not fit in a record", () => {

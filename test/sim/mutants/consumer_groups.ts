@@ -9,7 +9,7 @@ export const consumerGroupBugs: readonly PlantedBug[] = [
   {
     name: "assign-unreleased-partition",
     description: "a member gets a partition that another member still owns",
-    edits: [[`${folder}/reconcile.ts`, "if (isFree) assigned.add", "assigned.add"]],
+    edits: [[`${folder}/reconcile.ts`, ".filter(isFree)", ""]],
     violation: /has two owners|partition has one owner/,
     overrides,
   },
@@ -23,7 +23,7 @@ export const consumerGroupBugs: readonly PlantedBug[] = [
   {
     name: "revoking-partition-is-free",
     description: "a partition counts as free while its owner is revoking it",
-    edits: [[`${folder}/consumer_group.ts`, "of [assigned, revoking]", "of [assigned]"]],
+    edits: [[`${folder}/consumer_group.ts`, "assigned.union(revoking)", "assigned"]],
     violation: /has two owners|partition has one owner/,
     overrides,
   },

@@ -33,18 +33,36 @@ export function* assignRanges(
   const keyOf = ({ id, instanceId }: Subscriber) =>
     instanceId === null ? `1${id}` : `0${instanceId}`;
   const sorted = members
-    .map((member) => ({ ...member, key: keyOf(member), assignment: new Assignment() }))
+    .map((member) => ({ ...member, key: keyOf(member), ranges: new Map<TopicId, number[]>() }))
     .sort((a, b) => (a.key < b.key ? -1 : 1));
   for (const [topicId, count] of partitionCounts) {
     const subscribers = sorted.filter(({ topics }) => topics.has(topicId));
     let next = 0;
-    for (const [rank, { assignment }] of subscribers.entries()) {
+    for (const [rank, { ranges }] of subscribers.entries()) {
       const end = next + Math.ceil((count - next) / (subscribers.length - rank));
-      for (; next < end; next += 1) assignment.add(topicId, next);
+      const partitions = [];
+      for (; next < end; next += 1) partitions.push(next);
+      if (partitions.length > 0) ranges.set(topicId, partitions);
     }
     yield lookupCost * sorted.length + placementCost * count;
   }
-  return new Map(sorted.map(({ id, assignment }) => [id, assignment]));
+  return yield* toAssignments(sorted.map(({ id, ranges }) => [id, ranges]));
+}
+
+function* toAssignments(
+  members: readonly (readonly [id: string, ReadonlyMap<TopicId, readonly number[]>])[],
+): AssignorJob {
+  const assignments = new Map<string, Assignment>();
+  for (const [id, byTopic] of members) {
+    const topics = [];
+    for (const topicId of [...byTopic.keys()].sort()) {
+      const partitions = [...Int32Array.from(byTopic.get(topicId) ?? []).sort()];
+      topics.push({ topicId, partitions });
+      yield placementCost * partitions.length;
+    }
+    assignments.set(id, new Assignment(topics));
+  }
+  return assignments;
 }
 
 /** A member's partitions while the uniform assignor runs. */
@@ -128,19 +146,23 @@ export function* assignUniformly(
   partitionCounts: PartitionCounts,
 ): AssignorJob {
   const shares = new Shares(members);
-  const kept = new Assignment();
-  for (const share of shares.ranked.slice()) {
-    share.member.previous.forEach((topicId, partition) => {
-      const exists = partition >= 0 && partition < (partitionCounts.get(topicId) ?? 0);
-      if (!exists || !share.member.topics.has(topicId) || kept.has(topicId, partition)) return;
-      kept.add(topicId, partition);
-      shares.add(share, topicId, partition);
-    });
-    yield placementCost * share.member.previous.size;
-  }
+  const kept = new Map<TopicId, Set<number>>();
+  for (const share of shares.ranked.slice())
+    for (const { topicId, partitions } of share.member.previous.listWithEpochs()) {
+      const count = share.member.topics.has(topicId) ? (partitionCounts.get(topicId) ?? 0) : 0;
+      const taken = kept.get(topicId) ?? new Set<number>();
+      kept.set(topicId, taken);
+      for (const partition of partitions) {
+        yield placementCost;
+        if (partition < 0 || partition >= count || taken.has(partition)) continue;
+        taken.add(partition);
+        shares.add(share, topicId, partition);
+      }
+    }
   for (const [topicId, count] of partitionCounts) {
+    const taken = kept.get(topicId);
     for (let partition = 0; partition < count; partition += 1) {
-      if (kept.has(topicId, partition)) continue;
+      if (taken?.has(partition)) continue;
       const smallest = shares.ranked.find(({ member }) => member.topics.has(topicId));
       yield placementCost + lookupCost * (smallest?.rank ?? members.length);
       if (smallest === undefined) break;
@@ -152,11 +174,5 @@ export function* assignUniformly(
     for (let rank = members.length - 1; rank > 0; rank -= 1)
       while (yield* shares.shed(elementAt(shares.ranked, rank))) hasMoved = true;
   }
-  const assignments = new Map<string, Assignment>();
-  for (const share of shares.ranked) {
-    const topics = [...share.partitions].map(([topicId, partitions]) => ({ topicId, partitions }));
-    assignments.set(share.member.id, new Assignment(topics));
-    yield placementCost * share.size;
-  }
-  return assignments;
+  return yield* toAssignments(shares.ranked.map((share) => [share.member.id, share.partitions]));
 }

@@ -212,7 +212,7 @@ export class ConsumerGroup {
         });
       case "current":
         return this.#update(subject, (member) => {
-          this.#indexOwnership(member.current, -1);
+          const before = ownedBy(member.current);
           member.current =
             value === null
               ? unassigned
@@ -221,7 +221,9 @@ export class ConsumerGroup {
                   assigned: new Assignment(value.assigned, value.epoch),
                   revoking: new Assignment(value.revoking, value.epoch),
                 };
-          this.#indexOwnership(member.current, 1);
+          const after = ownedBy(member.current);
+          this.#indexOwnership(before.difference(after), -1);
+          this.#indexOwnership(after.difference(before), 1);
         });
       default:
         assertNever(type);
@@ -262,14 +264,16 @@ export class ConsumerGroup {
     else if (this.staticMembers.get(instanceId) === member) this.staticMembers.delete(instanceId);
   }
 
-  #indexOwnership({ assigned, revoking }: CurrentAssignment, delta: 1 | -1): void {
-    for (const partitions of [assigned, revoking]) {
-      partitions.forEach((topicId, partition) => {
-        const owners = this.#owners.get(topicId) ?? new Counts<number>();
-        owners.add(partition, delta);
-        if (owners.size === 0) this.#owners.delete(topicId);
-        else this.#owners.set(topicId, owners);
-      });
+  #indexOwnership(changed: Assignment, delta: 1 | -1): void {
+    for (const { topicId, partitions } of changed.listWithEpochs()) {
+      const owners = this.#owners.get(topicId) ?? new Counts<number>();
+      for (const partition of partitions) owners.add(partition, delta);
+      if (owners.size === 0) this.#owners.delete(topicId);
+      else this.#owners.set(topicId, owners);
     }
   }
+}
+
+function ownedBy({ assigned, revoking }: CurrentAssignment): Assignment {
+  return assigned.union(revoking);
 }

@@ -28,13 +28,14 @@ function resolve(
   cluster: ClusterView,
   topics: ConsumerProtocolAssignment["assignedPartitions"],
 ): Assignment {
-  const assignment = new Assignment();
-  for (const { topic: name, partitions } of topics) {
-    const topic = cluster.topicByName(name);
-    for (const partition of partitions)
-      if (topic?.slotOf(partition) !== undefined) assignment.add(topic.id, partition);
-  }
-  return assignment;
+  return new Assignment(
+    topics.flatMap(({ topic: name, partitions }) => {
+      const topic = cluster.topicByName(name);
+      if (topic === undefined) return [];
+      const exists = (partition: number): boolean => topic.slotOf(partition) !== undefined;
+      return { topicId: topic.id, partitions: partitions.filter(exists) };
+    }),
+  );
 }
 
 /** Returns null if the subscription is malformed or exceeds `elements`. */

@@ -63,8 +63,12 @@ export class GroupWriter {
 
   /** Cancels the assignor that is running, if any, and charges the group for the next one. */
   setAssignorRun(run: AssignorRun | null): void {
-    const before = this.group.bytes;
     this.group.assignorRun?.cancel();
+    this.chargeAssignorRun(run);
+  }
+
+  chargeAssignorRun(run: AssignorRun | null): void {
+    const before = this.group.bytes;
     this.group.assignorRun = run;
     resize(this.state, this.group.id, this.group.bytes - before);
   }
@@ -79,7 +83,7 @@ export class GroupWriter {
   }
 
   setTarget(member: ConsumerMember, target: Assignment): void {
-    if (target.size === member.target.size && target.difference(member.target).size === 0) return;
+    if (target.hasSamePartitions(member.target)) return;
     this.write({ type: "target", subject: member.id, value: { topicPartitions: target.list() } });
   }
 

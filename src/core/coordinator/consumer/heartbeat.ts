@@ -216,7 +216,7 @@ function accept(
     request.rebalanceTimeoutMs !== -1 &&
     request.topicPartitions !== null &&
     (request.subscribedTopicNames !== null || request.subscribedTopicRegex !== null);
-  const hasChanged = before !== assigned && !isSame(before.list(), assigned.list());
+  const hasChanged = !before.hasSamePartitions(assigned);
   return {
     ...blankResponse,
     memberId,

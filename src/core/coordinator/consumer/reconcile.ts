@@ -7,6 +7,7 @@
 // 4. B gets partition 1 with its next heartbeat.
 
 import { assert } from "../../../base/assert.ts";
+import type { TopicId } from "../../../base/ids.ts";
 import { Assignment, type TopicPartitions } from "./assignment.ts";
 import { type ConsumerMember, MemberState, noPartitions } from "./consumer_group.ts";
 import type { GroupWriter } from "./group_writer.ts";
@@ -22,22 +23,22 @@ export function reconcile(
   const { group } = writer;
   if (group.isReconciled(member) && !hasResubscribed) return;
   const { current } = member;
-  const reported = owned === null ? null : new Assignment(owned);
   const mayOwn = (partitions: Assignment): boolean =>
-    partitions.intersection(reported ?? partitions).size > 0;
+    partitions.size > 0 &&
+    (owned === null || partitions.intersection(new Assignment(owned)).size > 0);
   // The target can lag behind the subscription by an assignment interval.
   const topics = subscriptionOf(writer, member);
 
   if (mayOwn(current.revoking)) {
     if (!hasResubscribed) return;
-    const assigned = current.assigned.filter((topicId) => topics.has(topicId));
+    const assigned = current.assigned.filterTopics((topicId) => topics.has(topicId));
     const revoking = current.assigned.difference(assigned).union(current.revoking);
     return writer.setCurrent(member, { assigned, revoking });
   }
   writer.stopRebalanceTimer(member);
 
   const previousEpoch = current.epoch;
-  const target = member.target.filter((topicId) => topics.has(topicId));
+  const target = member.target.filterTopics((topicId) => topics.has(topicId));
   const assigned = current.assigned.intersection(target);
   const revoking = current.assigned.difference(target);
   if (mayOwn(revoking)) {
@@ -51,20 +52,21 @@ export function reconcile(
   }
 
   const epoch = group.targetEpoch;
-  const wanted = target.difference(assigned);
-  wanted.forEach((topicId, partition) => {
-    const isFree =
-      group.ownerCount(topicId, partition) === Number(current.revoking.has(topicId, partition));
-    if (isFree) assigned.add(topicId, partition, epoch);
+  const isFree = (topicId: TopicId, partition: number): boolean => {
+    const owners = group.ownerCount(topicId, partition);
+    return owners === 0 || (owners === 1 && current.revoking.has(topicId, partition));
+  };
+  const granted = new Assignment(target.difference(assigned).filter(isFree).list(), epoch);
+  const next = assigned.union(granted);
+  const state = next.size === target.size ? MemberState.stable : MemberState.unreleased;
+  writer.setCurrent(member, {
+    state,
+    epoch,
+    previousEpoch,
+    assigned: next,
+    revoking: noPartitions,
   });
-  const state = assigned.size === target.size ? MemberState.stable : MemberState.unreleased;
-  writer.setCurrent(member, { state, epoch, previousEpoch, assigned, revoking: noPartitions });
-  wanted
-    .intersection(assigned)
-    .forEach((topicId, partition) =>
-      assert(
-        group.ownerCount(topicId, partition) === 1,
-        "a newly assigned partition has one owner",
-      ),
-    );
+  granted.forEach((topicId, partition) =>
+    assert(group.ownerCount(topicId, partition) === 1, "a newly assigned partition has one owner"),
+  );
 }

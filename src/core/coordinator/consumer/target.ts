@@ -7,7 +7,7 @@ import { consumerGroupBytesMax, groupPartitionsMax } from "../../../base/limits.
 import type { Topic } from "../../metadata/metadata.ts";
 import { nameBytes } from "../group/memory.ts";
 import type { Operation } from "../group/operation.ts";
-import { canGrow, ownerOfGroup, type ShardState } from "../group/state.ts";
+import { canGrow, costOf, ownerOfGroup, type ShardState } from "../group/state.ts";
 import { type Job, runSlice } from "../runtime/background_work.ts";
 import { type Assignment, assignmentBytes } from "./assignment.ts";
 import type { Resolution } from "./regex_resolver.ts";
@@ -18,6 +18,11 @@ import { GroupWriter } from "./group_writer.ts";
 import { isSame, sizeOf } from "./records.ts";
 
 type GroupView = Pick<GroupWriter, "group" | "cluster">;
+
+/** The job cost of a member. It limits the members whose targets a heartbeat stores itself. */
+const memberCost = 100;
+/** One operation stores targets until they have cost this much. */
+const storeCostMax = 50_000;
 
 /** The enabled assignor that most members ask for. The configured order breaks ties. */
 export function preferredAssignor(cluster: ClusterView, group: ConsumerGroup): string {
@@ -144,7 +149,11 @@ export function updateTarget(writer: GroupWriter): void {
   if (!canStore(writer, fits, growthMin)) return;
   const job = computeTarget({ group, cluster }, counts);
   const slice = runSlice(job);
-  if (slice.done) return storeTarget(writer, slice.value);
+  if (slice.done) {
+    if (canStoreTarget(writer, slice.value))
+      storeTargets(writer, slice.value, group.members.values(), Infinity);
+    return;
+  }
   const { work } = state.settings;
   const owner = operation.owner ?? ownerOfGroup(state, writer.entry);
   // An owner without room still gets one job, or its largest group could never rebalance.
@@ -186,12 +195,17 @@ function* computeTarget(
       topics: subscriptionOf({ group, cluster }, { metadata }),
       previous,
     });
-    yield lookupCost * (1 + metadata.subscribedTopicNames.length);
+    yield memberCost + lookupCost * metadata.subscribedTopicNames.length;
   }
   return { epoch, assignments: yield* assign(subscribers, counts) };
 }
 
-/** Any change to the group in the meantime raises its epoch, and so causes another run. */
+/**
+ * Any change to the group in the meantime raises its epoch, and so causes another run.
+ *
+ * Until the last operation, some members have their new target and others their old one, under the old
+ * epoch. That is safe, because a member only gets partitions that have no owner (reconcile.ts).
+ */
 function* finishInBackground(
   state: ShardState,
   group: ConsumerGroup,
@@ -199,23 +213,54 @@ function* finishInBackground(
   owner: string | null,
 ): Job {
   const target = yield* job;
-  state.settings.execute((operation) => {
-    const writer = GroupWriter.open(state, operation, group.id);
-    assert(writer?.group === group, "deleting a group cancels its assignor");
-    writer.setAssignorRun(null);
-    storeTarget(writer, target);
-  }, owner);
+  // A live iterator, so that it reaches a static member that restarts meanwhile.
+  const members = group.members.values();
+  for (let isFirst = true; ; isFirst = false) {
+    let cost = 0;
+    state.settings.execute((operation) => {
+      const writer = GroupWriter.open(state, operation, group.id);
+      assert(writer?.group === group, "deleting a group cancels its assignor");
+      const run = group.assignorRun;
+      assert(run !== null, "a running assignor is charged to its group");
+      // From here on, the members are charged for their targets.
+      if (isFirst) writer.chargeAssignorRun({ ...run, groupBytes: 0, workingBytes: 0 });
+      if (!isFirst || canStoreTarget(writer, target))
+        cost = storeTargets(writer, target, members, storeCostMax);
+      if (cost === 0) writer.setAssignorRun(null);
+    }, owner);
+    if (cost === 0) return;
+    yield cost;
+  }
 }
 
-function storeTarget(writer: GroupWriter, { epoch, assignments }: Target): void {
-  const { group } = writer;
+function targetOf({ assignments }: Target, member: ConsumerMember): Assignment {
+  return assignments.get(identityOf(member)) ?? noPartitions;
+}
+
+function canStoreTarget(writer: GroupWriter, target: Target): boolean {
+  let growth = 0;
+  for (const member of writer.group.members.values())
+    growth += member.partitionsBytes(targetOf(target, member)) - member.partitionsBytes();
+  return canStore(writer, true, growth);
+}
+
+/** Returns the cost if it stops at `costMax`, or 0 once it has stored every target and the epoch. */
+function storeTargets(
+  writer: GroupWriter,
+  target: Target,
+  members: Iterator<ConsumerMember>,
+  costMax: number,
+): number {
+  const [{ group }, { epoch }] = [writer, target];
   assert(epoch > group.targetEpoch, "the target epoch increases");
   assert(epoch <= group.epoch, "a target belongs to a group epoch that has begun");
-  const targetOf = (member: ConsumerMember) => assignments.get(identityOf(member)) ?? noPartitions;
-  let growth = 0;
-  for (const member of group.members.values())
-    growth += member.partitionsBytes(targetOf(member)) - member.partitionsBytes();
-  if (!canStore(writer, true, growth)) return;
-  for (const member of group.members.values()) writer.setTarget(member, targetOf(member));
+  let cost = 0;
+  for (let next = members.next(); next.done !== true; next = members.next()) {
+    const assignment = targetOf(target, next.value);
+    writer.setTarget(next.value, assignment);
+    cost += costOf(assignment.bytes);
+    if (cost >= costMax) return cost;
+  }
   writer.write({ type: "targetEpoch", value: { epoch, timestamp: writer.operation.wall } });
+  return 0;
 }
