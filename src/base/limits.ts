@@ -430,7 +430,7 @@ export const httpWaitMsMax = 60_000;
 export const httpLeaseMsMax = 300_000;
 /** Items in one page of a listing. */
 export const httpPageMax = 1000;
-/** Topics per page. Every page authorizes and sorts all topics, so one large page is cheapest. */
+/** Topics per page. */
 export const httpTopicPageMax = 20_000;
 /** Unacknowledged produces, and subscriptions, per WebSocket. */
 export const socketProducesMax = 1024;

@@ -246,7 +246,10 @@ class Node {
           reasons.map((reason) => `node ${node}: ${reason}`),
         ),
       ],
-      checkRestart: () => this.#host.node.broker.clusterHealth.checkRestart(nodeId(server.node_id)),
+      checkRestart: () =>
+        new Promise((resolve) =>
+          this.#host.node.broker.clusterHealth.checkRestart(nodeId(server.node_id), resolve),
+        ),
     };
     if ((server.http_addr ?? server.grpc_addr ?? server.registry_addr) !== null)
       await listeners.startGateway(await this.#loadGateway(dispatcher), monitoring);
@@ -263,7 +266,11 @@ class Node {
   /** Loads the registry on the first scrape, to keep startup fast. */
   async metricsText(): Promise<string> {
     this.#metrics ??= this.#createRegistry();
-    return (await this.#metrics).metrics();
+    const registry = await this.#metrics;
+    const { clusterHealth } = this.#host.node.broker;
+    // No timeout, because the ticks complete it.
+    await new Promise<void>((resolve) => clusterHealth.refresh("cluster", resolve));
+    return registry.metrics();
   }
 
   async #createRegistry(): Promise<Registry> {
@@ -353,6 +360,7 @@ class Node {
       () =>
         this.#isScanning ||
         host.node.broker.partitions.hasBacklog ||
+        host.node.broker.clusterHealth.isBusy ||
         host.node.broker.rebalancer.isBusy,
     );
     host.checkMemory = () => {

@@ -19,8 +19,7 @@ function start(options: ScriptedOptions = {}) {
     victim,
     isInSync: (id: number) => cluster.partitions()[0]?.isrNodes.includes(nodeId(id)) === true,
     isReady: (id: number) => cluster.node(id).node.broker.health.notReadyReasons().length === 0,
-    checkRestart: (id: number) =>
-      cluster.leader().node.broker.clusterHealth.checkRestart(nodeId(id)),
+    checkRestart: (id: number) => cluster.checkRestart(id),
     stop: (id: number) => {
       cluster.kill(id);
       cluster.fence(id);
@@ -175,7 +174,7 @@ test("health: reports stalled reads, stalled syncs and disk space", () => {
   expect(reasonsAfter(2000)).toEqual(["disk-low"]);
   node.post({ kind: "disk-state", isWritable: false });
   expect(cluster.reasons()).toEqual(["disk-full"]);
-  expect(node.node.broker.clusterHealth.checkRestart(nodeId(1))).toMatchObject({
+  expect(cluster.checkRestart(1, node)).toMatchObject({
     safe: true,
     warnings: { length: 2 },
   });
@@ -278,7 +277,7 @@ test("health: the last online replica of two is not safe to restart", () => {
   cluster.runUntilIdle();
   cluster.fill(1);
   const [leader = 0, follower = 0] = cluster.partitions()[0]?.replicaNodes ?? [];
-  const check = () => cluster.node(leader).node.broker.clusterHealth.checkRestart(nodeId(leader));
+  const check = () => cluster.checkRestart(leader, cluster.node(leader));
   expect(check()).toMatchObject({ safe: true, warnings: { length: 1 } });
   cluster.kill(follower);
   cluster.fence(follower);

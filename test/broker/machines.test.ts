@@ -9,7 +9,7 @@ import { OperatedCluster } from "./operations_fixture.ts";
 setDefaultTimeout(60_000);
 
 const checkRestart = (cluster: OperatedCluster, id: number) =>
-  cluster.node(1).node.broker.clusterHealth.checkRestart(nodeId(id));
+  cluster.checkRestart(id, cluster.node(1));
 const messagesOf = (cluster: OperatedCluster, code: string): string[] =>
   [...cluster.node(1).node.broker.clusterHealth.reasons()]
     .filter((reason) => reason.code === code)

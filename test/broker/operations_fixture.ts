@@ -3,7 +3,9 @@
 import { expect } from "bun:test";
 import type { MetadataResponse } from "../../proto/kafka/03_metadata.ts";
 import type { DescribeHealthResponse } from "../../proto/kafka/1002_describe_health.ts";
-import type { Slot } from "../../src/base/ids.ts";
+import { elementAt } from "../../src/base/arrays.ts";
+import { nodeId, type Slot } from "../../src/base/ids.ts";
+import type { RestartCheck } from "../../src/core/broker/health/cluster_health.ts";
 import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";
 import { baseOffsets, batchOf, fetchPartition, produceBatch } from "./data_requests.ts";
 
@@ -56,6 +58,12 @@ export class OperatedCluster extends ScriptedCluster {
   }
 
   /** The codes of the reasons that a node gives. */
+  checkRestart(id: number, on = this.leader()): RestartCheck {
+    const results: RestartCheck[] = [];
+    on.node.broker.clusterHealth.checkRestart(nodeId(id), (check) => results.push(check));
+    return elementAt(results, 0);
+  }
+
   reasons(node = this.leader()): string[] {
     const response = node.request<DescribeHealthResponse>("DescribeHealth", 0, {
       includeCluster: true,

@@ -4,6 +4,7 @@ import { expect, setDefaultTimeout, test } from "bun:test";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { nodeId, partitionIndex } from "../../src/base/ids.ts";
 import { findDomainRisks } from "../../src/core/broker/health/domain_risks.ts";
+import { runSlice } from "../../src/core/coordinator/coordinator.ts";
 import { SteadyCluster } from "../sim/scaling/steady_cluster.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
 
@@ -28,7 +29,8 @@ test.each(["aaabbcc", "aabc", "aaabc"])(
 
 function risksOf(cluster: OperatedCluster): string[] {
   const voters = cluster.node(1).machine.process?.control.core.members.voters ?? [];
-  return findDomainRisks(cluster.image, voters).map(({ message }) => message);
+  const { value } = runSlice(findDomainRisks(cluster.image, voters));
+  return typeof value === "number" ? ["unfinished"] : value.map(({ message }) => message);
 }
 
 test.each([...copysetStrategies])(

@@ -92,7 +92,8 @@ test("gateway: the only owner's loop of local requests lets the event loop run",
   const session = new Session(gateway, caller);
   const state = { hasYielded: false };
   setImmediate(() => (state.hasYielded = true));
-  for (let i = 0; i < 100_000 && !state.hasYielded; i += 1) await session.request("ListTopics", {});
+  for (let i = 0; i < 100_000 && !state.hasYielded; i += 1)
+    await session.request("ListTopics", { from: "" });
   expect(state.hasYielded).toBe(true);
 });
 

@@ -243,6 +243,7 @@ export class Broker implements Environment, PartitionListener {
     this.deferred.tick();
     this.partitions.tick(intervalMs);
     this.health.tick();
+    this.clusterHealth.tick();
     this.rebalancer.tick();
     this.handover.tick();
     for (const request of this.expiring) if (request.deadline <= now) request.expire();

@@ -132,6 +132,7 @@ export { Operation, Waiter } from "./group/operation.ts";
 export { planShareHeartbeat } from "./share/membership.ts";
 export { planReset } from "./share/partitions.ts";
 export type { StoredPartition } from "./share/records.ts";
+export { type Job, runSlice } from "./runtime/background_work.ts";
 export { shardOf } from "./runtime/runtime.ts";
 
 export class Shard {

@@ -10,7 +10,7 @@ async function outcomeOf(failures: FailureReason[], canRetry = true): Promise<un
     return Promise.resolve(kind ? { kind } : { kind: "response", body: "done" as never });
   });
   const caller = { principal: "User:a", clientAddress: "" };
-  const request = { api: "ListTopics", body: {}, caller, atMostOnce: true } as const;
+  const request = { api: "ListTopics", body: { from: "" }, caller, atMostOnce: true } as const;
   return router.request(request, () => Promise.resolve(canRetry)).catch(({ slug }) => slug);
 }
 

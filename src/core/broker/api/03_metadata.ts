@@ -238,10 +238,7 @@ function isClientStranded(
   const hasLeader = (leader: number): boolean =>
     topics.some(({ partitions }) => partitions.some(({ leaderId }) => leaderId === leader));
   if (!hasLeader(none) || hasLeader(settings.nodeId)) return false;
-  return (
-    availability.countLeaderlessResponse(call.connection) &&
-    !clusterHealth.census().isServingWithPeers
-  );
+  return availability.countLeaderlessResponse(call.connection) && clusterHealth.isServingAlone;
 }
 
 interface RequestTopic {

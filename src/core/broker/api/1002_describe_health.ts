@@ -11,7 +11,14 @@ import { type Broker, defineHandler } from "../broker.ts";
 
 const holdersMax = 5;
 
-function handle(broker: Broker, call: Call<DescribeHealthRequest, DescribeHealthResponse>): void {
+type HealthCall = Call<DescribeHealthRequest, DescribeHealthResponse>;
+
+function handle(broker: Broker, call: HealthCall): void {
+  const scope = call.request.includeCluster ? "cluster" : "local";
+  broker.clusterHealth.refresh(scope, () => respond(broker, call, scope));
+}
+
+function respond(broker: Broker, call: HealthCall, scope: "cluster" | "local"): void {
   const { health, clusterHealth, partitions, settings } = broker;
   broker.reply(call, {
     errorCode: ErrorCode.NONE,
@@ -21,7 +28,7 @@ function handle(broker: Broker, call: Call<DescribeHealthRequest, DescribeHealth
     diskFreeBytes: partitions.disk.freeBytes,
     ...health.repairProgress(),
     cluster: call.request.includeCluster ? clusterHealth.describe() : null,
-    problems: clusterHealth.problems(call.request.includeCluster ? "cluster" : "local"),
+    problems: clusterHealth.problems(scope),
     pools: Object.entries(broker.budgets).map(([name, budget]) => ({
       name,
       capacity: budget.capacity,

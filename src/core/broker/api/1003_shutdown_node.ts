@@ -22,19 +22,20 @@ function handle(broker: Broker, call: Call<ShutdownNodeRequest, ShutdownNodeResp
       ErrorCode.INVALID_REQUEST,
       `this is node ${self} of cluster ${broker.image.clusterId}`,
     );
-  const { reasons, warnings } = broker.clusterHealth.checkRestart(self);
-  const objections = [...reasons, ...warnings];
-  if (objections.length > 0 && !force)
-    return reply(
-      ErrorCode.NOT_ENOUGH_REPLICAS,
-      `node ${self} is not safe to stop: ${objections.join("; ")}`,
-    );
-  broker.effects.log("info", "shutdown-requested", {
-    principal: call.principal,
-    clientAddress: call.clientAddress,
+  broker.clusterHealth.checkRestart(self, ({ reasons, warnings }) => {
+    const objections = [...reasons, ...warnings];
+    if (objections.length > 0 && !force)
+      return reply(
+        ErrorCode.NOT_ENOUGH_REPLICAS,
+        `node ${self} is not safe to stop: ${objections.join("; ")}`,
+      );
+    broker.effects.log("info", "shutdown-requested", {
+      principal: call.principal,
+      clientAddress: call.clientAddress,
+    });
+    reply(ErrorCode.NONE, null);
+    broker.effects.shutDown();
   });
-  reply(ErrorCode.NONE, null);
-  broker.effects.shutDown();
 }
 
 export const shutdownNode = defineHandler("ShutdownNode", handle);

@@ -34,6 +34,9 @@ import { isOnline } from "../../partition/partition.ts";
 import type { RestartCheck } from "../health/cluster_health.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 
+/** The topics that one ListTopics request authorizes. */
+const listedTopicsMax = 2000;
+
 interface NodeStatus {
   readonly machine: NodeId;
   readonly state: NodeState;
@@ -52,7 +55,11 @@ interface NodeStatus {
 export interface GatewayApis {
   /** Responds within the step. Null: unknown topic. */
   DescribeTopic: { request: { name: string }; response: Topic | null };
-  ListTopics: { request: Record<string, never>; response: readonly Topic[] };
+  /** The visible topics of one slice, by name from `from` on. `next` starts the following slice. */
+  ListTopics: {
+    request: { from: string };
+    response: { topics: readonly Topic[]; next: string | null };
+  };
   /**
    * The leader epoch whose placement applies to the batch at an offset, and the offset that selects
    * the copyset. A compacted batch is placed with its chunk. Null: unknown partition or offset.
@@ -128,10 +135,12 @@ const handlers: {
     broker.reply(call, broker.image.topicByName(call.request.name) ?? null);
   },
   ListTopics(broker, call) {
-    broker.reply(
-      call,
-      [...broker.image.topics()].filter(({ name }) => broker.access.isVisible(call, "Topic", name)),
-    );
+    const { image, access } = broker;
+    const names = image.topicNamesFrom(call.request.from, listedTopicsMax + 1);
+    const topics = names
+      .slice(0, listedTopicsMax)
+      .flatMap((name) => (access.isVisible(call, "Topic", name) && image.topicByName(name)) || []);
+    broker.reply(call, { topics, next: names[listedTopicsMax] ?? null });
   },
   DescribeEpoch(broker, call) {
     const { topicId, partition, offset } = call.request;
@@ -205,7 +214,8 @@ const handlers: {
   },
   CheckRestart(broker, call) {
     const { node } = call.request;
-    broker.reply(call, broker.image.nodeOf(node) ? broker.clusterHealth.checkRestart(node) : null);
+    if (broker.image.nodeOf(node) === undefined) return broker.reply(call, null);
+    broker.clusterHealth.checkRestart(node, (check) => broker.reply(call, check));
   },
   DescribeRebalance(broker, call) {
     broker.reply(call, broker.rebalancer.status());

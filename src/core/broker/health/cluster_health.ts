@@ -1,7 +1,9 @@
 // The health of the cluster as this node sees it, and whether a machine is safe to restart. Both
-// visit every partition, so they run on request and are cached until their inputs change.
+// visit every partition, so they run on request, a slice per tick, and are cached until their inputs
+// change.
 
 import { elementAt } from "../../../base/arrays.ts";
+import { assert } from "../../../base/assert.ts";
 import { isOffline } from "../../../contracts/host/commands.ts";
 import {
   hasMember,
@@ -14,14 +16,22 @@ import {
   localProblems,
   type PartitionProblem,
 } from "../../../contracts/operations/partition_problems.ts";
-import { type NodeId, none, type Slot, slot as slotOf } from "../../../base/ids.ts";
+import { type NodeId, none, type Slot } from "../../../base/ids.ts";
 import { metadataSnapshotBytesMax } from "../../../base/limits.ts";
 import type { QuorumState } from "../../../contracts/host/node_contract.ts";
 import { plural, pluralWithExample } from "../../../text/plural.ts";
-import { type ClusterImage, type LocalFaults, ReplicaStates } from "../../metadata/metadata.ts";
+import type { Job } from "../../coordinator/coordinator.ts";
+import {
+  type ClusterImage,
+  type LocalFaults,
+  type PartitionStatuses,
+  ReplicaStates,
+  type Topic,
+} from "../../metadata/metadata.ts";
 import type { Environment } from "../../partition/partition.ts";
 import type { Availability } from "./availability.ts";
 import { findDomainRisks } from "./domain_risks.ts";
+import { Survey, visitPartitions } from "./survey.ts";
 
 export interface RestartCheck {
   readonly safe: boolean;
@@ -40,14 +50,14 @@ interface Host extends Environment {
 const namesMax = 1000;
 const localOnly: ReadonlySet<PartitionProblem> = new Set(Object.values(localProblems));
 
-/** Counts partitions, and keeps the first ones. */
+/** Counts partitions, and keeps the names of the first ones. */
 class Tally {
   count = 0;
-  readonly slots: Slot[] = [];
+  readonly names: string[] = [];
 
-  add(slot: Slot): void {
+  add(image: ClusterImage, slot: Slot): void {
     this.count += 1;
-    if (this.count <= namesMax) this.slots.push(slot);
+    if (this.count <= namesMax) this.names.push(nameOf(image, slot));
   }
 }
 
@@ -58,46 +68,76 @@ class Census {
   readonly underMinIsr = new Tally();
   /** `underMinIsr` by cause. */
   readonly minIsr = { tooHigh: new Tally(), outOfSync: new Tally() };
+  /** The first topic in `minIsr.tooHigh`, and the replicas that it needs. */
+  tooHighExample: { readonly name: string; readonly replicas: number } | null = null;
   readonly problems = new Map<PartitionProblem, Tally>();
-  readonly counts: PartitionCounts;
+  /** The topics that wait for their replicas after a disaster recovery. */
+  readonly pending: Topic[] = [];
   /** The partitions that this node leads. */
   leaderCount = 0;
   /** Whether one of those is available and has other replicas. */
   isServingWithPeers = false;
+  #total = 0;
+  #unavailable = 0;
+  #reassigning = 0;
 
-  constructor({ image, settings, availability }: Host, faults: LocalFaults) {
-    const statuses = availability.statuses();
-    let [unavailable, reassigning] = [0, 0];
-    for (const topic of image.topics())
-      for (const slot of topic.partitionSlots()) {
-        const status = statuses.of(slot, faults);
-        const { problem, leader } = status;
-        if (leader === null) this.leaderless.add(slot);
-        if (leader === settings.nodeId) {
-          this.leaderCount += 1;
-          this.isServingWithPeers ||= problem === null && image.placementOf(slot).writeQuorum > 1;
-        }
-        if (status.isUnderReplicated) this.underReplicated.add(slot);
-        if (status.isUnderMinIsr) {
-          this.underMinIsr.add(slot);
-          this.minIsr[statuses.replicas.isMinIsrTooHigh(slot) ? "tooHigh" : "outOfSync"].add(slot);
-        }
-        if (status.isReassigning) reassigning += 1;
-        if (problem === null) continue;
-        unavailable += 1;
-        const tally = this.problems.get(problem) ?? new Tally();
-        this.problems.set(problem, tally);
-        tally.add(slot);
-      }
-    this.counts = {
-      total: image.partitionCount,
+  get counts(): PartitionCounts {
+    return {
+      total: this.#total,
       leaderless: this.leaderless.count,
-      unavailable,
+      unavailable: this.#unavailable,
       underReplicated: this.underReplicated.count,
       underMinIsr: this.underMinIsr.count,
-      reassigning,
+      reassigning: this.#reassigning,
     };
   }
+
+  *take(host: Host): Job<this> {
+    const faults = host.health.faults();
+    yield* visitPartitions(host.image, () => {
+      const statuses = host.availability.statuses();
+      return (slot) => this.#add(host, statuses, faults, slot);
+    });
+    return this;
+  }
+
+  #add({ image, settings }: Host, statuses: PartitionStatuses, faults: LocalFaults, slot: Slot) {
+    const topic = image.slotTopic(slot);
+    assert(topic !== undefined, "a survey skips deleted topics");
+    if (!topic.internal && topic.pendingReplicationFactor > 1 && this.pending.at(-1) !== topic)
+      this.pending.push(topic);
+    const status = statuses.of(slot, faults);
+    const { problem, leader } = status;
+    this.#total += 1;
+    if (leader === null) this.leaderless.add(image, slot);
+    if (leader === settings.nodeId) {
+      this.leaderCount += 1;
+      this.isServingWithPeers ||= problem === null && image.placementOf(slot).writeQuorum > 1;
+    }
+    if (status.isUnderReplicated) this.underReplicated.add(image, slot);
+    if (status.isUnderMinIsr) {
+      this.underMinIsr.add(image, slot);
+      const isTooHigh = statuses.replicas.isMinIsrTooHigh(slot);
+      this.minIsr[isTooHigh ? "tooHigh" : "outOfSync"].add(image, slot);
+      if (isTooHigh)
+        this.tooHighExample ??= {
+          name: topic.name,
+          replicas: topic.minInsyncReplicas(image.placementOf(slot).table.width),
+        };
+    }
+    if (status.isReassigning) this.#reassigning += 1;
+    if (problem === null) return;
+    this.#unavailable += 1;
+    const tally = this.problems.get(problem) ?? new Tally();
+    this.problems.set(problem, tally);
+    tally.add(image, slot);
+  }
+}
+
+/** The partitions that would lack a write quorum without a machine. */
+interface Impact {
+  atRisk: number;
+  notRedundant: number;
 }
 
 export class ClusterHealth {
@@ -108,13 +148,43 @@ export class ClusterHealth {
   /** The last state that had a controller. */
   #elected = this.#quorum;
   readonly #offline = new Set<NodeId>();
-  #cached: { readonly key: string; readonly faults: LocalFaults; readonly census: Census } | null =
-    null;
-  #domainRisks: { readonly key: string; readonly reasons: readonly HealthReason[] } | null = null;
-  #impact = { key: "", atRisk: 0, notRedundant: 0 };
+  readonly #census = new Survey(
+    () => {
+      const { isDiskFailing, bySlot } = this.#env.health.faults();
+      const faults = Array.from(bySlot, ([slot, { code }]) => `${slot} ${code}`).join();
+      return `${this.#imageKey} ${this.#env.availability.version} ${isDiskFailing} ${faults}`;
+    },
+    () => new Census().take(this.#env),
+  );
+  readonly #domainRisks = new Survey(
+    () => `${this.#imageKey} ${this.#quorum.voters.join()}`,
+    () => findDomainRisks(this.#env.image, this.#quorum.voters),
+  );
+  /** By machine. */
+  readonly #impacts = new Map<NodeId, Survey<Impact>>();
+  #turn = 0;
 
   constructor(env: Host) {
     this.#env = env;
+  }
+
+  /** All records of a snapshot share one index. */
+  get #imageKey(): string {
+    return `${this.#env.image.index} ${this.#env.image.isLoadingSnapshot}`;
+  }
+
+  get isBusy(): boolean {
+    if (this.#census.isRunning || this.#domainRisks.isRunning) return true;
+    return this.#impacts.size > 0 && this.#impacts.values().some(({ isRunning }) => isRunning);
+  }
+
+  /** Advances one survey. */
+  tick(): void {
+    if (!this.isBusy) return;
+    const surveys = [this.#census, this.#domainRisks, ...this.#impacts.values()];
+    const running = surveys.filter(({ isRunning }) => isRunning);
+    this.#turn += 1;
+    elementAt(running, this.#turn % running.length).tick();
   }
 
   get isController(): boolean {
@@ -137,33 +207,40 @@ export class ClusterHealth {
     this.#offline.add(node);
   }
 
+  /**
+   * Calls `done` when `census`, `problems`, `describe` and `reasons` include every change so far.
+   * Without it, those may be outdated in a large cluster. "local" is enough for this node's problems.
+   */
+  refresh(scope: "cluster" | "local", done: () => void): void {
+    if (scope === "cluster") this.#domainRisks.request(() => this.#census.request(done));
+    else if (this.#hasFaults) this.#census.request(done);
+    else done();
+  }
+
+  get #hasFaults(): boolean {
+    const { isDiskFailing, bySlot } = this.#env.health.faults();
+    return isDiskFailing || bySlot.size > 0;
+  }
+
   census(): Census {
-    const { image, availability, health } = this.#env;
-    const faults = health.faults();
-    const key = `${image.index} ${availability.version}`;
-    if (this.#cached?.key === key && isSameFaults(faults, this.#cached.faults))
-      return this.#cached.census;
-    const census = new Census(this.#env, faults);
-    // All records of a snapshot share one index.
-    this.#cached = image.isLoadingSnapshot ? null : { key, faults, census };
-    return census;
+    return this.#census.latest() ?? new Census();
+  }
+
+  /** Whether a current census shows that this node serves no partition that has other replicas. */
+  get isServingAlone(): boolean {
+    return this.#census.current()?.isServingWithPeers === false;
   }
 
   /** The unavailable partitions by cause: all of them, or those that only this node knows about. */
   problems(scope: "cluster" | "local") {
-    const { isDiskFailing, bySlot } = this.#env.health.faults();
-    if (scope === "local" && !isDiskFailing && bySlot.size === 0) return [];
+    if (scope === "local" && !this.#hasFaults) return [];
     return [...this.census().problems]
       .filter(([problem]) => scope === "cluster" || localOnly.has(problem))
       .map(([problem, tally]) => ({
         ...problem,
         count: tally.count,
-        partitions: this.#namesOf(tally),
+        partitions: tally.names,
       }));
-  }
-
-  #namesOf({ slots }: Tally): string[] {
-    return slots.map((slot) => nameOf(this.#env.image, slot));
   }
 
   describe() {
@@ -177,9 +254,9 @@ export class ClusterHealth {
       ),
       partitions: counts,
       names: {
-        leaderless: this.#namesOf(leaderless),
-        underReplicated: this.#namesOf(underReplicated),
-        underMinIsr: this.#namesOf(underMinIsr),
+        leaderless: leaderless.names,
+        underReplicated: underReplicated.names,
+        underMinIsr: underMinIsr.names,
       },
     };
   }
@@ -187,9 +264,9 @@ export class ClusterHealth {
   /** `NodeHealth` reports a missing controller, and the problems that only a leader knows about. */
   *reasons(): Iterable<HealthReason> {
     const { image } = this.#env;
-    const { counts, problems, underReplicated, minIsr } = this.census();
-    const partitions = ({ count, slots }: Tally): string =>
-      `${count} of ${plural(counts.total, "partition")} (${count === 1 ? "" : "such as "}${nameOf(image, elementAt(slots, 0))})`;
+    const { counts, problems, underReplicated, minIsr, tooHighExample, pending } = this.census();
+    const partitions = ({ count, names }: Tally): string =>
+      `${count} of ${plural(counts.total, "partition")} (${count === 1 ? "" : "such as "}${elementAt(names, 0)})`;
     const are = (count: number): string => (count === 1 ? "is" : "are");
     yield* offlineNodes(image);
     for (const { node, state, isDiskImpaired } of image.nodes())
@@ -229,17 +306,16 @@ export class ClusterHealth {
           message: `${partitions(tally)} ${problem.reason}`,
           remedy: problem.remedy,
         };
-    yield* this.#findDomainRisks();
+    yield* this.#domainRisks.latest() ?? [];
     const { tooHigh, outOfSync } = minIsr;
-    if (tooHigh.slots[0] !== undefined) {
-      const topic = image.slotTopic(tooHigh.slots[0]);
-      const { width } = image.placementOf(tooHigh.slots[0]).table;
+    if (tooHighExample !== null) {
+      const { name, replicas } = tooHighExample;
       yield {
         code: "min-isr-too-high",
         severity: "degraded",
         node: none,
         message: `min.insync.replicas exceeds the replication factor of ${partitions(tooHigh)}: every produce with acks=all is rejected`,
-        remedy: `pyralog topic config ${topic?.name} --unset min.insync.replicas, or add replicas: pyralog topic set-replicas ${topic?.name} ${topic?.minInsyncReplicas(width)}`,
+        remedy: `pyralog topic config ${name} --unset min.insync.replicas, or add replicas: pyralog topic set-replicas ${name} ${replicas}`,
       };
     }
     if (outOfSync.count > 0)
@@ -258,9 +334,6 @@ export class ClusterHealth {
         message: `${partitions(underReplicated)} ${are(counts.underReplicated)} under-replicated`,
         remedy: "start any offline nodes and wait for them to catch up",
       };
-    const pending = [...image.topics()].filter(
-      (topic) => !topic.internal && topic.pendingReplicationFactor > 1,
-    );
     if (pending[0] !== undefined)
       yield {
         code: "recovery-incomplete",
@@ -271,35 +344,37 @@ export class ClusterHealth {
       };
   }
 
-  #findDomainRisks(): readonly HealthReason[] {
-    const { image } = this.#env;
-    const { voters } = this.#quorum;
-    const key = `${image.index} ${image.isLoadingSnapshot} ${voters.join()}`;
-    if (this.#domainRisks?.key !== key)
-      this.#domainRisks = { key, reasons: findDomainRisks(image, voters) };
-    return this.#domainRisks.reasons;
+  /** Whether the metadata quorum and every write quorum survive while the node's machine is stopped. */
+  checkRestart(id: NodeId, done: (check: RestartCheck) => void): void {
+    const machine = this.#env.image.machineOf(id);
+    const survey =
+      this.#impacts.get(machine) ??
+      new Survey(
+        () => this.#imageKey,
+        () => this.#impactOf(machine),
+      );
+    this.#impacts.set(machine, survey);
+    survey.request((impact) => done(this.#restartCheckOf(machine, impact)));
   }
 
-  /** Whether the metadata quorum and every write quorum survive while the node's machine is stopped. */
-  checkRestart(id: NodeId): RestartCheck {
+  #restartCheckOf(machine: NodeId, { atRisk, notRedundant }: Impact): RestartCheck {
     const { image, hasController } = this.#env;
     if (!hasController)
       return { safe: false, reasons: ["there is no active controller"], warnings: [] };
     const reasons: string[] = [];
     const warnings: string[] = [];
     const { voters } = this.#quorum;
-    const nodes = image.nodesOn(image.machineOf(id)).map(({ node }) => node);
+    const nodes = image.nodesOn(machine).map(({ node }) => node);
     const online = [...image.nodes()].filter(
       ({ state, memberId }) => !isOffline(state) && voters.includes(memberId),
     );
     const remaining = online.filter(({ node }) => !nodes.includes(node)).length;
-    const machines = new Set(Array.from(image.nodes(), ({ machine }) => machine));
+    const machines = new Set(Array.from(image.nodes(), (node) => node.machine));
     const isUnavoidable = voters.length < 3 || (nodes.length > 1 && machines.size < 3);
     if (remaining < online.length && 2 * remaining <= voters.length)
       (isUnavoidable ? warnings : reasons).push(
         `only ${remaining} of ${voters.length} metadata voters would be online`,
       );
-    const { atRisk, notRedundant } = this.#impactOf(nodes);
     if (atRisk > 0)
       reasons.push(
         `${plural(atRisk, "partition")} would have fewer in-sync replicas than min.insync.replicas`,
@@ -311,13 +386,13 @@ export class ClusterHealth {
     return { safe: reasons.length === 0, reasons, warnings };
   }
 
-  #impactOf(nodes: readonly NodeId[]): { readonly atRisk: number; readonly notRedundant: number } {
+  *#impactOf(machine: NodeId): Job<Impact> {
     const { image } = this.#env;
-    const key = `${nodes.join()} ${image.index} ${image.isLoadingSnapshot}`;
-    if (this.#impact.key === key) return this.#impact;
-    this.#impact = { key, atRisk: 0, notRedundant: 0 };
-    const running = nodes.filter((node) => !this.#offline.has(node));
-    const states = new ReplicaStates(image, running);
+    const impact = { atRisk: 0, notRedundant: 0 };
+    const running = image
+      .nodesOn(machine)
+      .flatMap(({ node }) => (this.#offline.has(node) ? [] : node));
+    if (running.length === 0) return impact;
     /** The most members that one copyset has among the nodes. */
     const stopping = ({ table }: Placement): number =>
       table.width -
@@ -325,7 +400,7 @@ export class ClusterHealth {
         table,
         nodesetOf(table).filter((node) => !running.includes(node)),
       );
-    for (const slot of running.length === 0 ? [] : slotsOf(image)) {
+    const add = (states: ReplicaStates, slot: Slot): void => {
       const affected = image
         .placementsOf(slot)
         .filter(
@@ -337,10 +412,14 @@ export class ClusterHealth {
       if (
         affected.some((placement) => states.stateOf(slot, placement).deficit > stopping(placement))
       )
-        this.#impact.atRisk += 1;
-      else if (affected.length > 0) this.#impact.notRedundant += 1;
-    }
-    return this.#impact;
+        impact.atRisk += 1;
+      else if (affected.length > 0) impact.notRedundant += 1;
+    };
+    yield* visitPartitions(image, () => {
+      const states = new ReplicaStates(image, running);
+      return (slot) => add(states, slot);
+    });
+    return impact;
   }
 }
 
@@ -379,15 +458,6 @@ function* missingListeners(image: ClusterImage): Iterable<HealthReason> {
       remedy: `add [listeners.${name}] to the configuration and restart ${nodes}, or remove it from all nodes`,
     };
   }
-}
-
-function isSameFaults(a: LocalFaults, b: LocalFaults): boolean {
-  if (a.isDiskFailing !== b.isDiskFailing || a.bySlot.size !== b.bySlot.size) return false;
-  return a.bySlot.entries().every(([slot, problem]) => b.bySlot.get(slot) === problem);
-}
-
-function* slotsOf(image: ClusterImage): Iterable<Slot> {
-  for (const { slots } of image.topics()) for (const slot of slots) yield slotOf(slot);
 }
 
 export function nameOf(image: ClusterImage, slot: Slot): string {

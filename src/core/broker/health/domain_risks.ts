@@ -8,9 +8,11 @@
 import { type CopysetList, minCopysetOverlap } from "../../../contracts/log/copyset.ts";
 import { negativeQuorum, type Placement } from "../../../contracts/log/copyset.ts";
 import type { HealthReason } from "../../../contracts/operations/health.ts";
-import { type MemberId, type NodeId, none, slot as slotOf } from "../../../base/ids.ts";
+import { type MemberId, type NodeId, none } from "../../../base/ids.ts";
 import { pluralWithExample } from "../../../text/plural.ts";
+import type { Job } from "../../coordinator/coordinator.ts";
 import type { ClusterImage, Node } from "../../metadata/metadata.ts";
+import { visitPartitions } from "./survey.ts";
 
 interface Domain {
   readonly kind: "rack" | "machine";
@@ -43,10 +45,10 @@ function domainsOf(nodes: readonly Node[], kind: Domain["kind"]): readonly Domai
 }
 
 /** Returns one reason for each domain that the cluster depends on. Visits every partition once. */
-export function findDomainRisks(
+export function* findDomainRisks(
   image: ClusterImage,
   voters: readonly MemberId[],
-): readonly HealthReason[] {
+): Job<readonly HealthReason[]> {
   const nodes = [...image.nodes()];
   const domains = [...domainsOf(nodes, "rack"), ...domainsOf(nodes, "machine")];
   if (domains.length === 0) return [];
@@ -62,12 +64,12 @@ export function findDomainRisks(
     }
     return found;
   };
-  for (const { name, slots } of image.topics())
-    for (const [index, slot] of slots.entries())
-      for (const risk of new Set(image.placementsOf(slotOf(slot)).flatMap(risksOf))) {
-        risk.count += 1;
-        risk.example ||= `${name}/${index}`;
-      }
+  yield* visitPartitions(image, () => (slot) => {
+    for (const risk of new Set(image.placementsOf(slot).flatMap(risksOf))) {
+      risk.count += 1;
+      risk.example ||= `${image.slotTopic(slot)?.name}/${image.slotPartition(slot)}`;
+    }
+  });
 
   const members = nodes.filter(({ memberId }) => voters.includes(memberId));
   const quorum = { width: members.length, members: Int32Array.from(members, ({ node }) => node) };

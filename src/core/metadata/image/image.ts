@@ -518,7 +518,7 @@ export class ClusterImage extends MetadataView {
     this.topicsByName.set(name, topic);
     this.topicsById.set(topicId, topic);
     if (canCollide(name)) this.collisions.set(collisionKey(name), name);
-    this.sortedNames = null;
+    this.sortedNames.onChange(name);
     this.#extend(topic, record.partitions, record, onChange);
     return true;
   }
@@ -581,7 +581,7 @@ export class ClusterImage extends MetadataView {
     // A snapshot may add a colliding topic before this one is deleted.
     const key = collisionKey(topic.name);
     if (this.collisions.get(key) === topic.name) this.collisions.delete(key);
-    this.sortedNames = null;
+    this.sortedNames.onChange(topic.name);
     this.configs.drop(ConfigResource.topic, topic.name);
     for (const each of topic.slots) {
       const slot = each as Slot; // proof: from the table

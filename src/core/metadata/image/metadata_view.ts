@@ -40,6 +40,7 @@ import {
   PartitionTable,
 } from "./partition_table.ts";
 import { Placements, PlacementListBuilder } from "../placement/placement_table.ts";
+import { SortedNames } from "./sorted_names.ts";
 import { canCollide, collisionKey } from "./topic_names.ts";
 import type { Topic } from "./topics.ts";
 import { Users } from "./users.ts";
@@ -126,7 +127,7 @@ export abstract class MetadataView {
   protected readonly topicsByNumber: (Topic | undefined)[] = [];
   /** Topic names that contain "." or "_", by collision key. */
   protected readonly collisions = new Map<string, string>();
-  protected sortedNames: readonly string[] | null = null;
+  protected readonly sortedNames = new SortedNames(this.topicsByName);
   protected readonly partitionTable = new PartitionTable();
   protected readonly placementTable = new Placements();
   protected readonly reassignmentTable = new Reassignments(
@@ -226,10 +227,13 @@ export abstract class MetadataView {
   topics(): Iterable<Topic> {
     return this.topicsById.values();
   }
-  /** Sorted. Cached until a topic is created or deleted. */
+  /** Sorted. The same array until a topic is created or deleted. */
   topicNames(): readonly string[] {
-    this.sortedNames ??= [...this.topicsByName.keys()].sort();
-    return this.sortedNames;
+    return this.sortedNames.all();
+  }
+  /** Up to `count` of them, from the first that is not below `from`. */
+  topicNamesFrom(from: string, count: number): readonly string[] {
+    return this.sortedNames.from(from, count);
   }
   /** Returns an existing topic whose name differs from `name` only in "." and "_". */
   collisionOf(name: string): string | undefined {

@@ -9,6 +9,7 @@ import {
 } from "../../../../contracts/operations/mirror.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import type { Session } from "../../../gateway/session.ts";
+import { listTopics } from "../../../gateway/topic_list.ts";
 import { routeGroup } from "../route_group.ts";
 import { nullable, pageQuery, pageResponses, paginate, parseIntegers } from "../schemas.ts";
 
@@ -30,7 +31,7 @@ const mirror = Type.Object({
 });
 
 async function listMirrors(session: Session, query: Static<typeof pageQuery>) {
-  const topics = await session.request("ListTopics", {});
+  const topics = await listTopics(session);
   const isVisible = (name: string) => session.isAllowed("DescribeConfigs", "Topic", name);
   const hasMirrors = topics.some(({ name, isMirrored }) => isMirrored && isVisible(name));
   const reports = hasMirrors ? await fetchMirrorReports(session) : null;

@@ -8,7 +8,7 @@ test("http: /restartz holds at most 64 requests until the node is safe to stop",
   const app = monitoringRoutes({
     metrics: () => Promise.resolve(""),
     notReadyReasons: () => [],
-    checkRestart: () => ({ safe, reasons: [], warnings: [] }),
+    checkRestart: () => Promise.resolve({ safe, reasons: [], warnings: [] }),
   });
   const responses = Array.from({ length: 65 }, () =>
     app.handle(new Request("http://localhost/restartz?waitSeconds=3600")),

@@ -13,7 +13,7 @@ export interface Monitoring {
   /** Empty when all nodes of this machine are ready. */
   readonly notReadyReasons: () => readonly string[];
   /** Whether this machine is safe to stop. */
-  readonly checkRestart: () => RestartCheck;
+  readonly checkRestart: () => Promise<RestartCheck>;
 }
 
 export const restartCheckSchema = Type.Object({
@@ -65,7 +65,7 @@ export function monitoringRoutes(monitoring: Monitoring) {
       async ({ query, request, server, status }) => {
         const deadline = performance.now() + 1000 * (query.waitSeconds ?? 0);
         for (;;) {
-          const check = monitoring.checkRestart();
+          const check = await monitoring.checkRestart();
           if (check.safe) return check;
           if (request.signal.aborted || performance.now() >= deadline) return status(503, check);
           if (restartWaiters >= restartWaitersMax) return status(503, check);

@@ -14,6 +14,7 @@ import { abbreviate } from "../../../../text/abbreviate.ts";
 import { errorResponse, type Problem } from "../../../gateway/problems.ts";
 import { sendRecords, RecordBatcher } from "../../../gateway/record_batcher.ts";
 import { partitionOf, type Session } from "../../../gateway/session.ts";
+import { listTopics } from "../../../gateway/topic_list.ts";
 import { renderPage } from "../../../records/record_workers.ts";
 import { withBody } from "../body.ts";
 import { toProblem, validator } from "../errors.ts";
@@ -181,9 +182,7 @@ export function restProxyRoutes(gateway: Gateway) {
       const { brokers } = await describeCluster(session);
       return { brokers: brokers.map(({ brokerId }) => brokerId) };
     })
-    .get("/topics", async ({ session }) =>
-      (await session.request("ListTopics", {})).map(({ name }) => name).sort(),
-    )
+    .get("/topics", async ({ session }) => (await listTopics(session)).map(({ name }) => name))
     .get("/topics/:topic", async ({ session, params }) => {
       const entries = await describeConfigs(session, params.topic);
       const configs = Object.fromEntries(entries.map(({ name, value }) => [name, value]));

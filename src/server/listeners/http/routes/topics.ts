@@ -4,6 +4,7 @@ import { type Static, type TObject, type TProperties, Type } from "@sinclair/typ
 import { none, noTopicId, nodeId } from "../../../../base/ids.ts";
 import {
   gatewayElementBytes,
+  httpPageMax,
   httpTopicPageMax,
   stringBytesMax,
   partitionsPerCommandMax,
@@ -13,6 +14,7 @@ import type { Gateway } from "../../../gateway/gateway.ts";
 import { latest, offsetRanges, offsetsAt } from "../../../gateway/positions.ts";
 import { Problem } from "../../../gateway/problems.ts";
 import { partitionOf, type Session } from "../../../gateway/session.ts";
+import { listTopics } from "../../../gateway/topic_list.ts";
 import { jsonParser } from "../json.ts";
 import { routeGroup } from "../route_group.ts";
 import {
@@ -322,9 +324,9 @@ export function topicRoutes(gateway: Gateway) {
     .get(
       "/v1/topics",
       async ({ session, query }) => {
-        const topics = await session.request("ListTopics", {});
-        const visible = topics.filter((topic) => query.internal === true || !topic.internal);
-        const page = paginate(visible, (topic) => topic.name, query);
+        const isWanted = (topic: Topic): boolean => query.internal === true || !topic.internal;
+        const topics = await listTopics(session, { limit: httpPageMax, ...query, isWanted });
+        const page = paginate(topics, (topic) => topic.name, query);
         return { ...page, items: page.items.map(toSummary) };
       },
       {

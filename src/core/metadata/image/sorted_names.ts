@@ -1,0 +1,59 @@
+// The keys of a map in order. After a change, only the changed keys are sorted and merged in.
+
+import { elementAt } from "../../../base/arrays.ts";
+
+export class SortedNames {
+  readonly #map: ReadonlyMap<string, unknown>;
+  #sorted: readonly string[] = [];
+  /** The keys added or removed since `#sorted` was built. Null if all keys must be sorted. */
+  #changed: Set<string> | null = null;
+
+  constructor(map: ReadonlyMap<string, unknown>) {
+    this.#map = map;
+  }
+
+  onChange(name: string): void {
+    this.#changed?.add(name);
+    if ((this.#changed?.size ?? 0) > this.#sorted.length) this.#changed = null;
+  }
+
+  all(): readonly string[] {
+    if (this.#changed?.size === 0) return this.#sorted;
+    this.#sorted =
+      this.#changed === null
+        ? [...this.#map.keys()].sort()
+        : this.#merge([...this.#changed].sort());
+    this.#changed = new Set();
+    return this.#sorted;
+  }
+
+  from(first: string, count: number): readonly string[] {
+    const start = countBelow(this.all(), first);
+    return this.#sorted.slice(start, start + count);
+  }
+
+  #merge(changed: readonly string[]): readonly string[] {
+    const merged: string[] = [];
+    let at = 0;
+    const copyUpTo = (end: number): void => {
+      for (; at < end; at += 1) merged.push(elementAt(this.#sorted, at));
+    };
+    for (const name of changed) {
+      copyUpTo(countBelow(this.#sorted, name));
+      if (this.#sorted[at] === name) at += 1;
+      if (this.#map.has(name)) merged.push(name);
+    }
+    copyUpTo(this.#sorted.length);
+    return merged;
+  }
+}
+
+function countBelow(sorted: readonly string[], name: string): number {
+  let low = 0;
+  for (let high = sorted.length; low < high; ) {
+    const middle = (low + high) >>> 1;
+    if (elementAt(sorted, middle) < name) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
