@@ -482,8 +482,9 @@ class Node {
     this.#isScanning = this.#host.sockets.tick(this.#host.now());
     countActivity(this.#host.activity, Activity.ticks);
     this.#host.input({ kind: "tick", now: Math.floor(now), wall: Date.now(), intervalMs });
-    const { partitions, peerProbes } = this.#host.node.broker;
+    const { image, partitions, peerProbes } = this.#host.node.broker;
     this.#host.activity[Activity.silentPeerCount] = peerProbes.silentPeerCount;
+    this.#host.activity[Activity.metadataIndex] = image.index;
     this.#host.activity[Activity.diskWaitMs] = partitions.diskWatch.waitMs;
     // A stalled disk reports no progress that would resume the paused connections.
     if (partitions.canWaitForDisk) this.#host.flush();

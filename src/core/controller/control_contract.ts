@@ -31,6 +31,8 @@ export interface ControlOptions {
   address(): { readonly host: string; readonly port: number };
   /** Time since this node's data thread last made progress. */
   dataAgeMs(): number;
+  /** The metadata index that the data thread has completely applied. */
+  dataIndex(): number;
   /** The data thread's `DiskWatch.waitMs`. */
   diskWaitMs(): number;
   /** The data thread's `PeerProbes.silentPeerCount`. */

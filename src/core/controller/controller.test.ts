@@ -56,6 +56,7 @@ const options: ControlOptions = {
   hasPeers: false,
   address: () => ({ host: "", port: 0 }),
   dataAgeMs: () => 0,
+  dataIndex: () => 0,
   diskWaitMs: () => 0,
   silentPeerCount: () => 0,
   electionTimeoutMs: 500,

@@ -561,6 +561,12 @@ export class ControlNode {
     if (origin !== null) this.#join(origin);
   }
 
+  /** From the first chunk of the controller's snapshot until the data thread has applied it. */
+  get #isLoadingSnapshot(): boolean {
+    const isApplied = this.#options.dataIndex() >= this.#replica.restoredIndex;
+    return !isApplied || this.#snapshots.isReceiving(this.#now);
+  }
+
   #sendHeartbeats(raft: Raft): void {
     const { nodeId, bootId } = this.#settings;
     // A new node registers before it has received the snapshot that names the voters.
@@ -570,7 +576,7 @@ export class ControlNode {
     const membership = this.#membership;
     const { ring } = membership;
     membership.updateRing(this.image, raft.configuration);
-    const dataAgeMs = membership.pollHeartbeat();
+    const dataAgeMs = membership.pollHeartbeat(this.#isLoadingSnapshot);
     if (dataAgeMs !== null) {
       const heartbeat = {
         kind: "node-heartbeat",
@@ -682,7 +688,7 @@ export class ControlNode {
         this.#membership.onReport(from, message);
         return this.#membership.onHeartbeat(from, message.dataAgeMs);
       case "heartbeat-request": {
-        const dataAgeMs = Math.floor(this.#options.dataAgeMs());
+        const dataAgeMs = this.#membership.dataAgeMs(this.#isLoadingSnapshot);
         const { bootId } = this.#settings;
         const { report } = this.#membership;
         return this.#sendToNode(from, { kind: "node-heartbeat", bootId, dataAgeMs, ...report });

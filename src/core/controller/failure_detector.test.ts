@@ -7,7 +7,7 @@ import {
   pauseMemoryMs,
   rejoinHoldMs,
 } from "../../base/limits.ts";
-import { FailureDetector } from "./failure_detector.ts";
+import { FailureDetector, loadingDataAgeMs } from "./failure_detector.ts";
 
 const node = nodeId(1);
 const timeoutMs = 250;
@@ -33,6 +33,16 @@ test("failure detector: a refused connection fences a node unless a heartbeat fo
   expect(detector.nextCommand(node, "active", 1001)).toBe("fence");
   detector.onHeartbeat(node, 0, 1010);
   expect(detector.nextCommand(node, "active", 1010)).toBeNull();
+});
+
+test("failure detector: a node that loads a snapshot is neither fenced nor unfenced", () => {
+  const detector = new FailureDetector(timeoutMs, lostAfterMs);
+  sendHeartbeats(detector, 0, 5000, loadingDataAgeMs);
+  expect(detector.nextCommand(node, "active", 5000)).toBeNull();
+  expect(detector.nextCommand(node, "fenced", 5000)).toBeNull();
+  expect(detector.isStable(node, 5000)).toBe(false);
+  sendHeartbeats(detector, 5050, 6050);
+  expect(detector.nextCommand(node, "fenced", 6050)).toBe("unfence");
 });
 
 test("failure detector: fences a node whose data thread is stalled", () => {

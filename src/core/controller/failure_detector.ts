@@ -4,7 +4,8 @@
 //   active -> fenced   immediately if connections are refused; after `timeoutMs` without a
 //                      heartbeat; if heartbeats report that the data thread is stalled; or if
 //                      the node can send to the controller but receives nothing from it
-//   fenced -> active   after uninterrupted heartbeats from the registered process
+//   fenced -> active   after uninterrupted heartbeats from the registered process, none of which
+//                      reports that it is loading a metadata snapshot
 //   fenced -> lost     after `lostAfterMs` without a heartbeat; its replicas are rebuilt
 //
 // A node that is fenced and then turns out to have only paused gets twice that pause as its timeout,
@@ -32,6 +33,12 @@ import {
   pauseMemoryMs,
   rejoinHoldMs,
 } from "../../base/limits.ts";
+
+/**
+ * The least `dataAgeMs` that a node reports while it loads a snapshot. It is not enough to fence the
+ * node, but the node is not unfenced and regains no leaderships (ADR 105).
+ */
+export const loadingDataAgeMs = dataThreadHangMs;
 
 interface Health {
   lastHeartbeatAt: number;
@@ -150,8 +157,7 @@ export class FailureDetector {
   #refresh(node: NodeId, dataAgeMs: number, now: number): void {
     this.suspect(node, 0, now);
     const health = this.#healthOf(node, now);
-    if (!this.isAlive(node, now) || dataAgeMs > this.#hangMsOf(health, now))
-      health.stableSince = now;
+    if (!this.isAlive(node, now) || dataAgeMs >= loadingDataAgeMs) health.stableSince = now;
     health.lastHeartbeatAt = now;
     health.isDead = false;
     health.dataAgeMs = dataAgeMs;

@@ -22,7 +22,7 @@ import {
 import type { Configuration, Raft } from "../raft/raft.ts";
 import { chooseMembers } from "./voters.ts";
 import { DiskMonitor, DiskReport } from "./disk_monitor.ts";
-import { FailureDetector } from "./failure_detector.ts";
+import { FailureDetector, loadingDataAgeMs } from "./failure_detector.ts";
 import { HeartbeatRing } from "./heartbeat_ring.ts";
 import { IsolationMonitor } from "./isolation_monitor.ts";
 import { LeadershipReturn } from "./leadership_return.ts";
@@ -277,12 +277,17 @@ export class Membership {
   }
 
   /** Returns the `dataAgeMs` to send if a heartbeat is due, otherwise null. */
-  pollHeartbeat(): number | null {
+  pollHeartbeat(isLoadingSnapshot: boolean): number | null {
     if (this.#now < this.#nextHeartbeatAt) return null;
     this.#nextHeartbeatAt = this.#now + this.#options.heartbeatMs;
-    const dataAgeMs = Math.floor(this.#options.dataAgeMs());
+    const dataAgeMs = this.dataAgeMs(isLoadingSnapshot);
     this.onHeartbeat(this.#self, dataAgeMs);
     return dataAgeMs;
+  }
+
+  dataAgeMs(isLoadingSnapshot: boolean): number {
+    const ageMs = Math.floor(this.#options.dataAgeMs());
+    return isLoadingSnapshot ? Math.max(ageMs, loadingDataAgeMs) : ageMs;
   }
 
   /** Returns the commands that the controller should propose now. */

@@ -42,6 +42,8 @@ export class MetadataReplica {
   image: ClusterImage;
   /** The total size of the committed entries that this process has applied. */
   bytes = 0;
+  /** The metadata index that the last snapshot from the controller leads to. Infinite while it loads. */
+  restoredIndex = 0;
   readonly #settings: Settings;
   readonly #listener: ReplicaListener;
   /** Entries that are in the image but not yet committed, oldest first. */
@@ -96,6 +98,7 @@ export class MetadataReplica {
 
   /** Replaces the state with a durable snapshot from the controller. */
   restore(bytes: Uint8Array): void {
+    this.restoredIndex = Infinity;
     const snapshot = this.#load(bytes);
     if (snapshot === null || this.#hasFailed) return;
     // A running data thread applies the snapshot on top of its image.
@@ -128,6 +131,7 @@ export class MetadataReplica {
     const nodes = [...this.image.nodes(), ...this.#next.image.nodes()].map(({ node }) => node);
     this.image = this.#next.image;
     this.#next = null;
+    if (this.restoredIndex === Infinity) this.restoredIndex = this.image.index;
     this.#check(step.value);
     for (const node of new Set(nodes)) this.#changed({ kind: "node-changed", node });
   }

@@ -66,9 +66,12 @@ export class Snapshots {
     // The journal must reach the snapshot, or a crash would discard its later entries.
     if (!raft.isAppliedDurable) return false;
     // A new snapshot would restart a transfer that is in progress.
-    const isReceiving =
-      this.#incoming !== null && now - this.#incoming.receivedAt < incomingSnapshotMs;
-    return !isReceiving && !raft.isSendingSnapshot;
+    return !this.isReceiving(now) && !raft.isSendingSnapshot;
+  }
+
+  /** From the first chunk until the snapshot is durable, unless the transfer stalls. */
+  isReceiving(now: number): boolean {
+    return this.#incoming !== null && now - this.#incoming.receivedAt < incomingSnapshotMs;
   }
 
   /** Starts a snapshot of the applied entries. */

@@ -16,11 +16,12 @@ export const Activity = {
   diskWaitMs: 2,
   silentPeerCount: 3,
   isCollecting: 4,
+  metadataIndex: 5,
 } as const;
 
 /** Allocates the counters, which the data thread writes and the control thread reads. */
 export function newActivityCounters(): Float64Array {
-  return new Float64Array(new SharedArrayBuffer(5 * Float64Array.BYTES_PER_ELEMENT));
+  return new Float64Array(new SharedArrayBuffer(6 * Float64Array.BYTES_PER_ELEMENT));
 }
 
 /** Increments the counter at an `Activity` index. */

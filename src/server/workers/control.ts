@@ -129,6 +129,7 @@ class ControlServer implements ControlEffects, PeerSink {
       hasPeers: (peers?.servers.length ?? 0) > 0,
       address: () => own?.now() ?? { host: "", port: 0 },
       dataAgeMs: () => stalls.stalledMs(performance.now()),
+      dataIndex: () => f64At(start.dataActivity, Activity.metadataIndex),
       diskWaitMs: () => f64At(start.dataActivity, Activity.diskWaitMs),
       silentPeerCount: () => f64At(start.dataActivity, Activity.silentPeerCount),
       electionTimeoutMs,

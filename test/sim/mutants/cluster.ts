@@ -369,6 +369,13 @@ export const scriptedClusterBugs: readonly ScriptedBug[] = [
     violation: /Expected: 6\nReceived: 45/,
   },
   {
+    name: "unfenced-before-snapshot-applied",
+    description: "a node gets clients while its data thread is still applying a snapshot",
+    edits: [["src/core/controller/controller.ts", "return !isApplied || ", "return "]],
+    test: ["test/sim/snapshot_catch_up.test.ts", "stays fenced"],
+    violation: /Expected: "fenced"/,
+  },
+  {
     name: "joining-node-not-redirected",
     description: "a joining node is not redirected to the controller",
     edits: [

@@ -46,6 +46,7 @@ export class ControlThread implements ControlEffects {
       hasPeers: bootstrapNodes.some((id) => id !== node.id),
       address: () => ({ host: "127.0.0.1", port: 7000 + node.id }),
       dataAgeMs: () => data.msSinceTick(),
+      dataIndex: () => data.image.index,
       diskWaitMs: () => data.node.broker.partitions.diskWatch.waitMs,
       silentPeerCount: () => data.node.broker.peerProbes.silentPeerCount,
       electionTimeoutMs: 500,

@@ -1,0 +1,44 @@
+// A node that returns behind the retained metadata log gets no clients until it has applied the
+// controller's snapshot (ADR 105).
+
+import { expect, setDefaultTimeout, test } from "bun:test";
+import { addressOf } from "./node/transport.ts";
+import { SteadyCluster } from "./scaling/steady_cluster.ts";
+import { fail } from "./violation.ts";
+
+setDefaultTimeout(120_000);
+
+test("snapshots: a returning node stays fenced until its data thread has applied the snapshot", () => {
+  const cluster = new SteadyCluster(3).start();
+  const node = cluster.nodes.find((each) => each !== cluster.controller) ?? fail("no follower");
+  const data = node.process?.data ?? fail("the node is not running");
+  const stateOf = () => cluster.image.nodeOf(node.id)?.state;
+  const all = cluster.nodes.map(({ id }) => addressOf(id, "control"));
+  const heal = cluster.network.partition([addressOf(node.id, "control")], all, "both");
+  cluster.runUntil("the fence", () => stateOf() === "fenced");
+  // The controller would go on filling its connection with entries. Its successor only probes.
+  const controller = cluster.controller ?? fail("no controller");
+  controller.crash();
+  controller.start();
+  cluster.runFor(5000);
+  // Long topic names that come and go outgrow the retained log.
+  for (let round = 0; round < 12; round += 1) {
+    const defaults = { replicationFactor: 1, assignments: [], configs: [], internal: false };
+    const names = Array.from({ length: 150 }, (_, i) => `${i}`.padEnd(240, "x"));
+    const topics = names.map((name) => ({ name, partitions: 1, ...defaults }));
+    cluster.commit({ kind: "create-topics", topics, validateOnly: false });
+    const ids = Array.from(cluster.image.topics(), ({ id }) => id);
+    cluster.commit({ kind: "delete-topics", topics: ids });
+  }
+  cluster.runFor(500);
+
+  // The data thread is busy with the snapshot, which counts as progress.
+  data.loop.pause();
+  data.msSinceTick = () => 0;
+  heal();
+  cluster.runFor(5000);
+  expect(node.process?.control.core.image.index).toBe(cluster.image.index);
+  expect(stateOf()).toBe("fenced");
+  data.loop.resume();
+  cluster.runUntil("the node to be unfenced", () => stateOf() === "active");
+});
