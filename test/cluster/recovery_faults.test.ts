@@ -16,6 +16,12 @@ const compacted = { "cleanup.policy": "compact", "max.compaction.lag.ms": "1" };
 const tiered = { "remote.storage.enable": "true" };
 const topics = { table: compacted, events: tiered, both: { ...compacted, ...tiered } };
 
+const offsets = Object.entries({ table: 9, events: 3, both: 9 }).map(([topic, offset]) => ({
+  topic,
+  partition: 0,
+  offset,
+}));
+
 const connect = ({ address }: Server, user = admin) =>
   new Client({
     bootstrap: [address],
@@ -55,6 +61,7 @@ test("recover: a secured survivor that lags uses the bucket, or else its older c
       ...saslSettings,
       "storage.remote.upload_interval_ms": 100,
       "kafka.log_cleaner_backoff_ms": 50,
+      "kafka.offsets_topic_num_partitions": 1,
     },
   });
   try {
@@ -67,6 +74,11 @@ test("recover: a secured survivor that lags uses the bucket, or else its older c
     fs.cpSync(server.dataDir, old, { recursive: true });
     await server.start();
     await write(server, "b");
+    await client.admin.groups.commit("g", offsets);
+    await until("the group offsets are uploaded", async () => {
+      const { remote } = await client.admin.storage("__consumer_offsets");
+      return remote.every((each) => each.backlogRecords === 0);
+    });
     await server.kill9();
     fs.rmSync(join(old, "meta"), { recursive: true });
     for (const name of ["meta", "boot"])
@@ -82,6 +94,14 @@ test("recover: a secured survivor that lags uses the bucket, or else its older c
     await server.start();
     expect(await write(server)).toEqual(["b@1 a@2", "a@0 b@1 a@2 b@3", "a@2 b@3"]);
     expect(await write(server, "a")).toEqual(["b@1 a@4", "a@0 b@1 a@2 b@3 a@4", "b@3 a@4"]);
+    // Only the bucket has the commit. Offsets beyond the recovered ends move back to them.
+    await using reader = connect(server);
+    const committed = await reader.admin.groups.offsets("g");
+    expect(committed.map(({ topic, offset }) => `${topic}@${offset}`).sort()).toEqual([
+      "both@4",
+      "events@3",
+      "table@4",
+    ]);
     await using unprivileged = connect(server, alice);
     expect(await read(unprivileged, "events").catch(String)).toMatch(/authoriz/i);
   } finally {

@@ -10,12 +10,13 @@ import {
   type MemberId,
   type NodeId,
   offset,
+  partitionIndex,
   type Slot,
   toLogPosition,
 } from "../../base/ids.ts";
 import type { Prefix } from "../../contracts/log/prefix.ts";
 import { assignManually, ClusterImage, snapshotRecords } from "../metadata/metadata.ts";
-import { chunksBelow, inheritRemoteLog } from "../../contracts/log/remote_log.ts";
+import { chunksBelow, emptyRemoteLog, inheritRemoteLog } from "../../contracts/log/remote_log.ts";
 
 /** A partition of the new cluster. Its store has every offset from the prefix's end to `end`. */
 export interface RecoveredLog {
@@ -57,6 +58,8 @@ export function newClusterImage(
     isIsolated: false,
   };
   const hasRemoteData = old.restoreCount > 0 || logs.keys().some((slot) => old.isTiered(slot));
+  const origin = old.restoreCount + 1;
+  const restoredEndOf = restoredEnds(old, logs);
   let count = 0;
   const rewrite = (record: MetadataRecord): MetadataRecord | null => {
     switch (record.kind) {
@@ -82,8 +85,8 @@ export function newClusterImage(
       case "remote-log": {
         const slot = old.topicById(record.topicId)?.slotOf(record.partition);
         assert(slot !== undefined, "a remote log belongs to a partition");
-        // The local range is uploaded again as recovered. Group offsets are already clamped.
-        const log = inheritRemoteLog(record.change, old.restoreCount + 1, 0);
+        // The local range is uploaded again as recovered.
+        const log = inheritRemoteLog(record.change, origin, restoredEndOf(slot));
         const prefix = logs.get(slot)?.prefix;
         const localStart = prefix?.isRemote ? prefix.end : 0;
         const chunks = chunksBelow(log.chunks, localStart, record.change.from);
@@ -116,8 +119,33 @@ export function newClusterImage(
     }
     image.apply(rewritten, 0);
     count += 1;
+    if (record.kind !== "partition-states") return;
+    // A partition without a remote log needs one for its end.
+    for (const i of record.partitions.keys()) {
+      const [{ topicId }, partition] = [record, partitionIndex(record.first + i)];
+      const slot = old.topicById(topicId)?.slotOf(partition);
+      assert(slot !== undefined, "a snapshot has only existing partitions");
+      if (old.remoteLogOf(slot) !== emptyRemoteLog || restoredEndOf(slot) === 0) continue;
+      const log = inheritRemoteLog(emptyRemoteLog, origin, restoredEndOf(slot));
+      const change = { ...log, from: 0, to: 0 };
+      image.apply({ kind: "remote-log", topicId, partition, change }, 0);
+      count += 1;
+    }
   });
   return image;
+}
+
+/**
+ * The copy has clamped the group offsets that it read from the survivors. Those in the bucket are clamped
+ * when their coordinator loads them, as after a restore (restored_offsets.ts), which needs the end of
+ * every partition. 0 records none.
+ */
+function restoredEnds(old: ClusterImage, logs: ReadonlyMap<Slot, RecoveredLog>) {
+  const offsets = new Set(old.topicByName("__consumer_offsets")?.partitionSlots());
+  const isRemote = (slot: Slot): boolean => logs.get(slot)?.prefix?.isRemote === true;
+  const isNeeded = offsets.values().some(isRemote);
+  return (slot: Slot): number =>
+    (offsets.has(slot) ? isRemote(slot) : isNeeded) ? (logs.get(slot)?.end ?? 0) : 0;
 }
 
 /** Seals the old epochs at the log's end, and opens a new one there. */

@@ -107,11 +107,8 @@ export class CopyPass {
     const { chunks, isRemote } = prefix ?? emptyPrefix;
     const hasChunks = filesOf(chunks, files).length === chunks.length;
     const remoteEnd = image.remoteEndOf(slot);
-    // Group offsets must be read here to be clamped, so they cannot come from the bucket.
     const canUseBucket =
-      image.settings.remote !== undefined &&
-      topic.name !== offsetsTopic &&
-      remoteEnd > image.localStartOf(slot);
+      image.settings.remote !== undefined && remoteEnd > image.localStartOf(slot);
     // The chunk of a remote prefix has no records.
     const hasPrefix = hasChunks || isRemote;
     if (canUseBucket && !(hasPrefix && (await this.#hasTailUpTo(slot, name, remoteEnd)))) {
