@@ -274,12 +274,13 @@ export class Store {
     return this.#view.getFloat64(layouts.StreamEntry.bytes, true);
   }
 
-  /** `erasureMs` is 0 for the directory's interval. */
+  /** `erasureMs` is 0 for the directory's interval. The store keeps room for `batchBytesMax`. */
   configureStream(
     stream: number,
     retentionMs: number,
     retentionBytes: number,
     erasureMs = 0,
+    batchBytesMax = 0,
   ): void {
     this.#check(
       this.#library.pyralog_stream_configure(
@@ -288,6 +289,7 @@ export class Store {
         safeInteger(retentionMs),
         safeInteger(retentionBytes),
         u32(Math.floor(erasureMs / 1000)),
+        u32(batchBytesMax),
       ),
       "failed to configure the stream",
     );

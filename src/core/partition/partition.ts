@@ -814,6 +814,7 @@ export class Partitions {
       retentionMs,
       retentionBytes < 0 || isSizeCounted(this.#env, slot) ? none : retentionBytes,
       erasureIntervalOf(this.#env, topic),
+      topic.maxMessageBytes,
     );
   }
 }
