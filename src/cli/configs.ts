@@ -111,7 +111,9 @@ export async function topicConfigs(
         },
       );
       const [factor = 0] = await admin.replicationFactors([await admin.topic(topic)]);
-      await warnIneffective(client, changes, factor);
+      const configs = await admin.topicConfigs(topic);
+      const tiering = configs.find(({ name }) => name === "remote.storage.enable")?.value;
+      await warnIneffective(client, changes, factor, tiering);
     }
     await showConfigs(format, await admin.topicConfigs(topic), options);
   });

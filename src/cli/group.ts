@@ -22,6 +22,7 @@ import { callApi, type ClusterTarget, findHttpAddress } from "./cluster.ts";
 import { count, parseCount } from "./format.ts";
 import { requirePartition, parseTopicPartition } from "./topic.ts";
 import { formatTrend } from "../text/lag_summary.ts";
+import { formatPartitions } from "../text/partitions.ts";
 import { plural } from "../text/plural.ts";
 import { roughDuration } from "../text/units.ts";
 import { colorize, confirm, escapeControls, type Format, show, printMessage } from "./terminal.ts";
@@ -120,6 +121,7 @@ export async function describe(target: Target, format: Format, name: string): Pr
     ]);
     // After the table, which may be longer than the screen.
     if (isTable) printFindings(report);
+    printIncomplete(report);
   });
 }
 
@@ -143,6 +145,7 @@ async function showQueue(
     { header: "DEAD", value: ({ queue }) => queue?.dead ?? "-" },
     { header: "SECONDS", value: ({ seconds }) => seconds ?? "-" },
   ]);
+  printIncomplete(report);
 }
 
 /** Sending a record back waits for a read and a commit. */
@@ -175,6 +178,21 @@ function formatLag(report: LagReport): string {
     ...(seconds ? [`${roughDuration(1000 * seconds)} behind`] : []),
     ...(trend === null ? [] : [formatTrend(report)]),
   ].join(" · ");
+}
+
+/** Returns null if the end of every partition is known. */
+export function describeIncomplete(
+  partitions: readonly { topic: string; partition: number; end: number | null }[],
+): string | null {
+  const unknown = partitions.filter(({ end }) => end === null);
+  if (unknown.length === 0) return null;
+  const names = formatPartitions(unknown.map(({ topic, partition }) => `${topic}/${partition}`));
+  return `the result is incomplete: no leader reported the end of ${names}; run "pyralog health"`;
+}
+
+function printIncomplete({ partitions }: LagReport): void {
+  const message = describeIncomplete(partitions);
+  if (message !== null) printMessage(message);
 }
 
 function printFindings({ causes, warnings }: LagReport): void {

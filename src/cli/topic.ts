@@ -129,17 +129,24 @@ function largestBytes(replicas: readonly PartitionSize[] = []): number {
   return Math.max(0, ...replicas.map((replica) => replica.bytes));
 }
 
-/** Warns about configs that are accepted but do not work as in Kafka. */
+/**
+ * Warns about configs that are accepted but do not work as in Kafka, or have no effect on this topic.
+ * `tiering` is its `remote.storage.enable`.
+ */
 export async function warnIneffective(
   client: Client,
   settings: Readonly<Record<string, string | null>>,
   factor: number,
+  tiering: string | null | undefined,
 ): Promise<void> {
   if (Object.keys(settings).length === 0) return;
   const { nodes } = await client.admin.cluster();
   for (const [name, value] of Object.entries(settings)) {
     const warning = topicConfigWarning(name, value ?? "", nodes.length, factor);
     if (warning !== null) printMessage(warning);
+    const isLimit = name.startsWith("local.retention.") && value !== null && value.trim() !== "-2";
+    if (isLimit && tiering?.trim().toLowerCase() !== "true")
+      printMessage(`${name} has no effect until remote.storage.enable is true`);
   }
 }
 
@@ -184,7 +191,12 @@ export async function create(
     const last = rejections.pop();
     for (const rejection of rejections) printMessage(`pyralog: ${rejection.message}`);
     if (last !== undefined && rows.length === 0) throw last;
-    await warnIneffective(client, configs, rows[0]?.replicas ?? 0);
+    await warnIneffective(
+      client,
+      configs,
+      rows[0]?.replicas ?? 0,
+      configs["remote.storage.enable"],
+    );
     await show(format, rows, rows, [
       { header: "TOPIC", value: ({ name }) => name },
       { header: "PARTITIONS", value: (row) => row.partitions },

@@ -166,6 +166,11 @@ test("cli: a config without effect is accepted with a warning", async () => {
   expect((await runOk(["topic", "config", "idle", "--set", strategy])).err).toContain(message);
   const ignored = await runOk(["topic", "config", "idle", "--set", "flush.ms=1"]);
   expect(ignored.err).toContain("flush.ms has no effect");
+  const local = ["local.retention.ms=5", "local.retention.ms has no effect until"] as const;
+  expect((await runOk(["topic", "config", "idle", "--set", local[0], "--yes"])).err).toContain(
+    local[1],
+  );
+  expect((await runOk(["topic", "create", "untiered", "-c", local[0]])).err).toContain(local[1]);
   const other = await runOk(["topic", "config", "idle", "--set", "retention.ms=5"]);
   expect(other.err).toBe("idle: retention.ms = 5\n");
 });
