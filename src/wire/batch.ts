@@ -15,7 +15,7 @@
 // Accessors require a complete header at `at`. An int64 that is not a safe integer reads as NaN;
 // validation keeps such batches out of the log.
 
-import { viewOf } from "../base/arrays.ts";
+import { concatBytes, viewOf } from "../base/arrays.ts";
 import { assert } from "../base/assert.ts";
 import {
   Attribute,
@@ -143,7 +143,7 @@ export function stampAppendTime(
 }
 
 /** CRC-32C of `bytes[start..end)`. Callers that have the native library pass its faster one. */
-type Checksum = (bytes: Uint8Array, start: number, end: number) => number;
+export type Checksum = (bytes: Uint8Array, start: number, end: number) => number;
 
 export function stampCrc(
   bytes: Uint8Array,
@@ -186,7 +186,7 @@ export function stampProducer(
  */
 export function replaceRecords(
   batch: Uint8Array,
-  section: Uint8Array,
+  section: Uint8Array | readonly Uint8Array[],
   codec: number,
   options: {
     readonly count?: number;
@@ -195,9 +195,8 @@ export function replaceRecords(
     readonly checksum?: Checksum;
   } = {},
 ): Uint8Array {
-  const bytes = new Uint8Array(batchHeaderBytes + section.length);
-  bytes.set(batch.subarray(0, batchHeaderBytes));
-  bytes.set(section, batchHeaderBytes);
+  const parts = section instanceof Uint8Array ? [section] : section;
+  const bytes = concatBytes([batch.subarray(0, batchHeaderBytes), ...parts]);
   const view = new DataView(bytes.buffer);
   view.setInt32(8, bytes.length - batchPrefixBytes);
   view.setUint16(21, (batchAttributes(view, 0) & ~Attribute.codecMask) | codec);

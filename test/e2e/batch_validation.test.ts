@@ -1,6 +1,7 @@
 // Validation, timestamps and recompression of produced batches on a real node, in every codec.
 
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
+import { closeSync, openSync, readFileSync, writeSync } from "node:fs";
 import { constants, gunzipSync, gzipSync, zstdCompressSync, zstdDecompressSync } from "node:zlib";
 import { createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
@@ -280,26 +281,57 @@ test("batch validation: 40 MB in a few kilobytes can be searched, trimmed and re
   expect(await offsetAt(topic, 0)).toBe(20);
 });
 
-test("batch validation: HTTP reports a record with too many headers and how to skip it", async () => {
+test("batch validation: HTTP returns a record with very many headers, and packs the rest into one", async () => {
   const topic = await newTopic();
   const ordinary = { key: null, value: null, timestamp: now };
   const headers = new Array(decodedHeadersMax + 1).fill(["", null]);
-  await errorOf(topic, zstd(encodeBatch([ordinary, { ...ordinary, headers }, ordinary])));
+  const crowded = { ...ordinary, value: Buffer.from("crowded"), headers };
+  await errorOf(topic, zstd(encodeBatch([ordinary, crowded, ordinary])));
   const read = async (offset: number) => (await get(`${urlOf(topic)}?from=offset:${offset}`)).body;
-  expect((await read(0)).records).toHaveLength(1);
-  expect((await read(1)).detail).toContain("from=0:2");
+  const search = urlOf(topic).replace(/records$/, "search");
+  const found = await send(search, "POST", { text: "crowded" });
+  for (const { records } of [await read(1), found.body]) {
+    expect(records[0]).toMatchObject({ offset: 1, value: "crowded", headers: { length: 1000 } });
+    expect(records[0].headers.slice(-2)).toEqual([
+      { key: "", value: null },
+      { key: "pyralog.more.headers", value: "\0\x01".repeat(headers.length - 999) },
+    ]);
+  }
   expect((await read(2)).records).toHaveLength(1);
 });
+
+/** Garbles the length of the stored value `text`. XOR with its polynomial does not change a CRC. */
+async function makeMalformed(text: string): Promise<void> {
+  connection.close();
+  await node.server.stop();
+  for (const path of new Bun.Glob("log/*.seg").scanSync({
+    cwd: node.server.dataDir,
+    absolute: true,
+  })) {
+    const at = readFileSync(path).indexOf(text) - 1;
+    if (at < 0) continue;
+    const bytes = Buffer.from([2 * text.length, ...Buffer.from(text)]);
+    const garbled = Buffer.from([0xf1, 0x76, 0xec, 0x05, 0x01]).map(
+      (bits, i) => bits ^ (bytes[i] ?? 0),
+    );
+    const file = openSync(path, "r+");
+    writeSync(file, garbled, 0, garbled.length, at);
+    closeSync(file);
+  }
+  await node.server.start();
+  connection = await Connection.open(node.server.address);
+}
 
 test("batch validation: skipping an undecodable record over HTTP skips no other record", async () => {
   const topic = "undecodable";
   await createTopic(connection, topic, { partitions: 2 });
   const append = (partition: number, value: string) =>
     send(urlOf(topic), "POST", { partition, value });
-  const headers = new Array(decodedHeadersMax + 1).fill(["", null]);
+  const value = Buffer.from("soon malformed");
   await append(0, "before");
-  await errorOf(topic, zstd(encodeBatch([{ key: null, value: null, timestamp: now, headers }])));
+  await errorOf(topic, encodeBatch([{ key: null, value, timestamp: now }]));
   await append(0, "after");
+  await makeMalformed(value.toString());
   expect((await get(urlOf(topic))).body.records).toMatchObject([{ value: "before" }]);
   expect((await get(`${urlOf(topic)}?from=0:1,1:0`)).body.detail).toContain("from=0:2,1:0");
 

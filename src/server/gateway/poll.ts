@@ -304,17 +304,11 @@ export class UndecodableRecord extends Problem {
     error: "malformed" | "too-large",
     positions: Positions,
     partition: PartitionIndex,
-    batchEnd: number,
+    next: number,
   ) {
     const at = positions.get(partition) ?? 0;
-    const [next, reason] =
-      error === "malformed"
-        ? [batchEnd, "is in a malformed batch"]
-        : [
-            at + 1,
-            `has more than ${decodedHeadersMax} headers and can only be read by a Kafka client`,
-          ];
-    const summary = `the record at offset ${at} of partition ${partition} ${reason}`;
+    const reason = error === "malformed" ? "is malformed" : "decompresses to more than the limit";
+    const summary = `the record at offset ${at} of partition ${partition} is in a batch that ${reason}`;
     const from = formatPositions(new Map(positions).set(partition, next));
     super("corrupt-batch", `${summary}. To skip it, continue at offset ${next} (from=${from}).`, {
       partition,

@@ -4,6 +4,7 @@
 // record that may match becomes an object, for its schemas, the expression and the rendering.
 
 import { viewOf } from "../../base/arrays.ts";
+import { assert } from "../../base/assert.ts";
 import {
   decodedBytesMax,
   decodedHeadersMax,
@@ -11,6 +12,7 @@ import {
 } from "../../base/limits.ts";
 import { type RecordPart, type SchemaId, schemaHeaders } from "../../contracts/log/schema_frame.ts";
 import { attempt } from "../../registry/formats/tasks.ts";
+import { nativeCrc32c } from "../../storage/storage.ts";
 import {
   batchBaseOffset,
   batchBytes,
@@ -19,6 +21,7 @@ import {
   RecordCursor,
 } from "../../wire/batch.ts";
 import { type AbortedTransaction, BatchFilter } from "../../wire/markers.ts";
+import { packHeaders } from "../../wire/packed_headers.ts";
 import { recordAt, type StoredRecord } from "../../wire/records.ts";
 import { Varints } from "../../wire/varints.ts";
 import type { Decoded, Schemas } from "../registry/serde.ts";
@@ -187,9 +190,7 @@ class Scan {
       if (offset >= end) return true;
       const mayMatch = this.#mayMatch(cursor, records);
       if (mayMatch) this.#advance(offset);
-      if (mayMatch && cursor.headerCount > decodedHeadersMax)
-        this.#fail(`it has more than ${decodedHeadersMax} headers`);
-      else if (mayMatch) this.#test(recordAt(cursor, records));
+      if (mayMatch) this.#test(decodeRecord(batch, records, cursor));
       if (this.#schemas.missing.size === 0) this.#scanned += 1;
       if (!mayMatch) continue;
       this.#advance(offset + 1);
@@ -271,6 +272,15 @@ class Scan {
 
 const keySchemaHeader = encoder.encode(schemaHeaders.key);
 const valueSchemaHeader = encoder.encode(schemaHeaders.value);
+
+function decodeRecord(batch: Uint8Array, records: Uint8Array, cursor: RecordCursor): StoredRecord {
+  if (cursor.headerCount <= decodedHeadersMax) return recordAt(cursor, records);
+  const packed = packHeaders(batch, records, cursor, nativeCrc32c);
+  const section = packed.subarray(batchHeaderBytes);
+  const only = new RecordCursor(packed, section);
+  assert(only.next(), "a packed record is well formed");
+  return recordAt(only, section);
+}
 
 function firstLine(message: string): string {
   return message.split("\n", 1).join();

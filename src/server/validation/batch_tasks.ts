@@ -3,10 +3,11 @@
 
 import { type BatchRejection, Codec, BatchSummary } from "../../contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../base/error_code.ts";
-import { decodedHeadersMax } from "../../base/limits.ts";
+import { decodedHeadersMax, jsonHeadersMax } from "../../base/limits.ts";
 import type { LookupBy, PageBounds } from "../../contracts/host/node_contract.ts";
 import { nativeCrc32c, summarizeRecords } from "../../storage/storage.ts";
 import { batchCodec, batchHeaderBytes, RecordCursor, replaceRecords } from "../../wire/batch.ts";
+import { packHeaders } from "../../wire/packed_headers.ts";
 import { type RecordRules, validateRecords } from "../../wire/record_validation.ts";
 import { findRecord } from "../../wire/records.ts";
 import { isRejected } from "../../wire/rejection.ts";
@@ -138,8 +139,14 @@ function readPage(task: PageTask, records: Uint8Array): TaskResult<PageTask> {
     if (!cursor.hasSafeIntegers) return "malformed";
     if (cursor.offset < task.from) start = cursor.end;
     else if (headerCount + cursor.headerCount > decodedHeadersMax) {
-      if (count === 0) return "too-large";
-      break;
+      if (count > 0) break;
+      return {
+        batch: packHeaders(task.batch, records, cursor, nativeCrc32c),
+        count: 1,
+        headerCount: jsonHeadersMax,
+        next: cursor.end < records.length ? cursor.offset + 1 : null,
+        decompressedBytes: records.length,
+      };
     } else {
       headerCount += cursor.headerCount;
       count += 1;
