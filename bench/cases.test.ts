@@ -12,6 +12,8 @@ test.each([
   ["typical --nodes 1 --vs none", 2, "end_to_end_p99_us"],
   ["saturation --nodes 3 --vs none", 2, "data_threads_s_per_gb"],
   ["share --vs none", 2, "cpu_us_per_record"],
+  ["slow-io --workload delays", 1, "records_per_s"],
+  ["slow-io --workload stall", 1, "produced_bytes"],
   ["machine", 1, "busiest_data_thread_s_per_gb"],
   ["latency --nodes 1 --vs os", 1, "p99_us"],
   ["http --workload http2,ndjson --count 20000", 2, "records_per_s"],

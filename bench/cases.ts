@@ -26,6 +26,7 @@ import { benchReplay } from "./cases/replay.ts";
 import { benchSaturation, saturationBatches } from "./cases/saturation.ts";
 import { benchSearch } from "./cases/search.ts";
 import { benchShare, shareFetches } from "./cases/share.ts";
+import { benchSlowIo } from "./cases/slow_io.ts";
 import { benchStartup } from "./cases/startup.ts";
 import { benchTls } from "./cases/tls.ts";
 import { benchTracing } from "./cases/tracing.ts";
@@ -68,8 +69,15 @@ export const cases: Readonly<Record<string, Case>> = {
     nodes: [1, 3],
     vs: brokers,
   },
+  "slow-io": {
+    description:
+      "large batches with 4 ms per sync and 1 ms between nodes, and with a disk that stalls",
+    run: benchSlowIo,
+    workloads: ["delays", "stall"],
+    nodes: [3],
+  },
   machine: {
-    description: "CPU of four nodes on a machine and of one, at --rate bursts of 64 KiB per second",
+    description: "CPU of four nodes on a machine and of one, at 148 MB/s",
     run: benchMachine,
   },
   consume: {

@@ -1,11 +1,10 @@
 // The capacity model recovers known costs, and its page matches the saved results.
 
 import { expect, test } from "bun:test";
-import { CapacityModel, probes, ratesOf, sum, units } from "./model.ts";
+import { CapacityModel, probes, sum, units, unitsOf } from "./model.ts";
 import { updateCapacityPage, verdict } from "./page.ts";
 
-const base = { wakeup: 100, batch: 5, record: 0.01, byte: 0.001 };
-const idleCpu = 10_000;
+const base = { batch: 5, record: 0.01, byte: 0.001 };
 /** In multiples of `base`: accepting a request costs 4, storing 2, sending 1 and a consumer 5. */
 const multiples = {
   "rf3.leader": 8,
@@ -14,11 +13,11 @@ const multiples = {
   "rf3.others": 3,
   "consumed.leader": 13,
 };
-const figures = new Map([["idle.data", idleCpu]]);
+const figures = new Map<string, number>();
 for (const [source, multiple] of Object.entries(multiples))
   for (const probe of units) {
-    const cpu = sum(units.map((unit) => base[unit] * ratesOf(probes[probe])[unit]));
-    figures.set(`${source}.${probe}.data`, idleCpu + multiple * cpu);
+    const cpu = sum(units.map((unit) => base[unit] * unitsOf(probes[probe])[unit]));
+    figures.set(`${source}.${probe}.data`, multiple * cpu);
   }
 const model = new CapacityModel((figure) => figures.get(figure) ?? Number.NaN);
 
@@ -33,10 +32,10 @@ test.each([
 });
 
 test("capacity model: the ceiling counts every role of a node", () => {
-  // 100 + 100 + 10 + 10 microseconds at the base costs.
-  const rates = { wakeup: 1, batch: 20, record: 1_000, byte: 10_000 };
-  expect(model.ceiling("per_partition", rates, 2)).toBeCloseTo(990e6 / (220 * (8 + 6 + 10)), 0);
-  expect(model.ceiling("per_record_coordinator", rates)).toBeCloseTo(990e6 / (220 * (7 + 9)), 0);
+  // 5 + 10 + 10.061 microseconds at the base costs.
+  const shape = { recordsPerBatch: 1_000, recordBytes: 1 };
+  expect(model.ceiling("per_partition", shape, 2)).toBeCloseTo(1e9 / (25.061 * (8 + 6 + 10)), -1);
+  expect(model.ceiling("per_record_coordinator", shape)).toBeCloseTo(1e9 / (25.061 * (7 + 9)), -1);
 });
 
 test("capacity model: a target without a result is neither met nor missed", () => {

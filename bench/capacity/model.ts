@@ -1,36 +1,29 @@
-// The capacity model (docs/capacity.md). A thread's CPU is its idle cost plus, for each role of its
-// node, a cost per wakeup, batch, record and byte. CPU is in microseconds per second throughout.
+// The capacity model (docs/capacity.md). On a saturated node, each role costs a thread a fixed amount
+// of CPU per batch, record and byte. CPU is in microseconds throughout.
 
-export const threads = ["data", "storage", "control", "other"] as const;
+import type { BatchShape } from "../load/bursts.ts";
+
+/** The threads whose CPU grows with the load. */
+export const loadedThreads = ["data", "storage", "other"] as const;
+export const threads = [...loadedThreads, "control"] as const;
 export type Thread = (typeof threads)[number];
 
-export const units = ["wakeup", "batch", "record", "byte"] as const;
-/** Either units per second or microseconds per unit. */
+export const units = ["batch", "record", "byte"] as const;
+/** Either units per batch or microseconds per unit. */
 export type PerUnit = Record<(typeof units)[number], number>;
 
-/** A fixed offered load on one leader. Each burst is a series of one-batch requests to a partition. */
-export interface Load {
-  readonly burstsPerSecond: number;
-  readonly batchesPerBurst: number;
-  readonly recordsPerBatch: number;
-  readonly recordBytes: number;
-}
-
-/** The loads that the model is fitted to. Each stresses one unit. */
-export const probes: Readonly<Record<keyof PerUnit, Load>> = {
-  wakeup: { burstsPerSecond: 100, batchesPerBurst: 1, recordsPerBatch: 1, recordBytes: 100 },
-  batch: { burstsPerSecond: 100, batchesPerBurst: 32, recordsPerBatch: 1, recordBytes: 100 },
-  record: { burstsPerSecond: 100, batchesPerBurst: 1, recordsPerBatch: 12_000, recordBytes: 1 },
-  byte: { burstsPerSecond: 100, batchesPerBurst: 1, recordsPerBatch: 1, recordBytes: 120_000 },
+/**
+ * The batches that the model is fitted to. Each stresses one unit. They are below the size from which
+ * a node saves a copy, so the model errs on the safe side for larger ones.
+ */
+export const probes: Readonly<Record<keyof PerUnit, BatchShape>> = {
+  batch: { recordsPerBatch: 1, recordBytes: 100 },
+  record: { recordsPerBatch: 4_000, recordBytes: 1 },
+  byte: { recordsPerBatch: 1, recordBytes: 40_000 },
 };
 
-/** The load on every node that the model is checked against. It is not used for fitting. */
-export const checkLoad: Load = {
-  burstsPerSecond: 30,
-  batchesPerBurst: 4,
-  recordsPerBatch: 148,
-  recordBytes: 100,
-};
+/** The batches that the model is checked against. They are not used for fitting. */
+export const checkLoad: BatchShape = { recordsPerBatch: 148, recordBytes: 100 };
 export const clusterSizes = [3, 5, 10] as const;
 export type Strategy = "per_partition" | "per_record_coordinator";
 
@@ -47,12 +40,12 @@ export const layouts = {
   consumed: { replicas: 3, strategy: "per_partition", hasConsumer: true },
 } as const;
 
-/** Each role as a weighted sum of measurements. The weights add up to 0, which removes idle CPU. */
+/** Each role as a weighted sum of measurements. */
 const roleWeights = {
-  leader: { "rf3.leader": 1, idle: -1 },
-  follower: { "rf3.others": 1, idle: -1 },
+  leader: { "rf3.leader": 1 },
+  follower: { "rf3.others": 1 },
   // Sending to a third replica costs what it costs an ordinary leader.
-  coordinator: { "coordinator.leader": 1, "rf3.leader": 1, "rf2.leader": -1, idle: -1 },
+  coordinator: { "coordinator.leader": 1, "rf3.leader": 1, "rf2.leader": -1 },
   consumer: { "consumed.leader": 1, "rf3.leader": -1 },
 } as const;
 export type Role = keyof typeof roleWeights;
@@ -60,30 +53,30 @@ export type Role = keyof typeof roleWeights;
 const batchHeaderBytes = 61;
 const recordOverheadBytes = 9;
 
-export function ratesOf(load: Load): PerUnit {
-  const batch = load.burstsPerSecond * load.batchesPerBurst;
-  const record = batch * load.recordsPerBatch;
-  const byte = batch * batchHeaderBytes + record * (load.recordBytes + recordOverheadBytes);
-  return { wakeup: load.burstsPerSecond, batch, record, byte };
+export function unitsOf({ recordsPerBatch, recordBytes }: BatchShape): PerUnit {
+  const byte = batchHeaderBytes + recordsPerBatch * (recordBytes + recordOverheadBytes);
+  return { batch: 1, record: recordsPerBatch, byte };
 }
 
 export function sum(values: readonly number[]): number {
   return values.reduce((total, value) => total + value, 0);
 }
 
-function cpuOf(costs: PerUnit, rates: PerUnit): number {
-  return sum(units.map((unit) => costs[unit] * rates[unit]));
+function cpuOf(costs: PerUnit, amounts: PerUnit): number {
+  return sum(units.map((unit) => costs[unit] * amounts[unit]));
 }
 
 /** Non-negative least squares, by coordinate descent. */
-function fit(samples: readonly { rates: PerUnit; cpu: number }[]): PerUnit {
-  const costs = { wakeup: 0, batch: 0, record: 0, byte: 0 };
+function fit(samples: readonly { amounts: PerUnit; cpu: number }[]): PerUnit {
+  const costs = { batch: 0, record: 0, byte: 0 };
   for (let pass = 0; pass < 300; pass += 1)
     for (const unit of units) {
-      const slope = sum(samples.map(({ rates, cpu }) => rates[unit] * (cpu - cpuOf(costs, rates))));
+      const slope = sum(
+        samples.map(({ amounts, cpu }) => amounts[unit] * (cpu - cpuOf(costs, amounts))),
+      );
       costs[unit] = Math.max(
         0,
-        costs[unit] + slope / sum(samples.map(({ rates }) => rates[unit] ** 2)),
+        costs[unit] + slope / sum(samples.map(({ amounts }) => amounts[unit] ** 2)),
       );
     }
   return costs;
@@ -92,43 +85,36 @@ function fit(samples: readonly { rates: PerUnit; cpu: number }[]): PerUnit {
 export class CapacityModel {
   readonly #measured: (figure: string) => number;
 
-  /** `measured` returns the three-node figures `idle.THREAD` and `LAYOUT.NODE.PROBE.THREAD`. */
+  /** `measured` returns the CPU per batch on three nodes, named `LAYOUT.NODE.PROBE.THREAD`. */
   constructor(measured: (figure: string) => number) {
     this.#measured = measured;
   }
 
-  idleCpu(thread: Thread): number {
-    return this.#measured(`idle.${thread}`);
-  }
-
   costsOf(role: Role, thread: Thread): PerUnit {
-    const cpu = (source: string, probe: string): number =>
-      source === "idle" ? this.idleCpu(thread) : this.#measured(`${source}.${probe}.${thread}`);
     return fit(
       units.map((probe) => ({
-        rates: ratesOf(probes[probe]),
+        amounts: unitsOf(probes[probe]),
         cpu: sum(
-          Object.entries(roleWeights[role]).map(([source, weight]) => weight * cpu(source, probe)),
+          Object.entries(roleWeights[role]).map(
+            ([source, weight]) => weight * this.#measured(`${source}.${probe}.${thread}`),
+          ),
         ),
       })),
     );
   }
 
-  /** The CPU of one node in a balanced cluster with three replicas, where each node leads `rates`. */
-  nodeCpu(thread: Thread, strategy: Strategy, rates: PerUnit, consumers = 0): number {
-    const cpu = (role: Role): number => cpuOf(this.costsOf(role, thread), rates);
+  /** The CPU that one batch with three replicas takes on all nodes together. */
+  batchCpu(thread: Thread, strategy: Strategy, shape: BatchShape, consumers = 0): number {
+    const cpu = (role: Role): number => cpuOf(this.costsOf(role, thread), unitsOf(shape));
     const produce =
       strategy === "per_partition"
         ? cpu("leader") + 2 * cpu("follower")
         : cpu("coordinator") + 3 * cpu("follower");
-    return this.idleCpu(thread) + produce + consumers * cpu("consumer");
+    return produce + consumers * cpu("consumer");
   }
 
-  /** The records per second that each node leads when a load of this shape fills its data thread. */
-  ceiling(strategy: Strategy, rates: PerUnit, consumers = 0): number {
-    const idle = this.idleCpu("data");
-    return (
-      (rates.record * (1e6 - idle)) / (this.nodeCpu("data", strategy, rates, consumers) - idle)
-    );
+  /** The records per second that each node of a balanced cluster leads when its data thread is full. */
+  ceiling(strategy: Strategy, shape: BatchShape, consumers = 0): number {
+    return (shape.recordsPerBatch * 1e6) / this.batchCpu("data", strategy, shape, consumers);
   }
 }

@@ -5,13 +5,13 @@ import {
   CapacityModel,
   checkLoad,
   clusterSizes,
-  type PerUnit,
-  ratesOf,
+  loadedThreads,
   strategiesOn,
   type Strategy,
   sum,
   type Thread,
   threads,
+  unitsOf,
 } from "./model.ts";
 
 /** Returns a figure of the `capacity` case on a cluster of `nodes`. */
@@ -46,14 +46,13 @@ export function costTable(measured: Measured): string {
     ["consumer", "Serving one consumer"],
   ] as const;
   return table(
-    ["Role", "Thread", "µs per wakeup", "µs per batch", "ns per record", "ns per byte"],
+    ["Role", "Thread", "µs per batch", "ns per record", "ns per byte"],
     roles.flatMap(([role, name]) =>
-      threads.map((thread) => {
-        const { wakeup, batch, record, byte } = modelOf(measured).costsOf(role, thread);
+      loadedThreads.map((thread) => {
+        const { batch, record, byte } = modelOf(measured).costsOf(role, thread);
         return [
           name,
           thread,
-          wakeup.toFixed(0),
           batch.toFixed(1),
           (record * 1000).toFixed(1),
           (byte * 1000).toFixed(2),
@@ -80,7 +79,7 @@ function idleTable(measured: Measured): string {
 
 function check(measured: Measured, nodes: number, strategy: Strategy, of: readonly Thread[]) {
   const predicted = sum(
-    of.map((thread) => modelOf(measured).nodeCpu(thread, strategy, ratesOf(checkLoad))),
+    of.map((thread) => modelOf(measured).batchCpu(thread, strategy, checkLoad)),
   );
   const actual = sum(of.map((thread) => measured(nodes, `${strategy}.${thread}`)));
   return { predicted, actual, error: actual / predicted - 1 };
@@ -105,11 +104,11 @@ export function accuracyTable(measured: Measured): string {
         strategiesOn(nodes).map((strategy) => [
           nodes,
           strategyNames[strategy],
-          ...[["data"] as const, threads].flatMap((of) => {
+          ...[["data"] as const, loadedThreads].flatMap((of) => {
             const { predicted, actual, error } = check(measured, nodes, strategy, of);
-            return [percentOfCore(predicted), percentOfCore(actual), signed(error)];
+            return [format(predicted, 3), format(actual, 3), signed(error)];
           }),
-          percentOfCore(measured(nodes, `${strategy}.busiest`)),
+          format(measured(nodes, `${strategy}.busiest`), 3),
         ]),
       ),
   );
@@ -117,45 +116,40 @@ export function accuracyTable(measured: Measured): string {
 
 function ceilingTable(model: CapacityModel): string {
   const shapes = [
-    ["One 100 B record", 1, 100, 1],
-    ["One 100 B record", 1, 100, 32],
-    ["16 KiB of 100 B records", 148, 100, 1],
-    ["16 KiB of 100 B records", 148, 100, 4],
-    ["16 KiB of 1 KB records", 16, 1000, 4],
-    ["128 KiB of 100 B records", 1200, 100, 1],
+    ["One 100 B record", 1, 100],
+    ["16 KiB of 100 B records", 148, 100],
+    ["16 KiB of 1 KB records", 16, 1000],
+    ["128 KiB of 100 B records", 1200, 100],
   ] as const;
   return table(
     [
       "Batch",
-      "Batches per wakeup",
       "Records/s",
       "MB/s",
       "Cores in use",
       "Records/s with one consumer",
       "Records/s, coordinator-only",
     ],
-    shapes.map(([name, recordsPerBatch, recordBytes, batchesPerBurst]) => {
-      const at = (burstsPerSecond: number): PerUnit =>
-        ratesOf({ burstsPerSecond, batchesPerBurst, recordsPerBatch, recordBytes });
-      const full = at(model.ceiling("per_partition", at(1)) / at(1).record);
-      const cores =
-        sum(threads.map((thread) => model.nodeCpu(thread, "per_partition", full))) / 1e6;
+    shapes.map(([name, recordsPerBatch, recordBytes]) => {
+      const shape = { recordsPerBatch, recordBytes };
+      const records = model.ceiling("per_partition", shape);
+      const cpuOf = (thread: Thread): number => model.batchCpu(thread, "per_partition", shape);
       const values = [
-        full.record,
-        full.byte / 1e6,
-        cores,
-        model.ceiling("per_partition", full, 1),
-        model.ceiling("per_record_coordinator", full),
+        records,
+        ((records / recordsPerBatch) * unitsOf(shape).byte) / 1e6,
+        sum(loadedThreads.map(cpuOf)) / cpuOf("data"),
+        model.ceiling("per_partition", shape, 1),
+        model.ceiling("per_record_coordinator", shape),
       ];
-      return [name, batchesPerBurst, ...values.map((value) => format(value))];
+      return [name, ...values.map((value) => format(value))];
     }),
   );
 }
 
 function sizingExample(model: CapacityModel): string {
-  const ceiling = Number(model.ceiling("per_partition", ratesOf(checkLoad), 1).toPrecision(2));
+  const ceiling = Number(model.ceiling("per_partition", checkLoad, 1).toPrecision(2));
   const nodes = Math.max(3, Math.ceil(2e6 / (ceiling / 2)) + 1);
-  return `For example, take 2,000,000 records/s of 100 B in 16 KiB batches, four per wakeup, with one consumer group. The ceiling is ${format(ceiling)} records/s per node, so plan for ${format(ceiling / 2, 3)}. With the spare, that is ${nodes} nodes.`;
+  return `For example, take 2,000,000 records/s of 100 B in 16 KiB batches, with one consumer group. The ceiling is ${format(ceiling)} records/s per node, so plan for ${format(ceiling / 2, 3)}. With the spare, that is ${nodes} nodes.`;
 }
 
 /** `margin` is at least 1 if the target is met, and NaN if there is no result. */
@@ -165,11 +159,11 @@ export function verdict(margin: number, basis: "measured" | "modeled"): string {
 }
 
 function targetTable(measured: Measured): string {
-  const rate = medianOf(latest("produce", "large-batches", 3), "pyralog", "records_per_s");
+  const rate = medianOf(latest("saturation", "large-batches", 3), "pyralog", "records_per_s");
   const errorOf = (strategy: Strategy): number => check(measured, 10, strategy, ["data"]).error;
   const error = Math.max(...strategiesOn(10).map(errorOf));
   const tenNodes =
-    (10 * modelOf(measured).ceiling("per_record_coordinator", ratesOf(checkLoad))) /
+    (10 * modelOf(measured).ceiling("per_record_coordinator", checkLoad)) /
     (1 + Math.max(0, errorOf("per_record_coordinator")));
   const p99Ms = (nodes: number): number =>
     medianOf(latest("latency", "default", nodes), "pyralog", "p99_us") / 1000;
@@ -187,12 +181,12 @@ function targetTable(measured: Measured): string {
       [
         "1 million writes/s on 3 nodes",
         verdict(rate / 1e6, "measured"),
-        `${format(rate)} records/s of 100 B in large batches.`,
+        `${format(rate)} records/s of 100 B in large, prepared batches, with fsync.`,
       ],
       [
         "5 million writes/s on 10 coordinator-only nodes",
         verdict(tenNodes / 5e6, "modeled"),
-        `The model's CPU ceiling is ${format(tenNodes)} records/s of 100 B, in 16 KiB batches with four per wakeup, on ten machines.`,
+        `The model's CPU ceiling is ${format(tenNodes)} records/s of 100 B, in 16 KiB batches, on ten machines.`,
       ],
       [
         "Linear scaling to 50 nodes",

@@ -4,12 +4,11 @@ import { clusterMetadata } from "../../test/harness/kafka/apis.ts";
 import { KafkaClient } from "../../test/harness/kafka/client.ts";
 import { freePortRange } from "../../test/harness/process/child.ts";
 import { until } from "../../test/harness/until.ts";
-import type { Load } from "../capacity/model.ts";
-import { mainThreadSeconds, startCpuMeter } from "../harness/cpu.ts";
+import { processesOf, startCpuMeter, startGroupMeter, type ThreadGroup } from "../harness/cpu.ts";
 import type { Options } from "../harness/options.ts";
 import { compare, type Side, warmUpJit } from "../harness/rounds.ts";
 import { deleteAllRecords, replaceTopic } from "../harness/servers.ts";
-import { BurstProducer } from "../load/bursts.ts";
+import { BurstProducer, type Load } from "../load/bursts.ts";
 import { start } from "../systems/pyralog.ts";
 import type { System } from "../systems/system.ts";
 
@@ -34,15 +33,15 @@ async function awaitNodes({ address }: System, count: number): Promise<void> {
 }
 
 export async function benchMachine(options: Options): Promise<void> {
-  // Four batches of 16 KiB per burst: 59 MB/s at the default rate.
-  const burstsPerSecond = options.quick ? 100 : options.rate;
+  // Four batches of 16 KiB per burst: 148 MB/s, which four nodes and the producer reach on two cores.
+  const burstsPerSecond = options.quick ? 100 : 2500;
   const load: Load = {
     burstsPerSecond,
     batchesPerBurst: 4,
     recordsPerBatch: 148,
     recordBytes: 100,
   };
-  const seconds = options.quick ? 0.5 : 5;
+  const seconds = options.quick ? 0.5 : 3;
   const count = burstsPerSecond * seconds * load.batchesPerBurst * load.recordsPerBatch;
   const gigabytes = (count * load.recordBytes) / 1e9;
   await using cleanup = new AsyncDisposableStack();
@@ -60,18 +59,20 @@ export async function benchMachine(options: Options): Promise<void> {
       prepare: () => deleteAllRecords(system, topic),
       async measure() {
         using producer = await BurstProducer.connect(system.address, topic, partitions);
-        const [meter, before] = [startCpuMeter(system), mainThreadSeconds(system)];
+        const [meter, groups] = [startCpuMeter(system), startGroupMeter(processesOf(system))];
         const startMs = performance.now();
         await producer.run(load, seconds);
         const [cpu, elapsedMs] = [meter(), performance.now() - startMs];
-        const threads = Array.from(
-          mainThreadSeconds(system),
-          ([pid, after]) => after - (before.get(pid) ?? 0),
-        );
+        const processes = groups();
+        const totalOf = (group: ThreadGroup): number =>
+          processes.reduce((sum, each) => sum + each[group], 0) / gigabytes;
         return {
           records_per_s: (count * 1000) / elapsedMs,
           cpu_s_per_gb: cpu.seconds / gigabytes,
-          busiest_data_thread_s_per_gb: Math.max(...threads) / gigabytes,
+          busiest_data_thread_s_per_gb: Math.max(...processes.map(({ data }) => data)) / gigabytes,
+          data_threads_s_per_gb: totalOf("data"),
+          storage_threads_s_per_gb: totalOf("storage"),
+          control_threads_s_per_gb: totalOf("control"),
           jit_share: cpu.jitShare,
         };
       },

@@ -1,7 +1,7 @@
 // Measures saturated servers. The batches are prepared in advance, so that the servers get the cores
 // instead of the producers.
 
-import { mainThreadSeconds, startCpuMeter } from "../harness/cpu.ts";
+import { processesOf, startCpuMeter, startGroupMeter } from "../harness/cpu.ts";
 import type { Options } from "../harness/options.ts";
 import { compare, type Side, warmUpJit } from "../harness/rounds.ts";
 import { deleteAllRecords, type Server, withTopic } from "../harness/servers.ts";
@@ -33,14 +33,11 @@ export async function benchSaturation(servers: readonly Server[], options: Optio
       },
       async measure() {
         using producer = await BurstProducer.connect(system.address, topic, partitions);
-        const [meter, before] = [startCpuMeter(system), mainThreadSeconds(system)];
+        const [meter, groups] = [startCpuMeter(system), startGroupMeter(processesOf(system))];
         const { seconds, cpuSeconds } = await producer.saturate(shape, batchesEach);
         await Bun.sleep(replicationLagMs);
         const cpu = meter();
-        const threads = Array.from(
-          mainThreadSeconds(system),
-          ([pid, after]) => (after - (before.get(pid) ?? 0)) / gigabytes,
-        );
+        const threads = groups().map(({ data }) => data / gigabytes);
         return {
           records_per_s: count / seconds,
           cpu_s_per_gb: cpu.seconds / gigabytes,

@@ -24,15 +24,35 @@ export function threadCpuSeconds(pid: number): Map<number, { name: string; secon
   return threads;
 }
 
-function processesOf({ members }: System): number[] {
-  return members.flatMap(({ pid }) => treeOf(pid));
+export type ThreadGroup = "data" | "storage" | "control" | "other";
+
+/** The CPU seconds of a Pyralog process's running threads, without the JIT compiler. */
+function groupSeconds(pid: number): Map<number, { group: ThreadGroup; seconds: number }> {
+  const groupOf = (id: number, name: string): ThreadGroup => {
+    if (id === pid) return "data";
+    if (name === "pyralog-control") return "control";
+    return name.startsWith("pyralog-") ? "storage" : "other";
+  };
+  const threads = [...threadCpuSeconds(pid)].filter(([, { name }]) => !jitThread.test(name));
+  return new Map(
+    threads.map(([id, { name, seconds }]) => [id, { group: groupOf(id, name), seconds }]),
+  );
 }
 
-/** The CPU seconds of each process's main thread, which in Pyralog is the data thread. */
-export function mainThreadSeconds(system: System): ReadonlyMap<number, number> {
-  return new Map(
-    processesOf(system).map((pid) => [pid, threadCpuSeconds(pid).get(pid)?.seconds ?? 0]),
-  );
+/** Returns a function that reports each process's CPU seconds since this call. */
+export function startGroupMeter(pids: readonly number[]): () => Record<ThreadGroup, number>[] {
+  const before = new Map(pids.flatMap((pid) => [...groupSeconds(pid)]));
+  return () =>
+    pids.map((pid) => {
+      const cpu = { data: 0, storage: 0, control: 0, other: 0 };
+      for (const [id, { group, seconds }] of groupSeconds(pid))
+        cpu[group] += seconds - (before.get(id)?.seconds ?? 0);
+      return cpu;
+    });
+}
+
+export function processesOf({ members }: System): number[] {
+  return members.flatMap(({ pid }) => treeOf(pid));
 }
 
 /**

@@ -40,7 +40,8 @@ export const optionsUsage = `  --workload A,B     run only these workloads
   --nodes A,B        run only these cluster sizes; the replication factor is at most 3
   --vs A,B           none, kafka (its defaults), kafka-fsync (flush.messages=1), etcd,
                      or os (Pyralog without fsync)
-  --baseline PATH    compare with another Pyralog executable; the result is not saved
+  --baseline PATH    compare with another Pyralog executable; the result is not saved,
+                     except that of saturation against a file named pyralog-0.2.0
   --pairs N          rounds, in each of which every system runs once (5)
   --count N          size of a run: records, requests, groups or partitions
   --rate N           requests per second of latency probes (1000)
@@ -101,6 +102,8 @@ export function parseOptions(
           `${caseName} does not support --${name} ${text}; use ${choices.join(", ")}`,
         );
       });
+    // A case without workloads may share its servers with a case that has some.
+    const isExempt = positionals.length > 1 && cases[caseName]?.workloads === undefined;
     const systems = select("vs", [...vs, "none" as const]) ?? (baseline ? [] : vs.slice(0, 1));
     if (baseline !== undefined) {
       if (!vs.includes("baseline")) throw new UsageError(`${caseName} does not support --baseline`);
@@ -109,7 +112,7 @@ export function parseOptions(
     return (select("nodes", nodes) ?? nodes).map((size) => ({
       caseName,
       command: ["bun run bench", ...args].join(" "),
-      workloads: select("workload", workloads) ?? workloads,
+      workloads: (isExempt ? undefined : select("workload", workloads)) ?? workloads,
       nodes: size,
       systems: systems.filter((name) => name !== "none"),
       baseline: baseline && resolve(baseline),

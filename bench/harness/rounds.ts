@@ -3,7 +3,7 @@
 
 import { closeSync, openSync, writeSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import { removeScratchDir, scratchDir } from "../../test/harness/process/child.ts";
 import { sampleCpu, waitForQuiet, contentionBetween, foreignShareMax } from "./quiet_machine.ts";
 import { rounded } from "./stats.ts";
@@ -123,6 +123,12 @@ function columns(runs: readonly Run[]): Record<string, number[]> {
 
 type Parameters = Result["parameters"] & { readonly workload?: string };
 
+/** The performance page shows only one comparison with another executable: the previous release. */
+function isSaved({ caseName, baseline }: Options): boolean {
+  if (baseline === undefined) return true;
+  return caseName === "saturation" && basename(baseline) === "pyralog-0.2.0";
+}
+
 /** Prints the result, and saves it unless the run was a smoke test or an experiment. */
 export function publish(
   runs: ReadonlyMap<string, readonly Run[]>,
@@ -153,7 +159,7 @@ export function publish(
     }
   }
   const line = JSON.stringify(result);
-  if (!options.quick && options.baseline === undefined && options.settings.length === 0)
+  if (!options.quick && options.settings.length === 0 && isSaved(options))
     saveResult(caseName, line);
   console.log(line);
 }

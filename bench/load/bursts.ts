@@ -6,7 +6,6 @@ import * as api from "../../test/harness/kafka/apis.ts";
 import { encodeBatch } from "../../test/harness/kafka/batch.ts";
 import { KafkaClient } from "../../test/harness/kafka/client.ts";
 import { Connection } from "../../test/harness/kafka/connection.ts";
-import type { Load } from "../capacity/model.ts";
 
 /** A slow cluster delays the schedule instead of building a backlog. */
 const burstsInFlightMax = 16;
@@ -15,7 +14,16 @@ const requestsInFlightMax = 5;
 /** Time for a fenced node to return, or for metadata to reach all nodes. */
 const settleMs = 1_000;
 
-type BatchShape = Pick<Load, "recordsPerBatch" | "recordBytes">;
+export interface BatchShape {
+  readonly recordsPerBatch: number;
+  readonly recordBytes: number;
+}
+
+/** A fixed offered load. Each burst is a series of one-batch requests to a partition. */
+export interface Load extends BatchShape {
+  readonly burstsPerSecond: number;
+  readonly batchesPerBurst: number;
+}
 
 /** Encoding a large batch on every run would add the nodes' idle time to the measurement. */
 const batches = new WeakMap<BatchShape, Uint8Array>();
@@ -33,24 +41,40 @@ function batchOf(load: BatchShape): Uint8Array {
 }
 
 export class BurstProducer implements Disposable {
-  /** The leader's address, by partition. */
+  /** The leader's address, by connection. Connection `i` serves partition `i % partitions`. */
   leaders: readonly string[];
   readonly #topic: string;
+  readonly #partitions: number;
   #connections: readonly Connection[];
 
-  private constructor(topic: string, leaders: string[], connections: Connection[]) {
+  private constructor(
+    topic: string,
+    partitions: number,
+    leaders: string[],
+    connections: Connection[],
+  ) {
     this.#topic = topic;
+    this.#partitions = partitions;
     this.leaders = leaders;
     this.#connections = connections;
   }
 
-  /** Opens one connection for each of the topic's first `partitions` partitions. */
-  static async connect(address: string, topic: string, partitions: number): Promise<BurstProducer> {
+  /** Spreads the connections over the topic's first `partitions` partitions. */
+  static async connect(
+    address: string,
+    topic: string,
+    partitions: number,
+    connections = partitions,
+  ): Promise<BurstProducer> {
     const client = await KafkaClient.connect(address);
     const { nodes, leaders } = await client.leaders(topic).finally(() => client.close());
-    const addresses = leaders.slice(0, partitions).map((id) => nodes.get(id) ?? address);
+    const addresses = Array.from(
+      { length: connections },
+      (_, i) => nodes.get(elementAt(leaders, i % partitions)) ?? address,
+    );
     return new BurstProducer(
       topic,
+      partitions,
       addresses,
       await Promise.all(addresses.map((each) => Connection.open(each))),
     );
@@ -60,14 +84,15 @@ export class BurstProducer implements Disposable {
   async restoreLeaders(): Promise<void> {
     await Bun.sleep(settleMs);
     await Promise.all(
-      this.#connections.map((connection, index) =>
-        api.electPreferred(connection, this.#topic, index),
-      ),
+      this.#connections
+        .slice(0, this.#partitions)
+        .map((connection, index) => api.electPreferred(connection, this.#topic, index)),
     );
     await Bun.sleep(settleMs);
     const next = await BurstProducer.connect(
       elementAt(this.leaders, 0),
       this.#topic,
+      this.#partitions,
       this.leaders.length,
     );
     this[Symbol.dispose]();
@@ -75,15 +100,15 @@ export class BurstProducer implements Disposable {
     this.#connections = next.#connections;
   }
 
-  /** Offers `load` once for each of `nodes`, spread over the partitions, with acks=all. Throws if a batch is rejected. */
-  async run(load: Load, seconds: number, nodes = 1): Promise<void> {
+  /** Offers `load`, spread over the partitions, with acks=all. Throws if a batch is rejected. */
+  async run(load: Load, seconds: number): Promise<void> {
     const batch = batchOf(load);
-    const rate = load.burstsPerSecond * nodes;
+    const rate = load.burstsPerSecond;
     const inFlight: Promise<unknown>[] = [];
     const errors: unknown[] = [];
     const startMs = performance.now();
     for (let burst = 0; burst < rate * seconds && errors.length === 0; burst += 1) {
-      const partition = burst % this.leaders.length;
+      const partition = burst % this.#partitions;
       const connection = elementAt(this.#connections, partition);
       const body = api.produceBody(this.#topic, partition, batch, -1);
       const send = (): Promise<void> => this.#send(partition, body);
@@ -101,40 +126,35 @@ export class BurstProducer implements Disposable {
   }
 
   /**
-   * Sends `count` batches to each partition as fast as they are acknowledged. Returns the elapsed time
-   * and this process's CPU time. Throws if a batch is rejected.
+   * Sends `count` batches on each of `connections` as fast as they are acknowledged. Returns the
+   * elapsed time and this process's CPU time. Throws if a batch is rejected.
    */
-  async saturate(shape: BatchShape, count: number) {
-    const bodies = this.leaders.map((_, i) => api.produceBody(this.#topic, i, batchOf(shape), -1));
+  async saturate(shape: BatchShape, count: number, connections = [...this.leaders.keys()]) {
     const [startMs, startCpu] = [performance.now(), process.cpuUsage()];
-    const senders = bodies.flatMap((body, partition) =>
-      Array.from({ length: requestsInFlightMax }, async (_, first) => {
-        for (let i = first; i < count; i += requestsInFlightMax) await this.#send(partition, body);
-      }),
-    );
-    await Promise.all(senders);
+    await this.#sendWhile(shape, connections, (sent) => sent < count);
     const { user, system } = process.cpuUsage(startCpu);
     return { seconds: (performance.now() - startMs) / 1000, cpuSeconds: (user + system) / 1e6 };
   }
 
-  async #send(partition: number, body: ReturnType<typeof api.produceBody>): Promise<void> {
-    const connection = elementAt(this.#connections, partition);
-    const { error } = api.resultFor(await api.sendProduce(connection, body), partition);
-    if (error !== 0)
-      throw new Error(`Produce to ${this.#topic}/${partition} returned error ${error}`);
+  /** Like `saturate`, but for a duration. Returns the number of batches. */
+  saturateFor(shape: BatchShape, seconds: number): Promise<number> {
+    const endMs = performance.now() + seconds * 1000;
+    return this.#sendWhile(shape, [...this.leaders.keys()], () => performance.now() < endMs);
   }
 
-  /** Like `run` on a one-partition topic, while one consumer reads every new record. */
-  async runWithConsumer(load: Load, seconds: number): Promise<void> {
+  /** Like `saturateFor` on a one-partition topic, while one consumer reads every new batch. */
+  async saturateWithConsumer(shape: BatchShape, seconds: number): Promise<number> {
     const connection = await Connection.open(elementAt(this.leaders, 0));
-    let { offset } = await api.listOffset(connection, this.#topic, 0, api.latest);
-    const end =
-      offset +
-      Math.ceil(load.burstsPerSecond * seconds) * load.batchesPerBurst * load.recordsPerBatch;
+    const { offset: start } = await api.listOffset(connection, this.#topic, 0, api.latest);
+    let total = Infinity;
+    const produce = async (): Promise<void> => {
+      total = await this.saturateFor(shape, seconds);
+    };
     const consume = async (): Promise<void> => {
-      while (offset < end) {
-        const options = { maxWaitMs: 500, minBytes: 1, partitionMaxBytes: 1 << 24 };
-        const { error, highWatermark } = await api.fetchPartition(
+      const options = { maxWaitMs: 20, minBytes: 1, partitionMaxBytes: 1 << 20 };
+      for (let count = 0; count < total; ) {
+        const offset = start + count * shape.recordsPerBatch;
+        const { error, bytes } = await api.fetchPartition(
           connection,
           this.#topic,
           0,
@@ -142,10 +162,39 @@ export class BurstProducer implements Disposable {
           options,
         );
         if (error !== 0) throw new Error(`Fetch from ${this.#topic} returned error ${error}`);
-        offset = highWatermark;
+        count += Math.floor(bytes.byteLength / batchOf(shape).byteLength);
       }
     };
-    await Promise.all([this.run(load, seconds), consume()]).finally(() => connection.close());
+    await Promise.all([produce(), consume()]).finally(() => connection.close());
+    return total;
+  }
+
+  /** `hasMore` gets the number of batches sent on one connection. Returns the number on all. */
+  async #sendWhile(
+    shape: BatchShape,
+    connections: readonly number[],
+    hasMore: (sent: number) => boolean,
+  ): Promise<number> {
+    let total = 0;
+    const senders = connections.flatMap((index) => {
+      const body = api.produceBody(this.#topic, index % this.#partitions, batchOf(shape), -1);
+      let sent = 0;
+      return Array.from({ length: requestsInFlightMax }, async () => {
+        for (; hasMore(sent); total += 1) {
+          sent += 1;
+          await this.#send(index, body);
+        }
+      });
+    });
+    await Promise.all(senders);
+    return total;
+  }
+
+  async #send(index: number, body: ReturnType<typeof api.produceBody>): Promise<void> {
+    const [connection, partition] = [elementAt(this.#connections, index), index % this.#partitions];
+    const { error } = api.resultFor(await api.sendProduce(connection, body), partition);
+    if (error !== 0)
+      throw new Error(`Produce to ${this.#topic}/${partition} returned error ${error}`);
   }
 
   [Symbol.dispose](): void {

@@ -3,7 +3,7 @@
 import { kafkaVersion } from "../../test/harness/tools/kafka_jars.ts";
 import { drawChart } from "./chart.ts";
 import { latest } from "./results.ts";
-import { isLoss, type Row, rowOf, Tables } from "./rows.ts";
+import { formatNumber, isLoss, type Row, rowOf, Tables } from "./rows.ts";
 
 const sizes = [
   [1, "1 node"],
@@ -36,6 +36,8 @@ function latencyRows(figure: string, name = "Produce"): Row[] {
 }
 
 function throughput(tables: Tables): string {
+  const rateOf = (nodes: number) =>
+    formatNumber(Number(defaults("latency", "default", nodes)?.parameters["rate"]));
   const [consume, replay] = [latest("consume", "default", 1, "kafka"), latest("replay")];
   const produced = tables.render(
     [...produceRows("records_per_s", ": records"), ...produceRows("cpu_s_per_gb", ": CPU")],
@@ -66,7 +68,7 @@ With large batches, Pyralog only matches Kafka's throughput, and it misses its t
 
 ## How long does a write take?
 
-One connection sends single records on a fixed schedule: 1,000 per second to one node, and 250 to three. Latency counts from the scheduled time.
+One connection sends single records on a fixed schedule: ${rateOf(1)} per second to one node, and ${rateOf(3)} to three. Latency counts from the scheduled time.
 
 ![Produce latency of Pyralog and Kafka](performance/latency.svg)
 
@@ -77,6 +79,78 @@ ${tables.render([...latencyRows("p50_us", "Produce p50"), ...latencyRows("p99_us
 One consumer reads from the page cache of one node. The consumer itself uses most of the CPU.
 
 ${consumed}`;
+}
+
+function typical(tables: Tables): string {
+  const runs = [
+    ["1 node, 1 group", "1-group", 1],
+    ["1 node, 4 groups", "4-groups", 1],
+    ["3 nodes, 1 group", "1-group", 3],
+  ] as const;
+  const rows = (figure: string, name: string): Row[] =>
+    runs.map(([label, workload, nodes]) =>
+      rowOf(`Steady load, ${label}: ${name}`, defaults("typical", workload, nodes), figure),
+    );
+  return `## What does a steady load cost?
+
+Java clients with default settings produce 10,000 records of 1 KB per second to 100 partitions, and consumer groups read them at the tail. Latency counts from the time that a record was due until a consumer has it.
+
+${tables.render([...rows("cores", "cores"), ...rows("end_to_end_p99_us", "end-to-end p99")], "Kafka")}
+
+The CPU targets are a third of Kafka's with one group on one node, and half in the other rows. Pyralog meets only the one for four groups. On three nodes, Kafka and the clients fill both cores, which explains Kafka's latency.
+
+In a profile of the first row, the data thread wakes up 2,000 times per second and takes three quarters of the CPU. Of that, 42% is JavaScript, 26% Bun's runtime and 25% the kernel. No named function has more than 5%.`;
+}
+
+function saturation(tables: Tables): string {
+  const names = { "16k-batches": "16 KiB batches", "large-batches": "Large batches" };
+  const rows = Object.entries(names).flatMap(([workload, name]) => {
+    const result = latest("saturation", workload, 3, "baseline");
+    return [
+      rowOf(`${name}: records`, result, "records_per_s", "baseline"),
+      rowOf(`${name}: CPU of the data threads`, result, "data_threads_s_per_gb", "baseline"),
+      rowOf(`${name}: CPU of all threads`, result, "cpu_s_per_gb", "baseline"),
+    ];
+  });
+  const slow = rowOf(
+    "Large batches: records",
+    latest("slow-io", "delays"),
+    "records_per_s",
+    "undelayed",
+  );
+  const stall = (label: string, figure: string) => rowOf(label, latest("slow-io", "stall"), figure);
+  const machine = Object.entries({
+    busiest_data_thread_s_per_gb: "Busiest data thread",
+    cpu_s_per_gb: "All threads",
+    data_threads_s_per_gb: "Data threads",
+    storage_threads_s_per_gb: "Storage threads",
+    control_threads_s_per_gb: "Control threads",
+  }).map(([figure, label]) => rowOf(label, latest("machine"), figure, "one-node"));
+  return `## What can three nodes take?
+
+The producer sends prepared batches of 100-byte records to 12 partitions, so the nodes get most of the two cores.
+
+${tables.render(rows, "0.2.0")}
+
+The target for the data threads is 0.6 of the CPU of 0.2.0. With 16 KiB batches, Pyralog misses it; [ADR 99](adr/0099-send-windows.md) has the profile. Rates on this machine vary by up to 80% between rounds.
+
+## What do slow disks and links cost?
+
+Each sync takes 4 ms longer, and each message between the three nodes at least 1 ms. Both sides of the comparison run through the same proxy and tracer, which take much of the CPU.
+
+${tables.render([slow], "No delays")}
+
+The next table counts the bytes that leaders send a second time when a follower's disk stalls for 2 s.
+
+${tables.render([stall("Bytes produced", "produced_bytes"), stall("Bytes sent again", "resent_bytes")])}
+
+## What do four nodes on a machine cost?
+
+A [machine](operations/machines.md) with four nodes and one with a single node each get 148 MB/s in 16 KiB batches, with one replica.
+
+${tables.render(machine, "One node")}
+
+Both targets are missed: 0.35 for the busiest data thread, and 1.3 for all threads. A single node serves several connections with each wakeup and sync. Four nodes each get a quarter of the load and share less; in a separate run at a lower rate, their data threads were scheduled 2.5 times as often and their writers 3.5 times. They also run Raft and heartbeats, which a single node does not need. So add nodes only when a data thread is close to full.`;
 }
 
 function operations(tables: Tables): string {
@@ -244,14 +318,16 @@ const method = `## How was this measured?
 - The systems alternate within each round, and no round is discarded. Figures are medians, with the range in parentheses. A ratio is Pyralog's figure divided by the other's in the same round.
 - Kafka runs in combined KRaft mode, with the JVM flags and 1 GB heap of its start script. It deletes old segments sooner than by default, to bound disk use.
 - CPU is that of the server processes. It omits the kernel's background writeback, which favors Kafka.
-- The produce, consume, latency and transaction benchmarks warm up until JIT compilation takes under 10% of a server's CPU, or until a time limit. Compiler threads do not count toward either system's CPU. † marks a server that was still above 10%, and would do better after a longer \`--warm-up\`.
+- The steady load, produce, saturation, consume, latency and transaction benchmarks warm up until JIT compilation takes under 10% of a server's CPU, or until a time limit. Compiler threads do not count toward either system's CPU. † marks a server that was still above 10%, and would do better after a longer \`--warm-up\`.
 - The disk is virtual. A benchmark cannot verify that it honors fsync.
 - Footnotes give the commit (\`+\` means uncommitted changes), the machine, and the rounds that other processes did not disturb.`;
 
 /** Returns the page and its charts, by path relative to docs/. */
 export function performanceFiles(): Record<string, string> {
   const tables = new Tables();
-  const sections = [throughput, operations, features, design].map((section) => section(tables));
+  const sections = [typical, throughput, saturation, operations, features, design].map((section) =>
+    section(tables),
+  );
   const page = `# Performance
 
 This page compares Pyralog, which acknowledges after fsync, with Apache Kafka ${kafkaVersion}, which by default does not. All nodes and clients share one small virtual machine, so the ratios say more than the rates. For larger machines and clusters, see [capacity](capacity.md).
@@ -266,7 +342,7 @@ ${tables.render(tables.rows.filter(isLoss), "Kafka")}
 
 A small machine also hides some of Kafka's advantages. These were not measured:
 
-- **Many cores.** A Pyralog node handles requests on one thread. A Kafka broker uses all its cores.
+- **Many cores.** A Pyralog node handles requests on one thread, so a large machine needs several nodes. A Kafka broker uses all its cores.
 - **Slow disks.** Every acknowledgment waits for an fsync, unless the topic sets \`pyralog.durability=os\`.
 - **Many consumers of old data.** Kafka uses \`sendfile\` on plaintext connections. Pyralog reads and verifies each batch first.
 
