@@ -181,6 +181,10 @@ test.each(["OffsetFetch", "DescribeGroups", "SyncGroup"] as const)(
       const waiting = Array.from({ length: 200 }, () => waits("mallory")).filter(Boolean);
       expect(waiting.length).toBeWithin(50, coordinatorResultBytesMax / assignment.length);
       expect(waits("alice")).toBe(true);
+      if (api === "SyncGroup")
+        expect(node.responseTo(sendAs(node, "mallory", api, 3, request))).toMatchObject({
+          errorCode: ErrorCode.REBALANCE_IN_PROGRESS,
+        });
       node.autoSync = true;
       node.cluster.tick(100);
     }

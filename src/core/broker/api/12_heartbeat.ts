@@ -4,6 +4,7 @@
 // REBALANCE_IN_PROGRESS, FENCED_INSTANCE_ID.
 
 import type { HeartbeatRequest, HeartbeatResponse } from "../../../../proto/kafka/12_heartbeat.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
@@ -13,7 +14,12 @@ function handle(broker: Broker, call: Call<HeartbeatRequest, HeartbeatResponse>)
   broker.groups.execute(
     groupId,
     (shard, operation) => shard.heartbeat(operation, heartbeat),
-    (code, result) => broker.reply(call, { throttleTimeMs: 0, errorCode: result ?? code }),
+    (error, result) => {
+      // The Java client does not retry that error here.
+      const isLoading = error === ErrorCode.COORDINATOR_LOAD_IN_PROGRESS;
+      const code = isLoading ? ErrorCode.COORDINATOR_NOT_AVAILABLE : error;
+      broker.reply(call, { throttleTimeMs: 0, errorCode: result ?? code });
+    },
   );
 }
 

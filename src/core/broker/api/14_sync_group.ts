@@ -38,7 +38,10 @@ function handle(broker: Broker, call: SyncCall): void {
 
 /** A closure in `handle` would keep the request alive for as long as the member waits. */
 function waiterOf(broker: Broker, call: SyncCall): Waiter<SyncResult> {
-  return new Waiter((code, result) => {
+  return new Waiter((error, result) => {
+    // As in Kafka, because the Java client does not retry that error here.
+    const isLoading = error === ErrorCode.COORDINATOR_LOAD_IN_PROGRESS;
+    const code = isLoading ? ErrorCode.REBALANCE_IN_PROGRESS : error;
     broker.reply(
       call,
       response(result ?? { code, protocolType: null, protocol: null, assignment: noBytes }),
