@@ -135,6 +135,8 @@ test("configs: a client cannot start epochs without a limit", () => {
       setConfig(name, value),
     )?.responses[0]?.errorCode;
   const name = "min.insync.replicas";
+  for (let i = 0; i <= epochChangesMax; i += 1)
+    expect(set(name, "0")).toBe(ErrorCode.INVALID_CONFIG);
   for (let i = 1; i <= epochChangesMax; i += 1) expect(set(name, `${i}`)).toBe(ErrorCode.NONE);
   expect(set(name, "1")).toBe(ErrorCode.THROTTLING_QUOTA_EXCEEDED);
   expect([set(name, `${epochChangesMax}`), set("retention.ms", "5")]).toEqual([0, 0]);

@@ -50,6 +50,8 @@ export class ClientProposals {
   readonly #pending = new Budget(Infinity);
   /** By topic, or the configs for the brokers: when it has all of `epochChangesMax` left again. */
   readonly #refilledAt = new WeakMap<object, number>();
+  /** The key in `refilledAt` that each change in flight was counted under. */
+  readonly #subjects = new WeakMap<ConfigChange, object>();
 
   constructor(env: Environment) {
     this.#env = env;
@@ -82,7 +84,8 @@ export class ClientProposals {
   }
 
   /** Counts a config change that starts new epochs. Returns an error if there have been too many. */
-  admitChange({ resource, name, replace, operations }: ConfigChange): CommandResult | null {
+  admitChange(change: ConfigChange): CommandResult | null {
+    const { resource, name, replace, operations } = change;
     const { image, now } = this.#env;
     const subject = resource === "topic" ? image.topicByName(name) : image.configs;
     if (subject === undefined || (resource !== "topic" && resource !== "broker")) return null;
@@ -102,7 +105,15 @@ export class ClientProposals {
       return { code: ErrorCode.THROTTLING_QUOTA_EXCEEDED, message };
     }
     this.#refilledAt.set(subject, refilledAt);
+    this.#subjects.set(change, subject);
     return null;
+  }
+
+  /** Returns the allowance that `admitChange` took for a change that was not made. */
+  refundChange(change: ConfigChange): void {
+    const subject = this.#subjects.get(change);
+    if (subject === undefined) return;
+    this.#refilledAt.set(subject, (this.#refilledAt.get(subject) ?? 0) - epochChangeIntervalMs);
   }
 }
 
