@@ -374,6 +374,7 @@ export class Leader {
   private resend(now: number, effects: ReplicationEffects): void {
     let hasResent = false;
     for (const entry of this.window) {
+      if (entry.batch === null) continue;
       // A sole replica has rejected every batch after a dropped one. If each waited for its own
       // timeout, new batches would keep arriving after a hole, and the log would never catch up.
       if (hasResent && this.isSoleReplica) this.transmit(entry, now, effects);

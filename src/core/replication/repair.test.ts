@@ -284,3 +284,32 @@ test("repair: a move of striped batches costs a node reads only for the blocks t
   node.finishDigest(digestOf(0));
   expect(queried()).toEqual([1, 4, 5]);
 });
+
+test("repair: a node verifies its stripes before the replication factor is lowered", () => {
+  const epochs = epochsOf({
+    ends: [2],
+    placement: placementOf([
+      [0, 1, 2],
+      [3, 4, 5],
+    ]),
+  });
+  const node = new Fixture(epochs);
+  node.apply(
+    moveTo(epochs, [
+      [0, 1, 2],
+      [3, 4, 1],
+    ]),
+  );
+  node.tick();
+  node.finishDigest(digestOf(0));
+  node.receive(1, digestResponse(2, digestOf(0)));
+  expect(node.replicator.repair.pendingCount).toBe(0);
+  node.apply(
+    moveTo(epochs, [
+      [0, 1],
+      [3, 4],
+    ]),
+  );
+  node.tick();
+  expect(node.reads).toHaveLength(1);
+});

@@ -604,6 +604,8 @@ function isCovered(
  */
 function addsNoBatches(before: Placement, after: Placement, node: NodeId): boolean {
   if (samePlacement(before, after)) return true;
+  // With fewer replicas, each must verify its own before the others are freed.
+  if (after.table.width < before.table.width) return false;
   if (!hasSameBlocks(before, after) || after.spares !== undefined) return false;
   for (let copyset = 0; copyset < copysetCount(after.table); copyset += 1)
     if (positionOf(after.table, copyset, node) >= 0 && positionOf(before.table, copyset, node) < 0)
