@@ -132,7 +132,7 @@ The producer sends prepared batches of 100-byte records to 12 partitions, so the
 
 ${tables.render(rows, "0.2.0")}
 
-The target for the data threads is 0.6 of the CPU of 0.2.0. With 16 KiB batches, Pyralog misses it; [ADR 99](adr/0099-send-windows.md) has the profile. Rates on this machine vary by up to 80% between rounds.
+The target for the data threads is 0.6 of the CPU of 0.2.0. Pyralog misses it narrowly with large batches, and by far with 16 KiB batches, for which [ADR 99](adr/0099-send-windows.md) has a profile. Rates on this machine vary by up to 80% between rounds. An earlier run with large batches was aborted when a leader moved under the load.
 
 ## What do slow disks and links cost?
 
