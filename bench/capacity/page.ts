@@ -1,6 +1,8 @@
 // Fills in the generated sections of docs/capacity.md from the saved results.
 
 import { latest, medianOf, ratioOf } from "../report/results.ts";
+import { coordinatorCurve } from "../striping/page.ts";
+import { figuresOf } from "../striping/results.ts";
 import {
   CapacityModel,
   checkLoad,
@@ -162,19 +164,14 @@ function targetTable(measured: Measured): string {
   const rate = medianOf(latest("saturation", "large-batches", 3), "pyralog", "records_per_s");
   const errorOf = (strategy: Strategy): number => check(measured, 10, strategy, ["data"]).error;
   const error = Math.max(...strategiesOn(10).map(errorOf));
-  const tenNodes =
-    (10 * modelOf(measured).ceiling("per_record_coordinator", checkLoad)) /
-    (1 + Math.max(0, errorOf("per_record_coordinator")));
+  const cpu = (figure: string): number => figuresOf("cpu")[figure] ?? Number.NaN;
+  const tenNodes = 10e9 / cpu("data_thread_ns_per_record");
   const p99Ms = (nodes: number): number =>
     medianOf(latest("latency", "default", nodes), "pyralog", "p99_us") / 1000;
   const overEtcd = (side: string): number =>
     ratioOf(latest("consensus"), side, "etcd", "records_per_s");
-  const density = ratioOf(
-    latest("partition-capacity"),
-    "per_record_coordinator",
-    "per_partition",
-    "partitions",
-  );
+  const { points, ratioAt, bandwidthAt20 } = coordinatorCurve();
+  const [slowest] = points;
   return table(
     ["Target", "Status", "Evidence"],
     [
@@ -186,7 +183,7 @@ function targetTable(measured: Measured): string {
       [
         "5 million writes/s on 10 coordinator-only nodes",
         verdict(tenNodes / 5e6, "modeled"),
-        `The model's CPU ceiling is ${format(tenNodes)} records/s of 100 B, in 16 KiB batches, on ten machines.`,
+        `Ten real nodes that saturated two cores took ${format(cpu("records_per_s"))} records/s of 100 B in 16 KiB batches (\`bun run striping cpu\`). Their data threads together used ${format(cpu("data_thread_ns_per_record"), 3)} ns per record (${format(cpu("data_thread_ns_min"), 3)} to ${format(cpu("data_thread_ns_max"), 3)} in five rounds), so a core for each would allow ${format(tenNodes, 3)} records/s, without headroom. The target allows 2,000 ns, and needs ${format((5e5 * cpu("all_threads_ns_per_record")) / 1e9)} cores per node for all threads, and 165 MB/s of each disk. There were no consumers.`,
       ],
       [
         "Linear scaling to 50 nodes",
@@ -204,9 +201,9 @@ function targetTable(measured: Measured): string {
         `${format(overEtcd("pyralog"), 3)} times etcd with large batches, and ${format(overEtcd("single-record"))} times with one record per request.`,
       ],
       [
-        "20 to 50 times the partitions per node in coordinator-only mode",
-        verdict(density / 20, "measured"),
-        `${format(density)} times the default strategy.`,
+        "20 to 50 times the partitions on a dedicated coordinator, if disks are the limit",
+        verdict(ratioAt(slowest?.bandwidth ?? Number.NaN) / 20, "modeled"),
+        `Real nodes reached ${format(slowest?.ratio ?? Number.NaN)} times a default node, with ${slowest?.storageNodes} storage nodes whose disks write ${format((slowest?.bandwidth ?? Number.NaN) / 1e6)} MB/s. Per node of the whole cluster, it is ${format(slowest?.perNode ?? Number.NaN)} times. The [model](concepts/copyset_strategies.md#dedicate-nodes-to-leading) exceeds 20 with more storage nodes, but only for disks slower than ${format(bandwidthAt20 / 1e6)} MB/s.`,
       ],
     ],
   );

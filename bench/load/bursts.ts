@@ -142,6 +142,28 @@ export class BurstProducer implements Disposable {
     return this.#sendWhile(shape, [...this.leaders.keys()], () => performance.now() < endMs);
   }
 
+  /**
+   * Sends one batch per second to each partition, evenly spaced, however slow the cluster is. Returns
+   * the milliseconds from when each was due until its acknowledgment, or Infinity if it was rejected.
+   */
+  async latencies(shape: BatchShape, seconds: number): Promise<number[]> {
+    const partitions = this.leaders.length;
+    const bodies = this.leaders.map((_, i) => api.produceBody(this.#topic, i, batchOf(shape), -1));
+    const latencies: Promise<number>[] = [];
+    const startMs = performance.now();
+    for (let i = 0; i < partitions * seconds; i += 1) {
+      const dueMs = startMs + (i * 1000) / partitions;
+      if (dueMs > performance.now()) await Bun.sleep(dueMs - performance.now());
+      latencies.push(
+        this.#send(i % partitions, elementAt(bodies, i % partitions)).then(
+          () => performance.now() - dueMs,
+          () => Infinity,
+        ),
+      );
+    }
+    return await Promise.all(latencies);
+  }
+
   /** Like `saturateFor` on a one-partition topic, while one consumer reads every new batch. */
   async saturateWithConsumer(shape: BatchShape, seconds: number): Promise<number> {
     const connection = await Connection.open(elementAt(this.leaders, 0));

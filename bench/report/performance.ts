@@ -306,7 +306,7 @@ ${tables.render([consensus("Large batches", "pyralog"), consensus("Single record
 
 ## Does coordinator-only mode support more partitions?
 
-The count grows until produce p99 exceeds 20 ms or failover exceeds 1 s. The target is 20 to 50 times as many.
+The count grows until produce p99 exceeds 20 ms or failover exceeds 1 s. Disks are not the limit here; [copyset strategies](concepts/copyset_strategies.md#dedicate-nodes-to-leading) measures dedicated coordinators when they are.
 
 ${tables.render([partitions], "`per_partition`")}`;
 }

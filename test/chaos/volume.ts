@@ -48,10 +48,11 @@ export class Volume {
   #isMounted = false;
   #isFrozen = false;
 
-  constructor(fileSystem: FileSystem, size = imageSize[fileSystem]) {
+  /** The image is stored in `parent`. */
+  constructor(fileSystem: FileSystem, size = imageSize[fileSystem], parent = tmpdir()) {
     needRoot("mount loop devices");
     this.fileSystem = fileSystem;
-    this.#folder = mkdtempSync(join(tmpdir(), "pyralog-volume-"));
+    this.#folder = mkdtempSync(join(parent, "pyralog-volume-"));
     this.#image = join(this.#folder, "image");
     this.path = join(this.#folder, "mount");
     mkdirSync(this.path);

@@ -14,7 +14,7 @@ export class Operator implements AsyncDisposable {
   readonly cluster: Cluster;
   readonly client: Client;
 
-  private constructor(cluster: Cluster) {
+  constructor(cluster: Cluster) {
     this.cluster = cluster;
     this.client = new Client({ bootstrap: [cluster.server(1).address], retryMs: deadlineMs });
   }

@@ -42,7 +42,7 @@ function maxOf(works: readonly Work[]): Work {
 }
 
 /** Counts the work of one node since the last `reset`. */
-class Meter {
+export class Meter {
   readonly node: SimNode;
   #statements = { client: 0, data: 0, control: 0 };
 

@@ -1,0 +1,267 @@
+// Generates the figures and charts of docs/concepts/copyset_strategies.md.
+
+import * as Plot from "@observablehq/plot";
+import { parseHTML } from "linkedom";
+import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
+import { MetadataFixture } from "../../src/core/metadata/fixture.ts";
+import { copysetsOf } from "../../src/core/metadata/placement/failure_domains.ts";
+import { figuresOf } from "./results.ts";
+
+const striped = "per_record_coordinator";
+const colors = ["#e8590c", "#1971c2", "#8c959f"];
+const format = (value = Number.NaN, digits = 2): string =>
+  Number(value.toPrecision(digits)).toLocaleString("en-US");
+const megabytes = (bytes = Number.NaN): string => format(bytes / 1e6, 3);
+
+function table(header: readonly string[], rows: readonly (readonly string[])[]): string {
+  return [header, header.map(() => ":--"), ...rows]
+    .map((row) => `| ${row.join(" | ")} |`)
+    .join("\n");
+}
+
+function draw(title: string, options: Plot.PlotOptions): string {
+  const [width, height] = [720, 320];
+  const document = parseHTML("<html></html>").document;
+  const svg = Plot.plot({
+    document,
+    width,
+    height,
+    marginTop: 56,
+    marginBottom: 44,
+    marginLeft: 56,
+    ...options,
+  });
+  svg.querySelector("style")?.remove();
+  return `<svg xmlns="http://www.w3.org/2000/svg" width="${width}" height="${height}" viewBox="0 0 ${width} ${height}" role="img" font-family="Helvetica, Arial, sans-serif" font-size="12" color="#1f2328" fill="currentColor" text-anchor="middle">
+<title>${title}</title>
+<rect width="${width}" height="${height}" rx="8" fill="#ffffff"/>
+<text x="${width / 2}" y="22" font-weight="bold">${title}</text>
+${svg.innerHTML}
+</svg>
+`;
+}
+
+function skewChart(): string {
+  const figures = Object.entries({ ...figuresOf("skew"), ...figuresOf("skew-kafka") });
+  const bars = figures.map(([key, load]) => ({
+    side: key.split(".")[0],
+    disk: key.split(".")[1],
+    load,
+  }));
+  const domain = [striped, "per_partition", "kafka"].filter((side) =>
+    bars.some((bar) => bar.side === side),
+  );
+  return draw("Bytes written to each of seven disks, with a Zipf load on 30 partitions", {
+    fx: { domain, label: null, axis: "bottom" },
+    x: { axis: null, type: "band" },
+    y: { label: "relative to the mean", grid: true },
+    color: { domain, range: colors },
+    marks: [Plot.barY(bars, { fx: "side", x: "disk", y: "load", fill: "side" }), Plot.ruleY([1])],
+  });
+}
+
+/** The measured points, and the model that extends them. */
+export function coordinatorCurve() {
+  const figures = figuresOf("coordinator");
+  const points = Object.keys(figures)
+    .filter((key) => key.endsWith(".coordinator"))
+    .map((key) => {
+      const bandwidth = Number.parseInt(key, 10);
+      const of = (name: string): number => figures[`${bandwidth}.${name}`] ?? Number.NaN;
+      const [plain, led, storageNodes] = [
+        of("per_partition"),
+        of("coordinator"),
+        of("storage_nodes"),
+      ];
+      const ratio = led / plain;
+      const perNode = ratio / (storageNodes + 1);
+      return {
+        bandwidth,
+        storageNodes,
+        plain,
+        led,
+        ratio,
+        perNode,
+        cores: of("coordinator_cores"),
+      };
+    });
+  const last = points.at(-1);
+  /** The partitions that fill a coordinator's data thread. */
+  const ceiling = (last?.led ?? Number.NaN) / (last?.cores ?? Number.NaN);
+  /** The partitions that a `per_partition` node leads for each byte/s of its disk. */
+  const perBandwidth = (last?.plain ?? Number.NaN) / (last?.bandwidth ?? Number.NaN);
+  return {
+    points,
+    ceiling,
+    ratioAt: (bandwidth: number): number => Math.max(1, ceiling / (perBandwidth * bandwidth)),
+    bandwidthAt20: ceiling / perBandwidth / 20,
+  };
+}
+
+function coordinatorChart(): string {
+  const { points, ratioAt } = coordinatorCurve();
+  const ticks = [1, 2, 5, 10, 20, 50, 100, 200, 500];
+  const model = ticks.map((x) => ({ x, y: ratioAt(x * 1e6) }));
+  const measured = points.map((point) => ({ ...point, x: point.bandwidth / 1e6 }));
+  const [ours = "", modeled = "", gray = ""] = colors;
+  const label = { x: "x", textAnchor: "start", dx: 9 } as const;
+  return draw("Partitions that a dedicated coordinator leads, relative to a per_partition node", {
+    x: { type: "log", label: "write bandwidth of a disk (MB/s)", tickFormat: String, ticks },
+    y: { type: "log", label: "ratio", domain: [0.5, 1000], grid: true, tickFormat: String, ticks },
+    marks: [
+      Plot.ruleY([20]),
+      Plot.line(model, { x: "x", y: "y", stroke: modeled, strokeDasharray: "5 4" }),
+      Plot.text(model.slice(2, 3), {
+        ...label,
+        y: "y",
+        text: () => "modeled, with enough storage nodes",
+        fill: modeled,
+        dy: -8,
+      }),
+      Plot.dot(measured, { x: "x", y: "ratio", fill: ours, r: 4 }),
+      Plot.text(measured, {
+        ...label,
+        y: "ratio",
+        text: ({ storageNodes }: (typeof measured)[number]) => `${storageNodes} real storage nodes`,
+        fill: ours,
+        dy: -4,
+      }),
+      Plot.dot(measured, { x: "x", y: "perNode", fill: gray, r: 4 }),
+      Plot.text(measured.slice(-1), {
+        ...label,
+        y: "perNode",
+        text: () => "measured, per node of the cluster",
+        fill: gray,
+        dy: -4,
+      }),
+    ],
+  });
+}
+
+function coordinatorSection(): string {
+  const { points, ceiling, bandwidthAt20 } = coordinatorCurve();
+  const figures = figuresOf("coordinator");
+  const rows = points.map(({ bandwidth, storageNodes, plain, led, ratio, perNode }) =>
+    [bandwidth / 1e6, storageNodes, plain, led, ratio, perNode].map((value) =>
+      format(value, value < 10 ? 2 : 3),
+    ),
+  );
+  const header = [
+    "Disk (MB/s)",
+    "Storage nodes",
+    "`per_partition` node",
+    "Coordinator",
+    "Ratio",
+    "Ratio per node of the cluster",
+  ];
+  return `These are the partitions that one real node leads, each with one batch of ${format((figures["partition_bytes_per_s"] ?? Number.NaN) / 1000)} kB per second, at a p99 of at most ${figures["p99_ms_max"]} ms. Each row is one search on one cluster, up to 97% of its disks' bandwidth. The disks limit both strategies, so the ratio is about the number of storage nodes. On two cores, clusters with 24 and more gave no reliable figure.
+
+${table(header, rows)}
+
+![The ratio falls as disks get faster](../performance/striping_coordinator.svg)
+
+The dashed line is a model. It adds storage nodes until the coordinator's data thread uses a whole core, which its CPU time in the last row puts at ${format(ceiling)} partitions. The modeled ratio is above 20 only with disks slower than ${format(bandwidthAt20 / 1e6)} MB/s. The model ignores the network.`;
+}
+
+/** The percentage of all sets of three nodes that are a copyset of a new topic. */
+function lossPercent(strategy: string, nodes: number, partitions: number): number {
+  const configs = { "default.replication.factor": "3", "pyralog.copyset.strategy": strategy };
+  const fixture = new MetadataFixture(configs, nodes);
+  fixture.create("t", partitions);
+  const tables = Array.from(
+    { length: partitions },
+    (_, i) => fixture.image.placementOf(fixture.slot("t", i)).table,
+  );
+  const copysets = new Set(
+    [...new Set(tables)].flatMap(copysetsOf).map((each) => each.toSorted((a, b) => a - b).join()),
+  );
+  return (600 * copysets.size) / (nodes * (nodes - 1) * (nodes - 2));
+}
+
+function lossChart(): string {
+  const ticks = [5, 7, 10, 15, 20, 30, 40, 50];
+  const domain = [striped, "per_partition", "per_record_hybrid"];
+  const points = ticks.flatMap((x) =>
+    domain.map((strategy) => ({ x, strategy, y: lossPercent(strategy, x, 10 * x) })),
+  );
+  const position = { x: "x", y: "y" };
+  return draw("Chance that three lost disks lose records, with ten partitions per node", {
+    marginRight: 160,
+    x: { label: "nodes", ticks },
+    y: {
+      type: "log",
+      label: "%",
+      domain: [0.2, 100],
+      grid: true,
+      tickFormat: String,
+      ticks: [0.3, 1, 3, 10, 30, 100],
+    },
+    color: { domain, range: colors },
+    marks: [
+      Plot.line(points, { ...position, stroke: "strategy" }),
+      Plot.text(points.slice(-domain.length), {
+        ...position,
+        text: "strategy",
+        fill: "strategy",
+        textAnchor: "start",
+        dx: 8,
+      }),
+    ],
+  });
+}
+
+function sections(): Record<string, string> {
+  const of = (scenario: string, figure: string): number =>
+    figuresOf(scenario)[figure] ?? Number.NaN;
+  const exact = (scenario: string, figure: string): string => format(of(scenario, figure), 3);
+  const kafka = Number.isNaN(of("skew-kafka", "kafka.1"))
+    ? "There is no result for Apache Kafka."
+    : `In Apache Kafka, it wrote ${exact("skew-kafka", "kafka.1")} times the mean.`;
+  const shapes = [
+    [10, 1],
+    [10, 100],
+    [50, 1],
+    [50, 500],
+  ] as const;
+  return {
+    size: `On seven nodes with disks of ${megabytes(of("size", "disk_bytes"))} MB, one partition held ${megabytes(of("size", "partition_bytes"))} MB. After a drain and a rebalance, no node stored more than ${format(100 * of("size", "largest_share"))}% of it, and every byte read back unchanged.
+
+With disks of ${megabytes(of("rate", "disk_bytes_per_s"))} MB/s, a striped partition took ${megabytes(of("rate", striped))} MB/s, and a \`per_partition\` one ${megabytes(of("rate", "per_partition"))} MB/s. The median ratio of five pairs of runs was ${exact("rate", "ratio")} (${exact("rate", "ratio_min")} to ${exact("rate", "ratio_max")}). The six nodes besides the leader allow at most 2.`,
+    growth: `Growing from five to seven nodes under load, the new nodes got ${exact("growth", "share_of_node_6")} and ${exact("growth", "share_of_node_7")} times an even share of the writes from 5 to 10 s after their processes started. That is above 1 because they did not lead any partition yet. No old record moved. Repair copied ${megabytes(of("growth", "copied_to_grow"))} MB while the nodes joined and ${megabytes(of("growth", "copied_to_rebalance"))} MB in a rebalance, when each old node stored about ${format(of("growth", "stored_bytes") / 1e6)} MB. It does so if a replica misses a batch during a change of epoch, and the check then fails. A drain copied ${exact("growth", "copied_per_stored")} times what the node stored.`,
+    skew: `The busiest of seven disks wrote ${exact("skew", `${striped}.1`)} times the mean with \`${striped}\`, and ${exact("skew", "per_partition.1")} times with \`per_partition\`. ${kafka} With fixed replicas, the figure depends on which hot partitions share a node.
+
+![The load of each disk](../performance/striping_skew.svg)`,
+    faults: table(
+      ["One more of seven nodes is", "Writes avoid it after", "Replicas on healthy nodes"],
+      ["dead", "slow", "full"].map((name) => [
+        name,
+        `${format(of("faults", `${name}.avoided_after_s`))} s`,
+        format(of("faults", `${name}.replicas`)),
+      ]),
+    ),
+    coordinator: coordinatorSection(),
+    loss: table(
+      ["Nodes", "Partitions", ...copysetStrategies.map((strategy) => `\`${strategy}\``)],
+      shapes.map(([nodes, partitions]) => [
+        `${nodes}`,
+        `${partitions}`,
+        ...copysetStrategies.map((each) => `${format(lossPercent(each, nodes, partitions))}%`),
+      ]),
+    ),
+  };
+}
+
+/** Returns the files by their path in docs/. `page` is the current text of the page. */
+export function stripingFiles(page: string): Record<string, string> {
+  const replace = (text: string, [name, body]: [string, string]): string =>
+    text.replace(
+      new RegExp(`(?<=<!-- generated: ${name} -->\n).*?(?=<!-- end -->)`, "s"),
+      () => `\n${body}\n\n`,
+    );
+  return {
+    "concepts/copyset_strategies.md": Object.entries(sections()).reduce(replace, page),
+    "performance/striping_loss.svg": lossChart(),
+    "performance/striping_skew.svg": skewChart(),
+    "performance/striping_coordinator.svg": coordinatorChart(),
+  };
+}

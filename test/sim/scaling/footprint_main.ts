@@ -1,0 +1,19 @@
+// `bun test/sim/scaling/footprint_main.ts`: fails if a striped partition costs a node over 15% more
+// memory or failover work on 50 simulated nodes than on 10, or if a node has that many more of them.
+
+import { countStatements } from "./statements.ts";
+
+// The core must not load before this call.
+countStatements();
+const { measureFootprint } = await import("./footprint.ts");
+
+const [small, large] = [10, 50].map((nodes) => {
+  const { failover, ...rest } = measureFootprint(nodes);
+  return { ...rest, ...failover };
+});
+console.table([small, large]);
+const exceeded = (["partitions", "heapBytes", "messages", "bytes", "statements"] as const).filter(
+  (name) => !((large?.[name] ?? Number.NaN) <= 1.15 * (small?.[name] ?? Number.NaN)),
+);
+if (exceeded.length > 0) console.error(`more than 15% higher on 50 nodes: ${exceeded.join(", ")}`);
+process.exit(exceeded.length === 0 ? 0 : 1);
