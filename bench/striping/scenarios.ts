@@ -73,13 +73,13 @@ export async function size(): Promise<Outcome> {
 export async function rate(): Promise<Outcome> {
   const diskBytesPerSecond = 10e6;
   await using cluster = await LimitedCluster.start(7, { diskMegabytes: 1024, diskBytesPerSecond });
-  const sides = [];
+  const sides: { writer: Writer; rates: number[] }[] = [];
   for (const strategy of ["per_partition", striped]) {
     await cluster.createTopic(strategy, 1, strategy);
     const writer = new Writer(cluster.operator.client, { topic: strategy, recordBytes });
     // The leader needs a sample of the records to size the blocks.
     await writer.write((bytes) => bytes >= 40e6);
-    sides.push({ writer, rates: [] as number[] });
+    sides.push({ writer, rates: [] });
   }
   for (let pair = 0; pair < 5; pair += 1)
     for (const { writer, rates } of sides) rates.push(await writer.rateOver(4));
