@@ -189,7 +189,10 @@ export class Partitions {
     this.chunks = features.register(new ChunkReplicas(env, peers, lease, this));
     const prefix = new PrefixReads(env, this.chunks, lease, bucket);
     this.timeLookups = features.register(new TimeLookups(env, peers, prefix));
-    this.reads = features.register(new Reads(env, peers, this.timeLookups, prefix, wake));
+    const committedTo = (slot: Slot): Offset => this.highWatermarkOf(slot);
+    this.reads = features.register(
+      new Reads(env, peers, this.timeLookups, prefix, wake, committedTo),
+    );
     const source = features.register(new ProducerStateSource(env, peers, this, prefix));
     this.#loader = features.register(new ProducerLoader(env, peers, source, prefix));
     this.producers = features.register(new ProducerStates(env, this, this.#loader));

@@ -66,6 +66,7 @@ export class Reads implements PartitionFeature {
   readonly #bucket: BucketFetches;
   /** Clients' reads from chunks and peers. */
   readonly #clientReads: ClientLookups;
+  readonly #highWatermarkOf: (slot: Slot) => Offset;
 
   /** `wake` makes the partition's waiting fetches run again. */
   constructor(
@@ -74,7 +75,9 @@ export class Reads implements PartitionFeature {
     lookups: TimeLookups,
     prefix: PrefixReads,
     wake: (slot: Slot) => void,
+    highWatermarkOf: (slot: Slot) => Offset,
   ) {
+    this.#highWatermarkOf = highWatermarkOf;
     this.#bucket = new BucketFetches(env, (part) => this.#readCompacted(part), wake);
     this.#clientReads = new ClientLookups(env);
     this.prefix = prefix;
@@ -333,6 +336,10 @@ export class Reads implements PartitionFeature {
     const owner = ownerOf(epochs, part.offset);
     const epoch = ownerOf(epochs, part.limit - 1)?.epoch;
     if (owner === undefined || epoch === undefined) return done(empty("failed", part));
+    // An unclean election may have ended the epoch below the limit during the local read. A peer
+    // would then take the limit for a high watermark of the next epoch.
+    if (epochs.divergedTo !== undefined && part.limit > this.#highWatermarkOf(part.slot))
+      return done(empty("failed", part));
     const peers = [...withoutAbandoned(owner, this.#peersOf(owner.placement, part.offset))];
     this.#tryInTurn(peers, part, epoch, (outcome) => {
       if (outcome.status !== "absent") return done(outcome);

@@ -265,6 +265,15 @@ export const clusterBugs: readonly PlantedBug[] = [
     },
   },
   {
+    name: "truncated-limit-adopted",
+    description: "a read that spans an unclean election gives its old limit to a peer",
+    edits: [
+      ["src/core/partition/reads.ts", "part.limit > this.#highWatermarkOf(part.slot)", "false"],
+    ],
+    violation: /U4/,
+    overrides: {},
+  },
+  {
     name: "lost-disk-keeps-its-vote",
     description: "a replaced disk stays in the Raft configuration",
     edits: [
