@@ -241,7 +241,7 @@ describe("group log", () => {
           (response as { errorCode: number }).errorCode,
         ]),
       ); // proof: heartbeats only
-      expect(codes.get(calls.at(-1) as Call)).toBe(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS); // proof: sent above
+      expect(codes.get(calls.at(-1) as Call)).toBe(ErrorCode.COORDINATOR_NOT_AVAILABLE); // proof: sent above
       expect(new Set(calls.slice(0, -1).map((call) => codes.get(call)))).toEqual(
         new Set([ErrorCode.UNKNOWN_MEMBER_ID]),
       );

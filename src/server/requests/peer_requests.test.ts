@@ -190,9 +190,9 @@ test("server: large responses to one owner are encoded in separate time slices",
     client.requests.send(target, { api: "Fetch", caller, body: fetchRequest }),
   );
   await arrived(3);
-  for (const { request, complete } of server.received) {
-    request.admitRecords?.(records.length);
-    complete({ kind: "response", body: fetchResponseOf(records) });
+  for (const each of server.received) {
+    each.request.admitRecords?.(records.length);
+    each.complete({ kind: "response", body: fetchResponseOf(records) });
   }
   expect((await Promise.all(results)).every(({ kind }) => kind === "response")).toBe(true);
   expect([server.slices.waits, server.responses.used]).toEqual([2, 0]);
