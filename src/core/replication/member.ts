@@ -16,7 +16,6 @@ import {
   type Offset,
   offset,
   type Slot,
-  slot as slotOf,
   type LogPosition,
 } from "../../base/ids.ts";
 import type { ReplicationEffects } from "./effects.ts";
@@ -91,17 +90,17 @@ export class Member {
   /** Epochs below the fence get no acknowledgments. Raised by `seal` and by new metadata. */
   private fences = new Int32Array(initialSlots);
   /** The highest fence written to the store, and the log position after its frame. */
-  private fenceFrames = new Int32Array(initialSlots);
-  private fencePositions = new Float64Array(initialSlots);
+  private readonly fenceFrames = new Map<Slot, number>();
+  private readonly fencePositions = new Map<Slot, number>();
   private highWatermarks = new Float64Array(initialSlots);
-  /** Batches of epochs up to this one may have been lost; 0 = not in limbo. */
-  private limboEpochs = new Int32Array(initialSlots);
+  /** Batches of epochs up to this one may have been lost. Only partitions in limbo. */
+  private readonly limboEpochs = new Map<Slot, number>();
   /** While this node leads as the sole replica: the offset up to which it has staged every batch. */
   private soleEnds = new Float64Array(initialSlots);
   /** Unsealed epochs that are known to end at the high watermark; see `recoverSoleEpoch`. */
   private readonly soleEpochs = new Map<Slot, LeaderEpoch>();
   /** The highest epoch of a batch that was on disk when the partition opened. */
-  private storedEpochs = new Int32Array(initialSlots);
+  private readonly storedEpochs = new Map<Slot, number>();
   /** High watermarks of truncated records, until the metadata has them; see `dropDivergence`. */
   private readonly diverged = new Map<Slot, number>();
   private readonly metadata = new Map<Slot, PartitionEpochs>();
@@ -131,8 +130,10 @@ export class Member {
   restore({ slot, fence, epoch, highWatermark }: StoredStream): void {
     this.grow(slot);
     this.raiseFence(slot, Math.max(fence, epoch));
-    this.fenceFrames[slot] = fence;
-    this.storedEpochs[slot] = epoch;
+    if (fence > 0) this.fenceFrames.set(slot, fence);
+    else this.fenceFrames.delete(slot);
+    if (epoch > 0) this.storedEpochs.set(slot, epoch);
+    else this.storedEpochs.delete(slot);
     this.raiseHighWatermark(slot, highWatermark);
   }
 
@@ -152,7 +153,7 @@ export class Member {
    */
   enterLimbo(slot: Slot, current: number): void {
     this.grow(slot);
-    this.limboEpochs[slot] = Math.max(this.limboEpochOf(slot), current);
+    this.limboEpochs.set(slot, Math.max(this.limboEpochOf(slot), current));
     this.raiseFence(slot, current + 1);
   }
 
@@ -164,11 +165,12 @@ export class Member {
 
   /** Call once repair has finished for every partition that `isUnrepaired` does not select. */
   leaveLimbo(isUnrepaired: (slot: Slot) => boolean): void {
-    this.limboEpochs = this.limboEpochs.map((epoch, at) => (isUnrepaired(slotOf(at)) ? epoch : 0));
+    for (const slot of this.limboEpochs.keys())
+      if (!isUnrepaired(slot)) this.limboEpochs.delete(slot);
   }
 
   limboEpochOf(slot: Slot): number {
-    return i32At(this.limboEpochs, slot);
+    return this.limboEpochs.get(slot) ?? 0;
   }
 
   fenceOf(slot: Slot): number {
@@ -201,17 +203,10 @@ export class Member {
 
   /** Prepares the slot of a removed partition for another one. */
   reset(slot: Slot): void {
-    const { fences, fenceFrames, fencePositions, highWatermarks, limboEpochs, soleEnds } = this;
-    for (const column of [
-      fences,
-      fenceFrames,
-      fencePositions,
-      highWatermarks,
-      limboEpochs,
-      soleEnds,
-      this.storedEpochs,
-    ])
+    for (const column of [this.fences, this.highWatermarks, this.soleEnds])
       column.fill(0, slot, slot + 1);
+    for (const map of [this.fenceFrames, this.fencePositions, this.limboEpochs, this.storedEpochs])
+      map.delete(slot);
   }
 
   /** The id of the newest disk read. */
@@ -281,7 +276,7 @@ export class Member {
     const highWatermark = this.highWatermarkOf(slot);
     const committed = Math.max(unsealed.start, epochs.logStart);
     const highWatermarkEpoch =
-      before === undefined ? i32At(this.storedEpochs, slot) : unsealedEpoch(before)?.epoch;
+      before === undefined ? (this.storedEpochs.get(slot) ?? 0) : unsealedEpoch(before)?.epoch;
     const isFromSealedEpoch = (highWatermarkEpoch ?? 0) < unsealed.epoch;
     let truncatedHighWatermark = this.diverged.get(slot) ?? 0;
     if (isFromSealedEpoch && highWatermark > committed)
@@ -575,13 +570,13 @@ export class Member {
   /** Raises the fence to `by` and stages its frame, unless that is already done. */
   private stageFence(slot: Slot, by: number, effects: ReplicationEffects): LogPosition | null {
     this.raiseFence(slot, by);
-    if (i32At(this.fenceFrames, slot) < by) {
+    if ((this.fenceFrames.get(slot) ?? 0) < by) {
       const logPosition = effects.fence(slot, leaderEpoch(by));
       if (logPosition === null) return null;
-      this.fenceFrames[slot] = by;
-      this.fencePositions[slot] = logPosition;
+      this.fenceFrames.set(slot, by);
+      this.fencePositions.set(slot, logPosition);
     }
-    return f64At(this.fencePositions, slot) as LogPosition; // proof: only written above
+    return (this.fencePositions.get(slot) ?? 0) as LogPosition; // proof: only written above
   }
 
   rejectIfFenced(to: NodeId, slot: Slot, by: number, effects: ReplicationEffects): boolean {
@@ -662,7 +657,10 @@ export class Member {
     const epochs = this.metadata.get(slot);
     if (epochs === undefined) return;
     assert(this.fenceOf(slot) >= epochs.current, "the fence covers the current epoch");
-    assert(this.fenceOf(slot) >= i32At(this.fenceFrames, slot), "the fence covers the stored one");
+    assert(
+      this.fenceOf(slot) >= (this.fenceFrames.get(slot) ?? 0),
+      "the fence covers the stored one",
+    );
     assert(this.fenceOf(slot) > this.limboEpochOf(slot), "epochs in limbo are fenced");
     assert(this.highWatermarkOf(slot) >= epochs.logStart, "only committed batches are trimmed");
     assert(this.early.length > 0 || this.earlyBytes === 0, "early bytes belong to early messages");
@@ -679,12 +677,8 @@ export class Member {
   private grow(slot: Slot): void {
     if (slot < this.fences.length) return;
     this.soleEnds = ensureCapacity(this.soleEnds, slot + 1);
-    this.storedEpochs = ensureCapacity(this.storedEpochs, slot + 1);
     this.fences = ensureCapacity(this.fences, slot + 1);
-    this.fenceFrames = ensureCapacity(this.fenceFrames, slot + 1);
-    this.fencePositions = ensureCapacity(this.fencePositions, slot + 1);
     this.highWatermarks = ensureCapacity(this.highWatermarks, slot + 1);
-    this.limboEpochs = ensureCapacity(this.limboEpochs, slot + 1);
   }
 }
 

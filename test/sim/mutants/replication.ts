@@ -118,8 +118,8 @@ export const replicationBugs: readonly PlantedBug[] = [
       skipMemberAssertions,
       [
         "src/core/replication/member.ts",
-        "this.limboEpochs[slot] = Math.max(this.limboEpochOf(slot), current); this.raiseFence(slot, current + 1);",
-        "this.limboEpochs[slot] = Math.max(this.limboEpochOf(slot), current);",
+        "this.limboEpochs.set(slot, Math.max(this.limboEpochOf(slot), current)); this.raiseFence(slot, current + 1);",
+        "this.limboEpochs.set(slot, Math.max(this.limboEpochOf(slot), current));",
       ],
       ["src/core/replication/member.ts", "this.raiseFence(slot, epochs.current);", ""],
       [

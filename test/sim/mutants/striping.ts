@@ -162,7 +162,7 @@ export const scriptedStripingBugs: readonly ScriptedBug[] = [
     name: "stale-leader-trusts-dropped-batches",
     description: "a leader counts a node toward a read quorum for blocks that it no longer has",
     edits: [
-      [unowned, "      this.#ownedSince[slot] = image.index;\n      effects", "      effects"],
+      [unowned, "      this.#ownedSince.set(slot, image.index);\n      effects", "      effects"],
     ],
     test: [tests, "does not count on running"],
     violation: /toBeUndefined/,

@@ -13,7 +13,6 @@
 //
 // So such a response carries `ownedSince`, and the leader ignores it until it has applied that index.
 
-import { ensureCapacity, f64At } from "../../../base/arrays.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
 import type { UnownedRule } from "../../../contracts/host/node_contract.ts";
 import { copysetCount, positionOf } from "../../../contracts/log/copyset.ts";
@@ -32,10 +31,10 @@ interface Logs {
 export class UnownedBatches implements PartitionFeature {
   readonly #env: Environment;
   readonly #logs: Logs;
-  /** 0 while the stream is closed. */
-  #ownedSince = new Float64Array(0);
+  /** Only partitions whose stream is open. */
+  readonly #ownedSince = new Map<Slot, number>();
   /** The store has the rules of the epochs that end at or below this offset. */
-  #disownedTo = new Float64Array(0);
+  readonly #disownedTo = new Map<Slot, number>();
   /** Partitions that changed during a snapshot, or before the feature level allowed rules. */
   readonly #deferred = new Set<Slot>();
 
@@ -46,24 +45,19 @@ export class UnownedBatches implements PartitionFeature {
 
   /** This node has dropped no batch that the metadata at this or a later index places on it. */
   ownedSince(slot: Slot): number {
-    return this.#env.image.featureLevel >= stripingLevel ? f64At(this.#ownedSince, slot) : 0;
-  }
-
-  onSlotsAdded(count: number): void {
-    this.#ownedSince = ensureCapacity(this.#ownedSince, count);
-    this.#disownedTo = ensureCapacity(this.#disownedTo, count);
+    return this.#env.image.featureLevel >= stripingLevel ? (this.#ownedSince.get(slot) ?? 0) : 0;
   }
 
   onChange(slot: Slot): void {
     const { image, effects } = this.#env;
     if (!this.#logs.isStored(slot) || image.slotTopic(slot) === undefined) return;
     // An earlier process, or an earlier replica on this node, may have dropped batches.
-    if (f64At(this.#ownedSince, slot) === 0) this.#ownedSince[slot] = image.index;
+    if (!this.#ownedSince.has(slot)) this.#ownedSince.set(slot, image.index);
     // A snapshot can skip a whole reassignment, and lists those in progress after the partitions.
     const isUnsettled = image.isLoadingSnapshot || image.reassignmentOf(slot) !== null;
-    if (isUnsettled && f64At(this.#disownedTo, slot) > 0) {
+    if (isUnsettled && (this.#disownedTo.get(slot) ?? 0) > 0) {
       effects.disk.ownAll(slot);
-      this.#disownedTo[slot] = 0;
+      this.#disownedTo.delete(slot);
     }
     if (this.#logs.isLocal(slot)) return;
     if (!this.#canDisown) this.#deferred.add(slot);
@@ -79,8 +73,8 @@ export class UnownedBatches implements PartitionFeature {
   }
 
   onRemoved(slot: Slot): void {
-    this.#ownedSince[slot] = 0;
-    this.#disownedTo[slot] = 0;
+    this.#ownedSince.delete(slot);
+    this.#disownedTo.delete(slot);
     this.#deferred.delete(slot);
   }
 
@@ -91,13 +85,13 @@ export class UnownedBatches implements PartitionFeature {
 
   #disown(slot: Slot): void {
     const { image, settings, effects } = this.#env;
-    const from = f64At(this.#disownedTo, slot);
+    const from = this.#disownedTo.get(slot) ?? 0;
     if (from === image.targetStartOf(slot)) return;
-    this.#disownedTo[slot] = image.targetStartOf(slot);
+    this.#disownedTo.set(slot, image.targetStartOf(slot));
     for (const epoch of image.epochsOf(slot).epochs) {
       const rule = epoch.end > from ? ruleOf(epoch, settings.nodeId) : null;
       if (rule === null) continue;
-      this.#ownedSince[slot] = image.index;
+      this.#ownedSince.set(slot, image.index);
       effects.disk.disown(slot, rule);
     }
   }
