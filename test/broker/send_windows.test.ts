@@ -70,8 +70,11 @@ test.each([8 * 1024, 1 << 20])(
       }
     };
     cluster.tick(2000);
+    const epoch = cluster.image.epochOf(slot);
     stalled.machine.stallDisk();
     produceFor(2000);
+    // A new epoch pauses writes, and the follower could not repair anything yet.
+    expect(cluster.image.epochOf(slot), "the stall ends the epoch").toBe(epoch);
     expect(cluster.image.gaps.find(slot, stalled.machine.id)).toBeDefined();
     stalled.machine.resumeDisk();
     produceFor(1000);

@@ -181,15 +181,16 @@ test("striping: a snapshot during a drain does not free what was copied for it",
   const [node, slow] = [nodeId(cluster.nodeset[0] ?? 0), cluster.nodeset[1] ?? 0];
   cluster.reassignExcept(slow, () => cluster.commit({ kind: "drain", node, isMachine: false }));
   const stored = cluster.storedBytes();
-  const lagging = cluster.node(cluster.image.reassignmentOf(cluster.slot)?.caughtUp[0] ?? 0);
-  delayMetadata(lagging);
+  const lagging = cluster.image.reassignmentOf(cluster.slot)?.caughtUp ?? [];
+  for (const id of lagging) delayMetadata(cluster.node(id));
   cluster.configure("topic", "retention.ms", "-1");
   for (const record of snapshotOf(cluster.image)) {
     const batches = encodeMetadata([record], cluster.image.index, cluster.wall);
-    ScriptedNode.prototype.step.call(lagging, { kind: "metadata", batches });
+    for (const id of lagging)
+      ScriptedNode.prototype.step.call(cluster.node(id), { kind: "metadata", batches });
     expect(cluster.storedBytes()).toBe(stored);
   }
-  expect(lagging.image.index).toBe(cluster.image.index);
+  for (const id of lagging) expect(cluster.node(id).image.index).toBe(cluster.image.index);
 });
 
 test.each([

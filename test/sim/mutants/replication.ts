@@ -688,7 +688,7 @@ export const scriptedReplicationBugs: readonly ScriptedBug[] = [
       ["src/core/replication/leader.ts", "this.windows.isPending(node, mark) &&", "false &&"],
     ],
     test: ["test/broker/send_windows.test.ts", "stalls for 2 s"],
-    violation: /are sent twice/,
+    violation: /error: the stall ends the epoch/,
   },
   {
     name: "gap-bump-at-once",
