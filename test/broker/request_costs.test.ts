@@ -163,15 +163,15 @@ test("delete records: nothing is deleted if the login ends while the request wai
 
 test("produce: a batch has no more keys than the cleaner can map (batchRecordsMax)", () => {
   const node = withTopic();
-  const codeOf = (count: number) => {
+  const errorOf = (count: number) => {
     const batch = batchOf(["a"]);
     viewOf(batch).setInt32(23, count - 1);
     viewOf(batch).setInt32(57, count);
     stampCrc(batch, viewOf(batch), 0);
-    return produceBatch(node, batch)?.errorCode;
+    return produceBatch(node, batch)?.errorMessage;
   };
-  expect(codeOf(batchRecordsMax)).toBe(ErrorCode.INVALID_RECORD);
-  expect(codeOf(batchRecordsMax + 1)).toBe(ErrorCode.MESSAGE_TOO_LARGE);
+  expect(errorOf(batchRecordsMax)).not.toContain("send smaller batches");
+  expect(errorOf(batchRecordsMax + 1)).toContain("send smaller batches");
 });
 
 test("producers: a table that is replayed from the log drops those that the leader has expired", () => {

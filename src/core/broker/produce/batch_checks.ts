@@ -125,7 +125,7 @@ export function validateBatch(
   }
   if (count > batchRecordsMax) {
     const message = `the batch has more than ${batchRecordsMax} records; send smaller batches`;
-    return fail(result, ErrorCode.MESSAGE_TOO_LARGE, message);
+    return fail(result, invalid, message);
   }
   if ((attributes & Attribute.control) !== 0) {
     return fail(result, invalid, "clients may not write control batches");
