@@ -124,11 +124,15 @@ export function runOutage(scenario: Scenario): void {
   for (const repair of repairs) repair?.();
 }
 
-/** A node that is cut off from the controller may hold a request, which then extends the bound. */
+/**
+ * A node that is cut off from the controller may hold a request, which then extends the bound. So does
+ * each compaction pass that advances, if nothing else is left.
+ */
 function awaitTasks(scenario: Scenario, isPromised: (task: string) => boolean): void {
   const { clock } = scenario.cluster;
   let deadline = clock.now + progressTimeoutMs;
-  scenario.runUntil(progressTimeoutMs + 2 * proposalWaitMs, () => {
+  const deadlineMax = deadline + 2 * proposalWaitMs;
+  scenario.runUntil(Infinity, () => {
     const stuck = scenario.tasks
       .filter(({ name, status }) => isPromised(name) && !status.includes(duringOutage))
       .map(({ name, status }) => name + status);
@@ -138,7 +142,12 @@ function awaitTasks(scenario: Scenario, isPromised: (task: string) => boolean): 
         if (connection instanceof Connection && connection.isWaiting)
           deadline = Math.max(deadline, clock.now + failoverTimeoutMs);
     const problem = `no progress during the outage: ${stuck.join(", ")}`;
-    return clock.now < deadline ? problem : fail(`liveness: ${problem}`);
+    const isCompacting =
+      stuck.every((task) => task.startsWith("compaction")) &&
+      clock.now < scenario.compactedAt + progressTimeoutMs;
+    return clock.now < Math.min(deadline, deadlineMax) || isCompacting
+      ? problem
+      : fail(`liveness: ${problem}`);
   });
 }
 

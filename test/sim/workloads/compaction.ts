@@ -59,6 +59,7 @@ function* run(scenario: Scenario): Task {
     onCommitted() {
       const prefix = cluster.image.prefixOf(slot);
       if (prefix === checked) return;
+      if (prefix.end > checked.end) scenario.compactedAt = cluster.clock.now;
       checked = prefix;
       // A tombstone ages from the end of its pass.
       const end = prefix.dirtyStart < 0 ? prefix.end : prefix.dirtyStart;
