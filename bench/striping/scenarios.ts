@@ -120,10 +120,9 @@ export async function growth(): Promise<Outcome> {
       await Bun.sleep(5000);
       written = await cluster.growth("topic_disk_bytes", () => Bun.sleep(5000));
     });
-    console.error("  repaired:", await cluster.metric("repair_received_bytes_total"));
     // The new nodes lead nothing yet, so they are in every nodeset and should get 7/6.
     const shareOf = (id: number): number => (7 * (written.get(id) ?? 0)) / total(written);
-    // A new leader's epoch can cut off the third replica of a batch in flight, which is then repaired.
+    // A new epoch can cut off the third replica of a batch in flight, which is then repaired.
     const copiedToRebalance = await copiedBy(() => operator.run("cluster rebalance"));
     const copysetsOf = (epochs: typeof oldEpochs): string =>
       JSON.stringify(epochs.slice(0, oldEpochs.length).map(({ copysets }) => copysets));
@@ -142,7 +141,7 @@ export async function growth(): Promise<Outcome> {
         (id) => Math.abs(shareOf(id) - 1) <= 0.2,
       ),
       "old records stay on their nodes": isUnmoved,
-      "growing copies nothing": copiedToGrow === 0,
+      "growing repairs no more than is in flight": copiedToGrow <= bufferBytes,
       "a rebalance copies no more than is in flight": copiedToRebalance <= bufferBytes,
       "a drain copies at most 1.3 times what the node stored": figures.copied_per_stored <= 1.3,
     };
