@@ -187,12 +187,14 @@ function* work(queue: Queue, partition: PartitionModel, memberId: string): Task 
   for (; !queue.isDrained; yield* scenario.think(0.3)) {
     const node = client.guessLeader(partition.topic.name, partition.index);
     const [before, sentAt] = [queue.inspect(node, partition.index), cluster.clock.now];
+    const limits = { maxBytes: random.pick([1, 100_000]), maxRecords: random.pick([1, 3, 50]) };
+    // Small fetches fall behind the producers, and an outage leaves a fixed time for the backlog.
+    const isCatchingUp = !scenario.isActive && scenario.faultyNodes.size > 0;
     const fetched = yield* client.request(node, "ShareFetch", 2, {
       ...member(node),
       maxWaitMs: 50,
       minBytes: 1,
-      maxBytes: random.pick([1, 100_000]),
-      maxRecords: random.pick([1, 3, 50]),
+      ...(isCatchingUp ? { maxBytes: 100_000, maxRecords: 50 } : limits),
       shareAcquireMode: random.below(2),
       topics: topics([]),
     });
