@@ -189,7 +189,9 @@ export class Partitions {
     this.chunks = features.register(new ChunkReplicas(env, peers, lease, this));
     const prefix = new PrefixReads(env, this.chunks, lease, bucket);
     this.timeLookups = features.register(new TimeLookups(env, peers, prefix));
-    const committedTo = (slot: Slot): Offset => this.highWatermarkOf(slot);
+    // A former leader that is no longer a replica does not learn of a truncation.
+    const committedTo = (slot: Slot): Offset =>
+      this.isOpen(slot) || this.isStored(slot) ? this.highWatermarkOf(slot) : offset(0);
     this.reads = features.register(
       new Reads(env, peers, this.timeLookups, prefix, wake, committedTo),
     );
