@@ -274,6 +274,19 @@ export const clusterBugs: readonly PlantedBug[] = [
     overrides: {},
   },
   {
+    name: "removed-replica-limit-adopted",
+    description: "a removed replica checks a read's limit against its truncated high watermark",
+    edits: [
+      [
+        "src/core/partition/partition.ts",
+        "this.highWatermarkOf(slot) : offset(0);",
+        "this.highWatermarkOf(slot) : this.highWatermarkOf(slot);",
+      ],
+    ],
+    violation: /U4/,
+    overrides: {},
+  },
+  {
     name: "lost-disk-keeps-its-vote",
     description: "a replaced disk stays in the Raft configuration",
     edits: [
