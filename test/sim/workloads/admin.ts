@@ -98,13 +98,23 @@ function* run(scenario: Scenario): Task {
     yield* scenario.think(4);
   }
 
-  // A delayed drain can commit until every node has finished its proposals.
+  // A delayed drain can commit until its node has finished its proposals, and then the controller.
+  yield* awaitProposals(scenario);
+  yield* awaitProposals(scenario);
   yield* scenario.waitFor(() => {
     const draining = [...cluster.image.nodes()].find(({ state }) => isLeaving(state));
-    const healthy = cluster.nodes.filter((node) => !scenario.faultyNodes.has(node));
-    if (!healthy.every(({ process }) => process?.control.core.isIdle)) return "pending proposals";
     if (draining === undefined) return null;
     propose({ kind: "undrain", node: draining.node, isMachine: false });
     return `node ${draining.node} is ${draining.state}`;
+  });
+}
+
+/** Waits until each healthy node has been idle. Under load, they may never be idle all at once. */
+function awaitProposals(scenario: Scenario): Task {
+  const busy = new Set(scenario.cluster.nodes);
+  return scenario.waitFor(() => {
+    for (const node of busy)
+      if (scenario.faultyNodes.has(node) || node.process?.control.core.isIdle) busy.delete(node);
+    return busy.size === 0 ? null : "pending proposals";
   });
 }
