@@ -562,7 +562,7 @@ export class ControlNode {
   }
 
   /** From the first chunk of the controller's snapshot until the data thread has applied it. */
-  get #isLoadingSnapshot(): boolean {
+  get isLoadingSnapshot(): boolean {
     const isApplied = this.#options.dataIndex() >= this.#replica.restoredIndex;
     return !isApplied || this.#snapshots.isReceiving(this.#now);
   }
@@ -576,7 +576,7 @@ export class ControlNode {
     const membership = this.#membership;
     const { ring } = membership;
     membership.updateRing(this.image, raft.configuration);
-    const dataAgeMs = membership.pollHeartbeat(this.#isLoadingSnapshot);
+    const dataAgeMs = membership.pollHeartbeat(this.isLoadingSnapshot);
     if (dataAgeMs !== null) {
       const heartbeat = {
         kind: "node-heartbeat",
@@ -688,7 +688,7 @@ export class ControlNode {
         this.#membership.onReport(from, message);
         return this.#membership.onHeartbeat(from, message.dataAgeMs);
       case "heartbeat-request": {
-        const dataAgeMs = this.#membership.dataAgeMs(this.#isLoadingSnapshot);
+        const dataAgeMs = this.#membership.dataAgeMs(this.isLoadingSnapshot);
         const { bootId } = this.#settings;
         const { report } = this.#membership;
         return this.#sendToNode(from, { kind: "node-heartbeat", bootId, dataAgeMs, ...report });

@@ -1,8 +1,10 @@
 // Topic creation, and a workload that repeatedly deletes and recreates a topic under traffic.
 
 import { ErrorCode } from "../../../src/base/error_code.ts";
+import { duringOutage } from "../checkers/convergence.ts";
 import { TopicModel } from "../checkers/topic_model.ts";
 import { Client, isOk } from "../client.ts";
+import type { SimNode } from "../node/node.ts";
 import type { Scenario, Task } from "../scenario.ts";
 import { fail } from "../violation.ts";
 import { consume } from "./consumers.ts";
@@ -55,14 +57,21 @@ export function* createTopic(
   // As in Kafka, a node that learns of a topic between a new producer's first two batches rejects
   // the first and accepts the second. It could also still serve an older topic of the same name.
   const { index } = image;
+  /** A snapshot from the controller applies only once it is durable, which a faulty disk delays. */
+  const restoring = new Set<SimNode>();
   yield* scenario.waitFor(() => {
+    for (const node of scenario.faultyNodes.keys())
+      if (image.nodeOf(node.id)?.isDiskImpaired && node.process?.control.core.isLoadingSnapshot)
+        restoring.add(node);
     const stale = nodes.find(
       (node) =>
         node.isReady &&
         (node.process?.data.image.index ?? index) < index &&
         !(scenario.faultyNodes.has(node) && image.nodeOf(node.id)?.state !== "active"),
     );
-    return stale === undefined ? null : `node ${stale.id} has stale metadata`;
+    if (stale === undefined) return null;
+    const isExcused = restoring.has(stale) && scenario.faultyNodes.has(stale);
+    return isExcused ? duringOutage : `node ${stale.id} has stale metadata`;
   });
 }
 
