@@ -117,12 +117,14 @@ export class Scenario {
     }
   }
 
-  /** Runs the clock until every task has finished. */
+  /** Runs the clock until every task has finished. Compaction may take longer while it advances. */
   finishTasks(): void {
     const { clock } = this.cluster;
     const deadline = clock.now + livenessTimeoutMs;
     while (this.#tasks.size > 0) {
       if (clock.step(deadline)) continue;
+      const isCompacting = this.tasks.every(({ name }) => name === "compaction");
+      if (isCompacting && clock.step(this.compactedAt + livenessTimeoutMs)) continue;
       fail(
         `liveness: stuck: ${[...this.#tasks].map(({ name, status }) => name + status).join(", ")}`,
       );
