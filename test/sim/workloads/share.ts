@@ -23,7 +23,7 @@ import type { SimNode } from "../node/node.ts";
 import { shareLockMs } from "../parameters.ts";
 import type { Scenario, Task } from "../scenario.ts";
 import { fail } from "../violation.ts";
-import { createTopic } from "./topics.ts";
+import { awaitMetadata, createTopic } from "./topics.ts";
 
 const { accept, release, reject, renew } = AcknowledgeType;
 const [groupId, deadLetterTopic] = ["queue", "dlq.events"];
@@ -129,7 +129,7 @@ function* run(queue: Queue): Task {
 }
 
 function* configure({ scenario, deliveryLimit }: Queue): Task {
-  const { cluster, random } = scenario;
+  const { random } = scenario;
   const client = new Client(scenario);
   const configs = Object.entries({
     "share.auto.offset.reset": "earliest",
@@ -146,13 +146,7 @@ function* configure({ scenario, deliveryLimit }: Queue): Task {
     if (isOk(response?.responses[0])) break;
     yield* scenario.think();
   }
-  const { index } = cluster.image;
-  yield* scenario.waitFor(() => {
-    const isStale = cluster.nodes.some(
-      (node) => node.isReady && (node.process?.data.image.index ?? index) < index,
-    );
-    return isStale ? "the group's configs" : null;
-  });
+  yield* awaitMetadata(scenario);
 }
 
 function* work(queue: Queue, partition: PartitionModel, memberId: string): Task {

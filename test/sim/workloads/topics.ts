@@ -16,7 +16,7 @@ export function* createTopic(
   model: TopicModel,
   configs: Readonly<Record<string, string>> = {},
 ): Task {
-  const { image, nodes } = scenario.cluster;
+  const { image } = scenario.cluster;
   const client = new Client(scenario);
   const { name, partitions } = model;
   const { parameters, random } = scenario;
@@ -56,6 +56,12 @@ export function* createTopic(
   scenario.createdTopics.set(image.topicByName(name)?.id ?? fail("a topic disappeared"), model);
   // As in Kafka, a node that learns of a topic between a new producer's first two batches rejects
   // the first and accepts the second. It could also still serve an older topic of the same name.
+  yield* awaitMetadata(scenario);
+}
+
+/** Waits until the metadata committed so far has reached every node that an outage lets it reach. */
+export function* awaitMetadata(scenario: Scenario): Task {
+  const { image, nodes } = scenario.cluster;
   const { index } = image;
   /** A snapshot from the controller applies only once it is durable, which a faulty disk delays. */
   const restoring = new Set<SimNode>();
