@@ -461,6 +461,21 @@ describe("controller", () => {
     expect(events).toEqual(["snapshot-too-large"]);
   });
 
+  test("a partial snapshot is dropped once the log has caught up, but not one that is being written", () => {
+    const store = { snapshot() {}, readSnapshot: () => null, log() {} };
+    const snapshots = new Snapshots(settings, controlLimits);
+    const configuration = { voters: [], outgoing: [], learners: [], removed: [] };
+    const mark = { index: 7, term: 1, configuration, bytes: 2 };
+    const isReceivingAfter = (chunk: Uint8Array, applied: number): boolean => {
+      snapshots.receive(mark, 0, chunk, 0, store);
+      snapshots.dropOvertaken(applied);
+      return snapshots.isReceiving(0);
+    };
+    expect(isReceivingAfter(Uint8Array.of(0), 6)).toBe(true);
+    expect(isReceivingAfter(Uint8Array.of(0), 7)).toBe(false);
+    expect(isReceivingAfter(Uint8Array.of(0, 0), 7)).toBe(true);
+  });
+
   test("only one snapshot is written at a time, and a failed one is retried later", () => {
     const fixture = new ControllerFixture().start();
     fixture.propose(1, create("t"));

@@ -544,6 +544,7 @@ export class ControlNode {
     this.#wall = wall;
     if (this.#raft !== null && this.#leaderTerm === 0) this.#replica.dropOverwritten(this.#raft);
     this.#replica.tick();
+    if (this.#raft !== null) this.#snapshots.dropOvertaken(this.#raft.applied);
     this.#snapshots.tick(this.#out);
     // A starved node's metadata is as stale as if it had no controller.
     this.#reachability.tick(now, this.#raft?.isStarved === true ? null : this.leader);

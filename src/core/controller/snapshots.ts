@@ -43,6 +43,7 @@ export class Snapshots {
     readonly mark: SnapshotMetadata;
     readonly bytes: Uint8Array;
     receivedAt: number;
+    isComplete: boolean;
   } | null = null;
 
   constructor(settings: Settings, limits: ControlLimits) {
@@ -157,11 +158,23 @@ export class Snapshots {
     // This node's own snapshot would be older, and must not replace the received one.
     this.#building = null;
     if (position === 0)
-      this.#incoming = { mark, bytes: new Uint8Array(mark.bytes), receivedAt: now };
+      this.#incoming = {
+        mark,
+        bytes: new Uint8Array(mark.bytes),
+        receivedAt: now,
+        isComplete: false,
+      };
     if (this.#incoming === null) return null;
     this.#incoming.receivedAt = now;
     this.#incoming.bytes.set(chunk, position);
-    return position + chunk.byteLength === mark.bytes ? this.#incoming.bytes : null;
+    this.#incoming.isComplete = position + chunk.byteLength === mark.bytes;
+    return this.#incoming.isComplete ? this.#incoming.bytes : null;
+  }
+
+  /** Releases a partial snapshot once the log has caught up with it, since Raft accepts no more of it. */
+  dropOvertaken(applied: Index): void {
+    if (this.#incoming?.isComplete === false && this.#incoming.mark.index <= applied)
+      this.#incoming = null;
   }
 
   /** Returns and releases the received snapshot. */
