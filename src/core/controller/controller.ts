@@ -547,8 +547,9 @@ export class ControlNode {
     if (this.#raft !== null) this.#snapshots.dropOvertaken(this.#raft.applied);
     this.#snapshots.tick(this.#out);
     // A starved node's metadata is as stale as if it had no controller.
-    this.#reachability.tick(now, this.#raft?.isStarved === true ? null : this.leader);
-    this.#proposals.expire(now, this.leader);
+    const isStarved = this.#raft?.isStarved === true;
+    this.#reachability.tick(now, isStarved ? null : this.leader);
+    this.#proposals.expire(now, this.leader, isStarved);
     this.#membership.tick(now);
     const bypassesSlowDisk = this.image.featureLevel >= diskMonitorLevel;
     const rotatesHeartbeats = this.#membership.ring.isEnabled;

@@ -72,8 +72,11 @@ export class Proposals {
     this.waiting.push({ ...proposer, command, deadline: now + proposalWaitMs });
   }
 
-  /** `controller` is the current one, as far as this node knows. */
-  expire(now: number, controller: NodeId | null): void {
+  /**
+   * `controller` is the current one, as far as this node knows. A starved node cannot apply the entry
+   * that a response waits for, so it lets the client retry on another node.
+   */
+  expire(now: number, controller: NodeId | null, isStarved: boolean): void {
     let expired = 0;
     while ((this.waiting[expired]?.deadline ?? Number.POSITIVE_INFINITY) <= now) expired += 1;
     for (const proposal of this.waiting.splice(0, expired))
@@ -87,9 +90,10 @@ export class Proposals {
     for (const [request, forwarded] of this.#forwarded) {
       if (controller !== null && controller !== forwarded.leader && forwarded.response === null)
         forwarded.deadline = Math.min(forwarded.deadline, now + formerControllerWaitMs);
-      if (forwarded.deadline > now) continue;
+      const isBlocked = isStarved && forwarded.response !== null;
+      if (forwarded.deadline > now && !isBlocked) continue;
       this.#forwarded.delete(request);
-      this.#respond(forwarded.proposal, timedOut(unknownOutcome), 0);
+      this.#respond(forwarded.proposal, timedOut(isBlocked ? stalledDisk : unknownOutcome), 0);
     }
   }
 
@@ -172,6 +176,8 @@ export class Proposals {
 
 const unknownOutcome =
   "the controller changed or did not respond; the command may have been applied";
+const stalledDisk =
+  "the controller has processed the command, but this node's disk does not respond; retry on another node";
 
 export function timedOut(message: string): Outcome {
   return { kind: "rejected", result: { code: ErrorCode.REQUEST_TIMED_OUT, message } };
