@@ -77,6 +77,27 @@ export const outageFaults: Readonly<Record<string, Fault>> = {
   },
 };
 
+/** Counts the rebuilds that find no active node in the lost node's rack or machine. */
+export function countLostDomains(scenario: Scenario): void {
+  const { cluster } = scenario;
+  cluster.observers.push({
+    onLog(_node, _level, event, fields) {
+      if (event !== "node-lost" || !("node" in fields)) return;
+      const domain = domainsOf(scenario).find((nodes) =>
+        nodes.some(({ id }) => id === fields.node),
+      );
+      if (domain?.every(({ id }) => cluster.image.nodeOf(id)?.state !== "active"))
+        scenario.count("lostDomains");
+    },
+  });
+}
+
+function domainsOf({ cluster: { nodes, options }, parameters }: Scenario): SimNode[][] {
+  const domainOf = ({ id }: SimNode) =>
+    parameters.outage === "rack" ? options.rackOf(id) : options.machineOf(id);
+  return [...Map.groupBy(nodes, domainOf).values()];
+}
+
 /** Ends the workloads during the outage, and then ends the outage. */
 export function runOutage(scenario: Scenario): void {
   const { cluster, parameters, random, trace } = scenario;
@@ -160,13 +181,11 @@ class Outage {
 
   constructor(scenario: Scenario) {
     const { cluster, parameters, random } = scenario;
-    const { nodes, options } = cluster;
+    const { nodes } = cluster;
     const width = parameters.replicationFactor;
     this.#scenario = scenario;
     if (parameters.outage !== "nodes") {
-      const domainOf = ({ id }: SimNode) =>
-        parameters.outage === "rack" ? options.rackOf(id) : options.machineOf(id);
-      const domains = [...Map.groupBy(nodes, domainOf).values()];
+      const domains = domainsOf(scenario);
       this.faulty = random.pick(domains);
       // The most replicas that any domain needs to hold.
       let share = 1;
@@ -224,10 +243,12 @@ class Outage {
       return "placement: the voters are still changing";
     if (!this.#leavesController(this.faulty)) return `placement: the voters do not survive ${loss}`;
     if (!this.isTolerated) return null;
-    // A drain may have emptied a domain, and only a rebalance moves replicas back there (ADR 64).
+    // A drain or a rebuild may have emptied a domain, and only a rebalance moves replicas back there
+    // (ADR 64).
     const { counters, parameters } = this.#scenario;
     const isRebalanceLate = parameters.autoRebalanceDelayMs > placementTimeoutMs;
-    if (parameters.outage !== "nodes" && isRebalanceLate && "drains" in counters) return null;
+    const wasEmptied = "drains" in counters || "lostDomains" in counters;
+    if (parameters.outage !== "nodes" && isRebalanceLate && wasEmptied) return null;
     for (const slot of slotsOf(this.#scenario)) {
       const epochs = image.epochsOf(slot);
       for (const { placement } of [epochs, unsealedEpoch(epochs) ?? epochs])

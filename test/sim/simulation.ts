@@ -18,7 +18,7 @@ import { checkMetadata } from "./checkers/metadata.ts";
 import { checkStriping, fillDisks } from "./checkers/striping.ts";
 import type { Observer } from "./cluster.ts";
 import { faults, injectFaults } from "./faults.ts";
-import { outageFaults, runOutage } from "./outage.ts";
+import { countLostDomains, outageFaults, runOutage } from "./outage.ts";
 import { drawParameters } from "./parameters.ts";
 import { SimRandom } from "./random.ts";
 import { Scenario, type Task } from "./scenario.ts";
@@ -109,6 +109,7 @@ export function simulate(seed: number, overrides: Overrides = {}, trace: Trace =
     scenario.finishTasks();
   }
   scenario.spawn("setup", startWorkloads(scenario));
+  if (parameters.outage !== "none") countLostDomains(scenario);
   injectFaults(scenario);
   if (parameters.outage !== "none") runOutage(scenario);
 
