@@ -77,17 +77,24 @@ export const outageFaults: Readonly<Record<string, Fault>> = {
   },
 };
 
-/** Counts the rebuilds that find no active node in the lost node's rack or machine. */
+/** Counts the rebuilds and the new topics that find no active node in a rack or machine. */
 export function countLostDomains(scenario: Scenario): void {
   const { cluster } = scenario;
+  const isEmpty = (domain: readonly SimNode[]): boolean =>
+    domain.every(({ id }) => cluster.image.nodeOf(id)?.state !== "active");
+  const seen = new Set<string>();
   cluster.observers.push({
+    onCommitted() {
+      const { size } = seen;
+      for (const { id } of cluster.image.topics()) seen.add(id);
+      if (seen.size > size && domainsOf(scenario).some(isEmpty)) scenario.count("lostDomains");
+    },
     onLog(_node, _level, event, fields) {
       if (event !== "node-lost" || !("node" in fields)) return;
       const domain = domainsOf(scenario).find((nodes) =>
         nodes.some(({ id }) => id === fields.node),
       );
-      if (domain?.every(({ id }) => cluster.image.nodeOf(id)?.state !== "active"))
-        scenario.count("lostDomains");
+      if (domain !== undefined && isEmpty(domain)) scenario.count("lostDomains");
     },
   });
 }
@@ -243,8 +250,8 @@ class Outage {
       return "placement: the voters are still changing";
     if (!this.#leavesController(this.faulty)) return `placement: the voters do not survive ${loss}`;
     if (!this.isTolerated) return null;
-    // A drain or a rebuild may have emptied a domain, and only a rebalance moves replicas back there
-    // (ADR 64).
+    // A drain, a rebuild or a new topic may have left out a domain, and only a rebalance moves replicas
+    // there (ADR 64).
     const { counters, parameters } = this.#scenario;
     const isRebalanceLate = parameters.autoRebalanceDelayMs > placementTimeoutMs;
     const wasEmptied = "drains" in counters || "lostDomains" in counters;
