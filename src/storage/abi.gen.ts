@@ -2,7 +2,7 @@
 // change that file instead.
 
 /** The `pyralog_abi_hash()` of a compatible library. */
-export const abiHash = 0xddaa8b01;
+export const abiHash = 0x8a654e84;
 
 export const Status = {
   ok: 0,
@@ -248,10 +248,9 @@ export const symbols = {
     args: ["u32", "u32", "buffer", "buffer_length", "buffer"],
     returns: "i32",
   },
-  // pyralog_stream_configure(store, stream, retention_ms, retention_bytes, erasure_interval_s,
-  //   batch_bytes_max)
+  // pyralog_stream_configure(store, stream, retention_ms, retention_bytes, erasure_interval_s)
   pyralog_stream_configure: {
-    args: ["u32", "u32", "f64", "f64", "u32", "u32"],
+    args: ["u32", "u32", "f64", "f64", "u32"],
     returns: "i32",
   },
   // pyralog_stream_disown(store, stream, start, end, shift, salt, is_foreign, is_foreign_length)

@@ -274,13 +274,12 @@ export class Store {
     return this.#view.getFloat64(layouts.StreamEntry.bytes, true);
   }
 
-  /** `erasureMs` is 0 for the directory's interval. The store keeps room for `batchBytesMax`. */
+  /** `erasureMs` is 0 for the directory's interval. */
   configureStream(
     stream: number,
     retentionMs: number,
     retentionBytes: number,
     erasureMs = 0,
-    batchBytesMax = 0,
   ): void {
     this.#check(
       this.#library.pyralog_stream_configure(
@@ -289,7 +288,6 @@ export class Store {
         safeInteger(retentionMs),
         safeInteger(retentionBytes),
         u32(Math.floor(erasureMs / 1000)),
-        u32(batchBytesMax),
       ),
       "failed to configure the stream",
     );

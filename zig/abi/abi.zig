@@ -268,12 +268,10 @@ fn stream_configure(
     retention_ms: f64,
     retention_bytes: f64,
     erasure_interval_s: u32,
-    batch_bytes_max: u32,
 ) callconv(.c) Status {
     const target = store_of(store) orelse return .stale;
     const ms = to_limit(retention_ms) orelse return .invalid;
     const bytes = to_limit(retention_bytes) orelse return .invalid;
-    Store.Allocation.expect_batch(target, batch_bytes_max);
     const status = target.stream_set_erasure(stream, erasure_interval_s);
     return if (status == .ok) target.stream_configure(stream, ms, bytes) else status;
 }
@@ -669,7 +667,7 @@ pub const functions = .{
     .{ "stream_list", .{ "store", "from", "names", "names_length", "out" }, &stream_list },
     .{
         "stream_configure",
-        .{ "store", "stream", "retention_ms", "retention_bytes", "erasure_interval_s", "batch_bytes_max" },
+        .{ "store", "stream", "retention_ms", "retention_bytes", "erasure_interval_s" },
         &stream_configure,
     },
     .{

@@ -9,7 +9,7 @@
 #include <stdint.h>
 
 /* The pyralog_abi_hash() of a compatible library. */
-#define PYRALOG_ABI_HASH 0xddaa8b01u
+#define PYRALOG_ABI_HASH 0x8a654e84u
 
 typedef int32_t pyralog_status;
 
@@ -387,8 +387,7 @@ pyralog_status pyralog_stream_configure(
     uint32_t stream,
     double retention_ms,
     double retention_bytes,
-    uint32_t erasure_interval_s,
-    uint32_t batch_bytes_max);
+    uint32_t erasure_interval_s);
 pyralog_status pyralog_stream_disown(
     uint32_t store,
     uint32_t stream,

@@ -324,17 +324,8 @@ export interface DiskEffects {
   ): void;
   /** Deletes everything below `offset`. */
   trim(slot: Slot, offset: Offset): void;
-  /**
-   * Sets the partition's retention limits; -1 means unlimited. `erasureMs` is its erasure interval. The
-   * store keeps disk space allocated for a batch of `batchBytesMax`.
-   */
-  setRetention(
-    slot: Slot,
-    retentionMs: number,
-    retentionBytes: number,
-    erasureMs: number,
-    batchBytesMax: number,
-  ): void;
+  /** Sets the partition's retention limits; -1 means unlimited. `erasureMs` is its erasure interval. */
+  setRetention(slot: Slot, retentionMs: number, retentionBytes: number, erasureMs: number): void;
   /** Lets the store drop these batches at any time, until `ownAll` or the next `open`. */
   disown(slot: Slot, rule: UnownedRule): void;
   /** Revokes the partition's rules at once: the batches that are still stored stay. */

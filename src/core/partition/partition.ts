@@ -819,7 +819,6 @@ export class Partitions {
       retentionMs,
       retentionBytes < 0 || isSizeCounted(this.#env, slot) ? none : retentionBytes,
       erasureIntervalOf(this.#env, topic),
-      topic.maxMessageBytes,
     );
   }
 }

@@ -27,33 +27,12 @@ pub fn AllocationType(comptime Store: type) type {
         /// The largest frame rejected in this window for lack of allocated space. Guarded by the
         /// store's lock.
         rejected_bytes: u32 = 0,
-        /// The space for the largest batch that any stream was configured for since the store
-        /// opened. Guarded by the store's lock.
-        batch_bytes_max: u64 = 0,
         /// The store's change count when the active segment's dead bytes were last too few to roll.
         changes_seen: ?u64 = null,
 
         /// The size of a new segment file.
         pub fn initial_bytes(store: *const Store) u32 {
             return @min(store.options.initial_file_bytes, store.options.segment_bytes);
-        }
-
-        /// The space that an idle store keeps ahead of its writer. It is refilled at three quarters,
-        /// which still holds the largest batch. Requires the lock.
-        fn idle_bytes(store: *const Store) u64 {
-            return @max(initial_bytes(store), store.allocation.batch_bytes_max / 3 * 4);
-        }
-
-        /// Keeps enough space allocated that a batch of this size is not rejected for lack of it.
-        pub fn expect_batch(store: *Store, length: u32) void {
-            // Headers, and the part of a segment that only state frames may use.
-            const bytes = @as(u64, length) + 2 * io_layer.direct_bytes + Store.Append.state_reserve(store);
-            store.lock.lock();
-            defer store.lock.unlock();
-
-            if (bytes <= store.allocation.batch_bytes_max) return;
-            store.allocation.batch_bytes_max = bytes;
-            store.maintenance_wakeup.notify();
         }
 
         /// The number of free segment files to keep for reuse.
@@ -86,7 +65,7 @@ pub fn AllocationType(comptime Store: type) type {
 
         /// Whether the active segment's file must grow soon. Requires the lock.
         pub fn is_low(store: *const Store, segment: *const Segment) bool {
-            return segment.unallocated > 0 and segment.available() < idle_bytes(store) / 4 * 3;
+            return segment.unallocated > 0 and segment.available() < initial_bytes(store) / 4 * 3;
         }
 
         /// Extends the file of the active or the next segment. Returns false if neither needs it
@@ -114,7 +93,7 @@ pub fn AllocationType(comptime Store: type) type {
             store.lock.lock();
             defer store.lock.unlock();
 
-            const ahead = @max(idle_bytes(store), 4 * recent_bytes(store)) +
+            const ahead = @max(initial_bytes(store), 4 * recent_bytes(store)) +
                 2 * @as(u64, store.allocation.rejected_bytes);
             const open = &store.segments.segments[store.open_file_id];
             if (open.unallocated > 0 and open.available() < ahead / 4 * 3) {
@@ -164,10 +143,7 @@ pub fn AllocationType(comptime Store: type) type {
                 store.lock.lock();
                 defer store.lock.unlock();
 
-                // The next segment is not written to before the active one has its full size.
-                const open = &store.segments.segments[store.open_file_id];
-                const kept = if (segment == open or open.unallocated == 0) idle_bytes(store) else initial_bytes(store);
-                const size = file_size(segment, needed + segment.used + kept);
+                const size = file_size(segment, needed + segment.used + initial_bytes(store));
                 if (size + initial_bytes(store) / 4 >= segment.allocated()) return;
                 // Before the truncation, so that no append claims the space.
                 segment.set_file_size(size);

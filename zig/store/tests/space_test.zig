@@ -467,37 +467,6 @@ test "space: a disk that is smaller than one segment accepts writes, and reuses 
     }
 }
 
-test "space: an idle store never rejects a batch of the size that it expects" {
-    var node: Node = undefined;
-    try node.init_disk(1 << 30);
-    defer node.deinit();
-
-    node.options.log_segment_bytes = 2 << 20;
-    node.options.log_ring_bytes = 1 << 20;
-    node.options.initial_file_bytes = initial_bytes;
-    try testing.expectEqual(.ok, node.open());
-    const id = try node.open_stream(0);
-    const buffer = try testing.allocator.alloc(u8, 400 << 10);
-    defer testing.allocator.free(buffer);
-
-    const bytes = batches.batch(buffer, .{ .body = 399 << 10, .max_timestamp = 1 });
-    Store.Allocation.expect_batch(node.log(), @intCast(bytes.len));
-    // Enough for several segments.
-    for (0..14) |base| {
-        node.idle();
-        var appended: abi.AppendResult = undefined;
-        try testing.expectEqual(.ok, Store.Append.append(node.log(), .{
-            .stream = id,
-            .epoch = 1,
-            .needs_sync = true,
-            .count = 1,
-            .base = @intCast(base),
-            .high_watermark = 0,
-            .bytes = bytes,
-        }, &appended));
-    }
-}
-
 test "space: small interleaved batches share reads, in sealed and active segments" {
     var node: Node = undefined;
     try node.init_growing();

@@ -423,7 +423,7 @@ pub fn AppendType(comptime Store: type) type {
             return bytes <= available;
         }
 
-        pub fn state_reserve(store: *const Store) u32 {
+        fn state_reserve(store: *const Store) u32 {
             return @min(limits.state_reserve_bytes, store.options.segment_bytes / 8);
         }
 

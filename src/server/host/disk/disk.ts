@@ -250,14 +250,8 @@ export class Disk {
     }
   }
 
-  setRetention(
-    slot: Slot,
-    ms: number,
-    bytes: number,
-    erasureMs: number,
-    batchBytesMax: number,
-  ): void {
-    this.#store.configureStream(this.#streams.of(slot), ms, bytes, erasureMs, batchBytesMax);
+  setRetention(slot: Slot, retentionMs: number, retentionBytes: number, erasureMs: number): void {
+    this.#store.configureStream(this.#streams.of(slot), retentionMs, retentionBytes, erasureMs);
   }
 
   disown(slot: Slot, rule: UnownedRule): void {
