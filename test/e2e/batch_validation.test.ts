@@ -327,7 +327,8 @@ test("batch validation: skipping an undecodable record over HTTP skips no other 
   await createTopic(connection, topic, { partitions: 2 });
   const append = (partition: number, value: string) =>
     send(urlOf(topic), "POST", { partition, value });
-  const value = Buffer.from("soon malformed");
+  // Another test stores the text of this file.
+  const value = Buffer.from("soon malformed".toUpperCase());
   await append(0, "before");
   await errorOf(topic, encodeBatch([{ key: null, value, timestamp: now }]));
   await append(0, "after");
