@@ -24,7 +24,7 @@ const advice: Readonly<Record<string, string>> = {
   INVALID_CONFIG: "list the configs: pyralog topic config NAME",
   MESSAGE_TOO_LARGE:
     "raise the topic's limit: pyralog topic config NAME --set max.message.bytes=BYTES",
-  INVALID_REPLICA_ASSIGNMENT: "list only existing nodes, each once: pyralog cluster",
+  INVALID_REPLICA_ASSIGNMENT: "list enough existing nodes, each once: pyralog cluster",
   NON_EMPTY_GROUP: "stop its members first: pyralog group describe GROUP",
   GROUP_SUBSCRIBED_TO_TOPIC:
     "stop them or change their subscription first: pyralog group describe GROUP",
