@@ -77,10 +77,11 @@ export async function list(
     const chosen = topics
       .filter((each) => internal === true || !each.internal)
       .toSorted((a, b) => (a.name < b.name ? -1 : 1));
-    const [offsets, sizes, factors] = await Promise.all([
+    const [offsets, sizes, factors, widths] = await Promise.all([
       fetchOffsetRanges(client, chosen),
       unlessDenied("sizes", client.admin.sizes()),
       client.admin.replicationFactors(chosen),
+      client.admin.stripeWidths(chosen),
     ]);
     const sizeOf = Map.groupBy(sizes, key);
     const rows = chosen.map(({ name, partitions, topicId, internal: isInternal }, i): Summary => {
@@ -96,7 +97,9 @@ export async function list(
           0,
         ),
         bytes: partitions.reduce(
-          (sum, { partition }) => sum + largestBytes(sizeOf.get(key({ topic: name, partition }))),
+          (sum, { partition }) =>
+            sum +
+            partitionBytes(sizeOf.get(key({ topic: name, partition })), widths[i]?.[partition]),
           0,
         ),
         totalBytes: sizes.reduce((sum, each) => sum + (each.topic === name ? each.bytes : 0), 0),
@@ -121,12 +124,11 @@ export async function list(
   });
 }
 
-/**
- * Size of the largest replica. This is the partition's size unless its batches use different
- * copysets.
- */
-function largestBytes(replicas: readonly PartitionSize[] = []): number {
-  return Math.max(0, ...replicas.map((replica) => replica.bytes));
+/** The size of one full replica. No node has that if the partition is striped. */
+function partitionBytes(replicas: readonly PartitionSize[] = [], stripeWidth = 0): number {
+  const sizes = replicas.map((replica) => replica.bytes);
+  const total = sizes.reduce((sum, size) => sum + size, 0);
+  return Math.max(0, ...sizes, stripeWidth === 0 ? 0 : Math.round(total / stripeWidth));
 }
 
 /**
@@ -229,19 +231,23 @@ export async function describe(target: Target, format: Format, name: string): Pr
     // This moves on from a node that is cut off. If the topic is missing, `topic` throws the reason.
     const { topics } = await client.admin.cluster([name]);
     const topic = topics[0] ?? (await client.admin.topic(name));
-    const [offsets, sizes, configs, moves, storage] = await Promise.all([
+    const [offsets, sizes, configs, moves, storage, [widths]] = await Promise.all([
       fetchOffsetRanges(client, [topic]),
       unlessDenied("sizes", client.admin.sizes(name)),
       unlessDenied("configs", client.admin.topicConfigs(name)),
       unlessDenied("reassignments", client.admin.reassignments(topic)),
       client.admin.storage(name),
+      client.admin.stripeWidths([topic]),
     ]);
     const sizeOf = Map.groupBy(sizes, key);
     const unknown = { start: null, end: null };
     const partitions = topic.partitions.map((each) => ({
       ...each,
       ...(offsets.get(key({ topic: name, partition: each.partition })) ?? unknown),
-      bytes: largestBytes(sizeOf.get(key({ topic: name, partition: each.partition }))),
+      bytes: partitionBytes(
+        sizeOf.get(key({ topic: name, partition: each.partition })),
+        widths?.[each.partition],
+      ),
     }));
     const set = configs.filter(({ source }) => source === "topic");
     const data = {

@@ -5,6 +5,7 @@ import { ErrorCode } from "../base/error_code.ts";
 import { partitionIndex } from "../base/ids.ts";
 import { apis } from "../wire/apis.ts";
 import { check, checkTopic, firstEntry, tolerateRepeat } from "./responses.ts";
+import { copysetCount, type CopysetList } from "../contracts/log/copyset.ts";
 import { tablesOf } from "./copysets.ts";
 import { KafkaError } from "./errors.ts";
 import { Groups } from "./groups.ts";
@@ -98,6 +99,14 @@ export class Admin {
     return topics.map(
       ({ name, partitions }) => tables.get(name)?.[0]?.width ?? partitions[0]?.replicas.length ?? 0,
     );
+  }
+
+  /** Returns, for each topic and partition, its replication factor if it is striped, and otherwise 0. */
+  async stripeWidths(topics: readonly TopicMetadata[]): Promise<readonly (readonly number[])[]> {
+    const tables = await tablesOf(this.#network, topics);
+    const widthOf = (table: CopysetList | undefined): number =>
+      table !== undefined && copysetCount(table) > 1 ? table.width : 0;
+    return topics.map(({ name }) => tables.get(name)?.map(widthOf) ?? []);
   }
 
   /** Queries every node. One that does not respond within `timeoutMs` is reported as unreachable. */

@@ -1,6 +1,7 @@
 // Real nodes free the blocks of a striped partition that they no longer own (ADR 103).
 
 import { expect, test } from "bun:test";
+import { cli } from "../harness/process/cli.ts";
 import { ClusterFixture } from "../harness/servers/cluster_fixture.ts";
 import { until } from "../harness/until.ts";
 
@@ -38,6 +39,15 @@ test("cluster: a lower replication factor frees one replica of a striped topic",
     );
     await fixture.expectRecordCount("striped", count);
     expect(await total("merge_errors_total")).toBe(0);
+
+    // No node has more than two thirds of this one.
+    await fill("spread", "per_record_coordinator", 2);
+    await until("the CLI gives its whole size", async () => {
+      const { out } = await cli(["topic", "list", "-o", "json", ...flags.slice(1)]);
+      const rows = JSON.parse(out) as readonly { readonly name: string; readonly bytes: number }[];
+      const { bytes = 0 } = rows.find(({ name }) => name === "spread") ?? {};
+      return Math.abs(bytes / (count * recordBytes) - 1) < 0.1;
+    });
   } finally {
     await fixture.dispose();
   }
