@@ -65,7 +65,7 @@ export const diskBugs: readonly ScriptedBug[] = [
     description: "the controller stops sending to a member with a stalled journal",
     edits: [["src/core/raft/replication.ts", "!raft.isBypassingDisk || index === 0", "true"]],
     test: [tests, "stalled follower keeps serving"],
-    violation: /timed out waiting for a response to CreateTopics/,
+    violation: /"errorCode": 7,/,
   },
   {
     name: "receipt-counts-as-durable",
