@@ -9,6 +9,12 @@ const recordBytes = 16 * 1024;
 const segmentBytes = 16 * 1024 * 1024;
 const count = 1100;
 
+interface Row {
+  readonly name: string;
+  readonly bytes: number;
+  readonly totalBytes: number;
+}
+
 test("cluster: a lower replication factor frees one replica of a striped topic", async () => {
   const fixture = await ClusterFixture.start(4, 1, {
     "replication.rebuild_delay_ms": 600_000,
@@ -44,9 +50,10 @@ test("cluster: a lower replication factor frees one replica of a striped topic",
     await fill("spread", "per_record_coordinator", 2);
     await until("the CLI gives its whole size", async () => {
       const { out } = await cli(["topic", "list", "-o", "json", ...flags.slice(1)]);
-      const rows = JSON.parse(out) as readonly { readonly name: string; readonly bytes: number }[];
-      const { bytes = 0 } = rows.find(({ name }) => name === "spread") ?? {};
-      return Math.abs(bytes / (count * recordBytes) - 1) < 0.1;
+      const rows = JSON.parse(out) as readonly Row[];
+      const { bytes = 0, totalBytes = 0 } = rows.find(({ name }) => name === "spread") ?? {};
+      // As on disk, the size includes batches that an epoch change has truncated and sent again.
+      return bytes >= count * recordBytes && bytes === Math.round(totalBytes / 2);
     });
   } finally {
     await fixture.dispose();
