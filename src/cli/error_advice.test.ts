@@ -12,6 +12,15 @@ test("cli: an internal topic gets different advice than an invalid topic name", 
   expect(toCommandError(new KafkaError(code, "topic a/b"))?.next).toStartWith("use letters");
 });
 
+test.each([
+  ["topic orders", "pyralog topic config"],
+  ["group workers", "pyralog group config"],
+  ["broker configs", "pyralog cluster config"],
+])("cli: an invalid config of %s names the command that lists them", (subject, command) => {
+  const error = new KafkaError(ErrorCode.INVALID_CONFIG, subject);
+  expect(toCommandError(error)?.next).toContain(command);
+});
+
 test("cli: a delivery timeout caused by NOT_ENOUGH_REPLICAS is a rejection, not an unreachable node", () => {
   const late = new UnreachableError("t/0", "not delivered", "NOT_ENOUGH_REPLICAS");
   const rejected = toCommandError(new KafkaError(ErrorCode.NOT_ENOUGH_REPLICAS, "t/0"));

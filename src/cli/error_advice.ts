@@ -66,6 +66,8 @@ function adviceFor({ codeName, subject, message }: KafkaError): string | null {
   // Kafka uses the same code for an invalid name and for an internal topic.
   if (codeName === "INVALID_TOPIC_EXCEPTION" && /^(topic )?__[\w.-]+(\/\d+)?$/.test(subject))
     return "this is an internal topic · to delete a group's offsets: pyralog group delete GROUP";
+  if (codeName === "INVALID_CONFIG" && subject.startsWith("group "))
+    return "list the configs: pyralog group config GROUP";
   if (codeName === "INVALID_CONFIG" && !subject.startsWith("topic "))
     return "list the configs: pyralog cluster config";
   if (codeName.endsWith("_AUTHORIZATION_FAILED"))
