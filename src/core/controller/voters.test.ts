@@ -3,15 +3,18 @@ import fc from "fast-check";
 import { type MemberId, memberId, nodeId } from "../../base/ids.ts";
 import { chooseMembers } from "./voters.ts";
 
-/** Uppercase letters are voters, lowercase are learners. `-` is offline, `!` is long offline. */
+/**
+ * Uppercase letters are voters, lowercase are learners. `-` is offline, `!` is long offline, and `?` is
+ * declared lost but sends heartbeats.
+ */
 function nextMembers(cluster: string): string | null {
-  const found = [...cluster.matchAll(/([A-Za-z])([-!]?)/g)];
+  const found = [...cluster.matchAll(/([A-Za-z])([-!?]?)/g)];
   const nodes = found.map(([, letter = "", mark], i) => ({
     member: memberId(letter.toLowerCase()),
     rack: null,
     machine: nodeId(i),
-    isAlive: mark === "",
-    isGone: mark === "!",
+    isAlive: mark === "" || mark === "?",
+    isGone: mark === "!" || mark === "?",
   }));
   const of = (isVoter: boolean) =>
     found
@@ -34,6 +37,7 @@ const cases: readonly (readonly [string, string | null, string])[] = [
   ["ABC-d", null, "a short outage changes nothing"],
   ["ABC!d", "ABDc", "a long outage replaces the voter"],
   ["ABC!d-", null, "an offline learner does not replace a voter"],
+  ["ABC?d?", null, "a lost learner does not replace a voter, only to be replaced itself"],
   ["ABCDE!f", "ABCDFe", "one learner replaces one voter"],
   ["ABC!D!E!fg", "ABCFGde", "as many voters are replaced as there are learners"],
 ];

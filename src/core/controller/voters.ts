@@ -52,7 +52,9 @@ export function chooseMembers(
 ): Members | null {
   const registered = nodes.filter(({ member }) => voters.includes(member));
   const unregistered = voters.filter((voter) => !nodes.some(({ member }) => member === voter));
-  const spares = nodes.filter(({ member, isAlive }) => isAlive && learners.includes(member));
+  const spares = nodes.filter(
+    ({ member, isAlive, isGone }) => isAlive && !isGone && learners.includes(member),
+  );
   const usable = [
     ...registered.filter(({ isAlive, isGone }) => isAlive && !isGone),
     ...registered.filter(({ isAlive, isGone }) => !isAlive && !isGone),
