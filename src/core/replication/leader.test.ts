@@ -235,6 +235,33 @@ test.each([
   expect(node.replicator.windows.resentBytes).toBe(resentBytes);
 });
 
+test("leader: a table that adds a node waits for every replica of the batches in flight", () => {
+  const { node, produce, acknowledge } = leading();
+  produce();
+  const placement = placementOf([
+    [0, 1, 2],
+    [1, 2, 3],
+  ]);
+  node.apply({ ...epochsOf({ leader: 0 }), placement });
+  acknowledge(0, [0, 1]);
+  node.tick(1);
+  expect(node.proposals).toEqual([]);
+  acknowledge(0, [2]);
+  expect(node.proposals).toMatchObject([{ kind: "soft-bump", end: 1 }]);
+});
+
+test.each([
+  ["drops a node ends the epoch at once", [0, 1, 3], 0],
+  ["keeps its nodes waits only until commits stall", [2, 1, 0], 500],
+])("leader: a table that %s", (_, copyset, waitMs) => {
+  const { node, produce } = leading();
+  produce();
+  node.apply({ ...epochsOf({ leader: 0 }), placement: placementOf([copyset]) });
+  expect(node.proposals).toHaveLength(waitMs === 0 ? 1 : 0);
+  node.tick(waitMs);
+  expect(node.proposals).toMatchObject([{ kind: "soft-bump", end: 0 }]);
+});
+
 test("leader: a sole replica resends every batch after a dropped one at once", () => {
   const { node, produce } = leading({ resendMs: 100 }, placementOf([[0]], 1));
   produce();

@@ -16,6 +16,7 @@ import { elementAt } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import {
   blockOf,
+  hasMember,
   isSoleMember,
   memberAt,
   nodesetOf,
@@ -492,14 +493,17 @@ export class Leader {
 
   /**
    * Stops appending, and proposes a soft bump. The next epoch has to resend the uncommitted batches,
-   * so the leader waits for them until commits stall for `drainMs`. It always waits for a batch that
-   * it cannot resend.
+   * so the leader waits for them until commits stall for `drainMs`. Unless the epoch needs repair
+   * anyway, it also waits for the last members, whose repair would pull batches that are still in
+   * flight. It always waits for a batch that it cannot resend.
    */
   freeze(now: number, effects: ReplicationEffects, drainMs = 0): void {
     if (this.isFrozen) return;
     this.drainMs = this.isOpen ? drainMs : Math.min(this.drainMs, drainMs);
     const canWait = now - this.committedAt < this.drainMs;
-    const mustWait = this.uncommitted().some(({ batch }) => canWait || batch === null);
+    const mustWait =
+      this.uncommitted().some(({ batch }) => canWait || batch === null) ||
+      (canWait && this.committedCount > 0 && this.missed.size === 0);
     this.state = mustWait ? "draining" : "frozen";
     if (this.state === "frozen") this.propose(now, effects);
   }
@@ -515,7 +519,12 @@ export class Leader {
   applyEpochs(epochs: PartitionEpochs, now: number, effects: ReplicationEffects): boolean {
     assert(epochs.current >= this.epoch, "a leader's epoch is in the metadata");
     if (epochs.current === this.epoch) {
-      if (!samePlacement(epochs.placement, this.placement)) this.freeze(now, effects);
+      if (samePlacement(epochs.placement, this.placement)) return true;
+      // A node may have left the table because it does not respond.
+      const isPlanned = nodesetOf(this.placement.table).every((node) =>
+        hasMember(epochs.placement.table, node),
+      );
+      this.freeze(now, effects, isPlanned ? this.limits.laggingMs : 0);
       return true;
     }
     const next = epochRecord(epochs, epochs.current);
