@@ -141,7 +141,7 @@ export async function growth(): Promise<Outcome> {
         (id) => Math.abs(shareOf(id) - 1) <= 0.2,
       ),
       "old records stay on their nodes": isUnmoved,
-      "growing repairs no more than is in flight": copiedToGrow <= bufferBytes,
+      "growing copies nothing": copiedToGrow === 0,
       "a rebalance copies no more than is in flight": copiedToRebalance <= bufferBytes,
       "a drain copies at most 1.3 times what the node stored": figures.copied_per_stored <= 1.3,
     };
