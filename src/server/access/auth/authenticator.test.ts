@@ -171,3 +171,13 @@ test("scram: a first message may have the longest name, but no padding for the c
   expect(scram.parseClientFirst(`n,a=${name},n=${name},r=${"r".repeat(400)}`)).not.toBeNull();
   expect(scram.parseClientFirst(`n,,n=alice,r=${"r".repeat(3000)}`)).toBeNull();
 });
+
+test("auth: a password that is changed while it is being hashed is rejected", async () => {
+  const changed = await newUser("carol", "new");
+  users.set(await newUser("carol", "old"));
+  spyOn(scram, "isPasswordValid").mockImplementation(() => {
+    users.set(changed);
+    return Promise.resolve(true);
+  });
+  expect(await create().checkPassword({ ...alice, user: "carol" }, "old")).toBe(invalidCredentials);
+});

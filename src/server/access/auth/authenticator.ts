@@ -127,7 +127,10 @@ export class Authenticator {
         // The user may be replaced while the password is being hashed.
         const accepted = this.loginOf(attempt);
         const isValid = await isPasswordValid(mechanism, credential, password);
-        return isValid ? accepted : invalidCredentials;
+        // Otherwise the old password could start a session that the new one signs.
+        const { storedKey } = this.credentialOf(attempt.user, mechanism);
+        const isCurrent = Bun.deepEquals(storedKey, credential.storedKey);
+        return isValid && isCurrent ? accepted : invalidCredentials;
       }),
     );
   }
