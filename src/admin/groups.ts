@@ -2,6 +2,7 @@
 
 import { ErrorCode } from "../base/error_code.ts";
 import { noTopicId, partitionIndex } from "../base/ids.ts";
+import { groupPartitionsMax } from "../base/limits.ts";
 import { assignmentOf, describedPartitions } from "../wire/assignment.ts";
 import { checkResult, type Endpoint, keyOf, type PartitionId } from "./endpoint.ts";
 import { deleteShareOffsets, describeShareProgress, type ShareProgress } from "./share_groups.ts";
@@ -79,6 +80,13 @@ export async function describeGroup(node: Endpoint, group: string): Promise<Grou
   // DescribeGroups reports a KIP-848 group as missing.
   if (result?.groupState === "Dead") return describeConsumerGroup(node, group);
   const found = checkResult(node, result, `group ${group}`);
+  // The group's leader chooses the assignments, so one limit covers all members.
+  let countLeft: number = groupPartitionsMax;
+  const partitionsOf = (bytes: Uint8Array): PartitionId[] => {
+    const assigned = [...assignmentOf(bytes, countLeft)];
+    countLeft -= assigned.length;
+    return assigned;
+  };
   return {
     group,
     state: found.groupState,
@@ -90,7 +98,7 @@ export async function describeGroup(node: Endpoint, group: string): Promise<Grou
       instanceId: member.groupInstanceId,
       clientId: member.clientId,
       host: member.clientHost.replace(/^\//, ""),
-      assigned: found.protocolType === "consumer" ? [...assignmentOf(member.memberAssignment)] : [],
+      assigned: found.protocolType === "consumer" ? partitionsOf(member.memberAssignment) : [],
     })),
   };
 }

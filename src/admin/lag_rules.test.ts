@@ -208,3 +208,19 @@ test("admin: the time to catch up includes the partitions that a new group has n
   expect(beside({})).toMatchObject({ trend: "shrinking", catchUpSeconds: 341 });
   expect(beside({ lag: 0 }).trend).toBeNull();
 });
+
+test("lag: throttled clients and unsubscribed topics are not scanned for each partition", () => {
+  let reads = 0;
+  const counted = <T>(all: T[]): T[] =>
+    new Proxy(all, { get: (target, key) => ((reads += 1), Reflect.get(target, key)) });
+  const names = Array.from({ length: 200 }, (_, i) => `other${i}`);
+  explain(
+    {},
+    {
+      partitions: names.map((_, i) => partition(i)),
+      unsubscribedTopics: counted(names),
+      throttled: counted(names.map((clientId) => ({ clientId, host: "h", quota: "q", limit: 1 }))),
+    },
+  );
+  expect(reads).toBeLessThan(10 * names.length);
+});

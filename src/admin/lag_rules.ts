@@ -171,6 +171,11 @@ interface DerivedFacts extends GroupFacts {
   readonly isGaining: boolean;
   /** Sums over each topic's partitions. */
   readonly totals: ReadonlyMap<string, { count: number; lag: number; produceRate: number }>;
+  readonly unsubscribed: ReadonlySet<string>;
+  readonly throttles: ReadonlyMap<
+    GroupMember | undefined,
+    GroupFacts["throttled"][number] | undefined
+  >;
 }
 
 interface Rule {
@@ -187,10 +192,9 @@ function memberName({ clientId, host }: Pick<GroupMember, "clientId" | "host">):
   return `client "${clientId}" on ${host}`;
 }
 
-function throttleOf({ member }: PartitionFacts, { throttled }: GroupFacts) {
-  return throttled.find(
-    ({ clientId, host }) => clientId === member?.clientId && host === member.host,
-  );
+function throttlesOf({ group, throttled }: GroupFacts): DerivedFacts["throttles"] {
+  const byName = new Map(throttled.toReversed().map((each) => [memberName(each), each]));
+  return new Map(group.members.map((member) => [member, byName.get(memberName(member))]));
 }
 
 /** The members have had time to show how fast they are. */
@@ -210,11 +214,11 @@ function ratesOf(partitions: readonly PartitionFacts[]): string {
 const causeRules: readonly Rule[] = [
   {
     code: "unsubscribed-topic",
-    select: ({ topic, lag }, { group, unsubscribedTopics }) =>
+    select: ({ topic, lag }, { group, unsubscribed }) =>
       group.state === "Stable" &&
       group.protocol === "consumer" &&
       lag !== 0 &&
-      unsubscribedTopics.includes(topic) &&
+      unsubscribed.has(topic) &&
       topic,
     explain: ([{ topic }], { group }) => [
       `no member subscribes to ${topic}, but its old offsets still count as lag`,
@@ -263,9 +267,14 @@ const causeRules: readonly Rule[] = [
   },
   {
     code: "quota",
-    select: (each, facts) => hasUnread(each) && (throttleOf(each, facts) ?? false),
+    select: (each, facts) => hasUnread(each) && (facts.throttles.get(each.member) ?? false),
     explain([first], facts) {
-      const { quota = "", limit = 0, clientId = "", host = "" } = throttleOf(first, facts) ?? {};
+      const {
+        quota = "",
+        limit = 0,
+        clientId = "",
+        host = "",
+      } = facts.throttles.get(first.member) ?? {};
       const option = quota === "consumer_byte_rate" ? "--fetch RATE" : "--request PERCENT";
       return [
         `${memberName({ clientId, host })} is throttled by the quota ${quota}=${limit}`,
@@ -423,7 +432,14 @@ export function diagnose(
     progress ? (1 - trendShareMin) * progress.consumeRate - progress.produceRate : 0,
   );
   const isGaining = trend.trend === "shrinking" || netRate > 0;
-  const facts = { ...group, totals: new Map(totals), busyMembers, isGaining };
+  const facts = {
+    ...group,
+    totals: new Map(totals),
+    busyMembers,
+    isGaining,
+    unsubscribed: new Set(group.unsubscribedTopics),
+    throttles: throttlesOf(group),
+  };
   const without = (keys: ReadonlySet<string>) =>
     group.partitions.filter((each) => !keys.has(keyOf(each)));
   const causes: LagFinding[] = [];

@@ -11,7 +11,10 @@ export interface AssignedPartition {
 const decoder = new TextDecoder();
 
 /** The bytes come from a client. Returns an empty list if they are malformed or too large. */
-export function assignmentOf(bytes: Uint8Array): readonly AssignedPartition[] {
+export function assignmentOf(
+  bytes: Uint8Array,
+  countMax: number = groupPartitionsMax,
+): readonly AssignedPartition[] {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   const assigned: AssignedPartition[] = [];
   let at = 2;
@@ -25,7 +28,7 @@ export function assignmentOf(bytes: Uint8Array): readonly AssignedPartition[] {
       at += 2 + length;
       const count = view.getInt32(at);
       at += 4;
-      if (length > topicNameMax || assigned.length + count > groupPartitionsMax) return [];
+      if (length > topicNameMax || assigned.length + count > countMax) return [];
       for (let j = 0; j < count; j += 1, at += 4)
         assigned.push({ topic, partition: view.getInt32(at) });
     }
