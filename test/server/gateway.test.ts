@@ -3,6 +3,7 @@
 import { heapStats } from "bun:jsc";
 import { afterAll, expect, spyOn, test } from "bun:test";
 import { connect } from "node:net";
+import { describeGroup } from "../../src/admin/admin.ts";
 import { partitionIndex } from "../../src/base/ids.ts";
 import { frameWithSchemaId } from "../../src/contracts/log/schema_frame.ts";
 import { anonymousIdentity } from "../../src/server/access/auth/identity.ts";
@@ -251,4 +252,74 @@ test("gateway: neither fetched records nor a shared batch outlast a permission",
   const ended = new Session(gateway, caller, { ...anonymousIdentity, isValid: () => false });
   const record = { ...recordOf(1), partition: null };
   expect(() => new Coalescer().add(ended, topic, record)).toThrow("expired");
+});
+
+test("http: a request is charged for its head, its wait for the registry and an unread body", async () => {
+  const reservedBy = async (path: string, init: RequestInit = {}): Promise<number> => {
+    using reserve = spyOn(Session.prototype, "reserve");
+    await (await handle(path, init)).text();
+    return reserve.mock.calls.reduce((sum, [bytes]) => sum + bytes, 0);
+  };
+  const headers = { "content-type": "application/json" };
+  const lease = Buffer.from(JSON.stringify(new Array(1000).fill([]))).toString("base64url");
+  const before = requests.used;
+  for (const [path, init, bytesMin, bytesMax] of [
+    ["/v1/whoami", {}, 1, 500],
+    ["/v1/whoami", { headers: { padding: "x".repeat(15_000) } }, 30_000, 31_000],
+    ["/registry/config", {}, 8000, 9000],
+    ["/v1/topics/none", { method: "DELETE" }, 1, 500],
+    ["/v1/topics/none", { method: "DELETE", headers, body: "{}" }, 1e6, 2e6],
+    ["/v1/topics/narrow/records", { method: "POST", headers, body: '{"value":1}' }, 1, 1000],
+    ["/v1/groups/g/ack", { method: "POST", headers, body: JSON.stringify({ lease }) }, 1e5, 2e5],
+  ] as const)
+    expect(await reservedBy(path, init)).toBeWithin(bytesMin, bytesMax);
+  await until("it is released", () => requests.used <= before);
+});
+
+test("http: no route lets Elysia read a body", async () => {
+  for (const { method, path } of app.routes) {
+    if (["GET", "HEAD", "WS", "ALL"].includes(method) || path.startsWith("/pyralog")) continue;
+    const init = { method, headers: { "content-type": "text/plain" }, body: "x" };
+    const request = new Request(`http://localhost${path.replace(/:\w+/g, "99")}?unknown`, init);
+    await (await app.handle(request)).text();
+    expect([method, path, request.bodyUsed]).toEqual([method, path, false]);
+  }
+});
+
+test("http: a JSON response that cannot fit in its pool is not built", async () => {
+  const { capacity } = responses;
+  responses.capacity = 10_000;
+  const response = await handle("/v1/topics/wide/partitions");
+  responses.capacity = capacity;
+  expect([response.status, await response.text()]).toEqual([
+    413,
+    expect.stringContaining("exceeds"),
+  ]);
+});
+
+test("http: only the start of an Accept header is parsed", async () => {
+  const headers = { accept: `${"a/b,".repeat(1000)}application/json` };
+  expect((await handle("/v1/topics/narrow/records", { headers })).status).toBe(406);
+});
+
+test("gateway: the only owner waits for a time slice once a turn is long", async () => {
+  await new Promise(setImmediate);
+  const start = performance.now();
+  using clock = spyOn(performance, "now");
+  using tryStart = spyOn(host.slices, "tryStart");
+  for (const elapsedMs of [0, 1000]) {
+    clock.mockReturnValue(start + elapsedMs);
+    void gateway.nextSlice(writer.owner);
+  }
+  expect(tryStart.mock.calls.at(-1)).toEqual([writer.owner, true]);
+});
+
+test("admin: one limit covers the assignments of all members of a group", async () => {
+  const memberAssignment = Buffer.alloc(13 + 4 * 60_000);
+  memberAssignment.write("000000000001000174", "hex");
+  memberAssignment.writeInt32BE(60_000, 9);
+  const members = new Array(3).fill({ clientHost: "", memberAssignment });
+  const groups = [{ errorCode: 0, protocolType: "consumer", members }];
+  const group = await describeGroup({ call: () => Promise.resolve({ groups }) } as never, "g");
+  expect(group.members.map(({ assigned }) => assigned.length)).toEqual([60_000, 0, 0]);
 });

@@ -1,7 +1,7 @@
 // The memory and the deadline of a request body while it is being read.
 
 import type { Budget, Claim } from "../../base/budget.ts";
-import { gatewayRequestBytes, receiveTimeoutMs, smallRequestBytesMax } from "../../base/limits.ts";
+import { gatewayRequestBytes, receiveTimeoutMs } from "../../base/limits.ts";
 import { busy, Problem } from "./problems.ts";
 
 /** A client may send one byte per chunk. */
@@ -59,11 +59,11 @@ export class PendingBody {
 
   /**
    * Waits for the whole body, which stays charged until the request ends. Rejects with `slow-body` if
-   * it misses its deadline, and with `busy` if it is evicted.
+   * it misses its deadline, and with `busy` if it is evicted. `smallBodyBytes` is what `read` does not `add`.
    */
-  async complete<T>(read: () => Promise<T>): Promise<T> {
+  async complete<T>(read: () => Promise<T>, smallBodyBytes = 0): Promise<T> {
     const { gateway, owner } = this.#session;
-    this.add(gatewayRequestBytes);
+    this.add(gatewayRequestBytes + smallBodyBytes);
     gateway.bodies.add(this);
     const body = await new Promise<T>((resolve, reject) => {
       this.fail = reject;
@@ -73,7 +73,8 @@ export class PendingBody {
     this.#session.retain(bytes);
     this.release();
     // Many bodies can end in one turn, and parsing a large one takes tens of milliseconds.
-    if (bytes > smallRequestBytesMax) await gateway.nextSlice(owner);
+    // Only a body that is announced to be tiny has had a time slice with its head.
+    if (this.#readerBytes > 0 || bytes > 2 * gatewayRequestBytes) await gateway.nextSlice(owner);
     return body;
   }
 

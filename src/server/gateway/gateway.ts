@@ -33,6 +33,8 @@ export interface Stream {
 
 /** How long one turn of the event loop may go on sending requests. */
 const turnMsMax = 10;
+/** After this long, even the only owner waits for time slices, so that replication goes on. */
+const longTurnMs = 100;
 
 export class Gateway {
   readonly log: Log;
@@ -58,7 +60,7 @@ export class Gateway {
   #requestsInFlight = 0;
   #roundRobin = 0;
   #isStopped = false;
-  /** When this turn sent its first request, in monotonic ms, and the end of the turn. */
+  /** When this turn started its first request, in monotonic ms, and the end of the turn. */
   #turn: { readonly start: number; readonly end: Promise<void> } | null = null;
 
   /** `peers` is null if the node has no peer listener. */
@@ -102,9 +104,13 @@ export class Gateway {
    * thousands would keep other owners from even asking for a time slice. Waiters resume in order.
    */
   #nextTurn(): Promise<void> | null {
-    const now = performance.now();
+    const { start, end } = this.#currentTurn();
+    return performance.now() - start < turnMsMax ? null : end;
+  }
+
+  #currentTurn() {
     this.#turn ??= {
-      start: now,
+      start: performance.now(),
       end: new Promise((resolve) =>
         setImmediate(() => {
           this.#turn = null;
@@ -112,7 +118,7 @@ export class Gateway {
         }),
       ),
     };
-    return now - this.#turn.start < turnMsMax ? null : this.#turn.end;
+    return this.#turn;
   }
 
   /**
@@ -122,7 +128,8 @@ export class Gateway {
   nextSlice(owner: string, hold?: (onEvict: () => void) => Claim, bytes = 0): Promise<void> | null {
     const { slices } = this.#host;
     this.checkMemory();
-    if (slices.tryStart(owner)) return null;
+    const { start } = this.#currentTurn();
+    if (slices.tryStart(owner, performance.now() - start > longTurnMs)) return null;
     const { promise, resolve } = Promise.withResolvers<void>();
     const cancel = slices.wait(owner, () => {
       claim?.resize(0);

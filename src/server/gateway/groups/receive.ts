@@ -54,7 +54,7 @@ const surplusMax = 1024;
 const startWaitMs = 1000;
 const startIntervalMs = 5000;
 /** By group and topic: those that this node has started at every leader within the interval. */
-const started = new Set<string>();
+const started = new Set<number | bigint>();
 const startedMax = 1000;
 /** A partition with one of these errors does not keep the others from being read. */
 const transientCodes: ReadonlySet<number> = new Set([
@@ -129,7 +129,7 @@ export class Receive {
    * a record from one leader would leave the others to skip what is produced next.
    */
   async #startGroup(leaders: Map<NodeId, PartitionIndex[]>, topic: Topic): Promise<void> {
-    const key = topic.id + this.#group;
+    const key = Bun.hash(topic.id + this.#group);
     if (leaders.size === 1 || started.has(key)) return;
     const signal = AbortSignal.any([this.#abort.signal, AbortSignal.timeout(startWaitMs)]);
     await Promise.allSettled(this.#probe(leaders, topic, 0, signal));

@@ -26,11 +26,19 @@ function isPublicPath(path: string): boolean {
 
 /** Bun buffers this much of a body that is not being read, and does not say how much has arrived. */
 const bufferedBytesMax = 1024 * 1024;
+const headerOverheadChars = 16;
 
-function bufferedBytesOf({ method, headers }: Request): number {
+export function bufferedBytesOf({ method, headers }: Request): number {
   if (method === "GET" || method === "HEAD") return 0;
   const length = Number(headers.get("content-length") ?? Number.NaN);
   return length >= 0 ? Math.min(length, bufferedBytesMax) : bufferedBytesMax;
+}
+
+/** The URL and the headers, as Bun holds them and as strings. HTTP/2 can repeat 16 KiB in a few bytes. */
+function headBytesOf({ url, headers }: Request): number {
+  let chars = url.length;
+  for (const [name, value] of headers) chars += name.length + value.length + headerOverheadChars;
+  return 2 * chars;
 }
 
 /** Null marks a request for a public path on a listener that authenticates. */
@@ -38,8 +46,13 @@ const identities = new WeakMap<Request, Identity | null>();
 
 const sessions = new WeakMap<Request, Session>();
 
-/** Creates the request's session on first use. */
-export function sessionOf(gateway: Gateway, request: Request, server: Elysia["server"]): Session {
+/** Creates the request's session on first use. Throws `busy` if `isCharged` and its head does not fit. */
+export function sessionOf(
+  gateway: Gateway,
+  request: Request,
+  server: Elysia["server"],
+  isCharged = true,
+): Session {
   const known = sessions.get(request);
   if (known !== undefined) return known;
   const identity = identityOf(request);
@@ -48,6 +61,7 @@ export function sessionOf(gateway: Gateway, request: Request, server: Elysia["se
   const session = new Session(gateway, caller, identity).continueTrace(request);
   session.socket = gateway.sockets.identify(server?.port ?? 0, peer, session.owner);
   sessions.set(request, session);
+  if (isCharged) session.reserve(headBytesOf(request));
   return session;
 }
 

@@ -42,6 +42,15 @@ test("http: a large body waits for its owner's time slice before it is parsed", 
   expect(events).toEqual(["slice", "parse"]);
 });
 
+test("http: a small body is charged and sliced too", async () => {
+  const session = sessionsOf(1e6)("a");
+  const counts = { bytes: 0, slices: 0 };
+  session.retain = (bytes) => void (counts.bytes += bytes);
+  session.gateway.nextSlice = () => ((counts.slices += 1), null);
+  await withBody(session, post("x".repeat(8000), { "content-length": "8000" }), 1e6, () => {});
+  expect([counts.bytes > 12_000, counts.slices]).toEqual([true, 1]);
+});
+
 test("http: a slow body is charged what has arrived, and times out", async () => {
   const session = sessionsOf(1e6)("a");
   const { budgets, bodies } = session.gateway;

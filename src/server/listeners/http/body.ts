@@ -158,7 +158,7 @@ export async function withBody<T>(
   ) {
     const pending = new PendingBody(session);
     try {
-      const body = await pending.complete(() => request.arrayBuffer());
+      const body = await pending.complete(() => request.arrayBuffer(), length);
       return await use(new Uint8Array(body));
     } finally {
       pending.release();

@@ -29,13 +29,15 @@ export function requireContentType(request: Request, supported: readonly string[
 
 /** All our text is UTF-8. Offering the parameter lets an `Accept` value that names it match. */
 const charset = ";charset=utf-8";
+/** Negotiator takes quadratic time. */
+const acceptCharsMax = 1024;
 
 /**
  * Returns the offered media type that the client prefers, or the first one if it has no preference.
  * Throws a 406 problem if none is acceptable. Source: RFC 9110, 12.5.1.
  */
 export function negotiate(request: Request, offered: readonly string[]): string {
-  const accept = request.headers.get("accept") || "*/*";
+  const accept = request.headers.get("accept")?.slice(0, acceptCharsMax) || "*/*";
   const best = new Negotiator({ headers: { accept } }).mediaType(
     offered.map((type) => type + charset),
   );

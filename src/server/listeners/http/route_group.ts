@@ -2,8 +2,9 @@
 
 import { type Context, type DocumentDecoration, Elysia, ElysiaCustomStatusResponse } from "elysia";
 import type { Gateway } from "../../gateway/gateway.ts";
-import { checkRoute } from "./route_rules.ts";
-import { findSession, sessionOf } from "./authentication.ts";
+import { Problem } from "../../gateway/problems.ts";
+import { checkRoute, readsOwnBody } from "./route_rules.ts";
+import { bufferedBytesOf, findSession, sessionOf } from "./authentication.ts";
 import { respond } from "./responses.ts";
 
 /**
@@ -15,19 +16,22 @@ export function routeGroup(
   detail: DocumentDecoration,
   ruleNameOf = (route: string): string => route,
 ) {
-  return (
-    new Elysia({ detail })
-      .derive(({ request, server }) => ({
-        session: sessionOf(gateway, request, server),
-        disableTimeout: (): void => server?.timeout(request, 0),
-      }))
-      .mapResponse(({ request, responseValue, set }) => serialize(request, responseValue, set))
-      .onTransform(({ session, request, route, params }) =>
-        checkRoute(session, request.method, ruleNameOf(route), params),
-      )
+  return new Elysia({ detail })
+    .derive(({ request, server }) => ({
+      session: sessionOf(gateway, request, server),
+      disableTimeout: (): void => server?.timeout(request, 0),
+    }))
+    .mapResponse(({ request, responseValue, set }) => serialize(request, responseValue, set))
+    .onTransform(({ session, request, route, params }) =>
+      checkRoute(session, request.method, ruleNameOf(route), params),
+    )
+    .onBeforeHandle(({ session, request, route }) => {
       // The body may arrive long after the login, and some routes write as the node itself.
-      .onBeforeHandle(({ session }) => session.checkLogin())
-  );
+      session.checkLogin();
+      if (readsOwnBody(request.method, route) || request.bodyUsed) return;
+      const unreadBytes = bufferedBytesOf(request);
+      if (unreadBytes > 0 && request.body !== null) session.reserve(unreadBytes);
+    });
 }
 
 /** Leaves everything but a string or a plain JSON value to Elysia. */
@@ -39,15 +43,32 @@ function serialize(request: Request, result: unknown, set: Context["set"]): Resp
   const isJson = Array.isArray(value) || value?.constructor === Object;
   if (session === undefined || (!isJson && typeof result !== "string")) return undefined;
   const type = String(set.headers["content-type"] ?? "application/json");
-  const body = typeof value === "string" ? value : JSON.stringify(value);
+  const body =
+    typeof value === "string"
+      ? value
+      : stringify(value, session.gateway.budgets.responses.capacity);
   return respond(session, body, { status, headers: { "content-type": type } });
+}
+
+/** Stops early, because repeated names and escapes can make the text far larger than the value. */
+function stringify(value: unknown, charsMax: number): string {
+  let chars = 0;
+  return JSON.stringify(value, (key, each: unknown) => {
+    chars += key.length + (typeof each === "string" ? JSON.stringify(each).length : 1);
+    if (chars <= charsMax) return each;
+    throw new Problem(
+      "body-too-large",
+      `the response exceeds ${charsMax} bytes. Request less, or raise server.memory_limit.`,
+    );
+  });
 }
 
 /** For the monitoring routes, whose probes are public and have no session. */
 export function metricsGuard(gateway: Gateway, isRestricted = true) {
   return new Elysia().onTransform(({ request, server, route }) => {
     if (route !== "/metrics") return;
-    const session = sessionOf(gateway, request, server);
+    // A scrape must work while the pools are full.
+    const session = sessionOf(gateway, request, server, false);
     if (isRestricted) checkRoute(session, request.method, route);
   });
 }

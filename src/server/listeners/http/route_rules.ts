@@ -196,6 +196,11 @@ for (const [name, rule] of Object.entries(routeRules)) {
   rules.set(path, { ...rules.get(path), [method]: rule });
 }
 
+/** Whether the handler reads the body, and charges it as it arrives. */
+export function readsOwnBody(method: string, path: string): boolean {
+  return rules.get(path)?.[method] === produce || path.startsWith("/pyralog.v1.");
+}
+
 /** `path` is the route's pattern. Throws `forbidden` or `quota-exceeded`. */
 export function checkRoute(
   session: Session,

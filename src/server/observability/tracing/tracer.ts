@@ -23,6 +23,7 @@ import type { ProduceRequest } from "../../../../proto/kafka/00_produce.ts";
 import type { LogPosition, NodeId, Offset, Slot } from "../../../base/ids.ts";
 import type { BatchTracer, Call, Input } from "../../../contracts/host/node_contract.ts";
 import type { ClusterImage } from "../../../core/metadata/metadata.ts";
+import { abbreviate } from "../../../text/abbreviate.ts";
 import { apiOf, apis } from "../../../wire/apis.ts";
 import type { Log } from "../log.ts";
 import { ResponseErrors } from "../response_errors.ts";
@@ -105,7 +106,8 @@ export class Tracer implements BatchTracer {
     this.#budget -= 1;
     const span = this.#startSpan(apiOf(call.apiKey)?.name ?? "", SpanKind.SERVER, parent, {
       "messaging.system": "kafka",
-      "messaging.client.id": call.clientId ?? "",
+      // The SDK would keep a slice, and with it all 32 KiB.
+      "messaging.client.id": abbreviate(call.clientId ?? "", 256),
       "client.address": call.clientAddress,
       "enduser.id": call.principal,
       "pyralog.api.version": call.version,

@@ -165,7 +165,10 @@ const offsetsSchema = Type.Array(
 
 async function describe(session: Session, group: string): Promise<GroupDescription> {
   await awaitCoordinator(session, group);
-  return describeGroup(session, group);
+  const found = await describeGroup(session, group);
+  const count = found.members.reduce((sum, { assigned }) => sum + assigned.length, 0);
+  session.reserve(count * gatewayElementBytes);
+  return found;
 }
 
 function toItem({ topic, partition, offset, end, lag }: GroupLag): Static<typeof partitionLag> {

@@ -102,22 +102,27 @@ function decodeField(mediaType: string, value: unknown, raw?: Uint8Array): Uint8
   throw new ProxyError(422, `Keys and values must be base64 in ${binary}. Use ${json} for JSON.`);
 }
 
+/** The parsed JSON is many times as large as the body, and must not outlive this call. */
+function parseRecords(body: Uint8Array, mediaType: string, timestamp: number, partition?: number) {
+  const parsed = validateBody(parseJson(body), "the body").records;
+  const [list = body] = bodyScanner.reset(body).readFields() ?? [];
+  const elements = bodyScanner.reset(list).readElements();
+  return elements.map((element, i) => {
+    const [key, value] = recordScanner.reset(element).readFields() ?? [];
+    return {
+      key: decodeField(mediaType, parsed[i]?.key, key),
+      value: decodeField(mediaType, parsed[i]?.value, value),
+      partition: partition ?? parsed[i]?.partition ?? null,
+      timestamp,
+    };
+  });
+}
+
 function produce(session: Session, request: Request, name: string, partition?: number) {
   const mediaType = requireContentType(request, [binary, json]);
   const topic = session.topic(name);
   return withBody(session, request, jsonBytesMax, async (body) => {
-    const parsed = validateBody(parseJson(body), "the body").records;
-    const [list = body] = bodyScanner.reset(body).readFields() ?? [];
-    const elements = bodyScanner.reset(list).readElements();
-    const records = elements.map((element, i) => {
-      const [key, value] = recordScanner.reset(element).readFields() ?? [];
-      return {
-        key: decodeField(mediaType, parsed[i]?.key, key),
-        value: decodeField(mediaType, parsed[i]?.value, value),
-        partition: partition ?? parsed[i]?.partition ?? null,
-        timestamp: session.gateway.wallMs(),
-      };
-    });
+    const records = parseRecords(body, mediaType, session.gateway.wallMs(), partition);
     const results = await sendRecords(new RecordBatcher(session, topic, -1), records);
     const offsets = results.offsets.map((offset, i) => {
       const problem = results.problems.get(i);
