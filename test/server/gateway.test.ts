@@ -20,6 +20,7 @@ import { recordStats } from "../../src/server/observability/record_stats.ts";
 import { renderPage } from "../../src/server/records/record_workers.ts";
 import { registryOf } from "../../src/server/registry/loader.ts";
 import { Dispatcher } from "../../src/server/requests/dispatcher.ts";
+import * as scheduler from "../../src/server/validation/task_scheduler.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { InProcessNode } from "../fuzz/in_process_node.ts";
 import { rejectionOf } from "../harness/rejection.ts";
@@ -322,4 +323,20 @@ test("admin: one limit covers the assignments of all members of a group", async 
   const groups = [{ errorCode: 0, protocolType: "consumer", members }];
   const group = await describeGroup({ call: () => Promise.resolve({ groups }) } as never, "g");
   expect(group.members.map(({ assigned }) => assigned.length)).toEqual([60_000, 0, 0]);
+});
+
+test("gateway: a stopped poll's fetch stays charged while it waits for a worker", async () => {
+  const positions = new Map([[partitionIndex(0), 0]]);
+  const session = new Session(gateway, { ...caller, clientAddress: "10.0.0.1" });
+  const poll = new Poll(session, session.topic("wide"), positions, 1e6, false);
+  const task = Promise.withResolvers<"malformed">();
+  using _ = spyOn(scheduler, "tryInline").mockReturnValue(null);
+  using worker = spyOn(scheduler, "runOnWorker").mockReturnValue(task.promise);
+  const page = rejectionOf(poll.next(1, 0));
+  await until("the task is queued", () => worker.mock.calls.length > 0);
+  poll.stop();
+  expect(responses.heldBy(session.owner)).toBeGreaterThan(50_000);
+  task.resolve("malformed");
+  await page;
+  expect(responses.heldBy(session.owner)).toBe(0);
 });

@@ -102,6 +102,8 @@ export class Poll {
   readonly #positionMemory: Claim;
   #stopped = false;
   #unread: Unread[] = [];
+  /** The size of the last fetch, all of which a page that waits for a worker keeps after `stop`. */
+  #fetchedBytes = 0;
   /** The partition to read first. It rotates, so that a backlog cannot starve other partitions. */
   firstPartition = 0;
 
@@ -183,6 +185,7 @@ export class Poll {
 
   async #refill(waitMs: number): Promise<void> {
     const fetched = (await this.fetch(waitMs)).filter(({ records }) => records.length > 0);
+    this.#fetchedBytes = fetched.reduce((sum, { records }) => sum + records.length, 0);
     this.firstPartition = (fetched[0]?.partition ?? -1) + 1;
     this.#unread = fetched.map((each) => ({ ...each, filter: new BatchFilter(each.aborted) }));
   }
@@ -277,7 +280,12 @@ export class Poll {
           countMax: budget.records,
           bytesMax: budget.bytes,
         } as const;
-        const part = tryInline(task) ?? (await runOnWorker(task, this.#session.owner));
+        const part =
+          tryInline(task) ??
+          (await this.#session.holdUntil(
+            this.#fetchedBytes + page.size,
+            runOnWorker(task, this.#session.owner),
+          ));
         if (typeof part === "string")
           throw new UndecodableRecord(part, this.positions, partition, next);
         budget.records -= part.count;

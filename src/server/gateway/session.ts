@@ -150,6 +150,13 @@ export class Session implements Endpoint, Cluster {
     return result;
   }
 
+  /** Charges response memory that stays in use until `wait` settles, even after a disconnect. */
+  holdUntil<T>(bytes: number, wait: Promise<T>): Promise<T> {
+    const { responses } = this.gateway.budgets;
+    responses.charge(this.owner, bytes);
+    return wait.finally(() => responses.charge(this.owner, -bytes));
+  }
+
   /** How much one read should fetch or decode. Rendering it takes several times as much. */
   get readBytesMax(): number {
     const room = this.gateway.budgets.responses.roomFor(this.owner);

@@ -63,7 +63,7 @@ async function run<Result>(
   }));
   recordStats.tasks[task.kind] += 1;
   // A page waits here after its poll has stopped, and rendering multiplies it.
-  const pageBytes = task.kind === "render" ? 3 * task.batches.length : 0;
+  const pageBytes = (task.kind === "render" ? 3 : 1) * task.batches.length;
   const bytes = pageBytes + gatewayElementBytes * (task.schemas?.size ?? 0);
   budgets.responses.charge(owner, bytes);
   try {
@@ -122,7 +122,9 @@ export async function renderPage(
     ? render(recordsOf(page), layout, formats)
     : onWorker(null));
   while ("missing" in result)
-    result = await onWorker(await resolveSchemas(session, result.missing));
+    result = await onWorker(
+      await session.holdUntil(page.size, resolveSchemas(session, result.missing)),
+    );
   session.checkLogin();
   if ("error" in result) throw new Problem("not-acceptable", result.error);
   return result.body;

@@ -51,12 +51,9 @@ export async function acknowledge(session: Session, group: string, id: string): 
     );
   const topic = session.topic(lease.topic);
   if (topic.id !== lease.topicId) throw expired("its topic was deleted");
-  const committed = await fetchStableOffsets(
-    session,
-    group,
-    topic,
-    lease.ends.map(({ partition }) => partition),
-  );
+  const committed = await fetchStableOffsets(session, group, topic, [
+    ...new Set(lease.ends.map(({ partition }) => partition)),
+  ]);
   const ends = lease.ends.filter(
     ({ partition, offset }) => (committed.get(partition) ?? -1) < offset,
   );

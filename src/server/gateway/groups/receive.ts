@@ -310,7 +310,10 @@ export class Receive {
       if (countMax === 0 || bytesMax <= 0 || page.headerCount >= decodedHeadersMax)
         return { found, end: first, failedEnd: first };
       const task = { kind: "page", batch, from: first, countMax, bytesMax } as const;
-      const part = tryInline(task) ?? (await runOnWorker(task, this.#session.owner));
+      const heldBytes = fetchBytes + batch.length + page.size;
+      const part =
+        tryInline(task) ??
+        (await this.#session.holdUntil(heldBytes, runOnWorker(task, this.#session.owner)));
       if (typeof part === "string") return { found, end: first, failedEnd: end };
       const cursor = new RecordCursor(part.batch, part.batch.subarray(batchHeaderBytes));
       const before = found.size;
