@@ -16,7 +16,7 @@ import { assert } from "../../../base/assert.ts";
 import { isOffline } from "../../../contracts/host/commands.ts";
 import { nodesetOf, type Placement } from "../../../contracts/log/copyset.ts";
 import type { NodeId } from "../../../base/ids.ts";
-import { reassignmentsPerRecordMax } from "../../../base/limits.ts";
+import { metadataEntryBytesMax, reassignmentsPerRecordMax } from "../../../base/limits.ts";
 import type { MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 import type { ClusterImage } from "../image/image.ts";
 import type { AssignmentGroup } from "../image/metadata_view.ts";
@@ -44,6 +44,11 @@ export interface Rebalance {
   readonly isComplete: boolean;
 }
 
+/** Leaves room for the last group, and for the other records of the entry. */
+const recordBytesMax = 0.75 * metadataEntryBytesMax;
+/** Encoded sizes, rounded up. That of a table excludes its nodes. */
+const encodedBytes = { move: 12, placement: 12, table: 8, node: 4 };
+
 /** `nodes` is the complete node list after the change. */
 export function rebalance(image: ClusterImage, nodes: readonly PlacementNode[]): Rebalance {
   const groups = image.assignmentGroups();
@@ -53,19 +58,29 @@ export function rebalance(image: ClusterImage, nodes: readonly PlacementNode[]):
   const fallback = nodes.some(isImpaired) ? new Rebalancer(nodes, groups, stripes) : rebalancer;
   const list = new PlacementListBuilder();
   const moves: MetadataRecordOf<"moves">["moves"][number][] = [];
+  const { tables, placements } = list.placementList;
   let assignments = 0;
+  let tableBytes = 0;
   for (const group of groups) {
     const to = (rebalancer.hasActiveReplica(group) ? rebalancer : fallback).assignmentsOf(group);
     if (to.length === 0) continue;
     assignments += to.length;
-    if (assignments > reassignmentsPerRecordMax) {
+    // A client can give each partition a wide replica list of its own.
+    const bytes =
+      tableBytes +
+      encodedBytes.placement * placements.length +
+      encodedBytes.move * (moves.length + assignments - to.length);
+    if (assignments > reassignmentsPerRecordMax || bytes > recordBytesMax) {
       return { moves: [{ kind: "moves", ...list.placementList, moves }], isComplete: false };
     }
+    const tableCount = tables.length;
     moves.push({
       leader: group.leader,
       from: list.add(group.placement),
       to: to.map(({ leader, placement }) => ({ leader, placement: list.add(placement) })),
     });
+    for (const { members, pinned } of tables.slice(tableCount))
+      tableBytes += encodedBytes.table + encodedBytes.node * (members.length + pinned.length);
   }
   if (moves.length === 0) return { moves: [], isComplete: true };
   return { moves: [{ kind: "moves", ...list.placementList, moves }], isComplete: true };
