@@ -12,6 +12,8 @@ interface Kind<T> {
   readonly noun: string;
   list(cluster: Cluster): Promise<readonly T[]>;
   keyOf(entry: T): string;
+  /** Whether removing the entry takes access away. */
+  isGrant(entry: T): boolean;
   add(cluster: Cluster, entries: readonly T[]): Promise<unknown>;
   remove(cluster: Cluster, entries: readonly T[]): Promise<unknown>;
 }
@@ -22,6 +24,7 @@ export const acls: Kind<Acl> = {
   noun: "ACL",
   list: ({ admin }) => admin.acls.list(),
   keyOf: (acl) => JSON.stringify(acl),
+  isGrant: ({ permission }) => permission === "Allow",
   add: ({ admin }, entries) => admin.acls.create(entries),
   remove: ({ admin }, entries) => admin.acls.delete(entries),
 };
@@ -35,6 +38,7 @@ export const quotas: Kind<{ entity: QuotaEntity; key: string; value: number }> =
       ),
     ),
   keyOf: ({ entity, key }) => JSON.stringify([Object.entries(entity).sort(), key]),
+  isGrant: () => false,
   async add({ admin }, entries) {
     for (const { entity, key, value } of entries)
       await admin.quotas.alter(entity, { [key]: value });
@@ -50,25 +54,36 @@ export function entryCopier<T>(
   { source, destination }: Clusters,
   log: Log,
 ): () => Promise<void> {
-  let previous: ReadonlyMap<string, T> | null = null;
+  /** The keys that the source has had, until a copy has removed them. */
+  let seen = new Set<string>();
+  let isFirst = true;
   const read = async (cluster: Cluster) =>
     new Map((await kind.list(cluster)).map((entry) => [kind.keyOf(entry), entry]));
   return async () => {
     const [wanted, current] = [await read(source), await read(destination)];
     const added = [...wanted].filter(([key, entry]) => !Bun.deepEquals(entry, current.get(key)));
     const extra = [...current].filter(([key]) => !wanted.has(key));
-    const removed = extra.filter(([key]) => previous?.has(key));
-    for (const [entries, action, verb] of [
-      [added, "add", "copied"],
-      [removed, "remove", "removed"],
-    ] as const) {
+    const removed = extra.filter(([key]) => seen.has(key));
+    seen = new Set([...wanted.keys(), ...removed.map(([key]) => key)]);
+    const apply = async (entries: [string, T][], action: "add" | "remove", verb: string) => {
       const all = entries.map(([, entry]) => entry);
       for (let from = 0; from < all.length; from += entriesPerRequest)
         await kind[action](destination, all.slice(from, from + entriesPerRequest));
       if (all.length > 0) log(`${verb} ${plural(all.length, kind.noun)}`);
-    }
-    if (previous === null && extra.length > 0)
-      log(`keeping ${plural(extra.length, kind.noun)} that only the destination has`);
-    previous = wanted;
+    };
+    await apply(added, "add", "copied").catch(async (error: unknown) => {
+      // An entry that the destination rejects must not keep revoked access alive.
+      await apply(
+        removed.filter(([, entry]) => kind.isGrant(entry)),
+        "remove",
+        "removed",
+      );
+      throw error;
+    });
+    await apply(removed, "remove", "removed");
+    const keptCount = extra.length - removed.length;
+    if (isFirst && keptCount > 0)
+      log(`keeping ${plural(keptCount, kind.noun)} that only the destination has`);
+    isFirst = false;
   };
 }

@@ -3,6 +3,7 @@
 import { expect, test } from "bun:test";
 import { viewOf } from "../../src/base/arrays.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
+import { batchRecordsMax } from "../../src/base/limits.ts";
 import { Attribute } from "../../src/contracts/log/batch_summary.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { mirrorSourceConfig } from "../../src/contracts/operations/mirror.ts";
@@ -67,6 +68,22 @@ test("mirror: a batch is appended only at its own offset", () => {
   expect(append(cluster, mirrored(6, 9))).toEqual([0, 0]);
   expect(baseOffsets(fetchPartition(cluster.node(1), 0)?.records)).toEqual([0, 5, 6, 9]);
   expect(cluster.node(1).node.broker.topicCounts.total.producedRecords).toBe(2);
+});
+
+test("mirror: a batch has no more records than any other, because the cleaner maps them at once", () => {
+  const cluster = start();
+  const batches = mirrored(0, 0);
+  for (const [count, code] of [
+    [batchRecordsMax + 1, ErrorCode.INVALID_RECORD],
+    [batchRecordsMax, ErrorCode.NONE],
+  ] as const) {
+    for (const batch of batches) {
+      viewOf(batch).setInt32(23, count - 1); // The last offset delta.
+      viewOf(batch).setInt32(57, count);
+      stampCrc(batch, viewOf(batch), 0);
+    }
+    expect(append(cluster, batches)).toEqual([code]);
+  }
 });
 
 test("mirror: producers are rejected until the promotion, and the mirror after it", () => {

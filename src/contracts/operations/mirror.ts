@@ -24,7 +24,7 @@ export interface MirrorReport {
   /** Estimated from the last minute. Null unless the lag is shrinking. */
   readonly remainingMs: number | null;
   readonly stoppedPartitions: number;
-  /** Why the first stopped or failing partition makes no progress. */
+  /** Why the first stopped or failing partition makes no progress. The last field of the JSON. */
   readonly error: string | null;
 }
 
@@ -45,11 +45,20 @@ export interface MirrorStatus {
   readonly error: string | null;
 }
 
-/** Returns null unless the text is a report. Any client that may use the group can commit to it. */
+/** Up to 32 fields without strings or nesting, and then `error`, which is the last one. */
+const reportStart = /^\{(?:"\w{1,32}":[\w.+-]{1,32},){1,32}"error":(?=["n])/;
+
+/**
+ * Returns null unless the text is a report. Any client that may use the group can commit to it, and a
+ * scrape parses every report, so other JSON is rejected before it becomes thousands of objects.
+ */
 export function parseMirrorReport(text: string | null | undefined): MirrorReport | null {
+  const start = reportStart.exec(text ?? "")?.[0];
+  if (start === undefined) return null;
   let parsed: Partial<Record<keyof MirrorReport, unknown>>;
   try {
-    parsed = Object(JSON.parse(text ?? "")) as typeof parsed; // proof: every field is checked below
+    parsed = JSON.parse(`${start}null}`) as typeof parsed; // proof: every field is checked below
+    parsed.error = JSON.parse(text?.slice(start.length, -1) ?? "");
   } catch {
     return null;
   }

@@ -13,8 +13,14 @@ import {
 import { gauge, type Metric, type MetricSources } from "./metric_sources.ts";
 
 export function mirrorMetrics({ broker }: MetricSources): Metric[] {
+  // A scrape collects all metrics in one turn, so they can share the parsed reports.
+  let statuses: MirrorStatus[] | null = null;
+  const current = (): MirrorStatus[] => {
+    queueMicrotask(() => (statuses = null));
+    return (statuses ??= statusesOf(broker));
+  };
   const byTopic = (name: string, help: string, valueOf: (status: MirrorStatus) => number) =>
-    gauge(name, help, () => statusesOf(broker).map((each) => [each.topic, valueOf(each)]), "topic");
+    gauge(name, help, () => current().map((each) => [each.topic, valueOf(each)]), "topic");
   return [
     byTopic(
       "mirror_lag",
@@ -43,7 +49,9 @@ function statusesOf({ groups, image, wall }: Broker): MirrorStatus[] {
       if (report === null) continue;
       // A first copy counts from its start, so that the alert fires if it never ends.
       if (image.topicByName(topic)?.isMirrored === true || isSkipped(report, wall))
-        statuses.push(mirrorStatusOf(topic, "", { ...report, isFirstCopy: false }, wall));
+        statuses.push(
+          mirrorStatusOf(topic, "", { ...report, isFirstCopy: false, error: null }, wall),
+        );
     }
   return statuses.sort((a, b) => (b.lagMs ?? 0) - (a.lagMs ?? 0)).slice(0, topicMetricsMax);
 }

@@ -4,6 +4,7 @@
 
 import { f64At } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
+import { batchRecordsMax } from "../../../base/limits.ts";
 import { type Action, clusterResource } from "../../../contracts/access/acls.ts";
 import {
   Attribute,
@@ -57,6 +58,7 @@ export function validateMirroredBatch(
     field(BatchSummary.producerId) === -1 &&
     field(BatchSummary.baseOffset) >= 0 &&
     count >= 0 &&
+    count <= batchRecordsMax &&
     Math.max(1, count) <= offsets &&
     offsets < 2 ** 31;
   return (

@@ -1,0 +1,37 @@
+import { expect, test } from "bun:test";
+import type { Acl } from "../contracts/access/acls.ts";
+import { acls, entryCopier } from "./access.ts";
+import type { Clusters } from "./cluster.ts";
+
+function aclOf(principal: string, permission: Acl["permission"] = "Allow"): Acl {
+  const resource = { resourceType: "Topic", resourceName: "t", patternType: "Literal" } as const;
+  return { ...resource, principal, host: "*", operation: "Read", permission };
+}
+
+test("mirror: an ACL that the destination rejects does not delay a revocation", async () => {
+  const [revoked, denied, rejected] = [aclOf("User:a"), aclOf("User:b", "Deny"), aclOf("User:c")];
+  const source = new Set([revoked, denied, rejected]);
+  const destination = new Set<Acl>();
+  const setOf = (cluster: unknown) => cluster as Set<Acl>;
+  const kind: typeof acls = {
+    ...acls,
+    list: async (cluster) => [...setOf(cluster)],
+    async add(cluster, entries) {
+      for (const entry of entries) {
+        if (entry === rejected) throw new Error("rejected");
+        setOf(cluster).add(entry);
+      }
+    },
+    remove: async (cluster, entries) => entries.map((entry) => setOf(cluster).delete(entry)),
+  };
+  const copy = entryCopier(kind, { source, destination } as unknown as Clusters, () => {});
+  expect(await copy().catch(String)).toBe("Error: rejected");
+  source.delete(revoked);
+  source.delete(denied);
+  expect(await copy().catch(String)).toBe("Error: rejected");
+  // The rejected entry may be what replaces it.
+  expect([...destination]).toEqual([denied]);
+  source.delete(rejected);
+  await copy();
+  expect(destination.size).toBe(0);
+});
