@@ -8,6 +8,7 @@ import {
   lookupsPerOwnerMax,
   proposalsMax,
 } from "../../src/base/limits.ts";
+import { gatewayApiKeys } from "../../src/core/node/node.ts";
 import type { ApiName } from "../../src/wire/apis.ts";
 import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";
 import { batchOf, createTopic, produceBatch, produceRequest, withTopic } from "./data_requests.ts";
@@ -90,6 +91,19 @@ test.each([
     expect(requests.used).toBe(0);
   },
 );
+
+test("proposals: starting a rebalance takes the owner's slots, like any other change", () => {
+  const node = withTopic();
+  const propose = spyOn(node, "propose").mockImplementation(() => {});
+  for (let i = 0; i < proposalsMax; i += 1) {
+    const call = node.createCall("Metadata", 0, { action: "start" }, 1);
+    node.step({
+      kind: "request",
+      call: { ...call, apiKey: gatewayApiKeys.get("AlterRebalance") ?? 0 },
+    });
+  }
+  expect(propose.mock.calls.length).toBeWithin(1, proposalsMax / 2);
+});
 
 test("produce: a disconnect releases the entries of a waiting request, and its batch commits", () => {
   const cluster = new ScriptedCluster(3);

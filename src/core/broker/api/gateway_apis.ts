@@ -225,7 +225,10 @@ const handlers: {
   },
   AlterRebalance(broker, call) {
     const reply = (result: CommandResult): void => broker.reply(call, result);
-    if (call.request.action === "start") return broker.rebalancer.start(false, reply);
+    if (call.request.action === "start")
+      return broker.rebalancer.start(false, reply, (...proposal) =>
+        broker.clientProposals.propose(call, ...proposal),
+      );
     broker.clientProposals.propose(
       call,
       { kind: "cancel-rebalance", at: Math.floor(broker.wall) },
@@ -244,8 +247,10 @@ const handlers: {
       return broker.reply(call, { ...preview, result });
     }
     if (dryRun) return broker.reply(call, preview);
-    partitions.unclean.elect([{ topic, partition: image.slotPartition(slot) }], ([result]) =>
-      broker.reply(call, { ...preview, result: result ?? preview.result }),
+    partitions.unclean.elect(
+      [{ topic, partition: image.slotPartition(slot) }],
+      ([result]) => broker.reply(call, { ...preview, result: result ?? preview.result }),
+      (...proposal) => broker.clientProposals.propose(call, ...proposal),
     );
   },
   SetReplicationFactor(broker, call) {

@@ -68,7 +68,11 @@ export class Rebalancer {
   }
 
   /** Succeeds without effect if a rebalance is already running. */
-  start(isAutomatic: boolean, done: (result: CommandResult) => void): void {
+  start(
+    isAutomatic: boolean,
+    done: (result: CommandResult) => void,
+    propose: Environment["propose"] = (...proposal) => this.#env.propose(...proposal),
+  ): void {
     const { image, wall } = this.#env;
     const { id, version, state } = image.rebalance;
     if (state === "running") return done(success);
@@ -80,7 +84,7 @@ export class Rebalancer {
       isAutomatic,
       startedAt: Math.floor(wall),
     } as const;
-    this.#env.propose({ kind: "rebalance", status, moves: [] }, ({ result }) =>
+    propose({ kind: "rebalance", status, moves: [] }, ({ result }) =>
       done(image.rebalance.id > id ? success : result),
     );
   }
