@@ -13,10 +13,14 @@ function range(length: number): number[] {
 }
 
 /** Restarts the node before each replay, which empties its cache. */
-function history(partitions: number, count: number, recordBytes: number) {
+function history(partitions: number, count: number, recordBytes: number, lastBytes?: number) {
   const log = new Tiered(settings).create(untiered, "t", partitions);
-  log.fill(count, recordBytes).offload(count).wait();
-  return (assignments: readonly number[][], latencyMs = 30) => {
+  log
+    .fill(count - 1, recordBytes)
+    .fill(1, lastBytes ?? recordBytes)
+    .offload(count)
+    .wait();
+  return (assignments: readonly number[][], latencyMs = 30, bytesMax = partitionMaxBytes) => {
     const { cluster } = log;
     cluster.bucket.latencyMs = () => 0;
     const node = log.leader.powerCut();
@@ -28,7 +32,7 @@ function history(partitions: number, count: number, recordBytes: number) {
       heldMax = Math.max(heldMax, remoteCache.used);
     };
     const [before, startedAt] = [log.wait(100).cluster.bucket.readBytes, cluster.wall];
-    const delivered = log.replay(assignments, count, { latencyMs, partitionMaxBytes });
+    const delivered = log.replay(assignments, count, { latencyMs, partitionMaxBytes: bytesMax });
     const roundTrips = (cluster.wall - startedAt) / latencyMs;
     return { ratio: (cluster.bucket.readBytes - before) / delivered, roundTrips, heldMax };
   };
@@ -61,6 +65,14 @@ describe("tiered storage: replay", () => {
   test("batches above the partition's limit are not downloaded for a response that has no room", () => {
     expect(history(32, 2, 400_000)([range(32)]).ratio).toBeWithin(1, 1.1);
   });
+
+  test("large batches that follow small ones do not exceed the memory, although they were admitted", () => {
+    const replay = history(32, 2, 10, 400_000);
+    for (const latencyMs of [30, 600])
+      expect(replay([range(32)], latencyMs, 10_000).heldMax).toBeLessThan(
+        0.6 * settings.cacheBytes,
+      );
+  }, 60_000);
 });
 
 test("tiered storage: uploads run in parallel, up to the setting and the memory", () => {

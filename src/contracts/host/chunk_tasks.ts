@@ -19,7 +19,13 @@ export type ChunkQuery =
   /** Whole batches from the first that ends after `from`: at most `bytesMax`, but at least one. */
   | { readonly kind: "batches"; readonly from: number; readonly bytesMax: number }
   /** Like `Effects.lookup`: an uncompressed batch with the matching record at or above `from`. */
-  | { readonly kind: "timestamp" | "max-timestamp"; readonly from: number; readonly value: number }
+  | {
+      readonly kind: "timestamp" | "max-timestamp";
+      readonly from: number;
+      readonly value: number;
+      /** Owners take turns. It is not sent to a peer, which goes by the topic instead. */
+      readonly owner?: string | undefined;
+    }
   /** The producer snapshot that `finish-chunk` stored. */
   | { readonly kind: "producers" }
   /** Unverified file contents from byte position `from`, for an `import` on another node. */

@@ -69,7 +69,7 @@ export class TimeLookups implements PartitionFeature {
     const { image } = this.#env;
     const { slot, by, value, from, limit } = query;
     for (;;) {
-      const prefix = yield* this.#prefix.lookup(slot, by, value, from, limit);
+      const prefix = yield* this.#prefix.lookup(slot, by, value, from, limit, owner);
       const { status, bytes, searchedTo } = prefix;
       if (status !== "ok" || image.slotTopic(slot) === undefined) return null;
       if (searchedTo >= limit || (by === "timestamp" && bytes.byteLength > 0)) return bytes;

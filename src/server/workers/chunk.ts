@@ -1,9 +1,11 @@
 // Entry point of a chunk worker: runs the log cleaner's passes and the I/O on chunk files.
 
+import { run } from "../../base/steps.ts";
 import type { ChunkResult } from "../../contracts/host/chunk_tasks.ts";
 import { ChunkDirectory } from "../background/chunks/chunk_files.ts";
 import { ChunkTasks } from "../background/chunks/chunk_tasks.ts";
 import type { ChunkWork } from "../background/chunks/chunk_workers.ts";
+import { Turns } from "../background/turns.ts";
 import { serveTasks, transferList } from "../process/worker_pool.ts";
 
 /** An idle worker would otherwise keep the key map and the buffers of its last tasks. */
@@ -17,7 +19,17 @@ serveTasks<string, ChunkWork, ChunkResult>((directory) => {
   const tasks = new ChunkTasks(files);
   /** By pass, its tasks in order. The first one is running or paused. */
   const queues = new Map<number, (() => void)[]>();
+  const lookups = new Turns(1);
   return (task, respond) => {
+    // A lookup decompresses a batch, so the tasks that have arrived in the meantime go first.
+    if (task.kind === "read" && "value" in task.query)
+      return run(lookups.take(task.query.owner ?? task.chunk.topic, 1), () =>
+        setImmediate(() => {
+          respond(tasks.run(task));
+          collectWhenIdle.refresh();
+          lookups.release(1);
+        }),
+      );
     files.reservedBytes = task.reservedBytes;
     // Only the tasks of a pass pause, so the others never wait.
     const pass = "pass" in task ? task.pass : -1;

@@ -74,7 +74,14 @@ export class PrefixReads {
   }
 
   /** Like `TimeLookups.find`, for the chunks. The caller owns the result. */
-  *lookup(slot: Slot, by: LookupBy, value: number, start: number, limit: number): Steps<Search> {
+  *lookup(
+    slot: Slot,
+    by: LookupBy,
+    value: number,
+    start: number,
+    limit: number,
+    owner?: string,
+  ): Steps<Search> {
     let best = noBytes;
     let minimum = by === "timestamp" ? value : 0;
     for (let from = start; ; ) {
@@ -84,7 +91,7 @@ export class PrefixReads {
       if (chunk === undefined || (by === "timestamp" && best.byteLength > 0))
         return { status: "ok", bytes: best, searchedTo: from };
       if (chunk.maxTimestamp >= minimum) {
-        const read = yield* this.#query(slot, chunk, { kind: by, from, value });
+        const read = yield* this.#query(slot, chunk, { kind: by, from, value, owner });
         if (read === "replaced") continue;
         if (read.status !== "ok") return { ...read, searchedTo: from };
         const view = viewOf(read.bytes);

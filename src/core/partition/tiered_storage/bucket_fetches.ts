@@ -5,6 +5,7 @@
 // fetch has returned is kept for the next one, so a slow bucket does not make the node download twice.
 //
 // Invariant: the reads in flight and the kept results fit `fetchBytes`, as far as their size is known.
+// Results that are larger than expected exceed it by at most `overshootMax` and one result.
 
 import { elementAt, freeBuffer, noBytes } from "../../../base/arrays.ts";
 import type { Slot } from "../../../base/ids.ts";
@@ -52,6 +53,7 @@ interface BucketFetch extends BucketRequest {
 
 /** Bounds the number of tiny reads. */
 const readsMax = 512;
+const overshootMax = 1.25;
 /** A kept result may make room for another read after the first time, and expires after the second. */
 const keepMs = { min: 3_000, max: 30_000 };
 /** A consumer that fetches again within this time is waiting for the bucket. */
@@ -277,14 +279,17 @@ export class BucketFetches {
   #finish(read: BucketRead, outcome: ReadOutcome): void {
     const { slot } = read.part;
     const { status, records } = outcome;
-    const complete = [...read.fetches].filter((job) => pendingCount(job) === 1);
+    // Without room for the result, its fetches return at once, or the next one reads it again.
+    const hasRoom =
+      records.byteLength <= read.bytes || this.#bytes <= overshootMax * this.#sizes.fetchBytes;
+    const complete = [...read.fetches].filter((job) => !hasRoom || pendingCount(job) === 1);
     const isKept = read.fetches.size === 0;
-    read.isCopy = isKept || complete.length < read.fetches.size;
+    read.isCopy = isKept ? hasRoom : complete.length < read.fetches.size;
     read.outcome = read.isCopy ? { ...outcome, records: new Uint8Array(records) } : outcome;
     read.finishedAt = this.#env.now;
     this.#resize(read, records.byteLength);
     if (status === "ok") this.#lastBytes.set(slot, records.byteLength);
-    if (isKept && status !== "ok") this.#release(read);
+    if (isKept && (status !== "ok" || !hasRoom)) this.#release(read);
     for (const job of complete) this.#respond(job);
     this.#admitWaiting();
     if (isKept) this.#wake(slot);

@@ -230,11 +230,22 @@ export class ChunkReader {
     const laterMax = blocks.slice(1).reduce((max, block) => Math.max(max, block.maxTimestamp), 0);
     let minimum = by === "timestamp" ? value : laterMax;
     let found: Uint8Array = noBytes;
+    let wastedBytes = 0;
     for (const block of blocks) {
       if (block.maxTimestamp < minimum) continue;
-      for (const batch of batchesOf(this.#readBlocks([block]))) {
+      const batches = [...batchesOf(this.#readBlocks([block]))];
+      // With the newest first, the others need not be decompressed.
+      if (by === "max-timestamp")
+        batches.sort((a, b) => batchMaxTimestamp(viewOf(b), 0) - batchMaxTimestamp(viewOf(a), 0));
+      for (const batch of batches) {
         const header = viewOf(batch);
         if (batchEndOffset(header, 0) <= from || batchMaxTimestamp(header, 0) < minimum) continue;
+        // The header of a mirrored batch was never compared with its records.
+        if (wastedBytes > decompressedBatchBytesMax)
+          throw new ChunkFailure(
+            "failed",
+            `the batches before offset ${batchBaseOffset(header, 0)} lack the timestamps in their headers`,
+          );
         const result = executeTask(
           { kind: "lookup", batch, by, value, from },
           decompressedBatchBytesMax,
@@ -246,7 +257,11 @@ export class ChunkReader {
             `the batch at offset ${batchBaseOffset(header, 0)} cannot be decoded`,
           );
         const record = new RecordCursor(result.batch);
-        if (!record.next() || record.timestamp < minimum) continue;
+        const isMatch = record.next() && record.timestamp >= minimum;
+        const isExpected =
+          isMatch && (by === "timestamp" || record.timestamp === batchMaxTimestamp(header, 0));
+        if (!isExpected) wastedBytes += result.decompressedBytes;
+        if (!isMatch) continue;
         found = result.batch;
         if (by === "timestamp") return found;
         minimum = record.timestamp + 1;

@@ -28,7 +28,7 @@ import {
 } from "../../../wire/records.ts";
 import { compressRecords, decompressRecords } from "../../validation/compression.ts";
 import { ChunkDirectory } from "./chunk_files.ts";
-import { chunkFileName } from "./chunk_format.ts";
+import { chunkFileName, ChunkWriter } from "./chunk_format.ts";
 import { ChunkTasks } from "./chunk_tasks.ts";
 import { ChunkWorkers } from "./chunk_workers.ts";
 
@@ -375,3 +375,47 @@ test("cleaner: only one pass at a time has a key map far above its limit", () =>
   run({ kind: "end-pass", pass: 1 });
   expect(run({ kind: "map", pass: 3, batches }).mappedBytes).toBe(batches.length);
 });
+
+/** A few kilobytes that decompress to 32 MiB. */
+function denseBatch(baseOffset: number, timestamp: number): Uint8Array {
+  const value = new Uint8Array(32 << 20);
+  const plain = buildBatch([{ key: null, value, timestamp }], { baseOffset });
+  const section = compressRecords(plain.subarray(batchHeaderBytes), Codec.zstd, 1);
+  return replaceRecords(plain, section, Codec.zstd);
+}
+
+test("chunk lookups: headers that promise a timestamp cannot make one decompress the whole chunk", () => {
+  const dense = denseBatch(0, 1);
+  const writer = new ChunkWriter(new ChunkDirectory(directory), "lying.tmp");
+  for (let offset = 0; offset < 10; offset += 1) {
+    viewOf(dense).setBigInt64(0, BigInt(offset));
+    viewOf(dense).setBigInt64(35, 9n); // The maximum timestamp.
+    writer.append(dense);
+  }
+  writer.finish(chunk, noBytes);
+  for (const kind of ["timestamp", "max-timestamp"] as const)
+    expect(() => read({ kind, from: 0, value: 5 })).toThrow("before offset 4 lack");
+});
+
+test("chunk workers: one owner's lookups hold up neither reads nor other owners", async () => {
+  const workers = new ChunkWorkers(directory);
+  const writer = new ChunkWriter(new ChunkDirectory(join(directory, "chunks")), "dense.tmp");
+  writer.append(denseBatch(0, 1));
+  writer.finish(chunk, noBytes);
+  const submit = (query: ChunkQuery) =>
+    new Promise<ChunkResult>((resolve) => workers.run({ kind: "read", chunk, query }, resolve));
+  const lookup = { kind: "timestamp", from: 0, value: 0 } as const;
+  let pending = 1000;
+  try {
+    for (let i = 0; i < pending; i += 1)
+      void submit({ ...lookup, owner: "hostile" }).then(() => (pending -= 1));
+    const results = await Promise.all([
+      submit({ ...lookup, owner: "other" }),
+      submit({ kind: "batches", from: 0, bytesMax: 1 }),
+    ]);
+    expect(results.map(({ kind }) => kind)).toEqual(["read", "read"]);
+    expect(pending).toBeGreaterThan(0);
+  } finally {
+    workers.close();
+  }
+}, 60_000);

@@ -1,5 +1,8 @@
 // Reads chunks from the bucket with ranged requests. `ChunkReader` is synchronous, so a query runs until
 // it needs bytes that it does not have, and runs again once they are loaded.
+//
+// The core admits a read by the size that it expects. Only the object's index tells how large the first
+// batch or the producer state is, so the queries that need more take turns for that memory.
 
 import { elementAt, ensureCapacity, noBytes, viewOf } from "../../../base/arrays.ts";
 import type { Steps } from "../../../base/steps.ts";
@@ -15,6 +18,7 @@ import {
 import { isManifest, type RemoteChunk } from "../../../contracts/log/remote_log.ts";
 import { batchBaseOffset, batchMaxTimestamp } from "../../../wire/batch.ts";
 import { ChunkFailure, ChunkReader, indexBytesMax } from "../chunks/chunk_format.ts";
+import { Turns } from "../turns.ts";
 import { attempt, type Bucket } from "./bucket.ts";
 import { decodeManifest, type LoadManifest, openFirst, openManifest } from "./manifests.ts";
 import { decodeState, removeAborted, skipAborted } from "./object_format.ts";
@@ -30,6 +34,22 @@ const stateBytesMax = 4096;
 const followingMax = 8;
 /** Lookups that time out leave their reads behind. */
 const readsMax = 1024;
+/** A read needs whole blocks, so it may load this much more than it returns. */
+const slackBytes = 128 * 1024;
+
+/** The memory of one attempt at a query. */
+interface Hold {
+  readonly owner: string;
+  /** The cache may evict these before the query has all that it needs. */
+  readonly ranges: CachedRange[];
+  /** It may load this much, and `turnBytes` more. */
+  readonly admittedBytes: number;
+  turnBytes: number;
+  loadedBytes: number;
+}
+
+/** Ends an attempt whose turn is too small. Waiting for more while it holds one could deadlock. */
+class TurnExceeded extends Error {}
 
 /** Interrupts a query. */
 class RangeMiss extends Error {
@@ -45,6 +65,10 @@ export class ObjectReads {
   readonly cache: RangeCache;
   readonly #readAhead: ReadAhead;
   readonly #readBytesMax: number;
+  readonly #bucket: Bucket;
+  readonly #memory: Turns;
+  /** A lookup decompresses a batch, which holds up the whole thread. */
+  readonly #lookups = new Turns(1);
   #readCount = 0;
   /** Reused by all queries for batches. */
   #buffer: Uint8Array = noBytes;
@@ -54,6 +78,8 @@ export class ObjectReads {
     this.cache = new RangeCache(bucket, rangeBytes);
     this.#readAhead = new ReadAhead(this.cache, rangeBytes / 2, this.#trailerOf);
     this.#readBytesMax = readBytesMax;
+    this.#bucket = bucket;
+    this.#memory = new Turns(rangeBytes);
   }
 
   /** Returns verified bytes, which are valid until the next wait. */
@@ -69,7 +95,7 @@ export class ObjectReads {
   }
 
   readonly loadManifest: LoadManifest = (object) =>
-    this.#verified((held) =>
+    this.#verified(object.topic, object.bytes, (held) =>
       this.#load(held, "index", () => decodeManifest(object, this.#copy(held, wholeOf(object)))),
     );
 
@@ -81,13 +107,15 @@ export class ObjectReads {
       chunks = yield* openFirst(this.loadManifest, { ...range, from, chunks });
       const object = objectOf(range, elementAt(chunks, 0));
       if (query.kind === "producers")
-        return yield* this.#verified((held) => this.#readProducers(held, object));
+        return yield* this.#verified(range.topic, slackBytes, (held) =>
+          this.#readProducers(held, object),
+        );
       const next = chunks.slice(1, 1 + followingMax);
       const following = next
         .filter((_, i) => !next.slice(0, i + 1).some(isManifest))
         .map((chunk) => objectOf(range, chunk));
       const read = { from, bytesMax: Math.min(query.bytesMax, this.#readBytesMax), skipsAborted };
-      const batches = yield* this.#verified((held) =>
+      const batches = yield* this.#verified(range.topic, read.bytesMax + slackBytes, (held) =>
         this.#readBatches(held, object, following, read),
       );
       if (batches.length > 0) return batches;
@@ -99,7 +127,9 @@ export class ObjectReads {
   *#lookUp(range: RemoteRange, entry: RemoteChunk, query: Lookup): Steps<Uint8Array> {
     const { kind, value } = query;
     if (!isManifest(entry))
-      return yield* this.#verified((held) => this.#lookUpIn(held, objectOf(range, entry), query));
+      return yield* this.#verified(query.owner ?? range.topic, 0, (held) =>
+        this.#lookUpIn(held, objectOf(range, entry), query),
+      );
     const chunks = yield* openManifest(this.loadManifest, { ...range, from: query.from }, entry);
     const candidates = chunks
       .map((chunk, i) => ({ chunk, from: chunks[i - 1]?.end ?? query.from }))
@@ -120,37 +150,73 @@ export class ObjectReads {
   }
 
   /** Corruption may have happened in transit. It is fatal for a consumer, so it must be certain. */
-  *#verified<T>(read: (held: CachedRange[]) => Steps<T>): Steps<T> {
-    for (let retries = 2; ; retries -= 1) {
-      // The cache may evict these before the query has all that it needs.
-      const held: CachedRange[] = [];
-      const result = yield* attempt(read(held));
+  *#verified<T>(owner: string, admittedBytes: number, read: (held: Hold) => Steps<T>): Steps<T> {
+    for (let retries = 2, neededBytes = 0; ; ) {
+      const held: Hold = { owner, ranges: [], admittedBytes, turnBytes: 0, loadedBytes: 0 };
+      if (neededBytes > 0) yield* this.#takeTurn(held, neededBytes);
+      let result: T | ChunkFailure;
+      try {
+        result = yield* attempt(read(held));
+      } catch (error) {
+        if (!(error instanceof TurnExceeded)) throw error;
+        this.#release(held, false);
+        neededBytes = 2 * held.loadedBytes;
+        continue;
+      }
       const isCorrupt = result instanceof ChunkFailure && result.status === "corrupt";
-      this.cache.release(held, isCorrupt);
+      this.#release(held, isCorrupt);
       if (!(result instanceof ChunkFailure)) return result;
       if (!isCorrupt || retries === 0) throw result;
+      retries -= 1;
     }
   }
 
-  *#readProducers(held: CachedRange[], object: RemoteObject): Steps<Uint8Array> {
+  *#takeTurn(held: Hold, bytes: number): Steps {
+    yield* this.#memory.take(held.owner, bytes);
+    held.turnBytes = bytes;
+    // Even cached bytes take time to copy and verify.
+    yield* this.#bucket.pause();
+  }
+
+  #release({ ranges, turnBytes }: Hold, isCorrupt: boolean): void {
+    this.cache.release(ranges, isCorrupt);
+    // The next query may run now, and must not overwrite the result of this one.
+    const buffer = this.#buffer;
+    this.#buffer = noBytes;
+    this.#memory.release(turnBytes);
+    this.#buffer = buffer;
+  }
+
+  *#readProducers(held: Hold, object: RemoteObject): Steps<Uint8Array> {
     const reader = yield* this.#open(held, object, false);
     return yield* this.#load(held, "index", () => decodeState(reader.producers()).producers);
   }
 
-  *#lookUpIn(held: CachedRange[], object: RemoteObject, query: Lookup): Steps<Uint8Array> {
+  *#lookUpIn(held: Hold, object: RemoteObject, query: Lookup): Steps<Uint8Array> {
     const reader = yield* this.#open(held, object, false);
-    return yield* this.#load(held, "read", () =>
-      reader.lookUp(query.kind, query.value, query.from),
-    );
+    for (;;) {
+      yield* this.#lookups.take(held.owner, 1);
+      let missing: ByteRange;
+      try {
+        yield* this.#bucket.pause();
+        return reader.lookUp(query.kind, query.value, query.from);
+      } catch (error) {
+        if (!(error instanceof RangeMiss)) throw error;
+        missing = error.range;
+      } finally {
+        this.#lookups.release(1);
+      }
+      yield* this.#loadRange(held, missing, "read");
+    }
   }
 
   *#readBatches(
-    held: CachedRange[],
+    held: Hold,
     object: RemoteObject,
     following: readonly RemoteObject[],
     { from, bytesMax, skipsAborted }: { from: number; bytesMax: number; skipsAborted: boolean },
   ): Steps<Uint8Array> {
-    if (object.bytes <= bytesMax) yield* this.cache.load(wholeOf(object), "read", held);
+    if (object.bytes <= bytesMax) yield* this.cache.load(wholeOf(object), "read", held.ranges);
     const reader = yield* this.#open(held, object, true);
     const aborted = skipsAborted
       ? yield* this.#load(held, "index", () => decodeState(reader.producers()).aborted)
@@ -163,14 +229,15 @@ export class ObjectReads {
     return removeAborted(aborted, batches);
   }
 
-  *#open(held: CachedRange[], object: RemoteObject, reusesBuffer: boolean): Steps<ChunkReader> {
+  *#open(held: Hold, object: RemoteObject, reusesBuffer: boolean): Steps<ChunkReader> {
     const key = objectKey(object);
     const files = {
       size: () => object.bytes,
       read: (_: string, start: number, size: number) =>
         this.#copy(held, { key, start, end: start + size }, reusesBuffer),
     };
-    if (held.length === 0) yield* this.cache.load(this.#trailerOf(object), "index", held);
+    if (held.ranges.length === 0)
+      yield* this.cache.load(this.#trailerOf(object), "index", held.ranges);
     return yield* this.#load(
       held,
       "index",
@@ -183,21 +250,30 @@ export class ObjectReads {
     return { ...wholeOf(object), start: Math.max(0, object.bytes - size) };
   };
 
-  *#load<T>(held: CachedRange[], kind: RangeKind, read: () => T): Steps<T> {
+  *#load<T>(held: Hold, kind: RangeKind, read: () => T): Steps<T> {
     for (;;) {
       try {
         return read();
       } catch (error) {
         if (!(error instanceof RangeMiss)) throw error;
-        yield* this.cache.load(error.range, kind, held);
+        yield* this.#loadRange(held, error.range, kind);
       }
     }
   }
 
-  #copy(held: readonly CachedRange[], range: ByteRange, reusesBuffer = false): Uint8Array {
+  *#loadRange(held: Hold, range: ByteRange, kind: RangeKind): Steps {
+    held.loadedBytes += range.end - range.start;
+    if (held.loadedBytes > held.admittedBytes + held.turnBytes) {
+      if (held.turnBytes > 0) throw new TurnExceeded();
+      yield* this.#takeTurn(held, held.loadedBytes);
+    }
+    yield* this.cache.load(range, kind, held.ranges);
+  }
+
+  #copy(held: Hold, range: ByteRange, reusesBuffer = false): Uint8Array {
     const parts: Uint8Array[] = [];
     for (let at = range.start; at < range.end; ) {
-      const cached = held.find(({ start, end }) => start <= at && at < end);
+      const cached = held.ranges.find(({ start, end }) => start <= at && at < end);
       if (!(cached?.result instanceof Uint8Array)) throw new RangeMiss({ ...range, start: at });
       parts.push(cached.result.subarray(at - cached.start, range.end - cached.start));
       at = cached.end;

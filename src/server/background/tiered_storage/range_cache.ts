@@ -152,7 +152,7 @@ export class RangeCache {
     return range;
   }
 
-  /** A read proceeds even without space. The core has admitted it by the memory that it needs. */
+  /** A read proceeds even without space. It was admitted by the memory that it needs. */
   #makeSpace(size: number): void {
     const { read, index } = this.#byKind;
     const oldestOf = ({ ranges }: typeof read) =>
