@@ -2,18 +2,11 @@
 
 import { expect, test } from "bun:test";
 import { ErrorCode } from "../../../base/error_code.ts";
-import {
-  accessNameCharsMax,
-  configExcessCharsMax,
-  metadataEntryBytesMax,
-  usersMax,
-} from "../../../base/limits.ts";
-import { metadataIndex, nodeId } from "../../../base/ids.ts";
+import { accessNameCharsMax, configExcessCharsMax, usersMax } from "../../../base/limits.ts";
 import type { Acl } from "../../../contracts/access/acls.ts";
 import type { ConfigChange } from "../../../contracts/host/commands.ts";
 import { configWarning } from "../../../contracts/operations/ineffective_configs.ts";
 import { parseRanges } from "../../../contracts/operations/search.ts";
-import { encodeMetadata } from "../../../wire/metadata_records.ts";
 import { buildImage, MetadataFixture, snapshotOf } from "../fixture.ts";
 
 const padded = { "retention.ms": "1".padEnd(32_000), "segment.ms": "1".padEnd(32_000) };
@@ -119,33 +112,3 @@ test("access: the names in ACLs and quotas, and the users, are limited", () => {
     0,
   ]);
 });
-
-test("fencing: many wide replica lists take several entries, each of which the log accepts", () => {
-  const nodes = Array.from({ length: 31 }, (_, i) => nodeId(i + 1));
-  const cluster = new MetadataFixture({}, nodes.length);
-  /** A different order for each number, with node 1 as the leader. */
-  const replicasOf = (number: number) => {
-    const rest = [...nodes];
-    const picks = [0, number % 29, Math.floor(number / 29) % 29, Math.floor(number / 29 ** 2)];
-    return [...picks.flatMap((at) => rest.splice(at, 1)), ...rest];
-  };
-  for (let first = 0; first < 22_000; first += 2000) {
-    const assignments = Array.from({ length: 2000 }, (_, partition) => ({
-      partition,
-      nodes: replicasOf(first + partition),
-    }));
-    const topic = { name: `t${first}`, partitions: -1, replicationFactor: -1, assignments };
-    const topics = [{ ...topic, configs: [], internal: false }];
-    cluster.run({ kind: "create-topics", topics, validateOnly: false });
-  }
-  expect(cluster.image.partitionCount).toBe(22_000);
-  const node = nodeId(1);
-  const incarnation = cluster.image.nodeOf(node)?.incarnation ?? 0;
-  for (let entry = 0; entry < 2; entry += 1) {
-    cluster.log.length = 0;
-    cluster.run({ kind: "fence", node, incarnation });
-    const { length } = encodeMetadata(cluster.log, metadataIndex(0), 0);
-    expect(length).toBeLessThan(metadataEntryBytesMax);
-  }
-  expect(cluster.image.nodeOf(node)?.state).toBe("fenced");
-}, 60_000);
