@@ -3,6 +3,7 @@
 // crashed. `serveTasks` is the worker's side.
 
 import { library, libraryPath } from "../../storage/storage.ts";
+import { currentThreadPath, threadGrowth } from "./thread_growth.ts";
 import { type WorkerName, workerUrl } from "./worker_url.ts";
 
 export interface PoolOptions<Task> {
@@ -18,8 +19,9 @@ export interface PoolOptions<Task> {
   readonly prepare?: (task: Task) => Task;
   /**
    * For untrusted input: terminates a worker whose task exceeds a limit, or that has been idle for
-   * `idleMsMax`. Bun cannot limit a Worker's heap, so the growth is that of the process. A task
-   * gets only a quarter of it if the process would come close to `memoryLimit`.
+   * `idleMsMax`. Bun cannot limit a Worker's heap, so the growth is that of the process, less what
+   * other threads are known to have caused. A task gets only a quarter of it if the process would
+   * come close to `memoryLimit`.
    */
   readonly limits?: Readonly<
     Record<"taskMsMax" | "growthBytesMax" | "memoryLimit" | "idleMsMax", number>
@@ -48,6 +50,7 @@ interface Member<Result> {
   readonly worker: Worker;
   readonly running: Map<number, Job<Result>>;
   hasStarted: boolean;
+  threadPath: string | null;
   /** Checks the limits of the running task, or ends the idle worker. */
   timer?: Timer;
 }
@@ -148,10 +151,16 @@ export class WorkerPool<Task extends object, Result> {
   #start(): Member<Result> {
     const { limits, setup } = this.#options;
     const worker = new Worker(workerUrl(this.#name), { smol: limits !== undefined });
-    const member: Member<Result> = { worker, running: new Map(), hasStarted: false };
+    const member: Member<Result> = {
+      worker,
+      running: new Map(),
+      hasStarted: false,
+      threadPath: null,
+    };
     this.#members.add(member);
-    worker.onmessage = ({ data: [id, result] }: MessageEvent<[number, Result]>) => {
+    worker.onmessage = ({ data: [id, result, path] }: MessageEvent<[number, Result, string?]>) => {
       if (!this.#members.has(member)) return;
+      member.threadPath ??= path ?? null;
       member.hasStarted = true;
       const job = member.running.get(id);
       if (job !== undefined) this.#chargeTime(job);
@@ -179,6 +188,7 @@ export class WorkerPool<Task extends object, Result> {
     let rss = process.memoryUsage.rss();
     const room = Math.max(0.9 * memoryLimit - rss, growthBytesMax / 4);
     const growthBytes = Math.floor(Math.min(growthBytesMax, room));
+    const ownPartOf = threadGrowth(member.threadPath);
     // Counts ticks instead of reading the clock, so that a paused process does not fail the task.
     let elapsedMs = 0;
     let checkedAt = performance.now();
@@ -191,6 +201,8 @@ export class WorkerPool<Task extends object, Result> {
       checkedAt = performance.now();
       const used = process.memoryUsage.rss();
       if (used <= rss + growthBytes) return;
+      // Another user's task must not end this one, unless the node is about to exceed its limit.
+      if (used < 0.95 * memoryLimit && ownPartOf(used - rss) <= growthBytes) return;
       if (!isLate || isExcused)
         return this.#fail(member, `processing it takes more than ${growthBytes} bytes of memory`);
       // This thread was busy, so other clients may have caused the growth, and the result may be here.
@@ -232,7 +244,7 @@ export function serveTasks<Setup, Task, Result>(
   self.onmessage = ({ data: [path, setup] }: MessageEvent<[string | null, Setup]>) => {
     if (path !== null) library(path);
     const handle = start(setup);
-    self.postMessage([setupId]);
+    self.postMessage([setupId, null, currentThreadPath()]);
     self.onmessage = ({ data: [id, task] }: MessageEvent<[number, Task]>) =>
       handle(task, (result, transfer = []) => self.postMessage([id, result], transfer));
   };
