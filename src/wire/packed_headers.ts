@@ -5,9 +5,14 @@
 import { jsonHeadersMax } from "../base/limits.ts";
 import { Codec } from "../contracts/log/batch_summary.ts";
 import { type Checksum, type RecordCursor, replaceRecords } from "./batch.ts";
+import type { RecordHeader } from "./records.ts";
 import { Varints } from "./varints.ts";
 
-const packedKey = new TextEncoder().encode("pyralog.more.headers");
+export const packedHeaderKey = "pyralog.more.headers";
+const encoder = new TextEncoder();
+const packedKey = encoder.encode(packedHeaderKey);
+/** The zigzag encoding of -1. */
+const nullLength = Uint8Array.of(1);
 
 /**
  * Returns an uncompressed batch of the record at the cursor, with `jsonHeadersMax` headers. The record
@@ -37,6 +42,13 @@ export function packHeaders(
   const body = [beforeHeaders, varint(jsonHeadersMax), kept, ...header];
   const size = body.reduce((sum, part) => sum + part.length, 0);
   return replaceRecords(batch, [varint(size), ...body], Codec.none, { count: 1, checksum });
+}
+
+/** The parts of a packed value with these headers. */
+export function encodeHeaders(headers: readonly RecordHeader[]): Uint8Array[] {
+  return headers
+    .flatMap(({ key, value }) => [encoder.encode(key), value])
+    .flatMap((field) => (field === null ? [nullLength] : [varint(field.length), field]));
 }
 
 /** The zigzag encoding of a length below 2^30. */

@@ -13,3 +13,25 @@ test("http: a number is embedded only if a double represents it exactly", () => 
     expect(valueOf(text)).toBe(text);
   expect(valueOf('{"a":1}')).toEqual({ a: 1 });
 });
+
+test("http: control characters do not multiply the size of a record", () => {
+  const controls = (size: number) => Buffer.alloc(size, 1);
+  const render = (fields: object) =>
+    renderRecord(
+      0,
+      { offset: 0, timestamp: 0, key: null, value: null, headers: [], ...fields },
+      {},
+    );
+  const many = (header: object) => ({ headers: Array.from({ length: 1000 }, () => header) });
+  for (const fields of [
+    { key: controls(100_000) },
+    { value: controls(100_000) },
+    many({ key: "", value: controls(100) }),
+    many({ key: controls(100).toString(), value: null }),
+  ])
+    expect(render(fields).length).toBeWithin(100_000, 170_000);
+  const [packed] = JSON.parse(render(many({ key: "\x01", value: null }))).headers;
+  expect(packed).toEqual({ key: "pyralog.more.headers", valueBase64: "AgEB".repeat(1000) });
+  for (const text of ["\x01".repeat(256), "\x1b[0mcolored log line\n".repeat(1000)])
+    expect(valueOf(text)).toBe(text);
+});

@@ -1,11 +1,13 @@
 // Renders a stored record as JSON. A key or value that is itself JSON is embedded as stored, other text
 // becomes a string, and binary data goes in `keyBase64` or `valueBase64`. Producing the result again
 // stores the same bytes, except for line breaks in embedded JSON and whitespace around it. The `text`
-// format preserves those too.
+// format preserves those too. A record that consists largely of control characters is binary data.
 
+import { u8At } from "../../base/arrays.ts";
 import { jsonDepthMax, storedJsonValuesMax } from "../../base/limits.ts";
 import type { RecordPart } from "../../contracts/log/schema_frame.ts";
 import { hasMoreJsonValues, JsonScanner } from "../../text/json_scanner.ts";
+import { encodeHeaders, packedHeaderKey } from "../../wire/packed_headers.ts";
 import type { RecordHeader, StoredRecord } from "../../wire/records.ts";
 import type { Decoded } from "../registry/serde.ts";
 import { isoTime } from "./iso_time.ts";
@@ -16,6 +18,9 @@ export interface Formats {
   readonly keyFormat?: Format | undefined;
   readonly valueFormat?: Format | undefined;
 }
+
+/** A record with more control characters is binary if they are also over an eighth of it. */
+const controlsMax = 256;
 
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 const scanner = new JsonScanner();
@@ -29,10 +34,12 @@ export function renderRecord(
   decodedValue: Decoded = null,
 ): string {
   const timestamp = JSON.stringify(isoTime(record.timestamp));
-  const key = renderPart("key", record.key, formats.keyFormat, decodedKey);
-  const value = renderPart("value", record.value, formats.valueFormat, decodedValue);
-  const headers =
-    record.headers.length === 0 ? "" : `,"headers":[${record.headers.map(renderHeader).join(",")}]`;
+  const jsonHeaders = jsonHeadersOf(record.headers);
+  const forced = isBinary(record, jsonHeaders) ? "base64" : undefined;
+  const key = renderPart("key", record.key, forced ?? formats.keyFormat, decodedKey);
+  const value = renderPart("value", record.value, forced ?? formats.valueFormat, decodedValue);
+  const entries = jsonHeaders.map((header) => renderHeader(header, forced ?? "text"));
+  const headers = entries.length === 0 ? "" : `,"headers":[${entries.join(",")}]`;
   return `{"partition":${partition},"offset":${record.offset},"timestamp":${timestamp},${key},${value}${headers}}`;
 }
 
@@ -48,8 +55,41 @@ function renderPart(
   return `${renderField(part, bytes, "base64")}${id},"${part}SchemaError":${JSON.stringify(decoded.error)}`;
 }
 
-function renderHeader({ key, value }: RecordHeader): string {
-  return `{"key":${JSON.stringify(key)},${renderField("value", value, "text")}}`;
+function renderHeader({ key, value }: RecordHeader, format: Format): string {
+  return `{"key":${JSON.stringify(key)},${renderField("value", value, format)}}`;
+}
+
+/** JSON escapes these with six characters, in one allocation that no limit of a worker can stop. */
+function isControl(code: number): boolean {
+  return code < 0x20 && code !== 0x09 && code !== 0x0a && code !== 0x0d;
+}
+
+function isBinary({ key, value }: StoredRecord, headers: readonly RecordHeader[]): boolean {
+  let size = (key?.length ?? 0) + (value?.length ?? 0);
+  for (const header of headers) size += header.value?.length ?? 0;
+  if (size <= controlsMax) return false;
+  let count = controlCountOf(key) + controlCountOf(value);
+  for (const header of headers) count += controlCountOf(header.value);
+  return count > Math.max(controlsMax, size / 8);
+}
+
+function controlCountOf(bytes: Uint8Array | null): number {
+  if (bytes === null) return 0;
+  let count = 0;
+  for (let at = 0; at < bytes.length; at += 1) if (isControl(u8At(bytes, at))) count += 1;
+  return count;
+}
+
+/**
+ * Header keys have no binary form. If they have too many control characters, the record's headers are
+ * packed into one, like those of a record that has too many.
+ */
+export function jsonHeadersOf(headers: readonly RecordHeader[]): readonly RecordHeader[] {
+  let count = 0;
+  for (const { key } of headers)
+    for (let at = 0; at < key.length; at += 1) if (isControl(key.charCodeAt(at))) count += 1;
+  if (count <= controlsMax) return headers;
+  return [{ key: packedHeaderKey, value: Buffer.concat(encodeHeaders(headers)) }];
 }
 
 function renderField(name: string, bytes: Uint8Array | null, format: Format): string {

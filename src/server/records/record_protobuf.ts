@@ -2,6 +2,7 @@
 
 import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
 import type { PageRecord } from "../gateway/page.ts";
+import { jsonHeadersOf } from "./record_json.ts";
 
 const { Varint, LengthDelimited } = WireType;
 /** A google.protobuf.Timestamp ends with the year 9999. */
@@ -49,7 +50,10 @@ export function encodeJsonPage(page: readonly PageRecord[], next: string): strin
     headers:
       headers.length === 0
         ? undefined
-        : headers.map((each) => ({ key: each.key || undefined, value: each.value?.toBase64() })),
+        : jsonHeadersOf(headers).map((each) => ({
+            key: each.key || undefined,
+            value: each.value?.toBase64(),
+          })),
   }));
   return JSON.stringify({ records: page.length === 0 ? undefined : records, next });
 }
