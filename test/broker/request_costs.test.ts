@@ -186,3 +186,23 @@ test("producers: a table that is replayed from the log drops those that the lead
   partitions.producers.pruneReplayed(slot, table);
   expect([table.count, table.has(7)]).toEqual([1, true]);
 });
+
+test("producers: a large replayed table makes the leader load the table that bounds it", () => {
+  const first = withTopic();
+  produceBatch(first, batchOf(["a"]));
+  const node = first.cluster.restart(1);
+  node.tick(100);
+  const { broker } = node.node;
+  const { producers } = broker.partitions;
+  const slot = broker.image.topicByName("t")?.slotOf(0);
+  if (slot === undefined) throw new Error("partition not found");
+  const table = new ProducerTable();
+  for (let id = 0; id < 2000; id += 1) table.recordBatch(id, 0, 0, 1, id, 0, node.wall);
+  expect(producers.isLoaded(slot)).toBe(false);
+  broker.begin(node);
+  producers.pruneReplayed(slot, table);
+  broker.end();
+  node.runUntilIdle();
+  producers.pruneReplayed(slot, table);
+  expect(table.count).toBe(0);
+});

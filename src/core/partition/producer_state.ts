@@ -167,7 +167,9 @@ export class ProducerStates implements PartitionFeature {
    * producers that have expired since. It stays within twice the leader's own, which is charged.
    */
   pruneReplayed(slot: Slot, table: ProducerTable): void {
-    if (!this.isLoaded(slot)) return;
+    if (table.count <= replayedProducersMin) return;
+    if (!this.isLoaded(slot))
+      return this.#logs.whenOpen(slot, (code) => code === ErrorCode.NONE && this.preload(slot));
     const own = this.#tableOf(slot);
     if (table.count <= 2 * own.count + replayedProducersMin) return;
     table.limitActivity(own);
