@@ -9,11 +9,13 @@ import {
   putBackType,
   ShareSessionEpoch,
 } from "../../src/contracts/log/share.ts";
+import { requestsPerTickMax } from "../../src/core/broker/share/loaded_partitions.ts";
 import { encodeAcl } from "../../src/wire/acls.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { allow } from "../access/probes.ts";
 import { deleteTopic, failOver } from "./coordinator_faults.ts";
 import { baseOffsets, batchOf, record } from "./data_requests.ts";
+import { idOf } from "./group_requests.ts";
 import {
   acquiredIn,
   ask,
@@ -544,6 +546,19 @@ test("share fetch: locks that expire together are released over several ticks", 
   expect(loaded.expiredCount).toBeWithin(300, 400);
   cluster.tick(20, 10);
   expect(loaded.expiredCount).toBe(600);
+});
+
+test("share fetch: the first loads of a wide fetch are spread over ticks", () => {
+  const cluster = startQueue();
+  const count = requestsPerTickMax + 50;
+  cluster.createTopic("many", count);
+  const node = cluster.node(1);
+  const partitions = Array.from({ length: count }, (_, partitionIndex) => ({ partitionIndex }));
+  const loads = spyOn(node.node.broker.groups, "onShareRequest").mockReturnValue();
+  new Worker(cluster, "a").startFetch({ topics: [{ topicId: idOf(node, "many"), partitions }] });
+  expect(loads).toHaveBeenCalledTimes(requestsPerTickMax);
+  cluster.tick(10, 10);
+  expect(loads).toHaveBeenCalledTimes(count);
 });
 
 test("share fetch: the retries of loads are spread over ticks", () => {

@@ -30,6 +30,14 @@ const retriableCodes: ReadonlySet<number> = new Set([
   ErrorCode.NOT_COORDINATOR,
 ]);
 
+/** Spreads an owner's requests to the coordinators over time. */
+export interface Pacing {
+  /** Monotonic ms. */
+  nextRetry(owner: string): number;
+  /** Calls `send` now or in a later tick, unless the partition is dropped first. */
+  inTurn(partition: LoadedPartition, send: () => void): void;
+}
+
 export class LoadedPartition {
   readonly group: string;
   readonly slot: Slot;
@@ -45,7 +53,7 @@ export class LoadedPartition {
   confirmingSince = -Infinity;
   readonly #host: ShareHost;
   readonly #onChange: (partition: LoadedPartition) => void;
-  readonly #nextRetry: (owner: string) => number;
+  readonly #pacing: Pacing;
   #rules: { readonly index: number; readonly value: ShareRules } | null = null;
   /** From the load. The epoch stays the same when this node bumps it. */
   #leaderEpoch = -1;
@@ -55,12 +63,12 @@ export class LoadedPartition {
   #saving: ((code: number) => void)[] | null = null;
   #waiting: ((code: number) => void)[] = [];
 
-  /** `onChange` must lead to a call of `flush` before the step ends. `nextRetry` returns monotonic ms. */
+  /** `onChange` must lead to a call of `flush` before the step ends. */
   constructor(
     host: ShareHost,
     key: { readonly slot: Slot } & Omit<ShareMessage<"share-resume">, "kind">,
     onChange: (partition: LoadedPartition) => void,
-    nextRetry: (owner: string) => number,
+    pacing: Pacing,
   ) {
     this.#host = host;
     this.group = key.group;
@@ -69,7 +77,7 @@ export class LoadedPartition {
     this.#stateId = key.stateId;
     this.usedAt = host.now;
     this.#onChange = onChange;
-    this.#nextRetry = nextRetry;
+    this.#pacing = pacing;
   }
 
   get isDropped(): boolean {
@@ -205,6 +213,10 @@ export class LoadedPartition {
 
   /** `done` is not called if the partition is dropped first. */
   #request(messageOf: (header: Header) => ShareMessage, done: (response: Response) => void): void {
+    this.#pacing.inTurn(this, () => this.#send(messageOf, done));
+  }
+
+  #send(messageOf: (header: Header) => ShareMessage, done: (response: Response) => void): void {
     const { image, groups, partitions } = this.#host;
     const { group, owner, slot } = this;
     const finish = (response: Response): void => {
@@ -228,7 +240,7 @@ export class LoadedPartition {
         partitions.peers.send(image.leaderOf(shard), shareEnvelope(slot, messageOf(header)));
       },
       onResponse: (_, response: ShareMessage<"share-state">) => {
-        if (retriableCodes.has(response.code)) request.resendAt = this.#nextRetry(owner);
+        if (retriableCodes.has(response.code)) request.resendAt = this.#pacing.nextRetry(owner);
         else finish(response);
       },
       onFailure: () => finish({ code: ErrorCode.REQUEST_TIMED_OUT, stateId: "", state: null }),

@@ -5,7 +5,7 @@ import type { Claim } from "../../../base/budget.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
-import { LoadedPartition } from "./loaded_partition.ts";
+import { LoadedPartition, type Pacing } from "./loaded_partition.ts";
 import type { ShareHost } from "./share_host.ts";
 
 /** State without locks or requests is dropped after this long. */
@@ -18,8 +18,10 @@ const rangesPerTickMax = 20_000;
 /** A coordinator that is loading or busy gets an owner's retries after a backoff, and this far apart. */
 const retryBackoffMs = 30;
 const retrySpacingMs = 0.05;
+/** An owner's loads and saves per tick. One fetch can need one for each of 100,000 partitions. */
+export const requestsPerTickMax = 2000;
 
-export class LoadedPartitions {
+export class LoadedPartitions implements Pacing {
   /** Records whose lock has expired since this node started. */
   expiredCount = 0;
   readonly #host: ShareHost;
@@ -31,6 +33,8 @@ export class LoadedPartitions {
   readonly #evicted = new Set<LoadedPartition>();
   /** By owner, the time of its last retry, until that has passed. */
   readonly #retryAt = new Map<string, number>();
+  /** By owner: its requests in this tick, and those that wait. A partition has at most one. */
+  readonly #turns = new Map<string, { count: number; waiting: Map<LoadedPartition, () => void> }>();
   #changed = new Set<LoadedPartition>();
 
   constructor(host: ShareHost) {
@@ -54,7 +58,7 @@ export class LoadedPartitions {
     const known = this.find(group, slot);
     if (known !== undefined) return known;
     const key = { group, slot, owner, stateId };
-    const partition = new LoadedPartition(this.#host, key, this.#onChange, this.#nextRetry);
+    const partition = new LoadedPartition(this.#host, key, this.#onChange, this);
     this.#bySlot.set(
       slot,
       (this.#bySlot.get(slot) ?? new Map<string, LoadedPartition>()).set(group, partition),
@@ -76,6 +80,15 @@ export class LoadedPartitions {
   tick(): void {
     const { now } = this.#host;
     for (const [owner, at] of this.#retryAt) if (at <= now) this.#retryAt.delete(owner);
+    for (const [owner, turn] of this.#turns) {
+      if (turn.waiting.size === 0) this.#turns.delete(owner);
+      turn.count = 0;
+      for (const [partition, send] of turn.waiting) {
+        if (turn.count >= requestsPerTickMax) break;
+        turn.waiting.delete(partition);
+        this.inTurn(partition, send);
+      }
+    }
     const visited = new Map<string, number>();
     this.#timers.advance(now, (partition) => {
       const ranges = visited.get(partition.owner) ?? 0;
@@ -115,12 +128,20 @@ export class LoadedPartitions {
     this.#evicted.clear();
   }
 
-  readonly #nextRetry = (owner: string): number => {
+  inTurn(partition: LoadedPartition, send: () => void): void {
+    const turn = this.#turns.get(partition.owner) ?? { count: 0, waiting: new Map() };
+    this.#turns.set(partition.owner, turn);
+    turn.count += 1;
+    if (turn.count <= requestsPerTickMax) send();
+    else turn.waiting.set(partition, send);
+  }
+
+  nextRetry(owner: string): number {
     const last = this.#retryAt.get(owner) ?? -Infinity;
     const at = Math.max(this.#host.now + retryBackoffMs, last + retrySpacingMs);
     this.#retryAt.set(owner, at);
     return at;
-  };
+  }
 
   readonly #onChange = (partition: LoadedPartition): void => {
     this.#changed.add(partition);
@@ -130,6 +151,7 @@ export class LoadedPartitions {
     claim.resize(0);
     this.#claims.delete(partition);
     this.#timers.cancel(partition);
+    this.#turns.get(partition.owner)?.waiting.delete(partition);
     removeFrom(this.#bySlot, slot, group);
     removeFrom(this.#byGroup, group, partition);
   };
