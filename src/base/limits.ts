@@ -35,6 +35,9 @@ export const stringBytesMax = 32_767;
 export const requestElementsMax = 100_000;
 /** An element with a name counts as this many, because it is authorized, audited and reported. */
 export const namedElementWeight = 5;
+/** Distinct names of one request in one hash bucket, and partition numbers that no topic can have. */
+export const collidingNamesMax = 64;
+export const impossiblePartitionsMax = 1000;
 /** Memory for an element of a request, with its state in the handler and its result. */
 export const requestElementBytes = 256;
 /** Record bytes in one Fetch response, except for its first batch (Kafka: fetch.max.bytes). */
@@ -114,6 +117,8 @@ export const pendingMembersPerGroupMax = 10_000;
 /** Estimated memory of one group's members. A rebalance or a timeout visits all of them in one step. */
 export const classicGroupBytesMax = 16 * 1024 * 1024;
 export const consumerGroupBytesMax = 64 * 1024 * 1024;
+/** The same with its committed and pending offsets. A deletion removes all of them in one step. */
+export const groupBytesMax = 96 * 1024 * 1024;
 /** Distinct topic names that the members of a KIP-848 group subscribe to. */
 export const groupTopicsMax = 50_000;
 /** Partitions that the coordinator assigns in one group. */

@@ -1,12 +1,14 @@
 // Producers, groups, transactional ids and uncommitted batches under small memory pools: one client
 // cannot use a pool up, and a failover loads everything.
 
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
 import type { OffsetCommitResponse } from "../../proto/kafka/08_offset_commit.ts";
 import type { InitProducerIdResponse } from "../../proto/kafka/22_init_producer_id.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
+import { groupBytesMax } from "../../src/base/limits.ts";
 import type { PoolName } from "../../src/contracts/host/memory_plan.ts";
+import { ShardMemory } from "../../src/core/coordinator/runtime/shard_memory.ts";
 import { sampleGroups } from "../../src/server/observability/group_sampler.ts";
 import type { ApiName } from "../../src/wire/apis.ts";
 import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";
@@ -153,6 +155,31 @@ test("memory: each offset is charged for the group ID that its tombstone repeats
   const before = node.node.broker.budgets.groups.used;
   commitAs(node, "hog", { groupId, topic: "other" });
   expect(node.node.broker.budgets.groups.used - before).toBeGreaterThan(groupId.length);
+});
+
+test("memory: a group has no more offsets than one step can delete (groupBytesMax)", () => {
+  const node = start();
+  const commit = (groupId: string, topic: string) => {
+    const request = roundTripRequest(
+      "OffsetCommit",
+      8,
+      commitRequest(node, 8, 1, { groupId, topic }),
+    );
+    return codeOf(
+      node.responseTo<OffsetCommitResponse>(sendAs(node, "a", "OffsetCommit", 8, request)),
+    );
+  };
+  const resizes = spyOn(ShardMemory.prototype, "resize");
+  commit("full", "t");
+  const memory = resizes.mock.contexts.at(-1);
+  resizes.mockRestore();
+  if (!(memory instanceof ShardMemory)) throw new Error("the commit was not charged");
+  memory.resize("full", groupBytesMax - memory.addedBytesOf("full"));
+  expect([commit("full", "other"), commit("full", "t"), commit("small", "other")]).toEqual([
+    ErrorCode.INVALID_COMMIT_OFFSET_SIZE,
+    ErrorCode.NONE,
+    ErrorCode.NONE,
+  ]);
 });
 
 test("memory: a waiting JoinGroup or SyncGroup does not keep its request", () => {

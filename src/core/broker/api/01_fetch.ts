@@ -9,9 +9,10 @@ import type { FetchRequest, FetchResponse } from "../../../../proto/kafka/01_fet
 import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId } from "../../../base/ids.ts";
 import { topicNameMax } from "../../../base/limits.ts";
+import { partKey } from "../../../base/part_key.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { FetchPartition } from "../fetch/fetch_partition.ts";
-import { type FetchSession, partKey } from "../fetch/fetch_sessions.ts";
+import type { FetchSession } from "../fetch/fetch_sessions.ts";
 import type { FetchCall } from "../fetch/fetch_job.ts";
 
 const topicIdsSince = 13;

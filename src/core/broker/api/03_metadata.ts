@@ -22,6 +22,7 @@ import {
 } from "../../metadata/metadata.ts";
 import { addressOf, operationsNotRequested, describeTopic } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
+import { PairSet } from "./partition_set.ts";
 
 type TopicResponse = MetadataResponse["topics"][number];
 type MetadataCall = Call<MetadataRequest, MetadataResponse>;
@@ -250,15 +251,14 @@ function distinctTopics(
   broker: Broker,
   requested: readonly RequestTopic[],
 ): readonly RequestTopic[] {
-  const seen = new Set<Topic | string>();
+  const seen = new PairSet<Topic | TopicId, string | null>();
   return requested.filter((each) => {
     const { topicId, name } = each;
     const topic =
       topicId === noTopicId && name !== null
         ? broker.image.topicByName(name)
         : broker.image.topicById(topicId);
-    const before = seen.size;
-    return seen.add(topic ?? `${topicId} ${name}`).size > before;
+    return topic === undefined ? seen.add(topicId, name) : seen.add(topic, null);
   });
 }
 

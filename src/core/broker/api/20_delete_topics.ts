@@ -15,6 +15,7 @@ import { noTopicId, type TopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { duplicatesOf, mergeResults } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
+import { PairSet } from "./partition_set.ts";
 
 type TopicResponse = DeleteTopicsResponse["responses"][number];
 
@@ -75,14 +76,11 @@ function resolve(broker: Broker, call: Call, requested: readonly RequestTopic[])
 
 /** Keeps one response for identical entries. */
 function distinct(all: readonly Resolved[]): Resolved[] {
-  const seen = new Set<string>();
+  const seen = new PairSet<TopicId, string | null>();
   return all.filter(({ name, id, error }) => {
     if (error?.code !== ErrorCode.INVALID_REQUEST || (name === null && id === noTopicId))
       return true;
-    const key = `${name} ${id}`;
-    if (seen.has(key)) return false;
-    seen.add(key);
-    return true;
+    return seen.add(id, name);
   });
 }
 

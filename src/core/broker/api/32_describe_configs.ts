@@ -27,6 +27,7 @@ import {
   plainEntries,
   topicEntries,
 } from "./config_entries.ts";
+import { PairSet } from "./partition_set.ts";
 
 type Resource = DescribeConfigsRequest["resources"][number];
 type Result = DescribeConfigsResponse["results"][number];
@@ -75,12 +76,8 @@ function rowsOf(value: string | null): number {
 }
 
 function distinct(resources: readonly Resource[]): Iterable<Resource> {
-  const first = new Map<string, Resource>();
-  for (const resource of resources) {
-    const key = `${resource.resourceType} ${resource.resourceName}`;
-    if (!first.has(key)) first.set(key, resource);
-  }
-  return first.values();
+  const seen = new PairSet<number, string>();
+  return resources.filter(({ resourceType, resourceName }) => seen.add(resourceType, resourceName));
 }
 
 function reject(code: number, message: string): Description {

@@ -22,6 +22,7 @@ import {
   checkConfigAccess,
 } from "./admin.ts";
 import type { Broker } from "../broker.ts";
+import { PairSet } from "./partition_set.ts";
 
 export interface ResourceToAlter {
   readonly resourceType: number;
@@ -49,10 +50,13 @@ export function alter(
   validateOnly: boolean,
   reply: (responses: readonly AlteredResource[]) => void,
 ): void {
-  const duplicates = duplicatesOf(requested.map(keyOf));
+  const [seen, duplicates] = [new PairSet<number, string>(), new PairSet<number, string>()];
+  for (const { resourceType, resourceName } of requested)
+    if (!seen.add(resourceType, resourceName)) duplicates.add(resourceType, resourceName);
   const changes: ConfigChange[] = [];
   const localResults = requested.map((resource): CommandResult | null => {
-    if (duplicates.has(keyOf(resource))) return invalid("Duplicate resource in the request");
+    if (duplicates.has(resource.resourceType, resource.resourceName))
+      return invalid("Duplicate resource in the request");
     const isLogger = resource.resourceType === ResourceType.brokerLogger;
     if (isLogger && replace) return invalid("Use IncrementalAlterConfigs to change log levels");
     const denial = checkConfigAccess(broker.access, call, resource);
@@ -134,10 +138,6 @@ function alterLoggers(
   for (const { name, operation, value } of validateOnly ? [] : operations)
     broker.image.configs.loggers.setLevel(name, operation === "set" ? value : null);
   return { code: ErrorCode.NONE, message: null };
-}
-
-function keyOf(resource: ResourceToAlter): string {
-  return `${resource.resourceType} ${resource.resourceName}`;
 }
 
 function invalid(message: string): CommandResult {

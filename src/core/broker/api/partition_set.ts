@@ -1,21 +1,24 @@
-// A set of topic partitions. It avoids concatenated string keys, because a request may list many
-// partitions under one very long topic name.
+// Sets of pairs, such as topic partitions. They avoid concatenated string keys, because a request may
+// list many partitions under one very long topic name, and because the listener checks only the
+// request's own strings for hash collisions.
 
-export class PartitionSet {
-  readonly #topics = new Map<string, Set<number>>();
+export class PairSet<First, Second> {
+  readonly #byFirst = new Map<First, Set<Second>>();
 
-  /** Returns false if the partition was already in the set. */
-  add(topic: string, partition: number): boolean {
-    let partitions = this.#topics.get(topic);
-    if (partitions === undefined) {
-      partitions = new Set();
-      this.#topics.set(topic, partitions);
+  /** Returns false if the pair was already in the set. */
+  add(first: First, second: Second): boolean {
+    let seconds = this.#byFirst.get(first);
+    if (seconds === undefined) {
+      seconds = new Set();
+      this.#byFirst.set(first, seconds);
     }
-    const before = partitions.size;
-    return partitions.add(partition).size > before;
+    const before = seconds.size;
+    return seconds.add(second).size > before;
   }
 
-  has(topic: string, partition: number): boolean {
-    return this.#topics.get(topic)?.has(partition) ?? false;
+  has(first: First, second: Second): boolean {
+    return this.#byFirst.get(first)?.has(second) ?? false;
   }
 }
+
+export class PartitionSet extends PairSet<string, number> {}

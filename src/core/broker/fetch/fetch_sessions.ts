@@ -12,20 +12,17 @@
 
 import { assert } from "../../../base/assert.ts";
 import { Budget, type Claim } from "../../../base/budget.ts";
-import { noTopicId, type PartitionIndex, type Slot, type TopicId } from "../../../base/ids.ts";
+import type { Slot } from "../../../base/ids.ts";
 import {
   fetchSessionIdleMs,
   fetchSessionPartitionsMax,
   topicNameMax,
 } from "../../../base/limits.ts";
+import { partKey } from "../../../base/part_key.ts";
 import type { Random } from "../../../base/random.ts";
 import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Caller } from "../../../contracts/host/node_contract.ts";
 import type { FetchPartition } from "./fetch_partition.ts";
-
-export function partKey(name: string, id: TopicId, partition: PartitionIndex): string {
-  return id === noTopicId ? `${partition}/${name}` : `${partition}#${id}`;
-}
 
 const sessionBytes = 1024;
 

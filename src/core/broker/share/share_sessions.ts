@@ -5,6 +5,7 @@ import { Budget, type Claim } from "../../../base/budget.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { PartitionIndex, Slot, TopicId } from "../../../base/ids.ts";
 import { fetchSessionPartitionsMax } from "../../../base/limits.ts";
+import { partKey } from "../../../base/part_key.ts";
 import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { ShareSessionEpoch } from "../../../contracts/log/share.ts";
@@ -28,7 +29,7 @@ export interface SessionPartition {
 }
 
 export function partitionKey(topicId: TopicId, partition: number): string {
-  return `${topicId}${partition}`;
+  return partKey("", topicId, partition);
 }
 
 export class ShareSession {

@@ -9,6 +9,7 @@ import {
   type PartitionIndex,
   type TopicId,
 } from "../../../base/ids.ts";
+import { groupBytesMax } from "../../../base/limits.ts";
 import type { Producer } from "../runtime/state_machine.ts";
 import type { Group } from "./group.ts";
 import { memberOf, memberError } from "./join.ts";
@@ -99,6 +100,8 @@ export function planCommit(
       offsetBytes(request.groupId, topic, value) - offsetBytes(request.groupId, topic, previous),
     );
   }
+  if (growth > 0 && state.settings.memory.addedBytesOf(request.groupId) + growth > groupBytesMax)
+    return codes.map((partitions) => partitions.fill(ErrorCode.INVALID_COMMIT_OFFSET_SIZE));
   if (!canGrow(state, operation, request.groupId, growth))
     return codes.map((partitions) => partitions.fill(ErrorCode.COORDINATOR_NOT_AVAILABLE));
   for (const record of records) operation.records.push(record);

@@ -51,6 +51,11 @@ export class ShardMemory {
     return this.#charges.get(key)?.at(-1)?.owner ?? nodeOwner;
   }
 
+  /** What clients have added to the key since the load. */
+  addedBytesOf(key: string): number {
+    return this.#charges.get(key)?.reduce((sum, { bytes }) => sum + bytes, 0) ?? 0;
+  }
+
   /** Records that the key has grown by `bytes`, or shrunk if that is negative. */
   resize(key: string, bytes: number): void {
     if (bytes === 0) return;

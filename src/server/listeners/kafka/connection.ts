@@ -42,6 +42,7 @@ import { descriptorOf } from "../../sockets/descriptor.ts";
 import { type AssemblyPool, FrameDecoder, type FrameSink } from "../../sockets/frame_decoder.ts";
 import { Output } from "./output.ts";
 import type { RequestBudget } from "./request_budget.ts";
+import { hasCollidingKeys } from "./colliding_keys.ts";
 import { bytesOfElements, elementsMaxOf } from "./request_elements.ts";
 import { isResponseWithheld } from "../../access/auth/identity.ts";
 import type { SaslSession } from "../../access/auth/sasl_session.ts";
@@ -397,6 +398,8 @@ export class KafkaConnection implements FrameSink, ClientConnection {
           ? `too many elements in a ${api.name} request`
           : `malformed ${api.name} request: ${request.reason}`,
       );
+    if (hasCollidingKeys(request, elementsMax - elements.left))
+      return this.close(`colliding names or partitions in a ${api.name} request`);
     // Strings are copied from the body, but batches are not.
     const decodedBytes =
       bytesOfElements(elementsMax - elements.left) + (api.key === produceKey ? 0 : to);

@@ -1,0 +1,37 @@
+import { expect, test } from "bun:test";
+import { collidingNamesMax, impossiblePartitionsMax, partitionsMax } from "../../../base/limits.ts";
+import { partKey } from "../../../base/part_key.ts";
+import { engineHashOf, hasCollidingKeys } from "./colliding_keys.ts";
+
+const range = (length: number) => Array.from({ length }, (_, i) => i);
+
+test("colliding keys: names that share a bucket are detected, unless they are the same name", () => {
+  const names = range(50_000).map((i) => `topic-${i}`);
+  const colliding = names.filter((name) => engineHashOf(name) % 512 === 0);
+  const check = (list: readonly string[], count = 2000) =>
+    hasCollidingKeys({ topics: list.map((name) => ({ name })) }, count);
+  expect(check(colliding.slice(0, collidingNamesMax))).toBe(false);
+  expect(check(colliding.slice(0, collidingNamesMax + 1))).toBe(true);
+  expect(check(range(400).map(() => "same"))).toBe(false);
+  expect(check(names, 5 * names.length)).toBe(false);
+});
+
+test("colliding keys: only partition numbers that no topic has are counted", () => {
+  const large = range(impossiblePartitionsMax + 1).map((i) => partitionsMax + i);
+  const check = (topic: object) => hasCollidingKeys({ topics: [topic] }, 2000);
+  expect(check({ partitionIndexes: large })).toBe(true);
+  expect(check({ partitions: large.map((index) => ({ index: -index })) })).toBe(true);
+  expect(check({ partitionIndexes: large.slice(1) })).toBe(false);
+  const fetched = large.map((fetchOffset, partition) => ({ partition, fetchOffset }));
+  expect(check({ partitions: fetched })).toBe(false);
+});
+
+test("colliding keys: partitions whose session keys share a bucket are detected", () => {
+  const all = range(50_000);
+  const colliding = all.filter((index) => engineHashOf(partKey("", "id", index)) % 512 === 0);
+  const check = (indexes: readonly number[], count: number) => {
+    const partitions = indexes.map((partition) => ({ partition }));
+    return hasCollidingKeys({ topics: [{ topic: "", topicId: "id", partitions }] }, count);
+  };
+  expect([check(colliding, 2000), check(all, all.length)]).toEqual([true, false]);
+});

@@ -1,0 +1,64 @@
+// Detects a request whose names or partition numbers were chosen to collide in a Map or Set.
+// JavaScriptCore's hash functions have no secret, and such keys take quadratic time in a handler.
+
+import {
+  collidingNamesMax,
+  impossiblePartitionsMax,
+  partitionsMax,
+  topicNameMax,
+} from "../../../base/limits.ts";
+import { partKey } from "../../../base/part_key.ts";
+
+/** A request with fewer elements is cheap even if they all collide. */
+const elementsMin = 2000;
+const partitionField = /^(index|partition(s|Ids?|Index(es)?)?)$/;
+const beyondLatin1 = /[\u0100-\uffff]/;
+
+/** `elementCount` is the weighted number of array elements in the decoded `request`. */
+export function hasCollidingKeys(request: unknown, elementCount: number): boolean {
+  if (elementCount < elementsMin) return false;
+  // Buckets then hold a few keys each, so honest names never fill one.
+  const mask = 2 ** Math.ceil(Math.log2(elementCount / 4)) - 1;
+  // Unlike a Map, an array cannot be made to collide.
+  const buckets = new Array<string[] | undefined>(mask + 1);
+  // Too few valid partition numbers share a hash.
+  const impossible = new Set<number>();
+  const visit = (value: unknown, field: string): boolean => {
+    if (typeof value === "number") {
+      const isImpossible = (value < 0 || value >= partitionsMax) && partitionField.test(field);
+      return isImpossible && impossible.add(value).size > impossiblePartitionsMax;
+    }
+    if (typeof value === "string") {
+      const bucket = (buckets[engineHashOf(value) & mask] ??= []);
+      return !bucket.includes(value) && bucket.push(value) > collidingNamesMax;
+    }
+    if (Array.isArray(value)) return value.some((element) => visit(element, field));
+    if (typeof value !== "object" || value === null || value instanceof Uint8Array) return false;
+    for (const name in value) if (visit(Reflect.get(value, name), name)) return true;
+    return visit(sessionKeysOf(value), "");
+  };
+  return visit(request, "");
+}
+
+/** The fields of a topic in Fetch, ShareFetch and ShareAcknowledge. */
+interface SessionTopic {
+  readonly topic?: string;
+  readonly topicId?: string;
+  readonly partitions?: readonly (number | { partition?: number; partitionIndex?: number })[];
+}
+
+/** Returns null for other structures. Sessions do not keep names that no topic can have. */
+function sessionKeysOf({ topic = "", topicId, partitions }: SessionTopic): string[] | null {
+  if (topicId === undefined || !Array.isArray(partitions) || topic.length > topicNameMax)
+    return null;
+  return partitions.flatMap((each: NonNullable<SessionTopic["partitions"]>[number]) => {
+    const index = typeof each === "number" ? each : (each.partition ?? each.partitionIndex);
+    return index === undefined ? [] : partKey(topic, topicId, index);
+  });
+}
+
+/** Source: RapidHash.h in WebKit. */
+export function engineHashOf(text: string): number {
+  const bytes = Buffer.from(text, beyondLatin1.test(text) ? "utf16le" : "latin1");
+  return Number(Bun.hash.rapidhash(bytes, 0n) & 0xffffffn);
+}
