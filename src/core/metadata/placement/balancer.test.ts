@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { nodesetOf } from "../../../contracts/log/copyset.ts";
-import { type NodeId, nodeId, type Slot } from "../../../base/ids.ts";
+import { type NodeId, nodeId, noTopicId, type Slot } from "../../../base/ids.ts";
 import { MetadataFixture } from "../fixture.ts";
 import { type BalancePlan, Balancer } from "./balancer.ts";
 
@@ -123,3 +123,40 @@ test.each(["per_record_hybrid", "per_record_coordinator"])(
     expect(planOf(fixture, () => 0).moves).toEqual([]);
   },
 );
+
+function impair(fixture: MetadataFixture, id: number): void {
+  const node = nodeId(id);
+  const incarnation = fixture.image.nodeOf(node)?.incarnation ?? 0;
+  fixture.run({ kind: "mark-node", node, incarnation, isDiskImpaired: true, isIsolated: false });
+}
+
+test.each(["per_partition", "per_record_hybrid"])(
+  "balancer: a node whose disk is impaired gets no leadership or replica (%s)",
+  (strategy) => {
+    const fixture = new MetadataFixture({ ...replicated, "pyralog.copyset.strategy": strategy }, 4);
+    fixture.create("t", 20);
+    fixture.start(5);
+    // The driver waits for healthy disks, but one can fail while it collects the sizes.
+    impair(fixture, 5);
+    const { moves } = planOf(fixture, () => megabyte);
+    expect(moves.some(({ leader }) => leader === 5)).toBe(true);
+    fixture.run({ kind: "rebalance", status: fixture.image.rebalance, moves });
+    for (let i = 0; i < 20; i += 1) {
+      const slot = fixture.slot("t", i);
+      expect<number>(fixture.image.leaderOf(slot)).not.toBe(5);
+      expect<readonly number[]>(nodesetOf(fixture.image.placementOf(slot).table)).not.toContain(5);
+    }
+  },
+);
+
+test("reassignment: the new leader is the first replica whose disk works", () => {
+  const fixture = new MetadataFixture({}, 3);
+  fixture.create("t", 1);
+  const slot = fixture.slot("t", 0);
+  const [first = 0, second = 0] = [1, 2, 3].filter((node) => node !== fixture.image.leaderOf(slot));
+  impair(fixture, first);
+  const topic = fixture.image.slotTopic(slot)?.id ?? noTopicId;
+  const partition = fixture.image.slotPartition(slot);
+  fixture.run({ kind: "reassign", partitions: [{ topic, partition, nodes: [first, second] }] });
+  expect<number>(fixture.image.leaderOf(slot)).toBe(second);
+});

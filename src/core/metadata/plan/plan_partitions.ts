@@ -5,7 +5,6 @@ import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import type {
   Command,
-  NodeState,
   OutcomeOf,
   PartitionName,
   CommandResult,
@@ -172,6 +171,12 @@ function eligibleLeaders(image: ClusterImage, { table }: Placement): readonly No
   return Array.from(nodes, ({ node }) => node).sort((a, b) => a - b);
 }
 
+/** The nodes that can lead, in the same order. If there is none, the active ones. */
+export function leaderCandidates(image: ClusterImage, nodes: readonly NodeId[]): readonly NodeId[] {
+  const able = nodes.filter((node) => canLead(image.nodeOf(node)));
+  return able.length > 0 ? able : nodes.filter((node) => image.nodeOf(node)?.state === "active");
+}
+
 /** Returns the next eligible leader in ring order, so that repeated resignations try every node. */
 function successorOf(image: ClusterImage, slot: Slot): NodeId | null {
   const leader = image.leaderOf(slot);
@@ -180,12 +185,10 @@ function successorOf(image: ClusterImage, slot: Slot): NodeId | null {
   const otherNodes = [...ring.slice(from), ...ring.slice(0, from)].filter(
     (node) => node !== leader,
   );
-  const inState = (desired: NodeState): readonly NodeId[] =>
-    otherNodes.filter((node) => image.nodeOf(node)?.state === desired);
-  const active = inState("active");
-  const inSync = active.find((node) => canLead(image.nodeOf(node)));
   // A draining node is running and has the records, so it is the last resort.
-  const next = inSync ?? active[0] ?? inState("draining")[0];
+  const next =
+    leaderCandidates(image, otherNodes)[0] ??
+    otherNodes.find((node) => image.nodeOf(node)?.state === "draining");
   if (next !== undefined) return next;
   // A preempted epoch recovery needs a new epoch even if the leader stays the same.
   const isStuck = image.epochStateOf(slot) === "recovering";
@@ -320,11 +323,11 @@ export function planReassign(
     }
     const placement = placementOn(of.nodes, writeQuorumOf(topic.configs, of.nodes.length));
     const leader = image.leaderOf(slot);
-    const next = of.nodes.find((node) => image.nodeOf(nodeId(node))?.state === "active");
+    const [next] = leaderCandidates(image, of.nodes.map(nodeId));
     placed.push(of);
     // A leader that is not among the new replicas is replaced immediately.
     if (of.nodes.includes(leader) || next === undefined) changes.place(of, placement);
-    else changes.assign(of, image.epochOf(slot), nodeId(next), placement);
+    else changes.assign(of, image.epochOf(slot), next, placement);
     return success;
   });
   const records = [...changes.records(), ...startReassignments(placed)];

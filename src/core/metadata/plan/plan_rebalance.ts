@@ -6,9 +6,10 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { hasRecords } from "../image/replica_states.ts";
+import { isImpaired } from "../placement/node_roles.ts";
 import { placementOn, stripesOf } from "../placement/placement.ts";
 import { withoutPin } from "../placement/placement_table.ts";
-import { PartitionChanges, startReassignments } from "./plan_partitions.ts";
+import { leaderCandidates, PartitionChanges, startReassignments } from "./plan_partitions.ts";
 import { errorResult, type Plan, success } from "./plan_result.ts";
 
 type CommandOf<K extends Command["kind"]> = Extract<Command, { kind: K }>;
@@ -67,7 +68,8 @@ function isCurrent(
   const isStriped = table.strategy !== "per_partition";
   if (isStriped ? copiesData && to.length < table.width : to.length !== table.width) return false;
   const added = isStriped && copiesData ? to : to.filter((node) => !from.includes(node));
-  return [leader, ...added].every((node) => image.nodeOf(node)?.state === "active");
+  const nodes = [leader, ...added].map((node) => image.nodeOf(node));
+  return nodes.every((node) => node?.state === "active" && !isImpaired(node));
 }
 
 /** Sets a per-partition placement. The leader is a node that has the records, if there is one. */
@@ -79,12 +81,10 @@ function moveTo(
   changes: PartitionChanges,
 ): void {
   const current = image.leaderOf(slot);
-  const active = nodesetOf(placement.table).filter(
-    (node) => image.nodeOf(node)?.state === "active",
-  );
-  const inSync = active.find((node) => hasRecords(image, slot, node));
-  const stays = inSync !== active[0] && hasMember(placement.table, current);
-  const leader = stays ? current : (inSync ?? active[0] ?? current);
+  const candidates = leaderCandidates(image, nodesetOf(placement.table));
+  const inSync = candidates.find((node) => hasRecords(image, slot, node));
+  const stays = inSync !== candidates[0] && hasMember(placement.table, current);
+  const leader = stays ? current : (inSync ?? candidates[0] ?? current);
   if (leader === current) changes.place(name, placement);
   else changes.assign(name, image.epochOf(slot), leader, placement);
 }
