@@ -56,6 +56,19 @@ export function checkDepth(depth: number): void {
     throw new Error(`it is nested deeper than ${registryLimits.depthMax} levels`);
 }
 
+/** Libraries repeat a name for each use, and join the text in one step that no limit can interrupt. */
+export function checkRepeatedChars(chars: number): void {
+  if (chars > registryLimits.repeatedCharsMax)
+    throw new Error("it repeats long names too often; shorten them");
+}
+
+export const reportCharsMax = 4096;
+
+/** Reading any part of a path would copy all of it, and recursive types repeat their names. */
+export function boundPath(path: string): string {
+  return path.length > reportCharsMax ? "a very long path" : path;
+}
+
 /** JavaScript clients would lose such a field, or change a prototype when they decode it. */
 export function checkFieldName(name: unknown): void {
   if (name === "__proto__") throw new Error("a field must not be named __proto__");

@@ -5,7 +5,7 @@ import { heapSize } from "bun:jsc";
 import { abbreviate } from "../../text/abbreviate.ts";
 import { registryLimits, type Source } from "../contract.ts";
 import { avro } from "./avro/avro.ts";
-import { attempt, type Format, type Outcome } from "./format.ts";
+import { attempt, boundPath, type Format, type Outcome, reportCharsMax } from "./format.ts";
 import { jsonSchema } from "./json_schema/json_schema.ts";
 import type { ProtoSchema } from "./protobuf/compile.ts";
 import { protobuf, serializeDescriptor } from "./protobuf/protobuf.ts";
@@ -22,7 +22,6 @@ const formats: Readonly<Record<Source["schemaType"], Format<unknown>>> = {
 const cachedCharsMax = 1_000_000;
 const heapBytesMax = heapSize() + 32 * 1024 * 1024;
 const incompatibilitiesMax = 100;
-const reportCharsMax = 4096;
 const cache = new Map<string, unknown>();
 let cachedChars = 0;
 
@@ -53,7 +52,11 @@ function describe(source: Source, normalize: boolean) {
     normalized: hash(normalized),
     resolved: resolved === undefined ? null : hash(resolved),
   };
-  return { text: normalize ? normalized : text, digests, defect };
+  return {
+    text: normalize ? normalized : text,
+    digests,
+    defect: defect && abbreviate(defect, reportCharsMax),
+  };
 }
 
 /** Returns a function that converts a payload to one line of JSON. Both throw for invalid input. */
@@ -76,8 +79,7 @@ export const tasks = {
     const found = formats[reader.schemaType].compare(parse(reader), parse(writer));
     return found.slice(0, incompatibilitiesMax).map(({ rule, path, detail }) => ({
       rule,
-      // Reading any part of a path would copy all of it, and recursive types repeat their names.
-      path: path.length > reportCharsMax ? "a very long path" : path,
+      path: boundPath(path),
       detail: abbreviate(detail, reportCharsMax),
     }));
   },

@@ -2,7 +2,7 @@
 // (allOf, and keywords side by side) and sums (anyOf, oneOf, a list of types). keywords.ts compares
 // the leaves.
 
-import { checkDepth, PairCache } from "../format.ts";
+import { boundPath, checkDepth, PairCache } from "../format.ts";
 import { isArray, isObject, type JsonObject } from "../json.ts";
 import type { Documents } from "./documents.ts";
 import { comparedKeywords, compareKeywords, type Result } from "./keywords.ts";
@@ -54,7 +54,7 @@ class Comparison {
   }
 
   readonly compare = (reader: unknown, writer: unknown, path: string): Result =>
-    this.#compareShapes(this.shapeOf(reader), this.shapeOf(writer), path);
+    this.#compareShapes(this.shapeOf(reader), this.shapeOf(writer), boundPath(path));
 
   /** Throws for a `$ref` cycle that never reaches a property or an element. */
   shapeOf(schema: unknown, depth = 0): Shape {

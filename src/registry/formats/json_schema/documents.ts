@@ -23,18 +23,18 @@ const mapKeywords = new Set(
 /** The base URI of a schema without an `$id`. */
 const defaultBase = "registry://schemas/";
 
-/** Returns a copy of `schema` with `convert` applied to each direct subschema. */
+/** Returns a copy of `schema` with `convert` applied to each direct subschema and its name, if any. */
 export function mapSubschemas(
   schema: JsonObject,
-  convert: (subschema: unknown) => unknown,
+  convert: (subschema: unknown, name?: string) => unknown,
 ): JsonObject {
   const entries = Object.entries(schema).map(([keyword, value]): [string, unknown] => {
     if (schemaKeywords.has(keyword))
-      return [keyword, isArray(value) ? value.map(convert) : convert(value)];
+      return [keyword, isArray(value) ? value.map((each) => convert(each)) : convert(value)];
     if (!mapKeywords.has(keyword) || !isObject(value)) return [keyword, value];
     return [
       keyword,
-      Object.fromEntries(Object.entries(value).map(([name, each]) => [name, convert(each)])),
+      Object.fromEntries(Object.entries(value).map(([name, each]) => [name, convert(each, name)])),
     ];
   });
   return Object.fromEntries(entries);

@@ -5,7 +5,7 @@ import { Ajv, type Options, type ValidateFunction } from "ajv";
 import { Ajv2019 } from "ajv/dist/2019.js";
 import { Ajv2020 } from "ajv/dist/2020.js";
 import Ajv04 from "ajv-draft-04";
-import type { Format } from "../format.ts";
+import { checkRepeatedChars, type Format } from "../format.ts";
 import { isObject, parseJson, parseVerbatim, sortKeys } from "../json.ts";
 import { checkReferenceCycles, compareJsonSchema } from "./compatibility.ts";
 import { type Documents, linkDocuments, mapSubschemas } from "./documents.ts";
@@ -33,6 +33,11 @@ function draftOf(schema: unknown) {
   return uri.includes("2020-12") ? Ajv2020 : Ajv;
 }
 
+/** Each error repeats the path to its value. */
+const errorsMax = 3;
+/** What each level adds to a path in Ajv's code, besides the name. */
+const pathLevelChars = 64;
+
 const metaValidators = new Map<unknown, Ajv>();
 const validators = new WeakMap<Documents, ValidateFunction>();
 
@@ -44,7 +49,7 @@ function findMetaschemaError(schema: unknown): string | null {
   const { $schema: _, ...keywords } = schema;
   return ajv.validateSchema(keywords) === true
     ? null
-    : ajv.errorsText(ajv.errors, { dataVar: "#" });
+    : ajv.errorsText(ajv.errors?.slice(0, errorsMax), { dataVar: "#" });
 }
 
 /** Gives Ajv one self-contained document, so that it resolves references exactly as we did. */
@@ -52,8 +57,11 @@ function compile({ root, targets }: Documents): ValidateFunction {
   const indexes = new Map(
     [...new Set([root, ...targets.values()])].map((target, i) => [target, i]),
   );
-  const relink = (schema: unknown): unknown => {
+  let repeatedChars = 0;
+  const relink = (schema: unknown, pathChars = 0): unknown => {
     if (!isObject(schema)) return schema;
+    repeatedChars += pathChars;
+    checkRepeatedChars(repeatedChars);
     const dropped = [
       "$id",
       "id",
@@ -68,7 +76,10 @@ function compile({ root, targets }: Documents): ValidateFunction {
       Object.entries(schema).filter(([key]) => !dropped.includes(key)),
     );
     const link = targets.has(schema) && { $ref: `#/$defs/${indexes.get(targets.get(schema))}` };
-    return { ...mapSubschemas(kept, relink), ...link };
+    // A JSON Pointer escapes some characters as two.
+    const relinkChild = (child: unknown, name = "") =>
+      relink(child, pathChars + pathLevelChars + 2 * JSON.stringify(name).length);
+    return { ...mapSubschemas(kept, relinkChild), ...link };
   };
   const $defs = Object.fromEntries([...indexes].map(([target, i]) => [i, relink(target)]));
   const Draft = draftOf(root);
@@ -96,7 +107,7 @@ export const jsonSchema: Format<Documents> = {
     const validate = validators.get(documents) ?? compile(documents);
     validators.set(documents, validate);
     if (validate(parseJson(json))) return new TextEncoder().encode(json);
-    const errors = validate.errors?.slice(0, 3) ?? [];
+    const errors = validate.errors?.slice(0, errorsMax) ?? [];
     throw new Error(
       errors.map(({ instancePath, message }) => `#${instancePath} ${message}`).join("; "),
     );

@@ -1,9 +1,9 @@
 // Converts options between .proto syntax and descriptor messages. The Protobuf text format is the
 // intermediate form in both directions, so a value keeps every digit and byte.
 
-import type { DescMessage, Message, Registry } from "@bufbuild/protobuf";
+import { type DescMessage, type Message, type Registry, toBinary } from "@bufbuild/protobuf";
 import { mergeFromText, toText } from "@bufbuild/protobuf/txtpb";
-import { attempt, checkDepth } from "../format.ts";
+import { attempt, checkDepth, checkRepeatedChars } from "../format.ts";
 import { decodeByteString, escapeString, parseInteger } from "./literals.ts";
 import type { Tokens } from "./tokens.ts";
 
@@ -137,6 +137,22 @@ function formatExtensionName(name: string, registry: Registry): string {
   return `(${names.some((each) => each.endsWith(absolute)) ? absolute : name})`;
 }
 
+const longestNames = new WeakMap<Registry, number>();
+
+/** The length of the longest name that the text of an option can contain. */
+function longestNameOf(registry: Registry): number {
+  const known = longestNames.get(registry);
+  if (known !== undefined) return known;
+  let chars = 0;
+  for (const type of registry) {
+    const members = type.kind === "message" ? type.fields : type.kind === "enum" ? type.values : [];
+    chars = Math.max(chars, type.typeName.length);
+    for (const { name } of members) chars = Math.max(chars, name.length);
+  }
+  longestNames.set(registry, chars);
+  return chars;
+}
+
 /** Returns each option as `name = value`, sorted by name. Throws instead of omitting a value. */
 export function formatOptions(
   schema: DescMessage,
@@ -144,6 +160,8 @@ export function formatOptions(
   registry: Registry,
 ): string[] {
   if (options === undefined) return [];
+  // One byte of a packed list becomes a line with the names of its field and its enum value.
+  checkRepeatedChars(toBinary(schema, options).length * longestNameOf(registry));
   const text = toText(schema, options, { registry, printUnknownFields: true });
   const [, number] = /^ *(\d+):/m.exec(text) ?? [];
   if (number !== undefined)
