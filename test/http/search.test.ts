@@ -4,10 +4,10 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { toJson } from "@bufbuild/protobuf";
 import { createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
-import { Kafka, logLevel, Partitioners } from "kafkajs";
 import { Client } from "../../src/client/client.ts";
 import type { SearchRequest } from "../../src/server/listeners/http/api.ts";
 import { PyralogService, StoredRecordSchema } from "../../src/server/listeners/rpc/pyralog.gen.ts";
+import { openNetwork, TransactionalProducer } from "../harness/kafka/transactional_producer.ts";
 import { kcat } from "../harness/tools/kcat.ts";
 import { until } from "../harness/until.ts";
 import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
@@ -177,16 +177,14 @@ test("[system] search: lookups agree with librdkafka's partitioners", async () =
 
 test("search: read_committed hides aborted records, and a trimmed range is skipped", async () => {
   await post("/v1/topics", { name: "txn", partitions: 1 });
-  const kafka = new Kafka({ brokers: [node.server.address], logLevel: logLevel.NOTHING });
-  const createPartitioner = Partitioners.DefaultPartitioner;
-  const producer = kafka.producer({ transactionalId: "search", createPartitioner });
-  await producer.connect();
+  const network = openNetwork([node.server.address]);
+  const producer = new TransactionalProducer(network, "search");
+  await producer.init();
   for (const id of [0, 1, 2, 3]) {
-    const transaction = await producer.transaction();
-    await transaction.send({ topic: "txn", messages: [{ value: JSON.stringify({ id }) }] });
-    await (id === 2 ? transaction.abort() : transaction.commit());
+    await producer.write("txn", Buffer.from(JSON.stringify({ id })), 1);
+    await producer.end(id === 2 ? "abort" : "commit");
   }
-  await producer.disconnect();
+  await network.close();
   const committed = { isolation: "read_committed", ranges: "0:0-8", limit: 1 } as const;
   await until("the last marker is written", async () =>
     (await search(committed, "txn")).ids.includes(3),
