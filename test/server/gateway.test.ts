@@ -340,3 +340,13 @@ test("gateway: a stopped poll's fetch stays charged while it waits for a worker"
   await page;
   expect(responses.heldBy(session.owner)).toBe(0);
 });
+
+test("registry: a write is rejected while the audit log is behind on its user", async () => {
+  const register = () => post("/registry/subjects/audited/versions", { schema: '"int"' });
+  const backlog = spyOn(gateway.audit, "backlogOf").mockReturnValue(Infinity);
+  const rejected = await register();
+  backlog.mockRestore();
+  expect([rejected.status, await rejected.text()]).toEqual([503, expect.stringContaining("audit")]);
+  expect((await handle("/registry/subjects/audited/versions")).status).toBe(404);
+  expect((await register()).status).toBe(200);
+});

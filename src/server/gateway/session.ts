@@ -39,7 +39,7 @@ import {
 } from "../requests/request.ts";
 import { traceparentLength } from "../observability/tracing/trace_frame.ts";
 import type { Claim } from "../../base/budget.ts";
-import { gatewayRequestBytes, readBytesMin } from "../../base/limits.ts";
+import { auditBacklogBytesMax, gatewayRequestBytes, readBytesMin } from "../../base/limits.ts";
 import { ownerOf } from "../../contracts/host/memory_plan.ts";
 import type { ClientSocket } from "../access/socket_table.ts";
 import type { FetchMemory } from "./fetch_memory.ts";
@@ -192,6 +192,13 @@ export class Session implements Endpoint, Cluster {
       resourceName: name,
     });
     throwIfDenied(new Denial(this.caller.principal, actionOf(operation, type, shownName)));
+  }
+
+  /** Call before a change that `audit` records. Throws `busy` while the log is behind on the caller. */
+  checkAuditBacklog(): void {
+    if (this.gateway.audit.backlogOf(this.caller) <= auditBacklogBytesMax) return;
+    const detail = "the audit log has not written this user's earlier changes yet. Retry later.";
+    throw new Problem("busy", detail, { retryable: true });
   }
 
   /** Records an admin change that is not made through an audited API. */

@@ -36,6 +36,7 @@ export function writerOf<T>(
       for (const [operation, subject] of requires)
         if (subject === null) session.authorize(operation, "Cluster");
         else session.authorize(operation, "Subject", subject);
+      session.checkAuditBacklog();
     },
     record: (result, isCommitted) =>
       session.audit(

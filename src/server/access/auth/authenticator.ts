@@ -279,7 +279,7 @@ function tokenLogin(user: string, mechanism: string, expiresAt: number): Login {
 }
 
 /** Holds a claim until `event` settles. Resolves to null as soon as the claim is evicted. */
-function holdUntil<T>(
+export function holdUntil<T>(
   event: Promise<T>,
   { budget, address, amount }: { budget: Budget; address: string; amount: number },
   onEvict?: () => void,

@@ -107,8 +107,8 @@ export function createApi(
     .use(healthRoutes(gateway))
     .use(rebalanceRoutes(gateway))
     .use(rpcRoutes(gateway))
-    .use(metricsGuard(gateway).use(monitoringRoutes(monitoring)))
-    .use(consoleRoutes(sasl))
+    .use(metricsGuard(gateway).use(monitoringRoutes(monitoring, gateway.budgets.logins)))
+    .use(consoleRoutes(sasl, gateway.budgets.logins))
     .use(documentationRoutes(gateway.version, (): Elysia["routes"] => httpRoutes));
 
   // Elysia responds with 404 when only the method is wrong. RFC 9110, 15.5.6 calls for 405.

@@ -1,12 +1,15 @@
 // Requires a login for every path of the HTTP and metrics listeners, except the public ones.
 
 import { Elysia } from "elysia";
+import type { Budget } from "../../../base/budget.ts";
+import { gatewayRequestBytes } from "../../../base/limits.ts";
+import { holdUntil } from "../../access/auth/authenticator.ts";
 import { anonymousIdentity, type Identity } from "../../access/auth/identity.ts";
 import type { SaslOptions } from "../../access/auth/sasl_session.ts";
 import { authenticate } from "../../gateway/login.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Session } from "../../gateway/session.ts";
-import { Problem } from "../../gateway/problems.ts";
+import { busy, Problem } from "../../gateway/problems.ts";
 
 /** Probes and static content. */
 const publicPaths = new Set([
@@ -39,6 +42,20 @@ function headBytesOf({ url, headers }: Request): number {
   let chars = url.length;
   for (const [name, value] of headers) chars += name.length + value.length + headerOverheadChars;
   return 2 * chars;
+}
+
+/** Charges a request without a charged session to its address while it waits. Throws `busy` if evicted. */
+export async function waitCharged<T extends object>(
+  logins: Budget,
+  request: Request,
+  server: Elysia["server"],
+  event: Promise<T>,
+): Promise<T> {
+  const address = server?.requestIP(request)?.address ?? "";
+  const amount = gatewayRequestBytes + headBytesOf(request);
+  const result = await holdUntil(event, { budget: logins, address, amount });
+  if (result === null) throw busy();
+  return result;
 }
 
 /** Null marks a request for a public path on a listener that authenticates. */

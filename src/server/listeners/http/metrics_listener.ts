@@ -26,7 +26,7 @@ export function startMetricsListener(
   sasl: SaslOptions | null,
 ): MetricsListener {
   const listen = (port: number, tls: ServerTls | null) => {
-    const routes = monitoringRoutes(monitoring);
+    const routes = monitoringRoutes(monitoring, gateway.budgets.logins);
     // Elysia enables reusePort by default, which would let two nodes silently share the port. Only
     // a certificate reload needs it.
     const app = new Elysia()

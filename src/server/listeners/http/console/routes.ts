@@ -1,9 +1,11 @@
 // Serves the web console's static files. They contain no cluster data and need no credentials.
 
 import { Elysia } from "elysia";
+import type { Budget } from "../../../../base/budget.ts";
 import { type LoginMethods, loginMethodsPath } from "../../../../contracts/access/console_login.ts";
 import type { SaslOptions } from "../../../access/auth/sasl_session.ts";
 import { Problem } from "../../../gateway/problems.ts";
+import { waitCharged } from "../authentication.ts";
 import { respondShared } from "../responses.ts";
 import type { Bundle } from "./bundle.ts";
 
@@ -96,7 +98,7 @@ async function servePage(sasl: SaslOptions | null): Promise<Response> {
   });
 }
 
-export function consoleRoutes(sasl: SaslOptions | null) {
+export function consoleRoutes(sasl: SaslOptions | null, logins: Budget) {
   return new Elysia({ detail: { hide: true } })
     .get("/", ({ request }) => {
       if (request.headers.get("accept")?.includes("text/html"))
@@ -106,8 +108,14 @@ export function consoleRoutes(sasl: SaslOptions | null) {
         "the API is at /v1. See /docs, or open /console in a browser.",
       );
     })
-    .get("/console", async () => servePage(sasl))
-    .get(loginMethodsPath, async () => Response.json(await loginMethods(sasl)))
+    .get("/console", async ({ request, server }) =>
+      waitCharged(logins, request, server, servePage(sasl)),
+    )
+    .get(loginMethodsPath, async ({ request, server }) =>
+      Response.json(await waitCharged(logins, request, server, loginMethods(sasl))),
+    )
     .get("/console/assets/:file", async ({ request, params }) => serveAsset(request, params.file))
-    .get("/console/*", async () => servePage(sasl));
+    .get("/console/*", async ({ request, server }) =>
+      waitCharged(logins, request, server, servePage(sasl)),
+    );
 }

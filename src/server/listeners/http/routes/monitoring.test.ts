@@ -1,15 +1,24 @@
-// The restart probe's wait, without a node.
+// The waits of the routes that have no charged session, without a node.
 
 import { expect, test } from "bun:test";
+import { Elysia } from "elysia";
+import { Budget } from "../../../../base/budget.ts";
+import { gatewayRequestBytes } from "../../../../base/limits.ts";
+import { loginMethodsPath } from "../../../../contracts/access/console_login.ts";
+import { Problem } from "../../../gateway/problems.ts";
+import { consoleRoutes } from "../console/routes.ts";
 import { monitoringRoutes } from "./monitoring.ts";
 
 test("http: /restartz holds at most 64 requests until the node is safe to stop", async () => {
   let safe = false;
-  const app = monitoringRoutes({
-    metrics: () => Promise.resolve(""),
-    notReadyReasons: () => [],
-    checkRestart: () => Promise.resolve({ safe, reasons: [], warnings: [] }),
-  });
+  const app = monitoringRoutes(
+    {
+      metrics: () => Promise.resolve(""),
+      notReadyReasons: () => [],
+      checkRestart: () => Promise.resolve({ safe, reasons: [], warnings: [] }),
+    },
+    new Budget(Infinity),
+  );
   const responses = Array.from({ length: 65 }, () =>
     app.handle(new Request("http://localhost/restartz?waitSeconds=3600")),
   );
@@ -17,3 +26,28 @@ test("http: /restartz holds at most 64 requests until the node is safe to stop",
   safe = true;
   expect((await Promise.all(responses)).filter(({ ok }) => ok)).toHaveLength(64);
 });
+
+test.each(["/metrics", "/restartz", loginMethodsPath])(
+  "http: requests that wait for %s are charged and evicted",
+  async (path) => {
+    const { promise, resolve } = Promise.withResolvers<void>();
+    const logins = new Budget(10 * (gatewayRequestBytes + 100));
+    const monitoring = {
+      metrics: () => promise.then(() => ""),
+      notReadyReasons: () => [],
+      checkRestart: () => promise.then(() => ({ safe: true, reasons: [], warnings: [] })),
+    };
+    const authenticator = { singleSignOn: () => promise.then(() => null) };
+    const app = new Elysia()
+      .onError(({ error }) => (error instanceof Problem ? error.response(path) : undefined))
+      .use(monitoringRoutes(monitoring, logins))
+      .use(consoleRoutes({ mechanisms: ["OAUTHBEARER"], authenticator } as never, logins));
+    const responses = Array.from({ length: 30 }, () =>
+      app.handle(new Request(`http://localhost${path}`)),
+    );
+    for (const { status } of await Promise.all(responses.slice(0, 20))) expect(status).toBe(503);
+    resolve();
+    expect((await Promise.all(responses)).filter(({ ok }) => ok)).toHaveLength(10);
+    expect(logins.used).toBe(0);
+  },
+);

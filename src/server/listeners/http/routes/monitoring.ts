@@ -2,7 +2,9 @@
 // probes and scrapers often add.
 
 import { type Static, Type } from "@sinclair/typebox";
-import { findSession } from "../authentication.ts";
+import { Budget } from "../../../../base/budget.ts";
+import { holdUntil } from "../../../access/auth/authenticator.ts";
+import { findSession, waitCharged } from "../authentication.ts";
 import { respond } from "../responses.ts";
 import { Elysia } from "elysia";
 import { parseIntegers, problems, responseSchema } from "../schemas.ts";
@@ -26,14 +28,14 @@ export const restartCheckSchema = Type.Object({
 export type RestartCheck = Static<typeof restartCheckSchema>;
 
 const restartPollMs = 500;
-/** The route needs no login, so further requests get the current result without waiting. */
+/** The route needs no login, so beyond this the address with the most gets the current result. */
 const restartWaitersMax = 64;
 
 const statusSchema = Type.Object({ status: Type.String() });
 const notReadySchema = Type.Object({ status: Type.String(), reasons: Type.Array(Type.String()) });
 
-export function monitoringRoutes(monitoring: Monitoring) {
-  let restartWaiters = 0;
+export function monitoringRoutes(monitoring: Monitoring, logins: Budget) {
+  const restartWaiters = new Budget(restartWaitersMax);
   /** Concurrent scrapes share it. */
   let rendering: Promise<Uint8Array<ArrayBuffer>> | null = null;
   return new Elysia({ normalize: false, tags: ["Monitoring"] })
@@ -64,15 +66,14 @@ export function monitoringRoutes(monitoring: Monitoring) {
       "/restartz",
       async ({ query, request, server, status }) => {
         const deadline = performance.now() + 1000 * (query.waitSeconds ?? 0);
+        const address = server?.requestIP(request)?.address ?? "";
+        const slot = { budget: restartWaiters, address, amount: 1 };
         for (;;) {
-          const check = await monitoring.checkRestart();
+          const check = await waitCharged(logins, request, server, monitoring.checkRestart());
           if (check.safe) return check;
           if (request.signal.aborted || performance.now() >= deadline) return status(503, check);
-          if (restartWaiters >= restartWaitersMax) return status(503, check);
           server?.timeout(request, 0);
-          restartWaiters += 1;
-          await Bun.sleep(restartPollMs);
-          restartWaiters -= 1;
+          if ((await holdUntil(Bun.sleep(restartPollMs), slot)) === null) return status(503, check);
         }
       },
       {
@@ -102,12 +103,13 @@ export function monitoringRoutes(monitoring: Monitoring) {
     )
     .get(
       "/metrics",
-      async ({ request }) => {
+      async ({ request, server }) => {
         const init = { headers: { "content-type": "text/plain; version=0.0.4; charset=utf-8" } };
-        const text = await (rendering ??= monitoring
+        rendering ??= monitoring
           .metrics()
           .then((each) => Buffer.from(each))
-          .finally(() => (rendering = null)));
+          .finally(() => (rendering = null));
+        const text = await waitCharged(logins, request, server, rendering);
         const session = findSession(request);
         return session === undefined ? new Response(text, init) : respond(session, text, init);
       },

@@ -72,6 +72,7 @@ async function abort(session: Session, transactionalId: string): Promise<void> {
       "transaction-not-ongoing",
       `transaction "${transactionalId}" is ${state}. If consumers are stuck, run "pyralog txn list --hanging".`,
     );
+  session.checkAuditBacklog();
   try {
     await fenceProducer(session, { transactionalId, timeoutMs });
   } catch (error) {
