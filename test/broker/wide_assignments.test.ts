@@ -1,12 +1,13 @@
 // The replica lists that clients choose cannot make a node's failure too large for the metadata log.
 
 import { expect, test } from "bun:test";
+import { ErrorCode } from "../../src/base/error_code.ts";
 import { metadataIndex, nodeId } from "../../src/base/ids.ts";
 import { metadataEntryBytesMax } from "../../src/base/limits.ts";
 import { MetadataFixture } from "../../src/core/metadata/fixture.ts";
 import { encodeMetadata } from "../../src/wire/metadata_records.ts";
 
-test("fencing: many wide replica lists take several entries, each of which the log accepts", () => {
+function withWideReplicaLists(): MetadataFixture {
   const nodes = Array.from({ length: 31 }, (_, i) => nodeId(i + 1));
   const cluster = new MetadataFixture({}, nodes.length);
   /** A different order for each number, with node 1 as the leader. */
@@ -25,6 +26,22 @@ test("fencing: many wide replica lists take several entries, each of which the l
     cluster.run({ kind: "create-topics", topics, validateOnly: false });
   }
   expect(cluster.image.partitionCount).toBe(22_000);
+  return cluster;
+}
+
+test("drain: a result has a message until the node's state has changed", () => {
+  const cluster = withWideReplicaLists();
+  const node = nodeId(1);
+  const drain = () => {
+    const { result } = cluster.run({ kind: "drain", node, isMachine: false });
+    return [result.code, result.message !== null, cluster.image.nodeOf(node)?.state];
+  };
+  expect(drain()).toEqual([ErrorCode.NONE, true, "active"]);
+  expect(drain()).toEqual([ErrorCode.NONE, false, "draining"]);
+}, 60_000);
+
+test("fencing: many wide replica lists take several entries, each of which the log accepts", () => {
+  const cluster = withWideReplicaLists();
   const node = nodeId(1);
   const incarnation = cluster.image.nodeOf(node)?.incarnation ?? 0;
   for (let entry = 0; entry < 2; entry += 1) {

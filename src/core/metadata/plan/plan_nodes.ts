@@ -321,6 +321,7 @@ function unknownNode(node: NodeId): CommandResult {
   return errorResult(ErrorCode.BROKER_ID_NOT_REGISTERED, `node ${node} is not registered`);
 }
 
+/** A success with a message means that the moves filled the entry, and no state has changed yet. */
 export function planDrain(
   image: ClusterImage,
   { kind, node, isMachine }: CommandOf<"drain" | "undrain">,
@@ -338,10 +339,10 @@ export function planDrain(
     return { records: [], outcome: { kind, result } };
   }
   const changeOf = ({ state }: Node): NodeChange => ({ state: stateAfter[kind][state] });
-  return {
-    records: planNodeChanges(image, targets, changeOf),
-    outcome: { kind, result: success },
-  };
+  const records = planNodeChanges(image, targets, changeOf);
+  const isPartial = records.length > 0 && !records.some((each) => each.kind === "node-state");
+  const message = "only some partitions have moved: repeat the command";
+  return { records, outcome: { kind, result: isPartial ? { ...success, message } : success } };
 }
 
 /** Returns an error if the node cannot be unregistered, otherwise null. */

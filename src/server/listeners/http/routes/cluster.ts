@@ -124,6 +124,8 @@ async function alterNode(
   const { code, message } = await session.request("AlterNode", { ...change, node: nodeId(id) });
   if (code === ErrorCode.BROKER_ID_NOT_REGISTERED) throw unknownNode(id);
   if (code !== ErrorCode.NONE) throw problemOf(code, message ?? "");
+  // The moves did not fit in one metadata entry.
+  if (change.kind !== "unregister" && message !== null) await alterNode(session, id, change);
 }
 
 /** The nodes on the machine of `id`. That node comes last, so that a failed removal can be repeated. */
