@@ -1,6 +1,7 @@
 // Charges the registry's contents to the `schemas` pool. The log does not say which client wrote a
 // record, so what this node has not appended itself is charged to the node (ADR 81).
 
+import { NameMap } from "../base/name_map.ts";
 import type { Budget } from "../base/budget.ts";
 import { canAddState, nodeOwner } from "../contracts/host/memory_plan.ts";
 import { attributesOf, RegistryCode, RegistryError } from "./contract.ts";
@@ -32,7 +33,7 @@ function entryOf(change: Change): { readonly key: string; readonly bytes: number
 
 export class Holdings {
   readonly #budget: Budget;
-  readonly #entries = new Map<string, { readonly owner: string; readonly bytes: number }>();
+  readonly #entries = new NameMap<string, { readonly owner: string; readonly bytes: number }>();
   /** The entries of this node's last append. */
   #appended = { owner: nodeOwner, keys: new Set<string>() };
 

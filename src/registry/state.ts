@@ -1,5 +1,6 @@
 // The registry's contents: the result of applying the records of `_schemas` in order.
 
+import { NameMap } from "../base/name_map.ts";
 import { type SchemaId } from "../contracts/log/schema_frame.ts";
 import {
   deriveGuid,
@@ -25,7 +26,7 @@ const idsSkippedPerRestore = 1_000_000;
 const referenceBytes = 256;
 const none: ReadonlySet<SchemaVersion> = new Set();
 
-class Index<K> extends Map<K, Set<SchemaVersion>> {
+class Index<K> extends NameMap<K, Set<SchemaVersion>> {
   at(key: K): ReadonlySet<SchemaVersion> {
     return this.get(key) ?? none;
   }
@@ -41,17 +42,17 @@ export class RegistryState {
   /** The offset after the last applied record. */
   end = 0;
   /** By subject. Null is the global setting. */
-  readonly configs = new Map<string | null, SubjectConfig>();
-  readonly modes = new Map<string | null, Mode>();
+  readonly configs = new NameMap<string | null, SubjectConfig>();
+  readonly modes = new NameMap<string | null, Mode>();
   /** By `version/subject`. */
-  readonly #versions = new Map<string, SchemaVersion>();
+  readonly #versions = new NameMap<string, SchemaVersion>();
   readonly #byReference = new Index<string>();
   readonly #bySubject = new Index<string>();
   readonly #byId = new Index<number>();
   readonly #byGuid = new Index<string>();
   readonly #byText = new Index<string>();
   /** By subject: how many of its live versions have each ID or GUID. */
-  readonly #liveIds = new Map<string, Map<SchemaId, number>>();
+  readonly #liveIds = new NameMap<string, Map<SchemaId, number>>();
   #idMax = 0;
   #idMark: IdMark | null = null;
 

@@ -18,6 +18,7 @@
 // state of the shard that wrote it, and a group without durable state, members or pending members
 // is removed.
 
+import { NameMap } from "../../base/name_map.ts";
 import { assert, assertNever } from "../../base/assert.ts";
 import type { PartitionIndex, TopicId } from "../../base/ids.ts";
 import { retentionOffsetsPerTick } from "../../base/limits.ts";
@@ -157,7 +158,7 @@ export class Shard {
       regexResolver: new RegexResolver(settings.cluster, settings.work, (resolution, owner) =>
         settings.execute((operation) => storeRegex(this.#state, operation, resolution), owner),
       ),
-      groups: new Map(),
+      groups: new NameMap(),
       pendingOffsets: new PendingOffsets(settings.memory),
       bytes: 0,
     };

@@ -8,6 +8,7 @@
 //
 // After a failover, an ongoing transaction continues or times out, and a prepared one repeats 3.
 
+import { NameMap } from "../../base/name_map.ts";
 import type { TransactionMessage } from "../../../proto/records/transaction_messages.ts";
 import { Deadlines } from "../../base/deadlines.ts";
 import { ErrorCode } from "../../base/error_code.ts";
@@ -88,7 +89,7 @@ export class Transactions extends CoordinatorRuntime<
   readonly #markerSender: MarkerSender;
   readonly #verifier: Verifier;
   /** Requests that wait for a prepared transaction, by transactional id and in arrival order. */
-  readonly #blocked = new Map<string, Request[]>();
+  readonly #blocked = new NameMap<string, Request[]>();
   readonly #blockedUntil = new Deadlines<string>();
 
   constructor(host: TransactionsHost) {

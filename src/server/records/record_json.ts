@@ -3,6 +3,7 @@
 // stores the same bytes, except for line breaks in embedded JSON and whitespace around it. The `text`
 // format preserves those too. A record that consists largely of control characters is binary data.
 
+import { hasCollidingStrings } from "../requests/colliding_names.ts";
 import { u8At } from "../../base/arrays.ts";
 import { jsonDepthMax, storedJsonValuesMax } from "../../base/limits.ts";
 import type { RecordPart } from "../../contracts/log/schema_frame.ts";
@@ -105,7 +106,11 @@ function renderField(name: string, bytes: Uint8Array | null, format: Format): st
 /** Whether the bytes are within the limits on stored JSON. They need not be JSON. */
 export function canParse(bytes: Uint8Array): boolean {
   const depth = scanner.reset(bytes).measureDepth();
-  return depth <= jsonDepthMax && !hasMoreJsonValues(bytes, storedJsonValuesMax);
+  return (
+    depth <= jsonDepthMax &&
+    !hasMoreJsonValues(bytes, storedJsonValuesMax) &&
+    !hasCollidingStrings(bytes)
+  );
 }
 
 export function decodeUtf8(bytes: Uint8Array): string | null {

@@ -10,6 +10,7 @@
 // Invariant: evaluating an idle partition would find nothing to report. Every event that could
 // change this activates the partition first.
 
+import { NameMap } from "../../../base/name_map.ts";
 import { assert } from "../../../base/assert.ts";
 import { Budget, type Claim } from "../../../base/budget.ts";
 import type { Slot } from "../../../base/ids.ts";
@@ -44,7 +45,7 @@ export class FetchSession {
   lastUsed = 0;
   /** The fetch in flight. */
   poll: { onActivated(part: FetchPartition): void; onClosed(): void } | null = null;
-  readonly #parts = new Map<string, FetchPartition>();
+  readonly #parts = new NameMap<string, FetchPartition>();
   readonly #active = new Set<FetchPartition>();
   readonly #idle: IdleIndex;
   #conditions: readonly unknown[] = [];

@@ -1,6 +1,7 @@
 // The share group state that this node has loaded as a leader: its timers, memory and lifetime. The
 // state is a cache with locks, so it can be evicted. That costs redeliveries but loses no record.
 
+import { NameMap } from "../../../base/name_map.ts";
 import type { Claim } from "../../../base/budget.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
@@ -26,7 +27,7 @@ export class LoadedPartitions implements Pacing {
   expiredCount = 0;
   readonly #host: ShareHost;
   readonly #bySlot = new Map<Slot, Map<string, LoadedPartition>>();
-  readonly #byGroup = new Map<string, Set<LoadedPartition>>();
+  readonly #byGroup = new NameMap<string, Set<LoadedPartition>>();
   readonly #claims = new Map<LoadedPartition, Claim>();
   readonly #timers = new Deadlines<LoadedPartition>();
   /** The listeners also evict between steps, when no response can be sent. */
@@ -61,7 +62,7 @@ export class LoadedPartitions implements Pacing {
     const partition = new LoadedPartition(this.#host, key, this.#onChange, this);
     this.#bySlot.set(
       slot,
-      (this.#bySlot.get(slot) ?? new Map<string, LoadedPartition>()).set(group, partition),
+      (this.#bySlot.get(slot) ?? new NameMap<string, LoadedPartition>()).set(group, partition),
     );
     this.#byGroup.set(
       group,

@@ -1,6 +1,7 @@
 // Share sessions (KIP-932): the partitions that a member fetches from this node. A session lasts as
 // long as the connection that used it last, and the member's records are released when it ends.
 
+import { NameMap } from "../../../base/name_map.ts";
 import { Budget, type Claim } from "../../../base/budget.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { PartitionIndex, Slot, TopicId } from "../../../base/ids.ts";
@@ -43,7 +44,7 @@ export class ShareSession {
   epoch = 1;
   connection: number;
   /** By `partitionKey`. */
-  readonly partitions = new Map<string, SessionPartition>();
+  readonly partitions = new NameMap<string, SessionPartition>();
   isClosed = false;
   /** The number of fetches so far. */
   turn = 0;
@@ -69,7 +70,7 @@ export class ShareSession {
 export class ShareSessions {
   readonly #host: ShareHost;
   readonly #onEnd: (sessions: readonly ShareSession[]) => void;
-  readonly #byKey = new Map<string, ShareSession>();
+  readonly #byKey = new NameMap<string, ShareSession>();
   readonly #byConnection = new Map<number, Set<ShareSession>>();
   readonly #claims = new Map<ShareSession, { readonly place?: Claim; readonly memory: Claim }>();
   /** The listeners also evict between steps, when no response can be sent. */

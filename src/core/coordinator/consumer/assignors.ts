@@ -1,5 +1,6 @@
 // The server-side assignors. Each gives every partition to exactly one subscriber of its topic.
 
+import { NameMap } from "../../../base/name_map.ts";
 import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import type { TopicId } from "../../../base/ids.ts";
@@ -52,7 +53,7 @@ export function* assignRanges(
 function* toAssignments(
   members: readonly (readonly [id: string, ReadonlyMap<TopicId, readonly number[]>])[],
 ): AssignorJob {
-  const assignments = new Map<string, Assignment>();
+  const assignments = new NameMap<string, Assignment>();
   for (const [id, byTopic] of members) {
     const topics = [];
     for (const topicId of [...byTopic.keys()].sort()) {

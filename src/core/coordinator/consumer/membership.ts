@@ -1,5 +1,6 @@
 // Adding, updating and removing the members of a consumer group, whichever protocol they use.
 
+import { NameMap } from "../../../base/name_map.ts";
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Operation } from "../group/operation.ts";
@@ -96,7 +97,7 @@ export function removeMembers(writer: GroupWriter, members: Iterable<ConsumerMem
  * owner that has used its work for this tick wait.
  */
 export function expireMembers(state: ShardState, operation: Operation): void {
-  const due = new Map<string, MemberTimer[]>();
+  const due = new NameMap<string, MemberTimer[]>();
   state.memberTimers.advance(operation.now, (timer) => {
     const timers = due.get(timer.groupId);
     if (timers === undefined) due.set(timer.groupId, [timer]);

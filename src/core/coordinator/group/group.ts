@@ -13,6 +13,7 @@
 // member; each instance id maps to one current member; no id is both pending and a member;
 // `#support` counts the members that support each protocol.
 
+import { NameMap } from "../../../base/name_map.ts";
 import { assert } from "../../../base/assert.ts";
 import type { PartitionIndex } from "../../../base/ids.ts";
 import type { Deadlines } from "../../../base/deadlines.ts";
@@ -193,12 +194,12 @@ export class Group {
   /** In join order. */
   readonly members = new Map<string, Member>();
   /** Instance id -> member id. */
-  readonly staticMembers = new Map<string, string>();
+  readonly staticMembers = new NameMap<string, string>();
   /** Member ids returned with MEMBER_ID_REQUIRED that have not joined yet. */
   readonly pending = new Map<string, GroupTimer>();
   /** Members of this generation that have not sent SyncGroup. */
   readonly unsynced = new Set<string>();
-  readonly #support = new Map<string, number>();
+  readonly #support = new NameMap<string, number>();
   /** The members with a `joinWaiter`. Changed by `setJoinWaiter`, and 0 when a join phase ends. */
   awaitingJoinCount = 0;
 
@@ -216,7 +217,7 @@ export class Group {
   /** Durable, changed by `apply` only: the last metadata record. */
   stored: GroupMetadata | null = null;
   /** Durable, changed by `apply` only: topic -> partition -> offset. No topic is empty. */
-  readonly offsets = new Map<string, Map<PartitionIndex, CommittedOffset>>();
+  readonly offsets = new NameMap<string, Map<PartitionIndex, CommittedOffset>>();
 
   /** Durable. While the group uses the protocol of KIP-848, the classic state above stays empty. */
   consumer: ConsumerGroup | null = null;

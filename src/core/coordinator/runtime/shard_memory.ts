@@ -1,6 +1,7 @@
 // Charges the estimated memory of one shard to a pool (ADR 81). What a key (a group or transactional
 // id) has grown by since the load belongs to the clients that added it. The rest is inherited.
 
+import { NameMap } from "../../../base/name_map.ts";
 import type { Budget } from "../../../base/budget.ts";
 import { canAddState, nodeOwner } from "../../../contracts/host/memory_plan.ts";
 
@@ -13,7 +14,7 @@ export class ShardMemory {
    * The positive charges of each key, one per owner, with the last writer's last. If that one took over
    * the others, a client could pass its memory on to those who share a group with it.
    */
-  readonly #charges = new Map<string, { readonly owner: string; bytes: number }[]>();
+  readonly #charges = new NameMap<string, { readonly owner: string; bytes: number }[]>();
   #inheritedBytes = 0;
   /** Set by the last `admit`. The records of an operation are applied right after it. */
   #writer: { readonly key: string; readonly owner: string } | null = null;

@@ -7,6 +7,7 @@
 // An operation applies each record as it emits it, so it must validate its request before it writes.
 // A share group does not expire, as in Kafka.
 
+import { NameMap } from "../../../base/name_map.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { TopicId } from "../../../base/ids.ts";
@@ -22,7 +23,7 @@ import { type SessionTimer, ShareGroup } from "./share_group.ts";
 
 export class ShareGroups {
   readonly state: ShardState;
-  readonly byId = new Map<string, ShareGroup>();
+  readonly byId = new NameMap<string, ShareGroup>();
   readonly timers = new Deadlines<SessionTimer>();
   /** The partitions whose stored state has unwritten dead letters, in the order of their next turn. */
   readonly #archiving = new Map<StoredPartition, PartitionKey>();

@@ -1,6 +1,7 @@
 // Keeps a share group's target assignment up to date. The members and their subscriptions decide how
 // long that takes, so a large group keeps its previous target while the assignor runs in the background.
 
+import { NameMap } from "../../../base/name_map.ts";
 import { assert } from "../../../base/assert.ts";
 import { lookupCost, placementCost } from "../consumer/assignors.ts";
 import type { ClusterView } from "../consumer/cluster_view.ts";
@@ -35,7 +36,7 @@ function* computeTarget(group: ShareGroup, cluster: ClusterView): Job<Target> {
   const { epoch, target: before } = group;
   const { index } = cluster;
   const members = new Map(group.members);
-  const byName = new Map<string, SubscribedTopic & { subscribers: string[] }>();
+  const byName = new NameMap<string, SubscribedTopic & { subscribers: string[] }>();
   for (const [id, { subscribedTopicNames }] of members)
     for (const name of subscribedTopicNames) {
       const topic = byName.has(name) ? undefined : cluster.topicByName(name);

@@ -11,6 +11,7 @@
 // transaction; exactly the ongoing transactions have a timer; no producer is given `epochMax`, so
 // the coordinator can always fence it.
 
+import { NameMap } from "../../../base/name_map.ts";
 import { assert } from "../../../base/assert.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
@@ -116,7 +117,7 @@ function hasMissedNewId(current: Transaction, { producerId, producerEpoch }: Pro
 export class TransactionShard {
   readonly #host: ShardHost;
   /** Changed only by `apply`, so an operation writes at most one record per id. */
-  readonly #transactions = new Map<string, Transaction>();
+  readonly #transactions = new NameMap<string, Transaction>();
   readonly #timeouts = new Deadlines<string>();
   /** When the next scan for expired ids starts, in monotonic ms. */
   #nextSweep = 0;

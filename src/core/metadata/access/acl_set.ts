@@ -1,6 +1,7 @@
 // The cluster's ACLs, indexed by resource pattern and then by principal, so that the cost of a
 // decision does not depend on the ACLs of other resources and principals.
 
+import { NameMap } from "../../../base/name_map.ts";
 import type { Acl, AclFilter } from "../../../contracts/access/acls.ts";
 import { topicNameMax } from "../../../base/limits.ts";
 
@@ -10,18 +11,18 @@ export type PatternAcls = Map<string, Set<Acl>>;
 const matchesMax = 10_000;
 
 class TypeIndex {
-  readonly Literal = new Map<string, PatternAcls>();
-  readonly Prefixed = new Map<string, PatternAcls>();
+  readonly Literal = new NameMap<string, PatternAcls>();
+  readonly Prefixed = new NameMap<string, PatternAcls>();
   /** The distinct lengths of the prefixes. Null after an ACL is added. */
   prefixLengths: readonly number[] | null = null;
   /** Results of `patternsOf` since the last change. */
-  readonly matches = new Map<string, readonly PatternAcls[]>();
+  readonly matches = new NameMap<string, readonly PatternAcls[]>();
 }
 
 export class AclSet {
   /** The sum of `nameCharsOf`. */
   nameChars = 0;
-  readonly #byKey = new Map<string, Acl>();
+  readonly #byKey = new NameMap<string, Acl>();
   readonly #byType = new Map<Acl["resourceType"], TypeIndex>();
 
   get size(): number {
@@ -42,7 +43,7 @@ export class AclSet {
     this.#byKey.set(keyOf(acl), acl);
     this.nameChars += nameCharsOf(acl);
     const index = this.#byType.get(acl.resourceType) ?? new TypeIndex();
-    const pattern: PatternAcls = index[acl.patternType].get(acl.resourceName) ?? new Map();
+    const pattern: PatternAcls = index[acl.patternType].get(acl.resourceName) ?? new NameMap();
     pattern.set(acl.principal, (pattern.get(acl.principal) ?? new Set<Acl>()).add(acl));
     index[acl.patternType].set(acl.resourceName, pattern);
     index.prefixLengths = null;

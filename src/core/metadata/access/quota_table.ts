@@ -1,5 +1,6 @@
 // The configured client quotas, and which of them applies to a client. The server enforces them.
 
+import { NameMap } from "../../../base/name_map.ts";
 import { addressBits } from "../../../contracts/access/ip_bits.ts";
 import {
   type EntityComponents,
@@ -22,7 +23,7 @@ export interface Quota {
 
 export class QuotaTable {
   /** By `entityKey`. */
-  readonly entries = new Map<string, QuotaEntry>();
+  readonly entries = new NameMap<string, QuotaEntry>();
   /** The total length of those keys. */
   keyChars = 0;
 

@@ -5,6 +5,7 @@
 // Precedence, as in Kafka: topic override, dynamic per-broker config, dynamic cluster-wide default,
 // static config from node.toml, built-in default.
 
+import { NameMap } from "../../../base/name_map.ts";
 import { Codec } from "../../../contracts/log/batch_summary.ts";
 import { copysetStrategies, type CopysetStrategy } from "../../../contracts/log/copyset.ts";
 import { batchBytesMax, configCharsPerResource, fitsInString } from "../../../base/limits.ts";
@@ -314,7 +315,7 @@ export class Configs {
   ): void {
     let byName = this.#dynamic.get(resource);
     if (byName === undefined) {
-      byName = new Map();
+      byName = new NameMap();
       this.#dynamic.set(resource, byName);
     }
     const values = byName.get(name) ?? new Map<string, string>();

@@ -1,19 +1,20 @@
 // The keys of a map in order. After a change, only the changed keys are sorted and merged in.
 
+import { NameMap } from "../../../base/name_map.ts";
 import { elementAt } from "../../../base/arrays.ts";
 
 export class SortedNames {
   readonly #map: ReadonlyMap<string, unknown>;
   #sorted: readonly string[] = [];
   /** The keys added or removed since `#sorted` was built. Null if all keys must be sorted. */
-  #changed: Set<string> | null = null;
+  #changed: Map<string, true> | null = null;
 
   constructor(map: ReadonlyMap<string, unknown>) {
     this.#map = map;
   }
 
   onChange(name: string): void {
-    this.#changed?.add(name);
+    this.#changed?.set(name, true);
     if ((this.#changed?.size ?? 0) > this.#sorted.length) this.#changed = null;
   }
 
@@ -22,8 +23,8 @@ export class SortedNames {
     this.#sorted =
       this.#changed === null
         ? [...this.#map.keys()].sort()
-        : this.#merge([...this.#changed].sort());
-    this.#changed = new Set();
+        : this.#merge([...this.#changed.keys()].sort());
+    this.#changed = new NameMap();
     return this.#sorted;
   }
 

@@ -1,12 +1,13 @@
 // The SCRAM users in the metadata image. A user exists while it has at least one credential.
 
+import { NameMap } from "../../../base/name_map.ts";
 import type { ScramCredential, ScramUser } from "../../../contracts/access/sasl.ts";
 
 export class Users {
-  readonly #byName = new Map<string, ScramUser>();
+  readonly #byName = new NameMap<string, ScramUser>();
   /** Users that the loading snapshot has not mentioned yet. They can log in until it ends. */
-  #unconfirmed = new Set<string>();
-  readonly #incarnations = new Map<string, symbol>();
+  #unconfirmed = new NameMap<string, ScramUser>();
+  readonly #incarnations = new NameMap<string, symbol>();
 
   get size(): number {
     return this.#byName.size;
@@ -38,11 +39,11 @@ export class Users {
   }
 
   beginSnapshot(): void {
-    this.#unconfirmed = new Set(this.#byName.keys());
+    this.#unconfirmed = new NameMap(this.#byName);
   }
 
   endSnapshot(): void {
-    for (const name of this.#unconfirmed) this.set({ name, credentials: [] });
+    for (const name of this.#unconfirmed.keys()) this.set({ name, credentials: [] });
   }
 }
 

@@ -1,12 +1,13 @@
 // Limits the rate of failed logins per key, with a leaky bucket.
 
+import { NameMap } from "../../../base/name_map.ts";
 import { loginFailureKeysMax } from "../../../base/limits.ts";
 
 export class FailureLimiter {
   readonly #burst: number;
   readonly #intervalMs: number;
   /** When each bucket will be empty, in monotonic ms. Ordered by last failure. */
-  readonly #emptyAt = new Map<string, number>();
+  readonly #emptyAt = new NameMap<string, number>();
 
   constructor({ burst, perSecond }: { readonly burst: number; readonly perSecond: number }) {
     this.#burst = burst;

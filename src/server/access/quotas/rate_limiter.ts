@@ -1,6 +1,8 @@
 // Token buckets by key, which may go into debt. Each bucket is one number: the time at which its
 // usage so far is paid for (the generic cell rate algorithm).
 
+import { NameMap } from "../../../base/name_map.ts";
+
 export const bucketsMax = 100_000;
 const keyCharsMax = 128;
 
@@ -8,8 +10,8 @@ export class RateLimiter {
   readonly #burstMs: number;
   readonly #now: () => number;
   /** Two generations. A bucket that is not charged during a whole generation is dropped. */
-  #current = new Map<string, number>();
-  #previous = new Map<string, number>();
+  #current = new NameMap<string, number>();
+  #previous = new NameMap<string, number>();
 
   /** An idle key saves up its rate for at most `burstMs`. `now` returns monotonic ms. */
   constructor(burstMs: number, now: () => number) {
@@ -28,7 +30,7 @@ export class RateLimiter {
     this.#current.set(short, start + (1000 * amount) / perSecond);
     if (this.#current.size < bucketsMax / 2) return;
     this.#previous = this.#current;
-    this.#current = new Map();
+    this.#current = new NameMap();
   }
 
   #paidAt(key: string): number {

@@ -1,9 +1,10 @@
 // A lease on the records of one poll. Its ID contains the offset commit that acknowledges them, so
 // any node can accept it. It needs no signature, because the commit runs as the caller.
 
+import { hasCollidingStrings } from "../../requests/colliding_names.ts";
 import { type Static, Type } from "@sinclair/typebox";
 import { Value } from "@sinclair/typebox/value";
-import { gatewayElementBytes } from "../../../base/limits.ts";
+import { gatewayElementBytes, partitionsMax } from "../../../base/limits.ts";
 import { countJsonValues } from "../../../text/json_scanner.ts";
 import { isFenced } from "../../../membership/membership.ts";
 import { Problem } from "../problems.ts";
@@ -20,7 +21,12 @@ const leaseSchema = Type.Object({
   /** Unix ms. */
   expiresAt: natural,
   /** The next offset of each leased partition. */
-  ends: Type.Array(Type.Object({ partition: natural, offset: natural })),
+  ends: Type.Array(
+    Type.Object({
+      partition: Type.Integer({ minimum: 0, maximum: partitionsMax }),
+      offset: natural,
+    }),
+  ),
 });
 
 export type Lease = Static<typeof leaseSchema>;
@@ -32,6 +38,7 @@ export function encodeLease(lease: Lease): string {
 function decodeLease(session: Session, id: string): Lease | null {
   const bytes = Buffer.from(id, "base64url");
   session.reserve(countJsonValues(bytes, Infinity) * gatewayElementBytes);
+  if (hasCollidingStrings(bytes)) return null;
   try {
     const lease: unknown = JSON.parse(bytes.toString());
     return Value.Check(leaseSchema, lease) ? lease : null;

@@ -1,5 +1,6 @@
 // Parses JSON from clients within limits on size and nesting.
 
+import { hasCollidingStrings } from "../../requests/colliding_names.ts";
 import { countJsonValues, JsonScanner } from "../../../text/json_scanner.ts";
 import {
   gatewayElementBytes,
@@ -19,14 +20,19 @@ const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 const scanner = new JsonScanner();
 
 /**
- * Throws a problem for invalid UTF-8, invalid JSON or deep nesting. A caller that has already scanned
- * the text passes its `depth`.
+ * Throws a problem for invalid UTF-8, invalid JSON, deep nesting or colliding strings. A caller that
+ * has already scanned the text passes its `depth`.
  */
 export function parseJson(bytes: Uint8Array, depth = scanner.reset(bytes).measureDepth()): unknown {
   if (depth > jsonDepthMax) {
     const detail = `the JSON is nested deeper than ${jsonDepthMax} levels. To store it without parsing, send it as application/octet-stream.`;
     throw new Problem("validation", detail, { depthMax: jsonDepthMax });
   }
+  if (hasCollidingStrings(bytes))
+    throw new Problem(
+      "validation",
+      "too many strings in the JSON have the same hash. To store it without parsing, send it as application/octet-stream.",
+    );
   try {
     return JSON.parse(decoder.decode(bytes));
   } catch (error) {

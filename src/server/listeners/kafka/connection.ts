@@ -42,7 +42,7 @@ import { descriptorOf } from "../../sockets/descriptor.ts";
 import { type AssemblyPool, FrameDecoder, type FrameSink } from "../../sockets/frame_decoder.ts";
 import { Output } from "./output.ts";
 import type { RequestBudget } from "./request_budget.ts";
-import { hasCollidingKeys } from "./colliding_keys.ts";
+import { hasCollidingKeys } from "../../requests/colliding_keys.ts";
 import { bytesOfElements, elementsMaxOf } from "./request_elements.ts";
 import { isResponseWithheld } from "../../access/auth/identity.ts";
 import type { SaslSession } from "../../access/auth/sasl_session.ts";

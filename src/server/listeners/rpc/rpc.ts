@@ -1,6 +1,7 @@
 // Serves proto/pyralog/v1/pyralog.proto over Connect, gRPC-Web and gRPC. The Connect library
 // implements the protocols; this file limits a message before it is decoded.
 
+import { hasCollidingStrings } from "../../requests/colliding_names.ts";
 import { type DescField, type DescMessage, ScalarType } from "@bufbuild/protobuf";
 import { BinaryReader, WireType } from "@bufbuild/protobuf/wire";
 import { Code, ConnectError, createConnectRouter, createContextValues } from "@connectrpc/connect";
@@ -151,6 +152,8 @@ export function checkLimits(body: Uint8Array, contentType: string, type: DescMes
   const isJson = media.includes("json");
   if (isJson && new JsonScanner().reset(message).measureDepth() > jsonDepthMax)
     throw new ConnectError("the JSON text is nested too deeply.", Code.InvalidArgument);
+  if (isJson && hasCollidingStrings(message))
+    throw new ConnectError("too many strings have the same hash.", Code.InvalidArgument);
   const fieldsMax = type === ProduceRequestSchema ? rpcFieldsMax : rpcTopicsMax;
   const { fields, elements } = isJson
     ? { fields: countJsonValues(message, fieldsMax), elements: bracesIn(message) }

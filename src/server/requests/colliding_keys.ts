@@ -1,26 +1,18 @@
 // Detects a request whose names or partition numbers were chosen to collide in a Map or Set.
 // JavaScriptCore's hash functions have no secret, and such keys take quadratic time in a handler.
 
-import {
-  collidingNamesMax,
-  impossiblePartitionsMax,
-  partitionsMax,
-  topicNameMax,
-} from "../../../base/limits.ts";
-import { partKey } from "../../../base/part_key.ts";
+import { collisionDetector } from "./colliding_names.ts";
+import { impossiblePartitionsMax, partitionsMax, topicNameMax } from "../../base/limits.ts";
+import { partKey } from "../../base/part_key.ts";
 
 /** A request with fewer elements is cheap even if they all collide. */
 const elementsMin = 2000;
 const partitionField = /^(index|partition(s|Ids?|Index(es)?)?)$/;
-const beyondLatin1 = /[\u0100-\uffff]/;
 
 /** `elementCount` is the weighted number of array elements in the decoded `request`. */
 export function hasCollidingKeys(request: unknown, elementCount: number): boolean {
   if (elementCount < elementsMin) return false;
-  // Buckets then hold a few keys each, so honest names never fill one.
-  const mask = 2 ** Math.ceil(Math.log2(elementCount / 4)) - 1;
-  // Unlike a Map, an array cannot be made to collide.
-  const buckets = new Array<string[] | undefined>(mask + 1);
+  const collides = collisionDetector(elementCount / 4);
   // Too few valid partition numbers share a hash.
   const impossible = new Set<number>();
   const visit = (value: unknown, field: string): boolean => {
@@ -28,10 +20,7 @@ export function hasCollidingKeys(request: unknown, elementCount: number): boolea
       const isImpossible = (value < 0 || value >= partitionsMax) && partitionField.test(field);
       return isImpossible && impossible.add(value).size > impossiblePartitionsMax;
     }
-    if (typeof value === "string") {
-      const bucket = (buckets[engineHashOf(value) & mask] ??= []);
-      return !bucket.includes(value) && bucket.push(value) > collidingNamesMax;
-    }
+    if (typeof value === "string") return collides(value);
     if (Array.isArray(value)) return value.some((element) => visit(element, field));
     if (typeof value !== "object" || value === null || value instanceof Uint8Array) return false;
     for (const name in value) if (visit(Reflect.get(value, name), name)) return true;
@@ -55,10 +44,4 @@ function sessionKeysOf({ topic = "", topicId, partitions }: SessionTopic): strin
     const index = typeof each === "number" ? each : (each.partition ?? each.partitionIndex);
     return index === undefined ? [] : partKey(topic, topicId, index);
   });
-}
-
-/** Source: RapidHash.h in WebKit. */
-export function engineHashOf(text: string): number {
-  const bytes = Buffer.from(text, beyondLatin1.test(text) ? "utf16le" : "latin1");
-  return Number(Bun.hash.rapidhash(bytes, 0n) & 0xffffffn);
 }

@@ -1,7 +1,8 @@
 import { expect, test } from "bun:test";
-import { collidingNamesMax, impossiblePartitionsMax, partitionsMax } from "../../../base/limits.ts";
-import { partKey } from "../../../base/part_key.ts";
-import { engineHashOf, hasCollidingKeys } from "./colliding_keys.ts";
+import { collidingNamesMax, impossiblePartitionsMax, partitionsMax } from "../../base/limits.ts";
+import { partKey } from "../../base/part_key.ts";
+import { engineHashOf } from "./colliding_names.ts";
+import { hasCollidingKeys } from "./colliding_keys.ts";
 
 const range = (length: number) => Array.from({ length }, (_, i) => i);
 
