@@ -59,10 +59,23 @@ export function idBytes(id: string): number {
 /** Estimates the memory of a transactional id. Its record is never larger. */
 export function transactionBytes(id: string, transaction: Transaction | null | undefined): number {
   if (!transaction) return 0;
-  let bytes = idBytes(id);
-  for (const [topic, { size }] of transaction.partitions) bytes += 64 + topic.length + 16 * size;
-  return bytes;
+  const { partitions } = transaction;
+  let bytes = knownBytes.get(partitions) ?? 0;
+  if (bytes > 0) return idBytes(id) + bytes;
+  for (const [topic, { size }] of partitions) bytes += topicBytes(topic) + partitionBytes * size;
+  if (partitions.size > summedTopicsMax) knownBytes.set(partitions, bytes);
+  return idBytes(id) + bytes;
 }
+
+export const partitionBytes = 16;
+
+export function topicBytes(topic: string): number {
+  return 64 + topic.length;
+}
+
+/** A rejected request must not cost a visit to every topic of its transaction. */
+const knownBytes = new WeakMap<Transaction["partitions"], number>();
+const summedTopicsMax = 16;
 
 export function encodeTransactionRecord(
   { id, value }: TransactionRecord,

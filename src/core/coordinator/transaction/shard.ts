@@ -18,7 +18,14 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { none, type PartitionIndex, type ProducerId } from "../../../base/ids.ts";
 import { transactionBytesMax } from "../../../base/limits.ts";
 import type { Producer, ShardOperation } from "../runtime/state_machine.ts";
-import { idBytes, type Transaction, transactionBytes, type TransactionRecord } from "./records.ts";
+import {
+  idBytes,
+  partitionBytes,
+  topicBytes,
+  type Transaction,
+  transactionBytes,
+  type TransactionRecord,
+} from "./records.ts";
 import type { ShardMemory } from "../runtime/shard_memory.ts";
 
 export interface TransactionEvent {
@@ -232,28 +239,34 @@ export class TransactionShard {
     const current = this.validate(request);
     if (typeof current === "number") return current;
     const isOngoing = current.state === "Ongoing";
-    if (isOngoing && added.every((each) => hasPartition(current, each))) return current;
-    const partitions = new Map(current.partitions);
-    for (const [topic, entries] of Map.groupBy(added, (each) => each.topic))
-      partitions.set(
-        topic,
-        new Set([...(partitions.get(topic) ?? []), ...entries.map((each) => each.partition)]),
-      );
-    const startedAt = isOngoing ? current.startedAt : operation.wall;
-    const next: Transaction = { ...current, state: "Ongoing", partitions, startedAt };
-    if (transactionBytes(id, next) > transactionBytesMax) {
+    const missing = Array.from(
+      Map.groupBy(
+        added.filter((each) => !hasPartition(current, each)),
+        (each) => each.topic,
+      ),
+      ([topic, entries]) => ({ topic, ids: new Set(entries.map((each) => each.partition)) }),
+    );
+    if (isOngoing && missing.length === 0) return current;
+    // Nothing paces rejections, so the transaction is copied only after the checks.
+    let growth = 0;
+    for (const { topic, ids } of missing)
+      growth += partitionBytes * ids.size + (current.partitions.has(topic) ? 0 : topicBytes(topic));
+    if (transactionBytes(id, current) + growth > transactionBytesMax) {
       const remedy = "the transaction has too many partitions; split it";
       operation.events.push({ event: "transaction-rejected", transactionalId: id, remedy });
       return ErrorCode.POLICY_VIOLATION;
     }
-    const growth = transactionBytes(id, next) - transactionBytes(id, current);
     if (!this.#host.memory.admit(operation.owner, id, growth, false)) {
       const remedy = 'ongoing transactions have used up their memory; check "pyralog txn list"';
       operation.events.push({ event: "transaction-rejected", transactionalId: id, remedy });
       return ErrorCode.COORDINATOR_NOT_AVAILABLE;
     }
+    const partitions = new Map(current.partitions);
+    for (const { topic, ids } of missing)
+      partitions.set(topic, new Set([...(partitions.get(topic) ?? []), ...ids]));
     if (!isOngoing) this.#timeouts.set(id, operation.now + current.timeoutMs);
-    return this.#store(operation, id, next);
+    const startedAt = isOngoing ? current.startedAt : operation.wall;
+    return this.#store(operation, id, { ...current, state: "Ongoing", partitions, startedAt });
   }
 
   /** EndTxn up to v4. The epoch stays, so a delayed request can end the next transaction. */
