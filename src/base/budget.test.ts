@@ -48,6 +48,16 @@ test("budget: an overflow evicts the largest claim of the largest owner, for goo
   expect(evicted).toEqual(["a 30", "c 50"]);
 });
 
+test("budget: one owner's charge does not evict owners that are within an equal share", () => {
+  const budget = new Budget(100);
+  budget.charge("hostile", 95);
+  const claim = budget.claim("other", () => {});
+  claim.resize(50);
+  expect(claim.amount).toBe(50);
+  claim.resize(51);
+  expect(claim.amount).toBe(0);
+});
+
 test("budget: a smaller owner makes room, until the shares are equal", () => {
   const budget = new Budget(1600);
   const grow = (owner: string): void => {

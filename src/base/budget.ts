@@ -130,11 +130,17 @@ export class Budget {
     return claim;
   }
 
-  /** Evicts claims of the largest owners until at most `amount` is used, or no claim is left. */
+  /**
+   * Evicts claims of the largest owners until at most `amount` is used. It stops early if the excess
+   * is another owner's charge, and every owner with a claim is within an equal share.
+   */
   evictTo(amount: number): void {
     while (this.#used > amount) {
       const largest = this.#largestOwner();
       if (largest === undefined) return;
+      const held = this.heldBy(largest);
+      const isCharged = (other: Account): boolean => other.claims.size === 0 && other.held > held;
+      if (held * this.#accounts.size <= amount && this.#accounts.values().some(isCharged)) return;
       this.#evictFrom(largest);
     }
   }
