@@ -182,8 +182,11 @@ export const wellBehaved: Readonly<Record<string, (target: Target) => Promise<un
   Kafka: useKafka,
   "HTTP produce": ({ http }) =>
     call(http, "other", "POST /v1/topics/o-writes/records", { value: "x".repeat(500_000) }),
-  "HTTP consume": ({ http }) => call(http, "other", "GET /v1/topics/o-reads/records?limit=1"),
-  "event stream": useEvents,
+  // At 512 MB, both at once take half of the `responses` pool, and the largest owner is evicted.
+  "HTTP consume and event stream": async (target) => {
+    await call(target.http, "other", "GET /v1/topics/o-reads/records?limit=1");
+    await useEvents(target);
+  },
   WebSocket: useWebSocket,
   gRPC: useGrpc,
   registry: ({ registry }) =>

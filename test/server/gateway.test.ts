@@ -341,6 +341,20 @@ test("gateway: a stopped poll's fetch stays charged while it waits for a worker"
   expect(responses.heldBy(session.owner)).toBe(0);
 });
 
+test("gateway: a page that is over half full takes no batch that exceeds its room", async () => {
+  node.createTopic("large", 3);
+  const topic = writer.topic("large");
+  const positions = new Map([0, 1, 2].map((index) => [partitionIndex(index), 0]));
+  for (const index of positions.keys())
+    await writer.produce(topic, index, buildBatch([recordOf(900_000)]), -1);
+  using _ = spyOn(writer, "fetch").mockImplementation((body, ...rest) =>
+    Session.prototype.fetch.call(writer, { ...body, maxBytes: 3e6 }, ...rest),
+  );
+  const poll = new Poll(writer, topic, positions, 1e6, false);
+  expect([(await poll.next(10, 0)).count, (await poll.next(10, 0)).count]).toEqual([2, 1]);
+  poll.stop();
+});
+
 test("registry: a write is rejected while the audit log is behind on its user", async () => {
   const register = () => post("/registry/subjects/audited/versions", { schema: '"int"' });
   const backlog = spyOn(gateway.audit, "backlogOf").mockReturnValue(Infinity);

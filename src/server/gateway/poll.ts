@@ -269,6 +269,8 @@ export class Poll {
       if (end > bytes.length) break;
       unread.records = bytes.subarray(at);
       if (Math.min(budget.records, budget.bytes, budget.headers) <= 0) return;
+      // Two large batches would take twice the memory that their fetch has reserved.
+      if (end - at > budget.bytes && page.size > budget.bytes) return;
       const next = batchBaseOffset(view, at) + batchLastOffsetDelta(view, at) + 1;
       if (filter.accept(view, at)) {
         const from = this.positions.get(partition) ?? 0;
