@@ -106,7 +106,7 @@ export const inlineRenderBytesMax = 128 * 1024;
 /** The same for all responses in one event loop turn. One append can wake thousands of polls. */
 export const inlineRecordsPerTurnMax = 64 * inlineRecordsMax;
 export const inlineRenderBytesPerTurnMax = 32 * inlineRenderBytesMax;
-/** A stored key or value with more JSON values is treated as text. */
+/** A search expression treats a key or value with more JSON values as text. */
 export const storedJsonValuesMax = 1_000_000;
 /** Record headers that one such read decodes; each becomes an object. */
 export const decodedHeadersMax = 100_000;

@@ -3,6 +3,7 @@
 
 import { type Static, Type } from "@sinclair/typebox";
 import { TypeCompiler } from "@sinclair/typebox/compiler";
+import { isInflatingJson } from "../text/json_scanner.ts";
 import {
   levels,
   type Mode,
@@ -120,8 +121,12 @@ const shapes = {
   ),
 };
 
+/** A schema's metadata may have a few integer keys. */
+const integerKeyValuesMax = 1000;
+
 /** Drops null fields. Returns undefined for malformed JSON. */
 function parseObject(json: string): unknown {
+  if (isInflatingJson(Buffer.from(json), integerKeyValuesMax)) return undefined;
   try {
     const value = JSON.parse(json) as Record<string, unknown>; // proof: the loop is safe for any JSON
     for (const field in value) if (value[field] === null) delete value[field];

@@ -1,6 +1,7 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import { countJsonValues, JsonScanner } from "./json_scanner.ts";
+import { jsonDepthMax } from "../base/limits.ts";
+import { countJsonValues, isJson, JsonScanner } from "./json_scanner.ts";
 
 const names = ["key", "value"];
 const scan = (text: string) => new JsonScanner(names).reset(Buffer.from(text));
@@ -72,4 +73,47 @@ test("json scanner: terminates without throwing on malformed input", () => {
 test("json scanner: values are counted without parsing", () => {
   const texts = ["1", "[ ]", "[[], {}]", '{"a": [1, 2], "b,[": "\\",{"}', "[1,2,3,4,5,6,7,8,9]"];
   expect(texts.map((text) => countJsonValues(Buffer.from(text), 6))).toEqual([1, 1, 3, 5, 7]);
+});
+
+test("json scanner: integer keys count by the slots that they take in their object", () => {
+  const count = (text: string) => countJsonValues(Buffer.from(text), Infinity);
+  for (const key of ["800", "\\u003800", "8\\u00300"]) expect(count(`{"${key}" :0}`)).toBe(102);
+  for (const key of ["0800", "800a", "8000", ""]) expect(count(`{"${key}":"800"}`)).toBe(2);
+  expect(count('{"800":{"800":0},"400":0}')).toBe(204);
+  expect(count('{"800":0,"1200":0,"1800":0}')).toBe(229);
+  expect(count('{"800":0,"1600":0,"3200":0}')).toBe(104);
+});
+
+test("json scanner: isJson accepts the same texts as JSON.parse", () => {
+  const tokens = [
+    ...'{}[]",:\\/ \t\n\r\f\0\x1f\x7f\ufeff-+.019eEuaFgbé'.split(""),
+    ...["true", "false", "null", "nul", '"a"', '"a":', "\\u00e9", "\\ud800", "\\u12", "1.5"],
+  ];
+  const noise = (maxLength: number) => fc.string({ unit: fc.constantFrom(...tokens), maxLength });
+  const mutated = fc
+    .tuple(fc.json({ maxDepth: 3 }), fc.nat(), fc.nat(2), noise(2))
+    .map(([text, position, removed, inserted]) => {
+      const at = position % (text.length + 1);
+      return text.slice(0, at) + inserted + text.slice(at + removed);
+    });
+  const number = fc.string({ unit: fc.constantFrom(..."-+.01eE".split("")), maxLength: 6 });
+  const string = noise(4).map((text) => `"${text}"`);
+  fc.assert(
+    fc.property(fc.oneof(mutated, noise(6), number, string), (text) => {
+      let isValid = true;
+      try {
+        JSON.parse(text);
+      } catch {
+        isValid = false;
+      }
+      return isJson(Buffer.from(text)) === isValid;
+    }),
+    { numRuns: 10_000 },
+  );
+});
+
+test("json scanner: isJson rejects deep nesting", () => {
+  const nested = (depth: number) => Buffer.from("[".repeat(depth) + "]".repeat(depth));
+  expect(isJson(nested(jsonDepthMax))).toBe(true);
+  expect(isJson(nested(jsonDepthMax + 1))).toBe(false);
 });

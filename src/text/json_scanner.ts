@@ -1,14 +1,22 @@
-// Finds the source bytes of values in a JSON text, so that they can be stored exactly as written. The
-// scanner only matches brackets and quotes, in linear time. JSON.parse validates the text.
+// Examines a JSON text in linear time without building its values, which can take thousands of times
+// their size in the text. `JsonScanner` finds the source bytes of values, so that they can be stored
+// exactly as written. It only matches brackets and quotes; `isJson` checks the syntax.
+
+import { jsonDepthMax } from "../base/limits.ts";
 
 const quote = 0x22;
 const comma = 0x2c;
+const minus = 0x2d;
+const period = 0x2e;
+const zero = 0x30;
 const colon = 0x3a;
 const openBracket = 0x5b;
 const backslash = 0x5c;
 const closeBracket = 0x5d;
 const openBrace = 0x7b;
 const closeBrace = 0x7d;
+const literals = ["true", "false", "null"];
+const hexDigits = "0123456789abcdefABCDEF";
 
 const decoder = new TextDecoder();
 
@@ -16,25 +24,171 @@ export function isJsonWhitespace(byte: number | undefined): boolean {
   return byte === 0x20 || byte === 0x0a || byte === 0x0d || byte === 0x09;
 }
 
-/** The number of values that parsing a valid text would create, at any depth, up to `countMax` + 1. */
+/**
+ * JavaScriptCore keeps an object's integer keys in a vector with a slot for every smaller integer. A
+ * key up to about 1,000 always extends it, and one below 100,000 if it is at the end of the spare
+ * capacity, so 13 keys can take 1 MB. The figures are rounded up. Source: WebKit's ArrayConventions.h.
+ */
+const vector = { alwaysBelow: 1100, neverFrom: 100_000, capacityFactor: 1.6, slotsPerValue: 8 };
+
+/**
+ * The number of values that parsing the text would create, at any depth, up to `countMax` + 1. The
+ * slots for integer keys count as the values that would take the same memory.
+ */
 export function countJsonValues(bytes: Uint8Array, countMax: number): number {
   let count = 1;
   let isFirst = false;
+  let stringStart = 0;
+  let slots = 0;
+  const outerSlots: number[] = [];
   for (let at = 0; at < bytes.length && count <= countMax; at += 1) {
     const byte = bytes[at];
     if (isJsonWhitespace(byte)) continue;
     if (byte === comma || (isFirst && byte !== closeBrace && byte !== closeBracket)) count += 1;
     isFirst = byte === openBrace || byte === openBracket;
-    if (byte === quote)
+    if (byte === quote) {
+      stringStart = at + 1;
       for (at += 1; at < bytes.length && bytes[at] !== quote; at += 1)
         if (bytes[at] === backslash) at += 1;
+    } else if (byte === openBrace) {
+      outerSlots.push(slots);
+      slots = 0;
+    } else if (byte === closeBrace) {
+      slots = outerSlots.pop() ?? 0;
+    } else if (byte === colon) {
+      const key = vectorKeyAt(bytes, stringStart);
+      if (key <= slots || key > Math.max(vector.alwaysBelow, slots * vector.capacityFactor))
+        continue;
+      count += (key - slots) / vector.slotsPerValue;
+      slots = key;
+    }
   }
-  return count;
+  return Math.min(Math.ceil(count), countMax + 1);
 }
 
-/** JSON.parse cannot be interrupted, and a value takes many times its size in the text. */
+/** The integer below `vector.neverFrom` that the string at `start` spells, or 0. */
+function vectorKeyAt(bytes: Uint8Array, start: number): number {
+  let key = 0;
+  for (let at = start; bytes[at] !== quote; at += 1) {
+    if (bytes[at] === backslash && spells(bytes, at, "\\u003")) at += 5;
+    if (!isDigit(bytes[at])) return 0;
+    key = 10 * key + (bytes[at] ?? 0) - zero;
+    if (key === 0 || key >= vector.neverFrom) return 0;
+  }
+  return key;
+}
+
+/** JSON.parse cannot be interrupted, so this is checked before it. */
 export function hasMoreJsonValues(bytes: Uint8Array, countMax: number): boolean {
-  return bytes.length > 2 * countMax && countJsonValues(bytes, countMax) > countMax;
+  return countJsonValues(bytes, countMax) > countMax;
+}
+
+/**
+ * Whether integer keys make the text larger, once parsed, than a text of its size without them can be,
+ * by more than `allowance` values.
+ */
+export function isInflatingJson(bytes: Uint8Array, allowance = 0): boolean {
+  return hasMoreJsonValues(bytes, Math.ceil(bytes.length / 2) + allowance);
+}
+
+/** For `isJson`: the byte that closes each open array or object. */
+const closers = new Uint8Array(jsonDepthMax);
+
+/** Whether the bytes are one JSON value (RFC 8259) within `jsonDepthMax`. UTF-8 is not checked. */
+export function isJson(bytes: Uint8Array): boolean {
+  let depth = 0;
+  for (let at = 0; at >= 0; ) {
+    at = afterWhitespace(bytes, at);
+    const byte = bytes[at];
+    if (byte === openBrace || byte === openBracket) {
+      if (depth === jsonDepthMax) return false;
+      const closer = byte === openBrace ? closeBrace : closeBracket;
+      closers[depth] = closer;
+      depth += 1;
+      at = afterWhitespace(bytes, at + 1);
+      if (bytes[at] !== closer) {
+        if (byte === openBrace) at = afterKey(bytes, at);
+        continue;
+      }
+    } else {
+      at = afterScalar(bytes, at);
+      if (at < 0) return false;
+      at = afterWhitespace(bytes, at);
+    }
+    for (; depth > 0 && bytes[at] === closers[depth - 1]; depth -= 1)
+      at = afterWhitespace(bytes, at + 1);
+    if (depth === 0) return at === bytes.length;
+    if (bytes[at] !== comma) return false;
+    at = closers[depth - 1] === closeBrace ? afterKey(bytes, at + 1) : at + 1;
+  }
+  return false;
+}
+
+// Each `after` function returns the position after the token at `start`, or -1 if it is malformed.
+
+function afterWhitespace(bytes: Uint8Array, start: number): number {
+  let at = start;
+  while (at < bytes.length && isJsonWhitespace(bytes[at])) at += 1;
+  return at;
+}
+
+function afterKey(bytes: Uint8Array, start: number): number {
+  const end = afterString(bytes, afterWhitespace(bytes, start));
+  if (end < 0) return -1;
+  const at = afterWhitespace(bytes, end);
+  return bytes[at] === colon ? at + 1 : -1;
+}
+
+function afterScalar(bytes: Uint8Array, start: number): number {
+  const byte = bytes[start];
+  if (byte === quote) return afterString(bytes, start);
+  if (byte === minus || isDigit(byte)) return afterNumber(bytes, start);
+  for (const word of literals) if (spells(bytes, start, word)) return start + word.length;
+  return -1;
+}
+
+function afterString(bytes: Uint8Array, start: number): number {
+  if (bytes[start] !== quote) return -1;
+  for (let at = start + 1; at < bytes.length; at += 1) {
+    const byte = bytes[at] ?? 0;
+    if (byte === quote) return at + 1;
+    if (byte < 0x20) return -1;
+    if (byte !== backslash) continue;
+    at += 1;
+    if (isOneOf(bytes[at], '"\\/bfnrt')) continue;
+    if (!isOneOf(bytes[at], "u")) return -1;
+    for (let i = 1; i <= 4; i += 1) if (!isOneOf(bytes[at + i], hexDigits)) return -1;
+  }
+  return -1;
+}
+
+function afterNumber(bytes: Uint8Array, start: number): number {
+  let at = bytes[start] === minus ? start + 1 : start;
+  at = bytes[at] === zero ? at + 1 : afterDigits(bytes, at);
+  if (bytes[at] === period) at = afterDigits(bytes, at + 1);
+  if (!isOneOf(bytes[at], "eE")) return at;
+  return afterDigits(bytes, isOneOf(bytes[at + 1], "+-") ? at + 2 : at + 1);
+}
+
+function afterDigits(bytes: Uint8Array, start: number): number {
+  let at = start;
+  while (isDigit(bytes[at])) at += 1;
+  return at > start ? at : -1;
+}
+
+function isDigit(byte = 0): boolean {
+  return byte >= zero && byte <= zero + 9;
+}
+
+function isOneOf(byte: number | undefined, characters: string): boolean {
+  for (let i = 0; i < characters.length; i += 1) if (characters.charCodeAt(i) === byte) return true;
+  return false;
+}
+
+function spells(bytes: Uint8Array, start: number, word: string): boolean {
+  for (let i = 0; i < word.length; i += 1)
+    if (bytes[start + i] !== word.charCodeAt(i)) return false;
+  return true;
 }
 
 export class JsonScanner {
@@ -74,12 +228,12 @@ export class JsonScanner {
     return this.#consume(closeBrace) ? fields : null;
   }
 
-  /** Returns a view of each element of an array. */
-  readElements(): readonly Uint8Array[] {
+  /** Returns a view of each element of an array, up to `countMax` + 1. */
+  readElements(countMax = Infinity): readonly Uint8Array[] {
     const elements: Uint8Array[] = [];
     if (!this.#consume(openBracket) || this.#consume(closeBracket)) return elements;
     do elements.push(this.#bytes.subarray(this.#skipValue(1), this.#position));
-    while (this.#consume(comma));
+    while (elements.length <= countMax && this.#consume(comma));
     return elements;
   }
 
@@ -90,7 +244,7 @@ export class JsonScanner {
   }
 
   #skipWhitespace(): void {
-    while (isJsonWhitespace(this.#bytes[this.#position])) this.#position += 1;
+    this.#position = afterWhitespace(this.#bytes, this.#position);
   }
 
   #consume(byte: number): boolean {

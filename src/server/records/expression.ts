@@ -9,6 +9,7 @@ import { hasMoreJsonValues } from "../../text/json_scanner.ts";
 import { compileRegex, type Regex } from "../../text/regex.ts";
 import type { StoredRecord } from "../../wire/records.ts";
 import type { Decoded } from "../registry/serde.ts";
+import { hasCollidingStrings } from "../requests/colliding_names.ts";
 import { decodeUtf8 } from "./record_json.ts";
 
 /** Each of these can double the size of a string or list. */
@@ -17,6 +18,8 @@ const doublingsMax = 3;
 const loops = new Set(["all", "exists", "exists_one", "filter", "map"]);
 const loopDepthMax = 2;
 const patternsMax = 4;
+/** JSON of this size cannot reach `storedJsonValuesMax`, even with integer keys. */
+const uncheckedCharsMax = 1000;
 
 /** The patterns of the expression that is being evaluated. */
 let patterns = new Map<string, Regex>();
@@ -131,11 +134,12 @@ const ambiguousNumber =
 
 /** Integers become CEL's `int`, with all 64 bits. A reviver is slow, so it is the exception. */
 function parseJson(text: string): unknown {
-  if (
-    text.length > storedJsonValuesMax &&
-    hasMoreJsonValues(Buffer.from(text), storedJsonValuesMax)
-  )
-    throw new Error(`it has more than ${storedJsonValuesMax} JSON values`);
+  if (text.length > uncheckedCharsMax) {
+    const bytes = Buffer.from(text);
+    if (hasMoreJsonValues(bytes, storedJsonValuesMax))
+      throw new Error(`it has more than ${storedJsonValuesMax} JSON values`);
+    if (hasCollidingStrings(bytes)) throw new Error("too many of its strings have the same hash");
+  }
   return ambiguousNumber.test(text) ? JSON.parse(text, keepIntegers) : withInts(JSON.parse(text));
 }
 

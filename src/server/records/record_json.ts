@@ -3,11 +3,9 @@
 // stores the same bytes, except for line breaks in embedded JSON and whitespace around it. The `text`
 // format preserves those too. A record that consists largely of control characters is binary data.
 
-import { hasCollidingStrings } from "../requests/colliding_names.ts";
 import { u8At } from "../../base/arrays.ts";
-import { jsonDepthMax, storedJsonValuesMax } from "../../base/limits.ts";
 import type { RecordPart } from "../../contracts/log/schema_frame.ts";
-import { hasMoreJsonValues, JsonScanner } from "../../text/json_scanner.ts";
+import { isJson } from "../../text/json_scanner.ts";
 import { encodeHeaders, packedHeaderKey } from "../../wire/packed_headers.ts";
 import type { RecordHeader, StoredRecord } from "../../wire/records.ts";
 import type { Decoded } from "../registry/serde.ts";
@@ -24,7 +22,6 @@ export interface Formats {
 const controlsMax = 256;
 
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
-const scanner = new JsonScanner();
 
 /** Returns a single line of JSON that matches `recordViewSchema`. */
 export function renderRecord(
@@ -103,16 +100,6 @@ function renderField(name: string, bytes: Uint8Array | null, format: Format): st
   return `"${name}":${JSON.stringify(text)}`;
 }
 
-/** Whether the bytes are within the limits on stored JSON. They need not be JSON. */
-export function canParse(bytes: Uint8Array): boolean {
-  const depth = scanner.reset(bytes).measureDepth();
-  return (
-    depth <= jsonDepthMax &&
-    !hasMoreJsonValues(bytes, storedJsonValuesMax) &&
-    !hasCollidingStrings(bytes)
-  );
-}
-
 export function decodeUtf8(bytes: Uint8Array): string | null {
   try {
     return decoder.decode(bytes);
@@ -128,13 +115,10 @@ export function decodeUtf8(bytes: Uint8Array): string | null {
 function canEmbed(text: string, bytes: Uint8Array): boolean {
   // The first character rules out most text that is not JSON.
   if (!/^\s*[-{[0-9tf]/.test(text)) return false;
-  if (!canParse(bytes)) return false;
-  try {
-    const value: unknown = JSON.parse(text);
-    return typeof value !== "number" || JSON.stringify(value) === text || isExact(text, value);
-  } catch {
-    return false;
-  }
+  if (!isJson(bytes)) return false;
+  if (!/^\s*[-0-9]/.test(text)) return true;
+  const value = Number(text);
+  return JSON.stringify(value) === text || isExact(text, value);
 }
 
 /** Most JSON parsers read a number into a double, which preserves this many decimal digits. */

@@ -1,8 +1,9 @@
 // Renders a page of records as the body of a response. A small page is rendered on the data thread,
 // and a large one by the same code on a worker.
 
+import { isJson as isJsonText } from "../../text/json_scanner.ts";
 import { formatPositions, type PageRecord, type Receipts } from "../gateway/page.ts";
-import { canParse, decodeUtf8, type Formats, renderRecord } from "./record_json.ts";
+import { decodeUtf8, type Formats, renderRecord } from "./record_json.ts";
 import type { SchemaDecoder } from "./schema_decoder.ts";
 
 /** `positions` are the next offsets before the page. */
@@ -114,12 +115,5 @@ function renderForRestProxy(page: readonly PageRecord[], topic: string, isJson: 
 
 /** Returns null unless the bytes are a JSON text. */
 function asJson(bytes: Uint8Array): string | null {
-  if (!canParse(bytes)) return null;
-  const text = decodeUtf8(bytes);
-  try {
-    JSON.parse(text ?? "");
-    return text;
-  } catch {
-    return null;
-  }
+  return isJsonText(bytes) ? decodeUtf8(bytes) : null;
 }

@@ -4,6 +4,7 @@
 import { createRemoteJWKSet, customFetch, errors, type JWTVerifyGetKey, jwtVerify } from "jose";
 import { userNameCharsMax } from "../../../base/limits.ts";
 import type { IssuerEndpoints } from "../../../contracts/access/console_login.ts";
+import { isInflatingJson } from "../../../text/json_scanner.ts";
 import { isTrustedUrl, type OidcConfig } from "../../config/security.ts";
 import type { LoginFailure } from "./identity.ts";
 
@@ -16,6 +17,8 @@ const requestTimeoutMs = 5000;
 const cooldownMs = 5000;
 /** For `nbf`; Kafka's sasl.oauthbearer.clock.skew.seconds. */
 const clockToleranceSeconds = 30;
+/** Enough for a certificate chain, and too little for keys that collide to matter. */
+const headerBytesMax = 16 * 1024;
 
 export class TokenVerifier {
   readonly #config: OidcConfig;
@@ -34,6 +37,10 @@ export class TokenVerifier {
 
   async verify(token: string): Promise<VerifiedToken> {
     const { issuer, audience, principalClaim } = this.#config;
+    // The header is parsed before the signature is checked.
+    const header = Buffer.from(token.split(".", 1)[0] ?? "", "base64url");
+    if (header.length > headerBytesMax || isInflatingJson(header))
+      return invalid("it is not a JWT signed by the issuer");
     try {
       const { payload, protectedHeader } = await jwtVerify(token, this.#findKey, {
         issuer,

@@ -65,10 +65,14 @@ export function validator<T extends TSchema>(schema: T) {
 }
 
 function validationProblem(all: Iterable<ValueError>, subject: string): Problem {
-  const errors = Iterator.from(all).take(errorsExaminedMax).toArray();
-  // A misspelled field usually explains the other errors.
-  const error =
-    errors.find(({ type }) => type === ValueErrorType.ObjectAdditionalProperties) ?? errors[0];
+  let error: ValueError | undefined;
+  for (const each of Iterator.from(all).take(errorsExaminedMax)) {
+    error ??= each;
+    if (each.type !== ValueErrorType.ObjectAdditionalProperties) continue;
+    // A misspelled field usually explains the other errors.
+    error = each;
+    break;
+  }
   if (error === undefined) return new Problem("validation", `${subject} is invalid. See /docs.`);
   return new Problem("validation", describeError(error, subject), {
     pointer: abbreviate(error.path, pointerCharsMax),

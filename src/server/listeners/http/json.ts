@@ -1,7 +1,13 @@
 // Parses JSON from clients within limits on size and nesting.
 
+import { isUtf8 } from "node:buffer";
 import { hasCollidingStrings } from "../../requests/colliding_names.ts";
-import { countJsonValues, JsonScanner } from "../../../text/json_scanner.ts";
+import {
+  countJsonValues,
+  isInflatingJson,
+  isJson,
+  JsonScanner,
+} from "../../../text/json_scanner.ts";
 import {
   gatewayElementBytes,
   jsonBytesMax,
@@ -18,16 +24,16 @@ import { MediaType, requireContentType } from "./media_types.ts";
 
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 const scanner = new JsonScanner();
+const containerStarts = [0x5b, 0x7b];
+const space = 0x20;
+const zero = 0x30;
 
 /**
  * Throws a problem for invalid UTF-8, invalid JSON, deep nesting or colliding strings. A caller that
  * has already scanned the text passes its `depth`.
  */
 export function parseJson(bytes: Uint8Array, depth = scanner.reset(bytes).measureDepth()): unknown {
-  if (depth > jsonDepthMax) {
-    const detail = `the JSON is nested deeper than ${jsonDepthMax} levels. To store it without parsing, send it as application/octet-stream.`;
-    throw new Problem("validation", detail, { depthMax: jsonDepthMax });
-  }
+  checkDepth(depth);
   if (hasCollidingStrings(bytes))
     throw new Problem(
       "validation",
@@ -40,8 +46,45 @@ export function parseJson(bytes: Uint8Array, depth = scanner.reset(bytes).measur
       error instanceof SyntaxError
         ? error.message.replace("JSON Parse error: ", "")
         : "invalid UTF-8";
-    throw new Problem("malformed-json", `malformed JSON: ${reason}. Send valid JSON in UTF-8.`);
+    throw malformed(reason);
   }
+}
+
+/**
+ * Like `parseJson`, for a text that carries records. `payloads` are views of values in `bytes`. An array
+ * or object among them is checked but not built, and becomes 0.
+ */
+export function parseEnvelope(
+  bytes: Uint8Array,
+  payloads: readonly (Uint8Array | undefined)[],
+  depth = scanner.reset(bytes).measureDepth(),
+): unknown {
+  checkDepth(depth);
+  let envelope = bytes;
+  for (const payload of payloads) {
+    if (payload === undefined || !containerStarts.includes(payload[0] ?? 0)) continue;
+    const start = payload.byteOffset - bytes.byteOffset;
+    if (!isJson(payload) || !isUtf8(payload))
+      throw malformed(`the value that starts at byte ${start} is invalid`);
+    if (envelope === bytes) envelope = new Uint8Array(bytes);
+    envelope.fill(space, start, start + payload.length)[start] = zero;
+  }
+  if (!isInflatingJson(envelope)) return parseJson(envelope, depth);
+  if (!isJson(envelope)) throw malformed("invalid syntax");
+  throw new Problem(
+    "validation",
+    "unknown field with a number as its name. Put your own fields inside a record's key or value.",
+  );
+}
+
+function checkDepth(depth: number): void {
+  if (depth <= jsonDepthMax) return;
+  const detail = `the JSON is nested deeper than ${jsonDepthMax} levels. To store it without parsing, send it as application/octet-stream.`;
+  throw new Problem("validation", detail, { depthMax: jsonDepthMax });
+}
+
+function malformed(reason: string): Problem {
+  return new Problem("malformed-json", `malformed JSON: ${reason}. Send valid JSON in UTF-8.`);
 }
 
 interface ParseContext {

@@ -1,7 +1,6 @@
 import { expect, test } from "bun:test";
 import { collidingNamesMax } from "../../../base/limits.ts";
 import { parseJson } from "./json.ts";
-import { canParse } from "../../records/record_json.ts";
 import { hasCollidingStrings } from "../../requests/colliding_names.ts";
 
 /** The first and last characters make RapidHash multiply by zero. */
@@ -20,8 +19,7 @@ test("colliding strings: keys and values are detected, however they are escaped"
   expect(check(padded(honest))).toBe(false);
 });
 
-test("colliding strings: bodies and stored records are not parsed", () => {
+test("colliding strings: bodies are not parsed", () => {
   const text = padded(colliding(5000));
   expect(() => parseJson(Buffer.from(text))).toThrow("same hash");
-  expect(canParse(Buffer.from(text))).toBe(false);
 });

@@ -2,8 +2,9 @@
 // raw bytes, so binary data needs no base64.
 
 import { Type } from "@sinclair/typebox";
-import { addExtension, Packr } from "msgpackr/index-no-eval";
-import { jsonHeadersMax } from "../../../base/limits.ts";
+import { Packr } from "msgpackr/index-no-eval";
+import { jsonDepthMax, jsonHeadersMax } from "../../../base/limits.ts";
+import { abbreviate } from "../../../text/abbreviate.ts";
 import { Problem } from "../../gateway/problems.ts";
 import { validator } from "./errors.ts";
 import {
@@ -30,36 +31,90 @@ const binaryRecordSchema = strictObject({
   ...{ partition, timestamp, topic, offset },
 });
 const validateRecord = validator(binaryRecordSchema);
-const validateList = validator(recordListSchema(binaryRecordSchema));
+const listSchema = recordListSchema(binaryRecordSchema);
+const validateList = validator(listSchema);
 
-// Disable msgpackr's extension types: they can expand a few bytes into a large value before validation.
-for (let type = 0; type < 256; type += 1)
-  addExtension({
-    type,
-    unpack() {
-      throw new Error("extension types are not supported");
-    },
-  });
 const packr = new Packr({ useRecords: false, int64AsType: "number" });
 
-/** Decodes exactly one value. On trailing data, `unpack` would serialize the value into its error. */
-function decodeOne(body: Uint8Array): unknown {
-  let first: unknown;
-  let end = -1;
-  try {
-    packr.unpackMultiple(body, (value, _from, to) => {
-      first = value;
-      end = to ?? -1;
-      return false;
-    });
-  } catch {
-    end = -1;
-  }
-  if (end === body.byteLength) return first;
-  throw new Problem(
+const fieldNames = [listSchema, binaryRecordSchema].flatMap(({ properties }) =>
+  Object.keys(properties).map((name) => Buffer.from(name)),
+);
+/** Up to this many are left to validation, which explains them better. */
+const unknownFieldsMax = 16;
+
+type Kind = "scalar" | "bin" | "str" | "array" | "map";
+
+/**
+ * The formats from 0xc0 on, with the bytes of the scalar or of the length. Extensions are absent,
+ * because msgpackr expands a few bytes of them into large values. Source: the MessagePack specification.
+ */
+const formats: Readonly<Record<number, readonly [Kind, number]>> = {
+  ...{ 0xc0: ["scalar", 0], 0xc2: ["scalar", 0], 0xc3: ["scalar", 0] },
+  ...{ 0xc4: ["bin", 1], 0xc5: ["bin", 2], 0xc6: ["bin", 4] },
+  ...{ 0xca: ["scalar", 4], 0xcb: ["scalar", 8] },
+  ...{ 0xcc: ["scalar", 1], 0xcd: ["scalar", 2], 0xce: ["scalar", 4], 0xcf: ["scalar", 8] },
+  ...{ 0xd0: ["scalar", 1], 0xd1: ["scalar", 2], 0xd2: ["scalar", 4], 0xd3: ["scalar", 8] },
+  ...{ 0xd9: ["str", 1], 0xda: ["str", 2], 0xdb: ["str", 4] },
+  ...{ 0xdc: ["array", 2], 0xdd: ["array", 4], 0xde: ["map", 2], 0xdf: ["map", 4] },
+};
+
+function formatOf(byte: number): readonly [Kind, number] | undefined {
+  if (byte < 0x80 || byte >= 0xe0) return ["scalar", 0];
+  if (byte < 0xc0) return [byte < 0x90 ? "map" : byte < 0xa0 ? "array" : "str", 0];
+  return formats[byte];
+}
+
+function malformed(): Problem {
+  return new Problem(
     "validation",
-    "the MessagePack body is malformed, truncated, nested too deeply or followed by extra data. Send exactly one value.",
+    "the MessagePack body is malformed, truncated, nested too deeply or followed by extra data. Send exactly one value, without extension types.",
   );
+}
+
+function isFieldName(body: Buffer, start: number, end: number): boolean {
+  return fieldNames.some(
+    (name) => name.length === end - start && name.every((byte, i) => body[start + i] === byte),
+  );
+}
+
+/**
+ * Throws unless the body is exactly one value that is cheap to decode. An unknown map key is not: an
+ * integer takes kilobytes, and names can be chosen to collide.
+ */
+function checkTokens(body: Buffer): void {
+  let unknownCount = 0;
+  let at = 0;
+  const skip = (depth: number, isKey: boolean): void => {
+    const byte = body[at];
+    const format = byte === undefined ? undefined : formatOf(byte);
+    if (byte === undefined || format === undefined || depth > jsonDepthMax) throw malformed();
+    const [kind, width] = format;
+    const start = at + 1 + width;
+    if (start > body.length) throw malformed();
+    let length = 0;
+    if (kind !== "scalar")
+      length = width > 0 ? body.readUIntBE(at + 1, width) : byte & (kind === "str" ? 0x1f : 0x0f);
+    at = kind === "str" || kind === "bin" ? start + length : start;
+    if (isKey && kind !== "str")
+      throw new Problem("validation", "a map key is not a string. Use field names as keys.");
+    if (isKey && !isFieldName(body, start, at) && (unknownCount += 1) > unknownFieldsMax) {
+      const name = abbreviate(body.toString("utf8", start, at));
+      throw new Problem("validation", `unknown field "${name}" in the body. See /docs.`);
+    }
+    if (kind === "array") for (let i = 0; i < length; i += 1) skip(depth + 1, false);
+    if (kind === "map") for (let i = 0; i < 2 * length; i += 1) skip(depth + 1, i % 2 === 0);
+  };
+  skip(0, false);
+  if (at !== body.length) throw malformed();
+}
+
+function decodeOne(body: Uint8Array): unknown {
+  checkTokens(Buffer.from(body.buffer, body.byteOffset, body.byteLength));
+  try {
+    return packr.unpack(body);
+  } catch {
+    throw malformed();
+  }
 }
 
 /** msgpackr decodes invalid UTF-8 to U+FFFD. */

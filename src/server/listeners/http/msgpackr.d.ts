@@ -1,5 +1,5 @@
 // Types for the msgpackr build that does not use eval, which the package omits.
 
 declare module "msgpackr/index-no-eval" {
-  export { addExtension, Packr } from "msgpackr";
+  export { Packr } from "msgpackr";
 }

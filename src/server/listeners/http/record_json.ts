@@ -11,7 +11,7 @@ import type { RecordPart } from "../../../contracts/log/schema_frame.ts";
 import { timeOf } from "../../gateway/positions.ts";
 import { Problem } from "../../gateway/problems.ts";
 import { validator } from "./errors.ts";
-import { parseJson } from "./json.ts";
+import { parseEnvelope } from "./json.ts";
 import { nullable, partitionSchema, strictObject, timeMsMax, timeSchema } from "./schemas.ts";
 
 const anyJson = "A string is stored as UTF-8, any other JSON value exactly as written.";
@@ -90,10 +90,10 @@ export function parseJsonRecords(
   const list = fields?.[0];
   if (fields !== null && list === undefined)
     return [parseJsonRecord(body, nowMs, undefined, quoted)];
-  const parsed = parseJson(body);
+  const elements = listScanner.reset(list ?? body).readElements(jsonRecordsMax);
+  const parsed = parseEnvelope(body, elements);
   checkRecordList(parsed);
   validateList(parsed, "the body");
-  const elements = listScanner.reset(list ?? body).readElements();
   return elements.map((bytes, i) => parseJsonRecord(bytes, nowMs, `record ${i}`, quoted));
 }
 
@@ -109,7 +109,7 @@ export function parseJsonRecord(
 ): IncomingRecord {
   const raw = recordScanner.reset(bytes).readFields();
   const record = validateRecord(
-    parseJson(bytes, raw === null ? undefined : recordScanner.depth),
+    parseEnvelope(bytes, raw ?? [], raw === null ? undefined : recordScanner.depth),
     subject,
   );
   const { key, keyBase64, value, valueBase64 } = record;

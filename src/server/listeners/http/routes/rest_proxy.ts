@@ -18,7 +18,7 @@ import { listTopics } from "../../../gateway/topic_list.ts";
 import { renderPage } from "../../../records/record_workers.ts";
 import { withBody } from "../body.ts";
 import { toProblem, validator } from "../errors.ts";
-import { parseJson } from "../json.ts";
+import { parseEnvelope } from "../json.ts";
 import { negotiate, requireContentType } from "../media_types.ts";
 import { respond } from "../responses.ts";
 import { routeGroup } from "../route_group.ts";
@@ -104,11 +104,11 @@ function decodeField(mediaType: string, value: unknown, raw?: Uint8Array): Uint8
 
 /** The parsed JSON is many times as large as the body, and must not outlive this call. */
 function parseRecords(body: Uint8Array, mediaType: string, timestamp: number, partition?: number) {
-  const parsed = validateBody(parseJson(body), "the body").records;
   const [list = body] = bodyScanner.reset(body).readFields() ?? [];
-  const elements = bodyScanner.reset(list).readElements();
-  return elements.map((element, i) => {
-    const [key, value] = recordScanner.reset(element).readFields() ?? [];
+  const elements = bodyScanner.reset(list).readElements(jsonRecordsMax);
+  const fields = elements.map((element) => recordScanner.reset(element).readFields() ?? []);
+  const parsed = validateBody(parseEnvelope(body, fields.flat()), "the body").records;
+  return fields.map(([key, value], i) => {
     return {
       key: decodeField(mediaType, parsed[i]?.key, key),
       value: decodeField(mediaType, parsed[i]?.value, value),

@@ -33,7 +33,7 @@ import {
 } from "../../../gateway/record_batcher.ts";
 import type { Session } from "../../../gateway/session.ts";
 import { toProblem, validator } from "../errors.ts";
-import { parseJson } from "../json.ts";
+import { parseEnvelope } from "../json.ts";
 import { parseJsonRecord } from "../record_json.ts";
 import { renderPage } from "../../../records/record_workers.ts";
 import { formatQuery } from "../record_view.ts";
@@ -225,12 +225,13 @@ class Connection implements Stream {
           "body-too-large",
           `the message exceeds ${jsonBytesMax} bytes. POST the record as application/octet-stream instead.`,
         );
-      const message = validateEnvelope(parseJson(bytes), "the message");
+      const [record] = scanner.reset(bytes).readFields() ?? [];
+      const message = validateEnvelope(parseEnvelope(bytes, [record]), "the message");
       id = message.id;
       if (this.#closeReason !== null)
         throw this.#closeReason === shutdown ? shuttingDown() : busy();
       if (message.op === "produce")
-        this.#produce(id, validateProduce(message, "the message").topic, bytes);
+        this.#produce(id, validateProduce(message, "the message").topic, record ?? bytes);
       else if (message.op === "consume") this.#subscribe(validateConsume(message, "the message"));
       else this.#unsubscribe(validateStop(message, "the message").id);
     } catch (error) {
@@ -290,10 +291,9 @@ class Connection implements Stream {
     this.#send(JSON.stringify({ id, problem: toProblem(error, this.#session.gateway.log).body() }));
   }
 
-  #produce(id: number, topic: string, message: Uint8Array): void {
+  #produce(id: number, topic: string, source: Uint8Array): void {
     if (this.#producesInFlight >= socketProducesMax) throw busy();
     const batcher = new RecordBatcher(this.#session, this.#session.topic(topic), -1);
-    const [source = message] = scanner.reset(message).readFields() ?? [];
     const record = parseJsonRecord(source, this.#session.gateway.wallMs());
     void sendRecords(batcher, [record]).then((results) => this.#acknowledge(id, results));
     this.#producesInFlight += 1;
