@@ -1,13 +1,13 @@
 import { expect, spyOn, test } from "bun:test";
 import fc from "fast-check";
 import { Packr } from "msgpackr/index-no-eval";
-import { parseJson as parseSchema } from "../../../registry/formats/json.ts";
-import { decodeChange } from "../../../registry/records.ts";
-import { TokenVerifier } from "../../access/auth/oidc.ts";
-import { compileExpression } from "../../records/expression.ts";
-import { renderRecord } from "../../records/record_json.ts";
-import { parseMsgpackRecords } from "./msgpack.ts";
-import { parseJsonRecords } from "./record_json.ts";
+import { parseJson as parseSchema } from "../../src/registry/formats/json.ts";
+import { decodeChange } from "../../src/registry/records.ts";
+import { TokenVerifier } from "../../src/server/access/auth/oidc.ts";
+import { compileExpression } from "../../src/server/records/expression.ts";
+import { renderRecord } from "../../src/server/records/record_json.ts";
+import { parseMsgpackRecords } from "../../src/server/listeners/http/msgpack.ts";
+import { parseJsonRecords } from "../../src/server/listeners/http/record_json.ts";
 
 const objects = (count: number) => `[${Array<string>(count).fill('{"999":0}').join()}]`;
 const produce = (text: string) => parseJsonRecords(Buffer.from(` ${text}`).subarray(1), 0);
