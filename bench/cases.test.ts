@@ -20,6 +20,7 @@ test.each([
   ["search --workload key,text --count 20000", 2, "search_ms"],
   ["repair --count 1200", 1, "throughput_ratio"],
   ["startup --vs none", 1, "startup_ms"],
+  ["test-start --vs none", 1, "first_record_ms"],
 ])(
   "[long] bench: %s prints %d results with %s",
   (args, count, figure) => {

@@ -28,6 +28,7 @@ import { benchSearch } from "./cases/search.ts";
 import { benchShare, shareFetches } from "./cases/share.ts";
 import { benchSlowIo } from "./cases/slow_io.ts";
 import { benchStartup } from "./cases/startup.ts";
+import { benchTestStart } from "./cases/test_start.ts";
 import { benchTls } from "./cases/tls.ts";
 import { benchTracing } from "./cases/tracing.ts";
 import { benchTransactions } from "./cases/transactions.ts";
@@ -152,6 +153,11 @@ export const cases: Readonly<Record<string, Case>> = {
     description: "time to the first acknowledged record, and idle memory",
     run: benchStartup,
     vs: brokers,
+  },
+  "test-start": {
+    description: "time from start() of the npm package to the first record consumed by a group",
+    run: benchTestStart,
+    vs: ["kafka"],
   },
   recovery: {
     description: "restart time after kill -9 under load, with a large log",

@@ -177,6 +177,11 @@ function operations(tables: Tables): string {
   const footprint = tables.render(
     [
       rowOf("Start to first acknowledged record", startup, "startup_ms"),
+      rowOf(
+        "In a test: `start()` to the first record consumed by a group",
+        latest("test-start"),
+        "first_record_ms",
+      ),
       rowOf("Idle memory (RSS)", startup, "rss_mb"),
       ...sizes.map(([nodes, size]) =>
         rowOf(
