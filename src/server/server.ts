@@ -27,6 +27,7 @@ import { corruptionFields } from "./host/disk/corruption.ts";
 import { Disk } from "./host/disk/disk.ts";
 import { ExitCode, FatalError } from "./process/exit.ts";
 import { attachSupervisor } from "./process/supervisor.ts";
+import { startFetchThread } from "./process/accept_gate.ts";
 import { MemoryWatch } from "./process/memory_watch.ts";
 import { sizeBatchWorkers } from "./validation/task_scheduler.ts";
 import { PeriodicGc } from "./process/periodic_gc.ts";
@@ -233,7 +234,7 @@ class Node {
 
   /** Starts the HTTP, gRPC and metrics listeners. They are imported lazily to keep startup fast. */
   async #startOptionalListeners(listeners: Listeners, dispatcher: Dispatcher): Promise<void> {
-    const { server } = this.#config;
+    const { server, oidc } = this.#config;
     const monitoring: Monitoring = {
       metrics: async () => {
         if (this.#machine === null) return this.metricsText();
@@ -251,6 +252,8 @@ class Node {
           this.#host.node.broker.clusterHealth.checkRestart(nodeId(server.node_id), resolve),
         ),
     };
+    if (oidc !== null || this.#host.remote !== null || this.#host.tracer !== null)
+      await startFetchThread();
     if ((server.http_addr ?? server.grpc_addr ?? server.registry_addr) !== null)
       await listeners.startGateway(await this.#loadGateway(dispatcher), monitoring);
     await listeners.startMetrics(monitoring, () => this.#loadGateway(dispatcher));

@@ -2,7 +2,7 @@
 // expose. Linux only. The event loop still owns the sockets, and sees a reset as a disconnect.
 
 import { dlopen } from "bun:ffi";
-import { readFileSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync, readlinkSync } from "node:fs";
 import { libcNames } from "./load.ts";
 
 const signatures = {
@@ -13,16 +13,28 @@ const signatures = {
   fcntl: { args: ["i32", "i32"], returns: "i32" },
   shutdown: { args: ["i32", "i32"], returns: "i32" },
   connect: { args: ["i32", "buffer", "u32"], returns: "i32" },
+  getdtablesize: { args: [], returns: "i32" },
+  epoll_ctl: { args: ["i32", "i32", "i32", "buffer"], returns: "i32" },
   inet_ntop: { args: ["i32", "buffer", "buffer", "u32"], returns: "ptr" },
 } as const;
 
 type Libc = ReturnType<typeof dlopen<typeof signatures>>["symbols"];
 
-/** Source: sys/socket.h, fcntl.h and linux/tcp.h. */
+/** Source: sys/socket.h, fcntl.h, sys/epoll.h and linux/tcp.h. */
 const [ipv4, ipv6, tcpLevel, tcpInfo, bothDirections, getFlags] = [2, 10, 6, 11, 2, 1];
-const [socketLevel, receiveBuffer] = [1, 8];
+const [socketLevel, receiveBuffer, acceptsConnections] = [1, 8, 30];
+const [epollModify, epollReadable] = [3, 1];
+/** `epoll_event` is packed only on x64. */
+const epollDataAt = process.arch === "x64" ? 4 : 8;
 const countAt = { acknowledged: 120, received: 128 } as const;
 const unspecifiedAddress = new Uint8Array(16);
+const fallbackTableSize = 65_536;
+
+/** A listening socket in an event loop. */
+export interface PolledListener {
+  /** Has no effect once the socket is closed. */
+  setAccepting(isAccepting: boolean): void;
+}
 
 export class TcpSockets {
   readonly #libc: Libc;
@@ -47,13 +59,51 @@ export class TcpSockets {
     this.#libc = libc;
   }
 
-  /** All open descriptors are below this. Null if /proc cannot be read, as when none is free. */
-  tableSize(): number | null {
+  /** All open descriptors are below this. */
+  tableSize(): number {
     try {
       return Number(/^FDSize:\s+(\d+)/m.exec(readFileSync("/proc/self/status", "latin1"))?.[1]);
     } catch {
-      return null;
+      // If /proc is mounted, no descriptor is free, so the table is as large as the limit.
+      return existsSync("/proc/self") ? this.#libc.getdtablesize() : fallbackTableSize;
     }
+  }
+
+  /**
+   * Finds the sockets that listen on these ports. Changing an epoll entry replaces its data, which
+   * only the event loop and /proc know. Source: proc_pid_fdinfo(5).
+   */
+  listenersOn(ports: readonly number[]): PolledListener[] {
+    return epollDescriptors().flatMap((epoll) => {
+      const entries = readProc(() => readFileSync(`/proc/self/fdinfo/${epoll}`, "latin1")) ?? "";
+      return [...entries.matchAll(/^tfd: +(\d+) .* data: +(\w+)/gm)].flatMap(([, tfd, data]) => {
+        const descriptor = Number(tfd);
+        if (!this.#isListening(descriptor, ports)) return [];
+        const link = linkOf(descriptor);
+        const event = Buffer.alloc(16);
+        event.writeBigUInt64LE(BigInt(`0x${data}`), epollDataAt);
+        const setAccepting = (isAccepting: boolean): void => {
+          event.writeUInt32LE(isAccepting ? epollReadable : 0);
+          // If the socket was closed, its descriptor may now belong to another one.
+          if (linkOf(descriptor) === link)
+            this.#libc.epoll_ctl(epoll, epollModify, descriptor, event);
+        };
+        return { setAccepting };
+      });
+    });
+  }
+
+  #isListening(descriptor: number, ports: readonly number[]): boolean {
+    if (!ports.includes(this.localPortOf(descriptor))) return false;
+    const [result, length] = [this.#result, this.#length];
+    const status = this.#libc.getsockopt(
+      descriptor,
+      socketLevel,
+      acceptsConnections,
+      result,
+      length,
+    );
+    return status === 0 && result.readInt32LE(0) === 1;
   }
 
   isOpen(descriptor: number): boolean {
@@ -101,5 +151,25 @@ export class TcpSockets {
     this.#libc.connect(descriptor, unspecifiedAddress, unspecifiedAddress.length);
     // Without an end of input, the event loop can spin on the hangup.
     this.#libc.shutdown(descriptor, bothDirections);
+  }
+}
+
+function epollDescriptors(): number[] {
+  const names = readProc(() => readdirSync("/proc/self/fd")) ?? [];
+  return names.map(Number).filter((each) => linkOf(each) === "anon_inode:[eventpoll]");
+}
+
+/** For a socket, it includes the inode. Reading it takes no descriptor. */
+function linkOf(descriptor: number): string | null {
+  return readProc(() => readlinkSync(`/proc/self/fd/${descriptor}`));
+}
+
+/** Returns null if the file is missing, as when its descriptor has been closed since the listing. */
+function readProc<T>(read: () => T): T | null {
+  try {
+    return read();
+  } catch (error) {
+    if (error instanceof Error && "code" in error && error.code === "ENOENT") return null;
+    throw error;
   }
 }

@@ -1,16 +1,22 @@
 // The connections of the HTTP and gRPC listeners. Bun's HTTP server has no connection events and no
 // connection limit, so this table finds the connections by scanning the process's descriptors, and
 // learns their owners from their requests. They then get the same slots and login deadline as Kafka
-// connections. On platforms other than Linux the table stays empty.
+// connections. If a burst has taken the last descriptors, the listeners pause until a scan has closed
+// the excess. On platforms other than Linux the table stays empty.
 
 import { unmapAddress } from "../../base/address.ts";
 import { receiveTimeoutMs } from "../../base/limits.ts";
 import { TcpSockets } from "../../storage/storage.ts";
+import { acceptGate } from "../process/accept_gate.ts";
+import { hasFreeDescriptors } from "../process/fd_limit.ts";
 import type { ConnectionSlots } from "./connection_slots.ts";
 
 const scanIntervalMs = 1000;
 const descriptorsPerTick = 1024;
-const fallbackTableSize = 65_536;
+/** With fewer free descriptors, the listeners pause. */
+const freeDescriptorsMin = 4;
+/** In the first, Bun closes the connections that were reset. Then the node has the descriptors. */
+const pauseTicksAfterScan = 3;
 /** A scan starts early once this many descriptors have been opened since the last one. */
 const burstCount = 32;
 /** Bytes of small responses that a connection may have unread without being charged for them. */
@@ -82,6 +88,10 @@ export class SocketTable {
   #isVisiting = false;
   /** Descriptors are allocated lowest first, so a burst of connections opens the last of these. */
   #unused: number[] = [];
+  /** Set while the listeners are paused for a lack of descriptors. */
+  #resume: (() => void) | null = null;
+  /** Counts down from the end of the scan, to `#resume`. */
+  #pauseTicks = 0;
 
   constructor(host: SocketHost) {
     this.#host = host;
@@ -90,6 +100,12 @@ export class SocketTable {
   watch(localPort: number, port: Port): void {
     this.#system ??= TcpSockets.open();
     this.#ports.set(localPort, port);
+    this.findListeners();
+  }
+
+  /** Call when a watched port has been bound again. */
+  findListeners(): void {
+    if (this.#system !== null) acceptGate.watch(this.#system, [...this.#ports.keys()]);
   }
 
   /** Records a request. `owner` is null if it has not logged in. */
@@ -116,24 +132,42 @@ export class SocketTable {
 
   /** Completes a whole scan, because a single turn can read more than the memory that is left. */
   scanNow(now: number): void {
-    if (this.#isVisiting) return;
+    if (this.#isVisiting || this.#system === null) return;
+    this.#restartScan();
+    do this.#continueScan(this.#system, now);
+    while (this.#cursor < this.#end);
+  }
+
+  #restartScan(): void {
     this.#cursor = this.#end;
     this.scanSoon();
-    do this.tick(now);
-    while (this.#cursor < this.#end);
   }
 
   /** Continues the scan. Returns true while it needs frequent ticks. */
   tick(now: number): boolean {
-    const system = this.#system;
-    if (system === null) return false;
+    if (this.#system === null) return false;
+    if (this.#resume === null && !hasFreeDescriptors(freeDescriptorsMin)) {
+      this.#resume = acceptGate.pause();
+      this.#pauseTicks = pauseTicksAfterScan;
+      this.#restartScan();
+    } else if (this.#resume !== null && this.#cursor >= this.#end) {
+      this.#pauseTicks -= 1;
+      if (this.#pauseTicks > 0) return true;
+      this.#resume();
+      this.#resume = null;
+      return true;
+    }
+    return this.#continueScan(this.#system, now) || this.#resume !== null;
+  }
+
+  #continueScan(system: TcpSockets, now: number): boolean {
     const isBurst = system.isOpen(this.#unused[burstCount - 1] ?? -1);
     if (this.#cursor >= this.#end) {
       if (now < this.#scanAt && !isBurst) return false;
       this.#scan += 1;
       this.#scanAt = now + scanIntervalMs;
       this.#cursor = 0;
-      this.#end = system.tableSize() ?? fallbackTableSize;
+      this.#end = system.tableSize();
       this.#unused = [];
     }
     const end = Math.min(this.#end, this.#cursor + descriptorsPerTick);

@@ -187,6 +187,7 @@ export class Listeners {
       const tls = tlsOptions(certificates, listener.tls);
       if (tls !== null) bound.renew(tls);
     }
+    this.#host.sockets.findListeners();
   }
 
   setLimits(config: Config): void {

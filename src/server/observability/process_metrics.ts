@@ -2,6 +2,7 @@
 
 import { readdirSync, readFileSync, statSync } from "node:fs";
 import { Counter, Gauge } from "prom-client";
+import { residentBytes } from "../process/memory_watch.ts";
 import { LoopStat } from "./event_loop_monitor.ts";
 import {
   type MetricSources,
@@ -57,14 +58,7 @@ export function processMetrics({ version, loopStats, traceSpans }: MetricSources
     new Counter(
       collected("process_cpu_seconds_total", "User and system CPU time.", cpuSeconds, []),
     ),
-    new Gauge(
-      collected(
-        "process_resident_memory_bytes",
-        "Resident memory.",
-        () => process.memoryUsage.rss(),
-        [],
-      ),
-    ),
+    new Gauge(collected("process_resident_memory_bytes", "Resident memory.", residentBytes, [])),
     new Gauge(collected("process_open_fds", "Open file descriptors.", countOpenFds, [])),
   ];
 }

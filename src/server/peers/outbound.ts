@@ -13,6 +13,7 @@ import {
   peerReconnectMsMax,
   peerReconnectMsMin,
 } from "../../base/limits.ts";
+import { hasFreeDescriptors } from "../process/fd_limit.ts";
 import { FrameDecoder, type FrameSink } from "../sockets/frame_decoder.ts";
 import {
   type TransportShared,
@@ -247,7 +248,8 @@ export class OutboundConnection implements FrameSink {
     const code = error instanceof Error && "code" in error ? String(error.code) : String(error);
     this.#logOnce("peer-unreachable", code);
     const node = this.#node;
-    if (code === "ECONNREFUSED" && node !== null && !this.isRejected) {
+    // Bun reports the same code if it could not create the socket, which says nothing about the peer.
+    if (code === "ECONNREFUSED" && node !== null && !this.isRejected && hasFreeDescriptors(1)) {
       this.isRejected = true;
       this.#transport.reportRefused(node);
     }

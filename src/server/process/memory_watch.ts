@@ -8,6 +8,18 @@ const intervalMs = { min: 2, max: 1000 };
 /** Fractions of the limit. Each remedy needs RSS above its level, and a `step` of growth. */
 const levels = { young: 0.6, full: 0.8, shed: 0.85, step: 0.04 };
 
+let lastResidentBytes = 0;
+
+/** Returns the previous sample while no descriptor is free, because Bun opens a file for it. */
+export function residentBytes(): number {
+  try {
+    lastResidentBytes = process.memoryUsage.rss();
+  } catch {
+    // The error has no code. The shortage ends with the next scan (ADR 79).
+  }
+  return lastResidentBytes;
+}
+
 export interface Remedies {
   collect(isFull: boolean): void;
   /** Evicts what clients hold. It is called only if a full collection was not enough. */
@@ -23,7 +35,7 @@ export class MemoryWatch {
   #lowest = 0;
 
   /** `limit` and `rss` are in bytes. */
-  constructor(limit: number, remedies: Remedies, rss = () => process.memoryUsage.rss()) {
+  constructor(limit: number, remedies: Remedies, rss = residentBytes) {
     this.#limit = limit;
     this.#remedies = remedies;
     this.#rss = rss;

@@ -3,6 +3,8 @@
 // crashed. `serveTasks` is the worker's side.
 
 import { library, libraryPath } from "../../storage/storage.ts";
+import { acceptGate } from "./accept_gate.ts";
+import { residentBytes } from "./memory_watch.ts";
 import { currentThreadPath, threadGrowth } from "./thread_growth.ts";
 import { type WorkerName, workerUrl } from "./worker_url.ts";
 
@@ -50,6 +52,8 @@ interface Member<Result> {
   readonly worker: Worker;
   readonly running: Map<number, Job<Result>>;
   hasStarted: boolean;
+  /** The HTTP listeners are paused until the worker has started. */
+  readonly resumeListeners: () => void;
   threadPath: string | null;
   /** Checks the limits of the running task, or ends the idle worker. */
   timer?: Timer;
@@ -71,6 +75,7 @@ export class WorkerPool<Task extends object, Result> {
   readonly #usedMs = new Map<string, number>();
   #decayedAt = 0;
   #lastId = setupId;
+  #isWaitingToStart = false;
 
   constructor(name: WorkerName, options: PoolOptions<Task> = {}) {
     this.#name = name;
@@ -102,20 +107,32 @@ export class WorkerPool<Task extends object, Result> {
   #dispatch(): void {
     const { workersMax = 1, isPipelined, prepare } = this.#options;
     for (;;) {
-      const available = this.#members.values().find((each) => isPipelined || !each.running.size);
-      if (available === undefined && this.#members.size >= workersMax) return;
+      const member = this.#members.values().find((each) => isPipelined || !each.running.size);
+      if (member === undefined) break;
       const [queued, job] = this.#takeNext() ?? [];
       if (queued === undefined || job === undefined) return;
-      const member = available ?? this.#start();
       const task = prepare?.(queued) ?? queued;
       job.startedAt = performance.now();
       member.running.set(++this.#lastId, job);
       member.worker.postMessage([this.#lastId, task], transferList(task));
       this.#enforceLimits(member);
     }
+    if (this.#members.size < workersMax) this.#grow();
   }
 
-  #takeNext(): [Task, Job<Result>] | undefined {
+  #grow(): void {
+    if (this.#isWaitingToStart || this.#nextOwner() === undefined) return;
+    this.#isWaitingToStart = true;
+    acceptGate.reserveForThread((resumeListeners) => {
+      this.#isWaitingToStart = false;
+      // Another worker may have taken the task, or the pool may have been stopped.
+      if (this.#nextOwner() === undefined) return resumeListeners();
+      this.#start(resumeListeners);
+      this.#dispatch();
+    });
+  }
+
+  #nextOwner(): string | undefined {
     const { workersPerOwnerMax } = this.#options;
     const usedMs = (owner: string): number => this.#usedMs.get(owner) ?? 0;
     let next: string | undefined;
@@ -124,6 +141,11 @@ export class WorkerPool<Task extends object, Result> {
       if (workersPerOwnerMax === undefined || this.#workersOf(owner) < workersPerOwnerMax)
         next = owner;
     }
+    return next;
+  }
+
+  #takeNext(): [Task, Job<Result>] | undefined {
+    const next = this.#nextOwner();
     if (next === undefined) return undefined;
     const queue = this.#queues.get(next);
     if (queue?.length === 1) this.#queues.delete(next);
@@ -148,13 +170,14 @@ export class WorkerPool<Task extends object, Result> {
     this.#usedMs.set(owner, (this.#usedMs.get(owner) ?? 0) + now - startedAt);
   }
 
-  #start(): Member<Result> {
+  #start(resumeListeners: () => void): void {
     const { limits, setup } = this.#options;
     const worker = new Worker(workerUrl(this.#name), { smol: limits !== undefined });
     const member: Member<Result> = {
       worker,
       running: new Map(),
       hasStarted: false,
+      resumeListeners,
       threadPath: null,
     };
     this.#members.add(member);
@@ -162,6 +185,7 @@ export class WorkerPool<Task extends object, Result> {
       if (!this.#members.has(member)) return;
       member.threadPath ??= path ?? null;
       member.hasStarted = true;
+      resumeListeners();
       const job = member.running.get(id);
       if (job !== undefined) this.#chargeTime(job);
       job?.resolve(result);
@@ -172,7 +196,6 @@ export class WorkerPool<Task extends object, Result> {
     worker.onerror = ({ message }) => this.#fail(member, message);
     // Untrusted input never reaches native code.
     worker.postMessage([limits === undefined ? libraryPath() : null, setup]);
-    return member;
   }
 
   /** Loading the worker's code does not count against its first task. */
@@ -185,7 +208,7 @@ export class WorkerPool<Task extends object, Result> {
       member.timer = setTimeout(() => this.#remove(member), idleMsMax).unref();
       return;
     }
-    let rss = process.memoryUsage.rss();
+    let rss = residentBytes();
     const room = Math.max(0.9 * memoryLimit - rss, growthBytesMax / 4);
     const growthBytes = Math.floor(Math.min(growthBytesMax, room));
     const ownPartOf = threadGrowth(member.threadPath);
@@ -199,7 +222,7 @@ export class WorkerPool<Task extends object, Result> {
         return this.#fail(member, `processing it takes more than ${taskMsMax} ms`);
       const isLate = performance.now() - checkedAt > lateCheckMs;
       checkedAt = performance.now();
-      const used = process.memoryUsage.rss();
+      const used = residentBytes();
       if (used <= rss + growthBytes) return;
       // Another user's task must not end this one, unless the node is about to exceed its limit.
       if (used < 0.95 * memoryLimit && ownPartOf(used - rss) <= growthBytes) return;
@@ -225,6 +248,7 @@ export class WorkerPool<Task extends object, Result> {
   #remove(member: Member<Result>): boolean {
     clearTimeout(member.timer);
     member.worker.terminate();
+    member.resumeListeners();
     return this.#members.delete(member);
   }
 }

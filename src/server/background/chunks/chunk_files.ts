@@ -55,7 +55,7 @@ export class ChunkDirectory implements ChunkFiles {
   list(): string[] {
     this.#create();
     withFile(this.#path, "r", fsyncSync);
-    return readdirSync(this.#path);
+    return whenDescriptorIsFree(() => readdirSync(this.#path));
   }
 
   size(name: string): number {
@@ -117,9 +117,13 @@ export class ChunkDirectory implements ChunkFiles {
 const descriptorWaitMsMax = 30_000;
 
 function openFile(path: string, flags: string): number {
+  return whenDescriptorIsFree(() => openSync(path, flags, 0o600));
+}
+
+function whenDescriptorIsFree<T>(open: () => T): T {
   for (let waitedMs = 0; ; waitedMs += 1) {
     try {
-      return openSync(path, flags, 0o600);
+      return open();
     } catch (error) {
       const isShort = error instanceof Error && "code" in error && error.code === "EMFILE";
       if (!isShort || waitedMs === descriptorWaitMsMax) throw error;

@@ -1,0 +1,81 @@
+// Bursts of HTTP connections that take every descriptor of a node (ADR 79).
+
+import { expect, test } from "bun:test";
+import { once } from "node:events";
+import { readFileSync } from "node:fs";
+import { connect, type Socket } from "node:net";
+import { createTopic, produce } from "../harness/kafka/apis.ts";
+import { encodeBatch } from "../harness/kafka/batch.ts";
+import { Connection } from "../harness/kafka/connection.ts";
+import { nodeCommand } from "../harness/servers/pyralog.ts";
+import { Server } from "../harness/servers/server.ts";
+import { until } from "../harness/until.ts";
+import { batchOf, targetOf } from "./target.ts";
+
+const descriptorsMax = 300;
+/** More than the node has descriptors, and fewer than a listener's backlog holds. */
+const burstCount = 400;
+
+/** Opens the connections while the node is stopped, so that it accepts them in one turn. */
+async function duringBurst<T>(server: Server, send: () => Promise<T>): Promise<T> {
+  const { http, registry } = targetOf(server);
+  const sockets: Socket[] = [];
+  process.kill(server.pid, "SIGSTOP");
+  try {
+    await until("the node is stopped", () =>
+      readFileSync(`/proc/${server.pid}/stat`, "latin1").includes(") T "),
+    );
+    for (const port of [http, registry])
+      for (let i = 0; i < burstCount; i += 1)
+        sockets.push(
+          connect({ port, host: "127.0.0.1", localAddress: "127.0.0.2" }).on("error", () => {}),
+        );
+    await Promise.all(sockets.map((socket) => once(socket, "connect")));
+    // The kernel can hold back a connection until it has data.
+    await Promise.all(sockets.map((socket) => new Promise((done) => socket.write("G", done))));
+    const result = send();
+    process.kill(server.pid, "SIGCONT");
+    return await result;
+  } finally {
+    if (server.running) process.kill(server.pid, "SIGCONT");
+    for (const socket of sockets) socket.destroy();
+  }
+}
+
+test("isolation: a burst of HTTP connections fails no worker, segment or topic", async () => {
+  const server = await Server.create({
+    node: {
+      "server.http_addr": "127.0.0.1:0",
+      "server.registry_addr": "127.0.0.1:0",
+      "server.memory_limit": "512MB",
+      "replication.durability": "os",
+      "storage.segment_max_size": 16 * 1024 * 1024,
+    },
+  });
+  const limit = `ulimit -n ${descriptorsMax}; exec "$@"`;
+  server.executable = ["sh", "-c", limit, "sh", ...nodeCommand()];
+  try {
+    await server.start();
+    const connection = await Connection.open(server.address);
+    expect((await createTopic(connection, "a")).error).toBe(0);
+    // Validating it starts the first batch worker.
+    const record = { key: null, value: Buffer.alloc(8_000_000), timestamp: Date.now() };
+    const compressed = encodeBatch([record], { codec: "gzip" });
+    expect((await duringBurst(server, () => produce(connection, "a", 0, compressed))).error).toBe(
+      0,
+    );
+    const batch = batchOf(900_000);
+    const results = await duringBurst(server, () =>
+      Promise.all([
+        createTopic(connection, "b"),
+        ...Array.from({ length: 20 }, () => produce(connection, "a", 0, batch)),
+      ]),
+    );
+    expect(results.filter(({ error }) => error !== 0)).toEqual([]);
+    connection.close();
+    expect((await fetch(`http://127.0.0.1:${targetOf(server).http}/v1/topics/b`)).status).toBe(200);
+    expect(server.log()).not.toContain('"level":"error"');
+  } finally {
+    await server.dispose();
+  }
+}, 60_000);
