@@ -4,6 +4,7 @@
 //   bun test/hostile/attacks.ts TARGET_JSON SEED SCALE    a changing mix of them, until it is killed
 
 import { connect, type Socket } from "node:net";
+import { TLSSocket } from "node:tls";
 import { Random } from "../../src/base/random.ts";
 import { produceBody } from "../harness/kafka/apis.ts";
 import { encodeBatch } from "../harness/kafka/batch.ts";
@@ -436,17 +437,24 @@ const reconnectMs = 1000;
 
 /** Runs an attack, by default from 127.0.0.2, and returns the function that ends it. */
 export function launch(target: Target, attack: Attack, scale = 1): () => void {
+  const port = target[attack.listener];
+  const dial = (localAddress: string) => connect({ host: "127.0.0.1", localAddress, port });
+  return launchWith(dial, attack, scale);
+}
+
+/** Like `launch`, on the TCP or TLS connections that `dial` opens. */
+export function launchWith(
+  dial: (localAddress: string) => Socket,
+  attack: Attack,
+  scale = 1,
+): () => void {
   const sockets = new Set<Socket>();
   let missing = Math.ceil(attack.count * scale);
   const open = (): void => {
-    const port = target[attack.listener];
-    const socket = connect({
-      host: "127.0.0.1",
-      localAddress: attack.address ?? "127.0.0.2",
-      port,
-    });
+    const socket = dial(attack.address ?? "127.0.0.2");
     sockets.add(socket);
-    socket.on("connect", () => void attack.start(socket.resume()));
+    const ready = socket instanceof TLSSocket ? "secureConnect" : "connect";
+    socket.on(ready, () => void attack.start(socket.resume()));
     // The node resets connections, which also ends in `close`.
     socket.on("error", () => {});
     socket.on("close", () => {
