@@ -1,6 +1,7 @@
 // The faults injected into a cluster, one at a time. Each lasts briefly and then heals without an
 // operator: the process restarts or the network recovers.
 
+import { treeOf } from "../../harness/process/proc.ts";
 import type { Random } from "../payload.ts";
 import type { LossMode } from "../volume.ts";
 import type { Member, Members } from "./members.ts";
@@ -85,10 +86,11 @@ export class Faults {
       return 1;
     },
     pause: async () => {
-      const { pid } = this.#randomMember().server;
-      process.kill(pid, "SIGSTOP");
+      // With server.nodes, the nodes are children.
+      const tree = treeOf(this.#randomMember().server.pid);
+      for (const pid of tree) process.kill(pid, "SIGSTOP");
       await this.#hold();
-      process.kill(pid, "SIGCONT");
+      for (const pid of tree) process.kill(pid, "SIGCONT");
       return 1;
     },
     network: async () => {
