@@ -1,6 +1,6 @@
 // The scenario's users, their ACLs, and their connections over TLS with SCRAM.
 
-import { equal, ok } from "node:assert/strict";
+import { ok } from "node:assert/strict";
 import { elementAt } from "../../src/base/arrays.ts";
 import { type Acl, Client } from "../../src/client/client.ts";
 import type { Member, Members } from "../chaos/cluster/members.ts";
@@ -26,9 +26,21 @@ const rules = {
     ["Allow", "Read", "Group", "connect"],
     ["Allow", "Write", "TransactionalId", "connect-"],
   ],
-  auditor: ["orders.", "invoices.", "balances.", "postgres."].map(
+  auditor: ["orders.", "invoices.", "balances.", "postgres.", "dlq."].map(
     (prefix): Rule => ["Allow", "Read", "Topic", prefix],
   ),
+  worker: [
+    ["Allow", "Write", "Topic", "jobs"],
+    ["Allow", "Read", "Topic", "jobs"],
+    ["Allow", "Read", "Group", "workers"],
+  ],
+  mirror: ["invoices.", "postgres."].flatMap((prefix): Rule[] => [
+    ["Allow", "Read", "Topic", prefix],
+    ["Allow", "DescribeConfigs", "Topic", prefix],
+  ]),
+  // The two users of the attacks in test/hostile.
+  guest: [],
+  tenant: [["Allow", "All", "Topic", "t-"]],
   // A node that had the first rule without the others would let this user in.
   denied: [
     ["Allow", "All", "Topic", "orders."],
@@ -41,32 +53,33 @@ type Username = keyof typeof rules | "admin";
 
 interface HttpOptions {
   readonly body?: object;
-  /** The expected status. Default: any success. */
-  readonly status?: number;
-  /** Default: each attempt goes to the next node. */
-  readonly member?: Member;
+  /** The expected statuses. Default: any success. */
+  readonly statuses?: readonly number[];
+  /** Selects the node of each attempt. Default: `nextMember`. */
+  readonly member?: () => Member;
 }
 
-function passwordOf(username: string): string {
+export function passwordOf(username: string): string {
   return `password-of-${username}`;
 }
 
 export class Access {
   readonly members: Members;
   readonly admin: Client["admin"];
-  readonly #ca: string;
+  readonly ca: string;
   #requestCount = 0;
 
   constructor(members: Members) {
     ok(members.security !== null);
     this.members = members;
-    this.#ca = members.security.credentials.tls.ca;
+    this.ca = members.security.credentials.tls.ca;
     this.admin = this.client("admin").admin;
   }
 
   async createUsers(): Promise<void> {
     for (const [username, granted] of Object.entries<readonly Rule[]>(rules)) {
       await this.admin.users.setPassword(username, passwordOf(username));
+      if (granted.length === 0) continue;
       await this.admin.acls.create(
         granted.map(([permission, operation, resourceType, resourceName]) => ({
           principal: `User:${username}`,
@@ -86,7 +99,8 @@ export class Access {
     const indexes = () =>
       Promise.all(
         this.members.all.map(async (member): Promise<number> => {
-          return JSON.parse(await this.http("admin", "GET /v1/cluster", { member })).metadataIndex;
+          return JSON.parse(await this.http("admin", "GET /v1/cluster", { member: () => member }))
+            .metadataIndex;
         }),
       );
     const target = Math.max(...(await indexes()));
@@ -100,7 +114,7 @@ export class Access {
     return new Client({
       bootstrap: this.members.addresses,
       retryMs: deadlineMs,
-      tls: { ca: this.#ca },
+      tls: { ca: this.ca },
       sasl: { mechanism: "SCRAM-SHA-256", username, password },
     });
   }
@@ -111,20 +125,26 @@ export class Access {
       "bootstrap.servers": this.members.addresses.join(),
       "security.protocol": "SASL_SSL",
       "ssl.truststore.type": "PEM",
-      "ssl.truststore.certificates": this.#ca.replaceAll("\n", "\\n"),
+      "ssl.truststore.certificates": this.ca.replaceAll("\n", "\\n"),
       "sasl.mechanism": "SCRAM-SHA-256",
       "sasl.jaas.config": `${login} username="${username}" password="${passwordOf(username)}";`,
     };
   }
 
+  /** Takes turns among the machines that run, if any does. */
+  nextMember(): Member {
+    const running = this.members.all.filter(({ server }) => server.running);
+    const choices = running.length > 0 ? running : this.members.all;
+    this.#requestCount += 1;
+    return elementAt(choices, this.#requestCount % choices.length);
+  }
+
   /** Sends `request`, such as "GET /v1/nodes", and returns the body. Retries like a load balancer. */
   async http(username: Username, request: string, options: HttpOptions = {}): Promise<string> {
     const [method = "", path = ""] = request.split(" ");
-    const { all } = this.members;
     let [status, text] = [0, ""];
     await waitFor(`a node serves ${request}`, async () => {
-      this.#requestCount += 1;
-      const { host } = options.member ?? elementAt(all, this.#requestCount % all.length);
+      const { host } = options.member?.() ?? this.nextMember();
       try {
         const response = await fetch(`https://${host}:${httpPort}${path}`, {
           method,
@@ -133,7 +153,7 @@ export class Access {
             ...(options.body && { "content-type": "application/json" }),
           },
           body: JSON.stringify(options.body),
-          tls: { ca: this.#ca },
+          tls: { ca: this.ca },
           signal: AbortSignal.timeout(20_000),
         });
         [status, text] = [response.status, await response.text()];
@@ -143,8 +163,7 @@ export class Access {
       }
     });
     const message = `${request} returned ${status} to ${username}: ${text}`;
-    if (options.status === undefined) ok(status < 300, message);
-    else equal(status, options.status, message);
+    ok(options.statuses?.includes(status) ?? status < 300, message);
     return text;
   }
 }

@@ -1,4 +1,4 @@
-// The scenario's Java processes. No supervisor restarts them, so an exit fails the run.
+// The scenario's client processes. No supervisor restarts them, so an exit fails the run.
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -29,28 +29,28 @@ export class Application {
   readonly #launch: () => Child;
   #child: Child | null;
 
-  /** Starts `command` with the path of a properties file as its argument. */
-  constructor(
-    { tasks, cleanup, logFolder }: Fixture,
-    name: string,
-    command: readonly string[],
-    properties: Readonly<Record<string, string | number | boolean>>,
-  ) {
-    const path = join(logFolder, `${name}.properties`);
-    writeFileSync(
-      path,
-      Object.entries(properties)
-        .map(([key, value]) => `${key}=${value}\n`)
-        .join(""),
-    );
+  constructor({ tasks, cleanup, logFolder }: Fixture, name: string, command: readonly string[]) {
     const logPath = join(logFolder, `${name}.log`);
-    this.#launch = () => new Child({ command: [...command, path], cwd: logFolder, logPath });
+    this.#launch = () => new Child({ command, cwd: logFolder, logPath });
     this.#child = this.#launch();
     cleanup.defer(() => this.#kill());
     tasks.repeat(name, 500, () => {
       if (this.#child?.running === false)
         throw new Error(`it exited:\n${this.#child.log().slice(-4000)}`);
     });
+  }
+
+  /** Starts `command` with the path of a properties file as its argument. */
+  static withProperties(
+    fixture: Fixture,
+    name: string,
+    command: readonly string[],
+    properties: Readonly<Record<string, string | number | boolean>>,
+  ): Application {
+    const path = join(fixture.logFolder, `${name}.properties`);
+    const lines = Object.entries(properties).map(([key, value]) => `${key}=${value}\n`);
+    writeFileSync(path, lines.join(""));
+    return new Application(fixture, name, [...command, path]);
   }
 
   async killAndRestart(): Promise<void> {

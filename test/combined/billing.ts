@@ -131,7 +131,7 @@ export class Billing implements Workload {
     const { access, tasks, seed } = fixture;
     this.#fixture = fixture;
     this.#pipelines = pipelines;
-    this.application = new Application(fixture, "billing", command, {
+    this.application = Application.withProperties(fixture, "billing", command, {
       ...access.javaProperties("billing"),
       "transactional.id": "billing",
       "group.id": "billing",
@@ -180,7 +180,7 @@ export class Billing implements Workload {
       denied.consumer([{ topic, partition }])[Symbol.asyncIterator]().next(),
       unauthorized,
     );
-    await access.http("denied", `GET /v1/topics/${topic}/records`, { status: 403 });
+    await access.http("denied", `GET /v1/topics/${topic}/records`, { statuses: [403] });
     await rejects(impostor.admin.topic(topic), { codeName: "SASL_AUTHENTICATION_FAILED" });
     await rejects(shop.producer().send(record), { codeName: "INVALID_RECORD" });
     this.#probeCount += 1;

@@ -76,7 +76,7 @@ export class ChangeCapture implements Workload {
 
   private constructor(fixture: Fixture, sql: SQL) {
     const { access, seed } = fixture;
-    this.application = new Application(
+    this.application = Application.withProperties(
       fixture,
       "connect",
       connectCommand(),

@@ -1,4 +1,4 @@
-// `bun run combined`: every feature at once on five real nodes, under faults; see scenario.ts.
+// `bun run combined`: every feature at once on a real cluster, under faults; see scenario.ts.
 
 import { mkdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
@@ -12,9 +12,9 @@ import { installPostgres } from "./postgres.ts";
 import { runCombined } from "./scenario.ts";
 
 const command = new Command("bun run combined")
-  .option("--minutes <count>", "how long to inject faults; 0 runs only the first four", Number, 45)
+  .option("--minutes <count>", "how long to inject faults; 0 runs only the first six", Number, 45)
   .option("--seed <number>", "selects the faults and the data", Number, Date.now() % 1e6)
-  .option("--no-restarts", "restart no node after the first four faults, to look for memory leaks")
+  .option("--no-restarts", "restart no node after the first six faults, to look for memory leaks")
   .parse();
 const { minutes, restarts, seed } = command.opts<{
   minutes: number;
@@ -29,6 +29,7 @@ needMinio();
 installPostgres();
 needTool("ip", "iproute2");
 needTool("mkfs.ext4", "e2fsprogs");
+needTool("fsfreeze", "util-linux");
 await billingCommand();
 await enterNamespace();
 exitOnSignals();

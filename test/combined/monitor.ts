@@ -5,11 +5,12 @@ import { appendFileSync, statfsSync } from "node:fs";
 import { join } from "node:path";
 import type { Member } from "../chaos/cluster/members.ts";
 import type { Child } from "../harness/process/child.ts";
-import { treeRssBytes } from "../harness/process/proc.ts";
+import { peakRssBytes, treeOf, treeRssBytes } from "../harness/process/proc.ts";
+import { machineOf, memoryBytesMax } from "./topology.ts";
 import type { Fixture } from "./workload.ts";
 
-/** Per node, whatever the length of the run. The first is the scenario's server.memory_limit. */
-const rssMegabytesMax = 536;
+/** Per node, whatever the length of the run. */
+const rssMegabytesMax = Math.floor(memoryBytesMax / 1e6);
 const diskMegabytesMax = 200;
 
 /** After SIGTERM and SIGKILL. */
@@ -28,6 +29,12 @@ const counters = [
   "leader_elections_total",
 ];
 
+/** Adds up the samples of all nodes of a machine. */
+function sumOf(metrics: string, pattern: string): number {
+  const samples = metrics.matchAll(new RegExp(`^pyralog_${pattern}\\S* (.+)`, "gm"));
+  return samples.reduce((sum, [, value]) => sum + Number(value), 0);
+}
+
 export class Monitor {
   readonly #fixture: Fixture;
   /** How much of each process's log has been checked. Infinity once it is complete. */
@@ -35,7 +42,7 @@ export class Monitor {
   readonly #counters = new Map<Child | undefined, readonly number[]>();
   readonly #warnings = new Map<string, number>();
   readonly #peak = { rss: 0, disk: 0 };
-  /** The current usage of the largest nodes. */
+  /** Of the largest nodes: the most memory since their start, and the current disk use. */
   usage = "";
 
   constructor(fixture: Fixture) {
@@ -53,10 +60,15 @@ export class Monitor {
       const { id, server } = member;
       if (!server.running) continue;
       const { blocks, bfree, bsize } = statfsSync(server.dataDir);
-      rss = Math.max(rss, Math.round(treeRssBytes(server.pid) / 1e6));
-      disk = Math.max(disk, Math.round(((blocks - bfree) * bsize) / 1e6));
-      ok(rss <= rssMegabytesMax, `node ${id} uses ${rss} MB of memory`);
-      ok(disk <= diskMegabytesMax, `node ${id} uses ${disk} MB of disk`);
+      const nodeCount = machineOf(id).nodes.length;
+      // Each process must stay within the limit, and so must the machine with its supervisor. A
+      // process that has just exited has no peak.
+      const peaks = treeOf(server.pid).map((pid) => peakRssBytes(pid) || 0);
+      const bytes = Math.max(treeRssBytes(server.pid) / nodeCount, ...peaks);
+      rss = Math.max(rss, Math.round(bytes / 1e6));
+      disk = Math.max(disk, Math.round(((blocks - bfree) * bsize) / nodeCount / 1e6));
+      ok(rss <= rssMegabytesMax, `machine ${id} uses ${rss} MB of memory for a node`);
+      ok(disk <= diskMegabytesMax, `machine ${id} uses ${disk} MB of disk for a node`);
     }
     this.#peak.rss = Math.max(this.#peak.rss, rss);
     this.#peak.disk = Math.max(this.#peak.disk, disk);
@@ -91,17 +103,14 @@ export class Monitor {
   async scrape(): Promise<void> {
     const { access, logFolder } = this.#fixture;
     for (const member of access.members.all) {
-      const text = await access.http("admin", "GET /metrics", { member });
-      const values = counters.map((name) =>
-        Number(new RegExp(`^pyralog_${name} (.+)`, "m").exec(text)?.[1]),
-      );
+      const text = await access.http("admin", "GET /metrics", { member: () => member });
+      const values = counters.map((name) => sumOf(text, name));
       this.#counters.set(member.server.runs.at(-1), values);
-      const heap = /^pyralog_heap_bytes\{thread="data"\} (.+)/m.exec(text)?.[1];
       const sample = {
         at: new Date(),
-        node: member.id,
+        machine: member.id,
         rss: treeRssBytes(member.server.pid),
-        heap: Number(heap),
+        heap: sumOf(text, 'heap_bytes.*thread="data"'),
       };
       appendFileSync(join(logFolder, "memory.jsonl"), `${JSON.stringify(sample)}\n`);
     }

@@ -64,7 +64,7 @@ export class Orders {
     const body = { schema: JSON.stringify(schemaOf(this.versionCount)) };
     const { id } = JSON.parse(await this.#access.http("shop", request, { body }));
     this.#versions.push({ id, firstNumber: this.count });
-    await this.#access.http("shop", request, { body: { schema: '"string"' }, status: 409 });
+    await this.#access.http("shop", request, { body: { schema: '"string"' }, statuses: [409] });
   }
 
   /** Checks that the registry has each version exactly once, and that a node can decode an order. */

@@ -12,6 +12,8 @@ const isolation = "read_committed";
 const replayRecords = 200;
 const decoder = new TextDecoder();
 
+export const tieredConfigs = { "remote.storage.enable": "true", "local.retention.ms": "30000" };
+
 export function textOf(bytes: Uint8Array | null): string {
   return decoder.decode(bytes ?? undefined);
 }
@@ -39,7 +41,7 @@ export class SequenceTopic {
     await this.#access.admin.createTopic({
       name: this.name,
       partitions: this.#counts.length,
-      configs: { "remote.storage.enable": "true", "local.retention.ms": "30000", ...configs },
+      configs: { ...tieredConfigs, ...configs },
     });
     await this.#access.waitForMetadata();
     tasks.spawn(`the consumer of ${this.name}`, async () => {

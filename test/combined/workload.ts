@@ -13,13 +13,14 @@ export interface Fixture {
 }
 
 export interface Workload {
-  readonly application: Application;
+  /** A process that the scenario may kill. */
+  readonly application?: Application;
   /** How much has been verified, such as "12 orders". */
   readonly progress: string;
   /** Starts or resumes the writes, and waits until new records arrive in every partition. */
-  waitForProgress(): Promise<void>;
+  waitForProgress?(): Promise<void>;
   /** Pauses the writes and compares the compacted topics with their expected contents. */
-  compareTables(): Promise<void>;
+  compareTables?(): Promise<void>;
   /** Stops the writes, verifies all topics from offset 0, and returns a summary. */
   finish(): Promise<string>;
 }

@@ -292,7 +292,7 @@ export const suites: readonly Suite[] = [
   long.command("long-metadata", "metadata of 1 PB", "bun test/load/large_metadata.ts", machine),
   long.command(
     "long-combined-once",
-    "all features at once under four faults",
+    "all features at once under six faults",
     "bun run combined --minutes 0 --seed 1",
     machine,
   ),
