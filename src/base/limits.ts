@@ -530,6 +530,8 @@ assert(peerFrameBytesMax < peerBacklogBytesMax, "the largest frame must fit in a
 export const smallRequestBytesMax = 16 * 1024;
 /** One encoded metadata command. */
 export const commandBytesMax = 8 * 1024 * 1024;
+/** Long list configs that the controller merges or checks for duplicates in one step. */
+export const longListCharsPerCommandMax = 512 * 1024;
 
 /** Delivered but unfinished records of a share group in one partition, even to complete a batch. */
 export const shareLocksMax = 10_000;

@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { hashedNamesMax, NameMap } from "./name_map.ts";
+import { hashedNamesMax, NameMap, NameSet } from "./name_map.ts";
 
 test("name map: behaves like a Map, and hashes only a bounded number of names", () => {
   const map = new NameMap<string | null, number>();
@@ -24,4 +24,50 @@ test("name map: behaves like a Map, and hashes only a bounded number of names", 
   expect(hashed.toArray().length).toBeLessThanOrEqual(hashedNamesMax);
   map.clear();
   expect([map.size, map.has("name-1")]).toEqual([0, false]);
+});
+
+const mixedKeys = Array.from({ length: 3000 }, (_, i) => (i * 1237) % 3000).flatMap((i) => [
+  ...[`${-i}`, -i, i, i + 0.5, 2 ** 40 + i, BigInt(-i), Number.NaN],
+]);
+
+test("name set: behaves like a Set for all kinds of keys, and hashes few that can collide", () => {
+  const [set, model] = [new NameSet(mixedKeys), new Set(mixedKeys)];
+  const removed = mixedKeys.filter((_, i) => i % 3 === 0);
+  expect(removed.map((key) => set.delete(key))).toEqual(removed.map((key) => model.delete(key)));
+  for (const each of [set, model]) for (const key of removed.slice(0, 3000)) each.add(key);
+  expect(mixedKeys.map((key) => set.has(key))).toEqual(mixedKeys.map((key) => model.has(key)));
+  for (const copy of [[...set], Array.from(set), [...new Set(set)], [...new Set().union(set)]])
+    expect(copy).toEqual([...model]);
+  expect([...set.entries()]).toEqual([...model.entries()]);
+  const isPartition = (key: unknown) => Number.isInteger(key) && Number(key) >>> 0 === key;
+  const hashed = Set.prototype.keys.call(set).filter((key) => typeof key !== "object");
+  expect(hashed.filter((key) => !isPartition(key)).toArray().length).toBeLessThanOrEqual(
+    hashedNamesMax,
+  );
+});
+
+test.each([
+  "union",
+  "intersection",
+  "difference",
+  "symmetricDifference",
+  "isSubsetOf",
+  "isSupersetOf",
+  "isDisjointFrom",
+] as const)("name set: %s has the result and order of a Set's", (method) => {
+  const lists = [mixedKeys.slice(0, 900), mixedKeys.slice(400, 800).reverse(), ["other"]];
+  const resultsOf = (Left: typeof NameSet | typeof Set, Right: typeof Left) =>
+    lists.flatMap((a) =>
+      lists.map((b) => {
+        const result = new Left<unknown>(a)[method](new Right<unknown>(b));
+        return typeof result === "boolean" ? result : [...result];
+      }),
+    );
+  expect(resultsOf(NameSet, NameSet)).toEqual(resultsOf(Set, Set));
+  expect(resultsOf(Set, NameSet)).toEqual(resultsOf(Set, Set));
+});
+
+test("name map: groups like Map.groupBy", () => {
+  const keyOf = (key: unknown, index: number) => (index % 2 === 0 ? key : String(key));
+  expect([...NameMap.groupBy(mixedKeys, keyOf)]).toEqual([...Map.groupBy(mixedKeys, keyOf)]);
 });

@@ -1,29 +1,94 @@
-// A Map for names that clients choose and that accumulate across requests. JavaScriptCore's string
-// hash has no secret, so a client can put any number of names into one bucket of a plain Map.
+// A Map and a Set for keys that clients choose: names, IDs and other numbers. JavaScriptCore's hash
+// functions have no secret, so a client can put any number of keys into one bucket of a plain Map.
+// Both iterate in insertion order. Do not pass them to structuredClone or postMessage.
+
+import { partitionsMax } from "./limits.ts";
 
 /** Names that are hashed. Further ones are found by binary search. */
 export const hashedNamesMax = 256;
 const runLengthMax = 512;
 
-/** Stands for a name as a key of the underlying Map, which hashes it by its address. */
-class Alias {
-  readonly name: string;
+type Name = string | number | bigint;
 
-  constructor(name: string) {
+/** Objects are hashed by address, and too few valid partition numbers share a hash. */
+function isName(key: unknown): key is Name {
+  if (typeof key !== "number") return typeof key === "string" || typeof key === "bigint";
+  return key < 0 || key >= partitionsMax || key % 1 > 0;
+}
+
+/** Stands for a name as a key of the underlying collection, which hashes it by its address. */
+class Alias {
+  readonly name: Name;
+
+  constructor(name: Name) {
     this.name = name;
   }
 }
 
-/** Iterates in insertion order, like a Map. Do not pass it to structuredClone or postMessage. */
-export class NameMap<K, V> extends Map<K, V> {
+class Aliases {
   /** Sorted by name, and split into nonempty runs so that an insertion moves few aliases. */
-  #runs: Alias[][] | null = null;
+  readonly #runs: Alias[][] = [];
   /** The last search. A handler may look up one long name for each element of a request. */
-  #last: { readonly name: string; readonly run: number; readonly at: number } | null = null;
+  #last: { readonly name: Name; readonly run: number; readonly at: number } | null = null;
 
-  constructor(entries: Iterable<readonly [K, V]> = []) {
+  /** Returns the key itself if it has no alias. */
+  find<K>(key: K & Name): K {
+    const { run, at } = this.#search(key);
+    const alias = this.#runs[run]?.[at];
+    return alias?.name === key ? (alias as K) : key; // proof: nameOf converts it back
+  }
+
+  add<K>(key: K & Name): K {
+    const alias = new Alias(key);
+    const { run, at } = this.#search(key);
+    const aliases = (this.#runs[run] ??= []);
+    aliases.splice(at, 0, alias);
+    if (aliases.length > runLengthMax)
+      this.#runs.splice(run + 1, 0, aliases.splice(runLengthMax / 2));
+    this.#last = null;
+    return alias as K; // proof: nameOf converts it back
+  }
+
+  delete({ name }: Alias): void {
+    const { run, at } = this.#search(name);
+    this.#runs[run]?.splice(at, 1);
+    if (this.#runs[run]?.length === 0) this.#runs.splice(run, 1);
+    this.#last = null;
+  }
+
+  /** Returns where the name is, or where it would be inserted. */
+  #search(name: Name): { readonly run: number; readonly at: number } {
+    if (this.#last?.name === name) return this.#last;
+    const runs = this.#runs;
+    const run = countLeading(runs.length - 1, (i) => isBefore(runs[i]?.at(-1)?.name ?? name, name));
+    const aliases = runs[run] ?? [];
+    const at = countLeading(aliases.length, (i) => isBefore(aliases[i]?.name ?? name, name));
+    this.#last = { name, run, at };
+    return this.#last;
+  }
+}
+
+export class NameMap<K, V> extends Map<K, V> {
+  #aliases: Aliases | null = null;
+
+  constructor(entries?: Iterable<readonly [K, V]>) {
     super();
-    for (const [key, value] of entries) this.set(key, value);
+    if (entries !== undefined) for (const [key, value] of entries) this.set(key, value);
+  }
+
+  static override groupBy<K, T>(
+    values: Iterable<T>,
+    keyOf: (value: T, index: number) => K,
+  ): Map<K, T[]> {
+    const groups = new NameMap<K, T[]>();
+    let index = 0;
+    for (const value of values) {
+      const key = keyOf(value, index++);
+      const group = groups.get(key);
+      if (group === undefined) groups.set(key, [value]);
+      else group.push(value);
+    }
+    return groups;
   }
 
   override get(key: K): V | undefined {
@@ -36,32 +101,19 @@ export class NameMap<K, V> extends Map<K, V> {
 
   override set(key: K, value: V): this {
     const stored = this.#storedKey(key);
-    if (typeof stored !== "string" || this.size < hashedNamesMax || super.has(stored))
+    if (this.size < hashedNamesMax || !isName(stored) || super.has(stored))
       return super.set(stored, value);
-    const alias = new Alias(stored);
-    const { run, at } = this.#search(stored);
-    const runs = (this.#runs ??= []);
-    const aliases = (runs[run] ??= []);
-    aliases.splice(at, 0, alias);
-    if (aliases.length > runLengthMax) runs.splice(run + 1, 0, aliases.splice(runLengthMax / 2));
-    this.#last = null;
-    return super.set(alias as K, value); // proof: nameOf converts it back
+    return super.set((this.#aliases ??= new Aliases()).add<K>(stored), value);
   }
 
   override delete(key: K): boolean {
     const stored = this.#storedKey(key);
-    if (stored instanceof Alias) {
-      const { run, at } = this.#search(stored.name);
-      this.#runs?.[run]?.splice(at, 1);
-      if (this.#runs?.[run]?.length === 0) this.#runs.splice(run, 1);
-      this.#last = null;
-    }
+    if (stored instanceof Alias) this.#aliases?.delete(stored);
     return super.delete(stored);
   }
 
   override clear(): void {
-    this.#runs = null;
-    this.#last = null;
+    this.#aliases = null;
     super.clear();
   }
 
@@ -82,21 +134,99 @@ export class NameMap<K, V> extends Map<K, V> {
   }
 
   #storedKey(key: K): K {
-    if (this.#runs === null || typeof key !== "string" || super.has(key)) return key;
-    const { run, at } = this.#search(key);
-    const alias = this.#runs[run]?.[at];
-    return alias?.name === key ? (alias as K) : key; // proof: nameOf converts it back
+    if (this.#aliases === null || !isName(key) || super.has(key)) return key;
+    return this.#aliases.find<K>(key);
+  }
+}
+
+export class NameSet<K> extends Set<K> {
+  #aliases: Aliases | null = null;
+
+  constructor(keys?: Iterable<K> | null) {
+    super();
+    if (keys !== undefined && keys !== null) for (const key of keys) this.add(key);
   }
 
-  /** Returns where the name is, or where it would be inserted. */
-  #search(name: string): { readonly run: number; readonly at: number } {
-    if (this.#last?.name === name) return this.#last;
-    const runs = this.#runs ?? [];
-    const run = countLeading(runs.length - 1, (i) => (runs[i]?.at(-1)?.name ?? name) < name);
-    const aliases = runs[run] ?? [];
-    const at = countLeading(aliases.length, (i) => (aliases[i]?.name ?? name) < name);
-    this.#last = { name, run, at };
-    return this.#last;
+  override has(key: K): boolean {
+    return super.has(this.#storedKey(key));
+  }
+
+  override add(key: K): this {
+    const stored = this.#storedKey(key);
+    if (this.size < hashedNamesMax || !isName(stored) || super.has(stored))
+      return super.add(stored);
+    return super.add((this.#aliases ??= new Aliases()).add<K>(stored));
+  }
+
+  override delete(key: K): boolean {
+    const stored = this.#storedKey(key);
+    if (stored instanceof Alias) this.#aliases?.delete(stored);
+    return super.delete(stored);
+  }
+
+  override clear(): void {
+    this.#aliases = null;
+    super.clear();
+  }
+
+  override *keys(): SetIterator<K> {
+    for (const key of super.keys()) yield nameOf(key);
+  }
+
+  override values(): SetIterator<K> {
+    return this.keys();
+  }
+
+  override *entries(): SetIterator<[K, K]> {
+    for (const key of this) yield [key, key];
+  }
+
+  override [Symbol.iterator](): SetIterator<K> {
+    return this.keys();
+  }
+
+  override forEach(visit: (value: K, key: K, set: Set<K>) => void): void {
+    for (const key of this) visit(key, key, this);
+  }
+
+  // The inherited set operations would read the aliases, and return plain sets.
+
+  override union<U>(other: ReadonlySetLike<U>): Set<K | U> {
+    return new NameSet([...this, ...Iterator.from(other.keys())]);
+  }
+
+  /** Keeps the order of the smaller set, like a plain Set. */
+  override intersection<U>(other: ReadonlySetLike<U>): Set<K & U> {
+    const [smaller, larger]: [ReadonlySetLike<unknown>, ReadonlySetLike<unknown>] =
+      this.size <= other.size ? [this, other] : [other, this];
+    return new NameSet(
+      Iterator.from(smaller.keys()).filter((key): key is K & U => larger.has(key)),
+    );
+  }
+
+  override difference(other: ReadonlySetLike<unknown>): Set<K> {
+    return new NameSet(this.keys().filter((key) => !other.has(key)));
+  }
+
+  override symmetricDifference<U>(other: ReadonlySetLike<U>): Set<K | U> {
+    return this.union(other).difference(this.intersection(other));
+  }
+
+  override isSubsetOf(other: ReadonlySetLike<unknown>): boolean {
+    return this.intersection(other).size === this.size;
+  }
+
+  override isSupersetOf(other: ReadonlySetLike<unknown>): boolean {
+    return this.intersection(other).size === other.size;
+  }
+
+  override isDisjointFrom(other: ReadonlySetLike<unknown>): boolean {
+    return this.intersection(other).size === 0;
+  }
+
+  #storedKey(key: K): K {
+    if (this.#aliases === null || !isName(key) || super.has(key)) return key;
+    return this.#aliases.find<K>(key);
   }
 }
 
@@ -104,12 +234,16 @@ function nameOf<K>(stored: K): K {
   return stored instanceof Alias ? (stored.name as K) : stored; // proof: it replaced this key
 }
 
-/** `isBefore` must hold for a prefix of the indexes below `length`. Returns the prefix's length. */
-function countLeading(length: number, isBefore: (index: number) => boolean): number {
+function isBefore(a: Name, b: Name): boolean {
+  return typeof a === typeof b ? a < b : typeof a < typeof b;
+}
+
+/** `isLeading` must hold for a prefix of the indexes below `length`. Returns the prefix's length. */
+function countLeading(length: number, isLeading: (index: number) => boolean): number {
   let low = 0;
   for (let high = length; low < high; ) {
     const middle = (low + high) >>> 1;
-    if (isBefore(middle)) low = middle + 1;
+    if (isLeading(middle)) low = middle + 1;
     else high = middle;
   }
   return low;

@@ -1,8 +1,10 @@
 // Lists of partitions in messages.
 
+import { NameMap } from "../base/name_map.ts";
+
 /** ["t/0", "t/1", "t/2", "u/5"] -> "t/0-2, u/5". */
 export function formatPartitions(partitions: readonly string[]): string {
-  const byTopic = Map.groupBy(partitions, (each) => each.slice(0, each.lastIndexOf("/")));
+  const byTopic = NameMap.groupBy(partitions, (each) => each.slice(0, each.lastIndexOf("/")));
   const numberOf = (each: string): number => Number(each.slice(each.lastIndexOf("/") + 1));
   return [...byTopic]
     .map(([topic, each]) => `${topic}/${ranges(each.map(numberOf).sort((a, b) => a - b))}`)

@@ -4,6 +4,7 @@
 
 import { ErrorCode } from "../../base/error_code.ts";
 import type { Slot } from "../../base/ids.ts";
+import { NameMap } from "../../base/name_map.ts";
 import { run, type Steps, waitFor } from "../../base/steps.ts";
 import type { Partitions } from "../partition/partition.ts";
 
@@ -33,7 +34,7 @@ export class TransactionalBatches {
    * By transactional ID, so that a client cannot delay another one by using its producer ID, and then by
    * `keyOf`. The first batch of a queue is being checked.
    */
-  readonly #queues = new Map<string, Map<string, Admission[]>>();
+  readonly #queues = new NameMap<string, Map<string, Admission[]>>();
 
   constructor(host: AdmissionHost) {
     this.#host = host;
@@ -51,7 +52,7 @@ export class TransactionalBatches {
   admit(...admission: Admission): void {
     const [slot, { transactionalId, producerId }] = admission;
     const key = keyOf(slot, producerId);
-    const queues = this.#queues.get(transactionalId) ?? new Map<string, Admission[]>();
+    const queues = this.#queues.get(transactionalId) ?? new NameMap<string, Admission[]>();
     const queue = queues.get(key);
     if (queue !== undefined) return void queue.push(admission);
     const created = [admission];

@@ -318,7 +318,7 @@ export class Shard {
 
   /** Committed offsets by topic and partition. Empty if the group has none. */
   allCommitted(groupId: string): ReadonlyMap<string, ReadonlyMap<PartitionIndex, CommittedOffset>> {
-    return this.#state.groups.get(groupId)?.offsets ?? new Map();
+    return this.#state.groups.get(groupId)?.offsets ?? new NameMap();
   }
 
   /** `epoch` is the generation or the group epoch. */
@@ -467,7 +467,7 @@ export class Shard {
       groupId,
       offsetBytes(groupId, topic, value) - offsetBytes(groupId, topic, partitions?.get(partition)),
     );
-    if (partitions === undefined) offsets.set(topic, new Map([[partition, value]]));
+    if (partitions === undefined) offsets.set(topic, new NameMap([[partition, value]]));
     else partitions.set(partition, value);
   }
 

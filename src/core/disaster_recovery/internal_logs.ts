@@ -4,6 +4,7 @@
 import { viewOf } from "../../base/arrays.ts";
 import { Attribute } from "../../contracts/log/batch_summary.ts";
 import { none, offset } from "../../base/ids.ts";
+import { NameMap } from "../../base/name_map.ts";
 import { batchAttributes, batchProducerId } from "../../wire/batch.ts";
 import { readMarker } from "../../wire/markers.ts";
 import { buildBatch, readBatch, type StoredRecord } from "../../wire/records.ts";
@@ -44,7 +45,7 @@ type OffsetCommit = Extract<GroupRecord, { kind: "offset-commit" }>;
 /** The committed offsets in one partition of `__consumer_offsets`. */
 export class GroupOffsets {
   /** The latest record of each key. A null commit is a tombstone. */
-  readonly #latest = new Map<
+  readonly #latest = new NameMap<
     string,
     { readonly at: number; readonly commit: OffsetCommit | null }
   >();

@@ -31,6 +31,7 @@ import {
   producersPerPartitionMax,
   rejectedProducersMax,
 } from "../../base/limits.ts";
+import { NameMap, NameSet } from "../../base/name_map.ts";
 import { nodeOwner } from "../../contracts/host/memory_plan.ts";
 import { cellBytes, Narrow, noCell, ProducerRows, rowBytes, Wide } from "./producer_rows.ts";
 import type { Marker } from "../../wire/markers.ts";
@@ -79,8 +80,8 @@ function sequenceAdd(sequence: number, count: number): number {
   return (sequence + count) % sequenceModulus;
 }
 
-/** The entry of an idempotency key in `#keyed`. */
-const keyBytes = 40;
+/** The entry of an idempotency key in `#keyed`, with its alias. */
+const keyBytes = 80;
 
 /** The low bits of a row's flags. The others are its index in `#owners`. */
 const Flag = { hasMarker: 1, endsWithMarker: 2, ownerShift: 2 } as const;
@@ -88,14 +89,14 @@ const Flag = { hasMarker: 1, endsWithMarker: 2, ownerShift: 2 } as const;
 export class ProducerTable {
   #rows = new ProducerRows();
   /** The producer ids that are derived from an idempotency key, oldest first. */
-  readonly #keyed = new Set<number>();
+  readonly #keyed = new NameSet<number>();
   #batchCount = 0;
   /** Who is charged for rows, and for how many bytes. Index 0 has the rows that were loaded. */
   readonly #owners = [{ name: nodeOwner, bytes: 0 }];
   #onResize: ((owner: string, bytes: number) => void) | null = null;
 
   /** By producer id, oldest first. Consulted only for producers without batches. */
-  readonly #rejected = new Map<number, RejectedBatch>();
+  readonly #rejected = new NameMap<number, RejectedBatch>();
 
   /** Bytes appended to the partition since the last snapshot. May be an overestimate. */
   bytesSinceSnapshot = 0;

@@ -52,10 +52,11 @@ function handle(broker: Broker, call: FetchCall): void {
 function partsOf(call: FetchCall): FetchPartition[] {
   const byId = call.version >= topicIdsSince;
   const parts: FetchPartition[] = [];
+  // plain: the listener has checked the request's names and partition numbers.
   const topics = new Map<string, Map<number, FetchPartition>>();
   for (const topic of call.request.topics) {
     const key = byId ? topic.topicId : topic.topic;
-    const byIndex = topics.get(key) ?? new Map<number, FetchPartition>();
+    const byIndex = topics.get(key) ?? new Map<number, FetchPartition>(); // plain: as above
     topics.set(key, byIndex);
     for (const source of topic.partitions) {
       let part = byIndex.get(source.partition);

@@ -12,6 +12,7 @@ import type { MetadataRequest, MetadataResponse } from "../../../../proto/kafka/
 import type { Outcome, TopicToCreate } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, none, noTopicId, type Slot, type TopicId } from "../../../base/ids.ts";
+import { NameMap, NameSet } from "../../../base/name_map.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import {
   isInternalTopic,
@@ -33,7 +34,7 @@ const listenerNotFoundSince = 6;
 const topicsByIdSince = 12;
 
 function handle(broker: Broker, call: MetadataCall): void {
-  const denied = new Map<string, number>();
+  const denied = new NameMap<string, number>();
   const missing: string[] = [];
   for (const name of topicsToCreate(broker, call)) {
     const action = ["Create", "Topic", name] as const;
@@ -60,7 +61,7 @@ function handle(broker: Broker, call: MetadataCall): void {
             result: "REQUEST_TIMED_OUT",
           });
       }
-      confirmLeaders(broker, call, new Map([...denied, ...failedCreations(missing, outcome)]));
+      confirmLeaders(broker, call, new NameMap([...denied, ...failedCreations(missing, outcome)]));
     },
   );
 }
@@ -80,7 +81,7 @@ function isForAllTopics(call: MetadataCall): boolean {
 function topicsToCreate(broker: Broker, call: MetadataCall): string[] {
   if (!call.request.allowAutoTopicCreation || isForAllTopics(call)) return [];
   if (!broker.image.configs.brokerBoolean("auto.create.topics.enable")) return [];
-  const names = new Set<string>();
+  const names = new NameSet<string>();
   for (const { name, topicId } of call.request.topics ?? []) {
     if (name === null || topicId !== noTopicId || broker.image.topicByName(name) !== undefined)
       continue;
@@ -107,7 +108,7 @@ function failedCreations(
   missing: readonly string[],
   outcome: Extract<Outcome, { kind: "create-topics" | "rejected" }>,
 ): ReadonlyMap<string, number> {
-  const codes = new Map<string, number>();
+  const codes = new NameMap<string, number>();
   if (outcome.kind === "rejected") {
     for (const name of missing) codes.set(name, ErrorCode.LEADER_NOT_AVAILABLE);
     return codes;
@@ -141,7 +142,7 @@ function confirmLeaders(
 function partitionCountOf(broker: Broker, call: MetadataCall): number {
   if (isForAllTopics(call)) return broker.image.topicCount + broker.image.partitionCount;
   let count = call.request.topics?.length ?? 0;
-  for (const { slots } of new Set(requestedTopics(broker, call))) count += slots.length;
+  for (const { slots } of new NameSet(requestedTopics(broker, call))) count += slots.length;
   return count;
 }
 
@@ -152,7 +153,7 @@ function otherLeaders(broker: Broker, call: MetadataCall): ReadonlyMap<NodeId, S
   const found = new Map<NodeId, Slot>();
   for (const topic of isForAllTopics(call)
     ? image.topics()
-    : new Set(requestedTopics(broker, call))) {
+    : new NameSet(requestedTopics(broker, call))) {
     for (const each of topic.slots) {
       if (found.size === image.nodeCount - 1) return found;
       const slot = each as Slot; // proof: the image stores only valid slots
@@ -209,7 +210,7 @@ function hideLeadersWithoutListener(
   call: MetadataCall,
   topics: readonly TopicResponse[],
 ): readonly TopicResponse[] {
-  const hidden = new Set<number>();
+  const hidden = new NameSet<number>();
   for (const node of broker.image.nodes())
     if (addressOf(broker, call, node) === null) hidden.add(node.node);
   if (hidden.size === 0) return topics;

@@ -18,6 +18,7 @@ import type {
 import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId } from "../../../base/ids.ts";
 import { warnedResourcesMax } from "../../../base/limits.ts";
+import { NameMap, NameSet } from "../../../base/name_map.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { duplicatesOf, warnAboutConfig } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
@@ -32,7 +33,7 @@ const metadataTopic = "__cluster_metadata";
 function handle(broker: Broker, call: Call<CreateTopicsRequest, CreateTopicsResponse>): void {
   const { topics, validateOnly } = call.request;
   const duplicates = duplicatesOf(topics.map((topic) => topic.name));
-  const errors = new Map<string, TopicResponse>();
+  const errors = new NameMap<string, TopicResponse>();
   const requested: RequestTopic[] = [];
   for (const topic of topics) {
     const error =
@@ -55,10 +56,10 @@ function handle(broker: Broker, call: Call<CreateTopicsRequest, CreateTopicsResp
           for (const [name, value] of overridesOf(requested[i]))
             warnAboutConfig(broker, created.name, created.replicationFactor, name, value);
       const options: EntryOptions = {
-        keys: new Set(),
+        keys: new NameSet(),
         synonyms: false,
         documentation: false,
-        defaults: new Map(),
+        defaults: new NameMap(),
       };
       reply(
         outcome.topics.map((created, i) =>
@@ -109,7 +110,7 @@ function errorResponse(name: string, error: CommandResult): TopicResponse {
 }
 
 function overridesOf(topic: RequestTopic | undefined): Map<string, string> {
-  return new Map(topic?.configs.map(({ name, value }) => [name, value ?? ""]));
+  return new NameMap(topic?.configs.map(({ name, value }) => [name, value ?? ""]));
 }
 
 function topicResponse(

@@ -11,6 +11,7 @@ import type {
 } from "../../../../proto/kafka/75_describe_topic_partitions.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId, partitionIndex } from "../../../base/ids.ts";
+import { NameSet } from "../../../base/name_map.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { isInternalTopic, validateTopicName } from "../../metadata/metadata.ts";
 import { describeTopic, operationsNotRequested } from "./admin.ts";
@@ -28,7 +29,7 @@ function handle(
   const reply = (topics: readonly TopicResponse[], nextCursor: Cursor): void => {
     broker.reply(call, { throttleTimeMs: 0, topics, nextCursor });
   };
-  const requested = new Set(request.topics.map((topic) => topic.name));
+  const requested = new NameSet(request.topics.map((topic) => topic.name));
   if (cursor !== null && !isValidCursor(cursor, requested)) {
     return reply(
       [...requested].map((name) =>

@@ -15,6 +15,7 @@ import type {
 import { noBytes } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { PartitionIndex, TopicId } from "../../../base/ids.ts";
+import { NameMap, NameSet } from "../../../base/name_map.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { AcquireMode, ShareSessionEpoch } from "../../../contracts/log/share.ts";
 import type { ApiError } from "../access/access.ts";
@@ -102,8 +103,8 @@ function responseOf(
   acknowledged: ReadonlyMap<string, Acknowledged>,
   fetched: readonly FetchedPartition[],
 ): Response {
-  const byTopic = new Map<TopicId, Response["responses"][number]["partitions"][number][]>();
-  const listed = new Set<string>();
+  const byTopic = new NameMap<TopicId, Response["responses"][number]["partitions"][number][]>();
+  const listed = new NameSet<string>();
   const add = (
     at: { topicId: TopicId; partition: PartitionIndex },
     part?: FetchedPartition,

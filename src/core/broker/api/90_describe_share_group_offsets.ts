@@ -10,6 +10,7 @@ import type {
 } from "../../../../proto/kafka/90_describe_share_group_offsets.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId } from "../../../base/ids.ts";
+import { NameMap } from "../../../base/name_map.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { countdown } from "../../coordinator/groups.ts";
 import { type Broker, defineHandler } from "../broker.ts";
@@ -20,7 +21,7 @@ type Group = Response["groups"][number];
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
   const requested = [
-    ...new Map(call.request.groups.map(({ groupId, topics }) => [groupId, topics])),
+    ...new NameMap(call.request.groups.map(({ groupId, topics }) => [groupId, topics])),
   ];
   const groups = new Array<Group>(requested.length);
   const finishOne = countdown(groups.length, () =>
@@ -44,7 +45,7 @@ function topicsOf(
   wanted: Request["groups"][number]["topics"],
   progress: readonly PartitionProgress[],
 ): Group["topics"] {
-  const byTopic = Map.groupBy(progress, ({ topic }) => topic);
+  const byTopic = NameMap.groupBy(progress, ({ topic }) => topic);
   const topics =
     wanted ??
     [...byTopic]
@@ -53,10 +54,10 @@ function topicsOf(
         topicName,
         partitions: all.map(({ partition }) => partition),
       }));
-  const indexed = new Map(
+  const indexed = new NameMap(
     Array.from(byTopic, ([name, all]) => [
       name,
-      new Map(all.map((each) => [each.partition, each])),
+      new NameMap(all.map((each) => [each.partition, each])),
     ]),
   );
   return topics.map(({ topicName, partitions }) => {

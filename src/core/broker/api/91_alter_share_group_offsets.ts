@@ -10,6 +10,7 @@ import type {
 } from "../../../../proto/kafka/91_alter_share_group_offsets.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, noTopicId } from "../../../base/ids.ts";
+import { NameMap } from "../../../base/name_map.ts";
 import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { planReset } from "../../coordinator/coordinator.ts";
@@ -19,7 +20,7 @@ import { checkGroupId, groupErrorOf } from "./share_requests.ts";
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
   const { groupId, topics } = call.request;
-  const offsets = new Map<string, Parameters<typeof planReset>[3][number]>();
+  const offsets = new NameMap<string, Parameters<typeof planReset>[3][number]>();
   const responses = topics.map(({ topicName, partitions }) => {
     const denial = broker.access.check(call, "Topic", topicName);
     const topic = denial === null ? broker.image.topicByName(topicName) : undefined;

@@ -1,6 +1,6 @@
 // The server-side assignors. Each gives every partition to exactly one subscriber of its topic.
 
-import { NameMap } from "../../../base/name_map.ts";
+import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import type { TopicId } from "../../../base/ids.ts";
@@ -34,7 +34,7 @@ export function* assignRanges(
   const keyOf = ({ id, instanceId }: Subscriber) =>
     instanceId === null ? `1${id}` : `0${instanceId}`;
   const sorted = members
-    .map((member) => ({ ...member, key: keyOf(member), ranges: new Map<TopicId, number[]>() }))
+    .map((member) => ({ ...member, key: keyOf(member), ranges: new NameMap<TopicId, number[]>() }))
     .sort((a, b) => (a.key < b.key ? -1 : 1));
   for (const [topicId, count] of partitionCounts) {
     const subscribers = sorted.filter(({ topics }) => topics.has(topicId));
@@ -81,7 +81,12 @@ class Shares {
   readonly ranked: Share[];
 
   constructor(members: readonly Subscriber[]) {
-    this.ranked = members.map((member, rank) => ({ member, partitions: new Map(), size: 0, rank }));
+    this.ranked = members.map((member, rank) => ({
+      member,
+      partitions: new NameMap(),
+      size: 0,
+      rank,
+    }));
   }
 
   add(share: Share, topicId: TopicId, partition: number): void {
@@ -147,11 +152,11 @@ export function* assignUniformly(
   partitionCounts: PartitionCounts,
 ): AssignorJob {
   const shares = new Shares(members);
-  const kept = new Map<TopicId, Set<number>>();
+  const kept = new NameMap<TopicId, Set<number>>();
   for (const share of shares.ranked.slice())
     for (const { topicId, partitions } of share.member.previous.listWithEpochs()) {
       const count = share.member.topics.has(topicId) ? (partitionCounts.get(topicId) ?? 0) : 0;
-      const taken = kept.get(topicId) ?? new Set<number>();
+      const taken = kept.get(topicId) ?? new NameSet<number>();
       kept.set(topicId, taken);
       for (const partition of partitions) {
         yield placementCost;

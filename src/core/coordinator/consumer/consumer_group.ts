@@ -10,7 +10,7 @@
 // Each record sets one key, and `apply` does not depend on the order of different keys, because
 // compaction may remove any record that was later overwritten.
 
-import { NameMap } from "../../../base/name_map.ts";
+import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { assert, assertNever } from "../../../base/assert.ts";
 import type { TopicId } from "../../../base/ids.ts";
 import type { Caller } from "../../../contracts/host/node_contract.ts";
@@ -138,7 +138,7 @@ export class ConsumerGroup {
   readonly regexes = new Counts<string>();
   readonly assignorVotes = new Counts<string>();
   readonly staticMembers = new NameMap<string, ConsumerMember>();
-  readonly #owners = new Map<TopicId, Counts<number>>();
+  readonly #owners = new NameMap<TopicId, Counts<number>>();
   /** Estimated memory of the members without their partitions, and of `resolved`. */
   subscriptionsBytes = 0;
   #partitionsBytes = 0;
@@ -198,7 +198,7 @@ export class ConsumerGroup {
       case "regex":
         this.#indexMatches(subject, -1);
         if (value === null) this.resolved.delete(subject);
-        else this.resolved.set(subject, new Set(value.topics));
+        else this.resolved.set(subject, new NameSet(value.topics));
         return this.#indexMatches(subject, 1);
       case "member":
         return this.#update(subject, (member) => {

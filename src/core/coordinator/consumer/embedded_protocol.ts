@@ -6,6 +6,7 @@ import {
   ConsumerProtocolSubscription,
 } from "../../../../proto/records/consumer_protocol.ts";
 import { partitionIndex } from "../../../base/ids.ts";
+import { NameSet } from "../../../base/name_map.ts";
 import {
   decodeVersioned,
   type ElementBudget,
@@ -59,7 +60,7 @@ export function parseClassicMember(
     clientHost,
     rebalanceTimeoutMs,
     rackId: subscription.rackId || null,
-    subscribedTopicNames: [...new Set(subscription.topics)].sort(),
+    subscribedTopicNames: [...new NameSet(subscription.topics)].sort(),
     classic: { sessionTimeoutMs, protocols },
   };
   return { metadata, owned: resolve(cluster, subscription.ownedPartitions) };

@@ -1,6 +1,6 @@
 // Adding, updating and removing the members of a consumer group, whichever protocol they use.
 
-import { NameMap } from "../../../base/name_map.ts";
+import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Operation } from "../group/operation.ts";
@@ -114,7 +114,7 @@ export function expireMembers(state: ShardState, operation: Operation): void {
     }
     for (const { member, kind } of timers)
       writer.log("member-expired", `${member.id} exceeded its ${kind} timeout`);
-    removeMembers(writer, new Set(timers.map(({ member }) => member)));
+    removeMembers(writer, new NameSet(timers.map(({ member }) => member)));
   }
 }
 

@@ -8,6 +8,7 @@
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { embeddedElementsMax, groupPartitionsMax, groupTopicsMax } from "../../../base/limits.ts";
+import { NameSet } from "../../../base/name_map.ts";
 import { consumerProtocolType, type Group, Member } from "../group/group.ts";
 import { metadataBytes, nameBytes } from "../group/memory.ts";
 import type { Operation } from "../group/operation.ts";
@@ -55,7 +56,7 @@ export function upgrade(
   }
   const members = [];
   const elements = { left: embeddedElementsMax };
-  const names = new Set<string>();
+  const names = new NameSet<string>();
   let partitions = 0;
   let growth = -entry.membersBytes - metadataBytes(entry.stored);
   for (const member of entry.members.values()) {

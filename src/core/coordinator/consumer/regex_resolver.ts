@@ -2,6 +2,7 @@
 // a large cluster nor an expensive pattern holds up the data thread.
 
 import { assert } from "../../../base/assert.ts";
+import { NameMap } from "../../../base/name_map.ts";
 import { ownerOf } from "../../../contracts/host/memory_plan.ts";
 import { filterByRegex } from "../../../text/regex.ts";
 import type { Job, ShardWork } from "../runtime/background_work.ts";
@@ -26,7 +27,7 @@ type Store = (resolution: Resolution, owner: string) => void;
 export class RegexResolver {
   readonly #cluster: ClusterView;
   /** By the owner of the groups' `regexCaller`. Each queue has one job. */
-  readonly #queues = new Map<string, Queue>();
+  readonly #queues = new NameMap<string, Queue>();
   readonly #work: ShardWork;
   readonly #store: Store;
   #names: readonly string[] = [];
@@ -42,7 +43,7 @@ export class RegexResolver {
   enqueue(group: ConsumerGroup, regex: string): void {
     assert(group.regexCaller !== null, "a regex is resolved for a caller");
     const owner = ownerOf(group.regexCaller);
-    const queue: Queue = this.#queues.get(owner) ?? new Map();
+    const queue: Queue = this.#queues.get(owner) ?? new NameMap();
     queue.set(regex, (queue.get(regex) ?? new Set<ConsumerGroup>()).add(group));
     if (!this.#queues.has(owner)) this.#work.start(owner, this.#resolveNext(owner, queue));
     this.#queues.set(owner, queue);

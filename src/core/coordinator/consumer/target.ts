@@ -4,6 +4,7 @@ import { assert } from "../../../base/assert.ts";
 import { elementAt } from "../../../base/arrays.ts";
 import type { TopicId } from "../../../base/ids.ts";
 import { consumerGroupBytesMax, groupPartitionsMax } from "../../../base/limits.ts";
+import { NameMap, NameSet } from "../../../base/name_map.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import { nameBytes } from "../group/memory.ts";
 import type { Operation } from "../group/operation.ts";
@@ -42,7 +43,7 @@ export function subscriptionOf(
   { metadata }: Pick<ConsumerMember, "metadata">,
 ): Subscriber["topics"] {
   const matched = group.resolved.get(metadata.subscribedTopicRegex ?? "");
-  const named = new Set(
+  const named = new NameSet(
     metadata.subscribedTopicNames.flatMap((name) => cluster.topicByName(name)?.id ?? []),
   );
   if (matched === undefined) return named;
@@ -137,7 +138,7 @@ export function updateTarget(writer: GroupWriter): void {
   const intervalMs = cluster.configs.groupNumber(group.id, "consumer.assignment.interval.ms");
   // The timestamp may come from a previous coordinator whose clock was ahead.
   if (Math.abs(operation.wall - group.targetTimestamp) < intervalMs) return;
-  const counts = new Map(subscribedTopics(writer).map(({ id, slots }) => [id, slots.length]));
+  const counts = new NameMap(subscribedTopics(writer).map(({ id, slots }) => [id, slots.length]));
   const total = counts.values().reduce((sum, count) => sum + count, 0);
   // In the worst case one member's record lists every topic twice, and every partition and epoch.
   const fits =

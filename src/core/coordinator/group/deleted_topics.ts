@@ -3,6 +3,7 @@
 // topic with the same name from using it.
 
 import { noTopicId, type TopicId } from "../../../base/ids.ts";
+import { NameSet } from "../../../base/name_map.ts";
 import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
 import type { Job } from "../runtime/background_work.ts";
 import type { ShareGroups } from "../share/share_groups.ts";
@@ -33,7 +34,7 @@ export class DeletedTopics {
   /** Not for use in an operation, because the scan may begin at once. */
   add(name: string, id: TopicId): void {
     const isQueued = this.#next !== null;
-    const deleted = (this.#next ??= { names: new Set(), ids: new Set() });
+    const deleted = (this.#next ??= { names: new NameSet(), ids: new NameSet() });
     deleted.names.add(name);
     deleted.ids.add(id);
     if (!isQueued) this.#state.settings.work.run(nodeOwner, this.#scan(deleted));

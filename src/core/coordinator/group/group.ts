@@ -13,7 +13,7 @@
 // member; each instance id maps to one current member; no id is both pending and a member;
 // `#support` counts the members that support each protocol.
 
-import { NameMap } from "../../../base/name_map.ts";
+import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { assert } from "../../../base/assert.ts";
 import type { PartitionIndex } from "../../../base/ids.ts";
 import type { Deadlines } from "../../../base/deadlines.ts";
@@ -192,13 +192,13 @@ export class Group {
   writer: string | null = null;
 
   /** In join order. */
-  readonly members = new Map<string, Member>();
+  readonly members = new NameMap<string, Member>();
   /** Instance id -> member id. */
   readonly staticMembers = new NameMap<string, string>();
   /** Member ids returned with MEMBER_ID_REQUIRED that have not joined yet. */
-  readonly pending = new Map<string, GroupTimer>();
+  readonly pending = new NameMap<string, GroupTimer>();
   /** Members of this generation that have not sent SyncGroup. */
-  readonly unsynced = new Set<string>();
+  readonly unsynced = new NameSet<string>();
   readonly #support = new NameMap<string, number>();
   /** The members with a `joinWaiter`. Changed by `setJoinWaiter`, and 0 when a join phase ends. */
   awaitingJoinCount = 0;
@@ -393,10 +393,10 @@ export class Group {
    * Members vote for their preferred protocol among the common ones. The earliest vote wins a tie.
    */
   chooseProtocol(): string {
-    const candidates = new Set<string>();
+    const candidates = new NameSet<string>();
     for (const [name, count] of this.#support)
       if (count === this.members.size) candidates.add(name);
-    const votes = new Map<string, number>();
+    const votes = new NameMap<string, number>();
     for (const member of this.members.values()) {
       const vote = member.vote(candidates);
       votes.set(vote, (votes.get(vote) ?? 0) + 1);

@@ -40,7 +40,7 @@ export class PendingOffsets {
   /** By group and partition. */
   readonly #byGroup = new NameMap<string, Map<string, Pending>>();
   #sequence = 0;
-  readonly #byProducer = new Map<number, Set<Entry>>();
+  readonly #byProducer = new NameMap<number, Set<Entry>>();
 
   constructor(memory: ShardMemory) {
     this.#memory = memory;
@@ -69,7 +69,7 @@ export class PendingOffsets {
     if (previous !== undefined) this.#remove(previous);
     this.#sequence += 1;
     const entry = { record, producerId, sequence: this.#sequence };
-    const pending = this.#pendingOf(record) ?? { byProducer: new Map(), supersededThrough: 0 };
+    const pending = this.#pendingOf(record) ?? { byProducer: new NameMap(), supersededThrough: 0 };
     pending.byProducer.set(producerId, entry);
     const partitions = this.#byGroup.get(record.group) ?? new NameMap<string, Pending>();
     // The marker may create the group, and cannot be rejected.

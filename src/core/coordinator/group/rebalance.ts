@@ -5,6 +5,7 @@
 import { assert, assertNever } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { embeddedElementsMax } from "../../../base/limits.ts";
+import { NameSet } from "../../../base/name_map.ts";
 import {
   type GroupTimer,
   consumerProtocolType,
@@ -310,7 +311,7 @@ export function updateSubscribed(state: ShardState, group: Group): void {
 /** Returns the union of the members' subscriptions, or null if they are malformed or too many. */
 function subscribedTopicsOf(state: ShardState, group: Group): ReadonlySet<string> | null {
   if (group.protocolType !== consumerProtocolType) return null;
-  const topics = new Set<string>();
+  const topics = new NameSet<string>();
   const elements = { left: embeddedElementsMax };
   for (const member of group.members.values()) {
     const subscription = state.subscribedTopics(member.metadata(group.protocol), elements);

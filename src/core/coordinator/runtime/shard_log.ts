@@ -20,6 +20,7 @@ import {
   coordinatorRequestsParkedMax,
   parkedBatchesMax,
 } from "../../../base/limits.ts";
+import { NameMap } from "../../../base/name_map.ts";
 import { nodeOwner, ownerOf } from "../../../contracts/host/memory_plan.ts";
 import type { Call, ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import { type Environment, logPartition, type Partitions } from "../../partition/partition.ts";
@@ -126,7 +127,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   #appends: Append[] = [];
   #staged = 0;
   /** The length of `#appends` by owner. */
-  readonly #appendCounts = new Map<string, number>();
+  readonly #appendCounts = new NameMap<string, number>();
   /** Since when the oldest unstaged batch has been waiting, in monotonic ms. */
   #blockedSince = 0;
   /** The first tick since the last commit that saw an uncommitted batch. Infinite if none has. */

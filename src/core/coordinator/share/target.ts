@@ -35,7 +35,7 @@ export function updateTarget(groups: ShareGroups, operation: Operation, group: S
 function* computeTarget(group: ShareGroup, cluster: ClusterView): Job<Target> {
   const { epoch, target: before } = group;
   const { index } = cluster;
-  const members = new Map(group.members);
+  const members = new NameMap(group.members);
   const byName = new NameMap<string, SubscribedTopic & { subscribers: string[] }>();
   for (const [id, { subscribedTopicNames }] of members)
     for (const name of subscribedTopicNames) {

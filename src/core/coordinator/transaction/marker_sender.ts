@@ -4,6 +4,7 @@
 import type { TransactionMessage } from "../../../../proto/records/transaction_messages.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, type PartitionIndex, type Slot, type TopicId } from "../../../base/ids.ts";
+import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { logPartition, type PeerRequest } from "../../partition/partition.ts";
 import type { CoordinatorHost } from "../runtime/shard_log.ts";
 import { responseTimeoutMs, retryBackoffMs, send } from "./messages.ts";
@@ -47,7 +48,7 @@ type Prepared = [shard: Slot, transaction: Transaction, owner: string, done: () 
 
 export class MarkerSender {
   readonly #host: CoordinatorHost;
-  readonly #owners = new Map<string, Pace>();
+  readonly #owners = new NameMap<string, Pace>();
 
   constructor(host: CoordinatorHost) {
     this.#host = host;
@@ -65,7 +66,7 @@ export class MarkerSender {
     const pace: Pace = this.#owners.get(owner) ?? {
       room: markersPerTickMax,
       waiting: [],
-      deliveries: new Set(),
+      deliveries: new NameSet(),
     };
     this.#owners.set(owner, pace);
     if (pace.room <= 0) return void pace.waiting.push(prepared);
@@ -177,7 +178,7 @@ export class MarkerSender {
         due.push(target);
       }
     }
-    for (const [leader, partitions] of Map.groupBy(due, ({ slot }) => image.leaderOf(slot)))
+    for (const [leader, partitions] of NameMap.groupBy(due, ({ slot }) => image.leaderOf(slot)))
       send(this.#host, leader, delivery.shard, { ...delivery.message, partitions });
     this.#finishIfDone(delivery);
   }

@@ -3,6 +3,7 @@
 import type { TransactionMessage } from "../../../../proto/records/transaction_messages.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
+import { NameSet } from "../../../base/name_map.ts";
 import { buildMarker, type Marker } from "../../../wire/markers.ts";
 import type { Groups } from "../groups.ts";
 import type { CoordinatorHost } from "../runtime/shard_log.ts";
@@ -27,7 +28,7 @@ export class MarkerWriter {
   readonly #groups: Groups;
   readonly #order: MessageOrder;
   /** Keeps retries from piling up markers in a partition that cannot commit. */
-  readonly #inFlight = new Set<string>();
+  readonly #inFlight = new NameSet<string>();
   /** Responses that have gained results in this step. */
   readonly #unsent = new Set<Response>();
 

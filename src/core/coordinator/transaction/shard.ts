@@ -11,7 +11,7 @@
 // transaction; exactly the ongoing transactions have a timer; no producer is given `epochMax`, so
 // the coordinator can always fence it.
 
-import { NameMap } from "../../../base/name_map.ts";
+import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { assert } from "../../../base/assert.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
@@ -67,7 +67,7 @@ const sweepIntervalMsMax = 3_600_000;
 const sweepIdsPerTick = 1000;
 /** A client can make all its transactions time out at once. This is about 1,000 small ones. */
 const timeoutBytesPerTick = 256 * 1024;
-const noPartitions: Transaction["partitions"] = new Map();
+const noPartitions: Transaction["partitions"] = new NameMap();
 
 type State = Transaction["state"];
 
@@ -240,11 +240,11 @@ export class TransactionShard {
     if (typeof current === "number") return current;
     const isOngoing = current.state === "Ongoing";
     const missing = Array.from(
-      Map.groupBy(
+      NameMap.groupBy(
         added.filter((each) => !hasPartition(current, each)),
         (each) => each.topic,
       ),
-      ([topic, entries]) => ({ topic, ids: new Set(entries.map((each) => each.partition)) }),
+      ([topic, entries]) => ({ topic, ids: new NameSet(entries.map((each) => each.partition)) }),
     );
     if (isOngoing && missing.length === 0) return current;
     // Nothing paces rejections, so the transaction is copied only after the checks.
@@ -261,9 +261,9 @@ export class TransactionShard {
       operation.events.push({ event: "transaction-rejected", transactionalId: id, remedy });
       return ErrorCode.COORDINATOR_NOT_AVAILABLE;
     }
-    const partitions = new Map(current.partitions);
+    const partitions = new NameMap(current.partitions);
     for (const { topic, ids } of missing)
-      partitions.set(topic, new Set([...(partitions.get(topic) ?? []), ...ids]));
+      partitions.set(topic, new NameSet([...(partitions.get(topic) ?? []), ...ids]));
     if (!isOngoing) this.#timeouts.set(id, operation.now + current.timeoutMs);
     const startedAt = isOngoing ? current.startedAt : operation.wall;
     return this.#store(operation, id, { ...current, state: "Ongoing", partitions, startedAt });

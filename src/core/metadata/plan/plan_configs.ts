@@ -13,8 +13,10 @@ import {
   configExcessCharsMax,
   configNameCharsMax,
   configsPerResourceMax,
+  longListCharsPerCommandMax,
   configuredResourcesMax,
 } from "../../../base/limits.ts";
+import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
 import { mirrorLevel } from "./plan_features.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
@@ -50,8 +52,15 @@ export function planConfigs(
   /** By type, the number of resources that get their first config from this command. */
   const added = new Map<ConfigChange["resource"], number>();
   const space = new ConfigSpace(image);
+  let listCharsLeft = longListCharsPerCommandMax;
   for (const change of command.changes) {
     const before = image.configs.of(resources[change.resource], change.name);
+    const listChars = longListCharsOf(change, before);
+    if (listChars > listCharsLeft) {
+      changes.push(tooManyLists);
+      continue;
+    }
+    listCharsLeft -= listChars;
     const isNew = before.size === 0;
     const planned = planChange(image, change, added.get(change.resource) ?? 0);
     if (planned.kind === "rejected") {
@@ -78,6 +87,27 @@ export function planConfigs(
   return { records, outcome: { kind: "alter-configs", changes } };
 }
 
+const shortListCharsMax = 1024;
+const tooManyLists: CommandResult = {
+  code: ErrorCode.POLICY_VIOLATION,
+  message: `One request can merge or check at most ${longListCharsPerCommandMax} characters of long lists; change this resource in another request`,
+};
+
+/** Counts the long lists whose elements planning must look up. */
+function longListCharsOf(change: ConfigChange, before: ReadonlyMap<string, string>): number {
+  const isDistinct = (name: string): boolean =>
+    specOf(resources[change.resource], name)?.rule.kind === "distinct";
+  const charsOf = (list?: string | null): number =>
+    list && list.length > shortListCharsMax ? list.length : 0;
+  let chars = 0;
+  for (const [name, value] of before) if (isDistinct(name)) chars += charsOf(value);
+  for (const { name, operation, value } of change.operations)
+    if (operation === "append" || operation === "subtract")
+      chars += charsOf(value) + charsOf(before.get(name));
+    else if (isDistinct(name)) chars += charsOf(value);
+  return chars;
+}
+
 /** The room that one command has left for large configs. */
 export class ConfigSpace {
   #freeChars: number;
@@ -90,7 +120,7 @@ export class ConfigSpace {
   reserve(
     name: string,
     after: ReadonlyMap<string, string>,
-    before: ReadonlyMap<string, string> = new Map(),
+    before: ReadonlyMap<string, string> = new NameMap(),
   ): CommandResult | null {
     const growth = excessCharsOf(name, after) - excessCharsOf(name, before);
     if (growth > Math.max(0, this.#freeChars)) {
@@ -130,7 +160,7 @@ function planChange(image: ClusterImage, change: ConfigChange, added: number): C
   const unknownBroker =
     change.resource === "broker" ? validateResource(image, change, added) : null;
   if (unknownBroker !== null) return { kind: "rejected", result: unknownBroker };
-  const after = new Map(change.replace ? [] : before);
+  const after = new NameMap(change.replace ? [] : before);
   for (const operation of change.operations) {
     if (!applyOperation(resource, after, operation)) {
       const key = operation.name;
@@ -162,7 +192,7 @@ function validateOperations(
   );
   if (nulls.length > 0)
     return `Null value not supported for: ${nulls.map((each) => each.name).join(", ")}`;
-  const names = new Set(change.operations.map((each) => each.name));
+  const names = new NameSet(change.operations.map((each) => each.name));
   if (names.size < change.operations.length) return "Duplicate config keys in the request";
   return null;
 }
@@ -186,8 +216,8 @@ function applyOperation(resource: number, values: Map<string, string>, of: Opera
   const elements = (values.get(name) ?? spec.default ?? "")
     .split(",")
     .filter((each) => each !== "");
-  const operands = [...new Set(value.replace(/,$/, "").split(","))];
-  const excluded = new Set(operation === "append" ? elements : operands);
+  const operands = [...new NameSet(value.replace(/,$/, "").split(","))];
+  const excluded = new NameSet(operation === "append" ? elements : operands);
   const next =
     operation === "append"
       ? [...elements, ...operands.filter((each) => !excluded.has(each))]

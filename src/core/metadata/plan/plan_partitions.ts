@@ -22,6 +22,7 @@ import {
   type TopicId,
 } from "../../../base/ids.ts";
 import { sealsPerCommandMax } from "../../../base/limits.ts";
+import { NameMap } from "../../../base/name_map.ts";
 import { internalTopicLayout } from "../configs/configs.ts";
 import type { MetadataRecord, MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 import { ConfigResource, type Configs, type TopicConfigs } from "../configs/configs.ts";
@@ -50,7 +51,7 @@ export function groupByTopic<T extends { readonly topic: TopicId }, P>(
   all: readonly T[],
   partitionOf: (of: T) => P,
 ): { topicId: TopicId; partitions: P[] }[] {
-  const byTopic = new Map<TopicId, P[]>();
+  const byTopic = new NameMap<TopicId, P[]>();
   for (const each of all) {
     const partitions = byTopic.get(each.topic);
     if (partitions === undefined) byTopic.set(each.topic, [partitionOf(each)]);
@@ -532,7 +533,7 @@ function changeStrategy(
   configs: TopicConfigs,
   changes: PartitionChanges,
 ): void {
-  const placers = new Map<number, Placer>();
+  const placers = new NameMap<number, Placer>();
   const nodes = [...image.nodes()];
   const storageCount = storageNodes(nodes).length;
   const successors = leaderPool(nodes, configs.copysetStrategy).filter(canLead);

@@ -5,6 +5,7 @@ import type { Command, CommandResult, PartitionName } from "../../../contracts/h
 import { nodesetOf } from "../../../contracts/log/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, type Slot, slot as slotOf } from "../../../base/ids.ts";
+import { NameMap } from "../../../base/name_map.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { hasRecords } from "../image/replica_states.ts";
 import { rulesOf, type Topic } from "../image/topics.ts";
@@ -33,7 +34,7 @@ export function planReplicationFactor(
   const slots = Array.from(topic.slots, slotOf).filter(
     (slot) => image.placementOf(slot).table.width !== replicationFactor,
   );
-  const loads = new Map(active.map((node) => [node, 0]));
+  const loads = new NameMap(active.map((node) => [node, 0]));
   for (const slot of slots) addLoad(loads, nodesetOf(image.placementOf(slot).table), 1);
   const stripes = stripesOf(image);
   const changes = new PartitionChanges();

@@ -11,6 +11,7 @@ import type {
 import { ErrorCode } from "../../../base/error_code.ts";
 import { topicId, type TopicId } from "../../../base/ids.ts";
 import { partitionsMax, partitionsPerCommandMax } from "../../../base/limits.ts";
+import { NameMap, NameSet } from "../../../base/name_map.ts";
 import type { Random } from "../../../base/random.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
@@ -43,8 +44,8 @@ const defaultCount = -1;
 
 /** The topics that the current command has created so far. */
 class PendingNames {
-  readonly #names = new Set<string>();
-  readonly #keys = new Map<string, string>();
+  readonly #names = new NameSet<string>();
+  readonly #keys = new NameMap<string, string>();
 
   has(name: string): boolean {
     return this.#names.has(name);
@@ -180,7 +181,7 @@ function validateName(
 }
 
 function validateConfigs(image: ClusterImage, topic: TopicToCreate): CommandResult | null {
-  const values = new Map<string, string>();
+  const values = new NameMap<string, string>();
   const nulls: string[] = [];
   for (const { name, value } of topic.configs) {
     if (value === null) nulls.push(name);
@@ -208,7 +209,7 @@ function validateAssignments(image: ClusterImage, topic: TopicToCreate): Command
     return { code: invalid, message };
   }
   const expected = topic.assignments[0]?.nodes.length ?? 0;
-  const seen = new Set<number>();
+  const seen = new NameSet<number>();
   for (const { partition, nodes } of topic.assignments) {
     if (seen.has(partition)) return invalidAssignment(`partition ${partition} is assigned twice`);
     seen.add(partition);
@@ -235,7 +236,7 @@ function validateCounts(image: ClusterImage, topic: TopicToCreate): CommandResul
 }
 
 function valuesOf({ configs }: TopicToCreate): Map<string, string> {
-  return new Map(configs.map(({ name, value }) => [name, value ?? ""]));
+  return new NameMap(configs.map(({ name, value }) => [name, value ?? ""]));
 }
 
 function topicRecord(
@@ -288,7 +289,7 @@ export function planDeleteTopics(
 ): Plan<OutcomeOf<CommandOf<"delete-topics">>> {
   const records: MetadataRecord[] = [];
   const topics: CommandResult[] = [];
-  const deleted = new Set<TopicId>();
+  const deleted = new NameSet<TopicId>();
   for (const id of command.topics) {
     const topic = deleted.has(id) ? undefined : image.topicById(id);
     if (topic === undefined) {

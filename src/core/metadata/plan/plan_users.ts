@@ -4,6 +4,7 @@ import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import type { Command } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { usersMax } from "../../../base/limits.ts";
+import { NameMap } from "../../../base/name_map.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { errorResult, type Plan, success } from "./plan_result.ts";
 
@@ -14,7 +15,9 @@ export function planUsers(
   const records: MetadataRecord[] = [];
   let count = image.users.size;
   const changes = users.map(({ name, credentials, deletions }) => {
-    const next = new Map(image.users.get(name)?.credentials.map((each) => [each.mechanism, each]));
+    const next = new NameMap(
+      image.users.get(name)?.credentials.map((each) => [each.mechanism, each]),
+    );
     if (!deletions.every((mechanism) => next.delete(mechanism)))
       return errorResult(ErrorCode.RESOURCE_NOT_FOUND, "the credential does not exist");
     if (image.users.get(name) === undefined && ++count > usersMax)
