@@ -3,6 +3,7 @@
 import { ErrorCode } from "../base/error_code.ts";
 import { noTopicId, partitionIndex } from "../base/ids.ts";
 import { groupPartitionsMax } from "../base/limits.ts";
+import { NameMap } from "../base/name_map.ts";
 import { assignmentOf, describedPartitions } from "../wire/assignment.ts";
 import { checkResult, type Endpoint, keyOf, type PartitionId } from "./endpoint.ts";
 import { deleteShareOffsets, describeShareProgress, type ShareProgress } from "./share_groups.ts";
@@ -172,7 +173,7 @@ export async function computeShareLag(
   progress: ShareProgress,
   endsOf: EndsOf,
 ): Promise<GroupLag[]> {
-  const lagOf = new Map(progress.map((each) => [keyOf(each), each.lag < 0 ? null : each.lag]));
+  const lagOf = new NameMap(progress.map((each) => [keyOf(each), each.lag < 0 ? null : each.lag]));
   const lags = await computeLag(startOffsetsOf(progress), [], endsOf);
   return lags.map((each) => ({ ...each, lag: lagOf.get(keyOf(each)) ?? null }));
 }
@@ -202,7 +203,7 @@ export async function fetchCommits(
 ): Promise<CommittedOffset[]> {
   const topics =
     selected &&
-    [...Map.groupBy(selected, ({ topic }) => topic)].map(([name, each]) => ({
+    [...NameMap.groupBy(selected, ({ topic }) => topic)].map(([name, each]) => ({
       name,
       topicId: noTopicId,
       partitionIndexes: each.map(({ partition }) => partitionIndex(partition)),
@@ -269,7 +270,7 @@ export async function computeLag(
 ): Promise<GroupLag[]> {
   const uncommitted = assigned.map((each) => ({ ...each, offset: null, metadata: "" }));
   const all = [
-    ...new Map([...uncommitted, ...committed].map((each) => [keyOf(each), each])).values(),
+    ...new NameMap([...uncommitted, ...committed].map((each) => [keyOf(each), each])).values(),
   ];
   const ends = await endsOf(all);
   return all

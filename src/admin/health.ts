@@ -1,5 +1,6 @@
 // Collects and combines the health reports of all nodes. Kafka brokers do not support this.
 
+import { NameMap } from "../base/name_map.ts";
 import type { DescribeHealthResponse } from "../../proto/kafka/1002_describe_health.ts";
 import { isOffline } from "../contracts/host/commands.ts";
 import { type HealthReason, statusOf } from "../contracts/operations/health.ts";
@@ -74,7 +75,7 @@ export function combineHealth(cluster: ClusterView, responses: readonly Describe
 
 /** The nodes report different partitions: one its view of the cluster, the others what they lead. */
 function combineProblems(responses: readonly DescribeHealthResponse[]) {
-  const byCode = new Map<
+  const byCode = new NameMap<
     string,
     Omit<DescribeHealthResponse["problems"][number], "partitions"> & { partitions: string[] }
   >();

@@ -3,6 +3,7 @@
 
 import type { DescribeBacklogResponse } from "../../proto/kafka/1021_describe_backlog.ts";
 import { partitionIndex } from "../base/ids.ts";
+import { NameMap, NameSet } from "../base/name_map.ts";
 import type { LagTrend } from "../text/lag_summary.ts";
 import { type Cluster, checkResult, keyOf, type PartitionId } from "./endpoint.ts";
 import {
@@ -69,10 +70,12 @@ export async function explainLag(
   }
 
   const described = mergeBacklogs(responses, offsets);
-  const ends = new Map([...described].map(([key, { backlog }]) => [key, backlog?.end ?? null]));
+  const ends = new NameMap([...described].map(([key, { backlog }]) => [key, backlog?.end ?? null]));
   const lags = await computeLag(committed, assigned, async () => ends);
-  const memberOf = new Map(members.flatMap((each) => each.assigned.map((id) => [keyOf(id), each])));
-  const progressOf = new Map(progress.partitions.map((each) => [keyOf(each), each]));
+  const memberOf = new NameMap(
+    members.flatMap((each) => each.assigned.map((id) => [keyOf(id), each])),
+  );
+  const progressOf = new NameMap(progress.partitions.map((each) => [keyOf(each), each]));
   const partitions = lags.flatMap((each): PartitionFacts[] => {
     const key = keyOf(each);
     const found = described.get(key);
@@ -114,7 +117,7 @@ async function explainShareLag(
     )) ?? [];
   const offsets = startOffsetsOf(progress);
   const backlogs = mergeBacklogs((await describeBacklogs(cluster, offsets, group)) ?? [], offsets);
-  const progressOf = Map.groupBy(progress, keyOf);
+  const progressOf = NameMap.groupBy(progress, keyOf);
   const partitions = (await computeShareLag(progress, endsOf)).map((each) => ({
     ...each,
     seconds: secondsOf({ lag: each.lag, backlog: backlogs.get(keyOf(each))?.backlog }),
@@ -151,7 +154,7 @@ async function describeBacklogs(
   offsets: readonly (PartitionId & { readonly offset: number })[],
   { members }: GroupDescription,
 ): Promise<DescribeBacklogResponse[] | null> {
-  const topics = [...Map.groupBy(offsets, ({ topic }) => topic)].map(([name, ofTopic]) => ({
+  const topics = [...NameMap.groupBy(offsets, ({ topic }) => topic)].map(([name, ofTopic]) => ({
     name,
     // An assignment comes from a client, and may have any partition number.
     partitions: ofTopic.flatMap(({ partition, offset }) =>
@@ -170,9 +173,9 @@ async function describeBacklogs(
 /** Returns the partitions that exist, by `keyOf`. */
 function mergeBacklogs(responses: readonly DescribeBacklogResponse[], ids: readonly PartitionId[]) {
   type Described = Pick<PartitionFacts, "backlog" | "problem" | "retentionMs" | "retentionBytes">;
-  const merged = new Map<string, { -readonly [K in keyof Described]: Described[K] }>();
+  const merged = new NameMap<string, { -readonly [K in keyof Described]: Described[K] }>();
   const topics = responses.flatMap((response) => response.topics);
-  const byName = new Map(topics.map((topic) => [topic.name, topic]));
+  const byName = new NameMap(topics.map((topic) => [topic.name, topic]));
   for (const id of ids) {
     const {
       partitionCount = 0,
@@ -189,7 +192,9 @@ function mergeBacklogs(responses: readonly DescribeBacklogResponse[], ids: reado
   }
   for (const { name: topic, partitions, problems } of topics) {
     const entryOf = (partition: number) => merged.get(keyOf({ topic, partition }));
-    const problemOf = new Map(problems.flatMap((each) => each.partitions.map((at) => [at, each])));
+    const problemOf = new NameMap(
+      problems.flatMap((each) => each.partitions.map((at) => [at, each])),
+    );
     for (const [partition, problem] of problemOf) {
       const entry = entryOf(partition);
       if (entry !== undefined && entry.backlog === undefined) entry.problem = problem;
@@ -206,11 +211,15 @@ function mergeBacklogs(responses: readonly DescribeBacklogResponse[], ids: reado
 
 /** Omits a transaction that hangs, that the caller may not describe, or whose coordinator is down. */
 async function findTransactionalIds(cluster: Cluster, blocked: readonly PartitionFacts[]) {
-  const producerIds = new Set(blocked.map(({ backlog }) => backlog?.transactionProducerId ?? -1));
-  if (producerIds.size === 0) return new Map<number, string>();
+  const producerIds = new NameSet(
+    blocked.map(({ backlog }) => backlog?.transactionProducerId ?? -1),
+  );
+  if (producerIds.size === 0) return new NameMap<number, string>();
   const found = await cluster.eachNode((node) =>
     listTransactions(node, [...producerIds]).catch(() => []),
   );
   const ongoing = found.flat().filter(({ state }) => !/^(Complete|Empty)/.test(state));
-  return new Map(ongoing.map(({ producerId, transactionalId }) => [producerId, transactionalId]));
+  return new NameMap(
+    ongoing.map(({ producerId, transactionalId }) => [producerId, transactionalId]),
+  );
 }

@@ -1,5 +1,6 @@
 // The rules that explain a group's lag (ADR 88). docs/operations/consumer_lag.md states them for users.
 
+import { NameMap, NameSet } from "../base/name_map.ts";
 import type { DescribeProgressResponse } from "../../proto/kafka/1020_describe_progress.ts";
 import type { DescribeBacklogResponse } from "../../proto/kafka/1021_describe_backlog.ts";
 import {
@@ -193,8 +194,8 @@ function memberName({ clientId, host }: Pick<GroupMember, "clientId" | "host">):
 }
 
 function throttlesOf({ group, throttled }: GroupFacts): DerivedFacts["throttles"] {
-  const byName = new Map(throttled.toReversed().map((each) => [memberName(each), each]));
-  return new Map(group.members.map((member) => [member, byName.get(memberName(member))]));
+  const byName = new NameMap(throttled.toReversed().map((each) => [memberName(each), each]));
+  return new NameMap(group.members.map((member) => [member, byName.get(memberName(member))]));
 }
 
 /** The members have had time to show how fast they are. */
@@ -402,7 +403,7 @@ function warningRules(stuck: ReadonlySet<string>): readonly Rule[] {
 }
 
 function apply(rule: Rule, partitions: readonly PartitionFacts[], facts: DerivedFacts) {
-  const groups = Map.groupBy(partitions, (each) => rule.select(each, facts));
+  const groups = NameMap.groupBy(partitions, (each) => rule.select(each, facts));
   groups.delete(false);
   return [...groups.values()].flatMap(([first, ...rest]): LagFinding[] => {
     if (first === undefined) return [];
@@ -414,30 +415,30 @@ function apply(rule: Rule, partitions: readonly PartitionFacts[], facts: Derived
 
 function keysOf(findings: readonly LagFinding[], ...codes: LagFinding["code"][]): Set<string> {
   const selected = findings.filter(({ code }) => codes.includes(code));
-  return new Set(selected.flatMap(({ partitions }) => partitions.map(keyOf)));
+  return new NameSet(selected.flatMap(({ partitions }) => partitions.map(keyOf)));
 }
 
 export function diagnose(
   group: GroupFacts,
 ): LagTrend & Record<"causes" | "warnings", LagFinding[]> {
   const trend = trendOf(group);
-  const totals = Map.groupBy(group.partitions, ({ topic }) => topic)
+  const totals = NameMap.groupBy(group.partitions, ({ topic }) => topic)
     .entries()
     .map(([topic, all]) => {
       const produceRate = sum(all, ({ progress }) => progress?.produceRate);
       return [topic, { count: all.length, lag: sum(all, ({ lag }) => lag), produceRate }] as const;
     });
-  const busyMembers = new Set(group.partitions.filter(isSlow).map(({ member }) => member));
+  const busyMembers = new NameSet(group.partitions.filter(isSlow).map(({ member }) => member));
   const netRate = sum(group.partitions, ({ progress }) =>
     progress ? (1 - trendShareMin) * progress.consumeRate - progress.produceRate : 0,
   );
   const isGaining = trend.trend === "shrinking" || netRate > 0;
   const facts = {
     ...group,
-    totals: new Map(totals),
+    totals: new NameMap(totals),
     busyMembers,
     isGaining,
-    unsubscribed: new Set(group.unsubscribedTopics),
+    unsubscribed: new NameSet(group.unsubscribedTopics),
     throttles: throttlesOf(group),
   };
   const without = (keys: ReadonlySet<string>) =>

@@ -1,6 +1,7 @@
 // Copies ACLs and client quotas. The destination has entries of its own, such as the mirror's ACLs, so
 // an entry is removed only if this process has seen it disappear from the source.
 
+import { NameMap, NameSet } from "../base/name_map.ts";
 import { isQuotaKey, type QuotaEntity } from "../contracts/access/quotas.ts";
 import type { Acl } from "../contracts/access/acls.ts";
 import { plural } from "../text/plural.ts";
@@ -55,16 +56,16 @@ export function entryCopier<T>(
   log: Log,
 ): () => Promise<void> {
   /** The keys that the source has had, until a copy has removed them. */
-  let seen = new Set<string>();
+  let seen = new NameSet<string>();
   let isFirst = true;
   const read = async (cluster: Cluster) =>
-    new Map((await kind.list(cluster)).map((entry) => [kind.keyOf(entry), entry]));
+    new NameMap((await kind.list(cluster)).map((entry) => [kind.keyOf(entry), entry]));
   return async () => {
     const [wanted, current] = [await read(source), await read(destination)];
     const added = [...wanted].filter(([key, entry]) => !Bun.deepEquals(entry, current.get(key)));
     const extra = [...current].filter(([key]) => !wanted.has(key));
     const removed = extra.filter(([key]) => seen.has(key));
-    seen = new Set([...wanted.keys(), ...removed.map(([key]) => key)]);
+    seen = new NameSet([...wanted.keys(), ...removed.map(([key]) => key)]);
     const apply = async (entries: [string, T][], action: "add" | "remove", verb: string) => {
       const all = entries.map(([, entry]) => entry);
       for (let from = 0; from < all.length; from += entriesPerRequest)

@@ -19,6 +19,7 @@ import {
   type TopicId,
   topicId,
 } from "../base/ids.ts";
+import { NameMap, NameSet } from "../base/name_map.ts";
 import { type ClientOptions, KafkaError, Time, type TopicMetadata } from "../client/client.ts";
 import { Admin, listOffsets, Network, networkOptionsOf } from "../client/internal.ts";
 import { mirrorGroup, type MirrorReport } from "../contracts/operations/mirror.ts";
@@ -52,7 +53,7 @@ export class Cluster implements AsyncDisposable {
     const selected = topics.filter(
       ({ name, internal }) => !internal && !/^(__|_schemas$)/.test(name) && selects(name),
     );
-    return { id: clusterId ?? "", topics: new Map(selected.map((each) => [each.name, each])) };
+    return { id: clusterId ?? "", topics: new NameMap(selected.map((each) => [each.name, each])) };
   }
 
   /** The selected topics that are mirrored to this cluster, each with the ID of its source. */
@@ -128,8 +129,8 @@ export async function findLeftBehind(
     source.offsets(shared, Time.latest),
     destination.offsets(shared, Time.latest),
   ]);
-  const complete = new Set(shared.filter((_, i) => elementAt(ours, i) >= elementAt(theirs, i)));
-  return new Set(ids.filter((id) => !complete.has(id)).map(({ topic }) => topic));
+  const complete = new NameSet(shared.filter((_, i) => elementAt(ours, i) >= elementAt(theirs, i)));
+  return new NameSet(ids.filter((id) => !complete.has(id)).map(({ topic }) => topic));
 }
 
 export function leftBehindMessage(topic: string): string {
@@ -195,7 +196,7 @@ export async function fetchBatches<P extends FetchPart>(
   } as const;
   const { errorCode, responses } = await node.call("Fetch", request, version);
   if (errorCode !== 0) throw new KafkaError(errorCode, "fetch");
-  const byKey = new Map(
+  const byKey = new NameMap(
     parts.map((part) => [`${version < 13 ? part.topic : part.topicId}/${part.partition}`, part]),
   );
   return responses.flatMap(({ topic, topicId: id, partitions }) =>

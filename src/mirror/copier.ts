@@ -5,6 +5,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { elementAt, noBytes, viewOf } from "../base/arrays.ts";
 import { ErrorCode } from "../base/error_code.ts";
+import { NameMap } from "../base/name_map.ts";
 import { KafkaError } from "../client/client.ts";
 import { batchEndOffset } from "../wire/batch.ts";
 import { buildGap, convertBatches } from "../wire/mirrored_batches.ts";
@@ -41,7 +42,7 @@ export class Copier {
   readonly #clusters: Clusters;
   readonly #bytesPerSecond: number;
   readonly #signal: AbortSignal;
-  readonly #loops = new Map<number, Promise<void>>();
+  readonly #loops = new NameMap<number, Promise<void>>();
   readonly #busy = new Set<PartitionCopy>();
   /** Monotonic ms until which the bytes fetched so far use up the rate. */
   #throttledUntil = 0;
@@ -111,7 +112,7 @@ export class Copier {
         (1000 * bytes) / this.#bytesPerSecond;
       await appending;
       const appends = fetched.flatMap((each) => this.#convert(each));
-      const byLeader = Map.groupBy(appends, ({ copy }) => copy.destinationLeader);
+      const byLeader = NameMap.groupBy(appends, ({ copy }) => copy.destinationLeader);
       appending = Promise.all(Array.from(byLeader, ([to, each]) => this.#append(to, each)));
       if (bytes < smallResponse.bytes) await this.#sleep(smallResponse.pauseMs);
     }

@@ -7,6 +7,7 @@
 
 import { type CommittedOffset, fetchOffsets, type GroupSummary, keyOf } from "../admin/admin.ts";
 import { ErrorCode } from "../base/error_code.ts";
+import { NameMap, NameSet } from "../base/name_map.ts";
 import { IncompleteListError, KafkaError } from "../client/client.ts";
 import { commitOffsets } from "../client/internal.ts";
 import { mirrorGroup } from "../contracts/operations/mirror.ts";
@@ -54,7 +55,7 @@ export class GroupOffsets {
   readonly #clusters: Clusters;
   readonly #log: Log;
   /** By group: what this process last committed, and when. */
-  readonly #copied = new Map<string, { offsets: readonly CommittedOffset[]; at: number }>();
+  readonly #copied = new NameMap<string, { offsets: readonly CommittedOffset[]; at: number }>();
 
   constructor(clusters: Clusters, log: Log) {
     this.#clusters = clusters;
@@ -73,14 +74,14 @@ export class GroupOffsets {
       errors.push(error);
       return error.found;
     });
-    const groups = new Set(selectGroups(listed, selects).map(({ group }) => group));
+    const groups = new NameSet(selectGroups(listed, selects).map(({ group }) => group));
     for (const group of this.#copied.keys()) if (!groups.has(group)) this.#copied.delete(group);
-    const fetched = new Map<string, CommittedOffset[]>();
+    const fetched = new NameMap<string, CommittedOffset[]>();
     const onError = (error: unknown) => errors.push(error);
     await forEachConcurrently(groups, (group) =>
       offsetsOf(source, group).then((offsets) => fetched.set(group, offsets), onError),
     );
-    const ends = fetched.size > 0 ? await findEnds() : new Map<string, number>();
+    const ends = fetched.size > 0 ? await findEnds() : new NameMap<string, number>();
     await forEachConcurrently(fetched, ([group, offsets]) =>
       this.copy(group, offsets, ends).then((reason) => reason && this.#log(reason), onError),
     );
@@ -119,5 +120,5 @@ export class GroupOffsets {
 }
 
 async function offsetsByKey(cluster: Cluster, group: string): Promise<Map<string, number>> {
-  return new Map((await offsetsOf(cluster, group)).map((each) => [keyOf(each), each.offset]));
+  return new NameMap((await offsetsOf(cluster, group)).map((each) => [keyOf(each), each.offset]));
 }

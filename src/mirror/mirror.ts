@@ -13,6 +13,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { keyOf } from "../admin/admin.ts";
 import { ErrorCode } from "../base/error_code.ts";
+import { NameMap, NameSet } from "../base/name_map.ts";
 import { KafkaError, type TopicMetadata, UsageError } from "../client/client.ts";
 import { commitOffsets } from "../client/internal.ts";
 import {
@@ -81,10 +82,10 @@ export class Mirror {
   readonly #log: Log;
   readonly #signal: AbortSignal;
   readonly #copier: Copier;
-  readonly #topics = new Map<string, Topic>();
-  readonly #notices = new Set<string>();
+  readonly #topics = new NameMap<string, Topic>();
+  readonly #notices = new NameSet<string>();
   /** The partition count of each topic that is not a mirror and lacks records of the source. */
-  #skipped = new Map<string, number>();
+  #skipped = new NameMap<string, number>();
   #configsCopiedAt = -Infinity;
 
   constructor(clusters: Clusters, options: MirrorOptions, log: Log, signal: AbortSignal) {
@@ -166,7 +167,7 @@ export class Mirror {
     const missing = [...theirs.topics.values()].filter(({ name }) => !ours.topics.has(name));
     await forEachConcurrently(missing, (topic) => this.#create(theirs.id, topic));
     if (missing.length > 0) mirrored = await destination.mirroredTopics(selects);
-    const marked = new Set(mirrored.map(({ name }) => name));
+    const marked = new NameSet(mirrored.map(({ name }) => name));
     mirrored = mirrored.filter((topic) => topic.source.startsWith(`${theirs.id}/`));
     const isNew = ({ name }: TopicMetadata) => !this.#topics.has(name);
     const reports = mirrored.some(isNew) ? await destination.reports() : null;
@@ -185,7 +186,7 @@ export class Mirror {
       ({ name }) => ours.topics.has(name) && !marked.has(name),
     );
     const behind = await findLeftBehind(this.#clusters, others, ours.topics);
-    this.#skipped = new Map(
+    this.#skipped = new NameMap(
       others.flatMap(({ name, partitions }) =>
         behind.has(name) ? [[name, partitions.length]] : [],
       ),
@@ -228,7 +229,7 @@ export class Mirror {
   }
 
   #forgetAllBut(mirrored: readonly TopicMetadata[]): void {
-    const ids = new Set(mirrored.map(({ topicId }) => topicId));
+    const ids = new NameSet(mirrored.map(({ topicId }) => topicId));
     for (const { name, destinationId, copies } of this.#topics.values()) {
       if (ids.has(destinationId)) continue;
       this.#topics.delete(name);
@@ -305,18 +306,18 @@ export class Mirror {
     const { source, destination } = this.#clusters;
     const { topics } = await source.topics(this.#options.topics);
     const mirrored = await destination.mirroredTopics((name) => this.#topics.has(name));
-    const ids = new Set(mirrored.map(({ topicId }) => topicId));
+    const ids = new NameSet(mirrored.map(({ topicId }) => topicId));
     const intact = [...this.#copier.copies].filter(
       ({ state, of }) =>
         state === "copying" &&
         ids.has(of.destinationId) &&
         topics.get(of.name)?.topicId === of.sourceId,
     );
-    return new Map(intact.map((copy) => [keyOf(copy), copy.end]));
+    return new NameMap(intact.map((copy) => [keyOf(copy), copy.end]));
   }
 
   async #report(): Promise<void> {
-    const reports = new Map<string, MirrorReport>();
+    const reports = new NameMap<string, MirrorReport>();
     for (const [name, partitions] of this.#skipped)
       reports.set(name, skippedReport(name, partitions));
     for (const topic of this.#topics.values()) {

@@ -2,6 +2,7 @@
 
 import { keyOf, type PartitionId } from "../admin/admin.ts";
 import { elementAt } from "../base/arrays.ts";
+import { NameMap } from "../base/name_map.ts";
 import { Time } from "../client/client.ts";
 import { plural } from "../text/plural.ts";
 import { type Clusters, forEachConcurrently, partitionsOf, type Selector } from "./cluster.ts";
@@ -57,5 +58,5 @@ async function awaitCopies({ source, destination }: Clusters, ids: readonly Part
     const copied = await destination.offsets(ids, Time.latest);
     if (copied.every((end, i) => end >= elementAt(ends, i))) break;
   }
-  return new Map(ids.map((id, i) => [keyOf(id), elementAt(ends, i)]));
+  return new NameMap(ids.map((id, i) => [keyOf(id), elementAt(ends, i)]));
 }

@@ -1,7 +1,7 @@
 // Charges the registry's contents to the `schemas` pool. The log does not say which client wrote a
 // record, so what this node has not appended itself is charged to the node (ADR 81).
 
-import { NameMap } from "../base/name_map.ts";
+import { NameMap, NameSet } from "../base/name_map.ts";
 import type { Budget } from "../base/budget.ts";
 import { canAddState, nodeOwner } from "../contracts/host/memory_plan.ts";
 import { attributesOf, RegistryCode, RegistryError } from "./contract.ts";
@@ -35,7 +35,7 @@ export class Holdings {
   readonly #budget: Budget;
   readonly #entries = new NameMap<string, { readonly owner: string; readonly bytes: number }>();
   /** The entries of this node's last append. */
-  #appended = { owner: nodeOwner, keys: new Set<string>() };
+  #appended = { owner: nodeOwner, keys: new NameSet<string>() };
 
   constructor(budget: Budget) {
     this.#budget = budget;
@@ -53,7 +53,7 @@ export class Holdings {
         RegistryCode.notPermitted,
         `${owner} has used its share of the memory for schemas. Delete unused versions permanently, or raise server.memory_limit.`,
       );
-    this.#appended = { owner, keys: new Set(entries.map(({ key }) => key)) };
+    this.#appended = { owner, keys: new NameSet(entries.map(({ key }) => key)) };
   }
 
   /** A stored change always fits. An entry keeps the owner that created it. */

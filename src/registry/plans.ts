@@ -1,6 +1,7 @@
 // The writes that need no parsing. Each validates a request against the state and returns the records
 // to append, or throws a `RegistryError`.
 
+import { NameSet } from "../base/name_map.ts";
 import {
   type Mode,
   RegistryCode,
@@ -51,7 +52,7 @@ function checkUnreferenced(
   versions: readonly SchemaVersion[],
   isPermanent: boolean,
 ): void {
-  const deleted = new Set(versions);
+  const deleted = new NameSet(versions);
   for (const each of versions) {
     const referrer = state.referrersOf(each, isPermanent).find((other) => !deleted.has(other));
     if (referrer === undefined) continue;

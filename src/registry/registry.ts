@@ -4,6 +4,7 @@
 // Invariants: an ID never identifies two schemas, and a new version was checked against exactly the
 // versions that precede it in the log. Both follow from the conditional append in store.ts.
 
+import { NameMap, NameSet } from "../base/name_map.ts";
 import {
   deriveGuid,
   guidOf,
@@ -217,7 +218,7 @@ export class SchemaRegistry {
     const normalize =
       request.normalize || (!isImport && state.configOf(request.subject).normalize === true);
     // Pins a reference to "latest". That takes a scan of the subject, and thousands can name the same.
-    const pinned = new Map<string, number>();
+    const pinned = new NameMap<string, number>();
     const pin = (reference: Reference): number => {
       const key = `${reference.version}/${reference.subject}`;
       const version = pinned.get(key) ?? state.resolve(reference, true).version;
@@ -239,7 +240,7 @@ export class SchemaRegistry {
     };
     const candidate = { ...request, ...description, normalize, references, schema: text };
     checkSize(candidate);
-    return { ...candidate, compatible: new Set() };
+    return { ...candidate, compatible: new NameSet() };
   }
 
   async #digestsOf(state: RegistryState, stored: SchemaVersion): Promise<Digests> {

@@ -1,6 +1,6 @@
 // The registry's contents: the result of applying the records of `_schemas` in order.
 
-import { NameMap } from "../base/name_map.ts";
+import { NameMap, NameSet } from "../base/name_map.ts";
 import { type SchemaId } from "../contracts/log/schema_frame.ts";
 import {
   deriveGuid,
@@ -24,7 +24,7 @@ const idsSkippedPerRestore = 1_000_000;
 
 /** What following a reference adds to the size of a closure, besides its name. */
 const referenceBytes = 256;
-const none: ReadonlySet<SchemaVersion> = new Set();
+const none: ReadonlySet<SchemaVersion> = new NameSet();
 
 class Index<K> extends NameMap<K, Set<SchemaVersion>> {
   at(key: K): ReadonlySet<SchemaVersion> {
@@ -32,7 +32,7 @@ class Index<K> extends NameMap<K, Set<SchemaVersion>> {
   }
 
   update(key: K, version: SchemaVersion, isPresent: boolean): void {
-    const versions = this.get(key) ?? new Set();
+    const versions = this.get(key) ?? new NameSet();
     if (isPresent) this.set(key, versions.add(version));
     else if (versions.delete(version) && versions.size === 0) this.delete(key);
   }
@@ -96,8 +96,8 @@ export class RegistryState {
       this.#byReference.update(keyOf(reference), version, isPresent);
     this.#idMax = Math.max(this.#idMax, version.id);
     if (version.deleted) return;
-    const counts = this.#liveIds.get(version.subject) ?? new Map<SchemaId, number>();
-    for (const id of new Set([version.id, deriveGuid(version), guidOf(version)]))
+    const counts = this.#liveIds.get(version.subject) ?? new NameMap<SchemaId, number>();
+    for (const id of new NameSet([version.id, deriveGuid(version), guidOf(version)]))
       setOrDelete(counts, id, (counts.get(id) ?? 0) + (isPresent ? 1 : -1) || null);
     setOrDelete(this.#liveIds, version.subject, counts.size > 0 ? counts : null);
   }
@@ -170,7 +170,7 @@ export class RegistryState {
     includeDeleted: boolean,
   ): SchemaVersion {
     // As in Confluent, the last value of a key counts.
-    const distinct = [...new Map(entries)];
+    const distinct = [...new NameMap(entries)];
     const found = this.requireSubject(subject, includeDeleted).findLast(({ metadata }) => {
       const properties = fieldOf(metadata, "properties");
       return distinct.every(([key, value]) => {
@@ -249,9 +249,9 @@ export class RegistryState {
    */
   closureOf(schema: Schema): { readonly source: Source; readonly size: number } {
     const { closureBytesMax, closureCountMax } = registryLimits;
-    const direct = new Map(schema.references.map((reference) => [reference.name, reference]));
+    const direct = new NameMap(schema.references.map((reference) => [reference.name, reference]));
     const dependencies: { name: string; text: string }[] = [];
-    const visited = new Set<string>();
+    const visited = new NameSet<string>();
     let size = schema.schema.length;
     const grow = (bytes: number): void => {
       size += bytes;

@@ -6,6 +6,7 @@
 //   3. B reads A's batch, checks compatibility again, and appends with ID 8.
 
 import { Budget } from "../base/budget.ts";
+import { NameMap } from "../base/name_map.ts";
 import { nodeOwner } from "../contracts/host/memory_plan.ts";
 import { RegistryCode, RegistryError } from "./contract.ts";
 import { Holdings } from "./holdings.ts";
@@ -65,7 +66,7 @@ export class RegistryStore {
   #nextSync: Promise<LogSnapshot> | null = null;
   #lastWrite: Promise<unknown> = Promise.resolve();
   /** By owner: settles when its last write has ended. */
-  readonly #lastWriteOf = new Map<string, Promise<unknown>>();
+  readonly #lastWriteOf = new NameMap<string, Promise<unknown>>();
   readonly #queuedWrites = new Budget(queuedWritesMax);
   readonly #holdings: Holdings;
 

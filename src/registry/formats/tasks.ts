@@ -2,6 +2,7 @@
 // worker. Their arguments and results are plain data.
 
 import { heapSize } from "bun:jsc";
+import { NameMap } from "../../base/name_map.ts";
 import { abbreviate } from "../../text/abbreviate.ts";
 import { registryLimits, type Source } from "../contract.ts";
 import { avro } from "./avro/avro.ts";
@@ -22,7 +23,7 @@ const formats: Readonly<Record<Source["schemaType"], Format<unknown>>> = {
 const cachedCharsMax = 1_000_000;
 const heapBytesMax = heapSize() + 32 * 1024 * 1024;
 const incompatibilitiesMax = 100;
-const cache = new Map<string, unknown>();
+const cache = new NameMap<string, unknown>();
 let cachedChars = 0;
 
 function parse(source: Source): unknown {

@@ -4,6 +4,7 @@
 
 import type { RequestOf, ResponseOf } from "../../../proto/schema.ts";
 import { ErrorCode } from "../../base/error_code.ts";
+import { NameMap, NameSet } from "../../base/name_map.ts";
 import type { ApiName, apis } from "../../wire/apis.ts";
 
 export type Change = readonly [change: unknown, errorCode: number];
@@ -29,7 +30,7 @@ function byName(
   entries: readonly { name: string }[],
   results: readonly (Result & { name: string })[],
 ) {
-  const entryOf = new Map(entries.map((entry) => [entry.name, entry]));
+  const entryOf = new NameMap(entries.map((entry) => [entry.name, entry]));
   return results.map(({ name, errorCode }): Change => [entryOf.get(name), errorCode]);
 }
 
@@ -56,8 +57,8 @@ const splitters: Splitters = {
   IncrementalAlterConfigs: ({ resources }, { responses }) => byIndex(resources, responses),
   AlterClientQuotas: (request, response) => byIndex(request.entries, response.entries),
   AlterUserScramCredentials({ deletions, upsertions }, { results }) {
-    const deleted = Map.groupBy(deletions, ({ name }) => name);
-    const upserted = Map.groupBy(upsertions, ({ name }) => name);
+    const deleted = NameMap.groupBy(deletions, ({ name }) => name);
+    const upserted = NameMap.groupBy(upsertions, ({ name }) => name);
     return results.map(({ user, errorCode }) => [
       { deletions: deleted.get(user), upsertions: upserted.get(user) },
       errorCode,
@@ -71,7 +72,7 @@ const splitters: Splitters = {
           byResult(partitions, (results) => ({
             groupId,
             name,
-            partitions: [...new Set(results.map(({ partitionIndex }) => partitionIndex))],
+            partitions: [...new NameSet(results.map(({ partitionIndex }) => partitionIndex))],
           })),
         )
       : [[{ groupId }, response.errorCode]],
@@ -124,9 +125,9 @@ const splitters: Splitters = {
     ),
   AlterPartitionReassignments({ topics }, { responses }) {
     // A denied response repeats a name as often as the request does.
-    const entriesOf = new Map(
+    const entriesOf = new NameMap(
       Array.from(
-        Map.groupBy(topics, ({ name }) => name),
+        NameMap.groupBy(topics, ({ name }) => name),
         ([name, all]) => [name, all.flatMap((topic) => topic.partitions)],
       ),
     );

@@ -9,6 +9,7 @@ import type {
 import { denialCodes } from "../../contracts/access/acls.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { aclNameCharsMax } from "../../base/limits.ts";
+import { NameMap, NameSet } from "../../base/name_map.ts";
 import { ownerOf } from "../../contracts/host/memory_plan.ts";
 import { loggerNames } from "../../contracts/operations/loggers.ts";
 import type { AuditEvent, Call, Caller } from "../../contracts/host/node_contract.ts";
@@ -51,7 +52,7 @@ export class AuditLog {
   readonly #unreported = new Map<AuditEvent, number>();
   readonly #now: () => number;
   /** When a connection, or a principal, last committed for a group without being a member. */
-  readonly #committedAt = new Map<number | bigint, number>();
+  readonly #committedAt = new NameMap<number | bigint, number>();
   #expiry: Timer | undefined;
   /** By owner, the estimated size of the changes since the log last had nothing to write. */
   readonly #backlog = new Map<string, number>();
@@ -212,7 +213,7 @@ function resultOf(code: number): string {
 /** Each line is a JSON array of whole changes. Only a change that exceeds a line is split. */
 function* linesOf(changes: readonly unknown[]): Iterable<Fields> {
   let line = "";
-  for (const text of new Set(changes.map((change) => serialize(change)))) {
+  for (const text of new NameSet(changes.map((change) => serialize(change)))) {
     if (line !== "" && line.length + text.length + 2 > fieldCharsMax) {
       yield* partsOf(`${line}]`);
       line = "";

@@ -6,6 +6,7 @@
 
 import { unmapAddress } from "../../base/address.ts";
 import { receiveTimeoutMs } from "../../base/limits.ts";
+import { NameMap } from "../../base/name_map.ts";
 import { TcpSockets } from "../../storage/storage.ts";
 import { acceptGate } from "../process/accept_gate.ts";
 import { hasFreeDescriptors } from "../process/fd_limit.ts";
@@ -77,7 +78,7 @@ export class SocketTable {
   readonly #host: SocketHost;
   #system: TcpSockets | null = null;
   readonly #ports = new Map<number, Port>();
-  readonly #byKey = new Map<string, Entry>();
+  readonly #byKey = new NameMap<string, Entry>();
   readonly #byDescriptor = new Map<number, Entry>();
   #scan = 0;
   #scanAt = 0;

@@ -2,6 +2,7 @@
 // Session, for a token from POST /v1/sessions.
 
 import { unmapAddress } from "../../base/address.ts";
+import { NameSet } from "../../base/name_map.ts";
 import type { Identity, Login } from "../access/auth/identity.ts";
 import type { SaslOptions } from "../access/auth/sasl_session.ts";
 import { Problem } from "./problems.ts";
@@ -17,7 +18,7 @@ export async function authenticate(
   overheadBytes = 0,
 ): Promise<Identity | Problem> {
   const schemes = [
-    ...new Set(mechanisms.map((each) => (each === "OAUTHBEARER" ? "Bearer" : "Basic"))),
+    ...new NameSet(mechanisms.map((each) => (each === "OAUTHBEARER" ? "Bearer" : "Basic"))),
   ];
   const [name = "", value = ""] = (headers.get("authorization") ?? "").split(" ", 2);
   const accepted = [...schemes, ...(schemes.includes("Basic") ? ["Session"] : [])];

@@ -5,6 +5,7 @@ import type { Claim } from "../../base/budget.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { none, noTopicId, offset, type PartitionIndex, partitionIndex } from "../../base/ids.ts";
 import { decodedBytesMax, decodedHeadersMax, httpRecordsMax } from "../../base/limits.ts";
+import { NameMap } from "../../base/name_map.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import type { FetchRequest } from "../../../proto/kafka/01_fetch.ts";
 import {
@@ -319,7 +320,7 @@ export class UndecodableRecord extends Problem {
     const at = positions.get(partition) ?? 0;
     const reason = error === "malformed" ? "is malformed" : "decompresses to more than the limit";
     const summary = `the record at offset ${at} of partition ${partition} is in a batch that ${reason}`;
-    const from = formatPositions(new Map(positions).set(partition, next));
+    const from = formatPositions(new NameMap(positions).set(partition, next));
     super("corrupt-batch", `${summary}. To skip it, continue at offset ${next} (from=${from}).`, {
       partition,
       next,
@@ -333,7 +334,7 @@ export class UndecodableRecord extends Problem {
 /** Parses `partition:offset,...`. Returns null if the text is malformed. */
 export function parsePositions(text: string): ReadonlyMap<number, number> | null {
   if (!/^\d{1,10}:\d{1,16}(,\d{1,10}:\d{1,16})*$/.test(text)) return null;
-  const positions = new Map<number, number>();
+  const positions = new NameMap<number, number>();
   for (const part of text.split(",")) {
     const [partition = "", at = ""] = part.split(":");
     if (!Number.isSafeInteger(Number(at))) return null;

@@ -2,6 +2,7 @@
 
 import { type Offset, type PartitionIndex } from "../../base/ids.ts";
 import { gatewayElementBytes } from "../../base/limits.ts";
+import { NameMap } from "../../base/name_map.ts";
 import { type Topic } from "../../core/metadata/metadata.ts";
 import { partitionOfKey } from "../../wire/murmur2.ts";
 import { BatchBuilder, type NewRecord } from "../../wire/records.ts";
@@ -19,7 +20,7 @@ export class ProduceResults {
   /** -1: see `problems`. */
   readonly offsets: number[] = [];
   readonly timestamps: number[] = [];
-  readonly problems = new Map<number, Problem>();
+  readonly problems = new NameMap<number, Problem>();
 
   get count(): number {
     return this.offsets.length;

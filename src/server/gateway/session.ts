@@ -41,6 +41,7 @@ import {
 import { traceparentLength } from "../observability/tracing/trace_frame.ts";
 import type { Claim } from "../../base/budget.ts";
 import { auditBacklogBytesMax, gatewayRequestBytes, readBytesMin } from "../../base/limits.ts";
+import { NameMap } from "../../base/name_map.ts";
 import { ownerOf } from "../../contracts/host/memory_plan.ts";
 import type { ClientSocket } from "../access/socket_table.ts";
 import type { FetchMemory } from "./fetch_memory.ts";
@@ -82,7 +83,7 @@ export class Session implements Endpoint, Cluster {
   /** The part of `retainedBytes` that is for results. */
   #resultBytes = 0;
   /** By slot, while it has batches in flight. */
-  readonly #queues = new Map<number | undefined, ProduceQueue>();
+  readonly #queues = new NameMap<number | undefined, ProduceQueue>();
 
   /** `identity` is the caller's login. The node's own sessions have none. */
   constructor(

@@ -1,6 +1,7 @@
 // Consumer lag. A group's coordinator reports it, and samples the offsets during the scrape.
 
 import { Gauge } from "prom-client";
+import { NameMap } from "../../base/name_map.ts";
 import { sampleGroups } from "./group_sampler.ts";
 import { groupLabelOf, type MetricSources } from "./metric_sources.ts";
 
@@ -15,7 +16,7 @@ export function consumerLagMetrics({ broker, request }: MetricSources): Gauge[] 
       this.reset();
       for (const [group, { offsets }] of samples) {
         const label = groupLabelOf(group);
-        for (const [topic, partitions] of Map.groupBy(offsets, (each) => each.topic)) {
+        for (const [topic, partitions] of NameMap.groupBy(offsets, (each) => each.topic)) {
           let sum = 0;
           for (const { offset, end = Number.NaN } of partitions) sum += Math.max(0, end - offset);
           if (!Number.isNaN(sum)) this.set({ group: label, topic }, sum);

@@ -8,6 +8,7 @@ import type {
 import { elementAt } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { type NodeId, none, type PartitionIndex, type Slot } from "../../base/ids.ts";
+import { NameMap } from "../../base/name_map.ts";
 import { type Caller, internalCaller } from "../../contracts/host/node_contract.ts";
 import type { Broker } from "../../core/broker/broker.ts";
 import { IsolationLevel } from "../../wire/markers.ts";
@@ -34,7 +35,7 @@ export async function sampleGroups(
   const slots = groups.flatMap(({ offsets }) => offsets.map(({ slot }) => slot));
   const ends = await endOffsets(broker, slots, request);
   for (const { offsets } of groups) for (const each of offsets) each.end = ends.get(each.slot);
-  return new Map(groups.map(({ id, ...sample }) => [id, sample]));
+  return new NameMap(groups.map(({ id, ...sample }) => [id, sample]));
 }
 
 type Shard = Broker["groups"]["loadedShards"][number];
@@ -53,7 +54,7 @@ function selectSeries<Topic, State>(
   topicsOf: (shard: Shard, id: string) => Iterable<[Topic, ReadonlyMap<PartitionIndex, State>]>,
 ): Series<Topic, State>[] {
   type Demand = { series: Series<Topic, State>[]; offsetCount: number };
-  const owners = new Map<string, Demand>();
+  const owners = new NameMap<string, Demand>();
   for (const shard of groups.loadedShards)
     for (const id of idsOf(shard)) {
       const owner = shard.ownerOf(id);
@@ -94,7 +95,7 @@ function committedOffsets(broker: Broker) {
     (shard) => shard.groupIds(),
     (shard, id) => shard.allCommitted(id),
   );
-  return [...Map.groupBy(selected, ({ id }) => id)].flatMap(([id, series]) => {
+  return [...NameMap.groupBy(selected, ({ id }) => id)].flatMap(([id, series]) => {
     const offsets: Offset[] = [];
     let committedAt = 0;
     for (const { topic, partitions } of series)
@@ -143,7 +144,7 @@ export async function endOffsets(
     Map.groupBy(online, (slot) => image.leaderOf(slot)),
     async ([leader, led]) => {
       const topics = Array.from(
-        Map.groupBy(led, (slot) => image.slotTopic(slot)?.name ?? ""),
+        NameMap.groupBy(led, (slot) => image.slotTopic(slot)?.name ?? ""),
         ([name, ofTopic]) => ({
           name,
           partitions: ofTopic.map(

@@ -1,6 +1,7 @@
 // The node's recent past, in memory: its traffic counters and the progress of the groups that it
 // coordinates (ADR 88). A group's history starts over when its coordinator changes.
 
+import { NameMap } from "../../base/name_map.ts";
 import type { LatencyHistogram } from "../../contracts/host/node_contract.ts";
 import {
   type GroupProgress,
@@ -17,7 +18,7 @@ export class History implements RecentActivity {
   readonly traffic: TrafficSample[] = [];
   readonly throttleOf: RecentActivity["throttleOf"];
   readonly #broker: Broker;
-  #groups = new Map<string, GroupTracker>();
+  #groups = new NameMap<string, GroupTracker>();
 
   constructor(broker: Broker, throttleOf: RecentActivity["throttleOf"]) {
     this.#broker = broker;
@@ -45,7 +46,7 @@ export class History implements RecentActivity {
     await Promise.resolve();
     const samples = await sampleGroups(this.#broker, request);
     const previous = this.#groups;
-    this.#groups = new Map();
+    this.#groups = new NameMap();
     for (const [id, sample] of samples) {
       const tracker = previous.get(id) ?? new GroupTracker();
       tracker.add(sample, this.#broker.now);

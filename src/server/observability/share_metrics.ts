@@ -3,6 +3,7 @@
 
 import { Gauge } from "prom-client";
 import { topicMetricsMax } from "../../base/limits.ts";
+import { NameSet } from "../../base/name_map.ts";
 import { AcknowledgeType, countRecords, RecordState } from "../../contracts/log/share.ts";
 import type { Broker } from "../../core/broker/broker.ts";
 import { endOffsets, sampleQueues } from "./group_sampler.ts";
@@ -111,7 +112,7 @@ function* recordsOf(broker: Broker): Iterable<Sample> {
       yield [group, topic, name, counts.reduce((sum, each) => sum + each[name], 0)];
   }
   // Only the leaders know the locks. Samples with equal labels are added up.
-  const series = new Set<string>();
+  const series = new NameSet<string>();
   for (const { group, slot, state } of shares.loaded.all()) {
     const topic = image.slotTopic(slot)?.name;
     if (state === null || topic === undefined) continue;

@@ -1,6 +1,7 @@
 // Decodes framed keys and values on a record worker. The worker has no registry: a task brings the
 // schemas that its caller may read, and reports the IDs that it lacks.
 
+import { NameMap, NameSet } from "../../base/name_map.ts";
 import {
   frameOf,
   payloadOf,
@@ -15,13 +16,13 @@ import type { Decoded, Schemas } from "../registry/serde.ts";
 
 export class SchemaDecoder {
   /** All IDs of the records that have an unknown one. */
-  readonly missing = new Set<SchemaId>();
-  readonly #schemas: Schemas;
-  readonly #decoders = new Map<SchemaId, Outcome<ReturnType<typeof decoderOf>>>();
+  readonly missing = new NameSet<SchemaId>();
+  readonly #schemas: ReadonlyMap<SchemaId, Schemas[number][1]>;
+  readonly #decoders = new NameMap<SchemaId, Outcome<ReturnType<typeof decoderOf>>>();
   #charsLeft: number = registryLimits.decodedBytesMax;
 
   constructor(schemas: Schemas) {
-    this.#schemas = schemas;
+    this.#schemas = new NameMap(schemas);
   }
 
   /** True once the task has decoded so much that it should end. */

@@ -5,6 +5,7 @@
 import { viewOf } from "../../base/arrays.ts";
 import { partitionIndex } from "../../base/ids.ts";
 import { decodedBytesMax } from "../../base/limits.ts";
+import { NameSet } from "../../base/name_map.ts";
 import type { OffsetRange, Partitioner } from "../../contracts/operations/search.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import { batchBaseOffset } from "../../wire/batch.ts";
@@ -60,7 +61,7 @@ export class Search {
   readonly #session: Session;
   readonly #topic: Topic;
   readonly #options: SearchOptions;
-  #schemas: Schemas = new Map();
+  #schemas: Schemas = [];
   #count = 0;
   #size = 0;
   /** Matches per turn at which every partition gets one before the limit is reached. */
@@ -175,7 +176,7 @@ export class Search {
     });
     recordStats.records += result.scanned;
     if (result.missing.length > 0) {
-      const ids = [...new Set([...result.missing, ...this.#schemas.keys()])];
+      const ids = [...new NameSet([...result.missing, ...this.#schemas.map(([id]) => id)])];
       this.#schemas = await resolveSchemas(this.#session, ids.slice(0, schemasMax));
     }
     return result;

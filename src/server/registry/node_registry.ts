@@ -1,5 +1,6 @@
 // The registry of a running node: connects it to `_schemas` and to the schema worker.
 
+import { NameMap } from "../../base/name_map.ts";
 import { internalCaller } from "../../contracts/host/node_contract.ts";
 import { nodeOwner } from "../../contracts/host/memory_plan.ts";
 import { RegistryStore, SchemaRegistry } from "../../registry/registry.ts";
@@ -17,7 +18,7 @@ const growthBytes = { min: 64 * 1024 * 1024, max: 256 * 1024 * 1024 };
 export class NodeRegistry extends SchemaRegistry {
   readonly worker: SchemaWorker;
   /** By owner: resolves when its last waiting reader resumes. */
-  readonly #lastTurns = new Map<string, Promise<void>>();
+  readonly #lastTurns = new NameMap<string, Promise<void>>();
 
   constructor(gateway: Gateway) {
     const worker = new SchemaWorker({

@@ -1,6 +1,7 @@
 // Converts keys and values between Confluent's framing and JSON, with one worker task per schema.
 
 import { gatewayElementBytes } from "../../base/limits.ts";
+import { NameMap } from "../../base/name_map.ts";
 import {
   latestVersion,
   RegistryError,
@@ -25,11 +26,11 @@ export type Decoded =
   | { readonly id?: number; readonly error: string }
   | null;
 
-/** What a worker needs to decode the frames with each ID. */
-export type Schemas = ReadonlyMap<
+/** What a worker needs to decode the frames with each ID. A NameMap cannot be sent to it. */
+export type Schemas = readonly (readonly [
   SchemaId,
-  { readonly id?: number } & ({ readonly source: Source } | { readonly error: string })
->;
+  { readonly id?: number } & ({ readonly source: Source } | { readonly error: string }),
+])[];
 
 /** Reads the registry's log only if an ID is unknown. */
 async function stateWith(session: Session, ids: readonly SchemaId[]) {
@@ -41,7 +42,7 @@ async function stateWith(session: Session, ids: readonly SchemaId[]) {
 /** Looks up the IDs in order, until their schemas are too large. The first two always fit. */
 export async function resolveSchemas(session: Session, ids: readonly SchemaId[]): Promise<Schemas> {
   const state = await stateWith(session, ids);
-  const schemas = new Map<SchemaId, NonNullable<ReturnType<Schemas["get"]>>>();
+  const schemas = new NameMap<SchemaId, Schemas[number][1]>();
   let chars = 0;
   for (const id of ids) {
     if (chars > registryLimits.closureBytesMax) break;
@@ -59,7 +60,7 @@ export async function resolveSchemas(session: Session, ids: readonly SchemaId[])
       schemas.set(id, { ...label, error: error.message });
     }
   }
-  return schemas;
+  return [...schemas];
 }
 
 /** Returns one result per input. An unknown ID or a malformed payload fails only its own entry. */
@@ -69,7 +70,7 @@ export async function decodeFramed(
 ): Promise<Decoded[]> {
   const results: Decoded[] = inputs.map(() => null);
   const entries = inputs.flatMap((bytes, index) => (bytes === null ? [] : [{ bytes, index }]));
-  const byId = Map.groupBy(entries, ({ bytes }) => schemaIdOf(bytes));
+  const byId = NameMap.groupBy(entries, ({ bytes }) => schemaIdOf(bytes));
   byId.delete(noSchemaId);
   if (byId.size === 0) return results;
   const registry = await registryOf(session);

@@ -15,7 +15,7 @@ const collectAfterBytes = 8 * 1024 * 1024;
 async function renderTask(task: RenderTask): Promise<RenderResult> {
   const { partitions, layout, formats } = task;
   const page = recordsOf({ batches: [...batchesOf(task.batches)], partitions });
-  const schemas = new SchemaDecoder(task.schemas ?? new Map());
+  const schemas = new SchemaDecoder(task.schemas ?? []);
   const parts = (["key", "value"] as const).filter((part) => formats[`${part}Format`] === "schema");
   if (task.schemas === null && parts.length > 0)
     for (const [, record] of page) schemas.require(record, parts);

@@ -3,6 +3,7 @@
 
 import type { DescFile } from "@bufbuild/protobuf";
 import * as pb from "@bufbuild/protobuf/wkt";
+import { NameMap } from "../../../base/name_map.ts";
 import { compileProto } from "./compile.ts";
 
 /** Numbers the comma-separated declarations consecutively. */
@@ -95,7 +96,7 @@ const definitions = new Map(
   }),
 );
 
-const files = new Map<string, DescFile>();
+const files = new NameMap<string, DescFile>();
 for (const each of Object.values(pb))
   if ("kind" in each && each.kind === "file") files.set(each.proto.name, each);
 

@@ -11,6 +11,7 @@ import {
   type Registry,
 } from "@bufbuild/protobuf";
 import * as pb from "@bufbuild/protobuf/wkt";
+import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { checkFullName } from "../format.ts";
 import { candidatesOf, type OptionTarget, type OptionValues, setOption } from "./options.ts";
 import { fieldNumberMax, type ParsedFile, parseProto } from "./parser.ts";
@@ -64,7 +65,11 @@ function checkMembers(
   members: readonly { readonly name: string; readonly number: number }[],
   { endOffset, allowsAlias }: { readonly endOffset: number; readonly allowsAlias: boolean },
 ): void {
-  const [names, numbers, reserved] = [new Set<string>(), new Set<number>(), new Set(reservedName)];
+  const [names, numbers, reserved] = [
+    new NameSet<string>(),
+    new NameSet<number>(),
+    new NameSet(reservedName),
+  ];
   for (const { name, number } of members) {
     if (
       reserved.has(name) ||
@@ -84,14 +89,14 @@ class Compiler {
   readonly #imported: FileRegistry;
   /** The direct imports, and what they import publicly. */
   readonly #visible: Set<string>;
-  readonly #localTypes = new Map<string, "message" | "enum">();
+  readonly #localTypes = new NameMap<string, "message" | "enum">();
   readonly #options: (readonly [OptionTarget, OptionValues])[] = [];
 
   constructor(parsed: ParsedFile, imported: FileRegistry) {
     this.defect = parsed.defect;
     this.#parsed = parsed;
     this.#imported = imported;
-    this.#visible = new Set(parsed.proto.dependency);
+    this.#visible = new NameSet(parsed.proto.dependency);
     for (const path of this.#visible) {
       const { dependency = [], publicDependency = [] } = imported.getFile(path)?.proto ?? {};
       for (const index of publicDependency) this.#visible.add(dependency[index] ?? "");

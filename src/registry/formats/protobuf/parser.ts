@@ -3,6 +3,7 @@
 
 import { create } from "@bufbuild/protobuf";
 import * as pb from "@bufbuild/protobuf/wkt";
+import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { checkFieldCount, checkFieldName } from "../format.ts";
 import { escapeString, formatFloat, parseInteger } from "./literals.ts";
 import { type OptionValues, readOption } from "./options.ts";
@@ -63,7 +64,7 @@ interface Scope extends Pick<Message, "nestedType" | "enumType" | "extension"> {
 
 /** Gives each proto3 `optional` field a oneof of its own, after the declared ones. */
 function addSyntheticOneofs({ field: fields, oneofDecl }: Message): void {
-  const names = new Set([...fields, ...oneofDecl].map(({ name }) => name));
+  const names = new NameSet([...fields, ...oneofDecl].map(({ name }) => name));
   for (const field of fields.filter(({ proto3Optional }) => proto3Optional)) {
     let name = field.name.replace(/^_?/, "_");
     while (names.has(name)) name = `X${name}`;
@@ -112,7 +113,7 @@ class Parser {
   }
 
   #option(owner: object): void {
-    const values: OptionValues = this.#options.get(owner) ?? new Map();
+    const values: OptionValues = this.#options.get(owner) ?? new NameMap();
     this.#options.set(owner, values);
     readOption(this.#tokens, values);
   }
@@ -208,7 +209,7 @@ class Parser {
 
   #extensionRanges(message: Message): void {
     const ranges = this.#tokens.list(() => this.#range(false));
-    const options: OptionValues = new Map();
+    const options: OptionValues = new NameMap();
     this.#bracketedOptions(() => readOption(this.#tokens, options));
     this.#tokens.expect(";");
     for (const each of ranges) {

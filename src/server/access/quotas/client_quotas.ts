@@ -1,6 +1,7 @@
 // Measures clients against their quotas on this node, and computes how long they must wait. It is
 // outside the core because the request quota needs a real clock.
 
+import { NameMap } from "../../../base/name_map.ts";
 import { type Call, internalCaller } from "../../../contracts/host/node_contract.ts";
 import { type QuotaKey, quotaKeys } from "../../../contracts/access/quotas.ts";
 import type { ClusterImage, Quota } from "../../../core/metadata/metadata.ts";
@@ -26,7 +27,10 @@ export class ClientQuotas {
   readonly #limiter: RateLimiter;
   readonly #now: () => number;
   /** By `clientKey`, least recently throttled first. */
-  readonly #throttled = new Map<number | bigint, { quota: string; limit: number; until: number }>();
+  readonly #throttled = new NameMap<
+    number | bigint,
+    { quota: string; limit: number; until: number }
+  >();
 
   constructor(image: ClusterImage, now = () => performance.now()) {
     const windows = Math.max(1, image.configs.brokerNumber("quota.window.num") - 1);

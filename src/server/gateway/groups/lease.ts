@@ -5,6 +5,7 @@ import { hasCollidingStrings } from "../../requests/colliding_names.ts";
 import { type Static, Type } from "@sinclair/typebox";
 import { Value } from "@sinclair/typebox/value";
 import { gatewayElementBytes, partitionsMax } from "../../../base/limits.ts";
+import { NameSet } from "../../../base/name_map.ts";
 import { countJsonValues } from "../../../text/json_scanner.ts";
 import { isFenced } from "../../../membership/membership.ts";
 import { Problem } from "../problems.ts";
@@ -59,7 +60,7 @@ export async function acknowledge(session: Session, group: string, id: string): 
   const topic = session.topic(lease.topic);
   if (topic.id !== lease.topicId) throw expired("its topic was deleted");
   const committed = await fetchStableOffsets(session, group, topic, [
-    ...new Set(lease.ends.map(({ partition }) => partition)),
+    ...new NameSet(lease.ends.map(({ partition }) => partition)),
   ]);
   const ends = lease.ends.filter(
     ({ partition, offset }) => (committed.get(partition) ?? -1) < offset,

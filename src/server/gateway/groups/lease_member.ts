@@ -11,6 +11,7 @@
 import type { Claim } from "../../../base/budget.ts";
 import { httpLeaseMsMax } from "../../../base/limits.ts";
 import { partitionIndex } from "../../../base/ids.ts";
+import { NameMap, NameSet } from "../../../base/name_map.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import { isFenced, Membership } from "../../../membership/membership.ts";
 import type { Isolation } from "../../../wire/markers.ts";
@@ -74,7 +75,7 @@ export class LeaseMember implements Stream {
   readonly #onEnd: () => void;
   readonly #sweepTimer: Timer;
   /** By partition: the assigned ones, and revoked ones that were still leased. */
-  readonly #grants = new Map<number, Grant>();
+  readonly #grants = new NameMap<number, Grant>();
   readonly #memory: Claim;
   #polls = 0;
   #usedAt = performance.now();
@@ -162,7 +163,7 @@ export class LeaseMember implements Stream {
     signal: AbortSignal,
   ): Promise<Delivery | "empty" | "retry"> {
     const topic = this.#currentTopic(session);
-    const seen = new Map(this.#grants);
+    const seen = new NameMap(this.#grants);
     const starts = await this.#findFree(session, topic, seen);
     const { page, positions, undecodable } = await this.#read(session, topic, starts, options);
     const moved = [...positions]
@@ -220,7 +221,7 @@ export class LeaseMember implements Stream {
     grants: ReadonlyMap<number, Grant>,
   ): Promise<Map<number, number>> {
     // A lease that ends during the request may have committed an offset that the response lacks.
-    const leased = new Set(grants.values().filter(isLeased));
+    const leased = new NameSet(grants.values().filter(isLeased));
     // The coordinator can learn of a new partition before this node does.
     const known = [...grants.keys()].filter((partition) => partition < topic.slots.length);
     const offsets = await fetchStableOffsets(session, this.#group, topic, known);
@@ -230,7 +231,7 @@ export class LeaseMember implements Stream {
       else offsets.delete(partition);
     }
     this.#reconcile();
-    return new Map(offsets.entries().filter(([partition]) => this.#grants.has(partition)));
+    return new NameMap(offsets.entries().filter(([partition]) => this.#grants.has(partition)));
   }
 
   /** Returns the next offsets. If one is new or was reset, no records come with them. */
@@ -254,12 +255,12 @@ export class LeaseMember implements Stream {
       );
       return {
         page: new Page(),
-        positions: new Map(
+        positions: new NameMap(
           offsets.entries().filter(([partition]) => (starts.get(partition) ?? 0) < 0),
         ),
       };
     }
-    const positions = new Map(
+    const positions = new NameMap(
       starts.entries().map(([partition, offset]) => [partitionIndex(partition), offset]),
     );
     const poll = new Poll(session, topic, positions, fetchBytes, true, options.isolation);
@@ -270,12 +271,12 @@ export class LeaseMember implements Stream {
     } catch (error) {
       if (!(error instanceof UndecodableRecord)) throw error;
       this.#firstPartition = error.partition + 1;
-      return { page, positions: new Map([[error.partition, error.next]]), undecodable: error };
+      return { page, positions: new NameMap([[error.partition, error.next]]), undecodable: error };
     } finally {
       poll.stop();
     }
     if (page.count > 0) this.#firstPartition = poll.firstPartition;
-    const rewound = new Map(
+    const rewound = new NameMap(
       positions.entries().filter(([partition, offset]) => offset < (starts.get(partition) ?? 0)),
     );
     return rewound.size > 0 ? { page: new Page(), positions: rewound } : { page, positions };
@@ -291,7 +292,7 @@ export class LeaseMember implements Stream {
 
   /** Adds newly assigned partitions, and releases revoked ones that are not leased. */
   #reconcile(): void {
-    const assigned = new Set(
+    const assigned = new NameSet(
       this.#membership.assigned
         .filter(({ topicId }) => topicId === this.#topic.id)
         .map(({ partition }) => partition),
@@ -311,7 +312,7 @@ export class LeaseMember implements Stream {
       const topic = this.#currentTopic(this.#session);
       if (this.#grants.values().some(isLeased)) {
         this.#usedAt = performance.now();
-        await this.#findFree(this.#session, topic, new Map(this.#grants));
+        await this.#findFree(this.#session, topic, new NameMap(this.#grants));
       } else if (this.#polls === 0 && performance.now() - this.#usedAt > idleMsMax) this.end();
       else this.#reconcile();
     } catch (error) {

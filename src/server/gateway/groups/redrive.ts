@@ -5,6 +5,7 @@
 import { checkResult, describeConfigs, describeShareProgress } from "../../../admin/admin.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, partitionIndex } from "../../../base/ids.ts";
+import { NameMap, NameSet } from "../../../base/name_map.ts";
 import { DeadLetterHeader } from "../../../contracts/log/share.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import { buildBatch, type StoredRecord } from "../../../wire/records.ts";
@@ -39,7 +40,7 @@ export async function redrive(
   const progress = await describeShareProgress(session, group);
   if (progress === null)
     throw session.errorOf(ErrorCode.GROUP_ID_NOT_FOUND, `group ${group}`, null);
-  const sources = new Set(progress.map(({ topic }) => topic));
+  const sources = new NameSet(progress.map(({ topic }) => topic));
   const name = (await describeConfigs(session, { group })).find(
     (each) => each.name === topicConfig,
   )?.value;
@@ -55,7 +56,7 @@ export async function redrive(
     await startOf(session, topic, partitions, "earliest"),
     await startOf(session, topic, partitions, "latest"),
   ];
-  const positions = new Map(
+  const positions = new NameMap(
     partitions.map((each) => [each, Math.max(committed.get(each) ?? 0, firstOf(each))]),
   );
   const backlog = (): number =>
@@ -140,7 +141,7 @@ async function readOriginal(
   const poll = new Poll(
     session,
     topic,
-    new Map([[partitionOf(topic, partition), offset]]),
+    new NameMap([[partitionOf(topic, partition), offset]]),
     1,
     true,
   );

@@ -1,6 +1,7 @@
 // Merges single-record produce requests. Those that arrive from one client in the same event loop turn
 // share one batch per partition, and so one append.
 
+import { NameMap } from "../../../../base/name_map.ts";
 import type { Topic } from "../../../../core/metadata/metadata.ts";
 import { ProduceResults, RecordBatcher } from "../../../gateway/record_batcher.ts";
 import type { Session } from "../../../gateway/session.ts";
@@ -14,7 +15,7 @@ interface Group {
 }
 
 export class Coalescer {
-  readonly #groups = new Map<string, Group>();
+  readonly #groups = new NameMap<string, Group>();
 
   /**
    * Adds a record with acks=all. Its result is at `index` in `results` once `done` resolves. The record

@@ -7,6 +7,7 @@ import {
   httpRecordsMax,
   httpWaitMsMax,
 } from "../../../../base/limits.ts";
+import { NameMap } from "../../../../base/name_map.ts";
 import type { StoredRecord } from "../../../../wire/records.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { Poll, formatPositions } from "../../../gateway/poll.ts";
@@ -142,7 +143,14 @@ export async function fetchRecord(
 ): Promise<{ page: Page; record: StoredRecord }> {
   const topic = session.topic(params.topic);
   const partition = partitionOf(topic, params.partition);
-  const poll = new Poll(session, topic, new Map([[partition, params.offset]]), 1, true, isolation);
+  const poll = new Poll(
+    session,
+    topic,
+    new NameMap([[partition, params.offset]]),
+    1,
+    true,
+    isolation,
+  );
   const page = await fetchPage(poll, request, 1, 0);
   const record = recordsOf(page)[0]?.[1];
   if (record?.offset !== params.offset) throw recordNotFound(params);

@@ -52,6 +52,7 @@ export function streamEvents(
       let events: Uint8Array;
       try {
         if (isWholeTopic) poll.addNewPartitions();
+        // plain: the keys are valid partitions, and the map is sent to a worker.
         const layout = { kind: "events", positions: new Map(poll.positions) } as const;
         const page = await poll.next(poll.streamRecordsMax, eventPingMs);
         events = await renderPage(session, page, layout, formats);

@@ -2,6 +2,7 @@
 
 import { Type } from "@sinclair/typebox";
 import { httpLeaseMsMax, httpRecordsMax, httpWaitMsMax } from "../../../../base/limits.ts";
+import { NameMap } from "../../../../base/name_map.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { acknowledge, encodeLease } from "../../../gateway/groups/lease.ts";
 import { LeaseMember, type PollOptions } from "../../../gateway/groups/lease_member.ts";
@@ -69,7 +70,7 @@ const pollResponse = Type.Object({
 });
 
 export function groupPollRoutes(gateway: Gateway) {
-  const members = new Map<string, LeaseMember>();
+  const members = new NameMap<string, LeaseMember>();
 
   async function memberFor(session: Session, group: string, name: string): Promise<LeaseMember> {
     // Joining needs only Describe, and would take partitions that this caller cannot read.

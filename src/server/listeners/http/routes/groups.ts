@@ -4,6 +4,7 @@ import { type Static, Type } from "@sinclair/typebox";
 import { ErrorCode } from "../../../../base/error_code.ts";
 import { none } from "../../../../base/ids.ts";
 import { gatewayElementBytes } from "../../../../base/limits.ts";
+import { NameMap, NameSet } from "../../../../base/name_map.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { Problem, problemOf } from "../../../gateway/problems.ts";
 import { awaitCoordinator, commitOffsets } from "../../../gateway/groups/requests.ts";
@@ -214,7 +215,7 @@ async function resetOffsets(
     session,
     group,
     { id: "", epoch: none },
-    Map.groupBy(offsets, ({ topic }) => session.topic(topic)),
+    NameMap.groupBy(offsets, ({ topic }) => session.topic(topic)),
   );
   if (errorCode === ErrorCode.UNKNOWN_MEMBER_ID) {
     const detail = `group "${group}" has active members. Stop them before resetting offsets.`;
@@ -231,7 +232,7 @@ async function planReset(session: Session, group: string, request: Static<typeof
       `group "${group}" has no offsets. Name its topics in "topics".`,
     );
   const offsets: CommittedOffset[] = [];
-  for (const name of new Set(names)) {
+  for (const name of new NameSet(names)) {
     const topic = session.topic(name);
     session.reserve(topic.slots.length * gatewayElementBytes);
     const partitions = [...topic.slots.keys()];

@@ -3,6 +3,7 @@
 
 import { type Static, Type } from "@sinclair/typebox";
 import { httpRecordsMax, httpWaitMsMax } from "../../../../base/limits.ts";
+import { NameMap } from "../../../../base/name_map.ts";
 import {
   formatRanges,
   type OffsetRange,
@@ -193,7 +194,7 @@ async function search(session: Session, name: string, body: SearchRequest, signa
   });
   await result.run(timeoutMs, signal);
   session.checkLogin();
-  const ends = new Map(ranges.map(({ partition, end }) => [partition, end]));
+  const ends = new NameMap(ranges.map(({ partition, end }) => [partition, end]));
   const summary: Omit<SearchResponse, "records"> = {
     next: formatRanges(result.ranges) || null,
     scanned: result.scanned,

@@ -9,6 +9,7 @@ import {
   stringBytesMax,
   partitionsPerCommandMax,
 } from "../../../../base/limits.ts";
+import { NameMap, NameSet } from "../../../../base/name_map.ts";
 import type { Topic } from "../../../../core/metadata/metadata.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { latest, offsetRanges, offsetsAt } from "../../../gateway/positions.ts";
@@ -183,8 +184,8 @@ export async function listEndOffsets(
   session: Session,
   partitions: readonly admin.PartitionId[],
 ): Promise<Map<string, number | null>> {
-  const result = new Map<string, number | null>();
-  for (const name of new Set(partitions.map(({ topic }) => topic))) {
+  const result = new NameMap<string, number | null>();
+  for (const name of new NameSet(partitions.map(({ topic }) => topic))) {
     const topic = session.isAllowed("Describe", "Topic", name)
       ? session.findTopic(name)
       : undefined;
@@ -267,7 +268,7 @@ async function describePartitions(session: Session, name: string) {
   const metadata = await fetchMetadata(session, name);
   const online = metadata.partitions.filter(({ leaderId }) => leaderId !== none);
   // One leader that fails must not hide the offsets of the others.
-  const byLeader = Map.groupBy(online, ({ leaderId }) => leaderId).values();
+  const byLeader = NameMap.groupBy(online, ({ leaderId }) => leaderId).values();
   const results = await Promise.allSettled(
     byLeader.map((led) =>
       offsetRanges(

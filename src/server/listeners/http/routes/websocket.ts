@@ -22,6 +22,7 @@ import {
   socketSubscriptionsMax,
 } from "../../../../base/limits.ts";
 import type { Claim } from "../../../../base/budget.ts";
+import { NameMap } from "../../../../base/name_map.ts";
 import type { Gateway, Stream } from "../../../gateway/gateway.ts";
 import { Poll } from "../../../gateway/poll.ts";
 import { positionsFrom } from "../../../gateway/positions.ts";
@@ -100,7 +101,7 @@ class Connection implements Stream {
   /** No idle timeout: Bun pings the client and closes the socket if it does not respond. */
   readonly lastActive = null;
   readonly #session: Session;
-  readonly #subscriptions = new Map<number, Subscription>();
+  readonly #subscriptions = new NameMap<number, Subscription>();
   #socket: Socket | null = null;
   #producesInFlight = 0;
   /** Set once the socket is ending. */
@@ -352,6 +353,7 @@ class Connection implements Stream {
           false,
           request.isolation,
         );
+        // plain: the keys are valid partitions, and the map is sent to a worker.
         const layout = { kind: "messages", id, positions: new Map(positions) } as const;
         const page = await subscription.poll.next(
           subscription.poll.streamRecordsMax,

@@ -1,6 +1,7 @@
 // Subjects, their versions, and compatibility checks.
 
 import { type Static, Type } from "@sinclair/typebox";
+import { NameSet } from "../../../../../base/name_map.ts";
 import { importedGuidLevel } from "../../../../../core/metadata/metadata.ts";
 import {
   deriveGuid,
@@ -216,7 +217,7 @@ export function subjectRoutes(gateway: Gateway) {
           state.requireVersion(params.subject, parseVersion(params.version), true),
         );
         return page(
-          [...new Set(referrers.map(({ id }) => id))].sort((a, b) => a - b),
+          [...new NameSet(referrers.map(({ id }) => id))].sort((a, b) => a - b),
           query,
         );
       },
