@@ -75,7 +75,7 @@ export function joinAsClassic(writer: GroupWriter, request: JoinRequest): JoinRe
 
 /** The classic members need an assignor in common, in case the group is downgraded. */
 function sharesProtocol(group: ConsumerGroup, { protocolType, protocols }: JoinRequest): boolean {
-  let shared = new NameSet(protocols.map(({ name }) => name));
+  let shared: Set<string> = new NameSet(protocols.map(({ name }) => name));
   for (const { metadata } of group.members.values())
     if (metadata.classic !== null)
       shared = shared.intersection(new NameSet(metadata.classic.protocols.map(({ name }) => name)));
