@@ -285,8 +285,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/leader.ts",
-        "if (!samePlacement(epochs.placement, this.placement)) this.freeze(now, effects);",
-        "this.placement = epochs.placement;",
+        "if (samePlacement(epochs.placement, this.placement)) return true;",
+        "this.placement = epochs.placement; return true;",
       ],
     ],
     violation: /I11|I20/,
