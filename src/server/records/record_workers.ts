@@ -64,7 +64,7 @@ async function run<Result>(
   recordStats.tasks[task.kind] += 1;
   // A page waits here after its poll has stopped, and rendering multiplies it.
   const pageBytes = (task.kind === "render" ? 3 : 1) * task.batches.length;
-  const bytes = pageBytes + gatewayElementBytes * (task.schemas?.size ?? 0);
+  const bytes = pageBytes + gatewayElementBytes * (task.schemas?.length ?? 0);
   budgets.responses.charge(owner, bytes);
   try {
     return (await pool.run(task, owner)) as Result; // proof: the worker ran that task
