@@ -12,7 +12,14 @@ import { apis } from "../../src/wire/apis.ts";
 import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { cli } from "../harness/process/cli.ts";
 import { until } from "../harness/until.ts";
-import { digestOf, type Expected, GoldenCluster, user } from "./golden_cluster.ts";
+import {
+  digestOf,
+  type Expected,
+  GoldenCluster,
+  importedGuid,
+  type Job,
+  user,
+} from "./golden_cluster.ts";
 
 const archives = readdirSync(import.meta.dir).filter((name) => name.endsWith(".tar.zst"));
 const scratch = scratchDir("golden");
@@ -48,6 +55,46 @@ async function expectLogins({ saslAddress }: GoldenCluster): Promise<void> {
   }
 }
 
+async function expectQueueToContinue(cluster: GoldenCluster): Promise<void> {
+  const jobs: Job[] = [];
+  await until(
+    "two jobs are delivered",
+    async () => jobs.push(...(await cluster.receiveJobs(6))) > 1,
+  );
+  expect(jobs).toMatchObject([
+    { offset: 2, deliveryCount: 2 },
+    { offset: 5, deliveryCount: 1 },
+  ]);
+  await cluster.settleJobs("reject", jobs);
+  const letters = async () => (await cluster.read("dlq.jobs")).map((line) => line.split(" ")[3]);
+  await until("the dead letters are written", async () => (await letters()).length > 2);
+  expect(await letters()).toEqual(["job-1", "job-2", "job-5"]);
+}
+
+async function expectMirrorToFailOver(cluster: GoldenCluster): Promise<void> {
+  expect(await cluster.http("GET", "/v1/mirrors")).toMatchObject({
+    items: [{ topic: "mirrored", progress: 1 }],
+  });
+  const sent = cluster.client.producer().send({ topic: "mirrored", value: "v" });
+  expect(await sent.catch((error: unknown) => error)).toMatchObject({
+    codeName: "POLICY_VIOLATION",
+  });
+  const { address } = cluster.nodes.server(1);
+  const args = ["mirror", "failover", "--topics", "mirrored", "--yes", "--bootstrap", address];
+  expect(await cli(args)).toMatchObject({ code: 0 });
+}
+
+async function expectPlacements(cluster: GoldenCluster): Promise<void> {
+  const current = async (topic: string) => (await cluster.epochs(topic)).at(-1);
+  expect((await cluster.epochs("sized")).map(({ blockOffsets }) => blockOffsets)).toContain(1);
+  expect(await current("unclean")).toMatchObject({ writeQuorum: 1 });
+  expect(await current("spare")).toMatchObject({ writeQuorum: 2 });
+  // The restart has replaced the table. Without the pin, it would leave out the leader, not node 2.
+  await until("the table spans the pinned nodes", async () => {
+    return [...new Set((await current("pinned"))?.copysets.flat())].sort().join() === "1,3";
+  });
+}
+
 test("golden: `bun run golden` has been run for this version", () => {
   expect(archives).toContain(`${version}.tar.zst`);
 });
@@ -60,6 +107,13 @@ test.each(archives)(
     expect(await cluster.describe()).toMatchObject(expected.state);
     await expectLogins(cluster);
     await expectOpenTransactionToCommit(cluster);
+    if ((expected.featureLevel ?? 1) >= 3) {
+      await expectQueueToContinue(cluster);
+      await expectMirrorToFailOver(cluster);
+      await expectPlacements(cluster);
+      const imported = await cluster.http("GET", "/registry/schemas/ids/100");
+      expect(imported).toMatchObject({ guid: importedGuid });
+    }
 
     // Retries of writes that the old version acknowledged are not stored again.
     expect(await cluster.produceAs(expected.producerId, 0, "trimmed")).toBe(0);

@@ -5,6 +5,7 @@ import { Client, type Isolation } from "../../src/client/client.ts";
 import type { Network } from "../../src/client/network.ts";
 import { leaderOf } from "../../src/client/offsets.ts";
 import { check } from "../../src/client/responses.ts";
+import type { NodeDescription } from "../../src/server/listeners/http/routes/cluster.ts";
 import { produce } from "../harness/kafka/apis.ts";
 import { encodeBatch } from "../harness/kafka/batch.ts";
 import { Connection } from "../harness/kafka/connection.ts";
@@ -14,12 +15,21 @@ import { Cluster, type ClusterOptions } from "../harness/servers/cluster.ts";
 
 export const user = { username: "alice", password: "password-of-alice" };
 export const sessionTimeoutMs = 1_800_000;
+export const importedGuid = "01234567-89ab-4def-8123-456789abcdef";
 
 /** `expected.json` in a golden directory. A new field must be optional, as older files lack it. */
 export interface Expected {
   readonly state: Awaited<ReturnType<GoldenCluster["describe"]>>;
   /** The producer that wrote offset 0 of the topic `trimmed`. */
   readonly producerId: number;
+  /** Missing in the file of 0.2.0, which has level 1. */
+  readonly featureLevel?: number;
+}
+
+export interface Job {
+  readonly offset: number;
+  readonly deliveryCount: number;
+  readonly receipt: string;
 }
 
 export function digestOf(records: readonly string[]): string {
@@ -54,11 +64,16 @@ export class GoldenCluster implements AsyncDisposable {
         "kafka.log_retention_ms": -1,
         "kafka.group_consumer_session_timeout_ms": sessionTimeoutMs,
         "kafka.group_consumer_max_session_timeout_ms": sessionTimeoutMs,
+        // Version 0.2.0 does not have this setting.
+        ...(options.executable === undefined && {
+          "kafka.group_share_max_session_timeout_ms": sessionTimeoutMs,
+        }),
         ...options.node,
       },
       settingsOf: (id) => ({
         "server.data_dir": join(folder, `node-${id}`),
         "listeners.sasl.bind_addr": id === 1 ? saslAddress : `127.0.0.1:${freePort()}`,
+        ...options.settingsOf?.(id),
       }),
     });
     return new GoldenCluster(nodes, saslAddress);
@@ -68,7 +83,7 @@ export class GoldenCluster implements AsyncDisposable {
     return /HTTP\s+(http:\S+)/.exec(this.nodes.server(1).log())?.[1] ?? "";
   }
 
-  /** Returns the JSON response. Retries on a 5xx status, as during a failover, and throws on a 4xx. */
+  /** Returns the JSON body or null. Retries on a 5xx status, as during a failover, and throws on a 4xx. */
   http(method: string, path: string, body?: object, headers = {}): Promise<unknown> {
     return waitUntil(`${method} ${path}`, undefined, 120_000, async () => {
       const response = await fetch(this.httpUrl + path, {
@@ -78,8 +93,37 @@ export class GoldenCluster implements AsyncDisposable {
       });
       if (response.status >= 500) return undefined;
       if (!response.ok) throw new Error(`${method} ${path}: ${await response.text()}`);
-      return response.json();
+      return response.status === 204 ? null : response.json();
     });
+  }
+
+  /** Locks records of the topic `jobs` for the share group `workers`. */
+  async receiveJobs(maxRecords: number): Promise<readonly Job[]> {
+    const body = { topic: "jobs", maxRecords, waitMs: 30_000 };
+    const response = await this.http("POST", "/v1/groups/workers/receive", body);
+    return (response as { records: Job[] }).records;
+  }
+
+  async settleJobs(outcome: "accept" | "release" | "reject", jobs: readonly Job[]): Promise<void> {
+    const receipts = jobs.map(({ receipt }) => receipt);
+    await this.http("POST", `/v1/groups/workers/${outcome}`, { receipts });
+  }
+
+  /** Includes stopped nodes. */
+  async registrations() {
+    const { items } = (await this.http("GET", "/v1/nodes")) as { items: NodeDescription[] };
+    return items.map(({ node, machine, coordinatorOnly }) => ({ node, machine, coordinatorOnly }));
+  }
+
+  /** The epochs of partition 0, oldest first. */
+  async epochs(topic: string) {
+    const placement = await this.http("GET", `/v1/topics/${topic}/partitions/0/placement`);
+    type Epoch = {
+      writeQuorum: number;
+      blockOffsets: number;
+      copysets: number[][];
+    };
+    return (placement as { epochs: Epoch[] }).epochs;
   }
 
   /** Always sends the same request, which a node must store only once. */
@@ -141,10 +185,15 @@ export class GoldenCluster implements AsyncDisposable {
       });
     return {
       clusterId,
+      nodes: await this.registrations(),
       topics: Object.fromEntries(await Promise.all(topicStates)),
       groups: await Array.fromAsync(await admin.groups.list(), async ({ group }) => ({
         ...(await admin.groups.describe(group)),
         offsets: await admin.groups.offsets(group),
+        configs: (await admin.groups.configs(group))
+          .filter(({ source }) => source === "group")
+          .map((config) => `${config.name}=${config.value}`)
+          .sort(),
       })),
       transactions: await Array.fromAsync(await admin.transactions.list(), ({ transactionalId }) =>
         admin.transactions.describe(transactionalId),

@@ -6,10 +6,14 @@ import { existsSync, mkdirSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { version } from "../../package.json" with { type: "json" };
 import { assert } from "../../src/base/assert.ts";
+import { featureLevelMax } from "../../src/core/metadata/metadata.ts";
 import { scratchDir } from "../harness/process/child.ts";
 import { until } from "../harness/until.ts";
 import { type Expected, GoldenCluster, user } from "./golden_cluster.ts";
 import * as workload from "./workload.ts";
+
+// A node first tries the addresses in its metadata. They must not be those of another test.
+const peerHost = "127.0.0.77";
 
 async function writeCluster(folder: string): Promise<Expected> {
   const startedAt = Date.now();
@@ -17,8 +21,8 @@ async function writeCluster(folder: string): Promise<Expected> {
   mkdirSync(join(folder, "bucket"));
   process.env["BUN_OPTIONS"] = `--preload=${join(import.meta.dir, "future_clock.ts")}`;
   await using cluster = await GoldenCluster.start(folder, {
-    // A node first tries the addresses in its metadata. They must not be those of another test.
-    peerHost: "127.0.0.77",
+    peerHost,
+    settingsOf: (id) => (id === workload.machineId ? workload.machineSettings(peerHost) : {}),
     node: {
       "storage.remote.upload_interval_ms": 1000,
       "storage.remote.snapshot_interval_ms": 1000,
@@ -36,6 +40,10 @@ async function writeCluster(folder: string): Promise<Expected> {
   await workload.writeRecords(cluster);
   await workload.writeStripes(cluster);
   await workload.writeChunks(cluster);
+  await workload.writeManifest(cluster);
+  await workload.writeLargeStripes(cluster);
+  await workload.runCoordinators(cluster);
+  await workload.mirrorTopic(cluster);
   await workload.registerSchemas(cluster);
   await workload.addUser(cluster, user.username);
   console.log("filling segments and the metadata log");
@@ -49,10 +57,11 @@ async function writeCluster(folder: string): Promise<Expected> {
   console.log("failing over, and leaving groups and a transaction open");
   await workload.addUser(cluster, "bob");
   await workload.changeTopics(cluster);
-  await cluster.nodes.server(2).kill9();
-  await cluster.nodes.server(2).start();
+  await workload.pinNodeset(cluster);
+  await workload.failOver(cluster);
   await workload.writeRecords(cluster);
   await workload.joinGroups(cluster);
+  await workload.useQueue(cluster);
   await workload.openTransaction(cluster);
   await cluster.produceOverHttp();
   const snapshots = list("bucket/snapshots");
@@ -64,7 +73,7 @@ async function writeCluster(folder: string): Promise<Expected> {
   assert(isAhead, "the nodes have loaded future_clock.ts");
   // Two directories are shut down cleanly, and one needs recovery.
   await Promise.all([1, 2].map((id) => cluster.nodes.server(id).stop()));
-  return { state, producerId };
+  return { state, producerId, featureLevel: featureLevelMax };
 }
 
 const output = join(import.meta.dir, `${version}.tar.zst`);
