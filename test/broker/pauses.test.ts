@@ -48,8 +48,9 @@ test("deposed leader: acknowledges a batch in the epoch in which it was last sen
   const { cluster, leader, result, depose } = withPendingBatch(1, { writeQuorum: 3 });
   const slot = slotOf(cluster.topic.slots[0] ?? 0);
   cluster.configure("topic", "pyralog.copyset.strategy", "per_record_hybrid");
-  cluster.runUntilIdle();
-  expect<unknown>([cluster.image.epochOf(slot), cluster.leader() === leader]).toEqual([2, true]);
+  // The leader first waits a moment for the batch to commit.
+  cluster.tickUntil(() => cluster.image.epochOf(slot) === 2);
+  expect([cluster.leader() === leader, result()]).toEqual([true, undefined]);
   depose();
   expect(result()).toMatchObject({ errorCode: ErrorCode.NONE, baseOffset: 1 });
   expect(cluster.readAll()).toEqual([2]);

@@ -292,9 +292,10 @@ test("batch validation: HTTP returns a record with very many headers, and packs 
   const found = await send(search, "POST", { text: "crowded" });
   for (const { records } of [await read(1), found.body]) {
     expect(records[0]).toMatchObject({ offset: 1, value: "crowded", headers: { length: 1000 } });
+    const valueBase64 = btoa("\0\x01".repeat(headers.length - 999));
     expect(records[0].headers.slice(-2)).toEqual([
       { key: "", value: null },
-      { key: "pyralog.more.headers", value: "\0\x01".repeat(headers.length - 999) },
+      { key: "pyralog.more.headers", valueBase64 },
     ]);
   }
   expect((await read(2)).records).toHaveLength(1);

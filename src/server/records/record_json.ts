@@ -1,7 +1,8 @@
 // Renders a stored record as JSON. A key or value that is itself JSON is embedded as stored, other text
 // becomes a string, and binary data goes in `keyBase64` or `valueBase64`. Producing the result again
 // stores the same bytes, except for line breaks in embedded JSON and whitespace around it. The `text`
-// format preserves those too. A record that consists largely of control characters is binary data.
+// format preserves those too. If a record consists largely of control characters, the fields that
+// contain any are binary data.
 
 import { u8At } from "../../base/arrays.ts";
 import type { RecordPart } from "../../contracts/log/schema_frame.ts";
@@ -33,10 +34,18 @@ export function renderRecord(
 ): string {
   const timestamp = JSON.stringify(isoTime(record.timestamp));
   const jsonHeaders = jsonHeadersOf(record.headers);
-  const forced = isBinary(record, jsonHeaders) ? "base64" : undefined;
-  const key = renderPart("key", record.key, forced ?? formats.keyFormat, decodedKey);
-  const value = renderPart("value", record.value, forced ?? formats.valueFormat, decodedValue);
-  const entries = jsonHeaders.map((header) => renderHeader(header, forced ?? "text"));
+  const hasManyControls = isBinary(record, jsonHeaders);
+  const formatOf = (bytes: Uint8Array | null, wanted: Format = "auto"): Format =>
+    hasManyControls && controlCountOf(bytes) > 0 ? "base64" : wanted;
+  const { keyFormat, valueFormat } = formats;
+  const key = renderPart("key", record.key, formatOf(record.key, keyFormat), decodedKey);
+  const value = renderPart(
+    "value",
+    record.value,
+    formatOf(record.value, valueFormat),
+    decodedValue,
+  );
+  const entries = jsonHeaders.map((header) => renderHeader(header, formatOf(header.value, "text")));
   const headers = entries.length === 0 ? "" : `,"headers":[${entries.join(",")}]`;
   return `{"partition":${partition},"offset":${record.offset},"timestamp":${timestamp},${key},${value}${headers}}`;
 }
@@ -44,7 +53,7 @@ export function renderRecord(
 function renderPart(
   part: RecordPart,
   bytes: Uint8Array | null,
-  format: Format = "auto",
+  format: Format,
   decoded: Decoded,
 ): string {
   if (decoded === null) return renderField(part, bytes, format === "schema" ? "auto" : format);
