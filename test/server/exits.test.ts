@@ -208,15 +208,20 @@ test(
 
 /**
  * Makes each thread's next write and next sync fail. Later calls succeed, as they do on Linux even
- * though the data is lost, so a successful retry proves nothing.
+ * though the data is lost, so a successful retry proves nothing. The metadata log is spared, because
+ * its mark after an idle period could fail first.
  */
-async function failDisk(pid: number): Promise<void> {
+async function failDisk(pid: number, dataDir: string): Promise<void> {
+  const files = readdirSync(dataDir, { recursive: true, encoding: "utf8" })
+    .filter((file) => !file.startsWith("meta"))
+    .flatMap((file) => ["-P", join(dataDir, file)]);
   const calls = "pwritev2,fdatasync,fsync";
   const faults = ["-e", `trace=${calls}`, "-e", `inject=${calls}:error=EIO:when=1`];
   const command = [
     needTool("strace", "strace"),
     "-f",
     ...faults,
+    ...files,
     "-o",
     "/dev/null",
     "-p",
@@ -243,7 +248,7 @@ test(
     const connection = await Connection.open(await ready(child));
     expect((await createTopic(connection, "t")).error).toBe(0);
     expect(await produce(connection, "t", 0, record("kept"))).toMatchObject({ error: 0 });
-    await failDisk(child.pid);
+    await failDisk(child.pid, path);
     // Send many, so that some arrive after the failure but before the data thread notices it.
     const outcomes = await Promise.all(
       Array.from({ length: 200 }, () =>

@@ -226,7 +226,7 @@ test("registry: readers that share a sync resume in separate turns", async () =>
   expect(new Set(turns).size).toBe(3);
 });
 
-test("gateway: one turn renders a limited amount, and huge JSON is not parsed", async () => {
+test("gateway: one turn renders a limited amount, and huge JSON goes to a worker", async () => {
   const pageOf = (text: string): Page => {
     const page = new Page();
     const batch = buildBatch([{ key: null, value: Buffer.from(text), timestamp: 1 }]);
@@ -239,7 +239,8 @@ test("gateway: one turn renders a limited amount, and huge JSON is not parsed", 
   await Promise.all(new Array(50).fill(pageOf("x".repeat(100_000))).map(render));
   expect(recordStats.tasks.render - before).toBe(9);
   const line = await render(pageOf(`[${"0,".repeat(1_000_000)}0]`));
-  expect(Buffer.from(line).toString("utf8", 0, 200)).toContain('"value":"[0,');
+  expect(Buffer.from(line).toString("utf8", 0, 200)).toContain('"value":[0,');
+  expect(recordStats.tasks.render - before).toBe(10);
 });
 
 test("gateway: neither fetched records nor a shared batch outlast a permission", async () => {

@@ -340,7 +340,7 @@ class ControlServer implements ControlEffects, PeerSink {
       if (progress.failure !== 0) {
         return post({
           kind: "failed",
-          message: `a write or sync of the metadata log failed (error ${progress.failure})`,
+          message: `a write or sync of the metadata log failed (error ${progress.failure}). Check the disk; the next start re-validates the log.`,
         });
       }
       this.#durable = progress.durable;
