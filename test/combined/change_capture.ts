@@ -44,6 +44,10 @@ function workerProperties({ access }: Fixture): Record<string, string | number |
     "default.api.timeout.ms": deadlineMs,
     "admin.default.api.timeout.ms": deadlineMs,
     "producer.transaction.timeout.ms": deadlineMs,
+    // Java's admin client notices that a request to a lost machine has timed out only when it next
+    // wakes up. The metadata refresh does that, by default after five minutes.
+    "metadata.max.age.ms": 10_000,
+    "admin.metadata.max.age.ms": 10_000,
   };
   for (const store of ["config", "offset", "status"])
     properties[`${store}.storage.topic`] = `connect-${store}`;
