@@ -57,6 +57,8 @@ interface PendingRequest {
 
 export class Connection implements Endpoint {
   readonly address: string;
+  /** Called before a request that has timed out fails. */
+  onTimeout = (): void => {};
   readonly #options: ConnectionOptions;
   readonly #input = new FrameDecoder();
   readonly #output: Uint8Array[] = [];
@@ -419,6 +421,7 @@ export class Connection implements Endpoint {
     const first = this.#pending[0];
     if (first === undefined || performance.now() < first.deadline) return;
     if (performance.now() < this.#throttledUntil + this.#options.requestTimeoutMs) return;
+    this.onTimeout();
     this.#fail(new UnreachableError(this.address, `${first.api.name} request timed out`));
   }
 

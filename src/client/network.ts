@@ -106,6 +106,8 @@ export class Network {
   readonly #timedOutAt = new Map<string, number>();
   /** Address of the node that `any` returned last. */
   #preferredAddress: string | null = null;
+  /** Address of the node at which a request timed out last. It may be frozen. */
+  #slowAddress: string | null = null;
   /** Index of the node to try first if there is no preferred address. */
   #rotation = 0;
   #closed = false;
@@ -183,14 +185,17 @@ export class Network {
     }
   }
 
-  /** Connects to the most recently used node, or else to the first reachable one. */
+  /** Connects to the most recently used node, or else to the first reachable one. Tries a slow node last. */
   async any(): Promise<Connection> {
     const nodes = [...this.#nodes.values()].map(({ address }) => address);
     const from = nodes.length === 0 ? 0 : this.#rotation % nodes.length;
     const cached = [...nodes.slice(from), ...nodes.slice(0, from)];
     const preferred = this.#preferredAddress === null ? [] : [this.#preferredAddress];
     let last: unknown = null;
-    for (const address of new Set([...preferred, ...cached, ...this.options.bootstrap])) {
+    const addresses = new Set([...preferred, ...cached, ...this.options.bootstrap]);
+    if (this.#slowAddress !== null && addresses.delete(this.#slowAddress))
+      addresses.add(this.#slowAddress);
+    for (const address of addresses) {
       try {
         const connection = await this.#open("admin", address);
         this.#preferredAddress = address;
@@ -378,7 +383,9 @@ export class Network {
     const opening = this.#connect(address);
     this.#connections.set(key, opening);
     try {
-      return await opening;
+      const connection = await opening;
+      connection.onTimeout = () => (this.#slowAddress = address);
+      return connection;
     } catch (error) {
       this.#connections.delete(key);
       throw error;

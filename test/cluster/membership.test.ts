@@ -1,6 +1,8 @@
 // Membership changes: nodes crash, freeze, restart, lose their disk and join.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
+import { Network, networkOptionsOf } from "../../src/client/network.ts";
+import { apis } from "../../src/wire/apis.ts";
 import { createTopic, metadata } from "../harness/kafka/apis.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
 import { Connection } from "../harness/kafka/connection.ts";
@@ -47,14 +49,32 @@ test("cluster: a dead node's partitions get new leaders, even if it was the cont
 test("cluster: a frozen node is fenced, and unfenced when it resumes", async () => {
   const frozen = cluster.controller === 3 ? 2 : 3;
   const seenBy = cluster.controller;
-  const { pid } = cluster.server(frozen);
+  const { address, pid } = cluster.server(frozen);
+  const network = new Network(networkOptionsOf({ bootstrap: [address], requestTimeoutMs: 2000 }));
+  await until(
+    "the client knows every node",
+    async () => (await network.cluster([])).nodes.length === 3,
+  );
+  const connection = await network.node(frozen, "produce");
   process.kill(pid, "SIGSTOP");
   try {
     // The node may have led nothing since its restart, so check the log as well as the leaders.
     const fenced = `"node":${frozen},"reason":"heartbeat timeout"`;
     await until("it is fenced", () => cluster.hasLogged(fenced));
     await waitForFailover(frozen, seenBy);
+    // After one timeout, the Bun client must not wait for that node's metadata too.
+    const request = {
+      clientSoftwareName: "test",
+      clientSoftwareVersion: "1",
+      clusterId: null,
+      nodeId: -1 as const,
+    };
+    expect(await connection.request(apis.ApiVersions, 3, request).catch(String)).toContain(
+      "timed out",
+    );
+    expect((await network.any()).address).not.toBe(address);
   } finally {
+    await network.close();
     process.kill(pid, "SIGCONT");
   }
   const line = `"node":${frozen},"event":"node-unfenced"`;
