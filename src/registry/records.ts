@@ -3,6 +3,7 @@
 
 import { type Static, Type } from "@sinclair/typebox";
 import { TypeCompiler } from "@sinclair/typebox/compiler";
+import { jsonValuesMax } from "../base/limits.ts";
 import { isInflatingJson } from "../text/json_scanner.ts";
 import {
   levels,
@@ -124,9 +125,15 @@ const shapes = {
 /** A schema's metadata may have a few integer keys. */
 const integerKeyValuesMax = 1000;
 
-/** Drops null fields. Returns undefined for malformed JSON. */
-function parseObject(json: string): unknown {
-  if (isInflatingJson(Buffer.from(json), integerKeyValuesMax)) return undefined;
+/** Whether a new version must be rejected. Stored ones may be costlier, as 0.2.0 accepted them. */
+export function hasCostlyMetadata(change: Change): boolean {
+  if (change.kind !== "schema" || change.value === null || change.value.deleted) return false;
+  return isInflatingJson(Buffer.from(encodeChange(change).value ?? ""), integerKeyValuesMax);
+}
+
+/** Drops null fields. Returns undefined for malformed JSON, or beyond `allowance` extra values. */
+function parseObject(json: string, allowance = 0): unknown {
+  if (isInflatingJson(Buffer.from(json), allowance)) return undefined;
   try {
     const value = JSON.parse(json) as Record<string, unknown>; // proof: the loop is safe for any JSON
     for (const field in value) if (value[field] === null) delete value[field];
@@ -141,7 +148,7 @@ export function decodeChange(record: LogRecord): Change | null {
   const key = parseObject(record.key);
   // Each context has its own IDs, which would collide with ours.
   if (!shapes.key.Check(key) || key.subject?.startsWith(":.")) return null;
-  return decodeValue(key, record.value === null ? null : parseObject(record.value));
+  return decodeValue(key, record.value === null ? null : parseObject(record.value, jsonValuesMax));
 }
 
 function decodeValue(

@@ -15,6 +15,7 @@ import {
   type Change,
   decodeChange,
   encodeChange,
+  hasCostlyMetadata,
   type Lineage,
   type LogRecord,
 } from "./records.ts";
@@ -172,14 +173,13 @@ export class RegistryStore {
         let outcome: Outcome = "committed";
         if (changes.length > 0) {
           writer.authorize();
+          const records = recordsOf(changes, state, log.lineage);
           this.#holdings.admit(writer.owner, changes);
-          outcome = await log
-            .append(recordsOf(changes, state, log.lineage), end)
-            .catch((error: unknown) => {
-              // The leader may have lost its role or its quorum after the append.
-              if (!(error instanceof RegistryError)) uncertain = planned;
-              throw error;
-            });
+          outcome = await log.append(records, end).catch((error: unknown) => {
+            // The leader may have lost its role or its quorum after the append.
+            if (!(error instanceof RegistryError)) uncertain = planned;
+            throw error;
+          });
         }
         if (outcome === "committed") {
           uncertain = null;
@@ -211,6 +211,12 @@ function recordsOf(
   state: RegistryState,
   lineage: Lineage,
 ): LogRecord[] {
+  if (changes.some(hasCostlyMetadata)) {
+    throw new RegistryError(
+      RegistryCode.invalidSchema,
+      'Invalid schema: its metadata has too many integer keys. Give them a prefix, as in "k1000".',
+    );
+  }
   const idMax = changes.reduce(
     (max, each) => Math.max(max, (each.kind === "schema" && each.value?.id) || 0),
     state.idMax(lineage),

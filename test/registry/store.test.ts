@@ -4,6 +4,7 @@ import { expect, spyOn, test } from "bun:test";
 import { Budget } from "../../src/base/budget.ts";
 import { nodeOwner } from "../../src/contracts/host/memory_plan.ts";
 import { guidOf } from "../../src/registry/contract.ts";
+import { decodeChange } from "../../src/registry/records.ts";
 import type { RunTask } from "../../src/registry/formats/tasks.ts";
 import { RegistryStore, type SchemaLog, SchemaRegistry } from "../../src/registry/registry.ts";
 import { MemoryLog, requestOf, run } from "./memory.ts";
@@ -11,9 +12,10 @@ import { checkRace, contender } from "./race.ts";
 import { record, source } from "./sources.ts";
 
 /** Registers through a node that has just started. */
-function register(log: SchemaLog, i: number) {
+function register(log: SchemaLog, i: number, metadata?: object) {
   return new SchemaRegistry(log, run).register({
     ...contender(i),
+    metadata,
     schemaType: "AVRO",
     references: [],
     normalize: false,
@@ -38,6 +40,17 @@ async function race(checksEnd: boolean) {
 test("registry: racing nodes keep the invariants, and break all of them without the offset check", async () => {
   expect(await race(true)).toEqual({ counts: [10, 10], violations: [] });
   expect((await race(false)).violations).toHaveLength(3);
+});
+
+test("registry: metadata with many integer keys is rejected, but read if it is stored", async () => {
+  const keys = [1000, 1500, 2000, 3000, 4000, 6000, 8000, 10_000];
+  const metadata = { properties: Object.fromEntries(keys.map((key) => [key, "x"])) };
+  expect(await register(new MemoryLog(), 0, metadata).catch(String)).toContain("integer keys");
+  const stored = decodeChange({
+    key: '{"keytype":"SCHEMA","subject":"s","version":1,"magic":1}',
+    value: JSON.stringify({ id: 1, schema: '"string"', metadata }),
+  });
+  expect(stored).toMatchObject({ value: { metadata } });
 });
 
 test("registry: compaction neither frees an ID nor revives a deleted version", async () => {
