@@ -1,6 +1,7 @@
 // A Map and a Set for keys that clients choose: names, IDs and other numbers. JavaScriptCore's hash
 // functions have no secret, so a client can put any number of keys into one bucket of a plain Map.
-// Both iterate in insertion order. Do not pass them to structuredClone or postMessage.
+// Both iterate in insertion order. Do not pass them to structuredClone, postMessage, msgpackr or
+// Bun.deepEquals, which read the underlying collection.
 
 import { partitionsMax } from "./limits.ts";
 

@@ -65,6 +65,7 @@ const checkIntervalMs = 10;
 const lateCheckMs = 5 * checkIntervalMs;
 /** Worker time that an owner has used counts half after this long. */
 const halfLifeMs = 10_000;
+const startPauseMsMax = 5000;
 
 export class WorkerPool<Task extends object, Result> {
   readonly #name: WorkerName;
@@ -181,6 +182,8 @@ export class WorkerPool<Task extends object, Result> {
       threadPath: null,
     };
     this.#members.add(member);
+    // A worker that hangs while it loads must not keep the listeners paused.
+    setTimeout(resumeListeners, startPauseMsMax).unref();
     worker.onmessage = ({ data: [id, result, path] }: MessageEvent<[number, Result, string?]>) => {
       if (!this.#members.has(member)) return;
       member.threadPath ??= path ?? null;

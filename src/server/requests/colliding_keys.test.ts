@@ -1,6 +1,5 @@
 import { expect, test } from "bun:test";
 import { collidingNamesMax, impossiblePartitionsMax, partitionsMax } from "../../base/limits.ts";
-import { partKey } from "../../base/part_key.ts";
 import { engineHashOf } from "./colliding_names.ts";
 import { hasCollidingKeys } from "./colliding_keys.ts";
 
@@ -25,14 +24,4 @@ test("colliding keys: only partition numbers that no topic has are counted", () 
   expect(check({ partitionIndexes: large.slice(1) })).toBe(false);
   const fetched = large.map((fetchOffset, partition) => ({ partition, fetchOffset }));
   expect(check({ partitions: fetched })).toBe(false);
-});
-
-test("colliding keys: partitions whose session keys share a bucket are detected", () => {
-  const all = range(50_000);
-  const colliding = all.filter((index) => engineHashOf(partKey("", "id", index)) % 512 === 0);
-  const check = (indexes: readonly number[], count: number) => {
-    const partitions = indexes.map((partition) => ({ partition }));
-    return hasCollidingKeys({ topics: [{ topic: "", topicId: "id", partitions }] }, count);
-  };
-  expect([check(colliding, 2000), check(all, all.length)]).toEqual([true, false]);
 });

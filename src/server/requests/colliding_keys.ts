@@ -2,8 +2,7 @@
 // JavaScriptCore's hash functions have no secret, and such keys take quadratic time in a handler.
 
 import { collisionDetector } from "./colliding_names.ts";
-import { impossiblePartitionsMax, partitionsMax, topicNameMax } from "../../base/limits.ts";
-import { partKey } from "../../base/part_key.ts";
+import { impossiblePartitionsMax, partitionsMax } from "../../base/limits.ts";
 
 /** A request with fewer elements is cheap even if they all collide. */
 const elementsMin = 2000;
@@ -24,24 +23,7 @@ export function hasCollidingKeys(request: unknown, elementCount: number): boolea
     if (Array.isArray(value)) return value.some((element) => visit(element, field));
     if (typeof value !== "object" || value === null || value instanceof Uint8Array) return false;
     for (const name in value) if (visit(Reflect.get(value, name), name)) return true;
-    return visit(sessionKeysOf(value), "");
+    return false;
   };
   return visit(request, "");
-}
-
-/** The fields of a topic in Fetch, ShareFetch and ShareAcknowledge. */
-interface SessionTopic {
-  readonly topic?: string;
-  readonly topicId?: string;
-  readonly partitions?: readonly (number | { partition?: number; partitionIndex?: number })[];
-}
-
-/** Returns null for other structures. Sessions do not keep names that no topic can have. */
-function sessionKeysOf({ topic = "", topicId, partitions }: SessionTopic): string[] | null {
-  if (topicId === undefined || !Array.isArray(partitions) || topic.length > topicNameMax)
-    return null;
-  return partitions.flatMap((each: NonNullable<SessionTopic["partitions"]>[number]) => {
-    const index = typeof each === "number" ? each : (each.partition ?? each.partitionIndex);
-    return index === undefined ? [] : partKey(topic, topicId, index);
-  });
 }
