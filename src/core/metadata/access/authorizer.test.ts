@@ -1,4 +1,4 @@
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import type { Acl } from "../../../contracts/access/acls.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { aclsMax, aclsPerCommandMax } from "../../../base/limits.ts";
@@ -128,4 +128,19 @@ test("authorizer: only an ACL that names _schemas allows changing it", () => {
   expect(
     allowedBy({ resourceName: "_schemas" }, { resourceName: "*", permission: "Deny" }),
   ).toEqual([]);
+});
+
+test("authorizer: a search for any allowed name checks each name with an Allow once", () => {
+  const write: Acl = { ...allow, operation: "Write" };
+  const authorizer = withAcls(
+    ...Array.from({ length: 100 }, (_, i) => ({ ...allow, resourceName: `read-${i}` })),
+    ...Array.from({ length: 9 }, (_, i) => ({ ...write, host: `10.0.0.0/${7 + i}` })),
+    { ...write, permission: "Deny" },
+  );
+  const caller = { principal: "User:alice", clientAddress: "10.0.0.1" };
+  const checks = spyOn(authorizer, "isAllowed");
+  expect(authorizer.isAllowedOnAny(caller, "Write", "Topic")).toBe(false);
+  expect(checks).toHaveBeenCalledTimes(2);
+  authorizer.apply([{ ...write, patternType: "Prefixed" }], []);
+  expect(authorizer.isAllowedOnAny(caller, "Write", "Topic")).toBe(true);
 });

@@ -2,6 +2,7 @@
 // (KIP-801): a super user may do anything, a matching Deny beats any Allow, and the default is to
 // deny. Decisions are not cached, so a change applies to the next request.
 
+import { NameSet } from "../../../base/name_map.ts";
 import type { Acl, AclOperation, GuardedType } from "../../../contracts/access/acls.ts";
 import { addressBits, rangeBits } from "../../../contracts/access/ip_bits.ts";
 import { type Caller, internalCaller } from "../../../contracts/host/node_contract.ts";
@@ -100,18 +101,17 @@ export class Authorizer {
     // Stands for a name, or the rest of a name, that no ACL spells out.
     const unnamed = "\0";
     if (this.isAllowed(caller, operation, type, unnamed)) return true;
-    return this.acls
-      .values()
-      .some(
-        ({ principal, resourceName, patternType }) =>
-          (principal === caller.principal || principal === everyone) &&
-          this.isAllowed(
-            caller,
-            operation,
-            type,
-            patternType === "Prefixed" ? resourceName + unnamed : resourceName,
-          ),
-      );
+    const checked = new NameSet<string>();
+    for (const acl of this.acls.values()) {
+      if (acl.resourceType !== type || acl.permission !== "Allow") continue;
+      if (acl.principal !== caller.principal && acl.principal !== everyone) continue;
+      if (!this.#isApplicable(acl, caller, operation)) continue;
+      const name = acl.patternType === "Prefixed" ? acl.resourceName + unnamed : acl.resourceName;
+      if (checked.has(name)) continue;
+      if (this.isAllowed(caller, operation, type, name)) return true;
+      checked.add(name);
+    }
+    return false;
   }
 
   #isApplicable(acl: Acl, { clientAddress }: Caller, operation: AclOperation): boolean {
