@@ -157,30 +157,39 @@ test("memory: each offset is charged for the group ID that its tombstone repeats
   expect(node.node.broker.budgets.groups.used - before).toBeGreaterThan(groupId.length);
 });
 
-test("memory: a group has no more offsets than one step can delete (groupBytesMax)", () => {
-  const node = start();
-  const commit = (groupId: string, topic: string) => {
-    const request = roundTripRequest(
-      "OffsetCommit",
-      8,
-      commitRequest(node, 8, 1, { groupId, topic }),
-    );
-    return codeOf(
-      node.responseTo<OffsetCommitResponse>(sendAs(node, "a", "OffsetCommit", 8, request)),
-    );
-  };
-  const resizes = spyOn(ShardMemory.prototype, "resize");
-  commit("full", "t");
-  const memory = resizes.mock.contexts.at(-1);
-  resizes.mockRestore();
-  if (!(memory instanceof ShardMemory)) throw new Error("the commit was not charged");
-  memory.resize("full", groupBytesMax - memory.addedBytesOf("full"));
-  expect([commit("full", "other"), commit("full", "t"), commit("small", "other")]).toEqual([
-    ErrorCode.INVALID_COMMIT_OFFSET_SIZE,
-    ErrorCode.NONE,
-    ErrorCode.NONE,
-  ]);
-});
+test.each(["added", "inherited"])(
+  "memory: a group has no more offsets than one step can delete (%s)",
+  (origin) => {
+    const node = start();
+    const commit = (groupId: string, topic: string) => {
+      const request = roundTripRequest(
+        "OffsetCommit",
+        8,
+        commitRequest(node, 8, 1, { groupId, topic }),
+      );
+      return codeOf(
+        node.responseTo<OffsetCommitResponse>(sendAs(node, "a", "OffsetCommit", 8, request)),
+      );
+    };
+    const resizes = spyOn(ShardMemory.prototype, "resize");
+    commit("full", "t");
+    const memory = resizes.mock.contexts.at(-1);
+    resizes.mockRestore();
+    if (!(memory instanceof ShardMemory)) throw new Error("the commit was not charged");
+    const bytes = memory.bytesOf("full");
+    if (origin === "added") memory.resize("full", groupBytesMax - bytes);
+    else {
+      // As in a load, the group grows without a writer.
+      memory.clear();
+      memory.resize("full", groupBytesMax);
+    }
+    expect([commit("full", "other"), commit("full", "t"), commit("small", "other")]).toEqual([
+      ErrorCode.INVALID_COMMIT_OFFSET_SIZE,
+      ErrorCode.NONE,
+      ErrorCode.NONE,
+    ]);
+  },
+);
 
 test("memory: a waiting JoinGroup or SyncGroup does not keep its request", () => {
   const node = start();

@@ -100,7 +100,7 @@ export function planCommit(
       offsetBytes(request.groupId, topic, value) - offsetBytes(request.groupId, topic, previous),
     );
   }
-  if (growth > 0 && state.settings.memory.addedBytesOf(request.groupId) + growth > groupBytesMax)
+  if (growth > 0 && state.settings.memory.bytesOf(request.groupId) + growth > groupBytesMax)
     return codes.map((partitions) => partitions.fill(ErrorCode.INVALID_COMMIT_OFFSET_SIZE));
   if (!canGrow(state, operation, request.groupId, growth))
     return codes.map((partitions) => partitions.fill(ErrorCode.COORDINATOR_NOT_AVAILABLE));

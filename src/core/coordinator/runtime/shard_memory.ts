@@ -15,7 +15,8 @@ export class ShardMemory {
    * the others, a client could pass its memory on to those who share a group with it.
    */
   readonly #charges = new NameMap<string, { readonly owner: string; bytes: number }[]>();
-  #inheritedBytes = 0;
+  /** The inherited bytes of each key that has any. */
+  readonly #inherited = new NameMap<string, number>();
   /** Set by the last `admit`. The records of an operation are applied right after it. */
   #writer: { readonly key: string; readonly owner: string } | null = null;
 
@@ -52,9 +53,10 @@ export class ShardMemory {
     return this.#charges.get(key)?.at(-1)?.owner ?? nodeOwner;
   }
 
-  /** What clients have added to the key since the load. */
-  addedBytesOf(key: string): number {
-    return this.#charges.get(key)?.reduce((sum, { bytes }) => sum + bytes, 0) ?? 0;
+  /** The size of the key, whether inherited or added. */
+  bytesOf(key: string): number {
+    const added = this.#charges.get(key)?.reduce((sum, { bytes }) => sum + bytes, 0) ?? 0;
+    return added + (this.#inherited.get(key) ?? 0);
   }
 
   /** Records that the key has grown by `bytes`, or shrunk if that is negative. */
@@ -74,7 +76,7 @@ export class ShardMemory {
       left -= change;
       if (last.bytes === 0) charges.pop();
     }
-    this.#inherit(left);
+    if (left !== 0) this.#inherit(key, left);
     if (charges.length === 0) this.#charges.delete(key);
     else this.#charges.set(key, charges);
   }
@@ -84,12 +86,15 @@ export class ShardMemory {
     for (const charges of this.#charges.values())
       for (const { owner, bytes } of charges) this.#budget.charge(owner, -bytes);
     this.#charges.clear();
-    this.#inherit(-this.#inheritedBytes);
+    for (const bytes of this.#inherited.values()) this.#budget.charge(nodeOwner, -bytes);
+    this.#inherited.clear();
     this.#writer = null;
   }
 
-  #inherit(bytes: number): void {
-    this.#inheritedBytes += bytes;
+  #inherit(key: string, bytes: number): void {
+    const total = (this.#inherited.get(key) ?? 0) + bytes;
+    if (total === 0) this.#inherited.delete(key);
+    else this.#inherited.set(key, total);
     this.#budget.charge(nodeOwner, bytes);
   }
 }
