@@ -43,13 +43,16 @@ export class ClientLookups {
   }
 
   add(call: Client, lookup: Lookup): void {
-    const owner = ownerOf(call);
+    this.addFor(ownerOf(call), call.connection, lookup);
+  }
+
+  addFor(owner: string, connection: number, lookup: Lookup): void {
     const window = this.#windows.get(owner) ?? newWindow();
     if (window.inFlight >= lookupsPerOwnerMax && !this.#queued.canCharge(owner, 1))
       return lookup.fail();
     this.#windows.set(owner, window);
-    const queue = window.queues.get(call.connection) ?? [];
-    window.queues.set(call.connection, queue);
+    const queue = window.queues.get(connection) ?? [];
+    window.queues.set(connection, queue);
     queue.push({ lookup, deadline: this.#env.now + lookupQueueMsMax });
     this.#queued.charge(owner, 1);
     this.#startQueued(owner, window);

@@ -22,7 +22,7 @@ import {
   mayLackRecords,
 } from "../../wire/batch.ts";
 import { buildEmptyBatch } from "../../wire/records.ts";
-import { ownerOf as clientOwnerOf } from "../../contracts/host/memory_plan.ts";
+import { nodeOwner, ownerOf as clientOwnerOf } from "../../contracts/host/memory_plan.ts";
 import { type Client, ClientLookups, lookupWeightMax } from "./client_lookups.ts";
 import type { MessageOf } from "./peer_messages.ts";
 import type { PrefixReads } from "./compaction/prefix_reads.ts";
@@ -461,7 +461,9 @@ export class Reads implements PartitionFeature {
   /** Readers continue after records that an unclean election, or at "os" a power loss, has taken. */
   #skipLostRecords(part: ReadPart, isUnclean: boolean, done: OnPart): void {
     const { slot, offset: fromOffset, limit } = part;
-    this.#lookups.find(slot, "timestamp", Number.MIN_SAFE_INTEGER, fromOffset, limit, (next) => {
+    const anyTime = Number.MIN_SAFE_INTEGER;
+    // A client's read keeps its place in `#clientReads` meanwhile, which limits these lookups.
+    this.#lookups.find(slot, "timestamp", anyTime, fromOffset, limit, nodeOwner, (next) => {
       const isLast = next.records.byteLength === 0;
       if (isLast && (next.status !== "ok" || !isUnclean)) return done(empty(next.status, part));
       const toOffset = isLast ? limit : offset(batchBaseOffset(viewOf(next.records), 0));

@@ -35,7 +35,7 @@ export class TimeLookups implements PartitionFeature {
   readonly #env: Environment;
   readonly #peers: PeerChannel;
   readonly #prefix: PrefixReads;
-  /** The owners of client lookups, by request id. Other replicas learn only a hash. */
+  /** The owners of lookups, by request id. Other replicas learn only a hash. */
   readonly #owners = new Map<number, string>();
   readonly local = new Callbacks<ReadOutcome>();
 
@@ -48,6 +48,7 @@ export class TimeLookups implements PartitionFeature {
   /**
    * Searches offsets [from, limit) for the timestamp `value` (Unix ms). The outcome is "failed", or
    * "ok" with the matching batch, which the host may reduce to one record, or with no batch.
+   * A lookup that a client causes has that client as its `owner`, and goes through `ClientLookups`.
    */
   find(
     slot: Slot,
@@ -55,8 +56,8 @@ export class TimeLookups implements PartitionFeature {
     value: number,
     from: Offset,
     limit: Offset,
+    owner: string,
     done: (outcome: ReadOutcome) => void,
-    owner?: string,
   ): void {
     run(this.#search({ slot, by, value, from, limit }, owner), (best) => {
       if (best !== null) this.failedAt.delete(slot);
@@ -65,7 +66,7 @@ export class TimeLookups implements PartitionFeature {
   }
 
   /** Searches the chunks and then the tail, and starts over if a pass or a reassignment moves them. */
-  *#search(query: Query, owner: string | undefined): Steps<Uint8Array | null> {
+  *#search(query: Query, owner: string): Steps<Uint8Array | null> {
     const { image } = this.#env;
     const { slot, by, value, from, limit } = query;
     for (;;) {
@@ -87,11 +88,7 @@ export class TimeLookups implements PartitionFeature {
   }
 
   /** `done` gets null without a read quorum. The batch is valid only during the step. */
-  #findInTail(
-    query: Query,
-    owner: string | undefined,
-    done: (best: Uint8Array | null) => void,
-  ): void {
+  #findInTail(query: Query, owner: string, done: (best: Uint8Array | null) => void): void {
     const { image, settings } = this.#env;
     const { slot, by, from, limit } = query;
     /** `reading` applies only to this node, whose requests are never lost and so never resent. */
@@ -144,7 +141,7 @@ export class TimeLookups implements PartitionFeature {
         done(null);
       },
     });
-    if (owner !== undefined) this.#owners.set(request.id, owner);
+    this.#owners.set(request.id, owner);
     request.send();
   }
 

@@ -252,7 +252,7 @@ export function lookup(
     if (start >= limit) return finish(null);
     const value = by === "timestamp" ? query.timestamp : -1;
     const onFound = (outcome: ReadOutcome): void => finish(foundBatch(outcome, by, value, start));
-    partitions.timeLookups.find(slot, by, value, start, limit, onFound, ownerOf(call));
+    partitions.timeLookups.find(slot, by, value, start, limit, ownerOf(call), onFound);
   };
   broker.clientLookups.add(call, {
     start: (release) =>

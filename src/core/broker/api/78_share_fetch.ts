@@ -36,11 +36,12 @@ function handle(broker: Broker, call: FetchCall): void {
   const { shares } = broker;
   const session = enterSession(broker, call, validate(request));
   if ("errorCode" in session) return reject(broker, call, session);
-  for (const { topicId, partitions } of request.topics)
+  const isClosing = request.shareSessionEpoch === ShareSessionEpoch.close;
+  // A closing session is not charged, and lasts until its acknowledgments are applied.
+  for (const { topicId, partitions } of isClosing ? [] : request.topics)
     for (const { partitionIndex } of partitions) session.add(topicId, partitionIndex);
   for (const { topicId, partitions } of request.forgottenTopicsData)
     for (const partition of partitions) session.partitions.delete(partitionKey(topicId, partition));
-  const isClosing = request.shareSessionEpoch === ShareSessionEpoch.close;
   if (!isClosing && !shares.sessions.charge(call, session))
     return reject(broker, call, {
       errorCode: ErrorCode.SHARE_SESSION_LIMIT_REACHED,
@@ -55,7 +56,6 @@ function handle(broker: Broker, call: FetchCall): void {
     if (isClosing || request.isRenewAck) done([], false);
     else shares.fetches.start(call, session, done);
   });
-  if (isClosing) shares.sessions.close([session]);
 }
 
 /** Returns the reason why the request is invalid, or null. */

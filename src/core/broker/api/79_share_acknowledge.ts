@@ -58,7 +58,6 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
       nodeEndpoints: endpointsOf(broker, call, hintsIn(responses)),
     });
   });
-  if (epoch === ShareSessionEpoch.close) shares.sessions.close([session]);
 }
 
 export const shareAcknowledge = defineHandler<Request, Response>("ShareAcknowledge", handle);

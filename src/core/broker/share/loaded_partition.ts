@@ -8,7 +8,7 @@
 import type { ShareMessage } from "../../../../proto/records/share_messages.ts";
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { offset, type Slot } from "../../../base/ids.ts";
+import { type Offset, offset, type Slot } from "../../../base/ids.ts";
 import { run, type Steps, waitFor } from "../../../base/steps.ts";
 import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import { truncateState } from "../../../contracts/log/share.ts";
@@ -17,12 +17,15 @@ import { viewOf } from "../../../base/arrays.ts";
 import { findRecord } from "../../../wire/records.ts";
 import { isRejected } from "../../../wire/rejection.ts";
 import { shareEnvelope } from "../../coordinator/groups.ts";
+import type { ShareRules } from "../../metadata/metadata.ts";
 import { logPartition, SharePartition } from "../../partition/partition.ts";
-import { readRules, resendMs, type ShareHost, type ShareRules, timeoutMs } from "./share_host.ts";
+import { resendMs, type ShareHost, timeoutMs } from "./share_host.ts";
 
 type Response = Omit<ShareMessage<"share-state">, "kind" | "request">;
 /** The fields that loads and saves have in common. */
 type Header = Omit<ShareMessage<"share-load">, "kind">;
+
+const noConnection = -1;
 
 const retriableCodes: ReadonlySet<number> = new Set([
   ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
@@ -87,7 +90,7 @@ export class LoadedPartition {
   get rules(): ShareRules {
     const { index, configs } = this.#host.image;
     if (this.#rules?.index !== index)
-      this.#rules = { index, value: readRules(configs, this.group) };
+      this.#rules = { index, value: configs.shareRules(this.group) };
     return this.#rules.value;
   }
 
@@ -184,16 +187,38 @@ export class LoadedPartition {
     if (typeof rules.offsetReset === "string") return rules.offsetReset === "latest" ? end : from;
     const time = Math.max(0, Math.floor(wall) - rules.offsetReset);
     while (from < end) {
-      const { status, records } = yield* waitFor<ReadOutcome>((done) =>
-        partitions.timeLookups.find(slot, "timestamp", time, from, end, done),
+      const outcome = yield* waitFor<ReadOutcome | null>((done) =>
+        this.#lookUp(time, from, end, done),
       );
-      if (status !== "ok") return null;
+      if (outcome?.status !== "ok") return null;
+      const { records } = outcome;
       if (records.byteLength === 0) break;
       const found = findRecord(records, "timestamp", time, from);
       if (found !== null) return isRejected(found) ? null : found.offset;
       from = offset(batchEndOffset(viewOf(records), 0));
     }
     return end;
+  }
+
+  /** Waits for the owner's turn. Other clients may wait for the load too, so a disconnect keeps it. */
+  #lookUp(
+    time: number,
+    from: Offset,
+    end: Offset,
+    done: (found: ReadOutcome | null) => void,
+  ): void {
+    const { clientLookups, partitions } = this.#host;
+    clientLookups.addFor(this.owner, noConnection, {
+      fail: () => done(null),
+      start: (release) => {
+        const finish = (outcome: ReadOutcome | null): void => {
+          release();
+          done(outcome);
+        };
+        if (this.isDropped) return finish(null);
+        partitions.timeLookups.find(this.slot, "timestamp", time, from, end, this.owner, finish);
+      },
+    });
   }
 
   /** Logs why the coordinator did not load or save the state, and returns the error for clients. */

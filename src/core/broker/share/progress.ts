@@ -28,7 +28,8 @@ export interface PartitionProgress {
 type Stored = {
   readonly topicId: TopicId;
   readonly partition: PartitionIndex;
-  readonly state: StoredPartition;
+  /** A function, because measuring the size of the runs would cost far more than counting them. */
+  readonly stateOf: () => StoredPartition;
 };
 type Surveyed = ShareMessage<"share-surveyed">["partitions"][number];
 
@@ -49,7 +50,10 @@ export function describeProgress(
       const topics = shares.byId.get(group)?.partitions;
       if (topics === undefined) return null;
       return [...topics].flatMap(([topicId, partitions]) =>
-        Array.from(partitions, ([partition, state]) => ({ topicId, partition, state })),
+        Array.from(partitions, ([partition, state]) => {
+          host.pendingResults.addScan(call, state.runs.length);
+          return { topicId, partition, stateOf: () => state };
+        }),
       );
     },
     (code, stored) => {
@@ -86,9 +90,9 @@ function survey(
   for (const [leader, led] of byLeader) {
     const finish = (surveyed: readonly Surveyed[]): void => {
       request.end();
-      for (const [i, { topicId, topic, partition, epoch, state, logStart }] of led.entries()) {
+      for (const [i, { topicId, topic, partition, epoch, stateOf, logStart }] of led.entries()) {
         const { end, inFlight } = surveyed[i] ?? unknown;
-        const counts = { ...countRecords(state, logStart, end), inFlight };
+        const counts = { ...countRecords(stateOf(), logStart, end), inFlight };
         results.push({ topicId, topic, partition, leaderEpoch: epoch, ...counts });
       }
       finishOne();

@@ -21,7 +21,7 @@ import { Delivery } from "../../partition/partition.ts";
 import { type Acquisition, acquireRead, type PlannedRead } from "./acquisition.ts";
 import type { LoadedPartition } from "./loaded_partition.ts";
 import { type LoadedPartitions, removeFrom } from "./loaded_partitions.ts";
-import { locate, type ShareHost } from "./share_host.ts";
+import { locate, rangesPerTurnMax, type ShareHost } from "./share_host.ts";
 import type { SessionPartition, ShareSession } from "./share_sessions.ts";
 
 /** The outcome for one partition of the session. */
@@ -361,6 +361,7 @@ export class ShareFetches {
     const isExact = shareAcquireMode === AcquireMode.recordLimit;
     const delivery = new Delivery(job.session.member, maxRecords, isExact);
     let room = job.bytesMax;
+    let ranges = 0;
     for (const [i, planned] of reads.entries()) {
       const { part, loaded, read } = planned;
       const { slot } = read;
@@ -372,6 +373,8 @@ export class ShareFetches {
           outcome.status === "corrupt" ? ErrorCode.CORRUPT_MESSAGE : ErrorCode.KAFKA_STORAGE_ERROR;
       // Only the first batch may exceed max_bytes (KIP-74).
       if (bytes === 0 || (bytes > room && delivery.count > 0)) continue;
+      if (ranges >= rangesPerTurnMax) continue;
+      ranges += loaded.state.rangeCount;
       this.#bytesPerOffset.set(loaded, bytesPerOffset(outcome));
       part.acquisition = acquireRead(loaded.state, planned, outcome, delivery, loaded.rules, now);
       if (part.acquisition.ranges.length > 0) {

@@ -67,12 +67,19 @@ export class ShareSession {
   }
 }
 
+interface Claims {
+  readonly place: Claim | undefined;
+  readonly memory: Claim;
+  /** The owner of `memory`. As in Kafka, any user who may read the group can continue a session. */
+  readonly owner: string;
+}
+
 export class ShareSessions {
   readonly #host: ShareHost;
   readonly #onEnd: (sessions: readonly ShareSession[]) => void;
   readonly #byKey = new NameMap<string, ShareSession>();
   readonly #byConnection = new Map<number, Set<ShareSession>>();
-  readonly #claims = new Map<ShareSession, { readonly place?: Claim; readonly memory: Claim }>();
+  readonly #claims = new Map<ShareSession, Claims>();
   /** The listeners also evict between steps, when no response can be sent. */
   readonly #evicted: ShareSession[] = [];
   /** Counts sessions, so that one user cannot keep the others out. */
@@ -120,10 +127,14 @@ export class ShareSessions {
   charge(call: Call, session: ShareSession): boolean {
     const { budgets, image } = this.#host;
     const [owner, { size }] = [ownerOf(call), session.partitions];
-    const { memory } = this.#claims.get(session) ?? {
-      memory: budgets.responses.claim(owner, () => this.#evicted.push(session)),
-    };
-    if (session.isTemporary) this.#claims.set(session, { memory });
+    let claims = this.#claims.get(session);
+    if (claims?.owner !== owner) {
+      claims?.memory.resize(0);
+      const memory = budgets.responses.claim(owner, () => this.#evicted.push(session));
+      claims = { place: claims?.place, memory, owner };
+      this.#claims.set(session, claims);
+    }
+    const { memory } = claims;
     const bytes = sessionBytes + 4 * session.group.length + partitionBytes * size;
     const growth = bytes - memory.amount;
     const fits =
@@ -157,7 +168,8 @@ export class ShareSessions {
       return ErrorCode.SHARE_SESSION_LIMIT_REACHED;
     const evict = (): void => void this.#evicted.push(session);
     const place = places.claim(owner, evict);
-    this.#claims.set(session, { place, memory: this.#host.budgets.responses.claim(owner, evict) });
+    const memory = this.#host.budgets.responses.claim(owner, evict);
+    this.#claims.set(session, { place, memory, owner });
     this.#byKey.set(keyOf(session), session);
     this.#attach(session);
     place.resize(1);

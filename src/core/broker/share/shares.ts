@@ -26,7 +26,7 @@ import type { LoadedPartition } from "./loaded_partition.ts";
 import { LoadedPartitions } from "./loaded_partitions.ts";
 import { onSurvey } from "./progress.ts";
 import { ShareFetches } from "./share_fetches.ts";
-import { locate, readRules, type ShareHost } from "./share_host.ts";
+import { locate, rangesPerTurnMax, type ShareHost } from "./share_host.ts";
 import { partitionKey, type ShareSession, ShareSessions } from "./share_sessions.ts";
 
 type AcknowledgeFields = Pick<
@@ -83,12 +83,13 @@ export class Shares implements PartitionFeature {
 
   lockMsOf(group: string): number {
     const [loaded] = this.loaded.inGroup(group);
-    return (loaded?.rules ?? readRules(this.#host.image.configs, group)).lockMs;
+    return (loaded?.rules ?? this.#host.image.configs.shareRules(group)).lockMs;
   }
 
   /**
-   * Applies the request's acknowledgments now, and calls `done` once they are stored. The result has each
-   * partition of the request once, by `partitionKey`.
+   * Applies the request's acknowledgments, and calls `done` once they are stored. The result has each
+   * partition of the request once, by `partitionKey`. Partitions beyond `rangesPerTurnMax` can wait for
+   * a later tick, and a disconnect drops them. A closing request then closes its session.
    */
   acknowledge(
     call: Call<AcknowledgeFields>,
@@ -111,12 +112,34 @@ export class Shares implements PartitionFeature {
       }
     const changed = [...results.values()].filter(({ batches }) => batches.length > 0);
     const finishOne = countdown(changed.length + 1, () => done(results));
-    for (const result of changed)
-      this.#acknowledge(call, session, result, (code, message = null) => {
-        [result.code, result.message] = [code, message];
-        finishOne();
-      });
-    finishOne();
+    let next = 0;
+    const takeTurn = (): void => {
+      for (let ranges = 0; next < changed.length; next += 1) {
+        // The last partition of a turn can be as large as all before it.
+        if (ranges >= rangesPerTurnMax)
+          return this.#host.deferred.run(call, 2 * rangesPerTurnMax, takeTurn);
+        const result = elementAt(changed, next);
+        ranges += this.#rangesOf(session.group, result);
+        this.#acknowledge(call, session, result, (code, message = null) => {
+          [result.code, result.message] = [code, message];
+          finishOne();
+        });
+      }
+      finishOne();
+      if (call.request.shareSessionEpoch === ShareSessionEpoch.close)
+        this.sessions.close([session]);
+    };
+    takeTurn();
+  }
+
+  /** The ranges that the partition has, and those that its acknowledgments can add. */
+  #rangesOf(group: string, { topicId, partition, batches }: Acknowledged): number {
+    const slot = this.#host.image.topicById(topicId)?.slotOf(partition);
+    const state = slot === undefined ? null : this.loaded.find(group, slot)?.state;
+    return batches.reduce(
+      (sum, each) => sum + each.acknowledgeTypes.length,
+      state?.rangeCount ?? 0,
+    );
   }
 
   #acknowledge(
@@ -128,7 +151,7 @@ export class Shares implements PartitionFeature {
     const { slot, code } = locate(this.#host, call, target);
     if (slot === undefined || code !== ErrorCode.NONE) return done(code);
     const loaded = this.loaded.find(group, slot);
-    const rules = loaded?.rules ?? readRules(this.#host.image.configs, group);
+    const rules = loaded?.rules ?? this.#host.image.configs.shareRules(group);
     const reason = validate(target.batches, call.request.isRenewAck, rules.canRenew);
     if (reason !== null) return done(ErrorCode.INVALID_REQUEST, reason);
     const { now } = this.#host;

@@ -1,4 +1,4 @@
-import { describe, expect, test } from "bun:test";
+import { describe, expect, spyOn, test } from "bun:test";
 import { stringBytesMax } from "../../../base/limits.ts";
 import type { Settings } from "../../../contracts/host/settings.ts";
 import { brokerConfigByName, brokerConfigs } from "./broker_configs.ts";
@@ -212,4 +212,34 @@ test("configs: a long list is not parsed again for a response", () => {
   const spec = topicSpec("leader.replication.throttled.replicas");
   const list = Array(1000).fill("0:1").join();
   expect([formatValue(spec, "0:1, 0:1"), formatValue(spec, ` ${list}`)]).toEqual(["0:1", list]);
+});
+
+test("configs: group and broker numbers are parsed once after each change", () => {
+  const configs = configsWith();
+  const name = "share.record.lock.duration.ms";
+  const read = () => [
+    configs.shareRules("g").lockMs,
+    configs.groupNumber("g", name),
+    configs.brokerNumber(`group.${name}`),
+  ];
+  const expectValues = (...values: number[]): void => {
+    expect(read()).toEqual(values);
+    const parses = spyOn(Number, "parseFloat");
+    read();
+    const count = parses.mock.calls.length;
+    parses.mockRestore();
+    expect(count).toBe(0);
+  };
+  expectValues(30_000, 30_000, 30_000);
+  configs.updateStatic(new Map([[`group.${name}`, "25000"]]));
+  expectValues(25_000, 25_000, 25_000);
+  for (const value of [40_000, 50_000]) {
+    configs.change(ConfigResource.group, "g", [{ name, value: `  ${value}` }]);
+    expectValues(value, value, 25_000);
+  }
+  const bound = { name: "group.share.max.record.lock.duration.ms", value: "45000" };
+  configs.change(ConfigResource.broker, "", [bound]);
+  expectValues(45_000, 45_000, 25_000);
+  configs.change(ConfigResource.group, "g", [{ name, value: null }]);
+  expectValues(25_000, 25_000, 25_000);
 });

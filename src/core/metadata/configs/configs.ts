@@ -1,6 +1,7 @@
 // The configs of topics, brokers, groups and client metrics subscriptions. Values are stored as
 // strings. Those that the produce path needs are parsed when they change, and topics without
-// overrides share one parsed object.
+// overrides share one parsed object. Those of groups, and the broker's numbers, are parsed on their
+// first use after a change, because a valid value can be padded to 32,767 bytes.
 //
 // Precedence, as in Kafka: topic override, dynamic per-broker config, dynamic cluster-wide default,
 // static config from node.toml, built-in default.
@@ -29,6 +30,7 @@ import {
   groupConfigByName,
   groupConfigs,
 } from "./group_configs.ts";
+import { parseShareRules, type ShareRules } from "./share_rules.ts";
 import { topicConfigByName, topicConfigs } from "./topic_configs.ts";
 
 /** Kafka's codes for the resource types whose configs are stored in the metadata log. */
@@ -221,6 +223,11 @@ function parseOnto(base: TopicConfigs, values: Iterable<readonly [string, string
   return draft;
 }
 
+interface ParsedGroup {
+  readonly numbers: Map<string, number>;
+  shareRules: ShareRules | null;
+}
+
 const noValues: ReadonlyMap<string, string> = new Map();
 const brokerDefaults = new Map(brokerConfigs.map((spec) => [spec.name, spec.default]));
 
@@ -233,6 +240,9 @@ export class Configs {
   /** Dynamic configs by resource type and resource name, in insertion order. */
   readonly #dynamic = new Map<number, Map<string, Map<string, string>>>();
   #topicDefaults: TopicConfigs = blank;
+  readonly #brokerNumbers = new Map<string, number>();
+  /** By a group's overrides, so groups without any share one entry. */
+  #parsedGroups = new WeakMap<ReadonlyMap<string, string>, ParsedGroup>();
   /** The sum of `excessCharsOf` over all resources. */
   excessChars = 0;
 
@@ -319,6 +329,7 @@ export class Configs {
       this.#dynamic.set(resource, byName);
     }
     const values = byName.get(name) ?? new Map<string, string>();
+    this.#parsedGroups.delete(values);
     this.excessChars -= excessCharsOf(name, values);
     for (const change of changes) {
       if (change.value === null) values.delete(change.name);
@@ -349,7 +360,11 @@ export class Configs {
 
   /** Returns the effective value of a numeric broker config that has a default. */
   brokerNumber(name: string): number {
-    return numberOf(this.brokerValue(name) ?? "0");
+    const known = this.#brokerNumbers.get(name);
+    if (known !== undefined) return known;
+    const value = numberOf(this.brokerValue(name) ?? "0");
+    this.#brokerNumbers.set(name, value);
+    return value;
   }
 
   brokerBoolean(name: string): boolean {
@@ -398,13 +413,27 @@ export class Configs {
 
   /** Returns a group's value of one of the `boundedGroupConfigs`, or else the broker's default for it. */
   groupNumber(groupId: string, name: string): number {
-    return this.#groupNumber(this.of(ConfigResource.group, groupId), name);
+    const overrides = this.of(ConfigResource.group, groupId);
+    const { numbers } = this.#parsedGroup(overrides);
+    const value = numbers.get(name) ?? this.#groupNumber(overrides, name);
+    numbers.set(name, value);
+    return value;
   }
 
-  /** Returns a group's value of a config that has no broker-level default. */
-  groupValue(groupId: string, name: string): string {
-    const text = this.of(ConfigResource.group, groupId).get(name);
-    return (text ?? groupConfigByName.get(name)?.default ?? "").trim();
+  shareRules(groupId: string): ShareRules {
+    const overrides = this.of(ConfigResource.group, groupId);
+    const parsed = this.#parsedGroup(overrides);
+    parsed.shareRules ??= parseShareRules(
+      (name) => (overrides.get(name) ?? groupConfigByName.get(name)?.default ?? "").trim(),
+      (name) => this.#groupNumber(overrides, name),
+    );
+    return parsed.shareRules;
+  }
+
+  #parsedGroup(overrides: ReadonlyMap<string, string>): ParsedGroup {
+    const parsed = this.#parsedGroups.get(overrides) ?? { numbers: new Map(), shareRules: null };
+    this.#parsedGroups.set(overrides, parsed);
+    return parsed;
   }
 
   /** Returns an error message if these group overrides are invalid, otherwise null. */
@@ -451,6 +480,8 @@ export class Configs {
   }
 
   #reparse(): void {
+    this.#brokerNumbers.clear();
+    this.#parsedGroups = new WeakMap();
     const values: [string, string][] = [];
     for (const spec of topicConfigs) {
       const text = this.topicValue(noValues, spec);

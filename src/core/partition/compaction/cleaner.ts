@@ -19,6 +19,7 @@ import { viewOf } from "../../../base/arrays.ts";
 import type { ChunkId } from "../../../contracts/host/chunk_tasks.ts";
 import type { ChunkAck } from "../../../contracts/host/commands.ts";
 import { type Offset, offset, type Slot } from "../../../base/ids.ts";
+import { nodeOwner } from "../../../contracts/host/memory_plan.ts";
 import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import {
   compareIds,
@@ -580,8 +581,9 @@ export class Cleaner implements PartitionFeature, PassHost {
 
   /** The base offset of the first batch that reaches `timestamp`, or else `limit`. Null on failure. */
   *#findTime(slot: Slot, timestamp: number, from: number, limit: number): Steps<number | null> {
+    const { timeLookups } = this.#logs;
     const { status, records } = yield* waitFor<ReadOutcome>((done) =>
-      this.#logs.timeLookups.find(slot, "timestamp", timestamp, offset(from), offset(limit), done),
+      timeLookups.find(slot, "timestamp", timestamp, offset(from), offset(limit), nodeOwner, done),
     );
     if (status !== "ok") return null;
     return records.byteLength === 0 ? limit : batchBaseOffset(viewOf(records), 0);

@@ -80,7 +80,7 @@ export class PrefixReads {
     value: number,
     start: number,
     limit: number,
-    owner?: string,
+    owner: string,
   ): Steps<Search> {
     let best = noBytes;
     let minimum = by === "timestamp" ? value : 0;

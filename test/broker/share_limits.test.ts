@@ -1,0 +1,159 @@
+// The work that one share group request can cause, and the client that is charged for it.
+
+import { expect, spyOn, test } from "bun:test";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { lookupsPerOwnerMax } from "../../src/base/limits.ts";
+import { AcknowledgeType, ShareSessionEpoch } from "../../src/contracts/log/share.ts";
+import { rangesPerTurnMax } from "../../src/core/broker/share/share_host.ts";
+import { shareOffsetReset } from "../../src/core/metadata/configs/group_configs.ts";
+import type { ScriptedCluster, ScriptedNode } from "../sim/scripted.ts";
+import { batchOf } from "./data_requests.ts";
+import { idOf } from "./group_requests.ts";
+import { acquiredIn, enqueue, progressOf, startQueue, Worker } from "./share_requests.ts";
+import { begin } from "./transaction_requests.ts";
+
+const { accept, release, renew } = AcknowledgeType;
+const byDuration = { "share.auto.offset.reset": "by_duration:PT1H" };
+
+/** Creates "wide" with one batch in each partition. Returns a function that builds `topics`. */
+function createWide(cluster: ScriptedCluster, partitionCount: number, recordCount: number) {
+  cluster.createTopic("wide", partitionCount);
+  const node = cluster.node(1);
+  const indexes = Array.from({ length: partitionCount }, (_, index) => index);
+  const values = Array<string>(recordCount).fill("");
+  const partitions = indexes.map((index) => ({ index, records: batchOf(values) }));
+  begin(node, "Produce", 9, {
+    acks: -1,
+    timeoutMs: 1000,
+    topics: [{ name: "wide", partitions }],
+  })();
+  return (...acknowledgementBatches: object[]) => [
+    {
+      topicId: idOf(node, "wide"),
+      partitions: indexes.map((partitionIndex) => ({ partitionIndex, acknowledgementBatches })),
+    },
+  ];
+}
+
+/** Returns a function that changes the user who sends the next requests. */
+function usersOf(node: ScriptedNode) {
+  const createCall = node.createCall.bind(node);
+  return (principal: string): void => {
+    node.createCall = (...args) => ({ ...createCall(...args), principal });
+  };
+}
+
+const [partitionCount, recordCount] = [60, 1000];
+
+/** A worker that holds all records of "wide", each in a range of its own. */
+function startFragmented() {
+  const cluster = startQueue();
+  const topicsWith = createWide(cluster, partitionCount, recordCount);
+  const worker = new Worker(cluster, "a");
+  const { shares } = worker.node.node.broker;
+  const held = () =>
+    [...shares.loaded.all()].reduce((sum, { state }) => sum + (state?.inFlightCount ?? 0), 0);
+  const total = partitionCount * recordCount;
+  for (let i = 0; i < partitionCount && held() < total; i += 1)
+    worker.fetch({ topics: topicsWith(), maxRecords: total });
+  const acknowledging = (...acknowledgeTypes: number[]) =>
+    topicsWith({ firstOffset: 0, lastOffset: recordCount - 1, acknowledgeTypes });
+  cluster.tick(10, 10);
+  const offsets = Array.from({ length: recordCount / 2 }, (_, i) => 2 * i);
+  const renewals = offsets.map((at) => ({
+    firstOffset: at,
+    lastOffset: at,
+    acknowledgeTypes: [renew],
+  }));
+  worker.await(
+    worker.start("ShareAcknowledge", { topics: topicsWith(...renewals), isRenewAck: true }),
+  );
+  cluster.tick(10, 10);
+  expect(held()).toBe(total);
+  return { cluster, worker, shares, held, total, topicsWith, acknowledging };
+}
+
+test("share limits: acknowledgments of many ranges take turns, and precede the session's end", () => {
+  const { worker, shares, held, total, acknowledging } = startFragmented();
+  const closing = { topics: acknowledging(accept), shareSessionEpoch: ShareSessionEpoch.close };
+  const poll = worker.start("ShareAcknowledge", closing);
+  expect(total - held()).toBeWithin(1, 4 * rangesPerTurnMax + 1);
+  const codes = worker.await(poll).responses[0]?.partitions.map(({ errorCode }) => errorCode);
+  expect(codes).toEqual(Array(partitionCount).fill(ErrorCode.NONE));
+  expect([shares.acknowledgedCounts[accept], shares.sessions.size]).toEqual([total, 0]);
+});
+
+test("share limits: a fetch acquires a limited number of ranges", () => {
+  const { worker, held, total, topicsWith, acknowledging } = startFragmented();
+  const types = Array.from({ length: recordCount }, (_, i) => (i % 2 === 0 ? release : accept));
+  worker.await(worker.start("ShareAcknowledge", { topics: acknowledging(...types) }));
+  const counts = [1, 2].map(() => {
+    worker.fetch({ topics: topicsWith(), maxRecords: total });
+    return held();
+  });
+  expect(counts).toEqual([rangesPerTurnMax / 2, rangesPerTurnMax]);
+});
+
+test("share limits: the partitions of a group share its parsed configs", () => {
+  const cluster = startQueue(byDuration);
+  const topicsWith = createWide(cluster, 20, 1);
+  const worker = new Worker(cluster, "a");
+  const parses = spyOn(shareOffsetReset, "exec");
+  const topics = topicsWith({ firstOffset: 0, lastOffset: 0, acknowledgeTypes: [accept] });
+  worker.start("ShareAcknowledge", { topics, shareSessionEpoch: ShareSessionEpoch.sessionless });
+  worker.fetch({ topics: topicsWith() });
+  const count = parses.mock.calls.length;
+  parses.mockRestore();
+  expect(count).toBe(1);
+});
+
+test("share limits: by_duration lookups take their owner's window", () => {
+  const cluster = startQueue(byDuration);
+  const count = lookupsPerOwnerMax + 20;
+  const topicsWith = createWide(cluster, count, 1);
+  enqueue(cluster, 1);
+  const node = cluster.node(1);
+  const sendAs = usersOf(node);
+  const lookup = spyOn(node, "lookup");
+  node.heldReads = [];
+  sendAs("User:flood");
+  new Worker(cluster, "a").startFetch({ topics: topicsWith() });
+  sendAs("User:other");
+  new Worker(cluster, "b").startFetch();
+  const owners = lookup.mock.calls.map((args): unknown => args.at(-1));
+  expect(owners).toEqual([...Array(lookupsPerOwnerMax).fill("User:flood"), "User:other"]);
+  node.releaseReads();
+  const loaded = [...node.node.broker.shares.loaded.all()];
+  expect(loaded.filter(({ state }) => state !== null)).toHaveLength(count + 1);
+});
+
+test("share limits: a session's memory is charged to the user who continues it", () => {
+  const cluster = startQueue();
+  const worker = new Worker(cluster, "a");
+  const sendAs = usersOf(worker.node);
+  const { responses } = worker.node.node.broker.budgets;
+  sendAs("User:first");
+  worker.fetch({ topics: [] });
+  const bytes = responses.heldBy("User:first");
+  sendAs("User:second");
+  expect(worker.fetch({ topics: worker.topics([], [7, 8, 9]) }).errorCode).toBe(ErrorCode.NONE);
+  expect(responses.heldBy("User:first")).toBe(0);
+  expect(responses.heldBy("User:second")).toBeGreaterThan(bytes);
+});
+
+test("share limits: describing a group does not measure the size of each stored run", () => {
+  const cluster = startQueue();
+  enqueue(cluster, 400);
+  const worker = new Worker(cluster, "a");
+  expect(acquiredIn(worker.fetch())).toBe("0-399");
+  const types = Array.from({ length: 400 }, (_, i) => (i % 2 === 0 ? release : accept));
+  worker.await(
+    worker.start("ShareAcknowledge", { topics: worker.acknowledging(0, 399, ...types) }),
+  );
+  const visits = spyOn(Object, "values");
+  const progress = progressOf(cluster);
+  const count = visits.mock.calls.length;
+  visits.mockRestore();
+  expect(progress).toMatchObject({ lag: 200, retried: 200 });
+  expect(count).toBeLessThan(100);
+});
