@@ -161,7 +161,7 @@ class Scenario {
           this.#pick(isMiddleThird || !restarts ? faultsWithoutRestart : allFaults),
       );
       if ((round + 1) % roundsPerComparison > 0) continue;
-      await Promise.all(this.#workloads.map((each) => each.compareTables?.()));
+      await Promise.all(this.#workloads.map(async (each) => each.compareTables?.()));
       await this.#waitForProgress();
       report(
         `minute ${elapsedMinutes().toFixed(1)} of ${minutes}: the compacted topics match their tables`,
@@ -302,7 +302,7 @@ class Scenario {
   }
 
   async #waitForProgress(): Promise<void> {
-    await Promise.all(this.#workloads.map((each) => each.waitForProgress?.()));
+    await Promise.all(this.#workloads.map(async (each) => each.waitForProgress?.()));
   }
 
   #pick<T extends {}>(choices: readonly T[]): T {
