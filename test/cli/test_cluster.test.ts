@@ -7,7 +7,8 @@ import { RunningCli } from "../harness/process/cli.ts";
 import { until } from "../harness/until.ts";
 
 function run(...args: string[]) {
-  const cli = new RunningCli(["test-cluster", ...args]);
+  const env = { PYRALOG_SERVER_ADVERTISED_ADDR: "127.0.0.1:1" }; // It must be ignored.
+  const cli = new RunningCli(["test-cluster", ...args], { env });
   let count = 0;
   const receive = async () => {
     await until("the cluster responds", () => cli.out.split("\n").length > count + 1);
@@ -49,4 +50,9 @@ test("test cluster: a node that cannot start is reported with its reason", async
   const { cli, receive } = run("--set", "server.no_such_key=1");
   expect(await receive()).toEqual(["error", expect.stringContaining("no_such_key")]);
   expect(await cli.waitForExit()).toBe(1);
+});
+
+test("test cluster: a setting that would move a node is rejected", async () => {
+  const { receive } = run("--set", "server.http_addr=127.0.0.1:1");
+  expect(await receive()).toEqual(["error", expect.stringContaining("remove server.http_addr")]);
 });

@@ -75,6 +75,8 @@ export interface Overrides {
   readonly ports: readonly NodePorts[];
   /** `section.key=value`; a later one wins. */
   readonly settings: readonly string[];
+  /** The nodes' whole environment. */
+  readonly env: Readonly<Record<string, string | undefined>>;
 }
 
 export class DevNodes {
@@ -112,6 +114,10 @@ export class DevNodes {
     }
     this.ports = overrides?.ports ?? this.#assignPorts(saved, count ?? Math.max(saved.length, 1));
     writeFileSync(this.#file, `${JSON.stringify(this.ports, null, 2)}\n`);
+  }
+
+  get #env(): Overrides["env"] {
+    return this.#overrides?.env ?? process.env;
   }
 
   get #file(): string {
@@ -196,6 +202,7 @@ export class DevNodes {
     if (ports === undefined || this.#children.has(node)) return;
     const log = openSync(this.#logOf(node), "a");
     const child = Bun.spawn([...this.#command, "serve", ...this.#settings(ports)], {
+      env: this.#env,
       stdin: "ignore",
       stdout: log,
       stderr: log,
@@ -234,7 +241,7 @@ export class DevNodes {
       "storage.segment_max_size": segmentBytes,
     };
     // A variable has lower precedence than --set.
-    if (!process.env["PYRALOG_STORAGE_REMOTE_URL"]) {
+    if (!this.#env["PYRALOG_STORAGE_REMOTE_URL"]) {
       settings["storage.remote.url"] = Bun.pathToFileURL(join(this.directory, bucketFolder)).href;
       for (const name of [
         "upload_interval",

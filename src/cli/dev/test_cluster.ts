@@ -22,6 +22,7 @@ const portsPerBlock = 32;
 /** Kafka, HTTP, peer and replication. */
 const portsPerNode = 4;
 const requestTimeoutMs = 60_000;
+const ownedSetting = /^server\.(node_id|data_dir|(bind|advertised|http|peer)_addr)=/;
 
 const testSettings = [
   "storage.segment_max_size=33554432",
@@ -150,11 +151,21 @@ export async function testCluster(
     const count = Number(options.nodes);
     if (!Number.isInteger(count) || count < 1 || count > nodesMax)
       throw new CommandError(CommandExit.usage, `a test cluster has 1 to ${nodesMax} nodes`);
+    const owned = options.set.find((each) => ownedSetting.test(each));
+    if (owned !== undefined)
+      throw new CommandError(
+        CommandExit.usage,
+        `a test cluster chooses its addresses and directory; remove ${owned}`,
+      );
     const ports = reservePorts(count);
     const directory = mkdtempSync(join(tmpdir(), "pyralog-test-"));
     cleanUps.push(() => rmSync(directory, { recursive: true, force: true }));
     const settings = [...testSettings, ...options.set];
-    const nodes = new DevNodes(directory, command, count, { ports, settings });
+    // The variables of a developer's shell may name a real cluster or bucket.
+    const env = Object.fromEntries(
+      Object.entries(process.env).filter(([name]) => !name.startsWith("PYRALOG_")),
+    );
+    const nodes = new DevNodes(directory, command, count, { ports, settings, env });
     cleanUps.push(() => Promise.all(ports.map(({ node }) => nodes.kill(node))));
     const cluster = new TestCluster(nodes);
     for (const { node } of ports) nodes.start(node);
